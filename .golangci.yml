@@ -172,6 +172,7 @@ linters:
             - github.com/outboxd/outboxd/source/internal/texts$
             - github.com/outboxd/outboxd/source/postgres
             - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/fault$
             - github.com/outboxd/outboxd/internal/preflight$
             - github.com/outboxd/outboxd/internal/snapshot$
@@ -190,6 +191,7 @@ linters:
             - github.com/outboxd/outboxd/source/internal/texts$
             - github.com/outboxd/outboxd/source/mysql
             - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/fault$
             - github.com/outboxd/outboxd/internal/preflight$
             - github.com/outboxd/outboxd/internal/snapshot$
@@ -233,6 +235,7 @@ linters:
             - github.com/outboxd/outboxd/checkpoint/file
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/fault$
             - github.com/outboxd/outboxd/internal/preflight$
             - go.uber.org/zap
@@ -272,6 +275,7 @@ linters:
         leaves: # packages that everybody may import import nobody
           list-mode: strict
           files:
+            - "${config-path}/internal/boundedfile/**"
             - "${config-path}/internal/fault/**"
             - "${config-path}/internal/preflight/**"
             - "${config-path}/internal/verify/**"
@@ -293,6 +297,7 @@ linters:
             - github.com/outboxd/outboxd/cmd
             - github.com/outboxd/outboxd/internal/app
             - github.com/outboxd/outboxd/internal/config
+            - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/fault$
             - github.com/outboxd/outboxd/internal/preflight$ # what check prints
             - github.com/outboxd/outboxd/internal/admin$ # what status and the running instance answer

@@ -1,0 +1,66 @@
+// Package boundedfile reads files that an operator names, up to a size limit, so
+// that a wrong path (a dump, a log, a device) fails at once instead of exhausting memory.
+package boundedfile
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+)
+
+// Limit is the maximum size of one kind of file, in MiB.
+type Limit int64
+
+// The limits. docs/operations.md lists them.
+const (
+	Config     Limit = 1   // env files and Debezium connector configurations
+	Secret     Limit = 1   // passwords and tokens
+	PEM        Limit = 4   // certificates, CA bundles and private keys
+	Offsets    Limit = 16  // Debezium offset files
+	Checkpoint Limit = 128 // checkpoint files
+)
+
+// Bytes returns the limit in bytes.
+func (l Limit) Bytes() int64 { return int64(l) << 20 }
+
+// ErrTooLarge is wrapped by the error for a file above its limit.
+var ErrTooLarge = errors.New("file is too large")
+
+// Read is os.ReadFile with a size limit. It also bounds pipes and devices, whose size is unknown.
+func Read(path string, limit Limit) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil && info.Size() > limit.Bytes() {
+		return nil, tooLarge(path, limit)
+	}
+	data, err := io.ReadAll(io.LimitReader(f, limit.Bytes()+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(data)) > limit.Bytes() {
+		return nil, tooLarge(path, limit)
+	}
+	return data, nil
+}
+
+func tooLarge(path string, limit Limit) error {
+	return fmt.Errorf("read %s: %w; the limit is %d MiB", path, ErrTooLarge, limit)
+}
+
+// KeyPair is tls.LoadX509KeyPair with the PEM limit on both files.
+func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := Read(certFile, PEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := Read(keyFile, PEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
