@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
@@ -71,9 +72,12 @@ func (s *Store) folderFault(err error) error {
 
 type osDisk struct{}
 
-func (osDisk) read(path string) ([]byte, error) { return os.ReadFile(path) }
-func (osDisk) rename(from, to string) error     { return os.Rename(from, to) }
-func (osDisk) remove(path string) error         { return os.Remove(path) }
+func (osDisk) read(path string) ([]byte, error) {
+	return boundedfile.Read(path, boundedfile.Checkpoint)
+}
+
+func (osDisk) rename(from, to string) error { return os.Rename(from, to) }
+func (osDisk) remove(path string) error     { return os.Remove(path) }
 
 func (osDisk) stat(path string) error {
 	_, err := os.Stat(path)

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
@@ -59,9 +60,12 @@ func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 		return checkpoint.Checkpoint{}, s.unreadable(errors.New("it is a directory"))
 	case errors.Is(err, syscall.ENOTDIR):
 		return checkpoint.Checkpoint{}, s.folderFault(err)
+	case errors.Is(err, boundedfile.ErrTooLarge):
+		return checkpoint.Checkpoint{}, fault.Config(fault.CodeConfig, "The file was not changed. Correct the path in "+variable+".",
+			err, "%s does not name a checkpoint file", variable)
 	case errors.Is(err, fs.ErrPermission):
 		return checkpoint.Checkpoint{}, fault.Config(fault.CodeConfig,
-			fmt.Sprintf("Give the file to the user that runs outboxd. If the folder is that user's: chown --reference=%q %q", s.folder(), s.path),
+			fmt.Sprintf("Give the file to the user that runs outboxd. If the folder is that user's: chown --reference=%s %s", fault.ShellQuote(s.folder()), fault.ShellQuote(s.path)),
 			err, "%s=file:%s: this user may not read the file", variable, s.path)
 	case err != nil:
 		return checkpoint.Checkpoint{}, fmt.Errorf("read checkpoint: %w", err)
@@ -95,6 +99,9 @@ func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	data, err := encode(c)
 	if err != nil {
 		return fmt.Errorf("save checkpoint: %w", err)
+	}
+	if int64(len(data)) > boundedfile.Checkpoint.Bytes() { // Load would refuse it
+		return fmt.Errorf("save checkpoint with %d parked entries: %w", len(c.Parked), boundedfile.ErrTooLarge)
 	}
 	if err := s.replace(s.temp(), s.path, data); err != nil {
 		return fmt.Errorf("save checkpoint: %w", err)
@@ -139,7 +146,8 @@ func (s *Store) temp() string   { return s.path + ".tmp" }
 
 func (s *Store) unreadable(cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,
-		"Restore the file from a copy, or remove it with `outboxd checkpoint delete`.",
+		"The file was not changed. Check that "+variable+" names the right file and that no newer outboxd wrote it. If it is damaged, restore a copy "+
+			"or run `outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB), which may publish duplicates.",
 		cause, "checkpoint file %q can't be read back", s.path)
 }
 

@@ -24,6 +24,7 @@ type process struct {
 	stdout, stderr io.Writer
 	terminal       bool // somebody may answer on stdin
 	colour         bool // somebody reads stderr
+	stdoutTerminal bool
 	stop           <-chan struct{}
 
 	cfg *config.Config // once load was called
@@ -187,7 +188,7 @@ func (p *process) logger(level, format string) *zap.Logger {
 	if format == "" && p.colour {
 		format = "console"
 	}
-	return app.NewLogger(p.stderr, level, format)
+	return app.NewLogger(escaped(p.stderr), level, format)
 }
 
 // last writes the last log line of a non-zero exit: what was found and what to do.
@@ -201,14 +202,14 @@ func (p *process) last(err error) {
 }
 
 func (p *process) print(s string) error {
-	if _, err := io.WriteString(p.stdout, s); err != nil {
+	if _, err := io.WriteString(escaped(p.stdout), s); err != nil {
 		return fmt.Errorf("write result: %w", err)
 	}
 	return nil
 }
 
 func (p *process) printJSON(v any) error {
-	e := json.NewEncoder(p.stdout)
+	e := json.NewEncoder(escaped(p.stdout))
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	if err := e.Encode(v); err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/fault"
@@ -33,7 +34,7 @@ func importCommand(ctx context.Context, p *process, args []string) error {
 	if err := p.parse(f, args[1:]); err != nil {
 		return err
 	}
-	text, err := os.ReadFile(args[0])
+	text, err := boundedfile.Read(args[0], boundedfile.Config)
 	if err != nil {
 		return misuse("import-debezium: %v", err)
 	}
@@ -42,7 +43,7 @@ func importCommand(ctx context.Context, p *process, args []string) error {
 		return misuse("import-debezium: %s: %v", args[0], err)
 	}
 	if *out == "" && !*apply && !*back {
-		err = p.print(i.EnvFile())
+		_, err = fmt.Fprint(p.dataOutput(), i.EnvFile())
 	} else if *out != "" {
 		err = writePrivate(*out, []byte(i.EnvFile()))
 	}

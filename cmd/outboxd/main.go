@@ -24,13 +24,14 @@ func main() {
 		cut()          // the second cuts the drain
 	}()
 	p := &process{
-		environ:  os.Environ(),
-		stdin:    os.Stdin,
-		stdout:   os.Stdout,
-		stderr:   os.Stderr,
-		terminal: isTerminal(os.Stdin),
-		colour:   isTerminal(os.Stderr),
-		stop:     stop,
+		environ:        os.Environ(),
+		stdin:          os.Stdin,
+		stdout:         os.Stdout,
+		stderr:         os.Stderr,
+		terminal:       isTerminal(os.Stdin),
+		colour:         isTerminal(os.Stderr),
+		stdoutTerminal: isTerminal(os.Stdout),
+		stop:           stop,
 	}
 	os.Exit(p.execute(ctx, os.Args[1:]))
 }

@@ -15,5 +15,5 @@ func runCommand(ctx context.Context, p *process, args []string) error {
 		return err
 	}
 	v := readVersion()
-	return app.Run(ctx, p.stop, p.cfg, app.Build{Version: v.Version, Commit: v.Commit}, p.stdout, p.log)
+	return app.Run(ctx, p.stop, p.cfg, app.Build{Version: v.Version, Commit: v.Commit}, p.dataOutput(), p.log)
 }

@@ -51,6 +51,14 @@ func (p *process) askStatus(ctx context.Context) ([]byte, error) {
 	case a.code != http.StatusOK:
 		return nil, fmt.Errorf("ask %s: it answers %d", a.url, a.code)
 	}
+	const fix = "Set OUTBOXD_HTTP_ADDR to this connector's address, or run the command with the environment of the connector you mean."
+	var s struct{ Name, Sentence string }
+	if err := json.Unmarshal(a.body, &s); err != nil || s.Sentence == "" {
+		return nil, &fault.Error{Code: fault.CodeUnexpected, Exit: fault.ExitFailure, Found: "the service at " + a.url + " is not outboxd", Fix: fix}
+	}
+	if s.Name != p.cfg.Name {
+		return nil, fault.Config(fault.CodeConfig, fix, nil, "%s belongs to connector %.64q, not %q", a.url, s.Name, p.cfg.Name)
+	}
 	return a.body, nil
 }
 
@@ -68,8 +76,8 @@ func statusText(body []byte) (string, error) {
 		Counts  struct{ Read, Delivered uint64 }
 		Parked  struct{ Aggregates, Events int }
 	}
-	if err := json.Unmarshal(body, &s); err != nil || s.Sentence == "" {
-		return "", fmt.Errorf("what answers is no outboxd: %.80q", body)
+	if err := json.Unmarshal(body, &s); err != nil {
+		return "", fmt.Errorf("parse the status: %w", err)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n\n", s.Sentence)

@@ -13,7 +13,7 @@ import (
 
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	answer := `{"sentence":"orders is active: nothing to do.","positions":{"read":"p1","settled":"","saved":"p0"},"in_flight":{"events":3,"oldest":{"topic":"orders","partition":0,"id":"e7","since":"2026-11-30T12:00:00Z","tries":5,"error":"e"}},"unsaved_events":2,"lag_seconds":1.5,"counts":{"read":9,"delivered":6}}`
+	answer := `{"name":"shop-outbox","sentence":"orders is active: nothing to do.","positions":{"read":"p1","settled":"","saved":"p0"},"in_flight":{"events":3,"oldest":{"topic":"orders","partition":0,"id":"e7","since":"2026-11-30T12:00:00Z","tries":5,"error":"e"}},"unsaved_events":2,"lag_seconds":1.5,"counts":{"read":9,"delivered":6}}`
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer seesam" {
 			w.WriteHeader(http.StatusUnauthorized)
@@ -81,6 +81,35 @@ func TestCompletion(t *testing.T) {
 	for _, args := range [][]string{{"completion"}, {"completion", "tcsh"}, {"completion", "bash", "x"}} {
 		if code, _, _ := run(t, nil, args...); code != 2 {
 			t.Errorf("%v: exit %d", args, code)
+		}
+	}
+}
+
+func statusServer(t *testing.T, body string) (variable string) {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, body) }))
+	t.Cleanup(server.Close)
+	return "OUTBOXD_HTTP_ADDR=" + server.Listener.Addr().String()
+}
+
+func TestStatusOfAnotherService(t *testing.T) {
+	t.Parallel()
+	for body, want := range map[string]int{`{"name":"invoices","sentence":"invoices is active"}`: 2, `{"status":"UP"}`: 1} {
+		for _, args := range [][]string{{"status"}, {"status", "--json"}} {
+			code, stdout, stderr := run(t, env(t, statusServer(t, body), "OUTBOXD_NAME=orders"), args...)
+			if code != want || stdout != "" || !strings.Contains(stderr, "OUTBOXD_HTTP_ADDR") {
+				t.Errorf("%v of %s: exit %d, %s%s", args, body, code, stdout, stderr)
+			}
+		}
+	}
+}
+
+func TestOutputEscapesControlCharacters(t *testing.T) {
+	t.Parallel()
+	environ := env(t, statusServer(t, "{\"name\":\"orders\",\"sentence\":\"é\u009b2J \\u001b[2J\"}"), "OUTBOXD_NAME=orders")
+	for _, args := range [][]string{{"status"}, {"status", "--json"}, {"parked", "é\u009b2J \x1b[2J"}} {
+		if _, stdout, stderr := run(t, environ, args...); !strings.Contains(stdout+stderr, `é\u009b2J \u001b[2J`) {
+			t.Errorf("%q printed %q", args, stdout+stderr)
 		}
 	}
 }

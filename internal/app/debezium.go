@@ -3,12 +3,12 @@ package app
 import (
 	"context"
 	"errors"
-	"os"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/fault"
@@ -44,7 +44,7 @@ func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix s
 // DebeziumFileOffset reads it from the file in which Debezium Server keeps it.
 func DebeziumFileOffset(path, name, prefix string) ([]byte, error) {
 	const fix = "Give --offsets-file a copy of the file that offset.storage.file.filename names, or the offset itself with --offset."
-	file, err := os.ReadFile(path)
+	file, err := boundedfile.Read(path, boundedfile.Offsets)
 	if err != nil {
 		return nil, fault.Config(fault.CodeConfig, fix, nil, "the file of offsets can't be read: %v", err)
 	}

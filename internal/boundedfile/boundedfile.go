@@ -15,11 +15,11 @@ type Limit int64
 
 // The limits. docs/operations.md lists them.
 const (
-	Config     Limit = 1   // env files and Debezium connector configurations
-	Secret     Limit = 1   // passwords and tokens
-	PEM        Limit = 4   // certificates, CA bundles and private keys
-	Offsets    Limit = 16  // Debezium offset files
-	Checkpoint Limit = 128 // checkpoint files
+	Config     Limit = 1    // env files and Debezium connector configurations
+	Secret     Limit = 1    // passwords and tokens
+	PEM        Limit = 4    // certificates, CA bundles and private keys
+	Offsets    Limit = 16   // Debezium offset files
+	Checkpoint Limit = 1024 // checkpoint files, which may list a million parked aggregates
 )
 
 // Bytes returns the limit in bytes.

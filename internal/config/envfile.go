@@ -2,12 +2,13 @@ package config
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
@@ -15,12 +16,11 @@ var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 // ReadEnvFile reads the file for Load. Its error is a *fault.Error.
 func ReadEnvFile(path string) ([]string, error) {
-	f, err := os.Open(path)
+	data, err := boundedfile.Read(path, boundedfile.Config)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Give --env-file the path of a readable file.", err, "env file")
+		return nil, fault.Config(fault.CodeConfig, "Give --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
-	defer f.Close()
-	vars, err := ParseEnvFile(f)
+	vars, err := ParseEnvFile(bytes.NewReader(data))
 	if err != nil {
 		return nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE a line.", err, "env file %q", path)
 	}

@@ -379,7 +379,7 @@ func (l *loader) password(name, urlName string) Secret {
 	}
 }
 
-// unknown names every variable of our prefix that is in no row.
+// unknown reports the variables with our prefix that are in no row.
 func (l *loader) unknown(rows []Variable) {
 	known := knownNames(rows)
 	names := map[string]string{}
@@ -390,13 +390,17 @@ func (l *loader) unknown(rows []Variable) {
 	if s, ok := l.taken["OUTBOXD_STRICT_ENV"]; ok {
 		strict = s.value == "true"
 	}
-	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if slices.Contains(known, name) || serviceLink(name, names) {
-			continue
-		}
+	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
+		return slices.Contains(known, name) || serviceLink(name, names)
+	})
+	for i, name := range unknown[:min(len(unknown), maxUnknown)] {
+		name = name[:min(len(name), maxNameBytes)]
 		reason := "is not a variable of outboxd" + hint(name, rows)
 		if strings.HasPrefix(name, Prefix+"TABLE_") && !slices.ContainsFunc(l.c.Tables, func(t Table) bool { return t.Alias != "" && strings.HasPrefix(name, t.Variables()) }) {
 			reason = "belongs to no table: OUTBOXD_TABLES has no such alias" + l.aliases()
+		}
+		if i == maxUnknown-1 && len(unknown) > maxUnknown {
+			reason += fmt.Sprintf("; %d more variables are unknown", len(unknown)-maxUnknown)
 		}
 		if strict {
 			l.problems = append(l.problems, Problem{Name: name, Reason: reason})

@@ -2,8 +2,9 @@ package config
 
 import (
 	"fmt"
-	"os"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
 // Secret gives a secret's present value. One that was given as a file is read
@@ -16,7 +17,7 @@ func plain(s string) Secret { return func() (string, error) { return s, nil } }
 // file, not to the secret.
 func fromFile(path string) Secret {
 	return func() (string, error) {
-		b, err := os.ReadFile(path)
+		b, err := boundedfile.Read(path, boundedfile.Secret)
 		if err != nil {
 			return "", fmt.Errorf("read secret: %w", err)
 		}

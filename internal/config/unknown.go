@@ -8,6 +8,12 @@ import (
 	"strings"
 )
 
+// Limits on the report of unknown variables: finding the nearest name is expensive.
+const (
+	maxUnknown   = 50
+	maxNameBytes = 200
+)
+
 // hint is the nearest right name, as a half sentence.
 func hint(name string, rows []Variable) string {
 	if base, ok := strings.CutSuffix(name, fileSuffix); ok {

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
+)
+
+func writeFile(t *testing.T, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestOversizedFilesAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		command, variable string
+		limit             boundedfile.Limit
+	}{
+		{"config --env-file %s", "", boundedfile.Config},
+		{"import-debezium %s", "", boundedfile.Config},
+		{"config", "OUTBOXD_HTTP_TOKEN_FILE=%s", boundedfile.Secret},
+		{"checkpoint show", "OUTBOXD_CHECKPOINT=file:%s", boundedfile.Checkpoint},
+	} {
+		path := writeFile(t, "")
+		if err := os.Truncate(path, c.limit.Bytes()+1); err != nil {
+			t.Fatal(err)
+		}
+		withPath := func(s string) []string { return strings.Fields(strings.ReplaceAll(s, "%s", path)) }
+		code, _, stderr := run(t, env(t, withPath(c.variable)...), withPath(c.command)...)
+		if code != 2 || !strings.Contains(stderr, fmt.Sprintf("the limit is %d MiB", c.limit)) {
+			t.Errorf("%s %s: exit %d, %.300s", c.variable, c.command, code, stderr)
+		}
+	}
+}
+
+func TestManyUnknownVariablesGetAShortError(t *testing.T) {
+	t.Parallel()
+	var file strings.Builder
+	fmt.Fprintf(&file, "OUTBOXD_%s=1\n", strings.Repeat("A", 10000))
+	for i := range 999 {
+		fmt.Fprintf(&file, "OUTBOXD_X%d=1\n", i)
+	}
+	code, _, stderr := run(t, env(t), "check", "--env-file", writeFile(t, file.String()))
+	if code != 2 || len(stderr) > 8000 || !strings.Contains(stderr, "950 more") {
+		t.Errorf("exit %d, %d bytes: %.300s", code, len(stderr), stderr)
+	}
+}
