@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/fault"
 )
 
 func checkpointCommand(ctx context.Context, p *process, args []string) error {
@@ -71,7 +72,7 @@ func checkpointText(c checkpoint.Checkpoint, saved bool, store string) string {
 	if r := c.Refused; r != nil && r.Behind != "" {
 		text += fmt.Sprintf("refused   what stands at %s of the log, of %s: %s\n", r.ID, r.Table, r.Reason)
 	} else if r != nil {
-		text += fmt.Sprintf("refused   event %q of %s, row %d of transaction %s: %s\n", r.ID, r.Table, r.Row, r.Tx, r.Reason)
+		text += fmt.Sprintf("refused   event %q of %s, row %d of transaction %s: %s\n", fault.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
 	}
 	if p := c.Paused; p != nil {
 		text += fmt.Sprintf("paused    by %s since %s, until outboxd resume: %s\n", p.By, p.At.Format(time.RFC3339), p.Why)
@@ -193,7 +194,7 @@ func (p *process) agreed(yes bool, command, question string) error {
 
 // confirm asks on the terminal; anything but yes is a no, and so is a signal.
 func (p *process) confirm(question string) error {
-	if _, err := fmt.Fprintf(p.stderr, "%s [yes/no] ", question); err != nil {
+	if _, err := fmt.Fprintf(escaped(p.stderr), "%s [yes/no] ", question); err != nil {
 		return fmt.Errorf("ask: %w", err)
 	}
 	typed, failed := make(chan string, 1), make(chan error, 1)

@@ -57,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} can't save its checkpoint"
-          description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Mend the checkpoint store."
+          description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status: the checkpoint store fails, or an earlier event is waiting."
       - alert: OutboxdRetainedLog
         expr: max by (name) (outboxd_source_retained_bytes) > 5 * 1024 * 1024 * 1024
         for: 5m

@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: warning, name: orders, instance: a}
             exp_annotations:
               summary: "orders can't save its checkpoint"
-              description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Mend the checkpoint store."
+              description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status: the checkpoint store fails, or an earlier event is waiting."
   - name: log piles up
     interval: 1m
     input_series:

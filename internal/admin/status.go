@@ -159,7 +159,7 @@ func commands(r Report) []Command {
 	}
 	all := []Command{{"outboxd resume", "looks at once"}}
 	if r.StoppedAt != nil && r.StoppedAt.ID != "" {
-		all = append(all, Command{"outboxd skip --id " + quoted(r.StoppedAt.ID) + " --reason '…'", "leaves that event out"})
+		all = append(all, Command{fault.SkipCommand(r.StoppedAt.ID) + " --reason '…'", "leaves that event out"})
 	}
 	return all
 }
@@ -172,9 +172,6 @@ func spoken(commands []Command) string {
 	}
 	return strings.Join(parts, "; ") + "."
 }
-
-// quoted makes one word of s for a shell.
-func quoted(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 // standing is the sentence of a connector that somebody paused.
 func standing(head string, r Report) string {

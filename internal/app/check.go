@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -69,9 +70,11 @@ func mended(results []preflight.Result) []preflight.Result {
 }
 
 func fixOf(id string) string {
-	part, _, _ := strings.Cut(id, ".")
+	part, check, _ := strings.Cut(id, ".")
 	server := map[string]string{"pg": "a PostgreSQL server, a primary,", "mysql": "a MySQL or MariaDB server"}[part]
 	switch {
+	case server != "" && check != "reachable":
+		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run outboxd check again."
 	case server != "":
 		return "Check host and port in OUTBOXD_SOURCE_URL: that " + server + " listens there, nothing else, and that the network lets this host connect."
 	case part == "kafka":
@@ -113,15 +116,54 @@ func checkPlace(ctx context.Context, s checkpoint.Store, c *config.Config, db da
 		}
 		return results
 	}
-	if judge, able := db.(source.Judge); able {
-		if err := judge.Judge(ctx, place.Position); err != nil {
-			// A running instance may have gone on since the place was loaded, and then it is well.
-			if now, again := s.Load(ctx); !errors.Is(again, checkpoint.ErrOpen) && (again != nil || now.Position == place.Position) {
-				return []preflight.Result{preflight.Failed(id, err)}
-			}
-		}
+	if err := validatePosition(ctx, s, db, place.Position); err != nil {
+		return []preflight.Result{preflight.Failed(id, err)}
 	}
-	return []preflight.Result{{Status: preflight.OK, ID: id, Found: fmt.Sprintf("position %s, saved at %s", place.Position, place.SavedAt.Format(time.RFC3339))}}
+	return []preflight.Result{checkpointResult(id, place)}
+}
+
+// validatePosition returns the error that a start from the saved position would get. db may be nil.
+func validatePosition(ctx context.Context, s checkpoint.Store, db database, saved source.Position) error {
+	judge, ok := db.(source.Judge)
+	if !ok {
+		return nil
+	}
+	err := judge.Judge(ctx, saved)
+	if err == nil {
+		return nil
+	}
+	// A running instance may have moved on since the checkpoint was loaded.
+	if now, again := s.Load(ctx); errors.Is(again, checkpoint.ErrOpen) || again == nil && now.Position != saved {
+		return nil
+	}
+	return err
+}
+
+// checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
+// A rejected event is only a warning: check may gate the very start that retries it.
+func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
+	r := preflight.Result{Status: preflight.OK, ID: id}
+	flag := func(status preflight.Status, fix, found string, args ...any) {
+		r.Status, r.Fix = status, append(r.Fix, fix)
+		r.Found += fmt.Sprintf(found, args...) + "; "
+	}
+	if c.Paused != nil {
+		flag(preflight.Warn, "outboxd resume", "paused by %s since %s", c.Paused.By, c.Paused.At.Format(time.RFC3339))
+	}
+	if len(c.Parked) > 0 {
+		flag(preflight.Warn, "See the causes with `outboxd parked list`, fix them, then run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
+	}
+	switch at := c.Refused; {
+	case at == nil, at.Skip:
+	case at.Behind != "":
+		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+fault.SkipCommand(at.ID),
+			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
+	default:
+		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To leave the event out instead: "+fault.SkipCommand(at.ID),
+			"publishing stopped at event %q in %s (%s)", fault.EventID(at.ID), at.Table, at.Reason)
+	}
+	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
+	return r
 }
 
 func refusalOf(err error) (*sink.Refusal, bool) {

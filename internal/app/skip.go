@@ -34,8 +34,8 @@ func skipEvent(ctx context.Context, db source.Source, c *config.Config, id, reas
 			return fault.Config(fault.CodeConfig, "Start it: if an event is refused, the last log line names it.", nil, "the connector %q did not stop at an event", c.Name)
 		case err != nil:
 			return err
-		case place.Refused.ID != id:
-			return fault.Config(fault.CodeConfig, "Give the id that outboxd checkpoint show names.", nil, "the stream stopped at event %q, not at %.64q", place.Refused.ID, id)
+		case !fault.SameEvent(place.Refused.ID, id):
+			return fault.Config(fault.CodeConfig, "Give the id that outboxd checkpoint show names.", nil, "the stream stopped at event %q, not at %.64q", fault.EventID(place.Refused.ID), id)
 		}
 		decided := *place.Refused
 		decided.Skip, decided.Why = true, reason

@@ -103,6 +103,8 @@ type Engine struct {
 	keptAt  time.Time                         // when the source was last asked what the server keeps
 	began   time.Time
 
+	unclaimed bool // the checkpoint was loaded and not saved since; see claim
+
 	heldBy    error               // held: why; nil: not held
 	anew      bool                // held, and no stream open since: if the checkpoint is gone, the operator deleted it, and a first start follows
 	stoppedAt *checkpoint.Refused // the event that the last session stopped at

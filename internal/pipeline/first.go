@@ -216,13 +216,7 @@ func (e *Engine) decide(ctx context.Context) error {
 	if c.Refused != nil && c.Refused.Behind == "" && (c.Refused.Skip || e.refused[c.Refused.Tx][c.Refused.Row] == nil) { // what this process was told itself counts more
 		e.remember(&refusedRow{Refused: *c.Refused})
 	}
-	if e.Transactions == nil {
-		// Whoever comes after us must see that we were active, even if we deliver
-		// something and get to save nothing.
-		if err := e.claim(ctx, c); err != nil {
-			return err
-		}
-	}
+	e.unclaimed = e.Transactions == nil
 	e.update(func(s *Status) {
 		s.Settled, s.Saved, s.LastSaved = c.Position, c.Position, c.SavedAt
 		s.CaughtUpAt = c.SavedAt // the last moment we can vouch for
@@ -230,17 +224,23 @@ func (e *Engine) decide(ctx context.Context) error {
 	return nil
 }
 
-// claim saves the checkpoint that was loaded once more, as ours.
-func (e *Engine) claim(ctx context.Context, c checkpoint.Checkpoint) error {
+// claim saves the loaded checkpoint again before anything is published, so that the next
+// lease holder sees that we were active even if we save nothing else. It runs once the
+// stream is open: a failed start must not overwrite the time of the last real save.
+func (e *Engine) claim(ctx context.Context) error {
+	if !e.unclaimed {
+		return nil
+	}
 	if !e.lease.Valid() {
 		return errLeaseLost
 	}
+	c := e.last
 	c.SavedAt = time.Now().UTC()
 	e.tried = append(e.tried, c)
 	if err := e.storeWithin(ctx, c); err != nil {
 		return err
 	}
-	e.last, e.tried = c, nil
+	e.last, e.tried, e.unclaimed = c, nil, false
 	return nil
 }
 
@@ -353,5 +353,6 @@ func (e *Engine) storeWithin(ctx context.Context, c checkpoint.Checkpoint) error
 // note remembers c as our last save.
 func (e *Engine) note(c checkpoint.Checkpoint) {
 	e.last, e.tried = c, nil // what came before can't be stored after it
+	e.unclaimed = false
 	e.update(func(s *Status) { s.Saved, s.LastSaved, s.SaveErr = c.Position, c.SavedAt, nil })
 }

@@ -51,8 +51,8 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 		if letters, more, err = r.DeadLetters.Read(read, &e.Parked, sentAgain); err != nil {
 			return n, fmt.Errorf("read the dead letters of %q: %w", o.id, err)
 		}
-		if !o.begun && o.skip != "" && len(letters) > 0 && letters[0].Event() != o.skip {
-			return 0, fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first event that waits in %q is %q, not %.64q", o.id, letters[0].Event(), o.skip)
+		if !o.begun && o.skip != "" && len(letters) > 0 && !fault.SameEvent(letters[0].Event(), o.skip) {
+			return 0, fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first event that waits in %q is %q, not %.64q", o.id, fault.EventID(letters[0].Event()), o.skip)
 		}
 		o.begun = true
 		sent, err := o.send(read, publish, r, e, letters)
@@ -95,7 +95,7 @@ func (o *release) send(read, publish context.Context, r *run, e *entry, letters 
 	}
 	for i := range letters {
 		l := &letters[i]
-		if o.skip != "" && l.Event() == o.skip {
+		if o.skip != "" && fault.SameEvent(l.Event(), o.skip) {
 			if err := flush(); err != nil {
 				return n, err
 			}
@@ -253,7 +253,7 @@ func stillRefused(e *entry, event string, err error) *fault.Error {
 		fix = refusal.Fix + " Then release it again."
 	}
 	if refusal == nil || !refusal.TopicWide {
-		fix += fmt.Sprintf(" Or leave that event out and release the rest: outboxd parked release '%s' --skip '%s' --reason TEXT", e.ID, event)
+		fix += fmt.Sprintf(" Or leave that event out and release the rest: outboxd parked release %s --skip %s --reason TEXT", fault.ShellQuote(e.ID), fault.ShellQuote(fault.EventID(event)))
 	}
 	return fault.Refused(fix, err, "event %q, which is parked as %q, is still refused; it stays parked, with what waits behind it", event, e.ID)
 }

@@ -51,6 +51,10 @@ func (e *Engine) session(ctx, reading context.Context) (moved bool, err error) {
 	if err != nil {
 		return false, inPart("source", fmt.Errorf("open stream: %w", err))
 	}
+	if err := e.claim(reading); err != nil {
+		e.closeStream(ctx, stream)
+		return false, inPart("checkpoint", err)
+	}
 	r := e.newRun(stream)
 	e.activate(r)
 	began, done := e.from, e.done
@@ -154,13 +158,16 @@ func (r *run) run(ctx, reading context.Context) error {
 
 	b := backward{run: r, saver: saver{run: r}, forward: forward, stopReading: stopReading, stopPublishing: stopPublishing}
 	end := b.loop(ctx, reading)
+	r.closeStream(ctx, r.stream)
+	return end
+}
 
+func (e *Engine) closeStream(ctx context.Context, stream source.Stream) {
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeLimit)
 	defer cancel()
-	if err := r.stream.Close(closing); err != nil {
-		r.Log.Debug("close stream", zap.Error(err))
+	if err := stream.Close(closing); err != nil {
+		e.Log.Debug("close stream", zap.Error(err))
 	}
-	return end
 }
 
 // forward is goroutine A: Next, Route, add, Publish.

@@ -281,7 +281,7 @@ func (k *tracker) fill(s *Status) {
 	defer k.mu.Unlock()
 	s.Settled = k.pos
 	s.InFlightEvents, s.InFlightBytes = k.rows, k.bytes
-	s.UnsavedEvents = k.covered + k.beyond
+	s.UnsavedEvents = k.covered + k.beyond + k.passed
 	s.SettledCommit = k.newest
 	s.WindowFull = k.full()
 	s.OldestCommit = k.waiting
