@@ -46,7 +46,7 @@ func commands() []command {
 		{"setup", "[--start now|snapshot] [--topics A,B] [--dry-run] [--yes] [--json]", "make what is missing", setupCommand},
 		{"status", "[--json]", "ask the running instance for its state and what to do", statusCommand},
 		{"checkpoint", "show | set --to POSITION [--reason TEXT] [--yes] | copy --to STORE [--reason TEXT] [--yes] | delete [--parked] [--reason TEXT] [--yes], each with [--json]", "read, set, copy or delete the stored position", checkpointCommand},
-		{"verify", "[--since TIME] [--until TIME] [--from-id ID] [--to-id ID] [--table T] [--id WHERE] [--against PREFIX] [--out FILE] [--json]", "compare outbox rows with what is in Kafka, or two relays' topics", verifyCommand},
+		{"verify", "[--since TIME] [--until TIME] [--from-id ID] [--to-id ID] [--table T] [--id WHERE] [--against PREFIX] [--wait[=DURATION]] [--out FILE] [--json]", "compare outbox rows with what is in Kafka, or two relays' topics", verifyCommand},
 		{"pause", "[--reason TEXT] [--yes] [--json]", "have the running instance settle, save and stand still, until resume", pauseCommand},
 		{"resume", "[--reason TEXT] [--yes] [--json]", "end a pause, or have a held instance look again at once", resumeCommand},
 		{"skip", "--id ID [--reason TEXT] [--yes] [--json]", "leave out the one event that stops the stream", skipCommand},

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -34,8 +33,13 @@ func verifyCommand(ctx context.Context, p *process, args []string) (err error) {
 	out := f.String("out", "", "write all that was found to `FILE`, as JSON lines")
 	dir := f.String("temp-dir", "", "`FOLDER` for temporary files, about 150 bytes an event; unset: the system's")
 	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+	var wait waitFlag
+	f.Var(&wait, "wait", "wait for pending events, and fail if any remain after 2m, or as long as in --wait=10m")
+	if err := p.parse(f, joinWait(args)); err != nil {
 		return err
+	}
+	if wait.on && *against != "" {
+		return misuse("verify: --wait waits for rows and cannot be combined with --against")
 	}
 	if err := p.load(*envFile); err != nil {
 		return err
@@ -56,29 +60,16 @@ func verifyCommand(ctx context.Context, p *process, args []string) (err error) {
 			return misuse("verify: --table %v", err)
 		}
 	}
-	found := &examples{}
-	if *out != "" {
-		file, failed := os.OpenFile(*out, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-		if failed != nil {
-			return misuse("verify: --out: %v", failed)
-		}
-		found.file = bufio.NewWriter(file)
-		defer func() { err = errors.Join(err, file.Close()) }()
-	}
+	found := &examples{path: *out}
 	v.Example = found.add
 	bar := progress{w: p.stderr, terminal: p.colour, every: 10 * time.Second}
 	v.Progress = bar.show
 	ctx, cancel := p.brief(ctx)
 	defer cancel()
-	report, err := app.Verify(ctx, p.cfg, v, p.log)
+	report, err := p.compare(ctx, v, wait, found)
 	bar.end()
 	if err != nil {
 		return err
-	}
-	if found.file != nil {
-		if err := found.file.Flush(); err != nil {
-			return fmt.Errorf("write %s: %w", *out, err)
-		}
 	}
 	if *asJSON {
 		err = p.printJSON(map[string]any{"report": report, "examples": found.shown()})
@@ -88,7 +79,10 @@ func verifyCommand(ctx context.Context, p *process, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	return differences(report, *against != "", *allowRepeats)
+	if err = differences(report, *against != "", *allowRepeats); err == nil && wait.on && report.Unsettled() {
+		return stillPending(report, wait.limit)
+	}
+	return err
 }
 
 // differences is the error of a comparison that is not clean.
@@ -111,11 +105,18 @@ func differences(r verify.Report, against, allowRepeats bool) error {
 		found = append(found, fmt.Sprintf("%d %s", undecided, words(verify.Undecided)))
 	}
 	switch {
+	case r.PositionError != "":
+		code := fault.CodeVerifyDiffers
+		if len(found) == 0 || len(found) == 1 && undecided > 0 {
+			code = fault.CodeVerifyUndecided
+		}
+		return &fault.Error{Code: code, Exit: fault.ExitFailure, Found: strings.Join(append(found, "the connector cannot resume: "+r.PositionError), ", "),
+			Fix: "Do not delete outbox rows: they may be the only copy of their events. Run `outboxd check` for the fix."}
 	case len(found) == 0:
 		return nil
 	case len(found) == 1 && undecided > 0:
 		return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure, Found: fmt.Sprintf("no difference was found, but whether %d events without a record are lost can't be known", undecided),
-			Fix: "See the reason given with each. Run verify again when outboxd has caught up; a column created_at in the table lets it judge the rest."}
+			Fix: "See the reason given with each. With outboxd running, `outboxd verify --wait` waits until it has caught up; a column created_at in the table lets it judge the rest."}
 	}
 	return &fault.Error{Code: fault.CodeVerifyDiffers, Exit: fault.ExitFailure, Found: "differences: " + strings.Join(found, ", "),
 		Fix: "See docs/operations.md, verify_differs: what each kind may come from. --out FILE lists all of them."}
@@ -126,7 +127,23 @@ func words(k verify.Kind) string { return strings.ReplaceAll(string(k), "_", " "
 // examples keeps the first ones for the screen and writes all to a file.
 type examples struct {
 	differences, others []verify.Example
+	path                string // of the file; "" for none
 	file                *bufio.Writer
+}
+
+// collect runs one comparison, whose examples replace those of an earlier one.
+func (x *examples) collect(compare func() (verify.Report, error)) (verify.Report, error) {
+	x.differences, x.others = nil, nil
+	if x.path == "" {
+		return compare()
+	}
+	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return verify.Report{}, misuse("verify: --out: %v", err)
+	}
+	x.file = bufio.NewWriter(escaped(file))
+	report, err := compare()
+	return report, errors.Join(err, x.file.Flush(), file.Close())
 }
 
 // shown are differences first.
@@ -160,7 +177,7 @@ func verifyText(r verify.Report, shown []verify.Example, out string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "events    %d\nrecords   %d\nmatched   %d\n", r.Events, r.Records, r.Matched)
 	for _, k := range []verify.Kind{verify.Missing, verify.Altered, verify.Disordered, verify.Repeated, verify.Undecided, verify.Suspect,
-		verify.Pending, verify.Expired, verify.Parked, verify.Skipped, verify.Refused, verify.Extra} {
+		verify.Pending, verify.Expired, verify.Compacted, verify.Parked, verify.Skipped, verify.Refused, verify.Extra} {
 		if n := r.Counts[k]; n > 0 || k == verify.Missing || k == verify.Altered || k == verify.Disordered || k == verify.Repeated {
 			fmt.Fprintf(&b, "%-12s %d\n", words(k), n)
 		}
@@ -183,7 +200,7 @@ func verifyText(r verify.Report, shown []verify.Example, out string) string {
 		fmt.Fprintf(&b, "%s can't be read: what is parked there counts as missing\n", r.Unread)
 	}
 	if r.Counts[verify.Pending] > 0 && !r.CaughtUp {
-		b.WriteString("outboxd is not known to have caught up: run this again when it has, and what is lost is missing then\n")
+		b.WriteString("pending events are not in Kafka yet: before deleting rows, run outboxd verify --wait\n")
 	}
 	for _, t := range r.Open {
 		fmt.Fprintf(&b, "%s ends in an open transaction: what is behind its begin is not seen\n", t)
@@ -219,51 +236,4 @@ func when(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	return time.Time{}, fmt.Errorf("%q is no time such as 2026-11-30T12:00:00Z (UTC where it says nothing) and no duration such as 2h", text)
-}
-
-// progress shows how far a long reading is: one line that is written over on a
-// terminal, else a line now and then.
-type progress struct {
-	w        io.Writer
-	terminal bool
-	every    time.Duration // without a terminal
-	at       time.Time
-	drawn    bool
-}
-
-func (b *progress) show(what string, done, of int64) {
-	every := b.every
-	if b.terminal {
-		every = 100 * time.Millisecond
-	}
-	now := time.Now()
-	if b.at.IsZero() {
-		b.at = now
-	}
-	if now.Sub(b.at) < every {
-		return
-	}
-	b.at = now
-	if !b.terminal {
-		if of > 0 {
-			_, _ = fmt.Fprintf(b.w, "%s: %d of %d\n", what, done, of)
-		} else {
-			_, _ = fmt.Fprintf(b.w, "%s: %d\n", what, done)
-		}
-		return
-	}
-	b.drawn = true
-	if of <= 0 {
-		_, _ = fmt.Fprintf(b.w, "\r\x1b[K%-22s %d", what, done)
-		return
-	}
-	const width = 30
-	full := int(min(done, of) * width / of)
-	_, _ = fmt.Fprintf(b.w, "\r\x1b[K%-22s [%s%s] %d%%  %d of %d", what, strings.Repeat("#", full), strings.Repeat(".", width-full), min(done, of)*100/of, done, of)
-}
-
-func (b *progress) end() {
-	if b.drawn {
-		_, _ = fmt.Fprint(b.w, "\r\x1b[K")
-	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
@@ -32,6 +31,9 @@ type Verification struct {
 	Against      string    // prefix of the topics of another relay, which are compared with our own instead
 	DeadLetter   string    // topic of parked events; "": none
 	Dir          string    // for temporary files; "": the system's
+
+	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
+	Wait time.Duration
 
 	Example func(verify.Example) error
 	// Progress is called now and then: what is being read, how much of how much; of=0: not known.
@@ -142,9 +144,9 @@ func (v *verifying) table(ctx context.Context) (report verify.Report, err error)
 	if err != nil {
 		return report, err
 	}
-	place, caughtUp := v.place(ctx, lister) // before the topics' ends are asked for
-	cmp.CaughtUp(caughtUp)
-	for _, s := range place.Skipped {
+	saved, progress := v.connectorProgress(ctx, db, lister) // before the topics' ends are asked for
+	cmp.SetProgress(progress)
+	for _, s := range saved.Skipped {
 		ids := [][]byte{[]byte(s.ID)}
 		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // or it is text that looks like it
 			if id, err := hex.DecodeString(text); err == nil {
@@ -226,6 +228,9 @@ func (v *verifying) row(router *transform.Router, listed *source.Listed, cmp *ve
 		return err
 	}
 	m := &made[0]
+	if !kafka.ValidTopicName(m.Topic) {
+		return cmp.Refused(listed.Table.String(), m.ID, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
+	}
 	f := v.formOf(listed.Table)
 	if f.bad != nil {
 		return f.bad
@@ -276,37 +281,6 @@ func spread(m *sink.Message) int64 {
 	return int64(kafka.Murmur2(m.Key) & 0x7fffffff)
 }
 
-// place gives the checkpoint, and whether all rows that were listed are delivered by what it says.
-// Another relay has none, and then it isn't known.
-func (v *verifying) place(ctx context.Context, lister source.Lister) (place checkpoint.Checkpoint, caughtUp bool) {
-	mark, err := lister.Mark(ctx)
-	if err != nil {
-		v.log.Debug("the end of the log is not known", zap.Error(err))
-	}
-	s := newStore(v.cfg, v.log)
-	defer func() { _ = s.Close() }()
-	for began := time.Now(); ; {
-		now, lerr := loadEnded(ctx, s)
-		if lerr != nil || now.Position == "" {
-			return place, false
-		}
-		place = now
-		if err != nil {
-			return place, false
-		}
-		if passed, err := lister.Passed(place.Position, mark); err != nil || passed {
-			return place, passed
-		}
-		if time.Since(began) > settle || ctx.Err() != nil {
-			return place, false
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
-	}
-}
-
 // records adds what the topics hold.
 func (v *verifying) records(ctx context.Context, topics []string, since time.Time, cmp *verify.Comparison) error {
 	extents, missing, err := v.conn.Extents(ctx, topics, since)
@@ -314,7 +288,7 @@ func (v *verifying) records(ctx context.Context, topics []string, since time.Tim
 		return err
 	}
 	reach := extentsOf(extents)
-	v.keeping(ctx, reach)
+	v.addCleanup(ctx, reach)
 	cmp.Extents(reach, missing)
 	var of int64
 	for _, e := range extents {
@@ -327,29 +301,32 @@ func (v *verifying) records(ctx context.Context, topics []string, since time.Tim
 	})
 }
 
-// keeping finds out from which timestamp on topics that lost records still have them all, as far as we may read their settings.
-func (v *verifying) keeping(ctx context.Context, extents []verify.Extent) {
-	asked := map[string]time.Time{}
+// addCleanup adds each topic's retention and cleanup policy, as far as its settings may be read.
+func (v *verifying) addCleanup(ctx context.Context, extents []verify.Extent) {
+	topics := map[string]kafka.Topic{}
 	for i := range extents {
 		e := &extents[i]
-		if e.Start == 0 {
-			continue
-		}
-		kept, known := asked[e.Topic]
+		t, known := topics[e.Topic]
 		if !known {
-			if t, err := kafka.Inspect(ctx, kafkaConfig(v.cfg), e.Topic); err == nil && t.Retention > 0 && !t.Bounded {
-				kept = time.Now().Add(-t.Retention)
-			}
-			asked[e.Topic] = kept
+			t, _ = kafka.Inspect(ctx, kafkaConfig(v.cfg), e.Topic) // an error leaves the settings unknown
+			topics[e.Topic] = t
 		}
-		e.Kept = kept
+		if t.Retention > 0 && !t.Bounded {
+			e.Kept = time.Now().Add(-t.Retention)
+		}
+		switch {
+		case t.Compacted:
+			e.Cleanup = verify.Compacting
+		case t.MaxBytes == 0:
+			e.Cleanup = verify.CleanupUnknown
+		}
 	}
 }
 
 func extentsOf(extents []kafkaconn.Extent) []verify.Extent {
 	out := make([]verify.Extent, len(extents))
 	for i, e := range extents {
-		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, Open: e.End > e.Stable}
+		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Open: e.End > e.Stable}
 		if e.Later() {
 			out[i].Start = 0 // what is older than what was read is there
 		}

@@ -65,7 +65,7 @@ func TestVerifyKnowsRecordsOfEachFormat(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			cmp.CaughtUp(true)
+			cmp.SetProgress(verify.Progress{CaughtUp: true})
 			report, err := cmp.Judge()
 			if err != nil {
 				t.Fatal(err)

@@ -52,7 +52,14 @@ const (
 	readTimeout = 30 * time.Second
 	readBytes   = 4 << 20 // of one answer
 	emptyPause  = 100 * time.Millisecond
+
+	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
+	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
 )
+
+// errThrottled is a fetch that a broker answered without records because of a quota.
+// sarama delays the next request for as long as the broker asked.
+var errThrottled = errors.New("throttled by the client's quota (consumer_byte_rate)")
 
 // Extents gives the partitions of the topics, and the topics that do not exist. Records
 // before since are not to be read; the zero time: all are. It needs the right to read
@@ -193,11 +200,16 @@ type partitionReader struct {
 func (r *partitionReader) run(ctx context.Context) error {
 	bytes := int32(readBytes)
 	var empty time.Time // since when the answers have held nothing; zero: the last one held something
+	served := time.Now()
 	for at := r.extent.from; at < r.extent.Stable; {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		block, err := r.fetch(at, bytes)
+		if errors.Is(err, errThrottled) && time.Since(served) < throttleTimeout {
+			bytes = min(bytes, throttledBytes)
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -205,6 +217,7 @@ func (r *partitionReader) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		served = time.Now()
 		switch {
 		case next > at:
 			at, bytes, empty = next, readBytes, time.Time{}
@@ -238,7 +251,7 @@ func (f fetcher) fetch(at int64, bytes int32) (*sarama.FetchResponseBlock, error
 	const tries = 5
 	for n := 1; ; n++ {
 		block, err := f.fetchOnce(at, bytes)
-		if err == nil || n == tries || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
+		if err == nil || n == tries || errors.Is(err, errThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
 			return block, err
 		}
 		if rerr := f.client.RefreshMetadata(f.topic); rerr != nil { // it waits between its own tries
@@ -262,6 +275,9 @@ func (f fetcher) fetchOnce(at int64, bytes int32) (*sarama.FetchResponseBlock, e
 		return nil, sarama.KError(answer.ErrorCode)
 	}
 	block := answer.GetBlock(f.topic, f.partition)
+	if block == nil && answer.ThrottleTime > 0 {
+		return nil, errThrottled
+	}
 	if block == nil {
 		return nil, sarama.ErrIncompleteResponse
 	}

@@ -47,7 +47,9 @@ type Record struct {
 type Extent struct {
 	Topic     string
 	Partition int32
-	Start     int64     // above 0 older records were deleted
+	Start     int64 // above 0 older records were deleted
+	End       int64 // offset after the last record read
+	Cleanup   Cleanup
 	Open      bool      // behind what was read a transaction is open
 	Kept      time.Time // its settings delete no record with this timestamp or a later one; zero: not known
 }
@@ -64,6 +66,7 @@ const (
 	Altered    Kind = "altered"      // key or value is another one
 	Suspect    Kind = "suspect"      // out of order as far as can be told, but transactions that ran side by side explain it
 	Expired    Kind = "expired"      // not in the topic any more: it begins later
+	Compacted  Kind = "compacted"    // superseded by a later event of its key on a compacted topic
 	Pending    Kind = "pending"      // not delivered yet
 	Parked     Kind = "parked"       // in the dead-letter topic
 	Skipped    Kind = "skipped"      // left out by decision
@@ -93,4 +96,6 @@ type Report struct {
 	Open     []string         `json:"openTransactions,omitempty"` // partitions that end in one
 	NoTopic  []string         `json:"missingTopics,omitempty"`
 	Unread   string           `json:"unreadDeadLetters,omitempty"` // their topic, if we may not read it: what is parked is not known
+
+	PositionError string `json:"positionError,omitempty"` // why the connector cannot resume from its checkpoint
 }

@@ -9,11 +9,11 @@ import (
 
 // wanted and found are the two sides of one event.
 type wanted struct {
-	digest, key []byte
-	spread      int64
-	at, stamp   int64
-	exact       bool
-	tx, place   string
+	digest, key      []byte
+	spread           int64
+	at, stamp        int64
+	exact, tombstone bool
+	tx, place        string
 }
 
 type found struct {
@@ -32,13 +32,6 @@ type group struct {
 	aside  Kind // Parked or Skipped: why there need not be a record
 }
 
-// absentee is an event without a record.
-type absentee struct {
-	topic int64
-	id    []byte
-	wanted
-}
-
 // Judge compares what was added. Nothing is added any more.
 func (c *Comparison) Judge() (Report, error) {
 	absent := newSpill(c.dir, "absent")
@@ -49,7 +42,7 @@ func (c *Comparison) Judge() (Report, error) {
 		}
 	}
 	for n := range parts {
-		if err := absent.each(n, c.absence); err != nil {
+		if err := c.absences(absent, n); err != nil {
 			return c.report, err
 		}
 	}
@@ -97,20 +90,17 @@ func (c *Comparison) join(n int, absent *spill) error {
 }
 
 func readWanted(r *entry) wanted {
-	return wanted{digest: r.readBytes(), key: r.readBytes(), spread: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tx: string(r.readBytes()), place: string(r.readBytes())}
+	return wanted{digest: r.readBytes(), key: r.readBytes(), spread: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1, tx: string(r.readBytes()), place: string(r.readBytes())}
 }
 
 func (w *wanted) write(e *entry) {
-	exact := int64(0)
-	if w.exact {
-		exact = 1
-	}
 	e.bytes(w.digest)
 	e.bytes(w.key)
 	e.int(w.spread)
 	e.int(w.at)
 	e.int(w.stamp)
-	e.int(exact)
+	e.bool(w.exact)
+	e.bool(w.tombstone)
 	e.string(w.tx)
 	e.string(w.place)
 }
@@ -125,6 +115,11 @@ func (c *Comparison) judge(g *group, absent *spill) error {
 	topic := c.names[g.topic]
 	example := func(kind Kind, f *found, detail string) error {
 		return c.tell(Example{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
+	}
+	for i := range g.found {
+		if err := c.addSuccessor(absent, g, &g.found[i]); err != nil {
+			return err
+		}
 	}
 	if len(g.wanted) == 0 {
 		return c.spare(g, absent)
@@ -173,7 +168,7 @@ func (c *Comparison) judge(g *group, absent *spill) error {
 		e.int(g.topic)
 		e.bytes(g.id)
 		w.write(&e)
-		if err := absent.add(g.id, e.b); err != nil {
+		if err := absent.add(w.key, e.b); err != nil {
 			return err
 		}
 	}
@@ -194,8 +189,11 @@ func (c *Comparison) reached(g *group) {
 			c.oldest = at
 		}
 	}
-	if n, ok := number(g.id); ok && time.UnixMicro(g.found[0].at).Before(c.last.Add(-overlap)) {
-		c.due = max(c.due, n)
+	if n, ok := number(g.id); ok {
+		c.highest = max(c.highest, n)
+		if time.UnixMicro(g.found[0].at).Before(c.last.Add(-overlap)) {
+			c.due = max(c.due, n)
+		}
 	}
 }
 
@@ -211,19 +209,11 @@ func (c *Comparison) arrange(g *group, f *found, first bool) error {
 		return nil
 	}
 	e.int(f.offset)
-	isFirst := int64(0)
-	if first {
-		isFirst = 1
-	}
-	e.int(isFirst)
+	e.bool(first)
 	e.bytes(g.id)
 	e.string(orElse(w.place, f.place))
 	e.int(w.at)
-	exact := int64(0)
-	if w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond) { // a row that was updated later shows that commit
-		exact = 1
-	}
-	e.int(exact)
+	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // a row that was updated later shows that commit
 	e.string(w.tx)
 	return c.orders.add(key, e.b)
 }
@@ -293,131 +283,4 @@ func (c *Comparison) beside(kind Kind, side int, topic, partition, offset, at in
 		return Pending
 	}
 	return kind
-}
-
-// absence says why an event has no record.
-func (c *Comparison) absence(b []byte) error {
-	r := entry{b}
-	kind := r.readInt()
-	a := absentee{topic: r.readInt(), id: r.readBytes()}
-	topic := c.names[a.topic]
-	e := Example{Kind: Missing, Topic: topic, ID: printable(a.id), Partition: -1, Offset: -1}
-	if kind == isRecord {
-		partition, offset, at := r.readInt(), r.readInt(), r.readInt()
-		e.Kind, e.Partition, e.Offset = Extra, int32(partition), offset
-		if c.opts.Against {
-			e.Kind = c.beside(Extra, ofRecords, a.topic, partition, offset, at)
-		}
-		return c.tell(e)
-	}
-	a.wanted = readWanted(&r)
-	switch {
-	case c.opts.Against:
-		p, _ := parsePlace(a.place)
-		e.Kind = c.beside(Missing, ofEvents, a.topic, a.spread, int64(p.n[1]), a.at)
-	default:
-		e.Kind, e.Detail = c.explain(&a)
-	}
-	return c.tell(e)
-}
-
-// explain says why an event has no record. What would be no loss and can't be known leaves it undecided.
-func (c *Comparison) explain(a *absentee) (Kind, string) {
-	gone, how := c.gone(a)
-	pending := c.pending(a)
-	switch {
-	case gone == yes:
-		return Expired, ""
-	case pending == yes:
-		return Pending, ""
-	case pending == unknown:
-		return Undecided, "not delivered yet, or lost: the saved place is not behind all rows, and nothing tells when this one was made"
-	case gone == unknown:
-		return Undecided, how
-	case slices.Contains(c.report.NoTopic, c.names[a.topic]):
-		return Missing, "the topic does not exist"
-	}
-	return Missing, how
-}
-
-// answer is yes, no, or that it can't be known.
-type answer int
-
-const (
-	no answer = iota
-	unknown
-	yes
-)
-
-func is(b bool) answer {
-	if b {
-		return yes
-	}
-	return no
-}
-
-// gone tells whether the event's record was deleted with the oldest ones of its partition, and what
-// there is to say about it.
-func (c *Comparison) gone(a *absentee) (found answer, how string) {
-	all := c.extents[c.names[a.topic]]
-	for i := range all {
-		e := &all[i]
-		if e.Start == 0 || a.spread >= 0 && int64(e.Partition) != a.spread%int64(len(all)) {
-			continue
-		}
-		switch now, why := a.before(e, all); {
-		case now == yes:
-			return yes, ""
-		case now >= found && why != "":
-			found, how = now, why
-		}
-	}
-	return found, how
-}
-
-// before tells whether the event belongs before what is left of a partition that lost its oldest records.
-func (a *absentee) before(e *extent, all []extent) (found answer, how string) {
-	left := e.rest
-	if !e.any { // the other partitions tell how far back the topic goes
-		for i := range all {
-			left.add(all[i].rest)
-		}
-	}
-	older, stamp := unknown, time.UnixMicro(a.stamp)
-	if n, isNumber := number(a.id); a.stamp != 0 && left.any {
-		older = is(stamp.Before(left.oldest.Add(time.Millisecond))) // a record's is cut to that, and all of a transaction have one
-	} else if a.stamp == 0 && isNumber && left.num {
-		older = is(n < left.smallest)
-	}
-	switch {
-	case older == no && e.any:
-		return no, ""
-	case a.stamp != 0 && !e.Kept.IsZero() && !stamp.Before(e.Kept):
-		return no, "its partition begins later, but the topic keeps records for longer than that: unless somebody deleted them by hand, it never was there"
-	case older == yes, a.stamp != 0 && !e.Kept.IsZero():
-		return yes, ""
-	case a.stamp == 0:
-		return unknown, "deleted from the topic for its age, or lost: its partition begins later, and nothing tells when this row was made"
-	}
-	return unknown, "deleted from the topic for its age, or lost: nothing is left in its partition, and for how long the topic keeps records is not known"
-}
-
-// pending tells whether the event may be on its way: nothing that is clearly younger was delivered.
-func (c *Comparison) pending(a *absentee) answer {
-	all := c.extents[c.names[a.topic]]
-	for _, e := range all {
-		if e.Open && (a.spread < 0 || int64(e.Partition) == a.spread%int64(len(all))) {
-			return yes
-		}
-	}
-	n, isNumber := number(a.id)
-	switch {
-	case c.report.CaughtUp:
-		return no
-	case a.at != 0:
-		return is(time.UnixMicro(a.at).After(c.newest.Add(-overlap)))
-	case isNumber:
-		return is(n > c.due)
-	}
-	return unknown
 }

@@ -125,6 +125,14 @@ func (e *entry) string(v string) {
 	e.b = append(binary.AppendUvarint(e.b, uint64(len(v))), v...)
 }
 
+func (e *entry) bool(v bool) {
+	if v {
+		e.int(1)
+	} else {
+		e.int(0)
+	}
+}
+
 func (e *entry) readInt() int64 {
 	v, n := binary.Varint(e.b)
 	e.b = e.b[max(n, 0):]

@@ -33,11 +33,14 @@ type Comparison struct {
 	names  []string
 	report Report
 
+	progress Progress
+
 	extents map[string][]extent // by topic
 	newest  time.Time           // of the events that have a record
 	oldest  time.Time           // the same
 	last    time.Time           // of all records
 	due     int64               // highest id, of those that are numbers, that was published clearly before last
+	highest int64               // highest numeric id that was published
 	scratch entry
 	spans   map[spanOf]span // with Against
 }
@@ -45,6 +48,7 @@ type Comparison struct {
 type extent struct {
 	Extent
 	rest
+	records int64 // read
 }
 
 // rest is what is left of a partition's records, or of a topic's.
@@ -69,7 +73,7 @@ func New(opts Options) (*Comparison, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a temporary folder: %w", err)
 	}
-	c := &Comparison{opts: opts, dir: dir, topics: map[string]int64{}, extents: map[string][]extent{}, due: minInt, spans: map[spanOf]span{}}
+	c := &Comparison{opts: opts, dir: dir, topics: map[string]int64{}, extents: map[string][]extent{}, due: minInt, highest: minInt, spans: map[spanOf]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
 	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
 	return c, nil
@@ -90,29 +94,18 @@ const (
 	isRecord
 	isParked
 	isSkipped
+	isSuccessor // only in the files of absent events
 )
 
 // Expect adds an event.
 func (c *Comparison) Expect(e *Event) error {
 	c.report.Events++
 	w := c.begin(isEvent, e.Topic, e.ID)
-	w.bytes(digest(e.Key, e.Value))
-	w.bytes(keyHash(e.Key))
-	w.int(e.Spread)
-	w.int(micros(e.At))
-	w.int(micros(e.Stamp))
-	exact := int64(0)
-	if e.Exact {
-		exact = 1
-	}
-	w.int(exact)
-	w.string(e.Tx)
-	w.string(e.Place)
+	event := wanted{digest: digest(e.Key, e.Value), key: keyHash(e.Key), spread: e.Spread, at: micros(e.At), stamp: micros(e.Stamp),
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, place: e.Place}
+	event.write(w)
 	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
 }
-
-// CaughtUp tells that all events were delivered or given up, so that none is pending.
-func (c *Comparison) CaughtUp(yes bool) { c.report.CaughtUp = yes }
 
 // Published adds a record of the relay that is compared with another, as an event. Its
 // order is that of the offsets.
@@ -182,6 +175,7 @@ func (c *Comparison) touch(r *Record) {
 	n, isNumber := number(r.ID)
 	for i := range c.extents[r.Topic] {
 		if e := &c.extents[r.Topic][i]; e.Partition == r.Partition {
+			e.records++
 			e.add(rest{any: true, oldest: r.At, num: isNumber, smallest: n})
 		}
 	}

@@ -109,7 +109,7 @@ func TestComparison(t *testing.T) {
 			}
 			tc.extent.Topic = "t"
 			c.Extents([]Extent{tc.extent}, nil)
-			c.CaughtUp(!tc.behind)
+			c.SetProgress(Progress{CaughtUp: !tc.behind})
 			for _, r := range tc.records {
 				must(t, c.Find(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Place: r.place, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
 			}
@@ -188,7 +188,7 @@ func TestMany(t *testing.T) { // not parallel: the heap is its own
 		}
 		must(t, c.Find(&r))
 	}
-	c.CaughtUp(true)
+	c.SetProgress(Progress{CaughtUp: true})
 	report, err := c.Judge()
 	must(t, err)
 	each := int64(n / every)

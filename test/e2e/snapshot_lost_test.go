@@ -39,15 +39,7 @@ func TestSnapshotPlaceLost(t *testing.T) {
 		p := s.amidSnapshot(4000, "OUTBOXD_START=snapshot")
 		p.Kill()
 		s.commit(20)
-		if m, ok := s.db.(*harness.MySQL); ok {
-			m.PurgeLogs(t)
-		} else {
-			harness.Eventually(t, "the slot is dropped", func() bool {
-				s.db.EndReaders(t)
-				_, err := s.db.SQL().ExecContext(t.Context(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
-				return err == nil
-			})
-		}
+		s.losePosition()
 		for _, start := range []string{"resume", "snapshot"} {
 			p := s.start("OUTBOXD_START=" + start)
 			refused(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "comes again")

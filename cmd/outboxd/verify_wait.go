@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/verify"
+)
+
+// defaultWait covers the minute that an idle connector may take to move its checkpoint.
+const defaultWait = 2 * time.Minute
+
+// waitFlag is --wait with an optional duration.
+type waitFlag struct {
+	on    bool
+	limit time.Duration
+}
+
+func (w *waitFlag) IsBoolFlag() bool { return true }
+func (w *waitFlag) String() string   { return "" }
+
+func (w *waitFlag) Set(text string) (err error) {
+	w.on, w.limit = text != "false", defaultWait
+	if text == "true" || text == "false" {
+		return nil
+	}
+	if w.limit, err = time.ParseDuration(text); err != nil || w.limit < 0 {
+		return errors.New("want a duration such as 5m")
+	}
+	return nil
+}
+
+// joinWait rewrites "--wait 5m" as "--wait=5m", the only form in which package flag takes an optional value.
+func joinWait(args []string) []string {
+	for i := 1; i < len(args); i++ {
+		if _, err := time.ParseDuration(args[i]); err == nil && (args[i-1] == "--wait" || args[i-1] == "-wait") {
+			return slices.Concat(args[:i-1], []string{"--wait=" + args[i]}, args[i+1:])
+		}
+	}
+	return args
+}
+
+// compare runs the comparison, and with --wait repeats it while events are pending. Each round gives
+// the connector twice as long to pass the rows, so that a constant lag under load is waited out too.
+func (p *process) compare(ctx context.Context, v app.Verification, wait waitFlag, found *examples) (verify.Report, error) {
+	deadline := time.Now().Add(wait.limit)
+	for next := 5 * time.Second; ; next = 2 * v.Wait {
+		report, err := found.collect(func() (verify.Report, error) { return app.Verify(ctx, p.cfg, v, p.log) })
+		left := time.Until(deadline)
+		if err != nil || !wait.on || !report.Unsettled() || left <= 0 {
+			return report, err
+		}
+		p.log.Info("waiting for pending events", zap.Duration("at_most", left.Round(time.Second)))
+		v.Wait = min(next, left)
+	}
+}
+
+func stillPending(r verify.Report, limit time.Duration) error {
+	return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure,
+		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[verify.Pending]+r.Counts[verify.Refused], limit),
+		Fix:   "Keep their rows. Run `outboxd status` to see what the connector is waiting for, then `outboxd verify --wait` again."}
+}

@@ -1,0 +1,112 @@
+package verify
+
+// Compaction removes a record when its key has a later one, and eventually removes a
+// tombstone too. Records that remain, and tombstones that do not, are therefore written to the
+// same files as the absent events of their key, as possible successors.
+
+// Cleanup is what is known of a topic's cleanup.policy.
+type Cleanup int
+
+// The values of Cleanup.
+const (
+	NotCompacting Cleanup = iota
+	Compacting
+	CleanupUnknown // the topic's settings could not be read
+)
+
+// newest is the highest id and the latest time of some events of one key.
+type newest struct {
+	any, numeric bool
+	id, at       int64
+}
+
+func (n *newest) add(id []byte, at int64) {
+	if v, ok := number(id); ok && (!n.numeric || v > n.id) {
+		n.numeric, n.id = true, v
+	}
+	n.any, n.at = true, max(n.at, at)
+}
+
+// covers reports whether a is no later than the newest event.
+func (n newest) covers(a *absentee) answer {
+	id, numeric := number(a.id)
+	switch {
+	case !n.any:
+		return no
+	case numeric && n.numeric:
+		return is(id <= n.id)
+	case a.at != 0 && n.at != 0:
+		return is(a.at <= n.at)
+	}
+	return unknown
+}
+
+// successors are the events of one key that could have superseded an absent one.
+type successors struct{ records, absentTombstones newest }
+
+type topicKey struct {
+	topic int64
+	key   string
+}
+
+// addSuccessor notes a record in the file of its key, if its topic may be compacted.
+func (c *Comparison) addSuccessor(absent *spill, g *group, f *found) error {
+	if all := c.extents[c.names[g.topic]]; len(f.key) == 0 || len(all) == 0 || all[0].Cleanup == NotCompacting {
+		return nil
+	}
+	at := f.at
+	if len(g.wanted) > 0 { // compare row times with row times where possible
+		at = g.wanted[0].at
+	}
+	e := c.begin(isSuccessor, c.names[g.topic], g.id)
+	e.bytes(f.key)
+	e.int(at)
+	return absent.add(f.key, e.b)
+}
+
+// readSuccessors collects the successors of each key in file n.
+func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
+	all := map[topicKey]successors{}
+	err := absent.each(n, func(b []byte) error {
+		r := entry{b}
+		switch kind, topic, id := r.readInt(), r.readInt(), r.readBytes(); kind {
+		case isSuccessor:
+			k := topicKey{topic, string(r.readBytes())}
+			s := all[k]
+			s.records.add(id, r.readInt())
+			all[k] = s
+		case isEvent:
+			if w := readWanted(&r); w.tombstone && len(w.key) > 0 {
+				k := topicKey{topic, string(w.key)}
+				s := all[k]
+				s.absentTombstones.add(id, w.at)
+				all[k] = s
+			}
+		}
+		return nil
+	})
+	return all, err
+}
+
+// compacted reports whether compaction explains the event's absence, and why that is unknown.
+func (c *Comparison) compacted(a *absentee, s successors) (answer, string) {
+	all := c.extents[c.names[a.topic]]
+	removed := false
+	for _, e := range all {
+		removed = removed || a.mayBeIn(e.Partition, len(all)) && e.records < e.End
+	}
+	if !removed || all[0].Cleanup == NotCompacting {
+		return no, ""
+	}
+	superseded := s.records.covers(a)
+	if !s.records.any && all[0].Cleanup == Compacting && !c.progress.Lost && c.pending(a) != yes {
+		superseded = s.absentTombstones.covers(a)
+	}
+	switch {
+	case superseded == no:
+		return no, ""
+	case all[0].Cleanup == CleanupUnknown:
+		return unknown, "compacted or lost: its key has another record, and the topic's cleanup.policy is unreadable without DescribeConfigs"
+	}
+	return superseded, "compacted or lost: without a time or a numeric id, the latest event of its key is unknown"
+}
