@@ -59,7 +59,7 @@ func (v *verifying) awaitCheckpoint(ctx context.Context, s checkpoint.Store, lis
 			p.CaughtUp, _ = lister.Passed(saved.Position, mark) // validatePosition reports an unreadable position
 		}
 		if p.CaughtUp || time.Since(began) > max(settle, v.Wait) || ctx.Err() != nil {
-			return saved, p, nil
+			return saved, p, ctx.Err()
 		}
 	}
 }
