@@ -12,8 +12,8 @@ choose_backend() {
   case $BACKEND in native | compose) ;; *) fail "OUTBOXD_TEST_BACKEND=$BACKEND: it is native or compose" ;; esac
 }
 
-# backend NAME: the brokers that few tests need, and Kafka Connect, are not in compose.yml.
-backend() { case $1 in kafka3* | kafka-secure | connect) echo native ;; *) echo "$BACKEND" ;; esac; }
+# backend NAME: the servers that few tests need, and Kafka Connect, are not in compose.yml.
+backend() { case $1 in kafka3* | kafka-secure | connect | mysql57 | mysql-group? | mariadb-galera?) echo native ;; *) echo "$BACKEND" ;; esac; }
 
 compose() {
   OUTBOXD_TEST_PORT_KAFKA=$(port kafka) OUTBOXD_TEST_PORT_POSTGRES15=$(port postgres15) \

@@ -1,7 +1,8 @@
 # Sourced by ctl: names, addresses, folders, and processes known by their pid file.
 
 # Kafka Connect stands before the broker that it needs to stop in peace.
-SERVICES=(connect kafka postgres15 postgres16 postgres17 postgres18 mysql mariadb1011 mariadb118 mysql-nogtid mysql-nobinlog kafka3 kafka39 kafka-secure)
+SERVICES=(connect kafka postgres15 postgres16 postgres17 postgres18 mysql mariadb1011 mariadb118 mysql-nogtid mysql-nobinlog kafka3 kafka39 kafka-secure
+  mysql57 mysql-group{1,2,3} mariadb-galera{1,2,3})
 CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 names all of them
 REPLICAS=(postgres15-replica postgres16-replica postgres17-replica postgres18-replica)
 STANDBYS=(postgres15-standby postgres16-standby postgres17-standby postgres18-standby mysql-standby mariadb118-standby)
@@ -39,6 +40,9 @@ port() {
   mysql) echo $((25433 + OFFSET)) ;;
   mysql-nogtid) echo $((25434 + OFFSET)) ;;
   mysql-nobinlog) echo $((25435 + OFFSET)) ;;
+  mysql57) echo $((25437 + OFFSET)) ;;
+  mysql-group?) echo $((25440 + ${1: -1} + OFFSET)) ;;
+  mariadb-galera?) echo $((25470 + ${1: -1} + OFFSET)) ;;
   mariadb1011) echo $((25410 + OFFSET)) ;;
   mariadb118) echo $((25411 + OFFSET)) ;;
   esac
