@@ -215,12 +215,6 @@ func dumpCommand(from start, serverID uint32) ([]byte, error) {
 	return append(b, file...), nil
 }
 
-// answer lets d ask what the log does not tell; heard is called as bytes come.
-func (s *Source) answer(ctx context.Context, d *decoder, heard func()) {
-	d.describe, d.table = s.describeNow, s.charsetTable
-	d.unchanged = func(t TableName, from logPlace) (logPlace, error) { return s.unchanged(ctx, d, t, from, heard) }
-}
-
 // charsetTable asks for the table of a character set while the log is read.
 func (s *Source) charsetTable(name string) (runes, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
