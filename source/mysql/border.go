@@ -44,6 +44,7 @@ func (d *decoder) borders() func(int) source.Position {
 			}
 			if e.rows == rows {
 				p := at
+				p.galera.commit = galeraCommit{} // it may be later than this transaction
 				p.follow(&e.last, e.pos)
 				p.gtids, p.last, p.heldFile, p.heldPos = "", e.last.name(), e.held.file, e.held.pos
 				if counted {

@@ -55,6 +55,8 @@ type decoder struct {
 	maria  *mysql.MariadbGTIDSet
 	tables map[uint64]*table // ours, by the log's table id
 
+	mismatch error // the witness has another commit time; returned at its end, unless it is a view change
+
 	tx      *source.Tx // the transaction under way; without an ID before a row of ours
 	began   began
 	spare   *source.Tx // for the next one: no row holds it
@@ -278,7 +280,11 @@ func (d *decoder) event(e event) error {
 		return d.insert(e)
 	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventPartialUpdateRows:
 		return d.update(e)
+	case eventViewChange: // each Group Replication member logs it with its own commit time
+		d.mismatch = nil
+		return nil
 	case eventXID:
+		d.began.xid = xidOf(e)
 		return d.end(true)
 	case eventQuery, eventQueryCompressed, eventExecuteLoadQuery:
 		return d.query(e)
@@ -296,7 +302,7 @@ func (d *decoder) event(e event) error {
 		return d.prepares(e)
 	case eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed,
 		eventHeartbeat, eventHeartbeatV2, eventPreviousGTIDs, eventMariaGTIDList, eventBinlogCheckpoint, eventAnnotateRows,
-		eventRowsQuery, eventIntvar, eventRand, eventUserVar, eventStop, eventStartEncryption, eventTransactionContext, eventViewChange,
+		eventRowsQuery, eventIntvar, eventRand, eventUserVar, eventStop, eventStartEncryption, eventTransactionContext,
 		eventBeginLoadQuery, eventIgnorable:
 		return nil
 	}

@@ -41,6 +41,8 @@ type place struct {
 	at   time.Time // its commit, where it was committed first; zero: not known. MariaDB tells seconds, MySQL microseconds
 	born uint32    // where no transaction of the file is told: when the file was begun, Unix time; 0: not known
 
+	galera galeraPosition
+
 	heldFile string // where the oldest prepared XA transaction with rows of ours begins; "" when there is none,
 	heldPos  uint64 // and where MySQL's GTIDs tell it
 
@@ -82,6 +84,7 @@ func (p place) position() source.Position {
 	if p.heldFile != "" {
 		fmt.Fprintf(&b, "&held=%s&heldpos=%d", e(p.heldFile), p.heldPos)
 	}
+	b.WriteString(p.galera.fields())
 	if p.last != "" {
 		b.WriteString("&last=" + e(p.last))
 	}
@@ -145,6 +148,9 @@ func parsePlace(pos source.Position) (place, error) {
 		if p.heldPos, err = strconv.ParseUint(q.Get("heldpos"), 10, 64); err != nil {
 			return place{}, fmt.Errorf("parse position: heldpos: %w", err)
 		}
+	}
+	if p.galera, err = parseGaleraPosition(q); err != nil {
+		return place{}, fmt.Errorf("parse position: %w", err)
 	}
 	switch q.Get("by") {
 	case "gtid":

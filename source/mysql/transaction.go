@@ -79,6 +79,7 @@ type began struct {
 	pos   uint64 // behind the first event …
 	from  uint64 // … and before it
 	at    uint64 // where it was committed first, microseconds since 1970; 0: not told
+	xid   uint64 // of its XID event; 0: it has none
 }
 
 // committed is the time of its first commit; zero when it is not told.
@@ -134,6 +135,7 @@ func (d *decoder) open(e event) {
 // follow moves the place to pos, where b ended; its GTID is counted elsewhere.
 func (p *place) follow(b *began, pos uint64) {
 	p.file, p.pos, p.from, p.at, p.last, p.born = b.file, pos, b.from, b.committed(), "", 0
+	p.galera.follow(b.maria, b.xid)
 }
 
 func (d *decoder) beginMySQL(g gtid) {
@@ -159,13 +161,18 @@ func (d *decoder) pass() error {
 	}
 	if d.await && d.passing && (d.until == 0 || d.file == d.upto && d.began.from == d.at.from) {
 		d.await = false
-		return d.at.mustBe(d.began.committed())
+		if d.mismatch = d.at.mustBe(d.began.committed()); d.until > 0 {
+			return d.mismatch // by file and offset, this must be the same server
+		}
 	}
 	return nil
 }
 
 // skipped closes a transaction that was handed on before.
 func (d *decoder) skipped() error {
+	if d.mismatch != nil {
+		return d.mismatch
+	}
 	d.drop()
 	d.tx, d.inside, d.passing, d.collect, d.lost, d.saves = nil, false, false, false, nil, d.saves[:0]
 	if d.until > 0 && d.file == d.upto && d.pos > d.until {
