@@ -15,6 +15,10 @@ import (
 func TestReshapes(t *testing.T) {
 	t.Parallel()
 	table := TableName{"shop", "outbox"}
+	reshapes := func(text, schema string, table TableName) bool {
+		c, h := parseDDL(text, schema, &server{folds: true}), tableHistory{name: table}
+		return !h.apply(&c) || h.name != table
+	}
 	for text, want := range map[string]bool{
 		"ALTER TABLE outbox ADD c INT": true, "alter table `outbox` rename column a to b": true, "ALTER TABLE shop.outbox DROP c": true,
 		"ALTER ONLINE IGNORE TABLE `shop`.`outbox` DROP c": true, "/* gh-ost */ ALTER /*!50000 TABLE */ OutBox DROP c": true,
@@ -27,6 +31,11 @@ func TestReshapes(t *testing.T) {
 		"CREATE INDEX i ON outbox (id)": false, "DROP INDEX i ON outbox": false, "CREATE VIEW v AS SELECT * FROM outbox": false,
 		"CREATE TABLE IF NOT EXISTS outbox (id INT)": false, "create table /*!32312 if not exists*/ `outbox` (`id` int)": false, // as a service does that boots
 		"DROP DATABASE shop": true, "drop schema if exists `Shop`": true, "CREATE DATABASE shop": false, "ALTER DATABASE shop CHARACTER SET utf8mb4": false,
+		"ALTER TABLE outbox ADD INDEX (a, b), ADD c INT": true, "ALTER TABLE outbox ADD `index` INT": true, "ALTER TABLE outbox ADD (c INT, d INT)": true,
+		"ALTER TABLE outbox ENGINE=InnoDB, CHANGE a b INT": true, "ALTER TABLE outbox MODIFY a DECIMAL(4,2) FIRST": true, "ALTER TABLE outbox WAIT 3 DROP c": true,
+		"ALTER TABLE outbox CONVERT TO CHARACTER SET latin1": true, "ALTER TABLE outbox ADD SYSTEM VERSIONING": true, "CREATE OR REPLACE DATABASE shop": true,
+		"ALTER TABLE x CONVERT TABLE outbox TO PARTITION p VALUES IN (1)": true, "ALTER TABLE outbox DROP c PARTITION BY HASH (id)": true,
+		"ALTER TABLE outbox DROP PARTITION p, modify": false, "CREATE TABLE x LIKE outbox": false, "ALTER TABLE x ADD outbox INT": false, "ALTER TABLE outbox": false,
 		"GRANT SELECT ON outbox TO x": false, "INSERT INTO outbox VALUES (1)": false, "DROP DATABASE other": false, "": false, "BEGIN": false,
 	} {
 		if got := reshapes(text, "shop", table); got != want {
@@ -66,7 +75,7 @@ func TestAhead(t *testing.T) {
 			l.pos = 100
 			turn := l.rotate("binlog.000008", 4)
 			l.checksum, l.pos = true, 4
-			return []wire{turn, l.artificialRotate("binlog.000008", 4), l.describe(true), l.event(eventQueryCompressed, compressedQuery("RENAME TABLE outbox TO x"))}
+			return []wire{turn, l.artificialRotate("binlog.000008", 4), l.describe(true), l.event(eventQueryCompressed, compressedQuery("DROP TABLE outbox"))}
 		}},
 		{name: "before the row, beyond 4 GiB", at: 1<<32 + 400, end: logPlace{file, 1<<32 + 700}, log: func(l *binlog) []wire {
 			l.pos = 1<<32 - 200 // the server begins at the file's start
@@ -98,7 +107,7 @@ func TestAhead(t *testing.T) {
 				}
 				_, _ = theirs.Write(append(all, d.framed(last)...))
 			}()
-			x := lookAhead(TableName{"shop", "outbox"}, logPlace{file, c.at}, c.end, testDecoder(inFile).spelled)
+			x := testDecoder(inFile).lookAhead(&tableHistory{name: TableName{"shop", "outbox"}, at: logPlace{file, c.at}}, c.end)
 			x.heard = func() {}
 			if c.at > 1<<32 {
 				x.at.pos = 4
@@ -141,11 +150,11 @@ func TestAheadOnce(t *testing.T) {
 	t.Parallel()
 	l, d := &binlog{pos: 4}, testDecoder(inFile)
 	var from []logPlace
-	d.unchanged = func(_ TableName, at logPlace) (logPlace, error) {
-		from = append(from, at)
-		return logPlace{"binlog.000001", 4000}, nil
+	d.trace = func(h tableHistory) (tableHistory, error) {
+		from, h.at = append(from, h.at), logPlace{"binlog.000001", 4000}
+		return h, nil
 	}
-	described := func() wire { return l.tableMap(77, "shop", "outbox", false, outboxCols...) }
+	described := func() wire { return l.tableMap(uint64(77+len(from)), "shop", "outbox", false, outboxCols...) }
 	mustFeed(t, d, l.anonymous(), l.query("BEGIN"), described(), l.row(1), l.xid())
 	mustFeed(t, d, l.anonymous(), l.query("GRANT SELECT ON outbox TO x"), l.anonymous(), l.query("BEGIN"), described(), l.row(2), l.xid())
 	l.pos = 5000

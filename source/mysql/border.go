@@ -10,6 +10,8 @@ type border struct {
 	last began    // the transaction
 	also *began   // a prepare that is counted with it; nil: none
 	held logPlace // as in place
+
+	renamed string // as in place
 }
 
 // gtids is the text of what was counted so far.
@@ -44,6 +46,7 @@ func (d *decoder) borders() func(int) source.Position {
 			}
 			if e.rows == rows {
 				p := at
+				p.renamed = e.renamed
 				p.galera.commit = galeraCommit{} // it may be later than this transaction
 				p.follow(&e.last, e.pos)
 				p.gtids, p.last, p.heldFile, p.heldPos = "", e.last.name(), e.held.file, e.held.pos

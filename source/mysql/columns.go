@@ -38,13 +38,18 @@ func hashes(ctx context.Context, q *session, t TableName) ([]describedColumn, er
 	}
 	columns := make([]describedColumn, r.RowNumber())
 	for i := range columns {
-		columns[i] = describedColumn{name: fmt.Sprintf("DB_ROW_HASH_%d", i+1), dataType: "bigint", columnType: "bigint unsigned", charset: "binary"}
+		columns[i] = hashColumn(i + 1)
 	}
 	return columns, nil
 }
 
+func hashColumn(n int) describedColumn {
+	return describedColumn{name: fmt.Sprintf("DB_ROW_HASH_%d", n), dataType: "bigint", columnType: "bigint unsigned", charset: "binary", hash: true}
+}
+
 // describeNow reads a table's columns, as the log has them, while that is read. A table that was made or rebuilt
-// after the rows were written can't tell their names; written is zero when the log has told them.
+// after the rows were written can't tell their names; written is zero to skip that check. It is always skipped
+// on MariaDB, whose CREATE_TIME is the change time of a file and moves with chmod or chown.
 func (s *Source) describeNow(t TableName, written time.Time) ([]describedColumn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
@@ -63,8 +68,8 @@ func (s *Source) describeNow(t TableName, written time.Time) ([]describedColumn,
 		}
 		return nil, schemaUnknown(t, "it is gone")
 	}
-	if made, _ := r.GetInt(0, 0); !written.IsZero() && made > written.Unix() {
-		return nil, schemaUnknown(t, "it was made or rebuilt at "+time.Unix(made, 0).UTC().Format(time.RFC3339)+", after rows that are still to be read")
+	if made, _ := r.GetInt(0, 0); !s.server.mariadb && !written.IsZero() && made > written.Unix() {
+		return nil, schemaUnknown(t, "it was created or rebuilt at "+time.Unix(made, 0).UTC().Format(time.RFC3339)+" by a statement that is not in the binlog")
 	}
 	columns, err := describe(ctx, q, t)
 	if err != nil || !s.server.mariadb {
@@ -75,6 +80,6 @@ func (s *Source) describeNow(t TableName, written time.Time) ([]describedColumn,
 }
 
 func schemaUnknown(t TableName, why string) error {
-	return fault.Position(fault.CodeSchemaUnknown, "set binlog_row_metadata=FULL, so that the log itself names its columns; for the rows before that: "+anew, nil,
-		"the log does not name the columns of %s (binlog_row_metadata is not FULL), and the table can't tell: %s", t, why)
+	return fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
+		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s", t, why)
 }

@@ -28,6 +28,8 @@ type table struct {
 	columns []column
 	raw     []byte // the description, without its id, to know it again
 	id      uint64 // its id in the log, where the database was asked for the columns; 0: the log names them
+
+	unreadable *fault.Error // why the columns are unknown; only an insert needs them
 }
 
 // decoder turns events into rows and places. It belongs to the stream's goroutine.
@@ -37,10 +39,17 @@ type decoder struct {
 	server      *server
 	onUpdate    source.OnUpdate
 	describe    func(TableName, time.Time) ([]describedColumn, error) // with binlog_row_metadata=MINIMAL …
-	unchanged   func(TableName, logPlace) (logPlace, error)           // … and up to where that holds
+	trace       func(tableHistory) (tableHistory, error)              // … and up to where that holds
 	table       func(charset string) (runes, error)                   // for the character sets that need one
 	charsets    map[string]*charset
 	checksummed bool
+	catalog     *catalog // nil without a server
+	connector   string   // OUTBOXD_NAME
+
+	renamed   string                  // the aliases, including the current transaction's changes
+	renames   map[TableName]TableName // if not nil, rows are ignored and each new name is recorded with its configured name
+	checkedAt time.Time               // the last checkPresence
+	checked   *place                  // the position at that time
 
 	file   string // where the log is read …
 	pos    uint64 // … and how far, beyond 4 GiB too
@@ -59,6 +68,7 @@ type decoder struct {
 
 	tx      *source.Tx // the transaction under way; without an ID before a row of ours
 	began   began
+	mapped  *table     // the last outbox table it touched, or nil
 	spare   *source.Tx // for the next one: no row holds it
 	slab    []source.Tx
 	ids     texts.Slab
@@ -99,6 +109,7 @@ type decoder struct {
 	warnedAt time.Time
 
 	textWarnedAt     time.Time
+	textWarned       []TableName // since then
 	preparedWarnedAt time.Time
 	unpacker         unpacker
 	inflater         inflater
@@ -106,9 +117,12 @@ type decoder struct {
 
 // outbox is a table we want rows of.
 type outbox struct {
-	TableName          // as the log has it
-	known     *table   // as it was described last; nil: anew
-	unchanged logPlace // the log ahead was read up to here, and nothing changes the table
+	TableName              // as the log has it
+	known     *table       // as it was described last; nil: anew
+	aliasOf   TableName    // the configured name if this is an alias; see rename.go
+	written   bool         // the alias has received rows
+	history   tableHistory // as far as the binlog was read ahead
+	presence  presence
 }
 
 type savepoint struct {
@@ -128,6 +142,8 @@ func newDecoder(s *Source, from start, log *zap.Logger) (*decoder, error) {
 	for _, t := range s.cfg.Tables {
 		d.outboxes = append(d.outboxes, outbox{TableName: s.server.logged(t)})
 	}
+	d.connector = s.cfg.Name
+	d.restoreAliases()
 	if !from.byGTID && (from.file != at.file || from.pos < at.pos) {
 		d.file, d.pos, d.until, d.upto = from.file, from.pos, at.pos, at.file
 	}
@@ -190,11 +206,18 @@ func (d *decoder) prove(e event) error {
 }
 
 // unproved makes a failure to read the first event, or the first transaction, one of the place.
+// A later failure stops the stream if a retry cannot fix it.
 func (d *decoder) unproved(err error) error {
-	if fault.As(err) != nil || d.proved && (d.began.kind != 0 || !errors.Is(err, errOutside)) {
+	if fault.As(err) != nil {
 		return err
 	}
-	return fault.Position(fault.CodeDiverged, anew, err,
+	if d.proved && (d.began.kind != 0 || !errors.Is(err, errOutside)) {
+		if d.unrecoverable(err) {
+			return d.undecodable(err)
+		}
+		return err
+	}
+	return fault.Position(fault.CodeDiverged, "if the checkpoint was set by hand, set it to the end of a transaction, which SHOW BINLOG EVENTS lists; otherwise "+fromOldest, err,
 		"the log can't be read from the checkpoint's place %s:%d on: it is inside an event or a transaction, the log is damaged, or the server was reset", d.at.file, d.at.pos)
 }
 
@@ -276,9 +299,9 @@ func (d *decoder) event(e event) error {
 	switch e.kind {
 	case eventTableMap:
 		return d.tableMap(e)
-	case eventWriteRows, eventWriteRowsV1, eventWriteRowsCompressed:
+	case eventWriteRows, eventWriteRowsV1, eventWriteRowsCompressed, eventWriteRowsCompressedV2:
 		return d.insert(e)
-	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventPartialUpdateRows:
+	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventUpdateRowsCompressedV2, eventPartialUpdateRows:
 		return d.update(e)
 	case eventViewChange: // each Group Replication member logs it with its own commit time
 		d.mismatch = nil
@@ -297,19 +320,22 @@ func (d *decoder) event(e event) error {
 	case eventFormatDescription:
 		return d.newFile(e)
 	case eventIncident:
-		return fault.Position(fault.CodePositionLost, anew, nil, "the server notes in its log at %s:%d that events were lost", d.file, d.pos)
+		return d.incident()
+	case eventPartialRowData, eventWriteRowsV0, eventUpdateRowsV0:
+		d.unsupportedRows(e)
+		return nil
 	case eventXAPrepare:
 		return d.prepares(e)
-	case eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed,
+	case eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed, eventDeleteRowsCompressedV2,
 		eventHeartbeat, eventHeartbeatV2, eventPreviousGTIDs, eventMariaGTIDList, eventBinlogCheckpoint, eventAnnotateRows,
 		eventRowsQuery, eventIntvar, eventRand, eventUserVar, eventStop, eventStartEncryption, eventTransactionContext,
-		eventBeginLoadQuery, eventIgnorable:
+		eventBeginLoadQuery, eventAppendBlock, eventDeleteFile, eventDeleteRowsV0, eventIgnorable:
 		return nil
 	}
 	if e.flags&flagIgnorable != 0 {
 		return nil
 	}
-	return fmt.Errorf("event type %d is not known", e.kind) // I5
+	return unknownEvent(e) // I5
 }
 
 // due reports whether a batch is to be taken whatever comes next. The end of a transaction that went out in pieces goes
@@ -360,11 +386,13 @@ func (d *decoder) batch() (b source.Batch, ok bool) {
 }
 
 // position is the place behind the last transaction that ended.
-func (d *decoder) position() source.Position {
+func (d *decoder) position() source.Position { return d.current().position() }
+
+func (d *decoder) current() place {
 	p := d.at
 	p.gtids = d.gtids()
 	if p.last == "" && d.last.counted() {
 		p.last = d.last.String()
 	}
-	return p.position()
+	return p
 }

@@ -35,7 +35,7 @@ func testDecoder(at place) *decoder {
 		panic(err)
 	}
 	d.describe = func(TableName, time.Time) ([]describedColumn, error) { return outboxDescribed(), nil }
-	d.unchanged = func(_ TableName, from logPlace) (logPlace, error) { return from, nil }
+	d.trace = func(h tableHistory) (tableHistory, error) { return h, nil }
 	return d
 }
 
@@ -421,7 +421,7 @@ func TestDecodeProvesThePlace(t *testing.T) {
 			if (err == nil) != c.right {
 				t.Errorf("got %v", err)
 			}
-			if f := fault.As(d.unproved(errShort)); (f == nil) != c.right || f != nil && f.Code != fault.CodeDiverged {
+			if f := fault.As(d.unproved(errShort)); f == nil || (f.Code == fault.CodeDiverged) == c.right {
 				t.Errorf("a later error is %v", f)
 			}
 		})
@@ -444,7 +444,7 @@ func TestDecodePlaceInATransaction(t *testing.T) {
 			at.pos = l.pos
 			d := testDecoder(at)
 			d.recall = func(string, logPlace) (*prepared, error) { return nil, errGone }
-			d.unchanged = func(_ TableName, from logPlace) (logPlace, error) { return from, errGone }
+			d.trace = func(h tableHistory) (tableHistory, error) { return h, errGone }
 			err := d.unproved(feed(d, append([]wire{l.artificialRotate(at.file, at.pos)}, events(l)...)...))
 			if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition {
 				t.Errorf("read with %v", err)

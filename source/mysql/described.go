@@ -15,9 +15,10 @@ import (
 type describedColumn struct {
 	name, dataType, columnType, charset string
 	notNull                             bool
-	octets                              int // longest value of a string
-	precision, scale                    int // of a DECIMAL
-	fraction                            int // digits of a time's seconds
+	octets                              int  // longest value of a string
+	precision, scale                    int  // of a DECIMAL
+	fraction                            int  // digits of a time's seconds
+	hash                                bool // MariaDB's hidden column for a long unique key
 }
 
 // mismatch says why a described table is not the one that the log has rows of.
@@ -58,6 +59,39 @@ func (m *tableMap) shapeFrom(described []describedColumn, charset func(string) (
 		return nil, nil, err
 	}
 	return m.tableOf(names, columns), columns, nil
+}
+
+// withLoggedHashes adjusts the number of MariaDB's hash columns to the table map, because it changes with the
+// indexes. Columns are added only if the binlog shows DDL that can have removed them.
+func (m *tableMap) withLoggedHashes(described []describedColumn, altered bool) []describedColumn {
+	columns := slices.DeleteFunc(slices.Clone(described), func(d describedColumn) bool { return d.hash })
+	for n := 1; m.mariadb && len(columns) < len(m.types) && (altered || len(columns) < len(described)); n++ {
+		columns = append(columns, hashColumn(n))
+	}
+	return columns
+}
+
+// checkModified requires the table map to prove that redefined columns still decode as they did.
+func (m *tableMap) checkModified(t *table, modified []string, collation func(uint64) (*charset, error)) error {
+	texts := 0
+	for i := range t.columns {
+		c, name := &t.columns[i], t.Columns[i].Name
+		if slices.Contains(modified, strings.ToLower(name)) {
+			proven := c.kind != typeEnum && c.kind != typeSet && !c.old() && (!c.numeric() || m.signedness != nil)
+			if c.textual() {
+				id, ok := m.charsets.at(texts)
+				logged, err := collation(id)
+				proven = ok && err == nil && logged == c.charset && (!m.mariadb || c.kind != typeString)
+			}
+			if !proven {
+				return mismatch(fmt.Sprintf("column %q was redefined, and its sign, character set or labels may differ", name))
+			}
+		}
+		if c.textual() || c.kind == typeVector || c.kind == typeGeometry && m.mariadb {
+			texts++
+		}
+	}
+	return nil
 }
 
 // fits reports whether a column the log shows can be the described one.

@@ -111,7 +111,7 @@ func TestDescribedAnew(t *testing.T) {
 	row(1, "k", 1)
 	name = "renamed"
 	row(1, "k", 1)
-	mustFeed(t, d, l.anonymous(), l.query("alter table `OutBox` rename column k to renamed"))
+	mustFeed(t, d, l.anonymous(), l.query("alter table `outbox` rename column k to renamed"))
 	row(1, "renamed", 2)
 	name = "unlogged"
 	row(2, "unlogged", 3)
@@ -181,7 +181,7 @@ func TestUncoverTypes(t *testing.T) {
 		t.Errorf("uuid %q, binary %q", u.Data, raw.Data)
 	}
 	d.describe = func(TableName, time.Time) ([]describedColumn, error) { return nil, nil }
-	d.forget("ALTER TABLE outbox")
+	d.outboxes[0].known = nil
 	if f := fault.As(feed(d, l.mariaGTID(0, 12, 0), l.tableMap(78, "shop", "outbox", true, columns...))); f == nil || f.Code != fault.CodeSchemaUnknown {
 		t.Errorf("a column that is gone: %v", f)
 	}

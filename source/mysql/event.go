@@ -8,10 +8,18 @@ import (
 
 // Event types (libs/mysql/binlog/event/binlog_event.h; MariaDB: sql/log_event.h).
 const (
+	eventStartV3            = 1
 	eventQuery              = 2
 	eventStop               = 3
 	eventRotate             = 4
 	eventIntvar             = 5
+	eventLoad               = 6
+	eventSlave              = 7
+	eventCreateFile         = 8
+	eventAppendBlock        = 9
+	eventExecLoad           = 10
+	eventDeleteFile         = 11
+	eventNewLoad            = 12
 	eventRand               = 13
 	eventUserVar            = 14
 	eventFormatDescription  = 15
@@ -19,6 +27,9 @@ const (
 	eventBeginLoadQuery     = 17
 	eventExecuteLoadQuery   = 18
 	eventTableMap           = 19
+	eventWriteRowsV0        = 20
+	eventUpdateRowsV0       = 21
+	eventDeleteRowsV0       = 22
 	eventWriteRowsV1        = 23
 	eventUpdateRowsV1       = 24
 	eventDeleteRowsV1       = 25
@@ -49,6 +60,11 @@ const (
 	eventWriteRowsCompressed  = 166
 	eventUpdateRowsCompressed = 167
 	eventDeleteRowsCompressed = 168
+
+	eventWriteRowsCompressedV2  = 169
+	eventUpdateRowsCompressedV2 = 170
+	eventDeleteRowsCompressedV2 = 171
+	eventPartialRowData         = 172
 )
 
 const (
@@ -109,11 +125,11 @@ func parseEvent(b []byte, checksummed bool) (event, error) {
 }
 
 func (e event) misfit(came int) error {
-	return fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.kind, came, e.size)
+	return damageError{fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.kind, came, e.size)}
 }
 
 func (e event) damaged() error {
-	return fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.kind, e.end)
+	return damageError{fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.kind, e.end)}
 }
 
 func checksum(b []byte) (right, there bool) {
@@ -136,6 +152,6 @@ func describesChecksums(body []byte) (bool, error) {
 	case 1:
 		return true, nil
 	default:
-		return false, fmt.Errorf("checksum algorithm %d is not known", algorithm)
+		return false, decodeError{fmt.Errorf("checksum algorithm %d is not known", algorithm)}
 	}
 }

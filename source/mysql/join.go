@@ -223,6 +223,7 @@ func (s *Source) catchUp(ctx context.Context, known, fresh start) (source.Stream
 			fresh.at.tables += "," + name
 		}
 	}
+	fresh.at.renamed = encodeAliases(append(at.aliases(), before.aliases()...))
 	reader := s.part(fresh.at.knows)
 	reader.handed = &handed{before.counts(), func(t *source.Table) bool { return before.knows(s.nameOf(TableName{t.Schema, t.Name})) }}
 	log, err := reader.openLog(ctx, fresh)

@@ -27,12 +27,16 @@ func (d *decoder) tableMap(e event) error {
 		if d.tx == nil {
 			return errOutside
 		}
+		if o.isAlias() && !o.written {
+			o.written = true
+			d.recordAliases()
+		}
+		if d.renames != nil {
+			return nil
+		}
 		same := o.known != nil && bytes.Equal(o.known.raw, rest.b)
 		if !same || o.known.id != 0 && o.known.id != id {
-			t, err := d.learn(o, e)
-			if f := fault.As(err); same && f != nil && f.Code == fault.CodeSchemaUnknown {
-				t, err = o.known, nil
-			}
+			t, err := d.learn(o, e, same)
 			if err != nil {
 				return err
 			}
@@ -41,58 +45,108 @@ func (d *decoder) tableMap(e event) error {
 			}
 			o.known = t
 		}
-		d.tables[id] = o.known
+		d.tables[id], d.mapped, o.presence.mapped = o.known, o.known, true
 		return nil
 	}
 	delete(d.tables, id)
 	return nil
 }
 
-func (d *decoder) learn(o *outbox, e event) (*table, error) {
-	key := o.TableName
+// learn describes the table of a table map. same means that o.known was learned from an identical one.
+func (d *decoder) learn(o *outbox, e event, same bool) (*table, error) {
 	m, err := parseTableMap(e.body)
 	if err != nil {
-		return nil, fmt.Errorf("table %s: %w", key, err)
+		return nil, fmt.Errorf("table %s: %w", o.TableName, err)
 	}
-	m.mariadb = d.server.mariadb
+	m.mariadb, m.schema, m.table = d.server.mariadb, o.configured().Schema, o.configured().Name
+	// MariaDB has no event offsets inside a transaction, so a history starts where the transaction does.
+	if from := (logPlace{d.began.file, d.began.pos}); !from.before(o.history.at) {
+		o.history = tableHistory{at: from, name: o.TableName, altered: o.history.altered}
+	}
 	t := &table{}
-	if m.names != nil {
-		t.Table, t.columns, err = m.shape(d.collation)
-		if err == nil {
-			err = d.uncover(key, t)
-		}
+	if m.names == nil {
+		t, err = d.fromCatalog(o, m, time.Unix(int64(e.seconds), 0))
+	} else if t.Table, t.columns, err = m.shape(d.collation); err == nil {
+		err = d.uncover(o, t)
+	}
+	switch {
+	case !fault.Is(err, fault.CodeSchemaUnknown):
 		return t, err
+	case same && o.known.unreadable == nil:
+		return o.known, nil
 	}
-	described, err := d.describe(key, time.Unix(int64(e.seconds), 0))
+	return d.fromTemplate(o, m, fault.As(err))
+}
+
+// fromCatalog describes a table map without column names by the table's current definition.
+func (d *decoder) fromCatalog(o *outbox, m *tableMap, written time.Time) (*table, error) {
+	described, err := d.currentColumns(o, written)
 	if err != nil {
 		return nil, err
 	}
-	t.id = m.id
-	t.Table, t.columns, err = m.shapeFrom(described, d.charset)
-	var changed mismatch
-	if errors.As(err, &changed) {
-		return nil, schemaUnknown(key, "it was changed since: "+changed.Error())
+	t, err := d.shapeWith(m, described, o.history.altered)
+	if err == nil {
+		err = m.checkModified(t, o.history.modified, d.collation)
 	}
-	if err != nil {
-		return nil, err
+	if errors.As(err, new(mismatch)) {
+		return nil, schemaUnknown(o.history.name, "it was changed since: "+err.Error())
 	}
-	from := logPlace{d.began.file, d.began.pos} // where an event begins, which MariaDB does not tell inside a transaction
-	if from.before(o.unchanged) {
-		from = o.unchanged
-	}
-	o.unchanged, err = d.unchanged(key, from)
 	return t, err
+}
+
+func (d *decoder) shapeWith(m *tableMap, described []describedColumn, altered bool) (t *table, err error) {
+	t = &table{id: m.id}
+	t.Table, t.columns, err = m.shapeFrom(m.withLoggedHashes(described, altered), d.charset)
+	return t, err
+}
+
+// currentColumns reads the table's columns under the name it has now, and verifies that no logged statement has changed them.
+func (d *decoder) currentColumns(o *outbox, written time.Time) ([]describedColumn, error) {
+	for {
+		before := o.history
+		if before.altered {
+			written = time.Time{}
+		}
+		described, failed := d.describeAs(o, before.name, written)
+		if failed != nil && !fault.Is(failed, fault.CodeSchemaUnknown) {
+			return nil, failed
+		}
+		after, err := d.trace(before)
+		if err != nil {
+			return nil, err
+		}
+		o.history = after
+		if after.renames == before.renames && (failed == nil || after.altered == before.altered) {
+			return described, failed
+		}
+	}
+}
+
+// describeAs reads the columns of o under one of its names. Table privileges do not follow a rename.
+func (d *decoder) describeAs(o *outbox, name TableName, written time.Time) ([]describedColumn, error) {
+	described, err := d.describe(name, written)
+	if name != o.configured() && fault.Is(err, fault.CodeGrantMissing) {
+		return nil, schemaUnknown(name, "it is the renamed outbox table, and the user has no SELECT privilege on it")
+	}
+	return described, err
 }
 
 // uncover asks for what the log does not tell beside the names: the types that MariaDB logs as BINARY or without their length, and without
 // which nothing can be read, and the forms of numbers, which a table that is gone or changed has taken with it.
-func (d *decoder) uncover(key TableName, t *table) error {
+func (d *decoder) uncover(o *outbox, t *table) error {
+	key := o.TableName
 	veiled := func(c column) bool { return c.old() || d.server.mariadb && c.hidden() }
 	types := slices.ContainsFunc(t.columns, veiled)
 	if !types && !slices.ContainsFunc(t.columns, func(c column) bool { return c.formed() }) {
 		return nil
 	}
-	described, err := d.describe(key, time.Time{})
+	described, err := d.describeAs(o, key, time.Time{})
+	if fault.Is(err, fault.CodeSchemaUnknown) && o.isAlias() {
+		described, err = d.describe(o.aliasOf, time.Time{})
+	}
+	if fault.Is(err, fault.CodeSchemaUnknown) && types {
+		described, err = d.currentColumns(o, time.Time{})
+	}
 	if f := fault.As(err); f != nil && f.Code == fault.CodeSchemaUnknown && !types {
 		return nil
 	}

@@ -15,11 +15,12 @@ const beginning = 4 << 10
 // needs reports whether more of an event is wanted than its beginning b. A row of another table may be larger than our memory.
 func (d *decoder) needs(b []byte) bool {
 	switch header(b).kind {
-	case eventWriteRows, eventWriteRowsV1, eventWriteRowsCompressed:
+	case eventWriteRows, eventWriteRowsV1, eventWriteRowsCompressed, eventWriteRowsCompressedV2:
 		c := cutter{b: b[headerBytes:]}
 		return d.tables[c.fixed(6)] != nil
-	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventPartialUpdateRows,
-		eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed, eventRowsQuery, eventAnnotateRows:
+	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventUpdateRowsCompressedV2, eventPartialUpdateRows,
+		eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed, eventDeleteRowsCompressedV2, eventRowsQuery, eventAnnotateRows,
+		eventBeginLoadQuery, eventAppendBlock, eventPartialRowData:
 		return false
 	}
 	return true

@@ -22,7 +22,7 @@ func (d *decoder) payload(e event) error {
 	if d.tx == nil {
 		return errOutside
 	}
-	return d.unpacker.each(e, func(inner event) error {
+	err := d.unpacker.each(e, func(inner event) error {
 		if err := d.event(inner); err != nil {
 			return err
 		}
@@ -31,7 +31,16 @@ func (d *decoder) payload(e event) error {
 		}
 		return nil
 	})
+	if err != nil && e.rest == nil && errors.As(err, new(unpackError)) { // with e.rest, it may be the connection's error
+		return decodeError{err}
+	}
+	return err
 }
+
+// unpackError is a failure to extract an event from a payload.
+type unpackError struct{ error }
+
+func (e unpackError) Unwrap() error { return e.error }
 
 // each gives the events of a payload as they come, so that a large transaction is never unpacked as a whole.
 // Its fields are a type, a length and a value each, up to a zero type; what follows is
@@ -71,7 +80,7 @@ func (u *unpacker) each(e event, act func(event) error) error {
 		}
 		return u.events(u.zstd, act)
 	}
-	return fmt.Errorf("decompress a transaction: compression type %d is not known", compression)
+	return decodeError{fmt.Errorf("decompress a transaction: compression type %d is not known", compression)}
 }
 
 func (u *unpacker) events(r io.Reader, act func(event) error) error {
@@ -85,7 +94,7 @@ func (u *unpacker) events(r io.Reader, act func(event) error) error {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("decompress a transaction: %w", err)
+			return unpackError{fmt.Errorf("decompress a transaction: %w", err)}
 		}
 		if inner.kind == eventPayload {
 			return errNested

@@ -47,6 +47,7 @@ type place struct {
 	heldPos  uint64 // and where MySQL's GTIDs tell it
 
 	tables   string           // whose rows are delivered up to here, see namesOf; "" in a place that does not tell
+	renamed  string           // other names of those tables; see encodeAliases
 	snapshot *snapshot.Cursor // what is to be read before the log; nil: nothing
 }
 
@@ -94,6 +95,9 @@ func (p place) position() source.Position {
 	if p.tables != "" {
 		b.WriteString("&tables=" + e(p.tables))
 	}
+	if p.renamed != "" {
+		b.WriteString("&renamed=" + e(p.renamed))
+	}
 	if p.snapshot != nil {
 		b.WriteString("&snapshot=" + e(p.snapshot.Text()))
 	}
@@ -122,6 +126,9 @@ func parsePlace(pos source.Position) (place, error) {
 		return place{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
 	}
 	p.file, p.uuid, p.gtids, p.last, p.tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
+	if p.renamed = q.Get("renamed"); p.renamed != encodeAliases(p.aliases()) {
+		return place{}, fmt.Errorf("parse position: renamed: malformed list %q", p.renamed)
+	}
 	if p.pos, err = strconv.ParseUint(q.Get("pos"), 10, 64); err != nil {
 		return place{}, fmt.Errorf("parse position: pos: %w", err)
 	}

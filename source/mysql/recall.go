@@ -196,7 +196,7 @@ func (d *decoder) recalled(id string) (*prepared, error) {
 	case errors.Is(err, errGone):
 		return nil, fault.Position(fault.CodePositionLost, "publish its outbox rows by hand, if it has any: compare the table with Kafka; then "+setTo(string(d.behind().position()))+" goes on behind it", nil,
 			"the XA transaction %s was committed at %s:%d, and its prepare was purged from the log", id, d.file, d.pos)
-	case f != nil && f.Code == fault.CodeEventRefused:
+	case f != nil && f.Code == fault.CodeEventRefused && f.Err == nil:
 		return nil, fault.Refused("raise OUTBOXD_BUFFER_BYTES; to leave the outbox rows of this one out for good: "+setTo(string(d.behind().position())), nil,
 			"the XA transaction %s, committed at %s:%d, has more outbox rows than OUTBOXD_BUFFER_BYTES", id, d.file, d.pos)
 	}

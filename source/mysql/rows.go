@@ -20,7 +20,7 @@ func (d *decoder) rowsOf(e event) (*table, cutter, error) {
 	}
 	c.skip(2)
 	switch e.kind {
-	case eventWriteRows, eventUpdateRows, eventPartialUpdateRows:
+	case eventWriteRows, eventUpdateRows, eventPartialUpdateRows, eventWriteRowsCompressedV2, eventUpdateRowsCompressedV2:
 		extra := int(c.fixed(2))
 		c.skip(extra - 2)
 	}
@@ -38,13 +38,16 @@ func (d *decoder) insert(e event) error {
 	if !d.collects() {
 		return nil
 	}
+	if t.unreadable != nil {
+		return d.stopInside(t.unreadable)
+	}
 	if d.tx.ID == "" {
 		d.text = d.began.append(d.text[:0])
 		d.tx.ID, d.spare = d.ids.Text(d.text), nil
 	}
 	n := int(c.lenenc())
 	if n != len(t.columns) {
-		return fmt.Errorf("table %s has %d columns, its rows %d", t, len(t.columns), n)
+		return decodeError{fmt.Errorf("table %s has %d columns, its rows %d", t, len(t.columns), n)}
 	}
 	present := c.bytes((n + 7) / 8)
 	if c.short {
@@ -57,11 +60,11 @@ func (d *decoder) insert(e event) error {
 		}
 	}
 	if here == 0 { // nothing tells where such a row ends, or that it is there
-		return fault.Refused("set binlog_row_image=FULL", nil, "a row of %s at %s:%d was logged without any column", t, d.file, d.pos)
+		return d.stopInside(fault.Refused("Set binlog_row_image=FULL and insert the event again.", nil, "a row of %s at %s:%d was logged without any column", t, d.file, d.pos))
 	}
-	if e.kind == eventWriteRowsCompressed {
+	if e.kind == eventWriteRowsCompressed || e.kind == eventWriteRowsCompressedV2 {
 		if c.b, err = d.inflater.decompress(c.b); err != nil {
-			return fmt.Errorf("decompress rows of %s: %w", t, err)
+			return decodeError{fmt.Errorf("decompress rows of %s: %w", t, err)}
 		}
 	}
 	const rowBytes, valueBytes = 72, 32 // beside the text
@@ -69,7 +72,7 @@ func (d *decoder) insert(e event) error {
 		before := d.bytes
 		values, err := d.row(t, present, here, &c)
 		if err != nil {
-			return fmt.Errorf("table %s: %w", t, err)
+			return decodeError{fmt.Errorf("table %s: %w", t, err)}
 		}
 		d.seen++
 		if d.promise != nil && d.promise.takenBack(d.seen-1) {
@@ -106,7 +109,7 @@ func (d *decoder) row(t *table, present []byte, here int, c *cutter) ([]source.V
 		}
 		data, n, err := d.print(&t.columns[i], c.b)
 		if errors.Is(err, errLabel) {
-			return nil, schemaUnknown(TableName{t.Schema, t.Name}, fmt.Sprintf("column %q: %s", t.Columns[i].Name, err))
+			return nil, d.stopInside(fault.As(schemaUnknown(TableName{t.Schema, t.Name}, fmt.Sprintf("column %q: %s", t.Columns[i].Name, err))))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("column %q: %w", t.Columns[i].Name, err)

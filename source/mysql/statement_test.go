@@ -195,5 +195,25 @@ func FuzzStatement(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		inserts(text, "shop") // must end, and not panic
 		changes(text, "shop")
+		parseDDL(text, "shop", &server{})
 	})
+}
+
+// Heartbeats that are logged as statements do not suppress the warning about another table.
+func TestStatementWarningIgnoresHeartbeats(t *testing.T) {
+	t.Parallel()
+	core, logs := observer.New(zap.WarnLevel)
+	l, d := &binlog{pos: 4}, testDecoder(inFile)
+	d.log = zap.New(core)
+	for _, text := range []string{
+		"INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) ON DUPLICATE KEY UPDATE value = 2",
+		"UPDATE percona.heartbeat SET ts = 1", "UPDATE percona.heartbeat SET ts = 2", "UPDATE orders SET x = 1",
+	} {
+		mustFeed(t, d, l.anonymous(), l.query("BEGIN"), l.query(text), l.query("COMMIT"))
+	}
+	var tables []string
+	for _, line := range logs.All() {
+		tables = append(tables, line.ContextMap()["table"].(string))
+	}
+	equal(t, "tables", tables, "`percona`.`heartbeat`", "`shop`.`orders`")
 }

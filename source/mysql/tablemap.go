@@ -166,7 +166,7 @@ func (m *tableMap) columns() ([]column, error) {
 			col.kind, col.meta = stringType(byte(c.fixed(1)), int(c.fixed(1)))
 		}
 		if !c.short && !col.known() {
-			return nil, fmt.Errorf("column %d is of type %d with %d as its length or precision, which is not known", i+1, col.kind, col.meta)
+			return nil, decodeError{fmt.Errorf("column %d is of type %d with %d as its length or precision, which is not known", i+1, col.kind, col.meta)}
 		}
 	}
 	return columns, c.err()
@@ -224,7 +224,7 @@ func (m *tableMap) shape(collation func(uint64) (*charset, error)) (*source.Tabl
 		return nil, nil, err
 	}
 	if len(m.names) != len(columns) {
-		return nil, nil, fmt.Errorf("table %s.%s: %d names for %d columns", m.schema, m.table, len(m.names), len(columns))
+		return nil, nil, decodeError{fmt.Errorf("table %s.%s: %d names for %d columns", m.schema, m.table, len(m.names), len(columns))}
 	}
 	var numbers, texts, labelled, enums, sets int
 	for i := range columns {
@@ -236,7 +236,7 @@ func (m *tableMap) shape(collation func(uint64) (*charset, error)) (*source.Tabl
 		case c.textual():
 			id, ok := m.charsets.at(texts)
 			if !ok {
-				return nil, nil, fmt.Errorf("table %s.%s: no character set for column %q", m.schema, m.table, m.names[i])
+				return nil, nil, decodeError{fmt.Errorf("table %s.%s: no character set for column %q", m.schema, m.table, m.names[i])}
 			}
 			if c.charset, err = collation(id); err != nil {
 				return nil, nil, err
@@ -251,7 +251,7 @@ func (m *tableMap) shape(collation func(uint64) (*charset, error)) (*source.Tabl
 			}
 			id, ok := m.enumCharsets.at(labelled)
 			if !ok || *ordinal >= len(lists) {
-				return nil, nil, fmt.Errorf("table %s.%s: no labels for column %q", m.schema, m.table, m.names[i])
+				return nil, nil, decodeError{fmt.Errorf("table %s.%s: no labels for column %q", m.schema, m.table, m.names[i])}
 			}
 			charset, err := collation(id)
 			if err != nil {
@@ -277,7 +277,7 @@ func texted(c *charset, labels [][]byte) ([]string, error) {
 	for i, l := range labels {
 		b, err := c.append(nil, l)
 		if err != nil {
-			return nil, fmt.Errorf("label %d: %w", i+1, err)
+			return nil, decodeError{fmt.Errorf("label %d: %w", i+1, err)}
 		}
 		out[i] = string(b)
 	}

@@ -33,7 +33,7 @@ func statementOf(e event, i *inflater) (s written, err error) {
 		return s, nil
 	}
 	if s.text, err = i.decompress(c.b); err != nil {
-		return s, fmt.Errorf("a statement: %w", err)
+		return s, decodeError{fmt.Errorf("a statement: %w", err)}
 	}
 	return s, nil
 }

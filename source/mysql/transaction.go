@@ -27,11 +27,12 @@ func (d *decoder) begin(e event) error {
 		return errNested
 	}
 	if (e.kind == eventMariaGTID) != d.at.mariadb {
-		return fmt.Errorf("event type %d is of another kind of server", e.kind)
+		return decodeError{fmt.Errorf("event type %d is of another kind of server", e.kind)}
 	}
 	d.open(e)
 	if err := d.identify(e); err != nil {
-		return err
+		d.tx = nil // without its GTID there is no position after it
+		return decodeError{err}
 	}
 	if err := d.pass(); err != nil || d.passing {
 		return err
@@ -128,7 +129,7 @@ func (d *decoder) open(e event) {
 	}
 	d.tx = d.spare
 	d.tx.CommitAt, d.began = time.Unix(int64(e.seconds), 0).UTC(), began{kind: e.kind, file: d.file, pos: d.pos, from: d.pos - uint64(e.size)}
-	d.inside, d.index, d.passing = false, 0, false
+	d.inside, d.index, d.passing, d.mapped = false, 0, false, nil
 	d.seen, d.held, d.ahead, d.dropped = 0, 0, false, d.dropped[:0]
 }
 
@@ -267,12 +268,15 @@ func (d *decoder) statement(text, schema string) error {
 		if !d.passing {
 			d.truncated(&l, schema)
 		}
-	case t.one("INSERT", "REPLACE", "LOAD", "CREATE") && !d.passing:
+	case t.one("INSERT", "REPLACE", "LOAD", "CREATE") && !d.passing && d.renames == nil:
 		if lost := d.insertsAsText(text, schema); lost != nil {
 			d.lost = lost
 		}
 	}
-	d.forget(text)
+	change := parseDDL(text, schema, d.server)
+	if err := d.applyDDL(&change); err != nil {
+		return err
+	}
 	if !d.inside {
 		return d.end(true) // a statement that is a transaction of its own: DDL
 	}
@@ -306,7 +310,7 @@ func (d *decoder) refuse(f fault.Error) error {
 	if p := (*source.Passable)(nil); errors.As(f.Err, &p) {
 		passable := *p
 		passable.Behind = behind
-		f.Err, way = &passable, fmt.Sprintf("`outboxd skip --id '%s'`, or %s", p.ID, way)
+		f.Err, way = &passable, fmt.Sprintf("`%s`, or %s", fault.SkipCommand(p.ID), way)
 	}
 	f.Fix += way
 	return &f
@@ -349,28 +353,25 @@ func (d *decoder) warnOfText(text, schema string) {
 	if verb == (token{}) || verb.one("CREATE", "ALTER", "DROP") { // of a temporary table
 		return
 	}
-	now := time.Now()
-	if now.Sub(d.textWarnedAt) < time.Minute {
+	table, named := changes(text, schema)
+	if named && table.Schema == "mysql" { // such as the heartbeat of RDS; system tables cannot have triggers
 		return
 	}
-	d.textWarnedAt = now
+	if now := time.Now(); now.Sub(d.textWarnedAt) >= time.Minute {
+		d.textWarnedAt, d.textWarned = now, d.textWarned[:0]
+	}
+	const tablesPerMinute = 20
+	if len(d.textWarned) == tablesPerMinute || slices.Contains(d.textWarned, table) {
+		return
+	}
+	d.textWarned = append(d.textWarned, TableName{strings.Clone(table.Schema), strings.Clone(table.Name)})
 	fields := []zap.Field{zap.String("statement", strings.ToUpper(verb.text)), zap.String("database", schema)}
-	if table, ok := changes(text, schema); ok {
+	if named {
 		fields = append(fields, zap.Stringer("table", table))
 	}
 	d.log.Warn("a change was logged as text (binlog_format=STATEMENT); outbox rows that it writes by a trigger, a function or a view are lost", append(fields,
 		zap.String("file", d.file), zap.Uint64("position", d.pos),
 		zap.String("fix", "find the session that sets binlog_format=STATEMENT or MIXED and let it use ROW, as the server does; compare the outbox with Kafka if a trigger, function or view of it leads there"))...)
-}
-
-// forget drops what was learned of a table that a statement may change. Where the log does not name
-// the columns it looks the same after they were renamed.
-func (d *decoder) forget(text string) {
-	for i := range d.outboxes {
-		if o := &d.outboxes[i]; strings.Contains(strings.ToLower(text), strings.ToLower(o.Name)) {
-			o.known = nil
-		}
-	}
 }
 
 // savepoint reads what stands behind ROLLBACK: [WORK] TO [SAVEPOINT] name.
@@ -404,7 +405,7 @@ func (d *decoder) rollbackTo(name string) error {
 		}
 	}
 	if d.seen > 0 {
-		return fmt.Errorf("a rollback to the savepoint %q, which the log does not hold", name)
+		return decodeError{fmt.Errorf("a rollback to the savepoint %q, which the log does not hold", name)}
 	}
 	return nil
 }
@@ -441,10 +442,10 @@ func (d *decoder) end(commit bool) error {
 		d.count(d.also)
 	}
 	d.at.follow(&d.began, d.pos)
-	d.last = d.began
+	d.last, d.at.renamed = d.began, d.renamed
 	d.reading()
 	if d.settled > 0 && !d.split {
-		d.ends = append(d.ends, border{d.settled, d.pos, d.last, d.also, logPlace{d.at.heldFile, d.at.heldPos}})
+		d.ends = append(d.ends, border{d.settled, d.pos, d.last, d.also, logPlace{d.at.heldFile, d.at.heldPos}, d.renamed})
 	}
 	d.tx, d.inside, d.lost, d.also, d.collect, d.saves, d.moved = nil, false, nil, nil, false, d.saves[:0], true
 	return nil

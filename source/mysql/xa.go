@@ -143,9 +143,9 @@ func (d *decoder) reading() {
 func (d *decoder) behind() place {
 	p := d.at
 	p.file, p.pos, p.from, p.last, p.at, p.born = d.file, d.pos, 0, "", time.Time{}, 0
-	p.gtids = d.gtids()
+	p.gtids, p.renamed = d.gtids(), d.renamed
 	switch {
-	case !d.began.counted():
+	case d.tx == nil, !d.began.counted():
 	case p.mariadb:
 		set, err := p.set()
 		if err == nil && set.Update(d.began.String()) == nil {

@@ -230,7 +230,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				d.exec(t, changes[name])
 				st := stream(t, d.source, d.at)
-				if named(server) || slices.Contains([]string{"truncated", "analyzed", "kept"}, name) { // these leave the table's age and columns as they were
+				if named(server) || slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
 					got, _ := rows(t, st, 1)
 					if v := got[0].Values[got[0].Table.Column("a")].Data; string(v) != "a1" {
 						t.Errorf("a is %q", v)
