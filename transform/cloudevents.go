@@ -1,7 +1,9 @@
 package transform
 
 import (
+	"bytes"
 	"encoding/base64"
+	"math"
 	"net/url"
 
 	"github.com/outboxd/outboxd/sink"
@@ -21,6 +23,16 @@ func (p *plan) ceType(row *source.Row) []byte {
 		}
 	}
 	return p.tableName
+}
+
+// isAttributeLiteral reports whether a JSON value is valid as a CloudEvents attribute: a string,
+// a boolean, null or a 32-bit integer. Any other value must be written as a string.
+func isAttributeLiteral(value []byte) bool {
+	value = bytes.TrimSpace(value)
+	if n, ok := wholeNumber(value); ok {
+		return n >= math.MinInt32 && n <= math.MaxInt32
+	}
+	return len(value) > 0 && value[0] == '"' || string(value) == "true" || string(value) == "false" || string(value) == "null"
 }
 
 // contentType tells what the payload is.

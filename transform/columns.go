@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
@@ -99,8 +100,9 @@ type plan struct {
 	eventType     int
 	payload       int
 	timestamp     int
-	version       int  // of the value's schema
-	textual       bool // the payload is text, so blank means something
+	zone          *time.Location // of timestamp values without one
+	version       int            // of the value's schema
+	textual       bool           // the payload is text, so blank means something
 	used          []int
 
 	topic    []piece
@@ -154,6 +156,7 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 		p.textual = table.Columns[p.payload].Kind != source.Bytes
 		p.ceSource = []byte(r.ceSource(p))
 		p.bindKey(&bad)
+		r.bindZone(p)
 		r.bindTopic(p, &bad)
 		r.bindHeaders(p, &bad)
 		r.bindFormat(p, r.bindPlacement(p, &bad), &bad)

@@ -18,7 +18,8 @@ const maxShownID = 64
 func (p *plan) refuse(row *source.Row, reason, detail, fix string) error {
 	where := ""
 	if id := bytesOf(&row.Values[p.id]); id != nil {
-		where = fmt.Sprintf(", event %q", id[:min(len(id), maxShownID)])
+		text := fault.EventID(id)
+		where = fmt.Sprintf(", event %q", text[:min(len(text), maxShownID)])
 	}
 	err := refusal(row, where, reason, detail, fix)
 	var refused *sink.Refusal
@@ -71,7 +72,7 @@ func (p *plan) unroutable(row *source.Row, column int) error {
 
 func (p *plan) badTimestamp(row *source.Row) error {
 	return p.refuse(row, ReasonBadTimestamp, fmt.Sprintf("column %q, the timestamp, holds %.40q, which is no point in time", p.column(p.timestamp), row.Values[p.timestamp].Data),
-		fmt.Sprintf("Correct the row, or take the commit time instead: leave %s unset.", p.rules.variable("COLUMN_TIMESTAMP")))
+		fmt.Sprintf("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.rules.variable("COLUMN_TIMESTAMP")))
 }
 
 // badValue says that a column's value has no form in the format that variable asks for.

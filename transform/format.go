@@ -241,6 +241,7 @@ func (r *Router) plain(b []byte, e *event, column int) []byte {
 	case kind == source.Bytes:
 		return appendBase64(b, v.Data)
 	case p.isRole(column):
+	case p.format == FormatCloudEventsJSON && kind != source.Boolean && !isAttributeLiteral(v.Data):
 	case kind == source.JSON, kind == source.Number && sound(v.Data):
 		return append(b, v.Data...)
 	case kind == source.Boolean:

@@ -30,11 +30,12 @@ func TestFormats(t *testing.T) {
 	t.Parallel()
 	const jsonText = `{"x": 1.50}`
 	const placed = `,"n":42,"d":{"a": 1},"raw":"Af8=","note":"say \"hé\"","flag":true`
+	const attributes = `,"n":42,"d":"{\"a\": 1}","raw":"Af8=","note":"say \"hé\"","flag":true`
 	ce := func(content string) string {
 		return `ce_specversion=1.0 ce_id=7 ce_source=/orders/shop.my%20outbox ce_type=made ce_subject=k "1" ce_time=2026-11-30T12:34:56.500000Z ce_partitionkey=k "1" content-type=` + content
 	}
 	structured := func(data string) string {
-		return `{"specversion":"1.0","source":"/orders/shop.my%20outbox","id":"7","type":"made","time":"2026-11-30T12:34:56.500000Z"` + placed + `,"subject":"k \"1\"","partitionkey":"k \"1\"",` + data + `}`
+		return `{"specversion":"1.0","source":"/orders/shop.my%20outbox","id":"7","type":"made","time":"2026-11-30T12:34:56.500000Z"` + attributes + `,"subject":"k \"1\"","partitionkey":"k \"1\"",` + data + `}`
 	}
 	envelope := func(payload string) string {
 		return `{"id":"7","aggregateType":"order","aggregateId":"k \"1\"","type":"made","occurredAt":"2026-11-30T12:34:56.500000Z","payload":` + payload + placed + `}`

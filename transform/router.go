@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/sink"
@@ -34,6 +35,8 @@ const (
 // Config says how rows become messages. The zero value is the default of every option.
 type Config struct {
 	Columns Columns
+	// TimestampZone is the zone of Columns.Timestamp values that carry none. Nil: UTC is assumed.
+	TimestampZone *time.Location
 	// Headers lists the headers. Empty, or exactly id, eventType, aggregateType,
 	// stands for these three as far as the table has them; in any other list each
 	// one must have its column. None alone is an empty list.
@@ -331,7 +334,7 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 	}
 	e := event{row: row, payload: payload, key: key, byID: byID, at: row.Tx.CommitAt}
 	if p.timestamp >= 0 && row.Values[p.timestamp].State == source.Present {
-		at, ok := parseTime(row.Values[p.timestamp].Data)
+		at, ok := parseTimeIn(row.Values[p.timestamp].Data, p.zone)
 		if !ok {
 			return p.badTimestamp(row)
 		}

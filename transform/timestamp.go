@@ -17,7 +17,10 @@ const (
 // parseTime reads a point in time as the servers print it (a time without a
 // zone is UTC), as RFC 3339, or as a whole number since 1970. It doesn't
 // allocate. ok is false for what has no place on that line: infinity, 0000-00-00, BC.
-func parseTime(text []byte) (at time.Time, ok bool) {
+func parseTime(text []byte) (at time.Time, ok bool) { return parseTimeIn(text, time.UTC) }
+
+// parseTimeIn is parseTime with another zone for text that has none.
+func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 	if n, ok := wholeNumber(text); ok {
 		return fromEpoch(n), true
 	}
@@ -35,11 +38,14 @@ func parseTime(text []byte) (at time.Time, ok bool) {
 			nanos = s.fraction()
 		}
 	}
+	if len(s.text) > 0 {
+		zone = time.UTC // the text has its own offset
+	}
 	offset := s.zone()
 	if s.bad || len(s.text) > 0 || hour > 24 || minute > 59 || second > 60 {
 		return at, false
 	}
-	at = time.Date(year, time.Month(month), day, hour, minute, second-offset, nanos, time.UTC)
+	at = time.Date(year, time.Month(month), day, hour, minute, second-offset, nanos, zone).UTC()
 	return at, true
 }
 
