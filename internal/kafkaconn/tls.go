@@ -5,9 +5,9 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
-	"os"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
@@ -31,7 +31,7 @@ func (t *TLS) client(address string) (*tls.Config, error) {
 		c.ServerName = host
 	}
 	if t.CAFile != "" {
-		pem, err := os.ReadFile(t.CAFile)
+		pem, err := boundedfile.Read(t.CAFile, boundedfile.PEM)
 		c.RootCAs = x509.NewCertPool()
 		if err == nil && !c.RootCAs.AppendCertsFromPEM(pem) {
 			err = fmt.Errorf("file %q holds no PEM certificate", t.CAFile)
@@ -41,7 +41,7 @@ func (t *TLS) client(address string) (*tls.Config, error) {
 		}
 	}
 	if t.CertFile != "" {
-		own, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
+		own, err := boundedfile.KeyPair(t.CertFile, t.KeyFile)
 		if err != nil {
 			return nil, unusable("OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE", err)
 		}
@@ -66,7 +66,7 @@ func (t *TLS) Expiry() (at time.Time, ok bool) {
 // subject is whom our own certificate is made out for; empty: there is none.
 func (t *TLS) subject() string {
 	if own := t.own(); own != nil {
-		return own.Subject.String()
+		return principalName(own.RawSubject)
 	}
 	return ""
 }
@@ -76,7 +76,7 @@ func (t *TLS) own() *x509.Certificate {
 	if t == nil || t.CertFile == "" {
 		return nil
 	}
-	own, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
+	own, err := boundedfile.KeyPair(t.CertFile, t.KeyFile)
 	if err != nil {
 		return nil
 	}

@@ -7,11 +7,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
@@ -20,7 +20,7 @@ type TokenFile string
 
 // Token implements Tokens.
 func (f TokenFile) Token(context.Context) (string, error) {
-	b, err := os.ReadFile(string(f))
+	b, err := boundedfile.Read(string(f), boundedfile.Secret)
 	token := strings.TrimSpace(string(b))
 	if err == nil && token == "" {
 		err = fmt.Errorf("file %q is empty", string(f))

@@ -1,0 +1,29 @@
+package kafkaconn
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/fault"
+)
+
+func TestOversizedFilesAreRefused(t *testing.T) {
+	large := filepath.Join(t.TempDir(), "large")
+	if err := os.WriteFile(large, bytes.Repeat([]byte("x"), int(boundedfile.PEM.Bytes())+1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	errs := map[string]error{}
+	_, errs["CA"] = (&TLS{CAFile: large}).client("127.0.0.1:1")
+	_, errs["certificate"] = (&TLS{CertFile: large, KeyFile: os.DevNull}).client("127.0.0.1:1")
+	_, errs["key"] = (&TLS{CertFile: os.DevNull, KeyFile: large}).client("127.0.0.1:1")
+	_, errs["token"] = TokenFile(large).Token(t.Context())
+	for file, err := range errs {
+		if !errors.Is(err, boundedfile.ErrTooLarge) || fault.ExitCode(err) != fault.ExitConfig {
+			t.Errorf("%s: %v", file, err)
+		}
+	}
+}
