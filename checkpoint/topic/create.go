@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -14,27 +13,14 @@ import (
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 
-// settings are those of a topic made by us. Small segments: only closed ones
-// are compacted, so they bound what a first start has to read.
-func settings() [][2]string {
-	return [][2]string{
-		{"cleanup.policy", "compact"},
-		{"segment.bytes", "1048576"},
-		{"segment.ms", "86400000"},
-		{"min.cleanable.dirty.ratio", "0.1"},
-		{"delete.retention.ms", "86400000"},
-		{"message.timestamp.type", "LogAppendTime"}, // a host whose clock is wrong may save too
-	}
-}
+func (c Config) spec() kafkaconn.TopicSpec { return kafkaconn.CheckpointTopic(c.Topic, c.Replication) }
 
 // Command is the shell command that makes the topic as Create would.
-func (c Config) Command() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "kafka-topics.sh --bootstrap-server %s --create --topic %s --partitions 1", strings.Join(c.Conn.Brokers, ","), c.Topic)
-	for _, s := range settings() {
-		fmt.Fprintf(&b, " --config %s=%s", s[0], s[1])
-	}
-	return b.String()
+func (c Config) Command() string { return c.Conn.CreateCommand(c.spec()) }
+
+// alterCommand returns the shell command that applies one preferred setting to the existing topic.
+func (c Config) alterCommand(setting string) string {
+	return c.Conn.AlterCommand(c.Topic, setting+"="+c.spec().Preferred[setting])
 }
 
 // Rights is the command that gives the rights the store needs, and no other:
@@ -55,25 +41,24 @@ func (t *session) create(tryOnly bool) (bool, error) {
 		return false, err
 	}
 	defer controller.Close() //nolint:errcheck // it was opened to ask
-	detail := &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: -1, ConfigEntries: map[string]*string{}}
-	for _, s := range settings() {
-		detail.ConfigEntries[s[0]] = &s[1]
-	}
-	request := sarama.NewCreateTopicsRequest(t.conf.Version, map[string]*sarama.TopicDetail{t.cfg.Topic: detail}, ackTimeout, tryOnly)
-	answer, err := controller.CreateTopics(request)
-	if err != nil {
+	err = t.cfg.spec().Create(func(detail *sarama.TopicDetail) error {
+		request := sarama.NewCreateTopicsRequest(t.conf.Version, map[string]*sarama.TopicDetail{t.cfg.Topic: detail}, ackTimeout, tryOnly)
+		response, err := controller.CreateTopics(request)
+		if err != nil {
+			return err
+		}
+		switch result := response.TopicErrors[t.cfg.Topic]; {
+		case result == nil:
+			return sarama.ErrIncompleteResponse
+		case result.Err != sarama.ErrNoError:
+			return result
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, sarama.ErrTopicAlreadyExists) {
 		return false, fmt.Errorf("create it: %w", err)
 	}
-	result := answer.TopicErrors[t.cfg.Topic]
-	switch {
-	case result == nil:
-		return false, fmt.Errorf("create it: %w", sarama.ErrIncompleteResponse)
-	case errors.Is(result.Err, sarama.ErrTopicAlreadyExists):
-		return false, nil
-	case result.Err != sarama.ErrNoError:
-		return false, fmt.Errorf("create it: %w", result)
-	}
-	return true, nil
+	return err == nil, nil
 }
 
 // await returns when a topic just made can be used.
@@ -137,9 +122,26 @@ func (t *session) judge() error {
 	if value == "compact" {
 		return nil
 	}
-	return t.unfit(fmt.Sprintf("its %s is %q, so Kafka deletes checkpoints after a while", policy, value), fmt.Sprintf(
-		"Name another topic in %s, or, when nothing else uses this one: kafka-configs.sh --bootstrap-server %s --alter --topic %s --add-config %s=compact",
-		variable, strings.Join(t.cfg.Conn.Brokers, ","), t.cfg.Topic, policy))
+	if t.holdsOtherRecords() {
+		return t.unfit("it holds another application's records", checkName+" Checkpoints need a topic of their own; outboxd has not changed this one.")
+	}
+	return t.unfit(fmt.Sprintf("its %s is %q, so Kafka deletes checkpoints after a while", policy, value),
+		checkName+" If the name is right and no other application uses the topic: "+t.cfg.Conn.RepairCommand(t.cfg.spec()))
+}
+
+const checkName = "Check " + variable + " for a mistyped topic name."
+
+// holdsOtherRecords reports whether the topic starts with records that outboxd did not write.
+// It reports false if the topic cannot be read.
+func (t *session) holdsOtherRecords() bool {
+	start, err := t.offset(sarama.OffsetOldest)
+	if err != nil {
+		return false
+	}
+	first, err := t.fetch(start)(start, maxFetch)
+	return err == nil && slices.ContainsFunc(first.batches, func(b *sarama.RecordBatch) bool {
+		return !b.Control && slices.ContainsFunc(b.Records, func(r *sarama.Record) bool { return !isCheckpointKey(string(r.Key)) })
+	})
 }
 
 func (t *session) unfit(why, fix string) error {
@@ -147,6 +149,7 @@ func (t *session) unfit(why, fix string) error {
 }
 
 func (t *session) setupNeeded() error {
-	return fault.Config(fault.CodeSetupNeeded, "Set OUTBOXD_AUTO_SETUP=true, or make it: "+t.cfg.Command(), nil,
+	return fault.Config(fault.CodeSetupNeeded,
+		"If this connector has run before, check "+variable+" and OUTBOXD_KAFKA_BROKERS. For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic: "+t.cfg.Command(), nil,
 		"checkpoint topic %q does not exist, and outboxd may not create it", t.cfg.Topic)
 }

@@ -35,6 +35,9 @@ func (t *session) fetch(end int64) func(from int64, bytes int32) (piece, error) 
 		request := &sarama.FetchRequest{Version: 11, MaxBytes: bytes, SessionEpoch: -1} // at once, and no fetch session
 		request.AddBlock(t.cfg.Topic, 0, from, bytes, t.epoch)
 		answer, err := t.leader.Fetch(request)
+		for err == nil && answer.ThrottleTime > 0 && answer.ErrorCode == 0 && answer.GetBlock(t.cfg.Topic, 0) == nil {
+			answer, err = t.leader.Fetch(request) // sarama first waits as long as the quota demands
+		}
 		if err != nil {
 			return piece{}, fmt.Errorf("fetch at offset %d: %w", from, err)
 		}
@@ -52,7 +55,7 @@ func (t *session) piece(answer *sarama.FetchResponse, end int64) (p piece, err e
 	}
 	block := answer.GetBlock(t.cfg.Topic, 0)
 	switch {
-	case block == nil: // a throttled answer is empty
+	case block == nil:
 		return p, sarama.ErrIncompleteResponse
 	case block.Err != sarama.ErrNoError:
 		return p, block.Err

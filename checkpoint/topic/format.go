@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -24,6 +25,12 @@ const (
 )
 
 func key(name, kind string) string { return name + "/" + kind }
+
+// isCheckpointKey reports whether k is the key of some connector's record.
+func isCheckpointKey(k string) bool {
+	_, kind, _ := strings.Cut(k, "/")
+	return kind == place || kind == birth || kind == filler || strings.HasPrefix(kind, parkedKind(""))
+}
 
 // content is a record's value: one JSON object, so that an operator can read it.
 type content struct {

@@ -201,7 +201,7 @@ func (s *Store) judge(found *scan) (c checkpoint.Checkpoint, entries int, err er
 		return c, 0, err
 	}
 	return c, 0, fault.Position(fault.CodePositionLost,
-		"Find out what removed it and which events were missed. Then `outboxd checkpoint delete` forgets the connector, and the next start is a first one: OUTBOXD_START decides.",
+		"Find out what removed the record. "+recoverCheckpoint,
 		nil, "the checkpoint of connector %q is gone from topic %q, although the connector was born at %s",
 		s.cfg.Name, s.cfg.Topic, born.SavedAt.Format(time.RFC3339))
 }
@@ -220,9 +220,13 @@ func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, entr
 	return c, v.Entries, nil
 }
 
+const recoverCheckpoint = "To resume from the oldest position that the database still has, which may publish duplicates, run " +
+	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB). " +
+	"As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."
+
 func (s *Store) unreadable(kind string, cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,
-		"Remove it with `outboxd checkpoint delete`; one that a later version saved can be read by that version.",
+		"If a newer version of outboxd saved it, run that version: nothing is lost. Otherwise the record is damaged. "+recoverCheckpoint,
 		cause, "record %q of topic %q can't be read back", key(s.cfg.Name, kind), s.cfg.Topic)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 
 const (
@@ -111,7 +112,8 @@ func (t *session) look() error {
 		return fmt.Errorf("look it up: %w", found.Err)
 	case len(found.Partitions) != 1:
 		return t.unfit(fmt.Sprintf("it has %d partitions", len(found.Partitions)),
-			"Name another topic in "+variable+", or, when nothing else uses this one, delete it and make it anew: "+t.cfg.Command())
+			checkName+" The checkpoint topic must be created with --partitions 1. If partitions were added to it, keep it: "+
+				"read the position from the last record with key "+key(t.cfg.Name, place)+", name a new topic, and pass the position to `outboxd checkpoint set --to`.")
 	}
 	partition := found.Partitions[0]
 	address, ok := addresses[partition.Leader]
@@ -147,9 +149,19 @@ func (t *session) refused(err error) error {
 	case errors.Is(err, sarama.ErrInvalidTopic):
 		return fault.Config(fault.CodeConfig, "Use 1 to 249 of a-z A-Z 0-9 . _ - in a topic name.", err,
 			"%s=kafka:%.300s: it can't be the name of a topic", variable, t.cfg.Topic)
-	case errors.Is(err, sarama.ErrPolicyViolation):
-		return fault.Config(fault.CodeServerSetting, "Change the brokers' policy, or make the topic by hand: "+t.cfg.Command(), err,
-			"checkpoint topic %q", t.cfg.Topic)
+	case errors.Is(err, sarama.ErrInvalidReplicationFactor):
+		return t.rejected(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers.")
+	case kafkaconn.SettingsRejected(err):
+		return t.rejected(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic: "+
+			t.cfg.Conn.CreateCommand(t.cfg.spec().Minimal()))
+	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
+		return t.rejected(err, "Raise the topic's size limit: "+t.cfg.alterCommand("max.message.bytes"))
+	case errors.Is(err, sarama.ErrInvalidTimestamp):
+		return t.rejected(err, "Correct this host's clock, or use the broker's: "+t.cfg.alterCommand("message.timestamp.type"))
 	}
 	return err
+}
+
+func (t *session) rejected(err error, fix string) error {
+	return fault.Config(fault.CodeServerSetting, fix, err, "checkpoint topic %q", t.cfg.Topic)
 }

@@ -35,14 +35,16 @@ import (
 
 const variable = "OUTBOXD_CHECKPOINT"
 
-// Config says where the checkpoint is. Every field but CreateTopic is required.
+// Config says where the checkpoint is. Conn, Topic and Name are required.
 type Config struct {
 	Conn  kafkaconn.Config
 	Topic string
 	Name  string // of the connector; holds no slash
-	// CreateTopic lets Save make the topic when it does not exist, with the
-	// brokers' default replication. Without it that is a fault with CodeSetupNeeded.
+	// CreateTopic lets Save make the topic when it does not exist.
+	// Without it that is a fault with CodeSetupNeeded.
 	CreateTopic bool
+	// Replication is the replication factor of a created topic. Below 1: the brokers' default.
+	Replication int16
 }
 
 // Store is a checkpoint.Store of one connector. It is not safe for concurrent

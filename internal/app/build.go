@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 
 	"go.uber.org/zap"
 
@@ -102,7 +103,7 @@ func newStore(c *config.Config, log *zap.Logger) store {
 
 func topicConfig(c *config.Config) topic.Config {
 	return topic.Config{
-		Conn: kafkaConn(c), Topic: c.Checkpoint.Topic, Name: c.Name, CreateTopic: c.AutoSetup,
+		Conn: kafkaConn(c), Topic: c.Checkpoint.Topic, Name: c.Name, CreateTopic: c.AutoSetup, Replication: int16(c.Kafka.TopicReplication),
 	}
 }
 
@@ -116,6 +117,7 @@ func openSink(c *config.Config, st store, out io.Writer, m *metrics.Metrics, log
 			cfg.Aside = (&aside{c: c, log: log}).can
 			cfg.Last = lastTransaction(c, st)
 		}
+		var warn sync.Once
 		return func(ctx context.Context) (sink.Sink, error) {
 			if parks(c) {
 				if err := makeDeadLetters(ctx, c, log); err != nil {
@@ -126,6 +128,7 @@ func openSink(c *config.Config, st store, out io.Writer, m *metrics.Metrics, log
 			if err != nil {
 				return nil, err // not s: a nil *Sink would be no nil Sink
 			}
+			warn.Do(func() { logKafkaWarnings(ctx, c, log) })
 			return s, nil
 		}, nil
 	case "stdout":
@@ -166,7 +169,7 @@ func kafkaConfig(c *config.Config) kafka.Config {
 		TransactionalID: id, TopicPrefix: topicPrefix(c), TransactionTimeout: c.Transaction.Timeout,
 		Brokers: c.Kafka.Brokers, Security: security(c), Compression: c.Kafka.Compression, Linger: c.Kafka.Linger, BatchBytes: c.Kafka.BatchBytes,
 		MaxMessageBytes: c.Kafka.MaxMessageBytes, RejectAfter: c.Kafka.RejectAfter, DeadLetterTopic: c.DeadLetterTopic, CreateTopics: c.Kafka.CreateTopics,
-		TopicPartitions: int32(c.Kafka.TopicPartitions), TopicReplication: int16(c.Kafka.TopicReplication),
+		TopicPartitions: int32(c.Kafka.TopicPartitions), TopicReplication: int16(c.Kafka.TopicReplication), CheckpointTopic: c.Checkpoint.Topic,
 	}
 }
 
@@ -208,7 +211,7 @@ func eventConfig(c *config.Config, e config.Event) transform.Config {
 		placement[i] = transform.Placement{Column: p.Column, Place: transform.Place(p.Place), Alias: p.Alias}
 	}
 	return transform.Config{
-		Columns: transform.Columns(e.Columns), Headers: headers, HeaderFormat: transform.Format(e.HeaderFormat),
+		Columns: transform.Columns(e.Columns), TimestampZone: e.TimestampZone, Headers: headers, HeaderFormat: transform.Format(e.HeaderFormat),
 		Placement: placement, IgnoreMissing: e.OnMissingColumn == "ignore",
 		Topic: e.Topic, Route: transform.Route(e.Route),
 		PayloadFormat: transform.Format(e.PayloadFormat), KeyFormat: transform.Format(e.KeyFormat), ExpandJSON: e.ExpandJSON,

@@ -34,6 +34,13 @@ func newDeadLetters(c *config.Config) pipeline.DeadLetters {
 			}
 			return t.MaxBytes
 		},
+		Validate: func(ctx context.Context) error {
+			t, _ := kafka.Inspect(ctx, kafkaConfig(c), c.DeadLetterTopic) // the write reports an unreachable topic
+			if r := deadLetterRetention(c, t); r.Status == preflight.Fail {
+				return fault.Config(fault.CodeServerSetting, r.Fix[0], nil, "cannot park an event: %s; publishing waits and nothing is skipped", r.Found)
+			}
+			return nil
+		},
 	})
 }
 
@@ -45,14 +52,6 @@ func parks(c *config.Config) bool {
 // mayPark tells whether the dead-letter topic is of use: exactly once events wait there until their topic is made.
 func mayPark(c *config.Config) bool {
 	return parks(c) || c.Delivery == config.ExactlyOnce
-}
-
-// deadLetterConfig is how the dead-letter topic is made: one partition, whose order is
-// that of the log, and nothing is deleted before somebody has looked.
-func deadLetterConfig(c *config.Config) kafka.Config {
-	k := kafkaConfig(c)
-	k.TopicPartitions, k.TopicSettings = 1, map[string]string{"retention.ms": "-1", "cleanup.policy": "delete"}
-	return k
 }
 
 // deadLetterRights is the command that gives what parking takes.
@@ -70,7 +69,7 @@ func makeDeadLetters(ctx context.Context, c *config.Config, log *zap.Logger) err
 	if !c.AutoSetup {
 		return nil
 	}
-	made, _, err := kafka.CreateTopics(ctx, deadLetterConfig(c), []string{c.DeadLetterTopic})
+	made, _, err := kafka.CreateTopics(ctx, kafkaConfig(c), []string{c.DeadLetterTopic})
 	if err != nil {
 		return fmt.Errorf("make the dead-letter topic: %w", err)
 	}
@@ -142,18 +141,24 @@ func inspectDeadLetters(ctx context.Context, c *config.Config) []preflight.Resul
 	case t.Partitions == 0 && c.AutoSetup:
 		return []preflight.Result{{Status: preflight.OK, ID: id, Found: fmt.Sprintf("topic %q does not exist; run will create it", c.DeadLetterTopic)}}
 	case t.Partitions == 0:
-		return []preflight.Result{{Status: preflight.Fail, ID: id, Found: fmt.Sprintf("topic %q does not exist", c.DeadLetterTopic), Fix: []string{"outboxd setup", kafka.CreateCommand(deadLetterConfig(c), c.DeadLetterTopic)}}}
+		return []preflight.Result{{Status: preflight.Fail, ID: id, Found: fmt.Sprintf("topic %q does not exist", c.DeadLetterTopic), Fix: []string{"outboxd setup", kafka.CreateCommand(kafkaConfig(c), c.DeadLetterTopic)}}}
 	}
-	r := preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("topic %q is there", c.DeadLetterTopic)}
+	return []preflight.Result{deadLetterRetention(c, t), kafka.CheckRights(ctx, kafkaConfig(c), "kafka.acl.dead_letter", c.DeadLetterTopic, "Read Write")}
+}
+
+// deadLetterRetention reports whether the existing dead-letter topic keeps every record.
+func deadLetterRetention(c *config.Config, t kafka.Topic) preflight.Result {
+	r := preflight.Result{Status: preflight.OK, ID: "kafka.dead_letter_topic", Found: fmt.Sprintf("topic %q is there", c.DeadLetterTopic)}
+	repair := kafkaConn(c).RepairCommand(kafkaconn.DeadLetterTopic(c.DeadLetterTopic, int16(c.Kafka.TopicReplication), c.Kafka.MaxMessageBytes))
 	switch {
 	case t.Compacted:
-		r.Status, r.Found = preflight.Fail, fmt.Sprintf("topic %q is compacted: of events with one key the last alone would be left", c.DeadLetterTopic)
-		r.Fix = []string{kafka.AlterCommand(kafkaConfig(c), c.DeadLetterTopic, "cleanup.policy=delete")}
-	case t.Retention > 0:
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q deletes after %s what nobody has released", c.DeadLetterTopic, t.Retention)
-		r.Fix = []string{kafka.AlterCommand(kafkaConfig(c), c.DeadLetterTopic, "retention.ms=-1")}
+		r.Status, r.Found = preflight.Fail, fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", c.DeadLetterTopic)
+		r.Fix = []string{"Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters: " + repair}
+	case t.RetentionLimits != "":
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", c.DeadLetterTopic, t.RetentionLimits)
+		r.Fix = []string{repair}
 	}
-	return []preflight.Result{r, kafka.CheckRights(ctx, kafkaConfig(c), "kafka.acl.dead_letter", c.DeadLetterTopic, "Read Write")}
+	return r
 }
 
 // ParkedEntry is one entry of what is parked, as commands show it.

@@ -41,9 +41,17 @@ func previews(ctx context.Context, c *config.Config, db database, payload bool) 
 		}
 		m := &messages[0]
 		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("the newest row of %s would be: %s", row.Table, preview(m, now, payload))})
-		if c.Sink == "kafka" {
-			results = append(results, topicResults(ctx, c, m)...)
+		if m.Timestamp.After(now.Add(maxClockSkew)) {
+			results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
 		}
+		if c.Sink != "kafka" {
+			continue
+		}
+		if refusal := kafka.Validate(kafkaConfig(c), m); refusal != nil {
+			results = append(results, refusedPreview(row.Table, refusal))
+			continue
+		}
+		results = append(results, topicResults(ctx, c, m)...)
 	}
 	switch {
 	case err != nil:
@@ -52,6 +60,17 @@ func previews(ctx context.Context, c *config.Config, db database, payload bool) 
 		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: "not shown: the tables hold no row"})
 	}
 	return results
+}
+
+// maxClockSkew is how far a timestamp may be ahead of this host's clock without a warning.
+const maxClockSkew = 5 * time.Minute
+
+func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
+	return preflight.Result{
+		Status: preflight.Warn, ID: "record.timestamp",
+		Found: fmt.Sprintf("the timestamp of the newest row of %s is %s in the future; by default Kafka 4 rejects records more than an hour ahead", t, ahead.Round(time.Minute)),
+		Fix:   []string{"Set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes, or unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time."},
+	}
 }
 
 // refusedPreview is a warning: it may be the one row that is so, and it may be delivered long ago.
@@ -131,7 +150,10 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		partition = kafka.Partition(m.Key, topic.Partitions)
 	}
 	r.Found = fmt.Sprintf("topic %q has %d partitions; the newest row's record goes to partition %d", m.Topic, topic.Partitions, partition)
-	results := []preflight.Result{r}
+	if topic.Compacted {
+		r.Found += "; it is compacted, so Kafka keeps only the last event of each aggregate"
+	}
+	results := append([]preflight.Result{r}, singleReplica(m.Topic, topic)...)
 	if age := time.Since(m.Timestamp); topic.Retention > 0 && age > topic.Retention {
 		results = append(results, preflight.Result{
 			Status: preflight.Warn, ID: "kafka.retention",

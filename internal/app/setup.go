@@ -81,7 +81,7 @@ func (s *setup) tell(o SetupOptions) {
 		s.add("-- checkpoint topic %q, as by: %s", s.c.Checkpoint.Topic, topicConfig(s.c).Command())
 	}
 	if mayPark(s.c) {
-		s.add("-- dead-letter topic %q, as by: %s", s.c.DeadLetterTopic, kafka.CreateCommand(deadLetterConfig(s.c), s.c.DeadLetterTopic))
+		s.add("-- dead-letter topic %q, as by: %s", s.c.DeadLetterTopic, kafka.CreateCommand(kafkaConfig(s.c), s.c.DeadLetterTopic))
 	}
 	if s.c.Sink == "kafka" {
 		for _, command := range kafka.Rights(kafkaConfig(s.c)) {
@@ -118,7 +118,7 @@ func (s *setup) make(ctx context.Context, o SetupOptions) error {
 		return err
 	}
 	if mayPark(s.c) {
-		err := s.topics(ctx, deadLetterConfig(s.c), "dead-letter topic", []string{s.c.DeadLetterTopic})
+		err := s.topics(ctx, kafkaConfig(s.c), "dead-letter topic", []string{s.c.DeadLetterTopic})
 		if err != nil && parks(s.c) {
 			return err
 		}

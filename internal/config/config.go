@@ -121,6 +121,7 @@ type Checkpoint struct {
 // Event says how a row becomes a record.
 type Event struct {
 	Columns          Columns
+	TimestampZone    *time.Location // of timestamp values without a zone; nil: UTC is assumed
 	Headers          []Header
 	HeaderFormat     string // raw, connect, connect-json, connect-json-schema
 	Placement        []Placement

@@ -22,20 +22,20 @@ func Denied(err error) bool {
 // spaces ("Read Write"), on a resource: Topic or TransactionalID and its name. A
 // name that ends in * stands for all that begin so.
 func (c Config) Grant(operations, resource, name string) string {
-	b := []string{"kafka-acls.sh --bootstrap-server", strings.Join(c.Brokers, ","), "--add --allow-principal", quoted("User:" + c.principal())}
+	b := []string{"--add", "--allow-principal", "User:" + c.principal()}
 	for operation := range strings.FieldsSeq(operations) {
 		b = append(b, "--operation", operation)
 	}
 	prefix, prefixed := strings.CutSuffix(name, "*")
 	switch {
 	case !prefixed:
-		b = append(b, resource, quoted(name))
+		b = append(b, resource, name)
 	case prefix == "":
-		b = append(b, resource, "'*'")
+		b = append(b, resource, "*")
 	default:
-		b = append(b, resource, quoted(prefix), "--resource-pattern-type prefixed")
+		b = append(b, resource, prefix, "--resource-pattern-type", "prefixed")
 	}
-	return strings.Join(b, " ")
+	return c.Command("kafka-acls.sh", b...)
 }
 
 // principal is who we are to the brokers' authorizer, if they make nothing else of it.
@@ -50,15 +50,4 @@ func (c Config) principal() string {
 		return subject
 	}
 	return "ANONYMOUS"
-}
-
-// quoted is s as one word of a shell.
-func quoted(s string) string {
-	safe := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_.:=,@/", r)
-	}
-	if s != "" && strings.IndexFunc(s, func(r rune) bool { return !safe(r) }) < 0 {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

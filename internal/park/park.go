@@ -75,15 +75,19 @@ type Config struct {
 	MaxBytes int    // of key, value and headers of one record
 	// Limit asks for what the topic itself takes, 0 when that can't be had. It may be nil.
 	Limit func(ctx context.Context) int
+	// Validate returns an error if the topic would lose parked events. It is called before
+	// each event is parked, until it succeeds. It may be nil.
+	Validate func(ctx context.Context) error
 }
 
 // Letters implements pipeline.DeadLetters.
 type Letters struct {
-	cfg     Config
-	most    int // of one record, once it is known
-	end     int64
-	asked   time.Time // when end was
-	extents func(ctx context.Context) (kafkaconn.Extent, error)
+	cfg       Config
+	most      int // of one record, once it is known
+	validated bool
+	end       int64
+	asked     time.Time // when end was
+	extents   func(ctx context.Context) (kafkaconn.Extent, error)
 }
 
 // New connects to nothing yet.
@@ -109,6 +113,12 @@ func (l *Letters) limit(ctx context.Context) int {
 
 // Wrap implements pipeline.DeadLetters.
 func (l *Letters) Wrap(ctx context.Context, letter *pipeline.Letter) ([]sink.Message, error) {
+	if !l.validated && l.cfg.Validate != nil {
+		if err := l.cfg.Validate(ctx); err != nil {
+			return nil, err
+		}
+		l.validated = true
+	}
 	var m sink.Message
 	known := letter.Known
 	if letter.Message != nil {
@@ -229,7 +239,7 @@ func (l *Letters) extent(ctx context.Context) (kafkaconn.Extent, error) {
 	case err != nil:
 		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q: %w", l.cfg.Topic, err)
 	case len(extents) == 0:
-		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q does not exist: run outboxd setup", l.cfg.Topic)
+		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q does not exist: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup", l.cfg.Topic)
 	}
 	return extents[0], nil
 }
@@ -261,6 +271,9 @@ var errEnough = errors.New("enough was read")
 // Read implements pipeline.DeadLetters.
 func (l *Letters) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (letters []pipeline.Letter, more bool, err error) {
 	e, err := l.stable(ctx, entry.Last)
+	if err == nil {
+		err = validateEnd(l.cfg.Topic, e.End, entry)
+	}
 	if err != nil {
 		return nil, false, err
 	}

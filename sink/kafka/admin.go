@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/IBM/sarama"
@@ -123,34 +123,35 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (made, existi
 // CreateCommand is the shell command that makes a topic as CreateTopics would.
 // What cfg leaves open is the brokers' default.
 func CreateCommand(cfg Config, topic string) string {
-	command := fmt.Sprintf("kafka-topics.sh --bootstrap-server %s --create --if-not-exists --topic %s", strings.Join(cfg.Brokers, ","), topic)
-	if cfg.TopicPartitions > 0 {
-		command += fmt.Sprintf(" --partitions %d", cfg.TopicPartitions)
+	return cfg.conn().CreateCommand(cfg.spec(topic))
+}
+
+func (c Config) missingTopicFix(topic string) string {
+	if c.CreateTopics {
+		return "Create it: " + CreateCommand(c, topic)
 	}
-	if cfg.TopicReplication > 0 {
-		command += fmt.Sprintf(" --replication-factor %d", cfg.TopicReplication)
-	}
-	for _, name := range slices.Sorted(maps.Keys(cfg.TopicSettings)) {
-		command += fmt.Sprintf(" --config %s=%s", name, cfg.TopicSettings[name])
-	}
-	return command
+	return "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it: " + CreateCommand(c, topic)
 }
 
 // AlterCommand is the shell command that changes a setting of a topic, as NAME=VALUE.
 func AlterCommand(cfg Config, topic, setting string) string {
-	return fmt.Sprintf("kafka-configs.sh --bootstrap-server %s --alter --entity-type topics --entity-name %s --add-config %s", strings.Join(cfg.Brokers, ","), topic, setting)
+	return cfg.conn().AlterCommand(topic, setting)
 }
 
 // PartitionsCommand is the shell command that gives a topic that many partitions.
 func PartitionsCommand(cfg Config, topic string, partitions int32) string {
-	return fmt.Sprintf("kafka-topics.sh --bootstrap-server %s --alter --topic %s --partitions %d", strings.Join(cfg.Brokers, ","), topic, partitions)
+	return cfg.conn().Command("kafka-topics.sh", "--alter", "--topic", topic, "--partitions", strconv.Itoa(int(partitions)))
 }
 
 func createFault(cfg Config, name string, err error) error {
 	switch {
 	case kafkaconn.Denied(err):
-		return fault.Config(fault.CodeGrantMissing, cfg.conn().Grant("Create Describe", kafkaconn.Topic, name)+" or let an administrator create it: "+CreateCommand(cfg, name), err, "topic %q", name)
-	case errors.Is(err, sarama.ErrPolicyViolation), errors.Is(err, sarama.ErrInvalidPartitions), errors.Is(err, sarama.ErrInvalidReplicationFactor):
+		return fault.Config(fault.CodeGrantMissing, "Have an administrator create it with `"+CreateCommand(cfg, name)+"`, or add the ACL: "+
+			cfg.conn().Grant("Create Describe", kafkaconn.Topic, name), err, "topic %q", name)
+	case kafkaconn.SettingsRejected(err):
+		return fault.Config(fault.CodeServerSetting, "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to what the brokers allow, "+
+			"or have an administrator allow this topic: "+cfg.conn().CreateCommand(cfg.spec(name).Minimal()), err, "topic %q", name)
+	case errors.Is(err, sarama.ErrInvalidPartitions), errors.Is(err, sarama.ErrInvalidReplicationFactor):
 		return fault.Config(fault.CodeServerSetting, "Set OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION to what the brokers allow.", err, "topic %q", name)
 	}
 	return fmt.Errorf("create topic %q: %w", name, err)

@@ -3,12 +3,15 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"time"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -445,7 +448,7 @@ func (c Config) failure(err error, m *sink.Message) error {
 	r := &sink.Refusal{Message: m, Detail: err.Error()}
 	switch {
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge), errors.Is(err, sarama.ErrMessageSetSizeTooLarge):
-		r.Reason, r.Fix = ReasonTooLarge, "Raise max.message.bytes of the topic (message.max.bytes of the brokers)."
+		r.Reason, r.Fix = ReasonTooLarge, "Raise max.message.bytes of the topic: `"+AlterCommand(c, m.Topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(c.MaxMessageBytes))+"`."
 		r.Detail = fmt.Sprintf("the broker takes no record of %d bytes", m.Size())
 		if of, known := c.Limits.of(m.Topic); known && of.told {
 			r.Detail += fmt.Sprintf("; the topic's limit is %d", of.bytes)
@@ -455,21 +458,31 @@ func (c Config) failure(err error, m *sink.Message) error {
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
 		r.Reason, r.Fix, r.TopicWide = ReasonNotAuthorized, c.mayWrite(m.Topic), true
 	case errors.Is(err, sarama.ErrUnknownTopicOrPartition):
-		r.Reason, r.Fix, r.TopicWide = ReasonUnknownTopic, "Create it: "+CreateCommand(c, m.Topic), true
+		r.Reason, r.Fix, r.TopicWide = ReasonUnknownTopic, c.missingTopicFix(m.Topic), true
 		r.Detail = fmt.Sprintf("topic %q has not been there for %s (OUTBOXD_REJECT_AFTER)", m.Topic, c.RejectAfter)
 	case errors.Is(err, sarama.ErrPolicyViolation):
 		r.Reason, r.Fix = ReasonPolicy, "Change the brokers' policy, or what the event holds."
 	case errors.Is(err, sarama.ErrInvalidRecord):
 		r.Reason, r.Fix = ReasonInvalidRecord, "See the broker's log; a compacted topic takes no record without a key."
 	case errors.Is(err, sarama.ErrInvalidTimestamp):
-		r.Reason, r.Fix = ReasonBadTimestamp, "Change message.timestamp.before.max.ms or .after.max.ms of the topic."
+		r.Reason, r.Fix = ReasonBadTimestamp, c.timestampFix(m)
+		r.Detail = fmt.Sprintf("timestamp %s is outside the range that the topic accepts", m.Timestamp.UTC().Format(time.RFC3339))
 	default:
 		return fmt.Errorf("publish to topic %q: %w", m.Topic, err)
 	}
 	return refused(m, r)
 }
 
+func (c Config) timestampFix(m *sink.Message) string {
+	limit := "message.timestamp.before.max.ms"
+	if m.Timestamp.After(time.Now()) {
+		limit = "message.timestamp.after.max.ms"
+	}
+	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`.",
+		AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64))))
+}
+
 // refused names the event.
 func refused(m *sink.Message, r *sink.Refusal) error {
-	return fmt.Errorf("publish event %q of table %s to topic %q: %w", m.ID, m.Table, m.Topic, r)
+	return fmt.Errorf("publish event %q of table %s to topic %q: %w", fault.EventID(m.ID), m.Table, m.Topic, r)
 }

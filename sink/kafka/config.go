@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"maps"
 	"strings"
 	"time"
 
@@ -42,6 +43,8 @@ type Config struct {
 	Aside func(ctx context.Context) bool
 	// DeadLetterTopic is that place, which itself is waited for.
 	DeadLetterTopic string
+	// CheckpointTopic, like DeadLetterTopic, is created with its own settings instead of an event topic's.
+	CheckpointTopic string
 	// Refresh is how often the brokers are asked what became of the topics in
 	// use, beside when something fails. Default 1 minute.
 	Refresh time.Duration
@@ -82,12 +85,6 @@ func (c Config) withDefaults() Config {
 	if c.Refresh == 0 {
 		c.Refresh = time.Minute
 	}
-	if c.TopicPartitions == 0 {
-		c.TopicPartitions = -1
-	}
-	if c.TopicReplication == 0 {
-		c.TopicReplication = -1
-	}
 	if c.TransactionTimeout == 0 {
 		c.TransactionTimeout = 15 * time.Second
 	}
@@ -113,6 +110,20 @@ func (c Config) patience() time.Duration {
 
 func (c Config) conn() kafkaconn.Config {
 	return kafkaconn.Config{Brokers: c.Brokers, Security: c.Security}
+}
+
+// spec returns how the topic is created.
+func (c Config) spec(topic string) (s kafkaconn.TopicSpec) {
+	switch topic {
+	case c.CheckpointTopic:
+		s = kafkaconn.CheckpointTopic(topic, c.TopicReplication)
+	case c.DeadLetterTopic:
+		s = kafkaconn.DeadLetterTopic(topic, c.TopicReplication, c.MaxMessageBytes)
+	default:
+		s = kafkaconn.EventTopic(topic, c.TopicPartitions, c.TopicReplication, c.MaxMessageBytes)
+	}
+	maps.Copy(s.Required, c.TopicSettings)
+	return s
 }
 
 // lookup is for questions that the caller repeats on its own.

@@ -233,7 +233,7 @@ func (s *Sink) led(ctx context.Context, of terms) (terms, error) {
 	}
 }
 
-const leaderFix = "start the brokers that have its replicas; if it is gone for good, delete the topic"
+const leaderFix = "start the brokers that have its replicas; nothing is lost while events wait. Only if every replica is destroyed, delete the topic, which also deletes the records of its other partitions"
 
 // leaders tells who leads partitions now, as the coordinator has it, which leaves out ends by that. What is deleted is left out.
 func (s *Sink) leaders(ctx context.Context, of terms) (now terms, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,10 @@ type Topic struct {
 	Bounded   bool // older records are deleted where a partition grows too large, too
 	Compacted bool // of records with one key the last alone is kept
 	MaxBytes  int  // of a batch of records; 0: not known
+	// RetentionLimits is the topic's limits by size and by age, as NAME=VALUE, whichever clock it uses. Empty: none, or unknown.
+	RetentionLimits string
+	Replicas        int // of the first partition
+	Brokers         int // live brokers in the cluster
 }
 
 // Inspect looks at a topic and makes nothing. It needs the right to Describe it; without that to
@@ -41,8 +46,10 @@ func Inspect(ctx context.Context, cfg Config, name string) (Topic, error) {
 	if err != nil {
 		return Topic{}, fmt.Errorf("look at topic %q: %w", name, err)
 	}
-	t := Topic{Partitions: int32(len(ids))}
+	replicas, _ := client.Replicas(name, 0) // also returned when one of them is down
+	t := Topic{Partitions: int32(len(ids)), Replicas: len(replicas), Brokers: len(client.Brokers())}
 	settings := settings(client, name)
+	t.RetentionLimits = retentionLimits(settings)
 	t.MaxBytes, _ = strconv.Atoi(settings["max.message.bytes"])
 	size, _ := strconv.ParseInt(settings["retention.bytes"], 10, 64)
 	t.Bounded = size > 0
@@ -63,12 +70,27 @@ func settings(client sarama.Client, topic string) map[string]string {
 	if b == nil {
 		return nil
 	}
-	if err := b.Open(client.Config()); err != nil && !errors.Is(err, sarama.ErrAlreadyConnected) {
+	return describeConfigs(b, client.Config(), &sarama.ConfigResource{
+		Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes"},
+	})
+}
+
+func retentionLimits(settings map[string]string) string {
+	var limits []string
+	for _, name := range []string{"retention.bytes", "retention.ms"} {
+		if n, err := strconv.ParseInt(settings[name], 10, 64); err == nil && n >= 0 && n < math.MaxInt64 {
+			limits = append(limits, name+"="+settings[name])
+		}
+	}
+	return strings.Join(limits, ", ")
+}
+
+// describeConfigs returns a resource's settings by name, or none if they cannot be read.
+func describeConfigs(b *sarama.Broker, conf *sarama.Config, resource *sarama.ConfigResource) map[string]string {
+	if err := b.Open(conf); err != nil && !errors.Is(err, sarama.ErrAlreadyConnected) {
 		return nil
 	}
-	answer, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{Version: 2, Resources: []*sarama.ConfigResource{
-		{Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes"}},
-	}})
+	answer, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{Version: 2, Resources: []*sarama.ConfigResource{resource}})
 	if err != nil {
 		return nil
 	}

@@ -54,6 +54,11 @@ func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
 	return s.misplaced(m)
 }
 
+// Validate returns the refusal that a sink with these settings would return before sending m, or nil.
+func Validate(cfg Config, m *sink.Message) *sink.Refusal {
+	return (&Sink{cfg: cfg.withDefaults()}).Judge(m)
+}
+
 // misplaced refuses a partition that the topic does not have, as far as its
 // partitions are known here.
 func (s *Sink) misplaced(m *sink.Message) *sink.Refusal {

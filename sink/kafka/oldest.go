@@ -1,9 +1,7 @@
 package kafka
 
 import (
-	"fmt"
-	"unicode/utf8"
-
+	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -46,9 +44,5 @@ func (s *Sink) Oldest() (sink.Unanswered, bool) {
 }
 
 func unanswered(p *partition, first pending) sink.Unanswered {
-	id := string(first.message.ID)
-	if !utf8.ValidString(id) {
-		id = fmt.Sprintf("0x%x", id)
-	}
-	return sink.Unanswered{Topic: p.topic, Partition: p.index, ID: id}
+	return sink.Unanswered{Topic: p.topic, Partition: p.index, ID: fault.EventID(first.message.ID)}
 }

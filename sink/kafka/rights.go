@@ -79,7 +79,10 @@ func checkTransactions(b *sarama.Broker, conf *sarama.Config, cfg Config) prefli
 		r.Fix = []string{"Run check again in a moment; when it stays so, see whether the topic __transaction_state can be made: transaction.state.log.replication.factor, and as many brokers."}
 	default:
 		r.Status, r.Found = preflight.Fail, fmt.Sprintf("look for the coordinator of transactional id %q: %v", id, err)
-		r.Fix = []string{cfg.mayCommit()}
+		r.Fix = []string{reachFix}
+		if kafkaconn.Denied(err) {
+			r.Fix = []string{cfg.mayCommit()}
+		}
 	}
 	return r
 }

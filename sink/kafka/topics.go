@@ -104,7 +104,7 @@ func (t *topics) early(ctx context.Context, left []*sink.Message) error {
 		}
 		return refused(m, &sink.Refusal{
 			Message: m, TopicWide: true, Early: true, Reason: ReasonUnknownTopic,
-			Detail: fmt.Sprintf("topic %q does not exist", m.Topic), Fix: "Create it: " + CreateCommand(t.cfg, m.Topic),
+			Detail: fmt.Sprintf("topic %q does not exist", m.Topic), Fix: t.cfg.missingTopicFix(m.Topic),
 		})
 	}
 	return nil
@@ -248,15 +248,7 @@ func createTopic(client sarama.Client, cfg Config, topic string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	entries := map[string]*string{}
-	for name, value := range cfg.TopicSettings {
-		entries[name] = &value
-	}
-	err = admin.CreateTopic(topic, &sarama.TopicDetail{
-		NumPartitions:     cfg.TopicPartitions,
-		ReplicationFactor: cfg.TopicReplication,
-		ConfigEntries:     entries,
-	}, false)
+	err = cfg.spec(topic).Create(func(detail *sarama.TopicDetail) error { return admin.CreateTopic(topic, detail, false) })
 	if errors.Is(err, sarama.ErrTopicAlreadyExists) {
 		return false, nil
 	}

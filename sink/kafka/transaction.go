@@ -296,7 +296,7 @@ func (s *Sink) coordinated(ctx context.Context, what string, ask func(*sarama.Br
 		s.log.Debug("asking the transaction coordinator again", zap.String("to", what), zap.Error(err))
 		fix := coordinatorFix
 		if errors.Is(err, sarama.ErrConcurrentTransactions) {
-			fix = fmt.Sprintf(writtenFix, s.tx.id)
+			fix = fmt.Sprintf(writtenFix, s.cfg.conn().Command("kafka-transactions.sh", "describe", "--transactional-id", s.tx.id))
 		}
 		if time.Since(began) >= busyFor && !s.tx.uncoordinated.set(fmt.Sprintf("the transaction coordinator does not %s: %v", what, err), fix) {
 			s.log.Warn("the transaction coordinator does not act; events wait", zap.String("to", what), zap.Error(err), zap.String("fix", fix))
@@ -320,7 +320,7 @@ const busyFor = 2 * time.Second
 
 const (
 	coordinatorFix = "see that the brokers run and that enough replicas of the topic __transaction_state are in sync; it goes on by itself"
-	writtenFix     = "see that enough replicas of the partitions that the last transaction still has to end in are in sync (kafka-transactions.sh describe --transactional-id %s lists them); it goes on by itself"
+	writtenFix     = "see that enough replicas of the partitions that the last transaction still has to end in are in sync (`%s` lists them); it goes on by itself"
 )
 
 // busy tells whether asking again is of use, and looks for the coordinator anew where it is to be.

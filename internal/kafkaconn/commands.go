@@ -1,0 +1,62 @@
+package kafkaconn
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/fault"
+)
+
+// Command returns the shell command that runs one of Kafka's tools against these brokers.
+func (c Config) Command(tool string, args ...string) string {
+	words := append([]string{tool, "--bootstrap-server", strings.Join(c.Brokers, ",")}, args...)
+	for i, word := range words {
+		words[i] = quoted(word)
+	}
+	return strings.Join(words, " ")
+}
+
+// CreateCommand returns the shell command that creates the topic.
+func (c Config) CreateCommand(s TopicSpec) string {
+	args := []string{"--create", "--if-not-exists", "--topic", s.Name}
+	if s.Partitions > 0 {
+		args = append(args, "--partitions", strconv.Itoa(int(s.Partitions)))
+	}
+	if s.Replication > 0 {
+		args = append(args, "--replication-factor", strconv.Itoa(int(s.Replication)))
+	}
+	for _, setting := range assignments(s.settings()) {
+		args = append(args, "--config", setting)
+	}
+	return c.Command("kafka-topics.sh", args...)
+}
+
+// AlterCommand returns the shell command that changes settings of a topic, each as NAME=VALUE.
+func (c Config) AlterCommand(topic string, settings ...string) string {
+	return c.Command("kafka-configs.sh", "--alter", "--topic", topic, "--add-config", strings.Join(settings, ","))
+}
+
+// RepairCommand returns the shell command that applies the required settings to an existing topic.
+func (c Config) RepairCommand(s TopicSpec) string {
+	return c.AlterCommand(s.Name, assignments(s.Required)...)
+}
+
+func assignments(settings map[string]string) (all []string) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		all = append(all, name+"="+settings[name])
+	}
+	return all
+}
+
+// quoted is s as one word of a shell.
+func quoted(s string) string {
+	safe := func(r rune) bool {
+		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_.:=,@/", r)
+	}
+	if s != "" && strings.IndexFunc(s, func(r rune) bool { return !safe(r) }) < 0 {
+		return s
+	}
+	return fault.ShellQuote(s)
+}
