@@ -26,6 +26,8 @@ var mendedBy = map[string]string{
 	"kafka.topic": "TestCheckIsMended", "kafka.dead_letter_topic": "TestCheckIsMended",
 	"kafka.acl.write": "TestPrintedCommandsGiveTheRights", "kafka.acl.checkpoint": "TestPrintedCommandsGiveTheRights", "kafka.acl.dead_letter": "TestPrintedCommandsGiveTheRights",
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
+	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZone",
+	"kafka.parked_events": "TestMistypedDeadLetterTopic", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
 	"kafka.version": "", // other brokers are the repair
 	"kafka.config":  "", // settings are judged when they are loaded
 
@@ -155,7 +157,7 @@ func TestCheckIsMended(t *testing.T) {
 				if _, quoted, is := strings.Cut(fix, "`"); is {
 					fix, _, _ = strings.Cut(quoted, "`")
 				}
-				s.follow(fix, kafkaTools(t))
+				s.follow(fix)
 			}
 			// The broker that it asks may learn of a change late.
 			harness.Eventually(t, c.id+" is mended", func() bool { return s.ails(c.id) == "" })

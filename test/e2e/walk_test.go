@@ -2,9 +2,6 @@ package e2e
 
 import (
 	"context"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -42,7 +39,6 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	s.env["OUTBOXD_AUTO_SETUP"], s.env["OUTBOXD_START"] = "false", "now"
 	s.commit(20) // so that check knows a topic
 	before := s.truth()
-	tools := kafkaTools(t)
 	ran, same := map[string]bool{}, 0
 	for {
 		check := harness.Start(t, s.commandOf("check"))
@@ -55,7 +51,7 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 		for _, m := range printed {
 			if !ran[m[1]] {
 				ran[m[1]] = true
-				s.follow(m[1], tools)
+				s.follow(m[1])
 			}
 		}
 		if len(ran) == done { // the broker that it asks may learn of a change late
@@ -82,7 +78,7 @@ func (s *scene) commandOf(args ...string) harness.Command {
 }
 
 // follow runs one line of what check prints.
-func (s *scene) follow(line, tools string) {
+func (s *scene) follow(line string) {
 	s.t.Helper()
 	s.t.Logf("run: %s", line)
 	command := doable.FindString(line)
@@ -94,11 +90,7 @@ func (s *scene) follow(line, tools string) {
 	case "outboxd":
 		s.run(0, append(strings.Fields(command)[1:], "--yes")...)
 	case "kafka-topics.sh", "kafka-configs.sh":
-		cmd := exec.Command("sh", "-c", command)
-		cmd.Env = append(os.Environ(), "PATH="+tools+":"+os.Getenv("PATH"))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			s.t.Fatalf("%s: %v\n%s", command, err, out)
-		}
+		harness.RunKafkaCommand(s.t, command)
 	default:
 		s.t.Fatalf("nobody can run this: %s", line)
 	}
@@ -113,7 +105,6 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 	harness.DeleteTopicsLater(t, s.topics[0])
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '1', 'made', '{}', now() - interval '1 day')")
 	s.env["OUTBOXD_COLUMN_TIMESTAMP"], s.env["OUTBOXD_START"] = "created_at", "now"
-	tools := kafkaTools(t)
 	out := s.run(2, "check")
 	for _, id := range []string{"FAIL kafka.checkpoint_topic", "WARN kafka.retention"} {
 		_, after, found := strings.Cut(out, id)
@@ -123,7 +114,7 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 		}
 		for _, line := range printed {
 			if strings.Contains(line[1], "kafka-configs.sh") {
-				s.follow(line[1], tools)
+				s.follow(line[1])
 				break
 			}
 		}
@@ -132,18 +123,4 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 		p := harness.Start(t, s.commandOf("check"))
 		return p.Wait(t) == 0 && !strings.Contains(p.Stdout(), "fix:")
 	})
-}
-
-// kafkaTools gives a folder with Kafka's own kafka-topics.sh and kafka-configs.sh.
-func kafkaTools(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	for name, class := range map[string]string{"kafka-topics.sh": "TopicCommand", "kafka-configs.sh": "ConfigCommand"} {
-		script := "#!/bin/sh\nexec java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '" +
-			harness.Need(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*' org.apache.kafka.tools." + class + " \"$@\"\n"
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(script), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
 }
