@@ -189,6 +189,13 @@ func (r *rules) mustFit(p *plan, bad *problems) {
 	judge(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers", source.Time, source.Number, source.Text)
 	judge(p.spread, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text)
 	judge(p.version, "schema version", "COLUMN_SCHEMA_VERSION", "whole numbers", source.Number)
+	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
+		quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+		name := p.table.Columns[p.payload].Name
+		bad.add(fmt.Sprintf("payload column %q of table %s has type oid: it refers to a large object, whose content logical replication does not send", name, p.name),
+			fmt.Sprintf("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[]), and convert the column, which locks the table: ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s);",
+				quote(p.table.Schema), quote(p.table.Name), quote(name)))
+	}
 }
 
 // bindKey settles what the key is made of, and how it is written.
