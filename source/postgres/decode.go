@@ -35,24 +35,26 @@ const (
 type relation struct {
 	table    *source.Table
 	wanted   bool // one of our outbox tables
+	renamed  bool // the log has it under another name than the configured one
 	onUpdate source.OnUpdate
 }
 
 // decoder turns pgoutput messages into rows. It belongs to the stream's goroutine.
 type decoder struct {
+	follower
+
 	log       *zap.Logger
-	wanted    map[TableName]bool
 	relations map[uint32]relation
 	types     map[uint32]string                         // names of the users' own types ('Y')
 	bases     map[uint32]uint32                         // what these are made of …
 	lookUp    func(oid uint32) (base uint32, err error) // … and whom to ask for others
 	notNull   map[columnName]bool                       // which columns can't be NULL, where that is known
-	prefix    string                                    // of positions
 	messages  *messages                                 // nil: none are asked for
 	onUpdate  source.OnUpdate
 
-	tx      *source.Tx // transaction under way, nil between transactions
-	index   uint32     // of its next row
+	tx      *source.Tx    // transaction under way, nil between transactions
+	final   pglogrepl.LSN // of its commit record
+	index   uint32        // of its next row
 	rows    []source.Row
 	bytes   int
 	ends    []border      // of the committed transactions since the last take
@@ -75,7 +77,7 @@ type border struct {
 }
 
 func newDecoder(at place, wanted map[TableName]bool, log *zap.Logger) *decoder {
-	return &decoder{log: log, wanted: wanted, relations: map[uint32]relation{}, types: map[uint32]string{}, bases: map[uint32]uint32{}, prefix: at.prefix()}
+	return &decoder{log: log, follower: newFollower(at, wanted), relations: map[uint32]relation{}, types: map[uint32]string{}, bases: map[uint32]uint32{}}
 }
 
 // message takes one pgoutput message. The bytes are copied where they are kept, unless they are given.
@@ -123,7 +125,10 @@ func (d *decoder) begin(r *reader) error {
 	}
 	d.tx = d.transaction()
 	*d.tx = source.Tx{CommitAt: fromPostgres(int64(at)), ID: d.lsnText(final)}
-	d.index = 0
+	if at == 0 { // a session with a replication origin that set no commit time
+		d.tx.CommitAt = time.Now().UTC()
+	}
+	d.index, d.final = 0, pglogrepl.LSN(final)
 	return r.err()
 }
 
@@ -179,8 +184,9 @@ func (d *decoder) commit(r *reader) error {
 
 func (d *decoder) relation(r *reader) error {
 	oid := r.uint32()
-	t := &source.Table{Schema: r.string(), Name: r.string()}
-	wanted := d.wanted[TableName{t.Schema, t.Name}]
+	logged := TableName{r.string(), r.string()}
+	name, wanted := d.outboxName(oid, logged)
+	t := &source.Table{Schema: name.Schema, Name: name.Name}
 	r.skip(1) // replica identity
 	n := int(r.uint16())
 	for range n {
@@ -203,7 +209,7 @@ func (d *decoder) relation(r *reader) error {
 		c.NotNull = d.notNull[columnName{TableName{t.Schema, t.Name}, c.Name}]
 		t.Columns = append(t.Columns, c)
 	}
-	d.relations[oid] = relation{table: t, wanted: wanted, onUpdate: d.onUpdate.For(t)}
+	d.relations[oid] = relation{table: t, wanted: wanted, renamed: name != logged, onUpdate: d.onUpdate.For(t)}
 	return r.err()
 }
 
@@ -401,10 +407,11 @@ func (d *decoder) batch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
 
 // at gives the resume points inside a batch.
 func (d *decoder) at(ends []border) func(int) source.Position {
+	prefix := d.prefix // the result is called later, from another goroutine
 	return func(rows int) source.Position {
 		for _, e := range ends {
 			if e.rows == rows {
-				return d.position(e.lsn)
+				return source.Position(prefix + e.lsn.String())
 			}
 		}
 		return ""

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
@@ -58,6 +59,9 @@ func (s *Source) describe(ctx context.Context, conn *pgx.Conn, t TableName) (*so
 	table := &source.Table{Schema: t.Schema, Name: t.Name}
 	var hidden []hiddenColumn
 	for _, c := range columns {
+		if bases[c.OID] == pgtype.OIDOID { // also a domain such as lo, which the log names by its base type
+			c.Type = "oid"
+		}
 		switch {
 		case c.Sent:
 			table.Columns = append(table.Columns, source.Column{Name: c.Name, Type: c.Type, Kind: kindOf(bases[c.OID]), NotNull: c.NotNull})

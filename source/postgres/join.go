@@ -67,7 +67,9 @@ func (s *Source) compare(at place) (_ place, fresh, gone []TableName) {
 			delete(m.tables, t)
 		}
 	}
-	at.marks = m.String()
+	oids := at.followed()
+	maps.DeleteFunc(oids, func(_ uint32, t TableName) bool { return slices.Contains(gone, t) })
+	at.marks, at.oids = m.String(), oids.String()
 	return at, fresh, gone
 }
 
@@ -216,6 +218,9 @@ func (s *Source) seam(ctx context.Context, added *Source, take taking) (source.P
 	if at.lsn, err = pglogrepl.ParseLSN(slot.ConsistentPoint); err != nil {
 		return "", nil, fmt.Errorf("find where the new tables stand in the log: %w", err)
 	}
+	if at.validation, err = added.baseline(ctx, conn, p.oid); err != nil {
+		return "", nil, err
+	}
 	switch take.start {
 	case source.StartAuto:
 		err = added.emptyAt(ctx, conn, slot.SnapshotName)
@@ -235,11 +240,11 @@ func (s *Source) seam(ctx context.Context, added *Source, take taking) (source.P
 
 // goOnJoining goes on where tables were being taken in.
 func (o opening) goOnJoining(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
-	known, err := stored(pair.Known)
+	known, err := o.load(ctx, o.conn, pair.Known)
 	if err != nil {
 		return nil, err
 	}
-	fresh, err := stored(pair.New)
+	fresh, err := o.load(ctx, o.conn, pair.New)
 	if err != nil {
 		return nil, err
 	}
@@ -287,6 +292,9 @@ func (o opening) catchUp(ctx context.Context, known, fresh place) (source.Stream
 	maps.DeleteFunc(added, func(t TableName, _ string) bool { _, known := before.tables[t]; return known })
 	maps.Copy(all.tables, before.tables)
 	fresh.marks = all.String()
+	oids := known.followed()
+	maps.Copy(oids, fresh.followed())
+	fresh.validation = validation{oids.String(), strings.Trim(known.ddl+"."+fresh.ddl, "."), min(known.validated, fresh.validated)}
 	o.dropView()
 	log, err := o.follow(ctx, o.partOf(fresh), fresh, fresh.lsn)
 	if err != nil {

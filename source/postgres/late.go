@@ -22,6 +22,7 @@ import (
 type late struct {
 	tables   map[TableName]*lateTable
 	rows     map[snapshot.Fingerprint]struct{}
+	oids     tableOIDs
 	overflow bool // there are more than lateMax
 }
 
@@ -54,7 +55,7 @@ func (l *late) has(t TableName, fields [][]byte) bool {
 // readLate reads the log from the snapshot's place to its end. The server is told kept, up to which all is
 // confirmed already.
 func (s *Source) readLate(ctx context.Context, conn *pgx.Conn, at place, kept pglogrepl.LSN) (*late, error) {
-	l := &late{tables: map[TableName]*lateTable{}, rows: map[snapshot.Fingerprint]struct{}{}}
+	l := &late{oids: at.followed(), tables: map[TableName]*lateTable{}, rows: map[snapshot.Fingerprint]struct{}{}}
 	for _, t := range at.snapshot.Tables {
 		known, err := s.lateTable(ctx, conn, t)
 		if err != nil {
@@ -217,6 +218,9 @@ func (l *late) message(data []byte, relations map[uint32]*pglogrepl.RelationMess
 	}
 	switch m := m.(type) {
 	case *pglogrepl.RelationMessage:
+		if t, ok := l.oids[m.RelationID]; ok {
+			m.Namespace, m.RelationName = t.Schema, t.Name
+		}
 		relations[m.RelationID] = m
 		if t := l.tables[TableName{m.Namespace, m.RelationName}]; t != nil {
 			return false, t.bind(m)

@@ -17,6 +17,9 @@ import (
 // confirmedPlace is the word for the slot's own place.
 const confirmedPlace = "slot"
 
+// storedPlace is the word for the LSN of the stored checkpoint, which a running stream can't know in advance.
+const storedPlace = "current"
+
 // errJoining refuses one place for tables that stand at two.
 var errJoining = fault.Config(fault.CodeStartChoice, "let that end first; or take the new tables out of OUTBOXD_TABLES, and start it once", nil,
 	"new tables are being taken in, and that place is without what is left of them")
@@ -63,10 +66,13 @@ func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
 
 // Locate gives the position that text names, which is one as `checkpoint show`
 // prints it, an LSN of this server with the publication as it is now, or "slot": the
-// place that the slot was confirmed up to, whoever read it before; "slot:LSN" refuses one past that. It is
+// place that the slot was confirmed up to, whoever read it before; "slot:LSN" refuses one past that; "current" is held's LSN. It is
 // judged as Open would judge it, and nothing is read. held is the position that is stored
 // now, or "": what a first snapshot has left at that LSN stays left. The lease must be held.
 func (s *Source) Locate(ctx context.Context, text string, held source.Position) (source.Position, error) {
+	if text == storedPlace {
+		return s.accept(ctx, held)
+	}
 	if word, limit, _ := strings.Cut(text, ":"); word == confirmedPlace {
 		var err error
 		if text, err = s.confirmed(ctx, limit); err != nil {
@@ -115,10 +121,43 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 			at.snapshot = now.snapshot
 		}
 	}
-	if at, err = s.judge(ctx, conn, rep, at); err != nil {
+	if at, err = s.judge(ctx, conn, rep, at, true); err != nil {
 		return "", err
 	}
 	return at.position(), nil
+}
+
+// accept returns held with the tables and the publication as they are now.
+func (s *Source) accept(ctx context.Context, held source.Position) (source.Position, error) {
+	if held == "" {
+		return "", fault.Config(fault.CodeConfig, "check OUTBOXD_NAME and OUTBOXD_CHECKPOINT", nil, "no checkpoint is stored, so there is no current position")
+	}
+	if pair, joining := snapshot.PairOf(held); joining {
+		var err error
+		if pair.Known, err = s.accept(ctx, pair.Known); err == nil {
+			pair.New, err = s.accept(ctx, pair.New)
+		}
+		return pair.Position(), err
+	}
+	conn, err := s.connect(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+	defer closeConn(conn)
+	at, err := s.load(ctx, conn, held)
+	if err != nil {
+		return "", err
+	}
+	at, _, _ = s.compare(at)
+	known := s.partOf(at)
+	p, err := known.publication(ctx, conn)
+	if err != nil {
+		return "", err
+	}
+	if p != nil && p.oid == at.publication {
+		at.marks, at.validation = p.marks.String(), validation{}
+	}
+	return known.Locate(ctx, string(at.position()), "")
 }
 
 // Coordinates are what every other reader of the slot takes for a place: all that was committed before that LSN is

@@ -29,7 +29,7 @@ func stored(from source.Position) (place, error) {
 	return at, nil
 }
 
-// Judge implements source.Judge.
+// Judge implements source.Judge. It needs no lease, and accepts a position that a running instance has passed.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	conn, err := s.connect(ctx, nil)
 	if err != nil {
@@ -41,17 +41,22 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 		return err
 	}
 	defer closePgConn(rep)
+	if s.tables == nil {
+		if s.tables, err = s.resolve(ctx, conn); err != nil {
+			return err
+		}
+	}
 	places := []source.Position{from}
 	if pair, joining := snapshot.PairOf(from); joining {
 		places = []source.Position{pair.Known, pair.New}
 	}
 	for _, p := range places {
-		at, err := stored(p)
+		at, err := s.load(ctx, conn, p)
 		if err != nil {
 			return err
 		}
 		at, _, _ = s.compare(at)
-		if _, err = s.partOf(at).judge(ctx, conn, rep, at); err != nil {
+		if _, err = s.partOf(at).judge(ctx, conn, rep, at, false); err != nil {
 			return s.inSnapshot(at, err)
 		}
 	}
@@ -90,7 +95,7 @@ func (o opening) open(ctx context.Context, from source.Position) (source.Stream,
 	if pair, joining := snapshot.PairOf(from); joining {
 		return o.goOnJoining(ctx, pair)
 	}
-	at, err := stored(from)
+	at, err := o.load(ctx, o.conn, from)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +152,7 @@ func (o opening) follow(ctx context.Context, tables *Source, at place, kept pglo
 	if err != nil {
 		return nil, err
 	}
-	log.watch = tables.startWatch(at)
+	log.watch = tables.startWatch(at, dec.validations)
 	return log, nil
 }
 
@@ -179,7 +184,7 @@ func (s *Source) wanted() map[TableName]bool {
 
 // take judges at, and makes its slot ours to read: we hold the lease.
 func (s *Source) take(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, at place) (place, error) {
-	at, err := s.judge(ctx, conn, rep, at)
+	at, err := s.judge(ctx, conn, rep, at, true)
 	if err != nil {
 		return at, err
 	}
@@ -198,8 +203,8 @@ func (s *Source) take(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, a
 
 // judge decides whether this server can go on from at, without a gap. It gives
 // the place as it stands in this server's history: on its timeline. It changes nothing and
-// disturbs nobody who reads the slot.
-func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, at place) (place, error) {
+// disturbs nobody who reads the slot. Unless leased, another instance may be advancing the checkpoint.
+func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, at place, leased bool) (place, error) {
 	id, err := s.identify(ctx, rep)
 	if err != nil {
 		return at, err
@@ -225,13 +230,23 @@ func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, 
 	if err := s.judgeHistory(ctx, rep, id, st, end, at); err != nil {
 		return at, err
 	}
+	target := at.lsn.String()
+	if !leased {
+		target = storedPlace
+		if st != nil && st.activeApp == s.applicationName() {
+			at.lsn = max(at.lsn, st.confirmed)
+		}
+	}
 	if err := s.judgeSlot(ctx, rep, st, id, at); err != nil {
 		return at, err
 	}
 	at.timeline = id.timeline
-	p, err := s.judgePublication(ctx, conn, at)
+	v, p, err := s.validateTables(ctx, conn, at, target)
 	if err != nil {
 		return at, err
+	}
+	if at.validated == 0 {
+		at.validation = v
 	}
 	for _, t := range p.filtered {
 		s.log.Warn("the publication has a row filter: rows that don't match it are no events", zap.String("publication", s.cfg.Publication), zap.Stringer("table", t))

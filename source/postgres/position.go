@@ -19,6 +19,8 @@ import (
 // Version 2 is a place within a first snapshot: who would overlook its cursor
 // would leave out the rest of the rows.
 type place struct {
+	validation
+
 	system      string // system identifier of the cluster
 	timeline    int32
 	database    string
@@ -41,8 +43,12 @@ func (p place) prefix() string {
 	if p.snapshot != nil {
 		version = snapshotVersion
 	}
-	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d&marks=%s&lsn=", version,
-		e(p.system), p.timeline, e(p.database), e(p.slot), p.publication, e(p.marks))
+	var tables string
+	if p.validation != (validation{}) {
+		tables = fmt.Sprintf("&oids=%s&ddl=%s&validated=%s", e(p.oids), e(p.ddl), p.validated)
+	}
+	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d&marks=%s%s&lsn=", version,
+		e(p.system), p.timeline, e(p.database), e(p.slot), p.publication, e(p.marks), tables)
 }
 
 func (p place) position() source.Position {
@@ -79,6 +85,13 @@ func parsePlace(pos source.Position) (place, error) {
 	}
 	p.marks = q.Get("marks")
 	if _, err := parseMarks(p.marks); err != nil {
+		return place{}, fmt.Errorf("parse position: %w", err)
+	}
+	p.oids, p.ddl = q.Get("oids"), q.Get("ddl")
+	if _, err = parseOIDs(p.oids); err == nil && q.Has("validated") {
+		p.validated, err = pglogrepl.ParseLSN(q.Get("validated"))
+	}
+	if err != nil {
 		return place{}, fmt.Errorf("parse position: %w", err)
 	}
 	if p.lsn, err = pglogrepl.ParseLSN(q.Get("lsn")); err != nil {

@@ -9,8 +9,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // marks tell a publication that was altered, and altered back, from one that
@@ -28,10 +26,27 @@ func (m marks) String() string {
 	}
 	text := m.row
 	for _, t := range slices.SortedFunc(maps.Keys(m.tables), func(a, b TableName) int { return strings.Compare(a.String(), b.String()) }) {
-		schema := strings.ReplaceAll(url.QueryEscape(t.Schema), ".", "%2E") // the first dot ends it
-		text += "," + schema + "." + url.QueryEscape(t.Name) + ":" + m.tables[t]
+		text += "," + tableField(t, m.tables[t])
 	}
 	return text
+}
+
+// tableField is a table and a value, as a position lists them.
+func tableField(t TableName, value string) string {
+	schema := strings.ReplaceAll(url.QueryEscape(t.Schema), ".", "%2E") // the first dot ends it
+	return schema + "." + url.QueryEscape(t.Name) + ":" + value
+}
+
+func parseTableField(field string) (t TableName, value string, err error) {
+	name, value, hasValue := strings.Cut(field, ":")
+	schema, table, dotted := strings.Cut(name, ".")
+	if t.Schema, err = url.QueryUnescape(schema); err == nil {
+		t.Name, err = url.QueryUnescape(table)
+	}
+	if err != nil || !hasValue || !dotted {
+		return t, "", fmt.Errorf("malformed table entry %q", field)
+	}
+	return t, value, nil
 }
 
 func parseMarks(text string) (marks, error) {
@@ -41,16 +56,11 @@ func parseMarks(text string) (marks, error) {
 	fields := strings.Split(text, ",")
 	m := marks{row: fields[0], tables: make(map[TableName]string)}
 	for _, f := range fields[1:] {
-		name, mark, marked := strings.Cut(f, ":")
-		schema, table, dotted := strings.Cut(name, ".")
-		var err error
-		if schema, err = url.QueryUnescape(schema); err == nil {
-			table, err = url.QueryUnescape(table)
+		t, mark, err := parseTableField(f)
+		if err != nil {
+			return marks{}, err
 		}
-		if err != nil || !marked || !dotted {
-			return marks{}, fmt.Errorf("mark %q", f)
-		}
-		m.tables[TableName{schema, table}] = mark
+		m.tables[t] = mark
 	}
 	return m, nil
 }
@@ -99,34 +109,9 @@ func (s *Source) readMarks(ctx context.Context, conn *pgx.Conn, p *publicationSt
 	return nil
 }
 
-// judgePublication finds out what the server would only warn of, or not tell
-// at all: rows that the publication does not carry are skipped.
-func (s *Source) judgePublication(ctx context.Context, conn *pgx.Conn, at place) (*publicationState, error) {
-	p, err := s.publication(ctx, conn)
-	if err != nil {
-		return nil, err
-	}
-	switch {
-	case p == nil:
-		return nil, fault.Position(fault.CodePublicationLost, s.anewAt(at), nil, "publication %q is gone: its slot can't decode without it", s.cfg.Publication)
-	case p.oid != at.publication:
-		return nil, fault.Position(fault.CodePublicationLost, s.anewAt(at), nil,
-			"publication %q was dropped and made anew since the checkpoint: rows committed without it are not in the stream", s.cfg.Publication)
-	case s.lacks(p) != "":
-		return nil, fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("%s; rows committed while it lacked them are not in the stream, so compare the table with Kafka; then `outboxd checkpoint set --to %s` goes on from the same place", s.mend(p), at.lsn), nil,
-			"publication %q carries no %s", s.cfg.Publication, s.lacks(p))
-	}
-	then, err := parseMarks(at.marks)
-	if err != nil {
-		return nil, fmt.Errorf("parse position: %w", err)
-	}
-	if changed := then.changed(p.marks); changed != "" {
-		return nil, fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("rows it did not carry meanwhile are not in the stream: compare the table with Kafka; then `outboxd checkpoint set --to %s` goes on from the same place with the publication as it is now", at.lsn), nil,
-			"publication %q was altered since the checkpoint: %s", s.cfg.Publication, changed)
-	}
-	return p, nil
+// shareEntry reports whether two marks have a catalog entry in common, which then published the table throughout.
+func shareEntry(a, b string) bool {
+	return slices.ContainsFunc(strings.Split(a, "+"), func(entry string) bool { return slices.Contains(strings.Split(b, "+"), entry) })
 }
 
 // changed says what differs from m; a table that m does not know is a new one of ours.
@@ -135,8 +120,8 @@ func (m marks) changed(now marks) string {
 		return ""
 	}
 	for t, mark := range m.tables {
-		if is, ours := now.tables[t]; ours && is != mark {
-			return fmt.Sprintf("table %s was taken out and put back, or given a row filter or a column list", t)
+		if is, ours := now.tables[t]; ours && !shareEntry(is, mark) {
+			return fmt.Sprintf("table %s was replaced, taken out and put back, or given a row filter or a column list", t)
 		}
 	}
 	if m.row != now.row {
@@ -151,7 +136,7 @@ func (s *Source) mend(p *publicationState) string {
 		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = true)", quote(s.cfg.Publication))
 	}
 	if !p.inserts {
-		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish = 'insert')", quote(s.cfg.Publication))
+		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish = 'insert%s')", quote(s.cfg.Publication), p.others)
 	}
 	var lacking []string
 	for _, t := range s.tables {

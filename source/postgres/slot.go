@@ -75,7 +75,8 @@ func (s *Source) ours(st *slotState, database string) error {
 type publicationState struct {
 	oid     uint32
 	inserts bool
-	viaRoot bool // rows of partitions are told as their root's
+	others  string // the other operations it publishes, each after a comma
+	viaRoot bool   // rows of partitions are told as their root's
 	tables  []TableName
 
 	marks    marks
@@ -92,7 +93,9 @@ func (s *Source) publication(ctx context.Context, conn *pgx.Conn) (*publicationS
 		err = s.readMarks(ctx, conn, &p)
 	}
 	if err == nil {
-		err = conn.QueryRow(ctx, `SELECT pubinsert, pubviaroot FROM pg_publication WHERE oid = $1`, p.oid).Scan(&p.inserts, &p.viaRoot)
+		err = conn.QueryRow(ctx, `SELECT pubinsert, pubviaroot,
+			concat(CASE WHEN pubupdate THEN ', update' END, CASE WHEN pubdelete THEN ', delete' END, CASE WHEN pubtruncate THEN ', truncate' END)
+			FROM pg_publication WHERE oid = $1`, p.oid).Scan(&p.inserts, &p.viaRoot, &p.others)
 	}
 	var rows pgx.Rows
 	if err == nil {
@@ -251,6 +254,9 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 		return "", err
 	}
 	at := place{system: id.system, timeline: id.timeline, database: id.database, slot: s.cfg.Slot, publication: publication.oid, marks: publication.marks.String()}
+	if at.validation, err = s.baseline(ctx, conn, at.publication); err != nil {
+		return "", err
+	}
 	switch {
 	case st != nil:
 		at.lsn, err = s.adoptSlot(ctx, conn, st, first)

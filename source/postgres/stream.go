@@ -340,6 +340,7 @@ func (s *stream) hand(b source.Batch, lsn pglogrepl.LSN) error {
 			s.handed, s.handedAt, s.readingFrom = max(s.handed, lsn), now, now
 			s.end = max(s.end, s.handed) // a keepalive may be older than what is behind it
 			s.toldCaughtUp = b.CaughtUp
+			s.dec.passed(s.handed)
 			return nil
 		case <-s.due.C:
 		case <-s.wake:
@@ -355,6 +356,7 @@ func (s *stream) hand(b source.Batch, lsn pglogrepl.LSN) error {
 // tend reports idle progress and sends status when it is due.
 func (s *stream) tend() error {
 	if s.dec.idle() {
+		s.dec.passed(s.end)
 		if err := s.progress(); err != nil {
 			return err
 		}

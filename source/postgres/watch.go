@@ -19,8 +19,9 @@ import (
 // it doesn't send. It has a connection of its own; when it can't ask, its answer grows old.
 type watch struct {
 	source *Source
-	at     place      // with the marks that the publication had
-	lost   chan error // size 1: the publication is not what it was
+	at     place             // with the marks that the publication had
+	lost   chan error        // size 1: the publication is not what it was
+	valid  chan<- validation // to the decoder, which may skip some
 	cancel context.CancelFunc
 	ended  sync.WaitGroup
 
@@ -60,9 +61,9 @@ const (
 	watchYoung    = 5 * time.Second // a transaction that is younger is nothing to tell
 )
 
-func (s *Source) startWatch(at place) *watch {
+func (s *Source) startWatch(at place, valid chan<- validation) *watch {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watch{source: s.part(s.tables), at: at, lost: make(chan error, 1), cancel: cancel}
+	w := &watch{source: s.part(s.tables), at: at, valid: valid, lost: make(chan error, 1), cancel: cancel}
 	w.ended.Go(func() { w.run(ctx) })
 	return w
 }
@@ -137,8 +138,14 @@ func (w *watch) turn(ctx context.Context, conn **pgx.Conn) error {
 	if err := w.ask(ctx, *conn); err != nil {
 		return err
 	}
-	if _, err := w.source.judgePublication(ctx, *conn, w.at); err != nil {
+	v, _, err := w.source.validateTables(ctx, *conn, w.at, storedPlace)
+	if err != nil {
 		return err
+	}
+	w.at.validation = v
+	select {
+	case w.valid <- v:
+	default:
 	}
 	heirs, err := w.source.heirs(ctx, *conn)
 	w.source.warnOfHeirs(heirs)

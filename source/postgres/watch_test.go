@@ -42,7 +42,7 @@ func TestWatchTellsThatItGetsNoAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		refused := func() (string, error) { return "", errors.New("no password") }
-		w := (&Source{cfg: Config{URL: "postgres://u@h/d", Password: refused}, log: zap.New(core)}).startWatch(place{})
+		w := (&Source{cfg: Config{URL: "postgres://u@h/d", Password: refused}, log: zap.New(core)}).startWatch(place{}, nil)
 		defer w.close()
 		time.Sleep(50 * time.Second)
 		if logs.Len() > 0 {

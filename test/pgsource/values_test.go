@@ -222,10 +222,7 @@ func TestSchemaChanges(t *testing.T) {
 					"BEGIN", "ALTER TABLE outbox DROP raw", insertTail(9), "ROLLBACK",
 					`INSERT INTO outbox VALUES (10, 't', 'e10', NULL, '\x01')`,
 				)
-				if stopped { // a stream would end: the new table is not in the publication
-					exec(t, a,
-						"ALTER TABLE outbox RENAME TO kept", "CREATE TABLE outbox (id bigint)", "INSERT INTO outbox VALUES (11)", "INSERT INTO kept VALUES (12, 't', 'no', NULL, NULL)",
-						"DROP TABLE outbox", "ALTER TABLE kept RENAME TO outbox")
+				if stopped {
 					start()
 				}
 				exec(t, a, `INSERT INTO outbox VALUES (13, 't', 'e13', NULL, '\x02')`)
