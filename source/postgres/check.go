@@ -42,7 +42,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	all.Add("pg.publication", found, err)
 	found, err = s.checkSlot(ctx, conn)
 	all.Add("pg.slot", found, err)
-	return all
+	return append(all, s.checkPatroni(ctx, conn)...)
 }
 
 // CheckFirst tries what a first start decides by, as safely, in the order of Begin.
@@ -58,6 +58,12 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	st, err := s.slot(ctx, conn)
 	if err == nil {
 		err = s.mustBeWhole(ctx, conn)
+	}
+	if err == nil && st == nil && first.Mode != source.StartResume {
+		err = s.mustBeNew(ctx, conn)
+	}
+	if err == nil && st != nil {
+		err = s.ours(st, conn.Config().Database)
 	}
 	switch {
 	case err != nil:
@@ -128,7 +134,7 @@ func (s *Source) checkSlot(ctx context.Context, conn *pgx.Conn) (string, error) 
 		return fmt.Sprintf("%q is absent; a first start makes it", s.cfg.Slot), s.slotIsFree(ctx, conn)
 	case st == nil:
 		return "", s.setupNeeded("slot", s.cfg.Slot, s.slotSQL())
-	case st.lost:
+	case st.lost && st.database == conn.Config().Database:
 		return "", s.slotLost(st, nil)
 	}
 	if err := s.ours(st, conn.Config().Database); err != nil {
@@ -147,7 +153,7 @@ func (s *Source) slotIsFree(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	return fault.Config(fault.CodeServerSetting,
-		fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d, then restart the server; or drop a slot that nobody uses (SELECT slot_name FROM pg_replication_slots WHERE NOT active)", most+10), nil,
+		fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d, then restart the server; or drop a slot whose reader is gone for good, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)", most+10), nil,
 		"no replication slot is free: max_replication_slots is %d", most)
 }
 

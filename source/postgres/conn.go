@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
@@ -14,6 +15,9 @@ import (
 
 // connConfig is the configuration common to all our connections.
 func (s *Source) connConfig() (*pgx.ConnConfig, error) {
+	if err := checkFileSizes(s.cfg.URL); err != nil {
+		return nil, err
+	}
 	c, err := pgx.ParseConfig(s.cfg.URL)
 	if err != nil { // pgx masks the password in this error
 		return nil, fault.Config(fault.CodeConfig, "OUTBOXD_SOURCE_URL is postgres://user@host:5432/database with libpq's parameters", err, "the source URL can't be used")
@@ -34,7 +38,7 @@ func (s *Source) connConfig() (*pgx.ConnConfig, error) {
 		c.ConnectTimeout = connectTimeout
 	}
 	c.RuntimeParams["application_name"] = s.applicationName()
-	c.RuntimeParams["client_encoding"] = "UTF8" // whatever the database's is
+	setParams(&c.Config, sessionSettings())
 	if err := onlyPrimary(c, s.cfg.URL); err != nil {
 		return nil, err
 	}
@@ -50,31 +54,18 @@ func (s *Source) connect(ctx context.Context, params map[string]string) (*pgx.Co
 	if err != nil {
 		return nil, err
 	}
-	for k, v := range params {
-		c.RuntimeParams[k] = v
-	}
-	c.RuntimeParams["row_security"] = "off" // rows that a policy hides are refused, not left out
+	setParams(&c.Config, params)
 	conn, err := pgx.ConnectConfig(ctx, c)
-	if hasCode(err, "42501") {
+	if hasCode(err, "42501") && rejectedParameter(err) == nil {
 		return nil, fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", quote(c.Database), quote(c.User)), err,
 			"role %q may not connect to database %q", c.User, c.Database)
 	}
 	if err != nil {
 		return nil, s.explainConnect(&c.Config, fmt.Errorf("connect: %w", err))
 	}
-	return conn, nil
-}
-
-// ask opens a session for the questions of a start. What reads a whole table, or waits while the log is read, may take longer
-// than the database or the role lets others take. How long a lock is waited for stays theirs: others may wait behind us.
-func (s *Source) ask(ctx context.Context) (*pgx.Conn, error) {
-	conn, err := s.connect(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := conn.Exec(ctx, noLimits+" AND name <> 'lock_timeout'"); err != nil {
+	if err := s.configureSession(ctx, conn.PgConn()); err != nil {
 		closeConn(conn)
-		return nil, s.explain(fmt.Errorf("set the limits of the session: %w", err))
+		return nil, err
 	}
 	return conn, nil
 }
@@ -86,44 +77,30 @@ func (s *Source) connectReplication(ctx context.Context) (*pgconn.PgConn, error)
 	if err != nil {
 		return nil, err
 	}
-	for k, v := range textSettings() {
-		c.RuntimeParams[k] = v
-	}
-	c.RuntimeParams["replication"] = "database"
-	// PostgreSQL 18 tells of rows it skips by a warning alone, and a role may have silenced those.
-	c.RuntimeParams["client_min_messages"] = "notice"
-	c.RuntimeParams["wal_sender_timeout"] = fmt.Sprintf("%dms", senderTimeout.Milliseconds())
+	setParams(&c.Config, map[string]string{
+		"replication":        "database",
+		"wal_sender_timeout": fmt.Sprintf("%dms", senderTimeout.Milliseconds()),
+		"lock_timeout":       "0", // creating a slot waits for older transactions
+	})
 	c.DialFunc = s.pinned(dialLog)
 	conn, err := pgconn.ConnectConfig(ctx, &c.Config)
+	for over := time.Now().Add(endTime); noFreeSender(err) && time.Now().Before(over); { // one of ours may still be exiting
+		time.Sleep(endTime / 10)
+		conn, err = pgconn.ConnectConfig(ctx, &c.Config)
+	}
 	if err != nil {
-		if hasCode(err, "42501") {
+		if hasCode(err, "42501") && rejectedParameter(err) == nil {
 			return nil, fault.Config(fault.CodeGrantMissing,
 				fmt.Sprintf("as a superuser: ALTER ROLE %s REPLICATION", quote(c.User)),
 				err, "role %q may not replicate", c.User)
 		}
 		return nil, s.explainConnect(&c.Config, fmt.Errorf("connect for replication: %w", err))
 	}
-	if _, err := conn.Exec(ctx, noLimits).ReadAll(); err != nil {
+	if err := s.configureSession(ctx, conn); err != nil {
 		closePgConn(conn)
-		return nil, s.explain(fmt.Errorf("set the limits of the replication session: %w", err))
+		return nil, err
 	}
 	return conn, nil
-}
-
-// noLimits has the server end no session that waits, for an old transaction or for Kafka, whatever the database
-// or the role have set. Not every version knows each of them.
-const noLimits = `SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN
-	('statement_timeout', 'lock_timeout', 'idle_in_transaction_session_timeout', 'transaction_timeout', 'idle_session_timeout')`
-
-// textSettings fix the text of values, for the log and for a first snapshot alike.
-func textSettings() map[string]string {
-	return map[string]string{
-		"datestyle":          "ISO",
-		"intervalstyle":      "postgres",
-		"extra_float_digits": "3",
-		"bytea_output":       "hex",
-		"timezone":           "UTC",
-	}
 }
 
 // identity tells one cluster and its history from another.

@@ -3,12 +3,16 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"net"
+	"net/url"
 	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // makeSlot makes our slot and exports its snapshot.
@@ -24,7 +28,13 @@ func (s *Source) keepOnStandbys(ctx context.Context, conn *pgx.Conn, rep *pgconn
 	if s.cfg.Failover && !st.failover {
 		alter := fmt.Sprintf("ALTER_REPLICATION_SLOT %s (FAILOVER true)", quote(s.cfg.Slot))
 		if !s.cfg.AutoSetup {
-			return s.setupNeeded("failover property of slot", s.cfg.Slot, `psql "replication=database …" -c '`+alter+`'`)
+			c := conn.Config()
+			params := url.Values{"host": {c.Host}, "port": {fmt.Sprint(c.Port)}, "user": {c.User}, "dbname": {c.Database}, "replication": {"database"}}
+			if host, port, err := net.SplitHostPort(s.server); err == nil { // the primary among several hosts
+				params["host"], params["port"] = []string{host}, []string{port}
+			}
+			uri := "postgres://?" + strings.ReplaceAll(params.Encode(), "+", "%20")
+			return s.setupNeeded("failover property of slot", s.cfg.Slot, "psql "+fault.ShellQuote(uri)+" -c "+fault.ShellQuote(alter))
 		}
 		if _, err := rep.Exec(ctx, alter).ReadAll(); err != nil {
 			return s.explain(fmt.Errorf("make slot %q a failover slot: %w", s.cfg.Slot, err))

@@ -29,7 +29,7 @@ func (s *Source) judgeHistory(ctx context.Context, rep *pgconn.PgConn, id identi
 	}
 	h, err := pglogrepl.TimelineHistory(ctx, rep, id.timeline)
 	if hasCode(err, "58P01") { // the history file was removed
-		return fault.Position(fault.CodeDiverged, s.anew(), err,
+		return fault.Position(fault.CodeDiverged, checkHost+s.anew(), err,
 			"the server is on timeline %d with its log's end at %s, the checkpoint on timeline %d at %s, and the server can't tell where it switched", id.timeline, end, at.timeline, at.lsn)
 	}
 	if err != nil {
@@ -40,7 +40,7 @@ func (s *Source) judgeHistory(ctx context.Context, rep *pgconn.PgConn, id identi
 	case err != nil:
 		return fmt.Errorf("read the history of timeline %d: %w", id.timeline, err)
 	case left == 0:
-		return fault.Position(fault.CodeDiverged, s.anew(), nil,
+		return fault.Position(fault.CodeDiverged, checkHost+s.anew(), nil,
 			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; its log ends at %s", id.timeline, at.timeline, at.lsn, end)
 	case at.lsn > left:
 		return fault.Position(fault.CodeDiverged, s.follow(st, left), nil,
@@ -53,7 +53,7 @@ func (s *Source) judgeHistory(ctx context.Context, rep *pgconn.PgConn, id identi
 // common to both, so it was published.
 func (s *Source) follow(st *slotState, known pglogrepl.LSN) string {
 	if st == nil || st.lost || st.confirmed == 0 {
-		return s.anew()
+		return checkHost + s.anew()
 	}
 	return fmt.Sprintf("if this is the server to go on with: rows that were published and are not in it stay in Kafka, so compare; then `outboxd checkpoint set --to %s` goes on with what it committed since", max(known, st.confirmed))
 }

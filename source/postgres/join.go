@@ -110,7 +110,7 @@ func (o opening) join(ctx context.Context, at place, fresh []TableName) (source.
 
 // mayWait reports whether new tables are taken in later, so that the others go on meanwhile.
 func (s *Source) mayWait(err error) bool {
-	if fault.As(err) != nil {
+	if fault.As(err) != nil && !noFreeSender(err) {
 		return false
 	}
 	s.log.Warn("new tables can't be taken in yet, the others go on; will try again", zap.Error(err))

@@ -18,9 +18,7 @@ const sampleTime = 5 * time.Second
 // Newest implements source.Sampler. The newest row is the last by the table's
 // key, which its index finds without reading the table; without a key it is any row.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	params := textSettings()
-	params["statement_timeout"] = fmt.Sprint(sampleTime.Milliseconds())
-	conn, err := s.connect(ctx, params)
+	conn, err := s.connect(ctx, map[string]string{"statement_timeout": fmt.Sprint(sampleTime.Milliseconds())})
 	if err != nil {
 		return nil, err
 	}

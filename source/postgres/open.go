@@ -66,7 +66,7 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 // Open implements source.Source. All questions go over a session of their own
 // before the replication connection streams.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	conn, err := s.ask(ctx)
+	conn, err := s.connect(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, 
 	}
 	if id.database != at.database || s.cfg.Slot != at.slot {
 		return at, fault.Position(fault.CodeForeign,
-			"give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT, or go back to the old settings", nil,
+			fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT", at.database, at.slot), nil,
 			"the checkpoint is of slot %q in database %q, the settings say slot %q in %q", at.slot, at.database, s.cfg.Slot, id.database)
 	}
 	end, err := s.logEnd(ctx, conn)
@@ -279,10 +279,12 @@ func (s *Source) judgeSlot(ctx context.Context, rep *pgconn.PgConn, st *slotStat
 		if id.timeline != at.timeline {
 			why = "and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was carried over"
 		}
-		return fault.Position(fault.CodePositionLost, s.anew(), s.refusal(ctx, rep), "slot %q is gone, "+why, s.cfg.Slot, at.lsn)
+		fix := checkHost + "rows committed since the checkpoint may be missing in Kafka: list them with `outboxd verify`; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now. " +
+			"Patroni drops slots that it does not know; if it manages this server, and " + s.patroniFix()
+		return fault.Position(fault.CodePositionLost, fix, s.refusal(ctx, rep), "slot %q is gone, "+why, s.cfg.Slot, at.lsn)
 	case fault.Is(s.ours(st, at.database), fault.CodeNameTaken):
 		return fault.Config(fault.CodeNameTaken,
-			"our slot is gone and its name was given to another one: set another OUTBOXD_POSTGRES_SLOT; rows committed since the last saved place may be missing in Kafka: compare first; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", s.ours(st, at.database),
+			checkHost+"our slot is gone and its name was given to another one: set another OUTBOXD_POSTGRES_SLOT; rows committed since the last saved place may be missing in Kafka: compare first; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", s.ours(st, at.database),
 			"the checkpoint at %s is of slot %q in database %q", at.lsn, s.cfg.Slot, at.database)
 	case s.ours(st, at.database) != nil:
 		return s.ours(st, at.database)
@@ -290,7 +292,7 @@ func (s *Source) judgeSlot(ctx context.Context, rep *pgconn.PgConn, st *slotStat
 		return s.slotLost(st, s.refusal(ctx, rep))
 	case st.confirmed > at.lsn:
 		return fault.Position(fault.CodePositionLost,
-			fmt.Sprintf("the rows between are missing in Kafka unless another outboxd published them: compare first; then `outboxd checkpoint set --to %s` goes on from the slot's place", st.confirmed), nil,
+			checkNames+fmt.Sprintf("the rows between are missing in Kafka unless another outboxd published them: compare first; then `outboxd checkpoint set --to %s` goes on from the slot's place", st.confirmed), nil,
 			"slot %q was moved to %s by somebody else, past our checkpoint at %s: the rows between are gone from it", s.cfg.Slot, st.confirmed, at.lsn)
 	}
 	return nil

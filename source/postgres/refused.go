@@ -56,7 +56,34 @@ func (s *Source) explainConnect(c *pgconn.Config, err error) error {
 	if secure && strings.Contains(err.Error(), "server refused TLS connection") { // the driver has no type for it
 		return fault.Config(fault.CodeConfig, "turn ssl on in the server; or sslmode=prefer, which goes without it where there is none", err, "the server offers no TLS, and sslmode asks for it")
 	}
-	return s.explain(err)
+	if noFreeSender(err) {
+		return fault.Config(fault.CodeServerSetting, "raise max_wal_senders and restart the server, standbys first; or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)", err,
+			"no replication connection is free: max_wal_senders is exhausted; nothing is lost")
+	}
+	switch pg := rejectedParameter(err); {
+	case pg == nil:
+		return s.explain(err)
+	case strings.Contains(pg.Message, "idle_session_timeout"): // ours, added in PostgreSQL 14
+		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL 13 or older")
+	default:
+		return fault.Config(fault.CodeConfig, "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES", pg,
+			"the server rejects a parameter of the source URL")
+	}
+}
+
+const upgradeFix = "use PostgreSQL 15 or newer"
+
+// rejectedParameter returns the server's error if a connection failed because of a startup parameter.
+func rejectedParameter(err error) *pgconn.PgError {
+	var pg *pgconn.PgError
+	if errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601") {
+		return pg
+	}
+	return nil
+}
+
+func noFreeSender(err error) bool {
+	return hasCode(err, "53300") && strings.Contains(err.Error(), "max_wal_senders")
 }
 
 // certificateRefused: with verify-ca the driver verifies by itself, and its errors are bare.

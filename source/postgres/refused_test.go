@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 )
 
-// pooler speaks as PgBouncer does, up to and with the first query.
+// pooler speaks as PgBouncer does, up to and with the second query.
 func pooler(t *testing.T, refusal *pgproto3.ErrorResponse, row ...string) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -42,6 +42,10 @@ func pooler(t *testing.T, refusal *pgproto3.ErrorResponse, row ...string) (addr 
 				b.Send(&pgproto3.BackendKeyData{ProcessID: 3234709627, SecretKey: []byte{1, 2, 3, 4}})
 				b.Send(&pgproto3.ParameterStatus{Name: "standard_conforming_strings", Value: "on"})
 				b.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: "UTF8"})
+				b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+				_ = b.Flush()
+				_, _ = b.Receive() // the session's settings
+				b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
 				b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
 				_ = b.Flush()
 				if _, err := b.Receive(); err != nil {

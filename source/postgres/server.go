@@ -35,7 +35,7 @@ func (s *Source) examineServer(ctx context.Context, conn *pgx.Conn) error {
 	}
 	s.delaysCommits = s.countsAsStandby(standbys)
 	if version < 150000 {
-		return fault.Config(fault.CodeServerSetting, "use PostgreSQL 15 or newer", nil, "the server is PostgreSQL %d", version/10000)
+		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL %d", version/10000)
 	}
 	if s.cfg.Failover && version < 170000 {
 		return fault.Config(fault.CodeServerSetting, "leave OUTBOXD_POSTGRES_FAILOVER_SLOT unset", nil, "the server is PostgreSQL %d, failover slots came with 17", version/10000)
@@ -87,7 +87,7 @@ func (s *Source) resolve(ctx context.Context, conn *pgx.Conn) ([]TableName, erro
 		}
 		switch {
 		case len(hits) == 0:
-			return nil, fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\")",
+			return nil, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+fault.ShellQuote(s.cfg.Name),
 				nil, "table %s does not exist in database %q", t, conn.Config().Database)
 		case len(hits) > 1:
 			names := make([]string, len(hits))
@@ -98,7 +98,7 @@ func (s *Source) resolve(ctx context.Context, conn *pgx.Conn) ([]TableName, erro
 		case hits[0].Kind != "r" && hits[0].Kind != "p":
 			return nil, fault.Config(fault.CodeTableUnusable, "name a table in OUTBOXD_TABLES", nil, "%s is a view or a foreign table; only tables have a log", t)
 		case hits[0].Unlogged:
-			return nil, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s SET LOGGED", t), nil, "table %s is unlogged: its rows are not in the log", t)
+			return nil, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s SET LOGGED", TableName{hits[0].Schema, t.Name}), nil, "table %s is unlogged: its rows are not in the log", t)
 		}
 		found = append(found, TableName{hits[0].Schema, t.Name})
 	}

@@ -58,14 +58,14 @@ func (s *Source) slot(ctx context.Context, conn *pgx.Conn) (*slotState, error) {
 
 // ours refuses a slot that serves somebody else.
 func (s *Source) ours(st *slotState, database string) error {
-	const fix = "set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
+	const fix = "check the database in OUTBOXD_SOURCE_URL; if it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
 	switch {
 	case st.database != database:
 		return fault.Config(fault.CodeNameTaken, fix, nil, "slot %q belongs to database %q, not to %q", s.cfg.Slot, st.database, database)
 	case st.plugin != "pgoutput":
 		return fault.Config(fault.CodeNameTaken, fix, nil, "slot %q uses the plugin %q, not pgoutput", s.cfg.Slot, st.plugin)
 	case st.twoPhase:
-		return fault.Config(fault.CodeServerSetting, "make the slot anew without it, with nothing written to the outbox meanwhile: "+dropSlotSQL(s.cfg.Slot)+"; "+s.slotSQL(), nil,
+		return fault.Config(fault.CodeServerSetting, checkNames+"make the slot anew without it, with nothing written to the outbox meanwhile: "+dropSlotSQL(s.cfg.Slot)+"; "+s.slotSQL(), nil,
 			"slot %q was made for two-phase commit: it sends the rows of PREPARE TRANSACTION before anybody knows whether they will be committed", s.cfg.Slot)
 	}
 	return nil
@@ -135,7 +135,7 @@ func (s *Source) throughRoot(p *publicationState) error {
 		return nil
 	}
 	return fault.Config(fault.CodeNameTaken,
-		fmt.Sprintf("%s; where slot %q is there, rows committed before that are not read: compare the table with Kafka, or drop the slot and start with OUTBOXD_START=snapshot; where a place is saved, do that with OUTBOXD_TABLES as it was, run `outboxd checkpoint set --to slot`, and name the table after that; or, if the publication is somebody else's, set another OUTBOXD_NAME", s.mend(p), s.cfg.Slot), nil,
+		fmt.Sprintf("%s; where slot %q is there, rows committed before that are not read: compare the table with Kafka; where a place is saved, do that with OUTBOXD_TABLES as it was, run `outboxd checkpoint set --to slot`, and name the table after that; or, if the publication is somebody else's, set another OUTBOXD_NAME", s.mend(p), s.cfg.Slot), nil,
 		"publication %q tells the rows of table %s as its partitions'", s.cfg.Publication, p.parted[0])
 }
 
@@ -190,7 +190,7 @@ func (s *Source) createPublication(ctx context.Context, conn *pgx.Conn) error {
 
 // Begin implements source.Source: publication, then slot, then the place.
 func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
-	conn, err := s.ask(ctx)
+	conn, err := s.connect(ctx, nil)
 	if err != nil {
 		return "", err
 	}
@@ -207,6 +207,9 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	st, err := s.slot(ctx, conn)
 	if err == nil {
 		err = s.mustBeWhole(ctx, conn)
+	}
+	if err == nil && st == nil && first.Mode != source.StartResume {
+		err = s.mustBeNew(ctx, conn)
 	}
 	if err != nil {
 		return "", err
@@ -286,12 +289,12 @@ func (s *Source) orphaned(st *slotState, first source.First) error {
 		return nil
 	}
 	return fault.Position(fault.CodePositionLost,
-		"find the checkpoint again; or compare what is in Kafka with the table, and `outboxd checkpoint set --to slot` goes on from the slot's place: what was delivered behind it comes twice", nil,
+		checkNames+"find the checkpoint again; or compare what is in Kafka with the table, and `outboxd checkpoint set --to slot` goes on from the slot's place: what was delivered behind it comes twice", nil,
 		"delivery is exactly-once, and slot %q is there without a checkpoint: what was delivered behind its place %s is not known", s.cfg.Slot, st.confirmed)
 }
 
 func (s *Source) nothingToResume() error {
-	return fault.Position(fault.CodePositionLost, "if this is a first start, set OUTBOXD_START to auto, now or snapshot", nil,
+	return fault.Position(fault.CodePositionLost, checkNames+"and this is a first start, set OUTBOXD_START to auto, now or snapshot", nil,
 		"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", s.cfg.Slot)
 }
 
@@ -305,7 +308,7 @@ func (s *Source) begunAlready(st *slotState, first source.First) (source.Positio
 		}
 	}
 	return "", fault.Config(fault.CodeStartChoice,
-		fmt.Sprintf("nothing was published from it if this is the first start: drop it (%s) and start again; or OUTBOXD_START=now goes on from its place and leaves the rows that were committed before", dropSlotSQL(s.cfg.Slot)), nil,
+		checkNames+fmt.Sprintf("nothing was published from it if this is the first start: drop it (%s) and start again; or OUTBOXD_START=now goes on from its place and leaves the rows that were committed before", dropSlotSQL(s.cfg.Slot)), nil,
 		"OUTBOXD_START=snapshot makes slot %q and reads the rows as they were at that moment, but the slot is there already", s.cfg.Slot)
 }
 
@@ -320,8 +323,20 @@ func (s *Source) slotNeedsPublication(ctx context.Context, conn *pgx.Conn, st *s
 	if err != nil || p != nil {
 		return err
 	}
+	if err := s.ours(st, conn.Config().Database); err != nil {
+		return err
+	}
+	other, err := s.otherPublication(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if other != "" {
+		return fault.Position(fault.CodePublicationLost,
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and see publication_lost in docs/operations.md", fault.ShellQuote(other)), nil,
+			"slot %q exists and publication %q does not, but publication %q does", s.cfg.Slot, s.cfg.Publication, other)
+	}
 	return fault.Position(fault.CodePublicationLost,
-		fmt.Sprintf("rows committed since the slot's place %s can't be read through it: compare the table with Kafka; then drop the slot (%s) and start again, which makes publication and slot in the right order", st.confirmed, dropSlotSQL(s.cfg.Slot)), nil,
+		checkNames+fmt.Sprintf("rows committed since the slot's place %s can't be read through it: compare the table with Kafka; then drop the slot (%s) and start again, which makes publication and slot in the right order", st.confirmed, dropSlotSQL(s.cfg.Slot)), nil,
 		"slot %q is there without publication %q, and a slot never sees a publication younger than itself", s.cfg.Slot, s.cfg.Publication)
 }
 
@@ -345,7 +360,7 @@ func (s *Source) adoptSlot(ctx context.Context, conn *pgx.Conn, st *slotState, f
 
 // slotLost tells of a slot that was invalidated; cause is the server's refusal to read it, or nil.
 func (s *Source) slotLost(st *slotState, cause error) error {
-	return fault.Position(fault.CodePositionLost, s.anew(), cause,
+	return fault.Position(fault.CodePositionLost, checkNames+s.anew(), cause,
 		"slot %q was invalidated (%s), and the log that it needs is gone: max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered", s.cfg.Slot, st.why)
 }
 
@@ -371,7 +386,7 @@ func (s *Source) inSnapshot(at place, err error) error {
 	case f == nil || at.snapshot == nil:
 		return err
 	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, s.anewAt(at), f.Err, "%s", f.Found)
+		return fault.Position(f.Code, checkHost+s.anewAt(at), f.Err, "%s", f.Found)
 	case f.Code == fault.CodeDiverged:
 		return fault.Position(f.Code, "if this is not the server to go on with, point OUTBOXD_SOURCE_URL at the one that is; else: "+s.anewAt(at), f.Err, "%s", f.Found)
 	}

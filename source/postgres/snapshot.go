@@ -146,17 +146,7 @@ func (s *Source) from(ctx context.Context, conn *pgx.Conn, t TableName) (string,
 // viewSession opens a session that reads rows as the log prints them, and
 // that no limit of the server ends while Kafka stands still.
 func (s *Source) viewSession(ctx context.Context) (*pgx.Conn, error) {
-	params := textSettings()
-	params["standard_conforming_strings"] = "on"
-	conn, err := s.connect(ctx, params)
-	if err != nil {
-		return nil, err
-	}
-	if _, err = conn.Exec(ctx, noLimits); err != nil {
-		closeConn(conn)
-		return nil, s.explain(fmt.Errorf("set the limits of the snapshot's session: %w", err))
-	}
-	return conn, nil
+	return s.connect(ctx, map[string]string{"lock_timeout": "0"})
 }
 
 const beginView = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"

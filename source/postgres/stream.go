@@ -291,7 +291,7 @@ func (s *stream) serverError(body []byte) error {
 }
 
 func (s *stream) publicationGone(cause error) error {
-	return fault.Position(fault.CodePublicationLost, anew(s.slot), cause,
+	return fault.Position(fault.CodePublicationLost, "check first that OUTBOXD_POSTGRES_PUBLICATION is the publication that this slot was created for. If it is, "+anew(s.slot), cause,
 		"the server finds no publication at the place of slot %q in the log: the slot is older than the publication, or the publication was dropped", s.slot)
 }
 

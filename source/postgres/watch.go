@@ -175,10 +175,11 @@ const openTransactions = `
 func (w *watch) ask(ctx context.Context, conn *pgx.Conn) error {
 	var r source.Retention
 	var now time.Time
-	var end int64
+	var end, unconfirmed int64
 	var bytes, safe *int64
-	err := conn.QueryRow(ctx, `SELECT clock_timestamp(), pg_current_wal_flush_lsn() - '0/0', pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint, safe_wal_size FROM pg_replication_slots WHERE slot_name = $1`, w.source.cfg.Slot).
-		Scan(&now, &end, &bytes, &safe)
+	err := conn.QueryRow(ctx, `SELECT clock_timestamp(), pg_current_wal_flush_lsn() - '0/0', pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn)::bigint, safe_wal_size,
+		coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::bigint FROM pg_replication_slots WHERE slot_name = $1`, w.source.cfg.Slot).
+		Scan(&now, &end, &bytes, &safe, &unconfirmed)
 	if err != nil {
 		return fmt.Errorf("ask for the log that slot %q keeps: %w", w.source.cfg.Slot, err)
 	}
@@ -200,7 +201,6 @@ func (w *watch) ask(ctx context.Context, conn *pgx.Conn) error {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r.Limit = w.limit(now, safe)
 	seen := make(map[string]time.Time, len(all))
 	for _, o := range all {
 		since := now
@@ -213,6 +213,11 @@ func (w *watch) ask(ctx context.Context, conn *pgx.Conn) error {
 		if r.Oldest == nil && now.Sub(since) >= watchYoung {
 			r.Oldest = &source.OpenTransaction{Name: o.What, Since: since}
 		}
+	}
+	r.Limit = w.limit(now, safe)
+	// The server releases log some time after it is confirmed. While the slot keeps up, that delay is no trend.
+	if r.Limit != nil && unconfirmed < idleBytes && r.Oldest == nil && r.Bytes < r.Limit.Left {
+		r.Limit.Shrink = 0
 	}
 	r.AskedAt = time.Now()
 	w.last, w.seen = r, seen

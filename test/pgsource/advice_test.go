@@ -1,0 +1,88 @@
+package pgsource
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+)
+
+// A mistyped setting is named, and neither check nor a start advises destroying anything.
+func TestMistypedSettings(t *testing.T) {
+	d, other := newDatabase(t, "postgres17"), newDatabase(t, "postgres17")
+	at := begin(t, newSource(t, d.config()))
+	d.Exec(t, `CREATE PUBLICATION theirs FOR ALL TABLES`)
+	for name, c := range map[string]struct {
+		mistype func(*postgres.Config)
+		want    string
+	}{
+		"publication":         {func(c *postgres.Config) { c.Publication = "typo" }, "OUTBOXD_POSTGRES_PUBLICATION=" + fault.ShellQuote(d.slot)},
+		"another publication": {func(c *postgres.Config) { c.Publication = "theirs" }, "OUTBOXD_POSTGRES_PUBLICATION=" + fault.ShellQuote(d.slot)},
+		"slot":                {func(c *postgres.Config) { c.Slot = "typo" }, "OUTBOXD_POSTGRES_SLOT=" + d.slot},
+		"database":            {func(c *postgres.Config) { c.URL = other.URL("cdc") }, d.Name},
+		"host":                {func(c *postgres.Config) { c.URL = newDatabase(t, "postgres18").URL("cdc") }, "OUTBOXD_SOURCE_URL"},
+		"table":               {func(c *postgres.Config) { c.Tables[0].Name = "typo" }, "OUTBOXD_TABLES"},
+	} {
+		cfg := d.config()
+		c.mistype(&cfg)
+		s := newSource(t, cfg)
+		all := fmt.Sprint(s.Check(t.Context()))
+		fix := asFault(t, s.Judge(t.Context(), at)).Fix
+		if all += fix; !strings.Contains(fix, c.want) || strings.Contains(all, "pg_drop") || strings.Contains(all, "checkpoint delete") {
+			t.Errorf("%s: %s", name, all)
+		}
+	}
+	// A mistyped checkpoint store can't be told from a first start.
+	_, err := another(t, d.config()).Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+	if before, _, _ := strings.Cut(asFault(t, err).Fix, "drop"); !strings.Contains(before, "OUTBOXD_CHECKPOINT") {
+		t.Errorf("checkpoint: %s", before)
+	}
+}
+
+func TestConnectionRefusalsNameTheCause(t *testing.T) {
+	d := newDatabase(t, "postgres16")
+	expect := func(params, cause string) {
+		t.Helper()
+		c := d.config()
+		c.URL += params
+		_, err := start(t, newSource(t, c))
+		f := fault.As(err)
+		if f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Fix, cause) {
+			t.Errorf("%q: %v", params, err)
+		} else if results := fmt.Sprint(newSource(t, c).Check(t.Context())); !strings.Contains(results, f.Fix) {
+			t.Errorf("%q: check: %s", params, results)
+		}
+	}
+	for _, params := range []string{"?schema=public", "?work_mem=much", "?log_statement=all"} {
+		expect(params, "parameter in OUTBOXD_SOURCE_URL")
+	}
+	for range d.Int(t, `SELECT current_setting('max_wal_senders')::int`) {
+		if conn, err := pgconn.Connect(t.Context(), d.URL("cdc")+"?replication=database"); err == nil {
+			defer func() { _ = conn.Close(t.Context()) }()
+		}
+	}
+	expect("", "max_wal_senders")
+}
+
+func TestPatroniIsNamed(t *testing.T) {
+	d := newDatabase(t, "postgres17")
+	s := newSource(t, d.config())
+	at := begin(t, s)
+	entry := fmt.Sprintf("ignore_slots: [{name: %q", d.slot)
+	if results := fmt.Sprint(s.Check(t.Context())); strings.Contains(results, entry) {
+		t.Errorf("without Patroni: %s", results)
+	}
+	exec(t, d.session(t), `SET application_name = 'Patroni heartbeat'`)
+	if results := fmt.Sprint(s.Check(t.Context())); !strings.Contains(results, entry) {
+		t.Errorf("with Patroni: %s", results)
+	}
+	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
+	if fix := asFault(t, s.Judge(t.Context(), at)).Fix; !strings.Contains(fix, entry) {
+		t.Errorf("slot dropped: %s", fix)
+	}
+}

@@ -1,0 +1,87 @@
+package pgsource
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// No default of the role changes what is read, and a streaming source leaves no transaction or table lock behind.
+func TestAwkwardDefaults(t *testing.T) {
+	d := table(t, "postgres18", `(id text PRIMARY KEY, aggregate_id text, payload jsonb, created_at timestamptz, raw bytea, f float, i interval)`)
+	d.Exec(t, `CREATE VIEW public.pg_publication AS SELECT 1`)
+	for _, setting := range []string{
+		`client_encoding = LATIN1`, `search_path = public, pg_catalog`, `timezone = 'Asia/Tokyo'`, `datestyle = German`, `intervalstyle = iso_8601`,
+		`extra_float_digits = -10`, `bytea_output = escape`, `quote_all_identifiers = on`, `standard_conforming_strings = off`, `row_security = on`, `exit_on_error = on`,
+		`statement_timeout = 1`, `lock_timeout = 1`, `idle_session_timeout = 1`, `idle_in_transaction_session_timeout = 1`, `transaction_timeout = '5s'`,
+		`default_transaction_isolation = serializable`, `default_transaction_read_only = on`, `default_transaction_deferrable = on`,
+	} {
+		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET `+setting)
+	}
+	const add = `INSERT INTO outbox VALUES ($1, 'é😀', '{}', '2026-03-04 05:06:07+00', '\x00ff', 0.123456789012, '1 day')`
+	d.Exec(t, add, `a\`)
+	c := d.config()
+	c.URL += "?TimeZone=America/Lima"
+	s := newSource(t, c)
+	r := &reader{Stream: free(t.Context(), t, s, mustFirst(t, s))}
+	defer func() { _ = r.Close(t.Context()) }()
+	d.Exec(t, add, `b\`)
+	newest, err := s.Newest(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range append(r.expect(t, `a\`, `b\`), newest...) {
+		for column, want := range map[string]string{"aggregate_id": "é😀", "created_at": "2026-03-04 05:06:07+00", "raw": "\x00\xff", "f": "0.123456789012", "i": "1 day"} {
+			if got := text(row, column); got != want {
+				t.Errorf("%s is %q, want %q", column, got, want)
+			}
+		}
+		if got := row.Table.Columns[2].Type; got != "jsonb" {
+			t.Errorf("the payload's type is %s", got)
+		}
+	}
+	harness.Eventually(t, "the watch has run", func() bool { return !r.Stream.(source.Retainer).Retention().AskedAt.IsZero() })
+	harness.Eventually(t, "no open transaction or table lock", func() bool {
+		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
+			AND (state LIKE 'idle in%' OR pid IN (SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass))`) == 0
+	})
+}
+
+func TestCommitWithoutTime(t *testing.T) {
+	d := newDatabase(t, "postgres17")
+	r, before := open(t, d.config()), time.Now()
+	origin := `('` + d.slot + `')`
+	exec(t, d.session(t), `SELECT pg_replication_origin_create`+origin, `SELECT pg_replication_origin_session_setup`+origin, insert(1),
+		`SELECT pg_replication_origin_session_reset()`, `SELECT pg_replication_origin_drop`+origin)
+	if at := r.expect(t, "1")[0].Tx.CommitAt; at.Before(before) {
+		t.Errorf("committed at %s", at)
+	}
+}
+
+// One large row does not predict the loss of the log; a growing backlog does.
+func TestLogLossForecast(t *testing.T) {
+	d := newDatabase(t, "postgres17")
+	d.setting(t, "max_slot_wal_keep_size", "1GB")
+	d.Exec(t, `ALTER TABLE outbox ALTER aggregate_id SET STORAGE EXTERNAL`)
+	r := open(t, d.config())
+	forecast := func(since time.Time) float64 {
+		var kept source.Retention
+		harness.Eventually(t, "a new measurement", func() bool {
+			kept = r.Stream.(source.Retainer).Retention()
+			return kept.Limit != nil && kept.AskedAt.After(since)
+		})
+		return kept.Limit.Seconds()
+	}
+	forecast(time.Time{})
+	d.Exec(t, `INSERT INTO outbox VALUES (1, repeat('x', 2000000))`)
+	r.expect(t, "1")
+	r.Confirm(r.last)
+	if left := forecast(time.Now()); !math.IsInf(left, 1) {
+		t.Errorf("caught up, and the log is lost in %.0f s", left)
+	}
+	d.Exec(t, `INSERT INTO outbox VALUES (2, repeat('x', 20000000))`)
+	harness.Eventually(t, "a forecast for the backlog", func() bool { return !math.IsInf(forecast(time.Time{}), 1) })
+}
