@@ -73,6 +73,7 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	if text == storedPlace {
 		return s.accept(ctx, held)
 	}
+	asked := text
 	if word, limit, _ := strings.Cut(text, ":"); word == confirmedPlace {
 		var err error
 		if text, err = s.confirmed(ctx, limit); err != nil {
@@ -82,7 +83,12 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	if _, joining := snapshot.PairOf(source.Position(text)); joining {
 		return source.Position(text), s.Judge(ctx, source.Position(text))
 	}
-	if _, joining := snapshot.PairOf(held); joining {
+	if pair, joining := snapshot.PairOf(held); joining {
+		for _, side := range []source.Position{pair.Known, pair.New} {
+			if at, err := parsePlace(side); err == nil && at.lsn.String() == asked { // as a fix prints it
+				return s.accept(ctx, held)
+			}
+		}
 		return "", errJoining
 	}
 	lsn, err := pglogrepl.ParseLSN(text)
