@@ -15,7 +15,7 @@ import (
 // A wrong setting can look like a loss. These precede any advice that would destroy a slot or a checkpoint.
 const (
 	checkHost  = "check first that OUTBOXD_SOURCE_URL names the current primary and not a copy of it. If it does, "
-	checkNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. If they are, "
+	checkNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. If they are, "
 )
 
 // otherPublication names a publication that the slot may belong to, when the configured one does not exist.

@@ -398,7 +398,7 @@ func (s *Source) mustBeEmpty(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil || !found {
 		return err
 	}
-	return fault.Config(fault.CodeStartChoice, "OUTBOXD_START=snapshot publishes the rows that are there, and then what is committed from now on; OUTBOXD_START=now leaves the rows that are there; or empty the table first",
+	return fault.Config(fault.CodeStartChoice, "if this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS. Otherwise OUTBOXD_START=snapshot publishes the rows that are there, and then what is committed from now on; OUTBOXD_START=now leaves the rows that are there; or empty the table first",
 		nil, "table %s holds rows already, and this is the first start", t)
 }
 

@@ -32,6 +32,9 @@ func (s *Source) validateTables(ctx context.Context, conn *pgx.Conn, at place, t
 		return validation{}, nil, err
 	}
 	v, p, result := s.findGap(ctx, conn, at, tables, target)
+	if fault.As(result) != nil { // the DDL may have committed between two queries, and the fix must be for all of it
+		v, p, result = s.findGap(ctx, conn, at, tables, target)
+	}
 	switch again, err := s.findTables(ctx, conn, at.followed()); {
 	case err != nil:
 		return v, nil, err
