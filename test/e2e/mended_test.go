@@ -16,7 +16,7 @@ import (
 var mendedBy = map[string]string{
 	"pg.reachable": "TestWhatCheckPrintsIsEnough", "pg.replication": "TestWhatCheckPrintsIsEnough", "pg.publication": "TestWhatCheckPrintsIsEnough", "pg.slot": "TestWhatCheckPrintsIsEnough",
 	"pg.wal_level": "TestServerSettings", "pg.select": "TestCheckTriesToRead", "pg.tables": "TestCheckIsMended", "pg.first_start": "TestCheckIsMended",
-	"pg.synchronous_standbys": "TestServerSettings", "pg.inheritance": "TestCheckIsMended",
+	"pg.synchronous_standbys": "TestServerSettings", "pg.inheritance": "TestCheckIsMended", "pg.patroni": "TestPatroniIsNamed",
 
 	"mysql.reachable": "TestCheckIsMended", "mysql.first_start": "TestCheckIsMended", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
 	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
