@@ -23,8 +23,7 @@ func printedFix(t *testing.T, p *harness.Process, pattern string) string {
 // The default connector name changes with the table's. That must not abandon the slot.
 func TestPostgresRenameWithDefaultName(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
-	delete(s.env, "OUTBOXD_NAME")
+	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).withTopics()
 	s.once(5)
 	s.commit(5)
 	s.exec("DELETE FROM outbox")
