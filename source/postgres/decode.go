@@ -109,9 +109,13 @@ func (d *decoder) message(m []byte) error {
 		return d.logicalMessage(&r)
 	case 'U':
 		return d.update(&r)
-	case 'D', 'O':
-		// A publication that is not ours may carry more than inserts; an
-		// origin is no row.
+	case 'O':
+		if r.uint64() == 0 && d.tx != nil { // the session set no origin LSN and time: the logged time is an earlier commit's
+			d.tx.CommitAt = time.Now().UTC()
+		}
+		d.ignored++
+		return nil
+	case 'D': // a publication that is not ours may carry more than inserts
 		d.ignored++
 		return nil
 	}

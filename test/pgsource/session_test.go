@@ -50,15 +50,25 @@ func TestAwkwardDefaults(t *testing.T) {
 	})
 }
 
+// Unless it sets one, a session with a replication origin logs no commit time at first, and then always the same.
 func TestCommitWithoutTime(t *testing.T) {
 	d := newDatabase(t, "postgres17")
-	r, before := open(t, d.config()), time.Now()
-	origin := `('` + d.slot + `')`
-	exec(t, d.session(t), `SELECT pg_replication_origin_create`+origin, `SELECT pg_replication_origin_session_setup`+origin, insert(1),
-		`SELECT pg_replication_origin_session_reset()`, `SELECT pg_replication_origin_drop`+origin)
-	if at := r.expect(t, "1")[0].Tx.CommitAt; at.Before(before) {
-		t.Errorf("committed at %s", at)
+	r, origin := open(t, d.config()), `('`+d.slot+`')`
+	exec(t, d.session(t), `SELECT pg_replication_origin_create`+origin)
+	writer := d.session(t)
+	exec(t, writer, `SELECT pg_replication_origin_session_setup`+origin)
+	for range 2 {
+		before := time.Now()
+		exec(t, writer, insert(1))
+		if at := r.expect(t, "1")[0].Tx.CommitAt; at.Before(before) {
+			t.Errorf("committed at %s, before %s", at, before)
+		}
 	}
+	exec(t, writer, `BEGIN`, `SELECT pg_replication_origin_xact_setup('0/1', '2020-06-01')`, insert(2), `COMMIT`)
+	if at := r.expect(t, "2")[0].Tx.CommitAt; at.Year() != 2020 {
+		t.Errorf("the origin's commit time became %s", at)
+	}
+	exec(t, writer, `SELECT pg_replication_origin_session_reset()`, `SELECT pg_replication_origin_drop`+origin)
 }
 
 // One large row does not predict the loss of the log; a growing backlog does.
