@@ -466,7 +466,7 @@ func (c Config) failure(err error, m *sink.Message) error {
 		r.Reason, r.Fix = ReasonInvalidRecord, "See the broker's log; a compacted topic takes no record without a key."
 	case errors.Is(err, sarama.ErrInvalidTimestamp):
 		r.Reason, r.Fix = ReasonBadTimestamp, c.timestampFix(m)
-		r.Detail = fmt.Sprintf("timestamp %s is outside the range that the topic accepts", m.Timestamp.UTC().Format(time.RFC3339))
+		r.Detail = fmt.Sprintf("timestamp %s: %v", m.Timestamp.UTC().Format(time.RFC3339), err)
 	default:
 		return fmt.Errorf("publish to topic %q: %w", m.Topic, err)
 	}

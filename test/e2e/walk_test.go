@@ -105,6 +105,7 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 	harness.DeleteTopicsLater(t, s.topics[0])
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '1', 'made', '{}', now() - interval '1 day')")
 	s.env["OUTBOXD_COLUMN_TIMESTAMP"], s.env["OUTBOXD_START"] = "created_at", "now"
+	s.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
 	out := s.run(2, "check")
 	for _, id := range []string{"FAIL kafka.checkpoint_topic", "WARN kafka.retention"} {
 		_, after, found := strings.Cut(out, id)
