@@ -28,25 +28,25 @@ group_join() { # NAME
   await "$1" 60 group_online "$1"
 }
 
-# A new node gets no data from the others (mysql/wsrep_sst_empty), so wipe all three together.
 # Node 3 has the server's default, log_slave_updates=OFF.
 galera_configure() { # NAME
   local group=$(($(port "$1") + 10)) transfer=$(($(port "$1") + 20)) seed= updates=ON
   [ "$1" = mariadb-galera1 ] || seed=127.0.0.1:$(($(port mariadb-galera1) + 10))
   [ "$1" != mariadb-galera3 ] || updates=OFF
-  install -m 755 "$here/mysql/wsrep_sst_empty" "$RUN/$1/"
-  export PATH=$RUN/$1:$PATH GALERA_POSITION_FILE=$RUN/mariadb-galera1/position
+  install -m 755 "$here/mysql/wsrep_sst_local" "$RUN/$1/"
+  export PATH=$RUN/$1:$PATH GALERA_TRANSFER=$RUN/mariadb-galera1/transfer
   cat >>"$RUN/$1/my.cnf" <<CNF
 binlog_row_metadata = FULL
 gtid_strict_mode = OFF
 log_slave_updates = $updates
 innodb_autoinc_lock_mode = 2
+innodb_log_file_size = 16M
 wsrep_on = ON
 wsrep_provider = $(mysql_root "$1")/usr/lib/galera/libgalera_smm.so
 wsrep_cluster_address = gcomm://$seed
 wsrep_node_name = $1
 wsrep_node_address = 127.0.0.1:$group
-wsrep_sst_method = empty
+wsrep_sst_method = local
 wsrep_provider_options = "gmcast.listen_addr=tcp://127.0.0.1:$group;ist.recv_addr=127.0.0.1:$transfer;gcache.size=16M;evs.suspect_timeout=PT15S;evs.inactive_timeout=PT30S"
 CNF
 }
