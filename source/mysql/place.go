@@ -48,7 +48,7 @@ func (s *Source) examineTable(ctx context.Context, q *session, t TableName) erro
 	_, err := q.query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", t))
 	switch code := errorCode(err); {
 	case code == 1146 || code == 1049:
-		return fault.Config(fault.CodeTableMissing, "create the table, or correct OUTBOXD_TABLES", err, "table %s does not exist", t)
+		return s.tableMissing(t, err)
 	case code == 1142 || code == 1044:
 		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), cause(err), "the account may not read %s", t)
 	case err != nil:
@@ -59,7 +59,7 @@ func (s *Source) examineTable(ctx context.Context, q *session, t TableName) erro
 		return fmt.Errorf("look at table %s: %w", t, err)
 	}
 	if strings.HasSuffix(kind, "VIEW") {
-		return fault.Config(fault.CodeTableUnusable, "name the table behind the view in OUTBOXD_TABLES", nil, "%s is a view: the log knows the table behind it alone", t)
+		return fault.Config(fault.CodeTableUnusable, "Find the view's base table, "+useNewName(s.cfg.Name), nil, "%s is a view: the log knows the table behind it alone", t)
 	}
 	if kind == "SYSTEM VERSIONED" {
 		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil, "%s is system-versioned: the log tells each update of it as an insert too", t)

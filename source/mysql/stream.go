@@ -87,6 +87,9 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, inSnapshot(from, err)
 	}
+	if st.at, err = s.adoptRenames(ctx, st); err != nil {
+		return nil, err
+	}
 	var fresh *Source
 	if st.at, fresh = s.compare(st.at); fresh != nil && st.at.snapshot == nil {
 		return s.join(ctx, st, fresh)
@@ -511,7 +514,11 @@ func (s *stream) hand(b source.Batch) error {
 
 // progress hands over a batch without rows: the log moved on, or its end was reached (I2).
 func (s *stream) progress() error {
-	s.dec.warnOfPrepared(time.Now())
+	now := time.Now()
+	s.dec.warnOfPrepared(now)
+	if err := s.dec.checkPresence(now); err != nil {
+		return err
+	}
 	if !s.dec.idle() {
 		return nil
 	}
