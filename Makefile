@@ -33,6 +33,7 @@ test: build ## everything, against real Kafka, Postgres, MySQL and MariaDB (test
 	$(CTL) with kafka3 postgres17 mysql -- $(MAKE) test-apart PACKAGE=./cluster || rc=1; \
 	$(CTL) with kafka39 postgres17 -- $(MAKE) test-apart PACKAGE=./kafka39 || rc=1; \
 	$(CTL) with kafka-secure postgres17 -- $(MAKE) test-apart PACKAGE=./kafkasecure || rc=1; \
+	$(CTL) with mariadb-galera{1,2,3} mysql-group{1,2,3} mysql57 -- $(MAKE) test-apart PACKAGE=./mysqlcluster || rc=1; \
 	test/services/budget bin/test.log; exit $$rc
 
 test-long: ## the same with real durations and full repetition counts
@@ -56,8 +57,8 @@ test-run:
 # Packages that kill no server of each other's.
 TOGETHER := ./checker ./kafkasink ./mysqlsource ./pgsource ./topicstore
 
-# Packages that need other brokers, which run after the main ones are stopped: one Kafka at a time.
-APART := -e /cluster$$ -e /kafka39$$ -e /kafkasecure$$
+# Packages that need other servers, which run after the main ones are stopped: one Kafka at a time.
+APART := -e /cluster$$ -e /kafka39$$ -e /kafkasecure$$ -e /mysqlcluster$$
 test-apart:
 	@cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -count=1 -timeout $(TIMEOUT) -v $(PACKAGE) 2>&1 | tee -a ../bin/test.log
 

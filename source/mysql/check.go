@@ -12,13 +12,20 @@ import (
 // it is safe beside a running instance.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
 	var all preflight.Results
+	add := func(id, found string, err error) bool {
+		ok := all.Add(id, found, err)
+		if fix := retriedErrorFix(err); fix != "" && len(all[len(all)-1].Fix) == 0 {
+			all[len(all)-1].Fix = []string{fix}
+		}
+		return ok
+	}
 	q, err := s.connect(ctx)
-	if !all.Add("mysql.reachable", "connected and logged in", err) {
+	if !add("mysql.reachable", "connected and logged in", err) {
 		return all
 	}
 	defer q.close()
-	if !all.Add("mysql.binlog", "rows are logged", s.examineServer(ctx, q)) || !all.Add("mysql.tables", "they exist and fit", s.examineTables(ctx, q)) ||
-		!all.Add("mysql.replication", "the account may replicate", s.mayReplicate(ctx)) {
+	if !add("mysql.binlog", "rows are logged", s.examineServer(ctx, q)) || !add("mysql.tables", "they exist and fit", s.examineTables(ctx, q)) ||
+		!add("mysql.replication", "the account may replicate", s.mayReplicate(ctx)) {
 		return all
 	}
 	r := preflight.Result{Status: preflight.OK, ID: "mysql.row_metadata", Found: "the log names its columns"}
@@ -44,7 +51,8 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 		r.Status, r.Found = preflight.Warn, "gtid_mode is not ON: the place is file and position, which no other server knows after a failover"
 		r.Fix = gtidSteps(&s.server)
 	}
-	return append(all, r, s.checkRetention(ctx, q), s.checkSync(ctx, q))
+	all = append(all, r, s.checkRetention(ctx, q), s.checkSync(ctx, q))
+	return append(all, s.checkCluster()...)
 }
 
 // CheckFirst tries what a first start decides by, as safely.
@@ -54,7 +62,7 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	q, err := s.connect(ctx)
 	if err == nil {
 		defer q.close()
-		_, err = s.blank()
+		_, err = s.blank(q)
 	}
 	switch {
 	case err != nil:

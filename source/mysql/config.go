@@ -19,13 +19,13 @@ import (
 	"hash/fnv"
 	"net"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 )
@@ -102,13 +102,14 @@ type endpoint struct {
 	addrs          []string
 	database       string
 	ssl            ssl
+	seek           *seekTimeout // shared by every dump from these addresses
 }
 
 const urlForm = "mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…&ssl-ca=…&ssl-cert=…&ssl-key=…]"
 
 // parseURL takes the URL apart. No error repeats any part of it.
 func parseURL(text string) (endpoint, error) {
-	var e endpoint
+	e := endpoint{seek: new(seekTimeout)}
 	scheme, rest, _ := strings.Cut(text, "://")
 	if scheme != "mysql" && scheme != "mariadb" {
 		return e, errors.New("is not " + urlForm)
@@ -184,7 +185,7 @@ type ssl struct{ mode, ca, cert, key string }
 func (s ssl) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.ca != "" {
-		pem, err := os.ReadFile(s.ca)
+		pem, err := boundedfile.Read(s.ca, boundedfile.PEM)
 		if err != nil {
 			return nil, fmt.Errorf("ssl-ca: %w", err)
 		}
@@ -194,7 +195,7 @@ func (s ssl) config() (*tls.Config, error) {
 		}
 	}
 	if s.cert != "" || s.key != "" {
-		pair, err := tls.LoadX509KeyPair(s.cert, s.key)
+		pair, err := boundedfile.KeyPair(s.cert, s.key)
 		if err != nil {
 			return nil, fmt.Errorf("ssl-cert, ssl-key: %w", err)
 		}

@@ -51,7 +51,12 @@ func (s *Source) connectTo(ctx context.Context, addr string) (*session, error) {
 	if err != nil {
 		return nil, s.explain(fmt.Errorf("connect to %s: %w", addr, err))
 	}
-	return &session{Conn: conn, source: s, addr: addr}, nil
+	q := &session{Conn: conn, source: s, addr: addr}
+	if err := q.configure(ctx); err != nil {
+		_ = q.Close()
+		return nil, fmt.Errorf("set up the session on %s: %w", addr, err)
+	}
+	return q, nil
 }
 
 // mustTakeWrites passes a replica of a list of hosts over: two instances with leases on two servers would both be active.
@@ -59,6 +64,9 @@ func (q *session) mustTakeWrites(ctx context.Context) error {
 	readOnly, err := q.readOnly(ctx)
 	if err == nil && readOnly {
 		err = errReplica
+	}
+	if err == nil {
+		_, err = q.cluster(ctx)
 	}
 	return err
 }
@@ -169,35 +177,6 @@ func (q *session) close() {
 	}
 }
 
-// explain turns the server's refusals into faults; everything else passes and is tried again.
-func (s *Source) explain(err error) error {
-	switch errorCode(err) {
-	case 1045, 1044, 1698: // access denied
-		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
-	case 1142, 1143, 1227:
-		return fault.Config(fault.CodeGrantMissing, "grant what the message names to the account outboxd logs in with", err, "a right is missing")
-	case 1049:
-		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", err, "the database does not exist")
-	}
-	var certificate *tls.CertificateVerificationError
-	switch {
-	case errors.As(err, &certificate):
-		return fault.Config(fault.CodeConfig, "give ssl-ca the certificate that signed the server's, and the URL a name that is in it; ssl-mode=VERIFY_CA does not compare the name, REQUIRED verifies nothing", err, "the server's certificate is not accepted")
-	case lacksTLS(err):
-		return fault.Config(fault.CodeConfig, "turn TLS on in the server; or ssl-mode=PREFERRED, which goes without it where there is none", err, "the server offers no TLS, and ssl-mode asks for it")
-	}
-	return err
-}
-
-// errorCode is the server's error number, or 0.
-func errorCode(err error) uint16 {
-	var my *mysql.MyError
-	if errors.As(err, &my) {
-		return my.Code
-	}
-	return 0
-}
-
 // server is what we need to know of the server we are connected to.
 type server struct {
 	account    string // we are logged in as, user@host
@@ -212,6 +191,7 @@ type server struct {
 	metadata   string // binlog_row_metadata
 	image      string // binlog_row_image
 	provider   provider
+	cluster    cluster
 	folds      bool              // names are kept in lower case
 	collations map[uint64]string // character set of each
 }
@@ -225,11 +205,19 @@ func (s *Source) ask(ctx context.Context, q *session) (server, error) {
 	text := func(i int) string { v, _ := r.GetString(0, i); return v }
 	v := server{version: text(0), account: text(5), id: text(6), mariadb: strings.Contains(text(0), "MariaDB")}
 	v.folds, v.image, v.provider = text(4) != "0", text(3), providerOf(text(0), text(7))
+	if !v.mariadb && strings.HasPrefix(v.version, "5.") {
+		return v, fault.Config(fault.CodeServerSetting, "upgrade the server to MySQL 8.0 or later", nil,
+			"the server is MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+	}
+	if v.cluster, err = q.cluster(ctx); err != nil {
+		return v, err
+	}
 	if text(1) != "1" {
 		return v, fault.Config(fault.CodeServerSetting, v.turnOnLog(), nil, "the binary log is off (log_bin)")
 	}
 	if format := text(2); format != "ROW" {
-		return v, fault.Config(fault.CodeServerSetting, v.set("binlog_format", "ROW")+"; then reconnect the services", nil, "binlog_format is %q, rows are logged only with \"ROW\"", format)
+		return v, fault.Config(fault.CodeServerSetting, v.set("binlog_format", "ROW"), nil,
+			"binlog_format is %q, rows are logged only with \"ROW\"; applications must reconnect after it is changed", format)
 	}
 	if !v.wholeRows() {
 		s.log.Warn("binlog_row_image is not FULL: a column an INSERT does not name may be absent from the log", zap.String("binlog_row_image", v.image),
@@ -265,11 +253,7 @@ func (v *server) logged(t TableName) TableName {
 
 // identify asks which server this is, and what it is among those that follow one another.
 func (v *server) identify(ctx context.Context, q *session) error {
-	identity := "@@server_uuid"
-	if v.mariadb {
-		identity = "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
-	}
-	r, err := q.query(ctx, "SELECT "+identity+", @@global.read_only, @@global.log_slave_updates")
+	r, err := q.query(ctx, "SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates")
 	if err != nil {
 		return fmt.Errorf("ask the server's identity: %w", err)
 	}
@@ -281,6 +265,22 @@ func (v *server) identify(ctx context.Context, q *session) error {
 	return err
 }
 
+func (v *server) identitySQL() string {
+	if v.mariadb {
+		return "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
+	}
+	return "@@server_uuid"
+}
+
+// requireSame fails if q is connected to another server, where positions validated on this one may mean something else.
+func (v *server) requireSame(ctx context.Context, q *session) error {
+	identity, err := q.value(ctx, "SELECT "+v.identitySQL())
+	if err == nil && identity != v.identity {
+		err = fmt.Errorf("connections to %s reach different servers (%s, then %s); if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", q.addr, v.identity, identity)
+	}
+	return err
+}
+
 // follows reports whether the server is a replica.
 func (v *server) follows(ctx context.Context, q *session) (bool, error) {
 	question := "SHOW REPLICA STATUS"
@@ -288,6 +288,9 @@ func (v *server) follows(ctx context.Context, q *session) (bool, error) {
 		question = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
 	}
 	r, err := q.query(ctx, question)
+	if errorCode(err) == 1064 { // MySQL before 8.0.22
+		r, err = q.query(ctx, "SHOW SLAVE STATUS")
+	}
 	if err != nil {
 		return false, v.missingGrant(fmt.Errorf("ask whether the server is a replica: %w", err), v.clientGrant())
 	}

@@ -72,6 +72,9 @@ func (s *Source) judge(ctx context.Context, q *session, at place) (start, error)
 	if at.mariadb != s.server.mariadb {
 		return start{}, fault.Position(fault.CodeForeign, otherServer, nil, "the checkpoint is of %s, the server is %s", flavorName(at.mariadb), flavorName(s.server.mariadb))
 	}
+	if at.mariadb && (at.galera.cluster != "" || s.server.cluster.galera != "") {
+		return s.validateGalera(ctx, q, at)
+	}
 	if at.mariadb {
 		return s.judgeMariaDB(ctx, q, at)
 	}
@@ -88,13 +91,19 @@ func (s *Source) judge(ctx context.Context, q *session, at place) (start, error)
 // Ways out.
 const (
 	otherServer = "point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, if this is meant to be a new connector, give it another OUTBOXD_NAME and its own checkpoint"
-	compare     = "rows committed since the last saved place may be missing in Kafka: compare first; then "
+	compare     = "rows committed since the last saved place may be missing in Kafka: run `outboxd verify` first; then "
 	anew        = compare + "run `outboxd checkpoint delete` and start with OUTBOXD_START=now"
 	fromOldest  = compare + "`outboxd checkpoint set --to oldest` goes on with all that the server's log still has, which may repeat events; or leave it all out with `outboxd checkpoint delete` and OUTBOXD_START=now"
 )
 
+// Harmless causes, which a fix names before any step that could lose events.
+const (
+	checkServerFirst = "first check that OUTBOXD_SOURCE_URL names the server this connector has been reading; if it does, "
+	checkNameFirst   = "if this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS, which locate its checkpoint; "
+)
+
 // setTo is the command that goes on from a place, told as Locate takes it.
-func setTo(text string) string { return "`outboxd checkpoint set --to '" + text + "'`" }
+func setTo(text string) string { return "`outboxd checkpoint set --to " + fault.ShellQuote(text) + "`" }
 
 func flavorName(mariadb bool) string {
 	if mariadb {
@@ -143,11 +152,11 @@ func (s *Source) judgeGTIDs(ctx context.Context, q *session, at place) (start, e
 			"the server (%s) has not executed all transactions up to the checkpoint (%s): it is another server, was reset, took over and lost some, or its commits wait for a replica; it has %s", s.server.uuid, at.gtids, executed)
 	}
 	if !kept {
-		return start{}, fault.Position(fault.CodePositionLost, "rows of those transactions may be missing in Kafka: compare first; then "+setTo(union(at.gtids, purged))+" goes on with all that the server still has", nil,
+		return start{}, fault.Position(fault.CodePositionLost, checkServerFirst+"rows of those transactions may be missing in Kafka: run `outboxd verify` first; then "+setTo(union(at.gtids, purged))+" goes on with all that the server still has", nil,
 			"the server has purged binary logs that hold transactions behind the checkpoint: %s are gone, the checkpoint is %s", gap, at.gtids)
 	}
 	if !s.server.gtids {
-		return start{}, fault.Config(fault.CodeServerSetting, "turn gtid_mode back ON; where it is to stay off, "+anew, nil, "the checkpoint is in GTIDs, and the server's gtid_mode is not ON")
+		return start{}, fault.Config(fault.CodeServerSetting, checkServerFirst+"turn gtid_mode back ON; where it is to stay off, "+anew, nil, "the checkpoint is in GTIDs, and the server's gtid_mode is not ON")
 	}
 	st := fromGTIDs(at)
 	if purgedLast := text(6) == "1"; at.last != "" && !at.at.IsZero() && !purgedLast {
@@ -172,6 +181,10 @@ func (s *Source) judgeFile(ctx context.Context, q *session, at place) error {
 	if err != nil {
 		return err
 	}
+	first := "" // on MySQL the server's uuid has matched
+	if at.mariadb {
+		first = checkServerFirst
+	}
 	if at.heldFile != "" && !slices.ContainsFunc(logs, func(l binaryLog) bool { return l.name == at.heldFile }) {
 		without := at
 		without.heldFile, without.heldPos = "", 0
@@ -182,12 +195,12 @@ func (s *Source) judgeFile(ctx context.Context, q *session, at place) error {
 		switch {
 		case l.name != at.file:
 		case l.size < at.pos:
-			return fault.Position(fault.CodeDiverged, fromOldest, nil, "the checkpoint is at %s:%d, the file ends at %d: the server lost the end of its log or was reset", at.file, at.pos, l.size)
+			return fault.Position(fault.CodeDiverged, first+fromOldest, nil, "the checkpoint is at %s:%d, the file ends at %d: the server lost the end of its log or was reset", at.file, at.pos, l.size)
 		default:
 			return nil
 		}
 	}
-	return fault.Position(fault.CodePositionLost, fromOldest, nil, "binary log %s is gone (the oldest is %s): it was purged, or the server was reset", at.file, logs[0].name)
+	return fault.Position(fault.CodePositionLost, first+fromOldest, nil, "binary log %s is gone (the oldest is %s): it was purged, or the server was reset", at.file, logs[0].name)
 }
 
 // binaryLog is one of the server's files.

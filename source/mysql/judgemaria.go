@@ -146,30 +146,38 @@ func (s *Source) find(ctx context.Context, q *session, at place, known []string)
 	if err := s.keeps(ctx, at, logs[0].name); err != nil {
 		return time.Time{}, err
 	}
-	// The first file that begins behind the transaction; it is in the one before.
-	behind := sort.Search(len(logs), func(i int) bool {
+	file, err := s.fileWith(ctx, logs, *last)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if file == "" || !slices.Contains(known, at.last) { // it is gone, and nothing behind it: the GTIDs alone tell
+		return at.at, nil
+	}
+	logged := times{of: *last}
+	if err := s.scan(ctx, logPlace{file, 4}, logged.take, eventMariaGTID, eventTableMap, eventQuery, eventQueryCompressed, eventXID); err != nil {
+		return time.Time{}, err
+	}
+	if logged.last.IsZero() {
+		return time.Time{}, fault.Position(fault.CodeDiverged, otherServer+"; if this one took over and lost it, "+fromOldest, nil,
+			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.last, file)
+	}
+	return logged.nearest(at.at), nil
+}
+
+// fileWith returns the file that would hold a transaction, or "" if it is older than the oldest.
+func (s *Source) fileWith(ctx context.Context, logs []binaryLog, g mysql.MariadbGTID) (file string, err error) {
+	next := sort.Search(len(logs), func(i int) bool { // the first file that starts after it
 		if err != nil {
 			return true
 		}
 		var before map[origin]uint64
 		before, err = s.logged(ctx, logs[i].name)
-		return err == nil && before[origin{last.DomainID, last.ServerID}] >= last.SequenceNumber
+		return err == nil && before[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber
 	})
-	if err != nil {
-		return time.Time{}, err
+	if err != nil || next == 0 {
+		return "", err
 	}
-	if behind == 0 || !slices.Contains(known, at.last) { // it is gone, and nothing behind it: the GTIDs alone tell
-		return at.at, nil
-	}
-	logged := times{of: *last}
-	if err := s.scan(ctx, logPlace{logs[behind-1].name, 4}, logged.take, eventMariaGTID, eventTableMap, eventQuery, eventQueryCompressed, eventXID); err != nil {
-		return time.Time{}, err
-	}
-	if logged.last.IsZero() {
-		return time.Time{}, fault.Position(fault.CodeDiverged, otherServer+"; if this one took over and lost it, "+fromOldest, nil,
-			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.last, logs[behind-1].name)
-	}
-	return logged.nearest(at.at), nil
+	return logs[next-1].name, nil
 }
 
 // times are the earliest and the latest that a server's log has of a transaction. Servers agree on when its rows were written, not on its
@@ -235,7 +243,7 @@ func (s *Source) keeps(ctx context.Context, at place, oldest string) error {
 	}
 	for o, number := range purged {
 		if number > read[o.domain] {
-			return fault.Position(fault.CodePositionLost, fromOldest, nil,
+			return fault.Position(fault.CodePositionLost, checkServerFirst+fromOldest, nil,
 				"the server has purged binary logs that hold transactions behind the checkpoint: %d-%d-%d is gone, the checkpoint is %s", o.domain, o.server, number, at.gtids)
 		}
 	}
@@ -247,13 +255,13 @@ func (s *Source) keeps(ctx context.Context, at place, oldest string) error {
 func (s *Source) logged(ctx context.Context, file string) (map[origin]uint64, error) {
 	var list map[origin]uint64
 	err := s.scan(ctx, logPlace{file, 4}, func(e event) error {
-		c := cutter{b: e.body}
+		gtids, err := parseGTIDList(e)
+		if err != nil {
+			return err
+		}
 		list = map[origin]uint64{}
-		for range c.fixed(4) & (1<<28 - 1) {
-			o := origin{uint32(c.fixed(4)), uint32(c.fixed(4))}
-			if list[o] = c.fixed(8); c.short {
-				return errShort
-			}
+		for _, g := range gtids {
+			list[origin{g.DomainID, g.ServerID}] = g.SequenceNumber
 		}
 		return errSeen
 	}, eventMariaGTIDList)
@@ -265,18 +273,23 @@ func (s *Source) logged(ctx context.Context, file string) (map[origin]uint64, er
 
 // scan reads events of these kinds from a place to its file's end, over a connection of its own, or until take has seen enough (errSeen).
 func (s *Source) scan(ctx context.Context, from logPlace, take func(event) error, kinds ...byte) error {
+	_, err := s.scanTo(ctx, from, logPlace{nextFile(from.file), 4}, func(e event, _ logPlace) error { return take(e) }, kinds...)
+	return err
+}
+
+// scanTo is scan up to end. It also passes take the offset read so far, and returns the offset it reached.
+func (s *Source) scanTo(ctx context.Context, from, end logPlace, take func(event, logPlace) error, kinds ...byte) (logPlace, error) {
 	q, err := s.connect(ctx)
 	if err != nil {
-		return err
+		return from, err
 	}
 	defer func() { _ = q.Close() }()
-	x := &skimmer{at: from, end: logPlace{nextFile(from.file), 4}, heard: func() {}, slow: func(logPlace) {}}
+	x := &skimmer{at: from, end: end, event: take, heard: func() {}, slow: func(logPlace) {}}
 	x.wants = func(kind byte) bool { return slices.Contains(kinds, kind) }
-	x.event = func(e event, _ logPlace) error { return take(e) }
 	if err := s.skim(ctx, q, x); !errors.Is(err, errSeen) {
-		return err
+		return x.at, err
 	}
-	return nil
+	return x.at, nil
 }
 
 var errSeen = errors.New("enough was read")

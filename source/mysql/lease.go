@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 type lease struct {
 	session *session
 	server  string       // its identity
+	galera  bool         // it is a Galera node
 	writes  atomic.Bool  // it has taken writes
 	trust   atomic.Int64 // when the last answered question was sent, on the clock of epoch
 	epoch   time.Time    // carries the monotonic clock
@@ -55,36 +57,53 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	if err := s.examine(ctx, q); err != nil {
 		return nil, err
 	}
-	if _, err := q.query(ctx, fmt.Sprintf("SET SESSION wait_timeout = %d", int(leaseIdle.Seconds()))); err != nil {
+	if _, err := q.query(ctx, leaseSettings); err != nil {
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
 	}
 	var seen string
 	for {
-		sent := time.Now()
-		got, err := q.soon(ctx, "SELECT GET_LOCK(?, 0)", s.lockName())
+		holder, sent, err := s.tryLock(ctx, q)
 		if err != nil {
 			return nil, fmt.Errorf("try the lease: %w", err)
 		}
-		if got == "1" {
+		if holder == "" {
 			held = true
 			s.held, s.lease = q.addr, newLease(q, &s.server, sent)
 			return s.lease, nil
 		}
 		s.dropView()
-		holder, err := q.soon(ctx, "SELECT IS_USED_LOCK(?)", s.lockName())
-		if err != nil {
-			return nil, fmt.Errorf("look for the lease's holder: %w", err)
-		}
-		if holder = "connection " + holder; holder != seen && waiting != nil {
+		if holder != seen && waiting != nil {
 			seen = holder
 			waiting(holder)
 		}
 		select {
-		case <-time.After(standbyPoll):
+		case <-time.After(standbyPoll - rand.N(standbyPoll/4)): // instances that backed off together must not collide again
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// tryLock takes the lock and returns when it was requested, or names its holder. In a multi-primary cluster each
+// instance locks its own node and then checks the others, so of two that race, at least one backs off.
+func (s *Source) tryLock(ctx context.Context, q *session) (holder string, sent time.Time, err error) {
+	// A standby must not lock its node even briefly: the active instance would see that and step down.
+	if holder = s.holderElsewhere(ctx); holder == "" {
+		sent = time.Now()
+		got, err := q.soon(ctx, "SELECT GET_LOCK(?, 0)", s.lockName())
+		if err != nil {
+			return "", sent, err
+		}
+		if got != "1" {
+			id, err := q.soon(ctx, "SELECT IS_USED_LOCK(?)", s.lockName())
+			return "connection " + id, sent, err
+		}
+		if holder = s.holderElsewhere(ctx); holder == "" {
+			return "", sent, ctx.Err()
+		}
+	}
+	_, err = q.soon(ctx, "SELECT RELEASE_LOCK(?)", s.lockName()) // also keeps a standby's session alive
+	return holder, sent, err
 }
 
 // soon is value for a server that may be gone: a host that died never answers.
@@ -96,7 +115,7 @@ func (q *session) soon(ctx context.Context, statement string, args ...any) (stri
 
 func newLease(q *session, server *server, sent time.Time) *lease {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &lease{session: q, server: server.identity, epoch: sent, done: make(chan struct{}), cancel: cancel}
+	l := &lease{session: q, server: server.identity, galera: server.cluster.galera != "", epoch: sent, done: make(chan struct{}), cancel: cancel}
 	l.writes.Store(!server.readOnly)
 	l.ended.Go(func() {
 		defer close(l.done)
@@ -115,7 +134,13 @@ func (l *lease) keep(ctx context.Context) {
 		sent := time.Now()
 		ask, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
 		readOnly, err := l.session.readOnly(ask)
+		if err == nil && l.galera {
+			_, err = l.session.cluster(ask)
+		}
 		cancel()
+		if errors.Is(err, errNotReady) {
+			l.session.source.log.Warn("giving up the lease", zap.Error(err))
+		}
 		if err != nil {
 			return
 		}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
@@ -196,15 +194,15 @@ func (s *Source) Mark(ctx context.Context) (string, error) {
 	if s.server, err = s.ask(ctx, q); err != nil {
 		return "", err
 	}
-	if !s.server.mariadb && s.server.gtids {
-		text, err := q.value(ctx, "SELECT @@global.gtid_executed")
-		return "gtid " + oneLine(text), err
-	}
 	end, err := s.status(ctx, q)
+	if fault.Is(err, fault.CodeGrantMissing) && !s.server.mariadb && s.server.gtids {
+		end.gtids, err = q.value(ctx, "SELECT @@global.gtid_executed")
+	}
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("file %s:%d", end.file, end.pos), nil
+	mark := place{mariadb: s.server.mariadb, byGTID: s.server.gtids, uuid: s.server.uuid, file: end.file, pos: end.pos, gtids: oneLine(end.gtids)}
+	return string(mark.position()), nil
 }
 
 // Passed implements source.Lister.
@@ -216,31 +214,17 @@ func (s *Source) Passed(at source.Position, mark string) (bool, error) {
 	if err != nil || p.snapshot != nil {
 		return false, err
 	}
-	kind, text, _ := strings.Cut(mark, " ")
-	if kind == "gtid" {
-		if !p.byGTID {
-			return false, nil
-		}
-		have, err := p.set()
-		if err != nil {
-			return false, err
-		}
-		want, err := mysql.ParseMysqlGTIDSet(text)
-		if err != nil {
-			return false, fmt.Errorf("parse the mark: %w", err)
-		}
+	end, err := parsePlace(source.Position(mark))
+	if err != nil || end.mariadb != p.mariadb {
+		return false, err
+	}
+	have, _ := p.set() // parsePlace has validated both
+	want, _ := end.set()
+	if !p.mariadb && p.byGTID && end.byGTID {
 		return have.Contain(want), nil
 	}
-	i := strings.LastIndexByte(text, ':')
-	if i < 0 || p.file == "" {
+	if p.mariadb && !have.Contain(want) { // after a failover the file may be the former primary's
 		return false, nil
 	}
-	pos, err := strconv.ParseUint(text[i+1:], 10, 64)
-	if err != nil {
-		return false, fmt.Errorf("parse the mark: %w", err)
-	}
-	if p.file == text[:i] {
-		return p.pos >= pos, nil
-	}
-	return len(p.file) == len(text[:i]) && p.file > text[:i], nil
+	return end.file != "" && !(logPlace{p.file, p.pos}).before(logPlace{end.file, end.pos}), nil
 }

@@ -64,7 +64,7 @@ func (s *Source) locate(ctx context.Context, q *session, text string) (place, er
 		}
 		return at, err
 	}
-	at, err := s.blank()
+	at, err := s.blank(q)
 	if err != nil {
 		return at, err
 	}

@@ -16,9 +16,6 @@ func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 		return nil, err
 	}
 	defer q.close()
-	if _, err := q.query(ctx, "SET SESSION time_zone = '+00:00'"); err != nil {
-		return nil, fmt.Errorf("set the time zone: %w", err)
-	}
 	var rows []source.Row
 	for _, t := range s.cfg.Tables {
 		row, err := newest(ctx, q, t)

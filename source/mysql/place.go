@@ -2,7 +2,6 @@ package mysql
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -32,7 +31,27 @@ func (s *Source) examineServer(ctx context.Context, q *session) error {
 	if v.id == strconv.FormatUint(uint64(s.cfg.ServerID), 10) {
 		return fault.Config(fault.CodeServerID, "set OUTBOXD_MYSQL_SERVER_ID to a number that no server of the replication has", nil, "the server itself has our server id, %s", v.id)
 	}
+	if err := v.requireConnections(ctx, q); err != nil {
+		return err
+	}
 	return v.mustLog()
+}
+
+// requireConnections refuses a per-user connection limit that one instance alone would exceed.
+func (v *server) requireConnections(ctx context.Context, q *session) error {
+	text, err := q.value(ctx, "SELECT @@max_user_connections")
+	if err != nil {
+		return fmt.Errorf("query the user's connection limit: %w", err)
+	}
+	need := 2 // the lease and the binlog
+	if v.mariadb || v.metadata != "FULL" {
+		need++ // to validate the position or look up columns
+	}
+	if limit, _ := strconv.Atoi(text); limit > 0 && limit < need {
+		return fault.Config(fault.CodeServerSetting, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.quotedAccount()), nil,
+			"max_user_connections is %d for this user; outboxd needs at least %d, and more for snapshots and standbys", limit, need)
+	}
+	return nil
 }
 
 func (s *Source) examineTables(ctx context.Context, q *session) error {
@@ -50,7 +69,7 @@ func (s *Source) examineTable(ctx context.Context, q *session, t TableName) erro
 	case code == 1146 || code == 1049:
 		return s.tableMissing(t, err)
 	case code == 1142 || code == 1044:
-		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), cause(err), "the account may not read %s", t)
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), cause(err), "the account may not read %s, or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL", t)
 	case err != nil:
 		return fmt.Errorf("look at table %s: %w", t, err)
 	}
@@ -62,7 +81,7 @@ func (s *Source) examineTable(ctx context.Context, q *session, t TableName) erro
 		return fault.Config(fault.CodeTableUnusable, "Find the view's base table, "+useNewName(s.cfg.Name), nil, "%s is a view: the log knows the table behind it alone", t)
 	}
 	if kind == "SYSTEM VERSIONED" {
-		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil, "%s is system-versioned: the log tells each update of it as an insert too", t)
+		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil, "%s is system-versioned: the log tells each update of it as an insert too. Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
 	}
 	if s.cfg.Validate == nil {
 		return nil
@@ -89,7 +108,12 @@ func (v *server) quotedAccount() string {
 	if i := strings.LastIndexByte(v.account, '@'); i >= 0 {
 		user, host = v.account[:i], v.account[i+1:]
 	}
-	q := func(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
+	q := func(s string) string {
+		if strings.Contains(s, `\`) { // in a string its meaning depends on sql_mode
+			return quote(s)
+		}
+		return "'" + strings.ReplaceAll(s, "'", "''") + "'"
+	}
 	return q(user) + "@" + q(host)
 }
 
@@ -237,7 +261,7 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 }
 
 func nothingToResume() error {
-	return fault.Position(fault.CodePositionLost, "if this is a first start, set OUTBOXD_START to auto, now or snapshot; if not, find out who removed the checkpoint, put it back (`outboxd checkpoint copy`), or compare the table with Kafka: OUTBOXD_START=now goes on from here and leaves out what was committed since", nil,
+	return fault.Position(fault.CodePositionLost, checkNameFirst+"if this is a first start, set OUTBOXD_START to auto, now or snapshot; if not, find out who removed the checkpoint, put it back (`outboxd checkpoint copy`), or compare the table with Kafka: OUTBOXD_START=now goes on from here and leaves out what was committed since", nil,
 		"OUTBOXD_START is resume, but there is no checkpoint")
 }
 
@@ -245,7 +269,7 @@ func nothingToResume() error {
 // position: the log is written before a commit counts as executed, so the set may lag
 // behind the file, and starting from it repeats at most what is not yet visible.
 func (s *Source) now(ctx context.Context, q *session) (place, error) {
-	p, err := s.blank()
+	p, err := s.blank(q)
 	if err != nil {
 		return p, err
 	}
@@ -272,8 +296,8 @@ func (s *Source) now(ctx context.Context, q *session) (place, error) {
 }
 
 // blank is a place of this server that says nothing yet but how it is told.
-func (s *Source) blank() (place, error) {
-	p := place{mariadb: s.server.mariadb, byGTID: s.server.gtids, tables: s.names()}
+func (s *Source) blank(q *session) (place, error) {
+	p := place{mariadb: s.server.mariadb, byGTID: s.server.gtids, tables: s.names(), galera: s.galeraNode(q)}
 	switch s.cfg.Place {
 	case PlaceGTID:
 		if !s.server.gtids {
@@ -288,20 +312,6 @@ func (s *Source) blank() (place, error) {
 	return p, nil
 }
 
-// gtidsAt asks MariaDB for its GTIDs at a place in a file.
-func (s *Source) gtidsAt(ctx context.Context, q *session, p place) (string, error) {
-	r, err := q.query(ctx, "SELECT BINLOG_GTID_POS(?, ?)", p.file, strconv.FormatUint(p.pos, 10))
-	if err != nil {
-		return "", fmt.Errorf("ask for the GTIDs at %s:%d: %w", p.file, p.pos, err)
-	}
-	if null, _ := r.IsNull(0, 0); null {
-		return "", errNoSuchPlace
-	}
-	return r.GetString(0, 0)
-}
-
-var errNoSuchPlace = errors.New("the server has no such place in its log")
-
 // mustBeEmpty looks for rows. A start does so with a locking read: a row that is in the log
 // already and not yet visible holds its lock until it is.
 func (s *Source) mustBeEmpty(ctx context.Context, q *session, locking string) error {
@@ -311,7 +321,7 @@ func (s *Source) mustBeEmpty(ctx context.Context, q *session, locking string) er
 			return fmt.Errorf("look for rows in %s (an open transaction may hold this up): %w", t, err)
 		}
 		if r.RowNumber() > 0 {
-			return fault.Config(fault.CodeStartChoice, "OUTBOXD_START=snapshot publishes the rows that are there and then what is committed; OUTBOXD_START=now publishes what is committed from now on and leaves them; or empty the table first",
+			return fault.Config(fault.CodeStartChoice, checkNameFirst+"on a first start, OUTBOXD_START=snapshot publishes the rows that are there and then what is committed; OUTBOXD_START=now publishes what is committed from now on and leaves them",
 				nil, "table %s holds rows already, and this is the first start", t)
 		}
 	}

@@ -38,7 +38,7 @@ func (v *server) set(name, value string) string {
 	case v.provider == rds:
 		return fmt.Sprintf("set %s to %s in the DB parameter group of the instance (Aurora: in the DB cluster parameter group)", name, value)
 	case v.provider == cloudSQL:
-		return fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s (with the other flags that are set: it replaces all)", name, value)
+		return fmt.Sprintf("gcloud sql instances patch INSTANCE --database-flags=%s=%s # add the flags that are already set: this replaces them all", name, value)
 	case v.provider == azure:
 		return fmt.Sprintf("az mysql flexible-server parameter set --resource-group GROUP --server-name SERVER --name %s --value %s", name, value)
 	}
@@ -47,9 +47,9 @@ func (v *server) set(name, value string) string {
 		quoted = "'" + value + "'"
 	}
 	if v.mariadb {
-		return fmt.Sprintf("SET GLOBAL %s = %s; and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value)
+		return fmt.Sprintf("SET GLOBAL %s = %s; -- and %[1]s = %[3]s under [mysqld] in its configuration file", name, quoted, value)
 	}
-	return fmt.Sprintf("SET PERSIST %s = %s", name, quoted)
+	return fmt.Sprintf("SET PERSIST %s = %s;", name, quoted)
 }
 
 // turnOnLog tells how a server that writes no binary log is made to.

@@ -16,7 +16,7 @@ func TestProviders(t *testing.T) {
 		set, log               string // parts of the words
 	}{
 		{"MySQL", "9.7.4", "/usr/", "SET PERSIST binlog_row_image = 'FULL'", "--log-bin"},
-		{"MariaDB", "11.8.9-MariaDB-log", "/usr", "SET GLOBAL binlog_row_image = 'FULL'; and binlog_row_image = FULL under [mysqld]", "--log-bin"},
+		{"MariaDB", "11.8.9-MariaDB-log", "/usr", "SET GLOBAL binlog_row_image = 'FULL'; -- and binlog_row_image = FULL under [mysqld]", "--log-bin"},
 		{"RDS", "8.0.42", "/rdsdbbin/mysql-8.0.42.R1/", "DB parameter group", "backup retention period"},
 		{"RDS for MariaDB", "10.11.13-MariaDB-log", "/rdsdbbin/mariadb-10.11.13.R1/", "DB parameter group", "backup retention period"},
 		{"Aurora", "8.0.39", "/rdsdbbin/oscar-8.0.mysql_aurora.3.08.2/", "DB cluster parameter group", "DB cluster parameter group"},

@@ -76,7 +76,7 @@ func (s *Source) firstView(ctx context.Context, q *session) (*view, error) {
 	}
 	if !at.byGTID {
 		if ordered != "1" {
-			return nil, fault.Config(fault.CodeServerSetting, "SET GLOBAL binlog_order_commits = ON, or turn gtid_mode ON; or OUTBOXD_START=now leaves the rows that are there", nil,
+			return nil, fault.Config(fault.CodeServerSetting, "SET GLOBAL binlog_order_commits = ON; -- or turn gtid_mode ON; or OUTBOXD_START=now leaves the rows that are there", nil,
 				"binlog_order_commits is OFF, and without GTIDs nothing tells then which rows are in a snapshot and which are in the log alone")
 		}
 		if err := s.settled(ctx, q, at); err != nil {
@@ -112,7 +112,7 @@ func (s *Source) firstViewMariaDB(ctx context.Context, q *session) (*view, error
 
 // placeOf asks MariaDB where the log stood when the view was taken.
 func (s *Source) placeOf(ctx context.Context, q *session, v *view) (place, error) {
-	at := place{mariadb: true, byGTID: s.cfg.Place != PlaceFile, tables: s.names()}
+	at := place{mariadb: true, byGTID: s.cfg.Place != PlaceFile, tables: s.names(), galera: s.galeraNode(q)}
 	r, err := v.query(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
 	if err != nil {
 		return at, fmt.Errorf("ask for the snapshot's place: %w", err)

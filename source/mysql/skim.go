@@ -64,22 +64,22 @@ func (s *Source) skim(ctx context.Context, q *session, x *skimmer) (err error) {
 }
 
 func (x *skimmer) read(ctx context.Context, conn net.Conn) error {
-	r := bufio.NewReaderSize(conn, bufferBytes)
 	began, told, continues := time.Now(), false, false
-	for x.at.before(x.end) {
-		if r.Buffered() == 0 {
-			x.heard()
-			if !told && time.Since(began) > 10*time.Second {
-				told = true
-				x.slow(x.at)
-			}
-			if err := conn.SetReadDeadline(time.Now().Add(silenceLimit)); err != nil {
-				return fmt.Errorf("read the log: %w", err)
-			}
-			if ctx.Err() != nil { // it ended before: the deadline that ended it is undone
-				return context.Cause(ctx)
-			}
+	r := bufio.NewReaderSize(readerFunc(func(b []byte) (int, error) { // each read has its own deadline
+		x.heard()
+		if !told && time.Since(began) > 10*time.Second {
+			told = true
+			x.slow(x.at)
 		}
+		if err := conn.SetReadDeadline(time.Now().Add(silenceLimit)); err != nil {
+			return 0, err
+		}
+		if ctx.Err() != nil { // it ended before: the deadline that ended it is undone
+			return 0, context.Cause(ctx)
+		}
+		return conn.Read(b)
+	}), bufferBytes)
+	for x.at.before(x.end) {
 		head, err := r.Peek(4)
 		length := 0
 		if err == nil {
@@ -100,6 +100,10 @@ func (x *skimmer) read(ctx context.Context, conn net.Conn) error {
 	}
 	return nil
 }
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // packet takes one packet of that length.
 func (x *skimmer) packet(r *bufio.Reader, length int, continues bool) (ended bool, err error) {

@@ -25,9 +25,6 @@ type view struct {
 // snapshotLog is how often a running snapshot tells how far it is.
 const snapshotLog = 10 * time.Second
 
-// asTheLog makes a session read what the log prints, and take our literals for what they are, whatever the server's defaults.
-const asTheLog = "SET SESSION sql_mode = '', time_zone = '+00:00'"
-
 // newView takes a view. Its session reads rows as the log prints them, and no limit of
 // the server ends it while Kafka stands still.
 func (s *Source) newView(ctx context.Context) (*view, error) {
@@ -35,18 +32,11 @@ func (s *Source) newView(ctx context.Context) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	statements := []string{
-		asTheLog,
-		"SET SESSION wait_timeout = 31536000",
-		fmt.Sprintf("SET SESSION net_write_timeout = %d, max_sort_length = %d, sql_select_limit = 18446744073709551615", int(writeTimeout.Seconds()), sortLength),
-		"SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+	if err := s.server.requireSame(ctx, q); err != nil {
+		q.close()
+		return nil, fmt.Errorf("take a snapshot: %w", err)
 	}
-	if s.server.mariadb {
-		statements = append(statements, "SET SESSION max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0")
-	} else {
-		statements = append(statements, "SET SESSION max_execution_time = 0")
-	}
-	for _, statement := range append(statements, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY") {
+	for _, statement := range []string{snapshotSettings, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"} {
 		if _, err := q.query(ctx, statement); err != nil {
 			q.close()
 			return nil, fmt.Errorf("take a snapshot: %w", err)
@@ -57,9 +47,6 @@ func (s *Source) newView(ctx context.Context) (*view, error) {
 
 // beginSnapshot takes the view and gives the first place, with what there is to read.
 func (s *Source) beginSnapshot(ctx context.Context, q *session) (source.Position, error) {
-	if _, err := q.query(ctx, asTheLog); err != nil {
-		return "", fmt.Errorf("begin a snapshot: %w", err)
-	}
 	orders, err := s.prepareSnapshot(ctx, q)
 	if err != nil {
 		return "", err
@@ -221,8 +208,8 @@ func inSnapshot(from source.Position, err error) error {
 	case f == nil || perr != nil || at.snapshot == nil:
 		return err
 	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, begin, f.Err, "%s", f.Found)
-	case f.Code == fault.CodeDiverged:
+		return fault.Position(f.Code, checkServerFirst+begin, f.Err, "%s", f.Found)
+	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:
 		return fault.Position(f.Code, otherServer+"; if this one was reset, built anew, or took over and lost transactions: "+begin, f.Err, "%s", f.Found)
 	}
 	return err

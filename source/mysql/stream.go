@@ -44,13 +44,26 @@ func (q *session) register(serverID uint32, user string) error {
 // Judge implements source.Judge.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	if pair, joining := snapshot.PairOf(from); joining {
-		if err := s.Judge(ctx, pair.Known); err != nil {
-			return err
+		_, err := s.validate(ctx, pair.Known)
+		if err == nil {
+			_, err = s.validate(ctx, pair.New)
 		}
-		from = pair.New
+		return err
 	}
-	_, err := s.accept(ctx, from)
-	return inSnapshot(from, err)
+	st, err := s.validate(ctx, from)
+	if err == nil {
+		_, err = s.adoptRenames(ctx, st)
+	}
+	return err
+}
+
+// validate checks one position, including what a stream would only notice at its first events.
+func (s *Source) validate(ctx context.Context, from source.Position) (start, error) {
+	st, err := s.accept(ctx, from)
+	if err == nil {
+		err = s.probe(ctx, st)
+	}
+	return st, inSnapshot(from, err)
 }
 
 // accept reads a position that was saved, and judges it over a session of its own.
@@ -126,7 +139,7 @@ func (s *Source) openLog(ctx context.Context, at start) (source.Stream, error) {
 	dec.checksummed = checksummed
 	reading, stop := context.WithCancel(context.Background())
 	st := newStream(conn, dec, s.open, stop)
-	st.silence = s.cfg.Silence
+	st.silence, st.seek = s.cfg.Silence, s.seeking(at)
 	s.answer(reading, dec, st.heard)
 	dec.recall = s.recall(reading, st.heard)
 	st.vouched = s.vouched()
@@ -154,6 +167,9 @@ func (s *Source) open(ctx context.Context, from start) (conn net.Conn, checksumm
 // dump sets up the session and asks for the log. It reports whether events come with checksums
 // until the log says something else.
 func (s *Source) dump(ctx context.Context, q *session, from start) (checksummed bool, err error) {
+	if err := s.server.requireSame(ctx, q); err != nil {
+		return false, fmt.Errorf("set up the dump: %w", err)
+	}
 	algorithm, err := q.value(ctx, "SELECT @@global.binlog_checksum")
 	if err != nil {
 		return false, fmt.Errorf("set up the dump: %w", err)
@@ -163,7 +179,6 @@ func (s *Source) dump(ctx context.Context, q *session, from start) (checksummed 
 		"SET @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum",
 		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", heartbeat.Nanoseconds()),
 		fmt.Sprintf("SET @replica_uuid = '%s', @slave_uuid = '%[1]s'", id),
-		fmt.Sprintf("SET SESSION net_write_timeout = %d", int(writeTimeout.Seconds())),
 	}
 	if from.at.mariadb {
 		statements = append(statements, "SET @mariadb_slave_capability = 4")
@@ -259,6 +274,7 @@ type stream struct {
 	handedBytes  uint64
 	step         time.Duration // idle progress: the longest wait
 	silence      time.Duration // after which the server is gone
+	seek         *seekTimeout  // extends silence while the server may be seeking a GTID
 }
 
 const bufferBytes = 256 << 10
@@ -369,6 +385,9 @@ func (s *stream) parse() error {
 		}
 	}
 	s.caughtUp = s.caughtUp || s.recent()
+	if s.caughtUp && s.dec.last.kind != 0 { // a busy server sends no heartbeat
+		s.endSeek()
+	}
 	return s.flush()
 }
 
@@ -435,6 +454,9 @@ func (s *stream) packet(b []byte) error {
 		if len(b) > 5 {
 			kind := b[5]
 			s.caughtUp = kind == eventHeartbeat || kind == eventHeartbeatV2 || (s.caughtUp && kind == eventRotate)
+			if kind == eventHeartbeat {
+				s.endSeek()
+			}
 		}
 		return s.placed(s.dec.packet(b[1:]))
 	case b[0] == 0xff && len(b) >= 3:
@@ -545,7 +567,8 @@ func (s *stream) read() error {
 		s.w = copy(s.buf, s.buf[s.r:s.w])
 		s.r = 0
 	}
-	_ = s.conn.SetReadDeadline(time.Now().Add(s.silence))
+	silence := s.seek.extend(s.silence)
+	_ = s.conn.SetReadDeadline(time.Now().Add(silence))
 	n, err := s.conn.Read(s.buf[s.w:])
 	if n > 0 {
 		s.w += n
@@ -563,7 +586,8 @@ func (s *stream) read() error {
 	case err == nil:
 		return nil
 	case errors.As(err, &timeout) && timeout.Timeout():
-		return fmt.Errorf("read the log: nothing came for %s, not even a heartbeat", s.silence)
+		s.seek.expired(silence)
+		return fmt.Errorf("read the log: nothing came for %s, not even a heartbeat", silence)
 	case errors.Is(err, io.EOF):
 		return errors.New("read the log: the server closed the connection")
 	}

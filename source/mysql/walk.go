@@ -53,7 +53,7 @@ func (w *walker) read(ctx context.Context, from start) error {
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	s := newStream(conn, w.dec, nil, nil)
-	s.silence = w.source.cfg.Silence
+	s.silence, s.seek = w.source.cfg.Silence, w.source.seeking(from)
 	w.dec.checksummed, w.dec.more = checksummed, w.hand
 	for w.dec.tx != nil || (logPlace{w.dec.file, w.dec.pos}).before(w.end) {
 		b, err := s.await()

@@ -101,6 +101,11 @@ func (w *watch) look(ctx context.Context) error {
 		s.log.Warn("giving up the lease", zap.Error(err))
 		return err
 	}
+	if holder := s.holderElsewhere(ctx); holder != "" && s.lease != nil {
+		s.log.Warn("giving up the lease: another instance holds it on another node", zap.String("holder", holder))
+		s.lease.cancel()
+		return nil
+	}
 	if w.confirmed.Load() == nil {
 		return nil
 	}

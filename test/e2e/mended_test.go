@@ -20,6 +20,7 @@ var mendedBy = map[string]string{
 
 	"mysql.reachable": "TestCheckIsMended", "mysql.first_start": "TestCheckIsMended", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
 	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
+	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
 	"mysql.sync_binlog": "TestSettingsAreMended", "mysql.binlog_retention": "TestSettingsAreMended", "mysql.gtid": "TestGTIDModeSteps", "mysql.replica": "TestReplicaWithoutLog",
 
 	"kafka.reachable": "TestCheckIsMended", "kafka.checkpoint_topic": "TestUnfitTopicsAreMended", "kafka.retention": "TestUnfitTopicsAreMended",

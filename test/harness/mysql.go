@@ -232,3 +232,15 @@ func (m *MySQL) remove(t testing.TB) {
 	}
 	m.endConnections(t, db, "%")
 }
+
+// On returns the same database on another node of the cluster, once that node has the outbox table.
+func (m *MySQL) On(t testing.TB, service string) *MySQL {
+	t.Helper()
+	node := &MySQL{Name: m.Name, service: service, addr: address(t, service), admin: m.admin}
+	node.db = node.open(t, m.Name)
+	Eventually(t, service+" has the outbox table", func() bool {
+		_, err := node.db.ExecContext(t.Context(), "SELECT 1 FROM outbox LIMIT 0")
+		return err == nil
+	})
+	return node
+}

@@ -242,7 +242,7 @@ func TestIncidentRecovery(t *testing.T) {
 				t.Fatal("the statement fit into the binlog cache")
 			}
 			d.emit(t, "outbox", 1)
-			expectIDs(t, s, printedPosition(t, s, refused(t, s, at, fault.CodePositionLost), 0), "1")
+			expectIDs(t, s, printedPosition(t, s, streamStops(t, s, at, fault.CodePositionLost), 0), "1")
 		})
 	}
 }

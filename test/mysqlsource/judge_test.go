@@ -158,6 +158,15 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 // refused opens at a place that can't be read from.
 func refused(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
+	if err := s.(source.Judge).Judge(t.Context(), at); !fault.Is(err, code) {
+		t.Errorf("Judge(%s) = %v, want %s", at, err, code)
+	}
+	return streamStops(t, s, at, code)
+}
+
+// streamStops requires a fault before the first row. Judge does not see damage after the position; a stream does.
+func streamStops(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
+	t.Helper()
 	stream, err := s.Open(t.Context(), at)
 	if err == nil {
 		defer func() { _ = stream.Close(context.Background()) }()

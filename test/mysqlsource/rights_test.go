@@ -185,10 +185,7 @@ func TestSettingsAreMended(t *testing.T) {
 				if r.Status == preflight.OK || len(r.Fix) == 0 {
 					t.Fatalf("%s is %s: %+v", c.variable, c.value, r)
 				}
-				mend := statement.FindString(r.Fix[0])
-				if mend == "" {
-					t.Fatalf("no statement in %q", r.Fix)
-				}
+				mend := r.Fix[0]
 				w.exec(t, mend)
 				if r := found(); r.Status != preflight.OK {
 					t.Errorf("after %s: %+v", mend, r)

@@ -47,7 +47,7 @@ func TestTornTransaction(t *testing.T) {
 				take(t, s)
 				d.write(t, true, "4")
 				if more > 0 && flavor(server) == "mariadb" {
-					equal(t, ids(d.repair(t, s, refused(t, s, at, fault.CodePositionLost))), "4", "4711")
+					equal(t, ids(d.repair(t, s, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
 					return
 				}
 				got, _ := rows(t, stream(t, s, at), 1)

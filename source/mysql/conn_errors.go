@@ -1,0 +1,68 @@
+package mysql
+
+import (
+	"crypto/tls"
+	"errors"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/internal/fault"
+)
+
+// explain turns the server's refusals into faults; everything else passes and is tried again.
+func (s *Source) explain(err error) error {
+	switch errorCode(err) {
+	case 1045, 1044, 1698: // access denied
+		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
+	case 1130:
+		return fault.Config(fault.CodeAccessDenied, "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names", err, "no user of this server may connect from this host")
+	case 1129:
+		return fault.Config(fault.CodeAccessDenied, "run `mysqladmin flush-hosts` as an administrator", err, "the server has blocked this host (max_connect_errors)")
+	case 3118, 4151: // MySQL, MariaDB
+		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, unlock the account", err, "the account is locked")
+	case 1820, 1862:
+		return fault.Config(fault.CodeAccessDenied, "set a new password on the server and in OUTBOXD_SOURCE_PASSWORD", err, "the user's password has expired")
+	case 3159:
+		return fault.Config(fault.CodeAccessDenied, "set ssl-mode=REQUIRED in OUTBOXD_SOURCE_URL", err, "the server requires TLS")
+	case 1184:
+		return fault.Config(fault.CodeServerSetting, "grant this user what the statements in init_connect need, or correct them; the server's error log has the cause", err, "the server's init_connect failed")
+	case 1142, 1143, 1227:
+		return fault.Config(fault.CodeGrantMissing, "grant what the message names to the account outboxd logs in with", err, "a right is missing")
+	case 1049:
+		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", err, "the database does not exist")
+	}
+	var certificate *tls.CertificateVerificationError
+	switch {
+	case errors.As(err, &certificate):
+		return fault.Config(fault.CodeConfig, "give ssl-ca the certificate that signed the server's, and the URL a name that is in it; ssl-mode=VERIFY_CA does not compare the name, REQUIRED verifies nothing", err, "the server's certificate is not accepted")
+	case lacksTLS(err):
+		return fault.Config(fault.CodeConfig, "turn TLS on in the server; or ssl-mode=PREFERRED, which goes without it where there is none", err, "the server offers no TLS, and ssl-mode asks for it")
+	}
+	return err
+}
+
+// errorCode is the server's error number, or 0.
+func errorCode(err error) uint16 {
+	var my *mysql.MyError
+	if errors.As(err, &my) {
+		return my.Code
+	}
+	return 0
+}
+
+// retriedErrorFix returns the advice that check prints for an error that run waits out, or "".
+func retriedErrorFix(err error) string {
+	switch errorCode(err) {
+	case 1040:
+		return "close unused connections to the server (SHOW PROCESSLIST), or raise max_connections"
+	case 1203, 1226:
+		return "close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names"
+	}
+	switch {
+	case errors.Is(err, errNotReady):
+		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
+	case errors.Is(err, errReplica):
+		return "add the primary to the hosts in OUTBOXD_SOURCE_URL, or wait for the failover to finish"
+	}
+	return ""
+}
