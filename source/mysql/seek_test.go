@@ -13,7 +13,7 @@ func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 		var seek seekTimeout
 		for i, c := range []struct {
 			heartbeat bool
-			factor    time.Duration
+			factor    int
 		}{{false, 1}, {false, 2}, {false, 4}, {true, 1}, {false, 1}} {
 			ours, theirs := net.Pipe()
 			s := newStream(ours, testDecoder(byGTID), nil, func() {})
@@ -26,7 +26,7 @@ func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 			for err := error(nil); err == nil; {
 				_, err = s.Next(t.Context())
 			}
-			if got, want := time.Since(start), c.factor*silenceLimit; got != want {
+			if got, want := time.Since(start), time.Duration(c.factor)*silenceLimit; got != want {
 				t.Errorf("attempt %d timed out after %s, want %s", i, got, want)
 			}
 		}

@@ -1,6 +1,7 @@
 package mysqlcluster
 
 import (
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -26,10 +27,11 @@ func TestGroupReplicationSwitchAfterViewChange(t *testing.T) {
 	addrs := hosts(a, b, third)
 	c.active(addrs).Stop(t)
 	c.insert(a, 1)
+	before := value(t, a, "SELECT @@gtid_executed")
 	third.Exec(t, "STOP GROUP_REPLICATION")
 	harness.Ctl(t, "start", third.Service())
 	p := c.active(addrs) // saves the view change with the event, or after a minute of idling
-	last := "%3A" + value(t, a, "SELECT SUBSTRING_INDEX(@@gtid_executed, '-', -1)") + "&"
+	last := "last=" + url.QueryEscape(value(t, a, "SELECT GTID_SUBTRACT(@@gtid_executed, '"+before+"')")) + "&"
 	for deadline := time.Now().Add(time.Minute + harness.Patience); !strings.Contains(c.check(addrs, "checkpoint.place").Found, last); time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
 			t.Fatal("the checkpoint did not reach the view change")

@@ -163,10 +163,10 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.emit(t, "outbox", 1)
 		d.exec(t, "ALTER TABLE outbox ADD x INT FIRST")
 		d.emit(t, "outbox", 2)
-		f := refused(t, s, at, fault.CodeSchemaUnknown)
+		f := streamStops(t, s, at, fault.CodeSchemaUnknown)
 		expectIDs(t, s, printedPosition(t, s, f, 0), "2")
 		template := strings.Fields(d.runPrintedSQL(t, f)[0])[2]
-		if f := refused(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Fix, template) {
+		if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Fix, template) {
 			t.Errorf("a template with the wrong columns is not named: %s", f.Fix)
 		}
 		d.exec(t, "ALTER TABLE "+template+" DROP x")
@@ -175,7 +175,7 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.emit(t, "outbox", 3)
 		d.exec(t, "CREATE TABLE ghost LIKE outbox")
 		d.exec(t, "RENAME TABLE outbox TO old, ghost TO outbox")
-		d.runPrintedSQL(t, refused(t, s, at, fault.CodeSchemaUnknown))
+		d.runPrintedSQL(t, streamStops(t, s, at, fault.CodeSchemaUnknown))
 		expectIDs(t, s, at, "3")
 	})
 }
@@ -190,7 +190,7 @@ func TestAmbiguousColumnChangeStops(t *testing.T) {
 			at := begin(t, s)
 			d.emit(t, "outbox", 1)
 			d.exec(t, "ALTER TABLE outbox "+change)
-			if f := refused(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Found, "outbox") {
+			if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Found, "outbox") {
 				t.Errorf("%s: %v", change, f)
 			}
 		}

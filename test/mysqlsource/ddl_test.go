@@ -125,7 +125,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 		_ = st.Close(t.Context())
 	}
 	if c.destroys && !named(server) {
-		d.runPrintedSQL(t, refused(t, stopped, first, fault.CodeSchemaUnknown))
+		d.runPrintedSQL(t, streamStops(t, stopped, first, fault.CodeSchemaUnknown))
 	}
 	d.expectUntilStep(t, "stopped", stream(t, stopped, first), len(steps), all)
 }

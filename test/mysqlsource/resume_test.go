@@ -37,7 +37,7 @@ func TestPositionAfterOversizedEvent(t *testing.T) {
 			at := mustFirst(t, s)
 			equal(t, []string{field(t, at, "gtids")}, w.value(t, "SELECT @@gtid_binlog_pos"))
 			d.afterRow(t, s, d.afterRow(t, s, at, "1"), "2")
-			refused(t, s, moved(t, at, 20), fault.CodeForeign)
+			_ = refused(t, s, moved(t, at, 20), fault.CodeForeign)
 		})
 	}
 }
