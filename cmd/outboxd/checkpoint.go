@@ -125,7 +125,7 @@ func copyCheckpoint(ctx context.Context, p *process, args []string) error {
 
 func setCheckpoint(ctx context.Context, p *process, args []string) error {
 	f, envFile := flags("checkpoint set")
-	where := f.String("to", "", "the `POSITION`: as checkpoint show prints it, for Postgres an LSN or slot, for MySQL and MariaDB a set of GTIDs, FILE:OFFSET or oldest")
+	where := f.String("to", "", "the `POSITION`: as checkpoint show prints it, for Postgres an LSN, slot or current, for MySQL and MariaDB a set of GTIDs, FILE:OFFSET or oldest")
 	reason := f.String("reason", "", "`TEXT` for the audit line")
 	yes := f.Bool("yes", false, "ask nothing")
 	asJSON := f.Bool("json", false, "as JSON")

@@ -187,7 +187,7 @@ func TestUnknownVariableCanBeAWarning(t *testing.T) {
 func TestSetupDryRunNeedsNoServer(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := run(t, env(t, "OUTBOXD_TABLES=sales.outbox"), "setup", "--dry-run", "--start", "now", "--topics", "a, b")
-	for _, want := range []string{`CREATE PUBLICATION "shop_sales_outbox" FOR TABLE "sales"."outbox"`, `slot "shop_sales_outbox"`, `-- topic "a", as by: kafka-topics.sh --bootstrap-server 127.0.0.1:1 --create --if-not-exists --topic a` + "\n", "--topic b\n"} {
+	for _, want := range []string{`CREATE PUBLICATION "shop_sales_outbox" FOR TABLE "sales"."outbox"`, `slot "shop_sales_outbox"`, `-- topic "a", as by: kafka-topics.sh --bootstrap-server 127.0.0.1:1 --create --if-not-exists --topic a --config cleanup.policy=delete`, "--topic b "} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("no %s in %s", want, stdout)
 		}
@@ -196,7 +196,7 @@ func TestSetupDryRunNeedsNoServer(t *testing.T) {
 		t.Errorf("exit %d: %s%s", code, stdout, stderr)
 	}
 	_, stdout, _ = run(t, env(t, "OUTBOXD_KAFKA_TOPIC_PARTITIONS=6", "OUTBOXD_KAFKA_TOPIC_REPLICATION=3"), "setup", "--dry-run", "--topics", "a")
-	for _, want := range []string{"--topic a --partitions 6 --replication-factor 3\n", `FOR TABLE "outbox"`, `schema of table "outbox" is not known here`} {
+	for _, want := range []string{"--topic a --partitions 6 --replication-factor 3 ", `FOR TABLE "outbox"`, `schema of table "outbox" is not known here`} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("no %s in %s", want, stdout)
 		}

@@ -49,6 +49,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 		results = append(results, kafka.CheckRights(ctx, kafkaConfig(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
+	results = append(results, kafkaWarnings(ctx, c)...)
 	results = mended(results)
 	if readable {
 		results = append(results, previews(ctx, c, db, payload)...)

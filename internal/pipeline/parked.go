@@ -84,6 +84,9 @@ func (e *entry) alone() bool { return !e.Whole && e.Key == nil }
 
 // add notes a letter that is durable, with the offset behind it.
 func (e *entry) add(behind int64) {
+	if behind > 0 {
+		behind = max(behind, e.Last) // an offset in a mistyped topic must not hide the earlier events
+	}
 	e.stored, e.Last = true, behind
 	e.Events++
 }

@@ -66,7 +66,8 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 		}
 	}
 	if e.Events > 0 {
-		return n, fault.Config(fault.CodeConfig, "See the retention of the dead-letter topic. outboxd parked drop forgets the entry: then later events of it pass.", nil,
+		return n, fault.Config(fault.CodeConfig, "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the topic that it named before. "+
+			"Only if retention deleted them, let later events pass: outboxd parked drop "+fault.ShellQuote(o.id)+" --reason TEXT", nil,
 			"%d dead letters of %q are gone from the dead-letter topic; it stays parked", e.Events, o.id)
 	}
 	r.parking.remove(e)

@@ -244,7 +244,7 @@ func TestHeldForALostPlace(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(s.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				s.t.Fatal(err)
 			}
-		}, deleted},
+		}, asPrinted},
 	} {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
