@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -207,6 +208,8 @@ func inSnapshot(from source.Position, err error) error {
 	switch {
 	case f == nil || perr != nil || at.snapshot == nil:
 		return err
+	case errors.As(err, new(*source.Passable)): // skipping it would skip the rest of the snapshot too
+		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: begin}
 	case f.Code == fault.CodePositionLost:
 		return fault.Position(f.Code, checkServerFirst+begin, f.Err, "%s", f.Found)
 	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:

@@ -76,3 +76,20 @@ func (s *scene) asText() {
 		}
 	}
 }
+
+// A position after the statement would also skip the rest of an interrupted snapshot.
+func TestStatementLoggedDuringSnapshot(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, on("mariadb118")).smallWindow()
+	s.amidSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
+	s.asText()
+	p := s.start()
+	refused(t, p, 4, "statement_logged", "outboxd checkpoint delete", "OUTBOXD_START=snapshot")
+	if skipCommand.MatchString(p.Log()) {
+		t.Fatal("the fix skips the rest of the snapshot")
+	}
+	s.run(0, "checkpoint", "delete", "--yes")
+	harness.CreateTopics(t, partitions, s.topics[1])
+	s.tail = harness.Follow(t, s.topics...)
+	s.finish(s.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
+}
