@@ -261,7 +261,8 @@ func modified(oid uint32, modifier int32) string {
 }
 
 func (d *decoder) insert(r *reader) error {
-	rel, ok := d.relations[r.uint32()]
+	oid := r.uint32()
+	rel, ok := d.relations[oid]
 	if !ok {
 		return errors.New("a row of a table that was not described")
 	}
@@ -271,6 +272,9 @@ func (d *decoder) insert(r *reader) error {
 	}
 	if d.tx == nil {
 		return errors.New("a row outside of a transaction")
+	}
+	if rel.renamed {
+		d.insertedAfterRename(oid)
 	}
 	if r.byte() != 'N' {
 		return errors.New("an insert without a new tuple")

@@ -8,24 +8,33 @@ import (
 )
 
 // follower decides which relations in the log are outbox tables, and keeps that in the stream's positions.
+// A renamed table is followed until another takes the configured name, unless it has received inserts by then.
 // It belongs to the stream's goroutine, except for sends on validations.
 type follower struct {
 	template    place  // positions, but for their LSN
 	prefix      string // of positions
 	wanted      map[TableName]bool
 	oids        tableOIDs
+	inUse       tableOIDs                // of those, the ones that received inserts under another name
 	named       map[uint32]pglogrepl.LSN // the last commit that described a relation by a configured name
 	validations chan validation          // size 1, from the watch
 	pending     validation               // takes effect when the stream reaches it; zero if none
 }
 
 func newFollower(at place, wanted map[TableName]bool) follower {
-	return follower{template: at, prefix: at.prefix(), wanted: wanted, oids: at.followed(), named: map[uint32]pglogrepl.LSN{}, validations: make(chan validation, 1)}
+	inUse, _ := parseOIDs(at.inUse) // parsePlace has validated it
+	return follower{inUse: inUse, template: at, prefix: at.prefix(), wanted: wanted, oids: at.followed(), named: map[uint32]pglogrepl.LSN{}, validations: make(chan validation, 1)}
 }
 
 // outboxName returns the configured name of a relation that the log describes, and whether it has one.
 func (d *decoder) outboxName(oid uint32, logged TableName) (TableName, bool) {
 	if d.wanted[logged] {
+		for other, name := range d.oids {
+			if other != oid && name == logged {
+				d.replaced(other)
+			}
+		}
+		delete(d.inUse, oid)
 		d.oids[oid], d.named[oid] = logged, d.final
 		d.updatePrefix()
 		return logged, true
@@ -51,21 +60,38 @@ func (d *decoder) passed(lsn pglogrepl.LSN) {
 	}
 	d.template.validation, d.pending = d.pending, validation{}
 	current := d.template.followed()
-	for oid := range d.oids {
-		if _, ok := current[oid]; ok || d.named[oid] >= d.template.validated {
-			continue
-		}
-		delete(d.oids, oid) // another table has taken its name
-		delete(d.named, oid)
-		if d.relations[oid].renamed {
-			d.relations[oid] = relation{}
+	for oid, name := range d.oids {
+		if d.named[oid] >= d.template.validated { // the log is newer than the validation
+			maps.DeleteFunc(current, func(_ uint32, t TableName) bool { return t == name })
+		} else if _, ok := current[oid]; !ok {
+			d.replaced(oid)
 		}
 	}
 	maps.Copy(d.oids, current)
 	d.updatePrefix()
 }
 
+// replaced stops following a relation whose configured name another table has taken, unless it is in use.
+func (d *decoder) replaced(oid uint32) {
+	if _, ok := d.inUse[oid]; ok {
+		return
+	}
+	delete(d.oids, oid)
+	delete(d.named, oid)
+	if d.relations[oid].renamed {
+		d.relations[oid] = relation{}
+	}
+}
+
+// insertedAfterRename records that the application writes events to a renamed table.
+func (f *follower) insertedAfterRename(oid uint32) {
+	if _, ok := f.inUse[oid]; !ok {
+		f.inUse[oid] = f.oids[oid]
+		f.updatePrefix()
+	}
+}
+
 func (f *follower) updatePrefix() {
-	f.template.oids = f.oids.String()
+	f.template.oids, f.template.inUse = f.oids.String(), f.inUse.String()
 	f.prefix = f.template.prefix()
 }

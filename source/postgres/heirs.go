@@ -53,7 +53,7 @@ func (s *Source) heirs(ctx context.Context, conn *pgx.Conn) ([]heir, error) {
 		SELECT n.nspname::text, c.relname::text, pn.nspname::text, p.relname::text, c.relispartition, c.relkind = 'f'
 		FROM pg_class t JOIN pg_namespace tn ON tn.oid = t.relnamespace
 		CROSS JOIN LATERAL (SELECT inhrelid, inhparent FROM pg_inherits WHERE inhparent = t.oid
-			UNION SELECT relid::oid, parentrelid::oid FROM pg_partition_tree(t.oid)) h(child, parent)
+			UNION SELECT inhrelid, inhparent FROM `+partitionsOf+`) h(child, parent)
 		JOIN pg_class c ON c.oid = h.child JOIN pg_namespace n ON n.oid = c.relnamespace
 		JOIN pg_class p ON p.oid = h.parent JOIN pg_namespace pn ON pn.oid = p.relnamespace
 		WHERE (tn.nspname, t.relname) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND c.relpersistence <> 't'

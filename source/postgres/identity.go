@@ -15,7 +15,7 @@ import (
 )
 
 // tableOIDs maps each followed relation to the configured name that its rows are published under. A rename keeps
-// the OID. A table that was replaced has two entries until the stream has passed the next validation.
+// the OID. A name has several entries while a replaced table is still in use.
 type tableOIDs map[uint32]TableName
 
 // String is the form in a position.

@@ -295,6 +295,7 @@ func (o opening) catchUp(ctx context.Context, known, fresh place) (source.Stream
 	oids := known.followed()
 	maps.Copy(oids, fresh.followed())
 	fresh.validation = validation{oids.String(), strings.Trim(known.ddl+"."+fresh.ddl, "."), min(known.validated, fresh.validated)}
+	fresh.inUse = known.inUse
 	o.dropView()
 	log, err := o.follow(ctx, o.partOf(fresh), fresh, fresh.lsn)
 	if err != nil {

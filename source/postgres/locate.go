@@ -119,6 +119,10 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 		if p != nil {
 			at.publication, at.marks = p.oid, p.marks.String()
 		}
+		if old, err := s.load(ctx, conn, held); err == nil && old.system == at.system && old.database == at.database && old.lsn == lsn {
+			old, _, _ = s.compare(old)
+			at.oids, at.inUse = old.oids, old.inUse
+		}
 		if now, err := parsePlace(held); err == nil && now.snapshot != nil {
 			if now.lsn != lsn {
 				return "", fault.Config(fault.CodeStartChoice, "let the snapshot end first; or, to leave out its rest, run `outboxd checkpoint delete` before", nil,
@@ -161,7 +165,7 @@ func (s *Source) accept(ctx context.Context, held source.Position) (source.Posit
 		return "", err
 	}
 	if p != nil && p.oid == at.publication {
-		at.marks, at.validation = p.marks.String(), validation{}
+		at.marks, at.validation = p.marks.String(), validation{oids: at.oids}
 	}
 	return known.Locate(ctx, string(at.position()), "")
 }

@@ -47,6 +47,7 @@ func (s *Source) mustBeNew(ctx context.Context, conn *pgx.Conn) error {
 	var slot string
 	err := conn.QueryRow(ctx, `
 		SELECT s.slot_name::text FROM pg_replication_slots s JOIN pg_publication_tables p ON p.pubname = s.slot_name
+		JOIN pg_publication b ON b.pubname = p.pubname AND NOT (b.puballtables AND b.pubupdate) -- that is a general CDC tool's
 		WHERE s.database = current_database() AND NOT s.active AND starts_with(s.slot_name::text, $1) AND p.schemaname = $2 AND p.tablename = $3
 		ORDER BY 1 LIMIT 1`, prefix, s.tables[0].Schema, s.tables[0].Name).Scan(&slot)
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -56,6 +57,6 @@ func (s *Source) mustBeNew(ctx context.Context, conn *pgx.Conn) error {
 		return s.explain(fmt.Errorf("look for other slots of table %s: %w", s.tables[0], err))
 	}
 	return fault.Config(fault.CodeStartChoice,
-		fmt.Sprintf("if the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). For an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's", strings.ReplaceAll(slot, "_", "-")), nil,
+		fmt.Sprintf("if that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's", strings.ReplaceAll(slot, "_", "-")), nil,
 		"this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events", s.cfg.Name, slot, s.tables[0])
 }

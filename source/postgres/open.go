@@ -246,6 +246,9 @@ func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, 
 		return at, err
 	}
 	if at.validated == 0 {
+		if at.oids != "" { // today's table may have been a shadow copy at this position
+			v.oids = at.oids
+		}
 		at.validation = v
 	}
 	for _, t := range p.filtered {

@@ -20,6 +20,7 @@ import (
 // would leave out the rest of the rows.
 type place struct {
 	validation
+	inUse string // see follower.inUse
 
 	system      string // system identifier of the cluster
 	timeline    int32
@@ -46,6 +47,9 @@ func (p place) prefix() string {
 	var tables string
 	if p.validation != (validation{}) {
 		tables = fmt.Sprintf("&oids=%s&ddl=%s&validated=%s", e(p.oids), e(p.ddl), p.validated)
+	}
+	if p.inUse != "" {
+		tables += "&inuse=" + e(p.inUse)
 	}
 	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d&marks=%s%s&lsn=", version,
 		e(p.system), p.timeline, e(p.database), e(p.slot), p.publication, e(p.marks), tables)
@@ -87,8 +91,8 @@ func parsePlace(pos source.Position) (place, error) {
 	if _, err := parseMarks(p.marks); err != nil {
 		return place{}, fmt.Errorf("parse position: %w", err)
 	}
-	p.oids, p.ddl = q.Get("oids"), q.Get("ddl")
-	if _, err = parseOIDs(p.oids); err == nil && q.Has("validated") {
+	p.oids, p.ddl, p.inUse = q.Get("oids"), q.Get("ddl"), q.Get("inuse")
+	if _, err = parseOIDs(p.oids + "," + p.inUse); err == nil && q.Has("validated") {
 		p.validated, err = pglogrepl.ParseLSN(q.Get("validated"))
 	}
 	if err != nil {

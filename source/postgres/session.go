@@ -24,6 +24,7 @@ func sessionSettings() map[string]string {
 		"standard_conforming_strings":   "on",
 		"row_security":                  "off",    // rows that a policy hides cause an error instead of being left out
 		"client_min_messages":           "notice", // PostgreSQL 18 reports rows that it skips only by a warning
+		"jit":                           "off",    // compiling the periodic catalog queries costs more than running them
 		"exit_on_error":                 "off",
 		"default_transaction_isolation": "read committed",
 

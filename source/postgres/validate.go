@@ -101,6 +101,15 @@ type ddlTrace struct {
 	Repair string // SQL, if rows are still being left out
 }
 
+// partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree
+// it locks none of them, so it cannot deadlock with partition maintenance.
+const partitionsOf = `LATERAL (
+	WITH RECURSIVE level(inhrelid, inhparent) AS (
+		SELECT t.oid, 0::oid
+		UNION ALL
+		SELECT i.inhrelid, i.inhparent FROM level JOIN pg_inherits i ON i.inhparent = level.inhrelid JOIN pg_class k ON k.oid = i.inhrelid AND k.relispartition)
+	SELECT * FROM level WHERE inhparent <> 0) partitions`
+
 // ddlTraces finds, for tables $2 and their partitions in publication $1:
 //
 //   - Unlogged tables.
@@ -116,7 +125,7 @@ const ddlTraces = `
 		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.oid = ANY($2::oid[]) AS root, format('%I.%I', n.nspname, c.relname) AS name,
 		       a.xmin AS created, EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = $1 AND prrelid = c.oid) AS listed
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
-		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT relid::oid FROM unnest($2::oid[]) t, pg_partition_tree(t))))
+		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `)))
 	SELECT 'u' || oid, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name) FROM tree WHERE relkind = 'r' AND relpersistence = 'u'
 	UNION ALL
 	SELECT 't' || t.reltoastrelid, CASE WHEN a.xmin = d.xmin

@@ -35,6 +35,7 @@ var ddlCases = []ddlCase{
 	{name: "set schema", follows: "table all", stops: "schema", script: `ALTER TABLE app.outbox SET SCHEMA public; +public.outbox; ALTER TABLE public.outbox SET SCHEMA app`},
 	{name: "swap", follows: "all schema", stops: "table", script: `CREATE TABLE app.next` + outboxColumns + `; INSERT INTO app.next TABLE app.outbox;
 		ALTER TABLE app.outbox RENAME TO old; ALTER TABLE app.next RENAME TO outbox; +app.outbox`},
+	{name: "archived", follows: "all", script: `ALTER TABLE app.outbox RENAME TO archive; CREATE TABLE app.outbox` + outboxColumns + `; +app.outbox; INSERT INTO app.archive TABLE app.outbox`},
 	{name: "recreate", follows: "all schema", stops: "table", script: `DROP TABLE app.outbox; CREATE TABLE app.outbox` + outboxColumns + `; +app.outbox;
 		ALTER TABLE app.outbox RENAME TO events; +app.events; ALTER TABLE app.events RENAME TO outbox`},
 	{name: "recreate schema", follows: "all", stops: "table schema", script: `DROP SCHEMA app CASCADE; CREATE SCHEMA app; CREATE TABLE app.outbox` + outboxColumns + `; +app.outbox`},
@@ -242,7 +243,8 @@ func TestValidatedChangesAreSaved(t *testing.T) {
 		"stays renamed": {`ALTER TABLE app.outbox RENAME TO events; +app.events`, `+app.events`},
 		"replaced table becomes an archive": {`ALTER TABLE app.outbox RENAME TO archive; CREATE TABLE app.outbox` + outboxColumns,
 			`INSERT INTO app.archive VALUES (99); ALTER TABLE app.outbox RENAME TO events; +app.events`},
-		"column altered twice": {`ALTER TABLE app.outbox ALTER payload TYPE text`, `ALTER TABLE app.outbox ALTER payload SET NOT NULL; +app.outbox`},
+		"old name recreated while the new one is in use": {`ALTER TABLE app.outbox RENAME TO events; +app.events; CREATE TABLE app.outbox` + outboxColumns, `+app.outbox; +app.events; +app.outbox`},
+		"column altered twice":                           {`ALTER TABLE app.outbox ALTER payload TYPE text`, `ALTER TABLE app.outbox ALTER payload SET NOT NULL; +app.outbox`},
 	} {
 		all = append(all, func() {
 			t.Run(name, func(t *testing.T) {
@@ -269,6 +271,35 @@ func TestValidatedChangesAreSaved(t *testing.T) {
 		})
 	}
 	concurrently(len(all), all)
+}
+
+func TestAcceptedSwapDoesNotPublishTheBackfill(t *testing.T) {
+	m := newMigration(t, "postgres17", "table", false)
+	m.run(t, `+app.outbox; CREATE TABLE app.next`+outboxColumns+`; ALTER PUBLICATION $pub ADD TABLE app.next; INSERT INTO app.next TABLE app.outbox;
+		ALTER TABLE app.outbox RENAME TO old; ALTER TABLE app.next RENAME TO outbox; +app.outbox`)
+	_, lsn, _ := strings.Cut(string(m.at), "&lsn=")
+	for _, target := range []string{"current", lsn} {
+		var err error
+		if m.at, err = m.source.Locate(t.Context(), target, m.at); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ids, err := m.read(t, func() {}, m.hasLast)
+	if err != nil {
+		t.Fatal(err)
+	}
+	same(t, "events", ids, m.events)
+}
+
+// Waiting for one partition while holding the others could deadlock the application's maintenance.
+func TestValidationLocksNoPartition(t *testing.T) {
+	m := newMigration(t, "postgres17", "table", true)
+	maintenance := m.session(t)
+	exec(t, maintenance, `BEGIN`, `LOCK TABLE app.part`)
+	defer exec(t, maintenance, `ROLLBACK`)
+	if err := m.source.Judge(t.Context(), m.at); err != nil {
+		t.Error(err)
+	}
 }
 
 // A position loaded beside a running instance is soon before the slot's. That is no loss.
