@@ -9,6 +9,7 @@ type ddl struct {
 	ifNotExists   bool   // the CREATE may have done nothing; it is logged either way
 	droppedSchema string
 	view          TableName // created by the statement
+	viewBase      TableName // the first table it selects from
 
 	altered  []TableName // by their names before the statement
 	reshapes bool        // their columns may have changed in any way
@@ -131,6 +132,8 @@ func (p *ddlParser) create() {
 		p.dropSchema()
 	case what.word("VIEW"), what.word("ALGORITHM") && p.seek("VIEW") != token{}: // the server adds ALGORITHM when it logs a view
 		p.view = p.table()
+		p.seek("FROM")
+		p.viewBase = p.table()
 	}
 }
 

@@ -27,11 +27,8 @@ func (d *decoder) tableMap(e event) error {
 		if d.tx == nil {
 			return errOutside
 		}
-		if o.isAlias() && !o.written {
-			o.written = true
-			d.recordAliases()
-		}
-		if d.renames != nil {
+		if d.renames != nil { // a scan for renames decodes no rows
+			d.markWritten(o)
 			return nil
 		}
 		same := o.known != nil && bytes.Equal(o.known.raw, rest.b)

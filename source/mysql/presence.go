@@ -15,6 +15,7 @@ type presence struct {
 	mapped    bool     // the binlog had rows of the table since the last check
 	validated *place   // the table existed at or after this position; nil if it was never seen
 	missingAt logPlace // the end of the binlog when the table was found missing
+	renamedBy logPlace // the same, if a rename before it explains that; the binlog is scanned only once
 }
 
 // checkPresence returns an error once a table is missing and the binlog up to that moment does not explain it.
@@ -30,6 +31,7 @@ func (d *decoder) checkPresence(now time.Time) error {
 		switch p := &o.presence; {
 		case p.mapped:
 			p.mapped, p.validated = false, previous
+		case p.renamedBy.file != "" && read.before(p.renamedBy):
 		case p.missingAt.file == "" && (p.validated == nil || *p.validated != at):
 			d.queryPresence(o, &at)
 		}
@@ -50,6 +52,8 @@ func (d *decoder) queryPresence(o *outbox, at *place) {
 	case o.presence.validated != nil && d.last.kind != 0: // before the first transaction, the offset may be another server's
 		if h, err := d.trace(tableHistory{name: o.TableName, at: logPlace{at.file, at.pos}}); err == nil && h.renames == 0 {
 			o.presence.missingAt = h.at
+		} else if err == nil {
+			o.presence.renamedBy = h.at
 		}
 	}
 }

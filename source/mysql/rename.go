@@ -106,6 +106,14 @@ func (d *decoder) recordAliases() {
 	d.renamed = encodeAliases(aliases)
 }
 
+// markWritten records that the application inserts events into o, if it is an alias.
+func (d *decoder) markWritten(o *outbox) {
+	if o.isAlias() && !o.written {
+		o.written = true
+		d.recordAliases()
+	}
+}
+
 // applyDDL updates the outbox tables' names and cached columns.
 func (d *decoder) applyDDL(c *ddl) error {
 	for i := range d.outboxes {
@@ -124,7 +132,7 @@ func (d *decoder) applyDDL(c *ddl) error {
 	case d.passing: // the position's aliases already reflect it
 		return nil
 	case d.follows(c.view):
-		return d.replacedByView(c.view)
+		return d.replacedByView(c.view, c.viewBase)
 	case c.moves != nil || c.droppedSchema != "":
 		return d.applyMoves(c)
 	}
@@ -191,15 +199,13 @@ func (d *decoder) checkLogged(moved []outbox) error {
 }
 
 // replacedByView handles a view that takes an outbox table's name. Inserts through it are logged for its base table,
-// which after a rename is taken to be the renamed table, and is otherwise unknown.
-func (d *decoder) replacedByView(view TableName) error {
-	renamed := false
+// so the stream continues only if that table is followed.
+func (d *decoder) replacedByView(view, base TableName) error {
 	for i := range d.outboxes {
 		o := &d.outboxes[i]
-		o.written = o.written || o.aliasOf == view
-		renamed = renamed || o.aliasOf == view || o.isAlias() && o.TableName == view
+		o.written = o.written || o.isAlias() && o.TableName == base
 	}
-	if renamed || d.renames != nil {
+	if d.follows(base) || d.renames != nil {
 		d.recordAliases()
 		return nil
 	}

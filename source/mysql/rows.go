@@ -38,6 +38,11 @@ func (d *decoder) insert(e event) error {
 	if !d.collects() {
 		return nil
 	}
+	for i := 0; d.renamed != "" && i < len(d.outboxes); i++ {
+		if o := &d.outboxes[i]; o.known == t {
+			d.markWritten(o)
+		}
+	}
 	if t.unreadable != nil {
 		return d.stopInside(t.unreadable)
 	}

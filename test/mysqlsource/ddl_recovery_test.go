@@ -139,14 +139,16 @@ func TestUnloggedRename(t *testing.T) {
 func TestTableReplacedByView(t *testing.T) {
 	t.Parallel()
 	withDefaultMetadata(t, func(t *testing.T, server string) {
-		d, st := opened(t, server, small)
-		d.exec(t, "CREATE TABLE events LIKE outbox")
-		d.exec(t, "DROP TABLE outbox")
-		d.exec(t, "CREATE VIEW outbox AS SELECT * FROM events")
-		d.emit(t, "outbox", 1)
-		_, err := fails(t, st)
-		s := d.sourceFor(t, "events")
-		expectIDs(t, s, printedPosition(t, s, err, 0), "1")
+		for _, remove := range []string{"DROP TABLE outbox", "RENAME TABLE outbox TO retired"} {
+			d, st := opened(t, server, small)
+			d.exec(t, "CREATE TABLE events LIKE outbox")
+			d.exec(t, remove)
+			d.exec(t, "CREATE VIEW outbox AS SELECT * FROM events")
+			d.emit(t, "outbox", 1)
+			_, err := fails(t, st)
+			s := d.sourceFor(t, "events")
+			expectIDs(t, s, printedPosition(t, s, err, 0), "1")
+		}
 	})
 }
 

@@ -34,6 +34,7 @@ var ddlCases = []ddlCase{
 	{name: "view with the old name", steps: []string{"RENAME TABLE outbox TO x", "CREATE VIEW outbox AS SELECT * FROM x", "+outbox", "DROP VIEW outbox", "RENAME TABLE x TO outbox"}},
 	{name: "old name recreated", steps: []string{"RENAME TABLE outbox TO x", "+x", "CREATE TABLE IF NOT EXISTS outbox" + ddlReordered, "+x"}},
 	{name: "archived", steps: []string{"RENAME TABLE outbox TO archive", "CREATE TABLE outbox LIKE archive", "-archive"}},
+	{name: "archived and trimmed", steps: []string{"+outbox", "RENAME TABLE outbox TO archive", "DELETE FROM archive", "CREATE TABLE outbox LIKE archive", "-archive"}},
 	{name: "gh-ost", steps: []string{
 		"CREATE TABLE _outbox_gho LIKE outbox", "ALTER TABLE _outbox_gho MODIFY b VARCHAR(20) AFTER id", "-_outbox_gho", "+outbox", "CREATE TABLE _outbox_del (id INT)", "DROP TABLE _outbox_del",
 		"rename /* gh-ost */ table `$db`.`outbox` to `$db`.`_outbox_del`, `$db`.`_outbox_gho` to `$db`.`outbox`", "-_outbox_del",
