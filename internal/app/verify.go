@@ -326,7 +326,7 @@ func (v *verifying) addCleanup(ctx context.Context, extents []verify.Extent) {
 func extentsOf(extents []kafkaconn.Extent) []verify.Extent {
 	out := make([]verify.Extent, len(extents))
 	for i, e := range extents {
-		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Open: e.End > e.Stable}
+		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Partial: e.Later(), Open: e.End > e.Stable}
 		if e.Later() {
 			out[i].Start = 0 // what is older than what was read is there
 		}

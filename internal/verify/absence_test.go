@@ -36,6 +36,7 @@ func TestAbsenceIsExplained(t *testing.T) {
 		{name: "unknown policy", ids: "12", present: "2", extent: Extent{Cleanup: CleanupUnknown, End: 2}, progress: caughtUp, want: Undecided},
 		{name: "unknown order", ids: "ab", present: "b", untimed: true, extent: compacted, progress: caughtUp, want: Undecided},
 		{name: "removed with its tombstone", ids: "12", tombstone: true, extent: compacted, progress: caughtUp, want: Compacted},
+		{name: "tombstone of a key whose older records were not read", ids: "12", tombstone: true, extent: Extent{Cleanup: Compacting, End: 2, Partial: true}, progress: caughtUp, want: Undecided},
 		{name: "lost tombstone", ids: "12", present: "1", tombstone: true, extent: compacted, progress: caughtUp, want: Missing},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

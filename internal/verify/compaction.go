@@ -91,16 +91,20 @@ func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
 // compacted reports whether compaction explains the event's absence, and why that is unknown.
 func (c *Comparison) compacted(a *absentee, s successors) (answer, string) {
 	all := c.extents[c.names[a.topic]]
-	removed := false
+	removed, partial := false, false
 	for _, e := range all {
-		removed = removed || a.mayBeIn(e.Partition, len(all)) && e.records < e.End
+		if a.mayBeIn(e.Partition, len(all)) {
+			removed, partial = removed || e.records < e.End, partial || e.Partial
+		}
 	}
 	if !removed || all[0].Cleanup == NotCompacting {
 		return no, ""
 	}
 	superseded := s.records.covers(a)
 	if !s.records.any && all[0].Cleanup == Compacting && !c.progress.Lost && c.pending(a) != yes {
-		superseded = s.absentTombstones.covers(a)
+		if superseded = s.absentTombstones.covers(a); superseded != no && partial {
+			return unknown, "compacted or lost: its key ends in a tombstone; run verify without --since to read the older records"
+		}
 	}
 	switch {
 	case superseded == no:

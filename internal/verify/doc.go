@@ -49,6 +49,7 @@ type Extent struct {
 	Partition int32
 	Start     int64 // above 0 older records were deleted
 	End       int64 // offset after the last record read
+	Partial   bool  // its older records were not read
 	Cleanup   Cleanup
 	Open      bool      // behind what was read a transaction is open
 	Kept      time.Time // its settings delete no record with this timestamp or a later one; zero: not known
