@@ -249,6 +249,7 @@ func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, 
 		if at.oids != "" { // today's table may have been a shadow copy at this position
 			v.oids = at.oids
 		}
+		v.validated = at.lsn // so that setting the same LSN twice gives the same position
 		at.validation = v
 	}
 	for _, t := range p.filtered {
