@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math/bits"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -159,4 +160,16 @@ func parseMariaGTID(e event) (g mysql.MariadbGTID, standalone, isXA bool, err er
 	g = mysql.MariadbGTID{SequenceNumber: c.fixed(8), DomainID: uint32(c.fixed(4)), ServerID: e.server}
 	flags := c.fixed(1)
 	return g, flags&mariaStandalone != 0, flags&mariaPrepared != 0, c.err()
+}
+
+var (
+	ownedUUID   = regexp.MustCompile(`[,\s]*([[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12})`)
+	ownerThread = regexp.MustCompile(`#\d+`)
+)
+
+// ownedGTIDs converts @@global.gtid_owned to a GTID set. MySQL appends "#thread" to each transaction number and
+// prints the next UUID without a separator, so only the UUID's fixed length shows where the thread id ends.
+func ownedGTIDs(owned string) string {
+	separated := ownedUUID.ReplaceAllString(owned, ",$1")
+	return strings.TrimPrefix(ownerThread.ReplaceAllString(separated, ""), ",")
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -120,9 +119,6 @@ func (q *session) awaitExecuted(ctx context.Context, wait, gtids string) {
 	_, _ = q.query(ctx, fmt.Sprintf("DO %s(?, %d)", wait, int(executeLimit.Seconds())), gtids)
 }
 
-// threads are what @@global.gtid_owned tells behind each GTID: #17.
-var threads = regexp.MustCompile(`#\d+`)
-
 // judgeGTIDs compares sets on the server: it must have executed all of ours, and still have all others.
 func (s *Source) judgeGTIDs(ctx context.Context, q *session, at place) (start, error) {
 	q.awaitExecuted(ctx, "WAIT_FOR_EXECUTED_GTID_SET", at.gtids)
@@ -130,13 +126,12 @@ func (s *Source) judgeGTIDs(ctx context.Context, q *session, at place) (start, e
 	if err != nil {
 		return start{}, fmt.Errorf("ask for the GTIDs under way: %w", err)
 	}
-	owned = threads.ReplaceAllString(owned, "")
 	r, err := q.query(ctx, "SELECT "+strings.Join([]string{
 		"GTID_SUBSET(GTID_SUBTRACT(?, ?), @@global.gtid_executed)", "GTID_SUBSET(@@global.gtid_purged, ?)", "@@global.gtid_executed", "@@global.gtid_purged",
 		"GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))", //nolint:dupword // what both have
 		"GTID_SUBTRACT(@@global.gtid_purged, ?)",
 		"GTID_SUBSET(?, @@global.gtid_purged)", "GTID_SUBTRACT(?, ?)",
-	}, ", "), at.gtids, owned, at.gtids, at.gtids, at.gtids, at.gtids, at.last, at.gtids, at.last)
+	}, ", "), at.gtids, ownedGTIDs(owned), at.gtids, at.gtids, at.gtids, at.gtids, at.last, at.gtids, at.last)
 	if err != nil {
 		return start{}, fmt.Errorf("compare GTIDs: %w", err)
 	}

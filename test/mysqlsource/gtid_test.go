@@ -266,3 +266,21 @@ func TestRowImages(t *testing.T) {
 		}
 	})
 }
+
+// A stream opens while transactions of several servers and tags are in progress, as on a multi-source replica.
+func TestOpenWithGTIDsInProgress(t *testing.T) {
+	d := newDatabase(t, "mysql", small)
+	s := newSource(t, d.config())
+	at := begin(t, s)
+	w := d.session(t)
+	a, b := w.value(t, "SELECT UUID()"), w.value(t, "SELECT UUID()")
+	for _, gtid := range []string{a + ":1", a + ":2", a + ":tag:1", "12345678" + b[8:] + ":1", "87654321" + b[8:] + ":1"} {
+		owner := d.session(t)
+		owner.exec(t, "SET gtid_next = '"+gtid+"'")
+		defer owner.exec(t, "SET gtid_next = AUTOMATIC")
+		defer owner.exec(t, "ROLLBACK")
+	}
+	w.exec(t, "INSERT INTO outbox VALUES (1, 'a', '{}')")
+	got, _ := rows(t, stream(t, s, at), 1)
+	equal(t, ids(got), "1")
+}
