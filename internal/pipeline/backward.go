@@ -204,9 +204,13 @@ func (b *backward) endSink(ctx context.Context) error {
 
 // incomplete is the fault of an end that left events behind.
 func incomplete(found string, cause error) *fault.Error {
+	advice := "a longer OUTBOXD_DRAIN_TIMEOUT gives the sink more time"
+	if errors.Is(cause, errLeaseLost) {
+		advice = "saving needs the lease, so check the connection to the database"
+	}
 	return &fault.Error{
 		Code: fault.CodeDrainIncomplete, Exit: fault.ExitFailure, Found: found,
-		Fix: "nothing is lost: the next start sends them again from the checkpoint; a longer OUTBOXD_DRAIN_TIMEOUT gives the sink more time",
+		Fix: "nothing is lost: the next start sends the unsaved events again; " + advice,
 		Err: cause,
 	}
 }

@@ -755,6 +755,31 @@ func TestEngineStopBetweenSessionsSavesTheRest(t *testing.T) {
 	}
 }
 
+// A stop cannot save without the lease, and a longer drain would not help.
+func TestEngineStopWithoutTheLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.start()
+		r.append("a")
+		time.Sleep(3 * time.Second)
+		r.sink().Hold()
+		r.append("b")
+		synctest.Wait()
+		r.source.LoseLease(false)
+		synctest.Wait()
+		r.sink().ReleaseAll()
+		synctest.Wait()
+		f := fault.As(r.end(true))
+		if f == nil || f.Code != fault.CodeDrainIncomplete || r.saved() != "fake:1" {
+			t.Fatalf("result %v, saved %q", f, r.saved())
+		}
+		if strings.Contains(f.Fix, "OUTBOXD_DRAIN_TIMEOUT") || !strings.Contains(f.Fix, "database") {
+			t.Errorf("the fix does not address the lost lease: %s", f.Fix)
+		}
+	})
+}
+
 // I7: a sink that never returns must not hold up the end.
 func TestEngineEndsBesideASinkThatHangs(t *testing.T) {
 	t.Parallel()
