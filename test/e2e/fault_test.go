@@ -140,14 +140,16 @@ func TestDatabaseConnectionCut(t *testing.T) {
 		p := s.active()
 		l := s.committing(1000)
 		for i := range harness.Times(6, 30) {
-			s.more(100)
+			s.resumed()
 			if i%2 == 0 {
 				proxy.Cut()
 			} else {
 				proxy.CutAfter(faultproxy.ToClient, int64(1000+777*i))
 			}
 		}
-		s.more(100)
+		s.resumed()
+		proxy.Heal() // no cut may be pending at the stop, which needs the lease to save
+		s.resumed()
 		s.end(l)
 		s.finish(p, "connection cut", 0)
 	})
@@ -167,7 +169,7 @@ func TestDatabaseSilent(t *testing.T) {
 		p.WaitCode(t, "/livez", 200)
 		proxy.Heal()
 		p.WaitActive(t)
-		s.more(100)
+		s.resumed()
 		s.end(l)
 		s.finish(p, "database silent", 0)
 	})

@@ -37,7 +37,7 @@ func TestPasswordRotated(t *testing.T) {
 			_, seen = p.WaitLog(t, "access_denied", seen)
 			write(password)
 		}
-		s.more(100)
+		s.resumed()
 		s.end(l)
 		s.finish(p, "password rotated", 0)
 	})
@@ -66,7 +66,7 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 			_, seen = p.WaitLog(t, "access_denied", seen)
 			write(password)
 		}
-		s.more(100)
+		s.resumed()
 		s.end(l)
 		s.finish(p, "password rotated", 0)
 	})
@@ -105,7 +105,7 @@ func TestCertificatesRotated(t *testing.T) {
 		rotate()
 		s.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '" + role + "'")
 	}
-	s.more(100)
+	s.resumed()
 	s.end(l)
 	s.finish(p, "certificates rotated", 0)
 }

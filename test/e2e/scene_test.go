@@ -177,6 +177,13 @@ func (s *scene) more(n int) {
 	s.tail.WaitRecords(s.t, records+n)
 }
 
+// resumed waits for events that the running load has yet to commit. Unlike more, it is not satisfied by events
+// that were in flight before a database fault, so it shows that the connector has reconnected.
+func (s *scene) resumed() {
+	s.t.Helper()
+	s.tail.WaitEvents(s.t, len(s.truth())+100)
+}
+
 // saved returns as soon as the checkpoint was saved n more times, so that a kill hits right behind a save.
 func (s *scene) saved(n int) {
 	s.t.Helper()
