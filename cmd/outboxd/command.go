@@ -54,7 +54,7 @@ func commands() []command {
 		{"import-debezium", "FILE [--out FILE] [--apply [--offset JSON | --offsets-file FILE | --offsets-topic TOPIC] [--yes]] [--back]", "turn a Debezium connector's configuration into an env file, and take over its place", importCommand},
 		{"config", "[--json]", "print every variable with its value and origin", configCommand},
 		{"completion", "bash | zsh | fish", "print a completion script for a shell", completionCommand},
-		{"version", "[--json]", "print version, commit and Go version", versionCommand},
+		{"version", "[--json]", "print version, commit and Go version (also --version)", versionCommand},
 	}
 }
 
@@ -81,6 +81,8 @@ func (p *process) dispatch(ctx context.Context, args []string) error {
 	case len(args) == 0:
 	case isHelp(args[0]):
 		name = "help"
+	case args[0] == "--version" || args[0] == "-version":
+		name, args = "version", args[1:]
 	case !strings.HasPrefix(args[0], "-"):
 		name, args = args[0], args[1:]
 	default:

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 )
@@ -13,23 +15,32 @@ type versionInfo struct {
 	Go      string `json:"go"`
 }
 
-// readVersion takes what the linker was told, else what Go knows of the build.
 func readVersion() versionInfo {
-	v := versionInfo{version, commit, runtime.Version()}
-	if v.Version == "" {
-		v.Version = "dev"
-	}
-	if info, ok := debug.ReadBuildInfo(); ok && v.Commit == "" {
+	info, _ := debug.ReadBuildInfo()
+	return resolveVersion(version, commit, info)
+}
+
+// pseudoVersion matches the timestamp and commit that end the version of an untagged commit.
+var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
+
+// resolveVersion prefers the values set by the linker and falls back to the build info, which may be nil.
+// A build from the module cache has no VCS settings, so its commit is known only from a pseudo-version.
+func resolveVersion(version, commit string, info *debug.BuildInfo) versionInfo {
+	var moduleVersion, revision string
+	if info != nil {
+		if info.Main.Version != "(devel)" {
+			moduleVersion = info.Main.Version
+		}
+		if m := pseudoVersion.FindStringSubmatch(moduleVersion); m != nil {
+			revision = m[1]
+		}
 		for _, s := range info.Settings {
 			if s.Key == "vcs.revision" {
-				v.Commit = s.Value
+				revision = s.Value
 			}
 		}
 	}
-	if v.Commit == "" {
-		v.Commit = "unknown"
-	}
-	return v
+	return versionInfo{cmp.Or(version, moduleVersion, "dev"), cmp.Or(commit, revision, "unknown"), runtime.Version()}
 }
 
 func versionCommand(_ context.Context, p *process, args []string) error {

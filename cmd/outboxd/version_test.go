@@ -1,0 +1,49 @@
+package main
+
+import (
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"testing"
+)
+
+func TestVersionFlag(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{{"--version"}, {"-version"}, {"--version", "--json"}} {
+		_, want, _ := run(t, nil, append([]string{"version"}, args[1:]...)...)
+		code, got, stderr := run(t, nil, args...)
+		if code != 0 || got != want || !strings.Contains(got, runtime.Version()) {
+			t.Errorf("%v: exit code %d, output %q, want %q\n%s", args, code, got, want, stderr)
+		}
+	}
+}
+
+func TestVersionFromBuildInfo(t *testing.T) {
+	t.Parallel()
+	const revision = "0123456789abcdef0123456789abcdef01234567"
+	build := func(version string, settings ...debug.BuildSetting) *debug.BuildInfo {
+		return &debug.BuildInfo{Main: debug.Module{Version: version}, Settings: settings}
+	}
+	vcs := debug.BuildSetting{Key: "vcs.revision", Value: revision}
+	for _, tc := range []struct {
+		name                        string
+		linkedVersion, linkedCommit string
+		info                        *debug.BuildInfo
+		version, commit             string
+	}{
+		{"install of a tag", "", "", build("v1.2.3"), "v1.2.3", "unknown"},
+		{"install of a pre-release", "", "", build("v1.2.3-rc.1"), "v1.2.3-rc.1", "unknown"},
+		{"install of a commit", "", "", build("v0.0.0-20261130120000-0123456789ab"), "v0.0.0-20261130120000-0123456789ab", "0123456789ab"},
+		{"install of a commit after a tag", "", "", build("v1.2.4-0.20261130120000-0123456789ab"), "v1.2.4-0.20261130120000-0123456789ab", "0123456789ab"},
+		{"checkout", "", "", build("v1.2.3+dirty", vcs), "v1.2.3+dirty", revision},
+		{"checkout without VCS stamping", "", "", build("(devel)"), "dev", "unknown"},
+		{"no build info", "", "", nil, "dev", "unknown"},
+		{"linker flags win", "v2.0.0", "fedcba", build("v1.2.3", vcs), "v2.0.0", "fedcba"},
+		{"only the version is linked", "v2.0.0", "", build("v1.2.3", vcs), "v2.0.0", revision},
+	} {
+		want := versionInfo{tc.version, tc.commit, runtime.Version()}
+		if got := resolveVersion(tc.linkedVersion, tc.linkedCommit, tc.info); got != want {
+			t.Errorf("%s: got %+v, want %+v", tc.name, got, want)
+		}
+	}
+}
