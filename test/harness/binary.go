@@ -2,78 +2,71 @@ package harness
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"strconv"
+	"sync"
 	"testing"
 )
 
-// Main is TestMain's whole work: it makes sure that there is a binary, runs the
-// tests, and exits. OUTBOXD_TEST_BINARY names one that is built already. Services
-// that this package alone needs are up for it, unless they were before.
-func Main(m *testing.M, services ...string) {
-	code, err := serve(m, services)
-	if err != nil {
+// parallel is the default of -parallel. The tests mostly wait for servers, so it exceeds a small machine's cores.
+const parallel = 8
+
+// Main is the whole of TestMain. It runs the tests and then removes the pool's servers and the binary, if it built one.
+func Main(m *testing.M) {
+	flag.Parse()
+	explicit := false
+	flag.Visit(func(f *flag.Flag) { explicit = explicit || f.Name == "test.parallel" })
+	if !explicit {
+		_ = flag.Set("test.parallel", strconv.Itoa(parallel)) // a valid value of a registered flag
+	}
+	code := m.Run()
+	if err := errors.Join(pool.close(), os.RemoveAll(buildDir)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}
 	os.Exit(code)
 }
 
-// serve starts the first service and goes on with the others, and stops it in the end.
-func serve(m *testing.M, services []string) (code int, err error) {
-	if len(services) == 0 {
-		return run(m)
-	}
-	ctl, service := os.Getenv("OUTBOXD_TEST_CTL"), services[0]
-	status, err := exec.Command(ctl, "status").Output()
+// BinaryPath returns the path of the binary under test. Tests that run with -race get a binary built with -race.
+// OUTBOXD_TEST_BINARY and OUTBOXD_TEST_RACE_BINARY name prebuilt ones.
+func BinaryPath(t testing.TB) string {
+	t.Helper()
+	path, err := binary()
 	if err != nil {
-		return 0, fmt.Errorf("run `make test`, which starts the services and sets OUTBOXD_TEST_CTL: %w", err)
+		t.Fatal(err)
 	}
-	if !regexp.MustCompile(`(?m)^` + service + ` .* (running|from the environment)$`).Match(status) {
-		if out, err := exec.Command(ctl, "start", service).CombinedOutput(); err != nil {
-			return 0, fmt.Errorf("ctl start %s: %w\n%s", service, err, out)
-		}
-		defer func() {
-			if out, stop := exec.Command(ctl, "stop", service).CombinedOutput(); stop != nil {
-				err = errors.Join(err, fmt.Errorf("ctl stop %s: %w\n%s", service, stop, out))
-			}
-		}()
-	}
-	return serve(m, services[1:])
+	return path
 }
 
-const binaryVariable = "OUTBOXD_TEST_BINARY"
+var buildDir string
 
-func run(m *testing.M) (int, error) {
-	if os.Getenv(binaryVariable) != "" {
-		return m.Run(), nil
+var binary = sync.OnceValues(func() (string, error) {
+	prebuilt := os.Getenv("OUTBOXD_TEST_BINARY")
+	if Race {
+		prebuilt = os.Getenv("OUTBOXD_TEST_RACE_BINARY")
 	}
-	dir, err := os.MkdirTemp("", "outboxd-test-")
-	if err != nil {
-		return 0, fmt.Errorf("make folder for the binary: %w", err)
+	if prebuilt != "" {
+		return prebuilt, nil
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	if err := os.Chmod(dir, 0o755); err != nil { // tests run it as another user too
-		return 0, fmt.Errorf("open folder of the binary: %w", err)
-	}
-	binary := filepath.Join(dir, "outboxd")
 	root, err := repository()
 	if err != nil {
-		return 0, err
+		return "", err
 	}
-	build := exec.Command("go", "build", "-o", binary, "./cmd/outboxd")
-	build.Dir, build.Stderr = root, os.Stderr
-	if err := build.Run(); err != nil {
-		return 0, fmt.Errorf("build the binary: %w", err)
+	if buildDir, err = os.MkdirTemp("", "outboxd-test-"); err != nil {
+		return "", fmt.Errorf("create a folder for the binary: %w", err)
 	}
-	if err := os.Setenv(binaryVariable, binary); err != nil {
-		return 0, err
+	path := filepath.Join(buildDir, "outboxd")
+	build := exec.Command("go", "build", "-race="+strconv.FormatBool(Race), "-o", path, "./cmd/outboxd")
+	build.Dir = root
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build the binary: %w\n%s", err, out)
 	}
-	return m.Run(), nil
-}
+	return path, nil
+})
 
 // repository is the folder above that holds the product's command.
 func repository() (string, error) {

@@ -35,7 +35,7 @@ func (s Shape) Checker() checker.Table {
 // Database is a fresh database of one server, for one test. What was made in it,
 // and what was made on the server for it, is removed at the test's end.
 type Database interface {
-	// Service is the server's name for Ctl: postgres17.
+	// Service is the server's name for Ctl.
 	Service() string
 	// Addr is the server's host:port.
 	Addr() string
@@ -55,8 +55,7 @@ type Database interface {
 	EndReaders(t testing.TB) int
 }
 
-// NewDatabase makes a database on a service: postgres15 to postgres18, postgres15-replica, mysql,
-// mysql-nogtid, mysql-nobinlog, mariadb1011, mariadb118.
+// NewDatabase makes a database on a service; test/services/README.md lists them.
 func NewDatabase(t testing.TB, service string) Database {
 	t.Helper()
 	if strings.HasPrefix(service, "postgres") {

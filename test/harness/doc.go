@@ -3,7 +3,7 @@
 // stops and kills services, and waits for what must happen.
 //
 // The services' addresses come from the environment, as `make test` sets it:
-// OUTBOXD_TEST_KAFKA, OUTBOXD_TEST_POSTGRES15 and so on, and OUTBOXD_TEST_CTL, the
+// OUTBOXD_TEST_KAFKA, OUTBOXD_TEST_POSTGRES and so on, and OUTBOXD_TEST_CTL, the
 // program that stops and starts them. A service that is missing fails the test.
 package harness
 
@@ -37,16 +37,6 @@ func Unique(prefix string) string {
 	return prefix + hex.EncodeToString(b)
 }
 
-// Need returns a variable of the environment, or ends the test.
-func Need(t testing.TB, name string) string {
-	t.Helper()
-	v := os.Getenv(name)
-	if v == "" {
-		t.Fatalf("%s is not set: run `make test`, which starts the services and sets it", name)
-	}
-	return v
-}
-
 // Eventually asks until done says yes, or ends the test.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
@@ -64,13 +54,12 @@ func Never(t testing.TB, what string, bad func() bool) {
 	}
 }
 
+// within polls less and less often, so that tests that wait leave the processors to those that work.
 func within(limit time.Duration, done func() bool) bool {
 	late := time.After(limit)
-	again := time.NewTicker(10 * time.Millisecond)
-	defer again.Stop()
-	for !done() {
+	for pause := 5 * time.Millisecond; !done(); pause = min(pause*5/4, 100*time.Millisecond) {
 		select {
-		case <-again.C:
+		case <-time.After(pause):
 		case <-late:
 			return done()
 		}

@@ -20,11 +20,7 @@ func (m *MySQL) Standby(t testing.TB) *MySQL {
 		t.Fatalf("address of %s: %v", service, err)
 	}
 	s := &MySQL{Name: m.Name, service: service, addr: address.Host, admin: address.User.Username()}
-	t.Cleanup(func() {
-		Ctl(t, "stop", service)
-		Ctl(t, "wipe", service)
-	})
-	Ctl(t, "wipe", service)
+	t.Cleanup(func() { Ctl(t, "discard", service) })
 	Ctl(t, "start", service)
 	server := s.open(t, "")
 	session := func(statements ...string) {
@@ -82,8 +78,12 @@ func (m *MySQL) following(t testing.TB) []string {
 			"START SLAVE", "SET GLOBAL read_only = ON",
 		}
 	}
+	reset := "RESET MASTER"
+	if AtLeast(t, m.service, "8.4") {
+		reset = "RESET BINARY LOGS AND GTIDS"
+	}
 	return []string{
-		"RESET BINARY LOGS AND GTIDS", fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.value(t, "SELECT @@global.gtid_executed")),
+		reset, fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.value(t, "SELECT @@global.gtid_executed")),
 		fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '%s', SOURCE_PORT = %s, SOURCE_USER = '%s', SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, GET_SOURCE_PUBLIC_KEY = 1", host, port, m.admin),
 		"START REPLICA", "SET GLOBAL read_only = ON",
 	}

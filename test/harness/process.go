@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"io"
 	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -74,9 +73,12 @@ func Start(t testing.TB, c Command) *Process {
 	p.HTTP = "http://" + env["OUTBOXD_HTTP_ADDR"]
 	p.canaries = newCanaries(c)
 	env["PATH"] = os.Getenv("PATH")
+	if Race {
+		env["GORACE"] = "atexit_sleep_ms=0"
+	}
 
 	if c.Binary == "" {
-		c.Binary = Need(t, binaryVariable)
+		c.Binary = BinaryPath(t)
 	}
 	if c.User != 0 {
 		c.Binary = reachable(t, c.Binary, p.Dir)
@@ -107,11 +109,25 @@ func Start(t testing.TB, c Command) *Process {
 	t.Cleanup(func() {
 		p.Kill()
 		p.sound(t, c)
+		if report := p.raceReport(); report != "" {
+			t.Errorf("the binary has a data race:\n%s", report)
+		}
 		if t.Failed() {
 			t.Logf("log of process %d:\n%s", p.cmd.Process.Pid, p.Log())
 		}
 	})
 	return p
+}
+
+// raceReport returns what the race detector printed. The exit code would not show a race in a killed process.
+func (p *Process) raceReport() string {
+	var report strings.Builder
+	for _, line := range p.Lines() {
+		if line.Level == "" && (report.Len() > 0 || strings.Contains(line.Text, "WARNING: DATA RACE")) {
+			report.WriteString(line.Text + "\n")
+		}
+	}
+	return report.String()
 }
 
 // reachable copies the binary to where every user may run it, and lets every
@@ -265,23 +281,4 @@ func (p *Process) find(text string, n int) (line Line, end int, more <-chan stru
 		}
 	}
 	return Line{}, 0, p.more
-}
-
-// given holds the addresses that FreeAddr gave: whoever has one may not listen yet, or not at the moment.
-var given sync.Map
-
-// FreeAddr returns an address on the loopback that nobody listens on, another one each time.
-func FreeAddr(t testing.TB) string {
-	t.Helper()
-	for {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addr := l.Addr().String()
-		_ = l.Close()
-		if _, before := given.LoadOrStore(addr, true); !before {
-			return addr
-		}
-	}
 }

@@ -62,3 +62,18 @@ func TestProcessSignals(t *testing.T) {
 		t.Errorf("killed: exit code %d, running %v", code, p.Running())
 	}
 }
+
+func TestRaceReportOfAKilledProcess(t *testing.T) {
+	t.Parallel()
+	p := &Process{more: make(chan struct{})}
+	p.add("an unrelated line")
+	if report := p.raceReport(); report != "" {
+		t.Errorf("report without a race: %q", report)
+	}
+	for _, line := range []string{"WARNING: DATA RACE", `{"level":"info","msg":"ready"}`, "Write at 0x1 by goroutine 7:"} {
+		p.add(line)
+	}
+	if got, want := p.raceReport(), "WARNING: DATA RACE\nWrite at 0x1 by goroutine 7:\n"; got != want {
+		t.Errorf("report is %q, want %q", got, want)
+	}
+}

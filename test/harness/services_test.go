@@ -43,9 +43,9 @@ func TestLoadAndCheck(t *testing.T) {
 		service string
 		shapes  []Shape
 	}{
-		{"postgres15", []Shape{Plain, Debezium}},
+		{"postgres", []Shape{Plain, Debezium}},
 		{"mysql", []Shape{Plain, Debezium, Binary}},
-		{"mariadb118", []Shape{Plain, Debezium, Binary}},
+		{"mariadb", []Shape{Plain, Debezium, Binary}},
 	} {
 		for _, shape := range c.shapes {
 			t.Run(c.service+"/"+shape.String(), func(t *testing.T) {

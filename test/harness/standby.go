@@ -19,11 +19,9 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 		t.Fatalf("address of %s: %v", service, err)
 	}
 	t.Cleanup(func() {
-		Ctl(t, "stop", service)
-		Ctl(t, "wipe", service)
+		Ctl(t, "discard", service)
 		p.DropStandbySlot(t)
 	})
-	Ctl(t, "wipe", service)
 	Ctl(t, "start", service)
 	s := &Postgres{Name: p.Name, service: service, admin: admin}
 	if s.db, err = sql.Open("pgx", s.at(admin.User, p.Name)); err != nil {

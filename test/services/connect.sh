@@ -3,21 +3,22 @@
 # Another pom gets another folder.
 connect_folder() { echo "$CACHE/connect-$(cksum <"$here/connect/pom.xml" | cut -d' ' -f1)"; }
 
-connect_fetch() { fetch_jars connect "$(connect_folder)" "$here/connect/pom.xml"; }
+connect_fetch() { fetch_jars "$(connect_folder)" "$here/connect/pom.xml"; }
 
 connect_start() {
-  local broker conf=$RUN/$1/connect.properties; broker=$(address kafka)
-  answers kafka || { echo "no Kafka answers at $broker: start the service kafka first" >"$(log "$1")"; return 1; }
+  local java options broker conf=$RUN/$1/connect.properties; broker=$(address kafka)
+  running kafka || { echo "Kafka is not running at $broker: start the service kafka first" >"$(log "$1")"; return 1; }
   cp "$here/kafka/log4j2.properties" "$RUN/$1/"
   { cat "$here/connect/connect.properties"; echo "bootstrap.servers=$broker"; echo "listeners=http://127.0.0.1:$(port "$1")"; } >"$conf"
-  local options; read -ra options <<<"${OUTBOXD_TEST_CONNECT_JAVA:-}"
-  start_java "$1" "$(connect_folder)" -Xmx384m "${options[@]}" -- org.apache.kafka.connect.cli.ConnectDistributed "$conf"
+  java_command "$1" "$(connect_folder)"
+  read -ra options <<<"${OUTBOXD_TEST_CONNECT_JAVA:-}"
+  spawn "$1" "${java[@]}" -Xmx384m "${options[@]}" org.apache.kafka.connect.cli.ConnectDistributed "$conf"
 }
 
 # The worker answers this once it has joined its group and read its topics.
 connect_ready() {
   local line
-  native_running "$1" && line=$(
+  line=$(
     exec 2>/dev/null 3<>"/dev/tcp/127.0.0.1/$(port "$1")" && printf 'GET /connectors HTTP/1.0\r\n\r\n' >&3 && head -n 1 <&3
   ) && [[ $line == *' 200 '* ]]
 }

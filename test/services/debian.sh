@@ -1,17 +1,15 @@
 # Sourced by ctl: packages of any Debian suite, unpacked with all their libraries into a folder of their own. Programs run
 # through that folder's own loader, so its C library may be newer than the machine's. Nothing is installed, no right is needed.
 
-# debian_fetch NAME ROOT SUITE MINIMUM PACKAGE...: MINIMUM is the least version of the first PACKAGE that will do.
-# The mirror is the one that the machine's own apt uses.
+# debian_fetch ROOT SUITE SERIES PACKAGE...: the first PACKAGE must be of the release series SERIES.
+# The mirror is OUTBOXD_TEST_DEBIAN_MIRROR, or the one that the machine's own apt uses.
 debian_fetch() {
-  local name=$1 root=$2 suite=$3 minimum=$4 apt=$2/apt version deb; shift 4
+  local root=$1 suite=$2 series=$3 name=$4 apt=$1/apt version deb; shift 3
   command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$name: this machine has no apt-get and dpkg-deb; it comes from Debian's packages"
   debian_apt "$name" "$apt" "$suite"
   version=$(apt-cache -c "$apt/apt.conf" show --no-all-versions "$1" 2>/dev/null | sed -n 's/^Version: \([0-9]*:\)\{0,1\}//p')
-  [ -n "$version" ] || fail "$name: Debian $suite offers no $1 now"
-  dpkg --compare-versions "$version" ge "$minimum" ||
-    fail "$name: Debian $suite offers $1 $version now, and $minimum or later is needed"
-  say "$name: fetching $1 $version"
+  [[ $version == "$series".* ]] || fail "$name: Debian $suite offers version ${version:-none}, and the tests need $series"
+  say "fetching $name $version"
   apt-get -c "$apt/apt.conf" -qq -y --download-only install "$@" >"$apt/log" 2>&1 9>&- ||
     { tail -n 5 "$apt/log" >&2; fail "$name: apt-get could not fetch $* from Debian $suite"; }
   mkdir -p "$root"/usr/{bin,sbin,lib,lib64}
@@ -29,8 +27,8 @@ debian_apt() {
   local name=$1 apt=$2 suite=$3 uris codename mirror keyring=/usr/share/keyrings/debian-archive-keyring.gpg
   codename=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
   uris=$(apt-get update --print-uris 2>/dev/null) || true
-  mirror=$(sed -n "s|^'\(.*\)/dists/$codename/main/.*|\1|p" <<<"$uris" | sort -u | head -n 1)
-  [ -n "$mirror" ] || fail "$name: the machine's apt configuration names no mirror of Debian ${codename:-}"
+  mirror=${OUTBOXD_TEST_DEBIAN_MIRROR:-$(sed -n "s|^'\(.*\)/dists/$codename/main/.*|\1|p" <<<"$uris" | sort -u | head -n 1)}
+  [ -n "$mirror" ] || fail "$name: apt names no Debian mirror; set OUTBOXD_TEST_DEBIAN_MIRROR"
   mkdir -p "$apt"/{lists,archives}/partial "$apt/empty"
   : >"$apt/status"
   [ -f "$keyring" ] && keyring="[signed-by=$keyring] " || keyring=
@@ -56,7 +54,7 @@ Dir::Cache "$apt";
 Dir::Cache::Archives "$apt/archives";
 CONF
   apt-get -c "$apt/apt.conf" -qq update >"$apt/log" 2>&1 9>&- ||
-    { tail -n 5 "$apt/log" >&2; fail "$name: apt-get could not read the list of Debian $suite"; }
+    { tail -n 5 "$apt/log" >&2; fail "$name: apt-get could not read the list of Debian $suite; on another distribution, install debian-archive-keyring and set OUTBOXD_TEST_DEBIAN_MIRROR"; }
 }
 
 # debian_programs ROOT PATH...: makes ROOT/run/PROGRAM, which starts PATH through ROOT's loader.

@@ -1,114 +1,104 @@
-# Sourced by ctl: MySQL and MariaDB servers, from Debian's packages and, for older MySQL versions, conda-forge's.
+# Sourced by ctl: MySQL servers from conda-forge, and MariaDB servers from Debian's stable suites.
+
+declare -A MYSQL_RELEASES=([5.7]=5.7.24 [8.0]=8.0.33 [8.4]=8.4.2 [9.6]=9.6.0)
+# A suite keeps one MariaDB series, and its mirrors keep only the newest patch release.
+declare -A MARIADB_SUITES=([10.11]=bookworm [11.8]=trixie)
 
 mysql_root() {
   case $1 in
-  mysql57) echo "$CACHE/mysql-5.7" ;;
-  mysql-group?) echo "$CACHE/mysql-8.0" ;;
-  mariadb-galera?) echo "$CACHE/mariadb-galera" ;;
-  mysql*) echo "$CACHE/mysql" ;;
-  mariadb1011*) echo "$CACHE/mariadb-10.11" ;;
-  mariadb118*) echo "$CACHE/mariadb-11.8" ;;
+  mariadb*) echo "$CACHE/mariadb-$(version "$1")-${MARIADB_SUITES[$(version "$1")]:-}" ;;
+  *) echo "$CACHE/mysql-${MYSQL_RELEASES[$(version "$1")]:-}" ;;
   esac
 }
 
-# Debian has a current MySQL in sid alone, which rolls: what it offers at the time of the fetch is taken.
 mysql_fetch() { # NAME
-  local root; root=$(mysql_root "$1")
-  [ ! -f "$root/complete" ] || return 0
-  rm -rf "$root"
-  mkdir -p "$root"
-  case $1 in
-  mysql57) conda_fetch "$1" "$root" mysql=5.7 ;;
-  mysql-group?) conda_fetch "$1" "$root" mysql-server=8.0.33 mysql-client=8.0.33 ;;
-  mariadb-galera?) debian_fetch "$1" "$root" bookworm 10.11 mariadb-server-core mariadb-client-core galera-4 ;;
-  mysql*)
-    debian_fetch "$1" "$root" sid 8.4 mysql-server-core mysql-client-core
-    debian_programs "$root" usr/sbin/mysqld usr/bin/mysql usr/bin/mysqladmin usr/bin/mysqlbinlog usr/bin/mysqldump ;;
-  mariadb1011) debian_fetch "$1" "$root" bookworm 10.11 mariadb-server-core mariadb-client-core ;;
-  mariadb118) debian_fetch "$1" "$root" trixie 11.8 mariadb-server-core mariadb-client-core ;;
-  esac
-  case $1 in mariadb*) debian_programs "$root" usr/sbin/mariadbd usr/bin/mariadb ;; esac
-  chmod -R go+rX "$root"
-  touch "$root/complete"
+  [ -n "${MYSQL_RELEASES[$MYSQL_VERSION]:-}" ] || fail "OUTBOXD_TEST_MYSQL_VERSION is $MYSQL_VERSION; use one of: ${!MYSQL_RELEASES[*]}"
+  [ -n "${MARIADB_SUITES[$MARIADB_VERSION]:-}" ] || fail "OUTBOXD_TEST_MARIADB_VERSION is $MARIADB_VERSION; use one of: ${!MARIADB_SUITES[*]}"
+  cached "$(mysql_root "$1")" mysql_download "$1"
 }
 
-mysql_server() { # NAME OPTION...   replaces the shell
-  local name=$1 root share program=mysqld; root=$(mysql_root "$1"); shift
-  case $name in mariadb*) program=mariadbd ;; esac
+mysql_download() { # NAME
+  local root series; root=$(mysql_root "$1"); series=$(version "$1")
+  case $1 in
+  mysql57) conda_fetch "$root" "mysql=${MYSQL_RELEASES[$series]}" ;;
+  mysql*) conda_fetch "$root" "mysql-server=${MYSQL_RELEASES[$series]}" "mysql-client=${MYSQL_RELEASES[$series]}" ;;
+  *)
+    debian_fetch "$root" "${MARIADB_SUITES[$series]}" "$series" mariadb-server-core mariadb-client-core galera-4
+    debian_programs "$root" usr/sbin/mariadbd usr/bin/mariadb ;;
+  esac
+}
+
+# mysql_command NAME: sets the array server to the command line that every start shares.
+mysql_command() {
+  local root share plugins program=mysqld; root=$(mysql_root "$1")
+  case $1 in mariadb*) program=mariadbd ;; esac
   share=$root/usr/share/mariadb
   [ -d "$share" ] || share=$root/usr/share/mysql
-  local plugins=$root/usr/lib/mysql/plugin
-  [ ! -d "$root/usr/lib/plugin" ] || plugins=$root/usr/lib/plugin
-  local run=("$root/run/$program" --defaults-file="$RUN/$name/my.cnf" --basedir="$root/usr" --datadir="$(data "$name")"
-    --lc-messages-dir="$share" --character-sets-dir="$share/charsets" --plugin-dir="$plugins" "$@")
-  cd "$(data "$name")"
-  if [ "$(id -u)" = 0 ]; then
-    exec setsid setpriv --reuid="$SERVICE_USER" --regid="$(id -g "$SERVICE_USER")" --clear-groups env HOME=/tmp "${run[@]}"
-  fi
-  exec setsid "${run[@]}"
+  plugins=$root/usr/lib/plugin
+  [ -d "$plugins" ] || plugins=$root/usr/lib/mysql/plugin
+  # Servers that share a tmpdir delete each other's files when they start.
+  server=("$root/run/$program" --defaults-file="$RUN/$1/my.cnf" --basedir="$root/usr" --datadir="$(data "$1")" --tmpdir="$RUN/$1"
+    --lc-messages-dir="$share" --character-sets-dir="$share/charsets" --plugin-dir="$plugins" --server-id="$(mysql_server_id "$1")")
 }
 
 mysql_start() { # NAME
-  local dir=$RUN/$1 kind=${1%%[0-9-]*}
+  local dir=$RUN/$1 kind=${1%%[0-9-]*} server more
   cat "$here/mysql/server.cnf" "$here/mysql/$kind.cnf" >"$dir/my.cnf"
-  local own=$here/mysql/${1%-standby}.cnf # a standby is as its primary is, and a test has it follow that
-  [ ! -f "$own" ] || [ "$own" = "$here/mysql/$kind.cnf" ] || cat "$own" >>"$dir/my.cnf"
+  [ "$1" = "$kind" ] || [ ! -f "$here/mysql/$1.cnf" ] || cat "$here/mysql/$1.cnf" >>"$dir/my.cnf"
   cp "$here/mysql/users.sql" "$dir/"
+  mysql_command "$1"
+  cd "$(data "$1")"
   if [ ! -f "$dir/initialized" ]; then
-    find "$(data "$1")" -mindepth 1 -delete
-    "${kind}_initialize" "$1" >"$(log "$1")" 2>&1 9>&- || return 1
+    local template; template=$(mysql_root "$1")/template-$(cat "$here/mysql/server.cnf" "$here/mysql/$kind.cnf" | cksum | cut -d' ' -f1)
+    cached "$template" mysql_template "$1" "$template" || return 1
+    find . -mindepth 1 -delete
+    as_service cp -r "$template/data/." . || return 1
     touch "$dir/initialized"
   fi
   case $1 in
   mysql-group?) group_configure "$1" ;;
   mariadb-galera?) galera_configure "$1" ;;
   esac
-  # What a killed server left: it would stop the next one while process 1 has not reaped the killed one.
-  rm -f "$(data "$1")"/socket "$(data "$1")"/socket.lock
+  # A killed server's socket would stop the next one until the killed process is reaped.
+  rm -f socket socket.lock
+  read -ra more <<<"${OUTBOXD_TEST_MYSQL_OPTIONS:-}"
   # The socket's path is relative to the data folder: an absolute one may be too long.
-  local more; read -ra more <<<"${OUTBOXD_TEST_MYSQL_OPTIONS:-}"
-  (mysql_server "$1" --bind-address=127.0.0.1 --port="$(port "$1")" --socket=socket --server-id="$(mysql_server_id "$1")" --init-file="$dir/users.sql" "${more[@]}") >"$(log "$1")" 2>&1 </dev/null 9>&- &
-  echo $! >"$(pid_file "$1")"
-  local end=$((SECONDS + 60))
-  until mysql_ready "$1"; do
-    kill -0 "$(pid "$1")" 2>/dev/null || { rm -f "$(pid_file "$1")"; return 1; }
-    [ $SECONDS -lt $end ] || return 1
-    sleep 0.1
-  done
+  spawn "$1" "${server[@]}" --bind-address=127.0.0.1 --port="$(port "$1")" --socket=socket --init-file="$dir/users.sql" "${more[@]}"
 }
 
 # The nodes of a Galera cluster share one id.
 mysql_server_id() { case $1 in mariadb-galera?) echo 1 ;; *) port "$1" ;; esac; }
 
-mysql_initialize() { (mysql_server "$1" --initialize-insecure); }
+# mysql_template NAME FOLDER: initializing takes seconds, so later servers start from a copy. Each gets its own server_uuid.
+mysql_template() {
+  find . -mindepth 1 -delete
+  "${1%%[0-9-]*}_initialize" "$1" >"$(log "$1")" 2>&1 9>&- || exit 1
+  rm -f auto.cnf
+  cp -r . "$2/data" || exit 1
+}
+
+mysql_initialize() { as_service "${server[@]}" --initialize-insecure --skip-log-bin; }
 # mariadb-install-db would start the server without its loader, so the tables come from the same files by hand.
 mariadb_initialize() {
-  local root share; root=$(mysql_root "$1")
-  share=$(echo "$root"/usr/share/m*/*_system_tables.sql)
-  mkdir "$(data "$1")/mysql"
-  [ "$(id -u)" != 0 ] || chown "$SERVICE_USER" "$(data "$1")/mysql"
+  local tables; tables=$(echo "$(mysql_root "$1")"/usr/share/m*/*_system_tables.sql)
+  as_service mkdir mysql
   {
     printf '%s\n' 'USE mysql;' 'SET @auth_root_socket=NULL;' 'SET @skip_auth_anonymous=1;'
-    cat "$share" "${share%.sql}_data.sql"
-  } | (mysql_server "$1" --bootstrap)
+    cat "$tables" "${tables%.sql}_data.sql"
+  } | as_service "${server[@]}" --bootstrap --skip-log-bin
 }
 
 mysql_client() { # NAME OPTION...: as the administrator
-  local client; client=$(mysql_root "$1")/run
-  case $1 in
-  mysql*) client+="/mysql --no-defaults --ssl-mode=DISABLED" ;;
-  *) client+="/mariadb --no-defaults --skip-ssl" ;;
-  esac
-  # shellcheck disable=SC2086
-  $client -h 127.0.0.1 -P "$(port "$1")" -u root "${@:2}"
+  local client=(mysql --no-defaults --ssl-mode=DISABLED)
+  case $1 in mariadb*) client=(mariadb --no-defaults --skip-ssl) ;; esac
+  "$(mysql_root "$1")/run/${client[0]}" "${client[@]:1}" -h 127.0.0.1 -P "$(port "$1")" -u root "${@:2}"
 }
 
-# The server reads users.sql before it lets anybody in.
-mysql_ready() { native_running "$1" && mysql_client "$1" -e 'DO 0' >/dev/null 2>&1; }
+# The server reads users.sql before it accepts a login.
+mysql_ready() { grep -q 'ready for connections' "$(log "$1")" && mysql_client "$1" -e 'DO 0' >/dev/null 2>&1; }
 mysql_after_start() {
   case $1 in
   mysql-group?) group_join "$1" ;;
-  mariadb-galera?) await "$1" 60 galera_synced "$1" ;;
+  mariadb-galera?) await "$1" galera_synced "$1" ;;
   esac
-  say "$1: version $(mysql_client "$1" -BNe 'SELECT version()') at $(own_address "$1")"
 }

@@ -25,7 +25,7 @@ group_join() { # NAME
   [ "$1" != mysql-group1 ] || group_online mysql-group2 || group_online mysql-group3 || bootstrap=ON
   mysql_client "$1" -e "CHANGE REPLICATION SOURCE TO SOURCE_USER = 'root' FOR CHANNEL 'group_replication_recovery';
     SET GLOBAL group_replication_bootstrap_group = $bootstrap; START GROUP_REPLICATION; SET GLOBAL group_replication_bootstrap_group = OFF"
-  await "$1" 60 group_online "$1"
+  await "$1" group_online "$1"
 }
 
 # Node 3 has the server's default, log_slave_updates=OFF.
@@ -36,7 +36,6 @@ galera_configure() { # NAME
   install -m 755 "$here/mysql/wsrep_sst_local" "$RUN/$1/"
   export PATH=$RUN/$1:$PATH GALERA_TRANSFER=$RUN/mariadb-galera1/transfer
   cat >>"$RUN/$1/my.cnf" <<CNF
-binlog_row_metadata = FULL
 gtid_strict_mode = OFF
 log_slave_updates = $updates
 innodb_autoinc_lock_mode = 2

@@ -1,0 +1,96 @@
+package harness
+
+import (
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// scoped holds values that apply to one test and its subtests.
+type scoped[V any] struct {
+	mu     sync.Mutex
+	byTest map[string]map[string]V
+}
+
+func (s *scoped[V]) set(t testing.TB, key string, value V) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byTest == nil {
+		s.byTest = make(map[string]map[string]V)
+	}
+	if s.byTest[t.Name()] == nil {
+		s.byTest[t.Name()] = make(map[string]V)
+	}
+	s.byTest[t.Name()][key] = value
+	t.Cleanup(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.byTest[t.Name()], key)
+	})
+}
+
+// all returns what was set for t and its parents. The innermost value wins.
+func (s *scoped[V]) all(t testing.TB) map[string]V {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	values := make(map[string]V)
+	path := strings.Split(t.Name(), "/")
+	for i := range path {
+		maps.Copy(values, s.byTest[strings.Join(path[:i+1], "/")])
+	}
+	return values
+}
+
+var variables scoped[string]
+
+// Setenv is t.Setenv for parallel tests: it sets a variable for Need and Ctl in t and its subtests.
+func Setenv(t testing.TB, name, value string) { variables.set(t, name, value) }
+
+// Need returns a variable of the test's environment, or ends the test.
+func Need(t testing.TB, name string) string {
+	t.Helper()
+	v, ok := variables.all(t)[name]
+	if !ok {
+		v = os.Getenv(name)
+	}
+	if v == "" {
+		t.Fatalf("%s is not set: run the test under `test/services/ctl with`, as `make test` does", name)
+	}
+	return v
+}
+
+// variable is the name of the variable that holds a service's address.
+func variable(service string) string {
+	return "OUTBOXD_TEST_" + strings.ToUpper(strings.ReplaceAll(service, "-", "_"))
+}
+
+// AtLeast reports whether the service's release series is version ("17", "8.4") or later.
+func AtLeast(t testing.TB, service, version string) bool {
+	t.Helper()
+	product, _, _ := strings.Cut(service, "-")
+	return slices.Compare(versionNumbers(t, Need(t, variable(product)+"_VERSION")), versionNumbers(t, version)) >= 0
+}
+
+// RequireVersion skips the test of a feature that the service lacks before version.
+func RequireVersion(t testing.TB, service, version string) {
+	t.Helper()
+	if !AtLeast(t, service, version) {
+		t.Skipf("%s has this feature from version %s on", service, version)
+	}
+}
+
+func versionNumbers(t testing.TB, version string) (numbers []int) {
+	t.Helper()
+	for part := range strings.SplitSeq(version, ".") {
+		n, err := strconv.Atoi(part)
+		if err != nil {
+			t.Fatalf("version %q: %v", version, err)
+		}
+		numbers = append(numbers, n)
+	}
+	return numbers
+}

@@ -1,0 +1,85 @@
+# Sourced by ctl: the services, their versions and their addresses.
+
+# Every port is in the block of 100 that starts at BASE. The last one, 99, belongs to test/harness.
+BASE=$((20000 + ${OUTBOXD_TEST_PORT_OFFSET:-0}))
+declare -A PORTS=(
+  [postgres]=0 [postgres-timestamps]=1 [postgres-replica]=2 [postgres-standby]=3 [postgres13]=4
+  [mysql]=10 [mysql-nogtid]=11 [mysql-nobinlog]=12 [mysql-standby]=13 [mysql57]=14
+  [mysql-group1]=15 [mysql-group2]=16 [mysql-group3]=17
+  [mariadb]=20 [mariadb-defaults]=21 [mariadb-standby]=22
+  [mariadb-galera1]=23 [mariadb-galera2]=24 [mariadb-galera3]=25 # and 10 and 20 higher
+  [kafka]=50 [kafka39]=52 [connect]=54 [kafka-secure]=60         # a broker's controller has the next port
+  [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
+)
+declare -A SECURE_PORTS=([SSL]=62 [MTLS]=63 [SASL_SSL]=64 [SASL_PLAINTEXT]=65)
+mapfile -t SERVICES < <(printf '%s\n' "${!PORTS[@]}" | LC_ALL=C sort)
+CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 names all of them
+
+check_name() { [ "$1" = kafka3 ] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: no service $1; there are: ${SERVICES[*]} kafka3"; }
+
+# kind NAME: the prefix of the functions that run the service.
+kind() { case $1 in kafka*) echo kafka ;; connect) echo connect ;; postgres*) echo postgres ;; *) echo mysql ;; esac; }
+
+POSTGRES_VERSION=${OUTBOXD_TEST_POSTGRES_VERSION:-18}
+MYSQL_VERSION=${OUTBOXD_TEST_MYSQL_VERSION:-8.4}
+MARIADB_VERSION=${OUTBOXD_TEST_MARIADB_VERSION:-11.8}
+
+# version NAME: the release series that the service runs.
+version() {
+  case $1 in
+  postgres13) echo 13 ;;
+  postgres*) echo "$POSTGRES_VERSION" ;;
+  mysql57) echo 5.7 ;;
+  mysql-group?) echo 8.0 ;;
+  mysql*) echo "$MYSQL_VERSION" ;;
+  mariadb-galera?) echo 10.11 ;;
+  mariadb*) echo "$MARIADB_VERSION" ;;
+  kafka39) echo 3.9.2 ;;
+  kafka*) echo 4.4.0 ;;
+  connect) echo 4.3.1 ;;
+  esac
+}
+
+first_port() { echo $((BASE + PORTS[$1])); }
+port() { if [ -e "$RUN/$1/moved" ]; then echo $((BASE + PORTS[$1] + 2)); else first_port "$1"; fi; }
+controller_port() { echo $((BASE + PORTS[$1] + 1)); }
+# A PROXIED listener binds one port and advertises another, where a test puts its proxy.
+proxied_port() { echo $((BASE + PORTS[$1] + 6)); }
+proxy_port() { echo $((BASE + PORTS[$1] + 7)); }
+proxy_pair() { echo "127.0.0.1:$(proxy_port "$1")=127.0.0.1:$(proxied_port "$1")"; }
+
+address() {
+  local at=127.0.0.1:$((BASE + PORTS[$1]))
+  case $1 in
+  kafka*) echo "$at" ;;
+  connect) echo "http://$at" ;;
+  postgres*) echo "postgres://postgres@$at/postgres" ;;
+  *) echo "mysql://root@$at/" ;;
+  esac
+}
+
+# print_env: one NAME=value line for each variable that the tests read.
+print_env() {
+  local s name
+  for s in "${SERVICES[@]}"; do
+    name=${s^^}
+    printf 'OUTBOXD_TEST_%s=' "${name//-/_}"
+    address "$s"
+  done
+  for s in "${!SECURE_PORTS[@]}"; do echo "OUTBOXD_TEST_KAFKA_SECURE_$s=127.0.0.1:$((BASE + SECURE_PORTS[$s]))"; done
+  cat <<ENV
+OUTBOXD_TEST_KAFKA3=$(address kafka3-1),$(address kafka3-2),$(address kafka3-3)
+OUTBOXD_TEST_KAFKA3_PROXIED=$(proxy_pair kafka3-1),$(proxy_pair kafka3-2),$(proxy_pair kafka3-3)
+OUTBOXD_TEST_KAFKA_SECURE_PROXIED=$(proxy_pair kafka-secure)
+OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES=$RUN/kafka-secure/certificates
+OUTBOXD_TEST_KAFKA_LIBS=$(kafka_folder kafka)/libs
+OUTBOXD_TEST_CONNECT_LIBS=$(connect_folder)/libs
+OUTBOXD_TEST_MYSQL_PROGRAMS=$(mysql_root mysql)/run
+OUTBOXD_TEST_POSTGRES_VERSION=$POSTGRES_VERSION
+OUTBOXD_TEST_MYSQL_VERSION=$MYSQL_VERSION
+OUTBOXD_TEST_MARIADB_VERSION=$MARIADB_VERSION
+OUTBOXD_TEST_CTL=$here/ctl
+OUTBOXD_TEST_POOL=$RUN/pool
+PATH=$JAVA_ROOT/usr/lib/jvm/bin:$CACHE/bin:$PATH:$JAVA_ROOT/usr/bin
+ENV
+}

@@ -1,0 +1,30 @@
+# Sourced by ctl: the programs that the tests need beside Go.
+
+TOOLS=(gotestsum cc promtool)
+JAVA_ROOT=$CACHE/java-17.0.18
+
+# A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
+java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 maven=3.9.16 openssl=3; }
+
+# do_tool NAME: prints the path of the tool, which is fetched first if need be.
+do_tool() {
+  local root
+  case $1 in
+  gotestsum)
+    root=$CACHE/gotestsum-1.13.0
+    cached "$root" env GOBIN="$root" CGO_ENABLED=0 go install gotest.tools/gotestsum@v1.13.0
+    echo "$root/gotestsum" ;;
+  cc) # Go's race detector needs a C compiler
+    command -v "$(go env CC)" && return
+    root=$CACHE/gcc-14.3.0
+    cached "$root" conda_fetch "$root" gcc=14.3.0
+    echo "$root/usr/bin/gcc" ;;
+  promtool)
+    root=$CACHE/promtool-2.53
+    cached "$root" promtool_fetch "$root"
+    echo "$root/run/promtool" ;;
+  *) fail "ctl tool: no tool $1; there are: ${TOOLS[*]}" ;;
+  esac
+}
+
+promtool_fetch() { debian_fetch "$1" trixie 2.53 promtool; debian_programs "$1" usr/bin/promtool; }
