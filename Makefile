@@ -9,10 +9,9 @@ COMMIT ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 
 CTL := test/services/ctl
-SERVICES ?= kafka postgres15 postgres16 postgres17 postgres18 mysql mysql-nogtid mysql-nobinlog mariadb1011 mariadb118
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom test test-unit test-long test-run test-apart test-rules bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom test-unit test test-all test-long test-deploy test-rules apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -26,44 +25,26 @@ image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout,
 sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
 	@go run github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0 bin -json -output bin/outboxd.cdx.json bin/outboxd
 
-test: build ## everything, against real Kafka, Postgres, MySQL and MariaDB (test/services/README.md)
-	@rm -f bin/test.log; rc=0; \
-	test/tools && $(MAKE) test-rules || rc=1; \
-	$(CTL) with $(SERVICES) -- $(MAKE) test-run || rc=1; \
-	$(CTL) with kafka3 postgres17 mysql -- $(MAKE) test-apart PACKAGE=./cluster || rc=1; \
-	$(CTL) with kafka39 postgres17 -- $(MAKE) test-apart PACKAGE=./kafka39 || rc=1; \
-	$(CTL) with kafka-secure postgres17 -- $(MAKE) test-apart PACKAGE=./kafkasecure || rc=1; \
-	$(CTL) with mariadb-galera{1,2,3} mysql-group{1,2,3} mysql57 -- $(MAKE) test-apart PACKAGE=./mysqlcluster || rc=1; \
-	test/services/budget bin/test.log; exit $$rc
+test-unit: ## unit tests and the compatibility lists; no servers
+	@test/run unit
 
-test-long: ## the same with real durations and full repetition counts
-	@OUTBOXD_TEST_LONG=1 $(MAKE) test TIMEOUT=6h
+test: build ## every guarantee, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
+	@test/run default
 
-test-unit: ## the fast loop: no services
-	go test -race ./...
+test-all: build test-deploy ## also every supported version, clusters, security, Debezium, upgrades and the browser
+	@test/run all
 
-TIMEOUT ?= 60m
-# What test runs once the services are up. All modules run even when the first fails. In test/ some packages kill servers
-# that they share with others, so these run one by one.
-test-run:
-	@mkdir -p bin; rc=0; \
-	{ go test -race -count=1 -timeout $(TIMEOUT) ./... || rc=1; \
-	  for module in cmd/outboxd-msk-token deploy; do (cd $$module && go test -count=1 ./...) || rc=1; done; \
-	  cd test && export OUTBOXD_TEST_BINARY=$(BINARY); \
-	  go test -count=1 -p 2 -timeout $(TIMEOUT) $(TOGETHER) || rc=1; \
-	  go test -count=1 -p 1 -timeout $(TIMEOUT) $$(go list ./... | grep -v $(APART) $(TOGETHER:./%=-e /%$$)) || rc=1; \
-	  exit $$rc; } 2>&1 | tee -a bin/test.log || rc=1; exit $$rc
+test-long: ## test-all with real durations and full repetition counts
+	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
 
-# Packages that kill no server of each other's.
-TOGETHER := ./checker ./kafkasink ./mysqlsource ./pgsource ./topicstore
+test-deploy: test-rules ## the image, the manifests, the alert rules and outboxd-msk-token
+	@for module in cmd/outboxd-msk-token deploy; do (cd $$module && go test -count=1 ./...); done
 
-# Packages that need other servers, which run after the main ones are stopped: one Kafka at a time.
-APART := -e /cluster$$ -e /kafka39$$ -e /kafkasecure$$ -e /mysqlcluster$$
-test-apart:
-	@cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -count=1 -timeout $(TIMEOUT) -v $(PACKAGE) 2>&1 | tee -a ../bin/test.log
+test-rules: ## deploy/prometheus: the alert rules and their tests
+	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
-test-rules: ## deploy/prometheus: the alert rules and their tests (test/tools fetches promtool)
-	@PATH="$$PATH:$(CURDIR)/bin/tools"; cd deploy/prometheus && promtool check rules rules.yml && promtool test rules rules_test.yml
+apidiff: ## fails when a public package breaks programs written against the release
+	@.ci/apidiff
 
 # A benchmark of test/bench: WORK=MySQLBacklog. What it gave takes the place of the earlier figures of the same work.
 WORK ?= PostgresBacklog|MySQLBacklog|Start|Idle|Foreign|Steady
@@ -71,7 +52,7 @@ WORK ?= PostgresBacklog|MySQLBacklog|Start|Idle|Foreign|Steady
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
 bench: build ## outboxd against Debezium and the programs that only read the log, into docs/performance.md; half an hour
 	@$(CTL) fetch connect
-	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres17 mysql -- $(MAKE) bench-run
+	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql -- $(MAKE) bench-run
 
 bench-full: ## the same with more kinds of work, and Debezium with Kafka Connect's own heap of 2 GB too; an hour
 	@$(MAKE) bench WORK=. BENCH='-heap 512m,2g'
@@ -98,6 +79,5 @@ docs-check: ## fails when docs/configuration.md is not what docs would write
 	  { echo "docs/configuration.md is out of date: run make docs" >&2; exit 1; }
 
 clean: ## stops this checkout's test services, deletes what was built and their data
-	-@$(CTL) stop-all
-	@for s in $$($(CTL) services); do $(CTL) wipe $$s; done
+	@$(CTL) discard-all
 	rm -rf bin

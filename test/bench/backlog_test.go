@@ -45,7 +45,7 @@ func BenchmarkPostgresSingleBacklog(b *testing.B) {
 
 func newPostgres(b *testing.B) *harness.Postgres {
 	b.Helper()
-	db := harness.NewPostgres(b, "postgres17")
+	db := harness.NewPostgres(b, "postgres")
 	db.CreateOutbox(b, harness.Debezium)
 	return db
 }

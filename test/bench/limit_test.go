@@ -112,13 +112,9 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 // copyLog has the server's own mysqlbinlog copy the newest log file, which decodes nothing.
 func copyLog(b *testing.B, db *harness.MySQL) time.Duration {
 	b.Helper()
-	cache, err := exec.CommandContext(b.Context(), harness.Need(b, "OUTBOXD_TEST_CTL"), "cache").Output()
-	if err != nil {
-		b.Fatalf("where the programs are: %v", err)
-	}
 	host, port, _ := net.SplitHostPort(db.Addr())
 	_, file := db.LogFiles(b)
-	program := filepath.Join(strings.TrimSpace(string(cache)), "mysql/run/mysqlbinlog")
+	program := filepath.Join(harness.Need(b, "OUTBOXD_TEST_MYSQL_PROGRAMS"), "mysqlbinlog")
 	began := time.Now()
 	out, err := exec.CommandContext(b.Context(), program, "--no-defaults", "--read-from-remote-server", "--raw", "--ssl-mode=DISABLED",
 		"-h", host, "-P", port, "-u", "root", "--result-file="+b.TempDir()+"/", file).CombinedOutput()

@@ -25,7 +25,8 @@ type published struct {
 // of what is committed see what ours see.
 func TestOutboxdThroughFaults(t *testing.T) {
 	cfg, proxies := proxied(t)
-	databases := []string{"postgres17", "mysql"}
+	databases := []string{"postgres", "mysql"}
+	harness.Exclusive(t, databases...)
 	all := []*published{{Outbox: harness.NewOutbox(t, databases[0], partitions)}}
 	for _, service := range databases {
 		harness.Disturb(t, service)

@@ -12,7 +12,7 @@ import (
 // would send again and again. It gives that up: another one takes over, and nothing of
 // the first comes behind what the second has sent.
 func TestGivesUpWithoutTheLease(t *testing.T) {
-	for _, service := range []string{"postgres17", "mysql"} {
+	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			cfg, brokers := proxied(t)
 			o := harness.NewOutbox(t, service, partitions)

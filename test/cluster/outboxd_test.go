@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -36,7 +35,8 @@ func TestSlowKafka(t *testing.T) {
 	}
 	cfg, proxies := proxied(t)
 	var all []*slow
-	for _, service := range []string{"postgres17", "mysql"} {
+	for _, service := range []string{"postgres", "mysql"} {
+		harness.Exclusive(t, service)
 		harness.Disturb(t, service)
 		s := &slow{Outbox: harness.NewOutbox(t, service, partitions)}
 		if service == "mysql" {
@@ -121,8 +121,7 @@ func (s *slow) readerID(t *testing.T) (id int64) {
 // stop stops the database, which must not wait for the connector; ctl kills one that does.
 func (s *slow) stop(t *testing.T) {
 	t.Helper()
-	out, err := exec.Command(harness.Need(t, "OUTBOXD_TEST_CTL"), "stop", s.DB.Service()).CombinedOutput()
-	if err != nil || strings.Contains(string(out), "killed") {
-		t.Errorf("stop %s: %v\n%s", s.DB.Service(), err, out)
+	if out := harness.Ctl(t, "stop", s.DB.Service()); strings.Contains(out, "killed") {
+		t.Errorf("stop %s: %s", s.DB.Service(), out)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func TestTopicReplication(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		t.Run(strconv.Itoa(replicas), func(t *testing.T) {
-			o := harness.NewOutbox(t, "postgres17", 1)
+			o := harness.NewOutbox(t, "postgres", 1)
 			dead := harness.Unique("dead-letter-")
 			harness.DeleteTopicsLater(t, dead)
 			o.Env["OUTBOXD_ON_REJECT"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"] = "dead-letter", dead

@@ -239,7 +239,7 @@ func sixDigits(t *testing.T, theirs, ours *checker.Record) {
 
 // The real connector and outboxd read the same table side by side: the same records come out.
 func TestSideBySide(t *testing.T) {
-	for _, service := range []string{"postgres17", "mysql"} {
+	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			db := harness.NewDatabase(t, service)

@@ -95,7 +95,7 @@ var plain = map[string]string{"extended.headers.enabled": "false", router + "tab
 // A running connector is replaced by outboxd, and outboxd by the connector, while the application writes on:
 // nothing is missing, the order is kept, and what comes twice is one transaction, as was told.
 func TestCutOver(t *testing.T) {
-	for _, service := range []string{"postgres17", "mysql", "mysql-nogtid", "mariadb118"} {
+	for _, service := range []string{"postgres", "mysql", "mysql-nogtid", "mariadb"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			a := newApplication(t, service)
@@ -145,7 +145,7 @@ func TestCutOverFromACrash(t *testing.T) {
 	if !harness.Long() { // Kafka Connect is started anew for it
 		return
 	}
-	for _, service := range []string{"postgres17", "mysql"} {
+	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			a := newApplication(t, service)
 			c := newConnector(t, a.db, plain)

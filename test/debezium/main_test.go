@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, "connect") }
+func TestMain(m *testing.M) { harness.Main(m) }
 
 // question is one row for Router.java.
 type question struct {

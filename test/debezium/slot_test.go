@@ -35,7 +35,7 @@ func (a *application) refused(t *testing.T, code int, says []string, args ...str
 // told otherwise, and one that was made anew behind the connector's back. What the refusal tells to do works.
 func TestSlotsThatAreRefused(t *testing.T) {
 	t.Parallel()
-	a := newApplication(t, "postgres17")
+	a := newApplication(t, "postgres")
 	c := newConnector(t, a.db, plain)
 	c.start(t)
 	a.commit(t, 100)

@@ -14,7 +14,7 @@ import (
 )
 
 // mysqlPort is where test/services/ctl starts MySQL when it is not told otherwise.
-const mysqlPort = 25433
+const mysqlPort = 20010
 
 // server is a MySQL that test/services/ctl started for this demo alone.
 type server struct {
@@ -38,7 +38,7 @@ func startMySQL(ctx context.Context) (*server, error) {
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
 		// Addresses of servers that are there already are for the tests.
-		if !strings.HasPrefix(name, "OUTBOXD_TEST_") || name == "OUTBOXD_TEST_CACHE" || name == "OUTBOXD_TEST_BACKEND" {
+		if !strings.HasPrefix(name, "OUTBOXD_TEST_") || name == "OUTBOXD_TEST_CACHE" || name == "OUTBOXD_TEST_DEBIAN_MIRROR" {
 			s.env = append(s.env, entry)
 		}
 	}
@@ -50,7 +50,7 @@ func startMySQL(ctx context.Context) (*server, error) {
 	s.env = append(s.env,
 		"OUTBOXD_TEST_RUN="+filepath.Join(s.dir, "demo"),
 		"OUTBOXD_TEST_PORT_OFFSET="+strconv.Itoa(int(port)-mysqlPort))
-	fmt.Println("starting MySQL (a first run fetches it, 70 MB)")
+	fmt.Println("starting MySQL (a first run fetches it)")
 	if err := s.run(ctx, "fetch", "mysql"); err != nil {
 		return nil, err
 	}
@@ -68,11 +68,7 @@ func startMySQL(ctx context.Context) (*server, error) {
 // stop ends the server and deletes its data. Signals wait for it.
 func (s *server) stop() error {
 	signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	err := s.run(context.Background(), "stop", "mysql")
-	if err == nil {
-		err = s.run(context.Background(), "wipe", "mysql")
-	}
-	return errors.Join(err, os.RemoveAll(s.dir))
+	return errors.Join(s.run(context.Background(), "discard", "mysql"), os.RemoveAll(s.dir))
 }
 
 func (s *server) run(ctx context.Context, args ...string) error {

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 func TestTry(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-try")
-	cmd.Env = append(os.Environ(), "DEMO_OF_A_TEST=yes")
+	cmd.Env = append(os.Environ(), "DEMO_OF_A_TEST=yes", "OUTBOXD_TEST_BINARY="+harness.BinaryPath(t))
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 // Check is safe beside a running instance: run again and again under load it
 // changes nothing on the servers, and loses and repeats nothing.
 func TestCheckUnderLoad(t *testing.T) {
-	stages := []stage{{"postgres17", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	stages := []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		for _, once := range []bool{false, true} {
 			s := newScene(t, at)

@@ -14,7 +14,7 @@ import (
 // E02: a damaged checkpoint is a named error, never an older place and never "now".
 func TestCheckpointDamaged(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres16")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.once(100)
 	path := filepath.Join(s.dir, checkpointFile)
 	good, err := os.ReadFile(path)
@@ -128,7 +128,7 @@ func TestCheckpointRecordLost(t *testing.T) {
 
 // E07: the checkpoint is gone with its volume or its topic, the slot is there: nothing is lost.
 func TestCheckpointDeleted(t *testing.T) {
-	eachParallel(t, []stage{on("postgres18"), {"postgres16", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), {"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.once(100)
 		s.commit(100)
@@ -140,7 +140,7 @@ func TestCheckpointDeleted(t *testing.T) {
 // MySQL keeps nothing for us: file or topic deleted leave no trace. resume says
 // so, auto does while there are rows, and now jumps.
 func TestCheckpointDeletedLeavesNoTrace(t *testing.T) {
-	eachParallel(t, append(everywhere(0)[4:], everywhere(1)[4:]...), func(t *testing.T, at stage) {
+	eachParallel(t, stagesOn(0, "mysql", "mariadb"), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.once(50)
 		delivered := s.truth()
@@ -177,14 +177,14 @@ func TestCheckpointForeign(t *testing.T) {
 		to    string
 		texts []string
 	}{
-		{stage{"postgres15", inFile, harness.Plain}, "postgres17", []string{"foreign", "server"}},
+		{stage{"postgres", inFile, harness.Plain}, "postgres-timestamps", []string{"foreign", "server"}},
 		{stage{"mysql", inTopic, harness.Plain}, "mysql-nogtid", []string{"diverged", "server", "OUTBOXD_NAME"}},
-		{stage{"mysql", inFile, harness.Debezium}, "mariadb118", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{stage{"mysql", inFile, harness.Debezium}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
 		{stage{"mysql-nogtid", inTopic, harness.Binary}, "mysql", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{stage{"mariadb1011", inTopic, harness.Plain}, "mariadb118", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{stage{"mariadb118", inFile, harness.Plain}, "mariadb1011", []string{"foreign", "server", "OUTBOXD_NAME"}},
-		{stage{"postgres16", inTopic, harness.Plain}, "mysql", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
-		{stage{"mysql", inTopic, harness.Plain}, "postgres16", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
+		{stage{"mariadb-defaults", inTopic, harness.Plain}, "mariadb", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{stage{"mariadb", inFile, harness.Plain}, "mariadb-defaults", []string{"foreign", "server", "OUTBOXD_NAME"}},
+		{stage{"postgres", inTopic, harness.Plain}, "mysql", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
+		{stage{"mysql", inTopic, harness.Plain}, "postgres", []string{"foreign", "kind of database", "OUTBOXD_NAME"}},
 	} {
 		t.Run(c.from.String()+" to "+c.to, func(t *testing.T) {
 			t.Parallel()
@@ -198,16 +198,16 @@ func TestCheckpointForeign(t *testing.T) {
 	}
 	t.Run("another connector's file", func(t *testing.T) {
 		t.Parallel()
-		s := newScene(t, on("mariadb118")).named().withTopics()
+		s := newScene(t, on("mariadb")).named().withTopics()
 		s.once(10)
 		refused(t, s.start("OUTBOXD_NAME=another"), 3, "foreign", "another")
 		s.finish(s.active(), "checkpoint of another connector tried", 0)
 	})
 	t.Run("another database of the server", func(t *testing.T) {
 		t.Parallel()
-		s := newScene(t, on("postgres15")).named().withTopics()
+		s := newScene(t, on("postgres")).named().withTopics()
 		s.once(10)
-		sibling := harness.NewDatabase(t, "postgres15")
+		sibling := harness.NewDatabase(t, "postgres")
 		sibling.CreateOutbox(t, harness.Plain)
 		p := s.start("OUTBOXD_SOURCE_URL=" + sibling.URL("cdc"))
 		if code := p.Wait(t); code != 2 && code != 3 {
@@ -221,7 +221,7 @@ func TestCheckpointForeign(t *testing.T) {
 func TestCheckpointTopicShared(t *testing.T) {
 	t.Parallel()
 	one := newScene(t, stage{"mysql", inTopic, harness.Plain}).named().withTopics()
-	two := newScene(t, stage{"postgres17", inTopic, harness.Debezium}).named().withTopics()
+	two := newScene(t, stage{"postgres", inTopic, harness.Debezium}).named().withTopics()
 	two.env["OUTBOXD_CHECKPOINT"] = one.env["OUTBOXD_CHECKPOINT"]
 	for range 2 {
 		p, q := one.active(), two.active()
@@ -271,7 +271,7 @@ func TestCheckpointTopicUnfit(t *testing.T) {
 		{"three partitions", 3, "compact", "partition"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			eachParallel(t, families(1)[:2], func(t *testing.T, at stage) {
+			eachParallel(t, sources(1), func(t *testing.T, at stage) {
 				at.store = inTopic
 				s := newScene(t, at)
 				harness.CreateTopic(t, s.checkpoints(), c.partitions, map[string]string{"cleanup.policy": c.policy})
@@ -292,7 +292,7 @@ func TestCheckpointTopicUnfit(t *testing.T) {
 // The checkpoint topic takes nothing for a while. Reading stops at the window's
 // limit, and nothing is lost or repeated when it works again.
 func TestCheckpointTopicTakesNoSaves(t *testing.T) {
-	eachParallel(t, families(1)[:2], func(t *testing.T, at stage) {
+	eachParallel(t, sources(1), func(t *testing.T, at stage) {
 		at.store = inTopic
 		s := newScene(t, at).withTopics().smallWindow()
 		p := s.active()
@@ -330,7 +330,7 @@ func nobody() (id uint32, other bool) {
 // E04: a folder that can't be written to is refused at the start.
 func TestCheckpointFolderUnusable(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres15"))
+	s := newScene(t, on("postgres"))
 	refused(t, s.start("OUTBOXD_CHECKPOINT=file:absent/outboxd.checkpoint"), 2, "config_invalid", "absent")
 
 	file := filepath.Join(s.dir, "file")
@@ -352,7 +352,7 @@ func TestCheckpointFolderUnusable(t *testing.T) {
 // not ready, and nothing is lost once the folder is repaired.
 func TestCheckpointFolderTurnsReadOnly(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics().smallWindow()
+	s := newScene(t, on("postgres")).withTopics().smallWindow()
 	c := s.command()
 	var other bool
 	if c.User, other = nobody(); other {

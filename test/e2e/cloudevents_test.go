@@ -11,7 +11,7 @@ import (
 )
 
 func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {
-	eachParallel(t, []stage{on("postgres17"), on("mysql"), on("mariadb118")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.exec("ALTER TABLE outbox ADD small int, ADD big bigint, ADD price decimal(10,2), ADD doc json, ADD list json, ADD unset int")
 		p := s.active("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",

@@ -49,7 +49,7 @@ func (s *scene) onSlot(call string) {
 // The way a team takes that gives the connector no rights to make anything.
 func TestSetupThenRun(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17"))
+	s := newScene(t, on("postgres"))
 	harness.DeleteTopicsLater(t, s.topics...)
 	s.env["OUTBOXD_AUTO_SETUP"] = "false"
 	if out := s.run(2, "check"); !strings.Contains(out, "FAIL") || !strings.Contains(out, "fix:") {
@@ -76,7 +76,7 @@ func TestSetupThenRun(t *testing.T) {
 // run needs them, and what it tells to do is enough.
 func TestCheckTriesToRead(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17"))
+	s := newScene(t, on("postgres"))
 	s.exec("CREATE SCHEMA hidden")
 	s.exec("ALTER TABLE outbox OWNER TO postgres")
 	s.exec("ALTER TABLE outbox SET SCHEMA hidden")
@@ -98,7 +98,7 @@ func TestCheckTriesToRead(t *testing.T) {
 // Addresses that lead to the wrong server: check says where to look.
 func TestCheckOfMixedUpAddresses(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	broker := s.env["OUTBOXD_KAFKA_BROKERS"]
 	s.env["OUTBOXD_KAFKA_BROKERS"] = s.db.Addr()
 	out := s.run(2, "check")
@@ -216,7 +216,7 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 
 // The checkpoint moves from file to Kafka and back, and nothing is repeated.
 func TestCheckpointCopy(t *testing.T) {
-	eachParallel(t, families(2), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		topic := harness.Unique("copied-")
 		harness.DeleteTopicsLater(t, topic)
@@ -255,7 +255,7 @@ func TestCheckpointCopy(t *testing.T) {
 // To another Kafka as docs/operations.md tells it: by a file, for no command knows two Kafkas.
 // What is committed meanwhile comes there, and nothing comes twice.
 func TestMoveToAnotherKafka(t *testing.T) {
-	eachParallel(t, []stage{{"postgres18", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.once(100)
 		s.commit(50)
@@ -297,7 +297,7 @@ func TestMoveToAnotherKafka(t *testing.T) {
 
 // The position is set back by hand, and what was committed since comes once more; a place that is gone is refused.
 func TestCheckpointSet(t *testing.T) {
-	eachParallel(t, []stage{{"postgres18", inTopic, harness.Plain}, on("postgres15"), on("mysql")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.once(20)
 		show := func() (shown struct{ Position string }) {

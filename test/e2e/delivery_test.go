@@ -12,10 +12,10 @@ import (
 // The main promise, without a fault: nothing missing, nothing repeated, nothing
 // out of order, every byte as the server prints it, and a clean stop.
 func TestDelivers(t *testing.T) {
-	together(t, everywhere(0), func(t *testing.T, at stage) {
+	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
-		s.commit(10000)
+		s.commit(harness.Times(3000, 10_000))
 		s.finish(p, "no fault", 0)
 	})
 }
@@ -36,7 +36,7 @@ func TestRestartResumes(t *testing.T) {
 
 // E01: a stop under load repeats nothing.
 func TestStopUnderLoadRepeatsNothing(t *testing.T) {
-	eachParallel(t, families(3), func(t *testing.T, at stage) {
+	eachExclusive(t, families(3), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		l := s.committing(0) // as fast as it goes, so that something is in flight at each stop
@@ -52,7 +52,7 @@ func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 
 // Nor does a stop in the middle of a transaction.
 func TestStopInATransactionRepeatsNothing(t *testing.T) {
-	eachParallel(t, families(2), func(t *testing.T, at stage) {
+	eachExclusive(t, families(2), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slowly
 		s.env["OUTBOXD_KAFKA_LINGER"] = "50ms"
@@ -95,7 +95,7 @@ func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
 
 // The sink for pipes gives the same events.
 func TestDeliversToStdout(t *testing.T) {
-	eachParallel(t, []stage{on("postgres18"), on("mysql"), on("mariadb1011")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at stage) {
 		s := newScene(t, at)
 		p := s.active("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
 		s.commit(1000)
@@ -137,7 +137,7 @@ func stdoutRecord(t *testing.T, line string, n int) checker.Record {
 // A topic that does not exist is named in the log, and delivery goes on once it is made.
 func TestUnknownTopicIsNamed(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres16", inFile, harness.Debezium})
+	s := newScene(t, stage{"postgres", inFile, harness.Debezium})
 	p := s.active()
 	s.commit(20)
 	// The first batch may hold events of one topic alone.
@@ -164,7 +164,7 @@ func TestUnknownTopicIsNamed(t *testing.T) {
 // With OUTBOXD_KAFKA_CREATE_TOPICS the connector makes them, with as many partitions as it is told.
 func TestCreatesTopics(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres18", inTopic, harness.Debezium})
+	s := newScene(t, stage{"postgres", inTopic, harness.Debezium})
 	p := s.active("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
 	s.commit(200)
 	harness.DeleteTopicsLater(t, s.topics...)

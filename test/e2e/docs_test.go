@@ -55,8 +55,9 @@ func (s *scene) script(block string) {
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	const topic = "outbox.event.order"
-	for _, service := range []string{"postgres17", "mysql", "mariadb118"} { // one by one: they share names
+	for _, service := range []string{"postgres", "mysql", "mariadb"} { // one by one: they share names
 		t.Run(service, func(t *testing.T) {
+			harness.Exclusive(t, service) // the user's name is fixed
 			db := harness.NewDatabase(t, service)
 			s := &scene{stage: on(service), t: t, db: db, dir: t.TempDir(), env: map[string]string{}}
 			section, kind, drop := "### Postgres", "Postgres", "DROP OWNED BY outboxd; DROP ROLE outboxd"
@@ -124,7 +125,7 @@ func TestReadme(t *testing.T) {
 // Each statement of the runbook is one that its server takes.
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
-	all := []stage{on("postgres16"), on("mysql"), on("mariadb118")}
+	all := []stage{on("postgres"), on("mysql"), on("mariadb")}
 	for _, block := range fenced(t, "docs/operations.md", "", "sql") {
 		var where []stage
 		switch {
@@ -161,7 +162,7 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 // the connector is removed afterwards, both as docs/operations.md tells it.
 func TestSkippedByHand(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres16")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.env["OUTBOXD_NAME"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "shop-outbox", "orders"
 	p := s.active()
 	s.commit(20)

@@ -28,7 +28,7 @@ func TestExactlyOnceKilled(t *testing.T) {
 }
 
 func TestExactlyOnceDatabaseKilled(t *testing.T) {
-	together(t, families(0), func(t *testing.T, at stage) {
+	eachExclusive(t, families(0), func(t *testing.T, at stage) {
 		harness.Disturb(t, at.service)
 		s := newScene(t, at).exactlyOnce().withTopics()
 		p := s.active()
@@ -47,7 +47,7 @@ func TestExactlyOnceDatabaseKilled(t *testing.T) {
 // A transaction that a crash left open hides what comes behind it from readers.
 // The next instance ends it, long before the brokers would.
 func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "10m"
 		s.env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // nothing is committed by itself
@@ -72,7 +72,7 @@ func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
 
 // A frozen instance wakes when another one has taken over: nothing of it is seen.
 func TestExactlyOnceFrozen(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) {
+	eachParallel(t, sources(1), func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		frozen(s, "exactly once, frozen", 0)
 	})
@@ -110,7 +110,7 @@ func frozen(s *scene, what string, window int) {
 // A neighbour's transaction that stays open delays neither start nor delivery.
 func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	t.Parallel()
-	neighbour := newScene(t, on("postgres17")).exactlyOnce().withTopics()
+	neighbour := newScene(t, on("postgres")).exactlyOnce().withTopics()
 	neighbour.env["OUTBOXD_TRANSACTION_TIMEOUT"], neighbour.env["OUTBOXD_TRANSACTION_INTERVAL"] = "10m", "1m"
 	all := harness.Follow(t, neighbour.topics...)
 	frozen := neighbour.active()
@@ -121,7 +121,7 @@ func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	frozen.Signal(syscall.SIGSTOP)
 	defer frozen.Signal(syscall.SIGCONT)
 
-	s := newScene(t, on("postgres17")).exactlyOnce().withTopics()
+	s := newScene(t, on("postgres")).exactlyOnce().withTopics()
 	p := s.active()
 	s.commit(100)
 	s.finish(p, "exactly once, beside an open transaction", 0)
@@ -146,7 +146,7 @@ func TestExactlyOnceNameOfAnother(t *testing.T) {
 		if at.postgres() {
 			refused(t, other.start(), 3, "foreign")
 		} else { // the same server's log: only the table is another
-			other.env["OUTBOXD_SOURCE_URL"] = newScene(t, on("postgres17")).env["OUTBOXD_SOURCE_URL"]
+			other.env["OUTBOXD_SOURCE_URL"] = newScene(t, on("postgres")).env["OUTBOXD_SOURCE_URL"]
 			refused(t, other.start(), 3, "foreign")
 		}
 		s.commit(50)
@@ -161,7 +161,7 @@ func TestExactlyOnceNameOfAnother(t *testing.T) {
 // Without its checkpoint nobody knows what was delivered behind the slot's place.
 func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).exactlyOnce().withTopics()
+	s := newScene(t, on("postgres")).exactlyOnce().withTopics()
 	p := s.active()
 	s.commit(50)
 	s.delivered()
@@ -185,7 +185,7 @@ func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 // again; when the first is left out, and the topic takes the other, all goes on.
 func TestExactlyOnceRefusedByKafka(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).exactlyOnce().limited()
+	s := newScene(t, on("postgres")).exactlyOnce().limited()
 	p := s.active()
 	s.commit(100)
 	s.delivered()
@@ -210,7 +210,7 @@ func TestExactlyOnceRefusedByKafka(t *testing.T) {
 // A source transaction that takes longer than one of Kafka's may is cut, and a
 // crash in the middle goes on behind what is committed.
 func TestExactlyOnceLongTransaction(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) {
+	eachExclusive(t, sources(1), func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // it is cut after a third of that
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slowly

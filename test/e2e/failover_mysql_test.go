@@ -13,7 +13,7 @@ import (
 
 // replicated are servers whose standby follows by GTID. No id is given twice, whoever is the primary.
 func replicated() []stage {
-	return []stage{{"mysql", inFile, harness.Debezium}, {"mariadb118", inTopic, harness.Debezium}}
+	return []stage{{"mysql", inFile, harness.Debezium}, {"mariadb", inTopic, harness.Debezium}}
 }
 
 // withReplica gives the scene a replica, and the connector a proxy before the primary, then the replica.
@@ -31,7 +31,7 @@ func (s *scene) withReplica() (primary, replica *harness.MySQL, proxy *faultprox
 // next host of its list: nothing that the new primary has is missing, and nothing is repeated or inverted. An XA
 // transaction that is prepared meanwhile is committed there, and its rows are events.
 func TestFailoverByGTID(t *testing.T) {
-	together(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		former, xid := s.db.SQL(), "'"+harness.Unique("undecided-")+"'"
 		t.Cleanup(func() { _, _ = former.Exec("XA ROLLBACK " + xid) }) // where it still holds its table's lock
@@ -83,7 +83,7 @@ var setCommand = regexp.MustCompile("checkpoint set --to '?([^`']+)'?`")
 
 // A replica that lacks what was published is not followed. That is told with the way out, which works.
 func TestFailoverThatLosesTransactions(t *testing.T) {
-	together(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		primary, replica, proxy := s.withReplica()
 		p := s.active()
@@ -123,7 +123,7 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 
 // File and offset belong to one server.
 func TestFailoverByFile(t *testing.T) {
-	together(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		primary, replica, _ := s.withReplica()
 		p := s.active("OUTBOXD_MYSQL_POSITION=file")
@@ -163,7 +163,7 @@ func (s *scene) switched(settings ...string) *harness.Process {
 
 // A planned switch, by GTID: the connector goes on at the new primary by itself.
 func TestAddressSwitchedByGTID(t *testing.T) {
-	together(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.switched()
 		l := s.committing(1000)
@@ -174,7 +174,7 @@ func TestAddressSwitchedByGTID(t *testing.T) {
 }
 
 func TestAddressSwitchedByFile(t *testing.T) {
-	together(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		code := "foreign"
 		if at.service != "mysql" {
 			code = "position_lost"

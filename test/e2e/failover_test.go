@@ -26,7 +26,8 @@ func (s *scene) withStandby() (primary, standby *harness.Postgres) {
 // slot the connector goes on there by itself: nothing that the new primary has
 // is missing, nothing is repeated or inverted, and nothing was sent that the new primary lacks.
 func TestFailover(t *testing.T) {
-	together(t, []stage{on("postgres17"), {"postgres18", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
+	harness.RequireVersion(t, "postgres", "17")
+	eachExclusive(t, []stage{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		primary, standby := s.withStandby()
 		s.exec("ALTER SYSTEM SET synchronized_standby_slots = 'standby'")
@@ -52,9 +53,9 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-// Before 17 a slot stays on the old primary. That is told with the way out, which works.
+// An ordinary slot stays on the old primary. The error names the way to recover, which works.
 func TestFailoverWithoutTheSlot(t *testing.T) {
-	together(t, []stage{on("postgres15"), {"postgres16", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachExclusive(t, []stage{on("postgres")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		primary, standby := s.withStandby()
 		p := s.active()
@@ -77,17 +78,14 @@ func TestFailoverWithoutTheSlot(t *testing.T) {
 	})
 }
 
-// A failover slot is asked for where there are none yet.
-func TestNoFailoverSlots(t *testing.T) {
-	t.Parallel()
-	s := newScene(t, on("postgres16"))
-	refused(t, s.start("OUTBOXD_POSTGRES_FAILOVER_SLOT=true"), 2, "server_setting", "17")
-}
-
-// A slot that is there becomes a failover slot.
+// An existing slot becomes a failover slot. Servers before 17 have none, and the setting is refused.
 func TestSlotBecomesFailoverSlot(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres18")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
+	if !harness.AtLeast(t, "postgres", "17") {
+		refused(t, s.start("OUTBOXD_POSTGRES_FAILOVER_SLOT=true"), 2, "server_setting", "17")
+		return
+	}
 	s.once(50)
 	p := s.active("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
 	if n := s.db.(*harness.Postgres).Int(t, "SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND failover"); n != 1 {

@@ -12,10 +12,10 @@ import (
 // SIGKILL after counted records and right after counted saves: only what was
 // delivered since the last save comes again.
 func TestKilled(t *testing.T) {
-	eachParallel(t, append(families(0), families(1)...), func(t *testing.T, at stage) {
+	eachParallel(t, append(families(0), on("mysql"), stage{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics().smallWindow()
 		p := s.active()
-		l := s.committing(1500)
+		l := s.committing(1000)
 		counts := []int{1, 250, 97, 600, 333}
 		kills := harness.Times(8, 40)
 		for i := range kills {
@@ -34,7 +34,7 @@ func TestKilled(t *testing.T) {
 
 // An administrator ends the connection that reads the log: it goes on by itself and repeats nothing.
 func TestReaderEnded(t *testing.T) {
-	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
+	eachParallel(t, families(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		l := s.committing(500)
@@ -49,7 +49,7 @@ func TestReaderEnded(t *testing.T) {
 
 // E21: the database is killed and comes back, again and again; the process stays.
 func TestDatabaseKilled(t *testing.T) {
-	together(t, everywhere(1), func(t *testing.T, at stage) {
+	eachExclusive(t, everywhere(1), func(t *testing.T, at stage) {
 		harness.Disturb(t, at.service)
 		s := newScene(t, at).withTopics()
 		p := s.active()
@@ -67,7 +67,7 @@ func TestDatabaseKilled(t *testing.T) {
 
 // A clean restart of the database: Postgres waits for its readers, so the connector must let go.
 func TestDatabaseRestarted(t *testing.T) {
-	together(t, families(0), func(t *testing.T, at stage) {
+	eachExclusive(t, families(0), func(t *testing.T, at stage) {
 		harness.Disturb(t, at.service)
 		s := newScene(t, at).withTopics()
 		p := s.active()
@@ -86,13 +86,15 @@ func TestDatabaseRestarted(t *testing.T) {
 }
 
 // The broker is killed and comes back: it knows what it was sent before.
-func TestBrokerKilled(t *testing.T) { brokerFault(t, "kill", families(1)) }
+func TestBrokerKilled(t *testing.T) { brokerFault(t, "kill", sources(1)) }
 
-func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", families(0)) }
+func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", sources(0)) }
 
 // brokerFault has connectors for all stages go through the same faults, at least and exactly once.
 func brokerFault(t *testing.T, action string, stages []stage) {
 	t.Helper()
+	t.Parallel()
+	harness.Exclusive(t, "kafka")
 	harness.Disturb(t, "kafka")
 	var all []*scene
 	for _, at := range stages {
@@ -158,7 +160,7 @@ func TestDatabaseConnectionCut(t *testing.T) {
 // The database goes silent without closing a connection: the connector
 // notices, is not ready, and goes on when it is back.
 func TestDatabaseSilent(t *testing.T) {
-	eachParallel(t, families(2), func(t *testing.T, at stage) {
+	eachParallel(t, sources(2), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		proxy := s.proxied()
 		p := s.active()

@@ -123,7 +123,7 @@ func (s *scene) most() int {
 // attempts repeat nothing, and it goes on by itself when the topic takes the event, or
 // at once when it is told to leave it out.
 func TestHeldForARefusedEvent(t *testing.T) {
-	stages := []stage{{"postgres17", inTopic, harness.Plain}, on("mysql")}
+	stages := []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		for _, repair := range []string{"the topic's limit", "skip"} {
 			s := newScene(t, at)
@@ -172,7 +172,7 @@ func TestHeldForARefusedEvent(t *testing.T) {
 // not keep one with a larger limit from going on, and takes over from it.
 func TestHeldMakesWay(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).withTopics()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
 	s.steerable()
 	s.env["OUTBOXD_ON_STOP"] = "hold"
 	p := s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20KiB")
@@ -229,18 +229,18 @@ func (l loss) check(t *testing.T) {
 func TestHeldForALostPlace(t *testing.T) {
 	t.Parallel()
 	for _, l := range []loss{
-		{"slot dropped", stage{"postgres17", inTopic, harness.Plain}, "position_lost", false, func(s *scene) {
+		{"slot dropped", stage{"postgres", inTopic, harness.Plain}, "position_lost", false, func(s *scene) {
 			s.onSlot("pg_drop_replication_slot(slot_name)")
 		}, deleted},
-		{"slot moved", on("postgres17"), "position_lost", false, func(s *scene) {
+		{"slot moved", on("postgres"), "position_lost", false, func(s *scene) {
 			s.onSlot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 		}, asPrinted},
-		{"publication altered", on("postgres17"), "publication_lost", true, func(s *scene) {
+		{"publication altered", on("postgres"), "publication_lost", true, func(s *scene) {
 			name := s.db.(*harness.Postgres).Name + "_outbox"
 			s.exec("ALTER PUBLICATION " + name + " DROP TABLE outbox")
 			s.exec("ALTER PUBLICATION " + name + " ADD TABLE outbox")
 		}, asPrinted},
-		{"checkpoint damaged", on("postgres17"), "checkpoint_unreadable", true, func(s *scene) {
+		{"checkpoint damaged", on("postgres"), "checkpoint_unreadable", true, func(s *scene) {
 			if err := os.WriteFile(filepath.Join(s.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				s.t.Fatal(err)
 			}
@@ -253,8 +253,9 @@ func TestHeldForALostPlace(t *testing.T) {
 	}
 }
 
-// The server's log is everybody's, so this is alone.
 func TestHeldForAPurgedLog(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "mysql")
 	loss{"log purged", on("mysql"), "position_lost", false, func(s *scene) { s.db.(*harness.MySQL).PurgeLogs(s.t) }, asPrinted}.check(t)
 }
 
@@ -294,7 +295,7 @@ func (s *scene) patiently(args ...string) {
 
 // A pause in the middle of a load, and through a restart, loses and repeats nothing.
 func TestPauseUnderLoad(t *testing.T) {
-	stages := []stage{{"postgres17", inTopic, harness.Plain}, on("mysql")}
+	stages := []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		for _, once := range []bool{false, true} {
 			s := newScene(t, at)
@@ -357,7 +358,7 @@ func (s *scene) paused(p *harness.Process) {
 // A pause keeps a standby from publishing, also when the paused one is killed.
 func TestPausedStandby(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).withTopics()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
 	s.steerable()
 	p := s.active()
 	s.commit(20)
@@ -378,7 +379,7 @@ func TestPausedStandby(t *testing.T) {
 // nothing acts, and the token is in nothing that can be seen.
 func TestActingIsGuarded(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.steerable()
 	s.env["OUTBOXD_HTTP_VIEW_TOKEN"] = "canary-the-view-token"
 	p := s.active()

@@ -15,7 +15,7 @@ const mebibyte = 1 << 20
 // An idle outbox holds little log while other tables and other databases of
 // the server are written to, behind a restart too.
 func TestIdleOutboxOnABusyServer(t *testing.T) {
-	together(t, ends, func(t *testing.T, at stage) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		db := s.db.(*harness.Postgres)
 		p := s.active()
@@ -60,19 +60,11 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 	})
 }
 
-// releases wants the log to be let go of, by the slot's restart place, once a
-// snapshot of the running transactions is due: each 15 s, and 10 s more on a server that went idle.
+// releases waits until the slot's restart_lsn follows. That takes a snapshot of the running transactions,
+// which the server logs every 15 s.
 func (s *scene) releases(db *harness.Postgres, when string) {
 	s.t.Helper()
-	began := time.Now()
-	for kept(s.t, db, "restart_lsn") > 64*mebibyte {
-		if time.Since(began) > 45*time.Second {
-			s.t.Errorf("%s: the server still keeps %d MiB of log", when, kept(s.t, db, "restart_lsn")/mebibyte)
-			return
-		}
-		<-time.After(100 * time.Millisecond)
-	}
-	s.t.Logf("%s: less than 64 MiB of log after %v", when, time.Since(began).Round(100*time.Millisecond))
+	harness.Eventually(s.t, "the slot keeps less than 64 MiB of WAL "+when, func() bool { return kept(s.t, db, "restart_lsn") <= 64*mebibyte })
 }
 
 // kept is how much log the slot keeps by one of its places.

@@ -14,7 +14,7 @@ import (
 // it is what comes again.
 func TestImportFromASlotThatStaysBehind(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Debezium}).withTopics()
+	s := newScene(t, stage{"postgres", inTopic, harness.Debezium}).withTopics()
 	slot := harness.Unique("dbz_")
 	s.exec("CREATE PUBLICATION " + slot + " FOR TABLE outbox")
 	s.exec("SELECT pg_create_logical_replication_slot('" + slot + "', 'pgoutput')")

@@ -87,7 +87,7 @@ func (n newTable) finish(p *harness.Process, what string, window int) {
 
 // joining are the stages for new tables: each database, and each form of a place.
 var joining = []stage{
-	{"postgres17", inFile, harness.Plain}, {"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb118", inTopic, harness.Plain},
+	{"postgres", inFile, harness.Plain}, {"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain},
 }
 
 // A new table is judged by OUTBOXD_START on its own; so is one that was taken out and comes back.
@@ -166,7 +166,7 @@ func TestNewTableThatIsEmpty(t *testing.T) {
 // A table that is new in OUTBOXD_TABLES holds rows, and is written to while its rows are published, and so is the
 // other one: nothing is missing, nothing out of order, and repeats are those of the window, whenever the process is killed.
 func TestNewTableKilled(t *testing.T) {
-	eachParallel(t, []stage{{"postgres15", inFile, harness.Plain}, {"mariadb118", inFile, harness.Plain}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inFile, harness.Plain}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, at stage) {
 		const batch = 1000 // rows of a snapshot: one passes alone where it is larger than the window
 		newTableKilled(t, newScene(t, at), window+2*batch)
 	})
@@ -174,7 +174,7 @@ func TestNewTableKilled(t *testing.T) {
 
 // Exactly once there are no repeats either.
 func TestExactlyOnceNewTableKilled(t *testing.T) {
-	eachParallel(t, []stage{{"postgres17", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		newTableKilled(t, newScene(t, at).exactlyOnce(), 0)
 	})
 }

@@ -13,7 +13,7 @@ import (
 // The password is changed under load, first in the server and a while later in
 // the file. Sessions that break meanwhile wait for it, and nothing is lost or repeated.
 func TestPasswordRotated(t *testing.T) {
-	eachParallel(t, []stage{on("postgres15"), {"postgres18", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		role := harness.Unique("rotated_")
 		s.exec("CREATE ROLE " + role + " LOGIN REPLICATION PASSWORD 'old' IN ROLE cdc")
@@ -45,7 +45,7 @@ func TestPasswordRotated(t *testing.T) {
 
 // The same on MySQL, where the server ends no session when a password is changed.
 func TestPasswordRotatedOfMySQL(t *testing.T) {
-	eachParallel(t, []stage{{"mysql", inFile, harness.Debezium}, on("mariadb118")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"mysql", inFile, harness.Debezium}, on("mariadb")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		file := filepath.Join(s.dir, "password")
 		write := func(password string) {
@@ -75,7 +75,8 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 // The client's certificate and the server's are replaced under load, by
 // certificates of another authority, and the file of authorities with them.
 func TestCertificatesRotated(t *testing.T) {
-	s := newScene(t, on("postgres18")).withTopics()
+	t.Parallel()
+	s := newScene(t, on("postgres")).withTopics()
 	db := s.db.(*harness.Postgres)
 	role := harness.Unique("certified_")
 	s.exec("CREATE ROLE " + role + " LOGIN REPLICATION IN ROLE cdc")

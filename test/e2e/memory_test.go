@@ -12,9 +12,11 @@ import (
 // In a container of 100 MiB a payload of 50 MB ends in an error that names it, and never
 // in a kill: refused where it can be read, else waited for with what it takes.
 func TestLargePayloadInLittleMemory(t *testing.T) {
-	for service, want := range map[string]string{"postgres17": "too_large", "mysql": "a container needs"} {
+	t.Parallel()
+	for service, want := range map[string]string{"postgres": "too_large", "mysql": "a container needs"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
+			harness.Exclusive(t, service)
 			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
 			command := s.command("OUTBOXD_ON_STOP=hold")
 			command.Memory = 100 << 20
@@ -38,16 +40,19 @@ func TestLargePayloadInLittleMemory(t *testing.T) {
 const allocationBudget = 0.5
 
 func TestAllocationsPerEvent(t *testing.T) {
+	t.Parallel()
 	for service, numbers := range map[string]string{
-		"postgres17": "SELECT generate_series(%d, %d) n",
-		"mysql":      "WITH RECURSIVE g(n) AS (SELECT %d UNION ALL SELECT n + 1 FROM g WHERE n < %d) SELECT n FROM g",
+		"postgres": "SELECT generate_series(%d, %d) n",
+		"mysql":    "WITH RECURSIVE g(n) AS (SELECT %d UNION ALL SELECT n + 1 FROM g WHERE n < %d) SELECT n FROM g",
 	} {
 		t.Run(service, func(t *testing.T) {
+			t.Parallel()
+			harness.Exclusive(t, service)
 			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
 			p := s.active()
 			before, _ := p.Metric("go_memstats_mallocs_total")
 			const each, times = 1000, 100
-			object := map[string]string{"postgres17": "jsonb_build_object", "mysql": "JSON_OBJECT"}[service]
+			object := map[string]string{"postgres": "jsonb_build_object", "mysql": "JSON_OBJECT"}[service]
 			for i := range times {
 				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + s.types[0] + "', concat('agg-', n % 97), 'made', " +
 					object + "('seq', n, 'fill', repeat('x', 250)) FROM (" + fmt.Sprintf(numbers, i*each+1, (i+1)*each) + ") numbers")

@@ -83,7 +83,7 @@ var setting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 // setting. Where it can but say what to look at, the case does that.
 func TestCheckIsMended(t *testing.T) {
 	t.Parallel()
-	inTopic, inFile := stage{"postgres17", inTopic, harness.Plain}, on("postgres17")
+	inTopic, inFile := stage{"postgres", inTopic, harness.Plain}, on("postgres")
 	set := func(name, value string) func(*scene) { return func(s *scene) { s.env[name] = value } }
 	row := func(s *scene) { s.commit(1) }
 	first := func(s *scene) { s.topics = s.topics[:1]; s.types = s.types[:1] }

@@ -23,7 +23,7 @@ func (s *scene) emit(aggregate string, seq int) (statement string, event checker
 // Events without a table: committed ones arrive once and in order, those of a rolled back
 // transaction never, across a crash too.
 func TestMessages(t *testing.T) {
-	eachParallel(t, []stage{on("postgres15"), {"postgres18", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).smallWindow().withTopics()
 		s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "none", "orders"
 		p := s.active()
@@ -52,7 +52,7 @@ func TestMessages(t *testing.T) {
 // Beside a table, rows and messages of one aggregate stand in the order they were
 // written in. A message that can't be read stops at its place, and one outside of its transaction is warned of.
 func TestMessagesBesideATable(t *testing.T) {
-	eachParallel(t, []stage{on("postgres18")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "orders"
 		p := s.active()
@@ -77,7 +77,7 @@ func TestMessagesBesideATable(t *testing.T) {
 // What is no JSON object stops with exit 4, again and again, and repeats nothing before it.
 func TestMessageMalformed(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres16")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "none", "orders"
 	p := s.active()
 	statement, event := s.emit("a", 1)

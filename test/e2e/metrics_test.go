@@ -10,10 +10,11 @@ import (
 // The metrics are true in each state: caught up, as a standby, without the database,
 // without Kafka, and again afterwards.
 func TestMetricsAreTrue(t *testing.T) {
-	each(t, []stage{{"postgres17", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
+	eachExclusive(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
 }
 
 func metricsAreTrue(t *testing.T, at stage) {
+	harness.Exclusive(t, "kafka")
 	harness.Disturb(t, at.service)
 	harness.Disturb(t, "kafka")
 	s := newScene(t, at).withTopics()
@@ -95,7 +96,7 @@ func metricsAreTrue(t *testing.T, at stage) {
 
 // While it stands still the server keeps its log, and that is told.
 func TestRetainedLogIsToldWhilePaused(t *testing.T) {
-	eachParallel(t, []stage{on("postgres17"), on("mysql")}, func(t *testing.T, at stage) {
+	eachExclusive(t, []stage{on("postgres"), on("mysql")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.steerable()
 		p := s.active()

@@ -62,7 +62,8 @@ func (s *scene) raise(bytes string) {
 // topic, and later events of its aggregate behind it; others flow. That outlives a kill
 // and a take-over, and the release sends all of it in order.
 func TestParkedAndReleased(t *testing.T) {
-	for _, at := range []stage{{"postgres17", inTopic, harness.Plain}, on("postgres17"), {"mysql", inTopic, harness.Plain}} {
+	t.Parallel()
+	for _, at := range []stage{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
 		for _, once := range []bool{false, true} {
 			if once && at.store == inFile {
 				continue
@@ -129,7 +130,7 @@ func TestParkedAndReleased(t *testing.T) {
 // with the place that is set.
 func TestParkedOutlivesALostPlace(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).named().smallWindow()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).named().smallWindow()
 	s.parking()
 	s.limited()
 	p := s.active()
@@ -155,16 +156,19 @@ func TestParkedOutlivesALostPlace(t *testing.T) {
 // A row far beyond every limit, its topic's or our own, is kept whole, in parts, and comes
 // out as it went in.
 func TestParkedInParts(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		service  string
 		bytes    int
 		settings []string
 		refusal  string
 	}{
-		{"postgres17", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the broker takes no record of 12"},
+		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the broker takes no record of 12"},
 		{"mysql", 50 << 20, nil, "the limit is 1048576"},
 	} {
 		t.Run(c.service, func(t *testing.T) {
+			t.Parallel()
+			harness.Exclusive(t, c.service)
 			s := newScene(t, stage{c.service, inTopic, harness.Plain})
 			s.parking()
 			s.withTopics()
@@ -189,6 +193,7 @@ func TestParkedInParts(t *testing.T) {
 // Refusals at random places, with kills and take-overs in between: nothing is lost,
 // nothing is out of order, and exactly once repeats nothing.
 func TestParkedAtRandom(t *testing.T) {
+	t.Parallel()
 	rounds := 4
 	if harness.Long() {
 		rounds = 40
@@ -196,7 +201,7 @@ func TestParkedAtRandom(t *testing.T) {
 	for _, c := range []struct {
 		service string
 		once    bool
-	}{{"postgres17", false}, {"mysql", false}, {"postgres17", true}, {"mariadb118", true}} {
+	}{{"postgres", false}, {"mysql", false}, {"postgres", true}, {"mariadb", true}} {
 		service, once := c.service, c.once
 		t.Run(fmt.Sprintf("%s, exactly once %t", service, once), func(t *testing.T) {
 			t.Parallel()
@@ -256,7 +261,7 @@ func TestParkedAtRandom(t *testing.T) {
 // When nothing is left to fall back on, the run stops: the dead-letter topic refuses, or too much is parked.
 func TestParkingStops(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	dead := s.parking()
 	harness.CreateTopic(t, dead, 1, map[string]string{"max.message.bytes": "1000"})
 	s.limited()
@@ -302,7 +307,7 @@ func TestParkingStops(t *testing.T) {
 // makes room, goes on, and leaves an audit line.
 func TestReleaseWhileHeld(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	s.parking()
 	s.limited()
 	s.env["OUTBOXD_PARK_MAX"], s.env["OUTBOXD_ON_STOP"] = "1", "hold"
@@ -332,11 +337,12 @@ func TestReleaseWhileHeld(t *testing.T) {
 // the next one sends the rest in order, and behind it what is committed meanwhile; exactly
 // once nothing comes twice.
 func TestKilledInARelease(t *testing.T) {
+	t.Parallel()
 	const waiting, each = 3000, 100
 	for _, once := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).smallWindow()
+			s := newScene(t, stage{"postgres", inTopic, harness.Plain}).smallWindow()
 			if once {
 				s.exactlyOnce()
 			}
@@ -382,7 +388,7 @@ func TestKilledInARelease(t *testing.T) {
 // good can be left out of the release, and the rest of its aggregate goes on.
 func TestParkedForItsTimestamp(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).withTopics()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
 	s.parking()
 	s.env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
 	p := s.active()
@@ -420,11 +426,12 @@ func TestParkedForItsTimestamp(t *testing.T) {
 // Many events that their topic does not take, at random places, compressed or not, hold up
 // nobody: after the first that tells, each is tried alone, and ends no session.
 func TestManyTooLarge(t *testing.T) {
+	t.Parallel()
 	const many = 40
 	for _, once := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+			s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 			if once {
 				s.exactlyOnce()
 			}
@@ -468,8 +475,9 @@ func TestManyTooLarge(t *testing.T) {
 // on waiting when the topic is released, and its aggregate behind it, and all others flow. A
 // kill in the middle of that loses nothing and has no aggregate overtaken.
 func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
+	t.Parallel()
 	const waiting, aggregates = 4000, 40
-	for _, at := range []stage{{"postgres17", inTopic, harness.Plain}, on("mysql")} {
+	for _, at := range []stage{{"postgres", inTopic, harness.Plain}, on("mysql")} {
 		for _, once := range []bool{false, true} {
 			if once && !at.postgres() {
 				continue

@@ -10,15 +10,16 @@ import (
 
 // payloadTables have a payload of JSON, one of text, and one of text whose blanks are tombstones.
 var payloadTables = map[string][]string{
-	"postgres17": {"objects jsonb", "words text", "blanks text"},
-	"mysql":      {"objects JSON", "words LONGTEXT", "blanks LONGTEXT"},
+	"postgres": {"objects jsonb", "words text", "blanks text"},
+	"mysql":    {"objects JSON", "words LONGTEXT", "blanks LONGTEXT"},
 }
 
 // A JSON payload is an object to its consumers, not a string with one in it; and of NULL, an empty text and JSON's
 // null each is what it is, without a word in the log about those that are published.
 func TestPayloadsAsTheyAre(t *testing.T) {
+	t.Parallel()
 	const object = `{"id": 1, "amount": 10.50}`
-	for _, server := range []string{"postgres17", "mysql"} {
+	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, on(server))

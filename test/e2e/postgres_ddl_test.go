@@ -23,7 +23,7 @@ func printedFix(t *testing.T, p *harness.Process, pattern string) string {
 // The default connector name changes with the table's. That must not abandon the slot.
 func TestPostgresRenameWithDefaultName(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).withTopics()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
 	s.once(5)
 	s.commit(5)
 	s.exec("DELETE FROM outbox")
@@ -38,7 +38,7 @@ func TestPostgresRenameWithDefaultName(t *testing.T) {
 
 func TestPostgresRecreatedTableFix(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	p := s.active()
 	s.commit(5)
 	s.delivered()
@@ -57,7 +57,7 @@ func TestPostgresRecreatedTableFix(t *testing.T) {
 func TestPostgresLargeObjectPayload(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"oid", "lo"} {
-		s := newScene(t, on("postgres17")).withTopics()
+		s := newScene(t, on("postgres")).withTopics()
 		s.commit(1)
 		s.exec("CREATE DOMAIN lo AS oid")
 		s.exec("ALTER TABLE outbox ALTER payload TYPE " + kind + " USING lo_from_bytea(0, 'content')")

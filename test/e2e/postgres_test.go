@@ -14,7 +14,7 @@ import (
 // Several outbox tables of different shapes, one of them partitioned, under
 // names that need quoting, in one connector, with a crash in the middle.
 func TestTablesOfDifferentShapes(t *testing.T) {
-	eachParallel(t, ends, func(t *testing.T, at stage) {
+	eachParallel(t, postgresOnly, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.exec(`CREATE SCHEMA "My Shop" AUTHORIZATION cdc`)
 		s.exec(`CREATE TYPE "My Shop"."Kind" AS ENUM ('created', 'paid')`)
@@ -57,7 +57,7 @@ func TestTablesOfDifferentShapes(t *testing.T) {
 
 // Payloads of 50 MB, in line with what Kafka is told to take.
 func TestLargePayloads(t *testing.T) {
-	each(t, ends, func(t *testing.T, at stage) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
 		s := newScene(t, at)
 		s.exec("DROP TABLE outbox")
 		s.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
@@ -96,7 +96,7 @@ func TestLargePayloads(t *testing.T) {
 // The URL may name a Unix socket, as libpq's does.
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	dir := t.TempDir()
 	socket(t, filepath.Join(dir, ".s.PGSQL.5432"), s.db.Addr())
 	u, err := url.Parse(s.db.URL("cdc"))

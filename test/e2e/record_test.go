@@ -13,7 +13,7 @@ import (
 
 // recordTables are two outboxes of different shapes, in the words of each server.
 var recordTables = map[string][]string{
-	"postgres17": {
+	"postgres": {
 		`CREATE TABLE shop_orders (uid bigint PRIMARY KEY, kind text, order_id integer NOT NULL, body jsonb, made timestamptz, shard smallint, meta jsonb)`,
 		`CREATE TABLE shop_bills (id uuid PRIMARY KEY, customer text, payload text, amount numeric(10,2), raw bytea)`,
 		`ALTER TABLE shop_orders OWNER TO cdc`, `ALTER TABLE shop_bills OWNER TO cdc`,
@@ -27,7 +27,8 @@ var recordTables = map[string][]string{
 // Two tables, each with its own settings, all that a record can be made of, and
 // what check shows of it before anything is sent.
 func TestRecordsByAlias(t *testing.T) {
-	for _, server := range []string{"postgres17", "mysql"} {
+	t.Parallel()
+	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, on(server))
@@ -118,7 +119,8 @@ func (s *scene) judgeRecords(records []checker.Record) {
 // A change of the table that the mapping does not fit is told with the columns
 // there are, the row behind it is not lost, and another mapping goes on from it.
 func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
-	for _, server := range []string{"postgres17", "mysql"} {
+	t.Parallel()
+	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, on(server)).withTopics()

@@ -126,7 +126,7 @@ func TestRefusedByPostgres(t *testing.T) {
 		}, texts: []string{"name_taken", "taken"}},
 		{name: "set-up asked not to", settings: []string{"OUTBOXD_AUTO_SETUP=false"}, texts: []string{"setup_needed", "CREATE PUBLICATION"}},
 	} {
-		c.check(t, on("postgres16"))
+		c.check(t, on("postgres"))
 	}
 }
 
@@ -162,7 +162,7 @@ func TestRefusedByMySQL(t *testing.T) {
 			s.env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
 		}, texts: []string{"config_invalid", "absent.pem"}},
 	} {
-		for _, service := range []string{"mysql", "mysql-nogtid", "mariadb118"} {
+		for _, service := range []string{"mysql-nogtid", "mariadb"} {
 			if c.name != "GTIDs asked for and off" || service == "mysql-nogtid" {
 				c.check(t, on(service))
 			}
@@ -172,10 +172,10 @@ func TestRefusedByMySQL(t *testing.T) {
 
 // Servers that were not set up for this are told what to set.
 func TestServerSettings(t *testing.T) {
+	t.Parallel()
 	t.Run("wal_level", func(t *testing.T) {
-		const service = "postgres15-replica"
-		harness.Ctl(t, "start", service)
-		t.Cleanup(func() { harness.Ctl(t, "stop", service) })
+		const service = "postgres-replica"
+		t.Parallel()
 		s := newScene(t, on(service))
 		refused(t, s.start(), 2, "server_setting", "wal_level", "logical")
 		s.db.SQL().SetMaxIdleConns(0) // a restart ends them
@@ -205,6 +205,8 @@ func TestServerSettings(t *testing.T) {
 		harness.Eventually(t, "check is content", func() bool { return !strings.Contains(s.run(0, "check"), "WARN pg.synchronous_standbys") })
 	})
 	t.Run("log_bin", func(t *testing.T) {
+		t.Parallel()
+		harness.Exclusive(t, "mysql-nobinlog")
 		s := newScene(t, on("mysql-nobinlog"))
 		refused(t, s.start(), 2, "server_setting", "log_bin")
 	})
@@ -243,7 +245,7 @@ func without(events, old []checker.Event) []checker.Event {
 // The slot behind a checkpoint is gone: what was committed meanwhile can't be read any more.
 func TestSlotDropped(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.once(50)
 	s.onSlot("pg_drop_replication_slot(slot_name)")
 	s.commit(50)
@@ -252,7 +254,7 @@ func TestSlotDropped(t *testing.T) {
 
 // The same where the log itself was thrown away.
 func TestLogPurged(t *testing.T) {
-	together(t, everywhere(1)[4:], func(t *testing.T, at stage) {
+	eachExclusive(t, everywhere(1)[1:4], func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.once(50)
 		s.commit(50)
@@ -308,7 +310,7 @@ func TestDatabaseAbsentAtStart(t *testing.T) {
 // Kafka refuses one event among many of its transaction. Starts against it send no other event
 // more than once again, and skipping it by its id lets everything else go on.
 func TestRefusedByKafka(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		at.shape = harness.Plain
 		s := newScene(t, at).withTopics()
 		if !at.postgres() { // else it is lz4
@@ -341,7 +343,7 @@ func TestRefusedByKafka(t *testing.T) {
 // never dropped. The limit is a setting.
 func TestRefusedForOurOwnLimit(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17"))
+	s := newScene(t, on("postgres"))
 	for _, topic := range s.topics {
 		harness.CreateTopic(t, topic, partitions, map[string]string{"max.message.bytes": "10000000"})
 	}
@@ -368,7 +370,7 @@ func TestRefusedForEachReason(t *testing.T) {
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+			s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 			if i%2 == 1 {
 				s.exactlyOnce()
 			}
@@ -422,7 +424,7 @@ func TestRefusedForEachReason(t *testing.T) {
 // OUTBOXD_ON_REJECT=skip leaves out what Kafka refuses, wherever it stands, also
 // as the very first event, and nothing else.
 func TestSkipsWhatIsRefused(t *testing.T) {
-	eachParallel(t, []stage{{"postgres17", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at stage) {
 		for _, once := range []bool{false, true} {
 			s := newScene(t, at)
 			if once {

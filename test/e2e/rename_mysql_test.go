@@ -7,7 +7,7 @@ import (
 
 // A renamed table is followed, and the advice printed at the next start keeps the checkpoint and the unread events.
 func TestMySQLTableRenamed(t *testing.T) {
-	eachParallel(t, []stage{on("mysql"), on("mariadb1011")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		s.commit(10)

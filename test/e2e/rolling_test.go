@@ -11,7 +11,7 @@ import (
 // one is ready as a standby before an old one is stopped, and takes over. None
 // missing, none repeated.
 func TestRollingUpdate(t *testing.T) {
-	stages := []stage{{"postgres17", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	stages := []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		for _, replicas := range []int{1, 2} {
 			s := newScene(t, at).withTopics()

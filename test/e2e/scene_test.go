@@ -1,9 +1,8 @@
 // Package e2e runs the real binary between real databases and a real Kafka and
 // lets the checker judge what arrived.
 //
-// Tests that stop or kill a shared service, or throw its log away, are not
-// parallel: the go tool runs them before the others, one after the other. Where
-// each stage of such a test has a server of its own, its stages run together.
+// All tests are parallel. One that disturbs a server takes an exclusive one.
+// Crash tests have Killed or Crash in their name, which is how `make test` selects them to run with -race.
 package e2e
 
 import (
@@ -45,6 +44,9 @@ const (
 // newScene makes a database with an empty outbox, and names for topics.
 func newScene(t *testing.T, at stage) *scene {
 	t.Helper()
+	if at.postgres() { // creating a slot waits for every open transaction on the server
+		harness.Exclusive(t, at.service)
+	}
 	s := &scene{stage: at, t: t, db: harness.NewDatabase(t, at.service), table: at.shape.Checker(), dir: t.TempDir()}
 	s.db.CreateOutbox(t, at.shape)
 	for _, name := range []string{"order-", "invoice-"} {
@@ -136,6 +138,14 @@ func (s *scene) commit(n int) {
 	cfg.Events = n
 	if _, err := load.Run(s.t.Context(), s.db.SQL(), cfg); err != nil {
 		s.t.Fatalf("load: %v", err)
+	}
+}
+
+// backlog commits n events in transactions of a few hundred, which costs far less than commit.
+func (s *scene) backlog(n int) {
+	s.t.Helper()
+	for ; n > 0; n -= 500 {
+		s.commitAtOnce(min(n, 500))
 	}
 }
 

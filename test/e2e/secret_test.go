@@ -21,7 +21,7 @@ const marked = `C4n4ry/"+%&ü:@pass`
 // secrets and for payloads; here are the ways that no other test goes.
 func TestNoSecretIsTold(t *testing.T) {
 	t.Parallel()
-	pg, my := newScene(t, on("postgres17")), newScene(t, on("mysql"))
+	pg, my := newScene(t, on("postgres")), newScene(t, on("mysql"))
 	in := func(s *scene, rest string) string { // the URL of a scene with the marked password
 		login, host, _ := strings.Cut(s.env["OUTBOXD_SOURCE_URL"], "@")
 		scheme, _, _ := strings.Cut(login, "://")
@@ -87,7 +87,7 @@ func TestNoPayloadIsTold(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on("postgres17")).limited()
+			s := newScene(t, on("postgres")).limited()
 			s.steerable()
 			s.env["OUTBOXD_ON_STOP"] = "hold"
 			setting, value, _ := strings.Cut(c.setting, "=")

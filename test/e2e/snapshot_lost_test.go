@@ -15,7 +15,7 @@ func (s *scene) amidSnapshot(rows int, settings ...string) *harness.Process {
 	types := s.types
 	for _, name := range types {
 		s.types = []string{name}
-		s.commit(rows / len(types))
+		s.backlog(rows / len(types))
 	}
 	s.types = types
 	harness.CreateTopics(s.t, partitions, s.topics[0])
@@ -32,8 +32,7 @@ func (s *scene) amidSnapshot(rows int, settings ...string) *harness.Process {
 // A place that is lost in the middle of the snapshot: the way out that is printed
 // begins it anew, and nothing is missing then.
 func TestSnapshotPlaceLost(t *testing.T) {
-	together(t, families(0), func(t *testing.T, at stage) {
-		harness.Disturb(t, at.service)
+	eachExclusive(t, families(0), func(t *testing.T, at stage) {
 		at.shape = harness.Plain
 		s := newScene(t, at).smallWindow()
 		p := s.amidSnapshot(4000, "OUTBOXD_START=snapshot")
@@ -62,11 +61,11 @@ func TestSnapshotPlaceLost(t *testing.T) {
 // SIGKILL in the middle of the snapshot, again and again, while the application
 // writes: who reads what is committed sees each event once, in order.
 func TestExactlyOnceSnapshotKilled(t *testing.T) {
-	stages := []stage{on("postgres17"), {"postgres18", inTopic, harness.Debezium}, on("mysql"), {"mysql-nogtid", inTopic, harness.Debezium}, on("mariadb118")}
+	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql"), {"mysql-nogtid", inTopic, harness.Debezium}, on("mariadb")}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "50ms" // slowly
-		s.commit(harness.Times(20_000, 200_000))
+		s.backlog(harness.Times(20_000, 200_000))
 		l := s.committing(200)
 		settings := snapshotSettings(at)
 		p := s.start(settings...)

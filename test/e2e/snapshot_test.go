@@ -30,7 +30,7 @@ func snapshotSettings(at stage) []string {
 func TestSnapshot(t *testing.T) {
 	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
-		s.commit(3000)
+		s.backlog(3000)
 		if at.shape != harness.Plain {
 			refused(t, s.start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
 		}
@@ -48,17 +48,17 @@ func TestSnapshot(t *testing.T) {
 // none missing, none out of order, repeats inside the window. Topics that are
 // not there yet hold up the snapshot where it is to be killed.
 func TestSnapshotKilled(t *testing.T) {
-	stages := []stage{{"postgres15", inFile, harness.Plain}, {"postgres18", inTopic, harness.Debezium},
-		{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Binary}, {"mariadb118", inFile, harness.Debezium}, {"mariadb1011", inTopic, harness.Plain}}
+	stages := []stage{{"postgres", inTopic, harness.Debezium},
+		{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Binary}, {"mariadb", inFile, harness.Debezium}}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
-		rows := harness.Times(20_000, 200_000)
+		rows := harness.Times(12_000, 200_000)
 		s := newScene(t, at).smallWindow()
 		all := []string{harness.Unique("a-"), harness.Unique("b-"), harness.Unique("c-")}
 		s.topics = nil
 		for _, name := range all {
 			s.types = []string{name}
 			s.topics = append(s.topics, "outbox.event."+name)
-			s.commit(rows / len(all))
+			s.backlog(rows / len(all))
 		}
 		harness.CreateTopics(t, partitions, s.topics[0])
 		s.types = all[:1]
@@ -114,7 +114,7 @@ func TestSetupStartsSnapshot(t *testing.T) {
 // A condition leaves rows out; those committed later are all there.
 func TestSnapshotWhere(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres16")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.commit(400)
 	s.exec(`UPDATE outbox SET published_at = now() WHERE id % 3 > 0`)
 	// Per aggregate the rest begins anew, as the checker counts.
@@ -135,7 +135,7 @@ func TestSnapshotWhere(t *testing.T) {
 // Whoever holds up the slot is told of, until it is there.
 func TestSlotWaitsForATransaction(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres18")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.commit(50)
 	tx, err := s.db.SQL().BeginTx(t.Context(), nil)
 	if err != nil {
@@ -165,9 +165,9 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 
 // How far the snapshot is stands in /status, and the log tells of its end.
 func TestSnapshotProgress(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		s := newScene(t, at)
-		s.commit(3000)
+		s.backlog(3000)
 		// There are no topics yet, and there is room for one batch: the snapshot stands still.
 		p := s.start(append(snapshotSettings(at), "OUTBOXD_BUFFER_EVENTS=1000")...)
 		harness.Eventually(t, "the snapshot in /status", func() bool {

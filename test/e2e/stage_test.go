@@ -31,15 +31,11 @@ func (at stage) postgres() bool { return strings.HasPrefix(at.service, "postgres
 // on is a stage with a plain table and a file, where neither matters.
 func on(service string) stage { return stage{service, inFile, harness.Plain} }
 
-// servers are the databases that everything about delivery is shown on.
-var servers = []string{"postgres15", "postgres16", "postgres17", "postgres18", "mysql", "mysql-nogtid", "mariadb1011", "mariadb118"}
-
-// everywhere gives a stage on each server. At the next turn each has the other
-// store, and another table.
-func everywhere(turn int) []stage {
+// stagesOn returns a stage on each service. At the next turn each has the other store and another table.
+func stagesOn(turn int, services ...string) []stage {
 	shapes := []harness.Shape{harness.Plain, harness.Debezium, harness.Binary}
 	var all []stage
-	for i, service := range servers {
+	for i, service := range services {
 		at := stage{service: service, store: [...]store{inFile, inTopic}[(i+turn)%2]}
 		n := len(shapes)
 		if at.postgres() {
@@ -51,41 +47,34 @@ func everywhere(turn int) []stage {
 	return all
 }
 
-// families gives a stage on one server of each kind. At the next turn each has
-// the other store, and another table.
-func families(turn int) []stage {
-	var some []stage
-	for _, at := range everywhere(turn) {
-		switch at.service {
-		case "postgres17", "mysql", "mariadb118":
-			some = append(some, at)
-		}
-	}
-	return some
+// everywhere is for scenarios that depend on the kind of position or on the binlog's row metadata.
+func everywhere(turn int) []stage {
+	return stagesOn(turn, "postgres", "mysql", "mariadb", "mysql-nogtid", "mariadb-defaults")
 }
 
-// each runs a test on each stage, one after the other.
-func each(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
-	t.Helper()
-	for _, at := range stages {
-		t.Run(at.String(), func(t *testing.T) { test(t, at) })
-	}
-}
+// families is for scenarios that depend on the database.
+func families(turn int) []stage { return stagesOn(turn, "postgres", "mysql", "mariadb") }
+
+// sources is for scenarios that depend on the source package, but not on MySQL versus MariaDB.
+func sources(turn int) []stage { return stagesOn(turn, "postgres", "mysql") }
 
 // eachParallel runs a test on all stages, beside other parallel tests.
 func eachParallel(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
 	t.Helper()
 	t.Parallel()
-	together(t, stages, test)
-}
-
-// together runs a test on all stages at once.
-func together(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
-	t.Helper()
 	for _, at := range stages {
 		t.Run(at.String(), func(t *testing.T) {
 			t.Parallel()
 			test(t, at)
 		})
 	}
+}
+
+// eachExclusive is eachParallel for tests that disturb their database server or write a lot to its log.
+func eachExclusive(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
+	t.Helper()
+	eachParallel(t, stages, func(t *testing.T, at stage) {
+		harness.Exclusive(t, at.service)
+		test(t, at)
+	})
 }

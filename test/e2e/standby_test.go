@@ -11,12 +11,11 @@ import (
 
 // A second instance is ready as a standby, publishes nothing, and takes over.
 func TestStandbyTakesOver(t *testing.T) {
-	t.Run("after a clean stop", func(t *testing.T) {
-		eachParallel(t, families(1), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGTERM, 0) })
-	})
-	t.Run("after a crash", func(t *testing.T) {
-		eachParallel(t, families(0), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGKILL, window) })
-	})
+	eachParallel(t, families(1), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGTERM, 0) })
+}
+
+func TestStandbyTakesOverAfterACrash(t *testing.T) {
+	eachParallel(t, families(0), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGKILL, window) })
 }
 
 func takeOver(t *testing.T, at stage, end syscall.Signal, window int) {

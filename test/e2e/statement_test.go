@@ -14,8 +14,9 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 // Rows that one session logs as text stop the connector, and are left out, and nothing
 // else is, by the skip that it prints: stopped, and told to a held instance.
 func TestStatementIsSkipped(t *testing.T) {
+	t.Parallel()
 	for _, held := range []bool{false, true} {
-		for _, at := range []stage{{"mysql", inTopic, harness.Plain}, on("mariadb118")} {
+		for _, at := range []stage{{"mysql", inTopic, harness.Plain}, on("mariadb")} {
 			name := at.service + "/stopped"
 			if held {
 				name = at.service + "/held"
@@ -80,7 +81,7 @@ func (s *scene) asText() {
 // A position after the statement would also skip the rest of an interrupted snapshot.
 func TestStatementLoggedDuringSnapshot(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("mariadb118")).smallWindow()
+	s := newScene(t, on("mariadb")).smallWindow()
 	s.amidSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
 	s.asText()
 	p := s.start()

@@ -45,7 +45,7 @@ func TestDrainIncomplete(t *testing.T) {
 		timeout string
 		signals int
 	}{
-		{"time limit", stage{"postgres18", inFile, harness.Debezium}, "1s", 1},
+		{"time limit", stage{"postgres", inFile, harness.Debezium}, "1s", 1},
 		{"second signal", stage{"mysql", inFile, harness.Binary}, "1h", 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestDrainIncomplete(t *testing.T) {
 
 // A stop during the start is a clean stop.
 func TestStoppedDuringStart(t *testing.T) {
-	eachParallel(t, families(2), func(t *testing.T, at stage) {
+	eachParallel(t, sources(2), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		for range harness.Times(5, 30) {
 			p := s.start()
@@ -86,7 +86,7 @@ func TestStoppedDuringStart(t *testing.T) {
 
 // SIGKILL in the middle of a first start: the next one takes it up, and it is no lost place.
 func TestKilledDuringFirstStart(t *testing.T) {
-	eachParallel(t, append(families(2), families(1)...), func(t *testing.T, at stage) {
+	eachExclusive(t, append(families(2), stage{"postgres", inTopic, harness.Plain}, on("mysql")), func(t *testing.T, at stage) {
 		at.shape = harness.Plain // of insertOne
 		for i := range harness.Times(3, 30) {
 			t.Run(strconv.Itoa(i), func(t *testing.T) { killedDuringFirstStart(t, at, i) })
@@ -141,7 +141,7 @@ func (s *scene) intended() {
 
 // A broker that isn't there at the start is waited for; nothing is ready meanwhile.
 func TestBrokerAbsentAtStart(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		proxy, err := faultproxy.Listen(harness.FreeAddr(t), harness.Brokers(t)[0])
 		if err != nil {

@@ -12,8 +12,7 @@ import (
 
 // workers are the stages for tables that a worker marks: where the log names its columns, and where it doesn't.
 var workers = []stage{
-	{"mysql", inTopic, harness.Laravel}, {"mysql-nogtid", inFile, harness.Laravel},
-	{"mariadb1011", inTopic, harness.Laravel}, {"mariadb118", inFile, harness.Laravel},
+	{"mysql", inTopic, harness.Laravel}, {"mariadb-defaults", inFile, harness.Laravel},
 }
 
 // A table without aggregates: the key is the event's id, with one warning, or
@@ -118,7 +117,7 @@ func (s *scene) mark() {
 
 // Where nothing speaks for a worker, updates are told, but not each of them.
 func TestUpdatesAreWarnedOf(t *testing.T) {
-	eachParallel(t, []stage{{"mysql", inTopic, harness.Debezium}, {"mariadb1011", inFile, harness.Binary}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"mysql", inTopic, harness.Debezium}, {"mariadb-defaults", inFile, harness.Binary}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		s.commit(300)
@@ -137,7 +136,7 @@ func TestUpdatesAreWarnedOf(t *testing.T) {
 
 // OUTBOXD_ON_UPDATE=stop ends at the first update, with everything before it delivered.
 func TestUpdateStops(t *testing.T) {
-	eachParallel(t, []stage{on("postgres17"), on("mysql"), on("mariadb118")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		if at.postgres() { // our own publication carries inserts only
 			s.exec("CREATE PUBLICATION given FOR TABLE outbox")
@@ -157,7 +156,7 @@ func TestUpdateStops(t *testing.T) {
 // TRUNCATE is no event, but is told of: ids may come again. Our own publication
 // on Postgres does not carry it, one that is not ours may.
 func TestTruncateIsWarnedOf(t *testing.T) {
-	eachParallel(t, []stage{{"postgres17", inFile, harness.Debezium}, {"mysql", inTopic, harness.Debezium}, {"mariadb118", inFile, harness.Debezium}}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Debezium}, {"mariadb", inFile, harness.Debezium}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		if at.postgres() {
 			s.exec("CREATE PUBLICATION given FOR TABLE outbox")
@@ -182,7 +181,7 @@ func TestTruncateIsWarnedOf(t *testing.T) {
 // The record's timestamp is the time of the commit, not of the insert and not
 // of the delivery.
 func TestCommitTime(t *testing.T) {
-	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
+	eachParallel(t, families(0), func(t *testing.T, at stage) {
 		at.shape = harness.Plain
 		s := newScene(t, at).withTopics()
 		s.active().Stop(t)
@@ -247,7 +246,7 @@ func (s *scene) now() time.Time {
 
 // The place moves along with a busy server, so that what the outbox doesn't need may be purged.
 func TestIdleOutboxMovesAlong(t *testing.T) {
-	together(t, []stage{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb118", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachExclusive(t, []stage{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		s.commit(10)

@@ -10,7 +10,7 @@ import (
 
 // The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
 func TestTimestampZone(t *testing.T) {
-	eachParallel(t, []stage{on("postgres17"), on("mysql"), on("mariadb118")}, func(t *testing.T, at stage) {
+	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
 		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
 		s := newScene(t, at).withTopics()
 		if at.postgres() {

@@ -17,7 +17,7 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 		"retention.ms=3600000":    {"retention.ms": "3600000", "message.timestamp.type": "LogAppendTime"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t, on("postgres17"))
+			s := newScene(t, on("postgres"))
 			harness.CreateTopic(t, s.parking(), 1, settings)
 			p := s.active()
 			p.Stop(t)
@@ -34,7 +34,7 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 // Compaction would keep only the last parked event of an aggregate.
 func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	dead := s.parking()
 	harness.CreateTopic(t, dead, 1, map[string]string{"cleanup.policy": "compact"})
 	p := s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=16KiB")
@@ -59,7 +59,7 @@ func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 
 func TestMistypedDeadLetterTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	dead := s.parking()
 	s.limited()
 	p := s.active()
@@ -93,7 +93,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 
 func TestImpossibleReplicationExits(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	s.env["OUTBOXD_KAFKA_TOPIC_REPLICATION"] = "3"
 	for _, command := range []string{"check", "run"} {
 		if p := s.ended(2, command); !strings.Contains(p.Stdout()+p.Log(), "OUTBOXD_KAFKA_TOPIC_REPLICATION") {

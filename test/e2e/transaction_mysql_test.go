@@ -12,15 +12,16 @@ import (
 // One transaction of many rows: in order, once, and the process stays small. A rolled back one of that size, which a
 // table without transactions puts into the log, is never seen.
 func TestLargeTransactionOfMySQL(t *testing.T) {
-	each(t, []stage{on("mysql"), {"mariadb118", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachExclusive(t, []stage{on("mysql"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.exec("CREATE TABLE notes (id INT) ENGINE = MyISAM")
 		p := s.active("OUTBOXD_BUFFER_BYTES=8MiB")
 		rows := harness.Times(150_000, 1_000_000)
 		if at.service != "mysql" {
-			// A transaction of more than that is a file of its own.
-			s.exec("SET GLOBAL binlog_large_commit_threshold = 10485760")
-			t.Cleanup(func() { _, _ = s.db.SQL().Exec("SET GLOBAL binlog_large_commit_threshold = DEFAULT") })
+			if harness.AtLeast(t, at.service, "11.7") { // a transaction of more than that is a file of its own
+				s.exec("SET GLOBAL binlog_large_commit_threshold = 10485760")
+				t.Cleanup(func() { _, _ = s.db.SQL().Exec("SET GLOBAL binlog_large_commit_threshold = DEFAULT") })
+			}
 			// MySQL refuses such a transaction with GTIDs.
 			s.fillMySQL(rows/3, "BEGIN", "INSERT INTO notes VALUES (1)", fill, "ROLLBACK")
 		}
@@ -39,14 +40,14 @@ func TestLargeTransactionOfMySQL(t *testing.T) {
 // SIGKILL in the middle of one statement's rows, again and again: the transaction comes again as a whole and no row of it
 // is left out, by GTID (C01), out of a compressed transaction (C04), in the middle of an event (C05).
 func TestKilledInATransaction(t *testing.T) {
-	eachParallel(t, []stage{on("mysql"), on("mysql-nogtid"), {"mariadb118", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
+	eachExclusive(t, []stage{on("mysql"), on("mysql-nogtid"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
 		s := newScene(t, at)
 		harness.CreateTopics(t, partitions, s.topics[0])
 		s.tail = harness.Follow(t, s.topics[0])
 		p := s.active()
 		const rows = 20_000
 		compressed := "SET SESSION binlog_transaction_compression = ON"
-		if at.service == "mariadb118" {
+		if at.service == "mariadb" {
 			compressed = "DO 0"
 		}
 		// The last row waits for its topic, so every kill is in the middle.

@@ -9,12 +9,12 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// ends are the oldest and the newest server of Postgres.
-var ends = []stage{{"postgres15", inTopic, harness.Plain}, {"postgres18", inFile, harness.Plain}}
+// postgresOnly is for scenarios that are specific to Postgres.
+var postgresOnly = []stage{{"postgres", inTopic, harness.Plain}}
 
 // One transaction of a million rows and 500 MB: in order, once, in bounded memory.
 func TestLargeTransaction(t *testing.T) {
-	each(t, ends, func(t *testing.T, at stage) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active("OUTBOXD_BUFFER_BYTES=8MiB")
 		rows := harness.Times(150_000, 1_000_000)
@@ -41,10 +41,7 @@ func (s *scene) fill(n int) {
 // A transaction that stays open while others commit: it is delivered when it is
 // committed, the time until then is no lag, and /status tells whose it is.
 func TestLongTransaction(t *testing.T) {
-	if !harness.Long() { // no slot can be made on its server for as long
-		t.Parallel()
-	}
-	together(t, ends, func(t *testing.T, at stage) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		conn, err := s.db.SQL().Conn(t.Context())

@@ -11,7 +11,8 @@ import (
 // An unknown topic's events wait, from the very first one on, and are delivered in order
 // when it is made; those of other topics are not held up. Exactly once they wait in the dead-letter topic.
 func TestUnknownTopicLetsOthersPass(t *testing.T) {
-	for _, at := range []stage{{"postgres17", inTopic, harness.Plain}, on("mysql")} {
+	t.Parallel()
+	for _, at := range []stage{{"postgres", inTopic, harness.Plain}, on("mysql")} {
 		for _, once := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/exactly once %t", at.service, once), func(t *testing.T) {
 				t.Parallel()
@@ -49,7 +50,7 @@ func TestUnknownTopicLetsOthersPass(t *testing.T) {
 // Exactly once a topic that stays away ends the run when others have passed. The next one sends all that waited when it is there.
 func TestTopicThatStaysAway(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain}).exactlyOnce()
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).exactlyOnce()
 	s.parking()
 	s.env["OUTBOXD_ON_REJECT"] = "stop"
 	harness.CreateTopics(t, partitions, s.topics[1])
@@ -76,10 +77,11 @@ func TestTopicThatStaysAway(t *testing.T) {
 // A topic that stays away counts as refused: the run ends and names it with the command
 // that makes it, or, parked, it waits aside, and is released when it is there.
 func TestUnknownTopicIsRefused(t *testing.T) {
+	t.Parallel()
 	for _, once := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+			s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 			if once {
 				s.exactlyOnce()
 			}

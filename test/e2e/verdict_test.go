@@ -29,8 +29,7 @@ func (s *scene) losePosition() {
 
 // verify fails at every stage of a lost position, from the loss to the reset.
 func TestVerifyAfterLostPosition(t *testing.T) {
-	together(t, families(0), func(t *testing.T, at stage) {
-		harness.Disturb(t, at.service)
+	eachExclusive(t, families(0), func(t *testing.T, at stage) {
 		at.shape = harness.Plain
 		s := newScene(t, at).withTopics()
 		p := s.active()
@@ -62,7 +61,7 @@ func TestVerifyAfterLostPosition(t *testing.T) {
 
 func TestVerifyWait(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	s.active().Stop(t)
 	s.commit(50)
 	s.verify(1, "--wait", "1s").require(t, "connector stopped", map[string]int{"pending": 50})
@@ -83,7 +82,7 @@ func TestVerifyWait(t *testing.T) {
 
 func TestVerifyCompactedTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17"))
+	s := newScene(t, on("postgres"))
 	topic := s.topics[0]
 	harness.DeleteTopicsLater(t, topic)
 	harness.CreateTopic(t, topic, 1, map[string]string{"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
@@ -103,9 +102,10 @@ func TestVerifyCompactedTopic(t *testing.T) {
 	p.Stop(t)
 }
 
-// Not parallel: the quota applies to every outboxd that uses this broker.
 func TestVerifyUnderFetchQuota(t *testing.T) {
-	s := newScene(t, on("postgres17")).withTopics()
+	t.Parallel()
+	harness.Exclusive(t, "kafka") // the quota applies to every outboxd that uses the broker
+	s := newScene(t, on("postgres")).withTopics()
 	p := s.active("OUTBOXD_KAFKA_COMPRESSION=none")
 	const events = 130 // Kafka allows a burst of ten seconds' quota
 	for i := range events {
@@ -139,7 +139,7 @@ func TestVerifyUnderFetchQuota(t *testing.T) {
 // and check prints the command that skips it.
 func TestVerdictsAtRejectedEvent(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	p := s.active()
 	s.event("a", 1)
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('Order Item\u009b', 'b', 'made', '{}')")

@@ -92,7 +92,8 @@ func again(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo
 
 // A fault of each kind is planted between the tables and the topics, and verify finds it.
 func TestVerify(t *testing.T) {
-	for _, service := range []string{"postgres16", "postgres17", "mysql"} { // the first one tracks commit timestamps
+	t.Parallel()
+	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
@@ -214,7 +215,8 @@ func TestVerify(t *testing.T) {
 
 // A table without a time and with random ids tells nothing of when a row was made. What follows from that is said, not guessed.
 func TestVerifyWithoutTimes(t *testing.T) {
-	for _, at := range []stage{{"postgres17", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
+	t.Parallel()
+	for _, at := range []stage{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
 		t.Run(at.service, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, at).withTopics()
@@ -248,7 +250,8 @@ func TestVerifyWithoutTimes(t *testing.T) {
 
 // Rows are chosen by time and by table, and their records are found whatever their timestamps are.
 func TestVerifyBounds(t *testing.T) {
-	for _, service := range []string{"postgres16", "mysql"} {
+	t.Parallel()
+	for _, service := range []string{"postgres-timestamps", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, on(service)).withTopics()
@@ -293,7 +296,7 @@ func TestVerifyBounds(t *testing.T) {
 // Two relays read one table: what the one published is what the other did.
 func TestVerifyAgainst(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres17")).withTopics()
+	s := newScene(t, on("postgres")).withTopics()
 	prefix := harness.Unique("shadow-") + "."
 	var shadows []string
 	for _, topic := range s.topics {

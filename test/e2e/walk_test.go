@@ -20,7 +20,7 @@ var (
 // connector that publishes, and check asks for nothing more.
 func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	s.types, s.topics = s.types[:1], s.topics[:1]
 	harness.DeleteTopicsLater(t, s.topics...)
 	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
@@ -99,7 +99,7 @@ func (s *scene) follow(line string) {
 // Topics that lose what they must keep: the printed command mends each.
 func TestUnfitTopicsAreMended(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres17", inTopic, harness.Plain})
+	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
 	harness.CreateTopic(t, s.checkpoints(), 1, map[string]string{"cleanup.policy": "delete"})
 	harness.CreateTopic(t, s.topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, s.topics[0])

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// What is asked for every 10 ms must not cost the process a compression each time.
-var client = http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableCompression: true}}
+// What is polled must not cost the process a compression each time.
+var client = http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableCompression: true}}
 
 // Get asks the process's HTTP endpoint; code 0: no answer.
 func (p *Process) Get(path string) (code int, body string) {

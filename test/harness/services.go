@@ -10,13 +10,13 @@ import (
 var shared = []string{"kafka", "postgres", "postgres-timestamps", "mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
 
 // Ctl runs an action of test/services/ctl on a service: start, stop, kill, freeze, thaw, move or discard.
-// A shared service, or its standby, must be Exclusive first.
-func Ctl(t testing.TB, action, service string) {
+// A shared service, or its standby, must be Exclusive first. It returns what ctl printed.
+func Ctl(t testing.TB, action, service string) string {
 	t.Helper()
 	if exclusive.all(t)[service] == nil && slices.Contains(shared, strings.TrimSuffix(service, "-standby")) {
 		t.Fatalf("ctl %s %s would disturb other tests: call harness.Exclusive first", action, service)
 	}
-	runCtl(t, action, service)
+	return runCtl(t, action, service)
 }
 
 // ServerLog is what a service has logged since its start.

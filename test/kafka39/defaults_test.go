@@ -61,7 +61,7 @@ func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
 	awkwardDefaults(t)
 	for _, creator := range []string{"run", "setup", "printed commands"} {
 		t.Run(creator, func(t *testing.T) {
-			o := harness.NewOutbox(t, "postgres17", 1)
+			o := harness.NewOutbox(t, "postgres", 1)
 			events, dead := harness.Unique("events-"), harness.Unique("dead-letter-")
 			harness.DeleteTopicsLater(t, events, dead)
 			o.Env["OUTBOXD_TOPIC"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"], o.Env["OUTBOXD_ON_REJECT"] = events, dead, "dead-letter"
@@ -104,7 +104,7 @@ func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
 
 // This broker has auto.create.topics.enable=true.
 func TestBrokerAutoCreationIsFlagged(t *testing.T) {
-	o := harness.NewOutbox(t, "postgres17", 1)
+	o := harness.NewOutbox(t, "postgres", 1)
 	for create, want := range map[string]bool{"false": true, "true": false} {
 		o.Env["OUTBOXD_KAFKA_CREATE_TOPICS"] = create
 		p := harness.Start(t, harness.Command{Env: o.Env})

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 
 // Events and checkpoints go to Kafka 3.9, through a restart and a SIGKILL of the connector.
 func TestDelivers(t *testing.T) {
-	o := harness.NewOutbox(t, "postgres17", 6)
+	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	o.Commit(t, 2000)
@@ -39,7 +39,7 @@ func TestDelivers(t *testing.T) {
 // A broker is killed under load and comes back.
 func TestBrokerKilled(t *testing.T) {
 	harness.Disturb(t, "kafka39")
-	o := harness.NewOutbox(t, "postgres17", 6)
+	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	o.Commit(t, 500)

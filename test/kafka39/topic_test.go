@@ -20,7 +20,7 @@ func TestNoQuestionMakesATopic(t *testing.T) {
 		make func(testing.TB, string, int32) *harness.Outbox
 	}{{"at least once", harness.NewOutbox}, {"exactly once", harness.NewExactlyOnce}} {
 		t.Run(c.name, func(t *testing.T) {
-			o := c.make(t, "postgres17", 6)
+			o := c.make(t, "postgres", 6)
 			dead := harness.Unique("dead-letter-")
 			harness.DeleteTopicsLater(t, dead)
 			o.Env["OUTBOXD_REJECT_AFTER"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"] = "2s", dead

@@ -17,7 +17,7 @@ func scene(t *testing.T, address string, exactlyOnce bool, settings ...string) *
 	if exactlyOnce {
 		make = harness.NewExactlyOnce
 	}
-	o := make(t, "postgres17", 3)
+	o := make(t, "postgres", 3)
 	o.Env = with(o.Env, append(settings, "BROKERS="+address)...)
 	return o
 }

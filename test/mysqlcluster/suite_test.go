@@ -1,5 +1,5 @@
-// Package mysqlcluster runs the binary against a MariaDB Galera cluster, a MySQL Group Replication
-// group and an unsupported MySQL version. The tests change cluster state, so they run one at a time.
+// Package mysqlcluster runs the binary against a MariaDB Galera cluster and a MySQL Group Replication
+// group. The tests change cluster state, so they run one at a time.
 package mysqlcluster
 
 import (

@@ -30,7 +30,7 @@ func open(t *testing.T) *browser {
 		}
 	}
 	if path == "" {
-		t.Fatal("no browser: test/tools installs what this test needs")
+		t.Fatal("no browser: test/page/install-browser installs what this test needs")
 	}
 	theirIn, out, err := os.Pipe()
 	if err != nil {

@@ -1,6 +1,6 @@
 # Sourced by ctl: MySQL servers from conda-forge, and MariaDB servers from Debian's stable suites.
 
-declare -A MYSQL_RELEASES=([5.7]=5.7.24 [8.0]=8.0.33 [8.4]=8.4.2 [9.6]=9.6.0)
+declare -A MYSQL_RELEASES=([5.7]=5.7.20 [8.0]=8.0.33 [8.4]=8.4.2 [9.6]=9.6.0)
 # A suite keeps one MariaDB series, and its mirrors keep only the newest patch release.
 declare -A MARIADB_SUITES=([10.11]=bookworm [11.8]=trixie)
 
