@@ -1,0 +1,75 @@
+// Package upgrade hands a running connector from the released binary to the current one and back,
+// on real servers, and checks that no event is lost or reordered. See docs/compatibility.md.
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+const (
+	releaseCommit = "2ea9828065b9edf65ec6a77a6116ee0d225318c1"
+	repository    = "../.."
+)
+
+// binaries returns the paths of the released binary and of the one under test.
+func binaries(t *testing.T) (released, current string) {
+	t.Helper()
+	released, err := buildRelease()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return released, harness.BinaryPath(t)
+}
+
+// buildRelease builds the released commit into the test cache, unless it is there already.
+var buildRelease = sync.OnceValues(func() (string, error) {
+	out, err := exec.Command(filepath.Join(repository, "test/services/ctl"), "cache").Output()
+	if err != nil {
+		return "", fmt.Errorf("ctl cache: %w", err)
+	}
+	bin := filepath.Join(strings.TrimSpace(string(out)), "bin")
+	path := filepath.Join(bin, "outboxd-"+releaseCommit[:7])
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	if err := run(repository, "git", "cat-file", "-e", releaseCommit); err != nil {
+		return "", fmt.Errorf("the released commit is not in this clone; if the clone is shallow, run git fetch --unshallow: %w", err)
+	}
+	if err := os.MkdirAll(bin, 0o755); err != nil {
+		return "", err
+	}
+	work, err := os.MkdirTemp(bin, "release-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(work)
+	if err := run(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), releaseCommit); err != nil {
+		return "", err
+	}
+	if err := run(work, "tar", "-xf", "source.tar"); err != nil {
+		return "", err
+	}
+	if err := run(work, "go", "build", "-buildvcs=false", "-ldflags=-X main.version="+releaseCommit[:7], "-o", "outboxd", "./cmd/outboxd"); err != nil {
+		return "", err
+	}
+	return path, os.Rename(filepath.Join(work, "outboxd"), path) // atomic, for checkouts that share the cache
+})
+
+func run(dir, name string, args ...string) error {
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}
