@@ -24,6 +24,32 @@ func Samples() []checkpoint.Checkpoint {
 	return []checkpoint.Checkpoint{{Name: "orders", SavedAt: at}, c, done, refused, passed, paused, parked}
 }
 
+// FullSample returns a checkpoint with every kind of state of format 1 at once: it is in mid-snapshot, stopped at
+// an event and paused, and it has parked and skipped events. Golden files depend on it, so it never changes.
+func FullSample() checkpoint.Checkpoint {
+	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.UTC)
+	const table = "public.outbox"
+	return checkpoint.Checkpoint{
+		Name: "orders", SavedAt: at,
+		Position: "pg2?system=7301&timeline=1&database=shop&slot=orders&publication=16400&marks=7%2Cpublic.outbox%3A8&lsn=0/10" +
+			"&snapshot=%7B%22at%22%3A%222026-11-30T12%3A00%3A00Z%22%2C%22done%22%3A2%2C%22tables%22%3A%5B%7B%22schema%22%3A%22public%22%2C" +
+			"%22name%22%3A%22outbox%22%2C%22order%22%3A%5B%22id%22%5D%2C%22after%22%3A%5B%222%22%5D%2C%22through%22%3A%5B%229%22%5D%7D%5D%7D",
+		Done:    checkpoint.Done{Tx: "0/18", Rows: 7, ID: "e7"},
+		Refused: &checkpoint.Refused{Tx: "0/18", Row: 7, ID: "e8", Table: table, Reason: "too_large", Skip: true, Why: `"<known>" & ü`},
+		Paused:  &checkpoint.Paused{By: "ann@box", Why: "a migration", At: at.Add(-time.Minute)},
+		Parked: []checkpoint.Parked{
+			{ID: "bills", Topic: "bills", Whole: true, Early: true, Event: "e1", Table: table, Reason: "unknown_topic", Detail: "missing", Since: at, Events: 1, Next: 1, Last: 2},
+			{ID: "orders#e2", Topic: "orders", Event: "e2", Table: table, Reason: "null_key", Detail: "no key", Since: at, Events: 1, Next: 2},
+			{ID: "orders/", Topic: "orders", Key: []byte{}, Event: "e3", Table: table, Reason: "too_large", Detail: "2 MiB", Since: at, Events: 2, Next: 3, Last: 9},
+			{ID: "orders/0xff00", Topic: "orders", Key: []byte{0xff, 0}, Event: "e4", Table: table, Reason: "too_large", Detail: "3 MiB", Since: at, Events: 3, Next: 9, Last: 20},
+		},
+		Skipped: []checkpoint.Skipped{
+			{Topic: "orders", ID: "e5", Table: table, Reason: "too_large", At: at.Add(-time.Hour)},
+			{ID: "e6", Table: table, Reason: "unroutable", At: at},
+		},
+	}
+}
+
 // Golden wants saved, lines that a store writes of the samples, to be byte for byte what is in
 // the file. So the releases before this one can read what it saves, and it what they saved.
 func Golden(t *testing.T, file string, saved []byte) {
