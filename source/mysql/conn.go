@@ -205,9 +205,8 @@ func (s *Source) ask(ctx context.Context, q *session) (server, error) {
 	text := func(i int) string { v, _ := r.GetString(0, i); return v }
 	v := server{version: text(0), account: text(5), id: text(6), mariadb: strings.Contains(text(0), "MariaDB")}
 	v.folds, v.image, v.provider = text(4) != "0", text(3), providerOf(text(0), text(7))
-	if !v.mariadb && strings.HasPrefix(v.version, "5.") {
-		return v, fault.Config(fault.CodeServerSetting, "upgrade the server to MySQL 8.0 or later", nil,
-			"the server is MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+	if err := v.requireSupported(); err != nil {
+		return v, err
 	}
 	if v.cluster, err = q.cluster(ctx); err != nil {
 		return v, err

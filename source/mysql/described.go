@@ -106,6 +106,8 @@ func (c *column) fits(d describedColumn) bool {
 		return c.kind == typeString
 	case "varchar", "varbinary":
 		return (c.kind == typeVarchar || c.kind == typeVarString) && c.meta == d.octets
+	case "vector": // MariaDB logs it as VARBINARY
+		return c.kind == typeVector || c.kind == typeVarchar && c.meta == d.octets
 	case "tinytext", "tinyblob":
 		return c.blob() && c.meta == 1
 	case "text", "blob":
