@@ -22,7 +22,7 @@ func TestOldServerIsNamed(t *testing.T) {
 	if _, err := s.Acquire(t.Context(), nil); !fault.Is(err, fault.CodeServerSetting) {
 		t.Errorf("acquire: %v", err)
 	}
-	if r := s.Check(t.Context())[0]; !strings.Contains(r.Found, "PostgreSQL 13") || len(r.Fix) == 0 {
+	if r := s.Check(t.Context())[0]; !strings.Contains(r.Found, "PostgreSQL 13") || !strings.Contains(r.Found, "needs PostgreSQL 14") || len(r.Fix) == 0 {
 		t.Errorf("check: %+v", r)
 	}
 }

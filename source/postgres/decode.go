@@ -19,7 +19,10 @@ import (
 // The format is "Logical Replication Message Formats" of the PostgreSQL
 // manual, protocol version 1.
 
-var errShort = errors.New("message is cut short")
+var (
+	errShort       = errors.New("message is cut short")
+	errUndescribed = errors.New("a row of a table that was not described")
+)
 
 // Limits of one batch. A transaction that is larger is handed on in pieces.
 const (
@@ -55,6 +58,8 @@ type decoder struct {
 	tx      *source.Tx    // transaction under way, nil between transactions
 	final   pglogrepl.LSN // of its commit record
 	index   uint32        // of its next row
+	empty   bool          // it has had no message but BEGIN and ORIGIN
+	skipped pglogrepl.LSN // the end of the last transaction that was empty
 	rows    []source.Row
 	bytes   int
 	ends    []border      // of the committed transactions since the last take
@@ -86,6 +91,9 @@ func (d *decoder) message(m []byte) error {
 		return errShort
 	}
 	r := reader{m[1:], false}
+	if m[0] != 'C' && m[0] != 'O' {
+		d.empty = m[0] == 'B'
+	}
 	switch m[0] {
 	case 'I':
 		return d.insert(&r)
@@ -174,6 +182,11 @@ func (d *decoder) commit(r *reader) error {
 	end := r.uint64()
 	if d.tx == nil {
 		return errors.New("a commit outside of a transaction")
+	}
+	// PostgreSQL 14 sends an empty transaction for each one on other tables. It starts no batch of its own.
+	if d.empty && d.lsn == 0 {
+		d.tx, d.skipped = nil, pglogrepl.LSN(end)
+		return r.err()
 	}
 	// The end, not the commit record's own LSN: the server sends again what
 	// ends past the confirmed place (I3).
@@ -264,7 +277,7 @@ func (d *decoder) insert(r *reader) error {
 	oid := r.uint32()
 	rel, ok := d.relations[oid]
 	if !ok {
-		return errors.New("a row of a table that was not described")
+		return errUndescribed
 	}
 	if !rel.wanted {
 		d.ignored++

@@ -27,7 +27,7 @@ func (s *Source) describe(ctx context.Context, conn *pgx.Conn, t TableName) (*so
 	rows, err := conn.Query(ctx, `
 		SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), a.attgenerated::text, a.attnotnull, current_setting('server_version_num')::int,
 		       CASE WHEN p.pubname IS NULL THEN a.attgenerated = ''
-		            ELSE a.attname = ANY(p.attnames) AND (a.attgenerated = '' OR current_setting('server_version_num')::int >= 180000) END
+		            ELSE `+catalogOf(conn).listsColumn+` AND (a.attgenerated = '' OR current_setting('server_version_num')::int >= 180000) END
 		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 		LEFT JOIN pg_publication_tables p ON p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname
 		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped

@@ -45,7 +45,7 @@ func (h *horizon) patience(at pglogrepl.LSN) time.Duration {
 	return silenceLimit
 }
 
-// silent gives the server twice the time from now on. PostgreSQL 15 says nothing while it decodes a table that
+// silent gives the server twice the time from now on. PostgreSQL before 16 says nothing while it decodes a table that
 // was written anew (REFRESH MATERIALIZED VIEW, some of ALTER TABLE), and begins again with each stream.
 func (h *horizon) silent(at pglogrepl.LSN) {
 	h.silence, h.until = min(2*h.patience(at), silenceMost), max(at+1, pglogrepl.LSN(h.end.Load()))

@@ -72,10 +72,11 @@ func (s *Source) readMarks(ctx context.Context, conn *pgx.Conn, p *publicationSt
 		return fmt.Errorf("read its row: %w", err)
 	}
 	schemas, names := split(s.tables)
+	catalog := catalogOf(conn)
 	rows, err := conn.Query(ctx, `
 		SELECT n.nspname::text, c.relname::text, concat_ws('+', string_agg(r.oid::text, '+' ORDER BY r.oid),
-		         (SELECT string_agg(s.oid::text, '+') FROM pg_publication_namespace s WHERE s.pnpubid = $1 AND s.pnnspid = c.relnamespace)),
-		       coalesce(bool_or(r.prqual IS NOT NULL), false), c.relkind = 'p'
+		         (SELECT string_agg(s.oid::text, '+') FROM `+catalog.schemas+` s WHERE s.pnpubid = $1 AND s.pnnspid = c.relnamespace)),
+		       coalesce(bool_or(`+catalog.hasFilter+`), false), c.relkind = 'p'
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 		LEFT JOIN pg_publication_rel r ON r.prpubid = $1 AND (r.prrelid = c.oid OR r.prrelid IN (SELECT relid FROM pg_partition_ancestors(c.oid)))
 		WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))

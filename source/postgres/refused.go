@@ -64,14 +64,12 @@ func (s *Source) explainConnect(c *pgconn.Config, err error) error {
 	case pg == nil:
 		return s.explain(err)
 	case strings.Contains(pg.Message, "idle_session_timeout"): // ours, added in PostgreSQL 14
-		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL 13 or older")
+		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL 13 or older; outboxd needs PostgreSQL 14 or newer")
 	default:
 		return fault.Config(fault.CodeConfig, "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES", pg,
 			"the server rejects a parameter of the source URL")
 	}
 }
-
-const upgradeFix = "use PostgreSQL 15 or newer"
 
 // rejectedParameter returns the server's error if a connection failed because of a startup parameter.
 func rejectedParameter(err error) *pgconn.PgError {

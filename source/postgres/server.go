@@ -34,8 +34,8 @@ func (s *Source) examineServer(ctx context.Context, conn *pgx.Conn) error {
 		return s.explain(fmt.Errorf("ask the server's settings: %w", err))
 	}
 	s.delaysCommits = s.countsAsStandby(standbys)
-	if version < 150000 {
-		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL %d", version/10000)
+	if version < minVersion {
+		return fault.Config(fault.CodeServerSetting, upgradeFix, nil, "the server is PostgreSQL %d; outboxd needs PostgreSQL 14 or newer", version/10000)
 	}
 	if s.cfg.Failover && version < 170000 {
 		return fault.Config(fault.CodeServerSetting, "leave OUTBOXD_POSTGRES_FAILOVER_SLOT unset", nil, "the server is PostgreSQL %d, failover slots came with 17", version/10000)

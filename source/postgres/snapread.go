@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -27,13 +28,14 @@ type snapshotStream struct {
 	at            place
 	late          *late
 
-	out     chan source.Batch
-	closing chan struct{}
-	ended   chan struct{} // closed when the goroutine is gone
-	err     error         // why; nil when the snapshot is read; readable once ended is closed
-	over    bool          // Next goes to the log; belongs to Next's caller
-	turn    bool          // it does not: there are new tables to take in
-	heard   moment
+	out       chan source.Batch
+	closing   chan struct{}
+	closeOnce sync.Once
+	ended     chan struct{} // closed when the goroutine is gone
+	err       error         // why; nil when the snapshot is read; readable once ended is closed
+	over      bool          // Next goes to the log; belongs to Next's caller
+	turn      bool          // it does not: there are new tables to take in
+	heard     moment
 
 	// The rest belongs to the goroutine.
 	began  time.Time
@@ -125,7 +127,7 @@ func (x *snapshotStream) ReceivedBytes() uint64 {
 // Close implements source.Stream. The view is kept for the next stream when
 // the server answers in time.
 func (x *snapshotStream) Close(ctx context.Context) error {
-	close(x.closing)
+	x.closeOnce.Do(func() { close(x.closing) })
 	wait, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	select {

@@ -126,7 +126,7 @@ func (s *Source) from(ctx context.Context, conn *pgx.Conn, t TableName) (string,
 	var partitioned bool
 	var filter string
 	err := conn.QueryRow(ctx, `
-		SELECT c.relkind = 'p', coalesce((SELECT p.rowfilter FROM pg_publication_tables p
+		SELECT c.relkind = 'p', coalesce((SELECT `+catalogOf(conn).rowFilter+` FROM pg_publication_tables p
 			WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), '')
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
 		t.Schema, t.Name, s.cfg.Publication).Scan(&partitioned, &filter)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -40,6 +41,7 @@ type stream struct {
 	wake      chan struct{} // size 1: confirmed moved
 	due       *time.Timer   // of the next status, while a batch is handed over
 	closing   chan struct{}
+	closeOnce sync.Once
 	ended     chan struct{} // closed when the goroutine is gone
 	err       error         // why; readable once ended is closed
 
@@ -164,7 +166,7 @@ func (s *stream) Close(ctx context.Context) error {
 	if s.watch != nil {
 		defer s.watch.close()
 	}
-	close(s.closing)
+	s.closeOnce.Do(func() { close(s.closing) })
 	_ = s.conn.SetReadDeadline(time.Unix(1, 0))
 	select {
 	case <-s.ended:
@@ -220,7 +222,7 @@ func (s *stream) parse() error {
 		err := s.message(kind, body)
 		s.dec.given = false
 		if err != nil {
-			return errors.Join(s.flush(), err) // what was committed before it is not held up
+			return s.endWith(err)
 		}
 		if s.dec.full() {
 			if err := s.flush(); err != nil {
@@ -229,6 +231,17 @@ func (s *stream) parse() error {
 		}
 	}
 	return s.flush()
+}
+
+// endWith hands over what was committed before err, and returns the error that ends the stream.
+func (s *stream) endWith(err error) error {
+	flushErr := s.flush()
+	// After publish_via_partition_root is turned on, PostgreSQL 14 does not describe the root of a partition
+	// that it has already described in this session. A session that starts later does.
+	if flushErr == nil && errors.Is(err, errUndescribed) && s.handed > s.dec.template.lsn {
+		return source.ErrTurn
+	}
+	return errors.Join(flushErr, err)
 }
 
 // grow makes room for a message of n bytes at the buffer's start.
@@ -303,6 +316,7 @@ func (s *stream) copyData(b []byte) error {
 		if err := s.dec.message(b[25:]); err != nil {
 			return fmt.Errorf("decode the log at %s: %w", pglogrepl.LSN(binary.BigEndian.Uint64(b[1:])), err)
 		}
+		s.end = max(s.end, s.dec.skipped)
 		return nil
 	case len(b) >= 18 && b[0] == 'k':
 		s.keepalives++

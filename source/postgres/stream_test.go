@@ -314,7 +314,8 @@ func TestStreamPlacesDontGoBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, s := startWalsender(t, 0x50)
-		w.send(slices.Concat(keepalive(0x140, true), walData(0x1d0, beginMessage(0x1d0, commitTime)), walData(0x1d0, commitMessage(0x1d0, 0x200, commitTime))))
+		w.send(slices.Concat(keepalive(0x140, true), walData(0x1d0, beginMessage(0x1d0, commitTime)),
+			walData(0x1d0, relationMessage(1, "public", "outbox", col{"id", 20})), walData(0x1d0, insertMessage(1, "1")), walData(0x1d0, commitMessage(0x1d0, 0x200, commitTime))))
 		if b := next(t, s, time.Second); b == nil || lsn(t, b.Position) != 0x200 {
 			t.Errorf("batch %+v", b)
 		}
@@ -513,4 +514,27 @@ func TestStreamAllocations(t *testing.T) {
 		}
 		closed(t, s)
 	}
+}
+
+// PostgreSQL 14 sends BEGIN and COMMIT for every transaction on other tables. They count as idle progress,
+// so a busy database does not cause a checkpoint save for each of them.
+func TestStreamTreatsEmptyTransactionsAsIdle(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, s := startWalsender(t, 0x50)
+		w.row(0x100, 0x130, "1")
+		next(t, s, time.Second)
+		var end uint64
+		for commit := uint64(0x200); commit < 0x500; commit += 0x100 {
+			end = commit + 0x30
+			w.send(walData(commit, beginMessage(commit, commitTime)), walData(commit, commitMessage(commit, end, commitTime)))
+			if b := next(t, s, idleSettle/10); b != nil {
+				t.Fatalf("a batch for an empty transaction: %+v", b)
+			}
+		}
+		if b := next(t, s, 2*idleSettle); b == nil || lsn(t, b.Position) != end {
+			t.Errorf("no idle progress to %#x: %+v", end, b)
+		}
+		closed(t, s)
+	})
 }

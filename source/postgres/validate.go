@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,7 +69,7 @@ func (s *Source) findGap(ctx context.Context, conn *pgx.Conn, at place, tables [
 	}
 	for _, t := range traces {
 		if t.Repair != "" || t.Gap != "" && at.validated != 0 && !slices.Contains(strings.Split(at.ddl, "."), t.ID) {
-			return v, nil, gap(at, target, t.Repair, t.Gap)
+			return v, nil, gap(at, target, cmp.Or(t.Repair, t.refresh), t.Gap)
 		}
 	}
 	if lack := now.lacks(p); lack != "" {
@@ -99,6 +100,8 @@ type ddlTrace struct {
 	ID     string
 	Gap    string // why rows may be missing; "" if the DDL was harmless
 	Repair string // SQL, if rows are still being left out
+
+	refresh string // SQL to run before accepting the gap, where the catalog cannot show that rows are still being left out
 }
 
 // partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree
@@ -110,7 +113,7 @@ const partitionsOf = `LATERAL (
 		SELECT i.inhrelid, i.inhparent FROM level JOIN pg_inherits i ON i.inhparent = level.inhrelid JOIN pg_class k ON k.oid = i.inhrelid AND k.relispartition)
 	SELECT * FROM level WHERE inhparent <> 0) partitions`
 
-// ddlTraces finds, for tables $2 and their partitions in publication $1:
+// ddlTraces returns the query that finds, for tables $2 and their partitions in publication $1:
 //
 //   - Unlogged tables.
 //   - Tables that were unlogged for a while. SET LOGGED creates a TOAST table and links it in one transaction
@@ -120,7 +123,8 @@ const partitionsOf = `LATERAL (
 //   - Tables that became partitions, and whose rows are now sent as their parent's.
 //
 // The catalog row of a system column (attnum -1) is as old as its table.
-const ddlTraces = `
+func ddlTraces(catalog publicationCatalog) string {
+	return `
 	WITH tree AS (
 		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.oid = ANY($2::oid[]) AS root, format('%I.%I', n.nspname, c.relname) AS name,
 		       a.xmin AS created, EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = $1 AND prrelid = c.oid) AS listed
@@ -137,7 +141,7 @@ const ddlTraces = `
 	WHERE NOT t.listed AND NOT a.xmin = t.created
 	UNION ALL
 	SELECT concat('s', d.xmin), format('table %s was outside the published schema for a while', name), ''
-	FROM tree t JOIN pg_publication_namespace p ON p.pnpubid = $1 AND p.pnnspid = t.relnamespace
+	FROM tree t JOIN ` + catalog.schemas + ` p ON p.pnpubid = $1 AND p.pnnspid = t.relnamespace
 	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.oid AND d.refclassid = 'pg_namespace'::regclass
 	WHERE t.root AND NOT t.listed AND NOT d.xmin = t.created
 	UNION ALL
@@ -146,6 +150,7 @@ const ddlTraces = `
 	FROM tree t JOIN pg_inherits i ON i.inhrelid = t.oid JOIN pg_publication p ON p.oid = $1 AND p.pubviaroot
 	WHERE t.root AND EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g JOIN pg_partition_ancestors(t.oid) a ON a.relid = g.relid WHERE g.relid <> t.oid)
 	ORDER BY 3 DESC, 1`
+}
 
 // inspect returns the validation that accepts tables as they are now, and the traces it covers.
 func (s *Source) inspect(ctx context.Context, conn *pgx.Conn, publication uint32, tables []catalogTable) (validation, []ddlTrace, error) {
@@ -157,11 +162,16 @@ func (s *Source) inspect(ctx context.Context, conn *pgx.Conn, publication uint32
 	for _, t := range tables {
 		oids[t.oid], list = t.configured, append(list, t.oid)
 	}
-	rows, _ := conn.Query(ctx, ddlTraces, publication, list) // CollectRows returns the error
+	rows, _ := conn.Query(ctx, ddlTraces(catalogOf(conn)), publication, list) // CollectRows returns the error
 	traces, err := pgx.CollectRows(rows, pgx.RowToStructByPos[ddlTrace])
 	if err != nil {
 		return validation{}, nil, s.explain(fmt.Errorf("check the outbox tables for DDL: %w", err))
 	}
+	attached, err := attachTraces(ctx, conn, publication, list)
+	if err != nil {
+		return validation{}, nil, s.explain(fmt.Errorf("check the outbox tables for attached partitions: %w", err))
+	}
+	traces = append(traces, attached...)
 	ids := make([]string, len(traces))
 	for i, t := range traces {
 		ids[i] = t.ID
