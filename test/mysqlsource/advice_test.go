@@ -27,7 +27,7 @@ func wantNamedFirst(t *testing.T, err error, setting string) {
 
 func TestMistypedSettingIsNamedFirst(t *testing.T) {
 	t.Parallel()
-	d := keyed(t, "mariadb1011", 1)
+	d := keyed(t, "mariadb-defaults", 1)
 	s := newSource(t, d.config())
 	for _, mode := range []source.Start{source.StartAuto, source.StartResume} { // under a mistyped name there is no checkpoint
 		_, err := s.Begin(t.Context(), source.First{Mode: mode})
@@ -45,11 +45,12 @@ func TestMistypedSettingIsNamedFirst(t *testing.T) {
 
 // A refusal that waiting can't fix exits with its cause, and check prints the same fix.
 func TestPermanentConnectionErrors(t *testing.T) {
-	for _, server := range []string{"mysql", "mariadb1011"} {
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for option, want := range map[string]string{
 			"ACCOUNT LOCK": "unlock", "PASSWORD EXPIRE": "new password", "WITH MAX_USER_CONNECTIONS 1": "MAX_USER_CONNECTIONS", "": "init_connect",
 		} {
-			t.Run(server+"/"+want, func(t *testing.T) {
+			t.Run(want, func(t *testing.T) {
 				d := newDatabase(t, server, small)
 				s := newSource(t, d.login(t, option).config(d, true, ""))
 				w := d.session(t, "SET sql_log_bin = 0")
@@ -68,25 +69,24 @@ func TestPermanentConnectionErrors(t *testing.T) {
 				}
 			})
 		}
-	}
+	})
 }
 
 // A full server is retried, and check names the limit.
 func TestTooManyConnections(t *testing.T) {
-	for _, server := range []string{"mysql", "mariadb1011"} {
-		t.Run(server, func(t *testing.T) {
-			d := newDatabase(t, server, small)
-			for range 10 {
-				d.session(t)
-			}
-			d.session(t).setGlobal(t, "max_connections", "10")
-			s := newSource(t, d.config())
-			if _, err := s.Acquire(t.Context(), nil); err == nil || fault.As(err) != nil || !strings.Contains(err.Error(), "Too many connections") {
-				t.Errorf("acquire: %v", err)
-			}
-			if r := resultOf(t, s, "mysql.reachable"); r.Status != preflight.Fail || !strings.Contains(strings.Join(r.Fix, " "), "max_connections") {
-				t.Errorf("check: %+v", r)
-			}
-		})
-	}
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
+		d := newDatabase(t, server, small)
+		for range 10 {
+			d.session(t)
+		}
+		d.session(t).setGlobal(t, "max_connections", "10")
+		s := newSource(t, d.config())
+		if _, err := s.Acquire(t.Context(), nil); err == nil || fault.As(err) != nil || !strings.Contains(err.Error(), "Too many connections") {
+			t.Errorf("acquire: %v", err)
+		}
+		if r := resultOf(t, s, "mysql.reachable"); r.Status != preflight.Fail || !strings.Contains(strings.Join(r.Fix, " "), "max_connections") {
+			t.Errorf("check: %+v", r)
+		}
+	})
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // every character set of the servers, with bytes of its own beside ASCII: all of an 8-bit set, and
@@ -17,8 +19,7 @@ var foreign = map[string]string{
 // Text of every character set is what the server makes of it in UTF-8 (A17).
 func TestCharsets(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE unused (id INT)")
 		w := d.session(t)
 		var names, columns, values, hex []string
@@ -49,7 +50,7 @@ func TestCharsets(t *testing.T) {
 		}
 		d.exec(t, "CREATE TABLE outbox (id INT, "+strings.Join(columns, ", ")+")")
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		w.exec(t, "INSERT INTO outbox VALUES (1, "+strings.Join(values, ", ")+")")
 		got, _ := rows(t, st, 1)
 		printed := w.table(t, "SELECT "+strings.Join(hex, ", ")+" FROM outbox")[0]

@@ -14,17 +14,8 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
-
-// withDefaultMetadata runs test in parallel on the servers whose binlog has no column names.
-func withDefaultMetadata(t *testing.T, test func(t *testing.T, server string)) {
-	for _, server := range []string{"mysql-nogtid", "mariadb1011"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			test(t, server)
-		})
-	}
-}
 
 // runPrintedSQL runs the statements in a fix and returns them.
 func (d database) runPrintedSQL(t *testing.T, f *fault.Error) []string {
@@ -77,17 +68,16 @@ func (d database) emit(t *testing.T, table string, id int) {
 // expectIDs reads from a position up to the last of the wanted rows, and returns the position after it.
 func expectIDs(t *testing.T, s source.Source, at source.Position, want ...string) source.Position {
 	t.Helper()
-	st := stream(t, s, at)
+	st := sourcesuite.Open(t, s, at)
 	defer func() { _ = st.Close(t.Context()) }()
 	got, at := rows(t, st, len(want))
-	equal(t, ids(got), want...)
+	equal(t, sourcesuite.IDs(got), want...)
 	return at
 }
 
 func TestConfiguredNameFollowsRename(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, []string{"mysql-nogtid", "mariadb"}, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id INT UNSIGNED PRIMARY KEY, u BINARY(16))") // the table is queried even under FULL
 		s := newSource(t, d.config())
 		before := begin(t, s)
@@ -119,12 +109,12 @@ func TestTableReplacedWithoutRename(t *testing.T) {
 	s := d.sourceFor(t, "events")
 	_, err := s.Open(t.Context(), at)
 	expectIDs(t, s, printedPosition(t, s, err, 0), "1", "2", "3")
-	stream(t, s, printedPosition(t, s, err, 1))
+	sourcesuite.Open(t, s, printedPosition(t, s, err, 1))
 }
 
 func TestUnloggedRename(t *testing.T) {
 	t.Parallel()
-	withDefaultMetadata(t, func(t *testing.T, server string) {
+	each(t, withoutMetadata, func(t *testing.T, server string) {
 		d, st := opened(t, server, small)
 		d.emit(t, "outbox", 1)
 		rows(t, st, 1)
@@ -138,7 +128,7 @@ func TestUnloggedRename(t *testing.T) {
 
 func TestTableReplacedByView(t *testing.T) {
 	t.Parallel()
-	withDefaultMetadata(t, func(t *testing.T, server string) {
+	each(t, withoutMetadata, func(t *testing.T, server string) {
 		for _, remove := range []string{"DROP TABLE outbox", "RENAME TABLE outbox TO retired"} {
 			d, st := opened(t, server, small)
 			d.exec(t, "CREATE TABLE events LIKE outbox")
@@ -155,7 +145,7 @@ func TestTableReplacedByView(t *testing.T) {
 // Both ways out of schema_unknown work for a user who may read only the outbox.
 func TestSchemaUnknownRecovery(t *testing.T) {
 	t.Parallel()
-	withDefaultMetadata(t, func(t *testing.T, server string) {
+	each(t, withoutMetadata, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		user := d.login(t, "")
 		d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+user.name)
@@ -185,7 +175,7 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 // These changes keep the binlog's column types and give the same bytes another meaning.
 func TestAmbiguousColumnChangeStops(t *testing.T) {
 	t.Parallel()
-	withDefaultMetadata(t, func(t *testing.T, server string) {
+	each(t, withoutMetadata, func(t *testing.T, server string) {
 		for _, change := range []string{"MODIFY id INT UNSIGNED", "MODIFY e ENUM('b', 'a')", "MODIFY body TEXT CHARACTER SET latin1"} {
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT, e ENUM('a', 'b'), body TEXT CHARACTER SET utf8mb4)")
 			s := newSource(t, d.config())
@@ -202,7 +192,7 @@ func TestAmbiguousColumnChangeStops(t *testing.T) {
 // MariaDB reports the change time of the .frm file as CREATE_TIME, and Kubernetes changes file modes when it mounts a volume.
 func TestDefinitionFileModeChanged(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, "mariadb1011", small)
+	d := newDatabase(t, "mariadb-defaults", small)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	d.emit(t, "outbox", 1)
@@ -216,35 +206,35 @@ func TestDefinitionFileModeChanged(t *testing.T) {
 
 func TestStatementLoggedLoadIntoOtherTable(t *testing.T) {
 	t.Parallel()
-	d, st := opened(t, "mariadb1011", small)
+	exclusive(t, "mariadb-defaults")
+	d, st := opened(t, "mariadb-defaults", small)
 	d.exec(t, "CREATE TABLE imported (line TEXT)")
 	driver.RegisterReaderHandler(d.name, func() io.Reader { return strings.NewReader(strings.Repeat(strings.Repeat("x", 299)+"\n", 1000)) })
 	defer driver.DeregisterReaderHandler(d.name)
 	d.session(t, "SET SESSION binlog_format = 'STATEMENT'").exec(t, "LOAD DATA LOCAL INFILE 'Reader::"+d.name+"' INTO TABLE imported")
 	d.emit(t, "outbox", 1)
 	got, _ := rows(t, st, 1)
-	equal(t, ids(got), "1")
+	equal(t, sourcesuite.IDs(got), "1")
 }
 
-// Not parallel: an incident stops every reader of the server.
+// An incident stops every reader of the server.
 func TestIncidentRecovery(t *testing.T) {
-	for _, server := range []string{"mysql", "mysql-nogtid", "mariadb1011"} {
-		t.Run(server, func(t *testing.T) {
-			d := newDatabase(t, server, small)
-			d.exec(t, "CREATE TABLE large (body LONGTEXT) ENGINE=MyISAM")
-			s := newSource(t, d.config())
-			at := begin(t, s)
-			admin := d.session(t)
-			for _, name := range []string{"binlog_stmt_cache_size", "max_binlog_stmt_cache_size"} {
-				defer admin.exec(t, "SET GLOBAL "+name+" = "+admin.value(t, "SELECT @@global."+name))
-				admin.exec(t, "SET GLOBAL "+name+" = 4096")
-			}
-			d.connect(t)
-			if _, err := d.db.Exec("INSERT INTO large VALUES (REPEAT('x', 100000)), (REPEAT('y', 100000))"); err == nil {
-				t.Fatal("the statement fit into the binlog cache")
-			}
-			d.emit(t, "outbox", 1)
-			expectIDs(t, s, printedPosition(t, s, streamStops(t, s, at, fault.CodePositionLost), 0), "1")
-		})
-	}
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
+		d := newDatabase(t, server, small)
+		d.exec(t, "CREATE TABLE large (body LONGTEXT) ENGINE=MyISAM")
+		s := newSource(t, d.config())
+		at := begin(t, s)
+		admin := d.session(t)
+		for _, name := range []string{"binlog_stmt_cache_size", "max_binlog_stmt_cache_size"} {
+			defer admin.exec(t, "SET GLOBAL "+name+" = "+admin.value(t, "SELECT @@global."+name))
+			admin.exec(t, "SET GLOBAL "+name+" = 4096")
+		}
+		d.connect(t)
+		if _, err := d.db.Exec("INSERT INTO large VALUES (REPEAT('x', 100000)), (REPEAT('y', 100000))"); err == nil {
+			t.Fatal("the statement fit into the binlog cache")
+		}
+		d.emit(t, "outbox", 1)
+		expectIDs(t, s, printedPosition(t, s, streamStops(t, s, at, fault.CodePositionLost), 0), "1")
+	})
 }

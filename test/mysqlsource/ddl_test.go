@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 const (
@@ -79,7 +80,7 @@ var ddlCases = []ddlCase{
 // the definition of unread rows stops the stream.
 func TestDDL(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mysql", "mysql-nogtid", "mariadb1011"} {
+	for _, server := range schemaSources {
 		for _, c := range ddlCases {
 			if c.flavor == "" || c.flavor == flavor(server) {
 				t.Run(server+"/"+c.name, func(t *testing.T) {
@@ -103,7 +104,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 	}
 	stopped, restarted := reader("-s"), reader("-r")
 	first := begin(t, stopped)
-	running, saved := stream(t, reader(""), first), first
+	running, saved := sourcesuite.Open(t, reader(""), first), first
 	w, names := d.session(t), strings.NewReplacer("$db", d.name, "$other", other.name)
 	steps := slices.Concat([]string{"+outbox"}, c.steps, []string{"+outbox"})
 	var all []string
@@ -121,14 +122,14 @@ func (c ddlCase) run(t *testing.T, server string) {
 		}
 		other.exec(t, "INSERT INTO steps VALUES ("+id+")")
 		d.expectUntilStep(t, "running", running, i+1, want)
-		st := stream(t, restarted, saved)
+		st := sourcesuite.Open(t, restarted, saved)
 		saved = d.expectUntilStep(t, "restarted", st, i+1, want)
 		_ = st.Close(t.Context())
 	}
 	if c.destroys && !named(server) {
 		d.runPrintedSQL(t, streamStops(t, stopped, first, fault.CodeSchemaUnknown))
 	}
-	d.expectUntilStep(t, "stopped", stream(t, stopped, first), len(steps), all)
+	d.expectUntilStep(t, "stopped", sourcesuite.Open(t, stopped, first), len(steps), all)
 }
 
 // expectUntilStep reads up to the marker of a step and compares the outbox rows before it.
@@ -137,7 +138,7 @@ func (d database) expectUntilStep(t *testing.T, reader string, st source.Stream,
 	var got []string
 	for {
 		read, at := rows(t, st, 1)
-		for i, id := range ids(read) {
+		for i, id := range sourcesuite.IDs(read) {
 			switch r := read[i]; {
 			case r.Table.Name != "steps":
 				got = append(got, id)

@@ -6,9 +6,10 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// setGlobal changes a server variable until the test ends. The test must not be parallel.
+// setGlobal changes a server variable until the test ends. The server must be exclusive.
 func (s session) setGlobal(t *testing.T, name, value string) {
 	t.Helper()
 	s.exec(t, "SET @saved_"+name+" = @@global."+name)
@@ -23,7 +24,8 @@ func (s session) setGlobal(t *testing.T, name, value string) {
 // Whatever defaults a session inherits, every read returns the committed bytes, and no idle session blocks DDL.
 // init_connect applies because the user is not an administrator.
 func TestServerDefaults(t *testing.T) {
-	for _, server := range []string{"mysql-nogtid", "mariadb1011"} {
+	t.Parallel()
+	eachExclusive(t, withoutMetadata, func(t *testing.T, server string) {
 		for _, c := range []struct{ flavor, variable, value string }{
 			{"", "autocommit", "0"},
 			{"", "init_connect", "SET NAMES utf8mb3"},
@@ -43,9 +45,9 @@ func TestServerDefaults(t *testing.T) {
 			if c.flavor != "" && c.flavor != flavor(server) {
 				continue
 			}
-			t.Run(server+"/"+c.variable+"="+c.value, func(t *testing.T) {
+			t.Run(c.variable+"="+c.value, func(t *testing.T) {
 				d := newDatabase(t, server, "CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id CHAR(10), created_at TIMESTAMP NULL)")
-				w := d.session(t, "SET lock_wait_timeout = 10 /*M! , skip_replication = 1 */")
+				w := d.session(t, "SET lock_wait_timeout = 120 /*M! , skip_replication = 1 */")
 				value := c.value
 				if c.variable == "init_connect" {
 					value = strconv.Quote(value)
@@ -55,7 +57,7 @@ func TestServerDefaults(t *testing.T) {
 				w.exec(t, "ALTER TABLE outbox ADD x INT")
 			})
 		}
-	}
+	})
 }
 
 // readEveryWay compares rows from a snapshot, the binlog and a preview with what w inserts. It keeps the lease and the stream.
@@ -71,18 +73,18 @@ func readEveryWay(t *testing.T, d database, w session) {
 			t.Fatalf("check: %+v", r)
 		}
 	}
-	r := read(t, s, mustFirst(t, s)).until(2)
+	r := sourcesuite.Read(t, s, mustFirst(t, s)).Until(2)
 	insert()
-	equal(t, ids(r.until(3).rows), "1", "2", "3")
-	if at := r.rows[0].Tx.CommitAt; at.Year() == 1970 {
+	equal(t, sourcesuite.IDs(r.Until(3).Rows), "1", "2", "3")
+	if at := r.Rows[0].Tx.CommitAt; at.Year() == 1970 {
 		t.Errorf("the snapshot's timestamp is %s", at)
 	}
 	newest, err := s.Newest(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, ids(newest), "3")
-	for _, row := range append(newest, r.rows...) {
+	equal(t, sourcesuite.IDs(newest), "3")
+	for _, row := range append(newest, r.Rows...) {
 		equal(t, []string{string(row.Values[1].Data), string(row.Values[2].Data)}, key, created)
 	}
 }

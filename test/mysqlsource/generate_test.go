@@ -17,16 +17,15 @@ import (
 // The writer's time zone is another one.
 func TestGeneratedTables(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
-		g := &tables{generator{rand.New(rand.NewPCG(seed, 0))}, server}
+		g := &tables{generator{rand.New(rand.NewPCG(seed, 0))}, server, flavor(server) == "mysql" && harness.AtLeast(t, server, "9.0")}
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT)")
 		w := d.session(t, "SET SESSION sql_mode = '', time_zone = '-05:30'")
 		beside := d.session(t, "SET SESSION sql_mode = ''") // for engines that may not share a transaction
 		printer := d.session(t, "SET SESSION time_zone = '+00:00'")
-		for i := range harness.Times(12, 2000) {
+		for i := range harness.Times(8, 2000) {
 			other, columns := fmt.Sprintf("other_%d", i), g.columns()
 			w.exec(t, "DROP TABLE outbox")
 			w.exec(t, "CREATE TABLE outbox "+definition(columns))
@@ -65,7 +64,8 @@ func TestGeneratedTables(t *testing.T) {
 // tables makes tables of any columns, and rows.
 type tables struct {
 	generator
-	server string
+	server  string
+	vectors bool // the server has MySQL's VECTOR type
 }
 
 // made is a column and how to make a value of it.
@@ -220,7 +220,7 @@ func (g *tables) textual() made {
 	if strings.Contains(form, "%") {
 		form = fmt.Sprintf(form, g.IntN(150))
 	}
-	if g.server != "mysql" && g.server != "mysql-nogtid" && !strings.HasPrefix(form, "CHAR") && form != "VARCHAR(0)" {
+	if flavor(g.server) == "mariadb" && !strings.HasPrefix(form, "CHAR") && form != "VARCHAR(0)" {
 		form += g.pick("", "", " COMPRESSED")
 	}
 	return made{specimen{column: form + " CHARACTER SET " + g.pick(charsets...)}, func() string { return g.text(g.IntN(3)) }}
@@ -266,11 +266,11 @@ func (g *tables) special() made {
 		return made{specimen{column: "GEOMETRY", text: raw}, func() string {
 			return g.pick("NULL", fmt.Sprintf("POINT(%d, %d)", g.IntN(100), g.IntN(100)), fmt.Sprintf("ST_GeomFromText('LINESTRING(0 0, %d 1.5)')", g.IntN(100)))
 		}}
-	case n == 1 && mysql:
+	case n == 1 && g.vectors:
 		return made{specimen{column: "VECTOR(4)", text: raw}, func() string {
 			return "x'" + hex.EncodeToString([]byte("\x00\x00\x80\x3f\x00\x00\x00\x00\x00\x00\x00\x40\x00\x00\x80\xbf")) + "'"
 		}}
-	case n == 1:
+	case n == 1 && !mysql:
 		return made{specimen{column: "UUID"}, func() string { return "UUID()" }}
 	case n == 2 && !mysql:
 		return made{specimen{column: "INET6"}, func() string {

@@ -12,16 +12,18 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // Transactions of many servers, with gaps, in any order, and errant ones: each is an event once, whoever numbered it,
 // and a gap that is filled later is read.
 func TestGTIDsOfManyServers(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
-	t.Cleanup(func() { _, _ = d.db.Exec("RESET BINARY LOGS AND GTIDS") }) // the gaps
 	s := newSource(t, d.config())
 	at := begin(t, s)
-	st := stream(t, s, at)
+	st := sourcesuite.Open(t, s, at)
 	w := d.session(t)
 	servers := make([]string, 20)
 	for i := range servers {
@@ -39,8 +41,11 @@ func TestGTIDsOfManyServers(t *testing.T) {
 			insert(fmt.Sprintf("%s:%d", server, number))
 		}
 	}
-	tag := harness.Unique("t")
-	insert(servers[3] + ":" + tag + ":4")
+	tagged := w.value(t, "SELECT UUID()") // without tags, one more server
+	if harness.AtLeast(t, "mysql", "8.3") {
+		tagged = servers[3] + ":tag"
+	}
+	insert(tagged + ":4")
 	got, behind := rows(t, st, n)
 	if len(got) != n {
 		t.Errorf("%d rows of %d", len(got), n)
@@ -48,8 +53,8 @@ func TestGTIDsOfManyServers(t *testing.T) {
 	set := field(t, behind, "gtids")
 	for i, server := range servers {
 		want := server + ":5:7:9"
-		if i == 3 {
-			want += ":" + tag + ":4"
+		if i == 3 && harness.AtLeast(t, "mysql", "8.3") {
+			want += ":tag:4"
 		}
 		if !strings.Contains(set, want) {
 			t.Errorf("no %s in %s", want, set)
@@ -58,14 +63,14 @@ func TestGTIDsOfManyServers(t *testing.T) {
 	_ = st.Close(t.Context())
 	n = 1000
 	insert(servers[7] + ":6")
-	insert(servers[3] + ":" + tag + ":3")
-	got, last := rows(t, stream(t, s, behind), 2)
-	equal(t, ids(got), "1000", "1001")
+	insert(tagged + ":3")
+	got, last := rows(t, sourcesuite.Open(t, s, behind), 2)
+	equal(t, sourcesuite.IDs(got), "1000", "1001")
 	n = 2000
 	insert(servers[0] + ":1")
-	got, _ = rows(t, stream(t, s, last), 1)
-	equal(t, ids(got), "2000")
-	got, _ = rows(t, stream(t, s, at), 64)
+	got, _ = rows(t, sourcesuite.Open(t, s, last), 1)
+	equal(t, sourcesuite.IDs(got), "2000")
+	got, _ = rows(t, sourcesuite.Open(t, s, at), 64)
 	if len(got) != 64 {
 		t.Errorf("%d rows from the beginning", len(got))
 	}
@@ -74,6 +79,8 @@ func TestGTIDsOfManyServers(t *testing.T) {
 // A commit that waits for a replica's acknowledgement is in the log, and read, before its GTID counts as executed. A place
 // behind it is good all the same.
 func TestPlaceIsExecutedLater(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	s := newSource(t, d.config())
 	at, w := begin(t, s), d.session(t)
@@ -85,7 +92,7 @@ func TestPlaceIsExecutedLater(t *testing.T) {
 	})
 	d.write(t, true, "2")
 	got, _ := rows(t, st, 1)
-	equal(t, ids(got), "2")
+	equal(t, sourcesuite.IDs(got), "2")
 }
 
 // awaited opens a stream at a place behind a transaction that the server executes only once it is asked to wait for it.
@@ -116,6 +123,8 @@ func awaited(t *testing.T, s source.Source, at source.Position, db *sql.DB, exec
 // gtid_mode goes from OFF to ON and back, step by step, under load, with a restart at each step. A place stays
 // what it is: by file it goes on through all of it.
 func TestGTIDModeSteps(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql-nogtid")
 	d := newDatabase(t, "mysql-nogtid", small)
 	w := d.session(t)
 	down := d.gtidsDown(t)
@@ -134,7 +143,7 @@ func TestGTIDModeSteps(t *testing.T) {
 	n := 0
 	for _, step := range append(up, down...) {
 		w.exec(t, step)
-		st := stream(t, s, at)
+		st := sourcesuite.Open(t, s, at)
 		var want []string
 		for range 5 {
 			n++
@@ -143,7 +152,7 @@ func TestGTIDModeSteps(t *testing.T) {
 		}
 		var got []source.Row
 		got, at = rows(t, st, 5)
-		equal(t, ids(got), want...)
+		equal(t, sourcesuite.IDs(got), want...)
 		if err := st.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -155,7 +164,7 @@ func TestGTIDModeSteps(t *testing.T) {
 			fresh.Name = harness.Unique("fresh-")
 			fresh.Place = mysql.PlaceGTID
 			other := newSource(t, fresh)
-			take(t, other)
+			sourcesuite.Acquire(t, other)
 			first, err := other.Begin(t.Context(), source.First{Mode: source.StartNow})
 			if err != nil || field(t, first, "by") != "gtid" {
 				t.Errorf("first place %s, %v", first, err)
@@ -171,7 +180,6 @@ func (d database) gtidsDown(t *testing.T) []string {
 		for _, step := range append(down, "SET GLOBAL enforce_gtid_consistency = OFF", "RESET PERSIST gtid_mode", "RESET PERSIST enforce_gtid_consistency") {
 			_, _ = d.db.Exec(step)
 		}
-		_, _ = d.db.Exec("RESET BINARY LOGS AND GTIDS") // a server without GTIDs can't send those that are in its log
 	})
 	return down
 }
@@ -179,11 +187,13 @@ func (d database) gtidsDown(t *testing.T) []string {
 // A server sends no transaction of the kind that its gtid_mode has left behind: the place is good, and outboxd goes on
 // there in the mode between.
 func TestGTIDModeTurnedWhileStopped(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql-nogtid")
 	d := newDatabase(t, "mysql-nogtid", small)
 	w := d.session(t)
 	down := d.gtidsDown(t)
 	s := newSource(t, d.config())
-	st := stream(t, s, begin(t, s))
+	st := sourcesuite.Open(t, s, begin(t, s))
 	d.write(t, true, "1")
 	_, at := rows(t, st, 1)
 	for n, c := range []struct {
@@ -197,20 +207,20 @@ func TestGTIDModeTurnedWhileStopped(t *testing.T) {
 		for _, step := range c.steps {
 			w.exec(t, step)
 		}
-		_, err := fails(t, stream(t, s, at))
+		_, err := fails(t, sourcesuite.Open(t, s, at))
 		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, "SET GLOBAL gtid_mode = "+c.back+" ") {
 			t.Fatalf("after %q: %v", c.steps, err)
 		}
 		w.exec(t, "SET GLOBAL gtid_mode = "+c.back)
-		st = stream(t, s, at)
+		st = sourcesuite.Open(t, s, at)
 		id := fmt.Sprint(n + 2)
 		d.write(t, true, id)
 		var got []source.Row
 		got, at = rows(t, st, 1)
-		equal(t, ids(got), id)
+		equal(t, sourcesuite.IDs(got), id)
 		w.exec(t, c.steps[len(c.steps)-1])
 		_ = st.Close(t.Context())
-		st = stream(t, s, at)
+		st = sourcesuite.Open(t, s, at)
 	}
 }
 
@@ -219,7 +229,7 @@ func TestGTIDPlaceWithoutGTIDs(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, "mysql-nogtid", small)
 	s := newSource(t, d.config())
-	take(t, s)
+	sourcesuite.Acquire(t, s)
 	at := source.Position("my1?by=gtid&file=binlog.000001&pos=4")
 	_, err := s.Open(t.Context(), at)
 	if !fault.Is(err, fault.CodeServerSetting) || !fault.Is(s.Judge(t.Context(), at), fault.CodeServerSetting) {
@@ -230,11 +240,10 @@ func TestGTIDPlaceWithoutGTIDs(t *testing.T) {
 // What one session leaves out of the log is absent, never NULL; what it wrote is there.
 func TestRowImages(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
 		d, st := opened(t, server, `CREATE TABLE outbox (id INT PRIMARY KEY, kind VARCHAR(20) DEFAULT 'made', payload TEXT, more BLOB)`)
 		images := []string{"MINIMAL", "NOBLOB", "FULL"}
-		if server == "mariadb118" {
+		if server == "mariadb" && harness.AtLeast(t, server, "11.4") {
 			images = append(images, "FULL_NODUP")
 		}
 		for i, image := range images {
@@ -269,18 +278,24 @@ func TestRowImages(t *testing.T) {
 
 // A stream opens while transactions of several servers and tags are in progress, as on a multi-source replica.
 func TestOpenWithGTIDsInProgress(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	w := d.session(t)
 	a, b := w.value(t, "SELECT UUID()"), w.value(t, "SELECT UUID()")
-	for _, gtid := range []string{a + ":1", a + ":2", a + ":tag:1", "12345678" + b[8:] + ":1", "87654321" + b[8:] + ":1"} {
+	gtids := []string{a + ":1", a + ":2", "12345678" + b[8:] + ":1", "87654321" + b[8:] + ":1"}
+	if harness.AtLeast(t, "mysql", "8.3") {
+		gtids = append(gtids, a+":tag:1")
+	}
+	for _, gtid := range gtids {
 		owner := d.session(t)
 		owner.exec(t, "SET gtid_next = '"+gtid+"'")
 		defer owner.exec(t, "SET gtid_next = AUTOMATIC")
 		defer owner.exec(t, "ROLLBACK")
 	}
 	w.exec(t, "INSERT INTO outbox VALUES (1, 'a', '{}')")
-	got, _ := rows(t, stream(t, s, at), 1)
-	equal(t, ids(got), "1")
+	got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+	equal(t, sourcesuite.IDs(got), "1")
 }

@@ -6,12 +6,15 @@ import (
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // An inserted row is an event, whatever statement inserts it; a row that is updated instead is none. A REPLACE over a row
 // is what the server makes of it: an update where the row's last unique key is the one that stood in the way,
 // else a delete and an insert.
 func TestInsertsOfEveryKind(t *testing.T) {
+	t.Parallel()
 	mysql.RegisterReaderHandler("some rows", func() io.Reader { return strings.NewReader("20\t20\tloaded\n21\t21\tloaded\n") })
 	t.Cleanup(func() { mysql.DeregisterReaderHandler("some rows") })
 	statements := []struct {
@@ -36,24 +39,23 @@ func TestInsertsOfEveryKind(t *testing.T) {
 		{"TRUNCATE outbox", ""},
 		{"INSERT INTO outbox VALUES (1, 1, 'after it')", "1"},
 	}
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(40))")
-		d.exec(t, "SET GLOBAL local_infile = ON")
 		w := d.session(t)
+		w.setGlobal(t, "local_infile", "ON")
 		var want []string
 		for _, s := range statements {
 			w.exec(t, s.text)
 			want = append(want, strings.Fields(s.want)...)
 		}
 		got, _ := rows(t, st, len(want))
-		equal(t, ids(got), want...)
+		equal(t, sourcesuite.IDs(got), want...)
 
 		d, st = opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, v VARCHAR(40))")
 		for _, statement := range []string{"INSERT INTO outbox VALUES (1, 'x')", "REPLACE INTO outbox VALUES (1, 'y')", "REPLACE INTO outbox VALUES (2, 'y')"} {
 			d.exec(t, statement)
 		}
 		got, _ = rows(t, st, 2)
-		equal(t, ids(got), "1", "2")
+		equal(t, sourcesuite.IDs(got), "1", "2")
 	})
 }

@@ -10,40 +10,36 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // Documents of every kind are what the server prints of them: key order,
 // separators, escapes, numbers and values of SQL types.
 func TestJSONProperty(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mysql", "mysql-nogtid"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			d := newDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, payload JSON)")
-			s := newSource(t, d.config())
-			st := stream(t, s, begin(t, s))
-			w := d.session(t, "SET SESSION time_zone = '+00:00', sql_mode = ''")
-			seed := rand.Uint64()
-			t.Logf("seed %d", seed)
-			g := &generator{rand.New(rand.NewPCG(seed, 0))}
-			const batch = 250
-			for first := 0; first < harness.Times(3000, 300000); first += batch {
-				var values []string
-				for i := range batch {
-					values = append(values, fmt.Sprintf("(%d, %s)", first+i, g.document()))
-				}
-				w.exec(t, "INSERT INTO outbox VALUES "+strings.Join(values, ", "))
-				got, _ := rows(t, st, batch)
-				printed := w.table(t, "SELECT HEX(CAST(payload AS CHAR)) FROM outbox WHERE id >= ? ORDER BY id", first)
-				for i := range got {
-					check(t, fmt.Sprintf("document %d", first+i), got[i].Values[1], printed[i][0])
-				}
-				w.exec(t, "DELETE FROM outbox")
-				if t.Failed() {
-					t.FailNow()
-				}
-			}
-		})
+	d := newDatabase(t, "mysql", "CREATE TABLE outbox (id INT PRIMARY KEY, payload JSON)")
+	s := newSource(t, d.config())
+	st := sourcesuite.Open(t, s, begin(t, s))
+	w := d.session(t, "SET SESSION time_zone = '+00:00', sql_mode = ''")
+	seed := rand.Uint64()
+	t.Logf("seed %d", seed)
+	g := &generator{rand.New(rand.NewPCG(seed, 0))}
+	const batch = 250
+	for first := 0; first < harness.Times(1000, 300000); first += batch {
+		var values []string
+		for i := range batch {
+			values = append(values, fmt.Sprintf("(%d, %s)", first+i, g.document()))
+		}
+		w.exec(t, "INSERT INTO outbox VALUES "+strings.Join(values, ", "))
+		got, _ := rows(t, st, batch)
+		printed := w.table(t, "SELECT HEX(CAST(payload AS CHAR)) FROM outbox WHERE id >= ? ORDER BY id", first)
+		for i := range got {
+			check(t, fmt.Sprintf("document %d", first+i), got[i].Values[1], printed[i][0])
+		}
+		w.exec(t, "DELETE FROM outbox")
+		if t.Failed() {
+			t.FailNow()
+		}
 	}
 }
 

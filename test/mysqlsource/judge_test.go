@@ -10,12 +10,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // field reads one field of a position's text.
@@ -137,30 +139,40 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 		{"mysql", mysql.PlaceAuto, []damage{otherKind, otherGTIDs, laterGTIDs}},
 		{"mysql", mysql.PlaceFile, file},
 		{"mysql-nogtid", mysql.PlaceAuto, file},
-		{"mariadb1011", mysql.PlaceAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
-		{"mariadb118", mysql.PlaceAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
-		{"mariadb118", mysql.PlaceFile, []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, mariaInEvent}},
+		{"mariadb", mysql.PlaceAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
+		{"mariadb", mysql.PlaceFile, []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, mariaInEvent}},
 	} {
-		for _, damage := range c.damages {
-			t.Run(fmt.Sprintf("%s/%s/%s", c.server, c.place, damage.name), func(t *testing.T) {
-				t.Parallel()
-				d := newDatabase(t, c.server, small)
-				config := d.config()
-				config.Place = c.place
-				s := newSource(t, config)
-				f := refused(t, s, damage.do(t, d, begin(t, s)), damage.code)
-				d.repair(t, s, f)
-			})
-		}
+		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+			t.Parallel()
+			exclusive(t, c.server) // some fixes read the whole binlog
+			subtests := map[string]func(*testing.T){}
+			for _, damage := range c.damages {
+				subtests[damage.name] = func(t *testing.T) {
+					d := newDatabase(t, c.server, small)
+					config := d.config()
+					config.Place = c.place
+					s := newSource(t, config)
+					f := d.refused(t, s, damage.do(t, d, begin(t, s)), damage.code)
+					d.repair(t, s, f)
+				}
+			}
+			sourcesuite.Concurrently(t, len(subtests), subtests)
+		})
 	}
 }
 
-// refused opens at a place that can't be read from.
-func refused(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
+// refused requires both Judge and a stream to reject a position. They run at the same time
+// because each gives the server 15 s to execute missing GTIDs.
+func (d database) refused(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
-	if err := s.(source.Judge).Judge(t.Context(), at); !fault.Is(err, code) {
-		t.Errorf("Judge(%s) = %v, want %s", at, err, code)
-	}
+	other := newSource(t, d.config())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if err := other.Judge(t.Context(), at); !fault.Is(err, code) {
+			t.Errorf("Judge(%s) = %v, want %s", at, err, code)
+		}
+	})
 	return streamStops(t, s, at, code)
 }
 
@@ -200,7 +212,7 @@ func (d database) repair(t *testing.T, s *mysql.Source, f *fault.Error) []source
 	if err != nil {
 		t.Fatalf("%s: %v", f.Fix, err)
 	}
-	st := stream(t, s, at)
+	st := sourcesuite.Open(t, s, at)
 	defer func() { _ = st.Close(context.Background()) }()
 	d.write(t, true, "4711")
 	var read []source.Row
@@ -221,28 +233,31 @@ func (d database) repair(t *testing.T, s *mysql.Source, f *fault.Error) []source
 // A server that was reset, or built anew, gives the same names to other transactions: the same GTIDs, the
 // same offsets in the same files. That is seen by the time of the last one's commit.
 func TestResetServer(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		server string
 		place  mysql.PlaceMode
 	}{
 		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto},
-		{"mariadb1011", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceFile},
+		{"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
 	} {
 		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+			t.Parallel()
+			exclusive(t, c.server)
 			d := newDatabase(t, c.server, small)
 			config := d.config()
 			config.Place = c.place
 			s := newSource(t, config)
 			d.reset(t)
 			at := begin(t, s)
-			st := stream(t, s, at)
+			st := sourcesuite.Open(t, s, at)
 			d.write(t, true, "1")
 			_, at = rows(t, st, 1)
 			_ = st.Close(t.Context())
-			st = stream(t, s, at) // the transaction before the place is the one it was
+			st = sourcesuite.Open(t, s, at) // the transaction before the place is the one it was
 			d.write(t, true, "2")
 			got, at := rows(t, st, 1)
-			equal(t, ids(got), "2")
+			equal(t, sourcesuite.IDs(got), "2")
 			_ = st.Close(t.Context())
 			w := d.session(t)
 			second := w.value(t, "SELECT UNIX_TIMESTAMP()")
@@ -252,26 +267,29 @@ func TestResetServer(t *testing.T) {
 			for _, id := range []string{"3", "4", "5"} {
 				d.write(t, true, id)
 			}
-			f := refused(t, s, at, fault.CodeDiverged)
-			equal(t, ids(d.repair(t, s, f)), "3", "4", "5", "4711")
+			f := d.refused(t, s, at, fault.CodeDiverged)
+			equal(t, sourcesuite.IDs(d.repair(t, s, f)), "3", "4", "5", "4711")
 		})
 	}
 }
 
 // The same with a place right behind a rotation, where no transaction tells the server: the file is of another age.
 func TestResetServerBehindARotation(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		server string
 		place  mysql.PlaceMode
 	}{
-		{"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb1011", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceFile},
+		{"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
 	} {
 		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+			t.Parallel()
+			exclusive(t, c.server)
 			d := newDatabase(t, c.server, small)
 			config := d.config()
 			config.Place = c.place
 			s := newSource(t, config)
-			take(t, s)
+			sourcesuite.Acquire(t, s)
 			d.reset(t)
 			d.write(t, true, "1")
 			d.exec(t, "FLUSH BINARY LOGS")
@@ -286,10 +304,10 @@ func TestResetServerBehindARotation(t *testing.T) {
 			}
 			// As it is saved within a minute: the file's first event, behind four bytes, begins with its time.
 			at += source.Position(fmt.Sprintf("&born=%d", binary.LittleEndian.Uint32(log[4:])))
-			st := stream(t, s, at)
+			st := sourcesuite.Open(t, s, at)
 			d.write(t, true, "2")
 			got, _ := rows(t, st, 1)
-			equal(t, ids(got), "2")
+			equal(t, sourcesuite.IDs(got), "2")
 			_ = st.Close(t.Context())
 			second := w.value(t, "SELECT UNIX_TIMESTAMP()")
 			harness.Eventually(t, "the next second", func() bool { return w.value(t, "SELECT UNIX_TIMESTAMP()") != second })
@@ -297,32 +315,59 @@ func TestResetServerBehindARotation(t *testing.T) {
 			d.reset(t)
 			d.write(t, true, "3")
 			d.exec(t, "FLUSH BINARY LOGS")
-			f := refused(t, s, at, fault.CodeDiverged)
-			equal(t, ids(d.repair(t, s, f)), "3", "4711")
+			f := d.refused(t, s, at, fault.CodeDiverged)
+			equal(t, sourcesuite.IDs(d.repair(t, s, f)), "3", "4711")
 		})
 	}
 }
 
-// reset throws the server's log away, and the GTIDs with it.
+// reset deletes the server's binlogs and GTIDs.
 func (d database) reset(t *testing.T) {
 	t.Helper()
 	statement := "RESET MASTER"
-	if strings.HasPrefix(d.session(t).value(t, "SELECT VERSION()"), "9.") {
+	if flavor(d.server) == "mysql" && harness.AtLeast(t, d.server, "8.4") {
 		statement = "RESET BINARY LOGS AND GTIDS"
 	}
+	d.endDumps(t)
 	d.exec(t, statement)
+}
+
+// endDumps ends the server's dump threads, which notice a closed stream only at their next heartbeats
+// and keep their binlog from being deleted until then.
+func (d database) endDumps(t *testing.T) {
+	t.Helper()
+	w := d.session(t)
+	defer w.Close()
+	harness.Eventually(t, "no dump thread is left", func() bool {
+		dumps := w.table(t, "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'")
+		for _, dump := range dumps {
+			_, _ = w.ExecContext(t.Context(), "KILL "+*dump[0]) // it may have ended
+		}
+		return len(dumps) == 0
+	})
+}
+
+// purgeTo deletes the binlogs before file. No stream may be open.
+func (d database) purgeTo(t *testing.T, file string) {
+	t.Helper()
+	d.endDumps(t)
+	w := d.session(t)
+	harness.Eventually(t, "the binlogs are purged", func() bool { // MariaDB keeps a file until its next checkpoint
+		w.exec(t, "PURGE BINARY LOGS TO '"+file+"'")
+		return *w.table(t, "SHOW BINARY LOGS")[0][0] == file
+	})
 }
 
 // A log that no longer holds what stands behind our place is a loss. Where it
 // holds it all, another file does no harm.
 func TestPurgedLog(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		at := begin(t, s)
 		d.write(t, true, "1")
-		st := stream(t, s, at)
+		st := sourcesuite.Open(t, s, at)
 		_, behind := rows(t, st, 1)
 		if err := st.Close(t.Context()); err != nil { // the server keeps what somebody reads
 			t.Fatal(err)
@@ -331,34 +376,33 @@ func TestPurgedLog(t *testing.T) {
 		w := d.session(t)
 		logs := w.table(t, "SHOW BINARY LOGS")
 		newest := *logs[len(logs)-1][0]
-		next := stream(t, s, behind)
+		next := sourcesuite.Open(t, s, behind)
 		d.write(t, true, "2")
 		got, place := rows(t, next, 1)
-		equal(t, ids(got), "2")
+		equal(t, sourcesuite.IDs(got), "2")
 		if file := field(t, place, "file"); file != newest {
 			t.Errorf("place in %s, the log is in %s", file, newest)
 		}
 		if err := next.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, "the log is purged: nobody reads it any more", func() bool {
-			w.exec(t, "PURGE BINARY LOGS TO '"+newest+"'")
-			return *w.table(t, "SHOW BINARY LOGS")[0][0] == newest
-		})
-		got = d.repair(t, s, refused(t, s, at, fault.CodePositionLost))
-		equal(t, ids(got), "2", "4711")
+		d.purgeTo(t, newest)
+		got = d.repair(t, s, d.refused(t, s, at, fault.CodePositionLost))
+		equal(t, sourcesuite.IDs(got), "2", "4711")
 		d.write(t, true, "3")
-		got, _ = rows(t, stream(t, s, place), 2)
-		equal(t, ids(got), "4711", "3")
+		got, _ = rows(t, sourcesuite.Open(t, s, place), 2)
+		equal(t, sourcesuite.IDs(got), "4711", "3")
 	})
 }
 
 // A MariaDB that took over has the domains in another order: what one of them has behind the place may stand before the transaction of the
 // place, and be purged.
 func TestPurgedDomain(t *testing.T) {
-	d := newDatabase(t, "mariadb118", small)
+	t.Parallel()
+	exclusive(t, "mariadb")
+	d := newDatabase(t, "mariadb", small)
 	s := newSource(t, d.config())
-	st := stream(t, s, begin(t, s))
+	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t, "SET SESSION gtid_domain_id = 5")
 	w.exec(t, "INSERT INTO outbox VALUES (1, 'a', '{}')")
 	first := w.value(t, "SELECT @@last_gtid")
@@ -370,17 +414,14 @@ func TestPurgedDomain(t *testing.T) {
 	_ = st.Close(t.Context())
 	at = with(t, at, "gtids", strings.Replace(field(t, at, "gtids"), second, first, 1)) // as if the second had not come yet,
 	at = with(t, at, "file", "binlog.777777")                                           // on another server
-	st = stream(t, s, at)
+	st = sourcesuite.Open(t, s, at)
 	got, _ := rows(t, st, 1)
-	equal(t, ids(got), "2")
+	equal(t, sourcesuite.IDs(got), "2")
 	_ = st.Close(t.Context())
 	logs := w.table(t, "SHOW BINARY LOGS")
 	newest := *logs[len(logs)-1][0]
-	harness.Eventually(t, "the log is purged: nobody reads it any more", func() bool {
-		w.exec(t, "PURGE BINARY LOGS TO '"+newest+"'")
-		return *w.table(t, "SHOW BINARY LOGS")[0][0] == newest
-	})
-	equal(t, ids(d.repair(t, s, refused(t, s, at, fault.CodePositionLost))), "3", "4711")
+	d.purgeTo(t, newest)
+	equal(t, sourcesuite.IDs(d.repair(t, s, d.refused(t, s, at, fault.CodePositionLost))), "3", "4711")
 }
 
 func equal(t *testing.T, got []string, want ...string) {

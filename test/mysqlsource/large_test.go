@@ -5,20 +5,21 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // A transaction that is larger than memory should hold comes in pieces once it is known to be committed; no piece
 // of one that is rolled back is ever seen.
 func TestTransactionsLargerThanMemory(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		for _, packed := range []int{0, 1} {
 			d := newDatabase(t, server, small)
 			c := d.config()
 			c.Hold = 256 << 10
 			s := newSource(t, c)
 			first := begin(t, s)
-			st := stream(t, s, first)
+			st := sourcesuite.Open(t, s, first)
 			w := d.session(t, "CREATE TABLE notes (id INT) ENGINE = MyISAM")
 			compress(t, w, server, packed)
 			t.Cleanup(func() {
@@ -68,14 +69,14 @@ func TestTransactionsLargerThanMemory(t *testing.T) {
 						t.Fatalf("row %d is %s with ordinal %d", i, r.Values[0].Data, r.Index)
 					}
 				}
-				equal(t, ids(append(got[:1:1], got[n+1:]...)), "-1", "-2")
+				equal(t, sourcesuite.IDs(append(got[:1:1], got[n+1:]...)), "-1", "-2")
 				return at
 			}
 			at := whole(st)
-			whole(stream(t, s, first)) // by another reader
+			whole(sourcesuite.Open(t, s, first)) // by another reader
 			d.write(t, true, "-3")
-			got, _ := rows(t, stream(t, s, at), 1)
-			equal(t, ids(got), "-3")
+			got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+			equal(t, sourcesuite.IDs(got), "-3")
 		}
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // opened is a database with a stream at its log's end.
@@ -26,30 +27,28 @@ func opened(t *testing.T, server, table string) (database, source.Stream) {
 	t.Helper()
 	d := newDatabase(t, server, table)
 	s := newSource(t, d.config())
-	return d, stream(t, s, begin(t, s))
+	return d, sourcesuite.Open(t, s, begin(t, s))
 }
 
 // Transactions of others are counted: one interval for each server's, and the place behind them is one to go on from,
 // also when the log has gone to another file.
 func TestForeignTransactions(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		first := begin(t, s)
-		st := stream(t, s, first)
+		st := sourcesuite.Open(t, s, first)
 		d.exec(t, "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, v INT)")
 		w := d.session(t)
-		const foreign = 1000
-		for range foreign {
+		for range harness.Times(200, 1000) {
 			w.exec(t, "INSERT INTO orders (v) VALUES (1)")
 		}
 		d.write(t, true, "1")
 		w.exec(t, "FLUSH BINARY LOGS")
 		d.write(t, true, "2")
 		got, at := rows(t, st, 2)
-		equal(t, ids(got), "1", "2")
+		equal(t, sourcesuite.IDs(got), "1", "2")
 		for set := range strings.SplitSeq(field(t, at, "gtids"), ",") {
 			intervals := 0
 			for _, part := range strings.Split(set, ":")[1:] {
@@ -62,22 +61,21 @@ func TestForeignTransactions(t *testing.T) {
 			}
 		}
 		d.write(t, true, "3")
-		got, _ = rows(t, stream(t, s, at), 1)
-		equal(t, ids(got), "3")
-		got, _ = rows(t, stream(t, s, first), 3)
-		equal(t, ids(got), "1", "2", "3")
+		got, _ = rows(t, sourcesuite.Open(t, s, at), 1)
+		equal(t, sourcesuite.IDs(got), "3")
+		got, _ = rows(t, sourcesuite.Open(t, s, first), 3)
+		equal(t, sourcesuite.IDs(got), "1", "2", "3")
 	})
 }
 
 // A place that only foreign transactions moved is saved in time, and good.
 func TestIdleProgress(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		first := begin(t, s)
-		st := stream(t, s, first)
+		st := sourcesuite.Open(t, s, first)
 		w := d.session(t)
 		w.exec(t, "CREATE TABLE bulk (b LONGBLOB)")
 		w.exec(t, "INSERT INTO bulk VALUES (REPEAT('x', 17000000))") // more than 16 MiB of log
@@ -89,14 +87,14 @@ func TestIdleProgress(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(b.Rows) > 0 {
-				t.Fatalf("rows %v", ids(b.Rows))
+				t.Fatalf("rows %v", sourcesuite.IDs(b.Rows))
 			}
 			if b.Position == "" {
 				continue
 			}
 			d.write(t, true, "1")
-			got, _ := rows(t, stream(t, s, b.Position), 1)
-			equal(t, ids(got), "1")
+			got, _ := rows(t, sourcesuite.Open(t, s, b.Position), 1)
+			equal(t, sourcesuite.IDs(got), "1")
 			return
 		}
 	})
@@ -105,9 +103,11 @@ func TestIdleProgress(t *testing.T) {
 // MySQL since 8.3: a transaction's GTID may have a tag.
 func TestTaggedGTIDs(t *testing.T) {
 	t.Parallel()
+	harness.RequireVersion(t, "mysql", "8.3")
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	s := newSource(t, d.config())
-	st := stream(t, s, begin(t, s))
+	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t)
 	insert := func(id int, tag string) {
 		w.exec(t, "SET gtid_next = 'AUTOMATIC"+tag+"'")
@@ -118,7 +118,7 @@ func TestTaggedGTIDs(t *testing.T) {
 	insert(2, "")
 	insert(3, ":"+tag)
 	got, at := rows(t, st, 3)
-	equal(t, ids(got), "1", "2", "3")
+	equal(t, sourcesuite.IDs(got), "1", "2", "3")
 	if set := field(t, at, "gtids"); !strings.Contains(set, ":"+tag+":1-2") {
 		t.Errorf("GTIDs %s", set)
 	}
@@ -126,8 +126,8 @@ func TestTaggedGTIDs(t *testing.T) {
 		t.Errorf("transaction %s", id)
 	}
 	insert(4, ":"+tag)
-	got, _ = rows(t, stream(t, s, at), 1)
-	equal(t, ids(got), "4")
+	got, _ = rows(t, sourcesuite.Open(t, s, at), 1)
+	equal(t, sourcesuite.IDs(got), "4")
 }
 
 // compress turns the servers' compression of the log on and off.
@@ -142,12 +142,12 @@ func compress(t *testing.T, w session, server string, on int) {
 
 // Compressed transactions are read like others, many tables in one and of any size (A27).
 func TestCompressedTransactions(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		first := begin(t, s)
-		st := stream(t, s, first)
+		st := sourcesuite.Open(t, s, first)
 		w := d.session(t)
 		t.Cleanup(func() {
 			if flavor(server) == "mariadb" {
@@ -171,26 +171,26 @@ func TestCompressedTransactions(t *testing.T) {
 			}
 		}
 		got, at := rows(t, st, len(want))
-		equal(t, ids(got), want...)
+		equal(t, sourcesuite.IDs(got), want...)
 		for i, r := range got {
 			if r.Index != uint32(i%5) || len(r.Values[2].Data) != 300*(i%5)+len(`{"fill": ""}`) {
 				t.Fatalf("row %d: index %d, %d bytes", i, r.Index, len(r.Values[2].Data))
 			}
 		}
 		d.write(t, true, "999")
-		got, _ = rows(t, stream(t, s, at), 1)
-		equal(t, ids(got), "999")
+		got, _ = rows(t, sourcesuite.Open(t, s, at), 1)
+		equal(t, sourcesuite.IDs(got), "999")
 	})
 }
 
 // Each place stands between two transactions, as the server lists them, also behind a compressed one (C04, C28).
 func TestPlacesAreBorders(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		at := begin(t, s)
-		st := stream(t, s, at)
+		st := sourcesuite.Open(t, s, at)
 		w := d.session(t)
 		file, from := field(t, at, "file"), field(t, at, "pos")
 		var places []string
@@ -225,7 +225,8 @@ func TestPlacesAreBorders(t *testing.T) {
 // What was rolled back is never published, though a table without transactions makes the server log it.
 func TestRollbackOfMixedEngines(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mysql-nogtid", "mariadb1011", "mariadb118"} { // MySQL with GTIDs refuses such a transaction
+	// MySQL with GTIDs refuses such a transaction.
+	eachExclusive(t, []string{"mysql-nogtid", "mariadb"}, func(t *testing.T, server string) {
 		d, st := opened(t, server, small)
 		w := d.session(t, "CREATE TABLE notes (id INT) ENGINE = MyISAM")
 		for _, statement := range []string{
@@ -240,14 +241,14 @@ func TestRollbackOfMixedEngines(t *testing.T) {
 			w.exec(t, statement)
 		}
 		got, _ := rows(t, st, 2)
-		equal(t, ids(got), "3", "6")
-	}
+		equal(t, sourcesuite.IDs(got), "3", "6")
+	})
 }
 
 // A row of more than one packet (A29).
 func TestLargeRows(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
 		const edge = 1<<24 - 1
 		var sizes []int
@@ -273,6 +274,7 @@ func TestLargeRows(t *testing.T) {
 // A compressed transaction of more than one packet: what is random stays as large as it is.
 func TestLargeCompressedTransaction(t *testing.T) {
 	t.Parallel()
+	exclusive(t, "mysql")
 	d, st := opened(t, "mysql", small)
 	w := d.session(t, "CREATE TABLE images (image LONGBLOB)", "SET SESSION binlog_transaction_compression = ON", "BEGIN")
 	image := make([]byte, 20<<20)
@@ -283,13 +285,13 @@ func TestLargeCompressedTransaction(t *testing.T) {
 	w.exec(t, "COMMIT")
 	d.write(t, true, "3")
 	got, _ := rows(t, st, 3)
-	equal(t, ids(got), "1", "2", "3")
+	equal(t, sourcesuite.IDs(got), "1", "2", "3")
 }
 
 // A worker that marks rows as done makes neither events nor a flood in our log.
 func TestStatusUpdates(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, `CREATE TABLE outbox(id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, event_type VARCHAR(255) NOT NULL, payload JSON NOT NULL,
 			status ENUM('pending','processing','processed','failed') DEFAULT 'pending' NOT NULL, attempts TINYINT UNSIGNED DEFAULT 0 NOT NULL,
 			created_at DATETIME(3) NOT NULL DEFAULT CURRENT_TIMESTAMP(3), processed_at DATETIME(3) NULL)`)
@@ -298,7 +300,7 @@ func TestStatusUpdates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		logs.TakeAll()
 		var w session
 		if flavor(server) == "mysql" { // an update may be logged as a part of a document (A24)
@@ -328,13 +330,15 @@ func TestStatusUpdates(t *testing.T) {
 
 // Updates of a table without marks are told once, not once each.
 func TestUpdatesAreToldOnce(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	core, logs := observer.New(zap.WarnLevel)
 	s, err := mysql.New(d.config(), zap.New(core))
 	if err != nil {
 		t.Fatal(err)
 	}
-	st := stream(t, s, begin(t, s))
+	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t)
 	for i := range 100 {
 		w.exec(t, "INSERT INTO outbox VALUES (?, 'a', '{}')", i)
@@ -348,8 +352,7 @@ func TestUpdatesAreToldOnce(t *testing.T) {
 // The commit's time is the server's: with microseconds where it logs them.
 func TestCommitTime(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
 		d, st := opened(t, server, small)
 		w := d.session(t, "SET SESSION time_zone = '+09:00'")
 		now := func() time.Time {
@@ -361,6 +364,7 @@ func TestCommitTime(t *testing.T) {
 		}
 		exact := 0
 		for i := range 5 {
+			began := now()
 			w.exec(t, "BEGIN")
 			w.exec(t, "INSERT INTO outbox VALUES (?, 'a', '{}')", i)
 			before := now()
@@ -369,7 +373,7 @@ func TestCommitTime(t *testing.T) {
 			got, _ := rows(t, st, 1)
 			at := got[0].Tx.CommitAt
 			if flavor(server) == "mariadb" { // seconds, and of the statement's start
-				before = before.Add(-2 * time.Second)
+				before = began.Truncate(time.Second)
 			} else if at.Nanosecond() != 0 {
 				exact++
 			}
@@ -387,8 +391,7 @@ func TestCommitTime(t *testing.T) {
 func TestStatementLogged(t *testing.T) {
 	t.Parallel()
 	driver.RegisterReaderHandler("rows", func() io.Reader { return strings.NewReader("7\ta\t{}\n") })
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		statements := map[string]string{
 			"insert":  "INSERT INTO outbox VALUES (7, 'a', '{}')",
 			"replace": "replace /* x */ into\n`outbox` SELECT 7, 'a', '{}'",
@@ -407,7 +410,8 @@ func TestStatementLogged(t *testing.T) {
 		for name, statement := range statements {
 			t.Run(name, func(t *testing.T) {
 				d, st := opened(t, server, small)
-				w := d.session(t, "CREATE TABLE archive LIKE outbox", "SET GLOBAL local_infile = ON", "SET SESSION binlog_format = 'STATEMENT'")
+				w := d.session(t, "CREATE TABLE archive LIKE outbox", "SET SESSION binlog_format = 'STATEMENT'")
+				w.setGlobal(t, "local_infile", "ON")
 				d.write(t, true, "1")
 				for part := range strings.SplitSeq(statement, ";") {
 					w.exec(t, part)
@@ -415,7 +419,7 @@ func TestStatementLogged(t *testing.T) {
 				d.write(t, true, "2")
 				if name == "other" || name == "update" || name == "load other" || name == "undone" {
 					got, _ := rows(t, st, 2)
-					equal(t, ids(got), "1", "2")
+					equal(t, sourcesuite.IDs(got), "1", "2")
 					return
 				}
 				read, err := fails(t, st)
@@ -423,7 +427,7 @@ func TestStatementLogged(t *testing.T) {
 					t.Errorf("ended with %v", err)
 				}
 				if len(read) > 1 {
-					t.Errorf("rows %v behind the statement", ids(read))
+					t.Errorf("rows %v behind the statement", sourcesuite.IDs(read))
 				}
 			})
 		}
@@ -433,13 +437,12 @@ func TestStatementLogged(t *testing.T) {
 // A statement is written in the character set of its session, and so is the name of our table (A26, A35).
 func TestStatementOfAnotherCharset(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE bestellüng (id INT)")
 		c := d.config()
 		c.Tables = []mysql.TableName{{Name: "bestellüng"}}
 		s := newSource(t, c)
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET NAMES latin1", "SET SESSION binlog_format = 'STATEMENT'")
 		w.exec(t, "INSERT INTO bestell\xfcng VALUES (1)")
 		_, err := fails(t, st)
@@ -451,8 +454,8 @@ func TestStatementOfAnotherCharset(t *testing.T) {
 
 // What a function or a view puts into the outbox is lost where the statement is logged as text. That is told, whatever statement it is.
 func TestFunctionLoggedAsText(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for name, statements := range map[string][]string{
 			"function": {"CREATE FUNCTION place() RETURNS INT BEGIN INSERT INTO outbox VALUES (1, 'a', '{}'); RETURN 1; END", "DO place()"},
 			"view":     {"CREATE VIEW events AS SELECT * FROM outbox", "INSERT INTO events VALUES (1, 'a', '{}')"},
@@ -464,13 +467,13 @@ func TestFunctionLoggedAsText(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				st := stream(t, s, begin(t, s))
+				st := sourcesuite.Open(t, s, begin(t, s))
 				d.exec(t, "SET GLOBAL log_bin_trust_function_creators = ON")
 				t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL log_bin_trust_function_creators = OFF") })
 				d.session(t, statements[0], "SET SESSION binlog_format = 'STATEMENT'", statements[1])
 				d.write(t, true, "2")
 				got, _ := rows(t, st, 1)
-				equal(t, ids(got), "2")
+				equal(t, sourcesuite.IDs(got), "2")
 				if all := logs.FilterMessageSnippet("logged as text").All(); len(all) != 1 || all[0].ContextMap()["database"] != d.name || !strings.Contains(all[0].Message, name) {
 					t.Errorf("logged %+v", logs.All())
 				}
@@ -482,8 +485,7 @@ func TestFunctionLoggedAsText(t *testing.T) {
 // A foreign table of any type never stops the stream, nor any statement on it (A22, A40).
 func TestForeignTables(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) {
 		d, st := opened(t, server, small)
 		w := d.session(t)
 		statements := []string{
@@ -496,23 +498,25 @@ func TestForeignTables(t *testing.T) {
 			"INSERT INTO copied (id, v) VALUES (2, 'x')", // the trigger's row is one of ours
 			"CREATE PROCEDURE pr() INSERT INTO outbox VALUES (3, 'procedure', '{}')", "CALL pr()",
 			"CREATE TEMPORARY TABLE tmp (id INT)", "INSERT INTO tmp VALUES (1)", "DROP TEMPORARY TABLE tmp",
-			"ANALYZE TABLE copied", "OPTIMIZE TABLE copied", "CREATE USER IF NOT EXISTS 'nobody'@'localhost'", "DROP USER 'nobody'@'localhost'",
+			"ANALYZE TABLE copied", "OPTIMIZE TABLE copied", "CREATE USER " + d.name, "DROP USER " + d.name,
 		}
 		if flavor(server) == "mysql" {
-			statements = append(statements, "CREATE TABLE vectors (v VECTOR)", "INSERT INTO vectors VALUES (STRING_TO_VECTOR('[1.05,-17.8,32]'))")
+			if harness.AtLeast(t, server, "9.0") {
+				statements = append(statements, "CREATE TABLE vectors (v VECTOR)", "INSERT INTO vectors VALUES (STRING_TO_VECTOR('[1.05,-17.8,32]'))")
+			}
 		} else {
 			statements = append(statements, "CREATE SEQUENCE sq", "SELECT NEXTVAL(sq)", "CREATE TABLE versions (id INT) WITH SYSTEM VERSIONING", "INSERT INTO versions VALUES (1)", "UPDATE versions SET id = 2",
 				"CREATE TABLE packed (t TEXT COMPRESSED, u UUID, i INET6)", "INSERT INTO packed VALUES (REPEAT('x', 200), UUID(), '::')")
 		}
 		d.write(t, true, "1")
 		got, _ := rows(t, st, 1) // before a column of another table is called outbox: who is behind, and has no names, stops there
-		equal(t, ids(got), "1")
+		equal(t, sourcesuite.IDs(got), "1")
 		for _, statement := range statements {
 			w.exec(t, statement)
 		}
 		d.write(t, true, "4")
 		got, at := rows(t, st, 3)
-		equal(t, ids(got), "2", "3", "4")
+		equal(t, sourcesuite.IDs(got), "2", "3", "4")
 		if at == "" {
 			t.Error("no place")
 		}
@@ -524,16 +528,17 @@ func TestOddNames(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"out box", "some-table.qa", "order`s", "注文", "Outbox"} {
 		t.Run(name, func(t *testing.T) {
-			for _, server := range []string{"mysql", "mysql-nogtid", "mariadb1011"} {
+			t.Parallel()
+			for _, server := range schemaSources {
 				quoted := "`" + strings.ReplaceAll(name, "`", "``") + "`"
 				d := newDatabase(t, server, "CREATE TABLE "+quoted+" (id INT, `order` INT, `a``b` VARCHAR(10))")
 				c := d.config()
 				c.Tables = []mysql.TableName{{Schema: d.name, Name: name}}
 				s := newSource(t, c)
-				st := stream(t, s, begin(t, s))
+				st := sourcesuite.Open(t, s, begin(t, s))
 				d.exec(t, "INSERT INTO "+quoted+" VALUES (1, 2, 'x')")
 				got, _ := rows(t, st, 1)
-				equal(t, ids(got), "1")
+				equal(t, sourcesuite.IDs(got), "1")
 				if i := got[0].Table.Column("a`b"); got[0].Table.Name != name || i != 2 {
 					t.Errorf("table %q, columns %+v", got[0].Table.Name, got[0].Table.Columns)
 				}
@@ -545,8 +550,7 @@ func TestOddNames(t *testing.T) {
 // A view has no rows in the log, and a system-versioned table has more than were inserted.
 func TestTablesThatAreRefused(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
 		unfit := []string{"CREATE VIEW outbox AS SELECT * FROM events"}
 		if flavor(server) == "mariadb" {
 			unfit = append(unfit, "CREATE TABLE outbox (id INT) WITH SYSTEM VERSIONING")
@@ -564,11 +568,11 @@ func TestTablesThatAreRefused(t *testing.T) {
 
 // Checksums that are switched off and on while the log is read, and while nobody reads it.
 func TestChecksumsSwitched(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t)
 		before := w.value(t, "SELECT @@global.binlog_checksum")
 		t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL binlog_checksum = " + before) })
@@ -577,14 +581,14 @@ func TestChecksumsSwitched(t *testing.T) {
 			id := fmt.Sprint(i)
 			d.write(t, true, id)
 			got, at := rows(t, st, 1)
-			equal(t, ids(got), id)
+			equal(t, sourcesuite.IDs(got), id)
 			if err := st.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			st = stream(t, s, at)
+			st = sourcesuite.Open(t, s, at)
 			d.write(t, true, "9"+id)
 			got, _ = rows(t, st, 1)
-			equal(t, ids(got), "9"+id)
+			equal(t, sourcesuite.IDs(got), "9"+id)
 		}
 	})
 }

@@ -8,19 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// stream opens at a place; the test's end closes it.
-func stream(t *testing.T, s source.Source, at source.Position) source.Stream {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	st, err := s.Open(ctx, at)
-	if err != nil {
-		t.Fatalf("open at %s: %v", at, err)
-	}
-	t.Cleanup(func() { _ = st.Close(context.Background()) })
-	return st
-}
-
 // rows reads n rows and the place behind them.
 func rows(t *testing.T, s source.Stream, n int) ([]source.Row, source.Position) {
 	t.Helper()
@@ -54,15 +41,6 @@ func fails(t *testing.T, s source.Stream) (read []source.Row, err error) {
 		}
 		read = append(read, b.Rows...)
 	}
-}
-
-// ids gives the column id of each row.
-func ids(all []source.Row) []string {
-	got := make([]string, len(all))
-	for i, r := range all {
-		got[i] = string(r.Values[r.Table.Column("id")].Data)
-	}
-	return got
 }
 
 // session is a connection of the test's own, for settings of one session.

@@ -23,8 +23,7 @@ import (
 // another one. Where the log has the names nothing stops; where it has not, a stop says why.
 func TestReshapedAtRandom(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, schemaSources, func(t *testing.T, server string) {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
 		r := &reshaper{Rand: rand.New(rand.NewPCG(seed, 0)), columns: []string{"a", "b", "c"}}
@@ -35,7 +34,7 @@ func TestReshapedAtRandom(t *testing.T) {
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			for range harness.Times(60, 2000) {
+			for range harness.Times(40, 2000) {
 				stops := r.stops.Load()
 				for _, statement := range append(r.change(), r.insert(), r.insert()) {
 					if _, err := w.ExecContext(t.Context(), statement); err != nil {

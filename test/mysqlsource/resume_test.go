@@ -9,42 +9,42 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
-	"github.com/outboxd/outboxd/test/faultproxy"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // afterRow commits one row and returns the position after it.
 func (d database) afterRow(t *testing.T, s *mysql.Source, from source.Position, id string) source.Position {
 	t.Helper()
-	r := read(t, s, from)
+	r := sourcesuite.Read(t, s, from)
 	d.write(t, true, id)
-	equal(t, ids(r.until(1).rows), id)
-	return r.close()
+	equal(t, sourcesuite.IDs(r.Until(1).Rows), id)
+	return r.Close()
 }
 
 // MariaDB's BINLOG_GTID_POS fails for any position after an event larger than max_allowed_packet.
 func TestPositionAfterOversizedEvent(t *testing.T) {
-	for _, server := range []string{"mariadb1011", "mariadb118"} {
-		t.Run(server, func(t *testing.T) {
-			d := keyed(t, server, 0)
-			w := d.session(t, "ALTER TABLE outbox DROP published_at", "CREATE TABLE documents (n INT, body LONGBLOB)")
-			w.setGlobal(t, "max_allowed_packet", "16777216")
-			w.exec(t, "FLUSH BINARY LOGS")
-			w.exec(t, "INSERT INTO documents VALUES (1, REPEAT('x', 9 << 20))")
-			w.exec(t, "UPDATE documents SET n = 2")
-			config := d.config()
-			config.Place = mysql.PlaceFile
-			s := newSource(t, config)
-			at := mustFirst(t, s)
-			equal(t, []string{field(t, at, "gtids")}, w.value(t, "SELECT @@gtid_binlog_pos"))
-			d.afterRow(t, s, d.afterRow(t, s, at, "1"), "2")
-			_ = refused(t, s, moved(t, at, 20), fault.CodeForeign)
-		})
-	}
+	t.Parallel()
+	exclusive(t, "mariadb")
+	d := keyed(t, "mariadb", 0)
+	w := d.session(t, "ALTER TABLE outbox DROP published_at", "CREATE TABLE documents (n INT, body LONGBLOB)")
+	w.setGlobal(t, "max_allowed_packet", "16777216")
+	w.exec(t, "FLUSH BINARY LOGS")
+	w.exec(t, "INSERT INTO documents VALUES (1, REPEAT('x', 9 << 20))")
+	w.exec(t, "UPDATE documents SET n = 2")
+	config := d.config()
+	config.Place = mysql.PlaceFile
+	s := newSource(t, config)
+	at := mustFirst(t, s)
+	equal(t, []string{field(t, at, "gtids")}, w.value(t, "SELECT @@gtid_binlog_pos"))
+	d.afterRow(t, s, d.afterRow(t, s, at, "1"), "2")
+	_ = d.refused(t, s, moved(t, at, 20), fault.CodeForeign)
 }
 
 // MariaDB sends no heartbeats while it skips to a GTID.
 func TestSlowGTIDSeek(t *testing.T) {
-	d := newDatabase(t, "mariadb118", small)
+	t.Parallel()
+	exclusive(t, "mariadb")
+	d := newDatabase(t, "mariadb", small)
 	d.exec(t, "FLUSH BINARY LOGS")
 	config := d.config()
 	s := newSource(t, config)
@@ -55,14 +55,14 @@ func TestSlowGTIDSeek(t *testing.T) {
 	s = newSource(t, config)
 	var err error
 	for range 38 {
-		st := stream(t, s, at)
+		st := sourcesuite.Open(t, s, at)
 		var b source.Batch
 		for err = nil; err == nil && len(b.Rows) == 0; {
 			b, err = st.Next(t.Context())
 		}
 		_ = st.Close(context.Background())
 		if err == nil {
-			equal(t, ids(b.Rows), "2")
+			equal(t, sourcesuite.IDs(b.Rows), "2")
 			return
 		}
 	}
@@ -74,11 +74,7 @@ func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 	t.Parallel()
 	d, other := newDatabase(t, "mysql-nogtid", small), newDatabase(t, "mysql", small)
 	at := begin(t, newSource(t, d.config()))
-	proxy, err := faultproxy.New(d.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer proxy.Close()
+	proxy := sourcesuite.Proxy(t, d.addr)
 	config := d.config()
 	config.URL = strings.Replace(config.URL, d.addr, proxy.Addr(), 1)
 	config.Password = func() (string, error) { // called before each connection
@@ -98,7 +94,7 @@ func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 
 func TestPassedMark(t *testing.T) {
 	t.Parallel()
-	for server, mode := range map[string]mysql.PlaceMode{"mysql": mysql.PlaceFile, "mariadb118": mysql.PlaceAuto} {
+	for server, mode := range map[string]mysql.PlaceMode{"mysql": mysql.PlaceFile, "mariadb": mysql.PlaceAuto} {
 		d := newDatabase(t, server, small)
 		config := d.config()
 		config.Place = mode

@@ -7,15 +7,16 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // What stands behind the confirmed place is told, and when the server may purge it.
 func TestRetainedLog(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		retainer := st.(source.Retainer)
 		d.write(t, true, "1")
 		_, at := rows(t, st, 1)
@@ -46,7 +47,7 @@ func TestRetainedLog(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(patience):
 			t.Error("who asks outlives the stream")
 		}
 	})

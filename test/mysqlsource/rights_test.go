@@ -18,14 +18,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // An account that has nothing is told right by right what it lacks, with the statement that gives it. Those are enough
 // to check, to start and to read, and they are the least.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		l := d.login(t, "")
 		w := d.session(t, "SET SESSION sql_log_bin = 0")
@@ -71,16 +71,16 @@ func TestLeastPrivilege(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		st := stream(t, s, at)
+		st := sourcesuite.Open(t, s, at)
 		d.write(t, true, "1")
 		got, behind := rows(t, st, 1)
-		equal(t, ids(got), "1")
+		equal(t, sourcesuite.IDs(got), "1")
 		for _, text := range []string{string(behind), "oldest"} {
 			if _, err := s.Locate(t.Context(), text, ""); err != nil {
 				t.Errorf("set to %s: %v", text, err)
 			}
 		}
-		_ = stream(t, s, behind)
+		_ = sourcesuite.Open(t, s, behind)
 	})
 }
 
@@ -120,8 +120,8 @@ func TestClientCertificate(t *testing.T) {
 		s := newSource(t, c)
 		at := begin(t, s)
 		d.write(t, true, "1")
-		got, _ := rows(t, stream(t, s, at), 1)
-		equal(t, ids(got), "1")
+		got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+		equal(t, sourcesuite.IDs(got), "1")
 		d.exec(t, "DELETE FROM outbox")
 	}
 	// The files are read at each connect: one that is half written is waited for, and a new one serves.
@@ -148,7 +148,7 @@ func TestClientCertificate(t *testing.T) {
 			t.Errorf("half of %s: %v", name, err)
 		}
 		write(name, 1)
-		stream(t, s, at)
+		sourcesuite.Open(t, s, at)
 	}
 	for _, parameters := range []string{"ssl-cert=" + data + "client-cert.pem", "ssl-cert=missing.pem&ssl-key=missing.pem", "ssl-ca=missing.pem", "ssl-ca=" + data + "client-key.pem"} {
 		_, err := mysql.New(l.config(d, true, parameters), nil)
@@ -162,12 +162,13 @@ var statement = regexp.MustCompile(`SET (PERSIST|GLOBAL) \w+ = ('\w+'|\d+)`)
 
 // A setting of the server that is no good is named with the statement that mends it, which works.
 func TestSettingsAreMended(t *testing.T) {
-	for _, server := range []string{"mysql", "mariadb118"} {
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for _, c := range []struct{ variable, value, id string }{
 			{"binlog_format", "STATEMENT", "mysql.binlog"}, {"binlog_row_image", "MINIMAL", "mysql.row_image"}, {"binlog_row_metadata", "MINIMAL", "mysql.row_metadata"},
 			{"sync_binlog", "0", "mysql.sync_binlog"}, {"binlog_expire_logs_seconds", "3600", "mysql.binlog_retention"},
 		} {
-			t.Run(server+"/"+c.variable, func(t *testing.T) {
+			t.Run(c.variable, func(t *testing.T) {
 				d := newDatabase(t, server, small)
 				w := d.session(t)
 				before := w.value(t, "SELECT @@global."+c.variable)
@@ -192,11 +193,13 @@ func TestSettingsAreMended(t *testing.T) {
 				}
 			})
 		}
-	}
+	})
 }
 
 // The server's certificate is that of another name, or fits; each mode says what it looks at.
 func TestServerCertificate(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	w := d.session(t)
 	data := w.value(t, "SELECT @@datadir")
@@ -247,7 +250,7 @@ func TestServerCertificate(t *testing.T) {
 				s := newSource(t, config)
 				why, refused := c.refused[mode]
 				if !refused {
-					take(t, s)
+					sourcesuite.Acquire(t, s)
 					return
 				}
 				_, err := s.Acquire(t.Context(), nil)

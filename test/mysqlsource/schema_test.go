@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // hidden are columns that a client does not name, before and between those it does. On MySQL a
@@ -26,8 +27,7 @@ var hidden = map[string]string{
 // Columns that are invisible or generated shift nothing (A20).
 func TestHiddenColumns(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE unused (id INT)")
 		create := d.session(t, "SET SESSION time_zone = '+00:00'")
 		if flavor(server) == "mysql" {
@@ -38,7 +38,7 @@ func TestHiddenColumns(t *testing.T) {
 			create.exec(t, "ALTER TABLE outbox ADD INDEX ((id + 1)), ADD INDEX ((CAST(payload->'$.list' AS UNSIGNED ARRAY)))")
 		}
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		create.exec(t, `INSERT INTO outbox (id, payload) VALUES (1, '{"k": "v"}'), (2, NULL)`)
 		got, _ := rows(t, st, 2)
 		names := []string{"hidden", "kept", "made", "made2", "id", "payload"}
@@ -61,36 +61,32 @@ func TestHiddenColumns(t *testing.T) {
 // MariaDB adds a column, which the log alone has, for each unique key that is too long for an index.
 func TestUniqueText(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mariadb1011", "mariadb118"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			d, st := opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, dedup TEXT UNIQUE, source VARCHAR(4000) NOT NULL, payload TEXT, UNIQUE (source, id))")
-			d.exec(t, "INSERT INTO outbox VALUES (1, 'a', 'b', 'p1'), (2, NULL, 'b', 'p2')")
-			got, _ := rows(t, st, 2)
-			for i, want := range []string{"p1", "p2"} {
-				if v := got[i].Values[got[i].Table.Column("payload")]; string(v.Data) != want {
-					t.Errorf("payload %q, want %q", v.Data, want)
-				}
+	each(t, mariaDBs, func(t *testing.T, server string) {
+		d, st := opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, dedup TEXT UNIQUE, source VARCHAR(4000) NOT NULL, payload TEXT, UNIQUE (source, id))")
+		d.exec(t, "INSERT INTO outbox VALUES (1, 'a', 'b', 'p1'), (2, NULL, 'b', 'p2')")
+		got, _ := rows(t, st, 2)
+		for i, want := range []string{"p1", "p2"} {
+			if v := got[i].Values[got[i].Table.Column("payload")]; string(v.Data) != want {
+				t.Errorf("payload %q, want %q", v.Data, want)
 			}
-		})
-	}
+		}
+	})
 }
 
 // A label that information_schema can't show is refused where it alone tells
 // the labels; where the log has them it is printed.
 func TestLabelBeyondTheBMP(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id INT, e ENUM('plain', '😀'))")
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		d.exec(t, "INSERT INTO outbox VALUES (1, 1)")
 		if got, _ := rows(t, st, 1); string(got[0].Values[1].Data) != "plain" {
 			t.Errorf("label %q", got[0].Values[1].Data)
 		}
 		d.exec(t, "INSERT INTO outbox VALUES (2, 2)")
-		if server == "mysql" || server == "mariadb118" {
+		if server == "mysql" || server == "mariadb" {
 			if got, _ := rows(t, st, 1); string(got[0].Values[1].Data) != "😀" {
 				t.Errorf("label %q", got[0].Values[1].Data)
 			}
@@ -104,13 +100,12 @@ func TestLabelBeyondTheBMP(t *testing.T) {
 }
 
 // named reports whether the server's log names the columns.
-func named(server string) bool { return server == "mysql" || server == "mariadb118" }
+func named(server string) bool { return server == "mysql" || server == "mariadb" }
 
 // The table changes while it is read: each row has the names it was written with (A14, A31, A38).
 func TestSchemaChangesWhileRead(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, schemaSources, func(t *testing.T, server string) {
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
 		next := func(want map[string]string) {
 			t.Helper()
@@ -121,7 +116,7 @@ func TestSchemaChangesWhileRead(t *testing.T) {
 			}
 			for name, value := range want {
 				if i := r.Table.Column(name); i < 0 || string(r.Values[i].Data) != value {
-					t.Errorf("row %s: column %s is %q, want %q", ids(got)[0], name, r.Values[max(i, 0)].Data, value)
+					t.Errorf("row %s: column %s is %q, want %q", sourcesuite.IDs(got)[0], name, r.Values[max(i, 0)].Data, value)
 				}
 			}
 		}
@@ -162,8 +157,7 @@ func TestSchemaChangesWhileRead(t *testing.T) {
 // A column is added at any place, in place or by a copy, between statements of thousands of rows (A38).
 func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, schemaSources, func(t *testing.T, server string) {
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT, a INT UNSIGNED, b VARCHAR(20))")
 		n := harness.Times(500, 10000)
 		insert := func(columns, values string) {
@@ -213,8 +207,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		source *mysql.Source
 		at     source.Position
 	}
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, schemaSources, func(t *testing.T, server string) {
 		all := map[string]stopped{}
 		for name := range changes {
 			d := newDatabase(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
@@ -229,7 +222,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		for name, d := range all {
 			t.Run(name, func(t *testing.T) {
 				d.exec(t, changes[name])
-				st := stream(t, d.source, d.at)
+				st := sourcesuite.Open(t, d.source, d.at)
 				if named(server) || slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
 					got, _ := rows(t, st, 1)
 					if v := got[0].Values[got[0].Table.Column("a")].Data; string(v) != "a1" {
@@ -249,33 +242,32 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 // The account loses its right while the columns are needed: it is no changed table, and nothing is left out (A34).
 func TestColumnsNotShown(t *testing.T) {
 	t.Parallel()
-	for _, server := range []string{"mysql-nogtid", "mariadb1011"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			d := newDatabase(t, server, small)
-			l := d.login(t, "")
-			s := newSource(t, l.config(d, true, "ssl-mode=DISABLED"))
-			at := begin(t, s)
-			st := stream(t, s, at)
-			d.write(t, true, "1")
-			_, behind := rows(t, st, 1)
-			d.exec(t, "ALTER TABLE outbox ADD c INT")
-			d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+l.name)
-			d.exec(t, "INSERT INTO outbox VALUES (2, 'a', '{}', 2)")
-			read, err := fails(t, st)
-			if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeGrantMissing {
-				t.Errorf("%d rows, %v", len(read), err)
-			}
-			d.exec(t, "GRANT SELECT ON "+d.name+".* TO "+l.name)
-			got, _ := rows(t, stream(t, s, behind), 1)
-			equal(t, ids(got), "2")
-		})
-	}
+	each(t, withoutMetadata, func(t *testing.T, server string) {
+		d := newDatabase(t, server, small)
+		l := d.login(t, "")
+		s := newSource(t, l.config(d, true, "ssl-mode=DISABLED"))
+		at := begin(t, s)
+		st := sourcesuite.Open(t, s, at)
+		d.write(t, true, "1")
+		_, behind := rows(t, st, 1)
+		d.exec(t, "ALTER TABLE outbox ADD c INT")
+		d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+l.name)
+		d.exec(t, "INSERT INTO outbox VALUES (2, 'a', '{}', 2)")
+		read, err := fails(t, st)
+		if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeGrantMissing {
+			t.Errorf("%d rows, %v", len(read), err)
+		}
+		d.exec(t, "GRANT SELECT ON "+d.name+".* TO "+l.name)
+		got, _ := rows(t, sourcesuite.Open(t, s, behind), 1)
+		equal(t, sourcesuite.IDs(got), "2")
+	})
 }
 
 // A server whose own character set is another one still tells names as they are.
 func TestServerOfAnotherCharset(t *testing.T) {
-	d := newDatabase(t, "mariadb1011", "CREATE TABLE outbox (id INT, `日本` INT, e ENUM('é日') CHARACTER SET utf8mb4, g VARCHAR(20) CHARACTER SET gbk)")
+	t.Parallel()
+	exclusive(t, "mariadb-defaults")
+	d := newDatabase(t, "mariadb-defaults", "CREATE TABLE outbox (id INT, `日本` INT, e ENUM('é日') CHARACTER SET utf8mb4, g VARCHAR(20) CHARACTER SET gbk)")
 	set := func(charset string) {
 		for _, name := range []string{"character_set_server", "character_set_client", "character_set_results"} {
 			_, _ = d.db.Exec("SET GLOBAL " + name + " = " + charset)
@@ -284,7 +276,7 @@ func TestServerOfAnotherCharset(t *testing.T) {
 	t.Cleanup(func() { set("utf8mb4") })
 	set("latin1")
 	s := newSource(t, d.config())
-	st := stream(t, s, begin(t, s))
+	st := sourcesuite.Open(t, s, begin(t, s))
 	d.session(t).exec(t, "INSERT INTO outbox VALUES (1, 2, 1, '中')")
 	got, _ := rows(t, st, 1)
 	if r := got[0]; r.Table.Columns[1].Name != "日本" || string(r.Values[2].Data) != "é日" || string(r.Values[3].Data) != "中" {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // application commits transactions of one to three events from several
@@ -121,6 +122,7 @@ func (a *application) end(t *testing.T) {
 // when another process goes on in the middle. Commits are held up between the
 // log and the engine, which widens the gap that the seam has to bridge.
 func TestSnapshotSeam(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		server  string
 		place   mysql.PlaceMode
@@ -133,14 +135,15 @@ func TestSnapshotSeam(t *testing.T) {
 		{"mysql", mysql.PlaceAuto, "binlog_order_commits", 0, 1},
 		{"mysql", mysql.PlaceFile, "binlog_group_commit_sync_delay", 20_000, 0},
 		{"mysql-nogtid", mysql.PlaceAuto, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mariadb1011", mysql.PlaceAuto, "binlog_commit_wait_count", 0, 0},
-		{"mariadb118", mysql.PlaceAuto, "binlog_commit_wait_count", 0, 0},
-		{"mariadb118", mysql.PlaceFile, "binlog_commit_wait_count", 0, 0},
+		{"mariadb", mysql.PlaceAuto, "binlog_commit_wait_count", 0, 0},
+		{"mariadb", mysql.PlaceFile, "binlog_commit_wait_count", 0, 0},
 	} {
 		t.Run(fmt.Sprintf("%s/%s/%s=%d", c.server, c.place, c.setting, c.value), func(t *testing.T) {
+			t.Parallel()
+			exclusive(t, c.server)
 			d := newDatabase(t, c.server, seamTable)
 			d.exec(t, `CREATE TABLE aggregates (id INT PRIMARY KEY, seq INT NOT NULL)`)
-			d.fill(t, `INSERT INTO aggregates VALUES `, aggregates, func(i int) string { return fmt.Sprintf("(%d, 0)", i-1) })
+			sourcesuite.Fill(t, d.db, `INSERT INTO aggregates VALUES `, aggregates, func(i int) string { return fmt.Sprintf("(%d, 0)", i-1) })
 			d.exec(t, fmt.Sprintf("SET GLOBAL %s = %d", c.setting, c.value))
 			t.Cleanup(func() {
 				if _, err := d.db.Exec(fmt.Sprintf("SET GLOBAL %s = %d", c.setting, c.usual)); err != nil {
@@ -163,23 +166,23 @@ func TestSnapshotSeam(t *testing.T) {
 				a.reaches(t, 30+rand.Int64N(50))
 				at := mustFirst(t, s)
 				a.reaches(t, a.committed.Load()+30)
-				one := read(t, s, at)
-				one.next()
-				at = one.close() // the process ends here
-				rest := read(t, another(t, cfg), at)
+				one := sourcesuite.Read(t, s, at)
+				one.Next()
+				at = one.Close() // the process ends here
+				rest := sourcesuite.Read(t, another(t, cfg), at)
 				a.end(t)
 				for _, l := range logs.FilterMessage("the place of the snapshot is found").All() {
 					m := l.ContextMap()
 					seen, left = seen+int(m["transactions_in_view"].(int64)), left+int(m["transactions_left_to_the_log"].(int64))
 				}
-				all := len(one.rows)
-				for total := d.session(t).count(t, "SELECT COUNT(*) FROM outbox"); all < total; all = len(one.rows) + events(rest) {
-					rest.next()
+				all := len(one.Rows)
+				for total := d.session(t).count(t, "SELECT COUNT(*) FROM outbox"); all < total; all = len(one.Rows) + events(rest) {
+					rest.Next()
 				}
-				rest.caughtUp()
-				rest.rows = append(one.rows, rest.rows...)
+				rest.CaughtUp()
+				rest.Rows = append(one.Rows, rest.Rows...)
 				judgeSeam(t, d, rest)
-				rest.close()
+				rest.Close()
 			}
 			for n := range harness.Times(2, 60) {
 				t.Run(strconv.Itoa(n), round)
@@ -198,8 +201,8 @@ func (s session) count(t *testing.T, query string) (n int) {
 }
 
 // events counts the rows that stay.
-func events(r *follower) (n int) {
-	for _, row := range r.rows {
+func events(r *sourcesuite.Reader) (n int) {
+	for _, row := range r.Rows {
 		if string(row.Values[2].Data) != "-1" {
 			n++
 		}
@@ -207,10 +210,10 @@ func events(r *follower) (n int) {
 	return n
 }
 
-func judgeSeam(t *testing.T, d database, r *follower) {
+func judgeSeam(t *testing.T, d database, r *sourcesuite.Reader) {
 	t.Helper()
 	got := map[string][]string{}
-	for _, row := range r.rows {
+	for _, row := range r.Rows {
 		if seq := string(row.Values[2].Data); seq != "-1" {
 			aggregate := string(row.Values[1].Data)
 			got[aggregate] = append(got[aggregate], seq)
@@ -221,8 +224,8 @@ func judgeSeam(t *testing.T, d database, r *follower) {
 		if _, err := fmt.Sscan(*row[1], &n); err != nil {
 			t.Fatal(err)
 		}
-		if want := numbers(1, n); !slices.Equal(got[*row[0]], want) {
-			same(t, "aggregate "+*row[0], got[*row[0]], want)
+		if want := sourcesuite.Numbers(1, n); !slices.Equal(got[*row[0]], want) {
+			sourcesuite.Same(t, "aggregate "+*row[0], got[*row[0]], want)
 		}
 	}
 }

@@ -3,11 +3,15 @@ package mysqlsource
 import (
 	"fmt"
 	"testing"
+
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // A commit that waits for a replica's acknowledgement is in the log, and published, and not executed yet. A stream that is
 // opened behind it goes on, however long that lasts.
 func TestOpenedWhileACommitWaits(t *testing.T) {
+	t.Parallel()
+	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", small)
 	admin := d.session(t)
 	admin.exec(t, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
@@ -27,8 +31,8 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 		_, err := d.db.Exec(`INSERT INTO outbox VALUES (1, 'a', '{}')`)
 		committed <- err
 	}()
-	_, at = rows(t, stream(t, s, at), 1)
-	next := stream(t, s, at) // as after a restart, or when Kafka was away
+	_, at = rows(t, sourcesuite.Open(t, s, at), 1)
+	next := sourcesuite.Open(t, s, at) // as after a restart, or when Kafka was away
 	select {
 	case err := <-committed:
 		t.Fatalf("the commit did not wait: %v", err)
@@ -39,7 +43,7 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.write(t, true, "2")
-	if got, _ := rows(t, next, 1); fmt.Sprint(ids(got)) != "[2]" {
-		t.Errorf("behind it come %v", ids(got))
+	if got, _ := rows(t, next, 1); fmt.Sprint(sourcesuite.IDs(got)) != "[2]" {
+		t.Errorf("behind it come %v", sourcesuite.IDs(got))
 	}
 }

@@ -3,12 +3,10 @@
 package mysqlsource
 
 import (
-	"context"
+	"cmp"
 	"database/sql"
-	"flag"
 	"fmt"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -20,25 +18,57 @@ import (
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/sourcetest"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// TestMain lets more tests run side by side than there are processors: they wait for servers. Those that change a server's settings, or
-// throw its log away, are not among them; they come first, one after the other.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
-		_ = f.Value.Set("6")
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// A test runs on the configurations that can change its outcome. The servers' versions are parameters of the run.
+var (
+	flavors = []string{"mysql", "mariadb"}
+	// positionKinds have MySQL GTIDs, file offsets and MariaDB GTIDs.
+	positionKinds = []string{"mysql", "mysql-nogtid", "mariadb"}
+	// withoutMetadata have no column names in the binlog.
+	withoutMetadata = []string{"mysql-nogtid", "mariadb-defaults"}
+	// schemaSources have column names in the binlog, only in MySQL's catalog, and only in MariaDB's.
+	schemaSources = []string{"mysql", "mysql-nogtid", "mariadb-defaults"}
+	mariaDBs      = []string{"mariadb", "mariadb-defaults"}
+	allServers    = []string{"mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
+)
+
+// each runs test in parallel on the shared servers.
+func each(t *testing.T, servers []string, test func(t *testing.T, server string)) {
+	for _, server := range servers {
+		t.Run(server, func(t *testing.T) {
+			t.Parallel()
+			test(t, server)
+		})
 	}
-	os.Exit(m.Run())
 }
 
-var servers = []string{"mysql", "mysql-nogtid", "mariadb1011", "mariadb118"}
+// eachExclusive is each on exclusive servers.
+func eachExclusive(t *testing.T, servers []string, test func(t *testing.T, server string)) {
+	each(t, servers, func(t *testing.T, server string) {
+		exclusive(t, server)
+		test(t, server)
+	})
+}
 
-// eachServer runs test on every server.
-func eachServer(t *testing.T, test func(t *testing.T, server string)) {
-	for _, server := range servers {
-		t.Run(server, func(t *testing.T) { test(t, server) })
-	}
+// exclusiveInUse limits the size of the pool: starting a server costs more than most tests do.
+var exclusiveInUse = map[string]chan struct{}{
+	"mysql": make(chan struct{}, 3), "mysql-nogtid": make(chan struct{}, 1), "mariadb": make(chan struct{}, 3), "mariadb-defaults": make(chan struct{}, 1),
+}
+
+// exclusive gives the test a server of its own with an empty binlog, so that nothing an earlier test logged can affect it.
+// The test's subtests must not call t.Parallel, or they could wait for their turn behind tests that wait for this server.
+func exclusive(t *testing.T, server string) {
+	t.Helper()
+	exclusiveInUse[server] <- struct{}{}
+	t.Cleanup(func() { <-exclusiveInUse[server] })
+	harness.Exclusive(t, server)
+	admin := administer(t, server)
+	defer admin.db.Close()
+	admin.reset(t)
 }
 
 const patience = harness.Patience
@@ -52,25 +82,26 @@ type database struct {
 	db     *sql.DB
 }
 
+// administer connects to a server without selecting a database.
+func administer(t testing.TB, server string) database {
+	t.Helper()
+	u, err := url.Parse(harness.Need(t, "OUTBOXD_TEST_"+strings.ToUpper(strings.ReplaceAll(server, "-", "_"))))
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := database{server: server, addr: u.Host, admin: u.User.Username()}
+	d.connect(t)
+	return d
+}
+
 func newDatabase(t testing.TB, server, table string) database {
 	t.Helper()
-	address := harness.Need(t, "OUTBOXD_TEST_"+strings.ToUpper(strings.ReplaceAll(server, "-", "_")))
-	u, err := url.Parse(address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := database{server: server, name: harness.Unique("test_"), addr: u.Host, admin: u.User.Username()}
-	admin, err := sql.Open("mysql", d.admin+"@tcp("+d.addr+")/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := admin.Exec("CREATE DATABASE " + d.name); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_, _ = admin.Exec("DROP DATABASE " + d.name)
-		_ = admin.Close()
-	})
+	admin := administer(t, server)
+	admin.db.SetMaxIdleConns(0) // other packages need the shared server's connections
+	d := admin
+	d.name = harness.Unique("test_")
+	admin.exec(t, "CREATE DATABASE "+d.name)
+	t.Cleanup(func() { _, _ = admin.db.Exec("DROP DATABASE " + d.name) })
 	d.connect(t)
 	d.exec(t, table)
 	return d
@@ -135,9 +166,9 @@ const small = `CREATE TABLE outbox (id BIGINT, aggregate_id VARCHAR(255), payloa
 
 func TestContract(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, positionKinds, func(t *testing.T, server string) {
 		sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {
+			t.Parallel()
 			d := newDatabase(t, server, small)
 			return sourcetest.Subject{
 				New:      func(t *testing.T) source.Source { return newSource(t, d.config()) },
@@ -148,27 +179,28 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// take takes the lease for the rest of the test.
-func take(t testing.TB, s *mysql.Source) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	lease, err := s.Acquire(ctx, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = lease.Release(context.Background()) })
-}
-
-// begin takes the lease for the rest of the test and makes the first place.
+// begin acquires the lease and creates the first position for an empty table.
 func begin(t testing.TB, s *mysql.Source) source.Position {
 	t.Helper()
-	take(t, s)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	at, err := s.Begin(ctx, source.First{Mode: source.StartAuto})
-	if err != nil {
-		t.Fatal(err)
+	return sourcesuite.Begin(t, s, source.StartAuto)
+}
+
+// backend runs the shared scenarios on server. configure, if not nil, changes the settings of each source.
+func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
+	return func(t *testing.T, columns string) sourcesuite.Subject {
+		d := newDatabase(t, server, "CREATE TABLE outbox ("+columns+")")
+		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) source.Source {
+			c := d.config()
+			c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
+			c.URL = strings.Replace(c.URL, d.addr, cmp.Or(o.Addr, d.addr), 1)
+			if configure != nil {
+				configure(&c)
+			}
+			s := newSource(t, c)
+			if o.Addr == "" { // a proxy may be stalled by then
+				letGo(t, s)
+			}
+			return s
+		}}
 	}
-	return at
 }

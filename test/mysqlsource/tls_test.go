@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // login is a fresh account, with a password that must be quoted in a URL.
@@ -89,43 +90,46 @@ func TestTLS(t *testing.T) {
 		code                              string // of the fault, when it is one
 	}{
 		{"no TLS", "mysql", "ssl-mode=DISABLED", "", "", ""},
-		{"no TLS", "mariadb118", "ssl-mode=DISABLED", "", "", ""},
+		{"no TLS", "mariadb", "ssl-mode=DISABLED", "", "", ""},
 		{"no TLS where the account needs it", "mysql", "ssl-mode=DISABLED", tlsAlone, "refuses the login", fault.CodeAccessDenied},
-		{"no TLS where the account needs it", "mariadb118", "ssl-mode=DISABLED", tlsAlone, "refuses the login", fault.CodeAccessDenied},
+		{"no TLS where the account needs it", "mariadb", "ssl-mode=DISABLED", tlsAlone, "refuses the login", fault.CodeAccessDenied},
 		{"by default", "mysql", "", tlsAlone, "", ""},
-		{"by default", "mariadb118", "", tlsAlone, "", ""},
+		{"by default", "mariadb", "", tlsAlone, "", ""},
 		{"preferred", "mysql", "ssl-mode=PREFERRED", tlsAlone, "", ""},
-		{"preferred where there is none", "mariadb1011", "ssl-mode=PREFERRED", "", "", ""},
+		{"preferred where there is none", "mariadb-defaults", "ssl-mode=PREFERRED", "", "", ""},
 		{"required", "mysql", "ssl-mode=required", tlsAlone, "", ""},
-		{"required", "mariadb118", "ssl-mode=REQUIRED", tlsAlone, "", ""},
-		{"required where there is none", "mariadb1011", "ssl-mode=REQUIRED", "", "does not support TLS", fault.CodeConfig},
+		{"required", "mariadb", "ssl-mode=REQUIRED", tlsAlone, "", ""},
+		{"required where there is none", "mariadb-defaults", "ssl-mode=REQUIRED", "", "does not support TLS", fault.CodeConfig},
 		{"CA", "mysql", "ssl-mode=VERIFY_CA" + ca, tlsAlone, "", ""},
-		{"CA", "mariadb118", "ssl-mode=VERIFY_CA" + ca, tlsAlone, "", ""},
+		{"CA", "mariadb", "ssl-mode=VERIFY_CA" + ca, tlsAlone, "", ""},
 		{"another CA", "mysql", "ssl-mode=VERIFY_CA" + strange, tlsAlone, "signed by unknown authority", fault.CodeConfig},
-		{"another CA", "mariadb118", "ssl-mode=VERIFY_CA" + strange, tlsAlone, "x509", fault.CodeConfig},
+		{"another CA", "mariadb", "ssl-mode=VERIFY_CA" + strange, tlsAlone, "x509", fault.CodeConfig},
 		{"the system's CAs", "mysql", "ssl-mode=VERIFY_CA", tlsAlone, "x509", fault.CodeConfig},
 		{"another name", "mysql", "ssl-mode=VERIFY_IDENTITY" + ca, tlsAlone, "x509", fault.CodeConfig},
-		{"another name", "mariadb118", "ssl-mode=VERIFY_IDENTITY" + ca, tlsAlone, "x509", fault.CodeConfig},
+		{"another name", "mariadb", "ssl-mode=VERIFY_IDENTITY" + ca, tlsAlone, "x509", fault.CodeConfig},
 	} {
 		t.Run(c.name+"/"+c.server, func(t *testing.T) {
 			t.Parallel()
+			if c.server == "mariadb" && c.require != "" || strings.Contains(c.parameters, "STRANGE") {
+				harness.RequireVersion(t, "mariadb", "11.4") // which generates a certificate
+			}
 			d := newDatabase(t, c.server, small)
 			l := d.login(t, c.require)
 			parameters := strings.ReplaceAll(c.parameters, "STRANGE", "CA")
 			if authority := c.server; parameters != "" && strings.Contains(parameters, "CA") && strings.Contains(parameters, "ssl-ca") {
 				from := d
 				if parameters != c.parameters { // the other server's
-					authority = map[string]string{"mysql": "mariadb118", "mariadb118": "mysql"}[c.server]
+					authority = map[string]string{"mysql": "mariadb", "mariadb": "mysql"}[c.server]
 					from = newDatabase(t, authority, small)
 				}
 				parameters = strings.Replace(parameters, "ssl-ca=CA", "ssl-ca="+url.QueryEscape(from.authority(t, authority)), 1)
 			}
 			s := newSource(t, l.config(d, c.server == "mysql", parameters))
 			if c.refused == "" {
-				st := stream(t, s, begin(t, s))
+				st := sourcesuite.Open(t, s, begin(t, s))
 				d.write(t, true, "1")
 				got, _ := rows(t, st, 1)
-				equal(t, ids(got), "1")
+				equal(t, sourcesuite.IDs(got), "1")
 				return
 			}
 			_, err := s.Acquire(t.Context(), nil)
@@ -155,8 +159,7 @@ func (l login) mustBeRefused(t *testing.T, err error, why, code string) {
 
 func TestWrongPassword(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		l := d.login(t, "")
 		wrong := login{l.name, "not-" + l.password}

@@ -8,21 +8,24 @@ import (
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // A crash may leave the beginning of a transaction at the end of a file. The server has taken it back when it comes up, and so do we. MySQL cuts
 // the end off. MariaDB gives what is there, and an error where that ends inside an event: then the way out leads to the next file.
 func TestTornTransaction(t *testing.T) {
-	for _, server := range []string{"mysql-nogtid", "mariadb1011", "mariadb118"} {
+	t.Parallel()
+	for _, server := range []string{"mysql-nogtid", "mariadb"} {
 		for name, more := range map[string]int64{"between events": 0, "inside an event": 7} {
-			if !harness.Long() && server+" "+name != "mariadb1011 inside an event" && server+" "+name != "mariadb118 between events" {
+			if !harness.Long() && server != "mariadb" {
 				continue // each takes a restart
 			}
 			t.Run(server+"/"+name, func(t *testing.T) {
-				harness.Disturb(t, server)
+				t.Parallel()
+				exclusive(t, server)
 				d := newDatabase(t, server, small)
 				s := newSource(t, d.config())
-				st := stream(t, s, begin(t, s))
+				st := sourcesuite.Open(t, s, begin(t, s))
 				d.write(t, true, "1")
 				_, at := rows(t, st, 1)
 				_ = st.Close(t.Context())
@@ -41,17 +44,14 @@ func TestTornTransaction(t *testing.T) {
 				}
 				harness.Ctl(t, "start", server)
 				d.connect(t)
-				if flavor(server) == "mariadb" {
-					t.Cleanup(func() { _, _ = d.db.Exec("RESET MASTER") }) // others read the log from its beginning
-				}
-				take(t, s)
+				sourcesuite.Acquire(t, s)
 				d.write(t, true, "4")
 				if more > 0 && flavor(server) == "mariadb" {
-					equal(t, ids(d.repair(t, s, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
+					equal(t, sourcesuite.IDs(d.repair(t, s, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
 					return
 				}
-				got, _ := rows(t, stream(t, s, at), 1)
-				equal(t, ids(got), "4")
+				got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+				equal(t, sourcesuite.IDs(got), "4")
 			})
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // specimen is a column with values to write into it, as SQL.
@@ -14,7 +16,8 @@ type specimen struct {
 	column string // its definition behind the name
 	values []string
 	text   string // SQL for the hexadecimal form of what the server prints of %s; empty: of CAST(%s AS CHAR)
-	only   string // "mysql" or "mariadb", or one server
+	only   string // "mysql" or "mariadb"
+	since  string // the first version of that server that has it
 }
 
 const raw = "HEX(%s)" // binary: the bytes themselves
@@ -86,9 +89,9 @@ func specimens() []specimen {
 		specimen{column: "POLYGON", text: raw, values: []string{"ST_GeomFromText('POLYGON((0 0, 1 0, 1 1, 0 0))')"}},
 		specimen{column: "GEOMETRYCOLLECTION", text: raw, values: []string{"ST_GeomFromText('GEOMETRYCOLLECTION(POINT(1 1), MULTIPOINT(1 1, 2 2))')"}},
 		specimen{column: "JSON", values: []string{`'{"b": 1, "a": [1.0, 2.50, "\\u20ac"]}'`, `'null'`, `'[]'`, `'{}'`, `'"x"'`, `'-0'`, `'1e20'`}},
-		specimen{column: "VECTOR(3)", text: raw, only: "mysql", values: []string{"STRING_TO_VECTOR('[1.05,-17.8,32]')"}},
-		specimen{column: "VECTOR", text: raw, only: "mysql", values: []string{"STRING_TO_VECTOR('[1.05]')", "STRING_TO_VECTOR(CONCAT('[0', REPEAT(',1.5', 2000), ']'))"}},
-		specimen{column: "VECTOR(3)", text: raw, only: "mariadb118", values: []string{"VEC_FromText('[1.05,-17.8,32]')", "VEC_FromText('[0,0,0]')"}},
+		specimen{column: "VECTOR(3)", text: raw, only: "mysql", since: "9.0", values: []string{"STRING_TO_VECTOR('[1.05,-17.8,32]')"}},
+		specimen{column: "VECTOR", text: raw, only: "mysql", since: "9.0", values: []string{"STRING_TO_VECTOR('[1.05]')", "STRING_TO_VECTOR(CONCAT('[0', REPEAT(',1.5', 2000), ']'))"}},
+		specimen{column: "VECTOR(3)", text: raw, only: "mariadb", since: "11.7", values: []string{"VEC_FromText('[1.05,-17.8,32]')", "VEC_FromText('[0,0,0]')"}},
 	)
 }
 
@@ -210,12 +213,13 @@ func mariadb() []specimen {
 	for i := range all {
 		all[i].only = "mariadb"
 	}
-	return append(all, specimen{column: "TIMESTAMP(6) NULL", values: []string{"'2038-01-19 03:14:08.000001'", "'2106-02-07 06:28:15.999999'"}, only: "mariadb118"})
+	return append(all, specimen{column: "TIMESTAMP(6) NULL", values: []string{"'2038-01-19 03:14:08.000001'", "'2106-02-07 06:28:15.999999'"}, only: "mariadb", since: "11.5"})
 }
 
 // Dates and times that MariaDB stored before 10.1, in a format of which the log tells half.
 func TestOldTemporals(t *testing.T) {
-	for _, server := range []string{"mariadb1011", "mariadb118"} {
+	t.Parallel()
+	eachExclusive(t, mariaDBs, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE unused (id INT)")
 		var columns, printed []string
 		var values [5][]string
@@ -235,12 +239,12 @@ func TestOldTemporals(t *testing.T) {
 				values[i] = append(values[i], of...)
 			}
 		}
-		d.exec(t, "SET GLOBAL mysql56_temporal_format = OFF") // there is no such setting of a session; no other test runs now
+		d.exec(t, "SET GLOBAL mysql56_temporal_format = OFF") // there is no such setting of a session
 		t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL mysql56_temporal_format = ON") })
 		d.exec(t, "CREATE TABLE outbox (id INT, "+strings.Join(columns, ", ")+", behind INT)")
 		d.exec(t, "SET GLOBAL mysql56_temporal_format = ON")
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET SESSION sql_mode = '', time_zone = '+00:00'")
 		for i, v := range values {
 			w.exec(t, fmt.Sprintf("INSERT INTO outbox VALUES (%d, %s, 7)", i, strings.Join(v, ", ")))
@@ -255,12 +259,12 @@ func TestOldTemporals(t *testing.T) {
 				check(t, fmt.Sprintf("%s: %s, row %d", server, column.Name, i), got[i].Values[c+1], text)
 			}
 		}
-	}
+	})
 }
 
 func flavor(server string) string {
 	name, _, _ := strings.Cut(server, "-")
-	return strings.TrimRight(name, "0123456789")
+	return name
 }
 
 // Every value of every type is what the server itself prints of it: text as
@@ -269,18 +273,17 @@ func flavor(server string) string {
 // four-byte floats: the bytes that selecting the column gives.
 func TestValues(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
-		for i, group := range inTables(specimens(), server) {
+	each(t, allServers, func(t *testing.T, server string) {
+		for i, group := range inTables(t, specimens(), server) {
 			t.Run(fmt.Sprint("table ", i), func(t *testing.T) { compare(t, server, group) })
 		}
 	})
 }
 
 // inTables divides specimens so that a row is not larger than a server allows.
-func inTables(all []specimen, server string) (groups [][]specimen) {
+func inTables(t *testing.T, all []specimen, server string) (groups [][]specimen) {
 	for _, s := range all {
-		if s.only != "" && s.only != flavor(server) && s.only != server {
+		if s.only != "" && s.only != flavor(server) || s.since != "" && !harness.AtLeast(t, server, s.since) {
 			continue
 		}
 		if n := len(groups); n == 0 || len(groups[n-1]) == 40 {
@@ -307,7 +310,7 @@ func compare(t *testing.T, server string, group []specimen) {
 	}
 	d := newDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
 	source := newSource(t, d.config())
-	st := stream(t, source, begin(t, source))
+	st := sourcesuite.Open(t, source, begin(t, source))
 	w := d.session(t, "SET SESSION sql_mode = '', time_zone = '+00:00'")
 	for row := range most + 1 { // the last one is NULL everywhere
 		if flavor(server) == "mariadb" { // the two forms of a COMPRESSED column

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // An outbox row of an XA transaction is an event when it is committed, however it gets there and whoever reads the log by
@@ -22,16 +23,17 @@ func TestXA(t *testing.T) {
 		place  mysql.PlaceMode
 	}{
 		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto},
-		{"mariadb1011", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceFile},
+		{"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
 	} {
 		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
 			t.Parallel()
+			exclusive(t, c.server)
 			d := newDatabase(t, c.server, small)
 			d.exec(t, "CREATE TABLE orders (id INT)")
 			config := d.config()
 			config.Place = c.place
 			s := newSource(t, config)
-			st := stream(t, s, begin(t, s))
+			st := sourcesuite.Open(t, s, begin(t, s))
 			w := d.session(t)
 			write := func(id, table, row string) {
 				w.exec(t, "XA START "+d.xid(id))
@@ -62,37 +64,37 @@ func TestXA(t *testing.T) {
 			write("f", "outbox", "6")
 			end("f", "COMMIT ONE PHASE")
 			got, _ := rows(t, st, 2)
-			equal(t, ids(got), "4", "6")
+			equal(t, sourcesuite.IDs(got), "4", "6")
 
 			d.prepare(t, "g", "INSERT INTO outbox (id) VALUES (7)")
 			d.write(t, true, "8")
 			d.prepare(t, "h", "INSERT INTO outbox (id) VALUES (9)")
 			d.write(t, true, "10")
 			got, at := rows(t, st, 2)
-			equal(t, ids(got), "8", "10")
+			equal(t, sourcesuite.IDs(got), "8", "10")
 			reader := func(at source.Position) source.Stream { // another one: MariaDB lets one of each id read
 				config.Name = harness.Unique("reader-")
-				return stream(t, newSource(t, config), at)
+				return sourcesuite.Open(t, newSource(t, config), at)
 			}
 			again := reader(at)
 			d.write(t, true, "11")
 			d.commit(t, "h")
 			d.write(t, true, "12")
 			got, at = rows(t, again, 3)
-			equal(t, ids(got), "11", "9", "12")
+			equal(t, sourcesuite.IDs(got), "11", "9", "12")
 			d.commit(t, "g")
 			got, behind := rows(t, again, 1)
-			equal(t, ids(got), "7")
+			equal(t, sourcesuite.IDs(got), "7")
 			d.write(t, true, "13")
 			got, _ = rows(t, reader(behind), 1)
-			equal(t, ids(got), "13")
+			equal(t, sourcesuite.IDs(got), "13")
 			got, at = rows(t, reader(at), 2)
-			equal(t, ids(got), "7", "13")
+			equal(t, sourcesuite.IDs(got), "7", "13")
 			got, _ = rows(t, st, 5)
-			equal(t, ids(got), "11", "9", "12", "7", "13")
+			equal(t, sourcesuite.IDs(got), "11", "9", "12", "7", "13")
 			d.write(t, true, "14")
 			got, _ = rows(t, reader(at), 1)
-			equal(t, ids(got), "14")
+			equal(t, sourcesuite.IDs(got), "14")
 		})
 	}
 }
@@ -135,10 +137,11 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 		server string
 		place  mysql.PlaceMode
 	}{
-		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb1011", mysql.PlaceAuto}, {"mariadb118", mysql.PlaceAuto},
+		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb", mysql.PlaceAuto},
 	} {
 		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
 			t.Parallel()
+			exclusive(t, c.server)
 			d := newDatabase(t, c.server, "CREATE TABLE outbox (id BIGINT PRIMARY KEY, aggregate_id VARCHAR(255), payload JSON)")
 			d.exec(t, "CREATE TABLE orders (id INT)")
 			var compressed []string
@@ -154,28 +157,28 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 			config := d.config()
 			config.Place = c.place
 			s := newSource(t, config)
-			take(t, s)
+			sourcesuite.Acquire(t, s)
 			at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
 			if err != nil {
 				t.Fatal(err)
 			}
-			st := stream(t, s, at)
+			st := sourcesuite.Open(t, s, at)
 			d.write(t, true, "6")
 			for _, id := range []string{"c", "d", "b"} {
 				d.commit(t, id)
 			}
 			d.write(t, true, "7")
 			got, behind := rows(t, st, 4)
-			equal(t, ids(got), "6", "4", "2", "7")
+			equal(t, sourcesuite.IDs(got), "6", "4", "2", "7")
 			d.commit(t, "a")
 			got, _ = rows(t, st, 1)
-			equal(t, ids(got), "1")
+			equal(t, sourcesuite.IDs(got), "1")
 			config.Name = harness.Unique("reader-")
-			next := stream(t, newSource(t, config), behind)
+			next := sourcesuite.Open(t, newSource(t, config), behind)
 			d.commit(t, "e")
 			d.write(t, true, "8")
 			got, _ = rows(t, next, 3)
-			equal(t, ids(got), "1", "5", "8")
+			equal(t, sourcesuite.IDs(got), "1", "5", "8")
 		})
 	}
 }
@@ -183,8 +186,7 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 // What is prepared while a first snapshot is taken is in the log alone, once, also when another process goes on with it.
 func TestXAInASnapshot(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		for _, other := range []bool{false, true} {
 			d := keyed(t, server, 2)
 			d.prepare(t, "a", "INSERT INTO outbox (aggregate_id) VALUES ('xa')")
@@ -195,8 +197,8 @@ func TestXAInASnapshot(t *testing.T) {
 				s = another(t, d.config())
 			}
 			d.exec(t, "INSERT INTO outbox (aggregate_id) VALUES ('y')")
-			r := read(t, s, at).until(4).caughtUp()
-			equal(t, ids(r.rows), "1", "2", "3", "4")
+			r := sourcesuite.Read(t, s, at).Until(4).CaughtUp()
+			equal(t, sourcesuite.IDs(r.Rows), "1", "2", "3", "4")
 		}
 	})
 }
@@ -204,11 +206,10 @@ func TestXAInASnapshot(t *testing.T) {
 // Rows that were logged as a statement can be passed over by the command that the refusal prints, and nothing else is.
 func TestStatementIsPassedOver(t *testing.T) {
 	t.Parallel()
-	eachServer(t, func(t *testing.T, server string) {
-		t.Parallel()
+	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
-		st := stream(t, s, begin(t, s))
+		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET SESSION binlog_format = 'STATEMENT'")
 		d.write(t, true, "1")
 		w.exec(t, "INSERT INTO outbox VALUES (2, 'a', '{}')")
@@ -218,7 +219,7 @@ func TestStatementIsPassedOver(t *testing.T) {
 		if f == nil || f.Code != fault.CodeStatementLogged {
 			t.Fatalf("ended with %v", err)
 		}
-		equal(t, ids(read), "1")
+		equal(t, sourcesuite.IDs(read), "1")
 		way := regexp.MustCompile("`outboxd checkpoint set --to '([^`]+)'`").FindStringSubmatch(f.Fix)
 		if way == nil {
 			t.Fatalf("no way out in %s", f.Fix)
@@ -229,7 +230,7 @@ func TestStatementIsPassedOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, _ := rows(t, stream(t, s, at), 1)
-		equal(t, ids(got), "3")
+		got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+		equal(t, sourcesuite.IDs(got), "3")
 	})
 }

@@ -10,11 +10,15 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/test/harness"
 )
 
 // A mistyped setting is named, and neither check nor a start advises destroying anything.
 func TestMistypedSettings(t *testing.T) {
-	d, other := newDatabase(t, "postgres17"), newDatabase(t, "postgres17")
+	t.Parallel()
+	d, other := newDatabase(t), newDatabase(t)
+	otherServer := harness.NewPostgres(t, "postgres-timestamps")
+	otherServer.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb)`)
 	at := begin(t, newSource(t, d.config()))
 	d.Exec(t, `CREATE PUBLICATION theirs FOR ALL TABLES`)
 	for name, c := range map[string]struct {
@@ -25,7 +29,7 @@ func TestMistypedSettings(t *testing.T) {
 		"another publication": {func(c *postgres.Config) { c.Publication = "theirs" }, "OUTBOXD_POSTGRES_PUBLICATION=" + fault.ShellQuote(d.slot)},
 		"slot":                {func(c *postgres.Config) { c.Slot = "typo" }, "OUTBOXD_POSTGRES_SLOT=" + d.slot},
 		"database":            {func(c *postgres.Config) { c.URL = other.URL("cdc") }, d.Name},
-		"host":                {func(c *postgres.Config) { c.URL = newDatabase(t, "postgres18").URL("cdc") }, "OUTBOXD_SOURCE_URL"},
+		"host":                {func(c *postgres.Config) { c.URL = otherServer.URL("cdc") }, "OUTBOXD_SOURCE_URL"},
 		"table":               {func(c *postgres.Config) { c.Tables[0].Name = "typo" }, "OUTBOXD_TABLES"},
 	} {
 		cfg := d.config()
@@ -45,7 +49,8 @@ func TestMistypedSettings(t *testing.T) {
 }
 
 func TestConnectionRefusalsNameTheCause(t *testing.T) {
-	d := newDatabase(t, "postgres16")
+	t.Parallel()
+	d := newDatabase(t)
 	expect := func(params, cause string) {
 		t.Helper()
 		c := d.config()
@@ -70,7 +75,8 @@ func TestConnectionRefusalsNameTheCause(t *testing.T) {
 }
 
 func TestPatroniIsNamed(t *testing.T) {
-	d := newDatabase(t, "postgres17")
+	t.Parallel()
+	d := newDatabase(t)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	entry := fmt.Sprintf("ignore_slots: [{name: %q", d.slot)

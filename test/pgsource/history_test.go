@@ -7,8 +7,8 @@ import (
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // readUntil takes batches until the row of that id was there, and returns the ids and the place behind it.
@@ -30,138 +30,124 @@ func readUntil(t *testing.T, stream source.Stream, until string) (ids []string, 
 	}
 }
 
-// take takes the lease for the rest of the test.
-func take(t *testing.T, s *postgres.Source) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	lease, err := s.Acquire(ctx, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = lease.Release(context.Background()) })
-}
-
 // A server that was promoted is judged by the point where its timeline left
 // ours. A restored backup and a clone that was promoted are the same to us.
 func TestPromotedServer(t *testing.T) {
-	for _, server := range []string{"postgres15", "postgres18"} {
-		t.Run(server, func(t *testing.T) {
-			d := newDatabase(t, server)
-			standby := d.Standby(t) // before the slot: the standby has the log that the slot needs
-			s := newSource(t, d.config())
-			first := begin(t, s)
-			d.CarrySlot(t, standby, d.slot)
-			stream, err := s.Open(t.Context(), first)
-			if err != nil {
-				t.Fatal(err)
-			}
-			d.write(t, true, "1")
-			_, common := readUntil(t, stream, "1")
-			d.write(t, true, "2")
-			d.Follow(t, standby)
-			d.DropStandbySlot(t) // an asynchronous standby that lacks the end
-			d.write(t, true, "3")
-			_, past := readUntil(t, stream, "3")
-			if err := stream.Close(t.Context()); err != nil {
-				t.Error(err)
-			}
-
-			standby.Promote(t)
-			promoted := database{standby, d.slot}
-			after := newSource(t, promoted.config())
-			take(t, after)
-			promoted.write(t, true, "4")
-
-			t.Run("from before the switch", func(t *testing.T) {
-				stream, err := after.Open(t.Context(), common)
-				if err != nil {
-					t.Fatal(err)
-				}
-				ids, at := readUntil(t, stream, "4")
-				if err := stream.Close(t.Context()); err != nil {
-					t.Error(err)
-				}
-				if strings.Join(ids, " ") != "2 4" || !strings.Contains(string(at), "timeline=2") {
-					t.Errorf("%v, %s", ids, at)
-				}
-				_, err = s.Open(t.Context(), at)
-				if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || !strings.Contains(f.Found, "former primary") {
-					t.Errorf("the former primary: %v", err)
-				}
-			})
-			t.Run("from behind it", func(t *testing.T) {
-				_, err := after.Open(t.Context(), past)
-				f := fault.As(err)
-				lsn := string(past)[strings.LastIndex(string(past), "=")+1:]
-				if f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition || !strings.Contains(f.Found, lsn) || strings.Count(f.Found, "/") < 2 {
-					t.Fatalf("open: %v", err)
-				}
-				promoted.repair(t, after, f)
-			})
-			t.Run("from another branch", func(t *testing.T) {
-				_, err := after.Open(t.Context(), change(common, "timeline=1", "timeline=7"))
-				if !fault.Is(err, fault.CodeDiverged) {
-					t.Errorf("open: %v", err)
-				}
-			})
-			t.Run("slot left behind", func(t *testing.T) {
-				harness.Eventually(t, "the slot is dropped", func() bool { // its walsender may take a moment to end
-					_, err := promoted.SQL().Exec(`SELECT pg_drop_replication_slot($1)`, d.slot)
-					return err == nil
-				})
-				_, err := after.Open(t.Context(), common)
-				f := fault.As(err)
-				if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Found, "promoted") {
-					t.Fatalf("open: %v", err)
-				}
-				promoted.repair(t, after, f)
-			})
-		})
+	t.Parallel()
+	d := newDatabase(t)
+	standby := d.Standby(t) // before the slot: the standby has the log that the slot needs
+	s := newSource(t, d.config())
+	first := begin(t, s)
+	d.CarrySlot(t, standby, d.slot)
+	stream, err := s.Open(t.Context(), first)
+	if err != nil {
+		t.Fatal(err)
 	}
+	d.write(t, true, "1")
+	_, common := readUntil(t, stream, "1")
+	d.write(t, true, "2")
+	d.Follow(t, standby)
+	d.DropStandbySlot(t) // an asynchronous standby that lacks the end
+	d.write(t, true, "3")
+	_, past := readUntil(t, stream, "3")
+	if err := stream.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+
+	standby.Promote(t)
+	promoted := database{standby, d.slot}
+	after := newSource(t, promoted.config())
+	sourcesuite.Acquire(t, after)
+	promoted.write(t, true, "4")
+
+	t.Run("from before the switch", func(t *testing.T) {
+		stream, err := after.Open(t.Context(), common)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids, at := readUntil(t, stream, "4")
+		if err := stream.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if strings.Join(ids, " ") != "2 4" || !strings.Contains(string(at), "timeline=2") {
+			t.Errorf("%v, %s", ids, at)
+		}
+		_, err = s.Open(t.Context(), at)
+		if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || !strings.Contains(f.Found, "former primary") {
+			t.Errorf("the former primary: %v", err)
+		}
+	})
+	t.Run("from behind it", func(t *testing.T) {
+		_, err := after.Open(t.Context(), past)
+		f := fault.As(err)
+		lsn := string(past)[strings.LastIndex(string(past), "=")+1:]
+		if f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition || !strings.Contains(f.Found, lsn) || strings.Count(f.Found, "/") < 2 {
+			t.Fatalf("open: %v", err)
+		}
+		promoted.repair(t, after, f)
+	})
+	t.Run("from another branch", func(t *testing.T) {
+		_, err := after.Open(t.Context(), change(common, "timeline=1", "timeline=7"))
+		if !fault.Is(err, fault.CodeDiverged) {
+			t.Errorf("open: %v", err)
+		}
+	})
+	t.Run("slot left behind", func(t *testing.T) {
+		harness.Eventually(t, "the slot is dropped", func() bool { // its walsender may take a moment to end
+			_, err := promoted.SQL().Exec(`SELECT pg_drop_replication_slot($1)`, d.slot)
+			return err == nil
+		})
+		_, err := after.Open(t.Context(), common)
+		f := fault.As(err)
+		if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Found, "promoted") {
+			t.Fatalf("open: %v", err)
+		}
+		promoted.repair(t, after, f)
+	})
 }
 
 // A slot that the server gave up says so in the server's own words, when it is
 // opened and while it is read.
 func TestSlotInvalidated(t *testing.T) {
-	reasons := map[string]string{
-		"postgres15": "exceeded the maximum reserved size", "postgres16": "exceeded the maximum reserved size",
-		"postgres17": "exceeded the maximum reserved size", "postgres18": "wal_removed",
+	t.Parallel()
+	reason := "exceeded the maximum reserved size"
+	if atLeast(t, "18") {
+		reason = "wal_removed"
 	}
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		s := newSource(t, d.config())
-		stream, err := s.Open(t.Context(), begin(t, s))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = stream.Close(context.Background()) }()
-		d.setting(t, "max_slot_wal_keep_size", "1MB")
-		d.write(t, true, "1")
-		_, at := readUntil(t, stream, "1")
-		harness.Eventually(t, "the slot is given up", func() bool { // nothing is confirmed
-			d.Exec(t, `SELECT pg_logical_emit_message(false, 'x', 'x'), pg_switch_wal()`)
-			d.Exec(t, `CHECKPOINT`)
-			return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'`, d.slot) == 1
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		defer cancel()
-		for err == nil {
-			_, err = stream.Next(ctx)
-		}
-		_, err = s.Open(ctx, at)
-		f := fault.As(err)
-		if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Error(), reasons[server]) || !strings.Contains(f.Error(), "lost") {
-			t.Fatalf("open: %v", err)
-		}
-		d.setting(t, "max_slot_wal_keep_size", "-1")
-		d.repair(t, s, f)
+	d := newDatabase(t)
+	s := newSource(t, d.config())
+	stream, err := s.Open(t.Context(), begin(t, s))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = stream.Close(context.Background()) }()
+	d.setting(t, "max_slot_wal_keep_size", "1MB")
+	d.write(t, true, "1")
+	_, at := readUntil(t, stream, "1")
+	harness.Eventually(t, "the slot is given up", func() bool { // nothing is confirmed
+		d.Exec(t, `SELECT pg_logical_emit_message(false, 'x', 'x'), pg_switch_wal()`)
+		d.Exec(t, `CHECKPOINT`)
+		return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'`, d.slot) == 1
 	})
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for err == nil {
+		_, err = stream.Next(ctx)
+	}
+	_, err = s.Open(ctx, at)
+	f := fault.As(err)
+	if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Error(), reason) || !strings.Contains(f.Error(), "lost") {
+		t.Fatalf("open: %v", err)
+	}
+	d.setting(t, "max_slot_wal_keep_size", "-1")
+	d.repair(t, s, f)
 }
 
 // PostgreSQL 18 also gives up slots that nobody reads for a while.
 func TestSlotIdleTooLong(t *testing.T) {
-	d := newDatabase(t, "postgres18")
+	t.Parallel()
+	harness.RequireVersion(t, server, "18")
+	d := newDatabase(t)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	d.setting(t, "idle_replication_slot_timeout", "1s")

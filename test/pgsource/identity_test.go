@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 const outboxColumns = ` (id bigint PRIMARY KEY, aggregate_id text, payload jsonb)`
@@ -25,6 +25,8 @@ type ddlCase struct {
 	follows      string // scopes in which every event is delivered
 	stops        string // scopes in which the stream stops
 	partitioned  bool
+	stopsOn14    bool   // see attachTraces in source/postgres
+	since        string // the first server version that has its syntax
 }
 
 const anyScope = "table all schema"
@@ -42,20 +44,27 @@ var ddlCases = []ddlCase{
 	{name: "unlogged", stops: "all schema", script: `ALTER TABLE app.outbox SET UNLOGGED; +app.outbox`},
 	{name: "unlogged and back", stops: "all schema", script: `ALTER TABLE app.outbox SET UNLOGGED; +app.outbox; ALTER TABLE app.outbox SET LOGGED; VACUUM FULL app.outbox`},
 	{name: "storage", follows: anyScope, script: `VACUUM FULL app.outbox; +app.outbox; CLUSTER app.outbox USING outbox_pkey; +app.outbox; TRUNCATE app.outbox; +app.outbox;
-		ALTER TABLE app.outbox SET TABLESPACE $space; +app.outbox; REINDEX TABLE app.outbox; ALTER TABLE app.outbox SET LOGGED; ALTER TABLE app.outbox SET ACCESS METHOD heap;
+		ALTER TABLE app.outbox SET TABLESPACE $space; +app.outbox; REINDEX TABLE app.outbox; ALTER TABLE app.outbox SET LOGGED;
 		ALTER TABLE app.outbox SET (fillfactor = 70), REPLICA IDENTITY FULL, OWNER TO cdc, ALTER payload SET STORAGE EXTERNAL; ALTER TABLE app.outbox SET SCHEMA app`},
 	{name: "column rewrite", follows: anyScope, script: `ALTER TABLE app.outbox ADD r float DEFAULT random(); +app.outbox; ALTER TABLE app.outbox ALTER payload TYPE text`},
 	{name: "becomes a partition", follows: "table", stops: "all schema", script: `CREATE TABLE app.parent` + outboxColumns + ` PARTITION BY RANGE (id);
 		ALTER TABLE app.parent ATTACH PARTITION app.outbox DEFAULT; +app.outbox`},
 	{name: "partition maintenance", partitioned: true, follows: anyScope, script: `ALTER TABLE app.part RENAME TO old; +app.old; ALTER TABLE app.old SET SCHEMA public; +app.outbox;
-		VACUUM FULL app.outbox; ALTER TABLE app.outbox DETACH PARTITION public.old; DROP TABLE public.old; CREATE UNLOGGED TABLE app.part` + outboxColumns + `;
-		ALTER TABLE app.part SET LOGGED; ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; +app.part;
+		VACUUM FULL app.outbox; ALTER TABLE app.outbox DETACH PARTITION public.old; DROP TABLE public.old; CREATE TABLE app.part PARTITION OF app.outbox DEFAULT; +app.part;
 		ALTER TABLE app.outbox RENAME TO events; +app.events; ALTER TABLE app.events RENAME TO outbox`},
+	{name: "partition attached", partitioned: true, follows: anyScope, stopsOn14: true, script: `DROP TABLE app.part; CREATE UNLOGGED TABLE app.part` + outboxColumns + `;
+		ALTER TABLE app.part SET LOGGED; ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; +app.part`},
+	{name: "partition filled and attached", partitioned: true, follows: anyScope, stopsOn14: true, script: `DROP TABLE app.part; CREATE TABLE app.part` + outboxColumns + `;
+		INSERT INTO app.part VALUES (99); ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; +app.part`},
+	{name: "partition created and attached at once", partitioned: true, follows: anyScope, script: `DROP TABLE app.part; BEGIN; CREATE TABLE app.part` + outboxColumns + `;
+		ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; COMMIT; +app.part`},
 	{name: "partition unlogged", partitioned: true, stops: "table", script: `ALTER TABLE app.part SET UNLOGGED; +app.outbox`},
 	{name: "partition unlogged and back", partitioned: true, stops: anyScope, script: `ALTER TABLE app.part SET UNLOGGED; +app.outbox; ALTER TABLE app.part SET LOGGED`},
 	{name: "not via root", partitioned: true, stops: "table", script: `ALTER PUBLICATION $pub SET (publish_via_partition_root = false); +app.outbox`},
 	{name: "publication grows", follows: "table", script: `CREATE TABLE app.other (id int); ALTER PUBLICATION $pub ADD TABLE app.other; +app.outbox;
-		ALTER PUBLICATION $pub SET TABLE app.outbox; +app.outbox; ALTER PUBLICATION $pub ADD TABLES IN SCHEMA app`},
+		ALTER PUBLICATION $pub SET TABLE app.outbox; +app.outbox`},
+	{name: "publication grows by the schema", since: "15", follows: "table", script: `ALTER PUBLICATION $pub ADD TABLES IN SCHEMA app`},
+	{name: "access method", since: "15", follows: "all", script: `ALTER TABLE app.outbox SET ACCESS METHOD heap`},
 	{name: "table removed and added", stops: "table", script: `ALTER PUBLICATION $pub DROP TABLE app.outbox; +app.outbox; ALTER PUBLICATION $pub ADD TABLE app.outbox`},
 	{name: "schema removed and added", stops: "schema", script: `ALTER PUBLICATION $pub DROP TABLES IN SCHEMA app; +app.outbox; ALTER PUBLICATION $pub ADD TABLES IN SCHEMA app`},
 	{name: "no inserts", stops: anyScope, script: `ALTER PUBLICATION $pub SET (publish = 'update'); +app.outbox`},
@@ -69,9 +78,12 @@ type migration struct {
 	events []string
 }
 
-func newMigration(t *testing.T, server, scope string, partitioned bool) *migration {
+func newMigration(t *testing.T, scope string, partitioned bool) *migration {
 	t.Helper()
-	m := &migration{database: database{harness.NewPostgres(t, server), harness.Unique("slot")}}
+	if scope == "schema" {
+		harness.RequireVersion(t, server, "15")
+	}
+	m := &migration{database: emptyDatabase(t)}
 	m.SQL().SetMaxIdleConns(1)
 	create := `CREATE SCHEMA app AUTHORIZATION cdc; CREATE TABLE app.outbox` + outboxColumns
 	if partitioned {
@@ -85,12 +97,14 @@ func newMigration(t *testing.T, server, scope string, partitioned bool) *migrati
 
 func (m *migration) run(t *testing.T, script string) {
 	t.Helper()
+	conn := m.session(t) // the pool discards a connection that is returned inside a transaction
+	defer conn.Close()
 	for sql := range strings.SplitSeq(strings.ReplaceAll(script, "$pub", m.slot), ";") {
 		if table, ok := strings.CutPrefix(strings.TrimSpace(sql), "+"); ok {
 			id := strconv.Itoa(len(m.events) + 1)
 			m.events, sql = append(m.events, id), "INSERT INTO "+table+" VALUES ("+id+", 'a', '{}')"
 		}
-		m.Exec(t, sql)
+		exec(t, conn, sql)
 	}
 }
 
@@ -147,9 +161,9 @@ func (m *migration) applyFix(t *testing.T, err error) {
 	}
 }
 
-func tablespace(t *testing.T, server string) string {
+func tablespace(t *testing.T) string {
 	t.Helper()
-	d, name := newDatabase(t, server), harness.Unique("space")
+	d, name := newDatabase(t), harness.Unique("space")
 	exec(t, d.session(t), `SET allow_in_place_tablespaces = on`, `CREATE TABLESPACE `+name+` LOCATION ''`)
 	t.Cleanup(func() {
 		if _, err := d.SQL().Exec(`DROP TABLESPACE ` + name); err != nil {
@@ -161,27 +175,32 @@ func tablespace(t *testing.T, server string) string {
 
 // DDL either loses no event, or stops the stream with the gap and a fix that works.
 func TestTableIdentity(t *testing.T) {
-	// The catalogs are validated the same way in both modes, so each mode covers one end of the supported versions.
-	for mode, server := range map[string]string{"stopped": "postgres15", "running": "postgres18"} {
-		space := tablespace(t, server)
-		var all []func()
-		for _, c := range ddlCases {
-			c.script = strings.ReplaceAll(c.script, "$space", space)
-			for scope := range strings.FieldsSeq(c.follows + " " + c.stops) {
-				all = append(all, func() {
-					t.Run(mode+"/"+c.name+"/"+scope, func(t *testing.T) { c.test(t, server, scope, mode == "running") })
-				})
+	t.Parallel()
+	for _, mode := range []string{"stopped", "running"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			space := tablespace(t)
+			subtests := map[string]func(*testing.T){}
+			for _, c := range ddlCases {
+				c.script = strings.ReplaceAll(c.script, "$space", space)
+				for scope := range strings.FieldsSeq(c.follows + " " + c.stops) {
+					subtests[c.name+"/"+scope] = func(t *testing.T) { c.test(t, scope, mode == "running") }
+				}
 			}
-		}
-		concurrently(8, all)
+			sourcesuite.Concurrently(t, 8, subtests)
+		})
 	}
 }
 
-func (c ddlCase) test(t *testing.T, server, scope string, running bool) {
-	m := newMigration(t, server, scope, c.partitioned)
+func (c ddlCase) test(t *testing.T, scope string, running bool) {
+	if c.since != "" {
+		harness.RequireVersion(t, server, c.since)
+	}
+	m := newMigration(t, scope, c.partitioned)
 	stops := strings.Contains(c.stops, scope)
+	stops = stops || c.stopsOn14 && !atLeast(t, "15")
 	script := c.script
-	if stops && running { // one transaction, so that the fix is for the final state
+	if stops && running && !c.stopsOn14 { // one transaction, so that the fix is for the final state
 		script = "BEGIN;" + strings.TrimSuffix(script, "; VACUUM FULL app.outbox") + ";COMMIT"
 	}
 	migrate := func() { m.run(t, "+app.outbox;"+script+";+app.outbox") }
@@ -197,29 +216,20 @@ func (c ddlCase) test(t *testing.T, server, scope string, running bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "events", ids, m.events)
+	sourcesuite.Same(t, "events", ids, m.events)
 	if err := newSource(t, m.config()).Judge(t.Context(), m.at); err != nil {
 		t.Errorf("false alarm: %v", err)
 	}
 }
 
-// concurrently runs n functions at a time. Subtests that mostly wait need more than t.Parallel's one per CPU.
-func concurrently(n int, all []func()) {
-	var wg sync.WaitGroup
-	running := make(chan struct{}, n)
-	for _, f := range all {
-		running <- struct{}{}
-		wg.Go(func() { f(); <-running })
-	}
-	wg.Wait()
-}
-
 // Correcting the table's name in the settings continues the same stream, even if rows are deleted on insert.
 func TestRenamedWhileStopped(t *testing.T) {
+	t.Parallel()
 	for _, scope := range []string{"table", "all", "schema", "table, position without OIDs"} {
 		t.Run(scope, func(t *testing.T) {
+			t.Parallel()
 			scope, _, old := strings.Cut(scope, ",")
-			m := newMigration(t, "postgres17", scope, false)
+			m := newMigration(t, scope, false)
 			if old {
 				m.at = source.Position(regexp.MustCompile(`&(oids|ddl|validated)=[^&]*`).ReplaceAllString(string(m.at), ""))
 			}
@@ -231,14 +241,16 @@ func TestRenamedWhileStopped(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			same(t, "events", ids, m.events)
+			sourcesuite.Same(t, "events", ids, m.events)
 		})
 	}
 }
 
 // What a running stream has validated reaches its positions, and so survives a restart.
 func TestValidatedChangesAreSaved(t *testing.T) {
-	var all []func()
+	t.Parallel()
+	harness.Exclusive(t, server)
+	subtests := map[string]func(*testing.T){}
 	for name, c := range map[string]struct{ running, stopped string }{
 		"stays renamed": {`ALTER TABLE app.outbox RENAME TO events; +app.events`, `+app.events`},
 		"replaced table becomes an archive": {`ALTER TABLE app.outbox RENAME TO archive; CREATE TABLE app.outbox` + outboxColumns,
@@ -246,35 +258,34 @@ func TestValidatedChangesAreSaved(t *testing.T) {
 		"old name recreated while the new one is in use": {`ALTER TABLE app.outbox RENAME TO events; +app.events; CREATE TABLE app.outbox` + outboxColumns, `+app.outbox; +app.events; +app.outbox`},
 		"column altered twice":                           {`ALTER TABLE app.outbox ALTER payload TYPE text`, `ALTER TABLE app.outbox ALTER payload SET NOT NULL; +app.outbox`},
 	} {
-		all = append(all, func() {
-			t.Run(name, func(t *testing.T) {
-				m := newMigration(t, "postgres16", "all", false)
-				var end int64
-				before, err := m.read(t, func() {
-					m.run(t, c.running)
-					end = m.Int(t, `SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint`)
-				}, func([]string) bool {
-					m.Exec(t, `SELECT pg_logical_emit_message(true, 'progress', '')`)
-					validated := regexp.MustCompile(`validated=([^&]+)`).FindStringSubmatch(string(m.at))
-					return validated != nil && m.Int(t, `SELECT ($1::pg_lsn - '0/0')::bigint`, validated[1]) >= end
-				})
-				if err != nil {
-					t.Fatal(err)
-				}
-				m.run(t, c.stopped)
-				after, err := m.read(t, func() {}, m.hasLast)
-				if err != nil {
-					t.Fatal(err)
-				}
-				same(t, "events", append(before, after...), m.events)
+		subtests[name] = func(t *testing.T) {
+			m := newMigration(t, "all", false)
+			var end int64
+			before, err := m.read(t, func() {
+				m.run(t, c.running)
+				end = m.Int(t, `SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint`)
+			}, func([]string) bool {
+				m.Exec(t, `SELECT pg_logical_emit_message(true, 'progress', '')`)
+				validated := regexp.MustCompile(`validated=([^&]+)`).FindStringSubmatch(string(m.at))
+				return validated != nil && m.Int(t, `SELECT ($1::pg_lsn - '0/0')::bigint`, validated[1]) >= end
 			})
-		})
+			if err != nil {
+				t.Fatal(err)
+			}
+			m.run(t, c.stopped)
+			after, err := m.read(t, func() {}, m.hasLast)
+			if err != nil {
+				t.Fatal(err)
+			}
+			sourcesuite.Same(t, "events", append(before, after...), m.events)
+		}
 	}
-	concurrently(len(all), all)
+	sourcesuite.Concurrently(t, len(subtests), subtests)
 }
 
 func TestAcceptedSwapDoesNotPublishTheBackfill(t *testing.T) {
-	m := newMigration(t, "postgres17", "table", false)
+	t.Parallel()
+	m := newMigration(t, "table", false)
 	m.run(t, `+app.outbox; CREATE TABLE app.next`+outboxColumns+`; ALTER PUBLICATION $pub ADD TABLE app.next; INSERT INTO app.next TABLE app.outbox;
 		ALTER TABLE app.outbox RENAME TO old; ALTER TABLE app.next RENAME TO outbox; +app.outbox`)
 	_, lsn, _ := strings.Cut(string(m.at), "&lsn=")
@@ -288,12 +299,13 @@ func TestAcceptedSwapDoesNotPublishTheBackfill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	same(t, "events", ids, m.events)
+	sourcesuite.Same(t, "events", ids, m.events)
 }
 
 // Waiting for one partition while holding the others could deadlock the application's maintenance.
 func TestValidationLocksNoPartition(t *testing.T) {
-	m := newMigration(t, "postgres17", "table", true)
+	t.Parallel()
+	m := newMigration(t, "table", true)
 	maintenance := m.session(t)
 	exec(t, maintenance, `BEGIN`, `LOCK TABLE app.part`)
 	defer exec(t, maintenance, `ROLLBACK`)
@@ -304,7 +316,8 @@ func TestValidationLocksNoPartition(t *testing.T) {
 
 // A position loaded beside a running instance is soon before the slot's. That is no loss.
 func TestJudgeBesideRunningInstance(t *testing.T) {
-	d := newDatabase(t, "postgres17")
+	t.Parallel()
+	d := newDatabase(t)
 	r := open(t, d.config())
 	loaded, slot := r.last, d.slots(t)
 	d.Exec(t, insert(1))

@@ -2,7 +2,6 @@ package pgsource
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,12 +11,13 @@ import (
 	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // joined is a connector with a place for the table outbox, and another table, more, that is new to it.
-func joined(t *testing.T, server string, rows int) (d database, at source.Position, c postgres.Config) {
+func joined(t *testing.T, rows int) (d database, at source.Position, c postgres.Config) {
 	t.Helper()
-	d = keyed(t, server)
+	d = keyed(t)
 	one := newSource(t, d.config())
 	at = mustFirst(t, one)
 	d.Exec(t, `CREATE TABLE more (LIKE outbox INCLUDING ALL)`)
@@ -29,65 +29,32 @@ func joined(t *testing.T, server string, rows int) (d database, at source.Positi
 	return d, at, c
 }
 
-// follow reads with a source of its own for each stream until it has n rows, and gives them by table.
-func follow(t *testing.T, c postgres.Config, at source.Position, n int, between func(read int)) (map[string][]string, source.Position) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	rows, got := map[string][]string{}, 0
-	s := another(t, c)
-	for got < n {
-		stream := free(ctx, t, s, at)
-		for got < n {
-			b, err := stream.Next(ctx)
-			if errors.Is(err, source.ErrTurn) {
-				break
-			}
-			if err != nil {
-				t.Fatalf("after %d rows: %v", got, err)
-			}
-			for _, r := range b.Rows {
-				rows[r.Table.Name] = append(rows[r.Table.Name], string(r.Values[0].Data))
-			}
-			got += len(b.Rows)
-			if b.Position != "" {
-				at = b.Position
-				stream.Confirm(at)
-			}
-			between(got)
-		}
-		if err := stream.Close(ctx); err != nil {
-			t.Error(err)
-		}
-	}
-	return rows, at
-}
-
 // The rows of a new table come beside the log of the others, then what was committed to it since.
 func TestNewTable(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		d, at, c := joined(t, server, 3000)
-		c.New = source.StartSnapshot
-		written := 0
-		rows, at := follow(t, c, at, 3000+10+2*20, func(read int) {
-			if written < 20 && read > written*50 {
-				written++
-				d.Exec(t, fmt.Sprintf(`WITH one AS (INSERT INTO more VALUES (%d, 'x')) INSERT INTO outbox VALUES (%d, 'x')`, 3000+written, 10+written))
-			}
-		})
-		same(t, "the new table", rows["more"], numbers(1, 3020))
-		same(t, "the other one", rows["outbox"], numbers(1, 30))
-		d.Exec(t, `INSERT INTO more VALUES (3021, 'y')`)
-		rows, _ = follow(t, c, at, 1, func(int) {})
-		same(t, "afterwards", rows["more"], numbers(3021, 3021))
+	t.Parallel()
+	d, at, c := joined(t, 3000)
+	c.New = source.StartSnapshot
+	written := 0
+	rows, at := sourcesuite.Follow(t, another(t, c), at, 3000+10+2*20, func(read int) {
+		if written < 20 && read > written*50 {
+			written++
+			d.Exec(t, fmt.Sprintf(`WITH one AS (INSERT INTO more VALUES (%d, 'x')) INSERT INTO outbox VALUES (%d, 'x')`, 3000+written, 10+written))
+		}
 	})
+	sourcesuite.Same(t, "the new table", rows["more"], sourcesuite.Numbers(1, 3020))
+	sourcesuite.Same(t, "the other one", rows["outbox"], sourcesuite.Numbers(1, 30))
+	d.Exec(t, `INSERT INTO more VALUES (3021, 'y')`)
+	rows, _ = sourcesuite.Follow(t, another(t, c), at, 1, nil)
+	sourcesuite.Same(t, "afterwards", rows["more"], sourcesuite.Numbers(3021, 3021))
 }
 
 // A new table that holds rows needs a choice; one without needs none, and neither does the publication.
 func TestNewTableIsJudged(t *testing.T) {
+	t.Parallel()
 	for _, start := range []source.Start{source.StartAuto, source.StartResume} {
 		t.Run(string(start), func(t *testing.T) {
-			d, at, c := joined(t, "postgres17", 5)
+			t.Parallel()
+			d, at, c := joined(t, 5)
 			c.New = start
 			if _, err := another(t, c).Open(t.Context(), at); !fault.Is(err, fault.CodeStartChoice) {
 				t.Fatalf("a table with rows: %v", err)
@@ -99,8 +66,8 @@ func TestNewTableIsJudged(t *testing.T) {
 				t.Fatalf("a publication that may not be altered: %v", err)
 			}
 			c.AutoSetup = true
-			rows, _ := follow(t, c, at, 10, func(int) {})
-			same(t, "the known table", rows["outbox"], numbers(1, 10))
+			rows, _ := sourcesuite.Follow(t, another(t, c), at, 10, nil)
+			sourcesuite.Same(t, "the known table", rows["outbox"], sourcesuite.Numbers(1, 10))
 		})
 	}
 }
@@ -108,6 +75,7 @@ func TestNewTableIsJudged(t *testing.T) {
 // A publication that tells rows as their partitions', as one of Debezium's may, is not altered for a new table that is
 // partitioned: the others would stop for it. What is printed lets the table be taken in.
 func TestNewPartitionedTable(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		tables  []postgres.TableName // that there are before
 		prepare []string
@@ -117,7 +85,8 @@ func TestNewPartitionedTable(t *testing.T) {
 		"ours":       {nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := keyed(t, "postgres17")
+			t.Parallel()
+			d := keyed(t)
 			for _, statement := range c.prepare {
 				d.Exec(t, fmt.Sprintf(statement, d.slot))
 			}
@@ -146,13 +115,13 @@ func TestNewPartitionedTable(t *testing.T) {
 				}
 			}
 			written := false
-			rows, _ := follow(t, after, at, 2, func(read int) {
+			rows, _ := sourcesuite.Follow(t, another(t, after), at, 2, func(read int) {
 				if read > 0 && !written {
 					written = true
 					d.Exec(t, `INSERT INTO parted VALUES (2, 'a')`)
 				}
 			})
-			same(t, "the new table", rows["parted"], numbers(1, 2))
+			sourcesuite.Same(t, "the new table", rows["parted"], sourcesuite.Numbers(1, 2))
 		})
 	}
 }
@@ -160,34 +129,31 @@ func TestNewPartitionedTable(t *testing.T) {
 // The process dies when the log of the known table has not come to where the new one stands: the
 // log in between is still there, and in another process nothing is missing or comes twice.
 func TestNewTableGoesOnInAnotherProcess(t *testing.T) {
-	for _, server := range oldestAndNewest {
-		t.Run(server, func(t *testing.T) {
-			d, at, c := joined(t, server, 3000)
-			c.New = source.StartSnapshot
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			defer cancel()
-			s := another(t, c)
-			stream := free(ctx, t, s, at)
-			var pair snapshot.Pair
-			var more []string
-			for len(more) < 1000 {
-				b, err := stream.Next(ctx)
-				if err != nil {
-					t.Fatal(err)
-				}
-				for _, r := range b.Rows {
-					if r.Table.Name == "more" {
-						more = append(more, string(r.Values[0].Data))
-					}
-				}
-				pair, _ = snapshot.PairOf(b.Position)
+	t.Parallel()
+	d, at, c := joined(t, 3000)
+	c.New = source.StartSnapshot
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	s := another(t, c)
+	stream := sourcesuite.Open(t, s, at)
+	var pair snapshot.Pair
+	var more []string
+	for len(more) < 1000 {
+		b, err := stream.Next(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, r := range b.Rows {
+			if r.Table.Name == "more" {
+				more = append(more, string(r.Values[0].Data))
 			}
-			_ = stream.Close(ctx)
-			d.Exec(t, `INSERT INTO more VALUES (3001, 'x')`)
-			pair.Known = at // nothing of it was saved
-			rows, _ := follow(t, c, pair.Position(), 3001-len(more)+10, func(int) {})
-			same(t, "the new table", append(more, rows["more"]...), numbers(1, 3001))
-			same(t, "the other one", rows["outbox"], numbers(1, 10))
-		})
+		}
+		pair, _ = snapshot.PairOf(b.Position)
 	}
+	_ = stream.Close(ctx)
+	d.Exec(t, `INSERT INTO more VALUES (3001, 'x')`)
+	pair.Known = at // nothing of it was saved
+	rows, _ := sourcesuite.Follow(t, another(t, c), pair.Position(), 3001-len(more)+10, nil)
+	sourcesuite.Same(t, "the new table", append(more, rows["more"]...), sourcesuite.Numbers(1, 3001))
+	sourcesuite.Same(t, "the other one", rows["outbox"], sourcesuite.Numbers(1, 10))
 }

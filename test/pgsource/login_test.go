@@ -15,8 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/test/faultproxy"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // role makes a login of the test's own and gives its URL.
@@ -53,110 +53,109 @@ func start(t *testing.T, s *postgres.Source) (source.Position, error) {
 // A login begins with nothing and is given what each refusal names, word by
 // word, until it can do its work: that is the least it needs. Nothing is made by it.
 func TestLeastPrivilege(t *testing.T) {
-	for _, server := range []string{"postgres15", "postgres18"} {
-		t.Run(server, func(t *testing.T) {
-			d := newDatabase(t, server)
-			d.Exec(t, `CREATE SCHEMA shop`)
-			d.Exec(t, `ALTER TABLE outbox OWNER TO postgres`)
-			d.Exec(t, `ALTER TABLE outbox SET SCHEMA shop`)
-			d.Exec(t, `REVOKE CONNECT ON DATABASE `+d.Name+` FROM PUBLIC`)
-			_, address := d.role(t, "")
-			c := d.config()
-			c.URL, c.AutoSetup = address, false
-			var given []string
-			for range 10 {
-				s := newSource(t, c)
-				at, err := start(t, s)
-				f := fault.As(err)
-				if err == nil {
-					stream, err := s.Open(t.Context(), at)
-					if err != nil {
-						t.Fatal(err)
-					}
-					defer func() { _ = stream.Close(context.Background()) }()
-					d.Exec(t, `INSERT INTO shop.outbox VALUES (7, 'a', '{}')`)
-					if ids, _ := readUntil(t, stream, "7"); strings.Join(ids, " ") != "6 7" {
-						t.Errorf("%v; the slot had 6", ids)
-					}
-					break
-				}
-				if f == nil || f.Exit != fault.ExitConfig {
-					t.Fatalf("after %q: %v", given, err)
-				}
-				sql := strings.TrimPrefix(f.Fix, "as a superuser: ")
-				given = append(given, sql)
-				for one := range strings.SplitSeq(strings.TrimSuffix(sql, ";"), "; ") { // as psql would
-					d.Exec(t, one)
-				}
-				if strings.Contains(sql, "pg_create_logical") { // committed between the slot and the start: it is the slot's
-					d.Exec(t, `INSERT INTO shop.outbox VALUES (6, 'a', '{}')`)
-				}
+	t.Parallel()
+	d := newDatabase(t)
+	d.Exec(t, `CREATE SCHEMA shop`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO postgres`)
+	d.Exec(t, `ALTER TABLE outbox SET SCHEMA shop`)
+	d.Exec(t, `REVOKE CONNECT ON DATABASE `+d.Name+` FROM PUBLIC`)
+	_, address := d.role(t, "")
+	c := d.config()
+	c.URL, c.AutoSetup = address, false
+	var given []string
+	for range 10 {
+		s := newSource(t, c)
+		at, err := start(t, s)
+		f := fault.As(err)
+		if err == nil {
+			stream, err := s.Open(t.Context(), at)
+			if err != nil {
+				t.Fatal(err)
 			}
-			got := strings.Join(given, "\n")
-			for i, part := range []string{"GRANT CONNECT ON DATABASE", "REPLICATION", "GRANT USAGE ON SCHEMA", "GRANT SELECT ON", "CREATE PUBLICATION", "pg_create_logical_replication_slot"} {
-				at := strings.Index(got, part)
-				if at < 0 {
-					t.Fatalf("%q was never asked for:\n%s", part, got)
-				}
-				if i > 0 && len(given) > 5 {
-					t.Errorf("one thing at a time:\n%s", got)
-				}
+			defer func() { _ = stream.Close(context.Background()) }()
+			d.Exec(t, `INSERT INTO shop.outbox VALUES (7, 'a', '{}')`)
+			if ids, _ := readUntil(t, stream, "7"); strings.Join(ids, " ") != "6 7" {
+				t.Errorf("%v; the slot had 6", ids)
 			}
-			var who string
-			if err := d.SQL().QueryRow(`SELECT pubowner::regrole::text FROM pg_publication WHERE pubname = $1`, d.slot).Scan(&who); err != nil || who != "postgres" {
-				t.Errorf("the publication is %s's, %v", who, err)
-			}
-		})
+			break
+		}
+		if f == nil || f.Exit != fault.ExitConfig {
+			t.Fatalf("after %q: %v", given, err)
+		}
+		sql := strings.TrimPrefix(f.Fix, "as a superuser: ")
+		given = append(given, sql)
+		for one := range strings.SplitSeq(strings.TrimSuffix(sql, ";"), "; ") { // as psql would
+			d.Exec(t, one)
+		}
+		if strings.Contains(sql, "pg_create_logical") { // committed between the slot and the start: it is the slot's
+			d.Exec(t, `INSERT INTO shop.outbox VALUES (6, 'a', '{}')`)
+		}
+	}
+	got := strings.Join(given, "\n")
+	for i, part := range []string{"GRANT CONNECT ON DATABASE", "REPLICATION", "GRANT USAGE ON SCHEMA", "GRANT SELECT ON", "CREATE PUBLICATION", "pg_create_logical_replication_slot"} {
+		at := strings.Index(got, part)
+		if at < 0 {
+			t.Fatalf("%q was never asked for:\n%s", part, got)
+		}
+		if i > 0 && len(given) > 5 {
+			t.Errorf("one thing at a time:\n%s", got)
+		}
+	}
+	var who string
+	if err := d.SQL().QueryRow(`SELECT pubowner::regrole::text FROM pg_publication WHERE pubname = $1`, d.slot).Scan(&who); err != nil || who != "postgres" {
+		t.Errorf("the publication is %s's, %v", who, err)
 	}
 }
 
 // Row-level security hides rows without a word from a role that may read the table: it is neither taken for an
 // empty one, nor are the rows it shows published as if they were all.
 func TestRowLevelSecurity(t *testing.T) {
-	for _, server := range oldestAndNewest {
-		for _, mode := range []source.Start{source.StartAuto, source.StartSnapshot} {
-			t.Run(server+"/"+string(mode), func(t *testing.T) {
-				d := keyed(t, server)
-				name, address := d.role(t, "REPLICATION")
-				d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3)`)
-				d.Exec(t, `ALTER TABLE outbox ENABLE ROW LEVEL SECURITY`)
-				d.Exec(t, `CREATE POLICY one ON outbox USING (id = 2)`)
-				d.Exec(t, `GRANT SELECT ON outbox TO `+name)
-				d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
-				c := d.config()
-				c.URL = address
-				s := another(t, c)
-				_, err := s.Begin(t.Context(), source.First{Mode: mode})
-				f := fault.As(err)
-				if f == nil || f.Code != fault.CodeGrantMissing {
-					t.Fatalf("begin: %v", err)
+	t.Parallel()
+	for _, mode := range []source.Start{source.StartAuto, source.StartSnapshot} {
+		t.Run(string(mode), func(t *testing.T) {
+			t.Parallel()
+			d := keyed(t)
+			name, address := d.role(t, "REPLICATION")
+			d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3)`)
+			d.Exec(t, `ALTER TABLE outbox ENABLE ROW LEVEL SECURITY`)
+			d.Exec(t, `CREATE POLICY one ON outbox USING (id = 2)`)
+			d.Exec(t, `GRANT SELECT ON outbox TO `+name)
+			d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
+			c := d.config()
+			c.URL = address
+			s := another(t, c)
+			_, err := s.Begin(t.Context(), source.First{Mode: mode})
+			f := fault.As(err)
+			if f == nil || f.Code != fault.CodeGrantMissing {
+				t.Fatalf("begin: %v", err)
+			}
+			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix) {
+				t.Errorf("check finds %s", found)
+			}
+			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "as a superuser: "), "; where")
+			d.Exec(t, repair)
+			at, err := s.Begin(t.Context(), source.First{Mode: mode})
+			if mode == source.StartAuto {
+				if !fault.Is(err, fault.CodeStartChoice) {
+					t.Errorf("with three rows: %v", err)
 				}
-				if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix) {
-					t.Errorf("check finds %s", found)
-				}
-				repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "as a superuser: "), "; where")
-				d.Exec(t, repair)
-				at, err := s.Begin(t.Context(), source.First{Mode: mode})
-				if mode == source.StartAuto {
-					if !fault.Is(err, fault.CodeStartChoice) {
-						t.Errorf("with three rows: %v", err)
-					}
-					return
-				}
-				if err != nil {
-					t.Fatal(err)
-				}
-				r := read(t, s, at).until(3)
-				same(t, "the rows", ids(r.rows), numbers(1, 3))
-				r.close()
-			})
-		}
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			r := sourcesuite.Read(t, s, at).Until(3)
+			sourcesuite.Same(t, "the rows", sourcesuite.IDs(r.Rows), sourcesuite.Numbers(1, 3))
+			r.Close()
+		})
 	}
 }
 
 // Rights on the columns that are read are enough, also to go on with a snapshot in another process.
 func TestSnapshotWithRightsOnColumns(t *testing.T) {
-	d := keyed(t, "postgres17")
+	t.Parallel()
+	harness.RequireVersion(t, server, "15") // column lists
+	d := keyed(t)
 	name, address := d.role(t, "REPLICATION")
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
 	d.Exec(t, `GRANT SELECT (id, aggregate_id, payload) ON outbox TO `+name)
@@ -164,15 +163,16 @@ func TestSnapshotWithRightsOnColumns(t *testing.T) {
 	c := d.config()
 	c.URL = address
 	at := mustFirst(t, newSource(t, c))
-	r := read(t, another(t, c), at).until(3000)
-	same(t, "the rows", ids(r.rows), numbers(1, 3000))
-	r.close()
+	r := sourcesuite.Read(t, another(t, c), at).Until(3000)
+	sourcesuite.Same(t, "the rows", sourcesuite.IDs(r.Rows), sourcesuite.Numbers(1, 3000))
+	r.Close()
 }
 
 // Who may replicate is found out by trying: a superuser may without the
 // attribute, as a member of RDS's role may. Where that role is, it is what is asked for.
 func TestReplicationIsJudgedByItsEffect(t *testing.T) {
-	d := newDatabase(t, "postgres16")
+	t.Parallel()
+	d := newDatabase(t)
 	_, address := d.role(t, "SUPERUSER NOREPLICATION")
 	c := d.config()
 	c.URL = address
@@ -191,90 +191,90 @@ func TestReplicationIsJudgedByItsEffect(t *testing.T) {
 
 // Each sslmode does what it says, as in libpq; what is refused says why.
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	ca, strange := harness.NewAuthority(t), harness.NewAuthority(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
-	for _, server := range []string{"postgres15", "postgres18"} {
-		d := newDatabase(t, server)
-		check := func(t *testing.T, role, address, parameters, code, found string) {
-			t.Helper()
-			c := d.config()
-			c.URL = strings.Replace(address, "127.0.0.1", "localhost", 1) + "?" + parameters
-			s, err := postgres.New(c, zaptest.NewLogger(t))
-			var lease source.Lease
-			if err == nil {
-				lease, err = s.Acquire(t.Context(), nil)
-			}
-			if err == nil {
-				defer func() { _ = lease.Release(context.Background()) }()
-			}
-			if f := fault.As(err); code != "" {
-				if f == nil || f.Code != code || f.Exit != fault.ExitConfig || !strings.Contains(err.Error(), found) {
-					t.Errorf("%s: %v", parameters, err)
-				}
-				return
-			}
-			if err != nil {
-				t.Errorf("%s: %v", parameters, err)
-				return
-			}
-			var is string
-			harness.Eventually(t, parameters+" gives "+found, func() bool { // the last check's sessions may still be ending
-				return d.SQL().QueryRow(`SELECT CASE WHEN bool_and(s.ssl) THEN 'TLS' ELSE 'plain' END FROM pg_stat_ssl s JOIN pg_stat_activity a USING (pid) WHERE a.usename = $1`, role).Scan(&is) == nil && is == found
-			})
+	d := newDatabase(t)
+	check := func(t *testing.T, role, address, parameters, code, found string) {
+		t.Helper()
+		c := d.config()
+		c.URL = strings.Replace(address, "127.0.0.1", "localhost", 1) + "?" + parameters
+		s, err := postgres.New(c, zaptest.NewLogger(t))
+		var lease source.Lease
+		if err == nil {
+			lease, err = s.Acquire(t.Context(), nil)
 		}
-		t.Run(server+"/no TLS offered", func(t *testing.T) {
-			role, address := d.role(t, "REPLICATION")
-			check(t, role, address, "sslmode=prefer", "", "plain")
-			check(t, role, address, "sslmode=require", fault.CodeConfig, "offers no TLS")
-			check(t, role, address, "sslmode=verify-full&sslrootcert="+ca.File, fault.CodeConfig, "offers no TLS")
-		})
-		t.Run(server, func(t *testing.T) {
-			d.TLS(t, ca, "localhost", time.Hour)
-			role, address := d.role(t, "REPLICATION")
-			for parameters, want := range map[string]string{"sslmode=disable": "plain", "sslmode=allow": "plain", "sslmode=prefer": "TLS", "": "TLS", "sslmode=require": "TLS",
-				"sslmode=verify-ca&sslrootcert=" + ca.File: "TLS", "sslmode=verify-full&sslrootcert=" + ca.File: "TLS"} {
-				check(t, role, address, parameters, "", want)
+		if err == nil {
+			defer func() { _ = lease.Release(context.Background()) }()
+		}
+		if f := fault.As(err); code != "" {
+			if f == nil || f.Code != code || f.Exit != fault.ExitConfig || !strings.Contains(err.Error(), found) {
+				t.Errorf("%s: %v", parameters, err)
 			}
-			for _, mode := range []string{"require", "verify-ca", "verify-full"} {
-				check(t, role, address, "sslmode="+mode+"&sslrootcert="+strange.File, fault.CodeConfig, "unknown authority")
-			}
-			check(t, role, address, "sslmode=verify-full&sslrootcert="+file("absent.pem"), fault.CodeConfig, "absent.pem")
-			ip := strings.Replace(address, "localhost", "127.0.0.1", 1)
-			c := d.config()
-			c.URL = ip + "?sslmode=verify-full&sslrootcert=" + ca.File
-			if _, err := newSource(t, c).Acquire(t.Context(), nil); !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "127.0.0.1") {
-				t.Errorf("another name: %v", err)
-			}
-
-			d.LoginRule(t, "hostssl all "+role+" all cert")
-			ca.Issue(t, file("user.crt"), file("user.key"), role, "", time.Hour)
-			ca.Issue(t, file("locked.crt"), file("locked.key"), role, "open sesame", time.Hour)
-			ca.Issue(t, file("late.crt"), file("late.key"), role, "", -time.Hour)
-			ca.Issue(t, file("other.crt"), file("other.key"), "cdc", "", time.Hour)
-			base := "sslmode=verify-full&sslrootcert=" + ca.File
-			cert := func(name string) string {
-				return base + "&sslcert=" + file(name+".crt") + "&sslkey=" + file(name+".key")
-			}
-			check(t, role, address, cert("user"), "", "TLS")
-			check(t, role, address, cert("locked")+"&sslpassword=open%20sesame", "", "TLS")
-			check(t, role, address, cert("locked")+"&sslpassword=wrong", fault.CodeConfig, "key")
-			check(t, role, address, base, fault.CodeAccessDenied, "certificate")
-			check(t, role, address, cert("other"), fault.CodeAccessDenied, "")
-			check(t, role, address, cert("late"), fault.CodeAccessDenied, "certificate")
-		})
-		t.Run(server+"/expired", func(t *testing.T) {
-			d.TLS(t, ca, "localhost", -time.Hour)
-			role, address := d.role(t, "REPLICATION")
-			check(t, role, address, "sslmode=verify-ca&sslrootcert="+ca.File, fault.CodeConfig, "expired")
+			return
+		}
+		if err != nil {
+			t.Errorf("%s: %v", parameters, err)
+			return
+		}
+		var is string
+		harness.Eventually(t, parameters+" gives "+found, func() bool { // the last check's sessions may still be ending
+			return d.SQL().QueryRow(`SELECT CASE WHEN bool_and(s.ssl) THEN 'TLS' ELSE 'plain' END FROM pg_stat_ssl s JOIN pg_stat_activity a USING (pid) WHERE a.usename = $1`, role).Scan(&is) == nil && is == found
 		})
 	}
+	t.Run("no TLS offered", func(t *testing.T) {
+		role, address := d.role(t, "REPLICATION")
+		check(t, role, address, "sslmode=prefer", "", "plain")
+		check(t, role, address, "sslmode=require", fault.CodeConfig, "offers no TLS")
+		check(t, role, address, "sslmode=verify-full&sslrootcert="+ca.File, fault.CodeConfig, "offers no TLS")
+	})
+	t.Run("TLS offered", func(t *testing.T) {
+		d.TLS(t, ca, "localhost", time.Hour)
+		role, address := d.role(t, "REPLICATION")
+		for parameters, want := range map[string]string{"sslmode=disable": "plain", "sslmode=allow": "plain", "sslmode=prefer": "TLS", "": "TLS", "sslmode=require": "TLS",
+			"sslmode=verify-ca&sslrootcert=" + ca.File: "TLS", "sslmode=verify-full&sslrootcert=" + ca.File: "TLS"} {
+			check(t, role, address, parameters, "", want)
+		}
+		for _, mode := range []string{"require", "verify-ca", "verify-full"} {
+			check(t, role, address, "sslmode="+mode+"&sslrootcert="+strange.File, fault.CodeConfig, "unknown authority")
+		}
+		check(t, role, address, "sslmode=verify-full&sslrootcert="+file("absent.pem"), fault.CodeConfig, "absent.pem")
+		ip := strings.Replace(address, "localhost", "127.0.0.1", 1)
+		c := d.config()
+		c.URL = ip + "?sslmode=verify-full&sslrootcert=" + ca.File
+		if _, err := newSource(t, c).Acquire(t.Context(), nil); !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "127.0.0.1") {
+			t.Errorf("another name: %v", err)
+		}
+
+		d.LoginRule(t, "hostssl all "+role+" all cert")
+		ca.Issue(t, file("user.crt"), file("user.key"), role, "", time.Hour)
+		ca.Issue(t, file("locked.crt"), file("locked.key"), role, "open sesame", time.Hour)
+		ca.Issue(t, file("late.crt"), file("late.key"), role, "", -time.Hour)
+		ca.Issue(t, file("other.crt"), file("other.key"), "cdc", "", time.Hour)
+		base := "sslmode=verify-full&sslrootcert=" + ca.File
+		cert := func(name string) string {
+			return base + "&sslcert=" + file(name+".crt") + "&sslkey=" + file(name+".key")
+		}
+		check(t, role, address, cert("user"), "", "TLS")
+		check(t, role, address, cert("locked")+"&sslpassword=open%20sesame", "", "TLS")
+		check(t, role, address, cert("locked")+"&sslpassword=wrong", fault.CodeConfig, "key")
+		check(t, role, address, base, fault.CodeAccessDenied, "certificate")
+		check(t, role, address, cert("other"), fault.CodeAccessDenied, "")
+		check(t, role, address, cert("late"), fault.CodeAccessDenied, "certificate")
+	})
+	t.Run("expired", func(t *testing.T) {
+		d.TLS(t, ca, "localhost", -time.Hour)
+		role, address := d.role(t, "REPLICATION")
+		check(t, role, address, "sslmode=verify-ca&sslrootcert="+ca.File, fault.CodeConfig, "expired")
+	})
 }
 
 // A standby that stands first in the list is passed over, and so is a primary
 // that does not answer. What the URL asks for must not lead to a standby.
 func TestHosts(t *testing.T) {
-	d := newDatabase(t, "postgres17")
+	t.Parallel()
+	d := newDatabase(t)
 	standby := d.Standby(t)
 	dead := harness.FreeAddr(t)
 	for _, c := range []struct {
@@ -308,12 +308,9 @@ func TestHosts(t *testing.T) {
 // While the lease is held on one server, the log is read from no other one,
 // although the list has another primary and the first one can't be reached.
 func TestLogIsReadWhereTheLeaseIs(t *testing.T) {
-	d := newDatabase(t, "postgres17")
-	front, err := faultproxy.New(d.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer front.Close()
+	t.Parallel()
+	d := newDatabase(t)
+	front := sourcesuite.Proxy(t, d.Addr())
 	cfg := d.config()
 	cfg.URL = strings.Replace(cfg.URL, d.Addr(), front.Addr()+","+d.Addr(), 1)
 	s := newSource(t, cfg)

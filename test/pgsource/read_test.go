@@ -4,13 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
-	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // reader is an open stream whose rows a test takes in order.
@@ -20,30 +19,12 @@ type reader struct {
 	last source.Position
 }
 
-// free opens a stream once the server has let go of the slot, which may be a while after the one before was closed.
-func free(ctx context.Context, t *testing.T, s source.Source, at source.Position) (stream source.Stream) {
-	t.Helper()
-	harness.Eventually(t, "the slot is free", func() bool {
-		var err error
-		if stream, err = s.Open(ctx, at); err != nil && !strings.Contains(err.Error(), "waiting for it") {
-			t.Fatal(err)
-		}
-		return err == nil
-	})
-	return stream
-}
-
 // open takes the lease, begins, and opens the first stream.
 func open(t *testing.T, c postgres.Config) *reader {
 	t.Helper()
 	s := newSource(t, c)
 	at := begin(t, s)
-	stream, err := s.Open(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = stream.Close(context.Background()) })
-	return &reader{Stream: stream, last: at}
+	return &reader{Stream: sourcesuite.Open(t, s, at), last: at}
 }
 
 // take waits for the next n rows.

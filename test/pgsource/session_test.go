@@ -7,27 +7,31 @@ import (
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // No default of the role changes what is read, and a streaming source leaves no transaction or table lock behind.
 func TestAwkwardDefaults(t *testing.T) {
-	d := table(t, "postgres18", `(id text PRIMARY KEY, aggregate_id text, payload jsonb, created_at timestamptz, raw bytea, f float, i interval)`)
+	t.Parallel()
+	d := table(t, `(id text PRIMARY KEY, aggregate_id text, payload jsonb, created_at timestamptz, raw bytea, f float, i interval)`)
 	d.Exec(t, `CREATE VIEW public.pg_publication AS SELECT 1`)
 	for _, setting := range []string{
 		`client_encoding = LATIN1`, `search_path = public, pg_catalog`, `timezone = 'Asia/Tokyo'`, `datestyle = German`, `intervalstyle = iso_8601`,
 		`extra_float_digits = -10`, `bytea_output = escape`, `quote_all_identifiers = on`, `standard_conforming_strings = off`, `row_security = on`, `exit_on_error = on`,
-		`statement_timeout = 1`, `lock_timeout = 1`, `idle_session_timeout = 1`, `idle_in_transaction_session_timeout = 1`, `transaction_timeout = '5s'`,
+		`statement_timeout = 1`, `lock_timeout = 1`, `idle_session_timeout = 1`, `idle_in_transaction_session_timeout = 1`,
 		`default_transaction_isolation = serializable`, `default_transaction_read_only = on`, `default_transaction_deferrable = on`,
 	} {
 		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET `+setting)
+	}
+	if atLeast(t, "17") {
+		d.Exec(t, `ALTER ROLE cdc IN DATABASE `+d.Name+` SET transaction_timeout = '5s'`)
 	}
 	const add = `INSERT INTO outbox VALUES ($1, 'é😀', '{}', '2026-03-04 05:06:07+00', '\x00ff', 0.123456789012, '1 day')`
 	d.Exec(t, add, `a\`)
 	c := d.config()
 	c.URL += "?TimeZone=America/Lima"
 	s := newSource(t, c)
-	r := &reader{Stream: free(t.Context(), t, s, mustFirst(t, s))}
-	defer func() { _ = r.Close(t.Context()) }()
+	r := &reader{Stream: sourcesuite.Open(t, s, mustFirst(t, s))}
 	d.Exec(t, add, `b\`)
 	newest, err := s.Newest(t.Context())
 	if err != nil {
@@ -52,7 +56,8 @@ func TestAwkwardDefaults(t *testing.T) {
 
 // Unless it sets one, a session with a replication origin logs no commit time at first, and then always the same.
 func TestCommitWithoutTime(t *testing.T) {
-	d := newDatabase(t, "postgres17")
+	t.Parallel()
+	d := newDatabase(t)
 	r, origin := open(t, d.config()), `('`+d.slot+`')`
 	exec(t, d.session(t), `SELECT pg_replication_origin_create`+origin)
 	writer := d.session(t)
@@ -73,7 +78,8 @@ func TestCommitWithoutTime(t *testing.T) {
 
 // One large row does not predict the loss of the log; a growing backlog does.
 func TestLogLossForecast(t *testing.T) {
-	d := newDatabase(t, "postgres17")
+	t.Parallel()
+	d := newDatabase(t)
 	d.setting(t, "max_slot_wal_keep_size", "1GB")
 	d.Exec(t, `ALTER TABLE outbox ALTER aggregate_id SET STORAGE EXTERNAL`)
 	r := open(t, d.config())

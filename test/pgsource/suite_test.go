@@ -3,7 +3,9 @@
 package pgsource
 
 import (
+	"cmp"
 	"database/sql"
+	"strings"
 	"testing"
 
 	"go.uber.org/zap/zaptest"
@@ -12,16 +14,15 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/source/sourcetest"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-var servers = []string{"postgres15", "postgres16", "postgres17", "postgres18"}
+// server is the service that the tests run on. Its version is a parameter of the run.
+const server = "postgres"
 
-// eachServer runs test on every version.
-func eachServer(t *testing.T, test func(t *testing.T, server string)) {
-	for _, server := range servers {
-		t.Run(server, func(t *testing.T) { test(t, server) })
-	}
-}
+func TestMain(m *testing.M) { harness.Main(m) }
+
+func atLeast(t *testing.T, version string) bool { return harness.AtLeast(t, server, version) }
 
 // database is a database of the test's own with a small outbox table, owned by
 // the role the source logs in with.
@@ -30,11 +31,18 @@ type database struct {
 	slot string
 }
 
-func newDatabase(t *testing.T, server string, options ...string) database {
-	p := harness.NewPostgres(t, server, options...)
-	d := database{p, harness.Unique("slot")}
-	p.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb)`)
-	p.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+// emptyDatabase creates a database on an exclusive server, because creating a slot waits for every open transaction there.
+func emptyDatabase(t *testing.T, options ...string) database {
+	t.Helper()
+	harness.Exclusive(t, server)
+	return database{harness.NewPostgres(t, server, options...), harness.Unique("slot")}
+}
+
+func newDatabase(t *testing.T, options ...string) database {
+	t.Helper()
+	d := emptyDatabase(t, options...)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb)`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
 	return d
 }
 
@@ -60,10 +68,8 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, id := range ids {
-		if _, err := tx.Exec(`INSERT INTO outbox VALUES ($1::text::bigint, 'a', '{"n": 1}')`, id); err != nil {
-			t.Fatal(err)
-		}
+	if _, err := tx.Exec(`INSERT INTO outbox SELECT unnest($1::text[])::bigint, 'a', '{"n": 1}'`, ids); err != nil {
+		t.Fatal(err)
 	}
 	end := tx.Rollback
 	if commit {
@@ -75,15 +81,26 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 }
 
 func TestContract(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {
-			d := newDatabase(t, server)
-			return sourcetest.Subject{
-				KeepsPlace: true,
-				New:        func(t *testing.T) source.Source { return newSource(t, d.config()) },
-				Commit:     func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
-				Rollback:   func(t *testing.T, ids ...string) { d.write(t, false, ids...) },
-			}
-		})
+	t.Parallel()
+	sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {
+		t.Parallel()
+		d := newDatabase(t)
+		return sourcetest.Subject{
+			KeepsPlace: true,
+			New:        func(t *testing.T) source.Source { return newSource(t, d.config()) },
+			Commit:     func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
+			Rollback:   func(t *testing.T, ids ...string) { d.write(t, false, ids...) },
+		}
 	})
+}
+
+// backend runs the shared scenarios on Postgres.
+func backend(t *testing.T, columns string) sourcesuite.Subject {
+	d := table(t, "("+columns+")")
+	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) source.Source {
+		c := d.config()
+		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
+		c.URL = strings.Replace(c.URL, d.Addr(), cmp.Or(o.Addr, d.Addr()), 1)
+		return newSource(t, c)
+	}}
 }

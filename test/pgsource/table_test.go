@@ -13,124 +13,126 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // Rows of partitions are the root's, also of those that are attached later or
 // written directly; moving partitions about makes no events.
 func TestPartitions(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		d.Exec(t, `DROP TABLE outbox`)
-		d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
-		d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
-		d.Exec(t, `CREATE TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
-		// Its columns are in another order.
-		d.Exec(t, `CREATE TABLE outbox_2 (payload jsonb, gone int, id bigint, aggregate_id text)`)
-		d.Exec(t, `ALTER TABLE outbox_2 DROP COLUMN gone`)
-		d.Exec(t, `ALTER TABLE outbox ATTACH PARTITION outbox_2 FOR VALUES FROM (10) TO (20)`)
-		r := open(t, d.config())
-		a := d.session(t)
-		exec(t, a,
-			`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(8, 12) i`, // over the border
-			`INSERT INTO outbox_1 VALUES (5, 'direct', '{}')`,
-			`CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) TO (30)`, insert(25),
-			`CREATE TABLE outbox_4 (id bigint, aggregate_id text, payload jsonb) PARTITION BY LIST (id)`,
-			`CREATE TABLE outbox_4_default PARTITION OF outbox_4 DEFAULT`,
-			`ALTER TABLE outbox ATTACH PARTITION outbox_4 FOR VALUES FROM (30) TO (40)`, insert(35), // two levels down
-			`UPDATE outbox SET id = 26 WHERE id = 11`, // to another partition: a delete and an insert, which the log doesn't tell from a new row's
-			`ALTER TABLE outbox DETACH PARTITION outbox_1`, `INSERT INTO outbox_1 VALUES (6, 'detached', '{}')`,
-			`DROP TABLE outbox_2`, insert(27))
-		var got []string
-		for _, row := range r.take(t, 9) {
-			if row.Table.Name != "outbox" || row.Table.Schema != "public" {
-				t.Errorf("a row of %s", row.Table)
-			}
-			got = append(got, text(row, "id"))
+	t.Parallel()
+	d := newDatabase(t)
+	d.Exec(t, `DROP TABLE outbox`)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	d.Exec(t, `CREATE TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
+	// Its columns are in another order.
+	d.Exec(t, `CREATE TABLE outbox_2 (payload jsonb, gone int, id bigint, aggregate_id text)`)
+	d.Exec(t, `ALTER TABLE outbox_2 DROP COLUMN gone`)
+	d.Exec(t, `ALTER TABLE outbox ATTACH PARTITION outbox_2 FOR VALUES FROM (10) TO (20)`)
+	r := open(t, d.config())
+	a := d.session(t)
+	exec(t, a,
+		`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(8, 12) i`, // over the border
+		`INSERT INTO outbox_1 VALUES (5, 'direct', '{}')`,
+		`CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) TO (30)`, insert(25),
+		`BEGIN`, `CREATE TABLE outbox_4 (id bigint, aggregate_id text, payload jsonb) PARTITION BY LIST (id)`,
+		`CREATE TABLE outbox_4_default PARTITION OF outbox_4 DEFAULT`,
+		`ALTER TABLE outbox ATTACH PARTITION outbox_4 FOR VALUES FROM (30) TO (40)`, `COMMIT`, insert(35), // two levels down
+		`UPDATE outbox SET id = 26 WHERE id = 11`, // to another partition: a delete and an insert, which the log doesn't tell from a new row's
+		`ALTER TABLE outbox DETACH PARTITION outbox_1`, `INSERT INTO outbox_1 VALUES (6, 'detached', '{}')`,
+		`DROP TABLE outbox_2`, insert(27))
+	var got []string
+	for _, row := range r.take(t, 9) {
+		if row.Table.Name != "outbox" || row.Table.Schema != "public" {
+			t.Errorf("a row of %s", row.Table)
 		}
-		if fmt.Sprint(got) != fmt.Sprint([]string{"8", "9", "10", "11", "12", "5", "25", "35", "26"}) {
-			t.Errorf("rows %v", got)
-		}
-		r.expect(t, "27")
-	})
+		got = append(got, text(row, "id"))
+	}
+	if fmt.Sprint(got) != fmt.Sprint([]string{"8", "9", "10", "11", "12", "5", "25", "35", "26"}) {
+		t.Errorf("rows %v", got)
+	}
+	if !atLeast(t, "15") { // the server goes on publishing a detached partition until the session ends
+		r.expect(t, "6")
+	}
+	r.expect(t, "27")
 }
 
 // A publication that tells rows as their partitions' would be read past: it is refused.
 func TestPublicationWithoutTheRoot(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		d.Exec(t, `DROP TABLE outbox`)
-		d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
-		d.Exec(t, `CREATE TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
-		d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
-		s := newSource(t, d.config())
-		lease, err := s.Acquire(t.Context(), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = lease.Release(t.Context()) }()
-		_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
-		f := asFault(t, err)
-		repair, _, _ := strings.Cut(f.Fix, ";")
-		if f.Code != fault.CodeNameTaken || !strings.HasPrefix(repair, "ALTER PUBLICATION") {
-			t.Fatalf("begin: %v, way out: %s", err, f.Fix)
-		}
-		d.Exec(t, repair)
-		d.Exec(t, `GRANT SELECT ON outbox TO cdc`)
-		at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
-		if err != nil {
-			t.Fatalf("begin after %s: %v", repair, err)
-		}
-		stream, err := s.Open(t.Context(), at)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = stream.Close(t.Context()) }()
-		r := &reader{Stream: stream}
-		d.Exec(t, insert(3))
-		if row := r.expect(t, "3")[0]; row.Table.Name != "outbox" {
-			t.Errorf("a row of %s", row.Table)
-		}
-	})
+	t.Parallel()
+	d := newDatabase(t)
+	d.Exec(t, `DROP TABLE outbox`)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
+	d.Exec(t, `CREATE TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
+	d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
+	s := newSource(t, d.config())
+	lease, err := s.Acquire(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = lease.Release(t.Context()) }()
+	_, err = s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	f := asFault(t, err)
+	repair, _, _ := strings.Cut(f.Fix, ";")
+	if f.Code != fault.CodeNameTaken || !strings.HasPrefix(repair, "ALTER PUBLICATION") {
+		t.Fatalf("begin: %v, way out: %s", err, f.Fix)
+	}
+	d.Exec(t, repair)
+	d.Exec(t, `GRANT SELECT ON outbox TO cdc`)
+	at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
+	if err != nil {
+		t.Fatalf("begin after %s: %v", repair, err)
+	}
+	stream, err := s.Open(t.Context(), at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = stream.Close(t.Context()) }()
+	r := &reader{Stream: stream}
+	d.Exec(t, insert(3))
+	if row := r.expect(t, "3")[0]; row.Table.Name != "outbox" {
+		t.Errorf("a row of %s", row.Table)
+	}
 }
 
 // Names are taken literally, whatever is in them.
 func TestNames(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("ä", 31) + "x" // 63 bytes, the most there is
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		var all []postgres.TableName
-		for i, name := range []postgres.TableName{
-			{Schema: "My Shop", Name: "Outbox"}, {Schema: "My Shop", Name: "outbox.events"}, {Schema: "a.b", Name: `say "hi"`}, {Schema: "a.b", Name: `it's`},
-			{Schema: "日本", Name: "発信箱"}, {Schema: "public", Name: long}, {Schema: "public", Name: "select"}, {Schema: "public", Name: `back\slash`}, {Schema: "public", Name: " "},
-		} {
-			all = append(all, name)
-			d.Exec(t, "CREATE SCHEMA IF NOT EXISTS "+pgx.Identifier{name.Schema}.Sanitize())
-			d.Exec(t, "GRANT USAGE ON SCHEMA "+pgx.Identifier{name.Schema}.Sanitize()+" TO cdc")
-			d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (id bigint, "Aggregate ""Id""" text, "наклад.ка" jsonb, extra%d text)`, name, i))
-			d.Exec(t, fmt.Sprintf("ALTER TABLE %s OWNER TO cdc", name))
+	d := newDatabase(t)
+	var all []postgres.TableName
+	for i, name := range []postgres.TableName{
+		{Schema: "My Shop", Name: "Outbox"}, {Schema: "My Shop", Name: "outbox.events"}, {Schema: "a.b", Name: `say "hi"`}, {Schema: "a.b", Name: `it's`},
+		{Schema: "日本", Name: "発信箱"}, {Schema: "public", Name: long}, {Schema: "public", Name: "select"}, {Schema: "public", Name: `back\slash`}, {Schema: "public", Name: " "},
+	} {
+		all = append(all, name)
+		d.Exec(t, "CREATE SCHEMA IF NOT EXISTS "+pgx.Identifier{name.Schema}.Sanitize())
+		d.Exec(t, "GRANT USAGE ON SCHEMA "+pgx.Identifier{name.Schema}.Sanitize()+" TO cdc")
+		d.Exec(t, fmt.Sprintf(`CREATE TABLE %s (id bigint, "Aggregate ""Id""" text, "наклад.ка" jsonb, extra%d text)`, name, i))
+		d.Exec(t, fmt.Sprintf("ALTER TABLE %s OWNER TO cdc", name))
+	}
+	c := d.config()
+	c.Tables = all
+	r := open(t, c)
+	var ids []string
+	for i, name := range all {
+		d.Exec(t, fmt.Sprintf(`INSERT INTO %s VALUES (%d, 'k', '{}', 'e')`, name, i))
+		ids = append(ids, fmt.Sprint(i))
+	}
+	d.Exec(t, insert(99)) // of none of ours
+	for i, row := range r.expect(t, ids...) {
+		if row.Table.Schema != all[i].Schema || row.Table.Name != all[i].Name {
+			t.Errorf("a row of %s, want %s", row.Table, all[i])
 		}
-		c := d.config()
-		c.Tables = all
-		r := open(t, c)
-		var ids []string
-		for i, name := range all {
-			d.Exec(t, fmt.Sprintf(`INSERT INTO %s VALUES (%d, 'k', '{}', 'e')`, name, i))
-			ids = append(ids, fmt.Sprint(i))
+		if text(row, `Aggregate "Id"`) != "k" || text(row, "наклад.ка") != "{}" || text(row, fmt.Sprintf("extra%d", i)) != "e" {
+			t.Errorf("row of %s: %+v", row.Table, row.Values)
 		}
-		d.Exec(t, insert(99)) // of none of ours
-		for i, row := range r.expect(t, ids...) {
-			if row.Table.Schema != all[i].Schema || row.Table.Name != all[i].Name {
-				t.Errorf("a row of %s, want %s", row.Table, all[i])
-			}
-			if text(row, `Aggregate "Id"`) != "k" || text(row, "наклад.ка") != "{}" || text(row, fmt.Sprintf("extra%d", i)) != "e" {
-				t.Errorf("row of %s: %+v", row.Table, row.Values)
-			}
-		}
-	})
+	}
 }
 
 func TestUnloggedTableIsRefused(t *testing.T) {
-	d := newDatabase(t, "postgres18")
+	t.Parallel()
+	d := newDatabase(t)
 	d.Exec(t, `ALTER TABLE outbox SET UNLOGGED`)
 	_, err := newSource(t, d.config()).Acquire(t.Context(), nil)
 	f := asFault(t, err)
@@ -145,80 +147,73 @@ func TestUnloggedTableIsRefused(t *testing.T) {
 
 // Each partition needs a log of its own.
 func TestPartitionsWithoutLogAreRefused(t *testing.T) {
-	for _, server := range oldestAndNewest {
-		t.Run(server, func(t *testing.T) {
-			d := newDatabase(t, server)
-			d.Exec(t, `DROP TABLE outbox`)
-			d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
-			d.Exec(t, `CREATE UNLOGGED TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
-			d.Exec(t, `CREATE FOREIGN DATA WRAPPER nothing`)
-			d.Exec(t, `CREATE SERVER elsewhere FOREIGN DATA WRAPPER nothing`)
-			d.Exec(t, `CREATE FOREIGN TABLE outbox_2 PARTITION OF outbox FOR VALUES FROM (10) TO (20) SERVER elsewhere`)
-			d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
-			s := newSource(t, d.config())
-			_, err := first(t, s)
-			f := asFault(t, err)
-			if f.Code != fault.CodeTableUnusable || !strings.Contains(f.Found, "outbox_1") || !strings.Contains(f.Found, "outbox_2") {
-				t.Fatalf("begin: %v", err)
-			}
-			for statement := range strings.SplitSeq(f.Fix, "; ") {
-				d.Exec(t, statement)
-			}
-			at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
-			if err != nil {
-				t.Fatal(err)
-			}
-			d.Exec(t, insert(1))
-			rows, _ := follow(t, d.config(), at, 1, func(int) {})
-			same(t, "the table", rows["outbox"], numbers(1, 1))
-		})
+	t.Parallel()
+	d := newDatabase(t)
+	d.Exec(t, `DROP TABLE outbox`)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
+	d.Exec(t, `CREATE UNLOGGED TABLE outbox_1 PARTITION OF outbox FOR VALUES FROM (1) TO (10)`)
+	d.Exec(t, `CREATE FOREIGN DATA WRAPPER nothing`)
+	d.Exec(t, `CREATE SERVER elsewhere FOREIGN DATA WRAPPER nothing`)
+	d.Exec(t, `CREATE FOREIGN TABLE outbox_2 PARTITION OF outbox FOR VALUES FROM (10) TO (20) SERVER elsewhere`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	s := newSource(t, d.config())
+	_, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
+	f := asFault(t, err)
+	if f.Code != fault.CodeTableUnusable || !strings.Contains(f.Found, "outbox_1") || !strings.Contains(f.Found, "outbox_2") {
+		t.Fatalf("begin: %v", err)
 	}
+	for statement := range strings.SplitSeq(f.Fix, "; ") {
+		d.Exec(t, statement)
+	}
+	at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Exec(t, insert(1))
+	rows, _ := sourcesuite.Follow(t, another(t, d.config()), at, 1, nil)
+	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
 }
 
 // The log has the rows of a table that inherits from another under its own name. So a first start asks for it to be named,
 // too. One that comes while the log is read holds nothing up, and is taken in with its rows when it is named.
 func TestHeirsAreNamed(t *testing.T) {
-	for _, server := range oldestAndNewest {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			d := keyed(t, server)
-			c := d.config()
-			core, logs := observer.New(zap.WarnLevel)
-			s, err := postgres.New(c, zap.New(core))
-			if err != nil {
-				t.Fatal(err)
-			}
-			at := begin(t, s)
-			stream, err := s.Open(t.Context(), at)
-			if err != nil {
-				t.Fatal(err)
-			}
-			d.Exec(t, `CREATE TABLE outbox_2026 (PRIMARY KEY (id)) INHERITS (outbox)`)
-			d.Exec(t, `ALTER TABLE outbox_2026 OWNER TO cdc`)
-			d.Exec(t, `INSERT INTO outbox_2026 (id, aggregate_id) VALUES (2, 'a')`)
-			harness.Eventually(t, "a warning that names it", func() bool {
-				for _, l := range logs.All() {
-					if found, _ := l.ContextMap()["found"].(string); strings.Contains(found, "outbox_2026") {
-						return true
-					}
-				}
-				return false
-			})
-			d.Exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (1, 'a')`)
-			(&reader{Stream: stream, last: at}).expect(t, "1")
-			if err := stream.Close(t.Context()); err != nil {
-				t.Error(err)
-			}
-			other := c
-			other.Name = harness.Unique("other")
-			other.Slot, other.Publication = other.Name, other.Name
-			if _, err := first(t, newSource(t, other)); !fault.Is(err, fault.CodeTableUnusable) {
-				t.Errorf("a first start: %v", err)
-			}
-			c.Tables, c.New = append(c.Tables, postgres.TableName{Name: "outbox_2026"}), source.StartSnapshot
-			rows, _ := follow(t, c, at, 2, func(int) {})
-			same(t, "the table", rows["outbox"], numbers(1, 1))
-			same(t, "its heir", rows["outbox_2026"], numbers(2, 2))
-		})
+	t.Parallel()
+	d := keyed(t)
+	c := d.config()
+	core, logs := observer.New(zap.WarnLevel)
+	s, err := postgres.New(c, zap.New(core))
+	if err != nil {
+		t.Fatal(err)
 	}
+	at := begin(t, s)
+	stream, err := s.Open(t.Context(), at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Exec(t, `CREATE TABLE outbox_2026 (PRIMARY KEY (id)) INHERITS (outbox)`)
+	d.Exec(t, `ALTER TABLE outbox_2026 OWNER TO cdc`)
+	d.Exec(t, `INSERT INTO outbox_2026 (id, aggregate_id) VALUES (2, 'a')`)
+	harness.Eventually(t, "a warning that names it", func() bool {
+		for _, l := range logs.All() {
+			if found, _ := l.ContextMap()["found"].(string); strings.Contains(found, "outbox_2026") {
+				return true
+			}
+		}
+		return false
+	})
+	d.Exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (1, 'a')`)
+	(&reader{Stream: stream, last: at}).expect(t, "1")
+	if err := stream.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+	other := c
+	other.Name = harness.Unique("other")
+	other.Slot, other.Publication = other.Name, other.Name
+	if _, err := sourcesuite.TryBegin(t, newSource(t, other), source.StartSnapshot); !fault.Is(err, fault.CodeTableUnusable) {
+		t.Errorf("a first start: %v", err)
+	}
+	c.Tables, c.New = append(c.Tables, postgres.TableName{Name: "outbox_2026"}), source.StartSnapshot
+	rows, _ := sourcesuite.Follow(t, another(t, c), at, 2, nil)
+	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
+	sourcesuite.Same(t, "its heir", rows["outbox_2026"], sourcesuite.Numbers(2, 2))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
 // values are SQL literals for each type that can stand in a column.
@@ -100,83 +101,82 @@ var rawTypes = map[string]bool{"bytea": true, "app.raw": true, "app.nested": tru
 // Every value is what the server's own output function writes under the
 // settings that are fixed for the reader, whatever the writer's session had.
 func TestValues(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		d.Exec(t, types)
-		kept := values[:0:0]
-		for _, v := range values { // a server may be built without XML
-			var null sql.NullString
-			if err := d.SQL().QueryRow(fmt.Sprintf("SELECT (%s)::%s::text", v.list[0], v.typ)).Scan(&null); err != nil && v.typ == "xml" {
-				t.Logf("%s: %v", v.typ, err)
-				continue
-			}
-			kept = append(kept, v)
+	t.Parallel()
+	d := newDatabase(t)
+	d.Exec(t, types)
+	kept := values[:0:0]
+	for _, v := range values { // a server may be built without XML
+		var null sql.NullString
+		if err := d.SQL().QueryRow(fmt.Sprintf("SELECT (%s)::%s::text", v.list[0], v.typ)).Scan(&null); err != nil && v.typ == "xml" {
+			t.Logf("%s: %v", v.typ, err)
+			continue
 		}
-		var columns, prints []string
+		kept = append(kept, v)
+	}
+	var columns, prints []string
+	for i, v := range kept {
+		columns = append(columns, fmt.Sprintf("c%d %s", i, v.typ))
+		print := fmt.Sprintf("CASE WHEN num_nulls(c%d) = 1 THEN '(null)' ELSE concat(c%d) END", i, i)
+		prints = append(prints, print)
+	}
+	d.Exec(t, "DROP TABLE outbox")
+	d.Exec(t, "CREATE TABLE outbox (id bigint, dropped int, "+strings.Join(columns, ", ")+")")
+	d.Exec(t, "ALTER TABLE outbox DROP COLUMN dropped")
+	d.Exec(t, "ALTER TABLE outbox OWNER TO cdc")
+	for _, setting := range []string{"datestyle = 'SQL, DMY'", "timezone = 'America/New_York'", "bytea_output = 'escape'", "extra_float_digits = 0", "intervalstyle = 'iso_8601'"} {
+		d.Exec(t, "ALTER DATABASE "+d.Name+" SET "+setting)
+	}
+	r := open(t, d.config())
+
+	writer := d.session(t)
+	exec(t, writer, "SET datestyle = 'German'", "SET timezone = 'Asia/Kolkata'", "SET bytea_output = 'escape'", "SET extra_float_digits = 0", "SET intervalstyle = 'iso_8601'", "SET standard_conforming_strings = on")
+	rows := 0
+	for n := range longest() {
+		var names, literals []string
 		for i, v := range kept {
-			columns = append(columns, fmt.Sprintf("c%d %s", i, v.typ))
-			print := fmt.Sprintf("CASE WHEN num_nulls(c%d) = 1 THEN '(null)' ELSE concat(c%d) END", i, i)
-			prints = append(prints, print)
+			switch {
+			case n < len(v.list):
+				names, literals = append(names, fmt.Sprintf("c%d", i)), append(literals, fmt.Sprintf("(%s)::%s", v.list[n], v.typ))
+			case v.typ == "app.nested":
+				names, literals = append(names, fmt.Sprintf("c%d", i)), append(literals, `'\x01'`)
+			}
 		}
-		d.Exec(t, "DROP TABLE outbox")
-		d.Exec(t, "CREATE TABLE outbox (id bigint, dropped int, "+strings.Join(columns, ", ")+")")
-		d.Exec(t, "ALTER TABLE outbox DROP COLUMN dropped")
-		d.Exec(t, "ALTER TABLE outbox OWNER TO cdc")
-		for _, setting := range []string{"datestyle = 'SQL, DMY'", "timezone = 'America/New_York'", "bytea_output = 'escape'", "extra_float_digits = 0", "intervalstyle = 'iso_8601'"} {
-			d.Exec(t, "ALTER DATABASE "+d.Name+" SET "+setting)
-		}
-		r := open(t, d.config())
+		exec(t, writer, fmt.Sprintf("INSERT INTO outbox (id, %s) VALUES (%d, %s)", strings.Join(names, ", "), n, strings.Join(literals, ", ")))
+		rows++
+	}
+	got := r.take(t, rows)
 
-		writer := d.session(t)
-		exec(t, writer, "SET datestyle = 'German'", "SET timezone = 'Asia/Kolkata'", "SET bytea_output = 'escape'", "SET extra_float_digits = 0", "SET intervalstyle = 'iso_8601'", "SET standard_conforming_strings = on")
-		rows := 0
-		for n := range longest() {
-			var names, literals []string
-			for i, v := range kept {
-				switch {
-				case n < len(v.list):
-					names, literals = append(names, fmt.Sprintf("c%d", i)), append(literals, fmt.Sprintf("(%s)::%s", v.list[n], v.typ))
-				case v.typ == "app.nested":
-					names, literals = append(names, fmt.Sprintf("c%d", i)), append(literals, `'\x01'`)
-				}
-			}
-			exec(t, writer, fmt.Sprintf("INSERT INTO outbox (id, %s) VALUES (%d, %s)", strings.Join(names, ", "), n, strings.Join(literals, ", ")))
-			rows++
+	truth := d.session(t)
+	exec(t, truth, "SET datestyle = 'ISO'", "SET intervalstyle = 'postgres'", "SET extra_float_digits = 3", "SET bytea_output = 'hex'", "SET timezone = 'UTC'")
+	for n, row := range got {
+		if len(row.Values) != len(kept)+1 {
+			t.Fatalf("%d columns, want %d: a dropped one counts", len(row.Values), len(kept)+1)
 		}
-		got := r.take(t, rows)
-
-		truth := d.session(t)
-		exec(t, truth, "SET datestyle = 'ISO'", "SET intervalstyle = 'postgres'", "SET extra_float_digits = 3", "SET bytea_output = 'hex'", "SET timezone = 'UTC'")
-		for n, row := range got {
-			if len(row.Values) != len(kept)+1 {
-				t.Fatalf("%d columns, want %d: a dropped one counts", len(row.Values), len(kept)+1)
+		for i, v := range kept {
+			expression := prints[i]
+			if rawTypes[v.typ] {
+				expression = fmt.Sprintf("coalesce(c%d::bytea, '(null)')", i)
 			}
-			for i, v := range kept {
-				expression := prints[i]
-				if rawTypes[v.typ] {
-					expression = fmt.Sprintf("coalesce(c%d::bytea, '(null)')", i)
-				}
-				var want []byte
-				if err := truth.QueryRowContext(t.Context(), fmt.Sprintf("SELECT %s FROM outbox WHERE id = %d", expression, n)).Scan(&want); err != nil {
-					t.Fatalf("%s: %v", v.typ, err)
-				}
-				if have := text(row, fmt.Sprintf("c%d", i)); !bytes.Equal([]byte(have), want) {
-					t.Errorf("%s, row %d: %.200q, the server prints %.200q", v.typ, n, have, want)
-				}
+			var want []byte
+			if err := truth.QueryRowContext(t.Context(), fmt.Sprintf("SELECT %s FROM outbox WHERE id = %d", expression, n)).Scan(&want); err != nil {
+				t.Fatalf("%s: %v", v.typ, err)
+			}
+			if have := text(row, fmt.Sprintf("c%d", i)); !bytes.Equal([]byte(have), want) {
+				t.Errorf("%s, row %d: %.200q, the server prints %.200q", v.typ, n, have, want)
 			}
 		}
-		for typ, kind := range map[string]source.Kind{
-			"json": source.JSON, "jsonb": source.JSON, "app.doc": source.JSON, "bytea": source.Bytes, "app.nested": source.Bytes,
-			"app.count": source.Number, "numeric": source.Number, "boolean": source.Boolean, "timestamptz": source.Time,
-			"app.mood": source.Text, "app.email": source.Text, "jsonb[]": source.Text, "bytea[]": source.Text, "uuid": source.Text,
-		} {
-			for i, v := range kept {
-				if c := got[0].Table.Columns[i+1]; v.typ == typ && c.Kind != kind {
-					t.Errorf("%s is of kind %d, want %d", typ, c.Kind, kind)
-				}
+	}
+	for typ, kind := range map[string]source.Kind{
+		"json": source.JSON, "jsonb": source.JSON, "app.doc": source.JSON, "bytea": source.Bytes, "app.nested": source.Bytes,
+		"app.count": source.Number, "numeric": source.Number, "boolean": source.Boolean, "timestamptz": source.Time,
+		"app.mood": source.Text, "app.email": source.Text, "jsonb[]": source.Text, "bytea[]": source.Text, "uuid": source.Text,
+	} {
+		for i, v := range kept {
+			if c := got[0].Table.Columns[i+1]; v.typ == typ && c.Kind != kind {
+				t.Errorf("%s is of kind %d, want %d", typ, c.Kind, kind)
 			}
 		}
-	})
+	}
 }
 
 func longest() (n int) {
@@ -189,94 +189,96 @@ func longest() (n int) {
 // The shape changes while rows are written, between transactions and within
 // one, with the reader running and with it stopped: each row is read with the shape it was written in.
 func TestSchemaChanges(t *testing.T) {
-	eachServer(t, func(t *testing.T, server string) {
-		for _, stopped := range []bool{false, true} {
-			t.Run(map[bool]string{false: "running", true: "stopped"}[stopped], func(t *testing.T) {
-				d := newDatabase(t, server)
-				s := newSource(t, d.config())
-				at := begin(t, s)
-				var r *reader
-				start := func() {
-					stream, err := s.Open(t.Context(), at)
-					if err != nil {
-						t.Fatal(err)
+	t.Parallel()
+	for _, stopped := range []bool{false, true} {
+		t.Run(map[bool]string{false: "running", true: "stopped"}[stopped], func(t *testing.T) {
+			t.Parallel()
+			d := newDatabase(t)
+			s := newSource(t, d.config())
+			at := begin(t, s)
+			var r *reader
+			start := func() {
+				stream, err := s.Open(t.Context(), at)
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { _ = stream.Close(context.Background()) })
+				r = &reader{Stream: stream, last: at}
+			}
+			if !stopped {
+				start()
+			}
+			a := d.session(t)
+			exec(t, a,
+				insert(1),
+				"ALTER TABLE outbox ADD extra text DEFAULT 'x'", `INSERT INTO outbox VALUES (2, 'a', '{}', 'e2')`,
+				"ALTER TABLE outbox DROP aggregate_id", `INSERT INTO outbox VALUES (3, '{}', 'e3')`,
+				"ALTER TABLE outbox RENAME extra TO more", `INSERT INTO outbox VALUES (4, '{}', 'e4')`,
+				"BEGIN", `INSERT INTO outbox VALUES (5, '{}', 'e5')`,
+				"ALTER TABLE outbox ADD aggregate_id uuid", `INSERT INTO outbox VALUES (6, '{}', 'e6', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11')`,
+				"ALTER TABLE outbox ALTER payload TYPE text", "ALTER TABLE outbox RENAME aggregate_id TO b", "ALTER TABLE outbox RENAME more TO aggregate_id", "ALTER TABLE outbox RENAME b TO more",
+				`INSERT INTO outbox VALUES (7, 'free text', 'e7', NULL)`,
+				"COMMIT",
+				"CREATE DOMAIN later AS bytea", "ALTER TABLE outbox ADD raw later", `INSERT INTO outbox VALUES (8, 't', 'e8', NULL, '\x00ff')`,
+				"BEGIN", "ALTER TABLE outbox DROP raw", insertTail(9), "ROLLBACK",
+				`INSERT INTO outbox VALUES (10, 't', 'e10', NULL, '\x01')`,
+			)
+			if stopped {
+				start()
+			}
+			exec(t, a, `INSERT INTO outbox VALUES (13, 't', 'e13', NULL, '\x02')`)
+			rows := r.expect(t, "1", "2", "3", "4", "5", "6", "7", "8", "10", "13")
+			for i, want := range []map[string]string{
+				{"aggregate_id": "a", "payload": "{}", "extra": "(no column extra)"},
+				{"aggregate_id": "a", "extra": "e2"},
+				{"aggregate_id": "(no column aggregate_id)", "extra": "e3", "payload": "{}"},
+				{"more": "e4", "extra": "(no column extra)"},
+				{"more": "e5", "aggregate_id": "(no column aggregate_id)"},
+				{"more": "e6", "aggregate_id": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"},
+				{"aggregate_id": "e7", "payload": "free text", "more": "(null)"},
+				{"raw": "\x00\xff"}, {"raw": "\x01"}, {"raw": "\x02"},
+			} {
+				for column, value := range want {
+					if got := text(rows[i], column); got != value {
+						t.Errorf("row %s: column %s is %q, want %q", text(rows[i], "id"), column, got, value)
 					}
-					t.Cleanup(func() { _ = stream.Close(context.Background()) })
-					r = &reader{Stream: stream, last: at}
 				}
-				if !stopped {
-					start()
-				}
-				a := d.session(t)
-				exec(t, a,
-					insert(1),
-					"ALTER TABLE outbox ADD extra text DEFAULT 'x'", `INSERT INTO outbox VALUES (2, 'a', '{}', 'e2')`,
-					"ALTER TABLE outbox DROP aggregate_id", `INSERT INTO outbox VALUES (3, '{}', 'e3')`,
-					"ALTER TABLE outbox RENAME extra TO more", `INSERT INTO outbox VALUES (4, '{}', 'e4')`,
-					"BEGIN", `INSERT INTO outbox VALUES (5, '{}', 'e5')`,
-					"ALTER TABLE outbox ADD aggregate_id uuid", `INSERT INTO outbox VALUES (6, '{}', 'e6', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11')`,
-					"ALTER TABLE outbox ALTER payload TYPE text", "ALTER TABLE outbox RENAME aggregate_id TO b", "ALTER TABLE outbox RENAME more TO aggregate_id", "ALTER TABLE outbox RENAME b TO more",
-					`INSERT INTO outbox VALUES (7, 'free text', 'e7', NULL)`,
-					"COMMIT",
-					"CREATE DOMAIN later AS bytea", "ALTER TABLE outbox ADD raw later", `INSERT INTO outbox VALUES (8, 't', 'e8', NULL, '\x00ff')`,
-					"BEGIN", "ALTER TABLE outbox DROP raw", insertTail(9), "ROLLBACK",
-					`INSERT INTO outbox VALUES (10, 't', 'e10', NULL, '\x01')`,
-				)
-				if stopped {
-					start()
-				}
-				exec(t, a, `INSERT INTO outbox VALUES (13, 't', 'e13', NULL, '\x02')`)
-				rows := r.expect(t, "1", "2", "3", "4", "5", "6", "7", "8", "10", "13")
-				for i, want := range []map[string]string{
-					{"aggregate_id": "a", "payload": "{}", "extra": "(no column extra)"},
-					{"aggregate_id": "a", "extra": "e2"},
-					{"aggregate_id": "(no column aggregate_id)", "extra": "e3", "payload": "{}"},
-					{"more": "e4", "extra": "(no column extra)"},
-					{"more": "e5", "aggregate_id": "(no column aggregate_id)"},
-					{"more": "e6", "aggregate_id": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"},
-					{"aggregate_id": "e7", "payload": "free text", "more": "(null)"},
-					{"raw": "\x00\xff"}, {"raw": "\x01"}, {"raw": "\x02"},
-				} {
-					for column, value := range want {
-						if got := text(rows[i], column); got != value {
-							t.Errorf("row %s: column %s is %q, want %q", text(rows[i], "id"), column, got, value)
-						}
-					}
-				}
-				if k := rows[6].Table.Columns[rows[6].Table.Column("payload")].Kind; k != source.Text {
-					t.Errorf("payload is of kind %d after it became text", k)
-				}
-			})
-		}
-	})
+			}
+			if k := rows[6].Table.Columns[rows[6].Table.Column("payload")].Kind; k != source.Text {
+				t.Errorf("payload is of kind %d after it became text", k)
+			}
+		})
+	}
 }
 
 // Values are UTF-8 whatever the encoding of the database, in the snapshot as in the log. One that
 // can't be is an error.
 func TestEncodings(t *testing.T) {
-	for _, server := range oldestAndNewest {
-		for encoding, want := range map[string]string{"LATIN1": "Grüße", "SQL_ASCII": "Gr__e"} {
-			t.Run(server+"/"+encoding, func(t *testing.T) {
-				d := newDatabase(t, server, "ENCODING", encoding, "LOCALE 'C' TEMPLATE template0")
-				d.Exec(t, `ALTER TABLE outbox ADD PRIMARY KEY (id)`)
-				const insert = `INSERT INTO outbox SELECT $1, CASE getdatabaseencoding() WHEN 'LATIN1' THEN concat('Gr', chr(252), chr(223), 'e') ELSE 'Gr__e' END, '{}'`
-				d.Exec(t, insert, 1)
-				s := newSource(t, d.config())
-				at := mustFirst(t, s)
-				d.Exec(t, insert, 2)
-				r := read(t, s, at).until(2)
-				defer r.close()
-				for _, row := range r.rows {
-					if got := text(row, "aggregate_id"); got != want {
-						t.Errorf("row %s: %q", text(row, "id"), got)
-					}
+	t.Parallel()
+	for encoding, want := range map[string]string{"LATIN1": "Grüße", "SQL_ASCII": "Gr__e"} {
+		t.Run(encoding, func(t *testing.T) {
+			t.Parallel()
+			d := newDatabase(t, "ENCODING", encoding, "LOCALE 'C' TEMPLATE template0")
+			d.Exec(t, `ALTER TABLE outbox ADD PRIMARY KEY (id)`)
+			const insert = `INSERT INTO outbox SELECT $1, CASE getdatabaseencoding() WHEN 'LATIN1' THEN concat('Gr', chr(252), chr(223), 'e') ELSE 'Gr__e' END, '{}'`
+			d.Exec(t, insert, 1)
+			s := newSource(t, d.config())
+			at := mustFirst(t, s)
+			d.Exec(t, insert, 2)
+			r := sourcesuite.Read(t, s, at).Until(2)
+			defer r.Close()
+			for _, row := range r.Rows {
+				if got := text(row, "aggregate_id"); got != want {
+					t.Errorf("row %s: %q", text(row, "id"), got)
 				}
-				if encoding == "SQL_ASCII" {
-					d.Exec(t, `INSERT INTO outbox VALUES (3, E'Gr\374n', '{}')`)
-					ended(t, r.open)
+			}
+			if encoding == "SQL_ASCII" {
+				d.Exec(t, `INSERT INTO outbox VALUES (3, E'Gr\374n', '{}')`)
+				if err := r.UntilError(); len(r.Rows) > 2 {
+					t.Errorf("a row that is not UTF-8 was read before %v", err)
 				}
-			})
-		}
+			}
+		})
 	}
 }
 
@@ -287,55 +289,54 @@ func insertTail(id int) string {
 // Generated columns are in the log of 18 alone, and only when the publication
 // says so: what is needed and not sent is refused at the start, with a way out.
 func TestGeneratedColumns(t *testing.T) {
+	t.Parallel()
 	needed := func(table *source.Table) error {
 		if table.Column("key") < 0 {
 			return fmt.Errorf("table %s has no column key", table)
 		}
 		return nil
 	}
-	eachServer(t, func(t *testing.T, server string) {
-		d := newDatabase(t, server)
-		d.Exec(t, `ALTER TABLE outbox ADD key text GENERATED ALWAYS AS (payload->>'id') STORED`)
-		c := d.config()
-		t.Run("not needed", func(t *testing.T) {
-			r := open(t, c)
-			d.Exec(t, `INSERT INTO outbox (id, payload) VALUES (1, '{"id": "k"}')`)
-			rows := r.expect(t, "1")
-			if got := text(rows[0], "key"); got != "(no column key)" || text(rows[0], "payload") != `{"id": "k"}` {
-				t.Errorf("row %+v", rows[0])
-			}
-		})
-		c.Validate = needed
-		c.Name += "-needed"
-		refusedWith := func(t *testing.T, c postgres.Config, fix string) {
-			t.Helper()
-			_, err := newSource(t, c).Acquire(t.Context(), nil)
-			if err == nil || !strings.Contains(fmt.Sprint(err), `column "key" (generated)`) {
-				t.Fatalf("acquire: %v", err)
-			}
-			if f := asFault(t, err); !strings.Contains(f.Fix, fix) {
-				t.Errorf("way out: %s", f.Fix)
-			}
+	d := newDatabase(t)
+	d.Exec(t, `ALTER TABLE outbox ADD key text GENERATED ALWAYS AS (payload->>'id') STORED`)
+	c := d.config()
+	t.Run("not needed", func(t *testing.T) {
+		r := open(t, c)
+		d.Exec(t, `INSERT INTO outbox (id, payload) VALUES (1, '{"id": "k"}')`)
+		rows := r.expect(t, "1")
+		if got := text(rows[0], "key"); got != "(no column key)" || text(rows[0], "payload") != `{"id": "k"}` {
+			t.Errorf("row %+v", rows[0])
 		}
-		t.Run("needed", func(t *testing.T) {
-			if server != "postgres18" {
-				refusedWith(t, c, "ordinary column")
-				return
-			}
-			statement := "ALTER PUBLICATION " + `"` + d.slot + `"` + " SET (publish_generated_columns = stored)"
-			refusedWith(t, c, statement)
-			d.Exec(t, "ALTER PUBLICATION "+d.slot+" OWNER TO cdc")
-			d.Exec(t, statement)
-			d.Exec(t, "TRUNCATE outbox")
-			harness.Eventually(t, "the slot is dropped", func() bool {
-				d.Exec(t, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '"+d.slot+"' AND NOT active")
-				return d.Int(t, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1", d.slot) == 0
-			})
-			r := open(t, c)
-			d.Exec(t, `INSERT INTO outbox (id, payload) VALUES (2, '{"id": "k"}')`)
-			if got := text(r.expect(t, "2")[0], "key"); got != "k" {
-				t.Errorf("key is %q", got)
-			}
+	})
+	c.Validate = needed
+	c.Name += "-needed"
+	refusedWith := func(t *testing.T, c postgres.Config, fix string) {
+		t.Helper()
+		_, err := newSource(t, c).Acquire(t.Context(), nil)
+		if err == nil || !strings.Contains(fmt.Sprint(err), `column "key" (generated)`) {
+			t.Fatalf("acquire: %v", err)
+		}
+		if f := asFault(t, err); !strings.Contains(f.Fix, fix) {
+			t.Errorf("way out: %s", f.Fix)
+		}
+	}
+	t.Run("needed", func(t *testing.T) {
+		if !atLeast(t, "18") {
+			refusedWith(t, c, "ordinary column")
+			return
+		}
+		statement := "ALTER PUBLICATION " + `"` + d.slot + `"` + " SET (publish_generated_columns = stored)"
+		refusedWith(t, c, statement)
+		d.Exec(t, "ALTER PUBLICATION "+d.slot+" OWNER TO cdc")
+		d.Exec(t, statement)
+		d.Exec(t, "TRUNCATE outbox")
+		harness.Eventually(t, "the slot is dropped", func() bool {
+			d.Exec(t, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '"+d.slot+"' AND NOT active")
+			return d.Int(t, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1", d.slot) == 0
 		})
+		r := open(t, c)
+		d.Exec(t, `INSERT INTO outbox (id, payload) VALUES (2, '{"id": "k"}')`)
+		if got := text(r.expect(t, "2")[0], "key"); got != "k" {
+			t.Errorf("key is %q", got)
+		}
 	})
 }
