@@ -18,22 +18,15 @@ import (
 // A connection that goes silent without an end is noticed by three heartbeats that did not come.
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		server, name string
-		direction    faultproxy.Direction
-		long         bool // in the long form alone: each takes its ten seconds
-	}{
-		{"mysql", "both ways", faultproxy.Both, false}, {"mariadb", "the server is not heard", faultproxy.ToClient, false},
-		{"mysql", "the server is not heard", faultproxy.ToClient, true}, {"mariadb", "both ways", faultproxy.Both, true},
-	} {
-		if c.long && !harness.Long() {
-			continue
+	subtests := map[string]func(*testing.T){}
+	for _, server := range flavors {
+		for name, direction := range map[string]faultproxy.Direction{"both ways": faultproxy.Both, "the server is not heard": faultproxy.ToClient} {
+			subtests[server+"/"+name] = func(t *testing.T) {
+				sourcesuite.SilentConnection(t, backend(server, func(c *mysql.Config) { c.Silence = 0 }), direction)
+			}
 		}
-		t.Run(c.server+"/"+c.name, func(t *testing.T) {
-			t.Parallel()
-			sourcesuite.SilentConnection(t, backend(c.server, func(c *mysql.Config) { c.Silence = 0 }), c.direction)
-		})
 	}
+	sourcesuite.Concurrently(t, len(subtests), subtests)
 }
 
 // A reader that takes nothing for longer than the server's net_write_timeout keeps its dump thread.
@@ -191,23 +184,21 @@ func TestPlannedSwitch(t *testing.T) {
 // The same where the address is switched, and the former primary is not even told.
 func TestAddressSwitched(t *testing.T) {
 	t.Parallel()
-	for server, other := range map[string]string{"mysql": "mysql-nogtid", "mariadb": "mariadb-defaults"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			d := newDatabase(t, server, small)
-			proxy := sourcesuite.Proxy(t, d.addr)
-			c := d.config()
-			c.URL = strings.Replace(c.URL, d.addr, proxy.Addr(), 1)
-			s := newSource(t, c)
-			lease, at := leased(t, s)
-			st := sourcesuite.Open(t, s, at)
-			proxy.Target(newDatabase(t, other, small).addr)
-			if server == "mariadb" { // the first confirmation triggers the check; the other case waits for the periodic one
-				st.Confirm(at)
-			}
-			ends(t, lease)
-		})
-	}
+	other := map[string]string{"mysql": "mysql-nogtid", "mariadb": "mariadb-defaults"}
+	eachAtOnce(t, flavors, func(t *testing.T, server string) {
+		d := newDatabase(t, server, small)
+		proxy := sourcesuite.Proxy(t, d.addr)
+		c := d.config()
+		c.URL = strings.Replace(c.URL, d.addr, proxy.Addr(), 1)
+		s := newSource(t, c)
+		lease, at := leased(t, s)
+		st := sourcesuite.Open(t, s, at)
+		proxy.Target(newDatabase(t, other[server], small).addr)
+		if server == "mariadb" { // the first confirmation triggers the check; the other case waits for the periodic one
+			st.Confirm(at)
+		}
+		ends(t, lease)
+	})
 }
 
 // A replica that keeps what it applies out of its log has no events. One that is written to as well has those.

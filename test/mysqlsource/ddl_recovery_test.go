@@ -114,7 +114,7 @@ func TestTableReplacedWithoutRename(t *testing.T) {
 
 func TestUnloggedRename(t *testing.T) {
 	t.Parallel()
-	each(t, withoutMetadata, func(t *testing.T, server string) {
+	eachAtOnce(t, withoutMetadata, func(t *testing.T, server string) {
 		d, st := opened(t, server, small)
 		d.emit(t, "outbox", 1)
 		rows(t, st, 1)

@@ -99,6 +99,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 	reader := func(name string) *mysql.Source {
 		config := d.config()
 		config.Name += name
+		config.URL += "?ssl-mode=DISABLED" // thousands of connections in all
 		config.Tables = append(config.Tables, mysql.TableName{Schema: other.name, Name: "steps"})
 		return newSource(t, config)
 	}

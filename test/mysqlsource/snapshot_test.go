@@ -210,6 +210,7 @@ func TestSnapshotOrder(t *testing.T) {
 				d.exec(t, c.insert)
 				cfg := d.config()
 				cfg.Snapshot = c.snapshot
+				cfg.URL += "?ssl-mode=DISABLED" // handshakes would be most of the test's work
 				s := newSource(t, cfg)
 				letGo(t, s)
 				at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)

@@ -46,6 +46,16 @@ func each(t *testing.T, servers []string, test func(t *testing.T, server string)
 	}
 }
 
+// eachAtOnce is each for tests that wait long for one of the source's timers. They start without queueing
+// behind the other parallel subtests, where they would prolong the run.
+func eachAtOnce(t *testing.T, servers []string, test func(t *testing.T, server string)) {
+	subtests := map[string]func(*testing.T){}
+	for _, server := range servers {
+		subtests[server] = func(t *testing.T) { test(t, server) }
+	}
+	sourcesuite.Concurrently(t, len(subtests), subtests)
+}
+
 // eachExclusive is each on exclusive servers.
 func eachExclusive(t *testing.T, servers []string, test func(t *testing.T, server string)) {
 	each(t, servers, func(t *testing.T, server string) {
