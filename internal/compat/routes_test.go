@@ -39,7 +39,8 @@ func findRoutes(t *testing.T, found entries, bin binary, src *module) {
 	}
 	paths := entries{}
 	for literal := range src.literals(pathLiteral) {
-		paths[literal[strings.Index(literal, "/"):]] = true
+		_, path, _ := strings.Cut(literal, "/") // after the method, if any
+		paths["/"+path] = true
 	}
 	for name := range src.literals(actionLiteral) {
 		paths["/actions/"+name] = true
