@@ -183,7 +183,11 @@ func TestTableIdentity(t *testing.T) {
 			subtests := map[string]func(*testing.T){}
 			for _, c := range ddlCases {
 				c.script = strings.ReplaceAll(c.script, "$space", space)
-				for scope := range strings.FieldsSeq(c.follows + " " + c.stops) {
+				follows, stops := strings.Fields(c.follows), strings.Fields(c.stops)
+				if mode == "running" && !harness.Long() { // both modes validate the catalog alike, so one scope per outcome is enough here
+					follows, stops = follows[:min(1, len(follows))], stops[:min(1, len(stops))]
+				}
+				for _, scope := range slices.Concat(follows, stops) {
 					subtests[c.name+"/"+scope] = func(t *testing.T) { c.test(t, scope, mode == "running") }
 				}
 			}
