@@ -183,17 +183,26 @@ func TestTableIdentity(t *testing.T) {
 			subtests := map[string]func(*testing.T){}
 			for _, c := range ddlCases {
 				c.script = strings.ReplaceAll(c.script, "$space", space)
-				follows, stops := strings.Fields(c.follows), strings.Fields(c.stops)
-				if mode == "running" && !harness.Long() { // both modes validate the catalog alike, so one scope per outcome is enough here
-					follows, stops = follows[:min(1, len(follows))], stops[:min(1, len(stops))]
-				}
-				for _, scope := range slices.Concat(follows, stops) {
+				for _, scope := range slices.Concat(scopesFor(mode, c.follows), scopesFor(mode, c.stops)) {
 					subtests[c.name+"/"+scope] = func(t *testing.T) { c.test(t, scope, mode == "running") }
 				}
 			}
 			sourcesuite.Concurrently(t, 8, subtests)
 		})
 	}
+}
+
+// scopesFor divides the scopes that have the same outcome between the two modes, which validate the catalog alike.
+// Each mode gets at least one, and all of them in a long run.
+func scopesFor(mode, scopes string) []string {
+	all := strings.Fields(scopes)
+	switch {
+	case harness.Long() || len(all) < 2:
+		return all
+	case mode == "running":
+		return all[:1]
+	}
+	return all[1:]
 }
 
 func (c ddlCase) test(t *testing.T, scope string, running bool) {
