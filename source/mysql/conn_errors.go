@@ -14,6 +14,9 @@ func (s *Source) explain(err error) error {
 	switch errorCode(err) {
 	case 1045, 1044, 1698: // access denied
 		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
+	case 1524: // MySQL 8.4 also sends it for some users that do not exist
+		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)", err,
+			"the user does not exist, or its authentication plugin is disabled")
 	case 1130:
 		return fault.Config(fault.CodeAccessDenied, "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names", err, "no user of this server may connect from this host")
 	case 1129:
