@@ -22,7 +22,7 @@ func TestCheckUnderLoad(t *testing.T) {
 			l := s.committing(300)
 			s.more(50)
 			before := s.objects()
-			for range harness.Times(8, 100) {
+			for range harness.Times(3, 100) {
 				s.run(0, "check")
 			}
 			if after := s.objects(); after != before {

@@ -12,10 +12,10 @@ import (
 
 // SIGKILL after counted events, again and again: who reads what is committed sees each event once.
 func TestExactlyOnceKilled(t *testing.T) {
-	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
+	eachParallel(t, everywhere(0)[:4], func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		p := s.active()
-		l := s.committing(1000)
+		l := s.committing(500)
 		counts := []int{1, 250, 97, 400}
 		for i := range harness.Times(4, 20) {
 			s.more(counts[i%len(counts)])

@@ -125,6 +125,7 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 func TestFailoverByFile(t *testing.T) {
 	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
+		s.exec("FLUSH BINARY LOGS") // to a file that the replica does not have
 		primary, replica, _ := s.withReplica()
 		p := s.active("OUTBOXD_MYSQL_POSITION=file")
 		s.commit(100)

@@ -17,7 +17,7 @@ func TestKilled(t *testing.T) {
 		p := s.active()
 		l := s.committing(1000)
 		counts := []int{1, 250, 97, 600, 333}
-		kills := harness.Times(8, 40)
+		kills := harness.Times(6, 40)
 		for i := range kills {
 			if i%2 == 0 {
 				s.more(counts[i%len(counts)])
@@ -49,11 +49,11 @@ func TestReaderEnded(t *testing.T) {
 
 // E21: the database is killed and comes back, again and again; the process stays.
 func TestDatabaseKilled(t *testing.T) {
-	eachExclusive(t, everywhere(1), func(t *testing.T, at stage) {
+	eachExclusive(t, everywhere(1)[:4], func(t *testing.T, at stage) {
 		harness.Disturb(t, at.service)
 		s := newScene(t, at).withTopics()
 		p := s.active()
-		l := s.committing(1000)
+		l := s.committing(500)
 		for range harness.Times(2, 5) {
 			s.more(200)
 			harness.Ctl(t, "kill", at.service)

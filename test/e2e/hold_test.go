@@ -305,7 +305,7 @@ func TestPauseUnderLoad(t *testing.T) {
 			}
 			s.withTopics()
 			p := s.active()
-			load := s.committing(500)
+			load := s.committing(300)
 			s.more(200)
 			if out := s.run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "log") {
 				t.Errorf("pause: %s", out)

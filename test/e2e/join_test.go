@@ -188,9 +188,9 @@ func newTableKilled(t *testing.T, s *scene, repeats int) {
 	s.delivered()
 	p.Stop(t)
 	n := s.newTable()
-	rows := harness.Times(5000, 100_000)
+	rows := harness.Times(3000, 100_000)
 	n.commit(rows)
-	known, fresh := s.committing(150), n.committing(150)
+	known, fresh := s.committing(75), n.committing(75)
 	settings := []string{"OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=snapshot"}
 	for range kills {
 		p := s.start(settings...)

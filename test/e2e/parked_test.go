@@ -511,8 +511,7 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 					return len(list) == 1 && list[topic] >= s.made
 				})
 				p.Stop(t)
-				s.env["OUTBOXD_KAFKA_LINGER"] = "200ms" // slowly: the kill comes in the middle, however late it is
-				p = s.active()
+				p = s.active("OUTBOXD_KAFKA_LINGER=200ms") // slowly: the kill comes in the middle, however late it is
 				s.limited()
 				c := s.command()
 				c.Args = []string{"parked", "release", topic, "--yes"}

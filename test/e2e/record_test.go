@@ -36,8 +36,8 @@ func TestRecordsByAlias(t *testing.T) {
 				s.exec(statement)
 			}
 			harness.DeleteTopicsLater(t, s.topics...)
-			harness.CreateTopic(t, s.topics[0], partitions, map[string]string{"retention.ms": "86400000"})
-			harness.CreateTopic(t, s.topics[1], partitions, nil)
+			harness.CreateTopic(t, s.topics[0], recordPartitions, map[string]string{"retention.ms": "86400000"})
+			harness.CreateTopic(t, s.topics[1], recordPartitions, nil)
 			for name, value := range map[string]string{
 				"TABLES": "orders=shop_orders,bills=shop_bills", "NAME": harness.Unique("by-alias-"), "START": "now",
 				"TABLE_ORDERS_COLUMN_ID": "uid", "TABLE_ORDERS_COLUMN_AGGREGATE_ID": "order_id", "TABLE_ORDERS_COLUMN_EVENT_TYPE": "kind", "TABLE_ORDERS_COLUMN_PAYLOAD": "body",
@@ -87,9 +87,12 @@ func TestRecordsByAlias(t *testing.T) {
 	}
 }
 
+// recordPartitions covers the partitions that the rows of TestRecordsByAlias name.
+const recordPartitions = 6
+
 func (s *scene) judgeRecords(records []checker.Record) {
 	s.t.Helper()
-	pinned := map[string]int32{"2": 5, "3": checker.Partition([]byte(`{"schema":{"type":"int32","optional":false},"payload":42}`), partitions)}
+	pinned := map[string]int32{"2": 5, "3": checker.Partition([]byte(`{"schema":{"type":"int32","optional":false},"payload":42}`), recordPartitions)}
 	position := regexp.MustCompile(`^\S+#\d+$`)
 	for _, r := range records {
 		headers := map[string]string{}

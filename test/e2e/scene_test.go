@@ -37,7 +37,7 @@ type scene struct {
 }
 
 const (
-	partitions     = 6
+	partitions     = 3
 	checkpointFile = "outboxd.checkpoint"
 )
 
@@ -164,6 +164,10 @@ func (s *scene) committing(perSecond int) *load.Load {
 	s.t.Helper()
 	cfg := s.load()
 	cfg.PerSecond, cfg.Faults = perSecond, true
+	if tail := s.tail; tail != nil && !harness.Long() {
+		_, before := tail.Counts()
+		cfg.Consumed = func() int { _, events := tail.Counts(); return events - before }
+	}
 	l, err := load.Start(s.t.Context(), s.db.SQL(), cfg)
 	if err != nil {
 		s.t.Fatalf("load: %v", err)

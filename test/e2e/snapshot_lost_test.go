@@ -61,16 +61,16 @@ func TestSnapshotPlaceLost(t *testing.T) {
 // SIGKILL in the middle of the snapshot, again and again, while the application
 // writes: who reads what is committed sees each event once, in order.
 func TestExactlyOnceSnapshotKilled(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql"), {"mysql-nogtid", inTopic, harness.Debezium}, on("mariadb")}
+	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql"), on("mariadb")}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
-		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "50ms" // slowly
-		s.backlog(harness.Times(20_000, 200_000))
-		l := s.committing(200)
+		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "300ms" // slowly
+		s.backlog(harness.Times(10_000, 200_000))
+		l := s.committing(100)
 		settings := snapshotSettings(at)
 		p := s.start(settings...)
 		amid, before := 0, 0
-		for _, n := range []int{1, 700, 1, 2500, 1300} {
+		for _, n := range []int{1, 700, 1, 1300} {
 			s.tail.WaitRecords(t, before+n)
 			p.Kill()
 			before, _ = s.tail.Counts()

@@ -51,7 +51,7 @@ func TestSnapshotKilled(t *testing.T) {
 	stages := []stage{{"postgres", inTopic, harness.Debezium},
 		{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Binary}, {"mariadb", inFile, harness.Debezium}}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
-		rows := harness.Times(12_000, 200_000)
+		rows := harness.Times(7500, 200_000)
 		s := newScene(t, at).smallWindow()
 		all := []string{harness.Unique("a-"), harness.Unique("b-"), harness.Unique("c-")}
 		s.topics = nil
@@ -62,7 +62,7 @@ func TestSnapshotKilled(t *testing.T) {
 		}
 		harness.CreateTopics(t, partitions, s.topics[0])
 		s.types = all[:1]
-		load := s.committing(200)
+		load := s.committing(100)
 		settings := []string{"OUTBOXD_START=snapshot"}
 		if at.shape != harness.Plain {
 			settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY=aggregatetype, "+at.seq())

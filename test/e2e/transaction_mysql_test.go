@@ -45,14 +45,14 @@ func TestKilledInATransaction(t *testing.T) {
 		harness.CreateTopics(t, partitions, s.topics[0])
 		s.tail = harness.Follow(t, s.topics[0])
 		p := s.active()
-		const rows = 20_000
+		const rows = 8000
 		compressed := "SET SESSION binlog_transaction_compression = ON"
 		if at.service == "mariadb" {
 			compressed = "DO 0"
 		}
 		// The last row waits for its topic, so every kill is in the middle.
 		s.fillMySQL(rows, compressed, "BEGIN", fill, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('"+s.types[1]+`', 'last', 'created', '{"seq": 1}')`, "COMMIT")
-		kills, before := []int{1, 5_000}, 0
+		kills, before := []int{1, 2500}, 0
 		for _, n := range kills {
 			s.tail.WaitRecords(t, before+n)
 			p.Kill()

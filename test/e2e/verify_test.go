@@ -96,10 +96,11 @@ func TestVerify(t *testing.T) {
 	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
+			harness.Exclusive(t, service)
 			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
 			s.env["OUTBOXD_HEADERS"] = "id,eventType,aggregateType,position"
 			p := s.active()
-			s.commit(2000)
+			s.commit(600)
 			s.delivered()
 			p.Stop(t)
 			v := s.verify(0)

@@ -186,7 +186,7 @@ func FollowAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 		isolation = kgo.ReadCommitted()
 	}
 	client, err := kgo.NewClient(kgo.FetchIsolationLevel(isolation), kgo.SeedBrokers(Brokers(t)...), kgo.ConsumeTopics(topics...),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(100*time.Millisecond))
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}

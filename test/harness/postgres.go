@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +45,9 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 	}
 	p := &Postgres{Name: Unique("test_"), service: service, admin: admin}
 	conn := p.connect(t, admin)
+	if conn.PgConn().ParameterStatus("server_version") >= "15" { // half the cost of the default, and no WAL for other streams to decode
+		options = append(slices.Clone(options), "STRATEGY FILE_COPY")
+	}
 	if _, err := conn.Exec(t.Context(), "CREATE DATABASE "+p.Name+" OWNER cdc "+strings.Join(options, " ")); err != nil {
 		t.Fatalf("create database on %s: %v", service, err)
 	}

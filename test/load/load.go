@@ -33,6 +33,9 @@ type Config struct {
 	// again instead of failing. A commit with an unknown outcome may then make
 	// more events than were asked for, and the database alone knows how many.
 	Faults bool
+	// Consumed, if set, counts the events that have left the outbox since the start. While it lags far behind, the writers
+	// slow down, so that an outage costs a test the same however long it takes.
+	Consumed func() int
 }
 
 // Result counts what the writers did.
@@ -184,6 +187,14 @@ func (l *Load) pace(ctx context.Context, n int, begin time.Time) {
 		share := time.Duration(n*l.cfg.Writers) * time.Second / time.Duration(l.cfg.PerSecond)
 		pause(ctx, share-time.Since(begin))
 	}
+	for i := 0; i < 20 && l.farAhead(); i++ {
+		pause(ctx, 50*time.Millisecond)
+	}
+}
+
+func (l *Load) farAhead() bool {
+	const lead = 600
+	return l.cfg.Consumed != nil && !l.stopped.Load() && l.Committed()-l.cfg.Consumed() > lead
 }
 
 func pause(ctx context.Context, d time.Duration) {

@@ -35,9 +35,6 @@ type database struct {
 func emptyDatabase(t *testing.T, options ...string) database {
 	t.Helper()
 	harness.Exclusive(t, server)
-	if atLeast(t, "15") { // half the cost of the default, and no WAL for other streams to decode
-		options = append(options, "STRATEGY FILE_COPY")
-	}
 	return database{harness.NewPostgres(t, server, options...), harness.Unique("slot")}
 }
 

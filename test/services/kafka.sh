@@ -15,9 +15,17 @@ fetch_jars() { # FOLDER POM MAVEN_OPTION...
 run_maven() {
   local folder=$1 pom=$2; shift 2
   say "fetching ${folder##*/}"
-  JAVA_HOME=$JAVA_ROOT/usr/lib/jvm "$JAVA_ROOT/usr/bin/mvn" -B -q -f "$pom" -Dmaven.repo.local="$CACHE/maven" "$@" \
+  JAVA_HOME=$JAVA_ROOT/usr/lib/jvm MAVEN_OPTS="$(java_trust) ${MAVEN_OPTS:-}" "$JAVA_ROOT/usr/bin/mvn" -B -q -f "$pom" -Dmaven.repo.local="$CACHE/maven" "$@" \
     org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$folder/libs" >&2 ||
     fail "Maven could not fetch the jars of ${folder##*/}"
+}
+
+# java_trust: prints the options that make the fetched JDK trust the machine's certificate authorities, as other clients do.
+java_trust() {
+  local bundle=${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt} store=$CACHE/authorities.p12
+  [ -f "$bundle" ] || return 0
+  "$JAVA_ROOT/usr/bin/openssl" pkcs12 -export -nokeys -jdktrust anyExtendedKeyUsage -passout pass:public -in "$bundle" -out "$store"
+  echo "-Djavax.net.ssl.trustStore=$store -Djavax.net.ssl.trustStorePassword=public"
 }
 
 # java_command NAME FOLDER: sets the array java to a JVM that starts fast and has FOLDER's jars.

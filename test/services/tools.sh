@@ -4,7 +4,7 @@ TOOLS=(gotestsum cc promtool)
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
-java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 maven=3.9.16 openssl=3; }
+java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 maven=3.9.16 'openssl>=3.2,<4'; }
 
 # do_tool NAME: prints the path of the tool, which is fetched first if need be.
 do_tool() {
