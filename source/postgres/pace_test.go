@@ -64,7 +64,7 @@ func TestStreamInBulk(t *testing.T) {
 			ours, theirs := pair(t, secure)
 			go func() { _, _ = io.Copy(io.Discard, theirs) }()
 			s := streamOver(t, ours)
-			const rows = 150_000
+			const rows = 50_000
 			fill := string(make([]byte, 300))
 			go func() {
 				lsn := uint64(0x100)

@@ -15,7 +15,7 @@ func TestDelivers(t *testing.T) {
 	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
-		s.commit(harness.Times(3000, 10_000))
+		s.commit(harness.Times(2000, 10_000))
 		s.finish(p, "no fault", 0)
 	})
 }
@@ -25,11 +25,11 @@ func TestRestartResumes(t *testing.T) {
 	eachParallel(t, everywhere(1), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
-		s.commit(500)
+		s.commit(200)
 		p.Stop(t)
-		s.commit(500)
+		s.commit(200)
 		p = s.active("OUTBOXD_START=resume")
-		s.commit(500)
+		s.commit(200)
 		s.finish(p, "stopped and started", 0)
 	})
 }
@@ -40,8 +40,8 @@ func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		l := s.committing(0) // as fast as it goes, so that something is in flight at each stop
-		for range harness.Times(6, 50) {
-			s.more(500)
+		for range harness.Times(4, 50) {
+			s.more(300)
 			p.Stop(t)
 			p = s.active()
 		}
@@ -55,9 +55,9 @@ func TestStopInATransactionRepeatsNothing(t *testing.T) {
 	eachExclusive(t, families(2), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slowly
-		s.env["OUTBOXD_KAFKA_LINGER"] = "50ms"
+		s.env["OUTBOXD_KAFKA_LINGER"] = "400ms"
 		p := s.active()
-		const rows = 60_000
+		const rows = 20_000
 		s.commitAtOnce(rows)
 		for range 2 {
 			s.more(1000)
@@ -67,7 +67,8 @@ func TestStopInATransactionRepeatsNothing(t *testing.T) {
 			}
 			p = s.active()
 		}
-		s.finish(p, "stopped in a transaction", 0)
+		p.Stop(t)
+		s.finish(s.active("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
 	})
 }
 

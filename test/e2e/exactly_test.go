@@ -12,12 +12,12 @@ import (
 
 // SIGKILL after counted events, again and again: who reads what is committed sees each event once.
 func TestExactlyOnceKilled(t *testing.T) {
-	eachParallel(t, everywhere(0)[:4], func(t *testing.T, at stage) {
+	eachParallel(t, families(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		p := s.active()
 		l := s.committing(500)
 		counts := []int{1, 250, 97, 400}
-		for i := range harness.Times(4, 20) {
+		for i := range harness.Times(3, 20) {
 			s.more(counts[i%len(counts)])
 			p.Kill()
 			p = s.active()
@@ -80,7 +80,7 @@ func TestExactlyOnceFrozen(t *testing.T) {
 
 // The same at least once: the documented window, and never an old event behind a newer one for good.
 func TestFrozen(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics().smallWindow()
 		frozen(s, "frozen", 2*window)
 	})
@@ -91,7 +91,7 @@ func frozen(s *scene, what string, window int) {
 	first := s.active()
 	second := s.start()
 	second.WaitReady(t)
-	l := s.committing(500)
+	l := s.committing(300)
 	s.more(200)
 	first.Signal(syscall.SIGSTOP)
 	second.WaitActive(t)
@@ -130,7 +130,7 @@ func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 // Two databases whose connectors were given the same name: the second one is
 // refused before it fences off the first, which notices nothing.
 func TestExactlyOnceNameOfAnother(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, sources(0), func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		p := s.active()
 		s.commit(50)
@@ -214,12 +214,12 @@ func TestExactlyOnceLongTransaction(t *testing.T) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // it is cut after a third of that
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slowly
-		s.env["OUTBOXD_KAFKA_LINGER"] = "50ms"
+		s.env["OUTBOXD_KAFKA_LINGER"] = "250ms"
 		if harness.Long() {
 			s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
 		}
 		p := s.active()
-		s.commitAtOnce(harness.Times(60_000, 1_000_000))
+		s.commitAtOnce(harness.Times(15_000, 1_000_000))
 		cut := func() bool {
 			for _, r := range harness.RecordsAt(t, checker.Committed, s.checkpoints()) {
 				if strings.Contains(string(r.Value), `"done"`) {

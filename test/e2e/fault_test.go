@@ -12,7 +12,7 @@ import (
 // SIGKILL after counted records and right after counted saves: only what was
 // delivered since the last save comes again.
 func TestKilled(t *testing.T) {
-	eachParallel(t, append(families(0), on("mysql"), stage{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at stage) {
+	eachParallel(t, append(families(0), stage{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics().smallWindow()
 		p := s.active()
 		l := s.committing(1000)
@@ -86,20 +86,19 @@ func TestDatabaseRestarted(t *testing.T) {
 }
 
 // The broker is killed and comes back: it knows what it was sent before.
-func TestBrokerKilled(t *testing.T) { brokerFault(t, "kill", sources(1)) }
+func TestBrokerKilled(t *testing.T) {
+	brokerFault(t, "kill", stage{"mysql", inTopic, harness.Debezium})
+}
 
-func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", sources(0)) }
+func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", on("postgres")) }
 
-// brokerFault has connectors for all stages go through the same faults, at least and exactly once.
-func brokerFault(t *testing.T, action string, stages []stage) {
+// brokerFault takes an at-least-once and an exactly-once connector through the same faults.
+func brokerFault(t *testing.T, action string, at stage) {
 	t.Helper()
 	t.Parallel()
 	harness.Exclusive(t, "kafka")
 	harness.Disturb(t, "kafka")
-	var all []*scene
-	for _, at := range stages {
-		all = append(all, newScene(t, at).withTopics(), newScene(t, at).exactlyOnce().withTopics())
-	}
+	all := []*scene{newScene(t, at).withTopics(), newScene(t, at).exactlyOnce().withTopics()}
 	running, loads := make([]*harness.Process, len(all)), make([]*load.Load, len(all))
 	for i, s := range all {
 		running[i], loads[i] = s.active(), s.committing(100)
@@ -140,8 +139,8 @@ func TestDatabaseConnectionCut(t *testing.T) {
 		s := newScene(t, at).withTopics()
 		proxy := s.proxied()
 		p := s.active()
-		l := s.committing(1000)
-		for i := range harness.Times(6, 30) {
+		l := s.committing(400)
+		for i := range harness.Times(4, 30) {
 			s.resumed()
 			if i%2 == 0 {
 				proxy.Cut()

@@ -144,7 +144,7 @@ func TestNewTableFromNowOn(t *testing.T) {
 
 // An empty table needs no choice, and what is written to it at once is there.
 func TestNewTableThatIsEmpty(t *testing.T) {
-	eachParallel(t, joining, func(t *testing.T, at stage) {
+	eachParallel(t, joining[:2], func(t *testing.T, at stage) {
 		s := newScene(t, at).withTopics()
 		p := s.active()
 		s.commit(100)

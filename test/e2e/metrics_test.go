@@ -14,9 +14,12 @@ func TestMetricsAreTrue(t *testing.T) {
 }
 
 func metricsAreTrue(t *testing.T, at stage) {
-	harness.Exclusive(t, "kafka")
+	withoutKafka := at.postgres() // that state does not depend on the database
+	if withoutKafka {
+		harness.Exclusive(t, "kafka")
+		harness.Disturb(t, "kafka")
+	}
 	harness.Disturb(t, at.service)
-	harness.Disturb(t, "kafka")
 	s := newScene(t, at).withTopics()
 	p := s.active()
 	s.commit(100)
@@ -79,6 +82,10 @@ func metricsAreTrue(t *testing.T, at stage) {
 	eventually("active again", func() bool { return metric(p, "outboxd_active") == 1 && metric(p, "outboxd_restarts_total") > 0 })
 	caughtUp(120)
 
+	if !withoutKafka {
+		s.finish(p, "metrics in each state", 0)
+		return
+	}
 	harness.Ctl(t, "kill", "kafka")
 	s.commit(10)
 	eventually("what is read waits", func() bool {

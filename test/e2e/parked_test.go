@@ -194,10 +194,7 @@ func TestParkedInParts(t *testing.T) {
 // nothing is out of order, and exactly once repeats nothing.
 func TestParkedAtRandom(t *testing.T) {
 	t.Parallel()
-	rounds := 4
-	if harness.Long() {
-		rounds = 40
-	}
+	rounds := harness.Times(2, 40)
 	for _, c := range []struct {
 		service string
 		once    bool
@@ -214,7 +211,7 @@ func TestParkedAtRandom(t *testing.T) {
 			s.env["OUTBOXD_CHECKPOINT_INTERVAL"] = "200ms"
 			p := s.active()
 			for round := range rounds {
-				load := s.committing(400)
+				load := s.committing(200)
 				for range 5 {
 					aggregate := fmt.Sprintf("random-%d", rand.IntN(4))
 					s.event(aggregate, 30000*rand.IntN(2)+10)

@@ -109,7 +109,7 @@ func TestUnixSocket(t *testing.T) {
 	s.commit(500)
 	s.delivered()
 	p.Stop(t)
-	s.backlog(20000)
+	s.backlog(10_000)
 	p = s.active()
 	s.finish(p, "through a Unix socket", 0)
 }

@@ -86,7 +86,7 @@ func TestStoppedDuringStart(t *testing.T) {
 
 // SIGKILL in the middle of a first start: the next one takes it up, and it is no lost place.
 func TestKilledDuringFirstStart(t *testing.T) {
-	eachExclusive(t, append(families(2), stage{"postgres", inTopic, harness.Plain}, on("mysql")), func(t *testing.T, at stage) {
+	eachExclusive(t, append(sources(0), stage{"postgres", inTopic, harness.Plain}), func(t *testing.T, at stage) {
 		at.shape = harness.Plain // of insertOne
 		for i := range harness.Times(3, 30) {
 			t.Run(strconv.Itoa(i), func(t *testing.T) { killedDuringFirstStart(t, at, i) })

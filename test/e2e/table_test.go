@@ -18,7 +18,7 @@ var workers = []stage{
 // A table without aggregates: the key is the event's id, with one warning, or
 // a member of the payload.
 func TestTableWithoutAggregates(t *testing.T) {
-	eachParallel(t, workers, func(t *testing.T, at stage) {
+	eachExclusive(t, workers, func(t *testing.T, at stage) { // other tests' statements cause warnings
 		t.Run("key from the id", func(t *testing.T) {
 			s := newScene(t, at)
 			s.topics = s.topics[:1]
@@ -62,6 +62,7 @@ func warnings(p *harness.Process, text string) (n int) {
 // Where the table has no aggregate type and no topic is set, the table names it.
 func TestTopicOfTheTable(t *testing.T) {
 	t.Parallel()
+	harness.Exclusive(t, "mysql") // other tests' statements cause warnings
 	s := newScene(t, stage{"mysql", inFile, harness.Laravel})
 	s.topics = []string{s.table.Topic}
 	s.withTopics()

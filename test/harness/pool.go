@@ -29,9 +29,10 @@ func Exclusive(t testing.TB, services ...string) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			if !t.Failed() {
-				pool.put(s)
-			} else if err := s.discard(); err != nil {
+			if !t.Failed() && pool.put(s) {
+				return
+			}
+			if err := s.discard(); err != nil {
 				t.Error(err)
 			}
 		})
@@ -147,10 +148,15 @@ func (p *serverPool) takeIdle(service string) *server {
 	return nil
 }
 
-func (p *serverPool) put(s *server) {
+// put reports whether the pool keeps s. An idle broker soon uses more processor time than starting a new one.
+func (p *serverPool) put(s *server) bool {
+	if s.service == "kafka" {
+		return false
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.idle = append(p.idle, s)
+	return true
 }
 
 // close discards the servers, after the last test.

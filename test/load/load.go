@@ -21,7 +21,7 @@ import (
 // Config of a load. Zero fields take the default in brackets.
 type Config struct {
 	Events     int      // how many to commit; 0: until Stop
-	Writers    int      // [8]
+	Writers    int      // [4]
 	Aggregates int      // [500]
 	PerSecond  int      // events, roughly; 0: as fast as it goes
 	Types      []string // aggregate types; aggregate n has type n modulo their number
@@ -77,7 +77,7 @@ func Run(ctx context.Context, db *sql.DB, cfg Config) (Result, error) {
 // Start begins a load and returns at once.
 func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 	if cfg.Writers == 0 {
-		cfg.Writers = 8
+		cfg.Writers = 4
 	}
 	if cfg.Aggregates == 0 {
 		cfg.Aggregates = 500

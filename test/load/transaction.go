@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -100,10 +101,8 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 	if !l.cfg.Together && random.IntN(5) == 0 {
 		return false, raw.Rollback()
 	}
-	for _, id := range t.ids {
-		if _, err := t.ExecContext(ctx, fmt.Sprintf("UPDATE aggregates SET seq = %d WHERE id = %d", t.seq[id], id)); err != nil {
-			return false, fmt.Errorf("update aggregate: %w", err)
-		}
+	if err := t.update(ctx); err != nil {
+		return false, fmt.Errorf("update aggregates: %w", err)
 	}
 	if err := raw.Commit(); err != nil {
 		return false, fmt.Errorf("commit: %w", err)
@@ -117,15 +116,35 @@ func (t *tx) lock(ctx context.Context, n int) error {
 	}
 	slices.Sort(t.ids)
 	t.ids = slices.Compact(t.ids)
-	for _, id := range t.ids {
+	var parameters []string
+	var args []any
+	for i, id := range t.ids {
+		parameters, args = append(parameters, t.cfg.Dialect.parameter(i+1)), append(args, id)
+	}
+	rows, err := t.QueryContext(ctx, "SELECT id, seq FROM aggregates WHERE id IN ("+strings.Join(parameters, ", ")+") ORDER BY id FOR UPDATE", args...)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		var id int
 		var seq int64
-		err := t.QueryRowContext(ctx, fmt.Sprintf("SELECT seq FROM aggregates WHERE id = %d FOR UPDATE", id)).Scan(&seq)
-		if err != nil {
+		if err := rows.Scan(&id, &seq); err != nil {
 			return err
 		}
 		t.seq[id] = seq
 	}
-	return nil
+	return rows.Err()
+}
+
+// update stores the last number of each locked aggregate.
+func (t *tx) update(ctx context.Context) error {
+	var cases, ids []string
+	for _, id := range t.ids {
+		cases, ids = append(cases, fmt.Sprintf("WHEN %d THEN %d", id, t.seq[id])), append(ids, strconv.Itoa(id))
+	}
+	_, err := t.ExecContext(ctx, "UPDATE aggregates SET seq = CASE id "+strings.Join(cases, " ")+" END WHERE id IN ("+strings.Join(ids, ", ")+")")
+	return err
 }
 
 // undone inserts events and goes back to before them.
