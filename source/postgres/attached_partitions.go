@@ -7,6 +7,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
+// The warning for the case that attachTraces cannot see.
+const (
+	attachRiskFound = "an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction"
+	attachRiskFix   = "add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer"
+)
+
 // attachedPartitions finds the partitions of tables $2 that existed before the transaction that attached them.
 // The catalog row of a system column (attnum -1) is as old as its table.
 const attachedPartitions = `

@@ -34,6 +34,9 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 		found, _, fix := h.tell()
 		all = append(all, preflight.Result{Status: preflight.Warn, ID: "pg.inheritance", Found: found, Fix: []string{fix}})
 	}
+	if s.attachRisk {
+		all = append(all, preflight.Result{Status: preflight.Warn, ID: "pg.partitions", Found: attachRiskFound, Fix: []string{attachRiskFix}})
+	}
 	if s.delaysCommits {
 		all = append(all, preflight.Result{Status: preflight.Warn, ID: "pg.synchronous_standbys", Found: standbyFound, Fix: []string{standbyFix}})
 	}

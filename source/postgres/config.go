@@ -93,6 +93,7 @@ type Source struct {
 	far    *horizon    // outlives the streams
 
 	delaysCommits bool // countsAsStandby, when the server was last examined
+	attachRisk    bool // an outbox table is partitioned and the server is PostgreSQL 14
 
 	view     *view           // of a first snapshot
 	begun    source.Position // what Begin made for a snapshot, in case it is asked again

@@ -74,6 +74,9 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		}
 		if ok {
 			held = true
+			if s.attachRisk {
+				s.log.Warn(attachRiskFound, zap.String("fix", attachRiskFix))
+			}
 			if s.delaysCommits {
 				s.log.Warn(standbyFound, zap.String("fix", standbyFix))
 			}

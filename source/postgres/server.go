@@ -68,6 +68,7 @@ func (s *Source) examineTables(ctx context.Context, conn *pgx.Conn) error {
 // resolve finds each configured table and gives a bare name its schema.
 func (s *Source) resolve(ctx context.Context, conn *pgx.Conn) ([]TableName, error) {
 	found := make([]TableName, 0, len(s.cfg.Tables))
+	partitioned := false
 	for _, t := range s.cfg.Tables {
 		rows, err := conn.Query(ctx, `
 			SELECT n.nspname, c.relkind::text, c.relpersistence = 'u' FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -101,7 +102,9 @@ func (s *Source) resolve(ctx context.Context, conn *pgx.Conn) ([]TableName, erro
 			return nil, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s SET LOGGED", TableName{hits[0].Schema, t.Name}), nil, "table %s is unlogged: its rows are not in the log", t)
 		}
 		found = append(found, TableName{hits[0].Schema, t.Name})
+		partitioned = partitioned || hits[0].Kind == "p"
 	}
+	s.attachRisk = partitioned && isPostgres14(conn)
 	return found, nil
 }
 

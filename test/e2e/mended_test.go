@@ -29,6 +29,7 @@ var mendedBy = map[string]string{
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
 	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZone",
 	"kafka.parked_events": "TestMistypedDeadLetterTopic", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
+	"pg.partitions": "", // another server version is the repair
 	"kafka.version": "", // other brokers are the repair
 	"kafka.config":  "", // settings are judged when they are loaded
 

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
@@ -90,5 +92,37 @@ func TestPatroniIsNamed(t *testing.T) {
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 	if fix := asFault(t, s.Judge(t.Context(), at)).Fix; !strings.Contains(fix, entry) {
 		t.Errorf("slot dropped: %s", fix)
+	}
+}
+
+// outboxd cannot detect every ATTACH PARTITION that loses rows on PostgreSQL 14, so it warns of the risk there.
+func TestPartitionedTableOnPostgres14IsFlagged(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t)
+	warnings := func() (checked bool, logged int) {
+		core, logs := observer.New(zap.WarnLevel)
+		s, err := postgres.New(d.config(), zap.New(core))
+		if err != nil {
+			t.Fatal(err)
+		}
+		checked = strings.Contains(fmt.Sprint(s.Check(t.Context())), "pg.partitions")
+		lease, err := s.Acquire(t.Context(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lease.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return checked, logs.FilterMessageSnippet("partition").Len()
+	}
+	if checked, logged := warnings(); checked || logged != 0 {
+		t.Errorf("plain table: check warns: %t; %d log lines", checked, logged)
+	}
+	d.Exec(t, `DROP TABLE outbox`)
+	d.Exec(t, `CREATE TABLE outbox (id bigint, aggregate_id text, payload jsonb) PARTITION BY RANGE (id)`)
+	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
+	want := !atLeast(t, "15")
+	if checked, logged := warnings(); checked != want || (logged == 1) != want {
+		t.Errorf("partitioned table: check warns: %t; %d log lines; want a warning: %t", checked, logged, want)
 	}
 }
