@@ -28,7 +28,7 @@ sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
 test-unit: ## unit tests and the compatibility lists; no servers
 	@test/run unit
 
-test: build ## every guarantee, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
+test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
 	@test/run default
 
 test-all: build test-deploy ## also every supported version, clusters, security, Debezium, upgrades and the browser

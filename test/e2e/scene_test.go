@@ -2,7 +2,7 @@
 // lets the checker judge what arrived.
 //
 // All tests are parallel. One that disturbs a server takes an exclusive one.
-// Crash tests have Killed or Crash in their name, which is how `make test` selects them to run with -race.
+// Tests with Killed or Crash in their name run with -race; see test/run.
 package e2e
 
 import (

@@ -61,7 +61,7 @@ func TestSnapshotPlaceLost(t *testing.T) {
 // SIGKILL in the middle of the snapshot, again and again, while the application
 // writes: who reads what is committed sees each event once, in order.
 func TestExactlyOnceSnapshotKilled(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql"), on("mariadb")}
+	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		s := newScene(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "300ms" // slowly

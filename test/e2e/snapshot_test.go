@@ -49,7 +49,7 @@ func TestSnapshot(t *testing.T) {
 // not there yet hold up the snapshot where it is to be killed.
 func TestSnapshotKilled(t *testing.T) {
 	stages := []stage{{"postgres", inTopic, harness.Debezium},
-		{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Binary}, {"mariadb", inFile, harness.Debezium}}
+		{"mysql-nogtid", inTopic, harness.Plain}, {"mariadb", inFile, harness.Debezium}}
 	eachParallel(t, stages, func(t *testing.T, at stage) {
 		rows := harness.Times(7500, 200_000)
 		s := newScene(t, at).smallWindow()

@@ -76,7 +76,7 @@ func TestTopicOfTheTable(t *testing.T) {
 
 // A worker that marks rows makes no events, and no flood of lines in the log.
 func TestStatusUpdatesAreNoEvents(t *testing.T) {
-	eachParallel(t, workers, func(t *testing.T, at stage) {
+	eachExclusive(t, workers, func(t *testing.T, at stage) { // other tests' statements cause warnings
 		s := newScene(t, at)
 		s.topics = s.topics[:1]
 		s.table.Topic = s.topics[0]

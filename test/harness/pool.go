@@ -74,7 +74,7 @@ func startServer(service, root string) (*server, error) {
 			continue
 		}
 		s := &server{service: service, claim: claim, dir: filepath.Join(root, strconv.Itoa(offset))}
-		s.env = []string{"OUTBOXD_TEST_RUN=" + s.dir, "OUTBOXD_TEST_PORT_OFFSET=" + strconv.Itoa(offset)}
+		s.env = []string{"OUTBOXD_TEST_RUN=" + root, "OUTBOXD_TEST_PORT_OFFSET=" + strconv.Itoa(offset)}
 		free, err := s.prepare()
 		if free {
 			if _, err = ctl(s.env, "start", service); err == nil {

@@ -30,7 +30,7 @@ java_trust() {
 
 # java_command NAME FOLDER: sets the array java to a JVM that starts fast and has FOLDER's jars.
 java_command() {
-  java=("$JAVA_ROOT/usr/lib/jvm/bin/java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData -Djava.awt.headless=true
+  java=("$JAVA_ROOT/usr/lib/jvm/bin/java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:-UsePerfData -Djava.awt.headless=true
     -Dlog4j2.configurationFile="$RUN/$1/log4j2.properties" -cp "$2/libs/*")
 }
 

@@ -28,7 +28,7 @@ together() {
 if [ "$UID" = 0 ]; then default_cache=/var/cache/outboxd-test; else default_cache=${XDG_CACHE_HOME:-$HOME/.cache}/outboxd-test; fi
 CACHE=$(readlink -m "${OUTBOXD_TEST_CACHE:-$default_cache}")
 checkout=${here%/test/services}
-RUN=$(readlink -m "${OUTBOXD_TEST_RUN:-$CACHE/run/${checkout##*/}-$(cksum <<<"$checkout" | cut -d' ' -f1)/${OUTBOXD_TEST_PORT_OFFSET:-0}}")
+RUN=$(readlink -m "${OUTBOXD_TEST_RUN:-$CACHE/run/${checkout##*/}-$(cksum <<<"$checkout" | cut -d' ' -f1)}/${OUTBOXD_TEST_PORT_OFFSET:-0}")
 
 data() { echo "$RUN/$1/data"; }
 log() { echo "$RUN/$1/log"; }
