@@ -11,10 +11,10 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 CTL := test/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom test-unit test test-all test-long test-deploy test-rules apidiff bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom test-unit test test-extended test-all test-long test-deploy test-rules apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## bin/outboxd, static
 	CGO_ENABLED=0 go build -trimpath -ldflags '$(LDFLAGS)' -o bin/outboxd ./cmd/outboxd
@@ -30,6 +30,9 @@ test-unit: ## unit tests and the compatibility lists; no servers
 
 test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; fetches what it needs (test/README.md)
 	@test/run default
+
+test-extended: build ## the slowest end-to-end tests, on the same servers
+	@test/run extended
 
 test-all: build test-deploy ## also every supported version, clusters, security, Debezium, upgrades and the browser
 	@test/run all
@@ -68,7 +71,7 @@ demo try: build
 	@cd test && CGO_ENABLED=0 go build -trimpath -o ../bin/demo ./demo
 	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(PLAY)
 
-lint: ## gofmt, go vet, golangci-lint, all modules
+lint: ## gofmt, go vet, golangci-lint, shellcheck and ruff
 	@.ci/lint
 
 docs: ## docs/configuration.md from the table of variables

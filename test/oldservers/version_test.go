@@ -12,7 +12,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 func TestOldServersAreRefused(t *testing.T) {
 	for service, texts := range map[string][]string{
-		"postgres13": {"13", "14 or later"},
+		"postgres13": {"PostgreSQL 13", "PostgreSQL 14 or newer"},
 		"mysql57":    {"MySQL 5.7", "MySQL 8.0 or later"},
 	} {
 		t.Run(service, func(t *testing.T) {

@@ -25,6 +25,7 @@ debian_fetch() {
 # settings (proxies, logins) hold; its hooks do not, for they would touch the system.
 debian_apt() {
   local name=$1 apt=$2 suite=$3 uris codename mirror keyring=/usr/share/keyrings/debian-archive-keyring.gpg
+  # shellcheck source=/dev/null
   codename=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
   uris=$(apt-get update --print-uris 2>/dev/null) || true
   mirror=${OUTBOXD_TEST_DEBIAN_MIRROR:-$(sed -n "s|^'\(.*\)/dists/$codename/main/.*|\1|p" <<<"$uris" | sort -u | head -n 1)}

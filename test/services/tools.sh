@@ -1,6 +1,6 @@
 # Sourced by ctl: the programs that the tests need beside Go.
 
-TOOLS=(gotestsum cc promtool)
+TOOLS=(gotestsum cc promtool linters)
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -19,6 +19,10 @@ do_tool() {
     root=$CACHE/gcc-14.3.0
     cached "$root" conda_fetch "$root" gcc=14.3.0
     echo "$root/usr/bin/gcc" ;;
+  linters) # for the scripts; prints their folder
+    root=$CACHE/ruff-0.16.9-shellcheck-0.11.0
+    cached "$root" conda_fetch "$root" ruff=0.16.9 shellcheck=0.11.0
+    echo "$root/run" ;;
   promtool)
     root=$CACHE/promtool-2.53
     cached "$root" promtool_fetch "$root"
