@@ -105,7 +105,11 @@ func (s *Sink) learn(topic string) {
 		err = code(answers[0].ErrorCode)
 	}
 	if err != nil {
-		s.log.Debug("the topic's limit is not known", zap.String("topic", topic), zap.Error(err))
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.err == nil { // Close does not wait for this goroutine, and the logger may be gone after it
+			s.log.Debug("the topic's limit is not known", zap.String("topic", topic), zap.Error(err))
+		}
 		return
 	}
 	for _, e := range answers[0].Configs {
