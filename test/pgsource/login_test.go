@@ -2,11 +2,13 @@ package pgsource
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -203,7 +205,12 @@ func TestTLS(t *testing.T) {
 		s, err := postgres.New(c, zaptest.NewLogger(t))
 		var lease source.Lease
 		if err == nil {
-			lease, err = s.Acquire(t.Context(), nil)
+			// In TLS 1.3 the server rejects a certificate after the client's handshake, and its reset can overtake the alert.
+			// outboxd then connects again, and so does the test.
+			harness.Eventually(t, "a connection is not reset", func() bool {
+				lease, err = s.Acquire(t.Context(), nil)
+				return !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE)
+			})
 		}
 		if err == nil {
 			defer func() { _ = lease.Release(context.Background()) }()
