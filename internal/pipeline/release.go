@@ -84,7 +84,6 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 // events, one that is refused on its own goes on waiting, and later ones of its aggregate behind it.
 func (o *release) send(read, publish context.Context, r *run, e *entry, letters []Letter) (n int, err error) {
 	judge, _ := r.sink.(sink.Judge)
-	isolator, _ := judge.(sink.Isolator)
 	var p parcel
 	flush := func() error {
 		sent := len(p.sent)
@@ -108,7 +107,7 @@ func (o *release) send(read, publish context.Context, r *run, e *entry, letters 
 		if e.Whole {
 			own = r.parking.own(cmp.Or(m, l.Known))
 		}
-		if own == nil && refused == nil && o.alone == 0 && l.Behind != "" && (isolator == nil || !isolator.Isolate(m)) {
+		if own == nil && refused == nil && o.alone == 0 && l.Behind != "" && !r.isolates(m) {
 			p.send(m, l)
 			continue
 		}
@@ -178,7 +177,7 @@ func (o *release) try(read, publish context.Context, r *run, e *entry, m *sink.M
 	err := r.deliver(read, publish, r.tryer(), e, &p)
 	switch {
 	case o.alone == 0:
-	case err == nil:
+	case err == nil || r.isolates(m): // others like m are sent alone anyway
 		o.alone--
 	default: // there may be more like it
 		o.alone = sentAgain
@@ -202,10 +201,16 @@ func (o *release) flush(read, publish context.Context, r *run, e *entry, p *parc
 	if refusal == nil || fault.As(err) != nil {
 		return err
 	}
-	if isolator, ok := r.sink.(sink.Isolator); !ok || !isolator.Isolate(refusal.Message) {
+	if !r.isolates(refusal.Message) {
 		o.alone = sentAgain
 	}
 	return errRefused
+}
+
+// isolates reports whether the sink expects that m may be rejected, and wants it sent alone.
+func (r *run) isolates(m *sink.Message) bool {
+	isolator, ok := r.sink.(sink.Isolator)
+	return ok && isolator.Isolate(m)
 }
 
 // part gives the entry that a refused event of a topic goes on waiting in, or the error

@@ -3,7 +3,9 @@ package pipeline
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -294,6 +296,42 @@ func TestParkAgainRightAfterARelease(t *testing.T) {
 			t.Errorf("released %d, %v", n, err)
 		}
 		r.want("once", "t", "2 1 4")
+		_ = r.end(true)
+	})
+}
+
+// A release that starts at an oversized event still batches the others, because the sink can identify oversized events.
+func TestReleaseBatchesAfterAnIsolatedRejection(t *testing.T) {
+	everyDelivery(t, func(t *testing.T, r *rig) {
+		const others = 100
+		var there atomic.Bool
+		r.without(&there, "bad")
+		refusing := r.prepare
+		r.prepare = func(f *sinktest.Fake) {
+			refusing(f)
+			f.Alone = func(m *sink.Message) bool { return there.Load() && string(m.Key) == "bad" }
+		}
+		r.start()
+		r.append("bad")
+		r.append(slices.Repeat([]string{"a"}, others)...)
+		time.Sleep(10 * time.Second)
+		there.Store(true)
+		r.sink().Hold()
+		var released sync.WaitGroup
+		released.Go(func() {
+			if n, err := r.release(t.Context(), "t"); n != others || !fault.Is(err, fault.CodeEventRefused) {
+				t.Errorf("released %d, %v", n, err)
+			}
+		})
+		batches := 0
+		for time.Sleep(time.Second); r.sink().Held() > 0; time.Sleep(time.Second) {
+			r.sink().ReleaseN(1)
+			batches++
+		}
+		released.Wait()
+		if batches > others/10 {
+			t.Errorf("%d events took %d batches", others, batches)
+		}
 		_ = r.end(true)
 	})
 }

@@ -518,10 +518,11 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 				if code := release.Wait(t); code != 1 {
 					t.Errorf("a release that was cut ends with exit code %d", code)
 				}
-				p = s.active()
-				if s.parkedList()[topic] == 0 {
-					t.Error("it was not killed in the middle")
+				// Checked before the restart, because an exactly-once connector continues the release by itself.
+				if n := len(harness.Records(t, topic)); n >= waiting*(aggregates-2)/aggregates {
+					t.Errorf("the kill came after the release: %d records", n)
 				}
+				p = s.active()
 				small(aggregates) // of each aggregate some wait still
 				refused(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
 				small(aggregates)
