@@ -3,8 +3,10 @@ package harness
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,8 +50,18 @@ func CreateTopic(t testing.TB, topic string, partitions int32, settings map[stri
 	})
 }
 
-// SetTopic changes a setting of a topic; an empty value takes it back.
+// SetTopic changes a setting of a topic and waits until the broker enforces it. An empty value restores the default.
 func SetTopic(t testing.TB, topic, name, value string) {
+	t.Helper()
+	alterTopic(t, topic, name, value)
+	// A broker reports a change before it applies it to its logs, but applies it before it reports the next one.
+	alterTopic(t, topic, "file.delete.delay.ms", strconv.FormatInt(60_000+topicChanges.Add(1), 10))
+}
+
+var topicChanges atomic.Int64
+
+// alterTopic changes a setting and, unless value is empty, waits until the broker reports it.
+func alterTopic(t testing.TB, topic, name, value string) {
 	t.Helper()
 	change := kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: &value}
 	if value == "" {

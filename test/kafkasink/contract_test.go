@@ -1,13 +1,11 @@
 package kafkasink
 
 import (
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap/zaptest"
 
@@ -41,29 +39,9 @@ func TestContractOnKafka(t *testing.T) {
 					Sink:  open(t, kafka.Config{Brokers: brokers, Compression: compression}, zaptest.NewLogger(t)),
 					Topic: name,
 					Read:  func(t *testing.T) []sink.Message { return messages(read(t, brokers, name)) },
-					Break: func(t *testing.T) { limit(t, name, "1") },
+					Break: func(t *testing.T) { harness.SetTopic(t, name, "max.message.bytes", "1") },
 				}
 			})
 		})
 	}
-}
-
-// limit sets max.message.bytes of a topic of the real Kafka, and waits until it
-// counts: the controller answers before the brokers have taken the setting up. They
-// do so in order, so a second topic that is set behind it tells when it is done.
-func limit(t *testing.T, topic, bytes string) {
-	t.Helper()
-	probe := harness.Unique("probe-")
-	harness.CreateTopics(t, 1, probe)
-	harness.SetTopic(t, topic, "max.message.bytes", bytes)
-	harness.SetTopic(t, probe, "max.message.bytes", "1")
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	harness.Eventually(t, "the limit", func() bool {
-		err := client.ProduceSync(limited(t), &kgo.Record{Topic: probe, Value: []byte("too large")}).FirstErr()
-		return errors.Is(err, kerr.MessageTooLarge)
-	})
 }
