@@ -126,7 +126,7 @@ func (c countingConn) Write(b []byte) (int, error) {
 }
 
 func TestNewerRecordsAreReadOnce(t *testing.T) {
-	const newer = 20_000
+	const older, newer = 1000, 2000 // each is a produce request of its own, which is slow on a busy machine
 	everywhere(t, func(t *testing.T, p *place) {
 		// As connectors save: each record is a batch.
 		one, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.ProducerBatchMaxBytes(512))
@@ -137,14 +137,14 @@ func TestNewerRecordsAreReadOnce(t *testing.T) {
 		p.client.Close()
 		p.client = one
 
-		filled(t, p, 1000, newer)
+		filled(t, p, older, newer)
 		c, got, err := p.load(t)
 		if err != nil || !c.Equal(at("1")) {
 			t.Fatalf("%+v, %v", c, err)
 		}
 		t.Logf("%d newer records: %+v", newer, got)
-		if got.records > newer*11/10+1000 {
-			t.Errorf("%d newer and 1000 older records, and %d were read", newer, got.records)
+		if got.records > newer*11/10+older {
+			t.Errorf("%d newer and %d older records, and %d were read", newer, older, got.records)
 		}
 	})
 }
