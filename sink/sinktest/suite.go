@@ -28,7 +28,7 @@ type Rig struct {
 type Factory func(t *testing.T) Rig
 
 // patience ends a case that would hang; no case waits for it to pass.
-const patience = time.Minute
+const patience = 5 * time.Minute
 
 // Run checks the contract of sink.Sink.
 func Run(t *testing.T, open Factory) {

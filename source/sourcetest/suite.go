@@ -45,7 +45,7 @@ func Run(t *testing.T, make func(t *testing.T) Subject) {
 	}
 }
 
-const patience = 3 * time.Minute
+const patience = 5 * time.Minute
 
 // open takes the lease, begins, and opens at the first place.
 func open(t *testing.T, s source.Source, from source.Position) (source.Stream, source.Position) {

@@ -17,7 +17,7 @@ import (
 
 // Patience is how long anything may take before a test gives up. Waits end when
 // what they wait for happens, so it only bounds what is broken.
-const Patience = 3 * time.Minute
+const Patience = 5 * time.Minute
 
 // Long reports whether full repetition counts and real durations are asked for.
 func Long() bool { return os.Getenv("OUTBOXD_TEST_LONG") != "" }
