@@ -330,6 +330,9 @@ func TestReleaseWhileHeld(t *testing.T) {
 	s.finish(p, "released while held", 53) // what was under way when the first was refused came once more
 }
 
+// slowRelease pauses a release for seconds between its batches, so that a late kill still interrupts it.
+const slowRelease = "OUTBOXD_KAFKA_LINGER=2s"
+
 // A process that is killed in the middle of a release has sent some of what waits, and
 // the next one sends the rest in order, and behind it what is committed meanwhile; exactly
 // once nothing comes twice.
@@ -355,7 +358,7 @@ func TestKilledInARelease(t *testing.T) {
 			harness.Eventually(t, "all of them wait", func() bool { return s.parkedList()[entry] == waiting+1 })
 			s.raise("1000000")
 			p.Stop(t)
-			p = s.active("OUTBOXD_KAFKA_LINGER=500ms") // slowly: the kill comes in the middle, however late it is
+			p = s.active(slowRelease)
 			c := s.command()
 			c.Args = []string{"parked", "release", entry, "--yes"}
 			release := harness.Start(t, c)
@@ -508,7 +511,7 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 					return len(list) == 1 && list[topic] >= s.made
 				})
 				p.Stop(t)
-				p = s.active("OUTBOXD_KAFKA_LINGER=200ms") // slowly: the kill comes in the middle, however late it is
+				p = s.active(slowRelease)
 				s.limited()
 				c := s.command()
 				c.Args = []string{"parked", "release", topic, "--yes"}

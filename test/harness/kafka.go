@@ -198,7 +198,8 @@ func FollowAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 		isolation = kgo.ReadCommitted()
 	}
 	client, err := kgo.NewClient(kgo.FetchIsolationLevel(isolation), kgo.SeedBrokers(Brokers(t)...), kgo.ConsumeTopics(topics...),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(time.Second))
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(time.Second),
+		kgo.MetadataMinAge(100*time.Millisecond)) // the default waits five seconds to look for a new topic again
 	if err != nil {
 		t.Fatal(err)
 	}
