@@ -6,7 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -18,7 +19,7 @@ const maxShownID = 64
 func (p *plan) refuse(row *source.Row, reason, detail, fix string) error {
 	where := ""
 	if id := bytesOf(&row.Values[p.id]); id != nil {
-		text := fault.EventID(id)
+		text := cmdline.EventID(id)
 		where = fmt.Sprintf(", event %q", text[:min(len(text), maxShownID)])
 	}
 	err := refusal(row, where, reason, detail, fix)

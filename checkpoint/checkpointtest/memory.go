@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Memory is a checkpoint.Store that outlives its Close, so one value stands

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // view is one connector's store on a shared Memory, as another process has it.

@@ -15,8 +15,9 @@ import (
 	"syscall"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 const variable = "OUTBOXD_CHECKPOINT"
@@ -65,7 +66,7 @@ func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 			err, "%s does not name a checkpoint file", variable)
 	case errors.Is(err, fs.ErrPermission):
 		return checkpoint.Checkpoint{}, fault.Config(fault.CodeConfig,
-			fmt.Sprintf("Give the file to the user that runs outboxd. If the folder is that user's: chown --reference=%s %s", fault.ShellQuote(s.folder()), fault.ShellQuote(s.path)),
+			fmt.Sprintf("Give the file to the user that runs outboxd. If the folder is that user's: chown --reference=%s %s", cmdline.ShellQuote(s.folder()), cmdline.ShellQuote(s.path)),
 			err, "%s=file:%s: this user may not read the file", variable, s.path)
 	case err != nil:
 		return checkpoint.Checkpoint{}, fmt.Errorf("read checkpoint: %w", err)

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 const token = "the-acting-token-1"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/fault"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 )
 
 func checkCommand(ctx context.Context, p *process, args []string) error {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 func checkpointCommand(ctx context.Context, p *process, args []string) error {
@@ -72,7 +72,7 @@ func checkpointText(c checkpoint.Checkpoint, saved bool, store string) string {
 	if r := c.Refused; r != nil && r.Behind != "" {
 		text += fmt.Sprintf("refused   what stands at %s of the log, of %s: %s\n", r.ID, r.Table, r.Reason)
 	} else if r != nil {
-		text += fmt.Sprintf("refused   event %q of %s, row %d of transaction %s: %s\n", fault.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
+		text += fmt.Sprintf("refused   event %q of %s, row %d of transaction %s: %s\n", cmdline.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
 	}
 	if p := c.Paused; p != nil {
 		text += fmt.Sprintf("paused    by %s since %s, until outboxd resume: %s\n", p.By, p.At.Format(time.RFC3339), p.Why)

@@ -7,11 +7,11 @@ import (
 	"os"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // importCommand prints or writes the env file, and with --apply stores the place too.

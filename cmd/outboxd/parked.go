@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 func parkedCommand(ctx context.Context, p *process, args []string) error {
@@ -74,7 +74,7 @@ func (p *process) parked(ctx context.Context) (list []app.ParkedEntry, err error
 
 func entryText(e app.ParkedEntry) string {
 	return fmt.Sprintf("%s\n  %s, since %s: event %q of %s was refused: %s: %s\n",
-		e.ID, count(e.Events, "event"), e.Since.Format(time.RFC3339), fault.EventID(e.Event), e.Table, e.Reason, e.Detail)
+		e.ID, count(e.Events, "event"), e.Since.Format(time.RFC3339), cmdline.EventID(e.Event), e.Table, e.Reason, e.Detail)
 }
 
 func showParked(ctx context.Context, p *process, args []string) error {
@@ -107,7 +107,7 @@ func showParked(ctx context.Context, p *process, args []string) error {
 	var b strings.Builder
 	b.WriteString(entryText(s.ParkedEntry))
 	for _, l := range s.Letters {
-		fmt.Fprintf(&b, "  event %q, committed %s at %s, %d bytes", fault.EventID(l.ID), l.CommitAt.Format(time.RFC3339), l.Position, l.Bytes)
+		fmt.Fprintf(&b, "  event %q, committed %s at %s, %d bytes", cmdline.EventID(l.ID), l.CommitAt.Format(time.RFC3339), l.Position, l.Bytes)
 		if l.Behind != "" {
 			fmt.Fprintf(&b, ", waits behind %q", l.Behind)
 		}

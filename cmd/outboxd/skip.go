@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // skipCommand tells the running instance, if it takes orders and answers. Else it

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/admin"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // statusCommand asks the instance that runs with the same environment.

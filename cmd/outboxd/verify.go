@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/verify"
 )
 

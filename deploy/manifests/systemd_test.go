@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // The unit restarts nothing that a restart does not mend, and leaves a drain its time.

@@ -7,7 +7,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // Status is the answer of /status.
@@ -159,7 +160,7 @@ func commands(r Report) []Command {
 	}
 	all := []Command{{"outboxd resume", "looks at once"}}
 	if r.StoppedAt != nil && r.StoppedAt.ID != "" {
-		all = append(all, Command{fault.SkipCommand(r.StoppedAt.ID) + " --reason '…'", "leaves that event out"})
+		all = append(all, Command{cmdline.SkipCommand(r.StoppedAt.ID) + " --reason '…'", "leaves that event out"})
 	}
 	return all
 }

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -157,11 +157,11 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	switch at := c.Refused; {
 	case at == nil, at.Skip:
 	case at.Behind != "":
-		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+fault.SkipCommand(at.ID),
+		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+cmdline.SkipCommand(at.ID),
 			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
 	default:
-		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To leave the event out instead: "+fault.SkipCommand(at.ID),
-			"publishing stopped at event %q in %s (%s)", fault.EventID(at.ID), at.Table, at.Reason)
+		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To leave the event out instead: "+cmdline.SkipCommand(at.ID),
+			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
 	}
 	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
 	return r

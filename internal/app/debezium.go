@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
-	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"

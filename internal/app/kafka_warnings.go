@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/park"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
@@ -96,7 +96,7 @@ func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Resul
 	if err != nil || len(saved.Parked) == 0 {
 		return warnings
 	}
-	if f := fault.As(park.ValidateEntries(ctx, kafkaConn(c), c.DeadLetterTopic, saved.Parked)); f != nil {
+	if f := fault.As(deadletter.ValidateEntries(ctx, kafkaConn(c), c.DeadLetterTopic, saved.Parked)); f != nil {
 		warnings = append(warnings, preflight.Result{Status: preflight.Warn, ID: "kafka.parked_events", Found: f.Found, Fix: []string{f.Fix}})
 	}
 	return warnings

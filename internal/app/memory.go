@@ -11,8 +11,9 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
 // gcPercent is what GOGC is where nobody set it, while little is allocated: an idle process stays small.
@@ -59,7 +60,7 @@ func boundMemory(log *zap.Logger) {
 		adapting.Do(adapt)
 	}
 	// Without a cgroup, or with one that has no limit, there is nothing to do.
-	if _, err := memlimit.Set(memlimit.WithRatio(fault.HeapShare)); err != nil {
+	if _, err := memlimit.Set(memlimit.WithRatio(heaplimit.HeapShare)); err != nil {
 		log.Debug("no memory limit of a container", zap.Error(err))
 	}
 }
@@ -67,7 +68,7 @@ func boundMemory(log *zap.Logger) {
 // roomForLargest tells at the start what would end in a kill, again and again, once
 // such an event is committed. limit is the soft one of the heap.
 func roomForLargest(c *config.Config, limit int64) error {
-	need := fault.Copies * int64(c.Kafka.MaxMessageBytes)
+	need := heaplimit.Copies * int64(c.Kafka.MaxMessageBytes)
 	if c.Sink != "kafka" || need <= limit {
 		return nil
 	}

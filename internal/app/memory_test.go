@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // A limit of the memory that the largest event would break is told at the start.

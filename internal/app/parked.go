@@ -10,13 +10,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/admin"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/park"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
@@ -25,7 +25,7 @@ func newDeadLetters(c *config.Config) pipeline.DeadLetters {
 	if c.Sink != "kafka" {
 		return nil
 	}
-	return park.New(park.Config{
+	return deadletter.New(deadletter.Config{
 		Conn: kafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name, MaxBytes: c.Kafka.MaxMessageBytes,
 		Limit: func(ctx context.Context) int {
 			t, err := kafka.Inspect(ctx, kafkaConfig(c), c.DeadLetterTopic)

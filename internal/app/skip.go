@@ -9,8 +9,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -34,8 +35,8 @@ func skipEvent(ctx context.Context, db source.Source, c *config.Config, id, reas
 			return fault.Config(fault.CodeConfig, "Start it: if an event is refused, the last log line names it.", nil, "the connector %q did not stop at an event", c.Name)
 		case err != nil:
 			return err
-		case !fault.SameEvent(place.Refused.ID, id):
-			return fault.Config(fault.CodeConfig, "Give the id that outboxd checkpoint show names.", nil, "the stream stopped at event %q, not at %.64q", fault.EventID(place.Refused.ID), id)
+		case !cmdline.SameEvent(place.Refused.ID, id):
+			return fault.Config(fault.CodeConfig, "Give the id that outboxd checkpoint show names.", nil, "the stream stopped at event %q, not at %.64q", cmdline.EventID(place.Refused.ID), id)
 		}
 		decided := *place.Refused
 		decided.Skip, decided.Why = true, reason

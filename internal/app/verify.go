@@ -13,8 +13,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/sink"

@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // Command returns the shell command that runs one of Kafka's tools against these brokers.
@@ -58,5 +58,5 @@ func quoted(s string) string {
 	if s != "" && strings.IndexFunc(s, func(r rune) bool { return !safe(r) }) < 0 {
 		return s
 	}
-	return fault.ShellQuote(s)
+	return cmdline.ShellQuote(s)
 }

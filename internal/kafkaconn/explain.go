@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // explain turns what a broker has against us into a fault that names it. What

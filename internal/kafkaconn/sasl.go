@@ -12,7 +12,7 @@ import (
 
 	"github.com/xdg-go/scram"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // The mechanisms of SASL there are.

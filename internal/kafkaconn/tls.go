@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // TLS says whom we trust and, with a certificate, who we are. The files are PEM

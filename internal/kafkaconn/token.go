@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // TokenFile is Tokens in a file that somebody else keeps fresh. It is read at each login.

@@ -11,7 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -117,7 +118,7 @@ func (r *run) lookForTopics(ctx context.Context, end context.CancelCauseFunc) {
 			}
 			there, refused := finder.Found(ctx, p.Topic)
 			if refusal := refusalOf(refused); refusal != nil {
-				fix := fmt.Sprintf("Make the topic and start it again: they are sent by themselves then. Or leave them out while it runs: outboxd parked drop %s --reason TEXT. %s", fault.ShellQuote(p.ID), refusal.Fix)
+				fix := fmt.Sprintf("Make the topic and start it again: they are sent by themselves then. Or leave them out while it runs: outboxd parked drop %s --reason TEXT. %s", cmdline.ShellQuote(p.ID), refusal.Fix)
 				r.giveUp(ctx, p, fault.Refused(fix, refusal, "%d events can't be published and wait in the dead-letter topic as %q, from event %q of table %s on", p.Events, p.ID, p.Event, p.Table), end)
 			}
 			if !there {

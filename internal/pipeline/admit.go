@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -146,7 +146,7 @@ func (r *run) verdictOf(judge sink.Judge, row source.Row, m *sink.Message, unrou
 	}
 	if judge != nil {
 		if refusal := judge.Judge(m); refusal != nil {
-			return &verdict{refused: inRow(row, fmt.Errorf("event %q of %s: %w", fault.EventID(m.ID), m.Table, refusal))}
+			return &verdict{refused: inRow(row, fmt.Errorf("event %q of %s: %w", cmdline.EventID(m.ID), m.Table, refusal))}
 		}
 	}
 	return nil

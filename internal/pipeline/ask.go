@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // ask is something that the goroutine that reads is to do between two batches, or

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // What is to be skipped must be what was delivered. Where it isn't, for other tables are read now, at least once

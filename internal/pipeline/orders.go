@@ -9,7 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // order is what somebody tells a running engine. It ends the session or the wait
@@ -100,8 +101,8 @@ func (e *Engine) put(o *order) error {
 		return wrong(nil, "See outboxd status.", "there is nothing to resume: it is %s", s.State)
 	case o.kind == toSkip && s.Stopped == nil:
 		return wrong(nil, "See outboxd status for what it waits for.", "it did not stop at an event: it is %s", s.State)
-	case o.kind == toSkip && !fault.SameEvent(s.Stopped.ID, o.id):
-		return wrong(nil, "Give the id that outboxd status names.", "the stream stopped at event %q, not at %.64q", fault.EventID(s.Stopped.ID), o.id)
+	case o.kind == toSkip && !cmdline.SameEvent(s.Stopped.ID, o.id):
+		return wrong(nil, "Give the id that outboxd status names.", "the stream stopped at event %q, not at %.64q", cmdline.EventID(s.Stopped.ID), o.id)
 	}
 	e.order = o
 	if e.interrupt != nil {
@@ -197,7 +198,7 @@ func (e *Engine) skip(ctx context.Context, o *order) error {
 	if e.last.Refused != nil || w != nil && w.Behind != "" { // where to go on fits the place alone that it is stored with
 		w = e.last.Refused
 	}
-	if w == nil || !fault.SameEvent(w.ID, o.id) { // it was told of another place than the one that is stored
+	if w == nil || !cmdline.SameEvent(w.ID, o.id) { // it was told of another place than the one that is stored
 		e.answer(wrong(nil, "See outboxd status.", "the stream does not stand at event %.64q", o.id), toSkip)
 		return nil
 	}

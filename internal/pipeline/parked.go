@@ -13,7 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -264,7 +265,7 @@ func (r *run) open(ctx context.Context, place checkpoint.Refused, m *sink.Messag
 		return known, nil
 	}
 	if n := len(e.ID); n > checkpoint.LongestParkedID { // no save would go through with it
-		return nil, fault.Refused(fmt.Sprintf("Leave the event out: outboxd skip --id %[1]s --reason TEXT; or, where its topic is being released: outboxd parked release TOPIC --skip %[1]s --reason TEXT", fault.ShellQuote(fault.EventID(place.ID))), refusal,
+		return nil, fault.Refused(fmt.Sprintf("Leave the event out: outboxd skip --id %[1]s --reason TEXT; or, where its topic is being released: outboxd parked release TOPIC --skip %[1]s --reason TEXT", cmdline.ShellQuote(cmdline.EventID(place.ID))), refusal,
 			"the event %q of %s can't be parked: its topic and key take %d bytes, and the checkpoint has no room for more than %d", place.ID, place.Table, n, checkpoint.LongestParkedID)
 	}
 	if n := len(r.parking.byID); n >= r.ParkMax {
@@ -279,7 +280,7 @@ func (r *run) open(ctx context.Context, place checkpoint.Refused, m *sink.Messag
 	r.parking.mu.Lock()
 	r.parking.put(e)
 	r.parking.mu.Unlock()
-	fix := "fix the cause, then: outboxd parked release " + fault.ShellQuote(e.ID)
+	fix := "fix the cause, then: outboxd parked release " + cmdline.ShellQuote(e.ID)
 	if r.releasesItself(&e.Parked) {
 		fix = "Make the topic, within OUTBOXD_REJECT_AFTER where OUTBOXD_ON_REJECT is skip: they are sent by themselves then. " + refusal.Fix
 	}

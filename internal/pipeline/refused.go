@@ -13,7 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -73,7 +74,7 @@ func (r *run) mark(messages []sink.Message, err error, row func(i int, why error
 		if &messages[i] == refusal.Message {
 			why := *refusal
 			why.Message = nil // it would keep all of the batch in memory, for as long as the process lives
-			void := row(i, fmt.Errorf("publish event %q of table %s to topic %q: %w", fault.EventID(messages[i].ID), messages[i].Table, messages[i].Topic, &why))
+			void := row(i, fmt.Errorf("publish event %q of table %s to topic %q: %w", cmdline.EventID(messages[i].ID), messages[i].Table, messages[i].Topic, &why))
 			r.mu.Lock()
 			r.lateRefusal = &void
 			r.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -51,8 +52,8 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 		if letters, more, err = r.DeadLetters.Read(read, &e.Parked, sentAgain); err != nil {
 			return n, fmt.Errorf("read the dead letters of %q: %w", o.id, err)
 		}
-		if !o.begun && o.skip != "" && len(letters) > 0 && !fault.SameEvent(letters[0].Event(), o.skip) {
-			return 0, fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first event that waits in %q is %q, not %.64q", o.id, fault.EventID(letters[0].Event()), o.skip)
+		if !o.begun && o.skip != "" && len(letters) > 0 && !cmdline.SameEvent(letters[0].Event(), o.skip) {
+			return 0, fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first event that waits in %q is %q, not %.64q", o.id, cmdline.EventID(letters[0].Event()), o.skip)
 		}
 		o.begun = true
 		sent, err := o.send(read, publish, r, e, letters)
@@ -67,7 +68,7 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 	}
 	if e.Events > 0 {
 		return n, fault.Config(fault.CodeConfig, "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the topic that it named before. "+
-			"Only if retention deleted them, let later events pass: outboxd parked drop "+fault.ShellQuote(o.id)+" --reason TEXT", nil,
+			"Only if retention deleted them, let later events pass: outboxd parked drop "+cmdline.ShellQuote(o.id)+" --reason TEXT", nil,
 			"%d dead letters of %q are gone from the dead-letter topic; it stays parked", e.Events, o.id)
 	}
 	r.parking.remove(e)
@@ -95,7 +96,7 @@ func (o *release) send(read, publish context.Context, r *run, e *entry, letters 
 	}
 	for i := range letters {
 		l := &letters[i]
-		if o.skip != "" && fault.SameEvent(l.Event(), o.skip) {
+		if o.skip != "" && cmdline.SameEvent(l.Event(), o.skip) {
 			if err := flush(); err != nil {
 				return n, err
 			}
@@ -259,7 +260,7 @@ func stillRefused(e *entry, event string, err error) *fault.Error {
 		fix = refusal.Fix + " Then release it again."
 	}
 	if refusal == nil || !refusal.TopicWide {
-		fix += fmt.Sprintf(" Or leave that event out and release the rest: outboxd parked release %s --skip %s --reason TEXT", fault.ShellQuote(e.ID), fault.ShellQuote(fault.EventID(event)))
+		fix += fmt.Sprintf(" Or leave that event out and release the rest: outboxd parked release %s --skip %s --reason TEXT", cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
 	}
 	return fault.Refused(fix, err, "event %q, which is parked as %q, is still refused; it stays parked, with what waits behind it", event, e.ID)
 }

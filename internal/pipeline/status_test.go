@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 func TestFailedStartLeavesCheckpointUnchanged(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/heaplimit"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -71,7 +71,7 @@ func (b *Batcher) add(columns [][]byte, key []string) error {
 		size += len(v)
 	}
 	if size > arenaBytes {
-		if err := fault.Memory(2 * int64(size)); err != nil { // as it came, and copied
+		if err := heaplimit.Check(2 * int64(size)); err != nil { // as it came, and copied
 			return err
 		}
 	}

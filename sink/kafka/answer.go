@@ -10,7 +10,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 )
@@ -484,5 +484,5 @@ func (c Config) timestampFix(m *sink.Message) string {
 
 // refused names the event.
 func refused(m *sink.Message, r *sink.Refusal) error {
-	return fmt.Errorf("publish event %q of table %s to topic %q: %w", fault.EventID(m.ID), m.Table, m.Topic, r)
+	return fmt.Errorf("publish event %q of table %s to topic %q: %w", cmdline.EventID(m.ID), m.Table, m.Topic, r)
 }

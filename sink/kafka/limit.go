@@ -9,7 +9,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -133,7 +133,7 @@ func (s *Sink) Isolate(m *sink.Message) bool {
 	}
 	if size >= limit/5*4 && s.cfg.Limits.near(m.Table) {
 		s.log.Warn("an event is near the limit of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or of its topic, or beyond what the topic takes uncompressed; larger ones will be refused",
-			zap.String("table", m.Table), zap.String("id", fault.EventID(m.ID)), zap.String("topic", m.Topic), zap.Int("bytes", size), zap.Int("limit", limit))
+			zap.String("table", m.Table), zap.String("id", cmdline.EventID(m.ID)), zap.String("topic", m.Topic), zap.Int("bytes", size), zap.Int("limit", limit))
 	}
 	return known && onWire(m)+batchOverhead > of.bytes
 }

@@ -1,7 +1,7 @@
 package kafka
 
 import (
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -44,5 +44,5 @@ func (s *Sink) Oldest() (sink.Unanswered, bool) {
 }
 
 func unanswered(p *partition, first pending) sink.Unanswered {
-	return sink.Unanswered{Topic: p.topic, Partition: p.index, ID: fault.EventID(first.message.ID)}
+	return sink.Unanswered{Topic: p.topic, Partition: p.index, ID: cmdline.EventID(first.message.ID)}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 )
 
 // cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group.

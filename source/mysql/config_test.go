@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 func TestInvalidURLParameters(t *testing.T) {

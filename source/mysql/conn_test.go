@@ -5,7 +5,7 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // read_only is a number, and from MariaDB 12.0.1 on a word.

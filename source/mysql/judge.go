@@ -12,7 +12,8 @@ import (
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // start says how a dump is asked for, so that it gives what stands behind a place.
@@ -102,7 +103,9 @@ const (
 )
 
 // setTo is the command that goes on from a place, told as Locate takes it.
-func setTo(text string) string { return "`outboxd checkpoint set --to " + fault.ShellQuote(text) + "`" }
+func setTo(text string) string {
+	return "`outboxd checkpoint set --to " + cmdline.ShellQuote(text) + "`"
+}
 
 func flavorName(mariadb bool) string {
 	if mariadb {

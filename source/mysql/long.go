@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"io"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
 // beginning is more than what stands before the rows in a rows event.
@@ -39,7 +39,7 @@ func roomFor(size int64) error {
 	if size < maxPacket {
 		return nil
 	}
-	return fault.Memory(2 * size)
+	return heaplimit.Check(2 * size)
 }
 
 func (l *long) add(b []byte) {

@@ -3,7 +3,7 @@ package mysql
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // presenceInterval is how often a table without new rows is checked for existence while the binlog advances.

@@ -11,7 +11,8 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -310,7 +311,7 @@ func (d *decoder) refuse(f fault.Error) error {
 	if p := (*source.Passable)(nil); errors.As(f.Err, &p) {
 		passable := *p
 		passable.Behind = behind
-		f.Err, way = &passable, fmt.Sprintf("`%s`, or %s", fault.SkipCommand(p.ID), way)
+		f.Err, way = &passable, fmt.Sprintf("`%s`, or %s", cmdline.SkipCommand(p.ID), way)
 	}
 	f.Fix += way
 	return &f

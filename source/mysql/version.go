@@ -3,7 +3,7 @@ package mysql
 import (
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // requireSupported refuses a server that is too old. MariaDB 10.5 is the first with binlog_row_metadata,

@@ -6,8 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/fault"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // makeSlot makes our slot and exports its snapshot.
@@ -34,7 +34,7 @@ func (s *Source) keepOnStandbys(ctx context.Context, conn *pgx.Conn, rep *pgconn
 				params["host"], params["port"] = []string{host}, []string{port}
 			}
 			uri := "postgres://?" + strings.ReplaceAll(params.Encode(), "+", "%20")
-			return s.setupNeeded("failover property of slot", s.cfg.Slot, "psql "+fault.ShellQuote(uri)+" -c "+fault.ShellQuote(alter))
+			return s.setupNeeded("failover property of slot", s.cfg.Slot, "psql "+cmdline.ShellQuote(uri)+" -c "+cmdline.ShellQuote(alter))
 		}
 		if _, err := rep.Exec(ctx, alter).ReadAll(); err != nil {
 			return s.explain(fmt.Errorf("make slot %q a failover slot: %w", s.cfg.Slot, err))

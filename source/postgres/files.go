@@ -7,8 +7,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
-	"github.com/outboxd/outboxd/internal/fault"
 )
 
 // checkFileSizes refuses oversized files that the URL or libpq's variables name: pgx reads them without a limit.

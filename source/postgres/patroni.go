@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 )
 
 // patroniFix keeps Patroni from dropping the slot. It avoids a `slots` entry, with which Patroni would create

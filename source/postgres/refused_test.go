@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // pooler speaks as PgBouncer does, up to and with the second query.

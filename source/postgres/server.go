@@ -8,7 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -88,7 +89,7 @@ func (s *Source) resolve(ctx context.Context, conn *pgx.Conn) ([]TableName, erro
 		}
 		switch {
 		case len(hits) == 0:
-			return nil, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+fault.ShellQuote(s.cfg.Name),
+			return nil, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+cmdline.ShellQuote(s.cfg.Name),
 				nil, "table %s does not exist in database %q", t, conn.Config().Database)
 		case len(hits) > 1:
 			names := make([]string, len(hits))

@@ -13,7 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -332,7 +333,7 @@ func (s *Source) slotNeedsPublication(ctx context.Context, conn *pgx.Conn, st *s
 	}
 	if other != "" {
 		return fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and see publication_lost in docs/operations.md", fault.ShellQuote(other)), nil,
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and see publication_lost in docs/operations.md", cmdline.ShellQuote(other)), nil,
 			"slot %q exists and publication %q does not, but publication %q does", s.cfg.Slot, s.cfg.Publication, other)
 	}
 	return fault.Position(fault.CodePublicationLost,

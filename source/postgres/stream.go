@@ -16,7 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/heaplimit"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -251,7 +252,7 @@ func (s *stream) grow(n int) error {
 	}
 	b := s.buf
 	if n > len(b) {
-		if err := fault.Memory(int64(n)); err != nil {
+		if err := heaplimit.Check(int64(n)); err != nil {
 			return err
 		}
 		b = make([]byte, n)

@@ -11,7 +11,8 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // validation is what the catalog last proved about the outbox tables. The server skips rows that are unlogged or
@@ -196,10 +197,10 @@ func (s *Source) publicationMissing(ctx context.Context, conn *pgx.Conn, at plac
 	saved, _ := parseMarks(at.marks) // parsePlace has validated it
 	switch {
 	case err == nil && (version == saved.row || saved.row == ""):
-		return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+fault.ShellQuote(name), nil,
+		return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+cmdline.ShellQuote(name), nil,
 			"the checkpoint belongs to publication %q, but the settings name %q; nothing is lost", name, s.cfg.Publication)
 	case err == nil:
-		return fault.Position(fault.CodePublicationLost, fmt.Sprintf("if the setting is wrong, set OUTBOXD_POSTGRES_PUBLICATION=%s. If the publication was renamed, %s", fault.ShellQuote(name), s.anewAt(at)), nil,
+		return fault.Position(fault.CodePublicationLost, fmt.Sprintf("if the setting is wrong, set OUTBOXD_POSTGRES_PUBLICATION=%s. If the publication was renamed, %s", cmdline.ShellQuote(name), s.anewAt(at)), nil,
 			"the checkpoint's publication was altered and is called %q, but the settings name %q", name, s.cfg.Publication)
 	case !errors.Is(err, pgx.ErrNoRows):
 		return s.explain(fmt.Errorf("look up the checkpoint's publication: %w", err))

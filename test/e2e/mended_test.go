@@ -53,7 +53,7 @@ func TestEachCheckHasARepair(t *testing.T) {
 		switch {
 		case strings.HasSuffix(path, "_test.go"):
 			tests += string(text)
-		case strings.Contains(string(text), "internal/preflight\""):
+		case strings.Contains(string(text), "outboxd/preflight\""):
 			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
 				ids[m[1]] = true
 			}

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/outboxd/outboxd/internal/fault"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/test/harness"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/faultproxy"
 	"github.com/outboxd/outboxd/test/harness"
 )

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/fault"
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/faultproxy"

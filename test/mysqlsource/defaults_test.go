@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/preflight"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	driver "github.com/go-sql-driver/mysql"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/sourcesuite"

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )

@@ -15,8 +15,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/admin"
-	"github.com/outboxd/outboxd/internal/fault"
 	"github.com/outboxd/outboxd/test/harness"
 )
 

@@ -3,7 +3,7 @@ package topicstore
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 )
 
 func TestTopicIsMade(t *testing.T) {

@@ -1,4 +1,5 @@
-package fault
+// Package cmdline formats values for the commands that error messages suggest.
+package cmdline
 
 import (
 	"fmt"

@@ -1,7 +1,7 @@
 // Package preflight is the common form of what `outboxd check` finds.
 package preflight
 
-import "github.com/outboxd/outboxd/internal/fault"
+import "github.com/outboxd/outboxd/fault"
 
 // Status of one check.
 type Status string

@@ -1,4 +1,4 @@
-// Package park keeps events that can't be published in the dead-letter topic, and
+// Package deadletter keeps events that can't be published in the dead-letter topic, and
 // reads them back.
 //
 // A dead letter is the record that would have been sent, with its key, value and
@@ -9,7 +9,7 @@
 // are divided with it. A row that no record could be made of is kept as JSON too, to be
 // routed when it is sent again. All dead letters are in partition 0, where their order is that
 // of the log.
-package park
+package deadletter
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"

@@ -1,4 +1,4 @@
-package park
+package deadletter
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/fault"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 

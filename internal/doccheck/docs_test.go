@@ -1,4 +1,4 @@
-package fault
+package doccheck
 
 import (
 	"go/ast"
@@ -6,7 +6,6 @@ import (
 	"go/token"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -32,7 +31,7 @@ func TestEachCodeHasARunbook(t *testing.T) {
 		}
 	}
 	tests := testTexts(t, root)
-	codes := constants(t, "fault.go", "Code")
+	codes := constants(t, filepath.Join(root, "fault", "fault.go"), "Code")
 	if len(codes) < 10 {
 		t.Fatalf("%d codes found", len(codes))
 	}
@@ -74,29 +73,6 @@ func TestEachReasonIsInTheRunbook(t *testing.T) {
 			if !strings.Contains(told, "`"+reason+"`") {
 				t.Errorf("docs/operations.md does not tell what mends %s", reason)
 			}
-		}
-	}
-}
-
-// Each test that docs/guarantees.md cites is there.
-func TestGuaranteesNameTheirTests(t *testing.T) {
-	t.Parallel()
-	root := filepath.Join("..", "..")
-	text, err := os.ReadFile(filepath.Join(root, "docs", "guarantees.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	tests := map[string]bool{}
-	for _, f := range regexp.MustCompile(`\nfunc ((?:Test|Fuzz)\w+)\(`).FindAllStringSubmatch(testTexts(t, root), -1) {
-		tests[f[1]] = true
-	}
-	cited := regexp.MustCompile("`((?:Test|Fuzz)[A-Z]\\w*)`").FindAllStringSubmatch(string(text), -1)
-	if len(cited) < 100 {
-		t.Errorf("%d tests are cited", len(cited))
-	}
-	for _, name := range cited {
-		if !tests[name[1]] {
-			t.Errorf("docs/guarantees.md cites %s, which is no test", name[1])
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package park
+package deadletter
 
 import (
 	"bytes"
