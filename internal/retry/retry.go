@@ -1,0 +1,41 @@
+// Package retry provides the backoff that every retry loop in outboxd uses.
+package retry
+
+import (
+	"context"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+)
+
+// Backoff produces delays that double up to a limit. Each delay is drawn from the upper half of
+// its nominal value, so that instances that failed together do not retry together.
+// A Backoff is not safe for concurrent use.
+type Backoff struct{ delays backoff.ExponentialBackOff }
+
+// NewBackoff returns a Backoff whose nominal delay starts at first and stops growing at limit.
+func NewBackoff(first, limit time.Duration) Backoff {
+	// 3/4 of the nominal delay, plus or minus a third, spans its upper half.
+	return Backoff{backoff.ExponentialBackOff{InitialInterval: first * 3 / 4, MaxInterval: limit * 3 / 4, RandomizationFactor: 1.0 / 3, Multiplier: 2}}
+}
+
+// Next returns the next delay.
+func (b *Backoff) Next() time.Duration { return b.delays.NextBackOff() }
+
+// Reset starts again from the first delay.
+func (b *Backoff) Reset() { b.delays.Reset() }
+
+// Wait sleeps for the next delay. It returns ctx.Err() if ctx ends first.
+func (b *Backoff) Wait(ctx context.Context) error { return Sleep(ctx, b.Next()) }
+
+// Sleep waits for d. It returns ctx.Err() if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,32 @@
+package retry
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestDelaysDoubleUpToTheLimit(t *testing.T) {
+	t.Parallel()
+	b := NewBackoff(time.Second, 5*time.Second)
+	for range 100 {
+		for _, nominal := range []time.Duration{1, 2, 4, 5, 5} {
+			nominal *= time.Second
+			if d := b.Next(); d < nominal/2 || d > nominal {
+				t.Fatalf("delay %v, want %v to %v", d, nominal/2, nominal)
+			}
+		}
+		b.Reset()
+	}
+}
+
+func TestWaitEndsWithItsContext(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	b := NewBackoff(time.Hour, time.Hour)
+	if err := b.Wait(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("Wait = %v, want context.Canceled", err)
+	}
+}
