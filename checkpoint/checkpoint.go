@@ -67,12 +67,12 @@ type Refused struct {
 	Skip   bool   `json:"skip,omitempty"`
 	Why    string `json:"why,omitempty"` // the reason given for Skip
 	// Behind is where to go on when it is left out, for what is no event that could be
-	// tried: a source.Passable. Tx and Row are zero then.
+	// tried: a source.SkippableError. Tx and Row are zero then.
 	Behind source.Position `json:"behind,omitempty"`
 }
 
-// MostSkipped bounds Checkpoint.Skipped.
-const MostSkipped = 100
+// MaxSkipped bounds Checkpoint.Skipped.
+const MaxSkipped = 100
 
 // Skipped names an event that was left out, where it is known.
 type Skipped struct {
@@ -108,8 +108,8 @@ type Parked struct {
 	Last   int64     `json:"last,omitempty"` // … and the one behind the last; 0: not known
 }
 
-// LongestParkedID bounds Parked.ID, in bytes: a store may keep an entry in one record, which has its key more than once.
-const LongestParkedID = 64 << 10
+// MaxParkedIDBytes bounds Parked.ID, in bytes: a store may keep an entry in one record, which has its key more than once.
+const MaxParkedIDBytes = 64 << 10
 
 // ParkedID is the ID of an entry, as people name it: TOPIC/KEY, TOPIC, or TOPIC#EVENTID.
 // Keys that are no plain text are written in hexadecimal digits behind 0x, and what no topic's
@@ -120,13 +120,13 @@ func ParkedID(topic string, key []byte, whole bool, event string) string {
 	case whole:
 		return topic
 	case key != nil:
-		return topic + "/" + plain(key)
+		return topic + "/" + textOrHex(key)
 	}
 	return topic + "#" + event
 }
 
-// plain gives b as text when nobody can mistake it, else its digits.
-func plain(b []byte) string {
+// textOrHex gives b as text when nobody can mistake it, else its digits.
+func textOrHex(b []byte) string {
 	text := string(b)
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	if !utf8.ValidString(text) || strings.HasPrefix(text, "0x") || strings.ContainsFunc(text, odd) {
@@ -143,9 +143,9 @@ func (c Checkpoint) Equal(o Checkpoint) bool {
 	return c.Name == o.Name && c.Position == o.Position && c.Done == o.Done && c.SavedAt.Equal(o.SavedAt)
 }
 
-// Misfit says why the checksum of data does not fit: it was altered, or a later version
+// ChecksumError says why the checksum of data does not fit: it was altered, or a later version
 // saved it with members that are not in known, a pointer to what data was decoded to.
-func Misfit(data []byte, known any) error {
+func ChecksumError(data []byte, known any) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(known); err != nil {

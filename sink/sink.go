@@ -32,10 +32,10 @@ type Sink interface {
 	Close(ctx context.Context) error
 }
 
-// Judge is an optional ability of a Sink: it tells before anything is sent
+// Validator is an optional ability of a Sink: it tells before anything is sent
 // that a message would be refused for good (I5). It is cheap, does no I/O, and is called by the
 // goroutine that publishes.
-type Judge interface {
+type Validator interface {
 	Judge(m *Message) *Refusal
 }
 
@@ -51,17 +51,17 @@ type Isolator interface {
 	Try(ctx context.Context, one []Message, done func(error))
 }
 
-// Waiter is an optional ability of a Sink: what its messages wait for that an
+// BlockerReporter is an optional ability of a Sink: what its messages wait for that an
 // operator can act on, and how; "" when there is no such thing. The engine's
 // status shows it as it is, so it names no payload. It may be called from any goroutine,
 // answers at once, and is told of a wait from the moment it is known.
-type Waiter interface {
+type BlockerReporter interface {
 	Waiting() (what, fix string)
 }
 
-// Elder is an optional ability of a Sink: which message has been longest on its
+// OldestInFlightReporter is an optional ability of a Sink: which message has been longest on its
 // way. It may be called from any goroutine and answers at once.
-type Elder interface {
+type OldestInFlightReporter interface {
 	// Oldest gives false when nothing is on its way.
 	Oldest() (Unanswered, bool)
 }
@@ -79,10 +79,10 @@ type Unanswered struct {
 // ReasonUnknownTopic is the Reason of a Refusal for a topic that does not exist, which somebody may make.
 const ReasonUnknownTopic = "unknown_topic"
 
-// Finder is an optional ability of a Sink: whether a topic is there now. It may ask the
+// TopicChecker is an optional ability of a Sink: whether a topic is there now. It may ask the
 // brokers, make the topic where that is allowed, and be called from any goroutine. The error is a
 // Refusal that is not Early: it need not be asked for any longer.
-type Finder interface {
+type TopicChecker interface {
 	Found(ctx context.Context, topic string) (bool, error)
 }
 

@@ -22,12 +22,12 @@ import (
 // engine neither parses nor compares positions. The zero value means "none".
 type Position string
 
-var positionHead = regexp.MustCompile(`^([a-z]+)[0-9]+\?`)
+var positionPrefix = regexp.MustCompile(`^([a-z]+)[0-9]+\?`)
 
 // Kind is the word a position begins with, or "" when it is not one. It tells
 // another source's position from a damaged one.
 func (p Position) Kind() string {
-	if m := positionHead.FindStringSubmatch(string(p)); m != nil {
+	if m := positionPrefix.FindStringSubmatch(string(p)); m != nil {
 		return m[1]
 	}
 	return ""
@@ -72,27 +72,27 @@ type Source interface {
 	Open(ctx context.Context, from Position) (Stream, error)
 }
 
-// ErrTurn ends a Stream that has given all it has to give: the next Open on the place behind it
+// ErrReopen ends a Stream that has given all it has to give: the next Open on the place behind it
 // reads on elsewhere in the log. Nothing failed.
-var ErrTurn = errors.New("the log is read on from another place")
+var ErrReopen = errors.New("the log is read on from another place")
 
-// Judge is an optional ability of a Source: it judges a stored place as Open
+// PositionValidator is an optional ability of a Source: it judges a stored place as Open
 // does, opens nothing, and disturbs nobody who reads from there. Exactly-once delivery asks it before
 // it fences anybody off, who might be another connector that was given the same name.
-type Judge interface {
+type PositionValidator interface {
 	Judge(ctx context.Context, from Position) error
 }
 
-// Passable is the cause of a fault that stands in front of something in the log whose rows
+// SkippableError is the cause of a fault that stands in front of something in the log whose rows
 // can't be read, and that may be left out by decision.
-type Passable struct {
+type SkippableError struct {
 	ID     string   // names it to the operator
 	Table  string   // whose rows they are
 	Reason string   // short and stable
 	Behind Position // where the log goes on without it
 }
 
-func (p *Passable) Error() string { return p.Reason + " at " + p.ID }
+func (p *SkippableError) Error() string { return p.Reason + " at " + p.ID }
 
 // Lease is the right to be the only active reader. It is safe for concurrent use.
 type Lease interface {
@@ -116,21 +116,21 @@ type Stream interface {
 	Close(ctx context.Context) error
 }
 
-// Pulse is an optional ability of a Stream: when bytes last came from the
+// LastReceivedReporter is an optional ability of a Stream: when bytes last came from the
 // server, heartbeats included (I8). It may be called from any goroutine.
-type Pulse interface{ LastReceived() time.Time }
+type LastReceivedReporter interface{ LastReceived() time.Time }
 
-// Meter is an optional ability of a Stream: how many bytes came from the server so
+// ByteCounter is an optional ability of a Stream: how many bytes came from the server so
 // far, as they came, other tables' included. It may be called from any goroutine.
-type Meter interface{ ReceivedBytes() uint64 }
+type ByteCounter interface{ ReceivedBytes() uint64 }
 
-// Retainer is an optional ability of a Stream: what the server keeps for it. It
+// RetentionReporter is an optional ability of a Stream: what the server keeps for it. It
 // may be called from any goroutine and does not block.
-type Retainer interface{ Retention() Retention }
+type RetentionReporter interface{ Retention() Retention }
 
-// Keeper is an optional ability of a Source: what the server keeps behind from, while no
+// RetentionQuerier is an optional ability of a Source: what the server keeps behind from, while no
 // Stream is open that would tell. It takes no lease.
-type Keeper interface {
+type RetentionQuerier interface {
 	Kept(ctx context.Context, from Position) (Retention, error)
 }
 

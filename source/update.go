@@ -16,15 +16,15 @@ const (
 	UpdateStop   OnUpdate = "stop"
 )
 
-// marks are columns that a polling relay writes.
-var marks = []string{"status", "state", "attempts", "retry_count", "retries", "processed", "processed_at", "published", "published_at", "sent", "sent_at", "delivered_at", "dispatched_at", "locked_at", "locked_by", "last_error"}
+// pollingColumns are columns that a polling relay writes.
+var pollingColumns = []string{"status", "state", "attempts", "retry_count", "retries", "processed", "processed_at", "published", "published_at", "sent", "sent_at", "delivered_at", "dispatched_at", "locked_at", "locked_by", "last_error"}
 
 // For gives what holds for t: what was asked for, else ignore where somebody marks the rows, and warn elsewhere.
 func (o OnUpdate) For(t *Table) OnUpdate {
 	switch {
 	case o != "":
 		return o
-	case slices.ContainsFunc(t.Columns, func(c Column) bool { return slices.Contains(marks, strings.ToLower(c.Name)) }):
+	case slices.ContainsFunc(t.Columns, func(c Column) bool { return slices.Contains(pollingColumns, strings.ToLower(c.Name)) }):
 		return UpdateIgnore
 	}
 	return UpdateWarn

@@ -96,7 +96,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its version is %d, this program knows %d", f.Version, version)
 	}
 	if f.Checksum != f.sum() {
-		return checkpoint.Checkpoint{}, checkpoint.Misfit(data, new(content))
+		return checkpoint.Checkpoint{}, checkpoint.ChecksumError(data, new(content))
 	}
 	at, err := time.Parse(time.RFC3339Nano, f.SavedAt)
 	if err != nil {

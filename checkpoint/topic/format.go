@@ -128,7 +128,7 @@ func decode(kind string, value []byte) (*content, error) {
 		return nil, fmt.Errorf("its version is %d, this program knows %d", v.Version, version)
 	}
 	if v.Checksum != v.sum() {
-		return nil, checkpoint.Misfit(value, new(content))
+		return nil, checkpoint.ChecksumError(value, new(content))
 	}
 	if v.Kind != kind {
 		return nil, fmt.Errorf("it is a %s record, not a %s record", v.Kind, kind)

@@ -125,7 +125,7 @@ func checkPlace(ctx context.Context, s checkpoint.Store, c *config.Config, db da
 
 // validatePosition returns the error that a start from the saved position would get. db may be nil.
 func validatePosition(ctx context.Context, s checkpoint.Store, db database, saved source.Position) error {
-	judge, ok := db.(source.Judge)
+	judge, ok := db.(source.PositionValidator)
 	if !ok {
 		return nil
 	}

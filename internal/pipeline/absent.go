@@ -94,7 +94,7 @@ func (e *Engine) releasesItself(p *checkpoint.Parked) bool {
 // lookForTopics releases what waits for a topic that is there now, until ctx ends. The session does not wait
 // for its end: a look at the brokers may take a while, and what comes of it then is nothing. end ends the session.
 func (r *run) lookForTopics(ctx context.Context, end context.CancelCauseFunc) {
-	finder, ok := r.sink.(sink.Finder)
+	finder, ok := r.sink.(sink.TopicChecker)
 	if !ok || r.DeadLetters == nil {
 		return
 	}

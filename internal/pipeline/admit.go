@@ -35,7 +35,7 @@ type verdict struct {
 
 // take hands one batch to the sink. A row that can't go as it is divides it: what
 // stands before is sent first, and nothing behind it before it is decided about (I5).
-func (r *run) take(read, publish context.Context, judge sink.Judge, batch source.Batch) error {
+func (r *run) take(read, publish context.Context, judge sink.Validator, batch source.Batch) error {
 	all := batch
 	for {
 		messages, unroutable := r.Route(batch.Rows, make([]sink.Message, 0, len(batch.Rows)))
@@ -99,7 +99,7 @@ func (r *run) took(batch source.Batch) {
 
 // look finds the first row, beginning with from, that can't just be sent, and why; without one it gives the
 // number of rows and nil.
-func (r *run) look(judge sink.Judge, rows []source.Row, messages []sink.Message, unroutable error, from int) (int, *verdict) {
+func (r *run) look(judge sink.Validator, rows []source.Row, messages []sink.Message, unroutable error, from int) (int, *verdict) {
 	var tx *source.Tx
 	var known map[uint32]*refusedRow
 	isolator, _ := judge.(sink.Isolator)
@@ -129,7 +129,7 @@ func (r *run) look(judge sink.Judge, rows []source.Row, messages []sink.Message,
 }
 
 // verdictOf gives what speaks against sending a row, or nil. m is its message, or unroutable why it has none.
-func (r *run) verdictOf(judge sink.Judge, row source.Row, m *sink.Message, unroutable error, before *refusedRow) *verdict {
+func (r *run) verdictOf(judge sink.Validator, row source.Row, m *sink.Message, unroutable error, before *refusedRow) *verdict {
 	if before != nil && before.Skip || before.hopeless() {
 		return before.verdict()
 	}

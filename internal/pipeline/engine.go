@@ -167,7 +167,7 @@ func (e *Engine) loop(ctx, reading context.Context) error {
 			if f != nil {
 				e.Log.Warn("not all that was in flight is acknowledged: it is sent again from the settled place", zap.Error(f))
 			}
-		case errors.Is(err, source.ErrTurn): // the next session reads on
+		case errors.Is(err, source.ErrReopen): // the next session reads on
 		case e.holds(err):
 			e.holdFor(err)
 			e.await(turn, attempts.next())
@@ -320,10 +320,10 @@ func (e *Engine) Status() Status {
 		return s
 	}
 	// Not under our lock: the sink's done takes that.
-	if waiter, ok := told.(sink.Waiter); ok {
+	if waiter, ok := told.(sink.BlockerReporter); ok {
 		s.Waits, s.WaitsFix = waiter.Waiting()
 	}
-	if elder, ok := told.(sink.Elder); ok {
+	if elder, ok := told.(sink.OldestInFlightReporter); ok {
 		if oldest, ok := elder.Oldest(); ok {
 			if oldest.Since.IsZero() && s.Oldest != nil {
 				oldest.Since = s.Oldest.Since
@@ -352,15 +352,15 @@ func (e *Engine) view() (Status, sink.Sink) {
 
 // heard writes a stream's part of a Status.
 func heard(stream source.Stream, s *Status) {
-	if p, ok := stream.(source.Pulse); ok {
+	if p, ok := stream.(source.LastReceivedReporter); ok {
 		if at := p.LastReceived(); at.After(s.LastRead) {
 			s.LastRead = at
 		}
 	}
-	if m, ok := stream.(source.Meter); ok {
+	if m, ok := stream.(source.ByteCounter); ok {
 		s.SourceBytes += m.ReceivedBytes()
 	}
-	if r, ok := stream.(source.Retainer); ok {
+	if r, ok := stream.(source.RetentionReporter); ok {
 		if kept := r.Retention(); !kept.AskedAt.IsZero() {
 			s.Retention = kept
 		}

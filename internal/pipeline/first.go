@@ -51,7 +51,7 @@ func (e *Engine) takeLease(ctx context.Context) error {
 // whoever has our transactional id: it may be another database's connector that was
 // given the same name.
 func (e *Engine) recognise(ctx context.Context) error {
-	judge, able := e.Source.(source.Judge)
+	judge, able := e.Source.(source.PositionValidator)
 	if e.sink != nil || e.started || !able {
 		return nil
 	}

@@ -33,7 +33,7 @@ func (e *Engine) idle(ctx context.Context, over <-chan struct{}) {
 }
 
 func (e *Engine) askKept(ctx context.Context) {
-	k, able := e.Source.(source.Keeper)
+	k, able := e.Source.(source.RetentionQuerier)
 	if !able || time.Since(e.keptAt) < keptEvery/2 { // short waits follow one another
 		return
 	}

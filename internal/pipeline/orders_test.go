@@ -540,7 +540,7 @@ func TestSkipWhatCantBeRead(t *testing.T) {
 					r := rigOf(t)
 					r.hold = hold
 					r.source.FailAt(2, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-						Err: &source.Passable{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
+						Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
 					r.start()
 					for _, key := range []string{"a", "b", "c"} {
 						r.append(key)
@@ -597,7 +597,7 @@ func TestWhatCantBeReadWaitsForWhatStandsBefore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			modes(t, func(t *testing.T, r *rig) {
 				r.source.FailAt(3, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-					Err: &source.Passable{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:3"}})
+					Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:3"}})
 				r.start()
 				r.append("a")
 				time.Sleep(5 * time.Second)
@@ -625,7 +625,7 @@ func TestSkipWhatWasLeftOutAlready(t *testing.T) {
 	modes(t, func(t *testing.T, r *rig) {
 		r.hold = true
 		r.source.FailAt(2, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
-			Err: &source.Passable{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
+			Err: &source.SkippableError{ID: "log:7", Table: "outbox", Reason: "statement_logged", Behind: "fake:2"}})
 		r.start()
 		r.append("a")
 		r.append("logged as text")

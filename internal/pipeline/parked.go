@@ -264,9 +264,9 @@ func (r *run) open(ctx context.Context, place checkpoint.Refused, m *sink.Messag
 	if known := r.parking.byID[e.ID]; known != nil { // an event that has no key and came once more
 		return known, nil
 	}
-	if n := len(e.ID); n > checkpoint.LongestParkedID { // no save would go through with it
+	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // no save would go through with it
 		return nil, fault.Refused(fmt.Sprintf("Leave the event out: outboxd skip --id %[1]s --reason TEXT; or, where its topic is being released: outboxd parked release TOPIC --skip %[1]s --reason TEXT", cmdline.ShellQuote(cmdline.EventID(place.ID))), refusal,
-			"the event %q of %s can't be parked: its topic and key take %d bytes, and the checkpoint has no room for more than %d", place.ID, place.Table, n, checkpoint.LongestParkedID)
+			"the event %q of %s can't be parked: its topic and key take %d bytes, and the checkpoint has no room for more than %d", place.ID, place.Table, n, checkpoint.MaxParkedIDBytes)
 	}
 	if n := len(r.parking.byID); n >= r.ParkMax {
 		return nil, fault.Refused("Raise OUTBOXD_PARK_MAX and start it, then see outboxd parked list, and release or drop what can be. Where it is held, outboxd parked release and drop work now.", refusal,
@@ -331,7 +331,7 @@ func (r *run) wrap(ctx context.Context, e *entry, l Letter, behind string) ([]si
 	if err != nil {
 		return nil, fmt.Errorf("make a dead letter: %w", err)
 	}
-	if judge, ok := r.sink.(sink.Judge); ok {
+	if judge, ok := r.sink.(sink.Validator); ok {
 		for i := range letters {
 			if refusal := judge.Judge(&letters[i]); refusal != nil {
 				return nil, letterRefused(refusal, e)

@@ -310,7 +310,7 @@ func TestParkingHasNoRoomForAKey(t *testing.T) {
 			return nil
 		})
 		r.start()
-		r.append("a", strings.Repeat("k", checkpoint.LongestParkedID), "b")
+		r.append("a", strings.Repeat("k", checkpoint.MaxParkedIDBytes), "b")
 		if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "no room") || !strings.Contains(fault.As(err).Fix, "outboxd skip --id '2'") {
 			t.Errorf("result %.300v", err)
 		}

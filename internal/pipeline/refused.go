@@ -129,7 +129,7 @@ func (s *skips) add(w checkpoint.Refused, m *sink.Message) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	from := max(0, len(s.list)+1-checkpoint.MostSkipped)
+	from := max(0, len(s.list)+1-checkpoint.MaxSkipped)
 	s.list = append(slices.Clone(s.list[from:]), left)
 }
 

@@ -84,7 +84,7 @@ func (o *release) do(read, publish context.Context, r *run) (n int, err error) {
 // refused itself, and what the sink wants alone. A refusal ends the release. But of a topic's
 // events, one that is refused on its own goes on waiting, and later ones of its aggregate behind it.
 func (o *release) send(read, publish context.Context, r *run, e *entry, letters []Letter) (n int, err error) {
-	judge, _ := r.sink.(sink.Judge)
+	judge, _ := r.sink.(sink.Validator)
 	var p parcel
 	flush := func() error {
 		sent := len(p.sent)
@@ -154,7 +154,7 @@ func (r *run) leaveOut(e *entry, l *Letter, why, reason string) {
 }
 
 // routeAgain gives the message of a letter, if one can be made, and why it is refused still.
-func (r *run) routeAgain(judge sink.Judge, l *Letter) (*sink.Message, error) {
+func (r *run) routeAgain(judge sink.Validator, l *Letter) (*sink.Message, error) {
 	m := l.Message
 	if m == nil {
 		made, err := r.Route([]source.Row{l.Row}, nil)

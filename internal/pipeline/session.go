@@ -79,7 +79,7 @@ func (e *Engine) session(ctx, reading context.Context) (moved bool, err error) {
 			e.saveRefused(ctx, r.stopped)
 		}
 	}
-	if at := (*source.Passable)(nil); errors.As(err, &at) && fault.As(err) != nil {
+	if at := (*source.SkippableError)(nil); errors.As(err, &at) && fault.As(err) != nil {
 		e.stoppedAt = &checkpoint.Refused{ID: at.ID, Table: at.Table, Reason: at.Reason, Behind: at.Behind}
 		e.saveRefused(ctx, e.stoppedAt)
 	}
@@ -172,7 +172,7 @@ func (e *Engine) closeStream(ctx context.Context, stream source.Stream) {
 
 // forward is goroutine A: Next, Route, add, Publish.
 func (r *run) forward(read, publish context.Context) error {
-	judge, _ := r.sink.(sink.Judge)
+	judge, _ := r.sink.(sink.Validator)
 	r.answerAsks(read, publish)
 	next := r.awaitAsks(read)
 	defer r.endAsks()

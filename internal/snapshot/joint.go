@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Joint is what a connector reads while it takes in tables, as one stream. It ends with source.ErrTurn
+// Joint is what a connector reads while it takes in tables, as one stream. It ends with source.ErrReopen
 // where there is to be read on from another place. There are two kinds of it:
 //
 // Beside: the log is read for the tables there were, and beside it the rows that the new ones hold. What is
@@ -117,7 +117,7 @@ func put(ctx context.Context, to chan<- given, g given) bool {
 func (j *Joint) Next(ctx context.Context) (source.Batch, error) {
 	switch {
 	case j.over:
-		return source.Batch{}, source.ErrTurn
+		return source.Batch{}, source.ErrReopen
 	case j.same:
 		j.over = true
 		return source.Batch{Position: j.at.New}, nil
@@ -266,30 +266,30 @@ func (j *Joint) Close(ctx context.Context) error {
 	return j.log.Close(ctx)
 }
 
-// LastReceived implements source.Pulse.
+// LastReceived implements source.LastReceivedReporter.
 func (j *Joint) LastReceived() time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var last time.Time
 	for _, s := range []source.Stream{j.log, j.rows} {
-		if p, ok := s.(source.Pulse); ok && p.LastReceived().After(last) {
+		if p, ok := s.(source.LastReceivedReporter); ok && p.LastReceived().After(last) {
 			last = p.LastReceived()
 		}
 	}
 	return last
 }
 
-// ReceivedBytes implements source.Meter: of the log.
+// ReceivedBytes implements source.ByteCounter: of the log.
 func (j *Joint) ReceivedBytes() uint64 {
-	if m, ok := j.log.(source.Meter); ok {
+	if m, ok := j.log.(source.ByteCounter); ok {
 		return m.ReceivedBytes()
 	}
 	return 0
 }
 
-// Retention implements source.Retainer.
+// Retention implements source.RetentionReporter.
 func (j *Joint) Retention() source.Retention {
-	if r, ok := j.log.(source.Retainer); ok {
+	if r, ok := j.log.(source.RetentionReporter); ok {
 		return r.Retention()
 	}
 	return source.Retention{}

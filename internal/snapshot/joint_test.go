@@ -90,7 +90,7 @@ func TestBeside(t *testing.T) {
 		for range 20 {
 			synctest.Wait()
 			err := next()
-			if errors.Is(err, source.ErrTurn) {
+			if errors.Is(err, source.ErrReopen) {
 				for _, row := range []string{"k3", "f1", "f2"} {
 					if !strings.Contains(got.String(), row) {
 						t.Errorf("without %s: %s", row, got.String())
@@ -150,7 +150,7 @@ func TestBesideEndsBetweenTransactions(t *testing.T) {
 						fmt.Fprintf(&got, "%s%d ", r.Table.Name, r.Index)
 					}
 				}
-				if !errors.Is(err, source.ErrTurn) || got.String() != c.want {
+				if !errors.Is(err, source.ErrReopen) || got.String() != c.want {
 					t.Errorf("%v behind %s, want %s", err, got.String(), c.want)
 				}
 				_ = j.Close(t.Context())
@@ -192,7 +192,7 @@ func TestBesideEndsBeforeAnotherTransaction(t *testing.T) {
 				b, err = j.Next(t.Context())
 				n += len(b.Rows)
 			}
-			if !errors.Is(err, source.ErrTurn) || n != 1 {
+			if !errors.Is(err, source.ErrReopen) || n != 1 {
 				t.Errorf("%d rows, %v", n, err)
 			}
 			_ = j.Close(t.Context())
@@ -236,7 +236,7 @@ func TestBehind(t *testing.T) {
 	if b.At(2) != at(40) || b.Position != at(50) {
 		t.Errorf("where they meet: %q, then %q", b.At(2), b.Position)
 	}
-	if _, err := j.Next(t.Context()); !errors.Is(err, source.ErrTurn) {
+	if _, err := j.Next(t.Context()); !errors.Is(err, source.ErrReopen) {
 		t.Errorf("behind that: %v", err)
 	}
 }

@@ -113,7 +113,7 @@ func (s *Sink) firstAbsent() map[string]pending {
 	return first
 }
 
-// Found implements sink.Finder. It makes the topic where that is allowed.
+// Found implements sink.TopicChecker. It makes the topic where that is allowed.
 func (s *Sink) Found(_ context.Context, topic string) (bool, error) {
 	return s.topics.look(&sink.Message{Topic: topic})
 }

@@ -17,7 +17,7 @@ func (o *obstacle) set(what, fix string) bool { return o.now.Swap(&hindrance{wha
 // clear ends it, and reports whether there was one.
 func (o *obstacle) clear() bool { return o.now.Swap(nil) != nil }
 
-// Waiting implements sink.Waiter: a topic that isn't there, partitions without
+// Waiting implements sink.BlockerReporter: a topic that isn't there, partitions without
 // a leader or with one that takes nothing, a transaction that can't end, a coordinator that does not act.
 func (s *Sink) Waiting() (what, fix string) {
 	all := []*obstacle{&s.topics.missed, &s.complaint, &s.unwilling}

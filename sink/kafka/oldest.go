@@ -5,7 +5,7 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// Oldest implements sink.Elder: the first record of the batch that was first sent
+// Oldest implements sink.OldestInFlightReporter: the first record of the batch that was first sent
 // before all others. When none is on the wire, one of a partition without a leader.
 func (s *Sink) Oldest() (sink.Unanswered, bool) {
 	s.mu.Lock()

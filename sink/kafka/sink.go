@@ -30,13 +30,13 @@ import (
 var errClosed = errors.New("sink is closed")
 
 var (
-	_ sink.Sink      = (*Sink)(nil)
-	_ sink.Judge     = (*Sink)(nil)
-	_ sink.Isolator  = (*Sink)(nil)
-	_ sink.Committer = (*Sink)(nil)
-	_ sink.Waiter    = (*Sink)(nil)
-	_ sink.Elder     = (*Sink)(nil)
-	_ sink.Finder    = (*Sink)(nil)
+	_ sink.Sink                   = (*Sink)(nil)
+	_ sink.Validator              = (*Sink)(nil)
+	_ sink.Isolator               = (*Sink)(nil)
+	_ sink.Committer              = (*Sink)(nil)
+	_ sink.BlockerReporter        = (*Sink)(nil)
+	_ sink.OldestInFlightReporter = (*Sink)(nil)
+	_ sink.TopicChecker           = (*Sink)(nil)
 )
 
 // Sink is a sink.Sink with the optional abilities listed above. Publish, Try, Judge and

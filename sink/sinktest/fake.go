@@ -71,7 +71,7 @@ func (f *Fake) Guard(may func() bool) {
 	}
 }
 
-// Found implements sink.Finder.
+// Found implements sink.TopicChecker.
 func (f *Fake) Found(_ context.Context, topic string) (bool, error) {
 	if f.There == nil {
 		return false, nil

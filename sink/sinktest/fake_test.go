@@ -76,7 +76,7 @@ func TestFakeJudges(t *testing.T) {
 		}
 		return nil
 	}}
-	var j sink.Judge = f
+	var j sink.Validator = f
 	if j.Judge(&sink.Message{Value: []byte("1234")}) != refusal || j.Judge(&sink.Message{}) != nil {
 		t.Fatal("Refuse was not asked")
 	}

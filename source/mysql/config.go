@@ -253,9 +253,9 @@ type Source struct {
 }
 
 var (
-	_ source.Source      = (*Source)(nil)
-	_ source.Snapshotter = (*Source)(nil)
-	_ source.Keeper      = (*Source)(nil)
+	_ source.Source           = (*Source)(nil)
+	_ source.Snapshotter      = (*Source)(nil)
+	_ source.RetentionQuerier = (*Source)(nil)
 )
 
 // New checks cfg without connecting.

@@ -81,31 +81,31 @@ func (x *snapshotStream) Next(ctx context.Context) (source.Batch, error) {
 		}
 	}
 	if x.turn {
-		return source.Batch{}, source.ErrTurn
+		return source.Batch{}, source.ErrReopen
 	}
 	return x.Stream.Next(ctx)
 }
 
-// LastReceived implements source.Pulse.
+// LastReceived implements source.LastReceivedReporter.
 func (x *snapshotStream) LastReceived() time.Time {
 	heard := time.Unix(0, x.heard.Load())
-	if p, ok := x.Stream.(source.Pulse); ok && p.LastReceived().After(heard) {
+	if p, ok := x.Stream.(source.LastReceivedReporter); ok && p.LastReceived().After(heard) {
 		return p.LastReceived()
 	}
 	return heard
 }
 
-// ReceivedBytes implements source.Meter: of the log, for what a chunk took nobody counts.
+// ReceivedBytes implements source.ByteCounter: of the log, for what a chunk took nobody counts.
 func (x *snapshotStream) ReceivedBytes() uint64 {
-	if m, ok := x.Stream.(source.Meter); ok {
+	if m, ok := x.Stream.(source.ByteCounter); ok {
 		return m.ReceivedBytes()
 	}
 	return 0
 }
 
-// Retention implements source.Retainer.
+// Retention implements source.RetentionReporter.
 func (x *snapshotStream) Retention() source.Retention {
-	if r, ok := x.Stream.(source.Retainer); ok {
+	if r, ok := x.Stream.(source.RetentionReporter); ok {
 		return r.Retention()
 	}
 	return source.Retention{}

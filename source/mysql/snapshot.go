@@ -208,7 +208,7 @@ func inSnapshot(from source.Position, err error) error {
 	switch {
 	case f == nil || perr != nil || at.snapshot == nil:
 		return err
-	case errors.As(err, new(*source.Passable)): // skipping it would skip the rest of the snapshot too
+	case errors.As(err, new(*source.SkippableError)): // skipping it would skip the rest of the snapshot too
 		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: begin}
 	case f.Code == fault.CodePositionLost:
 		return fault.Position(f.Code, checkServerFirst+begin, f.Err, "%s", f.Found)

@@ -41,7 +41,7 @@ func (q *session) register(serverID uint32, user string) error {
 	return nil
 }
 
-// Judge implements source.Judge.
+// Judge implements source.PositionValidator.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	if pair, joining := snapshot.PairOf(from); joining {
 		_, err := s.validate(ctx, pair.Known)
@@ -324,7 +324,7 @@ func (s *stream) Confirm(pos source.Position) {
 	}
 }
 
-// Retention implements source.Retainer.
+// Retention implements source.RetentionReporter.
 func (s *stream) Retention() source.Retention {
 	if s.watch == nil {
 		return source.Retention{}
@@ -332,10 +332,10 @@ func (s *stream) Retention() source.Retention {
 	return s.watch.retention()
 }
 
-// LastReceived implements source.Pulse.
+// LastReceived implements source.LastReceivedReporter.
 func (s *stream) LastReceived() time.Time { return time.Unix(0, s.received.Load()) }
 
-// ReceivedBytes implements source.Meter.
+// ReceivedBytes implements source.ByteCounter.
 func (s *stream) ReceivedBytes() uint64 { return s.bytes.Load() }
 
 // Close implements source.Stream.

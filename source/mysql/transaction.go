@@ -308,7 +308,7 @@ func (d *decoder) truncated(l *lexer, schema string) {
 func (d *decoder) refuse(f fault.Error) error {
 	behind := d.behind().position()
 	way := setTo(string(behind))
-	if p := (*source.Passable)(nil); errors.As(f.Err, &p) {
+	if p := (*source.SkippableError)(nil); errors.As(f.Err, &p) {
 		passable := *p
 		passable.Behind = behind
 		f.Err, way = &passable, fmt.Sprintf("`%s`, or %s", cmdline.SkipCommand(p.ID), way)
@@ -342,7 +342,7 @@ func (d *decoder) insertsAsText(text, schema string) *fault.Error {
 		Code: fault.CodeStatementLogged, Exit: fault.ExitRefused,
 		Found: fmt.Sprintf("an insert into %s was logged as text at %s:%d: its rows are not in the log", t, d.file, d.pos),
 		Fix:   "find the session that sets binlog_format=STATEMENT and stop it; publish its rows by hand; then go on behind them: ",
-		Err:   &source.Passable{ID: fmt.Sprintf("%s:%d", d.file, d.pos), Table: t.String(), Reason: fault.CodeStatementLogged},
+		Err:   &source.SkippableError{ID: fmt.Sprintf("%s:%d", d.file, d.pos), Table: t.String(), Reason: fault.CodeStatementLogged},
 	}
 }
 

@@ -82,7 +82,7 @@ func (d *decoder) unsupportedRows(e event) {
 		what, fix = "has a row event that MariaDB split into fragments", "Raise binlog_row_event_fragment_threshold above the largest row."
 	}
 	at := logPlace{d.began.file, d.began.pos}.String()
-	d.lost = fault.Refused(fix+" Insert this transaction's events again, then continue with ", &source.Passable{ID: at, Table: d.mapped.String(), Reason: "unsupported_event"},
+	d.lost = fault.Refused(fix+" Insert this transaction's events again, then continue with ", &source.SkippableError{ID: at, Table: d.mapped.String(), Reason: "unsupported_event"},
 		"a transaction that writes to %s %s, which outboxd cannot decode", d.mapped, what)
 }
 

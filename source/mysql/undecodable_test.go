@@ -72,7 +72,7 @@ func TestFragmentedRows(t *testing.T) {
 	mustFeed(t, d, l.mariaGTID(0, 11, 0), l.outbox(), l.row(1), l.xid())
 	mustFeed(t, d, l.mariaGTID(0, 12, 0), l.tableMap(5, "shop", "orders", true, outboxCols...), l.event(eventPartialRowData, nil), l.xid())
 	err := feed(d, l.mariaGTID(0, 13, 0), l.outbox(), l.event(eventPartialRowData, nil), l.xid())
-	if p := (*source.Passable)(nil); !errors.As(err, &p) || !strings.Contains(string(p.Behind), "-13") {
+	if p := (*source.SkippableError)(nil); !errors.As(err, &p) || !strings.Contains(string(p.Behind), "-13") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -35,7 +35,7 @@ func (s *Source) startWatch(ctx context.Context) *watch {
 	return w
 }
 
-// Kept implements source.Keeper.
+// Kept implements source.RetentionQuerier.
 func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retention, error) {
 	if s.idle == nil {
 		s.idle = &watch{source: s}

@@ -104,9 +104,9 @@ type Source struct {
 }
 
 var (
-	_ source.Source      = (*Source)(nil)
-	_ source.Snapshotter = (*Source)(nil)
-	_ source.Keeper      = (*Source)(nil)
+	_ source.Source           = (*Source)(nil)
+	_ source.Snapshotter      = (*Source)(nil)
+	_ source.RetentionQuerier = (*Source)(nil)
 )
 
 // The times of the lease and the stream. They are fields of no option: each

@@ -29,7 +29,7 @@ func stored(from source.Position) (place, error) {
 	return at, nil
 }
 
-// Judge implements source.Judge. It needs no lease, and accepts a position that a running instance has passed.
+// Judge implements source.PositionValidator. It needs no lease, and accepts a position that a running instance has passed.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
 	conn, err := s.connect(ctx, nil)
 	if err != nil {

@@ -87,7 +87,7 @@ func (x *snapshotStream) Next(ctx context.Context) (source.Batch, error) {
 		}
 	}
 	if x.turn {
-		return source.Batch{}, source.ErrTurn
+		return source.Batch{}, source.ErrReopen
 	}
 	return x.Stream.Next(ctx)
 }
@@ -100,25 +100,25 @@ func (x *snapshotStream) logEnded() <-chan struct{} {
 	return nil // new tables' log is read later
 }
 
-// LastReceived implements source.Pulse.
+// LastReceived implements source.LastReceivedReporter.
 func (x *snapshotStream) LastReceived() time.Time {
-	if p, ok := x.Stream.(source.Pulse); ok {
+	if p, ok := x.Stream.(source.LastReceivedReporter); ok {
 		return latest(x.heard.time(), p.LastReceived())
 	}
 	return x.heard.time()
 }
 
-// Retention implements source.Retainer.
+// Retention implements source.RetentionReporter.
 func (x *snapshotStream) Retention() source.Retention {
-	if r, ok := x.Stream.(source.Retainer); ok {
+	if r, ok := x.Stream.(source.RetentionReporter); ok {
 		return r.Retention()
 	}
 	return source.Retention{}
 }
 
-// ReceivedBytes implements source.Meter: of the log, for what a chunk took nobody counts.
+// ReceivedBytes implements source.ByteCounter: of the log, for what a chunk took nobody counts.
 func (x *snapshotStream) ReceivedBytes() uint64 {
-	if m, ok := x.Stream.(source.Meter); ok {
+	if m, ok := x.Stream.(source.ByteCounter); ok {
 		return m.ReceivedBytes()
 	}
 	return 0

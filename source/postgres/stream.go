@@ -148,13 +148,13 @@ func (s *stream) Confirm(pos source.Position) {
 	_ = s.conn.SetReadDeadline(time.Unix(1, 0))
 }
 
-// LastReceived implements source.Pulse.
+// LastReceived implements source.LastReceivedReporter.
 func (s *stream) LastReceived() time.Time { return s.received.time() }
 
-// ReceivedBytes implements source.Meter.
+// ReceivedBytes implements source.ByteCounter.
 func (s *stream) ReceivedBytes() uint64 { return s.bytes.Load() }
 
-// Retention implements source.Retainer.
+// Retention implements source.RetentionReporter.
 func (s *stream) Retention() source.Retention {
 	if s.watch == nil {
 		return source.Retention{}
@@ -240,7 +240,7 @@ func (s *stream) endWith(err error) error {
 	// After publish_via_partition_root is turned on, PostgreSQL 14 does not describe the root of a partition
 	// that it has already described in this session. A session that starts later does.
 	if flushErr == nil && errors.Is(err, errUndescribed) && s.handed > s.dec.template.lsn {
-		return source.ErrTurn
+		return source.ErrReopen
 	}
 	return errors.Join(flushErr, err)
 }

@@ -68,7 +68,7 @@ func (s *Source) startWatch(at place, valid chan<- validation) *watch {
 	return w
 }
 
-// Kept implements source.Keeper, over a connection that it ends: nobody reads the slot meanwhile.
+// Kept implements source.RetentionQuerier, over a connection that it ends: nobody reads the slot meanwhile.
 func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
 	if s.idle == nil {
 		s.idle = &watch{source: s}

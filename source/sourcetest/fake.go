@@ -117,7 +117,7 @@ func (f *Fake) FailOpen(err error) { f.set(&f.openErr, err) }
 // FailKept makes Kept fail until called with nil.
 func (f *Fake) FailKept(err error) { f.set(&f.keptErr, err) }
 
-// Kept implements source.Keeper: a byte for each transaction behind from.
+// Kept implements source.RetentionQuerier: a byte for each transaction behind from.
 func (f *Fake) Kept(_ context.Context, from source.Position) (source.Retention, error) {
 	n, err := number(from)
 	f.mu.Lock()

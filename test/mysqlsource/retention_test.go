@@ -17,7 +17,7 @@ func TestRetainedLog(t *testing.T) {
 		d := newDatabase(t, server, small)
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
-		retainer := st.(source.Retainer)
+		retainer := st.(source.RetentionReporter)
 		d.write(t, true, "1")
 		_, at := rows(t, st, 1)
 		w := d.session(t)

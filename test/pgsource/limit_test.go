@@ -17,7 +17,7 @@ func TestLimitOfTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = stream.Close(t.Context()) }()
-	told := func() source.Retention { return stream.(source.Retainer).Retention() }
+	told := func() source.Retention { return stream.(source.RetentionReporter).Retention() }
 	harness.Eventually(t, "the server was asked", func() bool { return !told().AskedAt.IsZero() })
 	if told().Limit != nil {
 		t.Errorf("%+v without a limit", told().Limit)

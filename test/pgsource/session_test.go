@@ -47,7 +47,7 @@ func TestAwkwardDefaults(t *testing.T) {
 			t.Errorf("the payload's type is %s", got)
 		}
 	}
-	harness.Eventually(t, "the watch has run", func() bool { return !r.Stream.(source.Retainer).Retention().AskedAt.IsZero() })
+	harness.Eventually(t, "the watch has run", func() bool { return !r.Stream.(source.RetentionReporter).Retention().AskedAt.IsZero() })
 	harness.Eventually(t, "no open transaction or table lock", func() bool {
 		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
 			AND (state LIKE 'idle in%' OR pid IN (SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass))`) == 0
@@ -86,7 +86,7 @@ func TestLogLossForecast(t *testing.T) {
 	forecast := func(since time.Time) float64 {
 		var kept source.Retention
 		harness.Eventually(t, "a new measurement", func() bool {
-			kept = r.Stream.(source.Retainer).Retention()
+			kept = r.Stream.(source.RetentionReporter).Retention()
 			return kept.Limit != nil && kept.AskedAt.After(since)
 		})
 		return kept.Limit.Seconds()

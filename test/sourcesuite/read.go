@@ -152,7 +152,7 @@ func (r *Reader) Close() source.Position {
 	return r.Position
 }
 
-// Follow reads and confirms n rows, reopening the stream on source.ErrTurn as the pipeline does. It returns
+// Follow reads and confirms n rows, reopening the stream on source.ErrReopen as the pipeline does. It returns
 // their ids by table, and the last position. afterBatch, if not nil, is called with the number of rows read so far.
 func Follow(t testing.TB, s source.Source, at source.Position, n int, afterBatch func(read int)) (map[string][]string, source.Position) {
 	t.Helper()
@@ -161,7 +161,7 @@ func Follow(t testing.TB, s source.Source, at source.Position, n int, afterBatch
 	r := Read(t, s, at)
 	for len(r.Rows) < n {
 		b, err := r.next(ctx)
-		if errors.Is(err, source.ErrTurn) {
+		if errors.Is(err, source.ErrReopen) {
 			r.Stream = Open(t, s, r.Close())
 			continue
 		}

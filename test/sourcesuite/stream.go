@@ -39,7 +39,7 @@ func SilentConnection(t *testing.T, backend Backend, direction faultproxy.Direct
 	r := Read(t, s, Begin(t, s, source.StartAuto))
 	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (1)")
 	Same(t, "before the stall", IDs(r.Until(1).Rows), []string{"1"})
-	at, pulse := r.Position, r.Stream.(source.Pulse)
+	at, pulse := r.Position, r.Stream.(source.LastReceivedReporter)
 	received := pulse.LastReceived()
 	harness.Eventually(t, "a heartbeat", func() bool { return pulse.LastReceived().After(received) })
 	proxy.Stall(direction)
