@@ -102,7 +102,7 @@ func (l *backlog) turns(b *testing.B, contenders []*contender, raw func() time.D
 // committed reads the backlog.
 func committed(b *testing.B, db harness.Database) []checker.Event {
 	b.Helper()
-	events := db.Truth(b, checker.Debezium)
+	events := db.CommittedEvents(b, checker.Debezium)
 	return slices.DeleteFunc(events, func(e checker.Event) bool { return strings.HasSuffix(e.Topic, first) })
 }
 
@@ -219,5 +219,5 @@ func (s *Sample) judge(b *testing.B, events []checker.Event, records []checker.R
 		records[i].Topic = events[0].Topic
 	}
 	r := checker.Check(events, records)
-	s.Missing, s.Repeated, s.Inverted = r.Missing.Count, r.Repeated.Count, r.Inversions.Count
+	s.Missing, s.Repeated, s.Inverted = r.Missing.Count, r.Duplicates.Count, r.Inversions.Count
 }

@@ -49,7 +49,7 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		"appender.o.type": "Console", "appender.o.name": "o", "appender.o.target": "SYSTEM_ERR",
 		"appender.o.layout.type": "PatternLayout", "appender.o.layout.pattern": "%p %m%n",
 	})
-	libs := harness.Need(b, "OUTBOXD_TEST_CONNECT_LIBS")
+	libs := harness.RequireEnv(b, "OUTBOXD_TEST_CONNECT_LIBS")
 	return harness.Start(b, harness.Command{Binary: "java", Dir: dir, Args: []string{
 		"-Xms256m", "-Xmx" + d.heap, "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
 		"-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true", "-Dlog4j2.configurationFile=log4j2.properties",

@@ -114,7 +114,7 @@ func copyLog(b *testing.B, db *harness.MySQL) time.Duration {
 	b.Helper()
 	host, port, _ := net.SplitHostPort(db.Addr())
 	_, file := db.LogFiles(b)
-	program := filepath.Join(harness.Need(b, "OUTBOXD_TEST_MYSQL_PROGRAMS"), "mysqlbinlog")
+	program := filepath.Join(harness.RequireEnv(b, "OUTBOXD_TEST_MYSQL_PROGRAMS"), "mysqlbinlog")
 	began := time.Now()
 	out, err := exec.CommandContext(b.Context(), program, "--no-defaults", "--read-from-remote-server", "--raw", "--ssl-mode=DISABLED",
 		"-h", host, "-P", port, "-u", "root", "--result-file="+b.TempDir()+"/", file).CombinedOutput()
@@ -141,7 +141,7 @@ func produce(b *testing.B, n int) Sample {
 		b.Fatal(err)
 	}
 	size, _, _ := strings.Cut(*heap, ",")
-	program := exec.CommandContext(b.Context(), "java", "-Xmx"+size, "-cp", harness.Need(b, "OUTBOXD_TEST_KAFKA_LIBS")+"/*", "org.apache.kafka.tools.ProducerPerformance",
+	program := exec.CommandContext(b.Context(), "java", "-Xmx"+size, "-cp", harness.RequireEnv(b, "OUTBOXD_TEST_KAFKA_LIBS")+"/*", "org.apache.kafka.tools.ProducerPerformance",
 		"--topic", topic, "--num-records", strconv.Itoa(n), "--payload-file", file, "--throughput", "-1",
 		"--producer-props", "bootstrap.servers="+strings.Join(harness.Brokers(b), ","), "acks=all", "compression.type=lz4", "linger.ms=5", "batch.size=262144")
 	out, err := program.CombinedOutput()

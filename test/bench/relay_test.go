@@ -41,7 +41,7 @@ func enter(b *testing.B, db harness.Database, by string, r relay) *contender {
 	p := c.start(b, c.dir, prefix)
 	r.ready(b, p)
 	insertFirst(b, db)
-	harness.Follow(b, prefix+first).WaitRecords(b, 1)
+	harness.NewTail(b, prefix+first).WaitRecords(b, 1)
 	end(b, p)
 	if pg, ok := db.(*harness.Postgres); ok {
 		pg.Exec(b, "SELECT pg_copy_logical_replication_slot($1, $2)", c.name, c.name+"_kept")

@@ -56,7 +56,7 @@ func (c *contender) steady(b *testing.B) []Sample {
 	defer end(b, p)
 	c.ready(b, p)
 	insertFirst(b, c.db)
-	harness.Follow(b, prefix+first).WaitRecords(b, 1)
+	harness.NewTail(b, prefix+first).WaitRecords(b, 1)
 	return []Sample{
 		c.load(b, p, prefix, "steady-1000", 1000, 1),
 		c.load(b, p, prefix, "steady-5000", 5000, 10),

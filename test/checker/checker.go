@@ -64,7 +64,7 @@ func Check(events []Event, records []Record) *Report {
 		r.checkBytes(rec, e)
 		copies[e]++
 		if copies[e] > 1 {
-			r.Repeated.add("%s: copy %d", rec, copies[e])
+			r.Duplicates.add("%s: copy %d", rec, copies[e])
 		}
 		at := place{e.Topic, string(e.Key)}
 		logs[at] = append(logs[at], e)
@@ -90,13 +90,13 @@ func index(events []Event, r *Report) map[eventID]*Event {
 		e := &events[i]
 		id, at := eventID{e.Topic, string(e.ID)}, place{e.Topic, string(e.Key)}
 		if byID[id] != nil {
-			r.Truth.add("%s: two rows have this id", e)
+			r.InvalidInput.add("%s: two rows have this id", e)
 		}
 		if seqs[at] == nil {
 			seqs[at] = make(map[int64]bool)
 		}
 		if seqs[at][e.Seq] {
-			r.Truth.add("%s: two rows have this sequence number", e)
+			r.InvalidInput.add("%s: two rows have this sequence number", e)
 		}
 		byID[id], seqs[at][e.Seq] = e, true
 	}

@@ -73,12 +73,12 @@ func TestCheck(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			r := Check(all, c.records)
-			got := counts{r.Missing.Count, r.Phantom.Count, r.Repeated.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count}
+			got := counts{r.Missing.Count, r.Phantom.Count, r.Duplicates.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count}
 			if got != c.want {
 				t.Errorf("found %+v, want %+v\n%s", got, c.want, r)
 			}
-			if want := c.want == (counts{repeated: c.want.repeated}); r.Sound() != want {
-				t.Errorf("sound is %v, want %v", r.Sound(), want)
+			if want := c.want == (counts{repeated: c.want.repeated}); r.OK() != want {
+				t.Errorf("sound is %v, want %v", r.OK(), want)
 			}
 		})
 	}
@@ -101,7 +101,7 @@ func TestCheckRefusesUnusableTruth(t *testing.T) {
 	sameID.Seq = 2
 	sameSeq.ID = []byte("other")
 	for name, e := range map[string]Event{"id twice": sameID, "sequence number twice": sameSeq} {
-		if r := Check([]Event{event("a", 1), e}, nil); r.Truth.Count != 1 || r.Sound() {
+		if r := Check([]Event{event("a", 1), e}, nil); r.InvalidInput.Count != 1 || r.OK() {
 			t.Errorf("%s: not noticed:\n%s", name, r)
 		}
 	}

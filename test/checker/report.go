@@ -14,11 +14,11 @@ type Report struct {
 
 	Missing        Finding // DIFF: committed, not in Kafka
 	Phantom        Finding // DIFF: in Kafka, not committed
-	Repeated       Finding // further copies of an event
+	Duplicates     Finding // further copies of an event
 	Inversions     Finding // ORDER: places where the rule of order is broken
 	WrongBytes     Finding // BYTES: key, value or headers differ from what the server prints
 	WrongPartition Finding // not where the Java client would put this key
-	Truth          Finding // the test's own data is unusable
+	InvalidInput   Finding // the test's own data is unusable
 }
 
 // Finding is one kind of fault: how often, and the first cases.
@@ -36,8 +36,8 @@ func (f *Finding) add(format string, args ...any) {
 	}
 }
 
-// Sound reports whether nothing is wrong, repeats aside.
-func (r *Report) Sound() bool {
+// OK reports whether nothing is wrong, repeats aside.
+func (r *Report) OK() bool {
 	for _, f := range r.faults() {
 		if f.Count > 0 {
 			return false
@@ -58,13 +58,13 @@ func (r *Report) faults() []named {
 		{"inversions", r.Inversions},
 		{"wrong bytes", r.WrongBytes},
 		{"wrong partition", r.WrongPartition},
-		{"unusable truth", r.Truth},
+		{"unusable truth", r.InvalidInput},
 	}
 }
 
 // String prints one table, and under it the first cases of each kind.
 func (r *Report) String() string {
-	all := append(r.faults(), named{"repeated", r.Repeated})
+	all := append(r.faults(), named{"repeated", r.Duplicates})
 	var head, row, cases strings.Builder
 	cell := func(name string, n int) {
 		fmt.Fprintf(&head, " %s |", name)
@@ -88,7 +88,7 @@ func (r *Report) String() string {
 // Summary is the one line that is printed per fault.
 func (r *Report) Summary() string {
 	return fmt.Sprintf("produced %d, missing %d, phantom %d, repeated %d, inverted %d, wrong bytes %d, wrong partition %d",
-		r.Committed, r.Missing.Count, r.Phantom.Count, r.Repeated.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count)
+		r.Committed, r.Missing.Count, r.Phantom.Count, r.Duplicates.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count)
 }
 
 // Require fails the test unless the report is sound and has at most window repeats.
@@ -97,10 +97,10 @@ func Require(t testing.TB, r *Report, window int) {
 	if r.Committed == 0 {
 		t.Errorf("nothing was committed: the check proves nothing")
 	}
-	if !r.Sound() {
+	if !r.OK() {
 		t.Errorf("unsound:\n%s", r)
 	}
-	if r.Repeated.Count > window {
-		t.Errorf("%d repeats, the window is %d:\n%s", r.Repeated.Count, window, r)
+	if r.Duplicates.Count > window {
+		t.Errorf("%d repeats, the window is %d:\n%s", r.Duplicates.Count, window, r)
 	}
 }

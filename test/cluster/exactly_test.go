@@ -29,7 +29,7 @@ func TestOutboxdThroughFaults(t *testing.T) {
 	harness.Exclusive(t, databases...)
 	all := []*published{{Outbox: harness.NewOutbox(t, databases[0], partitions)}}
 	for _, service := range databases {
-		harness.Disturb(t, service)
+		harness.RestartOnCleanup(t, service)
 		all = append(all, &published{Outbox: harness.NewExactlyOnce(t, service, partitions), exactly: true})
 	}
 	harness.Ctl(t, "stop", "kafka3")
@@ -60,7 +60,7 @@ func TestOutboxdThroughFaults(t *testing.T) {
 		}
 	}
 	more()
-	for range harness.Times(1, 3) {
+	for range harness.Repetitions(1, 3) {
 		victim := leader(t, all[0].Topics[0])
 		harness.Ctl(t, "kill", victim)
 		again()
@@ -104,7 +104,7 @@ func TestOutboxdThroughFaults(t *testing.T) {
 func (o *published) start(t *testing.T) {
 	t.Helper()
 	cfg := o.Load()
-	cfg.PerSecond, cfg.Faults = 100, true
+	cfg.PerSecond, cfg.RetryOnError = 100, true
 	l, err := load.Start(t.Context(), o.DB.SQL(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func (o *published) start(t *testing.T) {
 func sameAsJava(t *testing.T, topics []string) {
 	t.Helper()
 	args := append([]string{
-		"-cp", harness.Need(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Committed.java", strings.Join(harness.Brokers(t), ","),
+		"-cp", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Committed.java", strings.Join(harness.Brokers(t), ","),
 	}, topics...)
 	out, err := exec.CommandContext(t.Context(), "java", args...).Output()
 	if err != nil {

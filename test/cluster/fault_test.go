@@ -38,7 +38,7 @@ func TestFaults(t *testing.T) {
 			}
 		}},
 		{"too few in sync", func(t *testing.T, f *feed) {
-			harness.SetTopic(t, f.topic, "min.insync.replicas", "3")
+			harness.SetTopicConfig(t, f.topic, "min.insync.replicas", "3")
 			victim := leader(t, f.topic)
 			harness.Ctl(t, "kill", victim)
 			f.stalled()
@@ -58,7 +58,7 @@ func TestFaults(t *testing.T) {
 			harness.Ctl(t, "start", "kafka3")
 		}},
 		{"brokers at other addresses", func(t *testing.T, f *feed) {
-			for _, m := range members[:harness.Times(2, 3)] { // one at a time, or nobody would find them
+			for _, m := range members[:harness.Repetitions(2, 3)] { // one at a time, or nobody would find them
 				for range 2 { // there and back
 					harness.Ctl(t, "move", m)
 					inSync(t, f.topic)
@@ -135,7 +135,7 @@ func TestConnectionsCut(t *testing.T) {
 			cfg, proxies := proxied(t)
 			f := feeding(t, cfg)
 			f.more(20)
-			for i := range harness.Times(20, 200) {
+			for i := range harness.Repetitions(20, 200) {
 				before := connects(proxies)
 				for _, p := range proxies {
 					p.CutAfter(c.way, int64(1+211*i%1999)) // within a request or an answer

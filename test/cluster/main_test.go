@@ -84,7 +84,7 @@ func member(id int32) string { return members[id-1] }
 var members = []string{"kafka3-1", "kafka3-2", "kafka3-3"}
 
 // repaired promises that all brokers run again at the end of the test.
-func repaired(t *testing.T) { harness.Disturb(t, "kafka3") }
+func repaired(t *testing.T) { harness.RestartOnCleanup(t, "kafka3") }
 
 // plain are the settings of a sink that talks to the brokers themselves.
 func plain(t *testing.T) kafka.Config { return kafka.Config{Brokers: harness.Brokers(t)} }
@@ -95,7 +95,7 @@ func proxied(t *testing.T) (kafka.Config, []*faultproxy.Proxy) {
 	t.Helper()
 	var cfg kafka.Config
 	var all []*faultproxy.Proxy
-	for _, pair := range strings.Split(harness.Need(t, "OUTBOXD_TEST_KAFKA3_PROXIED"), ",") {
+	for _, pair := range strings.Split(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA3_PROXIED"), ",") {
 		advertised, behind, _ := strings.Cut(pair, "=")
 		p, err := faultproxy.Listen(advertised, behind)
 		if err != nil {

@@ -37,7 +37,7 @@ func TestSlowKafka(t *testing.T) {
 	var all []*slow
 	for _, service := range []string{"postgres", "mysql"} {
 		harness.Exclusive(t, service)
-		harness.Disturb(t, service)
+		harness.RestartOnCleanup(t, service)
 		s := &slow{Outbox: harness.NewOutbox(t, service, partitions)}
 		if service == "mysql" {
 			s.exec(t, "SET GLOBAL net_write_timeout = 2") // until the restart below

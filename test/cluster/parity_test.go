@@ -107,7 +107,7 @@ func produceByJava(t *testing.T, keys [][]byte, topics []string) {
 		t.Fatal(err)
 	}
 	args := append([]string{
-		"-cp", harness.Need(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Parity.java",
+		"-cp", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Parity.java",
 		strings.Join(harness.Brokers(t), ","), path,
 	}, topics...)
 	if out, err := exec.CommandContext(t.Context(), "java", args...).CombinedOutput(); err != nil {

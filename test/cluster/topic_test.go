@@ -93,7 +93,7 @@ func TestPartitionsAdded(t *testing.T) {
 	cfg := plain(t)
 	cfg.Refresh = 100 * time.Millisecond
 	f := feeding(t, cfg)
-	harness.SetTopic(t, f.topic, "message.timestamp.type", "LogAppendTime")
+	harness.SetTopicConfig(t, f.topic, "message.timestamp.type", "LogAppendTime")
 	f.more(20)
 	admin(t, func(ctx context.Context, c *kadm.Client) error {
 		answers, err := c.CreatePartitions(ctx, added, f.topic)
@@ -115,8 +115,8 @@ func TestPartitionsAdded(t *testing.T) {
 	f.drain()
 	records := harness.Records(t, f.topic)
 	report := checker.Check(f.truth(), records) // its idea of order and partitions is that of one number of them
-	t.Logf("partitions added: produced %d, missing %d, repeated %d", report.Committed, report.Missing.Count, report.Repeated.Count)
-	if report.Missing.Count != 0 || report.Repeated.Count != 0 || report.Phantom.Count != 0 {
+	t.Logf("partitions added: produced %d, missing %d, repeated %d", report.Committed, report.Missing.Count, report.Duplicates.Count)
+	if report.Missing.Count != 0 || report.Duplicates.Count != 0 || report.Phantom.Count != 0 {
 		t.Errorf("%s", report)
 	}
 	first := 1 << 30 // batch that was the first to use the new partitions

@@ -106,7 +106,7 @@ func beside(t *testing.T, db harness.Database, kinds []string, route string, mor
 		all = append(all, route+kind, r.prefix+route+kind)
 	}
 	harness.CreateTopics(t, 6, all...)
-	r.tail = harness.Follow(t, all...)
+	r.tail = harness.NewTail(t, all...)
 	checkpoints := harness.Unique("checkpoints-")
 	harness.DeleteTopicsLater(t, checkpoints)
 	name := harness.Unique("shadow")

@@ -102,7 +102,7 @@ func request(t *testing.T, method, path string, body any) map[string]any {
 		if err != nil {
 			t.Fatal(err)
 		}
-		request, err := http.NewRequestWithContext(t.Context(), method, harness.Need(t, "OUTBOXD_TEST_CONNECT")+path, bytes.NewReader(text))
+		request, err := http.NewRequestWithContext(t.Context(), method, harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT")+path, bytes.NewReader(text))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -199,7 +199,7 @@ func (c *connector) offset(t *testing.T) (offset, file string) {
 	}
 	found := answer.Offsets[0]
 	file = filepath.Join(t.TempDir(), "offsets.dat")
-	out, err := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", filepath.Join(harness.Need(t, "OUTBOXD_TEST_CONNECT_LIBS"), "*"),
+	out, err := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", filepath.Join(harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT_LIBS"), "*"),
 		"../../internal/debezium/testdata/Offsets.java", file, fmt.Sprintf(`[%q,%s]`, c.name, found.Partition), string(found.Offset)).CombinedOutput()
 	if err != nil {
 		t.Fatalf("write the file of offsets: %v\n%s", err, out)
@@ -210,7 +210,7 @@ func (c *connector) offset(t *testing.T) (offset, file string) {
 func (c *connector) remove(t *testing.T) {
 	client := http.Client{Timeout: 30 * time.Second}
 	harness.Eventually(t, c.name+" is removed", func() bool { // it refuses while it is at something else
-		request, err := http.NewRequest(http.MethodDelete, harness.Need(t, "OUTBOXD_TEST_CONNECT")+"/connectors/"+c.name, nil) // the context of the test has ended
+		request, err := http.NewRequest(http.MethodDelete, harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT")+"/connectors/"+c.name, nil) // the context of the test has ended
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,7 +35,7 @@ func newApplication(t *testing.T, service string) *application {
 	a.topic = "outbox.event." + kind
 	harness.CreateTopics(t, 6, a.topic)
 	harness.DeleteTopicsLater(t, checkpoints)
-	a.tail = harness.Follow(t, a.topic)
+	a.tail = harness.NewTail(t, a.topic)
 	a.env = map[string]string{"OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(t), ","), "OUTBOXD_CHECKPOINT": "kafka:" + checkpoints}
 	return a
 }
@@ -82,7 +82,7 @@ func (a *application) committing(t *testing.T) *load.Load {
 // judge compares what was committed with the topic: everything is there, in order, and at most window of it twice.
 func (a *application) judge(t *testing.T, what string, window int) {
 	t.Helper()
-	truth := a.db.Truth(t, checker.Debezium)
+	truth := a.db.CommittedEvents(t, checker.Debezium)
 	a.tail.WaitEvents(t, len(truth))
 	report := checker.Check(truth, harness.Records(t, a.topic))
 	t.Logf("%s: %s", what, report.Summary())
@@ -105,7 +105,7 @@ func TestCutOver(t *testing.T) {
 			file, env := c.file(t), filepath.Join(t.TempDir(), "outboxd.env")
 			a.run(t, 0, "import-debezium", file, "--out", env)
 			apply := []string{"import-debezium", file, "--apply", "--env-file", env, "--yes"}
-			rounds := harness.Times(1, 10)
+			rounds := harness.Repetitions(1, 10)
 			for range rounds {
 				a.more(t, 300)
 				c.stop(t)
@@ -156,7 +156,7 @@ func TestCutOverFromACrash(t *testing.T) {
 			c.resume(t)
 			a.commit(t, 100)
 			a.tail.WaitEvents(t, 200)
-			harness.Disturb(t, "connect") // comes back with the connector, which is removed then
+			harness.RestartOnCleanup(t, "connect") // comes back with the connector, which is removed then
 			harness.Ctl(t, "kill", "connect")
 			a.commit(t, 100)
 			file, env := c.file(t), filepath.Join(t.TempDir(), "outboxd.env")

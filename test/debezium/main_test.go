@@ -66,7 +66,7 @@ func ask(t *testing.T, questions []question) []answer {
 		}
 	}
 	cmd := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx256m",
-		"-cp", filepath.Join(harness.Need(t, "OUTBOXD_TEST_CONNECT_LIBS"), "*"), "testdata/Router.java")
+		"-cp", filepath.Join(harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT_LIBS"), "*"), "testdata/Router.java")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = &in, &out, &log
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%v\n%.4000s", err, log.String())

@@ -10,39 +10,39 @@ import (
 // Check is safe beside a running instance: run again and again under load it
 // changes nothing on the servers, and loses and repeats nothing.
 func TestCheckUnderLoad(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
+	stages := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	eachParallel(t, stages, func(t *testing.T, at variant) {
 		for _, once := range []bool{false, true} {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			if once {
 				s.exactlyOnce()
 			}
 			s.withTopics()
-			p := s.active()
-			l := s.committing(300)
-			s.more(50)
+			p := s.startActive()
+			l := s.startLoad(300)
+			s.waitRecords(50)
 			before := s.objects()
-			for range harness.Times(3, 100) {
+			for range harness.Repetitions(3, 100) {
 				s.run(0, "check")
 			}
 			if after := s.objects(); after != before {
 				t.Errorf("check changed %s to %s", before, after)
 			}
-			s.more(50)
+			s.waitRecords(50)
 			if n, _ := p.Metric("outboxd_restarts_total"); n != 0 {
 				t.Errorf("%v restarts beside check", n)
 			}
-			s.end(l)
+			s.stopLoad(l)
 			s.finish(p, "check under load", 0)
 		}
 	})
 }
 
 // objects names what the database and Kafka hold for connectors, of this scene.
-func (s *scene) objects() string {
+func (s *fixture) objects() string {
 	s.t.Helper()
 	found := ""
-	if s.postgres() {
+	if s.isPostgres() {
 		for _, query := range []string{
 			"SELECT coalesce(string_agg(slot_name || ' ' || plugin || ' ' || active, ',' ORDER BY slot_name), '') FROM pg_replication_slots WHERE database = current_database()",
 			"SELECT coalesce(string_agg(pubname || ' ' || pubinsert || pubupdate, ',' ORDER BY pubname), '') FROM pg_publication",
@@ -55,7 +55,7 @@ func (s *scene) objects() string {
 			found += got + "; "
 		}
 	}
-	for _, topic := range append([]string{s.checkpoints(), "outbox.dead-letter"}, s.topics...) {
+	for _, topic := range append([]string{s.checkpointTopic(), "outbox.dead-letter"}, s.topics...) {
 		found += fmt.Sprintf("%s %t; ", topic, harness.TopicExists(s.t, topic))
 	}
 	return found

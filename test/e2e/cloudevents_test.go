@@ -11,10 +11,10 @@ import (
 )
 
 func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {
-	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.exec("ALTER TABLE outbox ADD small int, ADD big bigint, ADD price decimal(10,2), ADD doc json, ADD list json, ADD unset int")
-		p := s.active("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",
+		p := s.startActive("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",
 			"OUTBOXD_COLUMN_PLACEMENT=small:envelope,big:envelope,price:envelope,doc:envelope,list:envelope,unset:envelope")
 		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, small, big, price, doc, list) VALUES ('" + s.types[0] +
 			`', 'a', 'created', '{}', -2147483648, 3000000000, 19.99, '{"a": 1}', '[1]')`)

@@ -14,13 +14,13 @@ import (
 )
 
 // run runs one command to its end and returns what it printed.
-func (s *scene) run(want int, args ...string) string {
+func (s *fixture) run(want int, args ...string) string {
 	s.t.Helper()
 	return s.ended(want, args...).Stdout()
 }
 
 // ended is run for those who want more than what it printed.
-func (s *scene) ended(want int, args ...string) *harness.Process {
+func (s *fixture) ended(want int, args ...string) *harness.Process {
 	s.t.Helper()
 	c := s.command()
 	c.Args = args
@@ -38,7 +38,7 @@ func (s *scene) ended(want int, args ...string) *harness.Process {
 }
 
 // onSlot has the server do something with the scene's slots, which it may hold for a moment after a stop.
-func (s *scene) onSlot(call string) {
+func (s *fixture) onSlot(call string) {
 	s.t.Helper()
 	harness.Eventually(s.t, call, func() bool {
 		_, err := s.db.SQL().ExecContext(s.t.Context(), "SELECT "+call+" FROM pg_replication_slots WHERE database = current_database()")
@@ -49,7 +49,7 @@ func (s *scene) onSlot(call string) {
 // The way a team takes that gives the connector no rights to make anything.
 func TestSetupThenRun(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres"))
+	s := newFixture(t, on("postgres"))
 	harness.DeleteTopicsLater(t, s.topics...)
 	s.env["OUTBOXD_AUTO_SETUP"] = "false"
 	if out := s.run(2, "check"); !strings.Contains(out, "FAIL") || !strings.Contains(out, "fix:") {
@@ -63,11 +63,11 @@ func TestSetupThenRun(t *testing.T) {
 		s.run(0, "setup", "--yes", "--start", "now", "--topics", strings.Join(s.topics, ","))
 	}
 	s.run(0, "check")
-	s.tail = harness.Follow(t, s.topics...)
+	s.tail = harness.NewTail(t, s.topics...)
 	s.commit(50) // committed before the first run: the place is there already
-	p := s.active()
+	p := s.startActive()
 	s.commit(50)
-	s.delivered()
+	s.waitDelivered()
 	s.run(0, "check") // safe beside a running instance
 	s.finish(p, "set up by command", 0)
 }
@@ -76,7 +76,7 @@ func TestSetupThenRun(t *testing.T) {
 // run needs them, and what it tells to do is enough.
 func TestCheckTriesToRead(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres"))
+	s := newFixture(t, on("postgres"))
 	s.exec("CREATE SCHEMA hidden")
 	s.exec("ALTER TABLE outbox OWNER TO postgres")
 	s.exec("ALTER TABLE outbox SET SCHEMA hidden")
@@ -86,19 +86,19 @@ func TestCheckTriesToRead(t *testing.T) {
 	if !strings.Contains(fix, "GRANT USAGE ON SCHEMA") || !strings.Contains(fix, "GRANT SELECT ON") {
 		t.Errorf("fix: %s", fix)
 	}
-	refused(t, s.start(), 2, "grant_missing", fix[:20])
+	requireExit(t, s.start(), 2, "grant_missing", fix[:20])
 	s.env["OUTBOXD_START"] = "now" // nobody looks then
 	s.run(0, "check")
 	s.env["OUTBOXD_START"] = "auto"
 	s.exec(fix)
 	s.run(0, "check")
-	s.active().Stop(t)
+	s.startActive().Stop(t)
 }
 
 // Addresses that lead to the wrong server: check says where to look.
 func TestCheckOfMixedUpAddresses(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	broker := s.env["OUTBOXD_KAFKA_BROKERS"]
 	s.env["OUTBOXD_KAFKA_BROKERS"] = s.db.Addr()
 	out := s.run(2, "check")
@@ -116,7 +116,7 @@ func TestCheckOfMixedUpAddresses(t *testing.T) {
 }
 
 // fix gives the fix of a line of check's result that failed.
-func (s *scene) fix(result, id string) string {
+func (s *fixture) fix(result, id string) string {
 	s.t.Helper()
 	_, after, failed := strings.Cut(result, "FAIL "+id)
 	lines := strings.Split(after, "\n")
@@ -127,8 +127,8 @@ func (s *scene) fix(result, id string) string {
 }
 
 func TestCheckpointCommand(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		if out := s.run(0, "checkpoint", "show"); !strings.Contains(out, "nothing was ever saved") {
 			t.Errorf("before the first start: %s", out)
 		}
@@ -157,7 +157,7 @@ func TestCheckpointCommand(t *testing.T) {
 // Right after a broker's start nobody answers for a moment: the command waits for it.
 func TestCheckpointShowWaitsForTheBroker(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"mysql", inTopic, harness.Plain}).withTopics()
+	s := newFixture(t, variant{"mysql", inTopic, harness.Plain}).withTopics()
 	s.once(10)
 	proxy, err := faultproxy.Listen(harness.FreeAddr(t), harness.Brokers(t)[0])
 	if err != nil {
@@ -177,8 +177,8 @@ func TestCheckpointShowWaitsForTheBroker(t *testing.T) {
 
 // A server that is away is named by the commands, with where to look.
 func TestCommandsWithoutAServer(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
-		s := newScene(t, at)
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at)
 		copied := "file:copied.checkpoint"
 		for _, c := range []struct {
 			away string // the setting that names nobody
@@ -195,7 +195,7 @@ func TestCommandsWithoutAServer(t *testing.T) {
 			}
 			command := s.command(c.away + "=" + value)
 			command.Args = c.args
-			refused(t, harness.Start(t, command), 1, "not_reached", c.away)
+			requireExit(t, harness.Start(t, command), 1, "not_reached", c.away)
 		}
 	})
 }
@@ -210,23 +210,23 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 		args  []string
 		found string
 	}{{[]string{"replay"}, "replay is not there yet"}, {[]string{"frobnicate"}, "no command"}, {[]string{"run", "now"}, "one argument too many"}} {
-		refused(t, harness.Start(t, harness.Command{Args: c.args}), 2, "config_invalid", c.found)
+		requireExit(t, harness.Start(t, harness.Command{Args: c.args}), 2, "config_invalid", c.found)
 	}
 }
 
 // The checkpoint moves from file to Kafka and back, and nothing is repeated.
 func TestCheckpointCopy(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		topic := harness.Unique("copied-")
 		harness.DeleteTopicsLater(t, topic)
 		first := s.env["OUTBOXD_CHECKPOINT"]
 		stores := []string{first, "kafka:" + topic, "file:copied.checkpoint", first}
 		for i, store := range stores {
 			s.env["OUTBOXD_CHECKPOINT"] = store
-			p := s.active()
+			p := s.startActive()
 			s.commit(100)
-			s.delivered()
+			s.waitDelivered()
 			if i == len(stores)-1 {
 				s.finish(p, "checkpoint copied", 0)
 				return
@@ -255,8 +255,8 @@ func TestCheckpointCopy(t *testing.T) {
 // To another Kafka as docs/operations.md tells it: by a file, for no command knows two Kafkas.
 // What is committed meanwhile comes there, and nothing comes twice.
 func TestMoveToAnotherKafka(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.once(100)
 		s.commit(50)
 		s.run(0, "checkpoint", "copy", "--to", "file:moving.checkpoint")
@@ -270,7 +270,7 @@ func TestMoveToAnotherKafka(t *testing.T) {
 		s.run(0, "setup", "--yes", "--topics", strings.Join(s.topics, ","))
 		s.run(0, "checkpoint", "copy", "--to", store)
 		s.env["OUTBOXD_CHECKPOINT"], s.env["OUTBOXD_START"] = store, "resume"
-		p := s.active()
+		p := s.startActive()
 		s.commit(50)
 		harness.Eventually(t, "all is delivered there", func() bool { n, _ := p.Metric("outboxd_events_delivered_total"); return n == 100 })
 		p.Stop(t)
@@ -297,8 +297,8 @@ func TestMoveToAnotherKafka(t *testing.T) {
 
 // The position is set back by hand, and what was committed since comes once more; a place that is gone is refused.
 func TestCheckpointSet(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.once(20)
 		show := func() (shown struct{ Position string }) {
 			if err := json.Unmarshal([]byte(s.run(0, "checkpoint", "show", "--json")), &shown); err != nil {
@@ -310,32 +310,32 @@ func TestCheckpointSet(t *testing.T) {
 		s.run(2, "checkpoint", "set", "--to", place) // asks, and nobody can answer
 		s.run(2, "checkpoint", "set", "--to", "yesterday", "--yes")
 		s.commit(20)
-		p := s.active()
+		p := s.startActive()
 		if out := s.run(2, "checkpoint", "set", "--to", place, "--yes"); out != "" {
 			t.Errorf("set beside a running instance: %s", out)
 		}
-		s.delivered()
+		s.waitDelivered()
 		p.Stop(t)
-		if at.postgres() { // the slot lets go of it
+		if at.isPostgres() { // the slot lets go of it
 			harness.Eventually(t, "the slot is moved", func() bool {
 				_, err := s.db.SQL().ExecContext(t.Context(), "SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots WHERE database = current_database()")
 				return err == nil
 			})
 			s.run(3, "checkpoint", "set", "--to", place, "--yes")
 			s.run(0, "checkpoint", "delete", "--yes")
-			place = s.text("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE database = current_database()")
+			place = s.queryString("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE database = current_database()")
 		}
 		if out := s.run(0, "checkpoint", "set", "--to", place, "--reason", "as a test", "--yes"); !strings.Contains(out, show().Position) {
 			t.Errorf("set: %s", out)
 		}
-		p = s.active()
+		p = s.startActive()
 		s.commit(20)
 		s.finish(p, "checkpoint set", 20)
 	})
 }
 
-// text is what a query gives as the administrator sees it.
-func (s *scene) text(query string) (text string) {
+// queryString is what a query gives as the administrator sees it.
+func (s *fixture) queryString(query string) (text string) {
 	s.t.Helper()
 	if err := s.db.SQL().QueryRowContext(s.t.Context(), query).Scan(&text); err != nil {
 		s.t.Fatalf("%.80s: %v", query, err)

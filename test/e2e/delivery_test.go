@@ -12,23 +12,23 @@ import (
 // The main promise, without a fault: nothing missing, nothing repeated, nothing
 // out of order, every byte as the server prints it, and a clean stop.
 func TestDelivers(t *testing.T) {
-	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
-		s.commit(harness.Times(2000, 10_000))
+	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
+		s.commit(harness.Repetitions(2000, 10_000))
 		s.finish(p, "no fault", 0)
 	})
 }
 
 // The other store, another table, and a clean stop and start in the middle of a load.
 func TestRestartResumes(t *testing.T) {
-	eachParallel(t, everywhere(1), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachParallel(t, allServers(1), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(200)
 		p.Stop(t)
 		s.commit(200)
-		p = s.active("OUTBOXD_START=resume")
+		p = s.startActive("OUTBOXD_START=resume")
 		s.commit(200)
 		s.finish(p, "stopped and started", 0)
 	})
@@ -36,58 +36,58 @@ func TestRestartResumes(t *testing.T) {
 
 // E01: a stop under load repeats nothing.
 func TestStopUnderLoadRepeatsNothing(t *testing.T) {
-	eachExclusive(t, families(3), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
-		l := s.committing(0) // as fast as it goes, so that something is in flight at each stop
-		for range harness.Times(4, 50) {
-			s.more(300)
+	eachExclusive(t, allDatabases(3), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
+		l := s.startLoad(0) // as fast as it goes, so that something is in flight at each stop
+		for range harness.Repetitions(4, 50) {
+			s.waitRecords(300)
 			p.Stop(t)
-			p = s.active()
+			p = s.startActive()
 		}
-		s.end(l)
+		s.stopLoad(l)
 		s.finish(p, "stopped under load", 0)
 	})
 }
 
 // Nor does a stop in the middle of a transaction.
 func TestStopInATransactionRepeatsNothing(t *testing.T) {
-	eachExclusive(t, families(2), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, allDatabases(2), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slowly
 		s.env["OUTBOXD_KAFKA_LINGER"] = "400ms"
-		p := s.active()
+		p := s.startActive()
 		const rows = 20_000
-		s.commitAtOnce(rows)
+		s.commitInOneTx(rows)
 		for range 2 {
-			s.more(1000)
+			s.waitRecords(1000)
 			p.Stop(t)
 			if n, _ := s.tail.Counts(); n >= rows {
 				t.Error("the stop came too late")
 			}
-			p = s.active()
+			p = s.startActive()
 		}
 		p.Stop(t)
-		s.finish(s.active("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
+		s.finish(s.startActive("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
 	})
 }
 
 // The rows a relay marks or removes are no events.
 func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).withTopics()
-		p := s.active()
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(200)
-		s.delivered()
+		s.waitDelivered()
 		s.exec("UPDATE outbox SET published_at = now(), retry_count = retry_count + 1")
 		s.commit(200)
-		s.delivered()
-		truth := s.truth()
+		s.waitDelivered()
+		truth := s.committedEvents()
 		s.exec("UPDATE outbox SET published_at = now()")
 		s.exec("DELETE FROM outbox")
 		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] + `', 'last', 'created', '{"seq": 1}')`)
-		truth = append(truth, s.truth()...)
+		truth = append(truth, s.committedEvents()...)
 		s.tail.WaitEvents(t, len(truth))
 		p.Stop(t)
 		checker.Require(t, s.compare("updates and deletes", truth), 0)
@@ -96,9 +96,9 @@ func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
 
 // The sink for pipes gives the same events.
 func TestDeliversToStdout(t *testing.T) {
-	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at stage) {
-		s := newScene(t, at)
-		p := s.active("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at)
+		p := s.startActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
 		s.commit(1000)
 		harness.Eventually(t, "1000 events are delivered", func() bool {
 			n, _ := p.Metric("outboxd_events_delivered_total")
@@ -109,7 +109,7 @@ func TestDeliversToStdout(t *testing.T) {
 		for line := range strings.Lines(p.Stdout()) {
 			records = append(records, stdoutRecord(t, line, len(records)))
 		}
-		report := checker.Check(s.truth(), records)
+		report := checker.Check(s.committedEvents(), records)
 		t.Logf("stdout on %s: %s", at, report.Summary())
 		checker.Require(t, report, 0)
 	})
@@ -138,8 +138,8 @@ func stdoutRecord(t *testing.T, line string, n int) checker.Record {
 // A topic that does not exist is named in the log, and delivery goes on once it is made.
 func TestUnknownTopicIsNamed(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inFile, harness.Debezium})
-	p := s.active()
+	s := newFixture(t, variant{"postgres", inFile, harness.Debezium})
+	p := s.startActive()
 	s.commit(20)
 	// The first batch may hold events of one topic alone.
 	if line, _ := p.WaitLog(t, "topic does not exist", 0); !strings.Contains(line.Text, s.topics[0]) && !strings.Contains(line.Text, s.topics[1]) {
@@ -157,16 +157,16 @@ func TestUnknownTopicIsNamed(t *testing.T) {
 		t.Fatal("the connector ended")
 	}
 	s.withTopics()
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
-	checker.Require(t, s.judge("topic made late"), 40)
+	checker.Require(t, s.report("topic made late"), 40)
 }
 
 // With OUTBOXD_KAFKA_CREATE_TOPICS the connector makes them, with as many partitions as it is told.
 func TestCreatesTopics(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Debezium})
-	p := s.active("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
+	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium})
+	p := s.startActive("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
 	s.commit(200)
 	harness.DeleteTopicsLater(t, s.topics...)
 	harness.Eventually(t, "200 events are delivered", func() bool {
@@ -174,7 +174,7 @@ func TestCreatesTopics(t *testing.T) {
 		return n >= 200
 	})
 	p.Stop(t)
-	checker.Require(t, s.judge("topics made by the connector"), 0)
+	checker.Require(t, s.report("topics made by the connector"), 0)
 	for _, r := range harness.Records(t, s.topics...) {
 		if r.Partitions != 5 {
 			t.Fatalf("topic %s has %d partitions", r.Topic, r.Partitions)

@@ -41,7 +41,7 @@ func fenced(t *testing.T, page, section, language string) []string {
 }
 
 // each statement of a block, as a client runs it.
-func (s *scene) script(block string) {
+func (s *fixture) script(block string) {
 	s.t.Helper()
 	for statement := range strings.SplitSeq(block, ";\n") {
 		if statement = strings.TrimSpace(statement); statement != "" {
@@ -59,9 +59,9 @@ func TestReadme(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			harness.Exclusive(t, service) // the user's name is fixed
 			db := harness.NewDatabase(t, service)
-			s := &scene{stage: on(service), t: t, db: db, dir: t.TempDir(), env: map[string]string{}}
+			s := &fixture{variant: on(service), t: t, db: db, dir: t.TempDir(), env: map[string]string{}}
 			section, kind, drop := "### Postgres", "Postgres", "DROP OWNED BY outboxd; DROP ROLE outboxd"
-			if !s.postgres() {
+			if !s.isPostgres() {
 				section, kind, drop = "### MySQL and MariaDB", "MySQL", "DROP USER outboxd"
 			}
 			t.Cleanup(func() {
@@ -104,9 +104,9 @@ func TestReadme(t *testing.T) {
 				}
 			}
 			s.run(0, "check")
-			p := s.active()
+			p := s.startActive()
 			s.script(fenced(t, "README.md", "### The settings", "sql")[0])
-			harness.Follow(t, topic).WaitEvents(t, 1)
+			harness.NewTail(t, topic).WaitEvents(t, 1)
 			r := harness.Records(t, topic)[0]
 			var headers []string
 			for _, h := range r.Headers {
@@ -125,9 +125,9 @@ func TestReadme(t *testing.T) {
 // Each statement of the runbook is one that its server takes.
 func TestStatementsOfTheRunbook(t *testing.T) {
 	t.Parallel()
-	all := []stage{on("postgres"), on("mysql"), on("mariadb")}
+	all := []variant{on("postgres"), on("mysql"), on("mariadb")}
 	for _, block := range fenced(t, "docs/operations.md", "", "sql") {
-		var where []stage
+		var where []variant
 		switch {
 		case strings.Contains(block, "rds_"), // there alone
 			strings.Contains(block, "shop_outbox"): // TestSkippedByHand runs these
@@ -142,7 +142,7 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 		for _, at := range where {
 			t.Run(fmt.Sprintf("%s/%.40s", at.service, block), func(t *testing.T) {
 				t.Parallel()
-				s, block := newScene(t, at), block // each server has its own
+				s, block := newFixture(t, at), block // each server has its own
 				if strings.Contains(block, "SHOW BINLOG EVENTS") {
 					_, newest := s.db.(*harness.MySQL).LogFiles(t)
 					block = strings.NewReplacer("binlog.000014", newest, "314389017", "4").Replace(block)
@@ -162,23 +162,23 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 // the connector is removed afterwards, both as docs/operations.md tells it.
 func TestSkippedByHand(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.env["OUTBOXD_NAME"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "shop-outbox", "orders"
-	p := s.active()
+	p := s.startActive()
 	s.commit(20)
-	s.delivered()
+	s.waitDelivered()
 	row := func(aggregate string) string { // old enough for verify to know that it is not on its way
 		return "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '" + aggregate + `', 'made', '{"seq": 1}', now() - interval '1 hour')`
 	}
 	s.exec("BEGIN; " + row("before") + "; SELECT pg_logical_emit_message(true, 'orders', 'no event'); " + row("behind") + "; COMMIT")
 	s.exec(row("later"))
-	refused(t, p, 4, "event_refused")
+	requireExit(t, p, 4, "event_refused")
 	confirmed := func() bool {
-		place := s.text("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = 'shop_outbox'")
+		place := s.queryString("SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = 'shop_outbox'")
 		return strings.Contains(s.run(0, "checkpoint", "show"), "lsn="+strings.ReplaceAll(place, "/", "%2F")) || strings.Contains(s.run(0, "checkpoint", "show"), "lsn="+place)
 	}
 	if !confirmed() {
-		refused(t, s.start(), 4, "event_refused")
+		requireExit(t, s.start(), 4, "event_refused")
 		if !confirmed() {
 			t.Fatalf("the slot does not stand where the checkpoint is: %s", s.run(0, "checkpoint", "show"))
 		}
@@ -207,9 +207,9 @@ func TestSkippedByHand(t *testing.T) {
 		}
 	}
 	s.run(0, "checkpoint", "set", "--to", "slot", "--yes")
-	p = s.active()
+	p = s.startActive()
 	var lost []checker.Event
-	for _, e := range s.truth() {
+	for _, e := range s.committedEvents() {
 		if key := string(e.Key); key == "before" || key == "behind" {
 			lost = append(lost, e)
 		}
@@ -220,19 +220,19 @@ func TestSkippedByHand(t *testing.T) {
 		c := s.command()
 		c.Args = []string{"verify", "--json"}
 		look := harness.Start(t, c)
-		return look.Wait(t) == 1 && s.parse(look.Stdout()).Report.Counts["missing"] == len(lost)
+		return look.Wait(t) == 1 && s.parseVerifyOutput(look.Stdout()).Report.Counts["missing"] == len(lost)
 	})
 	s.exec(row("before")) // again, as the last step says
 	s.exec(row("behind"))
 	s.commit(20)
-	truth := without(s.truth(), lost)
+	truth := without(s.committedEvents(), lost)
 	s.tail.WaitEvents(t, len(truth))
 	p.Stop(t)
 	checker.Require(t, s.compare("skipped by hand", truth), 0)
 
 	s.run(0, "checkpoint", "delete", "--yes")
 	s.script(fenced(t, "docs/operations.md", "## Removing a connector", "sql")[0])
-	if left := s.text("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()"); left != "0" {
+	if left := s.queryString("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()"); left != "0" {
 		t.Errorf("%s slots are left", left)
 	}
 }

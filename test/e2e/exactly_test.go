@@ -12,34 +12,34 @@ import (
 
 // SIGKILL after counted events, again and again: who reads what is committed sees each event once.
 func TestExactlyOnceKilled(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
-		p := s.active()
-		l := s.committing(500)
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
+		p := s.startActive()
+		l := s.startLoad(500)
 		counts := []int{1, 250, 97, 400}
-		for i := range harness.Times(3, 20) {
-			s.more(counts[i%len(counts)])
+		for i := range harness.Repetitions(3, 20) {
+			s.waitRecords(counts[i%len(counts)])
 			p.Kill()
-			p = s.active()
+			p = s.startActive()
 		}
-		s.end(l)
+		s.stopLoad(l)
 		s.finish(p, "exactly once, killed", 0)
 	})
 }
 
 func TestExactlyOnceDatabaseKilled(t *testing.T) {
-	eachExclusive(t, families(0), func(t *testing.T, at stage) {
-		harness.Disturb(t, at.service)
-		s := newScene(t, at).exactlyOnce().withTopics()
-		p := s.active()
-		l := s.committing(1000)
-		for range harness.Times(1, 4) {
-			s.more(200)
+	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
+		harness.RestartOnCleanup(t, at.service)
+		s := newFixture(t, at).exactlyOnce().withTopics()
+		p := s.startActive()
+		l := s.startLoad(1000)
+		for range harness.Repetitions(1, 4) {
+			s.waitRecords(200)
 			harness.Ctl(t, "kill", at.service)
 			harness.Ctl(t, "start", at.service)
 		}
-		s.more(200)
-		s.end(l)
+		s.waitRecords(200)
+		s.stopLoad(l)
 		s.finish(p, "exactly once, database killed", 0)
 	})
 }
@@ -47,12 +47,12 @@ func TestExactlyOnceDatabaseKilled(t *testing.T) {
 // A transaction that a crash left open hides what comes behind it from readers.
 // The next instance ends it, long before the brokers would.
 func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "10m"
 		s.env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // nothing is committed by itself
-		all := harness.Follow(t, s.topics...)
-		first := s.active()
+		all := harness.NewTail(t, s.topics...)
+		first := s.startActive()
 		s.commit(1)
 		s.tail.WaitRecords(t, 1) // the first after a start doesn't wait
 		s.commit(200)
@@ -64,7 +64,7 @@ func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
 		second.WaitReady(t)
 		killed := time.Now()
 		first.Kill()
-		s.delivered()
+		s.waitDelivered()
 		t.Logf("readers waited %s", time.Since(killed).Round(10*time.Millisecond))
 		s.finish(second, "exactly once, taken over", 0)
 	})
@@ -72,37 +72,37 @@ func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
 
 // A frozen instance wakes when another one has taken over: nothing of it is seen.
 func TestExactlyOnceFrozen(t *testing.T) {
-	eachParallel(t, sources(1), func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
+	eachParallel(t, bothSources(1), func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
 		frozen(s, "exactly once, frozen", 0)
 	})
 }
 
 // The same at least once: the documented window, and never an old event behind a newer one for good.
 func TestFrozen(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics().smallWindow()
-		frozen(s, "frozen", 2*window)
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics().smallWindow()
+		frozen(s, "frozen", 2*maxDuplicates)
 	})
 }
 
-func frozen(s *scene, what string, window int) {
+func frozen(s *fixture, what string, window int) {
 	t := s.t
-	first := s.active()
+	first := s.startActive()
 	second := s.start()
 	second.WaitReady(t)
-	l := s.committing(300)
-	s.more(200)
+	l := s.startLoad(300)
+	s.waitRecords(200)
 	first.Signal(syscall.SIGSTOP)
 	second.WaitActive(t)
-	s.more(200)
+	s.waitRecords(200)
 	first.Signal(syscall.SIGCONT)
 	first.WaitCode(t, "/readyz?role=active", 503)
 	first.WaitReady(t)
 	second.WaitCode(t, "/readyz?role=active", 200) // a save of the one that woke may have got in the way of its own
-	s.more(200)
-	s.end(l)
-	s.delivered()
+	s.waitRecords(200)
+	s.stopLoad(l)
+	s.waitDelivered()
 	first.Stop(t)
 	s.finish(second, what, window)
 }
@@ -110,10 +110,10 @@ func frozen(s *scene, what string, window int) {
 // A neighbour's transaction that stays open delays neither start nor delivery.
 func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	t.Parallel()
-	neighbour := newScene(t, on("postgres")).exactlyOnce().withTopics()
+	neighbour := newFixture(t, on("postgres")).exactlyOnce().withTopics()
 	neighbour.env["OUTBOXD_TRANSACTION_TIMEOUT"], neighbour.env["OUTBOXD_TRANSACTION_INTERVAL"] = "10m", "1m"
-	all := harness.Follow(t, neighbour.topics...)
-	frozen := neighbour.active()
+	all := harness.NewTail(t, neighbour.topics...)
+	frozen := neighbour.startActive()
 	neighbour.commit(1)
 	neighbour.tail.WaitRecords(t, 1)
 	neighbour.commit(50)
@@ -121,8 +121,8 @@ func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	frozen.Signal(syscall.SIGSTOP)
 	defer frozen.Signal(syscall.SIGCONT)
 
-	s := newScene(t, on("postgres")).exactlyOnce().withTopics()
-	p := s.active()
+	s := newFixture(t, on("postgres")).exactlyOnce().withTopics()
+	p := s.startActive()
 	s.commit(100)
 	s.finish(p, "exactly once, beside an open transaction", 0)
 }
@@ -130,27 +130,27 @@ func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 // Two databases whose connectors were given the same name: the second one is
 // refused before it fences off the first, which notices nothing.
 func TestExactlyOnceNameOfAnother(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
-		p := s.active()
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
+		p := s.startActive()
 		s.commit(50)
-		s.delivered()
-		other := newScene(t, at)
-		if at.postgres() { // lease and slot are of the database
+		s.waitDelivered()
+		other := newFixture(t, at)
+		if at.isPostgres() { // lease and slot are of the database
 			other.env["OUTBOXD_POSTGRES_SLOT"] = harness.Unique("slot_")
 			other.env["OUTBOXD_POSTGRES_PUBLICATION"] = harness.Unique("publication_")
 		}
 		for _, name := range []string{"OUTBOXD_DELIVERY", "OUTBOXD_NAME", "OUTBOXD_CHECKPOINT"} {
 			other.env[name] = s.env[name]
 		}
-		if at.postgres() {
-			refused(t, other.start(), 3, "foreign")
+		if at.isPostgres() {
+			requireExit(t, other.start(), 3, "foreign")
 		} else { // the same server's log: only the table is another
-			other.env["OUTBOXD_SOURCE_URL"] = newScene(t, on("postgres")).env["OUTBOXD_SOURCE_URL"]
-			refused(t, other.start(), 3, "foreign")
+			other.env["OUTBOXD_SOURCE_URL"] = newFixture(t, on("postgres")).env["OUTBOXD_SOURCE_URL"]
+			requireExit(t, other.start(), 3, "foreign")
 		}
 		s.commit(50)
-		s.delivered()
+		s.waitDelivered()
 		if n, _ := p.Metric("outboxd_restarts_total", `reason="sink"`); n != 0 {
 			t.Errorf("the one that was there first was fenced %v times", n)
 		}
@@ -161,22 +161,22 @@ func TestExactlyOnceNameOfAnother(t *testing.T) {
 // Without its checkpoint nobody knows what was delivered behind the slot's place.
 func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).exactlyOnce().withTopics()
-	p := s.active()
+	s := newFixture(t, on("postgres")).exactlyOnce().withTopics()
+	p := s.startActive()
 	s.commit(50)
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
-	harness.DeleteTopic(t, s.checkpoints())
+	harness.DeleteTopic(t, s.checkpointTopic())
 	for _, start := range []string{"auto", "resume"} {
-		refused(t, s.start("OUTBOXD_START="+start), 3, "position_lost", "exactly-once", "outboxd checkpoint set --to slot")
+		requireExit(t, s.start("OUTBOXD_START="+start), 3, "position_lost", "exactly-once", "outboxd checkpoint set --to slot")
 	}
-	p = s.active("OUTBOXD_START=now")
+	p = s.startActive("OUTBOXD_START=now")
 	s.commit(50)
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
-	harness.DeleteTopic(t, s.checkpoints())
+	harness.DeleteTopic(t, s.checkpointTopic())
 	s.run(0, "checkpoint", "set", "--to", "slot", "--yes")
-	p = s.active("OUTBOXD_START=resume")
+	p = s.startActive("OUTBOXD_START=resume")
 	s.commit(50)
 	s.finish(p, "exactly once, from the slot's place", 0)
 }
@@ -185,43 +185,43 @@ func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 // again; when the first is left out, and the topic takes the other, all goes on.
 func TestExactlyOnceRefusedByKafka(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).exactlyOnce().limited()
-	p := s.active()
+	s := newFixture(t, on("postgres")).exactlyOnce().limited()
+	p := s.startActive()
 	s.commit(100)
-	s.delivered()
+	s.waitDelivered()
 	first, second := s.large(), s.large()
 	s.commit(100)
-	refused(t, p, 4, "event_refused", "too_large", string(first.ID), "limit is 20000")
-	refused(t, s.start(), 4, "event_refused", "too_large", string(first.ID))
+	requireExit(t, p, 4, "event_refused", "too_large", string(first.ID), "limit is 20000")
+	requireExit(t, s.start(), 4, "event_refused", "too_large", string(first.ID))
 	s.leftOut(s.ended(0, "skip", "--yes", "--id", string(first.ID), "--reason", "known"), first)
-	refused(t, s.start(), 4, "event_refused", "too_large", string(second.ID))
+	requireExit(t, s.start(), 4, "event_refused", "too_large", string(second.ID))
 	s.tail.WaitRecords(t, 100)
 	if n, _ := s.tail.Counts(); n != 100 {
 		t.Errorf("%d events are visible, want the 100 before those that are refused", n)
 	}
 	s.raise("1000000")
-	p = s.active()
-	rest := without(s.truth(), []checker.Event{first})
+	p = s.startActive()
+	rest := without(s.committedEvents(), []checker.Event{first})
 	s.tail.WaitEvents(t, len(rest))
 	p.Stop(t)
-	s.require("exactly once, refused by Kafka, skipped and mended", rest, 0)
+	s.requireDelivered("exactly once, refused by Kafka, skipped and mended", rest, 0)
 }
 
 // A source transaction that takes longer than one of Kafka's may is cut, and a
 // crash in the middle goes on behind what is committed.
 func TestExactlyOnceLongTransaction(t *testing.T) {
-	eachExclusive(t, sources(1), func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
+	eachExclusive(t, bothSources(1), func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // it is cut after a third of that
 		s.env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slowly
 		s.env["OUTBOXD_KAFKA_LINGER"] = "250ms"
 		if harness.Long() {
 			s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
 		}
-		p := s.active()
-		s.commitAtOnce(harness.Times(15_000, 1_000_000))
+		p := s.startActive()
+		s.commitInOneTx(harness.Repetitions(15_000, 1_000_000))
 		cut := func() bool {
-			for _, r := range harness.RecordsAt(t, checker.Committed, s.checkpoints()) {
+			for _, r := range harness.RecordsAt(t, checker.Committed, s.checkpointTopic()) {
 				if strings.Contains(string(r.Value), `"done"`) {
 					return true
 				}
@@ -230,7 +230,7 @@ func TestExactlyOnceLongTransaction(t *testing.T) {
 		}
 		harness.Eventually(t, "a cut", cut)
 		p.Kill()
-		p = s.active()
+		p = s.startActive()
 		s.finish(p, "exactly once, a long transaction", 0)
 	})
 }

@@ -12,15 +12,15 @@ import (
 )
 
 // replicated are servers whose standby follows by GTID. No id is given twice, whoever is the primary.
-func replicated() []stage {
-	return []stage{{"mysql", inFile, harness.Debezium}, {"mariadb", inTopic, harness.Debezium}}
+func replicated() []variant {
+	return []variant{{"mysql", inFile, harness.Debezium}, {"mariadb", inTopic, harness.Debezium}}
 }
 
 // withReplica gives the scene a replica, and the connector a proxy before the primary, then the replica.
-func (s *scene) withReplica() (primary, replica *harness.MySQL, proxy *faultproxy.Proxy) {
+func (s *fixture) withReplica() (primary, replica *harness.MySQL, proxy *faultproxy.Proxy) {
 	s.t.Helper()
 	primary = s.db.(*harness.MySQL)
-	harness.Disturb(s.t, primary.Service())
+	harness.RestartOnCleanup(s.t, primary.Service())
 	replica = primary.Standby(s.t)
 	proxy = s.proxied()
 	s.env["OUTBOXD_SOURCE_URL"] = strings.Replace(s.env["OUTBOXD_SOURCE_URL"], proxy.Addr(), proxy.Addr()+","+replica.Addr(), 1)
@@ -31,34 +31,34 @@ func (s *scene) withReplica() (primary, replica *harness.MySQL, proxy *faultprox
 // next host of its list: nothing that the new primary has is missing, and nothing is repeated or inverted. An XA
 // transaction that is prepared meanwhile is committed there, and its rows are events.
 func TestFailoverByGTID(t *testing.T) {
-	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		former, xid := s.db.SQL(), "'"+harness.Unique("undecided-")+"'"
 		t.Cleanup(func() { _, _ = former.Exec("XA ROLLBACK " + xid) }) // where it still holds its table's lock
 		primary, replica, proxy := s.withReplica()
-		p := s.active()
+		p := s.startActive()
 		s.prepare(xid)
-		l := s.committing(1000)
-		s.more(300)
+		l := s.startLoad(1000)
+		s.waitRecords(300)
 		proxy.Stall(faultproxy.ToClient) // what was published is on the replica, as semi-synchronous replication would have it
-		primary.Follow(t, replica)
+		primary.WaitForStandby(t, replica)
 		harness.Ctl(t, "kill", at.service)
 		_, _ = l.Stop() // its database is gone
 		proxy.Cut()     // with what the replica may lack
 		proxy.Heal()
 		replica.Promote(t)
 		s.db = replica
-		l = s.committing(1000)
-		s.more(300)
+		l = s.startLoad(1000)
+		s.waitRecords(300)
 		replica.Exec(t, "XA COMMIT "+xid)
-		s.more(300)
-		s.end(l)
+		s.waitRecords(300)
+		s.stopLoad(l)
 		s.finish(p, "failover", 0)
 	})
 }
 
 // prepare leaves an XA transaction with an event undecided.
-func (s *scene) prepare(xid string) {
+func (s *fixture) prepare(xid string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Patience)
 	defer cancel()
@@ -83,16 +83,16 @@ var setCommand = regexp.MustCompile("checkpoint set --to '?([^`']+)'?`")
 
 // A replica that lacks what was published is not followed. That is told with the way out, which works.
 func TestFailoverThatLosesTransactions(t *testing.T) {
-	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		primary, replica, proxy := s.withReplica()
-		p := s.active()
+		p := s.startActive()
 		s.commit(100)
-		s.delivered()
-		primary.Follow(t, replica)
-		replica.StopFollowing(t)
+		s.waitDelivered()
+		primary.WaitForStandby(t, replica)
+		replica.StopReplication(t)
 		s.commit(20)
-		s.delivered()
+		s.waitDelivered()
 		harness.Ctl(t, "kill", at.service)
 		replica.Promote(t)
 		proxy.Cut()
@@ -100,7 +100,7 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 		if at.service != "mysql" {
 			code = "foreign"
 		}
-		refused(t, p, 3, code, "checkpoint set --to", "took over")
+		requireExit(t, p, 3, code, "checkpoint set --to", "took over")
 		lines := p.Lines()
 		fix, _ := lines[len(lines)-1].Fields["fix"].(string)
 		way := setCommand.FindStringSubmatch(fix)
@@ -110,11 +110,11 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 		s.db = replica
 		s.commit(50)
 		s.run(0, "checkpoint", "set", "--yes", "--to", way[1])
-		p = s.active()
+		p = s.startActive()
 		s.commit(50)
 		s.tail.WaitEvents(t, 220)
 		p.Stop(t)
-		r := s.compare("failover that loses transactions", s.truth())
+		r := s.compare("failover that loses transactions", s.committedEvents())
 		if r.Missing.Count != 0 || r.Phantom.Count != 20 {
 			t.Errorf("20 events are of transactions that the new primary lacks\n%s", r)
 		}
@@ -123,39 +123,39 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 
 // File and offset belong to one server.
 func TestFailoverByFile(t *testing.T) {
-	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.exec("FLUSH BINARY LOGS") // to a file that the replica does not have
 		primary, replica, _ := s.withReplica()
-		p := s.active("OUTBOXD_MYSQL_POSITION=file")
+		p := s.startActive("OUTBOXD_MYSQL_POSITION=file")
 		s.commit(100)
-		s.delivered()
-		primary.Follow(t, replica)
+		s.waitDelivered()
+		primary.WaitForStandby(t, replica)
 		harness.Ctl(t, "kill", at.service)
 		replica.Promote(t)
 		code := "foreign"
 		if at.service != "mysql" {
 			code = "position_lost"
 		}
-		refused(t, p, 3, code, "checkpoint delete")
+		requireExit(t, p, 3, code, "checkpoint delete")
 	})
 }
 
 // switched makes a primary of the connector's replica, and has its one address lead there. The former primary stays
 // alive, with the connector's connections to it.
-func (s *scene) switched(settings ...string) *harness.Process {
+func (s *fixture) switched(settings ...string) *harness.Process {
 	s.t.Helper()
 	primary := s.db.(*harness.MySQL)
 	primary.Exec(s.t, "FLUSH BINARY LOGS") // to a file that the replica has not
 	replica, proxy := primary.Standby(s.t), s.proxied()
-	p := s.active(settings...)
-	l := s.committing(1000)
-	s.more(300)
-	s.end(l)
-	s.delivered()
+	p := s.startActive(settings...)
+	l := s.startLoad(1000)
+	s.waitRecords(300)
+	s.stopLoad(l)
+	s.waitDelivered()
 	s.t.Cleanup(func() { _, _ = primary.SQL().Exec("SET GLOBAL read_only = OFF") })
 	primary.Exec(s.t, "SET GLOBAL read_only = ON")
-	primary.Follow(s.t, replica)
+	primary.WaitForStandby(s.t, replica)
 	replica.Promote(s.t)
 	proxy.Target(replica.Addr())
 	s.db = replica
@@ -164,22 +164,22 @@ func (s *scene) switched(settings ...string) *harness.Process {
 
 // A planned switch, by GTID: the connector goes on at the new primary by itself.
 func TestAddressSwitchedByGTID(t *testing.T) {
-	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		p := s.switched()
-		l := s.committing(1000)
-		s.more(300)
-		s.end(l)
+		l := s.startLoad(1000)
+		s.waitRecords(300)
+		s.stopLoad(l)
 		s.finish(p, "planned switch", 0)
 	})
 }
 
 func TestAddressSwitchedByFile(t *testing.T) {
-	eachExclusive(t, replicated(), func(t *testing.T, at stage) {
+	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
 		code := "foreign"
 		if at.service != "mysql" {
 			code = "position_lost"
 		}
-		refused(t, newScene(t, at).withTopics().switched("OUTBOXD_MYSQL_POSITION=file"), 3, code, "checkpoint delete")
+		requireExit(t, newFixture(t, at).withTopics().switched("OUTBOXD_MYSQL_POSITION=file"), 3, code, "checkpoint delete")
 	})
 }

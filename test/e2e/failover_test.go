@@ -9,7 +9,7 @@ import (
 
 // withStandby gives the scene a standby, and the connector both addresses. What
 // is changed on the primary is set back at the end of the test, when it runs again.
-func (s *scene) withStandby() (primary, standby *harness.Postgres) {
+func (s *fixture) withStandby() (primary, standby *harness.Postgres) {
 	s.t.Helper()
 	primary = s.db.(*harness.Postgres)
 	standby = primary.Standby(s.t)
@@ -17,7 +17,7 @@ func (s *scene) withStandby() (primary, standby *harness.Postgres) {
 		_, _ = primary.SQL().Exec("ALTER SYSTEM RESET ALL")
 		_, _ = primary.SQL().Exec("SELECT pg_reload_conf()")
 	})
-	harness.Disturb(s.t, primary.Service())
+	harness.RestartOnCleanup(s.t, primary.Service())
 	s.env["OUTBOXD_SOURCE_URL"] = strings.Replace(s.env["OUTBOXD_SOURCE_URL"], primary.Addr(), primary.Addr()+","+standby.Addr(), 1)
 	return primary, standby
 }
@@ -27,52 +27,52 @@ func (s *scene) withStandby() (primary, standby *harness.Postgres) {
 // is missing, nothing is repeated or inverted, and nothing was sent that the new primary lacks.
 func TestFailover(t *testing.T) {
 	harness.RequireVersion(t, "postgres", "17")
-	eachExclusive(t, []stage{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, []variant{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		primary, standby := s.withStandby()
 		s.exec("ALTER SYSTEM SET synchronized_standby_slots = 'standby'")
 		s.exec("SELECT pg_reload_conf()")
-		p := s.active("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
+		p := s.startActive("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
 		s.commit(100)
-		s.delivered()
+		s.waitDelivered()
 		harness.Eventually(t, "the standby keeps the slot", func() bool {
 			primary.Exec(t, "SELECT pg_log_standby_snapshot()")
 			s.commit(1)
 			return standby.Int(t, "SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND to_jsonb(pg_replication_slots)->>'synced' = 'true' AND NOT temporary") == 1
 		})
-		l := s.committing(1000)
-		s.more(300)
+		l := s.startLoad(1000)
+		s.waitRecords(300)
 		harness.Ctl(t, "kill", at.service)
 		_, _ = l.Stop() // its database is gone
 		standby.Promote(t)
 		s.db = standby
-		l = s.committing(1000)
-		s.more(300)
-		s.end(l)
+		l = s.startLoad(1000)
+		s.waitRecords(300)
+		s.stopLoad(l)
 		s.finish(p, "failover", 0)
 	})
 }
 
 // An ordinary slot stays on the old primary. The error names the way to recover, which works.
 func TestFailoverWithoutTheSlot(t *testing.T) {
-	eachExclusive(t, []stage{on("postgres")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, []variant{on("postgres")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		primary, standby := s.withStandby()
-		p := s.active()
+		p := s.startActive()
 		s.commit(100)
-		s.delivered()
-		primary.Follow(t, standby)
+		s.waitDelivered()
+		primary.WaitForStandby(t, standby)
 		harness.Ctl(t, "kill", at.service)
 		standby.Promote(t)
 		s.db = standby
-		refused(t, p, 3, "position_lost", "promoted", "outboxd checkpoint delete", "OUTBOXD_START=now")
+		requireExit(t, p, 3, "position_lost", "promoted", "outboxd checkpoint delete", "OUTBOXD_START=now")
 		s.commit(50)
 		s.run(0, "checkpoint", "delete", "--yes")
-		p = s.active("OUTBOXD_START=now")
+		p = s.startActive("OUTBOXD_START=now")
 		s.commit(100)
 		s.tail.WaitEvents(t, 200)
 		p.Stop(t)
-		if r := s.compare("failover without the slot", s.truth()); r.Missing.Count != 50 {
+		if r := s.compare("failover without the slot", s.committedEvents()); r.Missing.Count != 50 {
 			t.Errorf("50 rows were committed while there was no slot, and %d are missing\n%s", r.Missing.Count, r)
 		}
 	})
@@ -81,13 +81,13 @@ func TestFailoverWithoutTheSlot(t *testing.T) {
 // An existing slot becomes a failover slot. Servers before 17 have none, and the setting is refused.
 func TestSlotBecomesFailoverSlot(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	if !harness.AtLeast(t, "postgres", "17") {
-		refused(t, s.start("OUTBOXD_POSTGRES_FAILOVER_SLOT=true"), 2, "server_setting", "17")
+		requireExit(t, s.start("OUTBOXD_POSTGRES_FAILOVER_SLOT=true"), 2, "server_setting", "17")
 		return
 	}
 	s.once(50)
-	p := s.active("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
+	p := s.startActive("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
 	if n := s.db.(*harness.Postgres).Int(t, "SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND failover"); n != 1 {
 		t.Errorf("%d failover slots", n)
 	}

@@ -12,116 +12,116 @@ import (
 // SIGKILL after counted records and right after counted saves: only what was
 // delivered since the last save comes again.
 func TestKilled(t *testing.T) {
-	eachParallel(t, append(families(0), stage{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics().smallWindow()
-		p := s.active()
-		l := s.committing(1000)
+	eachParallel(t, append(allDatabases(0), variant{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics().smallWindow()
+		p := s.startActive()
+		l := s.startLoad(1000)
 		counts := []int{1, 250, 97, 600, 333}
-		kills := harness.Times(6, 40)
+		kills := harness.Repetitions(6, 40)
 		for i := range kills {
 			if i%2 == 0 {
-				s.more(counts[i%len(counts)])
+				s.waitRecords(counts[i%len(counts)])
 			} else {
-				s.saved(1 + i%3)
+				s.waitSaves(1 + i%3)
 			}
 			p.Kill()
-			p = s.active()
+			p = s.startActive()
 		}
-		s.end(l)
-		s.finish(p, "killed", kills*window)
+		s.stopLoad(l)
+		s.finish(p, "killed", kills*maxDuplicates)
 	})
 }
 
 // An administrator ends the connection that reads the log: it goes on by itself and repeats nothing.
 func TestReaderEnded(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
-		l := s.committing(500)
-		for range harness.Times(4, 20) {
-			s.more(50)
-			harness.Eventually(t, "the log is read", func() bool { return s.db.EndReaders(t) > 0 })
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
+		l := s.startLoad(500)
+		for range harness.Repetitions(4, 20) {
+			s.waitRecords(50)
+			harness.Eventually(t, "the log is read", func() bool { return s.db.KillLogReaders(t) > 0 })
 		}
-		s.end(l)
+		s.stopLoad(l)
 		s.finish(p, "reader ended", 0)
 	})
 }
 
 // E21: the database is killed and comes back, again and again; the process stays.
 func TestDatabaseKilled(t *testing.T) {
-	eachExclusive(t, everywhere(1)[:4], func(t *testing.T, at stage) {
-		harness.Disturb(t, at.service)
-		s := newScene(t, at).withTopics()
-		p := s.active()
-		l := s.committing(500)
-		for range harness.Times(2, 5) {
-			s.more(200)
+	eachExclusive(t, allServers(1)[:4], func(t *testing.T, at variant) {
+		harness.RestartOnCleanup(t, at.service)
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
+		l := s.startLoad(500)
+		for range harness.Repetitions(2, 5) {
+			s.waitRecords(200)
 			harness.Ctl(t, "kill", at.service)
 			harness.Ctl(t, "start", at.service)
 		}
-		s.more(200)
-		s.end(l)
+		s.waitRecords(200)
+		s.stopLoad(l)
 		s.finish(p, "database killed", 0)
 	})
 }
 
 // A clean restart of the database: Postgres waits for its readers, so the connector must let go.
 func TestDatabaseRestarted(t *testing.T) {
-	eachExclusive(t, families(0), func(t *testing.T, at stage) {
-		harness.Disturb(t, at.service)
-		s := newScene(t, at).withTopics()
-		p := s.active()
-		l := s.committing(1000)
-		s.more(200)
+	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
+		harness.RestartOnCleanup(t, at.service)
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
+		l := s.startLoad(1000)
+		s.waitRecords(200)
 		harness.Ctl(t, "stop", at.service)
 		harness.Eventually(t, "not ready without a database", func() bool {
 			code, _ := p.Get("/readyz")
 			return code == 503
 		})
 		harness.Ctl(t, "start", at.service)
-		s.more(200)
-		s.end(l)
+		s.waitRecords(200)
+		s.stopLoad(l)
 		s.finish(p, "database restarted", 0)
 	})
 }
 
 // The broker is killed and comes back: it knows what it was sent before.
 func TestBrokerKilled(t *testing.T) {
-	brokerFault(t, "kill", stage{"mysql", inTopic, harness.Debezium})
+	brokerFault(t, "kill", variant{"mysql", inTopic, harness.Debezium})
 }
 
 func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", on("postgres")) }
 
 // brokerFault takes an at-least-once and an exactly-once connector through the same faults.
-func brokerFault(t *testing.T, action string, at stage) {
+func brokerFault(t *testing.T, action string, at variant) {
 	t.Helper()
 	t.Parallel()
 	harness.Exclusive(t, "kafka")
-	harness.Disturb(t, "kafka")
-	all := []*scene{newScene(t, at).withTopics(), newScene(t, at).exactlyOnce().withTopics()}
+	harness.RestartOnCleanup(t, "kafka")
+	all := []*fixture{newFixture(t, at).withTopics(), newFixture(t, at).exactlyOnce().withTopics()}
 	running, loads := make([]*harness.Process, len(all)), make([]*load.Load, len(all))
 	for i, s := range all {
-		running[i], loads[i] = s.active(), s.committing(100)
+		running[i], loads[i] = s.startActive(), s.startLoad(100)
 	}
 	more := func() {
 		for _, s := range all {
-			s.more(50)
+			s.waitRecords(50)
 		}
 	}
 	more()
-	for range harness.Times(1, 4) {
+	for range harness.Repetitions(1, 4) {
 		harness.Ctl(t, action, "kafka")
 		harness.Ctl(t, "start", "kafka")
 		more()
 	}
 	for i, s := range all {
-		s.end(loads[i])
+		s.stopLoad(loads[i])
 		s.finish(running[i], "broker "+action, 0)
 	}
 }
 
 // proxied puts a proxy between the connector and its database.
-func (s *scene) proxied() *faultproxy.Proxy {
+func (s *fixture) proxied() *faultproxy.Proxy {
 	s.t.Helper()
 	addr := s.db.Addr()
 	proxy, err := faultproxy.Listen(harness.FreeAddr(s.t), addr)
@@ -135,23 +135,23 @@ func (s *scene) proxied() *faultproxy.Proxy {
 
 // The network to the database breaks, in mid-message too: nothing is lost or repeated.
 func TestDatabaseConnectionCut(t *testing.T) {
-	eachParallel(t, families(3), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, allDatabases(3), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		proxy := s.proxied()
-		p := s.active()
-		l := s.committing(400)
-		for i := range harness.Times(4, 30) {
-			s.resumed()
+		p := s.startActive()
+		l := s.startLoad(400)
+		for i := range harness.Repetitions(4, 30) {
+			s.waitResumed()
 			if i%2 == 0 {
 				proxy.Cut()
 			} else {
 				proxy.CutAfter(faultproxy.ToClient, int64(1000+777*i))
 			}
 		}
-		s.resumed()
+		s.waitResumed()
 		proxy.Heal() // no cut may be pending at the stop, which needs the lease to save
-		s.resumed()
-		s.end(l)
+		s.waitResumed()
+		s.stopLoad(l)
 		s.finish(p, "connection cut", 0)
 	})
 }
@@ -159,19 +159,19 @@ func TestDatabaseConnectionCut(t *testing.T) {
 // The database goes silent without closing a connection: the connector
 // notices, is not ready, and goes on when it is back.
 func TestDatabaseSilent(t *testing.T) {
-	eachParallel(t, sources(2), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, bothSources(2), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		proxy := s.proxied()
-		p := s.active()
-		l := s.committing(200)
-		s.more(100)
+		p := s.startActive()
+		l := s.startLoad(200)
+		s.waitRecords(100)
 		proxy.Stall(faultproxy.Both)
 		p.WaitCode(t, "/readyz", 503)
 		p.WaitCode(t, "/livez", 200)
 		proxy.Heal()
 		p.WaitActive(t)
-		s.resumed()
-		s.end(l)
+		s.waitResumed()
+		s.stopLoad(l)
 		s.finish(p, "database silent", 0)
 	})
 }

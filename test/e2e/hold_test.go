@@ -22,12 +22,12 @@ import (
 const actToken = "canary-the-acting-token"
 
 // steerable has the connector take orders, at an address of its own.
-func (s *scene) steerable() {
+func (s *fixture) steerable() {
 	s.env["OUTBOXD_HTTP_ADDR"], s.env["OUTBOXD_HTTP_TOKEN"] = harness.FreeAddr(s.t), actToken
 }
 
 // inState waits until /status tells that state, and gives it.
-func (s *scene) inState(p *harness.Process, state string) map[string]any {
+func (s *fixture) inState(p *harness.Process, state string) map[string]any {
 	s.t.Helper()
 	var status map[string]any
 	harness.Eventually(s.t, "it is "+state, func() bool {
@@ -38,7 +38,7 @@ func (s *scene) inState(p *harness.Process, state string) map[string]any {
 }
 
 // held waits until the process is held with that code, and sees that everything shows it.
-func (s *scene) held(p *harness.Process, code string) (sentence string) {
+func (s *fixture) held(p *harness.Process, code string) (sentence string) {
 	s.t.Helper()
 	status := s.inState(p, "held")
 	p.WaitCode(s.t, "/livez", http.StatusOK)
@@ -55,14 +55,14 @@ func (s *scene) held(p *harness.Process, code string) (sentence string) {
 }
 
 // large commits one event that the topics, with a limit of 20000 bytes, don't take, compressed or not.
-func (s *scene) large() checker.Event {
+func (s *fixture) large() checker.Event {
 	s.t.Helper()
 	event, _ := s.largeAmong(0)
 	return event
 }
 
 // largeAmong is large in one transaction with n small events, and gives its row, which is a random one.
-func (s *scene) largeAmong(n int) (event checker.Event, row int) {
+func (s *fixture) largeAmong(n int) (event checker.Event, row int) {
 	s.t.Helper()
 	var noise strings.Builder
 	for noise.Len() < 30000 {
@@ -75,17 +75,17 @@ func (s *scene) largeAmong(n int) (event checker.Event, row int) {
 		if i == row {
 			aggregate, fill = "large", noise.String()
 		}
-		s.made++
-		rows[i] = fmt.Sprintf(`('%s', '%s', 'made', '{"seq": %d, "fill": "%s"}')`, s.types[0], aggregate, s.made, fill)
+		s.nextSeq++
+		rows[i] = fmt.Sprintf(`('%s', '%s', 'made', '{"seq": %d, "fill": "%s"}')`, s.types[0], aggregate, s.nextSeq, fill)
 	}
-	before := s.truth()
+	before := s.committedEvents()
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(rows, ", "))
-	made := without(s.truth(), before)
+	made := without(s.committedEvents(), before)
 	return made[slices.IndexFunc(made, func(e checker.Event) bool { return string(e.Key) == "large" })], row
 }
 
 // leftOut wants the audit line of whoever was told to leave out an event that is too large.
-func (s *scene) leftOut(p *harness.Process, e checker.Event) {
+func (s *fixture) leftOut(p *harness.Process, e checker.Event) {
 	s.t.Helper()
 	line, _ := p.WaitLog(s.t, `"audit"`, 0)
 	for _, part := range []string{`"action":"skip"`, `event \"` + string(e.ID) + `\" of`, `"before":"refused: too_large"`, `"after":"skip"`, `"reason":"known"`} {
@@ -96,17 +96,17 @@ func (s *scene) leftOut(p *harness.Process, e checker.Event) {
 }
 
 // limited makes the scene's topics with that limit.
-func (s *scene) limited() *scene {
+func (s *fixture) limited() *fixture {
 	for _, topic := range s.topics {
 		harness.CreateTopic(s.t, topic, partitions, map[string]string{"max.message.bytes": "20000"})
 	}
 	s.env["OUTBOXD_KAFKA_COMPRESSION"] = "none"
-	s.tail = harness.FollowAt(s.t, s.level, s.topics...)
+	s.tail = harness.NewTailAt(s.t, s.level, s.topics...)
 	return s
 }
 
 // most gives the largest number of copies of one event.
-func (s *scene) most() int {
+func (s *fixture) most() int {
 	copies, most := map[string]int{}, 0
 	for _, r := range harness.RecordsAt(s.t, s.level, s.topics...) {
 		for _, h := range r.Headers {
@@ -123,16 +123,16 @@ func (s *scene) most() int {
 // attempts repeat nothing, and it goes on by itself when the topic takes the event, or
 // at once when it is told to leave it out.
 func TestHeldForARefusedEvent(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
+	stages := []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}
+	eachParallel(t, stages, func(t *testing.T, at variant) {
 		for _, repair := range []string{"the topic's limit", "skip"} {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			s.steerable()
 			s.limited()
 			s.env["OUTBOXD_ON_STOP"] = "hold"
-			p := s.active()
+			p := s.startActive()
 			s.commit(100)
-			s.delivered()
+			s.waitDelivered()
 			large := s.large()
 			s.commit(100)
 			sentence := s.held(p, "event_refused")
@@ -140,14 +140,14 @@ func TestHeldForARefusedEvent(t *testing.T) {
 				t.Errorf("sentence: %s", sentence)
 			}
 			p.Signal(syscall.SIGTERM)
-			refused(t, p, 4, "event_refused", string(large.ID))
+			requireExit(t, p, 4, "event_refused", string(large.ID))
 			p = s.start()
 			s.held(p, "event_refused")
 			s.run(4, "resume", "--yes") // an attempt, at once
 			if n := s.most(); n > 2 {   // what stood behind it on other partitions comes once more
 				t.Errorf("an event is there %d times", n)
 			}
-			truth := s.truth()
+			truth := s.committedEvents()
 			if repair == "skip" {
 				s.run(1, "skip", "--yes", "--id", "another")
 				if out := s.run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "the running instance was told") {
@@ -157,7 +157,7 @@ func TestHeldForARefusedEvent(t *testing.T) {
 				truth = without(truth, []checker.Event{large})
 			} else {
 				for _, topic := range s.topics {
-					harness.SetTopic(t, topic, "max.message.bytes", "1000000")
+					harness.SetTopicConfig(t, topic, "max.message.bytes", "1000000")
 				}
 			}
 			s.tail.WaitEvents(t, len(truth))
@@ -172,10 +172,10 @@ func TestHeldForARefusedEvent(t *testing.T) {
 // not keep one with a larger limit from going on, and takes over from it.
 func TestHeldMakesWay(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
 	s.steerable()
 	s.env["OUTBOXD_ON_STOP"] = "hold"
-	p := s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20KiB")
+	p := s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=20KiB")
 	s.commit(50)
 	large := s.large()
 	s.commit(50)
@@ -184,9 +184,9 @@ func TestHeldMakesWay(t *testing.T) {
 	if _, events := s.tail.Counts(); events > 50 {
 		t.Errorf("%d events while it is held", events)
 	}
-	other := s.active("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+	other := s.startActive("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 	s.inState(p, "standby")
-	s.delivered()
+	s.waitDelivered()
 	other.Stop(t)
 	p.WaitActive(t)
 	s.commit(50)
@@ -196,31 +196,31 @@ func TestHeldMakesWay(t *testing.T) {
 // loss is a place that is lost while the connector is stopped, and what mends it.
 type loss struct {
 	name   string
-	at     stage
+	at     variant
 	code   string
 	whole  bool // nothing is missing afterwards
-	lose   func(s *scene)
-	repair func(s *scene, sentence string)
+	lose   func(s *fixture)
+	repair func(s *fixture, sentence string)
 }
 
 // check wants that what the process prints can be run while it is held, for it gives up
 // the lease, and that it goes on by itself then.
 func (l loss) check(t *testing.T) {
-	s := newScene(t, l.at).withTopics()
+	s := newFixture(t, l.at).withTopics()
 	s.steerable()
 	s.env["OUTBOXD_ON_STOP"], s.env["OUTBOXD_START"] = "hold", "now"
 	s.once(50)
-	before, gap := s.truth(), []checker.Event(nil)
+	before, gap := s.committedEvents(), []checker.Event(nil)
 	if !l.whole {
 		s.commit(20)
-		gap = without(s.truth(), before)
+		gap = without(s.committedEvents(), before)
 	}
 	l.lose(s)
 	p := s.start()
 	l.repair(s, s.held(p, l.code))
 	p.WaitActive(t)
 	s.commit(50)
-	truth := without(s.truth(), gap)
+	truth := without(s.committedEvents(), gap)
 	s.tail.WaitEvents(t, len(truth))
 	p.Stop(t)
 	checker.Require(t, s.compare("held: "+l.name, truth), 0)
@@ -229,18 +229,18 @@ func (l loss) check(t *testing.T) {
 func TestHeldForALostPlace(t *testing.T) {
 	t.Parallel()
 	for _, l := range []loss{
-		{"slot dropped", stage{"postgres", inTopic, harness.Plain}, "position_lost", false, func(s *scene) {
+		{"slot dropped", variant{"postgres", inTopic, harness.Plain}, "position_lost", false, func(s *fixture) {
 			s.onSlot("pg_drop_replication_slot(slot_name)")
 		}, deleted},
-		{"slot moved", on("postgres"), "position_lost", false, func(s *scene) {
+		{"slot moved", on("postgres"), "position_lost", false, func(s *fixture) {
 			s.onSlot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 		}, asPrinted},
-		{"publication altered", on("postgres"), "publication_lost", true, func(s *scene) {
+		{"publication altered", on("postgres"), "publication_lost", true, func(s *fixture) {
 			name := s.db.(*harness.Postgres).Name + "_outbox"
 			s.exec("ALTER PUBLICATION " + name + " DROP TABLE outbox")
 			s.exec("ALTER PUBLICATION " + name + " ADD TABLE outbox")
 		}, asPrinted},
-		{"checkpoint damaged", on("postgres"), "checkpoint_unreadable", true, func(s *scene) {
+		{"checkpoint damaged", on("postgres"), "checkpoint_unreadable", true, func(s *fixture) {
 			if err := os.WriteFile(filepath.Join(s.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				s.t.Fatal(err)
 			}
@@ -256,11 +256,11 @@ func TestHeldForALostPlace(t *testing.T) {
 func TestHeldForAPurgedLog(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mysql")
-	loss{"log purged", on("mysql"), "position_lost", false, func(s *scene) { s.db.(*harness.MySQL).PurgeLogs(s.t) }, asPrinted}.check(t)
+	loss{"log purged", on("mysql"), "position_lost", false, func(s *fixture) { s.db.(*harness.MySQL).PurgeLogs(s.t) }, asPrinted}.check(t)
 }
 
 // deleted forgets the checkpoint, as the fix says.
-func deleted(s *scene, sentence string) {
+func deleted(s *fixture, sentence string) {
 	s.t.Helper()
 	if !strings.Contains(sentence, "outboxd checkpoint delete") {
 		s.t.Errorf("sentence: %s", sentence)
@@ -269,7 +269,7 @@ func deleted(s *scene, sentence string) {
 }
 
 // asPrinted runs the command that the fix has.
-func asPrinted(s *scene, sentence string) {
+func asPrinted(s *fixture, sentence string) {
 	s.t.Helper()
 	way := setCommand.FindStringSubmatch(sentence)
 	if way == nil {
@@ -279,7 +279,7 @@ func asPrinted(s *scene, sentence string) {
 }
 
 // patiently runs a command that is refused while the held instance just looks.
-func (s *scene) patiently(args ...string) {
+func (s *fixture) patiently(args ...string) {
 	s.t.Helper()
 	harness.Eventually(s.t, strings.Join(args, " "), func() bool {
 		c := s.command()
@@ -295,18 +295,18 @@ func (s *scene) patiently(args ...string) {
 
 // A pause in the middle of a load, and through a restart, loses and repeats nothing.
 func TestPauseUnderLoad(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
+	stages := []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}
+	eachParallel(t, stages, func(t *testing.T, at variant) {
 		for _, once := range []bool{false, true} {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			s.steerable()
 			if once {
 				s.exactlyOnce()
 			}
 			s.withTopics()
-			p := s.active()
-			load := s.committing(300)
-			s.more(200)
+			p := s.startActive()
+			load := s.startLoad(300)
+			s.waitRecords(200)
 			if out := s.run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "log") {
 				t.Errorf("pause: %s", out)
 			}
@@ -319,20 +319,20 @@ func TestPauseUnderLoad(t *testing.T) {
 			s.paused(p) // a restart doesn't take it back
 			s.run(1, "pause", "--yes")
 			s.run(0, "resume", "--yes")
-			s.more(200)
+			s.waitRecords(200)
 			for range 3 {
 				s.run(0, "pause", "--yes")
 				s.run(0, "resume", "--yes", "--reason", "done")
 			}
-			s.more(200)
-			s.end(load)
+			s.waitRecords(200)
+			s.stopLoad(load)
 			s.finish(p, "paused under load", 0)
 		}
 	})
 }
 
 // paused sees that everything shows a pause and nothing is published.
-func (s *scene) paused(p *harness.Process) {
+func (s *fixture) paused(p *harness.Process) {
 	s.t.Helper()
 	status := s.inState(p, "paused")
 	by, _ := status["paused"].(map[string]any)
@@ -358,11 +358,11 @@ func (s *scene) paused(p *harness.Process) {
 // A pause keeps a standby from publishing, also when the paused one is killed.
 func TestPausedStandby(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
 	s.steerable()
-	p := s.active()
+	p := s.startActive()
 	s.commit(20)
-	s.delivered()
+	s.waitDelivered()
 	other := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 	s.inState(other, "standby")
 	s.run(0, "pause", "--yes", "--reason", "migration")
@@ -379,10 +379,10 @@ func TestPausedStandby(t *testing.T) {
 // nothing acts, and the token is in nothing that can be seen.
 func TestActingIsGuarded(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.steerable()
 	s.env["OUTBOXD_HTTP_VIEW_TOKEN"] = "canary-the-view-token"
-	p := s.active()
+	p := s.startActive()
 	call := func(method, authorization, host string) (int, string) {
 		r, err := http.NewRequestWithContext(t.Context(), method, p.HTTP+"/actions/pause", strings.NewReader("{}"))
 		if err != nil {
@@ -431,7 +431,7 @@ func TestActingIsGuarded(t *testing.T) {
 	p.Stop(t)
 	env := maps.Clone(s.env)
 	delete(s.env, "OUTBOXD_HTTP_TOKEN")
-	p = s.active()
+	p = s.startActive()
 	s.run(2, "pause", "--yes")
 	if code, body := call("POST", "Bearer "+actToken, ""); code != 403 || !strings.Contains(body, "OUTBOXD_HTTP_TOKEN") {
 		t.Errorf("%d %s", code, body)
@@ -443,7 +443,7 @@ func TestActingIsGuarded(t *testing.T) {
 }
 
 // do sends one request.
-func (s *scene) do(r *http.Request) (code int, body string) {
+func (s *fixture) do(r *http.Request) (code int, body string) {
 	s.t.Helper()
 	client := http.Client{Timeout: 10 * time.Second}
 	a, err := client.Do(r)

@@ -15,12 +15,12 @@ const mebibyte = 1 << 20
 // An idle outbox holds little log while other tables and other databases of
 // the server are written to, behind a restart too.
 func TestIdleOutboxOnABusyServer(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		db := s.db.(*harness.Postgres)
-		p := s.active()
+		p := s.startActive()
 		s.commit(10)
-		s.delivered()
+		s.waitDelivered()
 		s.exec("CREATE TABLE busy (filler TEXT)")
 		other := harness.NewPostgres(t, at.service)
 		other.Exec(t, "CREATE TABLE busy (filler TEXT)")
@@ -29,7 +29,7 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 		for range 10 { // something else may hold up the place for a moment
 			harness.Eventually(t, "the place has followed", func() bool { return kept(t, db, "confirmed_flush_lsn") < 32*mebibyte })
 			confirmed := watched(t, db, "confirmed_flush_lsn")
-			for i := range harness.Times(15, 50) {
+			for i := range harness.Repetitions(15, 50) {
 				in := db.SQL()
 				if i%2 == 1 {
 					in = other.SQL()
@@ -53,7 +53,7 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 		for range 10 {
 			s.exec("INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i")
 		}
-		p = s.active()
+		p = s.startActive()
 		s.releases(db, "after a restart")
 		s.commit(10)
 		s.finish(p, "idle on a busy server", 0)
@@ -62,7 +62,7 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 
 // releases waits until the slot's restart_lsn follows. That takes a snapshot of the running transactions,
 // which the server logs every 15 s.
-func (s *scene) releases(db *harness.Postgres, when string) {
+func (s *fixture) releases(db *harness.Postgres, when string) {
 	s.t.Helper()
 	harness.Eventually(s.t, "the slot keeps less than 64 MiB of WAL "+when, func() bool { return kept(s.t, db, "restart_lsn") <= 64*mebibyte })
 }

@@ -14,7 +14,7 @@ import (
 // it is what comes again.
 func TestImportFromASlotThatStaysBehind(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Debezium}).withTopics()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium}).withTopics()
 	slot := harness.Unique("dbz_")
 	s.exec("CREATE PUBLICATION " + slot + " FOR TABLE outbox")
 	s.exec("SELECT pg_create_logical_replication_slot('" + slot + "', 'pgoutput')")
@@ -25,7 +25,7 @@ func TestImportFromASlotThatStaysBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply := func(lsn string) string {
-		offset := s.text("SELECT (" + lsn + " - '0/0')::bigint::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
+		offset := s.queryString("SELECT (" + lsn + " - '0/0')::bigint::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
 		return s.run(0, "import-debezium", file, "--apply", "--yes", "--offset", fmt.Sprintf(`{"lsn":%s,"lsn_commit":%[1]s,"ts_usec":1700000000000000}`, offset))
 	}
 	const far = "of log since the slot was last confirmed"
@@ -37,5 +37,5 @@ func TestImportFromASlotThatStaysBehind(t *testing.T) {
 		t.Errorf("what the slot is behind is not told: %s", out)
 	}
 	s.env["OUTBOXD_POSTGRES_SLOT"], s.env["OUTBOXD_POSTGRES_PUBLICATION"], s.env["OUTBOXD_NAME"] = slot, slot, "orders"
-	s.finish(s.active(), "from a slot that stays behind", 0)
+	s.finish(s.startActive(), "from a slot that stays behind", 0)
 }

@@ -12,21 +12,21 @@ import (
 
 // newTable gives the scene's application a second outbox table, with events of its own topic.
 type newTable struct {
-	*scene
+	*fixture
 	table checker.Table
 	rows  load.Config
 }
 
-func (s *scene) newTable() newTable {
+func (s *fixture) newTable() newTable {
 	s.t.Helper()
-	n := newTable{scene: s, table: s.table, rows: s.load()}
+	n := newTable{fixture: s, table: s.table, rows: s.loadConfig()}
 	n.table.Name, n.rows.Table.Name = "more", "more"
 	n.rows.Types = []string{harness.Unique("more-")}
 	topic := "outbox.event." + n.rows.Types[0]
 	harness.CreateTopics(s.t, partitions, topic)
 	s.topics = append(s.topics, topic)
-	s.tail = harness.FollowAt(s.t, s.level, s.topics...)
-	if s.postgres() {
+	s.tail = harness.NewTailAt(s.t, s.level, s.topics...)
+	if s.isPostgres() {
 		s.exec("CREATE TABLE more (LIKE outbox INCLUDING ALL)") // with the numbers of the other one
 		s.exec("ALTER TABLE more OWNER TO cdc")
 	} else {
@@ -60,7 +60,7 @@ func (n newTable) committing(perSecond int) *load.Load {
 // both is what was committed to either table.
 func (n newTable) both() []checker.Event {
 	n.t.Helper()
-	return append(n.truth(), n.db.Truth(n.t, n.table)...)
+	return append(n.committedEvents(), n.db.CommittedEvents(n.t, n.table)...)
 }
 
 // saved waits for a saved place.
@@ -86,29 +86,29 @@ func (n newTable) finish(p *harness.Process, what string, window int) {
 }
 
 // joining are the stages for new tables: each database, and each form of a place.
-var joining = []stage{
+var joining = []variant{
 	{"postgres", inFile, harness.Plain}, {"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain},
 }
 
 // A new table is judged by OUTBOXD_START on its own; so is one that was taken out and comes back.
 func TestNewTable(t *testing.T) {
-	eachParallel(t, joining, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachParallel(t, joining, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(200)
-		s.delivered()
+		s.waitDelivered()
 		p.Stop(t)
 		n := s.newTable()
 		n.commit(300)
 		const both = "OUTBOXD_TABLES=outbox,more"
-		refused(t, s.start(both), 2, "start_choice_needed", "more")
-		refused(t, s.start(both, "OUTBOXD_START=resume"), 2, "start_choice_needed", "more")
+		requireExit(t, s.start(both), 2, "start_choice_needed", "more")
+		requireExit(t, s.start(both, "OUTBOXD_START=resume"), 2, "start_choice_needed", "more")
 		p = s.start(both, "OUTBOXD_START=snapshot")
 		s.commit(100)
 		n.commit(100)
 		n.finish(p, "a new table", 0)
 
-		p = s.active() // without it
+		p = s.startActive() // without it
 		p.WaitLog(t, "does not name a table any more", 0)
 		s.commit(50)
 		n.saved(func(position string) bool { return !strings.Contains(position, "more") }, p)
@@ -118,7 +118,7 @@ func TestNewTable(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.commit(50)
-		refused(t, s.start(both), 2, "start_choice_needed", "more")
+		requireExit(t, s.start(both), 2, "start_choice_needed", "more")
 		p = s.start(both, "OUTBOXD_START=snapshot", fmt.Sprintf("OUTBOXD_SNAPSHOT_WHERE=id > %d", last))
 		n.finish(p, "a table that came back", 0)
 	})
@@ -126,11 +126,11 @@ func TestNewTable(t *testing.T) {
 
 // OUTBOXD_START=now leaves the rows that a new table holds, and nothing that comes behind them.
 func TestNewTableFromNowOn(t *testing.T) {
-	eachParallel(t, joining[:2], func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachParallel(t, joining[:2], func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(50)
-		s.delivered()
+		s.waitDelivered()
 		p.Stop(t)
 		n := s.newTable()
 		n.commit(100)
@@ -144,61 +144,61 @@ func TestNewTableFromNowOn(t *testing.T) {
 
 // An empty table needs no choice, and what is written to it at once is there.
 func TestNewTableThatIsEmpty(t *testing.T) {
-	eachParallel(t, joining[:2], func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachParallel(t, joining[:2], func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(100)
-		s.delivered()
+		s.waitDelivered()
 		p.Stop(t)
 		n := s.newTable()
-		known := s.committing(200)
+		known := s.startLoad(200)
 		p = s.start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=resume")
 		p.WaitLog(t, "taking in new tables", 0)
 		fresh := n.committing(200)
 		p.WaitLog(t, "new tables are followed", 0)
-		s.more(300)
-		s.end(known)
-		s.end(fresh)
-		n.finish(p, "an empty table", window)
+		s.waitRecords(300)
+		s.stopLoad(known)
+		s.stopLoad(fresh)
+		n.finish(p, "an empty table", maxDuplicates)
 	})
 }
 
 // A table that is new in OUTBOXD_TABLES holds rows, and is written to while its rows are published, and so is the
 // other one: nothing is missing, nothing out of order, and repeats are those of the window, whenever the process is killed.
 func TestNewTableKilled(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inFile, harness.Plain}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, at stage) {
+	eachParallel(t, []variant{{"postgres", inFile, harness.Plain}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, at variant) {
 		const batch = 1000 // rows of a snapshot: one passes alone where it is larger than the window
-		newTableKilled(t, newScene(t, at), window+2*batch)
+		newTableKilled(t, newFixture(t, at), maxDuplicates+2*batch)
 	})
 }
 
 // Exactly once there are no repeats either.
 func TestExactlyOnceNewTableKilled(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		newTableKilled(t, newScene(t, at).exactlyOnce(), 0)
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		newTableKilled(t, newFixture(t, at).exactlyOnce(), 0)
 	})
 }
 
 // newTableKilled takes in a new table, killed thrice; each may repeat so many events.
-func newTableKilled(t *testing.T, s *scene, repeats int) {
+func newTableKilled(t *testing.T, s *fixture, repeats int) {
 	const kills = 3
 	s.smallWindow().withTopics()
-	p := s.active()
+	p := s.startActive()
 	s.commit(300)
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
 	n := s.newTable()
-	rows := harness.Times(3000, 100_000)
+	rows := harness.Repetitions(3000, 100_000)
 	n.commit(rows)
-	known, fresh := s.committing(75), n.committing(75)
+	known, fresh := s.startLoad(75), n.committing(75)
 	settings := []string{"OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=snapshot"}
 	for range kills {
 		p := s.start(settings...)
-		s.more(rows / kills)
+		s.waitRecords(rows / kills)
 		p.Kill()
 	}
-	p = s.active(settings...)
-	s.end(known)
-	s.end(fresh)
+	p = s.startActive(settings...)
+	s.stopLoad(known)
+	s.stopLoad(fresh)
 	n.finish(p, "a new table under load, killed", kills*repeats)
 }

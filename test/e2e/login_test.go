@@ -13,8 +13,8 @@ import (
 // The password is changed under load, first in the server and a while later in
 // the file. Sessions that break meanwhile wait for it, and nothing is lost or repeated.
 func TestPasswordRotated(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		role := harness.Unique("rotated_")
 		s.exec("CREATE ROLE " + role + " LOGIN REPLICATION PASSWORD 'old' IN ROLE cdc")
 		s.dropLater(role)
@@ -27,26 +27,26 @@ func TestPasswordRotated(t *testing.T) {
 		write("old")
 		s.env["OUTBOXD_SOURCE_USER"], s.env["OUTBOXD_SOURCE_PASSWORD_FILE"] = role, file
 		s.env["OUTBOXD_SOURCE_URL"] = strings.Replace(s.env["OUTBOXD_SOURCE_URL"], "cdc:cdc-pw@", "", 1)
-		p := s.active()
-		l := s.committing(500)
+		p := s.startActive()
+		l := s.startLoad(500)
 		seen := 0
 		for _, password := range []string{"new", "newer"} {
-			s.more(100)
+			s.waitRecords(100)
 			s.exec("ALTER ROLE " + role + " PASSWORD '" + password + "'")
 			s.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '" + role + "'")
 			_, seen = p.WaitLog(t, "access_denied", seen)
 			write(password)
 		}
-		s.resumed()
-		s.end(l)
+		s.waitResumed()
+		s.stopLoad(l)
 		s.finish(p, "password rotated", 0)
 	})
 }
 
 // The same on MySQL, where the server ends no session when a password is changed.
 func TestPasswordRotatedOfMySQL(t *testing.T) {
-	eachParallel(t, []stage{{"mysql", inFile, harness.Debezium}, on("mariadb")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{{"mysql", inFile, harness.Debezium}, on("mariadb")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		file := filepath.Join(s.dir, "password")
 		write := func(password string) {
 			if err := os.WriteFile(file, []byte(password+"\n"), 0o600); err != nil {
@@ -56,18 +56,18 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 		write("cdc-pw")
 		s.env["OUTBOXD_SOURCE_PASSWORD_FILE"] = file
 		s.env["OUTBOXD_SOURCE_URL"] = strings.Replace(s.env["OUTBOXD_SOURCE_URL"], ":cdc-pw@", "@", 1)
-		p := s.active()
-		l := s.committing(500)
+		p := s.startActive()
+		l := s.startLoad(500)
 		seen := 0
 		for _, password := range []string{"new", "newer"} {
-			s.more(100)
+			s.waitRecords(100)
 			s.exec("ALTER USER " + s.db.(*harness.MySQL).Name + " IDENTIFIED BY '" + password + "'")
-			harness.Eventually(t, "the log is read", func() bool { return s.db.EndReaders(t) > 0 })
+			harness.Eventually(t, "the log is read", func() bool { return s.db.KillLogReaders(t) > 0 })
 			_, seen = p.WaitLog(t, "access_denied", seen)
 			write(password)
 		}
-		s.resumed()
-		s.end(l)
+		s.waitResumed()
+		s.stopLoad(l)
 		s.finish(p, "password rotated", 0)
 	})
 }
@@ -76,7 +76,7 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 // certificates of another authority, and the file of authorities with them.
 func TestCertificatesRotated(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	db := s.db.(*harness.Postgres)
 	role := harness.Unique("certified_")
 	s.exec("CREATE ROLE " + role + " LOGIN REPLICATION IN ROLE cdc")
@@ -92,27 +92,27 @@ func TestCertificatesRotated(t *testing.T) {
 			t.Fatal(err)
 		}
 		ca.Issue(t, file("client.crt"), file("client.key"), role, "", time.Hour)
-		db.TLS(t, ca, "localhost", time.Hour)
+		db.EnableTLS(t, ca, "localhost", time.Hour)
 	}
 	rotate()
-	db.LoginRule(t, "hostssl all "+role+" all cert")
+	db.PrependHBARule(t, "hostssl all "+role+" all cert")
 	_, rest, _ := strings.Cut(s.env["OUTBOXD_SOURCE_URL"], "@")
 	s.env["OUTBOXD_SOURCE_URL"] = "postgres://" + role + "@" + strings.Replace(rest, "127.0.0.1", "localhost", 1) +
 		"?sslmode=verify-full&sslrootcert=" + file("ca.pem") + "&sslcert=" + file("client.crt") + "&sslkey=" + file("client.key")
-	p := s.active()
-	l := s.committing(500)
+	p := s.startActive()
+	l := s.startLoad(500)
 	for range 2 {
-		s.more(100)
+		s.waitRecords(100)
 		rotate()
 		s.exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '" + role + "'")
 	}
-	s.resumed()
-	s.end(l)
+	s.waitResumed()
+	s.stopLoad(l)
 	s.finish(p, "certificates rotated", 0)
 }
 
 // dropLater drops a Postgres role and what it made.
-func (s *scene) dropLater(role string) {
+func (s *fixture) dropLater(role string) {
 	s.t.Cleanup(func() {
 		_, _ = s.db.SQL().Exec("DROP OWNED BY " + role)
 		_, _ = s.db.SQL().Exec("DROP ROLE " + role)

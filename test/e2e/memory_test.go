@@ -17,7 +17,7 @@ func TestLargePayloadInLittleMemory(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
+			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
 			command := s.command("OUTBOXD_ON_STOP=hold")
 			command.Memory = 100 << 20
 			p := harness.Start(t, command)
@@ -48,8 +48,8 @@ func TestAllocationsPerEvent(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
-			p := s.active()
+			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
+			p := s.startActive()
 			before, _ := p.Metric("go_memstats_mallocs_total")
 			const each, times = 1000, 100
 			object := map[string]string{"postgres": "jsonb_build_object", "mysql": "JSON_OBJECT"}[service]

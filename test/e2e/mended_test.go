@@ -84,66 +84,66 @@ var setting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 // setting. Where it can but say what to look at, the case does that.
 func TestCheckIsMended(t *testing.T) {
 	t.Parallel()
-	inTopic, inFile := stage{"postgres", inTopic, harness.Plain}, on("postgres")
-	set := func(name, value string) func(*scene) { return func(s *scene) { s.env[name] = value } }
-	row := func(s *scene) { s.commit(1) }
-	first := func(s *scene) { s.topics = s.topics[:1]; s.types = s.types[:1] }
+	inTopic, inFile := variant{"postgres", inTopic, harness.Plain}, on("postgres")
+	set := func(name, value string) func(*fixture) { return func(s *fixture) { s.env[name] = value } }
+	row := func(s *fixture) { s.commit(1) }
+	first := func(s *fixture) { s.topics = s.topics[:1]; s.types = s.types[:1] }
 	for _, c := range []struct {
 		id      string
-		at      stage
-		ail     []func(*scene)
+		at      variant
+		ail     []func(*fixture)
 		printed string // part of the fix
-		mend    func(*scene)
+		mend    func(*fixture)
 	}{
-		{"pg.first_start", inFile, []func(*scene){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.first_start", inFile, []func(*scene){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
-		{"mysql.first_start", on("mysql"), []func(*scene){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.tables", inFile, []func(*scene){func(s *scene) { s.exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
-		{"pg.inheritance", inFile, []func(*scene){func(s *scene) { s.exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
-		{"mysql.reachable", on("mysql"), []func(*scene){set("OUTBOXD_SOURCE_PASSWORD", "another")}, "OUTBOXD_SOURCE_PASSWORD", set("OUTBOXD_SOURCE_PASSWORD", "")},
-		{"kafka.reachable", inFile, []func(*scene){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
-		{"kafka.reachable", inFile, []func(*scene){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(s *scene) {
+		{"pg.first_start", inFile, []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
+		{"pg.first_start", inFile, []func(*fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
+		{"mysql.first_start", on("mysql"), []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
+		{"pg.tables", inFile, []func(*fixture){func(s *fixture) { s.exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
+		{"pg.inheritance", inFile, []func(*fixture){func(s *fixture) { s.exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
+		{"mysql.reachable", on("mysql"), []func(*fixture){set("OUTBOXD_SOURCE_PASSWORD", "another")}, "OUTBOXD_SOURCE_PASSWORD", set("OUTBOXD_SOURCE_PASSWORD", "")},
+		{"kafka.reachable", inFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
+		{"kafka.reachable", inFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(s *fixture) {
 			s.env["OUTBOXD_KAFKA_TLS"], s.env["OUTBOXD_KAFKA_TLS_CA_FILE"] = "", ""
 		}},
-		{"kafka.topic", inFile, []func(*scene){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(s *scene) {
+		{"kafka.topic", inFile, []func(*fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(s *fixture) {
 			harness.CreateTopics(s.t, 2, s.topics...)
 			s.commit(1)
 			s.exec("UPDATE outbox SET retry_count = 4")
 		}}, "--partitions 5", nil},
-		{"kafka.dead_letter_topic", inTopic, []func(*scene){func(s *scene) {
+		{"kafka.dead_letter_topic", inTopic, []func(*fixture){func(s *fixture) {
 			harness.CreateTopic(s.t, s.parking(), 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "-1"})
 		}}, "cleanup.policy=delete", nil},
-		{"kafka.dead_letter_topic", inTopic, []func(*scene){func(s *scene) {
+		{"kafka.dead_letter_topic", inTopic, []func(*fixture){func(s *fixture) {
 			harness.CreateTopic(s.t, s.parking(), 1, map[string]string{"retention.ms": "3600000"})
 		}}, "retention.ms=-1", nil},
-		{"checkpoint.writable", inFile, []func(*scene){set("OUTBOXD_CHECKPOINT", "file:places/outboxd")}, "Create the folder", func(s *scene) {
+		{"checkpoint.writable", inFile, []func(*fixture){set("OUTBOXD_CHECKPOINT", "file:places/outboxd")}, "Create the folder", func(s *fixture) {
 			if err := os.Mkdir(filepath.Join(s.dir, "places"), 0o755); err != nil {
 				s.t.Fatal(err)
 			}
 		}},
-		{"checkpoint.place", inFile, []func(*scene){func(s *scene) {
+		{"checkpoint.place", inFile, []func(*fixture){func(s *fixture) {
 			s.withTopics().once(5)
 			s.commit(5)
 			s.onSlot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 		}}, "outboxd checkpoint set --to", nil},
-		{"checkpoint.place", inTopic, []func(*scene){func(s *scene) {
+		{"checkpoint.place", inTopic, []func(*fixture){func(s *fixture) {
 			s.withTopics().once(5)
 			s.onSlot("pg_drop_replication_slot(slot_name)")
-		}}, "run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", func(s *scene) {
+		}}, "run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", func(s *fixture) {
 			s.run(0, "checkpoint", "delete", "--yes")
 			s.env["OUTBOXD_START"] = "now"
 		}},
-		{"table.mapping", on("mysql"), []func(*scene){func(s *scene) {
+		{"table.mapping", on("mysql"), []func(*fixture){func(s *fixture) {
 			s.exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
 		}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},
-		{"record.preview", inFile, []func(*scene){set("OUTBOXD_START", "now"), row, func(s *scene) {
+		{"record.preview", inFile, []func(*fixture){set("OUTBOXD_START", "now"), row, func(s *fixture) {
 			s.exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
 			s.exec("UPDATE outbox SET payload = NULL")
 		}}, "OUTBOXD_TOMBSTONE_ON_EMPTY to true", nil},
 	} {
 		t.Run(fmt.Sprintf("%s/%s/%s", c.id, c.at.service, c.printed), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, c.at)
+			s := newFixture(t, c.at)
 			for _, ail := range c.ail {
 				ail(s)
 			}
@@ -168,7 +168,7 @@ func TestCheckIsMended(t *testing.T) {
 }
 
 // ails gives what check says to do about one of its findings, "" when that is OK.
-func (s *scene) ails(id string) string {
+func (s *fixture) ails(id string) string {
 	s.t.Helper()
 	p := harness.Start(s.t, s.commandOf("check"))
 	p.Wait(s.t)

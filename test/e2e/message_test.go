@@ -9,7 +9,7 @@ import (
 )
 
 // emit writes a message of the scene's first type and gives the event it must become.
-func (s *scene) emit(aggregate string, seq int) (statement string, event checker.Event) {
+func (s *fixture) emit(aggregate string, seq int) (statement string, event checker.Event) {
 	id := harness.Unique("m-")
 	payload := fmt.Sprintf(`{"seq": %d, "order_id": 1.10, "dup": 1, "dup": 2}`, seq)
 	statement = fmt.Sprintf(`SELECT pg_logical_emit_message(true, 'orders', '{"id": "%s", "aggregate_type": "%s", "aggregate_id": "%s", "event_type": "paid", "payload": %s}')`,
@@ -23,10 +23,10 @@ func (s *scene) emit(aggregate string, seq int) (statement string, event checker
 // Events without a table: committed ones arrive once and in order, those of a rolled back
 // transaction never, across a crash too.
 func TestMessages(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).smallWindow().withTopics()
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).smallWindow().withTopics()
 		s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "none", "orders"
-		p := s.active()
+		p := s.startActive()
 		var truth []checker.Event
 		write := func() {
 			for range 100 {
@@ -42,20 +42,20 @@ func TestMessages(t *testing.T) {
 		s.tail.WaitEvents(t, 500)
 		p.Kill()
 		write()
-		p = s.active("OUTBOXD_START=resume")
+		p = s.startActive("OUTBOXD_START=resume")
 		s.tail.WaitEvents(t, len(truth))
 		p.Stop(t)
-		checker.Require(t, s.compare("messages", truth), window)
+		checker.Require(t, s.compare("messages", truth), maxDuplicates)
 	})
 }
 
 // Beside a table, rows and messages of one aggregate stand in the order they were
 // written in. A message that can't be read stops at its place, and one outside of its transaction is warned of.
 func TestMessagesBesideATable(t *testing.T) {
-	eachParallel(t, []stage{on("postgres")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{on("postgres")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "orders"
-		p := s.active()
+		p := s.startActive()
 		var truth []checker.Event
 		for n := range 50 {
 			statement, event := s.emit("a", 2*n+1)
@@ -64,12 +64,12 @@ func TestMessagesBesideATable(t *testing.T) {
 			truth = append(truth, event)
 		}
 		s.exec(`SELECT pg_logical_emit_message(false, 'orders', '{}')`)
-		truth = append(truth, s.truth()...)
+		truth = append(truth, s.committedEvents()...)
 		s.tail.WaitEvents(t, len(truth))
 		p.WaitLog(t, "not transactional", 0)
 		s.exec(`SELECT pg_logical_emit_message(true, 'orders', '{"id": 1, "payload": {}}')`) // no aggregate
-		refused(t, p, 4, "event_refused", "null_key")
-		refused(t, s.start(), 4, "event_refused", "null_key")
+		requireExit(t, p, 4, "event_refused", "null_key")
+		requireExit(t, s.start(), 4, "event_refused", "null_key")
 		checker.Require(t, s.compare("messages beside a table", truth), 0)
 	})
 }
@@ -77,14 +77,14 @@ func TestMessagesBesideATable(t *testing.T) {
 // What is no JSON object stops with exit 4, again and again, and repeats nothing before it.
 func TestMessageMalformed(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_POSTGRES_MESSAGE_PREFIX"] = "none", "orders"
-	p := s.active()
+	p := s.startActive()
 	statement, event := s.emit("a", 1)
 	s.exec(statement)
 	s.exec(`SELECT pg_logical_emit_message(true, 'orders', '{"id": ')`)
-	refused(t, p, 4, "event_refused", "is not JSON", "docs/operations.md")
-	refused(t, s.start(), 4, "event_refused")
+	requireExit(t, p, 4, "event_refused", "is not JSON", "docs/operations.md")
+	requireExit(t, s.start(), 4, "event_refused")
 	checker.Require(t, s.compare("before a malformed message", []checker.Event{event}), 0)
 }
 
@@ -92,5 +92,5 @@ func TestMessageMalformed(t *testing.T) {
 func TestNoTablesNeedAPrefix(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABLES=none")})
-	refused(t, p, 2, "config_invalid", "OUTBOXD_POSTGRES_MESSAGE_PREFIX")
+	requireExit(t, p, 2, "config_invalid", "OUTBOXD_POSTGRES_MESSAGE_PREFIX")
 }

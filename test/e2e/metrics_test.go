@@ -10,20 +10,20 @@ import (
 // The metrics are true in each state: caught up, as a standby, without the database,
 // without Kafka, and again afterwards.
 func TestMetricsAreTrue(t *testing.T) {
-	eachExclusive(t, []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
+	eachExclusive(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
 }
 
-func metricsAreTrue(t *testing.T, at stage) {
-	withoutKafka := at.postgres() // that state does not depend on the database
+func metricsAreTrue(t *testing.T, at variant) {
+	withoutKafka := at.isPostgres() // that state does not depend on the database
 	if withoutKafka {
 		harness.Exclusive(t, "kafka")
-		harness.Disturb(t, "kafka")
+		harness.RestartOnCleanup(t, "kafka")
 	}
-	harness.Disturb(t, at.service)
-	s := newScene(t, at).withTopics()
-	p := s.active()
+	harness.RestartOnCleanup(t, at.service)
+	s := newFixture(t, at).withTopics()
+	p := s.startActive()
 	s.commit(100)
-	s.delivered()
+	s.waitDelivered()
 	metric := func(p *harness.Process, name string, labels ...string) float64 {
 		n, _ := p.Metric(name, labels...)
 		return n
@@ -61,7 +61,7 @@ func metricsAreTrue(t *testing.T, at stage) {
 	other := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 	s.inState(other, "standby")
 	s.commit(20)
-	s.delivered()
+	s.waitDelivered()
 	for name, want := range map[string]float64{"outboxd_up": 1, "outboxd_active": 0, "outboxd_lag_seconds": 0, "outboxd_in_flight_events": 0} {
 		if n, told := other.Metric(name); n != want || !told {
 			t.Errorf("standby: %s is %v, want %v", name, n, want)
@@ -93,7 +93,7 @@ func metricsAreTrue(t *testing.T, at stage) {
 	})
 	grows("Kafka")
 	harness.Ctl(t, "start", "kafka")
-	s.delivered()
+	s.waitDelivered()
 	caughtUp(130)
 	if n := metric(p, "outboxd_retries_total"); n == 0 {
 		t.Error("nothing was sent again")
@@ -103,18 +103,18 @@ func metricsAreTrue(t *testing.T, at stage) {
 
 // While it stands still the server keeps its log, and that is told.
 func TestRetainedLogIsToldWhilePaused(t *testing.T) {
-	eachExclusive(t, []stage{on("postgres"), on("mysql")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.steerable()
-		p := s.active()
+		p := s.startActive()
 		s.commit(10)
-		s.delivered()
+		s.waitDelivered()
 		s.run(0, "pause", "--yes")
 		s.inState(p, "paused")
 		kept, told := p.Metric("outboxd_source_retained_bytes")
 		s.exec("CREATE TABLE busy (filler TEXT)")
 		fill := "INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 3000) i" // 3 MB
-		if !at.postgres() {
+		if !at.isPostgres() {
 			s.exec("ALTER TABLE busy MODIFY filler LONGTEXT")
 			fill = "INSERT INTO busy VALUES (REPEAT('x', 3000000))"
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // parking has the connector park what can't be published, in a topic of the scene's own.
-func (s *scene) parking() string {
+func (s *fixture) parking() string {
 	s.t.Helper()
 	topic := harness.Unique("dead-letter-")
 	harness.DeleteTopicsLater(s.t, topic)
@@ -22,19 +22,19 @@ func (s *scene) parking() string {
 }
 
 // event commits one event of an aggregate, with a payload of about that many bytes.
-func (s *scene) event(aggregate string, bytes int) {
+func (s *fixture) event(aggregate string, bytes int) {
 	s.t.Helper()
-	s.made++
+	s.nextSeq++
 	object := "jsonb_build_object"
-	if !s.postgres() {
+	if !s.isPostgres() {
 		object = "JSON_OBJECT"
 	}
-	payload := fmt.Sprintf("%s('seq', %d, 'fill', repeat('x', %d))", object, s.made, bytes)
+	payload := fmt.Sprintf("%s('seq', %d, 'fill', repeat('x', %d))", object, s.nextSeq, bytes)
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] + "', '" + aggregate + "', 'made', " + payload + ")")
 }
 
 // parkedList gives what the running instance says is parked, as id -> events.
-func (s *scene) parkedList() map[string]int {
+func (s *fixture) parkedList() map[string]int {
 	s.t.Helper()
 	var list []struct {
 		ID     string `json:"id"`
@@ -51,10 +51,10 @@ func (s *scene) parkedList() map[string]int {
 }
 
 // raise has the topics take large records.
-func (s *scene) raise(bytes string) {
+func (s *fixture) raise(bytes string) {
 	s.t.Helper()
 	for _, topic := range s.topics {
-		harness.SetTopic(s.t, topic, "max.message.bytes", bytes)
+		harness.SetTopicConfig(s.t, topic, "max.message.bytes", bytes)
 	}
 }
 
@@ -63,20 +63,20 @@ func (s *scene) raise(bytes string) {
 // and a take-over, and the release sends all of it in order.
 func TestParkedAndReleased(t *testing.T) {
 	t.Parallel()
-	for _, at := range []stage{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
+	for _, at := range []variant{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
 		for _, once := range []bool{false, true} {
 			if once && at.store == inFile {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s/exactly once %t", at.service, at.store, once), func(t *testing.T) {
 				t.Parallel()
-				s := newScene(t, at).smallWindow()
+				s := newFixture(t, at).smallWindow()
 				if once {
 					s.exactlyOnce()
 				}
 				dead := s.parking()
 				s.limited()
-				p := s.active()
+				p := s.startActive()
 				s.event("poison", 30000)
 				s.event("poison", 10)
 				s.commit(200)
@@ -89,7 +89,7 @@ func TestParkedAndReleased(t *testing.T) {
 					}
 				}
 				p.Kill()
-				p = s.active()
+				p = s.startActive()
 				s.event("poison", 20)
 				s.commit(100)
 				s.tail.WaitEvents(t, 300)
@@ -115,7 +115,7 @@ func TestParkedAndReleased(t *testing.T) {
 				if n, _ := other.Metric("outboxd_parked_events"); n != 0 || len(s.parkedList()) != 0 {
 					t.Errorf("parked: %v events, %v", n, s.parkedList())
 				}
-				s.finish(other, "parked and released", window)
+				s.finish(other, "parked and released", maxDuplicates)
 				for _, r := range harness.RecordsAt(t, s.level, dead) {
 					if r.Partition != 0 {
 						t.Errorf("a dead letter in partition %d", r.Partition)
@@ -130,10 +130,10 @@ func TestParkedAndReleased(t *testing.T) {
 // with the place that is set.
 func TestParkedOutlivesALostPlace(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).named().smallWindow()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).named().smallWindow()
 	s.parking()
 	s.limited()
-	p := s.active()
+	p := s.startActive()
 	s.event("poison", 30000)
 	s.event("poison", 10)
 	s.commit(50)
@@ -141,16 +141,16 @@ func TestParkedOutlivesALostPlace(t *testing.T) {
 	entry := s.topics[0] + "/poison"
 	harness.Eventually(t, "both are parked", func() bool { return s.parkedList()[entry] == 2 })
 	p.Stop(t)
-	harness.Produce(t, s.checkpoints(), s.key("place"), nil)
-	refused(t, s.start(), 3, "position_lost")
+	harness.Produce(t, s.checkpointTopic(), s.key("place"), nil)
+	requireExit(t, s.start(), 3, "position_lost")
 	s.run(2, "checkpoint", "delete", "--yes")
 	s.run(0, "checkpoint", "set", "--to", "slot", "--yes")
 	s.raise("1000000")
-	p = s.active()
+	p = s.startActive()
 	s.event("poison", 20)
 	harness.Eventually(t, "a later one waits too", func() bool { return s.parkedList()[entry] >= 3 })
 	s.run(0, "parked", "release", "--all", "--yes")
-	s.finish(p, "place lost while events were parked", window)
+	s.finish(p, "place lost while events were parked", maxDuplicates)
 }
 
 // A row far beyond every limit, its topic's or our own, is kept whole, in parts, and comes
@@ -169,10 +169,10 @@ func TestParkedInParts(t *testing.T) {
 		t.Run(c.service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, c.service)
-			s := newScene(t, stage{c.service, inTopic, harness.Plain})
+			s := newFixture(t, variant{c.service, inTopic, harness.Plain})
 			s.parking()
 			s.withTopics()
-			p := s.active(c.settings...)
+			p := s.startActive(c.settings...)
 			s.event("large", c.bytes)
 			if line, _ := p.WaitLog(t, "and is parked", 0); !strings.Contains(line.Text, c.refusal) {
 				t.Errorf("it is refused for something else than %q: %s", c.refusal, line.Text)
@@ -183,7 +183,7 @@ func TestParkedInParts(t *testing.T) {
 			harness.Eventually(t, "it is parked", func() bool { return s.parkedList()[entry] == 1 })
 			p.Stop(t)
 			s.raise("70000000")
-			p = s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB")
+			p = s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB")
 			s.run(0, "parked", "release", entry, "--yes")
 			s.finish(p, fmt.Sprintf("%d MiB in parts", c.bytes>>20), 0)
 		})
@@ -194,7 +194,7 @@ func TestParkedInParts(t *testing.T) {
 // nothing is out of order, and exactly once repeats nothing.
 func TestParkedAtRandom(t *testing.T) {
 	t.Parallel()
-	rounds := harness.Times(2, 40)
+	rounds := harness.Repetitions(2, 40)
 	for _, c := range []struct {
 		service string
 		once    bool
@@ -202,20 +202,20 @@ func TestParkedAtRandom(t *testing.T) {
 		service, once := c.service, c.once
 		t.Run(fmt.Sprintf("%s, exactly once %t", service, once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{service, inTopic, harness.Plain}).smallWindow()
+			s := newFixture(t, variant{service, inTopic, harness.Plain}).smallWindow()
 			if once {
 				s.exactlyOnce()
 			}
 			s.parking()
 			s.limited()
 			s.env["OUTBOXD_CHECKPOINT_INTERVAL"] = "200ms"
-			p := s.active()
+			p := s.startActive()
 			for round := range rounds {
-				load := s.committing(200)
+				load := s.startLoad(200)
 				for range 5 {
 					aggregate := fmt.Sprintf("random-%d", rand.IntN(4))
 					s.event(aggregate, 30000*rand.IntN(2)+10)
-					s.more(20)
+					s.waitRecords(20)
 				}
 				if round%2 == 0 { // a standby takes over
 					other := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
@@ -235,14 +235,14 @@ func TestParkedAtRandom(t *testing.T) {
 						harness.Start(t, c).Wait(t)
 					}()
 					if len(list) > 0 {
-						s.more(1)
+						s.waitRecords(1)
 					}
 					p.Kill()
 					<-done
 					s.raise("20000")
-					p = s.active()
+					p = s.startActive()
 				}
-				s.end(load)
+				s.stopLoad(load)
 			}
 			s.raise("1000000")
 			harness.Eventually(t, "all that was committed is sent or parked", func() bool {
@@ -250,7 +250,7 @@ func TestParkedAtRandom(t *testing.T) {
 				return caught
 			})
 			s.run(0, "parked", "release", "--all", "--yes")
-			s.finish(p, "parked at random", rounds*window)
+			s.finish(p, "parked at random", rounds*maxDuplicates)
 		})
 	}
 }
@@ -258,18 +258,18 @@ func TestParkedAtRandom(t *testing.T) {
 // When nothing is left to fall back on, the run stops: the dead-letter topic refuses, or too much is parked.
 func TestParkingStops(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	dead := s.parking()
 	harness.CreateTopic(t, dead, 1, map[string]string{"max.message.bytes": "1000"})
 	s.limited()
-	p := s.active()
+	p := s.startActive()
 	s.event("poison", 30000)
-	refused(t, p, 4, "event_refused", "dead-letter topic refuses", "poison")
-	harness.SetTopic(t, dead, "max.message.bytes", "1000000")
-	p = s.active("OUTBOXD_PARK_MAX=1")
+	requireExit(t, p, 4, "event_refused", "dead-letter topic refuses", "poison")
+	harness.SetTopicConfig(t, dead, "max.message.bytes", "1000000")
+	p = s.startActive("OUTBOXD_PARK_MAX=1")
 	s.event("other", 30000)
-	refused(t, p, 4, "event_refused", "OUTBOXD_PARK_MAX")
-	p = s.active()
+	requireExit(t, p, 4, "event_refused", "OUTBOXD_PARK_MAX")
+	p = s.startActive()
 	s.commit(20)
 	s.tail.WaitEvents(t, 20)
 	s.run(2, "parked", "drop", s.topics[0]+"/other", "--yes")
@@ -286,7 +286,7 @@ func TestParkingStops(t *testing.T) {
 	s.run(0, "parked", "release", "--all", "--yes")
 	p.Stop(t)
 	lost := 0
-	for _, e := range s.truth() {
+	for _, e := range s.committedEvents() {
 		if string(e.Key) == "other" {
 			lost++
 		}
@@ -294,7 +294,7 @@ func TestParkingStops(t *testing.T) {
 	if lost != 2 {
 		t.Errorf("%d events of the aggregate that was dropped", lost)
 	}
-	report := checker.Check(s.truth(), harness.RecordsAt(t, s.level, s.topics...))
+	report := checker.Check(s.committedEvents(), harness.RecordsAt(t, s.level, s.topics...))
 	if report.Missing.Count != 1 {
 		t.Errorf("%s, want the dropped one to be missing and no other", report.Summary())
 	}
@@ -304,11 +304,11 @@ func TestParkingStops(t *testing.T) {
 // makes room, goes on, and leaves an audit line.
 func TestReleaseWhileHeld(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	s.parking()
 	s.limited()
 	s.env["OUTBOXD_PARK_MAX"], s.env["OUTBOXD_ON_STOP"] = "1", "hold"
-	p := s.active()
+	p := s.startActive()
 	s.event("poison", 30000)
 	s.event("poison", 10)
 	s.event("other", 30000)
@@ -342,23 +342,23 @@ func TestKilledInARelease(t *testing.T) {
 	for _, once := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres", inTopic, harness.Plain}).smallWindow()
+			s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).smallWindow()
 			if once {
 				s.exactlyOnce()
 			}
 			s.parking()
 			s.limited()
-			p := s.active()
+			p := s.startActive()
 			s.event("poison", 30000)
 			for range waiting / each {
-				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + s.types[0] + "', 'poison', 'made', jsonb_build_object('seq', n) FROM generate_series(" + fmt.Sprint(s.made+1) + ", " + fmt.Sprint(s.made+each) + ") n")
-				s.made += each
+				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + s.types[0] + "', 'poison', 'made', jsonb_build_object('seq', n) FROM generate_series(" + fmt.Sprint(s.nextSeq+1) + ", " + fmt.Sprint(s.nextSeq+each) + ") n")
+				s.nextSeq += each
 			}
 			entry := s.topics[0] + "/poison"
 			harness.Eventually(t, "all of them wait", func() bool { return s.parkedList()[entry] == waiting+1 })
 			s.raise("1000000")
 			p.Stop(t)
-			p = s.active(slowRelease)
+			p = s.startActive(slowRelease)
 			c := s.command()
 			c.Args = []string{"parked", "release", entry, "--yes"}
 			release := harness.Start(t, c)
@@ -367,7 +367,7 @@ func TestKilledInARelease(t *testing.T) {
 			if code := release.Wait(t); code == 0 {
 				t.Error("a release that was cut says that it is done")
 			}
-			p = s.active()
+			p = s.startActive()
 			if left := s.parkedList()[entry]; left == 0 || once && left > waiting { // at least once nothing need be saved yet
 				t.Errorf("%d of %d events are left: it was not killed in the middle", left, waiting+1)
 			}
@@ -379,7 +379,7 @@ func TestKilledInARelease(t *testing.T) {
 			if code := release.Wait(t); code != 0 {
 				t.Errorf("the second release ends with exit code %d", code)
 			}
-			s.finish(p, "killed in a release", 500+window) // what is sent at once, too
+			s.finish(p, "killed in a release", 500+maxDuplicates) // what is sent at once, too
 		})
 	}
 }
@@ -388,18 +388,18 @@ func TestKilledInARelease(t *testing.T) {
 // good can be left out of the release, and the rest of its aggregate goes on.
 func TestParkedForItsTimestamp(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
 	s.parking()
 	s.env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
-	p := s.active()
+	p := s.startActive()
 	at := func(aggregate, when string) {
-		s.made++
-		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '" + aggregate + "', 'made', jsonb_build_object('seq', " + fmt.Sprint(s.made) + "), " + when + ")")
+		s.nextSeq++
+		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '" + aggregate + "', 'made', jsonb_build_object('seq', " + fmt.Sprint(s.nextSeq) + "), " + when + ")")
 	}
 	entry, early := s.topics[0]+"/odd", s.topics[0]+"/early"
 	at("odd", "'2500-01-01'") // no topic takes it
 	at("odd", "now()")
-	first := s.truth()[0]
+	first := s.committedEvents()[0]
 	harness.Eventually(t, "both are parked", func() bool { return s.parkedList()[entry] == 2 })
 	at("early", "now() + interval '3 days'") // the broker takes none that is more than an hour ahead
 	if line, _ := p.WaitLog(t, early, 0); !strings.Contains(line.Text, "bad_timestamp") || !strings.Contains(line.Text, "kafka server") {
@@ -408,7 +408,7 @@ func TestParkedForItsTimestamp(t *testing.T) {
 	s.commit(20)
 	s.tail.WaitEvents(t, 20)
 	for _, topic := range s.topics {
-		harness.SetTopic(t, topic, "message.timestamp.after.max.ms", "604800000")
+		harness.SetTopicConfig(t, topic, "message.timestamp.after.max.ms", "604800000")
 	}
 	s.run(4, "parked", "release", entry, "--yes")
 	s.run(2, "parked", "release", entry, "--yes", "--skip", string(first.ID))
@@ -420,7 +420,7 @@ func TestParkedForItsTimestamp(t *testing.T) {
 	at("odd", "now()")
 	s.tail.WaitEvents(t, 23)
 	p.Stop(t)
-	s.require("parked for its timestamp", without(s.truth(), []checker.Event{first}), 0)
+	s.requireDelivered("parked for its timestamp", without(s.committedEvents(), []checker.Event{first}), 0)
 }
 
 // Many events that their topic does not take, at random places, compressed or not, hold up
@@ -431,7 +431,7 @@ func TestManyTooLarge(t *testing.T) {
 	for _, once := range []bool{false, true} {
 		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+			s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 			if once {
 				s.exactlyOnce()
 			}
@@ -440,7 +440,7 @@ func TestManyTooLarge(t *testing.T) {
 			if once {
 				s.env["OUTBOXD_KAFKA_COMPRESSION"] = "lz4"
 			}
-			p := s.active()
+			p := s.startActive()
 			small := 0
 			for left := many; left > 0; {
 				n := min(left, 1+rand.IntN(10))
@@ -466,7 +466,7 @@ func TestManyTooLarge(t *testing.T) {
 			}
 			s.raise("1000000")
 			s.run(0, "parked", "release", "--all", "--yes")
-			s.finish(p, "many that were too large", window)
+			s.finish(p, "many that were too large", maxDuplicates)
 		})
 	}
 }
@@ -477,25 +477,25 @@ func TestManyTooLarge(t *testing.T) {
 func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 	t.Parallel()
 	const waiting, aggregates = 4000, 40
-	for _, at := range []stage{{"postgres", inTopic, harness.Plain}, on("mysql")} {
+	for _, at := range []variant{{"postgres", inTopic, harness.Plain}, on("mysql")} {
 		for _, once := range []bool{false, true} {
-			if once && !at.postgres() {
+			if once && !at.isPostgres() {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/exactly once %t", at.service, once), func(t *testing.T) {
 				t.Parallel()
-				s := newScene(t, at).smallWindow()
+				s := newFixture(t, at).smallWindow()
 				if once {
 					s.exactlyOnce()
 				}
 				s.parking()
 				s.env["OUTBOXD_REJECT_AFTER"], s.env["OUTBOXD_KAFKA_COMPRESSION"] = "1s", "none"
-				p := s.active()
+				p := s.startActive()
 				small := func(n int) {
 					values := make([]string, n)
 					for i := range values {
-						s.made++
-						values[i] = fmt.Sprintf(`('%s', 'a-%d', 'made', '{"seq": %d}')`, s.types[0], s.made%aggregates, s.made)
+						s.nextSeq++
+						values[i] = fmt.Sprintf(`('%s', 'a-%d', 'made', '{"seq": %d}')`, s.types[0], s.nextSeq%aggregates, s.nextSeq)
 					}
 					s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(values, ", "))
 				}
@@ -508,10 +508,10 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 				topic := s.topics[0]
 				harness.Eventually(t, "the topic is parked as one", func() bool {
 					list := s.parkedList()
-					return len(list) == 1 && list[topic] >= s.made
+					return len(list) == 1 && list[topic] >= s.nextSeq
 				})
 				p.Stop(t)
-				p = s.active(slowRelease)
+				p = s.startActive(slowRelease)
 				s.limited()
 				c := s.command()
 				c.Args = []string{"parked", "release", topic, "--yes"}
@@ -525,12 +525,12 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 				if n := len(harness.Records(t, topic)); n >= waiting*(aggregates-2)/aggregates {
 					t.Errorf("the kill came after the release: %d records", n)
 				}
-				p = s.active()
+				p = s.startActive()
 				small(aggregates) // of each aggregate some wait still
-				refused(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
+				requireExit(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
 				small(aggregates)
 				theirs := 0
-				for _, e := range s.truth() {
+				for _, e := range s.committedEvents() {
 					if key := string(e.Key); key == "a-1" || key == "a-2" {
 						theirs++
 					}
@@ -539,11 +539,11 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 					list := s.parkedList()
 					return len(list) == 2 && list[topic+"/a-1"] > 0 && list[topic+"/a-2"] > 0
 				})
-				s.tail.WaitEvents(t, len(s.truth())-theirs)
+				s.tail.WaitEvents(t, len(s.committedEvents())-theirs)
 				s.raise("1000000")
 				s.run(0, "parked", "release", "--all", "--yes")
 				small(aggregates)
-				s.finish(p, "a topic that did not take all", 2*(500+window)) // what is sent at once, too; one is refused among others, and one kill
+				s.finish(p, "a topic that did not take all", 2*(500+maxDuplicates)) // what is sent at once, too; one is refused among others, and one kill
 			})
 		}
 	}

@@ -22,7 +22,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on(server))
+			s := newFixture(t, on(server))
 			prefix := harness.Unique("payloads-") + "."
 			want := map[string]string{ // by topic and id; what is not here is not published
 				"objects 1": object, "objects 2": "null",
@@ -33,7 +33,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 			for _, table := range payloadTables[server] {
 				name, kind, _ := strings.Cut(table, " ")
 				s.exec("CREATE TABLE " + name + " (id INT PRIMARY KEY, aggregate_id INT NOT NULL, payload " + kind + ")")
-				if s.postgres() {
+				if s.isPostgres() {
 					s.exec("ALTER TABLE " + name + " OWNER TO cdc")
 				}
 				s.topics = append(s.topics, prefix+name)
@@ -42,7 +42,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 			s.env["OUTBOXD_TABLE_BLANKS_TOMBSTONE_ON_EMPTY"] = "true"
 			s.env["OUTBOXD_TOPIC"], s.env["OUTBOXD_ON_REJECT"] = prefix+"{table}", "skip"
 			s.withTopics()
-			p := s.active()
+			p := s.startActive()
 			for _, topic := range s.topics {
 				table := strings.TrimPrefix(topic, prefix)
 				s.exec("INSERT INTO " + table + " VALUES (1, 7, '" + object + "'), (2, 7, 'null'), (4, 7, NULL)")

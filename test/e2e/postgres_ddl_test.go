@@ -23,32 +23,32 @@ func printedFix(t *testing.T, p *harness.Process, pattern string) string {
 // The default connector name changes with the table's. That must not abandon the slot.
 func TestPostgresRenameWithDefaultName(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain}).withTopics()
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
 	s.once(5)
 	s.commit(5)
 	s.exec("DELETE FROM outbox")
 	s.exec("ALTER TABLE outbox RENAME TO events")
 	s.env["OUTBOXD_TABLES"] = "events"
 	p := s.start()
-	refused(t, p, 2, "start_choice_needed")
-	p = s.active(printedFix(t, p, `OUTBOXD_NAME=\S+`))
+	requireExit(t, p, 2, "start_choice_needed")
+	p = s.startActive(printedFix(t, p, `OUTBOXD_NAME=\S+`))
 	s.tail.WaitEvents(t, 10)
 	p.Stop(t)
 }
 
 func TestPostgresRecreatedTableFix(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
-	p := s.active()
+	s := newFixture(t, on("postgres")).withTopics()
+	p := s.startActive()
 	s.commit(5)
-	s.delivered()
+	s.waitDelivered()
 	s.exec("DROP TABLE outbox")
 	s.db.CreateOutbox(t, harness.Plain)
 	s.exec("ALTER SEQUENCE outbox_id_seq RESTART 100")
-	refused(t, p, 3, "publication_lost")
+	requireExit(t, p, 3, "publication_lost")
 	s.exec(printedFix(t, p, `ALTER [^;]+`))
 	s.run(0, strings.Fields(printedFix(t, p, "checkpoint set [^`]+")+" --yes")...)
-	p = s.active()
+	p = s.startActive()
 	s.commit(5)
 	s.tail.WaitEvents(t, 10)
 	p.Stop(t)
@@ -57,7 +57,7 @@ func TestPostgresRecreatedTableFix(t *testing.T) {
 func TestPostgresLargeObjectPayload(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"oid", "lo"} {
-		s := newScene(t, on("postgres")).withTopics()
+		s := newFixture(t, on("postgres")).withTopics()
 		s.commit(1)
 		s.exec("CREATE DOMAIN lo AS oid")
 		s.exec("ALTER TABLE outbox ALTER payload TYPE " + kind + " USING lo_from_bytea(0, 'content')")
@@ -68,9 +68,9 @@ func TestPostgresLargeObjectPayload(t *testing.T) {
 			}
 		}
 		p := s.start()
-		refused(t, p, 2, "table_unusable", "large object")
+		requireExit(t, p, 2, "table_unusable", "large object")
 		s.exec(printedFix(t, p, `ALTER [^;]+`))
-		p = s.active()
+		p = s.startActive()
 		s.tail.WaitEvents(t, 1)
 		p.Stop(t)
 		if got := harness.Records(t, s.topics...)[0].Value; string(got) != "content" {

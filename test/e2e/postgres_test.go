@@ -14,8 +14,8 @@ import (
 // Several outbox tables of different shapes, one of them partitioned, under
 // names that need quoting, in one connector, with a crash in the middle.
 func TestTablesOfDifferentShapes(t *testing.T) {
-	eachParallel(t, postgresOnly, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, postgresOnly, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.exec(`CREATE SCHEMA "My Shop" AUTHORIZATION cdc`)
 		s.exec(`CREATE TYPE "My Shop"."Kind" AS ENUM ('created', 'paid')`)
 		s.exec(`CREATE DOMAIN "My Shop"."Key" AS text CHECK (VALUE <> '')`)
@@ -33,7 +33,7 @@ func TestTablesOfDifferentShapes(t *testing.T) {
 			s.exec(fmt.Sprintf(`INSERT INTO "発信箱" (event_type, aggregate_type, aggregate_id, payload)
 				SELECT 'created', '%s', 'k', format('{ "seq" : %%s}', i) FROM generate_series(%d, %d) i`, s.types[1], from, to))
 		}
-		p := s.active()
+		p := s.startActive()
 		s.commit(50)
 		write(1, 40)
 		s.tail.WaitEvents(t, 130)
@@ -41,24 +41,24 @@ func TestTablesOfDifferentShapes(t *testing.T) {
 		s.exec(`CREATE TABLE p2 PARTITION OF "発信箱" FOR VALUES FROM (1000050) TO (1000500)`)
 		write(41, 100)
 		s.commit(50)
-		p = s.active()
-		truth := append(s.truth(), s.db.Truth(t, checker.Table{
+		p = s.startActive()
+		truth := append(s.committedEvents(), s.db.CommittedEvents(t, checker.Table{
 			Name: `"My Shop"."Outbox.Events"`, ID: "id", AggregateType: "aggregatetype", AggregateID: "aggregateid", EventType: "type", Payload: "payload", Topic: "outbox.event.",
 		})...)
-		truth = append(truth, s.db.Truth(t, checker.Table{
+		truth = append(truth, s.db.CommittedEvents(t, checker.Table{
 			// ::text takes the padding of char(n) away, the output function doesn't.
 			Name: `"発信箱"`, ID: "event_id", AggregateType: "aggregate_type", AggregateID: "aggregate_id", EventType: "concat(event_type)", Payload: "payload::json", Topic: "outbox.event.",
 		})...)
 		s.tail.WaitEvents(t, len(truth))
 		p.Stop(t)
-		checker.Require(t, s.compare("tables of different shapes", truth), window)
+		checker.Require(t, s.compare("tables of different shapes", truth), maxDuplicates)
 	})
 }
 
 // Payloads of 50 MB, in line with what Kafka is told to take.
 func TestLargePayloads(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
-		s := newScene(t, at)
+	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
+		s := newFixture(t, at)
 		s.exec("DROP TABLE outbox")
 		s.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
 		s.exec("ALTER TABLE outbox OWNER TO cdc")
@@ -66,13 +66,13 @@ func TestLargePayloads(t *testing.T) {
 		const size = 50 << 20
 		harness.DeleteTopicsLater(t, s.topics...)
 		harness.CreateTopic(t, s.topics[0], 1, map[string]string{"max.message.bytes": fmt.Sprint(size + 1<<20)})
-		p := s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
+		p := s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
 		const random = "(SELECT string_agg(sha512((g * i)::text::bytea), '' ORDER BY g) FROM generate_series(1, %d) g)"
-		s.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, s.types[0], size/64, harness.Times(1, 5)))
+		s.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, s.types[0], size/64, harness.Repetitions(1, 5)))
 		s.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, s.types[0]))
 		harness.Eventually(t, "both are there", func() bool {
 			delivered, _ := p.Metric("outboxd_events_delivered_total")
-			return delivered == float64(harness.Times(1, 5)+1)
+			return delivered == float64(harness.Repetitions(1, 5)+1)
 		})
 		p.Stop(t)
 		for _, r := range harness.Records(t, s.topics...) {
@@ -96,7 +96,7 @@ func TestLargePayloads(t *testing.T) {
 // The URL may name a Unix socket, as libpq's does.
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	dir := t.TempDir()
 	socket(t, filepath.Join(dir, ".s.PGSQL.5432"), s.db.Addr())
 	u, err := url.Parse(s.db.URL("cdc"))
@@ -105,12 +105,12 @@ func TestUnixSocket(t *testing.T) {
 	}
 	u.Host, u.RawQuery = "", url.Values{"host": {dir}, "port": {"5432"}}.Encode()
 	s.env["OUTBOXD_SOURCE_URL"] = u.String()
-	p := s.active()
+	p := s.startActive()
 	s.commit(500)
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
-	s.backlog(10_000)
-	p = s.active()
+	s.commitBacklog(10_000)
+	p = s.startActive()
 	s.finish(p, "through a Unix socket", 0)
 }
 

@@ -31,7 +31,7 @@ func TestRecordsByAlias(t *testing.T) {
 	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on(server))
+			s := newFixture(t, on(server))
 			for _, statement := range recordTables[server] {
 				s.exec(statement)
 			}
@@ -70,12 +70,12 @@ func TestRecordsByAlias(t *testing.T) {
 			if out := s.run(0, "check", "--show-payload"); !strings.Contains(out, `value "{\"secret\": 1.25}"`) {
 				t.Errorf("check does not show the payload:\n%s", out)
 			}
-			harness.SetTopic(t, s.topics[0], "retention.ms", "-1") // its records are older than a day
-			p := s.active()
+			harness.SetTopicConfig(t, s.topics[0], "retention.ms", "-1") // its records are older than a day
+			p := s.startActive()
 			order(2, "2026-11-30 12:34:56.000001", "5")
 			order(3, "2026-11-30 12:34:56.000001", "NULL")
 			s.exec(fmt.Sprintf(`INSERT INTO shop_bills VALUES ('406c07f3-26f0-4eea-a50c-109940064b8f', 'c-%s', '{"sum":  1.50}', 10.50, '%s')`, s.types[1], map[string]string{"mysql": "ab"}[server]))
-			s.tail = harness.Follow(t, s.topics...)
+			s.tail = harness.NewTail(t, s.topics...)
 			s.tail.WaitRecords(t, 3)
 			p.Stop(t)
 			s.judgeRecords(harness.Records(t, s.topics...))
@@ -90,7 +90,7 @@ func TestRecordsByAlias(t *testing.T) {
 // recordPartitions covers the partitions that the rows of TestRecordsByAlias name.
 const recordPartitions = 6
 
-func (s *scene) judgeRecords(records []checker.Record) {
+func (s *fixture) judgeRecords(records []checker.Record) {
 	s.t.Helper()
 	pinned := map[string]int32{"2": 5, "3": checker.Partition([]byte(`{"schema":{"type":"int32","optional":false},"payload":42}`), recordPartitions)}
 	position := regexp.MustCompile(`^\S+#\d+$`)
@@ -126,12 +126,12 @@ func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
 	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on(server)).withTopics()
+			s := newFixture(t, on(server)).withTopics()
 			s.exec("ALTER TABLE outbox ADD COLUMN tenant varchar(10) NOT NULL DEFAULT 'a'")
 			s.env["OUTBOXD_COLUMN_PLACEMENT"] = "tenant:header"
-			p := s.active()
+			p := s.startActive()
 			s.commit(20)
-			s.delivered()
+			s.waitDelivered()
 			s.exec("ALTER TABLE outbox RENAME COLUMN tenant TO customer")
 			s.commit(1)
 			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), `no column \"tenant\", which is placed as header; its columns are id`) || !strings.Contains(p.Log(), "OUTBOXD_COLUMN_PLACEMENT") {
@@ -141,8 +141,8 @@ func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
 				t.Errorf("check does not tell:\n%s", out)
 			}
 			s.env["OUTBOXD_COLUMN_PLACEMENT"] = "customer:header:tenant"
-			p = s.active()
-			s.delivered()
+			p = s.startActive()
+			s.waitDelivered()
 			p.Stop(t)
 			for _, r := range harness.Records(t, s.topics...) {
 				if last := r.Headers[len(r.Headers)-1]; last.Name != "tenant" || string(last.Value) != "a" {

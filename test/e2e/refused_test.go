@@ -12,9 +12,9 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// refused starts the connector and wants it to end with that exit code, and
+// requireExit starts the connector and wants it to end with that exit code, and
 // with a last log line that holds each of the texts: first the stable code, then what an operator needs.
-func refused(t *testing.T, p *harness.Process, exit int, texts ...string) {
+func requireExit(t *testing.T, p *harness.Process, exit int, texts ...string) {
 	t.Helper()
 	if code := p.Wait(t); code != exit {
 		t.Errorf("exit code %d, want %d", code, exit)
@@ -43,25 +43,25 @@ func refused(t *testing.T, p *harness.Process, exit int, texts ...string) {
 // refusal is a first start that ends with exit code 2, or another one.
 type refusal struct {
 	name     string
-	prepare  func(s *scene)
+	prepare  func(s *fixture)
 	settings []string
 	exit     int
 	texts    []string // the code, then what the last line holds
 }
 
-func (c refusal) check(t *testing.T, at stage) {
+func (c refusal) check(t *testing.T, at variant) {
 	t.Run(c.name+"/"+at.service, func(t *testing.T) {
 		t.Parallel()
-		s := newScene(t, at)
+		s := newFixture(t, at)
 		if c.prepare != nil {
 			c.prepare(s)
 		}
-		refused(t, s.start(c.settings...), cmp.Or(c.exit, 2), c.texts...)
+		requireExit(t, s.start(c.settings...), cmp.Or(c.exit, 2), c.texts...)
 	})
 }
 
 // redirect changes the database in the URL to one that does not exist, and returns its name.
-func (s *scene) redirect() string {
+func (s *fixture) redirect() string {
 	url := s.env["OUTBOXD_SOURCE_URL"]
 	slash := strings.LastIndexByte(url, '/')
 	absent := strings.Replace(url[slash+1:], "test_", "absent_", 1)
@@ -76,18 +76,18 @@ func TestRefusedByTheDatabase(t *testing.T) {
 		{name: "wrong password", settings: []string{"OUTBOXD_SOURCE_PASSWORD=wrong"}, texts: []string{"access_denied"}},
 		{name: "no such user", settings: []string{"OUTBOXD_SOURCE_USER=nobody-here"}, texts: []string{"access_denied"}},
 		{name: "no such table", settings: []string{"OUTBOXD_TABLES=orders_outbox"}, texts: []string{"table_missing", "orders_outbox"}},
-		{name: "columns that don't fit", prepare: func(s *scene) {
+		{name: "columns that don't fit", prepare: func(s *fixture) {
 			s.exec("CREATE TABLE letters (id INT PRIMARY KEY, body TEXT)")
-			if s.postgres() {
+			if s.isPostgres() {
 				s.exec("ALTER TABLE letters OWNER TO cdc")
 			}
 		}, settings: []string{"OUTBOXD_TABLES=letters"}, texts: []string{"table_unusable", "letters"}},
-		{name: "a view", prepare: func(s *scene) {
+		{name: "a view", prepare: func(s *fixture) {
 			s.exec("CREATE VIEW seen AS SELECT * FROM outbox")
 		}, settings: []string{"OUTBOXD_TABLES=seen"}, texts: []string{"table_unusable", "seen"}},
 		{name: "nothing saved and resume asked for", settings: []string{"OUTBOXD_START=resume"}, exit: 3, texts: []string{"position_lost"}},
 	} {
-		for _, at := range families(2) {
+		for _, at := range allDatabases(2) {
 			c.check(t, at)
 		}
 	}
@@ -95,31 +95,31 @@ func TestRefusedByTheDatabase(t *testing.T) {
 
 func TestRefusedByPostgres(t *testing.T) {
 	t.Parallel()
-	postgres := func(s *scene) *harness.Postgres { return s.db.(*harness.Postgres) }
+	postgres := func(s *fixture) *harness.Postgres { return s.db.(*harness.Postgres) }
 	for _, c := range []refusal{
-		{name: "no such database", prepare: func(s *scene) { s.redirect() }, texts: []string{"config_invalid", "absent_"}},
-		{name: "no right to replicate", prepare: func(s *scene) {
+		{name: "no such database", prepare: func(s *fixture) { s.redirect() }, texts: []string{"config_invalid", "absent_"}},
+		{name: "no right to replicate", prepare: func(s *fixture) {
 			s.exec("GRANT ALL ON DATABASE " + postgres(s).Name + " TO norights")
 			s.exec("GRANT SELECT ON outbox TO norights")
 			s.env["OUTBOXD_SOURCE_URL"] = s.db.URL("norights")
 		}, texts: []string{"grant_missing", "REPLICATION"}},
-		{name: "table of somebody else", prepare: func(s *scene) {
+		{name: "table of somebody else", prepare: func(s *fixture) {
 			s.exec("ALTER TABLE outbox OWNER TO postgres")
 			s.exec("GRANT SELECT ON outbox TO cdc")
 		}, texts: []string{"grant_missing", "PUBLICATION"}},
-		{name: "no right to read", prepare: func(s *scene) {
+		{name: "no right to read", prepare: func(s *fixture) {
 			s.exec("ALTER TABLE outbox OWNER TO postgres")
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
-		{name: "slot of another database", prepare: func(s *scene) {
+		{name: "slot of another database", prepare: func(s *fixture) {
 			other := harness.NewPostgres(s.t, s.db.Service())
 			other.Exec(s.t, "SELECT pg_create_logical_replication_slot($1, 'pgoutput')", other.Name)
 			s.env["OUTBOXD_POSTGRES_SLOT"] = other.Name
 		}, texts: []string{"name_taken", "test_"}},
-		{name: "slot of another plugin", prepare: func(s *scene) {
+		{name: "slot of another plugin", prepare: func(s *fixture) {
 			postgres(s).Exec(s.t, "SELECT pg_create_logical_replication_slot($1, 'test_decoding')", postgres(s).Name)
 			s.env["OUTBOXD_POSTGRES_SLOT"] = postgres(s).Name
 		}, texts: []string{"name_taken", "test_decoding"}},
-		{name: "publication of another table", prepare: func(s *scene) {
+		{name: "publication of another table", prepare: func(s *fixture) {
 			s.exec("CREATE TABLE other (id INT)")
 			s.exec("CREATE PUBLICATION taken FOR TABLE other")
 			s.env["OUTBOXD_POSTGRES_PUBLICATION"] = "taken"
@@ -132,33 +132,33 @@ func TestRefusedByPostgres(t *testing.T) {
 
 func TestRefusedByMySQL(t *testing.T) {
 	t.Parallel()
-	account := func(s *scene) string { return s.db.(*harness.MySQL).Name }
+	account := func(s *fixture) string { return s.db.(*harness.MySQL).Name }
 	for _, c := range []refusal{
-		{name: "no such database", prepare: func(s *scene) {
+		{name: "no such database", prepare: func(s *fixture) {
 			s.exec("GRANT SELECT ON " + s.redirect() + ".* TO " + account(s))
 		}, texts: []string{"table_missing", "absent_"}},
-		{name: "no rights at all", prepare: func(s *scene) {
+		{name: "no rights at all", prepare: func(s *fixture) {
 			s.env["OUTBOXD_SOURCE_URL"] = s.db.URL("norights")
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox", "norights"}},
-		{name: "no right to read", prepare: func(s *scene) {
+		{name: "no right to read", prepare: func(s *fixture) {
 			s.exec("REVOKE SELECT ON " + account(s) + ".* FROM " + account(s))
 			s.exec("CREATE TABLE other (id INT)")
 			s.exec("GRANT SELECT ON other TO " + account(s))
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
-		{name: "no right to replicate", prepare: func(s *scene) {
+		{name: "no right to replicate", prepare: func(s *fixture) {
 			s.exec("REVOKE REPLICATION SLAVE ON *.* FROM " + account(s))
 		}, texts: []string{"grant_missing", "GRANT REPLICATION SLAVE ON *.* TO", "test_"}},
-		{name: "no right to see the log's end", prepare: func(s *scene) {
+		{name: "no right to see the log's end", prepare: func(s *fixture) {
 			right := "REPLICATION CLIENT"
 			if strings.HasPrefix(s.service, "mariadb") {
 				right = "BINLOG MONITOR"
 			}
 			s.exec("REVOKE " + right + " ON *.* FROM " + account(s))
 		}, texts: []string{"grant_missing", "GRANT ", " ON *.* TO"}},
-		{name: "GTIDs asked for and off", prepare: func(s *scene) {
+		{name: "GTIDs asked for and off", prepare: func(s *fixture) {
 			s.env["OUTBOXD_MYSQL_POSITION"] = "gtid"
 		}, texts: []string{"server_setting", "gtid_mode"}},
-		{name: "no such TLS authority", prepare: func(s *scene) {
+		{name: "no such TLS authority", prepare: func(s *fixture) {
 			s.env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
 		}, texts: []string{"config_invalid", "absent.pem"}},
 	} {
@@ -176,8 +176,8 @@ func TestServerSettings(t *testing.T) {
 	t.Run("wal_level", func(t *testing.T) {
 		const service = "postgres-replica"
 		t.Parallel()
-		s := newScene(t, on(service))
-		refused(t, s.start(), 2, "server_setting", "wal_level", "logical")
+		s := newFixture(t, on(service))
+		requireExit(t, s.start(), 2, "server_setting", "wal_level", "logical")
 		s.db.SQL().SetMaxIdleConns(0) // a restart ends them
 		s.exec("ALTER SYSTEM SET max_replication_slots = 0")
 		for _, id := range []string{"pg.wal_level", "pg.slot"} {
@@ -207,23 +207,23 @@ func TestServerSettings(t *testing.T) {
 	t.Run("log_bin", func(t *testing.T) {
 		t.Parallel()
 		harness.Exclusive(t, "mysql-nobinlog")
-		s := newScene(t, on("mysql-nobinlog"))
-		refused(t, s.start(), 2, "server_setting", "log_bin")
+		s := newFixture(t, on("mysql-nobinlog"))
+		requireExit(t, s.start(), 2, "server_setting", "log_bin")
 	})
 }
 
 // Rows that are there before the first start need a choice, and the choice works.
 func TestStartNeedsChoice(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, allDatabases(1), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.commit(50)
-		refused(t, s.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now")
-		before := s.truth()
-		p := s.active("OUTBOXD_START=now")
+		requireExit(t, s.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now")
+		before := s.committedEvents()
+		p := s.startActive("OUTBOXD_START=now")
 		s.commit(50)
 		s.tail.WaitEvents(t, 50)
 		p.Stop(t)
-		checker.Require(t, s.compare("started at now", without(s.truth(), before)), 0)
+		checker.Require(t, s.compare("started at now", without(s.committedEvents(), before)), 0)
 	})
 }
 
@@ -245,7 +245,7 @@ func without(events, old []checker.Event) []checker.Event {
 // The slot behind a checkpoint is gone: what was committed meanwhile can't be read any more.
 func TestSlotDropped(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.once(50)
 	s.onSlot("pg_drop_replication_slot(slot_name)")
 	s.commit(50)
@@ -254,8 +254,8 @@ func TestSlotDropped(t *testing.T) {
 
 // The same where the log itself was thrown away.
 func TestLogPurged(t *testing.T) {
-	eachExclusive(t, everywhere(1)[1:4], func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, allServers(1)[1:4], func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.once(50)
 		s.commit(50)
 		s.db.(*harness.MySQL).PurgeLogs(t)
@@ -264,19 +264,19 @@ func TestLogPurged(t *testing.T) {
 }
 
 // once runs the connector for n events and stops it.
-func (s *scene) once(n int) {
+func (s *fixture) once(n int) {
 	s.t.Helper()
-	p := s.active()
+	p := s.startActive()
 	s.commit(n)
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(s.t)
 }
 
 // lost wants that the connector, which delivered 50 events, starts no more, whatever it is told.
-func (s *scene) lost(texts ...string) {
+func (s *fixture) lost(texts ...string) {
 	s.t.Helper()
 	for _, start := range []string{"auto", "now", "resume"} {
-		refused(s.t, s.start("OUTBOXD_START="+start), 3, append([]string{"position_lost"}, texts...)...)
+		requireExit(s.t, s.start("OUTBOXD_START="+start), 3, append([]string{"position_lost"}, texts...)...)
 	}
 	if records, _ := s.tail.Counts(); records != 50 {
 		s.t.Errorf("%d records, want the 50 of before", records)
@@ -302,7 +302,7 @@ func TestDatabaseAbsentAtStart(t *testing.T) {
 			t.Parallel()
 			limited := maps.Clone(env)
 			limited["OUTBOXD_START_TIMEOUT"] = "1s"
-			refused(t, harness.Start(t, harness.Command{Env: limited}), 1, "start_timeout")
+			requireExit(t, harness.Start(t, harness.Command{Env: limited}), 1, "start_timeout")
 		})
 	}
 }
@@ -310,29 +310,29 @@ func TestDatabaseAbsentAtStart(t *testing.T) {
 // Kafka refuses one event among many of its transaction. Starts against it send no other event
 // more than once again, and skipping it by its id lets everything else go on.
 func TestRefusedByKafka(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).withTopics()
-		if !at.postgres() { // else it is lz4
+		s := newFixture(t, at).withTopics()
+		if !at.isPostgres() { // else it is lz4
 			s.env["OUTBOXD_KAFKA_COMPRESSION"] = "none"
 		}
-		p := s.active()
+		p := s.startActive()
 		s.commit(100)
-		s.delivered()
-		harness.SetTopic(t, s.topics[0], "max.message.bytes", "20000") // the sink has learned more: it sends the large one with others
+		s.waitDelivered()
+		harness.SetTopicConfig(t, s.topics[0], "max.message.bytes", "20000") // the sink has learned more: it sends the large one with others
 		large, row := s.largeAmong(999)
 		s.commit(100)
-		refused(t, p, 4, "event_refused", "too_large", string(large.ID), "outbox", fmt.Sprintf("row %d of transaction", row))
-		for range harness.Times(2, 20) {
-			refused(t, s.start(), 4, "event_refused", "too_large", string(large.ID))
+		requireExit(t, p, 4, "event_refused", "too_large", string(large.ID), "outbox", fmt.Sprintf("row %d of transaction", row))
+		for range harness.Repetitions(2, 20) {
+			requireExit(t, s.start(), 4, "event_refused", "too_large", string(large.ID))
 		}
 		s.run(2, "skip", "--yes", "--id", "another")
 		s.leftOut(s.ended(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"), large)
-		p = s.active()
-		rest := without(s.truth(), []checker.Event{large})
+		p = s.startActive()
+		rest := without(s.committedEvents(), []checker.Event{large})
 		s.tail.WaitEvents(t, len(rest))
 		p.Stop(t)
-		s.require("refused by Kafka and skipped", rest, 999+100)
+		s.requireDelivered("refused by Kafka and skipped", rest, 999+100)
 		if n := s.most(); n > 2 {
 			t.Errorf("an event is there %d times", n)
 		}
@@ -343,17 +343,17 @@ func TestRefusedByKafka(t *testing.T) {
 // never dropped. The limit is a setting.
 func TestRefusedForOurOwnLimit(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres"))
+	s := newFixture(t, on("postgres"))
 	for _, topic := range s.topics {
 		harness.CreateTopic(t, topic, partitions, map[string]string{"max.message.bytes": "10000000"})
 	}
-	s.tail = harness.Follow(t, s.topics...)
-	p := s.active()
+	s.tail = harness.NewTail(t, s.topics...)
+	p := s.startActive()
 	s.commit(50)
 	s.event("large", 1_500_000)
 	s.commit(50)
-	refused(t, p, 4, "event_refused", "too_large", "are 1500", "the limit is 1048576", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
-	p = s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MiB")
+	requireExit(t, p, 4, "event_refused", "too_large", "are 1500", "the limit is 1048576", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
+	p = s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MiB")
 	s.finish(p, "refused for our own limit", 0)
 }
 
@@ -370,14 +370,14 @@ func TestRefusedForEachReason(t *testing.T) {
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+			s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 			if i%2 == 1 {
 				s.exactlyOnce()
 			}
 			for _, topic := range s.topics {
 				harness.CreateTopic(t, topic, partitions, map[string]string{"cleanup.policy": "compact"})
 			}
-			s.tail = harness.FollowAt(t, s.level, s.topics...)
+			s.tail = harness.NewTailAt(t, s.level, s.topics...)
 			s.exec("ALTER TABLE outbox ALTER " + c.column + " DROP NOT NULL")
 			if name, value, set := strings.Cut(c.settings, "="); set {
 				s.env[name] = value
@@ -387,27 +387,27 @@ func TestRefusedForEachReason(t *testing.T) {
 			odd := func(n int) checker.Event {
 				rows := make([]string, n)
 				for i := range rows {
-					s.made++
+					s.nextSeq++
 					values := map[string]string{"aggregate_type": "'" + s.types[0] + "'", "aggregate_id": fmt.Sprintf("'a-%d'", i)}
 					if i == n/2 {
 						values[c.column] = c.value
 					}
-					rows[i] = fmt.Sprintf(`(%s, %s, 'made', '{"seq": %d}')`, values["aggregate_type"], values["aggregate_id"], s.made)
+					rows[i] = fmt.Sprintf(`(%s, %s, 'made', '{"seq": %d}')`, values["aggregate_type"], values["aggregate_id"], s.nextSeq)
 				}
 				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES " + strings.Join(rows, ", "))
-				id := s.text(fmt.Sprintf("SELECT max(id) - %d FROM outbox", n-1-n/2))
-				truth := s.truth()
+				id := s.queryString(fmt.Sprintf("SELECT max(id) - %d FROM outbox", n-1-n/2))
+				truth := s.committedEvents()
 				return truth[slices.IndexFunc(truth, func(e checker.Event) bool { return string(e.ID) == id })]
 			}
-			p := s.active()
+			p := s.startActive()
 			s.commit(50)
 			first := odd(1)
 			s.commit(50)
 			stopped := []string{"event_refused", c.reason, string(first.ID), "outbox", "row 0 of transaction"}
-			refused(t, p, 4, stopped...)
-			refused(t, s.start(), 4, stopped...)
+			requireExit(t, p, 4, stopped...)
+			requireExit(t, s.start(), 4, stopped...)
 			s.parking()
-			p = s.active()
+			p = s.startActive()
 			s.tail.WaitEvents(t, 100)
 			second := odd(100)
 			s.tail.WaitEvents(t, 199)
@@ -416,7 +416,7 @@ func TestRefusedForEachReason(t *testing.T) {
 				t.Errorf("%v events rejected", n)
 			}
 			p.Stop(t)
-			s.require("refused: "+c.reason, without(s.truth(), []checker.Event{first, second}), 0)
+			s.requireDelivered("refused: "+c.reason, without(s.committedEvents(), []checker.Event{first, second}), 0)
 		})
 	}
 }
@@ -424,24 +424,24 @@ func TestRefusedForEachReason(t *testing.T) {
 // OUTBOXD_ON_REJECT=skip leaves out what Kafka refuses, wherever it stands, also
 // as the very first event, and nothing else.
 func TestSkipsWhatIsRefused(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at stage) {
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at variant) {
 		for _, once := range []bool{false, true} {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			if once {
 				s.exactlyOnce()
 			}
 			for _, topic := range s.topics {
 				harness.CreateTopic(t, topic, partitions, map[string]string{"max.message.bytes": "20000"})
 			}
-			s.tail = harness.FollowAt(t, s.level, s.topics...)
+			s.tail = harness.NewTailAt(t, s.level, s.topics...)
 			s.env["OUTBOXD_KAFKA_COMPRESSION"], s.env["OUTBOXD_ON_REJECT"] = "none", "skip"
-			p := s.active()
+			p := s.startActive()
 			var bad []checker.Event
 			poison := func(size int) {
-				before := s.truth()
+				before := s.committedEvents()
 				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] +
 					`', 'large', 'large', '{"seq": 1, "fill": "` + strings.Repeat("x", size) + `"}')`)
-				bad = append(bad, without(s.truth(), before)...)
+				bad = append(bad, without(s.committedEvents(), before)...)
 			}
 			poison(30_000)
 			s.commit(200)
@@ -450,14 +450,14 @@ func TestSkipsWhatIsRefused(t *testing.T) {
 			poison(30_000)
 			if !once {
 				p.Kill()
-				p = s.active()
+				p = s.startActive()
 			}
 			s.commit(200)
-			rest := without(s.truth(), bad)
+			rest := without(s.committedEvents(), bad)
 			s.tail.WaitEvents(t, len(rest))
 			p.Stop(t)
 			// under way at the first refusal; not saved at the kill; under way when the limit was not known yet
-			s.require("refused events skipped", rest, 200+400+400)
+			s.requireDelivered("refused events skipped", rest, 200+400+400)
 			if v := s.verify(0, "--allow-repeats"); v.Report.Counts["skipped"] != len(bad) || v.Report.Counts["missing"] > 0 {
 				t.Errorf("verify does not tell %d skipped events: %+v", len(bad), v)
 			}

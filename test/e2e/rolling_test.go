@@ -11,10 +11,10 @@ import (
 // one is ready as a standby before an old one is stopped, and takes over. None
 // missing, none repeated.
 func TestRollingUpdate(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
+	stages := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	eachParallel(t, stages, func(t *testing.T, at variant) {
 		for _, replicas := range []int{1, 2} {
-			s := newScene(t, at).withTopics()
+			s := newFixture(t, at).withTopics()
 			replica := func() *harness.Process {
 				p := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 				p.WaitCode(t, "/readyz", http.StatusOK)
@@ -25,14 +25,14 @@ func TestRollingUpdate(t *testing.T) {
 				pods = append(pods, replica())
 			}
 			pods[0].WaitActive(t)
-			l := s.committing(300)
-			s.more(50)
+			l := s.startLoad(300)
+			s.waitRecords(50)
 			for i, old := range pods {
 				pods[i] = replica() // while the old ones are up: it is ready without the lease
 				old.Stop(t)
-				s.more(50) // somebody goes on
+				s.waitRecords(50) // somebody goes on
 			}
-			s.end(l)
+			s.stopLoad(l)
 			active := 0
 			harness.Eventually(t, "one of them is active", func() bool {
 				active = 0

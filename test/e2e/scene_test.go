@@ -20,20 +20,20 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// scene is one application with its database, its topics and its connector.
-type scene struct {
-	stage
-	t      *testing.T
-	db     harness.Database
-	table  checker.Table
-	types  []string
-	topics []string
-	tail   *harness.Tail
-	dir    string            // the connector's working folder: a checkpoint file stays there
-	level  checker.Isolation // of those who read the topics
-	env    map[string]string // what every start of the connector gets
-	saves  *harness.Tail     // of the checkpoint topic, once it was needed
-	made   int               // events committed one by one
+// fixture is one application with its database, its topics and its connector.
+type fixture struct {
+	variant
+	t       *testing.T
+	db      harness.Database
+	table   checker.Table
+	types   []string
+	topics  []string
+	tail    *harness.Tail
+	dir     string            // the connector's working folder: a checkpoint file stays there
+	level   checker.Isolation // of those who read the topics
+	env     map[string]string // what every start of the connector gets
+	saves   *harness.Tail     // of the checkpoint topic, once it was needed
+	nextSeq int               // events committed one by one
 }
 
 const (
@@ -41,13 +41,13 @@ const (
 	checkpointFile = "outboxd.checkpoint"
 )
 
-// newScene makes a database with an empty outbox, and names for topics.
-func newScene(t *testing.T, at stage) *scene {
+// newFixture makes a database with an empty outbox, and names for topics.
+func newFixture(t *testing.T, at variant) *fixture {
 	t.Helper()
-	if at.postgres() { // creating a slot waits for every open transaction on the server
+	if at.isPostgres() { // creating a slot waits for every open transaction on the server
 		harness.Exclusive(t, at.service)
 	}
-	s := &scene{stage: at, t: t, db: harness.NewDatabase(t, at.service), table: at.shape.Checker(), dir: t.TempDir()}
+	s := &fixture{variant: at, t: t, db: harness.NewDatabase(t, at.service), table: at.shape.Checker(), dir: t.TempDir()}
 	s.db.CreateOutbox(t, at.shape)
 	for _, name := range []string{"order-", "invoice-"} {
 		s.types = append(s.types, harness.Unique(name))
@@ -60,51 +60,51 @@ func newScene(t *testing.T, at stage) *scene {
 	}
 	if at.store == inTopic {
 		s.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-")
-		harness.DeleteTopicsLater(t, s.checkpoints())
+		harness.DeleteTopicsLater(t, s.checkpointTopic())
 	}
 	return s
 }
 
-// checkpoints is the checkpoint topic.
-func (s *scene) checkpoints() string {
+// checkpointTopic is the checkpoint topic.
+func (s *fixture) checkpointTopic() string {
 	return strings.TrimPrefix(s.env["OUTBOXD_CHECKPOINT"], "kafka:")
 }
 
 // withTopics makes the scene's topics and follows them.
-func (s *scene) withTopics() *scene {
+func (s *fixture) withTopics() *fixture {
 	s.t.Helper()
 	harness.CreateTopics(s.t, partitions, s.topics...)
-	s.tail = harness.FollowAt(s.t, s.level, s.topics...)
+	s.tail = harness.NewTailAt(s.t, s.level, s.topics...)
 	return s
 }
 
 // exactlyOnce makes the scene's connector deliver exactly once, for readers of
 // what is committed. It comes before withTopics.
-func (s *scene) exactlyOnce() *scene {
+func (s *fixture) exactlyOnce() *fixture {
 	s.level = checker.Committed
 	s.env["OUTBOXD_DELIVERY"] = "exactly-once"
 	s.env["OUTBOXD_NAME"] = harness.Unique("once-") // the transactional id, which all of Kafka shares
 	if s.store == inFile {
 		s.store = inTopic
 		s.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-")
-		harness.DeleteTopicsLater(s.t, s.checkpoints())
+		harness.DeleteTopicsLater(s.t, s.checkpointTopic())
 	}
 	return s
 }
 
 // smallWindow bounds what a crash may repeat to window events.
-func (s *scene) smallWindow() *scene {
+func (s *fixture) smallWindow() *fixture {
 	s.env["OUTBOXD_CHECKPOINT_MAX_EVENTS"] = "100"
 	s.env["OUTBOXD_BUFFER_EVENTS"] = "400"
 	return s
 }
 
-// window is what one crash may repeat after smallWindow: events delivered and
+// maxDuplicates is what one crash may repeat after smallWindow: events delivered and
 // not saved, events in flight, and the rest of a transaction at either end.
-const window = 100 + 400 + 2*load.MaxTransaction
+const maxDuplicates = 100 + 400 + 2*load.MaxTransaction
 
 // command is the connector's with "NAME=value" settings on top.
-func (s *scene) command(settings ...string) harness.Command {
+func (s *fixture) command(settings ...string) harness.Command {
 	env := maps.Clone(s.env)
 	for _, setting := range settings {
 		name, value, _ := strings.Cut(setting, "=")
@@ -114,56 +114,56 @@ func (s *scene) command(settings ...string) harness.Command {
 }
 
 // start starts the connector.
-func (s *scene) start(settings ...string) *harness.Process {
+func (s *fixture) start(settings ...string) *harness.Process {
 	s.t.Helper()
 	return harness.Start(s.t, s.command(settings...))
 }
 
-// active starts the connector and waits until it reads the log.
-func (s *scene) active(settings ...string) *harness.Process {
+// startActive starts the connector and waits until it reads the log.
+func (s *fixture) startActive(settings ...string) *harness.Process {
 	s.t.Helper()
 	p := s.start(settings...)
 	p.WaitActive(s.t)
 	return p
 }
 
-func (s *scene) load() load.Config {
+func (s *fixture) loadConfig() load.Config {
 	return load.Config{Types: s.types, Table: s.shape.Load(), Dialect: s.db.Dialect()}
 }
 
 // commit has the application commit n events.
-func (s *scene) commit(n int) {
+func (s *fixture) commit(n int) {
 	s.t.Helper()
-	cfg := s.load()
+	cfg := s.loadConfig()
 	cfg.Events = n
 	if _, err := load.Run(s.t.Context(), s.db.SQL(), cfg); err != nil {
 		s.t.Fatalf("load: %v", err)
 	}
 }
 
-// backlog commits n events in transactions of a few hundred, which costs far less than commit.
-func (s *scene) backlog(n int) {
+// commitBacklog commits n events in transactions of a few hundred, which costs far less than commit.
+func (s *fixture) commitBacklog(n int) {
 	s.t.Helper()
 	for ; n > 0; n -= 500 {
-		s.commitAtOnce(min(n, 500))
+		s.commitInOneTx(min(n, 500))
 	}
 }
 
-// commitAtOnce has the application commit n events in one transaction.
-func (s *scene) commitAtOnce(n int) {
+// commitInOneTx has the application commit n events in one transaction.
+func (s *fixture) commitInOneTx(n int) {
 	s.t.Helper()
-	cfg := s.load()
-	cfg.Events, cfg.Together = n, true
+	cfg := s.loadConfig()
+	cfg.Events, cfg.SingleTransaction = n, true
 	if _, err := load.Run(s.t.Context(), s.db.SQL(), cfg); err != nil {
 		s.t.Fatalf("load: %v", err)
 	}
 }
 
-// committing has the application commit until the load is stopped.
-func (s *scene) committing(perSecond int) *load.Load {
+// startLoad has the application commit until the load is stopped.
+func (s *fixture) startLoad(perSecond int) *load.Load {
 	s.t.Helper()
-	cfg := s.load()
-	cfg.PerSecond, cfg.Faults = perSecond, true
+	cfg := s.loadConfig()
+	cfg.PerSecond, cfg.RetryOnError = perSecond, true
 	if tail := s.tail; tail != nil && !harness.Long() {
 		_, before := tail.Counts()
 		cfg.Consumed = func() int { _, events := tail.Counts(); return events - before }
@@ -176,35 +176,35 @@ func (s *scene) committing(perSecond int) *load.Load {
 	return l
 }
 
-// end ends a load.
-func (s *scene) end(l *load.Load) {
+// stopLoad ends a load.
+func (s *fixture) stopLoad(l *load.Load) {
 	s.t.Helper()
 	if _, err := l.Stop(); err != nil {
 		s.t.Fatalf("load: %v", err)
 	}
 }
 
-// more waits until n more records were seen.
-func (s *scene) more(n int) {
+// waitRecords waits until n more records were seen.
+func (s *fixture) waitRecords(n int) {
 	s.t.Helper()
 	records, _ := s.tail.Counts()
 	s.tail.WaitRecords(s.t, records+n)
 }
 
-// resumed waits for events that the running load has yet to commit. Unlike more, it is not satisfied by events
+// waitResumed waits for events that the running load has yet to commit. Unlike more, it is not satisfied by events
 // that were in flight before a database fault, so it shows that the connector has reconnected.
-func (s *scene) resumed() {
+func (s *fixture) waitResumed() {
 	s.t.Helper()
-	s.tail.WaitEvents(s.t, len(s.truth())+100)
+	s.tail.WaitEvents(s.t, len(s.committedEvents())+100)
 }
 
-// saved returns as soon as the checkpoint was saved n more times, so that a kill hits right behind a save.
-func (s *scene) saved(n int) {
+// waitSaves returns as soon as the checkpoint was saved n more times, so that a kill hits right behind a save.
+func (s *fixture) waitSaves(n int) {
 	s.t.Helper()
 	if s.store == inTopic {
-		before := len(harness.Records(s.t, s.checkpoints()))
+		before := len(harness.Records(s.t, s.checkpointTopic()))
 		if s.saves == nil {
-			s.saves = harness.Follow(s.t, s.checkpoints())
+			s.saves = harness.NewTail(s.t, s.checkpointTopic())
 		}
 		s.saves.WaitRecords(s.t, before+n)
 		return
@@ -229,33 +229,33 @@ func (s *scene) saved(n int) {
 	}
 }
 
-// truth is every committed event.
-func (s *scene) truth() []checker.Event {
+// committedEvents is every committed event.
+func (s *fixture) committedEvents() []checker.Event {
 	s.t.Helper()
-	return s.db.Truth(s.t, s.table)
+	return s.db.CommittedEvents(s.t, s.table)
 }
 
-// delivered waits until every committed event was seen in Kafka.
-func (s *scene) delivered() {
+// waitDelivered waits until every committed event was seen in Kafka.
+func (s *fixture) waitDelivered() {
 	s.t.Helper()
-	s.tail.WaitEvents(s.t, len(s.truth()))
+	s.tail.WaitEvents(s.t, len(s.committedEvents()))
 }
 
-// judge compares the table with the topics and prints the one line per fault.
-func (s *scene) judge(what string) *checker.Report {
+// report compares the table with the topics and prints the one line per fault.
+func (s *fixture) report(what string) *checker.Report {
 	s.t.Helper()
-	return s.compare(what, s.truth())
+	return s.compare(what, s.committedEvents())
 }
 
-func (s *scene) compare(what string, truth []checker.Event) *checker.Report {
+func (s *fixture) compare(what string, truth []checker.Event) *checker.Report {
 	s.t.Helper()
 	report := checker.Check(truth, harness.RecordsAt(s.t, s.level, s.topics...))
-	s.t.Logf("%s on %s: %s", what, s.stage, report.Summary())
+	s.t.Logf("%s on %s: %s", what, s.variant, report.Summary())
 	return report
 }
 
-// require judges: sound, and with at most window repeats, exactly once with none.
-func (s *scene) require(what string, truth []checker.Event, window int) {
+// requireDelivered judges: sound, and with at most window repeats, exactly once with none.
+func (s *fixture) requireDelivered(what string, truth []checker.Event, window int) {
 	s.t.Helper()
 	if s.level == checker.Committed {
 		window = 0
@@ -264,15 +264,15 @@ func (s *scene) require(what string, truth []checker.Event, window int) {
 }
 
 // finish waits for what was committed, stops the connector, and judges.
-func (s *scene) finish(p *harness.Process, what string, window int) {
+func (s *fixture) finish(p *harness.Process, what string, window int) {
 	s.t.Helper()
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(s.t)
-	s.require(what, s.truth(), window)
+	s.requireDelivered(what, s.committedEvents(), window)
 }
 
 // exec runs a statement as the administrator.
-func (s *scene) exec(statement string, args ...any) {
+func (s *fixture) exec(statement string, args ...any) {
 	s.t.Helper()
 	if _, err := s.db.SQL().ExecContext(s.t.Context(), statement, args...); err != nil {
 		s.t.Fatalf("%.80s: %v", statement, err)

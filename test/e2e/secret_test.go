@@ -21,8 +21,8 @@ const marked = `C4n4ry/"+%&ü:@pass`
 // secrets and for payloads; here are the ways that no other test goes.
 func TestNoSecretIsTold(t *testing.T) {
 	t.Parallel()
-	pg, my := newScene(t, on("postgres")), newScene(t, on("mysql"))
-	in := func(s *scene, rest string) string { // the URL of a scene with the marked password
+	pg, my := newFixture(t, on("postgres")), newFixture(t, on("mysql"))
+	in := func(s *fixture, rest string) string { // the URL of a scene with the marked password
 		login, host, _ := strings.Cut(s.env["OUTBOXD_SOURCE_URL"], "@")
 		scheme, _, _ := strings.Cut(login, "://")
 		return "OUTBOXD_SOURCE_URL=" + scheme + "://cdc:" + url.PathEscape(marked) + "@" + host + rest
@@ -31,7 +31,7 @@ func TestNoSecretIsTold(t *testing.T) {
 	harness.NewAuthority(t).Issue(t, key+".crt", key+".key", "client", "", time.Hour)
 	const plain = "OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true"
 	for name, c := range map[string]struct {
-		s        *scene
+		s        *fixture
 		settings []string
 	}{
 		"refused by Postgres":   {pg, []string{in(pg, "")}},
@@ -87,7 +87,7 @@ func TestNoPayloadIsTold(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on("postgres")).limited()
+			s := newFixture(t, on("postgres")).limited()
 			s.steerable()
 			s.env["OUTBOXD_ON_STOP"] = "hold"
 			setting, value, _ := strings.Cut(c.setting, "=")
@@ -95,7 +95,7 @@ func TestNoPayloadIsTold(t *testing.T) {
 			p := s.start()
 			harness.Eventually(t, "it is active, or refuses the setting", func() bool { code, _ := p.Get("/readyz"); return code == 200 || !p.Running() })
 			if !p.Running() {
-				refused(t, p, 2, "table_unusable")
+				requireExit(t, p, 2, "table_unusable")
 				return
 			}
 			s.exec(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('`+s.types[0]+`', '1', 'made', $1)`, c.payload)

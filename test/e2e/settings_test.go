@@ -41,7 +41,7 @@ func TestBadSettings(t *testing.T) {
 		t.Run(setting[:min(len(setting), 60)], func(t *testing.T) {
 			t.Parallel()
 			p := harness.Start(t, harness.Command{Env: withSettings(t, setting)})
-			refused(t, p, 2, "config_invalid", name)
+			requireExit(t, p, 2, "config_invalid", name)
 		})
 	}
 }
@@ -64,7 +64,7 @@ func withSettings(t *testing.T, settings ...string) map[string]string {
 func TestUnknownNameGetsNearest(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABEL=outbox")})
-	refused(t, p, 2, "config_invalid", "OUTBOXD_TABEL", "OUTBOXD_TABLES")
+	requireExit(t, p, 2, "config_invalid", "OUTBOXD_TABEL", "OUTBOXD_TABLES")
 
 	p = harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABEL=outbox", "OUTBOXD_STRICT_ENV=false")})
 	p.WaitLog(t, "OUTBOXD_TABEL", 0)
@@ -76,7 +76,7 @@ func TestUnknownNameGetsNearest(t *testing.T) {
 func TestAllFaultsAtOnce(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_START=x", "OUTBOXD_BUFFER_BYTES=y", "OUTBOXD_TABEL=z")})
-	refused(t, p, 2, "config_invalid", "OUTBOXD_START", "OUTBOXD_BUFFER_BYTES", "OUTBOXD_TABEL")
+	requireExit(t, p, 2, "config_invalid", "OUTBOXD_START", "OUTBOXD_BUFFER_BYTES", "OUTBOXD_TABEL")
 }
 
 // What Kubernetes injects for a Service called outboxd is no setting, as long as it has that form.
@@ -91,5 +91,5 @@ func TestKubernetesNamesAreIgnored(t *testing.T) {
 	p.WaitCode(t, "/livez", 200)
 	p.Stop(t)
 	p = harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_SERVICE_HOST=shop")})
-	refused(t, p, 2, "config_invalid", "OUTBOXD_SERVICE_HOST")
+	requireExit(t, p, 2, "config_invalid", "OUTBOXD_SERVICE_HOST")
 }

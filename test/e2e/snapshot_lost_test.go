@@ -10,12 +10,12 @@ import (
 
 // amidSnapshot starts the connector on rows of two types of which only the first has a
 // topic: it publishes those, saves a place in the middle of the snapshot, and waits.
-func (s *scene) amidSnapshot(rows int, settings ...string) *harness.Process {
+func (s *fixture) amidSnapshot(rows int, settings ...string) *harness.Process {
 	s.t.Helper()
 	types := s.types
 	for _, name := range types {
 		s.types = []string{name}
-		s.backlog(rows / len(types))
+		s.commitBacklog(rows / len(types))
 	}
 	s.types = types
 	harness.CreateTopics(s.t, partitions, s.topics[0])
@@ -32,16 +32,16 @@ func (s *scene) amidSnapshot(rows int, settings ...string) *harness.Process {
 // A place that is lost in the middle of the snapshot: the way out that is printed
 // begins it anew, and nothing is missing then.
 func TestSnapshotPlaceLost(t *testing.T) {
-	eachExclusive(t, families(0), func(t *testing.T, at stage) {
+	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).smallWindow()
+		s := newFixture(t, at).smallWindow()
 		p := s.amidSnapshot(4000, "OUTBOXD_START=snapshot")
 		p.Kill()
 		s.commit(20)
 		s.losePosition()
 		for _, start := range []string{"resume", "snapshot"} {
 			p := s.start("OUTBOXD_START=" + start)
-			refused(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "comes again")
+			requireExit(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "comes again")
 			line := p.Lines()[len(p.Lines())-1]
 			if fix, _ := line.Fields["fix"].(string); strings.Contains(fix, "=now") {
 				t.Errorf("fix: %s", fix)
@@ -53,7 +53,7 @@ func TestSnapshotPlaceLost(t *testing.T) {
 		}
 		s.run(0, "checkpoint", "delete", "--yes")
 		harness.CreateTopics(t, partitions, s.topics[1])
-		s.tail = harness.Follow(t, s.topics...)
+		s.tail = harness.NewTail(t, s.topics...)
 		s.finish(s.start("OUTBOXD_START=snapshot"), "a snapshot begun anew", 4000)
 	})
 }
@@ -61,12 +61,12 @@ func TestSnapshotPlaceLost(t *testing.T) {
 // SIGKILL in the middle of the snapshot, again and again, while the application
 // writes: who reads what is committed sees each event once, in order.
 func TestExactlyOnceSnapshotKilled(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Debezium}, on("mysql")}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
-		s := newScene(t, at).exactlyOnce().withTopics()
+	stages := []variant{{"postgres", inTopic, harness.Debezium}, on("mysql")}
+	eachParallel(t, stages, func(t *testing.T, at variant) {
+		s := newFixture(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "300ms" // slowly
-		s.backlog(harness.Times(10_000, 200_000))
-		l := s.committing(100)
+		s.commitBacklog(harness.Repetitions(10_000, 200_000))
+		l := s.startLoad(100)
 		settings := snapshotSettings(at)
 		p := s.start(settings...)
 		amid, before := 0, 0
@@ -74,14 +74,14 @@ func TestExactlyOnceSnapshotKilled(t *testing.T) {
 			s.tail.WaitRecords(t, before+n)
 			p.Kill()
 			before, _ = s.tail.Counts()
-			p = s.active(settings...)
+			p = s.startActive(settings...)
 			for _, line := range p.Lines() {
 				if strings.Contains(line.Text, "going on with a later one") {
 					amid++
 				}
 			}
 		}
-		s.end(l)
+		s.stopLoad(l)
 		if amid < 3 {
 			t.Errorf("only %d of the kills fell into the snapshot", amid)
 		}

@@ -9,15 +9,15 @@ import (
 )
 
 // seq is an event's number within its aggregate, in SQL.
-func (at stage) seq() string {
-	if at.postgres() {
+func (at variant) seq() string {
+	if at.isPostgres() {
 		return "(payload->>'seq')::bigint"
 	}
 	return "CAST(JSON_VALUE(payload, '$.seq') AS UNSIGNED)"
 }
 
 // snapshotSettings give an order to tables that have neither an integer key nor a time.
-func snapshotSettings(at stage) []string {
+func snapshotSettings(at variant) []string {
 	settings := []string{"OUTBOXD_START=snapshot"}
 	if at.shape != harness.Plain {
 		settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY="+at.seq())
@@ -28,19 +28,19 @@ func snapshotSettings(at stage) []string {
 // The rows that are there before the first start, and what is committed meanwhile, are
 // published once and in order.
 func TestSnapshot(t *testing.T) {
-	eachParallel(t, everywhere(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		s.backlog(3000)
+	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		s.commitBacklog(3000)
 		if at.shape != harness.Plain {
-			refused(t, s.start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
+			requireExit(t, s.start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
 		}
-		load := s.committing(300)
+		load := s.startLoad(300)
 		p := s.start(snapshotSettings(at)...)
 		s.tail.WaitEvents(t, 3000)
-		s.end(load)
+		s.stopLoad(load)
 		s.finish(p, "snapshot under load", 0)
 		s.commit(100)
-		s.finish(s.active("OUTBOXD_START=resume"), "and a restart", 0)
+		s.finish(s.startActive("OUTBOXD_START=resume"), "and a restart", 0)
 	})
 }
 
@@ -48,21 +48,21 @@ func TestSnapshot(t *testing.T) {
 // none missing, none out of order, repeats inside the window. Topics that are
 // not there yet hold up the snapshot where it is to be killed.
 func TestSnapshotKilled(t *testing.T) {
-	stages := []stage{{"postgres", inTopic, harness.Debezium},
+	stages := []variant{{"postgres", inTopic, harness.Debezium},
 		{"mysql-nogtid", inTopic, harness.Plain}, {"mariadb", inFile, harness.Debezium}}
-	eachParallel(t, stages, func(t *testing.T, at stage) {
-		rows := harness.Times(7500, 200_000)
-		s := newScene(t, at).smallWindow()
+	eachParallel(t, stages, func(t *testing.T, at variant) {
+		rows := harness.Repetitions(7500, 200_000)
+		s := newFixture(t, at).smallWindow()
 		all := []string{harness.Unique("a-"), harness.Unique("b-"), harness.Unique("c-")}
 		s.topics = nil
 		for _, name := range all {
 			s.types = []string{name}
 			s.topics = append(s.topics, "outbox.event."+name)
-			s.backlog(rows / len(all))
+			s.commitBacklog(rows / len(all))
 		}
 		harness.CreateTopics(t, partitions, s.topics[0])
 		s.types = all[:1]
-		load := s.committing(100)
+		load := s.startLoad(100)
 		settings := []string{"OUTBOXD_START=snapshot"}
 		if at.shape != harness.Plain {
 			settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY=aggregatetype, "+at.seq())
@@ -76,19 +76,19 @@ func TestSnapshotKilled(t *testing.T) {
 				return strings.Contains(saved, "%22after%22")
 			})
 			p.Kill()
-			if at.postgres() {
+			if at.isPostgres() {
 				s.exec(`UPDATE outbox SET payload = payload WHERE (payload->>'seq')::bigint % 2 = 0`)
 			} else if at.shape == harness.Plain {
 				s.exec(`UPDATE outbox SET retry_count = retry_count + 1 WHERE id % 2 = 0`)
 			}
 			harness.CreateTopics(t, partitions, missing)
 		}
-		s.tail = harness.Follow(t, s.topics...)
+		s.tail = harness.NewTail(t, s.topics...)
 		p := s.start(settings...)
 		s.tail.WaitEvents(t, rows/len(all)*len(all))
-		s.end(load)
+		s.stopLoad(load)
 		const batch = 1000 // passes alone where it is larger than the window
-		s.finish(p, "snapshot killed twice under load", 2*(window+2*batch))
+		s.finish(p, "snapshot killed twice under load", 2*(maxDuplicates+2*batch))
 		line, _ := p.WaitLog(t, "going on with a later one", 0)
 		if line.Fields["all_of_them_known"] != true {
 			t.Errorf("rows that are left to the log: %s", line.Text)
@@ -98,30 +98,30 @@ func TestSnapshotKilled(t *testing.T) {
 
 // Setup makes slot and place; the rows are published by the run that follows.
 func TestSetupStartsSnapshot(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).withTopics()
+		s := newFixture(t, at).withTopics()
 		s.commit(500)
-		refused(t, s.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
+		requireExit(t, s.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
 		if out := s.run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot=") {
 			t.Errorf("setup: %s", out)
 		}
 		s.commit(500)
-		s.finish(s.active("OUTBOXD_START=resume"), "setup with a snapshot", 0)
+		s.finish(s.startActive("OUTBOXD_START=resume"), "setup with a snapshot", 0)
 	})
 }
 
 // A condition leaves rows out; those committed later are all there.
 func TestSnapshotWhere(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.commit(400)
 	s.exec(`UPDATE outbox SET published_at = now() WHERE id % 3 > 0`)
 	// Per aggregate the rest begins anew, as the checker counts.
 	s.exec(`UPDATE outbox o SET payload = jsonb_set(payload, '{seq}', to_jsonb(n)) FROM
 		(SELECT id, row_number() OVER (PARTITION BY aggregate_type, aggregate_id ORDER BY id) n FROM outbox WHERE published_at IS NULL) k WHERE k.id = o.id`)
 	s.exec(`CREATE TABLE aside AS SELECT * FROM outbox WHERE published_at IS NOT NULL`)
-	p := s.active("OUTBOXD_START=snapshot", "OUTBOXD_SNAPSHOT_WHERE=published_at IS NULL")
+	p := s.startActive("OUTBOXD_START=snapshot", "OUTBOXD_SNAPSHOT_WHERE=published_at IS NULL")
 	var left int
 	if err := s.db.SQL().QueryRowContext(t.Context(), `SELECT count(*) FROM outbox WHERE published_at IS NULL`).Scan(&left); err != nil {
 		t.Fatal(err)
@@ -129,13 +129,13 @@ func TestSnapshotWhere(t *testing.T) {
 	s.tail.WaitEvents(t, left)
 	p.Stop(t)
 	s.exec(`DELETE FROM outbox WHERE published_at IS NOT NULL`)
-	checker.Require(t, s.judge("snapshot with a condition"), 0)
+	checker.Require(t, s.report("snapshot with a condition"), 0)
 }
 
 // Whoever holds up the slot is told of, until it is there.
 func TestSlotWaitsForATransaction(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	s.commit(50)
 	tx, err := s.db.SQL().BeginTx(t.Context(), nil)
 	if err != nil {
@@ -165,9 +165,9 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 
 // How far the snapshot is stands in /status, and the log tells of its end.
 func TestSnapshotProgress(t *testing.T) {
-	eachParallel(t, sources(0), func(t *testing.T, at stage) {
-		s := newScene(t, at)
-		s.backlog(3000)
+	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at)
+		s.commitBacklog(3000)
 		// There are no topics yet, and there is room for one batch: the snapshot stands still.
 		p := s.start(append(snapshotSettings(at), "OUTBOXD_BUFFER_EVENTS=1000")...)
 		harness.Eventually(t, "the snapshot in /status", func() bool {
@@ -176,7 +176,7 @@ func TestSnapshotProgress(t *testing.T) {
 			return rows > 0 && snapshot["rows_estimate"] != nil
 		})
 		s.withTopics()
-		s.delivered()
+		s.waitDelivered()
 		p.WaitLog(t, "the rows that were there are read", 0)
 		harness.Eventually(t, "the snapshot is over in /status", func() bool {
 			_, body := p.Get("/status")

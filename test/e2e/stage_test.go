@@ -8,9 +8,9 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// stage is where a test takes place: a server, the store of the checkpoint, and
+// variant is where a test takes place: a server, the store of the checkpoint, and
 // the outbox table.
-type stage struct {
+type variant struct {
 	service string
 	store   store
 	shape   harness.Shape
@@ -24,21 +24,21 @@ const (
 	inTopic store = "topic"
 )
 
-func (at stage) String() string { return fmt.Sprintf("%s/%s/%s", at.service, at.store, at.shape) }
+func (at variant) String() string { return fmt.Sprintf("%s/%s/%s", at.service, at.store, at.shape) }
 
-func (at stage) postgres() bool { return strings.HasPrefix(at.service, "postgres") }
+func (at variant) isPostgres() bool { return strings.HasPrefix(at.service, "postgres") }
 
 // on is a stage with a plain table and a file, where neither matters.
-func on(service string) stage { return stage{service, inFile, harness.Plain} }
+func on(service string) variant { return variant{service, inFile, harness.Plain} }
 
-// stagesOn returns a stage on each service. At the next turn each has the other store and another table.
-func stagesOn(turn int, services ...string) []stage {
+// variantsOn returns a stage on each service. At the next turn each has the other store and another table.
+func variantsOn(turn int, services ...string) []variant {
 	shapes := []harness.Shape{harness.Plain, harness.Debezium, harness.Binary}
-	var all []stage
+	var all []variant
 	for i, service := range services {
-		at := stage{service: service, store: [...]store{inFile, inTopic}[(i+turn)%2]}
+		at := variant{service: service, store: [...]store{inFile, inTopic}[(i+turn)%2]}
 		n := len(shapes)
-		if at.postgres() {
+		if at.isPostgres() {
 			n--
 		}
 		at.shape = shapes[(i+turn)%n]
@@ -47,19 +47,19 @@ func stagesOn(turn int, services ...string) []stage {
 	return all
 }
 
-// everywhere is for scenarios that depend on the kind of position or on the binlog's row metadata.
-func everywhere(turn int) []stage {
-	return stagesOn(turn, "postgres", "mysql", "mariadb", "mysql-nogtid", "mariadb-defaults")
+// allServers is for scenarios that depend on the kind of position or on the binlog's row metadata.
+func allServers(turn int) []variant {
+	return variantsOn(turn, "postgres", "mysql", "mariadb", "mysql-nogtid", "mariadb-defaults")
 }
 
-// families is for scenarios that depend on the database.
-func families(turn int) []stage { return stagesOn(turn, "postgres", "mysql", "mariadb") }
+// allDatabases is for scenarios that depend on the database.
+func allDatabases(turn int) []variant { return variantsOn(turn, "postgres", "mysql", "mariadb") }
 
-// sources is for scenarios that depend on the source package, but not on MySQL versus MariaDB.
-func sources(turn int) []stage { return stagesOn(turn, "postgres", "mysql") }
+// bothSources is for scenarios that depend on the source package, but not on MySQL versus MariaDB.
+func bothSources(turn int) []variant { return variantsOn(turn, "postgres", "mysql") }
 
 // eachParallel runs a test on all stages, beside other parallel tests.
-func eachParallel(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
+func eachParallel(t *testing.T, stages []variant, test func(t *testing.T, at variant)) {
 	t.Helper()
 	t.Parallel()
 	for _, at := range stages {
@@ -71,9 +71,9 @@ func eachParallel(t *testing.T, stages []stage, test func(t *testing.T, at stage
 }
 
 // eachExclusive is eachParallel for tests that disturb their database server or write a lot to its log.
-func eachExclusive(t *testing.T, stages []stage, test func(t *testing.T, at stage)) {
+func eachExclusive(t *testing.T, stages []variant, test func(t *testing.T, at variant)) {
 	t.Helper()
-	eachParallel(t, stages, func(t *testing.T, at stage) {
+	eachParallel(t, stages, func(t *testing.T, at variant) {
 		harness.Exclusive(t, at.service)
 		test(t, at)
 	})

@@ -11,16 +11,16 @@ import (
 
 // A second instance is ready as a standby, publishes nothing, and takes over.
 func TestStandbyTakesOver(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGTERM, 0) })
+	eachParallel(t, allDatabases(1), func(t *testing.T, at variant) { takeOver(t, at, syscall.SIGTERM, 0) })
 }
 
 func TestStandbyTakesOverAfterACrash(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) { takeOver(t, at, syscall.SIGKILL, window) })
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) { takeOver(t, at, syscall.SIGKILL, maxDuplicates) })
 }
 
-func takeOver(t *testing.T, at stage, end syscall.Signal, window int) {
-	s := newScene(t, at).withTopics().smallWindow()
-	first := s.active()
+func takeOver(t *testing.T, at variant, end syscall.Signal, window int) {
+	s := newFixture(t, at).withTopics().smallWindow()
+	first := s.startActive()
 	second := s.start()
 	second.WaitReady(t)
 	if code, _ := second.Get("/readyz?role=active"); code != 503 {
@@ -29,7 +29,7 @@ func takeOver(t *testing.T, at stage, end syscall.Signal, window int) {
 	if _, body := second.Get("/readyz"); !strings.Contains(body, "standby") {
 		t.Errorf("readiness of a standby does not name its role: %s", body)
 	}
-	l := s.committing(500)
+	l := s.startLoad(500)
 	s.tail.WaitRecords(t, 200)
 	if code, _ := second.Get("/readyz?role=active"); code != 503 {
 		t.Errorf("two instances are active")
@@ -37,16 +37,16 @@ func takeOver(t *testing.T, at stage, end syscall.Signal, window int) {
 	first.Signal(end)
 	first.Wait(t)
 	second.WaitActive(t)
-	s.more(200)
-	s.end(l)
+	s.waitRecords(200)
+	s.stopLoad(l)
 	s.finish(second, "taken over after "+end.String(), window)
 }
 
 // A standby asks for the lease once a second, and leaves no line in the server's log.
 func TestStandbyIsQuiet(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		first := s.active()
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		first := s.startActive()
 		second := s.start()
 		second.WaitReady(t)
 		source, err := url.Parse(s.env["OUTBOXD_SOURCE_URL"])
@@ -71,28 +71,28 @@ func TestStandbyIsQuiet(t *testing.T) {
 
 // An instance that was active, lost its lease with its connections, and finds another one active is a standby then.
 func TestActiveAgainAsStandby(t *testing.T) {
-	eachParallel(t, families(1), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics().smallWindow()
+	eachParallel(t, allDatabases(1), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics().smallWindow()
 		direct := s.env["OUTBOXD_SOURCE_URL"]
 		proxy := s.proxied()
-		first := s.active()
+		first := s.startActive()
 		second := s.start("OUTBOXD_SOURCE_URL=" + direct)
 		second.WaitReady(t)
-		l := s.committing(500)
+		l := s.startLoad(500)
 		s.tail.WaitRecords(t, 200)
 		proxy.Cut()
 		proxy.Refuse()
 		second.WaitActive(t)
-		s.more(200)
+		s.waitRecords(200)
 		proxy.Heal()
 		first.WaitReady(t)
 		if code, _ := first.Get("/readyz?role=active"); code != 503 {
 			t.Errorf("two instances are active")
 		}
-		s.more(200)
-		s.end(l)
-		s.delivered()
+		s.waitRecords(200)
+		s.stopLoad(l)
+		s.waitDelivered()
 		first.Stop(t)
-		s.finish(second, "taken over from one that lost its lease", window)
+		s.finish(second, "taken over from one that lost its lease", maxDuplicates)
 	})
 }

@@ -16,27 +16,27 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 func TestStatementIsSkipped(t *testing.T) {
 	t.Parallel()
 	for _, held := range []bool{false, true} {
-		for _, at := range []stage{{"mysql", inTopic, harness.Plain}, on("mariadb")} {
+		for _, at := range []variant{{"mysql", inTopic, harness.Plain}, on("mariadb")} {
 			name := at.service + "/stopped"
 			if held {
 				name = at.service + "/held"
 			}
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				s := newScene(t, at).withTopics()
+				s := newFixture(t, at).withTopics()
 				s.steerable()
-				p := s.active()
+				p := s.startActive()
 				if held {
 					p.Stop(t)
-					p = s.active("OUTBOXD_ON_STOP=hold")
+					p = s.startActive("OUTBOXD_ON_STOP=hold")
 				}
 				s.commit(50)
-				before := s.truth()
+				before := s.committedEvents()
 				s.asText()
-				lost := without(s.truth(), before)
+				lost := without(s.committedEvents(), before)
 				s.commit(50)
 				if !held {
-					refused(t, p, 4, "statement_logged", "logged as text", "outboxd skip --id")
+					requireExit(t, p, 4, "statement_logged", "logged as text", "outboxd skip --id")
 				} else {
 					s.held(p, "statement_logged")
 				}
@@ -46,9 +46,9 @@ func TestStatementIsSkipped(t *testing.T) {
 				}
 				s.run(0, "skip", "--yes", "--id", way[1], "--reason", "published by hand")
 				if !held {
-					p = s.active()
+					p = s.startActive()
 				}
-				truth := without(s.truth(), lost)
+				truth := without(s.committedEvents(), lost)
 				s.tail.WaitEvents(t, len(truth))
 				p.Stop(t)
 				checker.Require(t, s.compare("a statement was skipped", truth), 0)
@@ -58,7 +58,7 @@ func TestStatementIsSkipped(t *testing.T) {
 }
 
 // asText has a session log an insert as a statement.
-func (s *scene) asText() {
+func (s *fixture) asText() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Patience)
 	defer cancel()
@@ -81,16 +81,16 @@ func (s *scene) asText() {
 // A position after the statement would also skip the rest of an interrupted snapshot.
 func TestStatementLoggedDuringSnapshot(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("mariadb")).smallWindow()
+	s := newFixture(t, on("mariadb")).smallWindow()
 	s.amidSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
 	s.asText()
 	p := s.start()
-	refused(t, p, 4, "statement_logged", "outboxd checkpoint delete", "OUTBOXD_START=snapshot")
+	requireExit(t, p, 4, "statement_logged", "outboxd checkpoint delete", "OUTBOXD_START=snapshot")
 	if skipCommand.MatchString(p.Log()) {
 		t.Fatal("the fix skips the rest of the snapshot")
 	}
 	s.run(0, "checkpoint", "delete", "--yes")
 	harness.CreateTopics(t, partitions, s.topics[1])
-	s.tail = harness.Follow(t, s.topics...)
+	s.tail = harness.NewTail(t, s.topics...)
 	s.finish(s.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
 }

@@ -41,18 +41,18 @@ func TestDrainIncomplete(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
-		at      stage
+		at      variant
 		timeout string
 		signals int
 	}{
-		{"time limit", stage{"postgres", inFile, harness.Debezium}, "1s", 1},
-		{"second signal", stage{"mysql", inFile, harness.Binary}, "1h", 2},
+		{"time limit", variant{"postgres", inFile, harness.Debezium}, "1s", 1},
+		{"second signal", variant{"mysql", inFile, harness.Binary}, "1h", 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, c.at).withTopics()
+			s := newFixture(t, c.at).withTopics()
 			brokers, asked := silentBroker(t, s.topics...)
-			p := s.active("OUTBOXD_KAFKA_BROKERS="+brokers, "OUTBOXD_DRAIN_TIMEOUT="+c.timeout)
+			p := s.startActive("OUTBOXD_KAFKA_BROKERS="+brokers, "OUTBOXD_DRAIN_TIMEOUT="+c.timeout)
 			s.commit(100)
 			<-asked
 			p.Signal(syscall.SIGTERM)
@@ -63,22 +63,22 @@ func TestDrainIncomplete(t *testing.T) {
 				})
 				p.Signal(syscall.SIGTERM)
 			}
-			refused(t, p, 1, "drain_incomplete")
-			s.finish(s.active(), "drain cut by "+c.name, 0) // the real broker never got them
+			requireExit(t, p, 1, "drain_incomplete")
+			s.finish(s.startActive(), "drain cut by "+c.name, 0) // the real broker never got them
 		})
 	}
 }
 
 // A stop during the start is a clean stop.
 func TestStoppedDuringStart(t *testing.T) {
-	eachParallel(t, sources(2), func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		for range harness.Times(5, 30) {
+	eachParallel(t, bothSources(2), func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		for range harness.Repetitions(5, 30) {
 			p := s.start()
 			p.WaitLog(t, "", 0) // the first line, whichever it is
 			p.Stop(t)
 		}
-		p := s.active()
+		p := s.startActive()
 		s.commit(100)
 		s.finish(p, "stopped during start", 0)
 	})
@@ -86,17 +86,17 @@ func TestStoppedDuringStart(t *testing.T) {
 
 // SIGKILL in the middle of a first start: the next one takes it up, and it is no lost place.
 func TestKilledDuringFirstStart(t *testing.T) {
-	eachExclusive(t, append(sources(0), stage{"postgres", inTopic, harness.Plain}), func(t *testing.T, at stage) {
+	eachExclusive(t, append(bothSources(0), variant{"postgres", inTopic, harness.Plain}), func(t *testing.T, at variant) {
 		at.shape = harness.Plain // of insertOne
-		for i := range harness.Times(3, 30) {
+		for i := range harness.Repetitions(3, 30) {
 			t.Run(strconv.Itoa(i), func(t *testing.T) { killedDuringFirstStart(t, at, i) })
 		}
 	})
 }
 
 // killedDuringFirstStart kills at one of three moments, which i chooses.
-func killedDuringFirstStart(t *testing.T, at stage, i int) {
-	s := newScene(t, at).withTopics()
+func killedDuringFirstStart(t *testing.T, at variant, i int) {
+	s := newFixture(t, at).withTopics()
 	proxy := s.proxied()
 	release := func() {}
 	if i%3 == 0 { // an open transaction holds the place up: nothing but the intent is saved
@@ -104,15 +104,15 @@ func killedDuringFirstStart(t *testing.T, at stage, i int) {
 		release = func() { _ = tx.Rollback() }
 	}
 	if at.store == inTopic { // made before, so that it can be followed
-		harness.CreateTopic(t, s.checkpoints(), 1, map[string]string{"cleanup.policy": "compact"})
+		harness.CreateTopic(t, s.checkpointTopic(), 1, map[string]string{"cleanup.policy": "compact"})
 	}
 	p := s.start()
 	switch i % 3 {
 	case 0:
 		s.intended()
 	case 1: // somewhere in its questions to the server
-		before := proxy.Passed(faultproxy.ToClient)
-		harness.Eventually(t, "it asks the server", func() bool { return proxy.Passed(faultproxy.ToClient) > before+int64(500*i) })
+		before := proxy.Forwarded(faultproxy.ToClient)
+		harness.Eventually(t, "it asks the server", func() bool { return proxy.Forwarded(faultproxy.ToClient) > before+int64(500*i) })
 	case 2: // at its end
 		p.WaitLog(t, "first start", 0)
 	}
@@ -121,13 +121,13 @@ func killedDuringFirstStart(t *testing.T, at stage, i int) {
 		t.Error("it was killed past its intent")
 	}
 	release()
-	p = s.active()
+	p = s.startActive()
 	s.commit(20)
 	s.finish(p, "killed during the first start", 0)
 }
 
 // intended waits until there is any checkpoint.
-func (s *scene) intended() {
+func (s *fixture) intended() {
 	s.t.Helper()
 	if s.store == inFile {
 		harness.Eventually(s.t, "the intent is saved", func() bool {
@@ -136,13 +136,13 @@ func (s *scene) intended() {
 		})
 		return
 	}
-	harness.Follow(s.t, s.checkpoints()).WaitRecords(s.t, 1)
+	harness.NewTail(s.t, s.checkpointTopic()).WaitRecords(s.t, 1)
 }
 
 // A broker that isn't there at the start is waited for; nothing is ready meanwhile.
 func TestBrokerAbsentAtStart(t *testing.T) {
-	eachParallel(t, []stage{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		proxy, err := faultproxy.Listen(harness.FreeAddr(t), harness.Brokers(t)[0])
 		if err != nil {
 			t.Fatal(err)

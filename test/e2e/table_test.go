@@ -11,21 +11,21 @@ import (
 )
 
 // workers are the stages for tables that a worker marks: where the log names its columns, and where it doesn't.
-var workers = []stage{
+var workers = []variant{
 	{"mysql", inTopic, harness.Laravel}, {"mariadb-defaults", inFile, harness.Laravel},
 }
 
 // A table without aggregates: the key is the event's id, with one warning, or
 // a member of the payload.
 func TestTableWithoutAggregates(t *testing.T) {
-	eachExclusive(t, workers, func(t *testing.T, at stage) { // other tests' statements cause warnings
+	eachExclusive(t, workers, func(t *testing.T, at variant) { // other tests' statements cause warnings
 		t.Run("key from the id", func(t *testing.T) {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			s.topics = s.topics[:1]
 			s.table.Topic = s.topics[0]
 			s.env["OUTBOXD_TOPIC"] = s.topics[0]
 			s.withTopics()
-			p := s.active()
+			p := s.startActive()
 			s.commit(500)
 			s.finish(p, "no aggregates", 0)
 			if n := warnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 1 {
@@ -33,13 +33,13 @@ func TestTableWithoutAggregates(t *testing.T) {
 			}
 		})
 		t.Run("key from the payload", func(t *testing.T) {
-			s := newScene(t, at)
+			s := newFixture(t, at)
 			s.topics = s.topics[:1]
 			s.table.Topic, s.table.AggregateID = s.topics[0], "JSON_VALUE(payload, '$.order_id')"
 			s.env["OUTBOXD_TOPIC"] = s.topics[0]
 			s.env["OUTBOXD_COLUMN_AGGREGATE_ID"] = "payload:$.order_id"
 			s.withTopics()
-			p := s.active()
+			p := s.startActive()
 			s.commit(500)
 			s.finish(p, "aggregate in the payload", 0)
 			if n := warnings(p, ""); n != 0 {
@@ -63,10 +63,10 @@ func warnings(p *harness.Process, text string) (n int) {
 func TestTopicOfTheTable(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mysql") // other tests' statements cause warnings
-	s := newScene(t, stage{"mysql", inFile, harness.Laravel})
+	s := newFixture(t, variant{"mysql", inFile, harness.Laravel})
 	s.topics = []string{s.table.Topic}
 	s.withTopics()
-	p := s.active("OUTBOXD_COLUMN_AGGREGATE_ID=none")
+	p := s.startActive("OUTBOXD_COLUMN_AGGREGATE_ID=none")
 	s.commit(100)
 	s.finish(p, "topic of the table", 0)
 	if n := warnings(p, ""); n != 0 {
@@ -76,19 +76,19 @@ func TestTopicOfTheTable(t *testing.T) {
 
 // A worker that marks rows makes no events, and no flood of lines in the log.
 func TestStatusUpdatesAreNoEvents(t *testing.T) {
-	eachExclusive(t, workers, func(t *testing.T, at stage) { // other tests' statements cause warnings
-		s := newScene(t, at)
+	eachExclusive(t, workers, func(t *testing.T, at variant) { // other tests' statements cause warnings
+		s := newFixture(t, at)
 		s.topics = s.topics[:1]
 		s.table.Topic = s.topics[0]
 		s.env["OUTBOXD_TOPIC"] = s.topics[0]
 		s.withTopics()
-		p := s.active()
+		p := s.startActive()
 		s.commit(300)
-		s.delivered()
+		s.waitDelivered()
 		before := len(p.Lines())
 		s.mark()
 		s.commit(100)
-		s.delivered()
+		s.waitDelivered()
 		for _, l := range p.Lines()[before:] {
 			if l.Level != "debug" {
 				t.Errorf("logged: %s", l.Text)
@@ -99,7 +99,7 @@ func TestStatusUpdatesAreNoEvents(t *testing.T) {
 }
 
 // mark updates each row twice, one by one, as workers do.
-func (s *scene) mark() {
+func (s *fixture) mark() {
 	s.t.Helper()
 	rows, err := s.db.SQL().QueryContext(s.t.Context(), "SELECT id FROM outbox")
 	if err != nil {
@@ -118,11 +118,11 @@ func (s *scene) mark() {
 
 // Where nothing speaks for a worker, updates are told, but not each of them.
 func TestUpdatesAreWarnedOf(t *testing.T) {
-	eachParallel(t, []stage{{"mysql", inTopic, harness.Debezium}, {"mariadb-defaults", inFile, harness.Binary}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachParallel(t, []variant{{"mysql", inTopic, harness.Debezium}, {"mariadb-defaults", inFile, harness.Binary}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(300)
-		s.delivered()
+		s.waitDelivered()
 		for range 10 {
 			s.exec("UPDATE outbox SET aggregatetype = CONCAT('x', aggregatetype)")
 			s.exec("UPDATE outbox SET aggregatetype = SUBSTR(aggregatetype, 2)")
@@ -137,18 +137,18 @@ func TestUpdatesAreWarnedOf(t *testing.T) {
 
 // OUTBOXD_ON_UPDATE=stop ends at the first update, with everything before it delivered.
 func TestUpdateStops(t *testing.T) {
-	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		if at.postgres() { // our own publication carries inserts only
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		if at.isPostgres() { // our own publication carries inserts only
 			s.exec("CREATE PUBLICATION given FOR TABLE outbox")
 			s.env["OUTBOXD_POSTGRES_PUBLICATION"] = "given"
 		}
-		p := s.active("OUTBOXD_ON_UPDATE=stop")
+		p := s.startActive("OUTBOXD_ON_UPDATE=stop")
 		s.commit(100)
 		s.exec("UPDATE outbox SET retry_count = 1")
-		refused(t, p, 4, "event_refused", "outbox")
-		refused(t, s.start("OUTBOXD_ON_UPDATE=stop"), 4, "event_refused", "outbox")
-		p = s.active("OUTBOXD_ON_UPDATE=ignore")
+		requireExit(t, p, 4, "event_refused", "outbox")
+		requireExit(t, s.start("OUTBOXD_ON_UPDATE=stop"), 4, "event_refused", "outbox")
+		p = s.startActive("OUTBOXD_ON_UPDATE=ignore")
 		s.commit(100)
 		s.finish(p, "stopped at an update", 100)
 	})
@@ -157,22 +157,22 @@ func TestUpdateStops(t *testing.T) {
 // TRUNCATE is no event, but is told of: ids may come again. Our own publication
 // on Postgres does not carry it, one that is not ours may.
 func TestTruncateIsWarnedOf(t *testing.T) {
-	eachParallel(t, []stage{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Debezium}, {"mariadb", inFile, harness.Debezium}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		if at.postgres() {
+	eachParallel(t, []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Debezium}, {"mariadb", inFile, harness.Debezium}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		if at.isPostgres() {
 			s.exec("CREATE PUBLICATION given FOR TABLE outbox")
 			s.env["OUTBOXD_POSTGRES_PUBLICATION"] = "given"
 		}
-		p := s.active()
+		p := s.startActive()
 		s.commit(50)
-		s.delivered()
-		truth := s.truth()
+		s.waitDelivered()
+		truth := s.committedEvents()
 		s.exec("TRUNCATE TABLE outbox")
 		if line, _ := p.WaitLog(t, "truncated", 0); line.Level != "warn" || !strings.Contains(line.Text, "outbox") || !strings.Contains(line.Text, "fix") {
 			t.Errorf("logged: %s", line.Text)
 		}
 		s.commit(50)
-		truth = append(truth, s.truth()...)
+		truth = append(truth, s.committedEvents()...)
 		s.tail.WaitEvents(t, len(truth))
 		p.Stop(t)
 		checker.Require(t, s.compare("truncated", truth), 0)
@@ -182,10 +182,10 @@ func TestTruncateIsWarnedOf(t *testing.T) {
 // The record's timestamp is the time of the commit, not of the insert and not
 // of the delivery.
 func TestCommitTime(t *testing.T) {
-	eachParallel(t, families(0), func(t *testing.T, at stage) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).withTopics()
-		s.active().Stop(t)
+		s := newFixture(t, at).withTopics()
+		s.startActive().Stop(t)
 		tx := s.insertOne()
 		s.pass()
 		before := s.now()
@@ -194,7 +194,7 @@ func TestCommitTime(t *testing.T) {
 		}
 		after := s.now()
 		s.pass()
-		p := s.active()
+		p := s.startActive()
 		s.finish(p, "committed late and delivered late", 0)
 		got := harness.Records(t, s.topics...)[0].Timestamp
 		if strings.HasPrefix(at.service, "mariadb") { // it records seconds
@@ -207,7 +207,7 @@ func TestCommitTime(t *testing.T) {
 }
 
 // insertOne inserts one event into a plain table and leaves its transaction open.
-func (s *scene) insertOne() *sql.Tx {
+func (s *fixture) insertOne() *sql.Tx {
 	s.t.Helper()
 	tx, err := s.db.SQL().BeginTx(s.t.Context(), nil)
 	if err != nil {
@@ -222,9 +222,9 @@ func (s *scene) insertOne() *sql.Tx {
 }
 
 // pass returns when the server's clock has gone on by two seconds.
-func (s *scene) pass() {
+func (s *fixture) pass() {
 	s.t.Helper()
-	if s.postgres() {
+	if s.isPostgres() {
 		s.exec("SELECT pg_sleep(2)")
 	} else {
 		s.exec("DO SLEEP(2)")
@@ -232,10 +232,10 @@ func (s *scene) pass() {
 }
 
 // now is the server's clock.
-func (s *scene) now() time.Time {
+func (s *fixture) now() time.Time {
 	s.t.Helper()
 	query := "SELECT CAST(1000000 * UNIX_TIMESTAMP(NOW(6)) AS SIGNED)"
-	if s.postgres() {
+	if s.isPostgres() {
 		query = "SELECT (1000000 * extract(epoch FROM clock_timestamp()))::bigint"
 	}
 	var micros int64
@@ -247,11 +247,11 @@ func (s *scene) now() time.Time {
 
 // The place moves along with a busy server, so that what the outbox doesn't need may be purged.
 func TestIdleOutboxMovesAlong(t *testing.T) {
-	eachExclusive(t, []stage{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachExclusive(t, []variant{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(10)
-		s.delivered()
+		s.waitDelivered()
 		s.exec("CREATE TABLE busy (id BIGINT AUTO_INCREMENT PRIMARY KEY, filler TEXT)")
 		s.exec("INSERT INTO busy (filler) VALUES (REPEAT('x', 1024))")
 		for range 14 { // 16 MiB of rows
@@ -265,7 +265,7 @@ func TestIdleOutboxMovesAlong(t *testing.T) {
 		})
 		p.Kill() // it saves nothing at its end
 		s.db.(*harness.MySQL).PurgeLogsTo(t, file)
-		p = s.active()
+		p = s.startActive()
 		s.commit(10)
 		s.finish(p, "idle on a busy server", 0)
 	})

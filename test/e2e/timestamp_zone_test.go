@@ -10,10 +10,10 @@ import (
 
 // The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
 func TestTimestampZone(t *testing.T) {
-	eachParallel(t, []stage{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at stage) {
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
 		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
-		s := newScene(t, at).withTopics()
-		if at.postgres() {
+		s := newFixture(t, at).withTopics()
+		if at.isPostgres() {
 			s.exec("ALTER TABLE outbox ADD written timestamp(3)")
 		} else {
 			s.exec("ALTER TABLE outbox ADD written datetime(3)")
@@ -22,7 +22,7 @@ func TestTimestampZone(t *testing.T) {
 		if out := s.run(0, "check"); !strings.Contains(out, variable) {
 			t.Fatalf("check of the empty table does not name %s:\n%s", variable, out)
 		}
-		p := s.active()
+		p := s.startActive()
 		now := time.Now().Truncate(time.Second)
 		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, written) VALUES ('" + s.types[0] +
 			"', 'a', 'created', '{}', '" + now.UTC().Add(9*time.Hour).Format(time.DateTime) + "')")
@@ -36,7 +36,7 @@ func TestTimestampZone(t *testing.T) {
 		s.env[variable] = "Asia/Tokio"
 		s.run(2, "check")
 		s.env[variable] = "Asia/Tokyo"
-		p = s.active()
+		p = s.startActive()
 		s.tail.WaitEvents(t, 1)
 		p.Stop(t)
 		if got := harness.Records(t, s.topics[0])[0].Timestamp; !got.Equal(now) {

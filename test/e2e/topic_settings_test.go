@@ -17,9 +17,9 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 		"retention.ms=3600000":    {"retention.ms": "3600000", "message.timestamp.type": "LogAppendTime"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t, on("postgres"))
+			s := newFixture(t, on("postgres"))
 			harness.CreateTopic(t, s.parking(), 1, settings)
-			p := s.active()
+			p := s.startActive()
 			p.Stop(t)
 			out := s.run(0, "check")
 			if !strings.Contains(out, "WARN kafka.dead_letter_topic") || !strings.Contains(out, name) || !strings.Contains(p.Log(), name) {
@@ -34,10 +34,10 @@ func TestBoundedDeadLetterTopicIsFlagged(t *testing.T) {
 // Compaction would keep only the last parked event of an aggregate.
 func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	dead := s.parking()
 	harness.CreateTopic(t, dead, 1, map[string]string{"cleanup.policy": "compact"})
-	p := s.active("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=16KiB")
+	p := s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=16KiB")
 	s.event("healthy", 10)
 	s.tail.WaitEvents(t, 1)
 	s.event("poison", 30000)
@@ -52,17 +52,17 @@ func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 	harness.RunKafkaCommand(t, alterTopicCommand.FindString(line.Text))
 	harness.Eventually(t, "both are parked", func() bool { n, _ := p.Metric("outboxd_parked_events"); return n == 2 })
 	p.Stop(t)
-	p = s.active()
+	p = s.startActive()
 	s.run(0, "parked", "release", "--all", "--yes")
 	s.finish(p, "compacted dead-letter topic", 0)
 }
 
 func TestMistypedDeadLetterTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	dead := s.parking()
 	s.limited()
-	p := s.active()
+	p := s.startActive()
 	s.event("poison", 30000)
 	harness.Eventually(t, "it is parked", func() bool { return s.parkedList()[s.topics[0]+"/poison"] == 1 })
 	p.Stop(t)
@@ -70,7 +70,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 	s.env["OUTBOXD_DEAD_LETTER_TOPIC"] = dead + "-typo"
 	harness.DeleteTopicsLater(t, dead+"-typo")
 	check := s.run(0, "check")
-	p = s.active()
+	p = s.startActive()
 	for _, out := range []string{check, p.Log(), s.ended(2, "parked", "release", "--all", "--yes").Log()} {
 		if !strings.Contains(out, "Check OUTBOXD_DEAD_LETTER_TOPIC") {
 			t.Errorf("the setting is not named:\n%s", out)
@@ -79,7 +79,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 	p.Stop(t)
 
 	s.env["OUTBOXD_DEAD_LETTER_TOPIC"] = dead
-	p = s.active()
+	p = s.startActive()
 	fix := alterTopicCommand.FindString(s.ended(4, "parked", "release", "--all", "--yes").Log())
 	if fix == "" {
 		t.Fatal("no command raises the topic's limit")
@@ -93,7 +93,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 
 func TestImpossibleReplicationExits(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	s.env["OUTBOXD_KAFKA_TOPIC_REPLICATION"] = "3"
 	for _, command := range []string{"check", "run"} {
 		if p := s.ended(2, command); !strings.Contains(p.Stdout()+p.Log(), "OUTBOXD_KAFKA_TOPIC_REPLICATION") {

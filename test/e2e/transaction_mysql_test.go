@@ -12,11 +12,11 @@ import (
 // One transaction of many rows: in order, once, and the process stays small. A rolled back one of that size, which a
 // table without transactions puts into the log, is never seen.
 func TestLargeTransactionOfMySQL(t *testing.T) {
-	eachExclusive(t, []stage{on("mysql"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
+	eachExclusive(t, []variant{on("mysql"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
 		s.exec("CREATE TABLE notes (id INT) ENGINE = MyISAM")
-		p := s.active("OUTBOXD_BUFFER_BYTES=8MiB")
-		rows := harness.Times(150_000, 1_000_000)
+		p := s.startActive("OUTBOXD_BUFFER_BYTES=8MiB")
+		rows := harness.Repetitions(150_000, 1_000_000)
 		if at.service != "mysql" {
 			if harness.AtLeast(t, at.service, "11.7") { // a transaction of more than that is a file of its own
 				s.exec("SET GLOBAL binlog_large_commit_threshold = 10485760")
@@ -40,11 +40,11 @@ func TestLargeTransactionOfMySQL(t *testing.T) {
 // SIGKILL in the middle of one statement's rows, again and again: the transaction comes again as a whole and no row of it
 // is left out, by GTID (C01), out of a compressed transaction (C04), in the middle of an event (C05).
 func TestKilledInATransaction(t *testing.T) {
-	eachExclusive(t, []stage{on("mysql"), on("mysql-nogtid"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at stage) {
-		s := newScene(t, at)
+	eachExclusive(t, []variant{on("mysql"), on("mysql-nogtid"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
+		s := newFixture(t, at)
 		harness.CreateTopics(t, partitions, s.topics[0])
-		s.tail = harness.Follow(t, s.topics[0])
-		p := s.active()
+		s.tail = harness.NewTail(t, s.topics[0])
+		p := s.startActive()
 		const rows = 8000
 		compressed := "SET SESSION binlog_transaction_compression = ON"
 		if at.service == "mariadb" {
@@ -57,15 +57,15 @@ func TestKilledInATransaction(t *testing.T) {
 			s.tail.WaitRecords(t, before+n)
 			p.Kill()
 			before, _ = s.tail.Counts()
-			p = s.active()
+			p = s.startActive()
 		}
 		harness.CreateTopics(t, partitions, s.topics[1])
-		s.tail = harness.Follow(t, s.topics...)
-		s.delivered()
+		s.tail = harness.NewTail(t, s.topics...)
+		s.waitDelivered()
 		p.Stop(t)
-		r := s.judge("killed in a transaction")
+		r := s.report("killed in a transaction")
 		checker.Require(t, r, len(kills)*rows)
-		if r.Repeated.Count == 0 {
+		if r.Duplicates.Count == 0 {
 			t.Error("no kill came in the middle")
 		}
 	})
@@ -74,7 +74,7 @@ func TestKilledInATransaction(t *testing.T) {
 const fill = "fill"
 
 // fillMySQL runs statements in one session; fill inserts n rows of about 500 bytes of payload.
-func (s *scene) fillMySQL(n int, statements ...string) {
+func (s *fixture) fillMySQL(n int, statements ...string) {
 	s.t.Helper()
 	numbers := fmt.Sprintf("WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)", n)
 	insert := fmt.Sprintf("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) %s SELECT '%s', CONCAT('agg-', i %% 500), 'created', JSON_OBJECT('seq', i DIV 500, 'fill', REPEAT(SHA2(i, 224), 8)) FROM numbers", numbers, s.types[0])

@@ -10,14 +10,14 @@ import (
 )
 
 // postgresOnly is for scenarios that are specific to Postgres.
-var postgresOnly = []stage{{"postgres", inTopic, harness.Plain}}
+var postgresOnly = []variant{{"postgres", inTopic, harness.Plain}}
 
 // One transaction of a million rows and 500 MB: in order, once, in bounded memory.
 func TestLargeTransaction(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active("OUTBOXD_BUFFER_BYTES=8MiB")
-		rows := harness.Times(150_000, 1_000_000)
+	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive("OUTBOXD_BUFFER_BYTES=8MiB")
+		rows := harness.Repetitions(150_000, 1_000_000)
 		s.fill(rows)
 		s.tail.WaitRecords(t, rows)
 		const ceiling = 96 << 20 // the rows alone are more than that
@@ -31,7 +31,7 @@ func TestLargeTransaction(t *testing.T) {
 }
 
 // fill commits n rows of about 500 bytes of payload in one transaction.
-func (s *scene) fill(n int) {
+func (s *fixture) fill(n int) {
 	s.t.Helper()
 	s.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
 		SELECT '%s', 'agg-' || i %% 500, 'created', jsonb_build_object('seq', i / 500, 'fill', repeat(md5(i::text), 14))
@@ -41,9 +41,9 @@ func (s *scene) fill(n int) {
 // A transaction that stays open while others commit: it is delivered when it is
 // committed, the time until then is no lag, and /status tells whose it is.
 func TestLongTransaction(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at stage) {
-		s := newScene(t, at).withTopics()
-		p := s.active()
+	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		conn, err := s.db.SQL().Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestLongTransaction(t *testing.T) {
 				}
 			}
 		}
-		s.delivered()
+		s.waitDelivered()
 		harness.Eventually(t, "an open transaction is no lag", func() bool {
 			lag, ok := p.Metric("outboxd_lag_seconds")
 			return ok && lag == 0
@@ -96,7 +96,7 @@ func TestLongTransaction(t *testing.T) {
 			lag, _ := p.Metric("outboxd_lag_seconds")
 			worst = max(worst, lag)
 			_, events := s.tail.Counts()
-			return events >= len(s.truth())
+			return events >= len(s.committedEvents())
 		})
 		if worst >= held.Seconds() {
 			t.Errorf("a lag of %.1f s was told, which counts the %.1f s that the transaction was open", worst, held.Seconds())

@@ -14,14 +14,14 @@ import (
 )
 
 // losePosition drops the connector's slot or purges the server's binlogs.
-func (s *scene) losePosition() {
+func (s *fixture) losePosition() {
 	s.t.Helper()
 	if m, ok := s.db.(*harness.MySQL); ok {
 		m.PurgeLogs(s.t)
 		return
 	}
 	harness.Eventually(s.t, "the slot is dropped", func() bool {
-		s.db.EndReaders(s.t)
+		s.db.KillLogReaders(s.t)
 		_, err := s.db.SQL().ExecContext(s.t.Context(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
 		return err == nil
 	})
@@ -29,22 +29,22 @@ func (s *scene) losePosition() {
 
 // verify fails at every stage of a lost position, from the loss to the reset.
 func TestVerifyAfterLostPosition(t *testing.T) {
-	eachExclusive(t, families(0), func(t *testing.T, at stage) {
+	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
-		s := newScene(t, at).withTopics()
-		p := s.active()
+		s := newFixture(t, at).withTopics()
+		p := s.startActive()
 		s.commit(20)
-		s.delivered()
+		s.waitDelivered()
 		p.Stop(t)
 		s.commit(500)
 		committed := time.Now()
 		s.losePosition()
 		s.verify(1).require(t, "position lost", map[string]int{"missing": 500})
 		// No row is left to compare, as when the application deletes its rows.
-		refused(t, s.ended(1, "verify", "--from-id", "1000000"), 1, "verify_undecided", "position_lost")
+		requireExit(t, s.ended(1, "verify", "--from-id", "1000000"), 1, "verify_undecided", "position_lost")
 
 		before := s.run(0, "checkpoint", "show")
-		refused(t, s.start(), 3, "position_lost")
+		requireExit(t, s.start(), 3, "position_lost")
 		if after := s.run(0, "checkpoint", "show"); after != before {
 			t.Errorf("a failed start changed the checkpoint from\n%sto\n%s", before, after)
 		}
@@ -53,7 +53,7 @@ func TestVerifyAfterLostPosition(t *testing.T) {
 		s.verify(1).require(t, "checkpoint deleted", map[string]int{"undecided": 500})
 
 		harness.Eventually(t, "the rows are older than the precision of created_at", func() bool { return time.Since(committed) > time.Second })
-		s.active("OUTBOXD_START=now").Stop(t)
+		s.startActive("OUTBOXD_START=now").Stop(t)
 		s.exec("CREATE TABLE unrelated (id INT PRIMARY KEY)") // the log moves past the checkpoint
 		s.verify(1).require(t, "reset", map[string]int{"undecided": 500})
 	})
@@ -61,8 +61,8 @@ func TestVerifyAfterLostPosition(t *testing.T) {
 
 func TestVerifyWait(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
-	s.active().Stop(t)
+	s := newFixture(t, on("postgres")).withTopics()
+	s.startActive().Stop(t)
 	s.commit(50)
 	s.verify(1, "--wait", "1s").require(t, "connector stopped", map[string]int{"pending": 50})
 
@@ -70,11 +70,11 @@ func TestVerifyWait(t *testing.T) {
 	c.Args = []string{"verify", "--json", "--wait"}
 	waiting := harness.Start(t, c)
 	waiting.WaitLog(t, "waiting for pending events", 0)
-	p := s.active()
+	p := s.startActive()
 	if code := waiting.Wait(t); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
-	if v := s.parse(waiting.Stdout()); v.Report.Matched != 50 || len(v.Examples) > 0 {
+	if v := s.parseVerifyOutput(waiting.Stdout()); v.Report.Matched != 50 || len(v.Examples) > 0 {
 		t.Errorf("after the connector started: %+v", v)
 	}
 	p.Stop(t)
@@ -82,12 +82,12 @@ func TestVerifyWait(t *testing.T) {
 
 func TestVerifyCompactedTopic(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres"))
+	s := newFixture(t, on("postgres"))
 	topic := s.topics[0]
 	harness.DeleteTopicsLater(t, topic)
 	harness.CreateTopic(t, topic, 1, map[string]string{"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
-	s.tail = harness.Follow(t, topic)
-	p := s.active()
+	s.tail = harness.NewTail(t, topic)
+	p := s.startActive()
 	s.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
 		SELECT '%s', 'same', 'made', '{}' FROM generate_series(1, 10)`, s.types[0]))
 	harness.Eventually(t, "the topic is compacted", func() bool {
@@ -105,13 +105,13 @@ func TestVerifyCompactedTopic(t *testing.T) {
 func TestVerifyUnderFetchQuota(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "kafka") // the quota applies to every outboxd that uses the broker
-	s := newScene(t, on("postgres")).withTopics()
-	p := s.active("OUTBOXD_KAFKA_COMPRESSION=none")
+	s := newFixture(t, on("postgres")).withTopics()
+	p := s.startActive("OUTBOXD_KAFKA_COMPRESSION=none")
 	const events = 130 // Kafka allows a burst of ten seconds' quota
 	for i := range events {
 		s.event(fmt.Sprint(i), 100<<10)
 	}
-	s.delivered()
+	s.waitDelivered()
 	p.Stop(t)
 
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
@@ -139,12 +139,12 @@ func TestVerifyUnderFetchQuota(t *testing.T) {
 // and check prints the command that skips it.
 func TestVerdictsAtRejectedEvent(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
-	p := s.active()
+	s := newFixture(t, on("postgres")).withTopics()
+	p := s.startActive()
 	s.event("a", 1)
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('Order Item\u009b', 'b', 'made', '{}')")
 	s.event("a", 1)
-	refused(t, p, 4, "event_refused")
+	requireExit(t, p, 4, "event_refused")
 
 	report := s.run(0, "check")
 	skip := regexp.MustCompile(`(?s)WARN checkpoint.place.*outboxd skip --id '([^']+)'`).FindStringSubmatch(report)
@@ -155,7 +155,7 @@ func TestVerdictsAtRejectedEvent(t *testing.T) {
 	if output := p.Log() + verify.Log() + verify.Stdout() + report; strings.Contains(output, "\u009b") {
 		t.Errorf("a control character is printed raw: %q", output)
 	}
-	s.parse(verify.Stdout()).require(t, "stopped", map[string]int{"refused": 1, "pending": 1})
+	s.parseVerifyOutput(verify.Stdout()).require(t, "stopped", map[string]int{"refused": 1, "pending": 1})
 	if t.Failed() {
 		return
 	}
@@ -164,7 +164,7 @@ func TestVerdictsAtRejectedEvent(t *testing.T) {
 	if report := s.run(0, "check"); strings.Contains(report, "WARN checkpoint.place") {
 		t.Errorf("after the skip:\n%s", report)
 	}
-	p = s.active()
+	p = s.startActive()
 	s.tail.WaitEvents(t, 2)
 	p.Stop(t)
 }

@@ -32,12 +32,12 @@ type verified struct {
 }
 
 // verify runs the command and gives what it found.
-func (s *scene) verify(want int, args ...string) (v verified) {
+func (s *fixture) verify(want int, args ...string) (v verified) {
 	s.t.Helper()
-	return s.parse(s.run(want, append([]string{"verify", "--json"}, args...)...))
+	return s.parseVerifyOutput(s.run(want, append([]string{"verify", "--json"}, args...)...))
 }
 
-func (s *scene) parse(text string) (v verified) {
+func (s *fixture) parseVerifyOutput(text string) (v verified) {
 	s.t.Helper()
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
 		s.t.Fatalf("verify printed %q: %v", text, err)
@@ -97,22 +97,22 @@ func TestVerify(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newScene(t, stage{service, inTopic, harness.Plain}).withTopics()
+			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
 			s.env["OUTBOXD_HEADERS"] = "id,eventType,aggregateType,position"
-			p := s.active()
+			p := s.startActive()
 			s.commit(600)
-			s.delivered()
+			s.waitDelivered()
 			p.Stop(t)
 			v := s.verify(0)
 			v.require(t, "clean", nil)
-			if v.Report.Events != len(s.truth()) || v.Report.Matched != v.Report.Events {
+			if v.Report.Events != len(s.committedEvents()) || v.Report.Matched != v.Report.Events {
 				t.Errorf("%+v", v.Report)
 			}
 
 			s.commit(50)
 			s.verify(0).require(t, "nothing runs", map[string]int{"pending": 50})
-			p = s.active()
-			s.delivered()
+			p = s.startActive()
+			s.waitDelivered()
 
 			records := harness.Records(t, s.topics...)
 			id := idOf
@@ -149,7 +149,7 @@ func TestVerify(t *testing.T) {
 					if code := run.Wait(t); code != 1 {
 						t.Errorf("verify: exit code %d, want 1", code)
 					}
-					v = s.parse(run.Stdout())
+					v = s.parseVerifyOutput(run.Stdout())
 					return v.Report.CaughtUp && len(v.Report.OpenTransactions) == 0
 				})
 				return v
@@ -198,7 +198,7 @@ func TestVerify(t *testing.T) {
 				t.Errorf("%d records are gone that are too young for it: %+v", gone, v.Report)
 			}
 			p.Stop(t)
-			harness.SetTopic(t, first.Topic, "retention.ms", "1")
+			harness.SetTopicConfig(t, first.Topic, "retention.ms", "1")
 			c := s.command()
 			c.Args = []string{"verify", "--json", "--dead-letter", parked}
 			var after *harness.Process
@@ -207,7 +207,7 @@ func TestVerify(t *testing.T) {
 				after.Wait(t) // with 0 or 1: some of what was planted is gone too
 				return after.Stdout() != ""
 			})
-			if v := s.parse(after.Stdout()); v.Report.Counts["expired"] < gone/2 || v.Report.Counts["missing"] > 0 {
+			if v := s.parseVerifyOutput(after.Stdout()); v.Report.Counts["expired"] < gone/2 || v.Report.Counts["missing"] > 0 {
 				t.Errorf("after %d records expired: %+v", gone, v.Report)
 			}
 		})
@@ -217,14 +217,14 @@ func TestVerify(t *testing.T) {
 // A table without a time and with random ids tells nothing of when a row was made. What follows from that is said, not guessed.
 func TestVerifyWithoutTimes(t *testing.T) {
 	t.Parallel()
-	for _, at := range []stage{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
+	for _, at := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
 		t.Run(at.service, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, at).withTopics()
+			s := newFixture(t, at).withTopics()
 			s.env["OUTBOXD_HEADER_FORMAT"] = "connect"
-			p := s.active()
+			p := s.startActive()
 			s.commit(100)
-			s.delivered()
+			s.waitDelivered()
 			if v := s.verify(0); v.Report.Matched != 100 {
 				t.Errorf("all is delivered: %+v", v)
 			}
@@ -236,8 +236,8 @@ func TestVerifyWithoutTimes(t *testing.T) {
 			if text := s.run(1, "verify"); !strings.Contains(text, "nothing tells when this one was made") {
 				t.Errorf("no reason is given: %s", text)
 			}
-			p = s.active()
-			s.delivered()
+			p = s.startActive()
+			s.waitDelivered()
 			if v := s.verify(0); v.Report.Matched != 150 {
 				t.Errorf("all is delivered again: %+v", v)
 			}
@@ -255,9 +255,9 @@ func TestVerifyBounds(t *testing.T) {
 	for _, service := range []string{"postgres-timestamps", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, on(service)).withTopics()
+			s := newFixture(t, on(service)).withTopics()
 			ago, byCommit := "NOW(3) - INTERVAL 3 HOUR", 0
-			if s.postgres() {
+			if s.isPostgres() {
 				ago, byCommit = "now() - INTERVAL '3 hours'", 5 // where commits are tracked, a row counts by its own
 				s.exec("CREATE TABLE other (LIKE outbox INCLUDING ALL)")
 				s.exec("ALTER TABLE other OWNER TO cdc")
@@ -276,9 +276,9 @@ func TestVerifyBounds(t *testing.T) {
 				}
 			}
 			s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_COLUMN_TIMESTAMP"] = "outbox,other", "created_at"
-			p := s.active()
+			p := s.startActive()
 			insert("outbox", 1000000, 5)
-			s.delivered()
+			s.waitDelivered()
 			verify(byCommit, "--since", "1h")
 			insert("other", 2000000, 3)
 			s.commit(50)
@@ -297,19 +297,19 @@ func TestVerifyBounds(t *testing.T) {
 // Two relays read one table: what the one published is what the other did.
 func TestVerifyAgainst(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, on("postgres")).withTopics()
+	s := newFixture(t, on("postgres")).withTopics()
 	prefix := harness.Unique("shadow-") + "."
 	var shadows []string
 	for _, topic := range s.topics {
 		shadows = append(shadows, prefix+topic)
 	}
 	harness.CreateTopics(t, partitions, shadows...)
-	p := s.active()
+	p := s.startActive()
 	s.commit(300)
-	shadow := s.active("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START=now")
-	tail := harness.Follow(t, shadows...)
+	shadow := s.startActive("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START=now")
+	tail := harness.NewTail(t, shadows...)
 	s.commit(500)
-	s.delivered()
+	s.waitDelivered()
 	tail.WaitEvents(t, 500)
 	p.Stop(t)
 	shadow.Stop(t)

@@ -20,7 +20,7 @@ var (
 // connector that publishes, and check asks for nothing more.
 func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
 	s.types, s.topics = s.types[:1], s.topics[:1]
 	harness.DeleteTopicsLater(t, s.topics...)
 	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
@@ -38,7 +38,7 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	s.env["OUTBOXD_SOURCE_URL"] = s.db.URL(role)
 	s.env["OUTBOXD_AUTO_SETUP"], s.env["OUTBOXD_START"] = "false", "now"
 	s.commit(20) // so that check knows a topic
-	before := s.truth()
+	before := s.committedEvents()
 	ran, same := map[string]bool{}, 0
 	for {
 		check := harness.Start(t, s.commandOf("check"))
@@ -63,22 +63,22 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two ways to the topic
 		t.Errorf("only these were printed: %v", ran)
 	}
-	s.tail = harness.Follow(t, s.topics...)
-	p := s.active()
+	s.tail = harness.NewTail(t, s.topics...)
+	p := s.startActive()
 	s.commit(30)
-	s.tail.WaitEvents(t, len(s.truth())-len(before))
+	s.tail.WaitEvents(t, len(s.committedEvents())-len(before))
 	p.Stop(t)
 }
 
 // commandOf is a command of outboxd with the scene's environment.
-func (s *scene) commandOf(args ...string) harness.Command {
+func (s *fixture) commandOf(args ...string) harness.Command {
 	c := s.command()
 	c.Args = args
 	return c
 }
 
 // follow runs one line of what check prints.
-func (s *scene) follow(line string) {
+func (s *fixture) follow(line string) {
 	s.t.Helper()
 	s.t.Logf("run: %s", line)
 	command := doable.FindString(line)
@@ -99,8 +99,8 @@ func (s *scene) follow(line string) {
 // Topics that lose what they must keep: the printed command mends each.
 func TestUnfitTopicsAreMended(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, stage{"postgres", inTopic, harness.Plain})
-	harness.CreateTopic(t, s.checkpoints(), 1, map[string]string{"cleanup.policy": "delete"})
+	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
+	harness.CreateTopic(t, s.checkpointTopic(), 1, map[string]string{"cleanup.policy": "delete"})
 	harness.CreateTopic(t, s.topics[0], 1, map[string]string{"retention.ms": "3600000"})
 	harness.DeleteTopicsLater(t, s.topics[0])
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '1', 'made', '{}', now() - interval '1 day')")

@@ -89,8 +89,8 @@ func (p *Proxy) Connects() int {
 	return p.connects
 }
 
-// Passed is how many bytes went through in a direction so far.
-func (p *Proxy) Passed(d Direction) int64 {
+// Forwarded is how many bytes went through in a direction so far.
+func (p *Proxy) Forwarded(d Direction) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if d == Both {
@@ -118,9 +118,9 @@ func (p *Proxy) Cut() {
 // and stay open, until Heal.
 func (p *Proxy) Stall(d Direction) { p.each(d, func(w *way) { w.stalled = true }) }
 
-// Forget drops what comes on connections that are open now, for ever and without
+// Blackhole drops what comes on connections that are open now, for ever and without
 // a word, as a NAT does that has forgotten them. Those that follow work.
-func (p *Proxy) Forget() {
+func (p *Proxy) Blackhole() {
 	p.change(func() {
 		for l := range p.links {
 			l.forgotten = true

@@ -104,8 +104,8 @@ func TestForwards(t *testing.T) {
 	p := start(t)
 	c := dial(t, p)
 	c.want(t, "hello", "one hello")
-	if p.Connects() != 1 || p.Passed(ToServer) != 6 || p.Passed(ToClient) != 10 || p.Passed(Both) != 16 {
-		t.Errorf("counted %d connects, %d and %d bytes", p.Connects(), p.Passed(ToServer), p.Passed(ToClient))
+	if p.Connects() != 1 || p.Forwarded(ToServer) != 6 || p.Forwarded(ToClient) != 10 || p.Forwarded(Both) != 16 {
+		t.Errorf("counted %d connects, %d and %d bytes", p.Connects(), p.Forwarded(ToServer), p.Forwarded(ToClient))
 	}
 	if err := c.CloseWrite(); err != nil {
 		t.Fatal(err)
@@ -159,11 +159,11 @@ func TestStall(t *testing.T) {
 			if _, err := fmt.Fprintln(conn, "a"); err != nil {
 				t.Fatal(err)
 			}
-			harness.Eventually(t, "the server has what may reach it", func() bool { return p.Passed(ToServer) >= c.passed })
+			harness.Eventually(t, "the server has what may reach it", func() bool { return p.Forwarded(ToServer) >= c.passed })
 			if !conn.silent() {
 				t.Error("something came through")
 			}
-			if got := p.Passed(ToServer); got != c.passed {
+			if got := p.Forwarded(ToServer); got != c.passed {
 				t.Errorf("%d bytes reached the server, want %d", got, c.passed)
 			}
 			p.Heal()

@@ -48,11 +48,11 @@ type Database interface {
 	Dialect() load.Dialect
 	// CreateOutbox makes the table "outbox" of that shape.
 	CreateOutbox(t testing.TB, s Shape)
-	// Truth reads the committed events of the outbox table.
-	Truth(t testing.TB, table checker.Table) []checker.Event
-	// EndReaders ends the connections that read the log of this database, as an administrator would, and
+	// CommittedEvents reads the committed events of the outbox table.
+	CommittedEvents(t testing.TB, table checker.Table) []checker.Event
+	// KillLogReaders ends the connections that read the log of this database, as an administrator would, and
 	// returns how many there were.
-	EndReaders(t testing.TB) int
+	KillLogReaders(t testing.TB) int
 }
 
 // NewDatabase makes a database on a service; test/services/README.md lists them.

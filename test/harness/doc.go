@@ -22,8 +22,8 @@ const Patience = 5 * time.Minute
 // Long reports whether full repetition counts and real durations are asked for.
 func Long() bool { return os.Getenv("OUTBOXD_TEST_LONG") != "" }
 
-// Times is the number of repetitions: the second in a long run, else the first.
-func Times(short, long int) int {
+// Repetitions is the number of repetitions: the second in a long run, else the first.
+func Repetitions(short, long int) int {
 	if Long() {
 		return long
 	}

@@ -50,8 +50,8 @@ var variables scoped[string]
 // Setenv is t.Setenv for parallel tests: it sets a variable for Need and Ctl in t and its subtests.
 func Setenv(t testing.TB, name, value string) { variables.set(t, name, value) }
 
-// Need returns a variable of the test's environment, or ends the test.
-func Need(t testing.TB, name string) string {
+// RequireEnv returns a variable of the test's environment, or ends the test.
+func RequireEnv(t testing.TB, name string) string {
 	t.Helper()
 	v, ok := variables.all(t)[name]
 	if !ok {
@@ -72,7 +72,7 @@ func variable(service string) string {
 func AtLeast(t testing.TB, service, version string) bool {
 	t.Helper()
 	product, _, _ := strings.Cut(service, "-")
-	return slices.Compare(versionNumbers(t, Need(t, variable(product)+"_VERSION")), versionNumbers(t, version)) >= 0
+	return slices.Compare(versionNumbers(t, RequireEnv(t, variable(product)+"_VERSION")), versionNumbers(t, version)) >= 0
 }
 
 // RequireVersion skips the test of a feature that the service lacks before version.

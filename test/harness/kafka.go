@@ -19,7 +19,7 @@ import (
 // Brokers is where Kafka is.
 func Brokers(t testing.TB) []string {
 	t.Helper()
-	return strings.Split(Need(t, "OUTBOXD_TEST_KAFKA"), ",")
+	return strings.Split(RequireEnv(t, "OUTBOXD_TEST_KAFKA"), ",")
 }
 
 // CreateTopics makes topics and deletes them at the end of the test.
@@ -50,8 +50,8 @@ func CreateTopic(t testing.TB, topic string, partitions int32, settings map[stri
 	})
 }
 
-// SetTopic changes a setting of a topic and waits until the broker enforces it. An empty value restores the default.
-func SetTopic(t testing.TB, topic, name, value string) {
+// SetTopicConfig changes a setting of a topic and waits until the broker enforces it. An empty value restores the default.
+func SetTopicConfig(t testing.TB, topic, name, value string) {
 	t.Helper()
 	alterTopic(t, topic, name, value)
 	// A broker reports a change before it applies it to its logs, but applies it before it reports the next one.
@@ -184,14 +184,14 @@ type Tail struct {
 	more    chan struct{} // closed and replaced when something arrived
 }
 
-// Follow starts a Tail that ends with the test.
-func Follow(t testing.TB, topics ...string) *Tail {
+// NewTail starts a Tail that ends with the test.
+func NewTail(t testing.TB, topics ...string) *Tail {
 	t.Helper()
-	return FollowAt(t, checker.Uncommitted, topics...)
+	return NewTailAt(t, checker.Uncommitted, topics...)
 }
 
-// FollowAt is Follow for a consumer of that isolation level.
-func FollowAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
+// NewTailAt is Follow for a consumer of that isolation level.
+func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	t.Helper()
 	isolation := kgo.ReadUncommitted()
 	if level == checker.Committed {

@@ -13,7 +13,7 @@ func RunKafkaCommand(t testing.TB, command string) {
 	var script strings.Builder
 	for name, class := range map[string]string{"kafka-topics.sh": "TopicCommand", "kafka-configs.sh": "ConfigCommand"} {
 		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' org.apache.kafka.tools.%s \"$@\"; }\n",
-			name, Need(t, "OUTBOXD_TEST_KAFKA_LIBS"), class)
+			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), class)
 	}
 	if out, err := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)

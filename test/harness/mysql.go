@@ -48,7 +48,7 @@ var mysqlOutbox = [...]string{
 // NewMySQL makes a database and its account.
 func NewMySQL(t testing.TB, service string) *MySQL {
 	t.Helper()
-	admin, err := url.Parse(Need(t, variable(service)))
+	admin, err := url.Parse(RequireEnv(t, variable(service)))
 	if err != nil {
 		t.Fatalf("address of %s: %v", service, err)
 	}
@@ -135,8 +135,8 @@ func (m *MySQL) Exec(t testing.TB, statement string, args ...any) {
 	m.exec(t, m.db, statement, args...)
 }
 
-// Truth implements Database.
-func (m *MySQL) Truth(t testing.TB, table checker.Table) []checker.Event {
+// CommittedEvents implements Database.
+func (m *MySQL) CommittedEvents(t testing.TB, table checker.Table) []checker.Event {
 	t.Helper()
 	events, err := checker.ReadMySQL(t.Context(), m.db, table)
 	if err != nil {
@@ -145,8 +145,8 @@ func (m *MySQL) Truth(t testing.TB, table checker.Table) []checker.Event {
 	return events
 }
 
-// EndReaders implements Database.
-func (m *MySQL) EndReaders(t testing.TB) int {
+// KillLogReaders implements Database.
+func (m *MySQL) KillLogReaders(t testing.TB) int {
 	t.Helper()
 	return m.endConnections(t, m.db, "Binlog Dump%")
 }
@@ -213,7 +213,7 @@ func (m *MySQL) PurgeLogs(t testing.TB) {
 func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
 	t.Helper()
 	Eventually(t, "the logs are purged", func() bool {
-		m.EndReaders(t)
+		m.KillLogReaders(t)
 		m.Exec(t, "PURGE BINARY LOGS TO '"+file+"'")
 		oldest, _ := m.LogFiles(t)
 		return oldest == file

@@ -15,7 +15,7 @@ import (
 func (m *MySQL) Standby(t testing.TB) *MySQL {
 	t.Helper()
 	service := m.service + "-standby"
-	address, err := url.Parse(Need(t, variable(service)))
+	address, err := url.Parse(RequireEnv(t, variable(service)))
 	if err != nil {
 		t.Fatalf("address of %s: %v", service, err)
 	}
@@ -89,8 +89,8 @@ func (m *MySQL) following(t testing.TB) []string {
 	}
 }
 
-// Follow waits until the standby has all that m's server has committed so far.
-func (m *MySQL) Follow(t testing.TB, standby *MySQL) {
+// WaitForStandby waits until the standby has all that m's server has committed so far.
+func (m *MySQL) WaitForStandby(t testing.TB, standby *MySQL) {
 	t.Helper()
 	query := "SELECT @@global.gtid_executed"
 	if m.mariadb() {
@@ -119,8 +119,8 @@ func (m *MySQL) Promote(t testing.TB) {
 	m.Exec(t, "SET GLOBAL read_only = OFF")
 }
 
-// StopFollowing lets a standby get no more of its primary's log.
-func (m *MySQL) StopFollowing(t testing.TB) {
+// StopReplication lets a standby get no more of its primary's log.
+func (m *MySQL) StopReplication(t testing.TB) {
 	t.Helper()
 	if m.mariadb() {
 		m.Exec(t, "STOP SLAVE")

@@ -51,7 +51,7 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 		"OUTBOXD_KAFKA_BROKERS": strings.Join(Brokers(t), ","),
 		"OUTBOXD_CHECKPOINT":    "kafka:" + checkpoints,
 	}
-	o.Tail = FollowAt(t, level, o.Topics...)
+	o.Tail = NewTailAt(t, level, o.Topics...)
 	return o
 }
 
@@ -74,7 +74,7 @@ func (o *Outbox) Commit(t testing.TB, n int) {
 // fault, and requires that all is sound, with at most window repeats, exactly once with none.
 func (o *Outbox) Finish(t testing.TB, p *Process, what string, window int) {
 	t.Helper()
-	truth := o.DB.Truth(t, Plain.Checker())
+	truth := o.DB.CommittedEvents(t, Plain.Checker())
 	o.Tail.WaitEvents(t, len(truth))
 	p.Stop(t)
 	report := checker.Check(truth, RecordsAt(t, o.level, o.Topics...))

@@ -24,7 +24,7 @@ func Exclusive(t testing.TB, services ...string) {
 		if exclusive.all(t)[service] != nil {
 			continue
 		}
-		s, err := pool.take(service, Need(t, "OUTBOXD_TEST_POOL"))
+		s, err := pool.take(service, RequireEnv(t, "OUTBOXD_TEST_POOL"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,7 +38,7 @@ var postgresOutbox = map[Shape]string{
 // NewPostgres makes a database that belongs to the role cdc, with more of CREATE DATABASE's options.
 func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 	t.Helper()
-	address := Need(t, variable(service))
+	address := RequireEnv(t, variable(service))
 	admin, err := url.Parse(address)
 	if err != nil {
 		t.Fatalf("address of %s: %v", service, err)
@@ -110,8 +110,8 @@ func (p *Postgres) Int(t testing.TB, query string, args ...any) int64 {
 	return n.Int64
 }
 
-// Truth implements Database.
-func (p *Postgres) Truth(t testing.TB, table checker.Table) []checker.Event {
+// CommittedEvents implements Database.
+func (p *Postgres) CommittedEvents(t testing.TB, table checker.Table) []checker.Event {
 	t.Helper()
 	u, err := url.Parse(p.at(p.admin.User, p.Name))
 	if err != nil {
@@ -126,15 +126,15 @@ func (p *Postgres) Truth(t testing.TB, table checker.Table) []checker.Event {
 	return events
 }
 
-// EndReaders implements Database.
-func (p *Postgres) EndReaders(t testing.TB) int {
+// KillLogReaders implements Database.
+func (p *Postgres) KillLogReaders(t testing.TB) int {
 	t.Helper()
 	return int(p.Int(t, `SELECT count(pg_terminate_backend(active_pid)) FROM pg_replication_slots
 		WHERE database = current_database() AND active_pid IS NOT NULL`))
 }
 
-// Retained is how many bytes of log the server keeps for readers of this database.
-func (p *Postgres) Retained(t testing.TB) int64 {
+// RetainedWAL is how many bytes of log the server keeps for readers of this database.
+func (p *Postgres) RetainedWAL(t testing.TB) int64 {
 	t.Helper()
 	return p.Int(t, `SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn))::bigint
 		FROM pg_replication_slots WHERE database = current_database()`)

@@ -27,7 +27,7 @@ func ServerLog(t testing.TB, service string) []string {
 
 func runCtl(t testing.TB, action, service string) string {
 	t.Helper()
-	Need(t, "OUTBOXD_TEST_CTL")
+	RequireEnv(t, "OUTBOXD_TEST_CTL")
 	var env []string
 	if value, ok := variables.all(t)["OUTBOXD_TEST_MYSQL_OPTIONS"]; ok {
 		env = append(env, "OUTBOXD_TEST_MYSQL_OPTIONS="+value)
@@ -45,11 +45,11 @@ func runCtl(t testing.TB, action, service string) string {
 // address is the host:port of a service.
 func address(t testing.TB, service string) string {
 	t.Helper()
-	return hostPort(Need(t, variable(service)))
+	return hostPort(RequireEnv(t, variable(service)))
 }
 
-// Disturb promises that the service runs again at the end of the test, however it ends.
-func Disturb(t testing.TB, service string) {
+// RestartOnCleanup promises that the service runs again at the end of the test, however it ends.
+func RestartOnCleanup(t testing.TB, service string) {
 	t.Helper()
 	t.Cleanup(func() { Ctl(t, "start", service) })
 }

@@ -69,13 +69,13 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 			t.Fatalf("load: %+v, %v", got, err)
 		}
 	}
-	events := db.Truth(t, shape.Checker())
+	events := db.CommittedEvents(t, shape.Checker())
 	if len(events) != 2000 {
 		t.Fatalf("%d events committed, want 2000", len(events))
 	}
 	gapless(t, events)
 
-	tail := Follow(t, topics...)
+	tail := NewTail(t, topics...)
 	slices.SortFunc(events, func(a, b checker.Event) int { return cmp.Compare(a.Seq, b.Seq) })
 	relay(t, events)
 	tail.WaitEvents(t, 2000)

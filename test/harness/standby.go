@@ -14,7 +14,7 @@ import (
 func (p *Postgres) Standby(t testing.TB) *Postgres {
 	t.Helper()
 	service := p.service + "-standby"
-	admin, err := url.Parse(Need(t, variable(service)))
+	admin, err := url.Parse(RequireEnv(t, variable(service)))
 	if err != nil {
 		t.Fatalf("address of %s: %v", service, err)
 	}
@@ -42,8 +42,8 @@ func (p *Postgres) DropStandbySlot(t testing.TB) {
 	})
 }
 
-// Follow waits until the standby has all that p's server wrote so far.
-func (p *Postgres) Follow(t testing.TB, standby *Postgres) {
+// WaitForStandby waits until the standby has all that p's server wrote so far.
+func (p *Postgres) WaitForStandby(t testing.TB, standby *Postgres) {
 	t.Helper()
 	var end string
 	if err := p.db.QueryRow(`SELECT pg_current_wal_lsn()::text`).Scan(&end); err != nil {
@@ -61,8 +61,8 @@ func (p *Postgres) Promote(t testing.TB) {
 	p.Exec(t, `SELECT pg_promote()`)
 }
 
-// CarrySlot copies a slot to a standby by hand, as tools do for servers older than 17.
-func (p *Postgres) CarrySlot(t testing.TB, standby *Postgres, slot string) {
+// CopySlot copies a slot to a standby by hand, as tools do for servers older than 17.
+func (p *Postgres) CopySlot(t testing.TB, standby *Postgres, slot string) {
 	t.Helper()
 	p.Exec(t, `CHECKPOINT`) // writes the slot's state
 	var from, to string

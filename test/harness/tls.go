@@ -96,9 +96,9 @@ func writePEM(t testing.TB, file string, block *pem.Block) {
 	}
 }
 
-// TLS has the server offer TLS, with a certificate for name that lives that
+// EnableTLS has the server offer TLS, with a certificate for name that lives that
 // long, and take client certificates of the same authority, until the end of the test.
-func (p *Postgres) TLS(t testing.TB, a *Authority, name string, life time.Duration) {
+func (p *Postgres) EnableTLS(t testing.TB, a *Authority, name string, life time.Duration) {
 	t.Helper()
 	var data string
 	if err := p.db.QueryRow(`SHOW data_directory`).Scan(&data); err != nil {
@@ -141,8 +141,8 @@ func (p *Postgres) reload(t testing.TB, ssl string) {
 	})
 }
 
-// LoginRule puts a line before all others of pg_hba.conf, until the end of the test.
-func (p *Postgres) LoginRule(t testing.TB, line string) {
+// PrependHBARule puts a line before all others of pg_hba.conf, until the end of the test.
+func (p *Postgres) PrependHBARule(t testing.TB, line string) {
 	t.Helper()
 	var file string
 	if err := p.db.QueryRow(`SHOW hba_file`).Scan(&file); err != nil {

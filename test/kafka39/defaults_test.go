@@ -95,7 +95,7 @@ func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
 				}
 			}
 			if !t.Failed() {
-				harness.Follow(t, events).WaitEvents(t, 1)
+				harness.NewTail(t, events).WaitEvents(t, 1)
 			}
 			p.Stop(t)
 		})

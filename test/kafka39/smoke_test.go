@@ -38,7 +38,7 @@ func TestDelivers(t *testing.T) {
 
 // A broker is killed under load and comes back.
 func TestBrokerKilled(t *testing.T) {
-	harness.Disturb(t, "kafka39")
+	harness.RestartOnCleanup(t, "kafka39")
 	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)

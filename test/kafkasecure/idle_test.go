@@ -12,7 +12,7 @@ import (
 // What stands between has forgotten every connection, and says nothing: the
 // next event arrives within 5 s, once.
 func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
-	advertised, behind, _ := strings.Cut(harness.Need(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
+	advertised, behind, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
 	proxy, err := faultproxy.Listen(advertised, behind)
 	if err != nil {
 		t.Fatal(err)
@@ -33,22 +33,22 @@ func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
 		all = append(all, connector{o, p})
 	}
 	for _, c := range all {
-		c.Tail.WaitEvents(t, len(c.DB.Truth(t, harness.Plain.Checker())))
+		c.Tail.WaitEvents(t, len(c.DB.CommittedEvents(t, harness.Plain.Checker())))
 	}
 	passed, since := int64(0), time.Now()
 	harness.Eventually(t, "nothing has gone over the links for longer than the 10 s after which they count as idle", func() bool {
-		if now := proxy.Passed(faultproxy.ToServer); now != passed {
+		if now := proxy.Forwarded(faultproxy.ToServer); now != passed {
 			passed, since = now, time.Now()
 		}
 		return time.Since(since) > 11*time.Second
 	})
-	proxy.Forget()
+	proxy.Blackhole()
 	begun := time.Now()
 	for _, c := range all {
 		c.Commit(t, 1)
 	}
 	for i, c := range all {
-		c.Tail.WaitEvents(t, len(c.DB.Truth(t, harness.Plain.Checker())))
+		c.Tail.WaitEvents(t, len(c.DB.CommittedEvents(t, harness.Plain.Checker())))
 		took := time.Since(begun)
 		t.Logf("%s: the event arrived after %v", names[i], took.Round(time.Millisecond))
 		if took > 5*time.Second {

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 // listener is the address of one of the broker's listeners: SSL, MTLS, SASL_SSL, SASL_PLAINTEXT.
 func listener(t testing.TB, name string) string {
 	t.Helper()
-	return harness.Need(t, "OUTBOXD_TEST_KAFKA_SECURE_"+name)
+	return harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_"+name)
 }
 
 // plaintext is the address of the listener with neither TLS nor a login.
@@ -44,7 +44,7 @@ func plaintext(t testing.TB) string { return harness.Brokers(t)[0] }
 // authority is the one that signed the broker's certificate.
 func authority(t testing.TB) *harness.Authority {
 	t.Helper()
-	folder := harness.Need(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")
+	folder := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")
 	pair, err := tls.LoadX509KeyPair(filepath.Join(folder, "ca.pem"), filepath.Join(folder, "ca.key"))
 	if err != nil {
 		t.Fatal(err)

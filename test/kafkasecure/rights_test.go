@@ -250,7 +250,7 @@ func aclTool(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	script := "#!/bin/sh\n[ \"$1\" = --bootstrap-server ] || exit 9\nshift 2\n" +
-		"exec java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '" + harness.Need(t, "OUTBOXD_TEST_KAFKA_LIBS") +
+		"exec java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '" + harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") +
 		"/*' org.apache.kafka.tools.AclCommand --bootstrap-server " + plaintext(t) + " \"$@\"\n"
 	if err := os.WriteFile(filepath.Join(dir, "kafka-acls.sh"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
@@ -272,7 +272,7 @@ func TestDeniedTopicIsNamed(t *testing.T) {
 		t.Errorf("exit code %d, want 4", code)
 	}
 	allowed := 0
-	for _, e := range o.DB.Truth(t, harness.Plain.Checker()) {
+	for _, e := range o.DB.CommittedEvents(t, harness.Plain.Checker()) {
 		if e.Topic == o.Topics[0] {
 			allowed++
 		}

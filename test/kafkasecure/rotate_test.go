@@ -46,7 +46,7 @@ func lost(p *harness.Process) (n int) {
 func settled(t *testing.T, o *harness.Outbox, p *harness.Process) int {
 	t.Helper()
 	o.Commit(t, 50)
-	o.Tail.WaitEvents(t, len(o.DB.Truth(t, harness.Plain.Checker())))
+	o.Tail.WaitEvents(t, len(o.DB.CommittedEvents(t, harness.Plain.Checker())))
 	return lost(p)
 }
 
@@ -107,7 +107,7 @@ func TestPasswordRotation(t *testing.T) {
 		}
 		file(t, secret, next+"\n")
 		o.Commit(t, 200)
-		o.Tail.WaitEvents(t, len(o.DB.Truth(t, harness.Plain.Checker())))
+		o.Tail.WaitEvents(t, len(o.DB.CommittedEvents(t, harness.Plain.Checker())))
 		seen = len(p.Lines())
 	}
 	o.Finish(t, p, "two rotations of the password", 0)
@@ -182,7 +182,7 @@ func TestCertificateRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	ca := file(t, filepath.Join(dir, "ca.crt"), string(trusted))
-	harness.Disturb(t, "kafka-secure")
+	harness.RestartOnCleanup(t, "kafka-secure")
 	allowAll(t, "CN=outboxd")
 	cert, key := filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
 	o := scene(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)

@@ -39,7 +39,7 @@ func TestContractOnKafka(t *testing.T) {
 					Sink:  open(t, kafka.Config{Brokers: brokers, Compression: compression}, zaptest.NewLogger(t)),
 					Topic: name,
 					Read:  func(t *testing.T) []sink.Message { return messages(read(t, brokers, name)) },
-					Break: func(t *testing.T) { harness.SetTopic(t, name, "max.message.bytes", "1") },
+					Break: func(t *testing.T) { harness.SetTopicConfig(t, name, "max.message.bytes", "1") },
 				}
 			})
 		})

@@ -333,7 +333,7 @@ func TestCheck(t *testing.T) {
 func TestTooLargeForTheTopic(t *testing.T) {
 	name, brokers := harness.Unique("kafkasink-"), harness.Brokers(t)
 	harness.CreateTopics(t, 1, name)
-	harness.SetTopic(t, name, "max.message.bytes", "2000")
+	harness.SetTopicConfig(t, name, "max.message.bytes", "2000")
 	random := rand.NewChaCha8([32]byte{})
 	for _, c := range []struct {
 		name    string

@@ -609,7 +609,7 @@ func TestTriedAndRefused(t *testing.T) {
 			if once {
 				cfg.TransactionalID, cfg.TransactionTimeout = l.id, 10*time.Second
 			}
-			harness.SetTopic(t, l.events, "max.message.bytes", "2000")
+			harness.SetTopicConfig(t, l.events, "max.message.bytes", "2000")
 			s := open(t, cfg, zap.NewNop())
 			for round := range 3 {
 				a := newAnswers()

@@ -20,19 +20,19 @@ import (
 
 // Config of a load. Zero fields take the default in brackets.
 type Config struct {
-	Events     int      // how many to commit; 0: until Stop
-	Writers    int      // [4]
-	Aggregates int      // [500]
-	PerSecond  int      // events, roughly; 0: as fast as it goes
-	Types      []string // aggregate types; aggregate n has type n modulo their number
-	Table      Table
-	Dialect    Dialect
-	Together   bool   // Events in one transaction of one writer
-	Seed       uint64 // of what is random, UUIDs included [random]
-	// Faults says that the database will be ended under the writers: they try
+	Events            int      // how many to commit; 0: until Stop
+	Writers           int      // [4]
+	Aggregates        int      // [500]
+	PerSecond         int      // events, roughly; 0: as fast as it goes
+	Types             []string // aggregate types; aggregate n has type n modulo their number
+	Table             Table
+	Dialect           Dialect
+	SingleTransaction bool   // Events in one transaction of one writer
+	Seed              uint64 // of what is random, UUIDs included [random]
+	// RetryOnError says that the database will be ended under the writers: they try
 	// again instead of failing. A commit with an unknown outcome may then make
 	// more events than were asked for, and the database alone knows how many.
-	Faults bool
+	RetryOnError bool
 	// Consumed, if set, counts the events that have left the outbox since the start. While it lags far behind, the writers
 	// slow down, so that an outage costs a test the same however long it takes.
 	Consumed func() int
@@ -85,7 +85,7 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 	if cfg.Seed == 0 {
 		cfg.Seed = rand.Uint64()
 	}
-	if cfg.Together {
+	if cfg.SingleTransaction {
 		cfg.Writers = 1
 	}
 	if err := prepare(ctx, db, cfg); err != nil {
@@ -138,7 +138,7 @@ func (l *Load) run(ctx context.Context) {
 func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 	for {
 		n := 1 + random.IntN(MaxTransaction)
-		if l.cfg.Together {
+		if l.cfg.SingleTransaction {
 			n = l.cfg.Events
 		}
 		n = l.take(n)
@@ -150,7 +150,7 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("load ended early: %w", context.Cause(ctx))
-		case err != nil && !l.cfg.Faults:
+		case err != nil && !l.cfg.RetryOnError:
 			return err
 		case err != nil:
 			l.broken.Add(1)

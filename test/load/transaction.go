@@ -79,14 +79,14 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 	defer func() { _ = raw.Rollback() }()
 	t := &tx{Tx: raw, cfg: &l.cfg, random: random, seq: make(map[int]int64)}
 	most, statement := 3, 4 // aggregates, and rows of one statement
-	if l.cfg.Together {
+	if l.cfg.SingleTransaction {
 		most, statement = 100, 400
 	}
 	if err := t.lock(ctx, 1+random.IntN(most)); err != nil {
 		return false, fmt.Errorf("lock aggregates: %w", err)
 	}
 	for n > 0 {
-		if !l.cfg.Together && random.IntN(8) == 0 {
+		if !l.cfg.SingleTransaction && random.IntN(8) == 0 {
 			if err := t.undone(ctx); err != nil {
 				return false, fmt.Errorf("go back to savepoint: %w", err)
 			}
@@ -98,7 +98,7 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 		}
 		n -= rows
 	}
-	if !l.cfg.Together && random.IntN(5) == 0 {
+	if !l.cfg.SingleTransaction && random.IntN(5) == 0 {
 		return false, raw.Rollback()
 	}
 	if err := t.update(ctx); err != nil {

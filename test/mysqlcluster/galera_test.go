@@ -42,7 +42,7 @@ func writeLocally(t *testing.T, node *harness.MySQL, n int) {
 
 func TestGaleraFailover(t *testing.T) {
 	c, a, b, _ := galera(t)
-	harness.Disturb(t, a.Service())
+	harness.RestartOnCleanup(t, a.Service())
 	p := c.active(hosts(a, b))
 	c.insert(b, 10)
 	c.awaitPublished(p, 10)

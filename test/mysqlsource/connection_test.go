@@ -48,7 +48,7 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 			return w.value(t, "SELECT GROUP_CONCAT(id) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'")
 		}
 		thread := dumps()
-		pause := time.Duration(harness.Times(5, 30)) * time.Second
+		pause := time.Duration(harness.Repetitions(5, 30)) * time.Second
 		select {
 		case <-time.After(pause): // nothing happens, and that is the event
 		case <-t.Context().Done():
@@ -209,7 +209,7 @@ func TestReplicaWithoutLog(t *testing.T) {
 		primary := harness.NewMySQL(t, server)
 		primary.Exec(t, small)
 		replica := primary.Standby(t)
-		primary.Follow(t, replica)
+		primary.WaitForStandby(t, replica)
 		s := newSource(t, mysql.Config{URL: replica.URL("cdc"), Name: replica.Name, Tables: []mysql.TableName{{Name: "outbox"}}})
 		if server == "mysql" { // it takes a right to ask
 			replica.Exec(t, "REVOKE REPLICATION CLIENT ON *.* FROM "+replica.Name)

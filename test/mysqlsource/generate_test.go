@@ -25,7 +25,7 @@ func TestGeneratedTables(t *testing.T) {
 		w := d.session(t, "SET SESSION sql_mode = '', time_zone = '-05:30'")
 		beside := d.session(t, "SET SESSION sql_mode = ''") // for engines that may not share a transaction
 		printer := d.session(t, "SET SESSION time_zone = '+00:00'")
-		for i := range harness.Times(8, 2000) {
+		for i := range harness.Repetitions(8, 2000) {
 			other, columns := fmt.Sprintf("other_%d", i), g.columns()
 			w.exec(t, "DROP TABLE outbox")
 			w.exec(t, "CREATE TABLE outbox "+definition(columns))

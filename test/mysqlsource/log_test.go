@@ -41,7 +41,7 @@ func TestForeignTransactions(t *testing.T) {
 		st := sourcesuite.Open(t, s, first)
 		d.exec(t, "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, v INT)")
 		w := d.session(t)
-		for range harness.Times(200, 1000) {
+		for range harness.Repetitions(200, 1000) {
 			w.exec(t, "INSERT INTO orders (v) VALUES (1)")
 		}
 		d.write(t, true, "1")

@@ -34,7 +34,7 @@ func TestReshapedAtRandom(t *testing.T) {
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			for range harness.Times(40, 2000) {
+			for range harness.Repetitions(40, 2000) {
 				stops := r.stops.Load()
 				for _, statement := range append(r.change(), r.insert(), r.insert()) {
 					if _, err := w.ExecContext(t.Context(), statement); err != nil {

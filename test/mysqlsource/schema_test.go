@@ -159,7 +159,7 @@ func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {
 		d, st := opened(t, server, "CREATE TABLE outbox (id INT, a INT UNSIGNED, b VARCHAR(20))")
-		n := harness.Times(500, 10000)
+		n := harness.Repetitions(500, 10000)
 		insert := func(columns, values string) {
 			t.Helper()
 			d.exec(t, "INSERT INTO outbox ("+columns+") VALUES "+strings.TrimSuffix(strings.Repeat("("+values+"),", n), ","))

@@ -184,7 +184,7 @@ func TestSnapshotSeam(t *testing.T) {
 				judgeSeam(t, d, rest)
 				rest.Close()
 			}
-			for n := range harness.Times(1, 60) {
+			for n := range harness.Repetitions(1, 60) {
 				t.Run(strconv.Itoa(n), round)
 			}
 			t.Logf("between what was executed and the log's end: %d transactions in the view, %d not", seen, left)

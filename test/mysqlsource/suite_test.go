@@ -95,7 +95,7 @@ type database struct {
 // administer connects to a server without selecting a database.
 func administer(t testing.TB, server string) database {
 	t.Helper()
-	u, err := url.Parse(harness.Need(t, "OUTBOXD_TEST_"+strings.ToUpper(strings.ReplaceAll(server, "-", "_"))))
+	u, err := url.Parse(harness.RequireEnv(t, "OUTBOXD_TEST_"+strings.ToUpper(strings.ReplaceAll(server, "-", "_"))))
 	if err != nil {
 		t.Fatal(err)
 	}

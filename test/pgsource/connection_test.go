@@ -34,7 +34,7 @@ func TestSenderTimeouts(t *testing.T) {
 		d.Exec(t, `INSERT INTO outbox SELECT i, repeat('x', 10000), '{}' FROM generate_series(1, 3000) i`)
 	}
 	select {
-	case <-time.After(time.Duration(harness.Times(12, 45)) * time.Second): // nothing happens, and that is the event
+	case <-time.After(time.Duration(harness.Repetitions(12, 45)) * time.Second): // nothing happens, and that is the event
 	case <-t.Context().Done():
 	}
 	for timeout, r := range readers {

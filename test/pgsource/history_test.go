@@ -38,7 +38,7 @@ func TestPromotedServer(t *testing.T) {
 	standby := d.Standby(t) // before the slot: the standby has the log that the slot needs
 	s := newSource(t, d.config())
 	first := begin(t, s)
-	d.CarrySlot(t, standby, d.slot)
+	d.CopySlot(t, standby, d.slot)
 	stream, err := s.Open(t.Context(), first)
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestPromotedServer(t *testing.T) {
 	d.write(t, true, "1")
 	_, common := readUntil(t, stream, "1")
 	d.write(t, true, "2")
-	d.Follow(t, standby)
+	d.WaitForStandby(t, standby)
 	d.DropStandbySlot(t) // an asynchronous standby that lacks the end
 	d.write(t, true, "3")
 	_, past := readUntil(t, stream, "3")

@@ -237,7 +237,7 @@ func TestTLS(t *testing.T) {
 		check(t, role, address, "sslmode=verify-full&sslrootcert="+ca.File, fault.CodeConfig, "offers no TLS")
 	})
 	t.Run("TLS offered", func(t *testing.T) {
-		d.TLS(t, ca, "localhost", time.Hour)
+		d.EnableTLS(t, ca, "localhost", time.Hour)
 		role, address := d.role(t, "REPLICATION")
 		for parameters, want := range map[string]string{"sslmode=disable": "plain", "sslmode=allow": "plain", "sslmode=prefer": "TLS", "": "TLS", "sslmode=require": "TLS",
 			"sslmode=verify-ca&sslrootcert=" + ca.File: "TLS", "sslmode=verify-full&sslrootcert=" + ca.File: "TLS"} {
@@ -254,7 +254,7 @@ func TestTLS(t *testing.T) {
 			t.Errorf("another name: %v", err)
 		}
 
-		d.LoginRule(t, "hostssl all "+role+" all cert")
+		d.PrependHBARule(t, "hostssl all "+role+" all cert")
 		ca.Issue(t, file("user.crt"), file("user.key"), role, "", time.Hour)
 		ca.Issue(t, file("locked.crt"), file("locked.key"), role, "open sesame", time.Hour)
 		ca.Issue(t, file("late.crt"), file("late.key"), role, "", -time.Hour)
@@ -271,7 +271,7 @@ func TestTLS(t *testing.T) {
 		check(t, role, address, cert("late"), fault.CodeAccessDenied, "certificate")
 	})
 	t.Run("expired", func(t *testing.T) {
-		d.TLS(t, ca, "localhost", -time.Hour)
+		d.EnableTLS(t, ca, "localhost", -time.Hour)
 		role, address := d.role(t, "REPLICATION")
 		check(t, role, address, "sslmode=verify-ca&sslrootcert="+ca.File, fault.CodeConfig, "expired")
 	})

@@ -29,7 +29,7 @@ func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 		var missing []string
 		for range 2 {
 			cfg := c.Load()
-			cfg.Types, cfg.Events, cfg.Together = []string{harness.Unique("late-")}, rows, true
+			cfg.Types, cfg.Events, cfg.SingleTransaction = []string{harness.Unique("late-")}, rows, true
 			if _, err := load.Run(t.Context(), c.DB.SQL(), cfg); err != nil {
 				t.Fatalf("load: %v", err)
 			}
@@ -50,7 +50,7 @@ func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 			harness.CreateTopics(t, 3, missing[i])
 		}
 		c.Topics = append(c.Topics, missing...)
-		c.Tail = harness.FollowAt(t, checker.Uncommitted, c.Topics...)
+		c.Tail = harness.NewTailAt(t, checker.Uncommitted, c.Topics...)
 		p := c.start(c.released)
 		p.WaitActive(t)
 		stopLoad()
