@@ -1,3 +1,4 @@
+// Package app assembles a connector from its configuration and runs it.
 package app
 
 import (
@@ -10,7 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/activity"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/control"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
@@ -25,7 +28,7 @@ type Build struct{ Version, Commit string }
 func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, b Build, stdout io.Writer, log *zap.Logger) (err error) {
 	seen := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads})
 	log = log.WithOptions(zap.WrapCore(seen.Core)).With(zap.String("name", c.Name))
-	st := newStore(c, log)
+	st := components.NewStore(c, log)
 	defer func() { err = errors.Join(err, st.Close()) }()
 	if c.Checkpoint.Topic == "" { // a topic is judged when it is loaded from, for brokers may have to be waited for
 		if err := st.Check(ctx); err != nil { // a save that can't work must not be found out under load
@@ -40,7 +43,7 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, b Build, s
 	if err != nil {
 		return err
 	}
-	shut, err := serve(c, b, engine, m, seen, log)
+	shut, err := control.Serve(c, b.Version, engine, m, seen, log)
 	if err != nil {
 		return err
 	}
@@ -55,22 +58,22 @@ func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, b Build, s
 }
 
 // build makes everything that needs no connection.
-func build(c *config.Config, b Build, st store, seen *activity.Activity, stdout io.Writer, log *zap.Logger) (*pipeline.Engine, *metrics.Metrics, error) {
-	validate, err := validator(c, logMapping(log))
+func build(c *config.Config, b Build, st components.Store, seen *activity.Activity, stdout io.Writer, log *zap.Logger) (*pipeline.Engine, *metrics.Metrics, error) {
+	validate, err := components.TableValidator(c, logMapping(log))
 	if err != nil {
 		return nil, nil, err
 	}
-	db, err := newSource(c, c.Source.Login, validate, log)
+	db, err := components.NewSource(c, c.Source.Login, validate, log)
 	if err != nil {
 		return nil, nil, err
 	}
-	router, err := newRouter(c)
+	router, err := components.NewRouter(c)
 	if err != nil {
 		return nil, nil, err
 	}
 	var engine *pipeline.Engine
 	m := metrics.New(c.Name, b.Version, b.Commit, func() pipeline.Status { return engine.Status() }, time.Now)
-	m.Certificate(certificateExpiry(c))
+	m.Certificate(components.CertificateExpiry(c))
 	open, err := openSink(c, st, stdout, m, log)
 	if err != nil {
 		return nil, nil, err

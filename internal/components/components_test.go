@@ -1,0 +1,66 @@
+package components
+
+import (
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql"
+)
+
+func TestPartsFollowTheConfiguration(t *testing.T) {
+	t.Parallel()
+	for url, want := range map[string]string{
+		"postgres://relay@127.0.0.1:1/shop": "*postgres.Source", "mysql://relay@127.0.0.1:1/shop": "*mysql.Source", "mariadb://relay@127.0.0.1:1/shop": "*mysql.Source",
+	} {
+		c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+url)
+		if db, err := NewSource(c, c.Source.Login, nil, zap.NewNop()); err != nil || fmt.Sprintf("%T", db) != want {
+			t.Errorf("%s: %T, %v", url, db, err)
+		}
+	}
+	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:place": "*file.Store", "OUTBOXD_CHECKPOINT=kafka:places": "*topic.Store"} {
+		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s) != want {
+			t.Errorf("%s: %T", setting, s)
+		}
+	}
+	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:places")
+	if got := CheckpointTopic(c); got.CreateTopic || got.Topic != "places" || got.Name != c.Name || len(got.Conn.Brokers) != 1 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestMySQLConfig(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:geheim@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
+		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
+	got := mysqlConfig(c, c.Source.Login)
+	if p, err := got.Password(); err != nil || p != "geheim" {
+		t.Errorf("password %q, %v", p, err)
+	}
+	got.Password, got.Snapshot.Aggregate = nil, nil
+	want := mysql.Config{
+		URL: "mysql://relay@127.0.0.1:1/shop", User: "other", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
+		ServerID: 77, Place: mysql.PlaceFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
+		Snapshot: mysql.Snapshot{Where: "id > 5", OrderBy: "id"},
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+// A URL that only the source can judge, for it opens the files in it, is a fault too.
+func TestUnusableURLOfMySQL(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop?ssl-ca="+filepath.Join(t.TempDir(), "absent"))
+	_, err := NewSource(c, c.Source.Login, nil, zap.NewNop())
+	if !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "absent") {
+		t.Error(err)
+	}
+}

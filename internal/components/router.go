@@ -1,0 +1,74 @@
+package components
+
+import (
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// TableValidator judges each outbox table as the database describes it, and tells
+// how it will be read.
+func TableValidator(c *config.Config, tell func(transform.Mapping)) (func(*source.Table) error, error) {
+	router, err := NewRouter(c) // one of its own: the engine's is used by another goroutine
+	if err != nil {
+		return nil, err
+	}
+	return func(t *source.Table) error {
+		m, err := router.Describe(t)
+		if err == nil {
+			tell(m)
+		}
+		return err
+	}, nil
+}
+
+// aggregateOf tells which columns name a row's aggregate. There is none when
+// each event is one of its own, and none is known when a member of the payload does, or
+// the table does not fit.
+func aggregateOf(c *config.Config) func(*source.Table) ([]string, bool) {
+	return func(t *source.Table) ([]string, bool) {
+		router, err := NewRouter(c)
+		if err != nil {
+			return nil, false
+		}
+		m, err := router.Describe(t)
+		switch {
+		case err != nil || m.AggregateID != "" && t.Column(m.AggregateID) < 0:
+			return nil, false
+		case m.AggregateID == "":
+			return nil, true
+		case m.AggregateType == "":
+			return []string{m.AggregateID}, true
+		}
+		return []string{m.AggregateType, m.AggregateID}, true
+	}
+}
+
+func NewRouter(c *config.Config) (*transform.Router, error) {
+	tables := make([]transform.Table, len(c.Aliased))
+	for i, a := range c.Aliased {
+		own := eventConfig(c, a.Event)
+		own.Alias, own.Variables = a.Table.Alias, a.Table.Variables()
+		tables[i] = transform.Table{Schema: a.Table.Schema, Name: a.Table.Name, Config: own}
+	}
+	return transform.New(eventConfig(c, c.Event), tables...)
+}
+
+func eventConfig(c *config.Config, e config.Event) transform.Config {
+	headers := make([]transform.Header, len(e.Headers))
+	for i, h := range e.Headers {
+		headers[i] = transform.Header(h)
+	}
+	placement := make([]transform.Placement, len(e.Placement))
+	for i, p := range e.Placement {
+		placement[i] = transform.Placement{Column: p.Column, Place: transform.Place(p.Place), Alias: p.Alias}
+	}
+	return transform.Config{
+		Columns: transform.Columns(e.Columns), TimestampZone: e.TimestampZone, Headers: headers, HeaderFormat: transform.Format(e.HeaderFormat),
+		Placement: placement, IgnoreMissing: e.OnMissingColumn == "ignore",
+		Topic: e.Topic, Route: transform.Route(e.Route),
+		PayloadFormat: transform.Format(e.PayloadFormat), KeyFormat: transform.Format(e.KeyFormat), ExpandJSON: e.ExpandJSON,
+		TombstoneOnEmpty: e.TombstoneOnEmpty, NullKey: transform.NullKey(e.OnNullKey),
+		Name: c.Name, Connector: c.Source.Scheme, TopicPrefix: c.TopicPrefix,
+	}
+}

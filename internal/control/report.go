@@ -1,0 +1,77 @@
+package control
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+// snapshotOf tells of a first snapshot, if the source has such a thing.
+func snapshotOf(s source.Source) *source.Snapshot {
+	if s, ok := s.(source.Snapshotter); ok {
+		return s.Snapshot()
+	}
+	return nil
+}
+
+// report is the engine's status in admin's words.
+func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, hideKeys bool, now time.Time) admin.Report {
+	r := admin.Report{
+		Name: name, Version: version,
+		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err,
+		Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
+		Waits: s.Waits, WaitsFix: s.WaitsFix,
+		InFlightEvents: s.InFlightEvents, InFlightBytes: s.InFlightBytes, UnsavedEvents: s.UnsavedEvents,
+		OldestCommit: s.OldestCommit, Lag: s.Lag(now), CaughtUp: s.CaughtUp,
+		LastHeard: s.LastRead, LastRead: s.LastRead, TakenAt: s.TakenAt, LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
+		RetainedBytes: s.Retention.Bytes, RetentionAskedAt: s.Retention.AskedAt,
+		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
+		EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
+	}
+	if l := s.Retention.Limit; l != nil && !math.IsInf(l.Seconds(), 1) { // JSON has no infinity
+		seconds := l.Seconds()
+		r.SecondsToLimit = &seconds
+	}
+	if o := s.Retention.Oldest; o != nil {
+		r.OldestOpen, r.OldestOpenSince = o.Name, o.Since
+	}
+	if o := s.Oldest; o != nil {
+		r.Oldest = &admin.Oldest{Topic: o.Topic, ID: o.ID, Since: o.Since, Tries: o.Tries, Error: o.Err}
+		if o.Partition >= 0 {
+			r.Oldest.Partition = &o.Partition
+		}
+	}
+	r.AttemptAt = s.AttemptAt
+	if p := s.Paused; p != nil {
+		r.Paused = &admin.Paused{By: p.By, Reason: p.Why, Since: p.At}
+	}
+	if w := s.Stopped; w != nil {
+		r.StoppedAt = &admin.Stopped{Table: w.Table, ID: w.ID, Transaction: w.Tx, Row: w.Row, Reason: w.Reason}
+	}
+	if snapshot != nil {
+		r.Snapshot = &admin.Snapshot{Table: snapshot.Table, Rows: snapshot.Rows, Estimate: snapshot.Estimate, Since: snapshot.Since}
+	}
+	return r
+}
+
+// shownParked is how many entries the status lists.
+const shownParked = 20
+
+// oldestParked gives the entries that wait longest, for the status.
+func oldestParked(all []checkpoint.Parked, hideKeys bool) (shown []admin.Parked) {
+	all = slices.Clone(all)
+	slices.SortStableFunc(all, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
+	for _, p := range all[:min(len(all), shownParked)] {
+		e := admin.Parked{ID: p.ID, Topic: p.Topic, Events: p.Events, Since: p.Since, Reason: p.Reason}
+		if hideKeys && p.Key != nil {
+			e.ID = ""
+		}
+		shown = append(shown, e)
+	}
+	return shown
+}

@@ -1,0 +1,37 @@
+package control
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
+)
+
+func TestReportCarriesTheStatus(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	s := pipeline.Status{
+		State: pipeline.Active, Since: now, Holder: "h", Err: errors.New("e"), Read: "r", Settled: "s", Saved: "v",
+		Waits: "w", WaitsFix: "f", InFlightEvents: 1, InFlightBytes: 2, UnsavedEvents: 3, OldestCommit: now.Add(-time.Minute), LastRead: now, TakenAt: now.Add(4), LastDelivered: now.Add(1),
+		LastSaved: now.Add(2), SaveErr: errors.New("full"), EventsRead: 4, EventsDelivered: 5, Sessions: 6,
+	}
+	s.Paused = &checkpoint.Paused{By: "b", Why: "y", At: now}
+	s.Stopped = &checkpoint.Refused{Tx: "x", Row: 7, ID: "i", Table: "t", Reason: "too_large"}
+	s.AttemptAt, s.Oldest = now.Add(3), &sink.Unanswered{Topic: "o", Partition: 8, ID: "u", Since: now, Tries: 9, Err: "m"}
+	r := report("n", "v", s, nil, false, now)
+	if *r.Paused != (admin.Paused{By: "b", Reason: "y", Since: now}) || *r.StoppedAt != (admin.Stopped{Table: "t", ID: "i", Transaction: "x", Row: 7, Reason: "too_large"}) || !r.AttemptAt.Equal(s.AttemptAt) {
+		t.Errorf("%+v %+v %s", r.Paused, r.StoppedAt, r.AttemptAt)
+	}
+	if o := r.Oldest; o.Topic != "o" || *o.Partition != 8 || o.ID != "u" || !o.Since.Equal(now) || o.Tries != 9 || o.Error != "m" {
+		t.Errorf("%+v", o)
+	}
+	if r.State != "active" || r.Lag != time.Minute || r.Read != "r" || r.Settled != "s" || r.Waits != "w" || r.WaitsFix != "f" || r.Saved != "v" || r.InFlightEvents != 1 ||
+		r.InFlightBytes != 2 || r.UnsavedEvents != 3 || r.EventsRead != 4 || r.EventsDelivered != 5 || r.Sessions != 6 ||
+		!r.TakenAt.Equal(s.TakenAt) || !r.LastDelivered.Equal(s.LastDelivered) || !r.LastSaved.Equal(s.LastSaved) || r.SaveErr == nil || r.Err == nil || r.Name != "n" || r.Version != "v" {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,0 +1,54 @@
+// Package control connects a running engine to the HTTP server: it reports the status and executes operator commands.
+package control
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/activity"
+	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/metrics"
+	"github.com/outboxd/outboxd/internal/pipeline"
+)
+
+// Serve starts HTTP, unless it is off. Calling the result ends it.
+func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, seen *activity.Activity, log *zap.Logger) (shut func(), err error) {
+	if c.HTTPAddr == "" {
+		return func() {}, nil
+	}
+	log = log.Named("http")
+	s := admin.New(admin.Config{
+		Report: func() admin.Report {
+			r := report(c.Name, version, e.Status(), snapshotOf(e.Source), c.HideKeys, time.Now())
+			r.Pausing = pausing(c)
+			return r
+		},
+		Activity: seen.Seen, Source: c.Source.Shown, Sink: sinkText(c), ViewToken: c.HTTPViewToken, ActToken: c.HTTPToken,
+		Actions: append(actions(c, e, log), parkedActions(c, e, e.DeadLetters, log)...),
+		Metrics: m.Handler(), Hosts: c.HTTPHosts, Log: log,
+	})
+	addr, err := s.Start(c.HTTPAddr)
+	if err != nil {
+		return nil, err
+	}
+	log.Info("listening", zap.Stringer("address", addr))
+	return func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		if err := s.Shutdown(ctx); err != nil {
+			log.Debug("shut down", zap.Error(err))
+		}
+	}, nil
+}
+
+// sinkText names where events go.
+func sinkText(c *config.Config) string {
+	if c.Sink == "kafka" {
+		return "kafka " + strings.Join(c.Kafka.Brokers, ",")
+	}
+	return c.Sink
+}

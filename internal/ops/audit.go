@@ -1,0 +1,26 @@
+package ops
+
+import (
+	"os"
+	"os/user"
+
+	"go.uber.org/zap"
+)
+
+// audit writes the one line that tells who changed what, and why.
+func audit(log *zap.Logger, action, object, before, after, reason string) {
+	log.Info("audit", zap.String("actor", Actor()), zap.String("action", action),
+		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", reason))
+}
+
+// Actor is the login and the machine.
+func Actor() string {
+	name := "unknown"
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if host, err := os.Hostname(); err == nil {
+		name += "@" + host
+	}
+	return name
+}

@@ -1,0 +1,188 @@
+// Package ops implements the operator commands that work without a running instance: check, setup, verify,
+// checkpoint, skip and import-debezium.
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// Check tries what Run needs and changes nothing. An error means that it could
+// not even begin. payload shows the value of the record that is previewed.
+func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger) ([]preflight.Result, error) {
+	var mappings []preflight.Result
+	validate, err := components.TableValidator(c, func(m transform.Mapping) { mappings = append(mappings, mappingResult(m)) })
+	if err != nil {
+		return nil, err
+	}
+	db, err := components.NewSource(c, c.Source.Login, validate, log)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	results := db.Check(ctx)
+	results = append(results, mappings...)
+	readable := !slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	if c.Sink == "kafka" {
+		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
+	}
+	var reader components.Database
+	if readable {
+		reader = db
+	}
+	results = append(results, checkStore(ctx, c, reader, log)...)
+	if c.Checkpoint.Topic != "" {
+		results = append(results, kafka.CheckRights(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
+	}
+	results = append(results, checkDeadLetters(ctx, c)...)
+	results = append(results, kafkaWarnings(ctx, c)...)
+	results = mended(results)
+	if readable {
+		results = append(results, previews(ctx, c, db, payload)...)
+	}
+	return results, nil
+}
+
+// mended puts each finding on one line and gives what is not OK something to
+// do, where whoever looked knew nothing: mostly somebody was not reached.
+func mended(results []preflight.Result) []preflight.Result {
+	for i := range results {
+		r := &results[i]
+		r.Found = strings.Join(strings.Fields(r.Found), " ")
+		if r.Status != preflight.OK && len(r.Fix) == 0 {
+			r.Fix = []string{fixOf(r.ID)}
+		}
+	}
+	return results
+}
+
+func fixOf(id string) string {
+	part, check, _ := strings.Cut(id, ".")
+	server := map[string]string{"pg": "a PostgreSQL server, a primary,", "mysql": "a MySQL or MariaDB server"}[part]
+	switch {
+	case server != "" && check != "reachable":
+		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run outboxd check again."
+	case server != "":
+		return "Check host and port in OUTBOXD_SOURCE_URL: that " + server + " listens there, nothing else, and that the network lets this host connect."
+	case part == "kafka":
+		return "Check OUTBOXD_KAFKA_BROKERS: that Kafka listens there, nothing else, and that the network lets this host connect."
+	}
+	return "Check OUTBOXD_CHECKPOINT: that it can be read and written."
+}
+
+// checkStore tries the checkpoint's components.Store, and what it holds.
+func checkStore(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) []preflight.Result {
+	s := components.NewStore(c, log)
+	defer s.Close() //nolint:errcheck // it was opened to read
+	r := preflight.Result{Status: preflight.OK, ID: "checkpoint.writable", Found: c.Checkpoint.String() + " can be saved to"}
+	if c.Checkpoint.Topic != "" {
+		r.ID, r.Found = "kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or may be made"
+	}
+	if err := s.Check(ctx); err != nil {
+		return []preflight.Result{preflight.Failed(r.ID, err)}
+	}
+	return append([]preflight.Result{r}, checkPlace(ctx, s, c, db)...)
+}
+
+// checkPlace tells what the store holds and has the database judge that: whether it goes
+// on from there, or what a first start finds. db is nil when it can't be asked.
+func checkPlace(ctx context.Context, s checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
+	const id = "checkpoint.place"
+	place, err := loadEnded(ctx, s)
+	switch {
+	case errors.Is(err, checkpoint.ErrOpen):
+		return []preflight.Result{{Status: preflight.Warn, ID: id, Found: err.Error(),
+			Fix: []string{fmt.Sprintf("Run check again. What a killed instance left open ends with the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)}}}
+	case err != nil && !errors.Is(err, checkpoint.ErrNone):
+		return []preflight.Result{preflight.Failed(id, err)}
+	case place.Intent():
+		results := []preflight.Result{{Status: preflight.OK, ID: id, Found: "none: the next start is a first one, OUTBOXD_START=" + c.Start}}
+		if db != nil {
+			first := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}
+			results = append(results, db.CheckFirst(ctx, first)...)
+		}
+		return results
+	}
+	if err := validatePosition(ctx, s, db, place.Position); err != nil {
+		return []preflight.Result{preflight.Failed(id, err)}
+	}
+	return []preflight.Result{checkpointResult(id, place)}
+}
+
+// validatePosition returns the error that a start from the saved position would get. db may be nil.
+func validatePosition(ctx context.Context, s checkpoint.Store, db components.Database, saved source.Position) error {
+	judge, ok := db.(source.PositionValidator)
+	if !ok {
+		return nil
+	}
+	err := judge.Judge(ctx, saved)
+	if err == nil {
+		return nil
+	}
+	// A running instance may have moved on since the checkpoint was loaded.
+	if now, again := s.Load(ctx); errors.Is(again, checkpoint.ErrOpen) || again == nil && now.Position != saved {
+		return nil
+	}
+	return err
+}
+
+// checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.
+// A rejected event is only a warning: check may gate the very start that retries it.
+func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
+	r := preflight.Result{Status: preflight.OK, ID: id}
+	flag := func(status preflight.Status, fix, found string, args ...any) {
+		r.Status, r.Fix = status, append(r.Fix, fix)
+		r.Found += fmt.Sprintf(found, args...) + "; "
+	}
+	if c.Paused != nil {
+		flag(preflight.Warn, "outboxd resume", "paused by %s since %s", c.Paused.By, c.Paused.At.Format(time.RFC3339))
+	}
+	if len(c.Parked) > 0 {
+		flag(preflight.Warn, "See the causes with `outboxd parked list`, fix them, then run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
+	}
+	switch at := c.Refused; {
+	case at == nil, at.Skip:
+	case at.Behind != "":
+		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+cmdline.SkipCommand(at.ID),
+			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
+	default:
+		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To leave the event out instead: "+cmdline.SkipCommand(at.ID),
+			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
+	}
+	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
+	return r
+}
+
+func refusalOf(err error) (*sink.Refusal, bool) {
+	var refusal *sink.Refusal
+	return refusal, errors.As(err, &refusal)
+}
+
+// mappingResult is the same as a line of check.
+func mappingResult(m transform.Mapping) preflight.Result {
+	r := preflight.Result{Status: preflight.OK, ID: "table.mapping"}
+	r.Found = fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s", m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload,
+		m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none"))
+	if m.Warning != "" {
+		r.Status, r.Fix = preflight.Warn, []string{m.Warning}
+	}
+	return r
+}

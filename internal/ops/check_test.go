@@ -1,0 +1,114 @@
+package ops
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/transform"
+)
+
+func TestMappingResult(t *testing.T) {
+	t.Parallel()
+	r := mappingResult(transform.Mapping{Table: "public.o", ID: "id", Payload: "p", Topic: "t", Warning: "no key"})
+	if r.Status != preflight.Warn || r.Found != `public.o: id "id", key "id", value "p", topic t, headers none` || len(r.Fix) != 1 {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestCheckTellsOfTheStore(t *testing.T) {
+	t.Parallel()
+	expect := func(c *config.Config, want ...string) {
+		t.Helper()
+		var got []string
+		for _, r := range checkStore(t.Context(), c, nil, zap.NewNop()) {
+			got = append(got, fmt.Sprintf("%s %s %s", r.Status, r.ID, r.Found))
+		}
+		if len(got) != len(want) {
+			t.Errorf("%q, want %q", got, want)
+			return
+		}
+		for i := range want {
+			for part := range strings.SplitSeq(want[i], "…") {
+				if !strings.Contains(got[i], part) {
+					t.Errorf("%q lacks %q", got[i], part)
+				}
+			}
+		}
+	}
+	c := configtest.Load(t, "OUTBOXD_START=now")
+	expect(c, "OK checkpoint.writable", "OK checkpoint.place none…OUTBOXD_START=now")
+	save(t, c, "")
+	expect(c, "OK checkpoint.writable", "OK checkpoint.place none")
+	save(t, c, "here")
+	expect(c, "OK checkpoint.writable", "OK checkpoint.place position here, saved at ")
+	if err := os.WriteFile(c.Checkpoint.Path, []byte("torn"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	expect(c, "OK checkpoint.writable", "FAIL checkpoint.place checkpoint_unreadable")
+	c.Checkpoint.Path = filepath.Join(t.TempDir(), "absent", "place")
+	expect(c, "FAIL checkpoint.writable…absent")
+	if r := checkStore(t.Context(), c, nil, zap.NewNop()); len(r[0].Fix) != 1 {
+		t.Errorf("%+v", r)
+	}
+	expect(configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:places"), "FAIL kafka.checkpoint_topic…127.0.0.1:1")
+}
+
+// An instance that delivers exactly once has its checkpoint in an open transaction for a
+// moment at each commit, and one that died for longer: neither makes check fail.
+func TestCheckWaitsForATransaction(t *testing.T) {
+	t.Parallel()
+	c := configtest.Load(t)
+	for fails, want := range map[int]preflight.Status{0: preflight.OK, 3: preflight.OK, 1000: preflight.Warn} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &starting{fails: fails, err: fmt.Errorf("read: %w", checkpoint.ErrOpen)}
+			if r := checkPlace(t.Context(), s, c, nil); len(r) != 1 || r[0].Status != want || (want == preflight.Warn) != (len(r[0].Fix) == 1) {
+				t.Errorf("open %d times: %+v", fails, r)
+			}
+		})
+	}
+}
+
+// Nobody answers, or somebody who speaks another protocol: check names a fix for each thing it finds.
+func TestCheckAlwaysNamesAFix(t *testing.T) {
+	t.Parallel()
+	stranger, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stranger.Close()
+	go func() {
+		for {
+			conn, err := stranger.Accept()
+			if err != nil {
+				return
+			}
+			_, _ = conn.Write([]byte("SSH-2.0-OpenSSH\r\n"))
+			_ = conn.Close()
+		}
+	}()
+	for _, address := range []string{"127.0.0.1:1", stranger.Addr().String()} {
+		for _, scheme := range []string{"postgres", "mysql"} {
+			c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+scheme+"://relay@"+address+"/shop", "OUTBOXD_KAFKA_BROKERS="+address, "OUTBOXD_CHECKPOINT=kafka:places")
+			results, err := Check(t.Context(), c, false, zap.NewNop())
+			if err != nil || len(results) < 3 {
+				t.Fatal(results, err)
+			}
+			for _, r := range results {
+				if r.Status != preflight.Fail || len(r.Fix) != 1 || !strings.Contains(r.Fix[0], "OUTBOXD_") || strings.ContainsAny(r.Found, "\n\t") {
+					t.Errorf("%s at %s: %+v", scheme, address, r)
+				}
+			}
+		}
+	}
+}

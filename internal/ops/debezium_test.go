@@ -1,0 +1,45 @@
+package ops
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/debezium"
+)
+
+// What import-debezium writes is taken by run as it stands, whatever is in a value.
+func TestImportsAreTaken(t *testing.T) {
+	t.Parallel()
+	const common = `"topic.prefix": "shop", "database.hostname": "db", "database.dbname": "shop", "transforms": "o", "transforms.o.type": "io.debezium.transforms.outbox.EventRouter",
+		"producer.override.bootstrap.servers": "k:9092", "key.converter": "JsonConverter", "value.converter": "JsonConverter", `
+	for _, connector := range []string{
+		`{"name": "a", "connector.class": "PostgresConnector", "plugin.name": "pgoutput", "table.include.list": "public.outbox,Sales.Out-Box", "database.password": "it's \"x\" # %", ` + common +
+			`"transforms.o.table.fields.additional.placement": "type:header:eventType,a b:envelope,p:partition", "transforms.o.route.topic.regex": "([^.]+)\\.(.*)", "transforms.o.route.topic.replacement": "$1-$2",
+			"transforms.o.tracing.span.context.field": "ctx", "transforms.o.table.op.invalid.behavior": "fatal", "exactly.once.support": "required", "producer.override.max.request.size": "2097152"}`,
+		`{"name": "b", "connector.class": "MySqlConnector", "table.include.list": "my-shop.Outbox", "database.server.id": 5432001, "database.ssl.mode": "required", "database.password": "'quoted'", ` + common +
+			`"value.converter.schemas.enable": false, "transforms.o.table.expand.json.payload": true, "transforms.o.table.field.event.timestamp": "at", "header.converter": "JsonConverter"}`,
+	} {
+		i, err := debezium.Read([]byte(connector))
+		if err != nil || len(i.Refused) > 0 {
+			t.Fatal(err, i)
+		}
+		lines, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for n, s := range i.Settings {
+			if lines[n] != s.Name+"="+s.Value {
+				t.Errorf("%s=%s is read back as %s", s.Name, s.Value, lines[n])
+			}
+		}
+		c, _, err := config.Load(nil, lines...)
+		if err == nil {
+			_, err = components.NewRouter(c)
+		}
+		if err != nil {
+			t.Errorf("%v\n%s", err, i.EnvFile())
+		}
+	}
+}

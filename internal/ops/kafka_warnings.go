@@ -1,0 +1,104 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink/kafka"
+)
+
+// startWarningsTimeout bounds how long collecting warnings can delay a start.
+const startWarningsTimeout = 3 * time.Second
+
+// LogKafkaWarnings logs the risky Kafka settings that check reports.
+func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, startWarningsTimeout)
+	defer cancel()
+	var results []preflight.Result
+	if Parks(c) {
+		if t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic); err == nil {
+			results = append(results, DeadLetterRetention(c, t))
+		}
+	}
+	for _, r := range append(results, kafkaWarnings(ctx, c)...) {
+		if r.Status != preflight.OK {
+			log.Warn("a Kafka setting needs attention", zap.String("check", r.ID), zap.String("found", r.Found), zap.String("fix", strings.Join(r.Fix, " ")))
+		}
+	}
+}
+
+// kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.
+func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.Result) {
+	cfg := components.Kafka(c)
+	if c.Sink == "kafka" && !c.Kafka.CreateTopics && topicsVary(c) && kafka.BrokersAutoCreate(ctx, cfg) {
+		warnings = append(warnings, preflight.Result{
+			Status: preflight.Warn, ID: "kafka.create_topics",
+			Found: fmt.Sprintf("the brokers have auto.create.topics.enable=true, but outboxd does not use it: an event for a new topic is rejected after %s, and OUTBOXD_ON_REJECT=%s applies",
+				c.Kafka.RejectAfter, c.OnReject),
+			Fix: []string{"Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create each topic before its first event."},
+		})
+	}
+	if c.Checkpoint.Topic != "" {
+		if t, err := kafka.Inspect(ctx, cfg, c.Checkpoint.Topic); err == nil {
+			warnings = append(warnings, singleReplica(c.Checkpoint.Topic, t)...)
+		}
+	}
+	if mayPark(c) {
+		warnings = append(warnings, deadLetterWarnings(ctx, c)...)
+	}
+	return warnings
+}
+
+// topicsVary reports whether any topic name is computed rather than fixed.
+func topicsVary(c *config.Config) bool {
+	varies := func(e config.Event) bool { return e.Route != (config.Route{}) || strings.Contains(e.Topic, "{") }
+	return varies(c.Event) || slices.ContainsFunc(c.Aliased, func(a config.Aliased) bool { return varies(a.Event) })
+}
+
+func singleReplica(name string, t kafka.Topic) []preflight.Result {
+	if t.Replicas != 1 || t.Brokers < 2 {
+		return nil
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn, ID: "kafka.replication",
+		Found: fmt.Sprintf("topic %q has one replica in a cluster of %d brokers: one failed disk loses its records", name, t.Brokers),
+		Fix: []string{fmt.Sprintf("Add replicas with Kafka's partition reassignment tool; do not recreate the topic. For new topics, set OUTBOXD_KAFKA_TOPIC_REPLICATION=%d.",
+			min(t.Brokers, 3))},
+	}}
+}
+
+func deadLetterWarnings(ctx context.Context, c *config.Config) []preflight.Result {
+	t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic)
+	if err != nil || ctx.Err() != nil {
+		return nil
+	}
+	warnings := singleReplica(c.DeadLetterTopic, t)
+	if t.Partitions > 0 && t.MaxBytes == 0 {
+		warnings = append(warnings, preflight.Result{
+			Status: preflight.Warn, ID: "kafka.dead_letter_settings",
+			Found: fmt.Sprintf("cannot read the settings of topic %q: if it has a retention limit or is compacted, Kafka deletes parked events", c.DeadLetterTopic),
+			Fix:   []string{components.KafkaConn(c).Grant("DescribeConfigs", kafkaconn.Topic, c.DeadLetterTopic)},
+		})
+	}
+	s := components.NewStore(c, zap.NewNop())
+	defer s.Close() //nolint:errcheck // it was only read
+	saved, err := s.Load(ctx)
+	if err != nil || len(saved.Parked) == 0 {
+		return warnings
+	}
+	if f := fault.As(deadletter.ValidateEntries(ctx, components.KafkaConn(c), c.DeadLetterTopic, saved.Parked)); f != nil {
+		warnings = append(warnings, preflight.Result{Status: preflight.Warn, ID: "kafka.parked_events", Found: f.Found, Fix: []string{f.Fix}})
+	}
+	return warnings
+}
