@@ -13,7 +13,6 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/activity"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/configtest"
 	"github.com/outboxd/outboxd/internal/control"
@@ -122,7 +121,11 @@ func TestRunStopsBeforeAnythingIsReached(t *testing.T) {
 		stop := make(chan struct{})
 		close(stop)
 		log, seen := logs()
-		if err := Run(t.Context(), stop, c, Build{}, nil, log); err != nil {
+		conn, err := New(c, Options{Log: log})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := conn.Run(t.Context(), stop); err != nil {
 			t.Fatal(more, err)
 		}
 		if seen.FilterMessage("stopped").Len() != 1 {
@@ -135,11 +138,11 @@ func TestHostsMayBeAskedFor(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_HTTP_ADDR=127.0.0.1:0", "OUTBOXD_HTTP_HOSTS=relay.example")
 	log, seen := logs()
-	engine, m, err := build(c, Build{}, components.NewStore(c, log), activity.New(activity.Config{}), nil, log)
+	conn, err := New(c, Options{Log: log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	shut, err := control.Serve(c, "", engine, m, activity.New(activity.Config{}), log)
+	shut, err := control.Serve(c, "", conn.engine, conn.metrics, conn.activity, log)
 	if err != nil {
 		t.Fatal(err)
 	}

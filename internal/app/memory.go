@@ -53,9 +53,9 @@ func adapt() {
 
 var adapting sync.Once
 
-// boundMemory has the collector work harder before a container's limit is reached.
+// TuneMemory has the collector work harder before a container's limit is reached.
 // GOGC and GOMEMLIMIT, where they are set, win.
-func boundMemory(log *zap.Logger) {
+func TuneMemory(log *zap.Logger) {
 	if os.Getenv("GOGC") == "" {
 		adapting.Do(adapt)
 	}
@@ -65,9 +65,9 @@ func boundMemory(log *zap.Logger) {
 	}
 }
 
-// roomForLargest tells at the start what would end in a kill, again and again, once
+// checkLargestEventFits tells at the start what would end in a kill, again and again, once
 // such an event is committed. limit is the soft one of the heap.
-func roomForLargest(c *config.Config, limit int64) error {
+func checkLargestEventFits(c *config.Config, limit int64) error {
 	need := heaplimit.Copies * int64(c.Kafka.MaxMessageBytes)
 	if c.Sink != "kafka" || need <= limit {
 		return nil

@@ -26,7 +26,7 @@ func TestRoomForLargest(t *testing.T) {
 		"events of 50 MB in 100 MiB":        {"kafka", 50e6, 80 << 20, true},
 		"the same without Kafka":            {"stdout", 50e6, 80 << 20, false},
 	} {
-		err := roomForLargest(&config.Config{Sink: c.sink, Kafka: config.Kafka{MaxMessageBytes: int(c.message)}}, c.room)
+		err := checkLargestEventFits(&config.Config{Sink: c.sink, Kafka: config.Kafka{MaxMessageBytes: int(c.message)}}, c.room)
 		if (err != nil) != c.refused {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -1,6 +1,12 @@
 package app
 
 import (
+	"context"
+	"io"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/control"
 	"github.com/outboxd/outboxd/internal/ops"
 )
@@ -31,3 +37,14 @@ var (
 	SkipEvent          = ops.SkipEvent
 	Verify             = ops.Verify
 )
+
+type Build struct{ Version, Commit string }
+
+func Run(ctx context.Context, stop <-chan struct{}, c *config.Config, b Build, stdout io.Writer, log *zap.Logger) error {
+	TuneMemory(log)
+	conn, err := New(c, Options{Stdout: stdout, Log: log, Version: b.Version, Commit: b.Commit})
+	if err != nil {
+		return err
+	}
+	return conn.Run(ctx, stop)
+}

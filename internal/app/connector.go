@@ -1,0 +1,114 @@
+// Package app assembles a connector from its configuration and runs it.
+package app
+
+import (
+	"context"
+	"errors"
+	"io"
+	"runtime/debug"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/activity"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/internal/metrics"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Options are the inputs of a connector that are not settings.
+type Options struct {
+	OpenSink        func(context.Context) (sink.Sink, error) // replaces the configured sink if set
+	Stdout          io.Writer                                // output of the stdout sink
+	Log             *zap.Logger
+	Version, Commit string
+}
+
+// Connector is an engine together with its checkpoint store, metrics and HTTP server.
+type Connector struct {
+	config   *config.Config
+	version  string
+	log      *zap.Logger
+	store    components.Store
+	engine   *pipeline.Engine
+	metrics  *metrics.Metrics
+	activity *activity.Activity
+}
+
+// New builds a connector. It opens no connection.
+func New(c *config.Config, o Options) (*Connector, error) {
+	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads})
+	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
+	validate, err := components.TableValidator(c, logMapping(log))
+	if err != nil {
+		return nil, err
+	}
+	db, err := components.NewSource(c, c.Source.Login, validate, log)
+	if err != nil {
+		return nil, err
+	}
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
+	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
+	conn.metrics.Certificate(components.CertificateExpiry(c))
+	open := o.OpenSink
+	if open != nil {
+		c.Sink = "custom"
+	} else if open, err = openSink(c, conn.store, o.Stdout, conn.metrics, log); err != nil {
+		return nil, err
+	}
+	hooks := conn.metrics.Hooks()
+	count := hooks.Delivered
+	hooks.Delivered = func(table, topic string, n int) {
+		count(table, topic, n)
+		recent.Delivered(topic, n)
+	}
+	conn.engine = pipeline.New(pipeline.Config{
+		Name: c.Name, Source: db, Route: recent.Watch(router.Route), OpenSink: open, Store: conn.store,
+		Start: source.Start(c.Start), OnReject: pipeline.OnReject(c.OnReject), Hold: c.OnStop == "hold",
+		DeadLetters: newDeadLetters(c), ParkMax: c.ParkMax, Transactions: newTransactions(c, conn.store),
+		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,
+		CheckpointInterval: c.Checkpoint.Interval, CheckpointMaxEvents: c.Checkpoint.MaxEvents,
+		DrainTimeout: c.DrainTimeout, StartTimeout: c.StartTimeout,
+		Hooks: hooks, Log: log.Named("pipeline"),
+	})
+	return conn, nil
+}
+
+// Run publishes events until an unrecoverable error occurs or stop is closed, and then drains.
+// Cancelling ctx cuts the drain short.
+func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error) {
+	c := conn.config
+	defer func() { err = errors.Join(err, conn.store.Close()) }()
+	// Detect an unwritable file before anything is published. The engine validates a topic, since it can wait for brokers.
+	if c.Checkpoint.Topic == "" {
+		if err := conn.store.Check(ctx); err != nil {
+			return err
+		}
+	}
+	if err := checkLargestEventFits(c, debug.SetMemoryLimit(-1)); err != nil {
+		return err
+	}
+	shutdown, err := control.Serve(c, conn.version, conn.engine, conn.metrics, conn.activity, conn.log)
+	if err != nil {
+		return err
+	}
+	defer shutdown()
+	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.Shown), zap.Stringers("tables", c.Tables),
+		zap.String("sink", c.Sink), zap.Stringer("checkpoint", c.Checkpoint), zap.String("http", c.HTTPAddr))
+	if err := conn.engine.Run(ctx, stop); err != nil {
+		return err
+	}
+	conn.log.Info("stopped")
+	return nil
+}
+
+// Status returns the engine's status.
+func (conn *Connector) Status() pipeline.Status { return conn.engine.Status() }

@@ -1,0 +1,137 @@
+// Package outboxd runs an outbox connector inside a Go program. The outboxd command is built on it.
+//
+// A connector reads committed inserts from a Postgres or MySQL outbox table and publishes them, in order within each
+// aggregate, to Kafka or to a [sink.Sink] that you provide. It has the same settings, defaults and guarantees as the
+// daemon. See docs/embedding.md.
+package outboxd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// Config configures a Connector. The first five fields are shorthands for common settings; a non-zero field replaces
+// that variable in Env. The process environment is not read unless you pass it in Env.
+type Config struct {
+	Name       string   // OUTBOXD_NAME
+	SourceURL  string   // OUTBOXD_SOURCE_URL
+	Tables     []string // OUTBOXD_TABLES
+	Brokers    []string // OUTBOXD_KAFKA_BROKERS
+	Checkpoint string   // OUTBOXD_CHECKPOINT: "file:PATH" or "kafka:TOPIC"
+
+	// Env holds any of the settings in docs/configuration.md, as "OUTBOXD_NAME=value". Entries without the OUTBOXD_
+	// prefix are ignored, so os.Environ() can be passed as it is.
+	Env []string
+	// Defaults has the same form as Env and applies to settings that Env leaves unset, like the daemon's --env-file.
+	Defaults []string
+
+	// OpenSink, if set, replaces the sink that OUTBOXD_SINK selects. It is called each time the connector starts to
+	// publish, including after a sink has failed; the connector closes each sink. Delivery is at least once.
+	// The options that need Kafka as the sink, exactly-once delivery and dead letters, are not available.
+	OpenSink func(context.Context) (sink.Sink, error)
+
+	Logger  *zap.Logger // nil discards the log; OUTBOXD_LOG_LEVEL and OUTBOXD_LOG_FORMAT do not apply
+	Stdout  io.Writer   // receives the events when OUTBOXD_SINK is stdout; nil means os.Stdout
+	Version string      // of your program, shown in the status and metrics
+	Commit  string      // of your program, shown in the metrics
+}
+
+// env returns Env with the shorthand fields appended. The last entry for a name wins.
+func (c *Config) env() []string {
+	env := slices.Concat(c.Env, nil)
+	set := func(name, value string) {
+		if value != "" {
+			env = append(env, config.Prefix+name+"="+value)
+		}
+	}
+	set("NAME", c.Name)
+	set("SOURCE_URL", c.SourceURL)
+	set("TABLES", strings.Join(c.Tables, ","))
+	set("KAFKA_BROKERS", strings.Join(c.Brokers, ","))
+	set("CHECKPOINT", c.Checkpoint)
+	if c.OpenSink != nil {
+		set("SINK", "stdout") // has the defaults and restrictions of any sink other than Kafka
+	}
+	return env
+}
+
+// Connector publishes one database's outbox. Its methods are safe for concurrent use.
+type Connector struct {
+	app     *app.Connector
+	started atomic.Bool
+	abort   func()
+	aborted <-chan struct{}
+}
+
+// New validates the configuration and returns a connector that is ready to run. It opens no connection.
+// An invalid configuration is reported as a *fault.Error that lists every problem.
+func New(c Config) (*Connector, error) {
+	options := app.Options{OpenSink: c.OpenSink, Stdout: c.Stdout, Log: c.Logger, Version: c.Version, Commit: c.Commit}
+	if options.Log == nil {
+		options.Log = zap.NewNop()
+	}
+	if options.Stdout == nil {
+		options.Stdout = os.Stdout
+	}
+	settings, warnings, err := config.Load(c.env(), c.Defaults...)
+	for _, w := range warnings {
+		options.Log.Warn("configuration", zap.String("variable", w.Name), zap.String("found", w.Text))
+	}
+	if err != nil && c.OpenSink != nil {
+		return nil, fmt.Errorf("%w (Config.OpenSink has the restrictions of OUTBOXD_SINK=stdout)", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	connector, err := app.New(settings, options)
+	if err != nil {
+		return nil, err
+	}
+	aborted := make(chan struct{})
+	return &Connector{app: connector, aborted: aborted, abort: sync.OnceFunc(func() { close(aborted) })}, nil
+}
+
+// Run publishes events until ctx ends. It then waits up to OUTBOXD_DRAIN_TIMEOUT for the events in flight, saves the
+// checkpoint and returns nil. Meanwhile it serves the status page, metrics and commands on OUTBOXD_HTTP_ADDR, unless
+// that is "off".
+//
+// Run retries temporary failures itself. It returns a *fault.Error when an operator has to act.
+// It can be called only once; create another Connector to start again from the checkpoint.
+func (c *Connector) Run(ctx context.Context) error {
+	if c.started.Swap(true) {
+		return errors.New("outboxd: Run was already called on this Connector")
+	}
+	drain, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	stop := make(chan struct{})
+	go func() {
+		select {
+		case <-ctx.Done():
+		case <-c.aborted:
+		case <-drain.Done():
+		}
+		close(stop)
+		select {
+		case <-c.aborted:
+			cancel()
+		case <-drain.Done():
+		}
+	}()
+	return c.app.Run(drain, stop)
+}
+
+// Abort makes Run return without waiting for the events in flight. None is lost: the next run publishes them again.
+func (c *Connector) Abort() { c.abort() }
