@@ -16,11 +16,11 @@ import (
 func (c Config) spec() kafkaconn.TopicSpec { return kafkaconn.CheckpointTopic(c.Topic, c.Replication) }
 
 // Command is the shell command that makes the topic as Create would.
-func (c Config) Command() string { return c.Conn.CreateCommand(c.spec()) }
+func (c Config) Command() string { return c.cluster().CreateCommand(c.spec()) }
 
 // alterCommand returns the shell command that applies one preferred setting to the existing topic.
 func (c Config) alterCommand(setting string) string {
-	return c.Conn.AlterCommand(c.Topic, setting+"="+c.spec().Preferred[setting])
+	return c.cluster().AlterCommand(c.Topic, setting+"="+c.spec().Preferred[setting])
 }
 
 // Rights is the command that gives the rights the store needs, and no other:
@@ -30,7 +30,7 @@ func (c Config) Rights() string {
 	if c.CreateTopic {
 		operations += " Create"
 	}
-	return c.Conn.Grant(operations, kafkaconn.Topic, c.Topic)
+	return c.cluster().Grant(operations, kafkaconn.Topic, c.Topic)
 }
 
 // create asks for the topic, or only whether it may be made, and reports
@@ -126,7 +126,7 @@ func (t *session) judge() error {
 		return t.unfit("it holds another application's records", checkName+" Checkpoints need a topic of their own; outboxd has not changed this one.")
 	}
 	return t.unfit(fmt.Sprintf("its %s is %q, so Kafka deletes checkpoints after a while", policy, value),
-		checkName+" If the name is right and no other application uses the topic: "+t.cfg.Conn.RepairCommand(t.cfg.spec()))
+		checkName+" If the name is right and no other application uses the topic: "+t.cfg.cluster().RepairCommand(t.cfg.spec()))
 }
 
 const checkName = "Check " + variable + " for a mistyped topic name."
@@ -153,3 +153,5 @@ func (t *session) setupNeeded() error {
 		"If this connector has run before, check "+variable+" and OUTBOXD_KAFKA_BROKERS. For a first start, set OUTBOXD_AUTO_SETUP=true or create the topic: "+t.cfg.Command(), nil,
 		"checkpoint topic %q does not exist, and outboxd may not create it", t.cfg.Topic)
 }
+
+func (c Config) cluster() kafkaconn.Config { return kafkaconn.Config(c.Conn) }

@@ -43,7 +43,7 @@ type session struct {
 
 func newSession(cfg Config) *session {
 	life, cut := context.WithCancel(context.Background())
-	conf := cfg.Conn.Base(life)
+	conf := cfg.cluster().Base(life)
 	conf.Net.ReadTimeout = readTimeout
 	return &session{cfg: cfg, conf: conf, cut: cut}
 }
@@ -57,10 +57,10 @@ func (t *session) open() error {
 	if t.seed != nil {
 		return t.look()
 	}
-	if err := t.cfg.Conn.Validate(); err != nil {
+	if err := t.cfg.cluster().Validate(); err != nil {
 		return err
 	}
-	conn := t.cfg.Conn
+	conn := t.cfg.cluster()
 	conn.Brokers = slices.Clone(conn.Brokers)
 	// One that takes connections and says nothing must not come first every time.
 	rand.Shuffle(len(conn.Brokers), func(i, j int) {
@@ -83,7 +83,7 @@ func (t *session) close() {
 }
 
 func (t *session) dial(address string) (*sarama.Broker, error) {
-	conn := t.cfg.Conn
+	conn := t.cfg.cluster()
 	conn.Brokers = []string{address}
 	return conn.Reach(t.conf)
 }
@@ -153,7 +153,7 @@ func (t *session) refused(err error) error {
 		return t.rejected(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to at most the number of brokers, or start the missing brokers.")
 	case kafkaconn.SettingsRejected(err):
 		return t.rejected(err, "Set OUTBOXD_KAFKA_TOPIC_REPLICATION to a value that the brokers allow, or have an administrator allow this topic: "+
-			t.cfg.Conn.CreateCommand(t.cfg.spec().Minimal()))
+			t.cfg.cluster().CreateCommand(t.cfg.spec().Minimal()))
 	case errors.Is(err, sarama.ErrMessageSizeTooLarge):
 		return t.rejected(err, "Raise the topic's size limit: "+t.cfg.alterCommand("max.message.bytes"))
 	case errors.Is(err, sarama.ErrInvalidTimestamp):

@@ -31,13 +31,14 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 const variable = "OUTBOXD_CHECKPOINT"
 
 // Config says where the checkpoint is. Conn, Topic and Name are required.
 type Config struct {
-	Conn  kafkaconn.Config
+	Conn  connection.Config
 	Topic string
 	Name  string // of the connector; holds no slash
 	// CreateTopic lets Save make the topic when it does not exist.
@@ -420,7 +421,7 @@ func (s *Store) once(ctx context.Context, do func(*session) error) error {
 	if t.blind && !s.told {
 		s.told = true
 		s.log.Warn("not allowed to see whether the checkpoint topic is compacted; where it is not, Kafka deletes checkpoints after a while",
-			zap.String("topic", s.cfg.Topic), zap.String("fix", s.cfg.Conn.Grant("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
+			zap.String("topic", s.cfg.Topic), zap.String("fix", s.cfg.cluster().Grant("DescribeConfigs", kafkaconn.Topic, s.cfg.Topic)))
 	}
 	if whole && (err == nil || errors.Is(err, checkpoint.ErrNone)) {
 		s.session = t

@@ -19,6 +19,7 @@ import (
 	"github.com/rcrowley/go-metrics"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // ClientID is the name brokers see, in their logs, quotas and metrics.
@@ -27,17 +28,8 @@ const ClientID = "outboxd"
 // dialTimeout is for all that comes before a connection can be used.
 const dialTimeout = 10 * time.Second
 
-// Config says where the brokers are and how they are spoken to.
-type Config struct {
-	Brokers []string // host:port, at least one
-	Security
-}
-
-// Security says what is trusted and who we are. Its zero value is neither TLS nor a login.
-type Security struct {
-	TLS  *TLS  // nil: plaintext
-	SASL *SASL // nil: no login
-}
+// Config is a connection.Config with the methods that use it.
+type Config connection.Config
 
 // Base gives sarama's settings for connections that live no longer than life:
 // when it ends every connection is closed, no new one is made, and nobody waits

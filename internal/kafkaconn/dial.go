@@ -71,7 +71,7 @@ func (d *dialer) secure(ctx context.Context, network, address string) (net.Conn,
 	if d.TLS == nil {
 		return &plain{Conn: c}, nil
 	}
-	settings, err := d.TLS.client(address)
+	settings, err := tlsClient(d.TLS, address)
 	if err == nil {
 		secure := tls.Client(c, settings)
 		if err = secure.HandshakeContext(ctx); err == nil {
@@ -86,13 +86,13 @@ func (d *dialer) secure(ctx context.Context, network, address string) (net.Conn,
 // login makes the SASL login and gives the time by which it is to be made again; zero: never. most is as in SASL.login.
 func (d *dialer) login(ctx context.Context, c net.Conn, address string, most time.Duration) (time.Time, error) {
 	if _, secure := c.(*tls.Conn); !secure {
-		if err := d.SASL.mayBeSeen(c.RemoteAddr(), address); err != nil {
+		if err := mayBeSeen(d.SASL, c.RemoteAddr(), address); err != nil {
 			return time.Time{}, err
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	return d.SASL.login(ctx, c, most)
+	return saslLogin(d.SASL, ctx, c, most)
 }
 
 // forget lets go of a connection that is closed.

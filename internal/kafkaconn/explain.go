@@ -34,7 +34,7 @@ func (d *dialer) explain(ctx context.Context, network, address string, err error
 	case errors.Is(err, errNoLogin):
 		return fault.Config(fault.CodeConfig, "Unset OUTBOXD_KAFKA_SASL_…, or give OUTBOXD_KAFKA_BROKERS the port of a listener with a login.", nil, "broker %s takes no login at this port", address)
 	case errors.As(err, &no):
-		return fault.Config(fault.CodeAccessDenied, d.SASL.loginFix(), err, "broker %s refuses the login by %s%s", address, d.SASL.Mechanism, d.SASL.who())
+		return fault.Config(fault.CodeAccessDenied, loginFix(d.SASL), err, "broker %s refuses the login by %s%s", address, d.SASL.Mechanism, who(d.SASL))
 	case errors.As(err, &record):
 		return plaintextThere(address, err)
 	case errors.As(err, &refused) && strings.Contains(err.Error(), "protocol version"): // crypto/tls has no type for it, nor for the next
@@ -128,14 +128,14 @@ func closed(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 }
 
-func (s *SASL) who() string {
+func who(s *SASL) string {
 	if s.Mechanism == OAuthBearer {
 		return ""
 	}
 	return fmt.Sprintf(" of user %q", s.Username)
 }
 
-func (s *SASL) loginFix() string {
+func loginFix(s *SASL) string {
 	if s.Mechanism == OAuthBearer {
 		return "Look at what the broker demands of a token (audience, issuer, scope, signing keys), and whether clocks agree."
 	}

@@ -17,9 +17,9 @@ func TestOversizedFilesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	errs := map[string]error{}
-	_, errs["CA"] = (&TLS{CAFile: large}).client("127.0.0.1:1")
-	_, errs["certificate"] = (&TLS{CertFile: large, KeyFile: os.DevNull}).client("127.0.0.1:1")
-	_, errs["key"] = (&TLS{CertFile: os.DevNull, KeyFile: large}).client("127.0.0.1:1")
+	_, errs["CA"] = tlsClient((&TLS{CAFile: large}), "127.0.0.1:1")
+	_, errs["certificate"] = tlsClient((&TLS{CertFile: large, KeyFile: os.DevNull}), "127.0.0.1:1")
+	_, errs["key"] = tlsClient((&TLS{CertFile: os.DevNull, KeyFile: large}), "127.0.0.1:1")
 	_, errs["token"] = TokenFile(large).Token(t.Context())
 	for file, err := range errs {
 		if !errors.Is(err, boundedfile.ErrTooLarge) || fault.ExitCode(err) != fault.ExitConfig {

@@ -32,7 +32,7 @@ func TestSecretStaysOnThisMachine(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			s := SASL{Mechanism: c.mechanism, AllowPlaintext: c.allow}
-			if err := s.mayBeSeen(c.remote, "kafka:9092"); fault.Is(err, fault.CodeConfig) != c.refused {
+			if err := mayBeSeen(&s, c.remote, "kafka:9092"); fault.Is(err, fault.CodeConfig) != c.refused {
 				t.Fatal(err)
 			}
 		})
@@ -76,7 +76,7 @@ func TestBearer(t *testing.T) {
 		{map[string]string{"logicalCluster": "lkc-1", "identityPoolId": "pool-2"}, "n,,\x01auth=Bearer a.b.c\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"},
 	} {
 		s := SASL{Mechanism: OAuthBearer, Tokens: TokenFile(path), Extensions: c.extensions}
-		if first, _, err := s.begin(t.Context()); err != nil || string(first) != c.want {
+		if first, _, err := saslBegin(&s, t.Context()); err != nil || string(first) != c.want {
 			t.Errorf("%v: %q, %v; want %q", c.extensions, first, err, c.want)
 		}
 	}
@@ -128,7 +128,7 @@ func TestLoginOnAForgottenLink(t *testing.T) {
 	}{
 		{"in use", time.Second, 0, loginTime, true},
 		{"still", stillTime, 0, soon, false},
-		{"still, and the secret takes longer", stillTime, tokenTime, tokenTime + soon, false},
+		{"still, and the secret takes longer", stillTime, 8 * time.Second, 8*time.Second + soon, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

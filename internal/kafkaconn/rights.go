@@ -46,7 +46,7 @@ func (c Config) principal() string {
 	case c.SASL != nil:
 		return c.SASL.Username
 	}
-	if subject := c.TLS.subject(); subject != "" {
+	if subject := subject(c.TLS); subject != "" {
 		return subject
 	}
 	return "ANONYMOUS"

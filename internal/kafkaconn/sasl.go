@@ -15,41 +15,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// The mechanisms of SASL there are.
-const (
-	Plain       = "PLAIN"
-	ScramSHA256 = "SCRAM-SHA-256"
-	ScramSHA512 = "SCRAM-SHA-512"
-	OAuthBearer = "OAUTHBEARER"
-)
-
-// SASL says how to log in. It is safe for concurrent use.
-type SASL struct {
-	Mechanism string // one of the constants
-	Username  string
-	// Password is asked for at each login. Not for OAUTHBEARER.
-	Password func() (string, error)
-	// Tokens gives the token of OAUTHBEARER.
-	Tokens Tokens
-	// Extensions go with the token.
-	Extensions map[string]string
-	// AllowPlaintext lets a secret go over the network unencrypted. Without it
-	// that is refused unless it stays on this machine.
-	AllowPlaintext bool
-}
-
-// Tokens gives access tokens. Token is asked at each login.
-type Tokens interface {
-	Token(ctx context.Context) (string, error)
-	// Refused says that a broker did not take the token.
-	Refused(token string)
-}
-
 // Legible reports whether the mechanism sends a secret that whoever reads along can use.
 func Legible(mechanism string) bool { return mechanism == Plain || mechanism == OAuthBearer }
 
 // mayBeSeen refuses to send a legible secret over an unencrypted network.
-func (s *SASL) mayBeSeen(remote net.Addr, address string) error {
+func mayBeSeen(s *SASL, remote net.Addr, address string) error {
 	if s.AllowPlaintext || !Legible(s.Mechanism) {
 		return nil
 	}
@@ -68,8 +38,8 @@ const slack = time.Second
 
 // login logs in on a connection on which nothing is on the wire, and gives the
 // time by which it has to be done again; zero: never. The broker has most for its part; 0: as long as ctx lasts.
-func (s *SASL) login(ctx context.Context, c net.Conn, most time.Duration) (time.Time, error) {
-	first, next, err := s.begin(ctx) // before the handshake: a token may take long to get
+func saslLogin(s *SASL, ctx context.Context, c net.Conn, most time.Duration) (time.Time, error) {
+	first, next, err := saslBegin(s, ctx) // before the handshake: a token may take long to get
 	if err == nil && most > 0 {
 		err = c.SetDeadline(time.Now().Add(most))
 	}
@@ -105,9 +75,9 @@ func (s *SASL) login(ctx context.Context, c net.Conn, most time.Duration) (time.
 type step func(answer []byte) ([]byte, error)
 
 // begin gives the first token, and what is done with the answers.
-func (s *SASL) begin(ctx context.Context) ([]byte, step, error) {
+func saslBegin(s *SASL, ctx context.Context) ([]byte, step, error) {
 	if s.Mechanism == OAuthBearer {
-		return s.bearer(ctx)
+		return bearer(s, ctx)
 	}
 	password, err := s.Password()
 	if err != nil {
@@ -138,7 +108,7 @@ func (s *SASL) begin(ctx context.Context) ([]byte, step, error) {
 	}, err
 }
 
-func (s *SASL) bearer(ctx context.Context) ([]byte, step, error) {
+func bearer(s *SASL, ctx context.Context) ([]byte, step, error) {
 	token, err := s.Tokens.Token(ctx)
 	if err != nil {
 		return nil, nil, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // Config is what an operator can set. The zero value of a field other than
@@ -18,7 +19,7 @@ type Config struct {
 	// Brokers to begin with, as host:port. At least one.
 	Brokers []string
 	// Security is TLS and the login. Default neither.
-	Security kafkaconn.Security
+	Security connection.Security
 	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
 	Compression string
 	// Linger is how long a record may wait for others to share its request.

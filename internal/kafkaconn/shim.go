@@ -1,0 +1,21 @@
+package kafkaconn
+
+import "github.com/outboxd/outboxd/sink/kafka/connection"
+
+// Former names, until their callers have moved.
+type (
+	Security          = connection.Security
+	TLS               = connection.TLS
+	SASL              = connection.SASL
+	Tokens            = connection.Tokens
+	TokenFile         = connection.TokenFile
+	ClientCredentials = connection.ClientCredentials
+)
+
+// Former names, until their callers have moved.
+const (
+	Plain       = connection.Plain
+	ScramSHA256 = connection.ScramSHA256
+	ScramSHA512 = connection.ScramSHA512
+	OAuthBearer = connection.OAuthBearer
+)

@@ -1,0 +1,79 @@
+// Package connection holds the settings for connecting to Kafka brokers: addresses, TLS and SASL.
+// The Kafka sink and the checkpoint topic share them.
+//
+// Files and secrets are read again for every connection and every authentication, so they can be
+// rotated without a restart.
+package connection
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
+)
+
+// Config identifies a Kafka cluster and how to authenticate to it.
+type Config = struct {
+	Brokers []string // bootstrap brokers as host:port; at least one
+	Security
+}
+
+// Security configures encryption and authentication. The zero value uses neither.
+type Security struct {
+	TLS  *TLS  // nil: plaintext
+	SASL *SASL // nil: no SASL authentication
+}
+
+// TLS configures TLS 1.2 or later. The files are in PEM format.
+type TLS struct {
+	CAFile     string // trusted certificate authorities; empty: the system's
+	CertFile   string // client certificate; empty: none
+	KeyFile    string // private key of the client certificate, without a passphrase
+	ServerName string // name to verify in the brokers' certificates; empty: each broker's host
+}
+
+// Expiry returns when the certificate now in CertFile expires. It reports false if t is nil,
+// no certificate is configured, or it cannot be read.
+func (t *TLS) Expiry() (at time.Time, ok bool) {
+	if t == nil || t.CertFile == "" {
+		return time.Time{}, false
+	}
+	cert, err := boundedfile.KeyPair(t.CertFile, t.KeyFile)
+	if err != nil || cert.Leaf == nil {
+		return time.Time{}, false
+	}
+	return cert.Leaf.NotAfter, true
+}
+
+// Supported values of SASL.Mechanism.
+const (
+	Plain       = "PLAIN"
+	ScramSHA256 = "SCRAM-SHA-256"
+	ScramSHA512 = "SCRAM-SHA-512"
+	OAuthBearer = "OAUTHBEARER"
+)
+
+// SASL configures SASL authentication. Password and Tokens must be safe for concurrent use.
+type SASL struct {
+	// Mechanism is Plain, ScramSHA256, ScramSHA512 or OAuthBearer.
+	Mechanism string
+	// Username is used by PLAIN and SCRAM.
+	Username string
+	// Password is called for every PLAIN or SCRAM authentication.
+	Password func() (string, error)
+	// Tokens supplies the access token for OAUTHBEARER. See TokenFile and ClientCredentials.
+	Tokens Tokens
+	// Extensions are sent with the access token (KIP-342).
+	Extensions map[string]string
+	// AllowPlaintext permits PLAIN and OAUTHBEARER without TLS. By default their secrets are
+	// sent unencrypted only to a loopback address.
+	AllowPlaintext bool
+}
+
+// Tokens is a source of OAuth access tokens.
+type Tokens interface {
+	// Token is called for every authentication.
+	Token(ctx context.Context) (string, error)
+	// Refused is called when a broker rejects a token, so that a cached one can be discarded.
+	Refused(token string)
+}
