@@ -253,9 +253,20 @@ type Source struct {
 }
 
 var (
-	_ source.Source           = (*Source)(nil)
-	_ source.Snapshotter      = (*Source)(nil)
-	_ source.RetentionQuerier = (*Source)(nil)
+	_ source.Source            = (*Source)(nil)
+	_ source.Snapshotter       = (*Source)(nil)
+	_ source.RetentionQuerier  = (*Source)(nil)
+	_ source.PositionValidator = (*Source)(nil)
+	_ source.Sampler           = (*Source)(nil)
+	_ source.Lister            = (*Source)(nil)
+
+	_ source.LastReceivedReporter = (*stream)(nil)
+	_ source.ByteCounter          = (*stream)(nil)
+	_ source.RetentionReporter    = (*stream)(nil)
+
+	_ source.LastReceivedReporter = (*snapshotStream)(nil)
+	_ source.ByteCounter          = (*snapshotStream)(nil)
+	_ source.RetentionReporter    = (*snapshotStream)(nil)
 )
 
 // New checks cfg without connecting.

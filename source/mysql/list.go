@@ -13,8 +13,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-var _ source.Lister = (*Source)(nil)
-
 // What is handed over at once.
 const (
 	listRows  = 1000

@@ -61,3 +61,25 @@ func TestCoordinates(t *testing.T) {
 		}
 	}
 }
+
+func TestDescribePosition(t *testing.T) {
+	t.Parallel()
+	cursor := releasedPositions["maria2-gtid"].snapshot
+	mariaFile := mariadb
+	mariaFile.byGTID = false
+	for p, want := range map[source.Position]string{
+		inFile.position():                  "binlog.000001:4",
+		byGTID.position():                  serverA.String() + ":1-10",
+		mariadb.position():                 "0-1-10",
+		mariaFile.position():               "binlog.000001:4",
+		place{byGTID: true}.position():     "empty GTID set",
+		mariadb.reading(cursor).position(): "0-1-10 (snapshot in progress)",
+		snapshot.Pair{Known: mariadb.position(), New: mariadb.reading(cursor).position()}.Position(): "0-1-10 (adding tables)",
+		"pg1?lsn=0/1": "",
+		"":            "",
+	} {
+		if got := DescribePosition(p); got != want {
+			t.Errorf("DescribePosition(%q) = %q, want %q", p, got, want)
+		}
+	}
+}
