@@ -112,3 +112,22 @@ func parsePlace(pos source.Position) (place, error) {
 	}
 	return p, nil
 }
+
+// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
+// snapshot is in progress. It returns "" if p is not a PostgreSQL position.
+func DescribePosition(p source.Position) string {
+	pair, addingTables := snapshot.PairOf(p)
+	if addingTables {
+		p = pair.Known
+	}
+	at, err := parsePlace(p)
+	switch {
+	case err != nil:
+		return ""
+	case addingTables:
+		return at.lsn.String() + " (adding tables)"
+	case at.snapshot != nil:
+		return at.lsn.String() + " (snapshot in progress)"
+	}
+	return at.lsn.String()
+}

@@ -1,18 +1,18 @@
-// Package texts makes the many short texts of a log without an allocation for each.
+// Package texts creates many short strings without an allocation for each.
 package texts
 
 import "strings"
 
-// Slab makes strings that share memory: it is freed when none of those beside each other is held any more.
-// Its zero value is ready. It is used by one goroutine.
+// Slab creates strings that share blocks of memory. A block is freed once none of its strings is
+// referenced. The zero value is ready to use. A Slab is not safe for concurrent use.
 type Slab struct{ b strings.Builder }
 
 const slabBytes = 1 << 10
 
-// Text gives b as a string.
+// Text returns a copy of b as a string.
 func (s *Slab) Text(b []byte) string {
 	if s.b.Cap()-s.b.Len() < len(b) {
-		s.b.Reset() // what it gave stays
+		s.b.Reset() // strings returned earlier stay valid
 		s.b.Grow(max(slabBytes, len(b)))
 	}
 	from := s.b.Len()

@@ -22,7 +22,7 @@ func TestReleasedPair(t *testing.T) {
 		t.Fatal(err)
 	}
 	released := source.Position(strings.TrimSpace(string(data)))
-	got, ok := PairOf(released)
+	got, ok := ParsePair(released)
 	if !ok || got != releasedPair {
 		t.Errorf("read as %+v, %t; want %+v", got, ok, releasedPair)
 	}

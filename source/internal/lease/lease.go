@@ -1,0 +1,135 @@
+// Package lease elects the one active instance of a connector, using a lock that belongs to a
+// database session: an advisory lock in PostgreSQL, GET_LOCK in MySQL.
+//
+// The holder sends a heartbeat every HeartbeatInterval and trusts the lease for Validity after it
+// sent the last successful one. The server ends a session that has been idle for IdleTimeout, which
+// frees the lock of a frozen process. Validity is shorter than IdleTimeout, so the old holder stops
+// publishing before another instance can take over.
+package lease
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/monotime"
+)
+
+// These durations depend on each other, so none is configurable.
+const (
+	// HeartbeatInterval is the pause between two heartbeats.
+	HeartbeatInterval = 5 * time.Second
+	// Validity is how long the lease is trusted after a successful heartbeat was sent.
+	Validity = 10 * time.Second
+	// IdleTimeout is the idle limit that a Session must set on the server.
+	IdleTimeout = 15 * time.Second
+	// QueryTimeout bounds each query on the session, because a dead host never responds.
+	QueryTimeout = Validity - HeartbeatInterval
+
+	pollInterval = time.Second
+)
+
+// Session is a database connection that can hold the lock. Its methods are never called concurrently.
+type Session interface {
+	// TryLock tries once to take the lock, without waiting on the server, and limits each query to
+	// QueryTimeout. On success holder is empty and sent is when the granted request was sent.
+	// Otherwise holder describes the session that has the lock.
+	TryLock(ctx context.Context) (holder string, sent time.Time, err error)
+	// Idle watches the connection for d and reports whether it is still open. It returns early if
+	// the server closes the connection or ctx ends.
+	Idle(ctx context.Context, d time.Duration) (open bool)
+	// Heartbeat makes a round trip to the server. An error ends the lease.
+	Heartbeat(ctx context.Context) error
+	// Close ends the session, which frees the lock.
+	Close()
+}
+
+// Lease is a held lock. It is safe for concurrent use.
+type Lease struct {
+	renewed *monotime.Atomic // when the last successful heartbeat was sent
+	done    chan struct{}
+	cancel  context.CancelFunc
+}
+
+var _ source.Lease = (*Lease)(nil)
+
+// Acquire polls until session holds the lock. It takes ownership of session and closes it on error
+// or when the lease ends. If waiting is not nil, it is called whenever the holder changes.
+func Acquire(ctx context.Context, session Session, waiting func(holder string)) (*Lease, error) {
+	// The jitter separates instances that raced on different cluster nodes and both backed off.
+	poll := retry.NewBackoff(pollInterval, pollInterval)
+	var lastHolder string
+	for {
+		holder, sent, err := session.TryLock(ctx)
+		if err != nil {
+			session.Close()
+			return nil, err
+		}
+		if holder == "" {
+			return hold(session, sent), nil
+		}
+		if holder != lastHolder && waiting != nil {
+			lastHolder = holder
+			waiting(holder)
+		}
+		if poll.Wait(ctx) != nil {
+			session.Close()
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func hold(session Session, sent time.Time) *Lease {
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &Lease{renewed: monotime.New(sent), done: make(chan struct{}), cancel: cancel}
+	go func() {
+		defer close(l.done)
+		defer session.Close()
+		l.renew(ctx, session)
+	}()
+	return l
+}
+
+// renew sends heartbeats until one fails, the connection closes or ctx ends.
+func (l *Lease) renew(ctx context.Context, session Session) {
+	for session.Idle(ctx, HeartbeatInterval) && ctx.Err() == nil {
+		sent := time.Now()
+		queryCtx, cancel := context.WithTimeout(ctx, QueryTimeout)
+		err := session.Heartbeat(queryCtx)
+		cancel()
+		if err != nil {
+			return
+		}
+		l.renewed.Store(sent)
+	}
+}
+
+// Done implements source.Lease.
+func (l *Lease) Done() <-chan struct{} { return l.done }
+
+// Valid implements source.Lease. It measures from when the heartbeat was sent, not from when the
+// response was read: a process that resumes after a freeze may find an old response waiting.
+func (l *Lease) Valid() bool {
+	select {
+	case <-l.done:
+		return false
+	default:
+		return time.Since(l.renewed.Load()) < Validity
+	}
+}
+
+// Cancel gives up the lease without waiting for the session to close.
+func (l *Lease) Cancel() { l.cancel() }
+
+// Release implements source.Lease.
+func (l *Lease) Release(ctx context.Context) error {
+	l.cancel()
+	select {
+	case <-l.done:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("release lease: %w", context.Cause(ctx))
+	}
+}

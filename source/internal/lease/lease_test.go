@@ -1,0 +1,130 @@
+package lease_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/source/internal/lease"
+)
+
+type fakeSession struct {
+	holders   []string // results of successive TryLock calls; the lock is granted after the last
+	lockErr   error
+	heartbeat func(context.Context) error
+	dropped   chan struct{}
+	closed    atomic.Bool
+}
+
+func (s *fakeSession) TryLock(context.Context) (holder string, sent time.Time, err error) {
+	if len(s.holders) > 0 {
+		holder, s.holders = s.holders[0], s.holders[1:]
+	}
+	return holder, time.Now(), s.lockErr
+}
+
+func (s *fakeSession) Idle(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	case <-s.dropped:
+		return false
+	}
+	return true
+}
+
+func (s *fakeSession) Heartbeat(ctx context.Context) error {
+	if s.heartbeat == nil {
+		return nil
+	}
+	return s.heartbeat(ctx)
+}
+
+func (s *fakeSession) Close() { s.closed.Store(true) }
+
+func acquire(t *testing.T, s *fakeSession, waiting func(string)) *lease.Lease {
+	t.Helper()
+	l, err := lease.Acquire(t.Context(), s, waiting)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Release(context.Background()) })
+	return l
+}
+
+func TestAcquireReportsEachHolderOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got []string
+		l := acquire(t, &fakeSession{holders: []string{"a", "a", "b", "b"}}, func(holder string) { got = append(got, holder) })
+		if !slices.Equal(got, []string{"a", "b"}) || !l.Valid() {
+			t.Errorf("holders = %q, Valid = %t; want a and b, true", got, l.Valid())
+		}
+	})
+}
+
+func TestFailedAcquireClosesSession(t *testing.T) {
+	errStop := errors.New("stop")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(errStop)
+	for name, s := range map[string]*fakeSession{"query fails": {lockErr: errStop}, "canceled while waiting": {holders: []string{"a"}}} {
+		if _, err := lease.Acquire(ctx, s, nil); !errors.Is(err, errStop) || !s.closed.Load() {
+			t.Errorf("%s: err = %v, closed = %t", name, err, s.closed.Load())
+		}
+	}
+}
+
+func TestHeartbeatsRenewUntilRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &fakeSession{}
+		l := acquire(t, s, nil)
+		time.Sleep(time.Hour)
+		if !l.Valid() {
+			t.Error("the lease expired although heartbeats succeeded")
+		}
+		if err := l.Release(t.Context()); err != nil || l.Valid() || !s.closed.Load() {
+			t.Errorf("after Release: err = %v, Valid = %t, closed = %t", err, l.Valid(), s.closed.Load())
+		}
+	})
+}
+
+func TestLeaseEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		heartbeat func(context.Context) error
+		drop      bool
+		want      time.Duration
+	}{
+		"connection closed": {drop: true},
+		"heartbeat fails":   {heartbeat: func(context.Context) error { return errors.New("read-only") }, want: lease.HeartbeatInterval},
+		"heartbeat hangs":   {heartbeat: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, want: lease.Validity},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, start := &fakeSession{heartbeat: c.heartbeat, dropped: make(chan struct{})}, time.Now()
+				l := acquire(t, s, nil)
+				if c.drop {
+					close(s.dropped)
+				}
+				<-l.Done()
+				if took := time.Since(start); took != c.want || l.Valid() || !s.closed.Load() {
+					t.Errorf("ended after %v, want %v; Valid = %t, closed = %t", took, c.want, l.Valid(), s.closed.Load())
+				}
+			})
+		})
+	}
+}
+
+// A frozen process reads the response to its heartbeat long after it sent the request.
+func TestLateResponseDoesNotRenew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const freeze = time.Minute
+		l := acquire(t, &fakeSession{heartbeat: func(context.Context) error { time.Sleep(freeze); return nil }}, nil)
+		time.Sleep(lease.HeartbeatInterval + freeze + time.Second)
+		if l.Valid() {
+			t.Error("the lease is valid after a freeze")
+		}
+	})
+}

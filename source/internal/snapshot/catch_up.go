@@ -1,0 +1,90 @@
+package snapshot
+
+import (
+	"context"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// CatchUp returns the stream for the second phase of adding tables. log starts at from.New and
+// carries all tables. The stream drops the rows for which delivered returns true, which are those of
+// the known tables before from.Known; delivered is nil if log already omits them. The stream ends
+// with source.ErrReopen once log reaches from.Known and all tables share one position.
+func CatchUp(from Pair, log source.Stream, atOrAfter AtOrAfter, delivered func(*source.Row) bool) source.Stream {
+	return &catchUpStream{logStats: logStats{log}, from: from, atOrAfter: atOrAfter, delivered: delivered, noGap: atOrAfter(from.New, from.Known)}
+}
+
+type catchUpStream struct {
+	logStats
+	from      Pair
+	atOrAfter AtOrAfter
+	delivered func(*source.Row) bool
+	noGap     bool // there is no log between the two positions
+	done      bool
+}
+
+var _ reportingStream = (*catchUpStream)(nil)
+
+func (c *catchUpStream) Next(ctx context.Context) (source.Batch, error) {
+	switch {
+	case c.done:
+		return source.Batch{}, source.ErrReopen
+	case c.noGap:
+		c.done = true
+		return source.Batch{Position: c.from.New}, nil
+	}
+	b, err := c.log.Next(ctx)
+	known := c.from.Known
+	c.done = b.Position != "" && c.atOrAfter(b.Position, known)
+	if c.delivered != nil {
+		b = dropRows(b, c.delivered)
+	}
+	return mapPositions(b, func(p source.Position) source.Position {
+		if c.atOrAfter(p, known) {
+			return p
+		}
+		return Pair{known, p}.Position()
+	}), err
+}
+
+// dropRows removes rows from b and renumbers b.At to match.
+func dropRows(b source.Batch, drop func(*source.Row) bool) source.Batch {
+	total, kept := len(b.Rows), []int(nil)
+	for i := range b.Rows {
+		if !drop(&b.Rows[i]) {
+			b.Rows[len(kept)] = b.Rows[i]
+			kept = append(kept, i)
+		}
+	}
+	b.Rows = b.Rows[:len(kept)]
+	if at := b.At; at != nil && len(kept) < total {
+		b.At = func(n int) source.Position { // the commit boundary may follow dropped rows
+			from, to := 0, total
+			if n > 0 {
+				from = kept[n-1] + 1
+			}
+			if n < len(kept) {
+				to = kept[n]
+			}
+			for ; from <= to; from++ {
+				if p := at(from); p != "" {
+					return p
+				}
+			}
+			return ""
+		}
+	}
+	return b
+}
+
+func (c *catchUpStream) Confirm(pos source.Position) {
+	if p, ok := ParsePair(pos); ok {
+		pos = p.earlier(c.atOrAfter)
+	}
+	c.log.Confirm(pos)
+}
+
+func (c *catchUpStream) Close(ctx context.Context) error { return c.log.Close(ctx) }
+
+func (c *catchUpStream) LastReceived() time.Time { return lastReceived(c.log) }

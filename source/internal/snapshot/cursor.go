@@ -1,0 +1,93 @@
+package snapshot
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// Cursor records what remains of a snapshot. It is stored in each position, so that another process
+// can resume. It includes the settings that the snapshot started with, so that a configuration
+// change cannot move the boundary between read and unread rows. The JSON keys are a stored format.
+type Cursor struct {
+	At     time.Time `json:"at"` // when the snapshot was taken; used as the commit time of its rows
+	Where  string    `json:"where,omitempty"`
+	Done   int64     `json:"done"`   // number of rows read
+	Tables []Table   `json:"tables"` // unfinished tables; the first is being read
+}
+
+// Table is the unread part of one table: the rows with a sort key in (After, Through].
+type Table struct {
+	Schema  string   `json:"schema"`
+	Name    string   `json:"name"`
+	Order   []string `json:"order"`           // SQL expressions, ascending, never NULL
+	After   []string `json:"after,omitempty"` // sort key of the last row read, in the source's notation
+	Through []string `json:"through"`         // sort key of the last row when the snapshot was taken
+}
+
+// advance returns the cursor after n more rows of the first table, the last of which had sortKey.
+func (c *Cursor) advance(sortKey []string, n int64) *Cursor {
+	next := *c
+	next.Done += n
+	next.Tables = slices.Clone(c.Tables)
+	next.Tables[0].After = sortKey
+	return &next
+}
+
+// nextTable returns the cursor after the final n rows of the first table, or nil if no table remains.
+func (c *Cursor) nextTable(n int64) *Cursor {
+	if len(c.Tables) == 1 {
+		return nil
+	}
+	next := *c
+	next.Done += n
+	next.Tables = c.Tables[1:]
+	return &next
+}
+
+// Text encodes the cursor for ParseCursor.
+func (c *Cursor) Text() string {
+	b, err := json.Marshal(c)
+	if err != nil {
+		panic(fmt.Sprintf("encode cursor: %v", err)) // strings, numbers and a time always encode
+	}
+	return string(b)
+}
+
+// ParseCursor decodes the result of Cursor.Text.
+func ParseCursor(text string) (*Cursor, error) {
+	var c Cursor
+	if err := json.Unmarshal([]byte(text), &c); err != nil {
+		return nil, fmt.Errorf("snapshot: %w", err)
+	}
+	if len(c.Tables) == 0 || c.At.IsZero() {
+		return nil, errors.New("snapshot: a field is missing")
+	}
+	for _, t := range c.Tables {
+		if t.Name == "" || len(t.Order) == 0 || len(t.Through) != len(t.Order) || (t.After != nil && len(t.After) != len(t.Order)) {
+			return nil, fmt.Errorf("snapshot: the cursor of table %q does not match its sort order", t.Name)
+		}
+	}
+	return &c, nil
+}
+
+// CheckConfig verifies that the snapshot can resume with the current configuration. where is the
+// configured row filter. lookup returns a table's display name and whether it is still configured.
+func (c *Cursor) CheckConfig(where string, lookup func(Table) (name string, configured bool), logger *zap.Logger) error {
+	for _, t := range c.Tables {
+		if name, configured := lookup(t); !configured {
+			return fault.Config(fault.CodeConfig, fmt.Sprintf("put %s back into OUTBOXD_TABLES until the snapshot is done", name), nil,
+				"the unfinished snapshot includes table %s, which is no longer in OUTBOXD_TABLES", name)
+		}
+	}
+	if c.Where != where {
+		logger.Warn("OUTBOXD_SNAPSHOT_WHERE changed; the snapshot continues with its original condition", zap.String("where", c.Where))
+	}
+	return nil
+}

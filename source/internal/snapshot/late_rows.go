@@ -1,0 +1,108 @@
+package snapshot
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"strconv"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// LateRows is the set of rows that were committed after a snapshot's position but sort before its
+// end, typically by transactions that were open when the snapshot was taken.
+//
+// The snapshot's original view ends with its process, so a restart continues in a newer view:
+//
+//   - A row committed before the position is in both views, unless it has been deleted.
+//   - A row committed after the position is in the log, so the snapshot must skip it. The source
+//     reads the log once, up to a point after the newer view was taken, to collect those rows.
+//
+// No row is missed, and the only duplicates are rows that were delivered but not checkpointed.
+// The zero value is an empty set.
+type LateRows struct {
+	rows     map[fingerprint]struct{}
+	overflow bool // rows beyond maxLateRows were left out and will be published twice
+}
+
+// maxLateRows bounds memory use. Only a custom sort order or random keys can reach it.
+const maxLateRows = 1 << 20
+
+// Add records a row by the text of its key columns, where nil means NULL.
+func (l *LateRows) Add(schema, table string, key [][]byte) {
+	if len(l.rows) >= maxLateRows {
+		l.overflow = true
+		return
+	}
+	if l.rows == nil {
+		l.rows = map[fingerprint]struct{}{}
+	}
+	l.rows[fingerprintOf(schema, table, key)] = struct{}{}
+}
+
+func (l *LateRows) contains(schema, table string, key [][]byte) bool {
+	_, ok := l.rows[fingerprintOf(schema, table, key)]
+	return ok
+}
+
+// LogResume warns that the snapshot at c continues in a newer view, and says what may be duplicated.
+func (l *LateRows) LogResume(logger *zap.Logger, c *Cursor) {
+	duplicates := "rows that were delivered but not checkpointed"
+	if l.overflow {
+		duplicates += fmt.Sprintf(", and all but %d of the rows committed since the snapshot was taken", len(l.rows))
+	}
+	logger.Warn("the snapshot's original transaction has ended; resuming in a new one", zap.Int64("rows_done", c.Done),
+		zap.Int("rows_left_to_the_log", len(l.rows)), zap.Bool("all_of_them_known", !l.overflow), zap.String("may_come_twice", duplicates))
+}
+
+type fingerprint [16]byte
+
+func fingerprintOf(schema, table string, key [][]byte) fingerprint {
+	h := sha256.New()
+	write := func(b []byte, null bool) {
+		n := uint64(len(b))
+		if null {
+			n = 1 << 63
+		}
+		_, _ = h.Write(binary.BigEndian.AppendUint64(nil, n))
+		_, _ = h.Write(b)
+	}
+	write([]byte(schema), false)
+	write([]byte(table), false)
+	for _, column := range key {
+		write(column, column == nil)
+	}
+	return fingerprint(h.Sum(nil))
+}
+
+// PastEnd reports whether a value of the first sort column is greater than Table.Through. The
+// snapshot never reads such a row, so it need not be added to LateRows. The constructors return nil
+// if they cannot parse end.
+type PastEnd func(value []byte) bool
+
+// PastInt compares signed integers.
+func PastInt(end string) PastEnd {
+	return past(end, func(s string) (int64, error) { return strconv.ParseInt(s, 10, 64) }, func(a, b int64) bool { return a > b })
+}
+
+// PastUint compares unsigned integers.
+func PastUint(end string) PastEnd {
+	return past(end, func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) }, func(a, b uint64) bool { return a > b })
+}
+
+// PastTime compares times in the given layout.
+func PastTime(layout, end string) PastEnd {
+	return past(end, func(s string) (time.Time, error) { return time.Parse(layout, s) }, time.Time.After)
+}
+
+func past[T any](end string, parse func(string) (T, error), greater func(a, b T) bool) PastEnd {
+	last, err := parse(end)
+	if err != nil {
+		return nil
+	}
+	return func(value []byte) bool {
+		v, err := parse(string(value))
+		return err == nil && greater(v, last)
+	}
+}

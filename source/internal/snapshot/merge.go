@@ -1,0 +1,174 @@
+package snapshot
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/monotime"
+)
+
+// Merge returns the stream for the first phase of adding tables. It interleaves log, which carries
+// only the known tables, with the snapshot of the added ones. It ends with source.ErrReopen once the
+// snapshot is complete and log has passed the boundary. CatchUp is the second phase.
+//
+// from.Known is where log starts. from.New is empty unless an earlier stream found the boundary.
+// logEnd is the end of the log when it was opened; it may be empty if log reports CaughtUp promptly.
+func Merge(from Pair, log source.Stream, boundary Boundary, atOrAfter AtOrAfter, logEnd source.Position) source.Stream {
+	ctx, cancel := context.WithCancel(context.Background())
+	resumed := from.New != ""
+	m := &mergedStream{
+		logStats: logStats{log}, atOrAfter: atOrAfter, logEnd: logEnd, cancel: cancel,
+		fromLog: make(chan result), fromSnapshot: make(chan result),
+		pos: from, maybePartialTx: resumed, awaitBoundary: resumed,
+	}
+	m.readers.Go(func() { forward(ctx, log, m.fromLog) })
+	m.readers.Go(func() { m.readSnapshot(ctx, boundary, m.fromSnapshot) })
+	return m
+}
+
+// mergedStream must not end in the middle of a transaction. The next stream reads from an earlier
+// position, so a partly delivered transaction would no longer be the first one it yields.
+type mergedStream struct {
+	logStats
+	atOrAfter    AtOrAfter
+	logEnd       source.Position
+	fromLog      chan result
+	fromSnapshot chan result // the first result is the boundary
+	cancel       context.CancelFunc
+	readers      sync.WaitGroup
+
+	mu       sync.Mutex
+	snapshot source.Stream // nil until the boundary is found, or if there are no rows
+
+	// Used only by Next.
+	pos            Pair        // after the last batch returned; New is empty until the boundary is found
+	pinned         chan result // must supply the next batch: its last one ended inside a transaction or between equal sort keys
+	maybePartialTx bool        // the log may yet repeat a transaction that an earlier stream delivered in part
+	awaitBoundary  bool        // an earlier stream found the boundary, and fromSnapshot has not repeated it yet
+	snapshotDone   bool
+	done           bool
+}
+
+var _ reportingStream = (*mergedStream)(nil)
+
+type result struct {
+	batch source.Batch
+	err   error
+}
+
+func (m *mergedStream) readSnapshot(ctx context.Context, boundary Boundary, to chan<- result) {
+	pos, rows, err := boundary(ctx)
+	m.mu.Lock()
+	m.snapshot = rows
+	m.mu.Unlock()
+	first := source.Batch{Position: pos, CaughtUp: rows == nil && err == nil}
+	if send(ctx, to, result{first, err}) && rows != nil {
+		forward(ctx, rows, to)
+	}
+}
+
+// forward sends a stream's batches to a channel, up to and including its first error.
+func forward(ctx context.Context, from source.Stream, to chan<- result) {
+	for {
+		b, err := from.Next(ctx)
+		if !send(ctx, to, result{b, err}) || err != nil {
+			return
+		}
+	}
+}
+
+func send(ctx context.Context, to chan<- result, r result) bool {
+	select {
+	case to <- r:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (m *mergedStream) Next(ctx context.Context) (source.Batch, error) {
+	if m.done {
+		return source.Batch{}, source.ErrReopen
+	}
+	log, snapshot := m.fromLog, m.fromSnapshot
+	switch {
+	case m.pinned == log, m.maybePartialTx, m.snapshotDone:
+		snapshot = nil
+	case m.pinned == snapshot, m.awaitBoundary: // the boundary may end the stream, so no transaction may start before it
+		log = nil
+	}
+	select {
+	case r := <-log:
+		return m.logBatch(r.batch), r.err
+	case r := <-snapshot:
+		return m.snapshotBatch(r.batch), r.err
+	case <-ctx.Done():
+		return source.Batch{}, context.Cause(ctx)
+	}
+}
+
+func (m *mergedStream) logBatch(b source.Batch) source.Batch {
+	// A position without rows can precede the partly delivered transaction, unless it is past logEnd.
+	if b.CaughtUp || b.Position != "" && (len(b.Rows) > 0 || m.logEnd != "" && m.atOrAfter(b.Position, m.logEnd)) {
+		m.maybePartialTx = false
+	}
+	m.pin(b, m.fromLog)
+	added := m.pos.New
+	if b.Position != "" {
+		m.pos.Known = b.Position
+		m.done = m.snapshotDone && m.atOrAfter(b.Position, added)
+	}
+	return mapPositions(b, func(p source.Position) source.Position {
+		if added == "" {
+			return p
+		}
+		return Pair{p, added}.Position()
+	})
+}
+
+func (m *mergedStream) snapshotBatch(b source.Batch) source.Batch {
+	m.awaitBoundary = false
+	m.pin(b, m.fromSnapshot)
+	known := m.pos.Known
+	if b.Position != "" {
+		m.pos.New = b.Position
+	}
+	if b.CaughtUp {
+		m.snapshotDone, m.done = true, m.atOrAfter(known, m.pos.New)
+	}
+	return mapPositions(b, func(p source.Position) source.Position { return Pair{known, p}.Position() })
+}
+
+func (m *mergedStream) pin(b source.Batch, from chan result) {
+	switch {
+	case b.Position != "":
+		m.pinned = nil
+	case len(b.Rows) > 0:
+		m.pinned = from
+	}
+}
+
+// Confirm confirms nothing until the boundary is known, because the boundary can be anywhere after
+// the position at which the stream started.
+func (m *mergedStream) Confirm(pos source.Position) {
+	if p, ok := ParsePair(pos); ok {
+		m.log.Confirm(p.earlier(m.atOrAfter))
+	}
+}
+
+func (m *mergedStream) Close(ctx context.Context) error {
+	m.cancel()
+	m.readers.Wait()
+	if m.snapshot != nil {
+		_ = m.snapshot.Close(ctx)
+	}
+	return m.log.Close(ctx)
+}
+
+func (m *mergedStream) LastReceived() time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return monotime.Latest(lastReceived(m.log), lastReceived(m.snapshot))
+}

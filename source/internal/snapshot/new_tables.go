@@ -1,0 +1,92 @@
+package snapshot
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Log messages for changes to OUTBOXD_TABLES. Each source adds its own fields.
+const (
+	MsgAddingTables = "adding new tables while the others keep streaming"
+	MsgTablesAdded  = "found the start position of the new tables"
+	MsgTableRemoved = "a table was removed from OUTBOXD_TABLES: its rows are no longer published, and it counts as a new table if it is added again"
+)
+
+// ChooseStart decides how added tables start, given OUTBOXD_START. firstNonEmpty returns the name of
+// an added table that has rows, or "". prepare determines the sort order of the added tables.
+//
+// A checkpoint exists, so StartResume means the same as StartAuto: the tables must be empty. Rows
+// inserted between this check and their start position are events too, so they are snapshotted if
+// the tables have a usable order. If not, the result is StartAuto and the tables must stay empty.
+func ChooseStart(configured source.Start, firstNonEmpty func() (string, error), prepare func() error) (source.Start, error) {
+	switch configured {
+	case source.StartNow:
+		return source.StartNow, nil
+	case source.StartSnapshot:
+		return source.StartSnapshot, prepare()
+	case source.StartAuto, source.StartResume:
+	}
+	table, err := firstNonEmpty()
+	if err != nil {
+		return "", err
+	}
+	if table != "" {
+		return "", fault.Config(fault.CodeStartChoice,
+			"set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; either applies only to the new tables. Or remove the table from OUTBOXD_TABLES", nil,
+			"table %s is new in OUTBOXD_TABLES and already has rows", table)
+	}
+	if err = prepare(); fault.As(err) != nil {
+		return source.StartAuto, nil
+	}
+	return source.StartSnapshot, err
+}
+
+// AtOrAfter reports whether log position a is at or after b.
+type AtOrAfter func(a, b source.Position) bool
+
+// Boundary finds the log position at which added tables start. It also returns a stream of the rows
+// they hold at that position, whose last batch is CaughtUp, or nil if there are none. It may block
+// for a long time, because a server can wait for open transactions to end.
+type Boundary func(ctx context.Context) (source.Position, source.Stream, error)
+
+const boundaryRetryInterval = 10 * time.Second
+
+// RetryBoundary retries find while its error is retryable. The known tables keep streaming meanwhile.
+func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger) Boundary {
+	return func(ctx context.Context) (source.Position, source.Stream, error) {
+		for {
+			pos, rows, err := find(ctx)
+			if err == nil || ctx.Err() != nil || !retryable(err) {
+				return pos, rows, err
+			}
+			logger.Warn("cannot add the new tables yet; the others keep streaming; will retry", zap.Error(err))
+			if retry.Sleep(ctx, boundaryRetryInterval) != nil {
+				return "", nil, context.Cause(ctx)
+			}
+		}
+	}
+}
+
+// mapPositions applies f to every position in b. It also clears CaughtUp, because rows of the added
+// tables are still waiting in the log.
+func mapPositions(b source.Batch, f func(source.Position) source.Position) source.Batch {
+	b.CaughtUp = false
+	if at := b.At; at != nil {
+		b.At = func(n int) source.Position {
+			if p := at(n); p != "" {
+				return f(p)
+			}
+			return ""
+		}
+	}
+	if b.Position != "" {
+		b.Position = f(b.Position)
+	}
+	return b
+}

@@ -1,0 +1,222 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// ColumnType classifies a column for ChooseOrder.
+type ColumnType int
+
+// The column types that affect the sort order.
+const (
+	Other ColumnType = iota
+	Integer
+	Timestamp
+	Date
+)
+
+// Column is a column that may be part of a sort order.
+type Column struct {
+	Name string
+	Expr string // SQL expression that sorts by the column
+	Type ColumnType
+}
+
+// TableInfo is what ChooseOrder needs to know about a table.
+type TableInfo struct {
+	Name    string // for error messages
+	Columns []Column
+	Key     []Column // the primary key or an equivalent unique index, in index order
+	// Aggregate returns the quoted columns that identify a row's aggregate. It returns no columns if
+	// each row is its own aggregate, and known is false if no column identifies it.
+	Aggregate func() (columns []string, known bool)
+}
+
+// Order is the sort order of one table's snapshot.
+type Order struct {
+	// By lists ascending SQL expressions. It ends with the table's key, if there is one.
+	By []string
+	// Unique lists expressions in which no two rows may be equal, or their commit order is unknown.
+	// The source must check this against the data. It is empty if no check is needed.
+	Unique []string
+	// Custom is set if By comes from OUTBOXD_SNAPSHOT_ORDER_BY. The source must check for NULLs.
+	Custom bool
+	// Partial is set if the table has no key, so rows can tie.
+	Partial bool
+	// CreationColumn is the name of the creation time column if By starts with it.
+	CreationColumn string
+}
+
+// ChooseOrder returns an order that matches the commit order within each aggregate. It prefers
+// orderBy (OUTBOXD_SNAPSHOT_ORDER_BY), then an integer key, then a creation time, and finally any key
+// provided that no aggregate has two rows. quotes lists the SQL dialect's quote characters.
+func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
+	if orderBy != "" {
+		by, err := parseOrderBy(orderBy, quotes)
+		if err != nil {
+			return Order{}, fault.Config(fault.CodeConfig, "set OUTBOXD_SNAPSHOT_ORDER_BY to comma-separated SQL expressions; the order is always ascending", nil, "OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
+		}
+		return Order{By: appendKey(by, t.Key), Custom: true, Partial: len(t.Key) == 0}, nil
+	}
+	if len(t.Key) == 0 {
+		return Order{}, fault.Config(fault.CodeSnapshotOrder, "set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
+			"table %s has no primary key, so the order of its rows is unknown", t.Name)
+	}
+	if i := soleInteger(t.Key); i >= 0 {
+		return Order{By: appendKey([]string{t.Key[i].Expr}, t.Key)}, nil
+	}
+	aggregate, known := t.Aggregate()
+	if known && len(aggregate) == 0 {
+		return Order{By: appendKey(nil, t.Key)}, nil
+	}
+	if created, ok := creationTime(t.Columns); ok {
+		o := Order{By: appendKey([]string{created.Expr}, t.Key), CreationColumn: created.Name}
+		if known {
+			o.Unique = append(slices.Clone(aggregate), created.Expr)
+		}
+		return o, nil
+	}
+	if !known {
+		return Order{}, OrderError(t.Name, "it has no integer key and no creation time, and its aggregate IDs are in the payload")
+	}
+	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
+}
+
+// OrderError reports that a table has no usable sort order, for the given reason.
+func OrderError(table, reason string) error {
+	return fault.Config(fault.CodeSnapshotOrder,
+		"set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order (the key is appended automatically), or set OUTBOXD_START=now to skip the existing rows", nil,
+		"the rows of table %s cannot be published in order: %s", table, reason)
+}
+
+// soleInteger returns the index of the key's only integer column, provided that all other key
+// columns are times or dates, as in a partitioned table. Otherwise it returns -1.
+func soleInteger(key []Column) int {
+	found := -1
+	for i, c := range key {
+		switch {
+		case c.Type == Integer && found < 0:
+			found = i
+		case c.Type != Timestamp && c.Type != Date:
+			return -1
+		}
+	}
+	return found
+}
+
+// appendKey appends the key columns that by lacks, which makes the order total.
+func appendKey(by []string, key []Column) []string {
+	for _, c := range key {
+		if !slices.Contains(by, c.Expr) && !slices.Contains(by, c.Name) {
+			by = append(by, c.Expr)
+		}
+	}
+	return by
+}
+
+func creationTime(columns []Column) (Column, bool) {
+	var timestamps []string
+	for _, c := range columns {
+		if c.Type == Timestamp {
+			timestamps = append(timestamps, c.Name)
+		}
+	}
+	name := CreationColumn(timestamps, "")
+	if name == "" {
+		return Column{}, false
+	}
+	return columns[slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })], true
+}
+
+// creationNames are the usual names of a creation time column, best first, in lower case and without underscores.
+var creationNames = []string{"createdat", "createdon", "created", "occurredat", "occurredon", "insertedat", "recordedat", "eventtime", "timestamp"}
+
+// CreationColumn picks the creation time from the names of a table's timestamp columns: preferred if
+// it is among them, otherwise one with a conventional name, otherwise "".
+func CreationColumn(timestamps []string, preferred string) string {
+	if slices.Contains(timestamps, preferred) {
+		return preferred
+	}
+	for _, usual := range creationNames {
+		for _, name := range timestamps {
+			if strings.ReplaceAll(strings.ToLower(name), "_", "") == usual {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// parseOrderBy splits a list of SQL expressions at its top-level commas. It rejects a descending
+// order, because a resumed snapshot compares sort keys with >.
+func parseOrderBy(text, quotes string) ([]string, error) {
+	var by []string
+	depth, start, openQuote := 0, 0, byte(0)
+	cut := func(end int) error {
+		e := strings.TrimSpace(text[start:end])
+		upper := strings.ToUpper(e)
+		switch {
+		case strings.HasSuffix(upper, " ASC"):
+			e = strings.TrimSpace(e[:len(e)-len(" ASC")])
+		case strings.HasSuffix(upper, " DESC"), strings.HasSuffix(upper, " NULLS FIRST"), strings.HasSuffix(upper, " NULLS LAST"):
+			return fmt.Errorf("supports only the default ascending order: %q", e)
+		}
+		if e == "" {
+			return errors.New("has an empty expression")
+		}
+		by = append(by, e)
+		return nil
+	}
+	for i := range len(text) {
+		switch c := text[i]; {
+		case openQuote != 0:
+			if c == openQuote {
+				openQuote = 0
+			}
+		case strings.IndexByte(quotes, c) >= 0:
+			openQuote = c
+		case c == '(' || c == '[':
+			depth++
+		case c == ')' || c == ']':
+			depth--
+		case c == ',' && depth == 0:
+			if err := cut(i); err != nil {
+				return nil, err
+			}
+			start = i + 1
+		}
+	}
+	if openQuote != 0 || depth != 0 {
+		return nil, errors.New("has an unclosed quote or bracket")
+	}
+	err := cut(len(text))
+	return by, err
+}
+
+// Parenthesize wraps each expression in parentheses, so that it can be embedded in a larger one.
+func Parenthesize(expressions []string) []string {
+	out := make([]string, len(expressions))
+	for i, e := range expressions {
+		out[i] = "(" + e + ")"
+	}
+	return out
+}
+
+// WhereClause returns a WHERE clause with a leading space, or "" if condition is empty.
+func WhereClause(condition string) string {
+	if condition == "" {
+		return ""
+	}
+	return " WHERE (" + condition + "\n)" // the condition may end in a line comment
+}
+
+// LastKeyQuery returns a query for the greatest sort key in a table, which becomes Table.Through.
+func LastKeyQuery(from, where string, orderBy []string) string {
+	by := Parenthesize(orderBy)
+	return fmt.Sprintf("SELECT %s FROM %s%s ORDER BY %s DESC LIMIT 1", strings.Join(by, ", "), from, WhereClause(where), strings.Join(by, " DESC, "))
+}

@@ -1,0 +1,40 @@
+package snapshot
+
+import (
+	"net/url"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Pair is the position of a connector that is adding tables. Known is the position of the tables it
+// already had. New is that of the added tables, and includes a cursor until their snapshot is done.
+// Each of the two lists its own tables.
+type Pair struct{ Known, New source.Position }
+
+const pairVersion = "3?"
+
+// Position encodes the pair.
+func (p Pair) Position() source.Position {
+	return source.Position(p.Known.Kind() + pairVersion + "known=" + url.QueryEscape(string(p.Known)) + "&new=" + url.QueryEscape(string(p.New)))
+}
+
+// ParsePair decodes a pair. It returns false if pos is an ordinary position or is malformed.
+func ParsePair(pos source.Position) (Pair, bool) {
+	kind := pos.Kind()
+	rest, ok := strings.CutPrefix(string(pos), kind+pairVersion)
+	if !ok || kind == "" {
+		return Pair{}, false
+	}
+	q, err := url.ParseQuery(rest)
+	p := Pair{source.Position(q.Get("known")), source.Position(q.Get("new"))}
+	return p, err == nil && p.Known.Kind() == kind && p.New.Kind() == kind
+}
+
+// earlier returns the position from which the log is still needed.
+func (p Pair) earlier(atOrAfter AtOrAfter) source.Position {
+	if atOrAfter(p.Known, p.New) {
+		return p.New
+	}
+	return p.Known
+}

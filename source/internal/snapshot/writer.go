@@ -1,0 +1,102 @@
+package snapshot
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/monotime"
+)
+
+// Writer receives rows from a Reader and passes them to the Stream in batches. It belongs to the
+// Stream's reading goroutine.
+type Writer struct {
+	cfg          Config
+	batches      chan<- source.Batch
+	closing      <-chan struct{}
+	lastReceived *monotime.Atomic
+	loggedAt     time.Time
+
+	// The current table.
+	batcher    *batcher
+	keyColumns []int
+	key        [][]byte // scratch space, parallel to keyColumns
+}
+
+func (w *Writer) run(ctx context.Context) error {
+	start := time.Now()
+	for c := w.cfg.Cursor; c != nil; {
+		w.batcher = &batcher{cursor: c, position: w.cfg.Position, txID: w.cfg.TxID}
+		if err := w.cfg.Reader.ReadTable(ctx, c.Tables[0], c.Where, w); err != nil {
+			return err
+		}
+		var last source.Batch
+		last, c = w.batcher.finish()
+		last.CaughtUp = c == nil && w.cfg.Log == nil
+		if err := w.send(last); err != nil {
+			return err
+		}
+	}
+	w.cfg.Progress.Store(nil)
+	w.cfg.Logger.Info("snapshot complete; continuing with the log", zap.Duration("took", time.Since(start).Round(time.Millisecond)))
+	w.cfg.Reader.Finish()
+	return nil
+}
+
+// Begin describes the rows that follow. keyColumns are the indexes of the columns that identify a
+// row, in the order used for LateRows.Add. They are needed only if Config.Late is set.
+func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
+	w.batcher.table, w.batcher.decode = table, decode
+	w.keyColumns, w.key = keyColumns, make([][]byte, len(keyColumns))
+}
+
+// Add takes one row: the text of its columns, where nil means NULL, and the values of the table's
+// sort expressions. It copies columns and keeps sortKey. It blocks while a full batch awaits Next.
+func (w *Writer) Add(columns [][]byte, sortKey []string) error {
+	w.lastReceived.Store(time.Now())
+	full, err := w.batcher.add(columns, sortKey, w.isLate(columns))
+	if err != nil || full == nil {
+		return err
+	}
+	return w.send(*full)
+}
+
+// Closed reports whether the Stream was closed, which explains an interrupted statement.
+func (w *Writer) Closed() bool {
+	select {
+	case <-w.closing:
+		return true
+	default:
+		return false
+	}
+}
+
+func (w *Writer) isLate(columns [][]byte) bool {
+	if w.cfg.Late == nil {
+		return false
+	}
+	for i, column := range w.keyColumns {
+		w.key[i] = columns[column]
+	}
+	t := &w.batcher.cursor.Tables[0]
+	return w.cfg.Late.contains(t.Schema, t.Name, w.key)
+}
+
+func (w *Writer) send(b source.Batch) error {
+	select {
+	case w.batches <- b:
+	case <-w.closing:
+		return ErrClosed
+	}
+	p := *w.cfg.Progress.Load()
+	p.Table, p.Rows = w.cfg.Reader.TableName(w.batcher.cursor.Tables[0]), w.batcher.done()
+	p.Estimate = max(p.Estimate, p.Rows)
+	w.cfg.Progress.Store(&p)
+	if now := time.Now(); now.Sub(w.loggedAt) >= progressInterval {
+		w.loggedAt = now
+		w.cfg.Logger.Info("publishing existing rows", zap.String("table", p.Table), zap.Int64("rows_done", p.Rows), zap.Int64("rows_estimate", p.Estimate))
+	}
+	return nil
+}
