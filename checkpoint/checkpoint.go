@@ -1,4 +1,5 @@
-// Package checkpoint is the contract for the stored place in the log.
+// Package checkpoint is the contract for storing a connector's position in the log.
+// Package checkpointtest has the tests that an implementation must pass.
 package checkpoint
 
 import (
@@ -16,104 +17,101 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// ErrNone is what Load returns when nothing was ever saved. No answer, a
-// damaged record or somebody else's record is never ErrNone (I6).
+// ErrNone is returned by Load if no checkpoint was ever saved. An unreachable store, a corrupt record and another
+// connector's record are never reported as ErrNone (I6).
 var ErrNone = errors.New("no checkpoint was ever saved")
 
-// ErrOpen is what Load returns while a transaction that may hold the checkpoint
-// is open. Opening the sink of that transactional id ends it.
-var ErrOpen = errors.New("a transaction that holds the checkpoint is open: it can be read when the transaction has ended")
+// ErrOpen is returned by Load while a Kafka transaction that may contain the checkpoint is open.
+// Opening a sink with the same transactional id ends that transaction.
+var ErrOpen = errors.New("the checkpoint cannot be read until an open Kafka transaction ends")
 
 // Checkpoint is everything a restart needs.
 type Checkpoint struct {
-	// Name of the connector it belongs to. A store refuses another one's with fault.CodeForeign.
+	// Name is the connector's name. A store rejects another connector's checkpoint with fault.CodeForeign.
 	Name string
 	// Position is zero while only the intent of a first start is saved (I6).
 	Position source.Position
-	// Done is what is delivered beyond Position: the first rows of the transaction
-	// that comes next. At least once it is zero unless the stream stopped there.
+	// Done identifies the rows of the next transaction that are already delivered.
+	// With at-least-once delivery, it is zero unless publishing stopped inside that transaction.
 	Done Done
-	// Refused is the event the stream stopped at, in the transaction that comes
-	// next, and what was decided about it; nil: none.
+	// Refused is the rejected event in the next transaction at which publishing stopped, or nil.
 	Refused *Refused
-	// Paused says that the connector stands still until somebody resumes it; nil: it doesn't.
+	// Paused is set from a pause command until the next resume command.
 	Paused *Paused
-	// Parked is what waits in the dead-letter topic, by ID; behind each of them later
-	// events wait too. Whoever loads it owns it, and nobody changes it after a save.
+	// Parked lists the entries whose events wait in the dead-letter topic, sorted by ID.
+	// The caller of Load owns the slice; it must not be modified after Save.
 	Parked []Parked
-	// Skipped are the last events that were left out by decision, oldest first, MostSkipped at
-	// most. Nothing follows from them but that they can be told from lost ones.
+	// Skipped lists the last MaxSkipped events that were skipped deliberately, oldest first.
+	// Its only use is to distinguish them from lost events.
 	Skipped []Skipped
-	// SavedAt tells two saves apart and is shown to the operator.
+	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
 }
 
-// Done names the first rows of one transaction. ID is table and event id of the last
-// of them: it proves, when they are skipped, that they are still the same.
+// Done identifies the first rows of a transaction. ID is the table and event id of the last of them;
+// on resume it confirms that the rows being skipped are the same ones.
 type Done struct {
 	Tx   string // source.Tx.ID
 	Rows uint32
 	ID   string
 }
 
-// Refused names an event that can't be published. Nothing behind it is sent
-// before it is published, or skipped by decision.
+// Refused identifies a rejected event. No later event is sent until this one is published or skipped.
 type Refused struct {
 	Tx     string `json:"tx"`  // source.Tx.ID
-	Row    uint32 `json:"row"` // its ordinal in that transaction
+	Row    uint32 `json:"row"` // ordinal of the row in that transaction
 	ID     string `json:"id"`  // event id
 	Table  string `json:"table"`
-	Reason string `json:"reason"` // of its sink.Refusal
+	Reason string `json:"reason"` // sink.Refusal.Reason
 	Skip   bool   `json:"skip,omitempty"`
-	Why    string `json:"why,omitempty"` // the reason given for Skip
-	// Behind is where to go on when it is left out, for what is no event that could be
-	// tried: a source.SkippableError. Tx and Row are zero then.
+	Why    string `json:"why,omitempty"` // the operator's reason for Skip
+	// Behind is set instead of Tx and Row when publishing stopped at a source.SkippableError.
+	// It is the position at which to continue if the operator skips it.
 	Behind source.Position `json:"behind,omitempty"`
 }
 
 // MaxSkipped bounds Checkpoint.Skipped.
 const MaxSkipped = 100
 
-// Skipped names an event that was left out, where it is known.
+// Skipped identifies a skipped event, as far as it is known.
 type Skipped struct {
 	Topic  string    `json:"topic,omitempty"`
 	ID     string    `json:"id"`
 	Table  string    `json:"table"`
-	Reason string    `json:"reason"` // of its sink.Refusal
+	Reason string    `json:"reason"` // sink.Refusal.Reason
 	At     time.Time `json:"at"`
 }
 
-// Paused tells who had the connector stand still, and why.
+// Paused records who paused the connector and why.
 type Paused struct {
 	By  string    `json:"by"`
 	Why string    `json:"why,omitempty"`
 	At  time.Time `json:"at"`
 }
 
-// Parked is one entry of what waits in the dead-letter topic: an aggregate, a
-// topic, or a single event that has no key to wait behind.
+// Parked describes a group of events that wait in the dead-letter topic: an aggregate, a whole topic, or a single
+// event without a key. Later events of a parked aggregate or topic are parked too, which preserves their order.
 type Parked struct {
 	ID     string    `json:"id"`              // see ParkedID
-	Topic  string    `json:"topic,omitempty"` // where its events belong; empty: that is not known
-	Key    []byte    `json:"key,omitzero"`    // of the aggregate, which may be empty; nil: a topic or a single event
-	Whole  bool      `json:"whole,omitempty"` // the topic as a whole
-	Event  string    `json:"event"`           // id of the event that began it
+	Topic  string    `json:"topic,omitempty"` // the events' destination; empty if unknown
+	Key    []byte    `json:"key,omitzero"`    // the aggregate's key, possibly empty; nil for a topic or a single event
+	Whole  bool      `json:"whole,omitempty"` // the whole topic is parked
+	Event  string    `json:"event"`           // id of the first rejected event
 	Table  string    `json:"table"`
-	Reason string    `json:"reason"`          // of that event's sink.Refusal …
-	Detail string    `json:"detail"`          // … and what was found
-	Early  bool      `json:"early,omitempty"` // while its topic may still come, under another OUTBOXD_ON_REJECT than dead-letter: that decides at last
+	Reason string    `json:"reason"`          // that event's sink.Refusal.Reason
+	Detail string    `json:"detail"`          // that event's sink.Refusal.Detail
+	Early  bool      `json:"early,omitempty"` // parked only while its topic may still be created; OUTBOXD_ON_REJECT applies afterward
 	Since  time.Time `json:"since"`
-	Events int       `json:"events"`         // that wait, at least: a crash may have written some twice
-	Next   int64     `json:"next"`           // offset in the dead-letter topic before which none of them stands …
-	Last   int64     `json:"last,omitempty"` // … and the one behind the last; 0: not known
+	Events int       `json:"events"`         // a lower bound, because a crash may have written some twice
+	Next   int64     `json:"next"`           // dead-letter offset at or before the entry's first waiting event
+	Last   int64     `json:"last,omitempty"` // dead-letter offset after its last event; 0 if unknown
 }
 
-// MaxParkedIDBytes bounds Parked.ID, in bytes: a store may keep an entry in one record, which has its key more than once.
+// MaxParkedIDBytes bounds Parked.ID. A store may keep an entry in one record, which contains the key more than once.
 const MaxParkedIDBytes = 64 << 10
 
-// ParkedID is the ID of an entry, as people name it: TOPIC/KEY, TOPIC, or TOPIC#EVENTID.
-// Keys that are no plain text are written in hexadecimal digits behind 0x, and what no topic's
-// name may hold as %XX, so no two entries share one.
+// ParkedID returns the ID by which operators name an entry: TOPIC/KEY, TOPIC, or TOPIC#EVENTID. To keep IDs unique,
+// a key that is not plain text is written in hexadecimal after 0x, and special characters in the topic as %XX.
 func ParkedID(topic string, key []byte, whole bool, event string) string {
 	topic = url.PathEscape(topic)
 	switch {
@@ -125,7 +123,7 @@ func ParkedID(topic string, key []byte, whole bool, event string) string {
 	return topic + "#" + event
 }
 
-// textOrHex gives b as text when nobody can mistake it, else its digits.
+// textOrHex returns b as text if that is unambiguous, and otherwise in hexadecimal.
 func textOrHex(b []byte) string {
 	text := string(b)
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
@@ -135,16 +133,16 @@ func textOrHex(b []byte) string {
 	return text
 }
 
-// Intent reports whether a first start was begun and not finished.
+// Intent reports whether a first start began but has no position yet.
 func (c Checkpoint) Intent() bool { return c.Position == "" }
 
-// Equal reports whether both are the same save.
+// Equal reports whether c and o are the same save.
 func (c Checkpoint) Equal(o Checkpoint) bool {
 	return c.Name == o.Name && c.Position == o.Position && c.Done == o.Done && c.SavedAt.Equal(o.SavedAt)
 }
 
-// ChecksumError says why the checksum of data does not fit: it was altered, or a later version
-// saved it with members that are not in known, a pointer to what data was decoded to.
+// ChecksumError explains a checksum mismatch in data: either it was altered, or a later release saved fields that this
+// one does not know. known points to the value that data was decoded into.
 func ChecksumError(data []byte, known any) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
@@ -157,12 +155,12 @@ func ChecksumError(data []byte, known any) error {
 // Store keeps one connector's checkpoint. Its methods are not called
 // concurrently.
 type Store interface {
-	// Load returns ErrNone when nothing was ever saved, and a *fault.Error with
-	// CodeCheckpointUnreadable or CodeForeign for what must not be used.
+	// Load returns ErrNone if nothing was ever saved, and a *fault.Error with CodeCheckpointUnreadable or CodeForeign
+	// for a checkpoint that must not be used.
 	Load(ctx context.Context) (Checkpoint, error)
-	// Save is durable when it returns, and whole or not at all (I6).
+	// Save is atomic, and durable when it returns (I6).
 	Save(ctx context.Context, c Checkpoint) error
-	// Delete removes the checkpoint and everything kept beside it.
+	// Delete removes the checkpoint and everything stored with it.
 	Delete(ctx context.Context) error
 	Close() error
 }

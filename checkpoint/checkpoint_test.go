@@ -21,7 +21,7 @@ func TestParkedID(t *testing.T) {
 		{"orders", nil, true, "7", "orders"},
 		{"orders", nil, false, "7", "orders#7"},
 		{"", nil, false, "7", "#7"},
-		// What no topic may be called must not look like another's key.
+		// An invalid topic name must not collide with another topic's key.
 		{"orders/b", []byte("c d"), false, "7", "orders%2Fb/c d"},
 		{"orders#7", nil, true, "7", "orders%237"},
 		{"or ders", nil, true, "7", "or%20ders"},

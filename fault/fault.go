@@ -1,10 +1,8 @@
-// Package fault holds the one error type an operator has to act on.
+// Package fault defines the error that requires an operator to act.
 //
-// Every part of outboxd returns plain wrapped errors for what mends itself
-// (a lost connection, a broker that is down) and an *Error for what does not.
-// The engine retries the first kind for ever; the second kind as a rule ends the
-// process with an exit code, a stable code word, what was found and what to do.
-// The exceptions are in internal/pipeline: Engine.permanent and Engine.holds.
+// outboxd uses plain wrapped errors for temporary failures, such as a lost connection, and retries them indefinitely.
+// An *Error is unrecoverable without help. It normally ends the process with an exit code, a stable error code, a
+// description and a fix. Sources and sinks written outside this module return it for the same purpose.
 package fault
 
 import (
@@ -12,53 +10,53 @@ import (
 	"fmt"
 )
 
-// Exit codes of the process. They are part of the product's outside.
+// Exit codes of the process. They are stable across releases.
 const (
 	ExitOK       = 0 // clean stop
-	ExitFailure  = 1 // unexpected failure, or a drain that did not finish
-	ExitConfig   = 2 // bad configuration, or refused by a server at start
-	ExitPosition = 3 // the place in the log is lost, forked, foreign or unreadable
-	ExitRefused  = 4 // an event was refused and the policy is to stop
+	ExitFailure  = 1 // unexpected failure, or an incomplete drain
+	ExitConfig   = 2 // invalid configuration, or a server rejected it at startup
+	ExitPosition = 3 // the saved position is lost, diverged, foreign or unreadable
+	ExitRefused  = 4 // an event was rejected and the policy is to stop
 )
 
-// Stable codes. Each one has a section in docs/operations.md.
+// Error codes. They are stable across releases, and each has a section in docs/errors.md.
 const (
-	CodeConfig               = "config_invalid"        // a setting is wrong
-	CodeAccessDenied         = "access_denied"         // a server refused the login
-	CodeGrantMissing         = "grant_missing"         // a right is missing
+	CodeConfig               = "config_invalid"        // a setting is invalid
+	CodeAccessDenied         = "access_denied"         // authentication failed
+	CodeGrantMissing         = "grant_missing"         // a privilege or ACL is missing
 	CodeTableMissing         = "table_missing"         // an outbox table does not exist
-	CodeTableUnusable        = "table_unusable"        // its columns don't fit the mapping, or it isn't a table
-	CodeServerSetting        = "server_setting"        // the server is not set up for this
-	CodeNameTaken            = "name_taken"            // slot or publication serves somebody else
-	CodeServerID             = "server_id_taken"       // another replica of the server has our server id
-	CodeStartChoice          = "start_choice_needed"   // rows are there before the first start
-	CodeSnapshotOrder        = "snapshot_order_needed" // the order of the rows of a first snapshot is not known
-	CodeSetupNeeded          = "setup_needed"          // something is missing and must not be created
-	CodePositionLost         = "position_lost"         // the log no longer holds our place
-	CodePublicationLost      = "publication_lost"      // the publication a slot depends on is gone or changed
-	CodeForeign              = "foreign"               // another server, or another connector's place
-	CodeDiverged             = "diverged"              // a history that forked before our place
-	CodeCheckpointUnreadable = "checkpoint_unreadable" // the stored checkpoint is damaged
-	CodeSchemaUnknown        = "schema_unknown"        // the log does not name a table's columns, and the table can't tell
-	CodeEventRefused         = "event_refused"         // an event cannot be published
-	CodeStatementLogged      = "statement_logged"      // an insert was logged as text, its rows are not in the log
-	CodeLeaseHeld            = "lease_held"            // a command must not act beside a running instance
-	CodeWrongState           = "wrong_state"           // a running instance can't do now what it was told
-	CodeDrainIncomplete      = "drain_incomplete"      // stopped before everything was acknowledged
-	CodeStartTimeout         = "start_timeout"         // not reached within OUTBOXD_START_TIMEOUT
-	CodeNotReached           = "not_reached"           // a command got no answer from a server for a while
+	CodeTableUnusable        = "table_unusable"        // the columns do not match the mapping, or the relation is not a table
+	CodeServerSetting        = "server_setting"        // a server setting prevents safe operation
+	CodeNameTaken            = "name_taken"            // the slot or publication belongs to another consumer
+	CodeServerID             = "server_id_taken"       // another replica uses the same server id
+	CodeStartChoice          = "start_choice_needed"   // the tables contain rows at the first start
+	CodeSnapshotOrder        = "snapshot_order_needed" // the row order for a snapshot is unknown
+	CodeSetupNeeded          = "setup_needed"          // an object is missing and automatic setup is off
+	CodePositionLost         = "position_lost"         // the log no longer contains the saved position
+	CodePublicationLost      = "publication_lost"      // the slot's publication was dropped or changed
+	CodeForeign              = "foreign"               // the position belongs to another server or connector
+	CodeDiverged             = "diverged"              // the server's history forked before the saved position
+	CodeCheckpointUnreadable = "checkpoint_unreadable" // the stored checkpoint is corrupt
+	CodeSchemaUnknown        = "schema_unknown"        // neither the log nor the catalog can name a row's columns
+	CodeEventRefused         = "event_refused"         // an event was rejected
+	CodeStatementLogged      = "statement_logged"      // an insert was logged as a statement, without its rows
+	CodeLeaseHeld            = "lease_held"            // the command cannot run while an instance is active
+	CodeWrongState           = "wrong_state"           // the running instance cannot execute the command in its current state
+	CodeDrainIncomplete      = "drain_incomplete"      // stopped before every event was acknowledged
+	CodeStartTimeout         = "start_timeout"         // a server was unreachable for OUTBOXD_START_TIMEOUT
+	CodeNotReached           = "not_reached"           // a command got no response from a server
 	CodeVerifyDiffers        = "verify_differs"        // verify found differences
-	CodeVerifyUndecided      = "verify_undecided"      // verify found no difference, and events that it can't judge
-	CodeUnexpected           = "unexpected"            // a fault of our own
+	CodeVerifyUndecided      = "verify_undecided"      // verify found no differences but could not check every event
+	CodeUnexpected           = "unexpected"            // any other failure
 )
 
-// Error is a failure that does not mend itself. It carries no secret and no
-// payload: its text goes to logs and to /status as it is.
+// Error is a failure that retrying does not fix.
+// Its text appears verbatim in logs and /status, so it must contain no secret and no payload.
 type Error struct {
 	Code  string // one of the Code constants
 	Exit  int    // one of the Exit constants
-	Found string // what was found, and where: lower case, no full stop
-	Fix   string // what to do about it, as a sentence or statement
+	Found string // what happened and where; lower case, without a final period
+	Fix   string // what to do, as a sentence, command or SQL statement
 	Err   error  // cause, may be nil
 }
 
@@ -72,17 +70,17 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Config says that a server or a setting refuses us at start.
+// Config returns an Error about a setting of outboxd or of a server. found and args are formatted as by fmt.Sprintf.
 func Config(code, fix string, cause error, found string, args ...any) *Error {
 	return &Error{Code: code, Exit: ExitConfig, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
 }
 
-// Position says that we can't go on from the stored place.
+// Position returns an Error that says the connector cannot continue from its saved position.
 func Position(code, fix string, cause error, found string, args ...any) *Error {
 	return &Error{Code: code, Exit: ExitPosition, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
 }
 
-// Refused says that an event can't be published and the policy is to stop.
+// Refused returns an Error that says publishing stopped at a rejected event.
 func Refused(fix string, cause error, found string, args ...any) *Error {
 	return &Error{Code: CodeEventRefused, Exit: ExitRefused, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
 }
@@ -102,7 +100,7 @@ func Is(err error, code string) bool {
 	return e != nil && e.Code == code
 }
 
-// ExitCode gives the process's exit code for err.
+// ExitCode returns the process exit code for err.
 func ExitCode(err error) int {
 	if err == nil {
 		return ExitOK

@@ -1,9 +1,9 @@
-// Package preflight is the common form of what `outboxd check` finds.
+// Package preflight defines the results that `outboxd check` reports.
 package preflight
 
 import "github.com/outboxd/outboxd/fault"
 
-// Status of one check.
+// Status is the outcome of one check.
 type Status string
 
 // The three outcomes. Only Fail makes `outboxd check` exit with 2.
@@ -16,12 +16,12 @@ const (
 // Result is one line of `outboxd check`.
 type Result struct {
 	Status Status   `json:"status"`
-	ID     string   `json:"id"`            // stable, dotted: pg.wal_level
-	Found  string   `json:"found"`         // what the server says; no secret
-	Fix    []string `json:"fix,omitempty"` // statements or settings that mend it
+	ID     string   `json:"id"`            // stable and dotted, such as pg.wal_level
+	Found  string   `json:"found"`         // what the check found; contains no secret
+	Fix    []string `json:"fix,omitempty"` // statements, commands or settings that fix it
 }
 
-// Failed is the result of a check that ended with err, and what mends it where err knows that.
+// Failed returns the result of a check that ended with err, including the fix if err is a *fault.Error.
 func Failed(id string, err error) Result {
 	r := Result{Status: Fail, ID: id, Found: err.Error()}
 	if f := fault.As(err); f != nil && f.Fix != "" {
@@ -30,10 +30,10 @@ func Failed(id string, err error) Result {
 	return r
 }
 
-// Results are those of several checks.
+// Results collects the results of several checks.
 type Results []Result
 
-// Add tells what was found, or err, and reports whether all is well.
+// Add appends a passed check, or a failed one if err is not nil. It reports whether the check passed.
 func (all *Results) Add(id, found string, err error) bool {
 	r := Result{Status: OK, ID: id, Found: found}
 	if err != nil {

@@ -5,33 +5,33 @@ import (
 	"time"
 )
 
-// Lister is an optional ability of a Source: it reads rows as the tables hold them now, with the
-// right to SELECT and no other, beside whoever follows the log. Columns print
-// as they do in the log.
+// Lister is an optional interface of a Source. It reads the rows that the tables currently hold, with values formatted
+// as in the log. It needs only the SELECT privilege and can run beside an active reader.
 type Lister interface {
-	// List hands the rows over in no order, in slices that the receiver may keep.
+	// List passes the selected rows to take, in no particular order. take may keep the slices.
 	List(ctx context.Context, what Listing, take func([]Listed) error) error
-	// Mark names the end of the log now.
+	// Mark returns a token for the current end of the log.
 	Mark(ctx context.Context) (string, error)
-	// Passed tells whether a stored position is at or behind a mark.
+	// Passed reports whether the position is at or after mark.
 	Passed(at Position, mark string) (bool, error)
 }
 
-// Listing says which rows to list. What is zero does not bound them.
+// Listing selects the rows to list. A zero bound does not restrict them.
 type Listing struct {
 	Since, Until time.Time
 	FromID, ToID string
-	// Columns names the column of a row's id, and the one of the time it was made, which
-	// may be "": then the source finds it by its usual names.
-	Columns func(*Table) (id, made string, err error)
+	// Columns returns a table's id column and creation time column.
+	// If the latter is "", the source looks for it under its usual names.
+	Columns func(*Table) (id, created string, err error)
 }
 
-// Listed is a row of a table.
+// Listed is a row returned by a Lister.
 type Listed struct {
-	// Row has a transaction of its own: CommitAt is the time of its commit, if Exact, else the time
-	// it was made; zero: not known. ID tells the rows of one transaction from others; "": not known.
+	// Row has its own Tx. Tx.CommitAt is the commit time if Exact is set and otherwise the creation time.
+	// Tx.ID is equal for rows of the same transaction. Either is zero if unknown.
 	Row
 	Exact bool
-	// Made is when it was made, as a column has it; zero: not known. A row that was updated has the commit of that.
+	// Made is the value of the creation time column, or zero if unknown.
+	// For an updated row, the commit time is that of the update.
 	Made time.Time
 }
