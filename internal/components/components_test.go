@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql"
 )
 
-func TestPartsFollowTheConfiguration(t *testing.T) {
+func TestComponentsFollowConfiguration(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
 		"postgres://relay@127.0.0.1:1/shop": "*postgres.Source", "mysql://relay@127.0.0.1:1/shop": "*mysql.Source", "mariadb://relay@127.0.0.1:1/shop": "*mysql.Source",
@@ -25,23 +25,23 @@ func TestPartsFollowTheConfiguration(t *testing.T) {
 			t.Errorf("%s: %T, %v", url, db, err)
 		}
 	}
-	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:place": "*file.Store", "OUTBOXD_CHECKPOINT=kafka:places": "*topic.Store"} {
+	for setting, want := range map[string]string{"OUTBOXD_CHECKPOINT=file:checkpoint": "*file.Store", "OUTBOXD_CHECKPOINT=kafka:checkpoints": "*topic.Store"} {
 		if s := NewStore(configtest.Load(t, setting), zap.NewNop()); fmt.Sprintf("%T", s) != want {
 			t.Errorf("%s: %T", setting, s)
 		}
 	}
-	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:places")
-	if got := CheckpointTopic(c); got.CreateTopic || got.Topic != "places" || got.Name != c.Name || len(got.Conn.Brokers) != 1 {
+	c := configtest.Load(t, "OUTBOXD_AUTO_SETUP=false", "OUTBOXD_CHECKPOINT=kafka:checkpoints")
+	if got := CheckpointTopic(c); got.CreateTopic || got.Topic != "checkpoints" || got.Name != c.Name || len(got.Conn.Brokers) != 1 {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestMySQLConfig(t *testing.T) {
 	t.Parallel()
-	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:geheim@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
+	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:secret@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
 		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
 	got := mysqlConfig(c, c.Source.Login)
-	if p, err := got.Password(); err != nil || p != "geheim" {
+	if p, err := got.Password(); err != nil || p != "secret" {
 		t.Errorf("password %q, %v", p, err)
 	}
 	got.Password, got.Snapshot.Aggregate = nil, nil
@@ -55,8 +55,8 @@ func TestMySQLConfig(t *testing.T) {
 	}
 }
 
-// A URL that only the source can judge, for it opens the files in it, is a fault too.
-func TestUnusableURLOfMySQL(t *testing.T) {
+// Only the source opens the files that its URL names, so it must report them as configuration errors.
+func TestMissingCAFileInMySQLURL(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop?ssl-ca="+filepath.Join(t.TempDir(), "absent"))
 	_, err := NewSource(c, c.Source.Login, nil, zap.NewNop())

@@ -9,12 +9,12 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// KafkaConn says where the brokers are, and how they are spoken to.
+// KafkaConn returns the brokers' addresses and security settings.
 func KafkaConn(c *config.Config) kafkaconn.Config {
 	return kafkaconn.Config{Brokers: c.Kafka.Brokers, Security: security(c)}
 }
 
-// security says how brokers are spoken to.
+// security returns the TLS and SASL settings.
 func security(c *config.Config) kafkaconn.Security {
 	var out kafkaconn.Security
 	s := &c.Kafka.Security
@@ -38,13 +38,12 @@ func security(c *config.Config) kafkaconn.Security {
 	return out
 }
 
-// CertificateExpiry tells when the certificate that we show to Kafka runs out; ok
-// is false when there is none.
+// CertificateExpiry returns a function that reports when the Kafka client certificate expires, if there is one.
 func CertificateExpiry(c *config.Config) func() (at time.Time, ok bool) {
 	return security(c).TLS.Expiry
 }
 
-// topicPrefix is what the topics of all events begin with, as far as it is known.
+// topicPrefix returns the fixed prefix of all event topics, or "" if it is unknown.
 func topicPrefix(c *config.Config) string {
 	if c.Route != (config.Route{}) {
 		return ""
@@ -53,6 +52,7 @@ func topicPrefix(c *config.Config) string {
 	return prefix
 }
 
+// Kafka returns the settings of the Kafka sink.
 func Kafka(c *config.Config) kafka.Config {
 	id := ""
 	if c.Delivery == config.ExactlyOnce {

@@ -6,26 +6,25 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// TableValidator judges each outbox table as the database describes it, and tells
-// how it will be read.
-func TableValidator(c *config.Config, tell func(transform.Mapping)) (func(*source.Table) error, error) {
-	router, err := NewRouter(c) // one of its own: the engine's is used by another goroutine
+// TableValidator returns a function that validates an outbox table against the column mapping and passes the
+// resulting mapping to report.
+func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*source.Table) error, error) {
+	router, err := NewRouter(c) // not shared: the engine's router runs on another goroutine
 	if err != nil {
 		return nil, err
 	}
 	return func(t *source.Table) error {
 		m, err := router.Describe(t)
 		if err == nil {
-			tell(m)
+			report(m)
 		}
 		return err
 	}, nil
 }
 
-// aggregateOf tells which columns name a row's aggregate. There is none when
-// each event is one of its own, and none is known when a member of the payload does, or
-// the table does not fit.
-func aggregateOf(c *config.Config) func(*source.Table) ([]string, bool) {
+// aggregateColumns returns a function that lists the columns identifying a row's aggregate. The list is empty if every
+// event is its own aggregate. The second result is false if the aggregate comes from the payload or the table is invalid.
+func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
 	return func(t *source.Table) ([]string, bool) {
 		router, err := NewRouter(c)
 		if err != nil {
@@ -44,6 +43,7 @@ func aggregateOf(c *config.Config) func(*source.Table) ([]string, bool) {
 	}
 }
 
+// NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
 func NewRouter(c *config.Config) (*transform.Router, error) {
 	tables := make([]transform.Table, len(c.Aliased))
 	for i, a := range c.Aliased {

@@ -11,14 +11,15 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// Store is a checkpoint store that can be tried before it is needed.
+// Store is a checkpoint store with the methods that operator commands need.
 type Store interface {
 	checkpoint.Store
 	Check(ctx context.Context) error
-	// Salvage gives what is parked beside a checkpoint that is lost or damaged, and lets the next Save replace that.
+	// Salvage returns the parked entries stored with a lost or corrupt checkpoint, and allows the next Save to replace it.
 	Salvage(ctx context.Context) ([]checkpoint.Parked, error)
 }
 
+// NewStore returns the configured checkpoint store.
 func NewStore(c *config.Config, log *zap.Logger) Store {
 	if c.Checkpoint.Topic != "" {
 		return topic.Open(CheckpointTopic(c), log.Named("checkpoint"))
@@ -26,6 +27,7 @@ func NewStore(c *config.Config, log *zap.Logger) Store {
 	return file.New(c.Checkpoint.Path, c.Name)
 }
 
+// CheckpointTopic returns the settings of the checkpoint topic.
 func CheckpointTopic(c *config.Config) topic.Config {
 	return topic.Config{
 		Conn: KafkaConn(c), Topic: c.Checkpoint.Topic, Name: c.Name, CreateTopic: c.AutoSetup, Replication: int16(c.Kafka.TopicReplication),

@@ -7,13 +7,13 @@ import (
 	"go.uber.org/zap"
 )
 
-// audit writes the one line that tells who changed what, and why.
+// audit logs who changed what, and why.
 func audit(log *zap.Logger, action, object, before, after, reason string) {
 	log.Info("audit", zap.String("actor", Actor()), zap.String("action", action),
 		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", reason))
 }
 
-// Actor is the login and the machine.
+// Actor returns user@host for the audit log.
 func Actor() string {
 	name := "unknown"
 	if u, err := user.Current(); err == nil {

@@ -24,8 +24,8 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// Check tries what Run needs and changes nothing. An error means that it could
-// not even begin. payload shows the value of the record that is previewed.
+// Check verifies everything that a run needs, without changing anything. It returns an error only if the checks could
+// not start. If payload is set, the record preview includes the value.
 func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger) ([]preflight.Result, error) {
 	var mappings []preflight.Result
 	validate, err := components.TableValidator(c, func(m transform.Mapping) { mappings = append(mappings, mappingResult(m)) })
@@ -54,86 +54,85 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
 	results = append(results, kafkaWarnings(ctx, c)...)
-	results = mended(results)
+	results = withFixes(results)
 	if readable {
 		results = append(results, previews(ctx, c, db, payload)...)
 	}
 	return results, nil
 }
 
-// mended puts each finding on one line and gives what is not OK something to
-// do, where whoever looked knew nothing: mostly somebody was not reached.
-func mended(results []preflight.Result) []preflight.Result {
+// withFixes puts each finding on one line and adds a default fix to each problem that has none.
+func withFixes(results []preflight.Result) []preflight.Result {
 	for i := range results {
 		r := &results[i]
 		r.Found = strings.Join(strings.Fields(r.Found), " ")
 		if r.Status != preflight.OK && len(r.Fix) == 0 {
-			r.Fix = []string{fixOf(r.ID)}
+			r.Fix = []string{defaultFix(r.ID)}
 		}
 	}
 	return results
 }
 
-func fixOf(id string) string {
+func defaultFix(id string) string {
 	part, check, _ := strings.Cut(id, ".")
-	server := map[string]string{"pg": "a PostgreSQL server, a primary,", "mysql": "a MySQL or MariaDB server"}[part]
+	server := map[string]string{"pg": "a PostgreSQL primary", "mysql": "a MySQL or MariaDB server"}[part]
 	switch {
 	case server != "" && check != "reachable":
 		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run outboxd check again."
 	case server != "":
-		return "Check host and port in OUTBOXD_SOURCE_URL: that " + server + " listens there, nothing else, and that the network lets this host connect."
+		return "Check host and port in OUTBOXD_SOURCE_URL: " + server + " must listen there and be reachable from this host."
 	case part == "kafka":
-		return "Check OUTBOXD_KAFKA_BROKERS: that Kafka listens there, nothing else, and that the network lets this host connect."
+		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
 	}
-	return "Check OUTBOXD_CHECKPOINT: that it can be read and written."
+	return "Check that the store in OUTBOXD_CHECKPOINT can be read and written."
 }
 
-// checkStore tries the checkpoint's components.Store, and what it holds.
+// checkStore checks the checkpoint store and its contents.
 func checkStore(ctx context.Context, c *config.Config, db components.Database, log *zap.Logger) []preflight.Result {
 	s := components.NewStore(c, log)
-	defer s.Close() //nolint:errcheck // it was opened to read
-	r := preflight.Result{Status: preflight.OK, ID: "checkpoint.writable", Found: c.Checkpoint.String() + " can be saved to"}
+	defer s.Close() //nolint:errcheck // it was only read
+	r := preflight.Result{Status: preflight.OK, ID: "checkpoint.writable", Found: c.Checkpoint.String() + " is writable"}
 	if c.Checkpoint.Topic != "" {
-		r.ID, r.Found = "kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or may be made"
+		r.ID, r.Found = "kafka.checkpoint_topic", c.Checkpoint.String()+" has one partition and is compacted, or can be created"
 	}
 	if err := s.Check(ctx); err != nil {
 		return []preflight.Result{preflight.Failed(r.ID, err)}
 	}
-	return append([]preflight.Result{r}, checkPlace(ctx, s, c, db)...)
+	return append([]preflight.Result{r}, checkCheckpoint(ctx, s, c, db)...)
 }
 
-// checkPlace tells what the store holds and has the database judge that: whether it goes
-// on from there, or what a first start finds. db is nil when it can't be asked.
-func checkPlace(ctx context.Context, s checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
+// checkCheckpoint reports the stored checkpoint and has the database validate it. Without a checkpoint it checks the
+// first start instead. db is nil if the database failed its own checks.
+func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
 	const id = "checkpoint.place"
-	place, err := loadEnded(ctx, s)
+	saved, err := loadCommitted(ctx, s)
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
 		return []preflight.Result{{Status: preflight.Warn, ID: id, Found: err.Error(),
-			Fix: []string{fmt.Sprintf("Run check again. What a killed instance left open ends with the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)}}}
+			Fix: []string{fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)}}}
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return []preflight.Result{preflight.Failed(id, err)}
-	case place.Intent():
-		results := []preflight.Result{{Status: preflight.OK, ID: id, Found: "none: the next start is a first one, OUTBOXD_START=" + c.Start}}
+	case saved.Intent():
+		results := []preflight.Result{{Status: preflight.OK, ID: id, Found: "none: the next start is the first, with OUTBOXD_START=" + c.Start}}
 		if db != nil {
 			first := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}
 			results = append(results, db.CheckFirst(ctx, first)...)
 		}
 		return results
 	}
-	if err := validatePosition(ctx, s, db, place.Position); err != nil {
+	if err := validatePosition(ctx, s, db, saved.Position); err != nil {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
-	return []preflight.Result{checkpointResult(id, place)}
+	return []preflight.Result{checkpointResult(id, saved)}
 }
 
 // validatePosition returns the error that a start from the saved position would get. db may be nil.
 func validatePosition(ctx context.Context, s checkpoint.Store, db components.Database, saved source.Position) error {
-	judge, ok := db.(source.PositionValidator)
+	validator, ok := db.(source.PositionValidator)
 	if !ok {
 		return nil
 	}
-	err := judge.Judge(ctx, saved)
+	err := validator.Judge(ctx, saved)
 	if err == nil {
 		return nil
 	}
@@ -164,10 +163,10 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 		flag(preflight.Fail, "Follow the fix in the connector's last log line. To continue without that transaction: "+cmdline.SkipCommand(at.ID),
 			"publishing stopped at %s, where rows of %s cannot be read (%s)", at.ID, at.Table, at.Reason)
 	default:
-		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To leave the event out instead: "+cmdline.SkipCommand(at.ID),
+		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead: "+cmdline.SkipCommand(at.ID),
 			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
 	}
-	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
+	r.Found += fmt.Sprintf("position %s, saved at %s", components.DescribePosition(c.Position), c.SavedAt.Format(time.RFC3339))
 	return r
 }
 
@@ -176,7 +175,7 @@ func refusalOf(err error) (*sink.Refusal, bool) {
 	return refusal, errors.As(err, &refusal)
 }
 
-// mappingResult is the same as a line of check.
+// mappingResult describes how a table's columns map to a record.
 func mappingResult(m transform.Mapping) preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "table.mapping"}
 	r.Found = fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s", m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload,

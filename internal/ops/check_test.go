@@ -26,7 +26,7 @@ func TestMappingResult(t *testing.T) {
 	}
 }
 
-func TestCheckTellsOfTheStore(t *testing.T) {
+func TestCheckReportsStoreContents(t *testing.T) {
 	t.Parallel()
 	expect := func(c *config.Config, want ...string) {
 		t.Helper()
@@ -56,30 +56,30 @@ func TestCheckTellsOfTheStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(c, "OK checkpoint.writable", "FAIL checkpoint.place checkpoint_unreadable")
-	c.Checkpoint.Path = filepath.Join(t.TempDir(), "absent", "place")
+	c.Checkpoint.Path = filepath.Join(t.TempDir(), "absent", "checkpoint")
 	expect(c, "FAIL checkpoint.writable…absent")
 	if r := checkStore(t.Context(), c, nil, zap.NewNop()); len(r[0].Fix) != 1 {
 		t.Errorf("%+v", r)
 	}
-	expect(configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:places"), "FAIL kafka.checkpoint_topic…127.0.0.1:1")
+	expect(configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"), "FAIL kafka.checkpoint_topic…127.0.0.1:1")
 }
 
-// An instance that delivers exactly once has its checkpoint in an open transaction for a
-// moment at each commit, and one that died for longer: neither makes check fail.
+// With exactly-once delivery, the checkpoint is in an open transaction briefly at each commit, and for longer after a
+// crash. Neither makes check fail.
 func TestCheckWaitsForATransaction(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	for fails, want := range map[int]preflight.Status{0: preflight.OK, 3: preflight.OK, 1000: preflight.Warn} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &starting{fails: fails, err: fmt.Errorf("read: %w", checkpoint.ErrOpen)}
-			if r := checkPlace(t.Context(), s, c, nil); len(r) != 1 || r[0].Status != want || (want == preflight.Warn) != (len(r[0].Fix) == 1) {
+			s := &flakyStore{fails: fails, err: fmt.Errorf("read: %w", checkpoint.ErrOpen)}
+			if r := checkCheckpoint(t.Context(), s, c, nil); len(r) != 1 || r[0].Status != want || (want == preflight.Warn) != (len(r[0].Fix) == 1) {
 				t.Errorf("open %d times: %+v", fails, r)
 			}
 		})
 	}
 }
 
-// Nobody answers, or somebody who speaks another protocol: check names a fix for each thing it finds.
+// Every failure has a fix, whether nothing listens or another protocol does.
 func TestCheckAlwaysNamesAFix(t *testing.T) {
 	t.Parallel()
 	stranger, err := net.Listen("tcp", "127.0.0.1:0")
@@ -99,7 +99,7 @@ func TestCheckAlwaysNamesAFix(t *testing.T) {
 	}()
 	for _, address := range []string{"127.0.0.1:1", stranger.Addr().String()} {
 		for _, scheme := range []string{"postgres", "mysql"} {
-			c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+scheme+"://relay@"+address+"/shop", "OUTBOXD_KAFKA_BROKERS="+address, "OUTBOXD_CHECKPOINT=kafka:places")
+			c := configtest.Load(t, "OUTBOXD_SOURCE_URL="+scheme+"://relay@"+address+"/shop", "OUTBOXD_KAFKA_BROKERS="+address, "OUTBOXD_CHECKPOINT=kafka:checkpoints")
 			results, err := Check(t.Context(), c, false, zap.NewNop())
 			if err != nil || len(results) < 3 {
 				t.Fatal(results, err)

@@ -14,40 +14,40 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// SetCheckpoint stores the position that text names, while nobody is active and
-// after the source judged that it can go on from there. reason is for the audit line.
-func SetCheckpoint(ctx context.Context, c *config.Config, text, reason string, log *zap.Logger) (place checkpoint.Checkpoint, err error) {
+// SetCheckpoint stores the position given by text, after the source has validated it. No instance may be active.
+// reason goes to the audit log.
+func SetCheckpoint(ctx context.Context, c *config.Config, text, reason string, log *zap.Logger) (saved checkpoint.Checkpoint, err error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
-		return place, err
+		return saved, err
 	}
 	return setCheckpoint(ctx, db, c, text, reason, log)
 }
 
-// locator is what setCheckpoint asks of a database.
+// locator is the part of components.Database that setCheckpoint uses.
 type locator interface {
 	source.Source
-	Locate(ctx context.Context, text string, held source.Position) (source.Position, error)
+	Locate(ctx context.Context, text string, current source.Position) (source.Position, error)
 }
 
-func setCheckpoint(ctx context.Context, db locator, c *config.Config, text, reason string, log *zap.Logger) (place checkpoint.Checkpoint, err error) {
-	err = alone(ctx, db, func(ctx context.Context) (err error) {
+func setCheckpoint(ctx context.Context, db locator, c *config.Config, text, reason string, log *zap.Logger) (saved checkpoint.Checkpoint, err error) {
+	err = withLease(ctx, db, func(ctx context.Context) (err error) {
 		s := components.NewStore(c, log)
 		defer func() { err = errors.Join(err, s.Close()) }()
-		held, err := look(ctx, s, c)
+		current, err := inspectStore(ctx, s, c)
 		if err != nil {
 			return err
 		}
-		pos, err := db.Locate(ctx, text, held.place.Position)
+		pos, err := db.Locate(ctx, text, current.checkpoint.Position)
 		if err != nil {
 			return err
 		}
-		place = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: held.place.Paused, Parked: held.place.Parked, Skipped: held.place.Skipped, SavedAt: time.Now().UTC()}
-		if err := s.Save(ctx, place); err != nil {
+		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.checkpoint.Paused, Parked: current.checkpoint.Parked, Skipped: current.checkpoint.Skipped, SavedAt: time.Now().UTC()}
+		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the position: %w", err)
 		}
-		audit(log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), held.String(), holding{place: place, saved: true}.String(), reason)
+		audit(log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), storeContents{checkpoint: saved, saved: true}.String(), reason)
 		return nil
 	})
-	return place, err
+	return saved, err
 }

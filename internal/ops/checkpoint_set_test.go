@@ -18,18 +18,18 @@ import (
 func TestSetCheckpoint(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	log, seen := logs()
-	db := fake{sourcetest.NewFake(), false}
+	log, observed := logs()
+	db := fakeDatabase{sourcetest.NewFake(), false}
 	save(t, c, "here")
 	if _, err := setCheckpoint(t.Context(), db, c, "gone", "", log); !fault.Is(err, fault.CodePositionLost) {
-		t.Errorf("a place that the source refuses: %v", err)
+		t.Errorf("a position that the source rejects: %v", err)
 	}
-	holds(t, c, "here")
-	if place, err := setCheckpoint(t.Context(), db, c, "7", "after a restore", log); err != nil || place.Position != "fake:7" {
-		t.Fatal(place, err)
+	assertPosition(t, c, "here")
+	if saved, err := setCheckpoint(t.Context(), db, c, "7", "after a restore", log); err != nil || saved.Position != "fake:7" {
+		t.Fatal(saved, err)
 	}
-	holds(t, c, "fake:7")
-	audits := seen.FilterMessage("audit").All()
+	assertPosition(t, c, "fake:7")
+	audits := observed.FilterMessage("audit").All()
 	if len(audits) != 1 {
 		t.Fatalf("%d audit lines", len(audits))
 	}
@@ -41,19 +41,18 @@ func TestSetCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := setCheckpoint(t.Context(), db, c, "8", "", log); err != nil {
-		t.Errorf("over a damaged one: %v", err)
+		t.Errorf("over a corrupt checkpoint: %v", err)
 	}
-	holds(t, c, "fake:8")
+	assertPosition(t, c, "fake:8")
 
 	db.LoseLease(true)
 	if _, err := setCheckpoint(t.Context(), db, c, "9", "", log); !fault.Is(err, fault.CodeLeaseHeld) {
-		t.Errorf("beside an active instance: %v", err)
+		t.Errorf("with an active instance: %v", err)
 	}
-	holds(t, c, "fake:8")
+	assertPosition(t, c, "fake:8")
 }
 
-// Another place does not take a pause back.
-func TestSetKeepsAPause(t *testing.T) {
+func TestSetCheckpointKeepsPause(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	st := components.NewStore(c, zap.NewNop())
@@ -61,11 +60,11 @@ func TestSetKeepsAPause(t *testing.T) {
 	if err = errors.Join(err, st.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := setCheckpoint(t.Context(), fake{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); err != nil {
+	if _, err := setCheckpoint(t.Context(), fakeDatabase{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); err != nil {
 		t.Fatal(err)
 	}
-	if place, _, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || place.Position != "fake:7" || place.Paused == nil || place.Paused.By != "ann@box" {
-		t.Errorf("%+v, paused %+v, %v", place, place.Paused, err)
+	if saved, _, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || saved.Position != "fake:7" || saved.Paused == nil || saved.Paused.By != "ann@box" {
+		t.Errorf("%+v, paused %+v, %v", saved, saved.Paused, err)
 	}
 }
 
@@ -75,8 +74,8 @@ func TestForeignCheckpointIsNotSet(t *testing.T) {
 	other := *c
 	other.Name = "other"
 	save(t, &other, "there")
-	if _, err := setCheckpoint(t.Context(), fake{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); !fault.Is(err, fault.CodeForeign) {
+	if _, err := setCheckpoint(t.Context(), fakeDatabase{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); !fault.Is(err, fault.CodeForeign) {
 		t.Error(err)
 	}
-	holds(t, &other, "there")
+	assertPosition(t, &other, "there")
 }

@@ -22,29 +22,29 @@ func TestDeleteCheckpoint(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	save(t, c, "here")
-	log, seen := logs()
+	log, observed := logs()
 	db := sourcetest.NewFake()
 
-	db.LoseLease(true) // somebody is active
+	db.LoseLease(true) // another instance is active
 	err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log)
 	if !fault.Is(err, fault.CodeLeaseHeld) || fault.ExitCode(err) != fault.ExitConfig || !strings.Contains(err.Error(), "another") {
-		t.Fatalf("beside an active instance: %v", err)
+		t.Fatalf("with an active instance: %v", err)
 	}
-	if place, saved, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); !saved || err != nil || place.Position != "here" {
-		t.Fatalf("%+v, %v, %v", place, saved, err)
+	if saved, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); !found || err != nil || saved.Position != "here" {
+		t.Fatalf("%+v, %v, %v", saved, found, err)
 	}
-	if seen.Len() != 0 {
-		t.Errorf("logged %v", seen.All())
+	if observed.Len() != 0 {
+		t.Errorf("logged %v", observed.All())
 	}
 
 	db.FreeLease()
 	if err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log); err != nil {
 		t.Fatal(err)
 	}
-	if _, saved, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); saved || err != nil {
-		t.Errorf("saved %v, %v", saved, err)
+	if _, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); found || err != nil {
+		t.Errorf("saved %v, %v", found, err)
 	}
-	audits := seen.FilterMessage("audit").All()
+	audits := observed.FilterMessage("audit").All()
 	if len(audits) != 1 {
 		t.Fatalf("%d audit lines", len(audits))
 	}
@@ -53,54 +53,53 @@ func TestDeleteCheckpoint(t *testing.T) {
 	}
 }
 
-// What is parked is never forgotten unasked: its events would not come to their topics.
-func TestDeleteKeepsWhatIsParked(t *testing.T) {
+// Deleting parked entries means that their events are never published, so it needs --parked.
+func TestDeleteRefusesWhileEventsAreParked(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	place := checkpoint.Checkpoint{Name: c.Name, Position: "here", Parked: []checkpoint.Parked{{ID: "orders/1"}, {ID: "orders/2"}}, SavedAt: time.Now()}
-	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), place); err != nil {
+	saved := checkpoint.Checkpoint{Name: c.Name, Position: "here", Parked: []checkpoint.Parked{{ID: "orders/1"}, {ID: "orders/2"}}, SavedAt: time.Now()}
+	if err := components.NewStore(c, zap.NewNop()).Save(t.Context(), saved); err != nil {
 		t.Fatal(err)
 	}
-	log, seen := logs()
+	log, observed := logs()
 	db := sourcetest.NewFake()
 	err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log)
 	if f := fault.As(err); f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, "2 entries") || !strings.Contains(f.Fix, "checkpoint set --to slot") || !strings.Contains(f.Fix, "--parked") {
 		t.Fatal(err)
 	}
-	holds(t, c, "here")
+	assertPosition(t, c, "here")
 	if err := deleteCheckpoint(t.Context(), db, c, true, "", log); err != nil {
 		t.Fatal(err)
 	}
-	if f := seen.FilterMessage("audit").All()[0].ContextMap(); f["before"] != "here, 2 entries parked" || f["after"] != "none" {
+	if f := observed.FilterMessage("audit").All()[0].ContextMap(); f["before"] != "here, 2 entries parked" || f["after"] != "none" {
 		t.Errorf("audit line %v", f)
 	}
 }
 
-// A command waits for brokers that have just started, but not for ever.
-func TestLoadWaitsForTheBrokers(t *testing.T) {
+func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 	t.Parallel()
 	leaderless := errors.New("no leader")
 	foreign := fault.Position(fault.CodeForeign, "", nil, "another's")
 	for name, c := range map[string]struct {
-		store starting
+		store flakyStore
 		place string
 		tries int
 		want  error
 		code  string
 		after time.Duration
 	}{
-		"at once":       {starting{}, "kafka:places", 1, nil, "", 0},
-		"a moment":      {starting{fails: 3, err: leaderless}, "kafka:places", 4, nil, "", 3 * pause},
-		"never":         {starting{fails: 1000, err: leaderless}, "kafka:places", 41, leaderless, fault.CodeNotReached, patience},
-		"a fault":       {starting{fails: 1000, err: foreign}, "kafka:places", 1, foreign, fault.CodeForeign, 0},
-		"nothing saved": {starting{fails: 1000, err: checkpoint.ErrNone}, "kafka:places", 1, checkpoint.ErrNone, "", 0},
-		"a file":        {starting{fails: 1000, err: leaderless}, "file:place", 1, leaderless, "", 0},
+		"no failure":       {flakyStore{}, "kafka:checkpoints", 1, nil, "", 0},
+		"three failures":   {flakyStore{fails: 3, err: leaderless}, "kafka:checkpoints", 4, nil, "", 3 * pollInterval},
+		"permanent outage": {flakyStore{fails: 1000, err: leaderless}, "kafka:checkpoints", 41, leaderless, fault.CodeNotReached, loadTimeout},
+		"permanent error":  {flakyStore{fails: 1000, err: foreign}, "kafka:checkpoints", 1, foreign, fault.CodeForeign, 0},
+		"nothing saved":    {flakyStore{fails: 1000, err: checkpoint.ErrNone}, "kafka:checkpoints", 1, checkpoint.ErrNone, "", 0},
+		"a file":           {flakyStore{fails: 1000, err: leaderless}, "file:checkpoint", 1, leaderless, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := configtest.Load(t, "OUTBOXD_CHECKPOINT="+c.place)
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				_, err := load(t.Context(), &c.store, cfg)
+				_, err := loadCheckpoint(t.Context(), &c.store, cfg)
 				if !errors.Is(err, c.want) || c.code != "" && !fault.Is(err, c.code) || c.store.tries != c.tries || time.Since(began) != c.after {
 					t.Errorf("after %v and %d tries: %v", time.Since(began), c.store.tries, err)
 				}
@@ -111,9 +110,9 @@ func TestLoadWaitsForTheBrokers(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
-		_, err := load(ctx, &starting{fails: 1000, err: leaderless}, configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:places"))
+		_, err := loadCheckpoint(ctx, &flakyStore{fails: 1000, err: leaderless}, configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"))
 		if !fault.Is(err, fault.CodeNotReached) || time.Since(began) != time.Second {
-			t.Errorf("a command that is cut: %v after %v", err, time.Since(began))
+			t.Errorf("cancelled command: %v after %v", err, time.Since(began))
 		}
 	})
 }
@@ -124,11 +123,11 @@ func TestDeleteDamagedCheckpoint(t *testing.T) {
 	if err := os.WriteFile(c.Checkpoint.Path, []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	log, seen := logs()
+	log, observed := logs()
 	if err := deleteCheckpoint(t.Context(), sourcetest.NewFake(), c, false, "", log); err != nil {
 		t.Fatal(err)
 	}
-	if f := seen.All()[0].ContextMap(); f["before"] != "unreadable" {
+	if f := observed.All()[0].ContextMap(); f["before"] != "unreadable" {
 		t.Errorf("audit line %v", f)
 	}
 }
@@ -143,7 +142,7 @@ func TestForeignCheckpointIsNotDeleted(t *testing.T) {
 	if !fault.Is(err, fault.CodeForeign) {
 		t.Fatal(err)
 	}
-	if place, _, err := ShowCheckpoint(t.Context(), &other, zap.NewNop()); err != nil || place.Position != "there" {
-		t.Error(place, err)
+	if saved, _, err := ShowCheckpoint(t.Context(), &other, zap.NewNop()); err != nil || saved.Position != "there" {
+		t.Error(saved, err)
 	}
 }

@@ -15,18 +15,18 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// Parks tells whether events may come to be parked.
+// Parks reports whether rejected events go to the dead-letter topic.
 func Parks(c *config.Config) bool {
 	return c.Sink == "kafka" && c.OnReject == string(pipeline.DeadLetter)
 }
 
-// mayPark tells whether the dead-letter topic is of use: exactly once events wait there until their topic is made.
+// mayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for a missing topic.
 func mayPark(c *config.Config) bool {
 	return Parks(c) || c.Delivery == config.ExactlyOnce
 }
 
-// deadLetterRights is the command that gives what parking takes.
-func deadLetterRights(c *config.Config, create bool) string {
+// deadLetterACLCommand returns the command that grants the ACLs for parking.
+func deadLetterACLCommand(c *config.Config, create bool) string {
 	operations := "Read Write"
 	if create {
 		operations += " Create"
@@ -35,56 +35,56 @@ func deadLetterRights(c *config.Config, create bool) string {
 	return conn.Grant(operations, kafkaconn.Topic, c.DeadLetterTopic)
 }
 
-// EnsureDeadLetterTopic makes the dead-letter topic, if run may.
+// EnsureDeadLetterTopic creates the dead-letter topic if OUTBOXD_AUTO_SETUP allows it.
 func EnsureDeadLetterTopic(ctx context.Context, c *config.Config, log *zap.Logger) error {
 	if !c.AutoSetup {
 		return nil
 	}
-	made, _, err := kafka.CreateTopics(ctx, components.Kafka(c), []string{c.DeadLetterTopic})
+	created, _, err := kafka.CreateTopics(ctx, components.Kafka(c), []string{c.DeadLetterTopic})
 	if err != nil {
-		return fmt.Errorf("make the dead-letter topic: %w", err)
+		return fmt.Errorf("create the dead-letter topic: %w", err)
 	}
-	if len(made) > 0 {
+	if len(created) > 0 {
 		log.Info("dead-letter topic created", zap.String("topic", c.DeadLetterTopic))
 	}
 	return nil
 }
 
-// aside lets events of a topic that does not exist wait in the dead-letter topic, whatever OUTBOXD_ON_REJECT is: exactly
-// once all others would wait with them.
-type aside struct {
-	c    *config.Config
-	log  *zap.Logger
-	told string // why they can't, as it was logged last
+// deadLetterReadiness checks whether the events of a missing topic can wait in the dead-letter topic, regardless of
+// OUTBOXD_ON_REJECT. With exactly-once delivery they would otherwise block all other topics.
+type deadLetterReadiness struct {
+	c           *config.Config
+	log         *zap.Logger
+	lastWarning string // logged only when it changes
 }
 
-// can makes the dead-letter topic if need be, and tells whether events can wait there.
-func (a *aside) can(ctx context.Context) bool {
-	asking, cancel := context.WithTimeout(ctx, 5*time.Second)
+// ready creates the dead-letter topic if necessary and reports whether events can be parked.
+func (a *deadLetterReadiness) ready(ctx context.Context) bool {
+	checkCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	found := preflight.Results{}
-	if found.Add("", "", EnsureDeadLetterTopic(asking, a.c, a.log)) {
-		found = inspectDeadLetters(asking, a.c)
+	if found.Add("", "", EnsureDeadLetterTopic(checkCtx, a.c, a.log)) {
+		found = inspectDeadLetters(checkCtx, a.c)
 	}
 	if ctx.Err() != nil {
 		return false
 	}
 	for _, r := range found {
-		if r.Status == preflight.OK || r.Status == preflight.Warn && Parks(a.c) { // such as a topic that deletes what waits
+		if r.Status == preflight.OK || r.Status == preflight.Warn && Parks(a.c) { // for example, a retention limit
 			continue
 		}
-		if r.Found != a.told {
-			a.told = r.Found
-			a.log.Warn("events of all topics wait with those of one that does not exist, for these can't wait in the dead-letter topic",
+		if r.Found != a.lastWarning {
+			a.lastWarning = r.Found
+			a.log.Warn("a missing topic is blocking all topics because its events cannot be parked",
 				zap.String("detail", r.Found), zap.Strings("fix", r.Fix))
 		}
 		return false
 	}
-	a.told = ""
+	a.lastWarning = ""
 	return true
 }
 
-// checkDeadLetters looks whether events can be parked.
+// checkDeadLetters checks that events can be parked.
 func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
 	if !mayPark(c) {
 		return nil
@@ -93,7 +93,7 @@ func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result 
 	for i := range results {
 		if r := &results[i]; !Parks(c) && r.Status != preflight.OK {
 			r.Status = preflight.Warn
-			r.Found += "; until that is mended all events wait with those of a topic that does not exist"
+			r.Found += "; until this is fixed, a missing topic blocks all topics"
 		}
 	}
 	return results
@@ -105,7 +105,7 @@ func inspectDeadLetters(ctx context.Context, c *config.Config) []preflight.Resul
 	switch {
 	case kafkaconn.Denied(err):
 		r := preflight.Failed(id, err)
-		r.Fix = []string{deadLetterRights(c, c.AutoSetup)}
+		r.Fix = []string{deadLetterACLCommand(c, c.AutoSetup)}
 		return []preflight.Result{r}
 	case err != nil:
 		return []preflight.Result{preflight.Failed(id, err)}
@@ -119,7 +119,7 @@ func inspectDeadLetters(ctx context.Context, c *config.Config) []preflight.Resul
 
 // DeadLetterRetention reports whether the existing dead-letter topic keeps every record.
 func DeadLetterRetention(c *config.Config, t kafka.Topic) preflight.Result {
-	r := preflight.Result{Status: preflight.OK, ID: "kafka.dead_letter_topic", Found: fmt.Sprintf("topic %q is there", c.DeadLetterTopic)}
+	r := preflight.Result{Status: preflight.OK, ID: "kafka.dead_letter_topic", Found: fmt.Sprintf("topic %q exists", c.DeadLetterTopic)}
 	repair := components.KafkaConn(c).RepairCommand(kafkaconn.DeadLetterTopic(c.DeadLetterTopic, int16(c.Kafka.TopicReplication), c.Kafka.MaxMessageBytes))
 	switch {
 	case t.Compacted:
@@ -134,5 +134,5 @@ func DeadLetterRetention(c *config.Config, t kafka.Topic) preflight.Result {
 
 // DeadLetterReadiness returns a function that reports whether events can be parked. It creates the topic if allowed.
 func DeadLetterReadiness(c *config.Config, log *zap.Logger) func(context.Context) bool {
-	return (&aside{c: c, log: log}).can
+	return (&deadLetterReadiness{c: c, log: log}).ready
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
-// DebeziumOffset reads the newest offset of a connector from Kafka Connect's topic of offsets.
+// DebeziumOffset reads a connector's latest offset from Kafka Connect's offsets topic.
 func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix string) ([]byte, error) {
 	conn := components.KafkaConn(c)
 	extents, missing, err := conn.Extents(ctx, []string{topic}, time.Time{})
@@ -26,41 +26,41 @@ func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix s
 		return nil, err
 	}
 	if len(missing) > 0 {
-		return nil, fault.Config(fault.CodeConfig, "Give --offsets-topic the worker's offset.storage.topic, or the offset itself with --offset.", nil, "there is no topic %q", topic)
+		return nil, fault.Config(fault.CodeConfig, "Pass the worker's offset.storage.topic to --offsets-topic, or pass the offset itself to --offset.", nil, "topic %q does not exist", topic)
 	}
 	var newest []byte
-	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error { // one key is in one partition
+	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error { // a key's records are in one partition, so they arrive in order
 		if debezium.OffsetKey(r.Key, name, prefix) {
 			newest = append([]byte(nil), r.Value...)
 		}
 		return nil
 	})
 	if err == nil && len(newest) == 0 {
-		return nil, fault.Config(fault.CodeConfig, "Check the connector's name and topic.prefix in the file, and --offsets-topic; or give the offset itself with --offset.", nil,
-			"topic %q has no offset of connector %q with topic.prefix %q", topic, name, prefix)
+		return nil, fault.Config(fault.CodeConfig, "Check the connector's name and topic.prefix in the file, and --offsets-topic, or pass the offset itself to --offset.", nil,
+			"topic %q has no offset for connector %q with topic.prefix %q", topic, name, prefix)
 	}
 	return newest, err
 }
 
-// DebeziumFileOffset reads it from the file in which Debezium Server keeps it.
+// DebeziumFileOffset reads a connector's offset from Debezium Server's offsets file.
 func DebeziumFileOffset(path, name, prefix string) ([]byte, error) {
-	const fix = "Give --offsets-file a copy of the file that offset.storage.file.filename names, or the offset itself with --offset."
+	const fix = "Pass a copy of the offset.storage.file.filename file to --offsets-file, or pass the offset itself to --offset."
 	file, err := boundedfile.Read(path, boundedfile.Offsets)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, fix, nil, "the file of offsets can't be read: %v", err)
+		return nil, fault.Config(fault.CodeConfig, fix, nil, "cannot read the offsets file: %v", err)
 	}
 	offset, err := debezium.FileOffset(file, name, prefix)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, fix, nil, "the file of offsets %s can't be used: %v", path, err)
+		return nil, fault.Config(fault.CodeConfig, fix, nil, "cannot parse the offsets file %s: %v", path, err)
 	}
 	if offset == nil {
-		return nil, fault.Config(fault.CodeConfig, fix, nil, "the file of offsets %s has none of a connector with topic.prefix %q", path, prefix)
+		return nil, fault.Config(fault.CodeConfig, fix, nil, "the offsets file %s has no offset for a connector with topic.prefix %q", path, prefix)
 	}
 	return offset, nil
 }
 
-// BehindDebezium is how much of the log, in bytes, comes again before the last transaction of an offset: the slot is where
-// Debezium last confirmed it, which it may leave to others.
+// BehindDebezium returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
+// Events in that range are published again. The gap exists because Debezium does not always confirm its offset.
 func BehindDebezium(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
@@ -71,19 +71,19 @@ func BehindDebezium(ctx context.Context, c *config.Config, o debezium.Offset, lo
 		return 0, nil
 	}
 	n, err := slot.Behind(ctx, o.LSNCommit)
-	return n, noAnswer(err, databaseSilent, databaseFix)
+	return n, unreachable(err, databaseUnreachable, databaseFix)
 }
 
-// OffsetForDebezium is the place as Debezium takes it. Nobody may be active.
+// OffsetForDebezium converts the checkpoint to a Debezium offset. No instance may be active.
 func OffsetForDebezium(ctx context.Context, c *config.Config, log *zap.Logger) (o debezium.Offset, err error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
 		return o, err
 	}
-	err = alone(ctx, db, func(ctx context.Context) (err error) {
+	err = withLease(ctx, db, func(ctx context.Context) (err error) {
 		s := components.NewStore(c, log)
 		defer func() { err = errors.Join(err, s.Close()) }()
-		place, err := load(ctx, s, c)
+		saved, err := loadCheckpoint(ctx, s, c)
 		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)
 		}
@@ -91,11 +91,11 @@ func OffsetForDebezium(ctx context.Context, c *config.Config, log *zap.Logger) (
 			return err
 		}
 		if c.Source.MySQL() {
-			o.File, o.Pos, o.GTIDs, err = mysql.Coordinates(place.Position)
+			o.File, o.Pos, o.GTIDs, err = mysql.Coordinates(saved.Position)
 			return err
 		}
-		o.Micros = place.SavedAt.UnixMicro() // Debezium wants a time
-		o.LSN, err = postgres.Coordinates(place.Position)
+		o.Micros = saved.SavedAt.UnixMicro() // Debezium requires a timestamp
+		o.LSN, err = postgres.Coordinates(saved.Position)
 		return err
 	})
 	return o, err

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/internal/debezium"
 )
 
-// What import-debezium writes is taken by run as it stands, whatever is in a value.
-func TestImportsAreTaken(t *testing.T) {
+// The env file that import-debezium writes loads unchanged, whatever characters its values contain.
+func TestImportedSettingsLoad(t *testing.T) {
 	t.Parallel()
 	const common = `"topic.prefix": "shop", "database.hostname": "db", "database.dbname": "shop", "transforms": "o", "transforms.o.type": "io.debezium.transforms.outbox.EventRouter",
 		"producer.override.bootstrap.servers": "k:9092", "key.converter": "JsonConverter", "value.converter": "JsonConverter", `

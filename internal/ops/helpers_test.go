@@ -17,21 +17,21 @@ import (
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// fake is a database without a server.
-type fake struct {
+// fakeDatabase is a database without a server.
+type fakeDatabase struct {
 	*sourcetest.Fake
-	made bool
+	created bool
 }
 
-func (fake) Check(context.Context) []preflight.Result { return nil }
+func (fakeDatabase) Check(context.Context) []preflight.Result { return nil }
 
-func (fake) CheckFirst(context.Context, source.First) []preflight.Result { return nil }
+func (fakeDatabase) CheckFirst(context.Context, source.First) []preflight.Result { return nil }
 
-func (fake) Statements() []string { return nil }
+func (fakeDatabase) Statements() []string { return nil }
 
-func (f fake) Setup(context.Context) (made bool, _ error) { return f.made, nil }
+func (f fakeDatabase) Setup(context.Context) (created bool, _ error) { return f.created, nil }
 
-func (fake) Locate(_ context.Context, text string, _ source.Position) (source.Position, error) {
+func (fakeDatabase) Locate(_ context.Context, text string, _ source.Position) (source.Position, error) {
 	if text == "gone" {
 		return "", fault.Position(fault.CodePositionLost, "compare", nil, "it is gone")
 	}
@@ -39,8 +39,8 @@ func (fake) Locate(_ context.Context, text string, _ source.Position) (source.Po
 }
 
 func logs() (*zap.Logger, *observer.ObservedLogs) {
-	core, seen := observer.New(zap.DebugLevel)
-	return zap.New(core), seen
+	core, observed := observer.New(zap.DebugLevel)
+	return zap.New(core), observed
 }
 
 func save(t *testing.T, c *config.Config, pos source.Position) {
@@ -50,23 +50,23 @@ func save(t *testing.T, c *config.Config, pos source.Position) {
 	}
 }
 
-// starting is a store whose brokers answer after some tries.
-type starting struct {
+// flakyStore fails its first loads.
+type flakyStore struct {
 	checkpoint.Store
 	fails, tries int
 	err          error
 }
 
-func (s *starting) Load(context.Context) (checkpoint.Checkpoint, error) {
+func (s *flakyStore) Load(context.Context) (checkpoint.Checkpoint, error) {
 	if s.tries++; s.tries <= s.fails {
 		return checkpoint.Checkpoint{}, s.err
 	}
 	return checkpoint.Checkpoint{Position: "here"}, nil
 }
 
-func holds(t *testing.T, c *config.Config, want source.Position) {
+func assertPosition(t *testing.T, c *config.Config, want source.Position) {
 	t.Helper()
-	if place, saved, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || !saved || place.Position != want {
-		t.Errorf("%s holds %+v, %v, %v; want %q", c.Checkpoint, place, saved, err, want)
+	if saved, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || !found || saved.Position != want {
+		t.Errorf("%s holds %+v, %v, %v; want %q", c.Checkpoint, saved, found, err, want)
 	}
 }

@@ -15,11 +15,10 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxShown is how much of a value a preview shows, in bytes.
-const maxShown = 2000
+// maxPreviewBytes limits each value in a preview.
+const maxPreviewBytes = 2000
 
-// previews tell what record the newest row of each table would be. payload
-// shows its value.
+// previews describes the record that each table's newest row would become, including its value if payload is set.
 func previews(ctx context.Context, c *config.Config, db components.Database, payload bool) []preflight.Result {
 	const id = "record.preview"
 	sampler, ok := db.(source.Sampler)
@@ -28,16 +27,16 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 	}
 	router, err := components.NewRouter(c)
 	if err != nil {
-		return nil // told already
+		return nil // Check has already reported it
 	}
 	rows, err := sampler.Newest(ctx)
 	now := time.Now()
 	var results []preflight.Result
 	for _, row := range rows {
-		row.Tx.CommitAt = now // a record without a timestamp of its own has the commit's
+		row.Tx.CommitAt = now // the default record timestamp
 		messages, err := router.Route([]source.Row{row}, nil)
 		if err != nil {
-			results = append(results, refusedPreview(row.Table, err))
+			results = append(results, rejectedPreview(row.Table, err))
 			continue
 		}
 		m := &messages[0]
@@ -49,16 +48,16 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 			continue
 		}
 		if refusal := kafka.Validate(components.Kafka(c), m); refusal != nil {
-			results = append(results, refusedPreview(row.Table, refusal))
+			results = append(results, rejectedPreview(row.Table, refusal))
 			continue
 		}
 		results = append(results, topicResults(ctx, c, m)...)
 	}
 	switch {
 	case err != nil:
-		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: "not shown, for the newest row can't be read, which nothing but this and a first snapshot needs: " + strings.Join(strings.Fields(err.Error()), " ")})
+		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: "not shown: cannot read the newest row (only previews and snapshots need to): " + strings.Join(strings.Fields(err.Error()), " ")})
 	case len(rows) == 0:
-		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: "not shown: the tables hold no row"})
+		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: "not shown: the tables are empty"})
 	}
 	return results
 }
@@ -74,26 +73,26 @@ func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
 	}
 }
 
-// refusedPreview is a warning: it may be the one row that is so, and it may be delivered long ago.
-func refusedPreview(t *source.Table, err error) preflight.Result {
-	r := preflight.Result{Status: preflight.Warn, ID: "record.preview", Found: fmt.Sprintf("the newest row of %s would be refused: %v", t, err)}
+// rejectedPreview is only a warning: the row may be an exception, and may have been handled long ago.
+func rejectedPreview(t *source.Table, err error) preflight.Result {
+	r := preflight.Result{Status: preflight.Warn, ID: "record.preview", Found: fmt.Sprintf("the newest row of %s would be rejected: %v", t, err)}
 	if refusal, ok := refusalOf(err); ok {
-		r.Found = fmt.Sprintf("the newest row of %s would be refused: %s", t, refusal.Detail)
+		r.Found = fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
 		r.Fix = []string{refusal.Fix}
 	}
 	return r
 }
 
-// preview writes a record in one line, without its value unless that is asked for.
+// preview formats a record on one line, including its value only if payload is set.
 func preview(m *sink.Message, now time.Time, payload bool) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "topic %s, key %s", m.Topic, shown(m.Key))
+	fmt.Fprintf(&b, "topic %s, key %s", m.Topic, previewValue(m.Key))
 	if m.Pinned {
 		fmt.Fprintf(&b, ", partition %d", m.Partition)
 	}
 	for i, h := range m.Headers {
 		b.WriteString(map[bool]string{true: ", headers ", false: " "}[i == 0])
-		fmt.Fprintf(&b, "%s=%s", h.Name, shown(h.Value))
+		fmt.Fprintf(&b, "%s=%s", h.Name, previewValue(h.Value))
 	}
 	if !m.Timestamp.Equal(now) {
 		fmt.Fprintf(&b, ", timestamp %s", m.Timestamp.UTC().Format(time.RFC3339Nano))
@@ -102,32 +101,32 @@ func preview(m *sink.Message, now time.Time, payload bool) string {
 	case m.Value == nil:
 		b.WriteString(", a tombstone")
 	case payload:
-		fmt.Fprintf(&b, ", value %s", shown(m.Value))
+		fmt.Fprintf(&b, ", value %s", previewValue(m.Value))
 	default:
 		fmt.Fprintf(&b, ", value of %d bytes", len(m.Value))
 	}
-	fmt.Fprintf(&b, ", %d bytes in all", m.Size())
+	fmt.Fprintf(&b, ", %d bytes in total", m.Size())
 	return b.String()
 }
 
-func shown(b []byte) string {
+func previewValue(b []byte) string {
 	switch {
 	case b == nil:
 		return "null"
-	case len(b) > maxShown:
-		return shown(b[:maxShown]) + fmt.Sprintf("… (%d bytes)", len(b))
+	case len(b) > maxPreviewBytes:
+		return previewValue(b[:maxPreviewBytes]) + fmt.Sprintf("… (%d bytes)", len(b))
 	case utf8.Valid(b):
 		return fmt.Sprintf("%q", b)
 	}
 	return fmt.Sprintf("0x%x", b)
 }
 
-// topicResults tell of the topic that a record goes to.
+// topicResults checks the topic that m would be sent to.
 func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "kafka.topic"}
 	cfg := components.Kafka(c)
-	if right := kafka.CheckRights(ctx, cfg, "kafka.acl.write", m.Topic, "Write"); right.Status != preflight.OK {
-		return []preflight.Result{right}
+	if acl := kafka.CheckRights(ctx, cfg, "kafka.acl.write", m.Topic, "Write"); acl.Status != preflight.OK {
+		return []preflight.Result{acl}
 	}
 	topic, err := kafka.Inspect(ctx, cfg, m.Topic)
 	switch {
@@ -135,15 +134,15 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		r.Status, r.Found = preflight.Warn, err.Error()
 		return []preflight.Result{r}
 	case topic.Partitions == 0 && c.Kafka.CreateTopics:
-		r.Found = fmt.Sprintf("topic %q does not exist; it is made before its first event", m.Topic)
+		r.Found = fmt.Sprintf("topic %q does not exist; it will be created for its first event", m.Topic)
 		return []preflight.Result{r}
 	case topic.Partitions == 0:
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q does not exist: its events would wait for it, and then be refused", m.Topic)
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q does not exist: its events would wait for it and then be rejected", m.Topic)
 		r.Fix = []string{"outboxd setup --topics " + m.Topic, kafka.CreateCommand(cfg, m.Topic)}
 		return []preflight.Result{r}
 	case m.Pinned && m.Partition >= topic.Partitions:
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("the newest row asks for partition %d, and topic %q has %d", m.Partition, m.Topic, topic.Partitions)
-		r.Fix = []string{kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1), "Or take the partition out of OUTBOXD_COLUMN_PLACEMENT."}
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("the newest row specifies partition %d, but topic %q has %d partitions", m.Partition, m.Topic, topic.Partitions)
+		r.Fix = []string{kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1), "Or remove the partition from OUTBOXD_COLUMN_PLACEMENT."}
 		return []preflight.Result{r}
 	}
 	partition := m.Partition
@@ -158,9 +157,9 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 	if age := time.Since(m.Timestamp); topic.Retention > 0 && age > topic.Retention {
 		results = append(results, preflight.Result{
 			Status: preflight.Warn, ID: "kafka.retention",
-			Found: fmt.Sprintf("the newest row's timestamp is %s, and topic %q keeps records for %s after theirs: Kafka may delete such a record at once", m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
+			Found: fmt.Sprintf("the newest row's timestamp is %s, but topic %q retains records for only %s: Kafka may delete such a record immediately", m.Timestamp.UTC().Format(time.RFC3339), m.Topic, topic.Retention),
 			Fix: []string{
-				"Leave OUTBOXD_COLUMN_TIMESTAMP unset: the commit time then counts.",
+				"Unset OUTBOXD_COLUMN_TIMESTAMP to use the commit time.",
 				kafka.AlterCommand(cfg, m.Topic, "retention.ms=-1"),
 			},
 		})

@@ -18,102 +18,102 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// SetupOptions says how much Setup makes.
+// SetupOptions selects what Setup creates beyond the publication and the internal topics.
 type SetupOptions struct {
-	Start  string   // now or snapshot: slot and first position too; empty: neither
-	Topics []string // event topics too
-	DryRun bool     // only tell; needs no connection and no rights
+	Start  string   // "now" or "snapshot" also creates the slot and the first position
+	Topics []string // event topics to create
+	DryRun bool     // only print the statements; needs no connection or privileges
 }
 
-// Setup makes what is missing and gives one line for each thing. It may be
-// called again, also after it stopped half way: the lines tell how far it came.
+// Setup creates missing objects and returns one line for each. It is idempotent.
+// After an error, the lines show how far it got.
 func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logger) ([]string, error) {
 	if len(o.Topics) > 0 && c.Sink != "kafka" {
-		return nil, fault.Config(fault.CodeConfig, "Leave --topics away, or set OUTBOXD_SINK=kafka.", nil, "topics were asked for and the sink is %s", c.Sink)
+		return nil, fault.Config(fault.CodeConfig, "Omit --topics, or set OUTBOXD_SINK=kafka.", nil, "--topics needs Kafka, but the sink is %s", c.Sink)
 	}
 	allowed := *c
-	allowed.AutoSetup = true // run may not, this command is asked to
-	s := setup{c: &allowed, asked: c.AutoSetup, log: log}
+	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
+	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log}
 	var err error
-	if s.run, err = components.NewSource(s.c, c.Source.Login, nil, log); err != nil {
+	if s.connector, err = components.NewSource(s.c, c.Source.Login, nil, log); err != nil {
 		return nil, err
 	}
-	s.admin = s.run
+	s.admin = s.connector
 	if c.SetupURL.URL != "" {
 		if s.admin, err = components.NewSource(s.c, c.SetupURL, nil, log); err != nil {
 			return nil, err
 		}
 	}
 	if o.DryRun {
-		s.tell(o)
+		s.dryRun(o)
 		return s.lines, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	err = s.make(ctx, o)
+	err = s.apply(ctx, o)
 	return s.lines, err
 }
 
 type setup struct {
-	c     *config.Config
-	asked bool // run too may make what is missing
-	log   *zap.Logger
-	run   components.Database // as the connector logs in
-	admin components.Database // as setup logs in
-	lines []string
+	c         *config.Config
+	autoSetup bool // the configured OUTBOXD_AUTO_SETUP
+	log       *zap.Logger
+	connector components.Database // authenticated as the connector's user
+	admin     components.Database // authenticated by OUTBOXD_SETUP_URL, if set
+	lines     []string
 }
 
 func (s *setup) add(line string, args ...any) { s.lines = append(s.lines, fmt.Sprintf(line, args...)) }
 
-func (s *setup) tell(o SetupOptions) {
+func (s *setup) dryRun(o SetupOptions) {
 	statements := s.admin.Statements()
 	for _, statement := range statements {
 		s.add("%s;", statement)
 	}
 	for _, t := range s.c.Tables {
 		if len(statements) > 0 && t.Schema == "" {
-			s.add("-- the schema of table %q is not known here: run this where search_path finds it, or name it in OUTBOXD_TABLES", t.Name)
+			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
 		}
 	}
 	if len(statements) == 0 {
-		s.add("-- %s needs no SQL: its binary log is read as it is", s.c.Source.Scheme)
+		s.add("-- %s needs no SQL: outboxd only reads its binary log", s.c.Source.Scheme)
 	}
 	if s.c.Checkpoint.Topic != "" {
-		s.add("-- checkpoint topic %q, as by: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
+		s.add("-- checkpoint topic %q: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
 	}
 	if mayPark(s.c) {
-		s.add("-- dead-letter topic %q, as by: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
+		s.add("-- dead-letter topic %q: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
 	if s.c.Sink == "kafka" {
 		for _, command := range kafka.Rights(components.Kafka(s.c)) {
-			s.add("-- a right, where Kafka has an authorizer, as by: %s", command)
+			s.add("-- ACL, if Kafka has an authorizer: %s", command)
 		}
 	}
 	if mayPark(s.c) {
-		s.add("-- a right, where Kafka has an authorizer, as by: %s", deadLetterRights(s.c, s.asked))
+		s.add("-- ACL, if Kafka has an authorizer: %s", deadLetterACLCommand(s.c, s.autoSetup))
 	}
 	if s.c.Checkpoint.Topic != "" {
 		t := components.CheckpointTopic(s.c)
-		t.CreateTopic = s.asked
-		s.add("-- a right, where Kafka has an authorizer, as by: %s", t.Rights())
+		t.CreateTopic = s.autoSetup
+		s.add("-- ACL, if Kafka has an authorizer: %s", t.Rights())
 	}
 	if o.Start != "" {
-		s.add("-- then %s saved in %s", s.firstPlace(source.Start(o.Start)), s.c.Checkpoint)
+		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
 	}
 	for _, t := range o.Topics {
-		s.add("-- topic %q, as by: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
+		s.add("-- topic %q: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
 	}
 }
 
-func (s *setup) make(ctx context.Context, o SetupOptions) error {
-	made, err := s.admin.Setup(ctx)
+func (s *setup) apply(ctx context.Context, o SetupOptions) error {
+	created, err := s.admin.Setup(ctx)
 	if err != nil {
-		return noAnswer(fmt.Errorf("set up the source: %w", err), databaseSilent, databaseFix)
+		return unreachable(fmt.Errorf("set up the source: %w", err), databaseUnreachable, databaseFix)
 	}
 	if s.c.Source.MySQL() {
-		s.add("nothing to make in %s: its binary log is read as it is", s.c.Source.Scheme)
+		s.add("nothing to create in %s: outboxd only reads its binary log", s.c.Source.Scheme)
 	} else {
-		s.done(made, "publication "+strconv.Quote(s.c.Postgres.Publication))
+		s.report(created, "publication "+strconv.Quote(s.c.Postgres.Publication))
 	}
 	if err := s.checkpointTopic(ctx); err != nil {
 		return err
@@ -124,27 +124,27 @@ func (s *setup) make(ctx context.Context, o SetupOptions) error {
 			return err
 		}
 		if err != nil {
-			s.add("the dead-letter topic was not made: all events will wait with those of a topic that does not exist: %v", err)
+			s.add("the dead-letter topic was not created, so a missing topic will block all topics: %v", err)
 		}
 	}
 	if err := s.topics(ctx, components.Kafka(s.c), "topic", o.Topics); err != nil {
 		return err
 	}
 	if o.Start != "" {
-		return alone(ctx, s.run, func(ctx context.Context) error { return s.begin(ctx, source.Start(o.Start)) })
+		return withLease(ctx, s.connector, func(ctx context.Context) error { return s.begin(ctx, source.Start(o.Start)) })
 	}
 	return nil
 }
 
-// firstPlace says what begin makes.
-func (s *setup) firstPlace(mode source.Start) string {
+// describeStart describes what begin would do.
+func (s *setup) describeStart(mode source.Start) string {
 	if s.c.Source.MySQL() {
 		if mode == source.StartSnapshot {
-			return "the end of the binary log, and what there is to read before it, is"
+			return "save the end of the binary log and the start of the snapshot"
 		}
-		return "the end of the binary log is"
+		return "save the end of the binary log"
 	}
-	return fmt.Sprintf("slot %q is made, and its position", s.c.Postgres.Slot)
+	return fmt.Sprintf("create slot %q and save its position", s.c.Postgres.Slot)
 }
 
 func (s *setup) checkpointTopic(ctx context.Context) (err error) {
@@ -153,11 +153,11 @@ func (s *setup) checkpointTopic(ctx context.Context) (err error) {
 	}
 	t := topic.Open(components.CheckpointTopic(s.c), s.log.Named("checkpoint"))
 	defer func() { err = errors.Join(err, t.Close()) }()
-	made, err := t.Create(ctx)
+	created, err := t.Create(ctx)
 	if err != nil {
-		return noAnswer(err, brokersSilent, brokersFix)
+		return unreachable(err, brokersUnreachable, brokersFix)
 	}
-	s.done(made, "checkpoint topic "+strconv.Quote(s.c.Checkpoint.Topic))
+	s.report(created, "checkpoint topic "+strconv.Quote(s.c.Checkpoint.Topic))
 	return nil
 }
 
@@ -165,59 +165,59 @@ func (s *setup) topics(ctx context.Context, cfg kafka.Config, what string, names
 	if len(names) == 0 {
 		return nil
 	}
-	made, existing, err := kafka.CreateTopics(ctx, cfg, names)
-	for _, t := range made {
-		s.done(true, what+" "+strconv.Quote(t))
+	created, existing, err := kafka.CreateTopics(ctx, cfg, names)
+	for _, t := range created {
+		s.report(true, what+" "+strconv.Quote(t))
 	}
 	for _, t := range existing {
-		s.done(false, what+" "+strconv.Quote(t))
+		s.report(false, what+" "+strconv.Quote(t))
 	}
-	return noAnswer(err, brokersSilent, brokersFix)
+	return unreachable(err, brokersUnreachable, brokersFix)
 }
 
-// done tells of one thing, and leaves a trace of what was made.
-func (s *setup) done(made bool, what string) {
-	if !made {
-		s.add("%s is there already", what)
+// report adds a line for one object, and an audit line if it was created.
+func (s *setup) report(created bool, what string) {
+	if !created {
+		s.add("%s already exists", what)
 		return
 	}
 	s.add("%s created", what)
 	audit(s.log, "setup", what, "absent", "created", "")
 }
 
-// begin makes the first place, as run would, under the lease.
+// begin creates the first position as run would. The caller holds the lease.
 func (s *setup) begin(ctx context.Context, mode source.Start) (err error) {
 	st := components.NewStore(s.c, s.log)
 	defer func() { err = errors.Join(err, st.Close()) }()
-	place, err := load(ctx, st, s.c)
+	saved, err := loadCheckpoint(ctx, st, s.c)
 	intended := err == nil
 	switch {
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return err
-	case intended && !place.Intent():
-		s.add("position %s is there already, saved in %s", place.Position, s.c.Checkpoint)
+	case intended && !saved.Intent():
+		s.add("position %s already exists in %s", components.DescribePosition(saved.Position), s.c.Checkpoint)
 		return nil
-	case !intended: // before anything is made on the server (I6)
+	case !intended: // save the intent before creating anything on the server (I6)
 		if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, SavedAt: time.Now().UTC()}); err != nil {
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
-	pos, err := s.run.Begin(ctx, source.First{Mode: mode, Intended: intended, ExactlyOnce: s.c.Delivery == config.ExactlyOnce})
+	pos, err := s.connector.Begin(ctx, source.First{Mode: mode, Intended: intended, ExactlyOnce: s.c.Delivery == config.ExactlyOnce})
 	if err != nil {
 		if fault.As(err) != nil && !intended {
-			// What is on the server is not ours: run must not take it for half-made work.
+			// The objects on the server are not ours. Without the intent, run cannot mistake them for its own.
 			err = errors.Join(err, st.Delete(ctx))
 		}
-		return fmt.Errorf("make the first position: %w", err)
+		return fmt.Errorf("create the first position: %w", err)
 	}
 	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, SavedAt: time.Now().UTC()}); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
-	made := fmt.Sprintf("position %s", pos)
+	what := "position " + components.DescribePosition(pos)
 	if !s.c.Source.MySQL() {
-		made = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, made)
+		what = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, what)
 	}
-	s.add("%s saved in %s", made, s.c.Checkpoint)
+	s.add("%s saved in %s", what, s.c.Checkpoint)
 	audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
 	return nil
 }

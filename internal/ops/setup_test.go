@@ -15,14 +15,14 @@ import (
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-func TestSetupMakesTheFirstPlaceOnce(t *testing.T) {
+func TestSetupCreatesFirstPositionOnce(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
-	log, seen := logs()
-	db := fake{sourcetest.NewFake(), true}
+	log, observed := logs()
+	db := fakeDatabase{sourcetest.NewFake(), true}
 	run := func() ([]string, error) {
-		s := setup{c: c, log: log, run: db, admin: db}
-		err := s.make(t.Context(), SetupOptions{Start: "now"})
+		s := setup{c: c, log: log, connector: db, admin: db}
+		err := s.apply(t.Context(), SetupOptions{Start: "now"})
 		return s.lines, err
 	}
 
@@ -31,8 +31,8 @@ func TestSetupMakesTheFirstPlaceOnce(t *testing.T) {
 	if _, err := run(); !errors.Is(err, broken) {
 		t.Fatal(err)
 	}
-	if place, saved, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || !saved || !place.Intent() {
-		t.Fatalf("no intent is left (I6): %+v, %v, %v", place, saved, err)
+	if saved, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || !found || !saved.Intent() {
+		t.Fatalf("the intent is missing (I6): %+v, %v, %v", saved, found, err)
 	}
 
 	db.FailBegin(nil)
@@ -43,39 +43,39 @@ func TestSetupMakesTheFirstPlaceOnce(t *testing.T) {
 	if err != nil || first.Intent() {
 		t.Fatalf("%+v, %v", first, err)
 	}
-	n := seen.FilterMessage("audit").Len()
+	n := observed.FilterMessage("audit").Len()
 
-	db.made = false
+	db.created = false
 	lines, err := run()
-	if err != nil || len(lines) != 2 || !strings.Contains(lines[0], "is there already") || !strings.Contains(lines[1], "is there already") {
+	if err != nil || len(lines) != 2 || !strings.Contains(lines[0], "already exists") || !strings.Contains(lines[1], "already exists") {
 		t.Fatal(lines, err)
 	}
 	if again, _, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || !again.Equal(first) {
-		t.Errorf("the place has moved: %+v, %v", again, err)
+		t.Errorf("the position changed: %+v, %v", again, err)
 	}
-	if seen.FilterMessage("audit").Len() != n {
-		t.Error("an audit line although nothing was made")
+	if observed.FilterMessage("audit").Len() != n {
+		t.Error("got an audit line although nothing was created")
 	}
 
 	db.LoseLease(true)
 	if _, err := run(); !fault.Is(err, fault.CodeLeaseHeld) {
-		t.Errorf("beside an active instance: %v", err)
+		t.Errorf("with an active instance: %v", err)
 	}
 }
 
-// choosy is a database that refuses to begin, and remembers what it was asked.
-type choosy struct {
-	fake
-	asked *source.First
+// refusingDatabase fails Begin and records its argument.
+type refusingDatabase struct {
+	fakeDatabase
+	received *source.First
 }
 
-func (d choosy) Begin(_ context.Context, first source.First) (source.Position, error) {
-	*d.asked = first
+func (d refusingDatabase) Begin(_ context.Context, first source.First) (source.Position, error) {
+	*d.received = first
 	return "", fault.Position(fault.CodePositionLost, "", nil, "the slot has no checkpoint")
 }
 
-// A refused setup leaves no intent, by which run would take what is on the server for its
-// own half-made start; one that was there before stays.
+// A failed setup removes its intent; otherwise run would adopt the objects on the server as its own.
+// An intent that existed before stays.
 func TestRefusedSetupLeavesNoIntent(t *testing.T) {
 	t.Parallel()
 	for _, intended := range []bool{false, true} {
@@ -84,13 +84,13 @@ func TestRefusedSetupLeavesNoIntent(t *testing.T) {
 		if intended {
 			save(t, c, "")
 		}
-		db := choosy{fake{sourcetest.NewFake(), false}, new(source.First)}
-		s := setup{c: c, log: zap.NewNop(), run: db, admin: db}
-		if err := s.make(t.Context(), SetupOptions{Start: "snapshot"}); !fault.Is(err, fault.CodePositionLost) {
+		db := refusingDatabase{fakeDatabase{sourcetest.NewFake(), false}, new(source.First)}
+		s := setup{c: c, log: zap.NewNop(), connector: db, admin: db}
+		if err := s.apply(t.Context(), SetupOptions{Start: "snapshot"}); !fault.Is(err, fault.CodePositionLost) {
 			t.Fatal(err)
 		}
-		if want := (source.First{Mode: source.StartSnapshot, Intended: intended, ExactlyOnce: true}); *db.asked != want {
-			t.Errorf("asked to begin with %+v, want %+v", *db.asked, want)
+		if want := (source.First{Mode: source.StartSnapshot, Intended: intended, ExactlyOnce: true}); *db.received != want {
+			t.Errorf("Begin received %+v, want %+v", *db.received, want)
 		}
 		if _, saved, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || saved != intended {
 			t.Errorf("intended before: %v, after: %v, %v", intended, saved, err)

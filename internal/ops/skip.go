@@ -16,8 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// SkipEvent decides, while nobody is active, that the event the stream stopped at
-// is left out at the next start. reason is for the audit line and the checkpoint.
+// SkipEvent records in the checkpoint that the next start skips the rejected event. No instance may be active.
+// reason goes to the audit log and the checkpoint.
 func SkipEvent(ctx context.Context, c *config.Config, id, reason string, log *zap.Logger) (checkpoint.Refused, error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
@@ -27,29 +27,29 @@ func SkipEvent(ctx context.Context, c *config.Config, id, reason string, log *za
 }
 
 func skipEvent(ctx context.Context, db source.Source, c *config.Config, id, reason string, log *zap.Logger) (refused checkpoint.Refused, err error) {
-	err = alone(ctx, db, func(ctx context.Context) (err error) {
+	err = withLease(ctx, db, func(ctx context.Context) (err error) {
 		s := components.NewStore(c, log)
 		defer func() { err = errors.Join(err, s.Close()) }()
-		place, err := load(ctx, s, c)
+		saved, err := loadCheckpoint(ctx, s, c)
 		switch {
-		case errors.Is(err, checkpoint.ErrNone), err == nil && place.Refused == nil:
-			return fault.Config(fault.CodeConfig, "Start it: if an event is refused, the last log line names it.", nil, "the connector %q did not stop at an event", c.Name)
+		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:
+			return fault.Config(fault.CodeConfig, "Start the connector. If it rejects an event, its last log line names that event.", nil, "connector %q did not stop at a rejected event", c.Name)
 		case err != nil:
 			return err
-		case !cmdline.SameEvent(place.Refused.ID, id):
-			return fault.Config(fault.CodeConfig, "Give the id that outboxd checkpoint show names.", nil, "the stream stopped at event %q, not at %.64q", cmdline.EventID(place.Refused.ID), id)
+		case !cmdline.SameEvent(saved.Refused.ID, id):
+			return fault.Config(fault.CodeConfig, "Pass the id that `outboxd checkpoint show` prints.", nil, "publishing stopped at event %q, not at %.64q", cmdline.EventID(saved.Refused.ID), id)
 		}
-		decided := *place.Refused
-		decided.Skip, decided.Why = true, reason
-		place.Refused, place.SavedAt = &decided, time.Now().UTC()
-		if decided.Behind != "" {
-			place.Position, place.Done, place.Refused = decided.Behind, checkpoint.Done{}, nil
+		skipped := *saved.Refused
+		skipped.Skip, skipped.Why = true, reason
+		saved.Refused, saved.SavedAt = &skipped, time.Now().UTC()
+		if skipped.Behind != "" {
+			saved.Position, saved.Done, saved.Refused = skipped.Behind, checkpoint.Done{}, nil
 		}
-		if err := s.Save(ctx, place); err != nil {
-			return fmt.Errorf("save the decision: %w", err)
+		if err := s.Save(ctx, saved); err != nil {
+			return fmt.Errorf("save the checkpoint: %w", err)
 		}
-		audit(log, "skip", fmt.Sprintf("event %q of %s in %s", id, decided.Table, c.Name), "refused: "+decided.Reason, "skip", reason)
-		refused = decided
+		audit(log, "skip", fmt.Sprintf("event %q of %s in %s", id, skipped.Table, c.Name), "refused: "+skipped.Reason, "skip", reason)
+		refused = skipped
 		return nil
 	})
 	return refused, err

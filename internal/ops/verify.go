@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -24,111 +23,67 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// Verification says what to verify.
+// Verification holds the options of Verify.
 type Verification struct {
-	Since, Until time.Time // of the rows; zero: no bound
-	FromID, ToID string    // of the rows
-	ID           string    // where a record's id is: header:NAME or json:$.path; "": where outboxd puts it
-	Against      string    // prefix of the topics of another relay, which are compared with our own instead
-	DeadLetter   string    // topic of parked events; "": none
-	Dir          string    // for temporary files; "": the system's
+	Since, Until time.Time // limit the rows by time; zero means unbounded
+	FromID, ToID string    // limit the rows by id
+	ID           string    // location of a record's id: header:NAME or json:$.path; by default where outboxd puts it
+	Against      string    // compare with another relay's topics, which have this prefix, instead of the tables
+	DeadLetter   string    // dead-letter topic, if any
+	Dir          string    // for temporary files; by default the system's
 
 	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
 	Wait time.Duration
 
 	Example func(verify.Example) error
-	// Progress is called now and then: what is being read, how much of how much; of=0: not known.
-	Progress func(what string, done, of int64)
+	// Progress is called periodically with what is being read and how much is done. total is 0 if unknown.
+	Progress func(what string, done, total int64)
 }
 
-// Verify compares outbox rows, or with Against the topics of a relay, with what is in topics.
+// Verify compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
 func Verify(ctx context.Context, c *config.Config, v Verification, log *zap.Logger) (verify.Report, error) {
 	if c.Sink != "kafka" {
-		return verify.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "verify compares with topics of Kafka, and the sink is %s", c.Sink)
+		return verify.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "verify reads Kafka topics, but the sink is %s", c.Sink)
 	}
-	run := newVerifying(c, v, log)
+	run := newVerifier(c, v, log)
 	if v.Against != "" {
-		return run.topics(ctx)
+		return run.compareTopics(ctx)
 	}
-	return run.table(ctx)
+	return run.compareTables(ctx)
 }
 
-// form is what has to be known of a table's records to compare them with its rows.
-type form struct {
-	id    verify.ID // where they have the event's id
-	place verify.ID // where they have its place in the log
-	strip string    // member of the value that may hold the time of commit, which a table does not tell
-	bad   error     // why no record has this form
-}
-
-func newForm(e config.Event, where string) *form {
-	f := &form{strip: map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat], place: verify.Header("position")}
-	for _, h := range e.Headers {
-		if h.Name == "position" {
-			f.place = verify.Header(h.Alias)
-		}
-	}
-	if where == "" {
-		if where, f.bad = idOf(e); f.bad != nil {
-			return f
-		}
-	}
-	if f.id, f.bad = verify.ParseID(where); f.bad != nil {
-		f.bad = fault.Config(fault.CodeConfig, "Give it as header:NAME or json:$.path.", nil, "--id %s %v", where, f.bad)
-	}
-	return f
-}
-
-// idOf says where outboxd puts an event's id.
-func idOf(e config.Event) (string, error) {
-	for _, h := range e.Headers {
-		if h.Name == "id" {
-			return "header:" + h.Alias, nil
-		}
-	}
-	switch {
-	case len(e.Headers) == 0:
-		return "header:id", nil
-	case e.PayloadFormat == "cloudevents":
-		return "header:ce_id", nil
-	case e.PayloadFormat == "envelope" || e.PayloadFormat == "cloudevents-json":
-		return "json:$.id", nil
-	}
-	return "", fault.Config(fault.CodeConfig, "Say where records have it: --id header:NAME or --id json:$.path.", nil, "OUTBOXD_HEADERS has no id, by which rows and records are told apart")
-}
-
-// verifying is one run of Verify.
-type verifying struct {
+// verifier is one run of Verify.
+type verifier struct {
 	Verification
 	cfg  *config.Config
 	log  *zap.Logger
 	conn kafkaconn.Config
 	done int64
 
-	oldest  time.Time          // timestamp of the records that the rows ask for
-	forms   []*form            // the general one, and those of the tables in cfg.Aliased
-	byTopic map[string][]*form // of what was listed for a topic
+	oldest  time.Time                  // oldest record timestamp among the listed rows
+	formats []*recordFormat            // the default format, then one for each table in cfg.Aliased
+	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
 }
 
-func newVerifying(c *config.Config, v Verification, log *zap.Logger) *verifying {
-	run := &verifying{Verification: v, cfg: c, log: log, byTopic: map[string][]*form{}, conn: components.KafkaConn(c)}
-	run.forms = []*form{newForm(c.Event, v.ID)}
+func newVerifier(c *config.Config, v Verification, log *zap.Logger) *verifier {
+	run := &verifier{Verification: v, cfg: c, log: log, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
+	run.formats = []*recordFormat{newRecordFormat(c.Event, v.ID)}
 	for _, a := range c.Aliased {
-		run.forms = append(run.forms, newForm(a.Event, v.ID))
+		run.formats = append(run.formats, newRecordFormat(a.Event, v.ID))
 	}
 	return run
 }
 
-func (v *verifying) progress(what string, of int64) {
+func (v *verifier) progress(what string, total int64) {
 	v.done++
-	if v.Progress != nil && (v.done%1000 == 0 || v.done == of) {
-		v.Progress(what, v.done, of)
+	if v.Progress != nil && (v.done%1000 == 0 || v.done == total) {
+		v.Progress(what, v.done, total)
 	}
 }
 
-// table compares the outbox tables with the topics their rows go to.
-func (v *verifying) table(ctx context.Context) (report verify.Report, err error) {
-	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: v.whole()})
+// compareTables compares the outbox tables with the topics their rows go to.
+func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err error) {
+	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: v.unbounded()})
 	if err != nil {
 		return report, err
 	}
@@ -139,19 +94,19 @@ func (v *verifying) table(ctx context.Context) (report verify.Report, err error)
 	}
 	lister, ok := db.(source.Lister)
 	if !ok {
-		return report, fmt.Errorf("verify: the source %s can't list rows", v.cfg.Source.Scheme)
+		return report, fmt.Errorf("verify: source %s cannot list rows", v.cfg.Source.Scheme)
 	}
-	topics, err := v.rows(ctx, lister, cmp)
+	topics, err := v.addRows(ctx, lister, cmp)
 	if err != nil {
 		return report, err
 	}
-	saved, progress := v.connectorProgress(ctx, db, lister) // before the topics' ends are asked for
+	saved, progress := v.connectorProgress(ctx, db, lister) // must precede the query for the topics' end offsets
 	cmp.SetProgress(progress)
 	for _, s := range saved.Skipped {
 		ids := [][]byte{[]byte(s.ID)}
-		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // or it is text that looks like it
+		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // it may also be text that looks like hexadecimal
 			if id, err := hex.DecodeString(text); err == nil {
-				ids = append(ids, spellings(id)...)
+				ids = append(ids, idEncodings(id)...)
 			}
 		}
 		for _, id := range ids {
@@ -162,40 +117,40 @@ func (v *verifying) table(ctx context.Context) (report verify.Report, err error)
 	}
 	since := v.Since
 	if !since.IsZero() {
-		if !v.oldest.IsZero() && v.oldest.Before(since) { // a record's timestamp may be a column that tells another time than when the row was made
+		if !v.oldest.IsZero() && v.oldest.Before(since) { // a timestamp column can predate the row's creation
 			since = v.oldest
 		}
-		since = since.Add(-time.Hour) // a clock may be behind another
+		since = since.Add(-time.Hour) // allow for clock skew
 	}
-	if err := v.records(ctx, topics, since, cmp); err != nil {
+	if err := v.addRecords(ctx, topics, since, cmp); err != nil {
 		return report, err
 	}
 	if v.DeadLetter != "" {
-		if err := v.parked(ctx, cmp); err != nil {
+		if err := v.addParked(ctx, cmp); err != nil {
 			return report, err
 		}
 	}
 	return cmp.Judge()
 }
 
-func (v *verifying) whole() bool {
+func (v *verifier) unbounded() bool {
 	return v.Since.IsZero() && v.Until.IsZero() && v.FromID == "" && v.ToID == ""
 }
 
-// rows adds what the tables ask for, and gives the topics.
-func (v *verifying) rows(ctx context.Context, lister source.Lister, cmp *verify.Comparison) ([]string, error) {
+// addRows adds the records that the rows should have produced, and returns their topics.
+func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verify.Comparison) ([]string, error) {
 	router, err := components.NewRouter(v.cfg)
 	if err != nil {
 		return nil, err
 	}
 	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID,
-		Columns: func(t *source.Table) (id, made string, err error) {
+		Columns: func(t *source.Table) (id, created string, err error) {
 			m, err := router.Describe(t)
 			return m.ID, m.Timestamp, err
 		}}
 	err = lister.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
-			if err := v.row(router, &listed[i], cmp); err != nil {
+			if err := v.addRow(router, &listed[i], cmp); err != nil {
 				return err
 			}
 			v.progress("rows", 0)
@@ -205,18 +160,8 @@ func (v *verifying) rows(ctx context.Context, lister source.Lister, cmp *verify.
 	return slices.Sorted(maps.Keys(v.byTopic)), err
 }
 
-// formOf gives the form of a table's records.
-func (v *verifying) formOf(t *source.Table) *form {
-	for i, a := range v.cfg.Aliased {
-		if a.Table.Name == t.Name && (a.Table.Schema == "" || a.Table.Schema == t.Schema) {
-			return v.forms[1+i]
-		}
-	}
-	return v.forms[0]
-}
-
-func (v *verifying) row(router *transform.Router, listed *source.Listed, cmp *verify.Comparison) error {
-	made, err := router.Route([]source.Row{listed.Row}, nil)
+func (v *verifier) addRow(router *transform.Router, listed *source.Listed, cmp *verify.Comparison) error {
+	messages, err := router.Route([]source.Row{listed.Row}, nil)
 	var refused *sink.Refusal
 	if errors.As(err, &refused) {
 		var id []byte
@@ -228,13 +173,13 @@ func (v *verifying) row(router *transform.Router, listed *source.Listed, cmp *ve
 	if err != nil {
 		return err
 	}
-	m := &made[0]
+	m := &messages[0]
 	if !kafka.ValidTopicName(m.Topic) {
 		return cmp.Refused(listed.Table.String(), m.ID, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
 	}
-	f := v.formOf(listed.Table)
-	if f.bad != nil {
-		return f.bad
+	f := v.formatOf(listed.Table)
+	if f.err != nil {
+		return f.err
 	}
 	if !slices.Contains(v.byTopic[m.Topic], f) {
 		v.byTopic[m.Topic] = append(v.byTopic[m.Topic], f)
@@ -246,33 +191,17 @@ func (v *verifying) row(router *transform.Router, listed *source.Listed, cmp *ve
 	if v.oldest.IsZero() || stamp.Before(v.oldest) {
 		v.oldest = stamp
 	}
-	id := f.id.Of(headerOf(m), m.Value) // as the record spells it: a binary one may be base64 there
-	if id == nil {                      // another relay has it in another place
+	id := f.id.Of(headerOf(m), m.Value) // as encoded in the record, where a binary id may be base64
+	if id == nil {                      // --id names a location that only another relay uses
 		id = m.ID
 	}
-	e := verify.Event{Topic: m.Topic, ID: id, Key: m.Key, Value: verify.Without(m.Value, f.strip), Spread: spread(m),
+	e := verify.Event{Topic: m.Topic, ID: id, Key: m.Key, Value: verify.Without(m.Value, f.timeField), Spread: partitionHash(m),
 		At: listed.Tx.CommitAt, Exact: listed.Exact, Stamp: stamp, Tx: listed.Tx.ID}
 	return cmp.Expect(&e)
 }
 
-func headerOf(m *sink.Message) func(string) ([]byte, bool) {
-	return func(name string) ([]byte, bool) {
-		for _, h := range m.Headers {
-			if h.Name == name {
-				return h.Value, true
-			}
-		}
-		return nil, false
-	}
-}
-
-// spellings are how a record may have an event's id: a binary one is base64 in some formats.
-func spellings(id []byte) [][]byte {
-	return [][]byte{id, base64.StdEncoding.AppendEncode(nil, id)}
-}
-
-// spread is the number that decides about a message's partition.
-func spread(m *sink.Message) int64 {
+// partitionHash returns the number that selects a message's partition, or -1 if it has no key.
+func partitionHash(m *sink.Message) int64 {
 	switch {
 	case m.Pinned:
 		return int64(m.Partition)
@@ -282,28 +211,28 @@ func spread(m *sink.Message) int64 {
 	return int64(kafka.Murmur2(m.Key) & 0x7fffffff)
 }
 
-// records adds what the topics hold.
-func (v *verifying) records(ctx context.Context, topics []string, since time.Time, cmp *verify.Comparison) error {
+// addRecords adds the records in the topics.
+func (v *verifier) addRecords(ctx context.Context, topics []string, since time.Time, cmp *verify.Comparison) error {
 	extents, missing, err := v.conn.Extents(ctx, topics, since)
 	if err != nil {
 		return err
 	}
-	reach := extentsOf(extents)
-	v.addCleanup(ctx, reach)
-	cmp.Extents(reach, missing)
-	var of int64
+	ranges := extentsOf(extents)
+	v.addCleanup(ctx, ranges)
+	cmp.Extents(ranges, missing)
+	var total int64
 	for _, e := range extents {
-		of += e.Records()
+		total += e.Records()
 	}
 	v.done = 0
 	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
-		v.progress("records", of)
-		return cmp.Find(v.record(r))
+		v.progress("records", total)
+		return cmp.Find(v.parseRecord(r))
 	})
 }
 
 // addCleanup adds each topic's retention and cleanup policy, as far as its settings may be read.
-func (v *verifying) addCleanup(ctx context.Context, extents []verify.Extent) {
+func (v *verifier) addCleanup(ctx context.Context, extents []verify.Extent) {
 	topics := map[string]kafka.Topic{}
 	for i := range extents {
 		e := &extents[i]
@@ -329,35 +258,16 @@ func extentsOf(extents []kafkaconn.Extent) []verify.Extent {
 	for i, e := range extents {
 		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Partial: e.Later(), Open: e.End > e.Stable}
 		if e.Later() {
-			out[i].Start = 0 // what is older than what was read is there
+			out[i].Start = 0 // the older records exist; they were only not read
 		}
 	}
 	return out
 }
 
-// record reads one in the first form in which it has an id: tables of several may share a topic.
-func (v *verifying) record(r *kafkaconn.Record) *verify.Record {
-	forms := v.byTopic[r.Topic]
-	if forms == nil { // with Against no rows were listed
-		forms = v.forms
-	}
-	out := &verify.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, At: r.Timestamp, Key: r.Key, Value: r.Value}
-	for _, f := range forms {
-		if f.bad != nil {
-			continue
-		}
-		if out.ID = f.id.Of(r.Header, r.Value); out.ID != nil {
-			out.Value, out.Place = verify.Without(r.Value, f.strip), string(f.place.Of(r.Header, nil))
-			break
-		}
-	}
-	return out
-}
-
-// parked adds what is in the dead-letter topic. Its absence says that nothing is parked.
-func (v *verifying) parked(ctx context.Context, cmp *verify.Comparison) error {
+// addParked adds the events in the dead-letter topic. If that topic does not exist, nothing is parked.
+func (v *verifier) addParked(ctx context.Context, cmp *verify.Comparison) error {
 	extents, missing, err := v.conn.Extents(ctx, []string{v.DeadLetter}, time.Time{})
-	if kafkaconn.Denied(err) { // it may as well not exist: a broker says so of both
+	if kafkaconn.Denied(err) { // without the ACL, the broker does not reveal whether it exists
 		cmp.Unread(v.DeadLetter)
 		return nil
 	}
@@ -370,73 +280,11 @@ func (v *verifying) parked(ctx context.Context, cmp *verify.Comparison) error {
 		if id == nil {
 			return nil
 		}
-		for _, id := range spellings(id) {
+		for _, id := range idEncodings(id) {
 			if err := cmp.Parked(string(topic), id); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-}
-
-// topics compares each topic that another relay publishes under a prefix with the one without it.
-func (v *verifying) topics(ctx context.Context) (report verify.Report, err error) {
-	if !v.whole() {
-		return report, fault.Config(fault.CodeConfig, "Leave them out with --against.", nil, "--since, --until, --from-id and --to-id bound rows, and --against compares topics")
-	}
-	if !slices.ContainsFunc(v.forms, func(f *form) bool { return f.bad == nil }) {
-		return report, v.forms[0].bad
-	}
-	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: true, Against: true})
-	if err != nil {
-		return report, err
-	}
-	defer cmp.Close()
-	all, err := v.conn.Topics(ctx)
-	if err != nil {
-		return report, err
-	}
-	var ours, theirs []string
-	for _, t := range all {
-		if own, ok := strings.CutPrefix(t, v.Against); ok && own != "" && slices.Contains(all, own) {
-			ours, theirs = append(ours, own), append(theirs, t)
-		}
-	}
-	if len(ours) == 0 {
-		return report, fault.Config(fault.CodeConfig, "Give what the names of the other relay's topics begin with, as in --against shadow. and allow this login to describe both.", nil,
-			"no topic begins with %q and exists without it too", v.Against)
-	}
-	first, _, err := v.conn.Extents(ctx, ours, time.Time{})
-	if err != nil {
-		return report, err
-	}
-	v.done = 0
-	err = v.conn.Read(ctx, first, func(r *kafkaconn.Record) error {
-		v.progress("records of the one", 0)
-		x := v.record(r)
-		return cmp.Published(x)
-	})
-	if err != nil {
-		return report, err
-	}
-	extents, missing, err := v.conn.Extents(ctx, theirs, time.Time{})
-	if err != nil {
-		return report, err
-	}
-	reach := extentsOf(extents)
-	for i := range reach { // under the names of our own topics
-		reach[i].Topic = strings.TrimPrefix(reach[i].Topic, v.Against)
-	}
-	cmp.Extents(reach, missing)
-	v.done = 0
-	err = v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
-		v.progress("records of the other", 0)
-		x := v.record(r)
-		x.Topic = strings.TrimPrefix(x.Topic, v.Against)
-		return cmp.Find(x)
-	})
-	if err != nil {
-		return report, err
-	}
-	return cmp.Judge()
 }

@@ -11,13 +11,14 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/source"
 )
 
 // connectorProgress gives a running connector time to pass the listed rows, then
 // validates its checkpoint as a start would.
-func (v *verifying) connectorProgress(ctx context.Context, db components.Database, lister source.Lister) (checkpoint.Checkpoint, verify.Progress) {
+func (v *verifier) connectorProgress(ctx context.Context, db components.Database, lister source.Lister) (checkpoint.Checkpoint, verify.Progress) {
 	s := components.NewStore(v.cfg, v.log)
 	defer func() { _ = s.Close() }()
 	saved, p, err := v.awaitCheckpoint(ctx, s, lister)
@@ -39,16 +40,16 @@ func (v *verifying) connectorProgress(ctx context.Context, db components.Databas
 }
 
 // awaitCheckpoint polls the store until the checkpoint reaches the current end of the log, or time is up.
-func (v *verifying) awaitCheckpoint(ctx context.Context, s checkpoint.Store, lister source.Lister) (saved checkpoint.Checkpoint, p verify.Progress, err error) {
+func (v *verifier) awaitCheckpoint(ctx context.Context, s checkpoint.Store, lister source.Lister) (saved checkpoint.Checkpoint, p verify.Progress, err error) {
 	mark, markErr := lister.Mark(ctx)
 	if markErr != nil {
-		v.log.Debug("the end of the log is not known", zap.Error(markErr))
+		v.log.Debug("cannot query the end of the log", zap.Error(markErr))
 	}
 	positions := 0
-	for began := time.Now(); ; sleep(ctx, pause) {
-		now, err := loadEnded(ctx, s)
+	for began := time.Now(); ; _ = retry.Sleep(ctx, pollInterval) {
+		now, err := loadCommitted(ctx, s)
 		if err != nil || now.Intent() {
-			sleep(ctx, v.Wait-time.Since(began)) // another relay may be delivering
+			_ = retry.Sleep(ctx, v.Wait-time.Since(began)) // another relay may be delivering
 			return saved, p, cmp.Or(err, checkpoint.ErrNone)
 		}
 		if now.Position != saved.Position {
@@ -59,15 +60,8 @@ func (v *verifying) awaitCheckpoint(ctx context.Context, s checkpoint.Store, lis
 		if markErr == nil {
 			p.CaughtUp, _ = lister.Passed(saved.Position, mark) // validatePosition reports an unreadable position
 		}
-		if p.CaughtUp || time.Since(began) > max(settle, v.Wait) || ctx.Err() != nil {
+		if p.CaughtUp || time.Since(began) > max(openTransactionWait, v.Wait) || ctx.Err() != nil {
 			return saved, p, ctx.Err()
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Rows find their records in every format, also where the id is binary and the header position has another
-// name: the two records stand in the wrong order, and nothing else is found.
-func TestVerifyKnowsRecordsOfEachFormat(t *testing.T) {
+// Rows match their records in every format, even with a binary id and a renamed position header.
+// The two records are swapped, and that must be the only finding.
+func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 	t.Parallel()
 	for _, settings := range []string{
 		"HEADER_FORMAT=raw", "HEADER_FORMAT=connect", "HEADER_FORMAT=connect-json", "HEADER_FORMAT=connect-json-schema",
@@ -29,7 +29,7 @@ func TestVerifyKnowsRecordsOfEachFormat(t *testing.T) {
 				env = append(env, "OUTBOXD_"+s)
 			}
 			c := configtest.Load(t, env...)
-			v := newVerifying(c, Verification{}, zap.NewNop())
+			v := newVerifier(c, Verification{}, zap.NewNop())
 			router, err := components.NewRouter(c)
 			if err != nil {
 				t.Fatal(err)
@@ -48,22 +48,22 @@ func TestVerifyKnowsRecordsOfEachFormat(t *testing.T) {
 				for _, text := range []string{id, "order", "7", `{"id":1}`} {
 					row.Values = append(row.Values, source.Value{State: source.Present, Data: []byte(text)})
 				}
-				made, err := router.Route([]source.Row{row}, nil)
+				messages, err := router.Route([]source.Row{row}, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
-				m := made[0]
+				m := messages[0]
 				r := kafkaconn.Record{Topic: m.Topic, Offset: int64(1 - n), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
 				for _, h := range m.Headers {
 					r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
 				}
 				records = append(records, r)
-				if err := v.row(router, &source.Listed{Row: row}, cmp); err != nil {
+				if err := v.addRow(router, &source.Listed{Row: row}, cmp); err != nil {
 					t.Fatal(err)
 				}
 			}
 			for i := range records {
-				if err := cmp.Find(v.record(&records[i])); err != nil {
+				if err := cmp.Find(v.parseRecord(&records[i])); err != nil {
 					t.Fatal(err)
 				}
 			}

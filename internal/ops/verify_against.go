@@ -1,0 +1,74 @@
+package ops
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/verify"
+)
+
+// compareTopics compares each of another relay's prefixed topics with the topic of the same name without the prefix.
+func (v *verifier) compareTopics(ctx context.Context) (report verify.Report, err error) {
+	if !v.unbounded() {
+		return report, fault.Config(fault.CodeConfig, "Omit those flags, or omit --against.", nil, "--since, --until, --from-id and --to-id select table rows, so they cannot be combined with --against")
+	}
+	if !slices.ContainsFunc(v.formats, func(f *recordFormat) bool { return f.err == nil }) {
+		return report, v.formats[0].err
+	}
+	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: true, Against: true})
+	if err != nil {
+		return report, err
+	}
+	defer cmp.Close()
+	all, err := v.conn.Topics(ctx)
+	if err != nil {
+		return report, err
+	}
+	var ours, theirs []string
+	for _, t := range all {
+		if own, ok := strings.CutPrefix(t, v.Against); ok && own != "" && slices.Contains(all, own) {
+			ours, theirs = append(ours, own), append(theirs, t)
+		}
+	}
+	if len(ours) == 0 {
+		return report, fault.Config(fault.CodeConfig, "Pass the prefix of the other relay's topics, such as `--against shadow.`, and grant Describe on both sets of topics.", nil,
+			"no topic exists both with and without the prefix %q", v.Against)
+	}
+	first, _, err := v.conn.Extents(ctx, ours, time.Time{})
+	if err != nil {
+		return report, err
+	}
+	v.done = 0
+	err = v.conn.Read(ctx, first, func(r *kafkaconn.Record) error {
+		v.progress("records of this connector", 0)
+		x := v.parseRecord(r)
+		return cmp.Published(x)
+	})
+	if err != nil {
+		return report, err
+	}
+	extents, missing, err := v.conn.Extents(ctx, theirs, time.Time{})
+	if err != nil {
+		return report, err
+	}
+	ranges := extentsOf(extents)
+	for i := range ranges { // use the unprefixed names
+		ranges[i].Topic = strings.TrimPrefix(ranges[i].Topic, v.Against)
+	}
+	cmp.Extents(ranges, missing)
+	v.done = 0
+	err = v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
+		v.progress("records of the other relay", 0)
+		x := v.parseRecord(r)
+		x.Topic = strings.TrimPrefix(x.Topic, v.Against)
+		return cmp.Find(x)
+	})
+	if err != nil {
+		return report, err
+	}
+	return cmp.Judge()
+}
