@@ -19,7 +19,7 @@ help: ## this list
 build: ## bin/outboxd, static
 	CGO_ENABLED=0 go build -trimpath -ldflags '$(LDFLAGS)' -o bin/outboxd ./cmd/outboxd
 
-image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout, made without a container engine
+image: ## bin/image.tar: the container image for amd64 and arm64, an OCI layout, built without a container engine
 	@mkdir -p bin; cd deploy/image && go run . --source ../.. --version $(VERSION) --commit $(COMMIT) --out $(CURDIR)/bin/image.tar
 
 sbom: build ## bin/outboxd.cdx.json: the modules in bin/outboxd, as CycloneDX
@@ -40,8 +40,8 @@ test-all: build test-deploy ## also every supported version, clusters, security,
 test-long: ## test-all with real durations and full repetition counts
 	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
 
-test-deploy: test-rules ## the image, the manifests, the alert rules and outboxd-msk-token
-	@for module in cmd/outboxd-msk-token deploy; do (cd $$module && go test -count=1 ./...); done
+test-deploy: test-rules ## the image, the manifests, the alert rules, outboxd-msk-token and the examples
+	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 ./...); done
 
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
@@ -49,27 +49,27 @@ test-rules: ## deploy/prometheus: the alert rules and their tests
 apidiff: ## fails when a public package breaks programs written against the release
 	@.ci/apidiff
 
-# A benchmark of test/bench: WORK=MySQLBacklog. What it gave takes the place of the earlier figures of the same work.
+# A benchmark of test/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
 WORK ?= PostgresBacklog|MySQLBacklog|Start|Idle|Foreign|Steady
-# Kafka's own start script gives its JVM these; that of the tests is set to start fast.
+# The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
 bench: build ## outboxd against Debezium and the programs that only read the log, into docs/performance.md; half an hour
 	@$(CTL) fetch connect
 	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql -- $(MAKE) bench-run
 
-bench-full: ## the same with more kinds of work, and Debezium with Kafka Connect's own heap of 2 GB too; an hour
+bench-full: ## the same with more workloads, and Debezium with Kafka Connect's own heap of 2 GB too; an hour
 	@$(MAKE) bench WORK=. BENCH='-heap 512m,2g'
 
 bench-run:
 	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./bench -args $(BENCH)
 	@cd test && go run ./bench ../bin/bench.jsonl ../docs
 
-demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed in mid stream
-try: ## the same Postgres, Kafka and outboxd without the play: up until Ctrl-C, for events of your own
-try: PLAY := -try
+demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed mid-stream
+try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
+try: DEMO_FLAGS := -try
 demo try: build
 	@cd test && CGO_ENABLED=0 go build -trimpath -o ../bin/demo ./demo
-	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(PLAY)
+	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 
 lint: ## gofmt, go vet, golangci-lint, shellcheck and ruff
 	@.ci/lint
@@ -77,10 +77,10 @@ lint: ## gofmt, go vet, golangci-lint, shellcheck and ruff
 docs: ## docs/configuration.md from the table of variables
 	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/configuration.md
 
-docs-check: ## fails when docs/configuration.md is not what docs would write
+docs-check: ## fails when docs/configuration.md is out of date
 	@go run ./cmd/outboxd config --markdown | diff -u docs/configuration.md - || \
 	  { echo "docs/configuration.md is out of date: run make docs" >&2; exit 1; }
 
-clean: ## stops this checkout's test services, deletes what was built and their data
+clean: ## stops this checkout's test services, and deletes their data and the build output
 	@$(CTL) discard-all
 	rm -rf bin
