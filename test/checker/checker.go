@@ -1,11 +1,10 @@
-// Package checker judges a run of the connector from the outside. It compares
-// what the database says was committed with what the topics hold, and shares
-// no code with the product: its own reads, its own murmur2, its own idea of order.
+// Package checker verifies a run of the connector from the outside, by comparing the committed rows with the records in
+// the topics. It shares no code with outboxd: it has its own readers, murmur2 and ordering rule.
 //
 //	events,  _ := checker.ReadPostgres(ctx, conn, table)
 //	records, _ := checker.ReadTopics(ctx, brokers, checker.Uncommitted, topics...)
 //	report    := checker.Check(events, records)
-//	checker.Require(t, report, window)
+//	checker.Require(t, report, maxDuplicates)
 package checker
 
 import (
@@ -16,14 +15,14 @@ import (
 	"time"
 )
 
-// Event is one committed outbox row, as the server prints it.
+// Event is a committed outbox row, in the server's text representation.
 type Event struct {
 	Topic   string
 	Key     []byte
 	Seq     int64 // commit order among the events of this topic and key
 	ID      []byte
 	Value   []byte
-	Headers []Header // all the record must carry; ID is one of them
+	Headers []Header // every header that the record must have, including the ID
 }
 
 // Header is one record header. A nil Value is a null header.
@@ -36,7 +35,7 @@ type Header struct {
 type Record struct {
 	Topic      string
 	Partition  int32
-	Partitions int32 // how many the topic has
+	Partitions int32 // the topic's partition count
 	Offset     int64
 	Key        []byte
 	Value      []byte
@@ -107,10 +106,9 @@ func inLogOrder(a, b Record) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 }
 
-// checkOrder applies one rule to each key: the log begins with the key's first
-// event, after event n comes n+1 or an earlier one, and it ends with the last.
-// So first copies stand in commit order, and a repeat is a re-run. Events that are
-// missing altogether are counted as missing, not here.
+// checkOrder applies one rule to each key: the log starts with the key's first event, event n is followed by n+1 or an
+// earlier event, and the log ends with the last event. First copies are therefore in commit order, and duplicates form
+// a contiguous replay. Events with no record at all count as missing and are ignored here.
 func (r *Report) checkOrder(logs map[place][]*Event) {
 	for at, log := range logs {
 		want := slices.Clone(log)
@@ -123,12 +121,12 @@ func (r *Report) checkOrder(logs map[place][]*Event) {
 		last := -1
 		for _, e := range log {
 			if rank[e] > last+1 {
-				r.Inversions.add("%s: stands before seq %d", e, want[last+1].Seq)
+				r.Inversions.add("%s: appears before seq %d", e, want[last+1].Seq)
 			}
 			last = rank[e]
 		}
 		if last != len(want)-1 {
-			r.Inversions.add("topic %s key %q: ends with seq %d, not with %d", at.topic, at.key, want[last].Seq, want[len(want)-1].Seq)
+			r.Inversions.add("topic %s key %q: ends with seq %d, want %d", at.topic, at.key, want[last].Seq, want[len(want)-1].Seq)
 		}
 	}
 }
@@ -153,7 +151,7 @@ func (r *Report) checkBytes(rec *Record, e *Event) {
 	}
 }
 
-// same tells null from empty.
+// equalBytes is like bytes.Equal but distinguishes nil from empty.
 func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 func sameHeader(a, b Header) bool { return a.Name == b.Name && same(a.Value, b.Value) }
@@ -172,7 +170,7 @@ func print(hs []Header) string {
 	return s
 }
 
-// id is the record's event id: its header "id", or "ce_id".
+// id returns the event ID from the "id" or "ce_id" header.
 func (rec *Record) id() []byte {
 	for _, h := range rec.Headers {
 		if h.Name == "id" || h.Name == "ce_id" {

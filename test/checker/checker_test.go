@@ -8,7 +8,7 @@ import (
 
 const topic = "outbox.event.order"
 
-// event n of key; ids are "key-n".
+// event returns event n of a key, with the ID "key-n".
 func event(key string, n int) Event {
 	id := fmt.Sprintf("%s-%d", key, n)
 	return Event{
@@ -17,7 +17,7 @@ func event(key string, n int) Event {
 	}
 }
 
-// logOf gives the records a faultless sink would write for these events, in this order.
+// logOf returns the records that a correct sink would write for these events, in this order.
 func logOf(events ...Event) []Record {
 	var records []Record
 	for i, e := range events {
@@ -33,7 +33,7 @@ func TestCheck(t *testing.T) {
 	t.Parallel()
 	a1, a2, a3, b1, b2 := event("a", 1), event("a", 2), event("a", 3), event("b", 1), event("b", 2)
 	all := []Event{a1, a2, a3, b1, b2}
-	// altered returns the faultless log with its record i changed.
+	// altered returns the correct log with record i changed.
 	altered := func(i int, change func(*Record)) []Record {
 		records := logOf(a1, b1, a2, b2, a3)
 		change(&records[i])
@@ -45,7 +45,7 @@ func TestCheck(t *testing.T) {
 		records []Record
 		want    counts
 	}{
-		{"faultless", logOf(a1, b1, a2, b2, a3), counts{}},
+		{"correct", logOf(a1, b1, a2, b2, a3), counts{}},
 		{"one missing in the middle", logOf(a1, b1, b2, a3), counts{missing: 1}},
 		{"the first missing", logOf(a2, a3, b1, b2), counts{missing: 1}},
 		{"the last missing", logOf(a1, a2, b1, b2), counts{missing: 1}},
@@ -54,19 +54,19 @@ func TestCheck(t *testing.T) {
 		{"no id header", altered(2, func(r *Record) { r.Headers = r.Headers[1:] }), counts{missing: 1, phantom: 1}},
 		{"wrong topic", altered(2, func(r *Record) { r.Topic = "other" }), counts{missing: 1, phantom: 1}},
 		{"two first copies swapped", logOf(a1, a3, a2, b1, b2), counts{inversions: 2}},
-		{"begins with the second", logOf(a2, a1, a2, a3, b1, b2), counts{inversions: 1, repeated: 1}},
-		{"one repeated at once", logOf(a1, a1, a2, a3, b1, b2), counts{repeated: 1}},
-		{"a re-run", logOf(a1, a2, a3, a1, a2, a3, b1, b2), counts{repeated: 3}},
-		{"a re-run that goes on", logOf(a1, a2, a1, a2, a3, b1, b2), counts{repeated: 2}},
-		{"a re-run that skips", logOf(a1, a2, a3, a1, a3, b1, b2), counts{repeated: 2, inversions: 1}},
-		{"a re-run that stops short", logOf(a1, a2, a3, a1, a2, b1, b2), counts{repeated: 2, inversions: 1}},
-		{"an accepted one behind a failed one", logOf(a1, a3, a1, a2, a3, b1, b2), counts{repeated: 2, inversions: 1}},
+		{"starts with the second event", logOf(a2, a1, a2, a3, b1, b2), counts{inversions: 1, repeated: 1}},
+		{"immediate duplicate", logOf(a1, a1, a2, a3, b1, b2), counts{repeated: 1}},
+		{"replay", logOf(a1, a2, a3, a1, a2, a3, b1, b2), counts{repeated: 3}},
+		{"replay followed by new events", logOf(a1, a2, a1, a2, a3, b1, b2), counts{repeated: 2}},
+		{"replay with a gap", logOf(a1, a2, a3, a1, a3, b1, b2), counts{repeated: 2, inversions: 1}},
+		{"incomplete replay", logOf(a1, a2, a3, a1, a2, b1, b2), counts{repeated: 2, inversions: 1}},
+		{"later event written after an earlier one failed", logOf(a1, a3, a1, a2, a3, b1, b2), counts{repeated: 2, inversions: 1}},
 		{"value altered", altered(1, func(r *Record) { r.Value = []byte(`{"seq":1}`) }), counts{bytes: 1}},
 		{"value null", altered(1, func(r *Record) { r.Value = nil }), counts{bytes: 1}},
 		{"header altered", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[0], {"eventType", []byte("x")}, r.Headers[2]} }), counts{bytes: 1}},
 		{"header null", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[0], {"eventType", nil}, r.Headers[2]} }), counts{bytes: 1}},
 		{"header missing", altered(1, func(r *Record) { r.Headers = r.Headers[:2] }), counts{bytes: 1}},
-		{"header too many", altered(1, func(r *Record) { r.Headers = append(r.Headers[:3:3], Header{"x", nil}) }), counts{bytes: 1}},
+		{"extra header", altered(1, func(r *Record) { r.Headers = append(r.Headers[:3:3], Header{"x", nil}) }), counts{bytes: 1}},
 		{"headers in another order", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[2], r.Headers[0], r.Headers[1]} }), counts{}},
 		{"wrong partition", altered(4, func(r *Record) { r.Partition = (r.Partition + 1) % 3 }), counts{partition: 1}},
 	} {
@@ -75,10 +75,10 @@ func TestCheck(t *testing.T) {
 			r := Check(all, c.records)
 			got := counts{r.Missing.Count, r.Phantom.Count, r.Duplicates.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count}
 			if got != c.want {
-				t.Errorf("found %+v, want %+v\n%s", got, c.want, r)
+				t.Errorf("got %+v, want %+v\n%s", got, c.want, r)
 			}
 			if want := c.want == (counts{repeated: c.want.repeated}); r.OK() != want {
-				t.Errorf("sound is %v, want %v", r.OK(), want)
+				t.Errorf("OK() = %v, want %v", r.OK(), want)
 			}
 		})
 	}
@@ -100,9 +100,9 @@ func TestCheckRefusesUnusableTruth(t *testing.T) {
 	sameID, sameSeq := event("a", 1), event("a", 1)
 	sameID.Seq = 2
 	sameSeq.ID = []byte("other")
-	for name, e := range map[string]Event{"id twice": sameID, "sequence number twice": sameSeq} {
+	for name, e := range map[string]Event{"duplicate id": sameID, "duplicate sequence number": sameSeq} {
 		if r := Check([]Event{event("a", 1), e}, nil); r.InvalidInput.Count != 1 || r.OK() {
-			t.Errorf("%s: not noticed:\n%s", name, r)
+			t.Errorf("%s: not reported:\n%s", name, r)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func TestReportLimitsExamples(t *testing.T) {
 	}
 }
 
-// failures is a testing.TB that only counts.
+// failures is a testing.TB that counts errors instead of reporting them.
 type failures struct {
 	testing.TB
 	n int
@@ -140,9 +140,9 @@ func TestRequire(t *testing.T) {
 		window int
 		want   int
 	}{
-		{"sound", Check([]Event{a1, a2}, logOf(a1, a2)), 0, 0},
-		{"repeats inside the window", Check([]Event{a1, a2}, logOf(a1, a2, a1, a2)), 2, 0},
-		{"repeats beyond the window", Check([]Event{a1, a2}, logOf(a1, a2, a1, a2)), 1, 1},
+		{"correct", Check([]Event{a1, a2}, logOf(a1, a2)), 0, 0},
+		{"duplicates within the limit", Check([]Event{a1, a2}, logOf(a1, a2, a1, a2)), 2, 0},
+		{"duplicates above the limit", Check([]Event{a1, a2}, logOf(a1, a2, a1, a2)), 1, 1},
 		{"missing", Check([]Event{a1, a2}, logOf(a1)), 9, 1},
 		{"nothing committed", Check(nil, nil), 0, 1},
 	} {
@@ -153,7 +153,7 @@ func TestRequire(t *testing.T) {
 	}
 }
 
-// The vectors of the Java client's UtilsTest.
+// The test vectors come from the Java client's UtilsTest.
 func TestMurmur2(t *testing.T) {
 	t.Parallel()
 	for key, want := range map[string]int32{

@@ -10,20 +10,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// fetchWait is how long the broker may hold an empty answer back.
+// fetchWait is how long the broker may delay an empty fetch response.
 const fetchWait = 100 * time.Millisecond
 
-// Isolation says which records a reader sees.
+// Isolation is a consumer's isolation level.
 type Isolation bool
 
-// The isolation levels of a Kafka consumer.
+// The isolation levels of Kafka.
 const (
 	Uncommitted Isolation = false
-	Committed   Isolation = true // call it when no transaction is open
+	Committed   Isolation = true // use only while no transaction is open
 )
 
-// ReadTopics returns every record of the topics, up to the ends they have when
-// it is called, in log order per partition.
+// ReadTopics returns the records of the topics up to their current end offsets, in offset order within each partition.
 func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics ...string) ([]Record, error) {
 	seen := kgo.ReadUncommitted()
 	if level == Committed {
@@ -32,7 +31,7 @@ func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics .
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.FetchIsolationLevel(seen), kgo.KeepControlRecords(),
 		kgo.FetchMaxWait(fetchWait))
 	if err != nil {
-		return nil, fmt.Errorf("make consumer: %w", err)
+		return nil, fmt.Errorf("create consumer: %w", err)
 	}
 	defer client.Close()
 
@@ -58,7 +57,7 @@ func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics .
 		fetches.EachRecord(func(r *kgo.Record) {
 			p := partition{r.Topic, r.Partition}
 			end, ok := left[p]
-			if ok && r.Offset >= end-1 { // the last one itself may have been compacted away
+			if ok && r.Offset >= end-1 { // compaction may have removed the record at end-1
 				delete(left, p)
 			}
 			if !ok || r.Offset >= end {
@@ -77,11 +76,11 @@ type partition struct {
 	partition int32
 }
 
-// ends gives the end offset of each partition that holds anything, and the number of partitions by topic.
+// endOffsets returns the end offset of each non-empty partition, and each topic's partition count.
 func ends(ctx context.Context, admin *kadm.Client, topics []string) (map[partition]int64, map[string]int32, error) {
 	first, err := listed(ctx, admin.ListStartOffsets, topics)
 	if err != nil {
-		return nil, nil, fmt.Errorf("list first offsets: %w", err)
+		return nil, nil, fmt.Errorf("list start offsets: %w", err)
 	}
 	last, err := listed(ctx, admin.ListEndOffsets, topics)
 	if err != nil {
@@ -97,7 +96,7 @@ func ends(ctx context.Context, admin *kadm.Client, topics []string) (map[partiti
 	return left, count, nil
 }
 
-// listed asks again while a partition has no leader, as after a broker's restart.
+// listOffsets retries while a partition has no leader, for example after a broker restart.
 func listed(ctx context.Context, ask func(context.Context, ...string) (kadm.ListedOffsets, error), topics []string) (kadm.ListedOffsets, error) {
 	for {
 		all, err := ask(ctx, topics...)

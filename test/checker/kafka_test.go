@@ -57,9 +57,9 @@ func TestReadTopics(t *testing.T) {
 			}
 		}
 	}
-	brief, end := context.WithTimeout(ctx, 2*time.Second) // it waits for the topic until then
+	brief, end := context.WithTimeout(ctx, 2*time.Second) // ReadTopics waits for the topic until this expires
 	defer end()
 	if _, err := ReadTopics(brief, cluster.ListenAddrs(), Uncommitted, "absent"); err == nil {
-		t.Error("a topic that does not exist reads as an empty one")
+		t.Error("reading a missing topic succeeded, want an error")
 	}
 }

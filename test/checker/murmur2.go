@@ -2,8 +2,8 @@ package checker
 
 import "encoding/binary"
 
-// Partition is where the Java client's default partitioner puts a key: the
-// murmur2 hash with its top bit cleared, modulo the number of partitions.
+// Partition returns the partition that the Java client's default partitioner chooses for a key: the murmur2 hash with
+// its top bit cleared, modulo the number of partitions.
 func Partition(key []byte, partitions int32) int32 {
 	return int32(murmur2(key)&0x7fffffff) % partitions
 }

@@ -7,8 +7,8 @@ import (
 	"fmt"
 )
 
-// ReadMySQL returns every row of the table as the event it must become: text and
-// numbers as MySQL or MariaDB prints them in utf8mb4, BINARY as its bytes.
+// ReadMySQL returns the expected event for every row of the table. Text and numbers appear as the server prints them in
+// utf8mb4, and BINARY columns as raw bytes.
 func ReadMySQL(ctx context.Context, db *sql.DB, t Table) ([]Event, error) {
 	query := fmt.Sprintf("SELECT %s, %s, %s, %s, CAST(%s AS CHAR CHARACTER SET utf8mb4), CAST(JSON_VALUE(%s, '$.seq') AS SIGNED) FROM %s",
 		t.ID, cmp.Or(t.AggregateType, "''"), t.AggregateID, t.EventType, t.Payload, t.Payload, t.Name)

@@ -7,8 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// ReadPostgres returns every row of the table as the event it must become, each
-// column as the server's own output function writes it.
+// ReadPostgres returns the expected event for every row of the table, with each column cast to text by the server.
 func ReadPostgres(ctx context.Context, conn *pgx.Conn, t Table) ([]Event, error) {
 	query := fmt.Sprintf("SELECT %s::text, %s::text, %s::text, %s::text, %s::text, (%s->>'seq')::bigint FROM %s",
 		t.ID, t.AggregateType, t.AggregateID, t.EventType, t.Payload, t.Payload, t.Name)

@@ -6,22 +6,22 @@ import (
 	"testing"
 )
 
-// Report is the outcome of a Check.
+// Report is the result of Check.
 type Report struct {
-	Committed int // events the database holds
-	Records   int // records the topics hold
+	Committed int // events in the database
+	Records   int // records in the topics
 	Delivered int // events with at least one record
 
-	Missing        Finding // DIFF: committed, not in Kafka
-	Phantom        Finding // DIFF: in Kafka, not committed
-	Duplicates     Finding // further copies of an event
-	Inversions     Finding // ORDER: places where the rule of order is broken
-	WrongBytes     Finding // BYTES: key, value or headers differ from what the server prints
-	WrongPartition Finding // not where the Java client would put this key
-	InvalidInput   Finding // the test's own data is unusable
+	Missing        Finding // committed, but not in Kafka
+	Phantom        Finding // in Kafka, but not committed
+	Duplicates     Finding // additional copies of an event
+	Inversions     Finding // violations of the order within a key
+	WrongBytes     Finding // key, value or headers differ from the row
+	WrongPartition Finding // not in the partition that the Java client would choose
+	InvalidInput   Finding // the test's own rows have duplicate IDs or sequence numbers
 }
 
-// Finding is one kind of fault: how often, and the first cases.
+// Finding counts the occurrences of one kind of problem and keeps the first few.
 type Finding struct {
 	Count    int
 	Examples []string // at most 20
@@ -36,7 +36,7 @@ func (f *Finding) add(format string, args ...any) {
 	}
 }
 
-// OK reports whether nothing is wrong, repeats aside.
+// OK reports whether there are no findings other than duplicates.
 func (r *Report) OK() bool {
 	for _, f := range r.faults() {
 		if f.Count > 0 {
@@ -58,13 +58,13 @@ func (r *Report) faults() []named {
 		{"inversions", r.Inversions},
 		{"wrong bytes", r.WrongBytes},
 		{"wrong partition", r.WrongPartition},
-		{"unusable truth", r.InvalidInput},
+		{"invalid input", r.InvalidInput},
 	}
 }
 
-// String prints one table, and under it the first cases of each kind.
+// String returns a table of counts followed by the examples.
 func (r *Report) String() string {
-	all := append(r.faults(), named{"repeated", r.Duplicates})
+	all := append(r.faults(), named{"duplicates", r.Duplicates})
 	var head, row, cases strings.Builder
 	cell := func(name string, n int) {
 		fmt.Fprintf(&head, " %s |", name)
@@ -85,22 +85,22 @@ func (r *Report) String() string {
 	return "|" + head.String() + "\n|" + row.String() + cases.String()
 }
 
-// Summary is the one line that is printed per fault.
+// Summary returns the counts on one line.
 func (r *Report) Summary() string {
-	return fmt.Sprintf("produced %d, missing %d, phantom %d, repeated %d, inverted %d, wrong bytes %d, wrong partition %d",
+	return fmt.Sprintf("produced %d, missing %d, phantom %d, duplicates %d, inverted %d, wrong bytes %d, wrong partition %d",
 		r.Committed, r.Missing.Count, r.Phantom.Count, r.Duplicates.Count, r.Inversions.Count, r.WrongBytes.Count, r.WrongPartition.Count)
 }
 
-// Require fails the test unless the report is sound and has at most window repeats.
+// Require fails the test unless the report is OK and has at most maxDuplicates duplicates.
 func Require(t testing.TB, r *Report, window int) {
 	t.Helper()
 	if r.Committed == 0 {
 		t.Errorf("nothing was committed: the check proves nothing")
 	}
 	if !r.OK() {
-		t.Errorf("unsound:\n%s", r)
+		t.Errorf("the topics do not match the table:\n%s", r)
 	}
 	if r.Duplicates.Count > window {
-		t.Errorf("%d repeats, the window is %d:\n%s", r.Duplicates.Count, window, r)
+		t.Errorf("%d duplicates, want at most %d:\n%s", r.Duplicates.Count, window, r)
 	}
 }

@@ -1,19 +1,19 @@
 package checker
 
-// Table says how an outbox table is read and where its events belong. The
-// payload's member "seq" is the commit order within the aggregate.
+// Table names the columns of an outbox table and the topic of its events. The payload's "seq" member must hold the
+// commit order within the aggregate.
 type Table struct {
-	Name          string // as SQL has it
+	Name          string // quoted as needed for SQL
 	ID            string
-	AggregateType string // empty: there is none, all events belong to Topic
-	AggregateID   string // any expression
+	AggregateType string // if empty, all events go to Topic
+	AggregateID   string // any SQL expression
 	EventType     string
 	Payload       string
-	Topic         string // with AggregateType: what stands before it in the topic's name
+	Topic         string // the topic, or its prefix if AggregateType is set
 }
 
-// The tables of the tests: the plain one of application teams, the one of
-// Debezium's Outbox Event Router, and one that knows no aggregates.
+// The table layouts used in tests: a typical hand-written outbox, the one of Debezium's Outbox Event Router, and one
+// without aggregate columns.
 var (
 	Outbox = Table{
 		Name: "outbox", ID: "id", AggregateType: "aggregate_type", AggregateID: "aggregate_id", EventType: "event_type",
@@ -28,13 +28,13 @@ var (
 	}
 )
 
-// row is one row as the server prints it; nil is NULL.
+// row is a row in the server's text representation. A nil value is NULL.
 type row struct {
 	id, aggregateType, aggregateID, eventType, payload []byte
 	seq                                                int64
 }
 
-// event is what the row must become.
+// event returns the event that outboxd must publish for r.
 func (t Table) event(r row) Event {
 	e := Event{
 		Topic: t.Topic + string(r.aggregateType), Key: r.aggregateID, Seq: r.seq, ID: r.id, Value: r.payload,

@@ -7,8 +7,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// Check is safe beside a running instance: run again and again under load it
-// changes nothing on the servers, and loses and repeats nothing.
+// Running check repeatedly next to an instance under load changes nothing on the servers and causes no restart, loss or
+// duplicate.
 func TestCheckUnderLoad(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, stages, func(t *testing.T, at variant) {
@@ -30,7 +30,7 @@ func TestCheckUnderLoad(t *testing.T) {
 			}
 			s.waitRecords(50)
 			if n, _ := p.Metric("outboxd_restarts_total"); n != 0 {
-				t.Errorf("%v restarts beside check", n)
+				t.Errorf("%v restarts while check was running, want 0", n)
 			}
 			s.stopLoad(l)
 			s.finish(p, "check under load", 0)
@@ -38,7 +38,7 @@ func TestCheckUnderLoad(t *testing.T) {
 	})
 }
 
-// objects names what the database and Kafka hold for connectors, of this scene.
+// serverObjects describes the fixture's slots, publications, tables and topics.
 func (s *fixture) objects() string {
 	s.t.Helper()
 	found := ""

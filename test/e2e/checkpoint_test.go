@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// E02: a damaged checkpoint is a named error, never an older place and never "now".
+// A corrupt checkpoint file is an error. The connector must not fall back to an older position or to the current one.
 func TestCheckpointDamaged(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -28,7 +28,7 @@ func TestCheckpointDamaged(t *testing.T) {
 	for name, content := range map[string][]byte{
 		"empty": {}, "NULs": make([]byte, len(good)), "half": good[:len(good)/2], "altered": altered,
 		"another version": bytes.Replace(good, []byte(`"version":1`), []byte(`"version":99`), 1),
-		"no JSON":         []byte("0/16B3748\n"), "an empty object": []byte("{}"),
+		"not JSON":        []byte("0/16B3748\n"), "an empty object": []byte("{}"),
 	} {
 		if err := os.WriteFile(path, content, 0o644); err != nil {
 			t.Fatal(err)
@@ -36,7 +36,7 @@ func TestCheckpointDamaged(t *testing.T) {
 		t.Logf("checkpoint: %s", name)
 		requireExit(t, s.start(), 3, "checkpoint_unreadable", "outboxd.checkpoint")
 		if left, err := os.ReadFile(path); err != nil || !bytes.Equal(left, content) {
-			t.Errorf("%s: the damaged file was touched", name)
+			t.Errorf("%s: the corrupt file was modified", name)
 		}
 	}
 	if err := os.Remove(path); err != nil {
@@ -52,10 +52,10 @@ func TestCheckpointDamaged(t *testing.T) {
 	if err := os.WriteFile(path, good, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	s.finish(s.startActive(), "checkpoint damaged and restored", 0)
+	s.finish(s.startActive(), "corrupt checkpoint restored", 0)
 }
 
-// The same for a record of the checkpoint topic.
+// A corrupt record in the checkpoint topic is an error too.
 func TestCheckpointRecordDamaged(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"mysql", inTopic, harness.Plain}).named().withTopics()
@@ -63,7 +63,7 @@ func TestCheckpointRecordDamaged(t *testing.T) {
 	s.commit(100)
 	good := s.placeRecord()
 	for name, value := range map[string][]byte{
-		"empty": {}, "half": good[:len(good)/2], "no JSON": []byte("binlog.000001:4"), "an empty object": []byte("{}"),
+		"empty": {}, "half": good[:len(good)/2], "not JSON": []byte("binlog.000001:4"), "an empty object": []byte("{}"),
 		"another version": bytes.Replace(good, []byte(`"version":1`), []byte(`"version":99`), 1),
 		"altered":         bytes.Replace(good, []byte("pos="), []byte("pos=1"), 1),
 	} {
@@ -71,23 +71,23 @@ func TestCheckpointRecordDamaged(t *testing.T) {
 		t.Logf("checkpoint: %s", name)
 		requireExit(t, s.start(), 3, "checkpoint_unreadable", s.checkpointTopic())
 		if left := s.placeRecord(); !bytes.Equal(left, value) {
-			t.Errorf("%s: the damaged record was replaced", name)
+			t.Errorf("%s: the corrupt record was replaced", name)
 		}
 	}
 	harness.Produce(t, s.checkpointTopic(), s.key("place"), good)
-	s.finish(s.startActive(), "checkpoint record damaged and restored", 0)
+	s.finish(s.startActive(), "corrupt checkpoint record restored", 0)
 }
 
-// named gives the connector a name that is known here, and returns the scene.
+// withName gives the connector a unique name, which recordKey needs.
 func (s *fixture) named() *fixture {
 	s.env["OUTBOXD_NAME"] = harness.Unique("shop-")
 	return s
 }
 
-// key is that of one of the connector's records in the checkpoint topic.
+// recordKey returns the key of one of the connector's records in the checkpoint topic.
 func (s *fixture) key(kind string) string { return s.env["OUTBOXD_NAME"] + "/" + kind }
 
-// placeRecord is the newest record of the connector's place.
+// positionRecord returns the value of the connector's latest position record.
 func (s *fixture) placeRecord() (value []byte) {
 	s.t.Helper()
 	for _, r := range harness.Records(s.t, s.checkpointTopic()) {
@@ -98,8 +98,8 @@ func (s *fixture) placeRecord() (value []byte) {
 	return value
 }
 
-// The place's record is gone and the birth record is there: what was committed
-// meanwhile may be lost, so nothing goes over it.
+// The position record is gone but the initialization marker remains. Events committed in the meantime may be lost, so
+// no start mode continues until the checkpoint is deleted.
 func TestCheckpointRecordLost(t *testing.T) {
 	var stages []variant
 	for _, at := range allDatabases(0) {
@@ -117,8 +117,8 @@ func TestCheckpointRecordLost(t *testing.T) {
 		if out := s.run(0, "checkpoint", "show"); !strings.Contains(out, "nothing was ever saved") {
 			t.Errorf("after delete: %s", out)
 		}
-		if at.isPostgres() { // its slot is the memory then
-			s.finish(s.startActive(), "checkpoint record lost and forgotten", 50)
+		if at.isPostgres() { // the slot still has the position
+			s.finish(s.startActive(), "position record lost, checkpoint deleted", 50)
 			return
 		}
 		requireExit(t, s.start("OUTBOXD_START=resume"), 3, "position_lost")
@@ -126,7 +126,7 @@ func TestCheckpointRecordLost(t *testing.T) {
 	})
 }
 
-// E07: the checkpoint is gone with its volume or its topic, the slot is there: nothing is lost.
+// If the checkpoint's volume or topic is deleted but the slot remains, nothing is lost.
 func TestCheckpointDeleted(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -137,8 +137,8 @@ func TestCheckpointDeleted(t *testing.T) {
 	})
 }
 
-// MySQL keeps nothing for us: file or topic deleted leave no trace. resume says
-// so, auto does while there are rows, and now jumps.
+// MySQL keeps no state for a connector, so a deleted checkpoint looks like a first start. OUTBOXD_START=resume fails,
+// auto fails while the table has rows, and now skips the unread events.
 func TestCheckpointDeletedLeavesNoTrace(t *testing.T) {
 	eachParallel(t, variantsOn(0, "mysql", "mariadb"), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -169,7 +169,7 @@ func (s *fixture) deleteCheckpoint() {
 	}
 }
 
-// A checkpoint of another server, or of another connector, is not ours to go on from.
+// The connector does not resume from the checkpoint of another server or another connector.
 func TestCheckpointForeign(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -193,7 +193,7 @@ func TestCheckpointForeign(t *testing.T) {
 			other := harness.NewDatabase(t, c.to)
 			other.CreateOutbox(t, harness.Plain)
 			requireExit(t, s.start("OUTBOXD_SOURCE_URL="+other.URL("cdc")), 3, c.texts...)
-			s.finish(s.startActive(), "checkpoint of another server tried", 0)
+			s.finish(s.startActive(), "after rejecting another server's checkpoint", 0)
 		})
 	}
 	t.Run("another connector's file", func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestCheckpointForeign(t *testing.T) {
 		s := newFixture(t, on("mariadb")).named().withTopics()
 		s.once(10)
 		requireExit(t, s.start("OUTBOXD_NAME=another"), 3, "foreign", "another")
-		s.finish(s.startActive(), "checkpoint of another connector tried", 0)
+		s.finish(s.startActive(), "after rejecting another connector's checkpoint", 0)
 	})
 	t.Run("another database of the server", func(t *testing.T) {
 		t.Parallel()
@@ -213,11 +213,11 @@ func TestCheckpointForeign(t *testing.T) {
 		if code := p.Wait(t); code != 2 && code != 3 {
 			t.Errorf("another database of the same server: exit code %d, want 2 or 3", code)
 		}
-		s.finish(s.startActive(), "checkpoint of another database tried", 0)
+		s.finish(s.startActive(), "after rejecting another database's checkpoint", 0)
 	})
 }
 
-// Two connectors share a checkpoint topic and know nothing of each other.
+// Two connectors that share a checkpoint topic do not affect each other.
 func TestCheckpointTopicShared(t *testing.T) {
 	t.Parallel()
 	one := newFixture(t, variant{"mysql", inTopic, harness.Plain}).named().withTopics()
@@ -234,12 +234,12 @@ func TestCheckpointTopicShared(t *testing.T) {
 	}
 	two.run(0, "checkpoint", "delete", "--yes")
 	last := one.startActive("OUTBOXD_START=resume")
-	one.commit(20)                                                           // behind what comes again, so that all of that has come when these have
-	one.finish(last, "topic shared", 100+200)                                // at most all that was there at each kill
-	two.finish(two.startActive(), "topic shared, its checkpoint deleted", 0) // the slot is there
+	one.commit(20)                                                       // these follow the duplicates, so their arrival means that all duplicates have arrived
+	one.finish(last, "shared topic", 100+200)                            // each kill may duplicate everything committed before it
+	two.finish(two.startActive(), "shared topic, checkpoint deleted", 0) // resumes from the slot
 }
 
-// With the Kafka sink the checkpoint is in Kafka unless something else is said.
+// With the Kafka sink, the checkpoint is stored in Kafka by default.
 func TestCheckpointByDefault(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("mysql")).named().withTopics()
@@ -247,18 +247,18 @@ func TestCheckpointByDefault(t *testing.T) {
 	s.once(20)
 	s.env["OUTBOXD_CHECKPOINT"] = "kafka:outboxd.checkpoints"
 	if s.placeRecord() == nil {
-		t.Error("there is no record of the place in outboxd.checkpoints")
+		t.Error("outboxd.checkpoints has no position record")
 	}
 	if _, err := os.Stat(filepath.Join(s.dir, checkpointFile)); err == nil {
-		t.Error("there is a checkpoint file as well")
+		t.Error("a checkpoint file was written too")
 	}
 	p := s.startActive("OUTBOXD_START=resume")
 	s.commit(20)
-	s.finish(p, "checkpoint where it is by default", 0)
+	s.finish(p, "default checkpoint store", 0)
 	s.run(0, "checkpoint", "delete", "--yes")
 }
 
-// A topic that would forget the checkpoint is refused before anything is read.
+// A topic whose settings could lose the checkpoint is rejected before anything is read.
 func TestCheckpointTopicUnfit(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -279,18 +279,18 @@ func TestCheckpointTopicUnfit(t *testing.T) {
 			})
 		})
 	}
-	t.Run("absent, and not to be made", func(t *testing.T) {
+	t.Run("missing, with auto-setup off", func(t *testing.T) {
 		t.Parallel()
 		s := newFixture(t, variant{"mysql", inTopic, harness.Plain})
 		requireExit(t, s.start("OUTBOXD_AUTO_SETUP=false"), 2, "setup_needed", s.checkpointTopic(), "cleanup.policy=compact")
 		if harness.TopicExists(t, s.checkpointTopic()) {
-			t.Error("it was made")
+			t.Error("the checkpoint topic was created")
 		}
 	})
 }
 
-// The checkpoint topic takes nothing for a while. Reading stops at the window's
-// limit, and nothing is lost or repeated when it works again.
+// While the checkpoint topic rejects writes, reading stops at the limit of unsaved events. Nothing is lost or
+// duplicated when saves succeed again.
 func TestCheckpointTopicTakesNoSaves(t *testing.T) {
 	eachParallel(t, bothSources(1), func(t *testing.T, at variant) {
 		at.store = inTopic
@@ -302,15 +302,16 @@ func TestCheckpointTopicTakesNoSaves(t *testing.T) {
 		s.commit(2000)
 		s.stuck(p, 50)
 		harness.SetTopicConfig(t, s.checkpointTopic(), "max.message.bytes", "")
-		s.finish(p, "no saves for a while", 0)
+		s.finish(p, "saves failed temporarily", 0)
 	})
 }
 
-// stuck wants that a connector that can't save says so, and that reading stops.
+// requireStalledOnSave requires that the connector reports failing saves and stops reading. before is the number of
+// events delivered before the saves began to fail.
 func (s *fixture) stuck(p *harness.Process, before int) {
 	s.t.Helper()
-	harness.Eventually(s.t, "/status tells that saving fails", func() bool { return p.Status()["save_error"] != nil })
-	harness.Never(s.t, "more than the window was delivered beyond the last save", func() bool {
+	harness.Eventually(s.t, "/status reports save_error", func() bool { return p.Status()["save_error"] != nil })
+	harness.Never(s.t, "more than maxDuplicates events were delivered after the last save", func() bool {
 		_, seen := s.tail.Counts()
 		return seen > before+maxDuplicates || !p.Running()
 	})
@@ -319,7 +320,7 @@ func (s *fixture) stuck(p *harness.Process, before int) {
 	}
 }
 
-// nobody is a user that may not do everything, when the test's may.
+// unprivilegedUser returns a user ID that file permissions apply to, and whether it differs from the test's.
 func nobody() (id uint32, other bool) {
 	if os.Getuid() == 0 {
 		return 65534, true
@@ -327,7 +328,7 @@ func nobody() (id uint32, other bool) {
 	return 0, false
 }
 
-// E04: a folder that can't be written to is refused at the start.
+// An unwritable checkpoint directory is rejected at startup.
 func TestCheckpointFolderUnusable(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres"))
@@ -348,8 +349,8 @@ func TestCheckpointFolderUnusable(t *testing.T) {
 	requireExit(t, harness.Start(t, c), 2, "config_invalid", "OUTBOXD_CHECKPOINT")
 }
 
-// E04: saving fails in the middle. Reading stops at the window's limit, it is
-// not ready, and nothing is lost once the folder is repaired.
+// When saves start to fail, reading stops at the limit of unsaved events and the connector is not ready. Nothing is
+// lost once the directory is writable again.
 func TestCheckpointFolderTurnsReadOnly(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics().smallWindow()
@@ -373,5 +374,5 @@ func TestCheckpointFolderTurnsReadOnly(t *testing.T) {
 	if err := os.Chmod(s.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	s.finish(p, "checkpoint folder read-only for a while", 0)
+	s.finish(p, "checkpoint directory temporarily read-only", 0)
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// run runs one command to its end and returns what it printed.
+// run runs an outboxd command, requires the exit code want, and returns its standard output.
 func (s *fixture) run(want int, args ...string) string {
 	s.t.Helper()
 	return s.ended(want, args...).Stdout()
 }
 
-// ended is run for those who want more than what it printed.
+// runProcess is like run but returns the exited process.
 func (s *fixture) ended(want int, args ...string) *harness.Process {
 	s.t.Helper()
 	c := s.command()
@@ -28,7 +28,7 @@ func (s *fixture) ended(want int, args ...string) *harness.Process {
 		p := harness.Start(s.t, c)
 		code := p.Wait(s.t)
 		if code != want && strings.Contains(p.Log(), "lease_held") && time.Now().Before(late) {
-			continue // the server lets go a moment after the holder has ended
+			continue // the server releases the lease shortly after its holder exits
 		}
 		if code != want {
 			s.t.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, want, p.Stdout()+p.Log())
@@ -37,7 +37,8 @@ func (s *fixture) ended(want int, args ...string) *harness.Process {
 	}
 }
 
-// onSlot has the server do something with the scene's slots, which it may hold for a moment after a stop.
+// callOnSlots calls a SQL function for each of the database's slots. It retries, because a slot may stay active briefly
+// after the connector stops.
 func (s *fixture) onSlot(call string) {
 	s.t.Helper()
 	harness.Eventually(s.t, call, func() bool {
@@ -46,34 +47,34 @@ func (s *fixture) onSlot(call string) {
 	})
 }
 
-// The way a team takes that gives the connector no rights to make anything.
+// With OUTBOXD_AUTO_SETUP=false, the setup command creates everything that run needs.
 func TestSetupThenRun(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres"))
 	harness.DeleteTopicsLater(t, s.topics...)
 	s.env["OUTBOXD_AUTO_SETUP"] = "false"
 	if out := s.run(2, "check"); !strings.Contains(out, "FAIL") || !strings.Contains(out, "fix:") {
-		t.Errorf("check before the set-up prints no fix:\n%s", out)
+		t.Errorf("check prints no fix before setup:\n%s", out)
 	}
 	if out := s.run(0, "setup", "--dry-run", "--start", "now", "--topics", strings.Join(s.topics, ",")); !strings.Contains(out, "CREATE PUBLICATION") || !strings.Contains(out, "kafka-topics.sh") {
-		t.Errorf("a dry run prints no SQL, or no command:\n%s", out)
+		t.Errorf("the dry run does not print both the SQL and the Kafka command:\n%s", out)
 	}
-	s.run(2, "check") // nothing was made
-	for range 2 {     // it may be repeated
+	s.run(2, "check") // the dry run created nothing
+	for range 2 {     // setup is idempotent
 		s.run(0, "setup", "--yes", "--start", "now", "--topics", strings.Join(s.topics, ","))
 	}
 	s.run(0, "check")
 	s.tail = harness.NewTail(t, s.topics...)
-	s.commit(50) // committed before the first run: the place is there already
+	s.commit(50) // setup saved a position, so these are published although run has not started
 	p := s.startActive()
 	s.commit(50)
 	s.waitDelivered()
-	s.run(0, "check") // safe beside a running instance
-	s.finish(p, "set up by command", 0)
+	s.run(0, "check") // safe while an instance is running
+	s.finish(p, "after setup", 0)
 }
 
-// OUTBOXD_START=auto looks for rows: check tells of the rights for that before
-// run needs them, and what it tells to do is enough.
+// OUTBOXD_START=auto queries the table for rows. check reports the missing privileges before run needs them, and the
+// printed fix is sufficient.
 func TestCheckTriesToRead(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres"))
@@ -87,7 +88,7 @@ func TestCheckTriesToRead(t *testing.T) {
 		t.Errorf("fix: %s", fix)
 	}
 	requireExit(t, s.start(), 2, "grant_missing", fix[:20])
-	s.env["OUTBOXD_START"] = "now" // nobody looks then
+	s.env["OUTBOXD_START"] = "now" // does not query the table
 	s.run(0, "check")
 	s.env["OUTBOXD_START"] = "auto"
 	s.exec(fix)
@@ -95,7 +96,7 @@ func TestCheckTriesToRead(t *testing.T) {
 	s.startActive().Stop(t)
 }
 
-// Addresses that lead to the wrong server: check says where to look.
+// When an address points at the wrong kind of server, check names the variable to correct.
 func TestCheckOfMixedUpAddresses(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -115,7 +116,7 @@ func TestCheckOfMixedUpAddresses(t *testing.T) {
 	}
 }
 
-// fix gives the fix of a line of check's result that failed.
+// requireFix returns the fix that check's output gives for a failed check.
 func (s *fixture) fix(result, id string) string {
 	s.t.Helper()
 	_, after, failed := strings.Cut(result, "FAIL "+id)
@@ -140,7 +141,7 @@ func TestCheckpointCommand(t *testing.T) {
 		if shown["position"] == "" || shown["intent"] != false {
 			t.Errorf("checkpoint show: %v", shown)
 		}
-		s.run(2, "checkpoint", "delete") // asks, and nobody can answer
+		s.run(2, "checkpoint", "delete") // needs confirmation, and there is no terminal
 		var deleted struct {
 			Name    string
 			Deleted bool
@@ -154,7 +155,7 @@ func TestCheckpointCommand(t *testing.T) {
 	})
 }
 
-// Right after a broker's start nobody answers for a moment: the command waits for it.
+// checkpoint show retries while the broker is unreachable, as it is just after a restart.
 func TestCheckpointShowWaitsForTheBroker(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"mysql", inTopic, harness.Plain}).withTopics()
@@ -168,20 +169,20 @@ func TestCheckpointShowWaitsForTheBroker(t *testing.T) {
 	c := s.command("OUTBOXD_KAFKA_BROKERS=" + proxy.Addr())
 	c.Args = []string{"checkpoint", "show"}
 	p := harness.Start(t, c)
-	harness.Eventually(t, "it tries more than once", func() bool { return proxy.Connects() > 1 })
+	harness.Eventually(t, "the command retries", func() bool { return proxy.Connects() > 1 })
 	proxy.Heal()
 	if code := p.Wait(t); code != 0 || !strings.Contains(p.Stdout(), "position") {
 		t.Errorf("exit code %d: %s", code, p.Stdout()+p.Log())
 	}
 }
 
-// A server that is away is named by the commands, with where to look.
+// Commands report an unreachable server and name the variable that holds its address.
 func TestCommandsWithoutAServer(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at)
 		copied := "file:copied.checkpoint"
 		for _, c := range []struct {
-			away string // the setting that names nobody
+			away string // the variable to point at an unused port
 			args []string
 		}{
 			{"OUTBOXD_SOURCE_URL", []string{"setup", "--yes"}},
@@ -214,7 +215,7 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 	}
 }
 
-// The checkpoint moves from file to Kafka and back, and nothing is repeated.
+// The checkpoint moves from a file to Kafka and back without duplicates.
 func TestCheckpointCopy(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -233,12 +234,12 @@ func TestCheckpointCopy(t *testing.T) {
 			}
 			next := stores[i+1]
 			if out := s.run(2, "checkpoint", "copy", "--to", next); strings.Contains(out, "copied") {
-				t.Errorf("copied beside a running instance: %s", out)
+				t.Errorf("copy succeeded while an instance was running: %s", out)
 			}
 			p.Stop(t)
 			s.commit(50)
 			args := []string{"checkpoint", "copy", "--to", next}
-			if next == first { // an older place is there
+			if next == first { // the target holds an older position
 				s.run(2, args...)
 				args = append(args, "--yes")
 			}
@@ -246,14 +247,14 @@ func TestCheckpointCopy(t *testing.T) {
 				t.Errorf("copy to %s: %s", next, out)
 			}
 			if out := s.run(0, args...); !strings.Contains(out, "already") {
-				t.Errorf("copy to %s once more: %s", next, out)
+				t.Errorf("second copy to %s: %s", next, out)
 			}
 		}
 	})
 }
 
-// To another Kafka as docs/operations.md tells it: by a file, for no command knows two Kafkas.
-// What is committed meanwhile comes there, and nothing comes twice.
+// Moving to another Kafka cluster goes through a checkpoint file, because a command connects to only one cluster.
+// Events committed during the move reach the new cluster, and none is duplicated.
 func TestMoveToAnotherKafka(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -272,14 +273,14 @@ func TestMoveToAnotherKafka(t *testing.T) {
 		s.env["OUTBOXD_CHECKPOINT"], s.env["OUTBOXD_START"] = store, "resume"
 		p := s.startActive()
 		s.commit(50)
-		harness.Eventually(t, "all is delivered there", func() bool { n, _ := p.Metric("outboxd_events_delivered_total"); return n == 100 })
+		harness.Eventually(t, "100 events are delivered to the new cluster", func() bool { n, _ := p.Metric("outboxd_events_delivered_total"); return n == 100 })
 		p.Stop(t)
 		moved, err := checker.ReadTopics(t.Context(), other.ListenAddrs(), s.level, s.topics...)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if before := harness.Records(t, s.topics...); len(before) != 100 || len(moved) != 100 {
-			t.Errorf("%d records in one, %d in the other", len(before), len(moved))
+			t.Errorf("%d records in the old cluster and %d in the new one, want 100 each", len(before), len(moved))
 		}
 		seen := map[string]bool{}
 		for _, r := range append(moved, harness.Records(t, s.topics...)...) {
@@ -290,12 +291,12 @@ func TestMoveToAnotherKafka(t *testing.T) {
 			}
 		}
 		if len(seen) != 200 {
-			t.Errorf("%d events of 200", len(seen))
+			t.Errorf("%d distinct events, want 200", len(seen))
 		}
 	})
 }
 
-// The position is set back by hand, and what was committed since comes once more; a place that is gone is refused.
+// Setting an earlier position republishes the events after it. A position that the server no longer has is rejected.
 func TestCheckpointSet(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -307,17 +308,17 @@ func TestCheckpointSet(t *testing.T) {
 			return shown
 		}
 		place := show().Position
-		s.run(2, "checkpoint", "set", "--to", place) // asks, and nobody can answer
+		s.run(2, "checkpoint", "set", "--to", place) // needs confirmation, and there is no terminal
 		s.run(2, "checkpoint", "set", "--to", "yesterday", "--yes")
 		s.commit(20)
 		p := s.startActive()
 		if out := s.run(2, "checkpoint", "set", "--to", place, "--yes"); out != "" {
-			t.Errorf("set beside a running instance: %s", out)
+			t.Errorf("checkpoint set ran while an instance was running: %s", out)
 		}
 		s.waitDelivered()
 		p.Stop(t)
-		if at.isPostgres() { // the slot lets go of it
-			harness.Eventually(t, "the slot is moved", func() bool {
+		if at.isPostgres() { // advance the slot past the position
+			harness.Eventually(t, "the slot is advanced", func() bool {
 				_, err := s.db.SQL().ExecContext(t.Context(), "SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots WHERE database = current_database()")
 				return err == nil
 			})
@@ -334,7 +335,7 @@ func TestCheckpointSet(t *testing.T) {
 	})
 }
 
-// queryString is what a query gives as the administrator sees it.
+// queryString runs a query that returns one value, as the administrator.
 func (s *fixture) queryString(query string) (text string) {
 	s.t.Helper()
 	if err := s.db.SQL().QueryRowContext(s.t.Context(), query).Scan(&text); err != nil {

@@ -9,8 +9,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The main promise, without a fault: nothing missing, nothing repeated, nothing
-// out of order, every byte as the server prints it, and a clean stop.
+// Without faults, every event arrives once, in order and byte for byte, and the connector stops cleanly.
 func TestDelivers(t *testing.T) {
 	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -20,7 +19,7 @@ func TestDelivers(t *testing.T) {
 	})
 }
 
-// The other store, another table, and a clean stop and start in the middle of a load.
+// After a clean stop, the connector resumes with the events that were committed while it was down.
 func TestRestartResumes(t *testing.T) {
 	eachParallel(t, allServers(1), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -34,12 +33,12 @@ func TestRestartResumes(t *testing.T) {
 	})
 }
 
-// E01: a stop under load repeats nothing.
+// A clean stop under load causes no duplicates.
 func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 	eachExclusive(t, allDatabases(3), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
 		p := s.startActive()
-		l := s.startLoad(0) // as fast as it goes, so that something is in flight at each stop
+		l := s.startLoad(0) // unlimited, so that events are in flight at each stop
 		for range harness.Repetitions(4, 50) {
 			s.waitRecords(300)
 			p.Stop(t)
@@ -50,11 +49,11 @@ func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 	})
 }
 
-// Nor does a stop in the middle of a transaction.
+// A clean stop in the middle of a source transaction causes no duplicates.
 func TestStopInATransactionRepeatsNothing(t *testing.T) {
 	eachExclusive(t, allDatabases(2), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
-		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slowly
+		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slows delivery down
 		s.env["OUTBOXD_KAFKA_LINGER"] = "400ms"
 		p := s.startActive()
 		const rows = 20_000
@@ -63,7 +62,7 @@ func TestStopInATransactionRepeatsNothing(t *testing.T) {
 			s.waitRecords(1000)
 			p.Stop(t)
 			if n, _ := s.tail.Counts(); n >= rows {
-				t.Error("the stop came too late")
+				t.Error("the transaction was fully delivered before the stop")
 			}
 			p = s.startActive()
 		}
@@ -72,7 +71,7 @@ func TestStopInATransactionRepeatsNothing(t *testing.T) {
 	})
 }
 
-// The rows a relay marks or removes are no events.
+// Updating or deleting rows, as a polling relay does, publishes nothing.
 func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
@@ -94,7 +93,7 @@ func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
 	})
 }
 
-// The sink for pipes gives the same events.
+// The stdout sink writes the same events as the Kafka sink.
 func TestDeliversToStdout(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at)
@@ -122,7 +121,7 @@ func stdoutRecord(t *testing.T, line string, n int) checker.Record {
 		Headers           json.RawMessage
 	}
 	if err := json.Unmarshal([]byte(line), &event); err != nil {
-		t.Fatalf("line %d is no JSON object: %v", n, err)
+		t.Fatalf("line %d is not a JSON object: %v", n, err)
 	}
 	rec := checker.Record{Topic: event.Topic, Offset: int64(n), Key: []byte(event.Key), Value: []byte(event.Value)}
 	var headers map[string]string
@@ -135,17 +134,17 @@ func stdoutRecord(t *testing.T, line string, n int) checker.Record {
 	return rec
 }
 
-// A topic that does not exist is named in the log, and delivery goes on once it is made.
+// A missing topic is named in the log and the status, and delivery continues once it is created.
 func TestUnknownTopicIsNamed(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inFile, harness.Debezium})
 	p := s.startActive()
 	s.commit(20)
-	// The first batch may hold events of one topic alone.
+	// The first batch may contain events for only one of the topics.
 	if line, _ := p.WaitLog(t, "topic does not exist", 0); !strings.Contains(line.Text, s.topics[0]) && !strings.Contains(line.Text, s.topics[1]) {
 		t.Errorf("logged: %s", line.Text)
 	}
-	harness.Eventually(t, "/status tells the topic and what to do, /readyz the topic", func() bool {
+	harness.Eventually(t, "/status names the topic and the fix, and /readyz names the topic", func() bool {
 		sentence, _ := p.Status()["sentence"].(string)
 		_, ready := p.Get("/readyz")
 		named := func(text string) bool {
@@ -154,15 +153,15 @@ func TestUnknownTopicIsNamed(t *testing.T) {
 		return named(sentence) && strings.Contains(sentence, "outboxd setup --topics") && !strings.Contains(sentence, "nothing to do") && named(ready)
 	})
 	if !p.Running() {
-		t.Fatal("the connector ended")
+		t.Fatal("the connector exited")
 	}
 	s.withTopics()
 	s.waitDelivered()
 	p.Stop(t)
-	checker.Require(t, s.report("topic made late"), 40)
+	checker.Require(t, s.report("topic created late"), 40)
 }
 
-// With OUTBOXD_KAFKA_CREATE_TOPICS the connector makes them, with as many partitions as it is told.
+// With OUTBOXD_KAFKA_CREATE_TOPICS, the connector creates topics with the configured number of partitions.
 func TestCreatesTopics(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium})
@@ -174,7 +173,7 @@ func TestCreatesTopics(t *testing.T) {
 		return n >= 200
 	})
 	p.Stop(t)
-	checker.Require(t, s.report("topics made by the connector"), 0)
+	checker.Require(t, s.report("topics created by the connector"), 0)
 	for _, r := range harness.Records(t, s.topics...) {
 		if r.Partitions != 5 {
 			t.Fatalf("topic %s has %d partitions", r.Topic, r.Partitions)

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// SIGKILL after counted events, again and again: who reads what is committed sees each event once.
+// After repeated SIGKILLs, a read_committed consumer sees each event once.
 func TestExactlyOnceKilled(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
@@ -44,17 +44,17 @@ func TestExactlyOnceDatabaseKilled(t *testing.T) {
 	})
 }
 
-// A transaction that a crash left open hides what comes behind it from readers.
-// The next instance ends it, long before the brokers would.
+// A Kafka transaction left open by a crash blocks read_committed consumers. The next instance aborts it long before the
+// broker's timeout would.
 func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
 		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "10m"
-		s.env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // nothing is committed by itself
+		s.env["OUTBOXD_TRANSACTION_INTERVAL"] = "1m" // keeps the transaction open
 		all := harness.NewTail(t, s.topics...)
 		first := s.startActive()
 		s.commit(1)
-		s.tail.WaitRecords(t, 1) // the first after a start doesn't wait
+		s.tail.WaitRecords(t, 1) // the first transaction after a start commits immediately
 		s.commit(200)
 		all.WaitRecords(t, 201)
 		if n, _ := s.tail.Counts(); n != 1 {
@@ -65,27 +65,29 @@ func TestExactlyOnceStandbyEndsWhatACrashLeftOpen(t *testing.T) {
 		killed := time.Now()
 		first.Kill()
 		s.waitDelivered()
-		t.Logf("readers waited %s", time.Since(killed).Round(10*time.Millisecond))
+		t.Logf("consumers were blocked for %s", time.Since(killed).Round(10*time.Millisecond))
 		s.finish(second, "exactly once, taken over", 0)
 	})
 }
 
-// A frozen instance wakes when another one has taken over: nothing of it is seen.
+// A suspended instance that wakes up after a takeover is fenced: none of its writes become visible.
 func TestExactlyOnceFrozen(t *testing.T) {
 	eachParallel(t, bothSources(1), func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
-		frozen(s, "exactly once, frozen", 0)
+		frozen(s, "exactly once, suspended", 0)
 	})
 }
 
-// The same at least once: the documented window, and never an old event behind a newer one for good.
+// With at-least-once delivery, a suspended instance causes a bounded number of duplicates, and each key still ends with
+// its latest event.
 func TestFrozen(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics().smallWindow()
-		frozen(s, "frozen", 2*maxDuplicates)
+		frozen(s, "suspended", 2*maxDuplicates)
 	})
 }
 
+// suspendActiveInstance suspends the active instance under load until a standby has taken over, then lets it continue.
 func frozen(s *fixture, what string, window int) {
 	t := s.t
 	first := s.startActive()
@@ -99,7 +101,7 @@ func frozen(s *fixture, what string, window int) {
 	first.Signal(syscall.SIGCONT)
 	first.WaitCode(t, "/readyz?role=active", 503)
 	first.WaitReady(t)
-	second.WaitCode(t, "/readyz?role=active", 200) // a save of the one that woke may have got in the way of its own
+	second.WaitCode(t, "/readyz?role=active", 200) // a save by the woken instance may have conflicted with one of its own
 	s.waitRecords(200)
 	s.stopLoad(l)
 	s.waitDelivered()
@@ -107,7 +109,7 @@ func frozen(s *fixture, what string, window int) {
 	s.finish(second, what, window)
 }
 
-// A neighbour's transaction that stays open delays neither start nor delivery.
+// Another connector's open Kafka transaction delays neither startup nor delivery.
 func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	t.Parallel()
 	neighbour := newFixture(t, on("postgres")).exactlyOnce().withTopics()
@@ -124,11 +126,10 @@ func TestExactlyOnceBesideAnOpenTransaction(t *testing.T) {
 	s := newFixture(t, on("postgres")).exactlyOnce().withTopics()
 	p := s.startActive()
 	s.commit(100)
-	s.finish(p, "exactly once, beside an open transaction", 0)
+	s.finish(p, "exactly once, next to an open transaction", 0)
 }
 
-// Two databases whose connectors were given the same name: the second one is
-// refused before it fences off the first, which notices nothing.
+// If connectors for two databases have the same name, the second is rejected before it can fence the first.
 func TestExactlyOnceNameOfAnother(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
@@ -136,7 +137,7 @@ func TestExactlyOnceNameOfAnother(t *testing.T) {
 		s.commit(50)
 		s.waitDelivered()
 		other := newFixture(t, at)
-		if at.isPostgres() { // lease and slot are of the database
+		if at.isPostgres() { // the lease is per database, but slot names are per server
 			other.env["OUTBOXD_POSTGRES_SLOT"] = harness.Unique("slot_")
 			other.env["OUTBOXD_POSTGRES_PUBLICATION"] = harness.Unique("publication_")
 		}
@@ -145,20 +146,21 @@ func TestExactlyOnceNameOfAnother(t *testing.T) {
 		}
 		if at.isPostgres() {
 			requireExit(t, other.start(), 3, "foreign")
-		} else { // the same server's log: only the table is another
+		} else { // a second MySQL database shares the binlog, so use another server
 			other.env["OUTBOXD_SOURCE_URL"] = newFixture(t, on("postgres")).env["OUTBOXD_SOURCE_URL"]
 			requireExit(t, other.start(), 3, "foreign")
 		}
 		s.commit(50)
 		s.waitDelivered()
 		if n, _ := p.Metric("outboxd_restarts_total", `reason="sink"`); n != 0 {
-			t.Errorf("the one that was there first was fenced %v times", n)
+			t.Errorf("the first connector was fenced %v times", n)
 		}
-		s.finish(p, "exactly once, beside another of its name", 0)
+		s.finish(p, "exactly once, next to a connector with the same name", 0)
 	})
 }
 
-// Without its checkpoint nobody knows what was delivered behind the slot's place.
+// Without the checkpoint it is unknown which events after the slot's position were delivered, so exactly-once delivery
+// does not resume from the slot unless the operator says so.
 func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).exactlyOnce().withTopics()
@@ -178,11 +180,11 @@ func TestExactlyOnceNeedsItsCheckpoint(t *testing.T) {
 	s.run(0, "checkpoint", "set", "--to", "slot", "--yes")
 	p = s.startActive("OUTBOXD_START=resume")
 	s.commit(50)
-	s.finish(p, "exactly once, from the slot's place", 0)
+	s.finish(p, "exactly once, from the slot's position", 0)
 }
 
-// Kafka refuses two events: what stands before them is seen once, however often it is started
-// again; when the first is left out, and the topic takes the other, all goes on.
+// Kafka rejects two events. Earlier events are visible once, however often the connector restarts. Delivery continues
+// when the first is skipped and the topic's limit is raised for the second.
 func TestExactlyOnceRefusedByKafka(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).exactlyOnce().limited()
@@ -197,23 +199,23 @@ func TestExactlyOnceRefusedByKafka(t *testing.T) {
 	requireExit(t, s.start(), 4, "event_refused", "too_large", string(second.ID))
 	s.tail.WaitRecords(t, 100)
 	if n, _ := s.tail.Counts(); n != 100 {
-		t.Errorf("%d events are visible, want the 100 before those that are refused", n)
+		t.Errorf("%d events are visible, want the 100 before the rejected ones", n)
 	}
 	s.raise("1000000")
 	p = s.startActive()
 	rest := without(s.committedEvents(), []checker.Event{first})
 	s.tail.WaitEvents(t, len(rest))
 	p.Stop(t)
-	s.requireDelivered("exactly once, refused by Kafka, skipped and mended", rest, 0)
+	s.requireDelivered("exactly once, one rejected event skipped and one accepted later", rest, 0)
 }
 
-// A source transaction that takes longer than one of Kafka's may is cut, and a
-// crash in the middle goes on behind what is committed.
+// A source transaction that outlasts the Kafka transaction timeout is split into several Kafka transactions. After a
+// crash, delivery resumes after the last committed part.
 func TestExactlyOnceLongTransaction(t *testing.T) {
 	eachExclusive(t, bothSources(1), func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
-		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // it is cut after a third of that
-		s.env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slowly
+		s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "3s" // a transaction is split after a third of the timeout
+		s.env["OUTBOXD_BUFFER_EVENTS"] = "500"      // slows delivery down
 		s.env["OUTBOXD_KAFKA_LINGER"] = "250ms"
 		if harness.Long() {
 			s.env["OUTBOXD_TRANSACTION_TIMEOUT"] = "60s"
@@ -228,7 +230,7 @@ func TestExactlyOnceLongTransaction(t *testing.T) {
 			}
 			return false
 		}
-		harness.Eventually(t, "a cut", cut)
+		harness.Eventually(t, "a partial transaction is checkpointed", cut)
 		p.Kill()
 		p = s.startActive()
 		s.finish(p, "exactly once, a long transaction", 0)

@@ -11,12 +11,13 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// replicated are servers whose standby follows by GTID. No id is given twice, whoever is the primary.
+// gtidVariants returns the servers that replicate by GTID. Their tables use UUIDs, so that a new primary cannot reuse
+// an event ID.
 func replicated() []variant {
 	return []variant{{"mysql", inFile, harness.Debezium}, {"mariadb", inTopic, harness.Debezium}}
 }
 
-// withReplica gives the scene a replica, and the connector a proxy before the primary, then the replica.
+// withReplica starts a replica. The connector's host list becomes a proxy to the primary, followed by the replica.
 func (s *fixture) withReplica() (primary, replica *harness.MySQL, proxy *faultproxy.Proxy) {
 	s.t.Helper()
 	primary = s.db.(*harness.MySQL)
@@ -27,24 +28,24 @@ func (s *fixture) withReplica() (primary, replica *harness.MySQL, proxy *faultpr
 	return primary, replica, proxy
 }
 
-// The primary is killed under load and the replica is promoted. By GTID the connector goes on there by itself, at the
-// next host of its list: nothing that the new primary has is missing, and nothing is repeated or inverted. An XA
-// transaction that is prepared meanwhile is committed there, and its rows are events.
+// The primary is killed under load and the replica is promoted. With GTIDs the connector moves to the next host in its
+// list, and nothing that the new primary has is lost, duplicated or reordered. An XA transaction that was prepared on
+// the old primary and committed on the new one is published too.
 func TestFailoverByGTID(t *testing.T) {
 	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
 		former, xid := s.db.SQL(), "'"+harness.Unique("undecided-")+"'"
-		t.Cleanup(func() { _, _ = former.Exec("XA ROLLBACK " + xid) }) // where it still holds its table's lock
+		t.Cleanup(func() { _, _ = former.Exec("XA ROLLBACK " + xid) }) // releases the table lock on the old primary
 		primary, replica, proxy := s.withReplica()
 		p := s.startActive()
 		s.prepare(xid)
 		l := s.startLoad(1000)
 		s.waitRecords(300)
-		proxy.Stall(faultproxy.ToClient) // what was published is on the replica, as semi-synchronous replication would have it
+		proxy.Stall(faultproxy.ToClient) // everything published reaches the replica, as with semi-synchronous replication
 		primary.WaitForStandby(t, replica)
 		harness.Ctl(t, "kill", at.service)
-		_, _ = l.Stop() // its database is gone
-		proxy.Cut()     // with what the replica may lack
+		_, _ = l.Stop() // fails, because its database is down
+		proxy.Cut()     // discards buffered events that the replica may lack
 		proxy.Heal()
 		replica.Promote(t)
 		s.db = replica
@@ -57,7 +58,7 @@ func TestFailoverByGTID(t *testing.T) {
 	})
 }
 
-// prepare leaves an XA transaction with an event undecided.
+// prepareXA leaves a prepared XA transaction that contains one event.
 func (s *fixture) prepare(xid string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Patience)
@@ -76,12 +77,12 @@ func (s *fixture) prepare(xid string) {
 			s.t.Fatalf("%s: %v", statement, err)
 		}
 	}
-	_ = c.Raw(func(any) error { return driver.ErrBadConn }) // its session takes nothing else now
+	_ = c.Raw(func(any) error { return driver.ErrBadConn }) // discards the session, which accepts no other statement now
 }
 
 var setCommand = regexp.MustCompile("checkpoint set --to '?([^`']+)'?`")
 
-// A replica that lacks what was published is not followed. That is told with the way out, which works.
+// The connector does not follow a replica that lacks published transactions. The printed recovery command works.
 func TestFailoverThatLosesTransactions(t *testing.T) {
 	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -105,7 +106,7 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 		fix, _ := lines[len(lines)-1].Fields["fix"].(string)
 		way := setCommand.FindStringSubmatch(fix)
 		if way == nil {
-			t.Fatalf("no way out in %s", fix)
+			t.Fatalf("no recovery command in %s", fix)
 		}
 		s.db = replica
 		s.commit(50)
@@ -116,16 +117,16 @@ func TestFailoverThatLosesTransactions(t *testing.T) {
 		p.Stop(t)
 		r := s.compare("failover that loses transactions", s.committedEvents())
 		if r.Missing.Count != 0 || r.Phantom.Count != 20 {
-			t.Errorf("20 events are of transactions that the new primary lacks\n%s", r)
+			t.Errorf("want no missing events, and 20 phantoms from the transactions that the new primary lacks\n%s", r)
 		}
 	})
 }
 
-// File and offset belong to one server.
+// A binlog file and offset are valid on one server only, so a failover stops the connector.
 func TestFailoverByFile(t *testing.T) {
 	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
-		s.exec("FLUSH BINARY LOGS") // to a file that the replica does not have
+		s.exec("FLUSH BINARY LOGS") // moves to a file name that the replica does not have
 		primary, replica, _ := s.withReplica()
 		p := s.startActive("OUTBOXD_MYSQL_POSITION=file")
 		s.commit(100)
@@ -141,12 +142,12 @@ func TestFailoverByFile(t *testing.T) {
 	})
 }
 
-// switched makes a primary of the connector's replica, and has its one address lead there. The former primary stays
-// alive, with the connector's connections to it.
+// switchOver starts the connector, promotes a replica, and points the connector's only address at it. The old primary
+// stays up, and so do the connector's connections to it.
 func (s *fixture) switched(settings ...string) *harness.Process {
 	s.t.Helper()
 	primary := s.db.(*harness.MySQL)
-	primary.Exec(s.t, "FLUSH BINARY LOGS") // to a file that the replica has not
+	primary.Exec(s.t, "FLUSH BINARY LOGS") // moves to a file name that the replica does not have
 	replica, proxy := primary.Standby(s.t), s.proxied()
 	p := s.startActive(settings...)
 	l := s.startLoad(1000)
@@ -162,7 +163,7 @@ func (s *fixture) switched(settings ...string) *harness.Process {
 	return p
 }
 
-// A planned switch, by GTID: the connector goes on at the new primary by itself.
+// After a planned switchover, a connector that uses GTIDs moves to the new primary by itself.
 func TestAddressSwitchedByGTID(t *testing.T) {
 	eachExclusive(t, replicated(), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -170,7 +171,7 @@ func TestAddressSwitchedByGTID(t *testing.T) {
 		l := s.startLoad(1000)
 		s.waitRecords(300)
 		s.stopLoad(l)
-		s.finish(p, "planned switch", 0)
+		s.finish(p, "planned switchover", 0)
 	})
 }
 

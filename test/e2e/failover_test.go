@@ -7,8 +7,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// withStandby gives the scene a standby, and the connector both addresses. What
-// is changed on the primary is set back at the end of the test, when it runs again.
+// withStandby starts a standby and gives the connector both addresses. At the end of the test the primary is restarted
+// and its settings are reset.
 func (s *fixture) withStandby() (primary, standby *harness.Postgres) {
 	s.t.Helper()
 	primary = s.db.(*harness.Postgres)
@@ -22,9 +22,8 @@ func (s *fixture) withStandby() (primary, standby *harness.Postgres) {
 	return primary, standby
 }
 
-// The primary is killed under load and the standby is promoted. With a failover
-// slot the connector goes on there by itself: nothing that the new primary has
-// is missing, nothing is repeated or inverted, and nothing was sent that the new primary lacks.
+// The primary is killed under load and the standby is promoted. With a failover slot the connector continues by itself.
+// Nothing that the new primary has is lost, duplicated or reordered, and nothing that it lacks was published.
 func TestFailover(t *testing.T) {
 	harness.RequireVersion(t, "postgres", "17")
 	eachExclusive(t, []variant{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at variant) {
@@ -35,7 +34,7 @@ func TestFailover(t *testing.T) {
 		p := s.startActive("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
 		s.commit(100)
 		s.waitDelivered()
-		harness.Eventually(t, "the standby keeps the slot", func() bool {
+		harness.Eventually(t, "the slot is synchronized to the standby", func() bool {
 			primary.Exec(t, "SELECT pg_log_standby_snapshot()")
 			s.commit(1)
 			return standby.Int(t, "SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND to_jsonb(pg_replication_slots)->>'synced' = 'true' AND NOT temporary") == 1
@@ -43,7 +42,7 @@ func TestFailover(t *testing.T) {
 		l := s.startLoad(1000)
 		s.waitRecords(300)
 		harness.Ctl(t, "kill", at.service)
-		_, _ = l.Stop() // its database is gone
+		_, _ = l.Stop() // fails, because its database is down
 		standby.Promote(t)
 		s.db = standby
 		l = s.startLoad(1000)
@@ -53,7 +52,7 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-// An ordinary slot stays on the old primary. The error names the way to recover, which works.
+// An ordinary slot stays on the old primary. The recovery steps in the error work.
 func TestFailoverWithoutTheSlot(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -73,12 +72,12 @@ func TestFailoverWithoutTheSlot(t *testing.T) {
 		s.tail.WaitEvents(t, 200)
 		p.Stop(t)
 		if r := s.compare("failover without the slot", s.committedEvents()); r.Missing.Count != 50 {
-			t.Errorf("50 rows were committed while there was no slot, and %d are missing\n%s", r.Missing.Count, r)
+			t.Errorf("%d events are missing, want the 50 committed while there was no slot\n%s", r.Missing.Count, r)
 		}
 	})
 }
 
-// An existing slot becomes a failover slot. Servers before 17 have none, and the setting is refused.
+// An existing slot is converted to a failover slot. Before Postgres 17 the setting is rejected.
 func TestSlotBecomesFailoverSlot(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -89,7 +88,7 @@ func TestSlotBecomesFailoverSlot(t *testing.T) {
 	s.once(50)
 	p := s.startActive("OUTBOXD_POSTGRES_FAILOVER_SLOT=true")
 	if n := s.db.(*harness.Postgres).Int(t, "SELECT count(*) FROM pg_replication_slots WHERE database = current_database() AND failover"); n != 1 {
-		t.Errorf("%d failover slots", n)
+		t.Errorf("%d failover slots, want 1", n)
 	}
 	s.commit(50)
 	s.finish(p, "slot becomes failover slot", 0)

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// SIGKILL after counted records and right after counted saves: only what was
-// delivered since the last save comes again.
+// SIGKILL arrives after a number of records or just after a save. Only events delivered since the last save are
+// duplicated.
 func TestKilled(t *testing.T) {
 	eachParallel(t, append(allDatabases(0), variant{"postgres", inTopic, harness.Debezium}), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics().smallWindow()
@@ -32,7 +32,7 @@ func TestKilled(t *testing.T) {
 	})
 }
 
-// An administrator ends the connection that reads the log: it goes on by itself and repeats nothing.
+// When an administrator terminates the replication connection, the connector reconnects without duplicates.
 func TestReaderEnded(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -40,14 +40,14 @@ func TestReaderEnded(t *testing.T) {
 		l := s.startLoad(500)
 		for range harness.Repetitions(4, 20) {
 			s.waitRecords(50)
-			harness.Eventually(t, "the log is read", func() bool { return s.db.KillLogReaders(t) > 0 })
+			harness.Eventually(t, "a replication connection is killed", func() bool { return s.db.KillLogReaders(t) > 0 })
 		}
 		s.stopLoad(l)
-		s.finish(p, "reader ended", 0)
+		s.finish(p, "replication connection terminated", 0)
 	})
 }
 
-// E21: the database is killed and comes back, again and again; the process stays.
+// The same process continues through repeated database crashes.
 func TestDatabaseKilled(t *testing.T) {
 	eachExclusive(t, allServers(1)[:4], func(t *testing.T, at variant) {
 		harness.RestartOnCleanup(t, at.service)
@@ -65,7 +65,7 @@ func TestDatabaseKilled(t *testing.T) {
 	})
 }
 
-// A clean restart of the database: Postgres waits for its readers, so the connector must let go.
+// A clean Postgres shutdown waits for replication connections, so the connector must disconnect.
 func TestDatabaseRestarted(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
 		harness.RestartOnCleanup(t, at.service)
@@ -74,7 +74,7 @@ func TestDatabaseRestarted(t *testing.T) {
 		l := s.startLoad(1000)
 		s.waitRecords(200)
 		harness.Ctl(t, "stop", at.service)
-		harness.Eventually(t, "not ready without a database", func() bool {
+		harness.Eventually(t, "/readyz reports the database outage", func() bool {
 			code, _ := p.Get("/readyz")
 			return code == 503
 		})
@@ -85,14 +85,14 @@ func TestDatabaseRestarted(t *testing.T) {
 	})
 }
 
-// The broker is killed and comes back: it knows what it was sent before.
+// A restarted broker still deduplicates retried batches.
 func TestBrokerKilled(t *testing.T) {
 	brokerFault(t, "kill", variant{"mysql", inTopic, harness.Debezium})
 }
 
 func TestBrokerRestarted(t *testing.T) { brokerFault(t, "stop", on("postgres")) }
 
-// brokerFault takes an at-least-once and an exactly-once connector through the same faults.
+// testBrokerOutage takes an at-least-once and an exactly-once connector through the same broker outages.
 func brokerFault(t *testing.T, action string, at variant) {
 	t.Helper()
 	t.Parallel()
@@ -120,7 +120,7 @@ func brokerFault(t *testing.T, action string, at variant) {
 	}
 }
 
-// proxied puts a proxy between the connector and its database.
+// withProxy puts a fault proxy between the connector and its database.
 func (s *fixture) proxied() *faultproxy.Proxy {
 	s.t.Helper()
 	addr := s.db.Addr()
@@ -133,7 +133,7 @@ func (s *fixture) proxied() *faultproxy.Proxy {
 	return proxy
 }
 
-// The network to the database breaks, in mid-message too: nothing is lost or repeated.
+// Nothing is lost or duplicated when the database connection breaks, even in the middle of a message.
 func TestDatabaseConnectionCut(t *testing.T) {
 	eachParallel(t, allDatabases(3), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -156,8 +156,8 @@ func TestDatabaseConnectionCut(t *testing.T) {
 	})
 }
 
-// The database goes silent without closing a connection: the connector
-// notices, is not ready, and goes on when it is back.
+// When the database stops responding without closing its connections, the connector becomes not ready. It continues
+// when the database responds again.
 func TestDatabaseSilent(t *testing.T) {
 	eachParallel(t, bothSources(2), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -172,6 +172,6 @@ func TestDatabaseSilent(t *testing.T) {
 		p.WaitActive(t)
 		s.waitResumed()
 		s.stopLoad(l)
-		s.finish(p, "database silent", 0)
+		s.finish(p, "database unresponsive", 0)
 	})
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// E15: a server that hangs, with its connections open, is told from one that has
-// nothing to say: not ready, and ready again when it goes on; nothing is lost
-// or repeated. An idle connector stays ready while the broker hangs.
+// A server that hangs with its connections open is distinguished from an idle one. The connector is not ready until the
+// server continues, and nothing is lost or duplicated. A connector with nothing to send stays ready while the broker
+// hangs.
 func TestFrozenServers(t *testing.T) {
 	t.Run("kafka", func(t *testing.T) {
 		t.Parallel()
@@ -19,7 +19,7 @@ func TestFrozenServers(t *testing.T) {
 		s.commit(50)
 		s.waitDelivered()
 		hang(t, "kafka")
-		p.WaitCode(t, "/readyz", http.StatusOK) // it has nothing to send
+		p.WaitCode(t, "/readyz", http.StatusOK) // nothing to send yet
 		s.commit(50)
 		p.WaitCode(t, "/readyz", http.StatusServiceUnavailable)
 		harness.Ctl(t, "thaw", "kafka")
@@ -43,7 +43,7 @@ func TestFrozenServers(t *testing.T) {
 	})
 }
 
-// hang stops a service's processes, until the test ends at the latest.
+// freeze suspends a service's processes. They are resumed at the end of the test at the latest.
 func hang(t *testing.T, service string) {
 	t.Helper()
 	t.Cleanup(func() { harness.Ctl(t, "thaw", service) })

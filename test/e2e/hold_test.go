@@ -18,33 +18,34 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// actToken is the acting token of these tests. It must be in no output.
+// commandToken is the OUTBOXD_HTTP_TOKEN of these tests. It must not appear in any output.
 const actToken = "canary-the-acting-token"
 
-// steerable has the connector take orders, at an address of its own.
+// enableCommands sets a fixed HTTP address and a token, so that operator commands reach the running instance.
 func (s *fixture) steerable() {
 	s.env["OUTBOXD_HTTP_ADDR"], s.env["OUTBOXD_HTTP_TOKEN"] = harness.FreeAddr(s.t), actToken
 }
 
-// inState waits until /status tells that state, and gives it.
+// waitState waits until /status reports the state, and returns the status.
 func (s *fixture) inState(p *harness.Process, state string) map[string]any {
 	s.t.Helper()
 	var status map[string]any
-	harness.Eventually(s.t, "it is "+state, func() bool {
+	harness.Eventually(s.t, "the state is "+state, func() bool {
 		status = p.Status()
 		return status["state"] == state
 	})
 	return status
 }
 
-// held waits until the process is held with that code, and sees that everything shows it.
+// waitHeld waits until the process is held with the error code, and checks that the probes, metrics and status command
+// agree. It returns the summary from /status.
 func (s *fixture) held(p *harness.Process, code string) (sentence string) {
 	s.t.Helper()
 	status := s.inState(p, "held")
 	p.WaitCode(s.t, "/livez", http.StatusOK)
 	p.WaitCode(s.t, "/readyz", http.StatusServiceUnavailable)
 	if n, _ := p.Metric("outboxd_stopped", `code="`+code+`"`); n != 1 {
-		s.t.Errorf("outboxd_stopped is %v", n)
+		s.t.Errorf("outboxd_stopped = %v, want 1", n)
 	}
 	sentence, _ = status["sentence"].(string)
 	out := s.run(0, "status")
@@ -54,14 +55,14 @@ func (s *fixture) held(p *harness.Process, code string) (sentence string) {
 	return sentence
 }
 
-// large commits one event that the topics, with a limit of 20000 bytes, don't take, compressed or not.
+// commitOversized commits one event that exceeds the limit of withLimitedTopics, even when compressed.
 func (s *fixture) large() checker.Event {
 	s.t.Helper()
 	event, _ := s.largeAmong(0)
 	return event
 }
 
-// largeAmong is large in one transaction with n small events, and gives its row, which is a random one.
+// commitOversizedAmong commits an oversized event at a random row of a transaction with n small events.
 func (s *fixture) largeAmong(n int) (event checker.Event, row int) {
 	s.t.Helper()
 	var noise strings.Builder
@@ -84,18 +85,18 @@ func (s *fixture) largeAmong(n int) (event checker.Event, row int) {
 	return made[slices.IndexFunc(made, func(e checker.Event) bool { return string(e.Key) == "large" })], row
 }
 
-// leftOut wants the audit line of whoever was told to leave out an event that is too large.
+// requireSkipAudit requires that p logs an audit line for skipping the oversized event e.
 func (s *fixture) leftOut(p *harness.Process, e checker.Event) {
 	s.t.Helper()
 	line, _ := p.WaitLog(s.t, `"audit"`, 0)
 	for _, part := range []string{`"action":"skip"`, `event \"` + string(e.ID) + `\" of`, `"before":"refused: too_large"`, `"after":"skip"`, `"reason":"known"`} {
 		if !strings.Contains(line.Text, part) {
-			s.t.Errorf("the audit line does not hold %s: %s", part, line.Text)
+			s.t.Errorf("the audit line does not contain %s: %s", part, line.Text)
 		}
 	}
 }
 
-// limited makes the scene's topics with that limit.
+// withLimitedTopics is like withTopics, with a record size limit of 20000 bytes and no compression.
 func (s *fixture) limited() *fixture {
 	for _, topic := range s.topics {
 		harness.CreateTopic(s.t, topic, partitions, map[string]string{"max.message.bytes": "20000"})
@@ -105,7 +106,7 @@ func (s *fixture) limited() *fixture {
 	return s
 }
 
-// most gives the largest number of copies of one event.
+// maxCopies returns the largest number of records that any one event has.
 func (s *fixture) most() int {
 	copies, most := map[string]int{}, 0
 	for _, r := range harness.RecordsAt(s.t, s.level, s.topics...) {
@@ -119,13 +120,12 @@ func (s *fixture) most() int {
 	return most
 }
 
-// Kafka refuses one event: the process stays, restarts against the same cause and
-// attempts repeat nothing, and it goes on by itself when the topic takes the event, or
-// at once when it is told to leave it out.
+// When Kafka rejects an event, the process is held. Retries and restarts add no further duplicates. It continues by
+// itself once the topic accepts the event, or immediately when the event is skipped.
 func TestHeldForARefusedEvent(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at variant) {
-		for _, repair := range []string{"the topic's limit", "skip"} {
+		for _, repair := range []string{"raising the topic's limit", "skip"} {
 			s := newFixture(t, at)
 			s.steerable()
 			s.limited()
@@ -137,15 +137,15 @@ func TestHeldForARefusedEvent(t *testing.T) {
 			s.commit(100)
 			sentence := s.held(p, "event_refused")
 			if !strings.Contains(sentence, "outboxd skip --id '"+string(large.ID)+"'") {
-				t.Errorf("sentence: %s", sentence)
+				t.Errorf("the status does not print the skip command: %s", sentence)
 			}
 			p.Signal(syscall.SIGTERM)
 			requireExit(t, p, 4, "event_refused", string(large.ID))
 			p = s.start()
 			s.held(p, "event_refused")
-			s.run(4, "resume", "--yes") // an attempt, at once
-			if n := s.most(); n > 2 {   // what stood behind it on other partitions comes once more
-				t.Errorf("an event is there %d times", n)
+			s.run(4, "resume", "--yes") // retries now
+			if n := s.most(); n > 2 {   // later events on other partitions are sent a second time
+				t.Errorf("an event has %d copies, want at most 2", n)
 			}
 			truth := s.committedEvents()
 			if repair == "skip" {
@@ -163,13 +163,13 @@ func TestHeldForARefusedEvent(t *testing.T) {
 			s.tail.WaitEvents(t, len(truth))
 			p.WaitActive(t)
 			p.Stop(t)
-			checker.Require(t, s.compare("held, repaired by "+repair, truth), 100)
+			checker.Require(t, s.compare("held, fixed by "+repair, truth), 100)
 		}
 	})
 }
 
-// Held for a limit of its own, which no attempt lets the event pass, an instance does
-// not keep one with a larger limit from going on, and takes over from it.
+// An instance that is held by its own size limit gives up the lease, so an instance with a larger limit can continue.
+// The first instance becomes a standby and later takes over again.
 func TestHeldMakesWay(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
@@ -182,7 +182,7 @@ func TestHeldMakesWay(t *testing.T) {
 	s.held(p, "event_refused")
 	s.run(4, "resume", "--yes")
 	if _, events := s.tail.Counts(); events > 50 {
-		t.Errorf("%d events while it is held", events)
+		t.Errorf("%d events were delivered while held, want at most 50", events)
 	}
 	other := s.startActive("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 	s.inState(p, "standby")
@@ -190,21 +190,21 @@ func TestHeldMakesWay(t *testing.T) {
 	other.Stop(t)
 	p.WaitActive(t)
 	s.commit(50)
-	s.finish(p, "held, and another went on past event "+string(large.ID), 0)
+	s.finish(p, "held, while another instance published event "+string(large.ID), 0)
 }
 
-// loss is a place that is lost while the connector is stopped, and what mends it.
+// lossCase is a way to lose the position while the connector is stopped, and the matching recovery.
 type loss struct {
 	name   string
 	at     variant
 	code   string
-	whole  bool // nothing is missing afterwards
+	whole  bool // no event is missing after the recovery
 	lose   func(s *fixture)
 	repair func(s *fixture, sentence string)
 }
 
-// check wants that what the process prints can be run while it is held, for it gives up
-// the lease, and that it goes on by itself then.
+// run requires that the printed recovery command works while the process is held, which means that it has released the
+// lease, and that the process then continues by itself.
 func (l loss) check(t *testing.T) {
 	s := newFixture(t, l.at).withTopics()
 	s.steerable()
@@ -240,7 +240,7 @@ func TestHeldForALostPlace(t *testing.T) {
 			s.exec("ALTER PUBLICATION " + name + " DROP TABLE outbox")
 			s.exec("ALTER PUBLICATION " + name + " ADD TABLE outbox")
 		}, asPrinted},
-		{"checkpoint damaged", on("postgres"), "checkpoint_unreadable", true, func(s *fixture) {
+		{"checkpoint corrupt", on("postgres"), "checkpoint_unreadable", true, func(s *fixture) {
 			if err := os.WriteFile(filepath.Join(s.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				s.t.Fatal(err)
 			}
@@ -259,16 +259,16 @@ func TestHeldForAPurgedLog(t *testing.T) {
 	loss{"log purged", on("mysql"), "position_lost", false, func(s *fixture) { s.db.(*harness.MySQL).PurgeLogs(s.t) }, asPrinted}.check(t)
 }
 
-// deleted forgets the checkpoint, as the fix says.
+// recoverByDelete deletes the checkpoint, and requires that the status recommends it.
 func deleted(s *fixture, sentence string) {
 	s.t.Helper()
 	if !strings.Contains(sentence, "outboxd checkpoint delete") {
-		s.t.Errorf("sentence: %s", sentence)
+		s.t.Errorf("the status does not recommend checkpoint delete: %s", sentence)
 	}
 	s.patiently("checkpoint", "delete", "--yes")
 }
 
-// asPrinted runs the command that the fix has.
+// recoverBySet runs the checkpoint set command that the status prints.
 func asPrinted(s *fixture, sentence string) {
 	s.t.Helper()
 	way := setCommand.FindStringSubmatch(sentence)
@@ -278,7 +278,7 @@ func asPrinted(s *fixture, sentence string) {
 	s.patiently("checkpoint", "set", "--yes", "--to", strings.Trim(way[1], "'"))
 }
 
-// patiently runs a command that is refused while the held instance just looks.
+// runWhenLeaseFree runs a command, retrying while the held instance briefly has the lease for a retry.
 func (s *fixture) patiently(args ...string) {
 	s.t.Helper()
 	harness.Eventually(s.t, strings.Join(args, " "), func() bool {
@@ -293,7 +293,7 @@ func (s *fixture) patiently(args ...string) {
 	})
 }
 
-// A pause in the middle of a load, and through a restart, loses and repeats nothing.
+// A pause under load survives a restart, and causes no loss or duplicates.
 func TestPauseUnderLoad(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at variant) {
@@ -316,7 +316,7 @@ func TestPauseUnderLoad(t *testing.T) {
 				t.Errorf("checkpoint show: %s", out)
 			}
 			p = s.start()
-			s.paused(p) // a restart doesn't take it back
+			s.paused(p) // the pause survives the restart
 			s.run(1, "pause", "--yes")
 			s.run(0, "resume", "--yes")
 			s.waitRecords(200)
@@ -331,7 +331,7 @@ func TestPauseUnderLoad(t *testing.T) {
 	})
 }
 
-// paused sees that everything shows a pause and nothing is published.
+// requirePaused requires that the status, probes and metrics show the pause, and that nothing is published.
 func (s *fixture) paused(p *harness.Process) {
 	s.t.Helper()
 	status := s.inState(p, "paused")
@@ -343,19 +343,19 @@ func (s *fixture) paused(p *harness.Process) {
 	p.WaitCode(s.t, "/readyz", http.StatusOK)
 	p.WaitCode(s.t, "/readyz?role=active", http.StatusServiceUnavailable)
 	if n, _ := p.Metric("outboxd_paused"); n != 1 {
-		s.t.Errorf("outboxd_paused is %v", n)
+		s.t.Errorf("outboxd_paused = %v, want 1", n)
 	}
 	before := len(harness.RecordsAt(s.t, s.level, s.topics...))
-	harness.Eventually(s.t, "lag grows", func() bool { // time passes, and the load goes on
+	harness.Eventually(s.t, "the lag grows", func() bool { // the load keeps committing meanwhile
 		lag, _ := p.Metric("outboxd_lag_seconds")
 		return lag > 1
 	})
 	if now := len(harness.RecordsAt(s.t, s.level, s.topics...)); now != before {
-		s.t.Errorf("%d records while it is paused", now-before)
+		s.t.Errorf("%d records were published while paused", now-before)
 	}
 }
 
-// A pause keeps a standby from publishing, also when the paused one is killed.
+// A pause also applies to a standby that takes over after the paused instance is killed.
 func TestPausedStandby(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
@@ -375,8 +375,8 @@ func TestPausedStandby(t *testing.T) {
 	s.finish(other, "paused, killed and taken over", 0)
 }
 
-// Without the token, with a wrong one, by another method or under another name
-// nothing acts, and the token is in nothing that can be seen.
+// A command has no effect with a missing or wrong token, the wrong HTTP method or a foreign Host header. No output
+// contains a token.
 func TestActingIsGuarded(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -421,13 +421,13 @@ func TestActingIsGuarded(t *testing.T) {
 		}
 	}
 	if strings.Contains(seen, "canary") {
-		t.Error("a token can be seen")
+		t.Error("a token appears in the output")
 	}
 	if code, _ := p.Get("/status"); code != 401 {
 		t.Errorf("/status without the view token: %d", code)
 	}
-	p.WaitActive(t) // nobody paused it
-	// A process without a token says how to get one, and so does the command.
+	p.WaitActive(t) // none of the requests paused it
+	// Without a token, both the server and the command explain how to set one.
 	p.Stop(t)
 	env := maps.Clone(s.env)
 	delete(s.env, "OUTBOXD_HTTP_TOKEN")
@@ -439,10 +439,10 @@ func TestActingIsGuarded(t *testing.T) {
 	s.env = env
 	s.run(2, "pause", "--yes")
 	s.commit(10)
-	s.finish(p, "acting is guarded", 0)
+	s.finish(p, "unauthorized commands", 0)
 }
 
-// do sends one request.
+// doRequest sends a request and returns the status code and the whole response, including its headers.
 func (s *fixture) do(r *http.Request) (code int, body string) {
 	s.t.Helper()
 	client := http.Client{Timeout: 10 * time.Second}

@@ -12,8 +12,7 @@ import (
 
 const mebibyte = 1 << 20
 
-// An idle outbox holds little log while other tables and other databases of
-// the server are written to, behind a restart too.
+// The slot of an idle outbox retains little WAL while other tables and databases are busy, also after a restart.
 func TestIdleOutboxOnABusyServer(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -26,8 +25,8 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 		other.Exec(t, "CREATE TABLE busy (filler TEXT)")
 
 		var most int64
-		for range 10 { // something else may hold up the place for a moment
-			harness.Eventually(t, "the place has followed", func() bool { return kept(t, db, "confirmed_flush_lsn") < 32*mebibyte })
+		for range 10 { // unrelated activity may delay the position briefly
+			harness.Eventually(t, "the confirmed LSN has caught up", func() bool { return kept(t, db, "confirmed_flush_lsn") < 32*mebibyte })
 			confirmed := watched(t, db, "confirmed_flush_lsn")
 			for i := range harness.Repetitions(15, 50) {
 				in := db.SQL()
@@ -43,9 +42,9 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 			}
 		}
 		if most > 64*mebibyte {
-			t.Errorf("the server kept %d MiB of log by the confirmed place, want less than 64", most/mebibyte)
+			t.Errorf("confirmed_flush_lsn lagged by %d MiB, want at most 64", most/mebibyte)
 		} else {
-			t.Logf("the server kept %d MiB of log at most by the confirmed place", most/mebibyte)
+			t.Logf("confirmed_flush_lsn lagged by at most %d MiB", most/mebibyte)
 		}
 		s.releases(db, "after the writes")
 
@@ -60,20 +59,20 @@ func TestIdleOutboxOnABusyServer(t *testing.T) {
 	})
 }
 
-// releases waits until the slot's restart_lsn follows. That takes a snapshot of the running transactions,
-// which the server logs every 15 s.
+// waitWALReleased waits until the slot's restart_lsn catches up. That needs a running-transactions record, which the
+// server logs every 15 s.
 func (s *fixture) releases(db *harness.Postgres, when string) {
 	s.t.Helper()
 	harness.Eventually(s.t, "the slot keeps less than 64 MiB of WAL "+when, func() bool { return kept(s.t, db, "restart_lsn") <= 64*mebibyte })
 }
 
-// kept is how much log the slot keeps by one of its places.
+// slotLag returns how many bytes an LSN column of the slot lags the end of the WAL.
 func kept(t testing.TB, db *harness.Postgres, place string) int64 {
 	t.Helper()
 	return db.Int(t, "SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), "+place+"))::bigint FROM pg_replication_slots WHERE database = current_database()")
 }
 
-// watched follows how much log the slot keeps until the result is called, which gives the most there was.
+// watchSlotLag samples slotLag in the background. The returned function stops sampling and returns the maximum.
 func watched(t testing.TB, db *harness.Postgres, place string) func() int64 {
 	ctx, cancel := context.WithCancel(t.Context())
 	var most int64

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A connector may leave its slot to others (lsn.flush.mode=manual). What comes again is told by the slot's place then, and
-// it is what comes again.
+// With lsn.flush.mode=manual, Debezium's slot can lag its offset. The import reports that lag, and outboxd publishes
+// everything after the slot's position.
 func TestImportFromASlotThatStaysBehind(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium}).withTopics()
@@ -30,12 +30,12 @@ func TestImportFromASlotThatStaysBehind(t *testing.T) {
 	}
 	const far = "of log since the slot was last confirmed"
 	if out := apply("confirmed_flush_lsn"); strings.Contains(out, far) {
-		t.Errorf("the slot is where the offset is: %s", out)
+		t.Errorf("a lag is reported although the slot is at the offset: %s", out)
 	}
 	s.commit(100)
 	if out := apply("pg_current_wal_lsn()"); !strings.Contains(out, far) {
-		t.Errorf("what the slot is behind is not told: %s", out)
+		t.Errorf("the slot's lag is not reported: %s", out)
 	}
 	s.env["OUTBOXD_POSTGRES_SLOT"], s.env["OUTBOXD_POSTGRES_PUBLICATION"], s.env["OUTBOXD_NAME"] = slot, slot, "orders"
-	s.finish(s.startActive(), "from a slot that stays behind", 0)
+	s.finish(s.startActive(), "imported from a lagging slot", 0)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// newTable gives the scene's application a second outbox table, with events of its own topic.
+// addedTable is a fixture with a second outbox table, "more", whose events have their own topic.
 type newTable struct {
 	*fixture
 	table checker.Table
@@ -27,7 +27,7 @@ func (s *fixture) newTable() newTable {
 	s.topics = append(s.topics, topic)
 	s.tail = harness.NewTailAt(s.t, s.level, s.topics...)
 	if s.isPostgres() {
-		s.exec("CREATE TABLE more (LIKE outbox INCLUDING ALL)") // with the numbers of the other one
+		s.exec("CREATE TABLE more (LIKE outbox INCLUDING ALL)") // shares the ID sequence of outbox
 		s.exec("ALTER TABLE more OWNER TO cdc")
 	} else {
 		s.exec("CREATE TABLE more LIKE outbox")
@@ -36,7 +36,7 @@ func (s *fixture) newTable() newTable {
 	return n
 }
 
-// commit has the application commit n events to the new table.
+// commit commits events to the added table.
 func (n newTable) commit(events int) {
 	n.t.Helper()
 	cfg := n.rows
@@ -57,23 +57,24 @@ func (n newTable) committing(perSecond int) *load.Load {
 	return l
 }
 
-// both is what was committed to either table.
+// allEvents returns the events of both tables.
 func (n newTable) both() []checker.Event {
 	n.t.Helper()
 	return append(n.committedEvents(), n.db.CommittedEvents(n.t, n.table)...)
 }
 
-// saved waits for a saved place.
+// waitSaved waits until the saved position satisfies match.
 func (n newTable) saved(is func(position string) bool, p *harness.Process) {
 	n.t.Helper()
-	harness.Eventually(n.t, "that place saved", func() bool {
+	harness.Eventually(n.t, "the expected position is saved", func() bool {
 		positions, _ := p.Status()["positions"].(map[string]any)
 		saved, _ := positions["saved"].(string)
 		return saved != "" && is(saved)
 	})
 }
 
-// finish waits until all is delivered and all tables stand at one place, and judges.
+// finish waits until every event is delivered and both tables share one position, then stops the connector and compares
+// the tables with the topics.
 func (n newTable) finish(p *harness.Process, what string, window int) {
 	n.t.Helper()
 	truth := n.both()
@@ -85,12 +86,12 @@ func (n newTable) finish(p *harness.Process, what string, window int) {
 	checker.Require(n.t, n.compare(what, truth), window)
 }
 
-// joining are the stages for new tables: each database, and each form of a place.
+// addedTableVariants covers each database and each position format.
 var joining = []variant{
 	{"postgres", inFile, harness.Plain}, {"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain},
 }
 
-// A new table is judged by OUTBOXD_START on its own; so is one that was taken out and comes back.
+// OUTBOXD_START applies separately to a table that is added to OUTBOXD_TABLES, or removed and added again.
 func TestNewTable(t *testing.T) {
 	eachParallel(t, joining, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -108,7 +109,7 @@ func TestNewTable(t *testing.T) {
 		n.commit(100)
 		n.finish(p, "a new table", 0)
 
-		p = s.startActive() // without it
+		p = s.startActive() // without the added table
 		p.WaitLog(t, "does not name a table any more", 0)
 		s.commit(50)
 		n.saved(func(position string) bool { return !strings.Contains(position, "more") }, p)
@@ -120,11 +121,11 @@ func TestNewTable(t *testing.T) {
 		n.commit(50)
 		requireExit(t, s.start(both), 2, "start_choice_needed", "more")
 		p = s.start(both, "OUTBOXD_START=snapshot", fmt.Sprintf("OUTBOXD_SNAPSHOT_WHERE=id > %d", last))
-		n.finish(p, "a table that came back", 0)
+		n.finish(p, "a table added again", 0)
 	})
 }
 
-// OUTBOXD_START=now leaves the rows that a new table holds, and nothing that comes behind them.
+// OUTBOXD_START=now skips the existing rows of an added table and publishes all later ones.
 func TestNewTableFromNowOn(t *testing.T) {
 	eachParallel(t, joining[:2], func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -135,14 +136,14 @@ func TestNewTableFromNowOn(t *testing.T) {
 		n := s.newTable()
 		n.commit(100)
 		p = s.start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=now")
-		p.WaitLog(t, "new tables are followed", 0)
+		p.WaitLog(t, `"rows_to_publish"`, 0) // logged once the added table is streamed
 		s.exec("DELETE FROM more")
 		n.commit(100)
 		n.finish(p, "a new table from now on", 0)
 	})
 }
 
-// An empty table needs no choice, and what is written to it at once is there.
+// An empty table needs no start choice, and rows written while it is being added are published.
 func TestNewTableThatIsEmpty(t *testing.T) {
 	eachParallel(t, joining[:2], func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -155,7 +156,7 @@ func TestNewTableThatIsEmpty(t *testing.T) {
 		p = s.start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=resume")
 		p.WaitLog(t, "taking in new tables", 0)
 		fresh := n.committing(200)
-		p.WaitLog(t, "new tables are followed", 0)
+		p.WaitLog(t, `"rows_to_publish"`, 0) // logged once the added table is streamed
 		s.waitRecords(300)
 		s.stopLoad(known)
 		s.stopLoad(fresh)
@@ -163,23 +164,24 @@ func TestNewTableThatIsEmpty(t *testing.T) {
 	})
 }
 
-// A table that is new in OUTBOXD_TABLES holds rows, and is written to while its rows are published, and so is the
-// other one: nothing is missing, nothing out of order, and repeats are those of the window, whenever the process is killed.
+// Both tables receive writes during the snapshot of an added table. Whenever the process is killed, nothing is lost or
+// reordered, and duplicates stay within the limit.
 func TestNewTableKilled(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inFile, harness.Plain}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, at variant) {
-		const batch = 1000 // rows of a snapshot: one passes alone where it is larger than the window
+		const batch = 1000 // rows per snapshot batch; a batch larger than the buffer is admitted alone
 		newTableKilled(t, newFixture(t, at), maxDuplicates+2*batch)
 	})
 }
 
-// Exactly once there are no repeats either.
+// With exactly-once delivery there are no duplicates either.
 func TestExactlyOnceNewTableKilled(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		newTableKilled(t, newFixture(t, at).exactlyOnce(), 0)
 	})
 }
 
-// newTableKilled takes in a new table, killed thrice; each may repeat so many events.
+// testAddedTableKilled kills the connector three times while it adds a table. Each kill may cause dupsPerKill
+// duplicates.
 func newTableKilled(t *testing.T, s *fixture, repeats int) {
 	const kills = 3
 	s.smallWindow().withTopics()

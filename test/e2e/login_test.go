@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The password is changed under load, first in the server and a while later in
-// the file. Sessions that break meanwhile wait for it, and nothing is lost or repeated.
+// The password changes under load, first on the server and later in the password file. The connector retries until the
+// file is updated, and nothing is lost or duplicated.
 func TestPasswordRotated(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Debezium}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -43,7 +43,7 @@ func TestPasswordRotated(t *testing.T) {
 	})
 }
 
-// The same on MySQL, where the server ends no session when a password is changed.
+// MySQL does not close sessions when a password changes, so the test kills the replication connection.
 func TestPasswordRotatedOfMySQL(t *testing.T) {
 	eachParallel(t, []variant{{"mysql", inFile, harness.Debezium}, on("mariadb")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -62,7 +62,7 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 		for _, password := range []string{"new", "newer"} {
 			s.waitRecords(100)
 			s.exec("ALTER USER " + s.db.(*harness.MySQL).Name + " IDENTIFIED BY '" + password + "'")
-			harness.Eventually(t, "the log is read", func() bool { return s.db.KillLogReaders(t) > 0 })
+			harness.Eventually(t, "a replication connection is killed", func() bool { return s.db.KillLogReaders(t) > 0 })
 			_, seen = p.WaitLog(t, "access_denied", seen)
 			write(password)
 		}
@@ -72,8 +72,7 @@ func TestPasswordRotatedOfMySQL(t *testing.T) {
 	})
 }
 
-// The client's certificate and the server's are replaced under load, by
-// certificates of another authority, and the file of authorities with them.
+// The client certificate, the server certificate and the CA file are replaced under load with those of a new CA.
 func TestCertificatesRotated(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -111,7 +110,7 @@ func TestCertificatesRotated(t *testing.T) {
 	s.finish(p, "certificates rotated", 0)
 }
 
-// dropLater drops a Postgres role and what it made.
+// dropRoleLater drops a Postgres role and the objects it owns at the end of the test.
 func (s *fixture) dropLater(role string) {
 	s.t.Cleanup(func() {
 		_, _ = s.db.SQL().Exec("DROP OWNED BY " + role)

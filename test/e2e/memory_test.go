@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// In a container of 100 MiB a payload of 50 MB ends in an error that names it, and never
-// in a kill: refused where it can be read, else waited for with what it takes.
+// With 100 MiB of memory, a 50 MB payload causes an error instead of an OOM kill. The event is rejected if it can be
+// read; otherwise the connector waits and reports how much memory it needs.
 func TestLargePayloadInLittleMemory(t *testing.T) {
 	t.Parallel()
 	for service, want := range map[string]string{"postgres": "too_large", "mysql": "a container needs"} {
@@ -25,9 +25,9 @@ func TestLargePayloadInLittleMemory(t *testing.T) {
 			s.commit(50)
 			s.tail.WaitEvents(t, 50)
 			s.event("large", 50e6)
-			harness.Eventually(t, "the status names it", func() bool { return strings.Contains(fmt.Sprint(p.Status()), want) })
+			harness.Eventually(t, "the status reports the large event", func() bool { return strings.Contains(fmt.Sprint(p.Status()), want) })
 			if peak := p.PeakMemory(t); peak > 100<<20 {
-				t.Errorf("took %d MiB of memory", peak>>20)
+				t.Errorf("peak memory is %d MiB, want at most 100", peak>>20)
 			}
 			p.Signal(syscall.SIGTERM)
 			p.Wait(t)
@@ -35,8 +35,8 @@ func TestLargePayloadInLittleMemory(t *testing.T) {
 	}
 }
 
-// allocationBudget is for an event of a backlog, all the way from the database's socket to
-// the request for the broker. What a batch or a request costs is shared by many.
+// allocationBudget is the number of allocations allowed per event of a backlog, from the database socket to the produce
+// request. Allocations per batch and per request are amortized over many events.
 const allocationBudget = 0.5
 
 func TestAllocationsPerEvent(t *testing.T) {
@@ -60,7 +60,7 @@ func TestAllocationsPerEvent(t *testing.T) {
 			s.tail.WaitEvents(t, each*times)
 			after, _ := p.Metric("go_memstats_mallocs_total")
 			if got := (after - before) / (each * times); got > allocationBudget {
-				t.Errorf("%.2f allocations for an event, the budget is %.1f", got, allocationBudget)
+				t.Errorf("%.2f allocations per event, want at most %.1f", got, allocationBudget)
 			}
 			p.Stop(t)
 		})

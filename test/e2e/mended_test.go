@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// mendedBy names, for each thing that check can find, the test that does what is
-// printed for it and sees it turn OK.
+// fixTests maps each check ID to the test that applies the printed fix and sees the check pass. An empty name means
+// that no test can apply the fix.
 var mendedBy = map[string]string{
 	"pg.reachable": "TestWhatCheckPrintsIsEnough", "pg.replication": "TestWhatCheckPrintsIsEnough", "pg.publication": "TestWhatCheckPrintsIsEnough", "pg.slot": "TestWhatCheckPrintsIsEnough",
 	"pg.wal_level": "TestServerSettings", "pg.select": "TestCheckTriesToRead", "pg.tables": "TestCheckIsMended", "pg.first_start": "TestCheckIsMended",
@@ -29,14 +29,15 @@ var mendedBy = map[string]string{
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
 	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZone",
 	"kafka.parked_events": "TestMistypedDeadLetterTopic", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
-	"pg.partitions": "", // another server version is the repair
-	"kafka.version": "", // other brokers are the repair
-	"kafka.config":  "", // settings are judged when they are loaded
+	"pg.partitions": "", // the fix is another server version
+	"kafka.version": "", // the fix is newer brokers
+	"kafka.config":  "", // settings are validated when they are loaded
 
 	"checkpoint.writable": "TestCheckIsMended", "checkpoint.place": "TestCheckIsMended", "table.mapping": "TestCheckIsMended", "record.preview": "TestCheckIsMended",
 }
 
-// Whatever check can find has a test that mends it as printed.
+// Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
+// preflight, at any depth of the repository.
 func TestEachCheckHasARepair(t *testing.T) {
 	t.Parallel()
 	ids := map[string]bool{}
@@ -64,24 +65,24 @@ func TestEachCheckHasARepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(ids) < 30 {
-		t.Errorf("only %d are found", len(ids))
+		t.Errorf("found only %d check IDs in the source, want at least 30", len(ids))
 	}
 	for id := range ids {
 		if name, known := mendedBy[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
-			t.Errorf("no test mends %s as check prints it", id)
+			t.Errorf("fixTests names no existing test for check %s", id)
 		}
 	}
 	for id := range mendedBy {
 		if !ids[id] {
-			t.Errorf("check finds no %s any more", id)
+			t.Errorf("fixTests lists %s, which is no longer in the source", id)
 		}
 	}
 }
 
 var setting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 
-// What check prints, as it stands, mends what it found: a statement, a command, or a
-// setting. Where it can but say what to look at, the case does that.
+// The SQL statement, command or setting that check prints fixes the problem when applied verbatim. Where check can only
+// give advice, the test case has a function that follows it.
 func TestCheckIsMended(t *testing.T) {
 	t.Parallel()
 	inTopic, inFile := variant{"postgres", inTopic, harness.Plain}, on("postgres")
@@ -92,7 +93,7 @@ func TestCheckIsMended(t *testing.T) {
 		id      string
 		at      variant
 		ail     []func(*fixture)
-		printed string // part of the fix
+		printed string // a substring of the expected fix
 		mend    func(*fixture)
 	}{
 		{"pg.first_start", inFile, []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
@@ -161,13 +162,13 @@ func TestCheckIsMended(t *testing.T) {
 				}
 				s.follow(fix)
 			}
-			// The broker that it asks may learn of a change late.
-			harness.Eventually(t, c.id+" is mended", func() bool { return s.ails(c.id) == "" })
+			// The broker may apply the change with a delay.
+			harness.Eventually(t, c.id+" passes", func() bool { return s.ails(c.id) == "" })
 		})
 	}
 }
 
-// ails gives what check says to do about one of its findings, "" when that is OK.
+// checkFix runs check and returns the fix for one check ID, or "" if that check passes.
 func (s *fixture) ails(id string) string {
 	s.t.Helper()
 	p := harness.Start(s.t, s.commandOf("check"))

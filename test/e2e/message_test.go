@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// emit writes a message of the scene's first type and gives the event it must become.
+// emitMessage returns a statement that emits a logical decoding message, and the event that it must become.
 func (s *fixture) emit(aggregate string, seq int) (statement string, event checker.Event) {
 	id := harness.Unique("m-")
 	payload := fmt.Sprintf(`{"seq": %d, "order_id": 1.10, "dup": 1, "dup": 2}`, seq)
@@ -20,8 +20,7 @@ func (s *fixture) emit(aggregate string, seq int) (statement string, event check
 	}
 }
 
-// Events without a table: committed ones arrive once and in order, those of a rolled back
-// transaction never, across a crash too.
+// Committed logical decoding messages arrive in order, even across a crash. Rolled-back messages never arrive.
 func TestMessages(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).smallWindow().withTopics()
@@ -49,8 +48,8 @@ func TestMessages(t *testing.T) {
 	})
 }
 
-// Beside a table, rows and messages of one aggregate stand in the order they were
-// written in. A message that can't be read stops at its place, and one outside of its transaction is warned of.
+// Rows and messages of one aggregate are published in the order they were written. An unusable message stops the
+// connector, and a non-transactional one causes a warning.
 func TestMessagesBesideATable(t *testing.T) {
 	eachParallel(t, []variant{on("postgres")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -70,11 +69,11 @@ func TestMessagesBesideATable(t *testing.T) {
 		s.exec(`SELECT pg_logical_emit_message(true, 'orders', '{"id": 1, "payload": {}}')`) // no aggregate
 		requireExit(t, p, 4, "event_refused", "null_key")
 		requireExit(t, s.start(), 4, "event_refused", "null_key")
-		checker.Require(t, s.compare("messages beside a table", truth), 0)
+		checker.Require(t, s.compare("messages and rows", truth), 0)
 	})
 }
 
-// What is no JSON object stops with exit 4, again and again, and repeats nothing before it.
+// A message that is not a JSON object stops every start with exit code 4, without duplicating earlier events.
 func TestMessageMalformed(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -88,7 +87,7 @@ func TestMessageMalformed(t *testing.T) {
 	checker.Require(t, s.compare("before a malformed message", []checker.Event{event}), 0)
 }
 
-// none needs a prefix.
+// OUTBOXD_TABLES=none requires a message prefix.
 func TestNoTablesNeedAPrefix(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABLES=none")})

@@ -7,14 +7,13 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The metrics are true in each state: caught up, as a standby, without the database,
-// without Kafka, and again afterwards.
+// The metrics are accurate when caught up, on a standby, during database and Kafka outages, and after recovery.
 func TestMetricsAreTrue(t *testing.T) {
 	eachExclusive(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
 }
 
 func metricsAreTrue(t *testing.T, at variant) {
-	withoutKafka := at.isPostgres() // that state does not depend on the database
+	withoutKafka := at.isPostgres() // the Kafka outage does not depend on the database, so test it once
 	if withoutKafka {
 		harness.Exclusive(t, "kafka")
 		harness.RestartOnCleanup(t, "kafka")
@@ -31,10 +30,10 @@ func metricsAreTrue(t *testing.T, at variant) {
 	eventually := func(what string, check func() bool) { t.Helper(); harness.Eventually(t, what, check) }
 	caughtUp := func(events float64) {
 		t.Helper()
-		eventually("caught up", func() bool {
+		eventually("the connector has caught up", func() bool {
 			return metric(p, "outboxd_lag_seconds") == 0 && metric(p, "outboxd_in_flight_events") == 0 && metric(p, "outboxd_unsaved_events") == 0
 		})
-		harness.Never(t, "a lag while nothing comes", func() bool { return metric(p, "outboxd_lag_seconds") != 0 })
+		harness.Never(t, "a nonzero lag while idle", func() bool { return metric(p, "outboxd_lag_seconds") != 0 })
 		for name, want := range map[string]float64{
 			"outboxd_up": 1, "outboxd_active": 1, "outboxd_events_read_total": events, "outboxd_events_delivered_total": events, "outboxd_event_bytes_count": events,
 			"outboxd_parked_events": 0, "outboxd_events_rejected_total": 0,
@@ -44,16 +43,16 @@ func metricsAreTrue(t *testing.T, at variant) {
 			}
 		}
 		if bytes, log := metric(p, "outboxd_event_bytes_sum"), metric(p, "outboxd_source_received_bytes_total"); bytes < 100*events/10 || log < bytes {
-			t.Errorf("%v events have %v bytes, and %v came from the log", events, bytes, log)
+			t.Errorf("%v events total %v bytes, and %v bytes were received from the source", events, bytes, log)
 		}
 	}
-	// grows measures the lag for some seconds, while nothing can be delivered.
+	// requireLagGrows requires that the lag grows in real time during an outage.
 	grows := func(without string) {
 		t.Helper()
 		began, first, last := time.Now(), metric(p, "outboxd_lag_seconds"), 0.0
 		eventually("the lag grows without "+without, func() bool { last = metric(p, "outboxd_lag_seconds"); return last > first+5 })
 		if rate := (last - first) / time.Since(began).Seconds(); rate < 0.5 || rate > 1.5 {
-			t.Errorf("without %s the lag grows by %.2f s a second", without, rate)
+			t.Errorf("without %s the lag grows by %.2f s per second, want about 1", without, rate)
 		}
 	}
 	caughtUp(100)
@@ -68,18 +67,18 @@ func metricsAreTrue(t *testing.T, at variant) {
 		}
 	}
 	if n, told := other.Metric("outboxd_source_retained_bytes"); told {
-		t.Errorf("a standby tells of %v bytes that the active one holds", n)
+		t.Errorf("the standby reports %v retained bytes, want no sample", n)
 	}
 	other.Stop(t)
 	caughtUp(120)
 
 	harness.Ctl(t, "kill", at.service)
-	eventually("not active, and a lag since it was caught up", func() bool {
+	eventually("the connector is inactive and reports a lag", func() bool {
 		return metric(p, "outboxd_active") == 0 && metric(p, "outboxd_up") == 1 && metric(p, "outboxd_lag_seconds") > 0
 	})
 	grows("the database")
 	harness.Ctl(t, "start", at.service)
-	eventually("active again", func() bool { return metric(p, "outboxd_active") == 1 && metric(p, "outboxd_restarts_total") > 0 })
+	eventually("the connector is active again", func() bool { return metric(p, "outboxd_active") == 1 && metric(p, "outboxd_restarts_total") > 0 })
 	caughtUp(120)
 
 	if !withoutKafka {
@@ -88,7 +87,7 @@ func metricsAreTrue(t *testing.T, at variant) {
 	}
 	harness.Ctl(t, "kill", "kafka")
 	s.commit(10)
-	eventually("what is read waits", func() bool {
+	eventually("the events are in flight", func() bool {
 		return metric(p, "outboxd_in_flight_events") == 10 && metric(p, "outboxd_lag_seconds") > 0 && metric(p, "outboxd_active") == 1
 	})
 	grows("Kafka")
@@ -96,12 +95,12 @@ func metricsAreTrue(t *testing.T, at variant) {
 	s.waitDelivered()
 	caughtUp(130)
 	if n := metric(p, "outboxd_retries_total"); n == 0 {
-		t.Error("nothing was sent again")
+		t.Error("outboxd_retries_total = 0 after a broker outage")
 	}
 	s.finish(p, "metrics in each state", 0)
 }
 
-// While it stands still the server keeps its log, and that is told.
+// While the connector is paused, the metrics and the status report the log that the server retains.
 func TestRetainedLogIsToldWhilePaused(t *testing.T) {
 	eachExclusive(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -121,12 +120,12 @@ func TestRetainedLogIsToldWhilePaused(t *testing.T) {
 		for range 4 {
 			s.exec(fill)
 		}
-		harness.Eventually(t, "the log that it holds is told", func() bool {
+		harness.Eventually(t, "the metric reports the retained log", func() bool {
 			now, _ := p.Metric("outboxd_source_retained_bytes")
 			return now > kept+10e6
 		})
 		if source, _ := p.Status()["source"].(map[string]any); source["retained_bytes"].(float64) < 10e6 {
-			t.Errorf("status after %v, %t: %v", kept, told, source)
+			t.Errorf("the status does not report the retained log (metric before the writes: %v, present: %t): %v", kept, told, source)
 		}
 		s.run(0, "resume", "--yes")
 		s.commit(10)

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// parking has the connector park what can't be published, in a topic of the scene's own.
+// withDeadLetter makes the connector park rejected events in a new dead-letter topic, and returns the topic's name.
 func (s *fixture) parking() string {
 	s.t.Helper()
 	topic := harness.Unique("dead-letter-")
@@ -21,7 +21,7 @@ func (s *fixture) parking() string {
 	return topic
 }
 
-// event commits one event of an aggregate, with a payload of about that many bytes.
+// commitEvent commits one event for an aggregate, with a payload of about the given size.
 func (s *fixture) event(aggregate string, bytes int) {
 	s.t.Helper()
 	s.nextSeq++
@@ -33,7 +33,7 @@ func (s *fixture) event(aggregate string, bytes int) {
 	s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] + "', '" + aggregate + "', 'made', " + payload + ")")
 }
 
-// parkedList gives what the running instance says is parked, as id -> events.
+// parkedList returns the number of parked events for each entry that the running instance lists.
 func (s *fixture) parkedList() map[string]int {
 	s.t.Helper()
 	var list []struct {
@@ -50,7 +50,7 @@ func (s *fixture) parkedList() map[string]int {
 	return parked
 }
 
-// raise has the topics take large records.
+// setSizeLimit sets max.message.bytes on the event topics.
 func (s *fixture) raise(bytes string) {
 	s.t.Helper()
 	for _, topic := range s.topics {
@@ -58,9 +58,9 @@ func (s *fixture) raise(bytes string) {
 	}
 }
 
-// An event that Kafka refuses, the very first one, is kept whole in the dead-letter
-// topic, and later events of its aggregate behind it; others flow. That outlives a kill
-// and a take-over, and the release sends all of it in order.
+// Kafka rejects the very first event. It is parked in the dead-letter topic, followed by the later events of its
+// aggregate, while other aggregates continue. The parked state survives a kill and a takeover, and the release
+// publishes everything in order.
 func TestParkedAndReleased(t *testing.T) {
 	t.Parallel()
 	for _, at := range []variant{{"postgres", inTopic, harness.Plain}, on("postgres"), {"mysql", inTopic, harness.Plain}} {
@@ -82,7 +82,7 @@ func TestParkedAndReleased(t *testing.T) {
 				s.commit(200)
 				s.tail.WaitEvents(t, 200)
 				entry := s.topics[0] + "/poison"
-				harness.Eventually(t, "both are parked", func() bool { return s.parkedList()[entry] == 2 })
+				harness.Eventually(t, "both events are parked", func() bool { return s.parkedList()[entry] == 2 })
 				for name, want := range map[string]float64{"outboxd_parked_events": 2, "outboxd_parked_aggregates": 1, "outboxd_events_dead_lettered_total": 2, "outboxd_events_rejected_total": 1} {
 					if n, _ := p.Metric(name); n != want {
 						t.Errorf("%s is %v, want %v", name, n, want)
@@ -93,14 +93,14 @@ func TestParkedAndReleased(t *testing.T) {
 				s.event("poison", 20)
 				s.commit(100)
 				s.tail.WaitEvents(t, 300)
-				harness.Eventually(t, "it waits too", func() bool { return s.parkedList()[entry] >= 3 })
+				harness.Eventually(t, "the later event is parked too", func() bool { return s.parkedList()[entry] >= 3 })
 				if out := s.run(0, "parked", "show", entry); !strings.Contains(out, "too_large") || !strings.Contains(out, "waits behind") || strings.Contains(out, "xxxx") {
 					t.Errorf("parked show: %s", out)
 				}
 				if status := p.Status(); status["parked"] == nil {
 					t.Errorf("status %v", status)
 				}
-				s.run(4, "parked", "release", entry, "--yes") // the cause is there still
+				s.run(4, "parked", "release", entry, "--yes") // the topic still rejects the event
 				p.WaitActive(t)
 				s.raise("1000000")
 				other := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
@@ -118,7 +118,7 @@ func TestParkedAndReleased(t *testing.T) {
 				s.finish(other, "parked and released", maxDuplicates)
 				for _, r := range harness.RecordsAt(t, s.level, dead) {
 					if r.Partition != 0 {
-						t.Errorf("a dead letter in partition %d", r.Partition)
+						t.Errorf("a dead letter is in partition %d, want 0", r.Partition)
 					}
 				}
 			})
@@ -126,8 +126,7 @@ func TestParkedAndReleased(t *testing.T) {
 	}
 }
 
-// What is parked outlives the loss of the place: it is not deleted unasked, and goes on
-// with the place that is set.
+// Parked events survive a lost position: checkpoint delete refuses to drop them, and checkpoint set keeps them.
 func TestParkedOutlivesALostPlace(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).named().smallWindow()
@@ -139,7 +138,7 @@ func TestParkedOutlivesALostPlace(t *testing.T) {
 	s.commit(50)
 	s.tail.WaitEvents(t, 50)
 	entry := s.topics[0] + "/poison"
-	harness.Eventually(t, "both are parked", func() bool { return s.parkedList()[entry] == 2 })
+	harness.Eventually(t, "both events are parked", func() bool { return s.parkedList()[entry] == 2 })
 	p.Stop(t)
 	harness.Produce(t, s.checkpointTopic(), s.key("place"), nil)
 	requireExit(t, s.start(), 3, "position_lost")
@@ -148,13 +147,12 @@ func TestParkedOutlivesALostPlace(t *testing.T) {
 	s.raise("1000000")
 	p = s.startActive()
 	s.event("poison", 20)
-	harness.Eventually(t, "a later one waits too", func() bool { return s.parkedList()[entry] >= 3 })
+	harness.Eventually(t, "the later event is parked too", func() bool { return s.parkedList()[entry] >= 3 })
 	s.run(0, "parked", "release", "--all", "--yes")
-	s.finish(p, "place lost while events were parked", maxDuplicates)
+	s.finish(p, "position lost while events were parked", maxDuplicates)
 }
 
-// A row far beyond every limit, its topic's or our own, is kept whole, in parts, and comes
-// out as it went in.
+// An event far above the topic's or the connector's size limit is parked in chunks and released unchanged.
 func TestParkedInParts(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -175,12 +173,12 @@ func TestParkedInParts(t *testing.T) {
 			p := s.startActive(c.settings...)
 			s.event("large", c.bytes)
 			if line, _ := p.WaitLog(t, "and is parked", 0); !strings.Contains(line.Text, c.refusal) {
-				t.Errorf("it is refused for something else than %q: %s", c.refusal, line.Text)
+				t.Errorf("the rejection does not contain %q: %s", c.refusal, line.Text)
 			}
 			s.commit(50)
 			s.tail.WaitEvents(t, 50)
 			entry := s.topics[0] + "/large"
-			harness.Eventually(t, "it is parked", func() bool { return s.parkedList()[entry] == 1 })
+			harness.Eventually(t, "the event is parked", func() bool { return s.parkedList()[entry] == 1 })
 			p.Stop(t)
 			s.raise("70000000")
 			p = s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB")
@@ -190,8 +188,8 @@ func TestParkedInParts(t *testing.T) {
 	}
 }
 
-// Refusals at random places, with kills and take-overs in between: nothing is lost,
-// nothing is out of order, and exactly once repeats nothing.
+// Events are rejected at random, between kills and takeovers. Nothing is lost or reordered, and exactly-once delivery
+// has no duplicates.
 func TestParkedAtRandom(t *testing.T) {
 	t.Parallel()
 	rounds := harness.Repetitions(2, 40)
@@ -228,7 +226,7 @@ func TestParkedAtRandom(t *testing.T) {
 					s.raise("1000000")
 					list := s.parkedList()
 					done := make(chan struct{})
-					go func() { // some are released, one of them by halves
+					go func() { // the kill interrupts this release
 						defer close(done)
 						c := s.command()
 						c.Args = []string{"parked", "release", "--all", "--yes"}
@@ -245,7 +243,7 @@ func TestParkedAtRandom(t *testing.T) {
 				s.stopLoad(load)
 			}
 			s.raise("1000000")
-			harness.Eventually(t, "all that was committed is sent or parked", func() bool {
+			harness.Eventually(t, "every committed event is delivered or parked", func() bool {
 				caught, _ := p.Status()["caught_up"].(bool)
 				return caught
 			})
@@ -255,7 +253,8 @@ func TestParkedAtRandom(t *testing.T) {
 	}
 }
 
-// When nothing is left to fall back on, the run stops: the dead-letter topic refuses, or too much is parked.
+// The connector stops if the dead-letter topic rejects an event or OUTBOXD_PARK_MAX is reached. Dropping an entry loses
+// only its parked events.
 func TestParkingStops(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -275,7 +274,7 @@ func TestParkingStops(t *testing.T) {
 	s.run(2, "parked", "drop", s.topics[0]+"/other", "--yes")
 	s.run(0, "parked", "drop", s.topics[0]+"/other", "--yes", "--reason", "made by mistake")
 	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "parked drop") || !strings.Contains(line.Text, "made by mistake") {
-		t.Errorf("the audit line: %s", line.Text)
+		t.Errorf("unexpected audit line: %s", line.Text)
 	}
 	s.event("other", 10)
 	s.tail.WaitEvents(t, 21)
@@ -292,16 +291,15 @@ func TestParkingStops(t *testing.T) {
 		}
 	}
 	if lost != 2 {
-		t.Errorf("%d events of the aggregate that was dropped", lost)
+		t.Errorf("the dropped aggregate has %d events, want 2", lost)
 	}
 	report := checker.Check(s.committedEvents(), harness.RecordsAt(t, s.level, s.topics...))
 	if report.Missing.Count != 1 {
-		t.Errorf("%s, want the dropped one to be missing and no other", report.Summary())
+		t.Errorf("%s, want only the dropped event to be missing", report.Summary())
 	}
 }
 
-// Held because no more may be parked, an instance does what it is told of what is: it
-// makes room, goes on, and leaves an audit line.
+// An instance that is held at OUTBOXD_PARK_MAX still accepts a release. It writes an audit line and continues.
 func TestReleaseWhileHeld(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -323,19 +321,18 @@ func TestReleaseWhileHeld(t *testing.T) {
 	line, _ := p.WaitLog(t, `"audit"`, 0)
 	for _, part := range []string{"parked release", s.topics[0] + "/poison", "2 events sent", "limit raised"} {
 		if !strings.Contains(line.Text, part) {
-			t.Errorf("the audit line does not hold %q: %s", part, line.Text)
+			t.Errorf("the audit line does not contain %q: %s", part, line.Text)
 		}
 	}
 	p.WaitActive(t)
-	s.finish(p, "released while held", 53) // what was under way when the first was refused came once more
+	s.finish(p, "released while held", 53) // events in flight at the first rejection are duplicated
 }
 
 // slowRelease pauses a release for seconds between its batches, so that a late kill still interrupts it.
 const slowRelease = "OUTBOXD_KAFKA_LINGER=2s"
 
-// A process that is killed in the middle of a release has sent some of what waits, and
-// the next one sends the rest in order, and behind it what is committed meanwhile; exactly
-// once nothing comes twice.
+// After a kill in the middle of a release, the next process releases the remaining events in order, followed by those
+// committed in the meantime. Exactly-once delivery has no duplicates.
 func TestKilledInARelease(t *testing.T) {
 	t.Parallel()
 	const waiting, each = 3000, 100
@@ -355,37 +352,37 @@ func TestKilledInARelease(t *testing.T) {
 				s.nextSeq += each
 			}
 			entry := s.topics[0] + "/poison"
-			harness.Eventually(t, "all of them wait", func() bool { return s.parkedList()[entry] == waiting+1 })
+			harness.Eventually(t, "all events are parked", func() bool { return s.parkedList()[entry] == waiting+1 })
 			s.raise("1000000")
 			p.Stop(t)
 			p = s.startActive(slowRelease)
 			c := s.command()
 			c.Args = []string{"parked", "release", entry, "--yes"}
 			release := harness.Start(t, c)
-			s.tail.WaitEvents(t, 2) // the first goes alone, so more are on their way
+			s.tail.WaitEvents(t, 2) // the first event is sent alone, so the second shows that a batch is in flight
 			p.Kill()
 			if code := release.Wait(t); code == 0 {
-				t.Error("a release that was cut says that it is done")
+				t.Error("an interrupted release exited with code 0")
 			}
 			p = s.startActive()
-			if left := s.parkedList()[entry]; left == 0 || once && left > waiting { // at least once nothing need be saved yet
-				t.Errorf("%d of %d events are left: it was not killed in the middle", left, waiting+1)
+			if left := s.parkedList()[entry]; left == 0 || once && left > waiting { // with at-least-once delivery, no progress may have been saved yet
+				t.Errorf("%d of %d events are still parked: the kill missed the release", left, waiting+1)
 			}
 			release = harness.Start(t, c)
-			harness.Eventually(t, "the rest is released while later ones come", func() bool {
+			harness.Eventually(t, "the release finishes while new events arrive", func() bool {
 				s.event("poison", 10)
 				return !release.Running()
 			})
 			if code := release.Wait(t); code != 0 {
-				t.Errorf("the second release ends with exit code %d", code)
+				t.Errorf("the second release exited with code %d", code)
 			}
-			s.finish(p, "killed in a release", 500+maxDuplicates) // what is sent at once, too
+			s.finish(p, "killed in a release", 500+maxDuplicates) // plus one release batch
 		})
 	}
 }
 
-// A timestamp that its topic refuses is none of the dead letter's. What is refused for
-// good can be left out of the release, and the rest of its aggregate goes on.
+// An event with a timestamp that its topic rejects can still be parked. An event that can never be published can be
+// skipped during the release, and the rest of its aggregate follows.
 func TestParkedForItsTimestamp(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
@@ -397,13 +394,13 @@ func TestParkedForItsTimestamp(t *testing.T) {
 		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + s.types[0] + "', '" + aggregate + "', 'made', jsonb_build_object('seq', " + fmt.Sprint(s.nextSeq) + "), " + when + ")")
 	}
 	entry, early := s.topics[0]+"/odd", s.topics[0]+"/early"
-	at("odd", "'2500-01-01'") // no topic takes it
+	at("odd", "'2500-01-01'") // no topic accepts this
 	at("odd", "now()")
 	first := s.committedEvents()[0]
-	harness.Eventually(t, "both are parked", func() bool { return s.parkedList()[entry] == 2 })
-	at("early", "now() + interval '3 days'") // the broker takes none that is more than an hour ahead
+	harness.Eventually(t, "both events are parked", func() bool { return s.parkedList()[entry] == 2 })
+	at("early", "now() + interval '3 days'") // the broker rejects timestamps more than an hour ahead
 	if line, _ := p.WaitLog(t, early, 0); !strings.Contains(line.Text, "bad_timestamp") || !strings.Contains(line.Text, "kafka server") {
-		t.Errorf("it is not parked for the broker's answer: %s", line.Text)
+		t.Errorf("the event was not parked because of the broker's response: %s", line.Text)
 	}
 	s.commit(20)
 	s.tail.WaitEvents(t, 20)
@@ -414,7 +411,7 @@ func TestParkedForItsTimestamp(t *testing.T) {
 	s.run(2, "parked", "release", entry, "--yes", "--skip", string(first.ID))
 	s.run(0, "parked", "release", entry, "--yes", "--skip", string(first.ID), "--reason", "a typo")
 	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 events sent") || !strings.Contains(line.Text, "left out") {
-		t.Errorf("the audit line: %s", line.Text)
+		t.Errorf("unexpected audit line: %s", line.Text)
 	}
 	s.run(0, "parked", "release", early, "--yes")
 	at("odd", "now()")
@@ -423,8 +420,8 @@ func TestParkedForItsTimestamp(t *testing.T) {
 	s.requireDelivered("parked for its timestamp", without(s.committedEvents(), []checker.Event{first}), 0)
 }
 
-// Many events that their topic does not take, at random places, compressed or not, hold up
-// nobody: after the first that tells, each is tried alone, and ends no session.
+// Many oversized events, compressed or not, do not delay the others. After the first rejection each is sent alone, so
+// it does not restart the session.
 func TestManyTooLarge(t *testing.T) {
 	t.Parallel()
 	const many = 40
@@ -451,9 +448,9 @@ func TestManyTooLarge(t *testing.T) {
 				left, small = left-n, small+25
 			}
 			s.tail.WaitEvents(t, small)
-			harness.Eventually(t, "they are parked", func() bool { return len(s.parkedList()) == many })
+			harness.Eventually(t, "all oversized events are parked", func() bool { return len(s.parkedList()) == many })
 			if n, _ := p.Metric("outboxd_restarts_total"); n > 3 {
-				t.Errorf("%v sessions ended", n)
+				t.Errorf("%v restarts, want at most 3", n)
 			}
 			warned := 0
 			for _, line := range p.Lines() {
@@ -462,18 +459,18 @@ func TestManyTooLarge(t *testing.T) {
 				}
 			}
 			if warned != 1 {
-				t.Errorf("%d warnings of events near the limit for one table", warned)
+				t.Errorf("%d size warnings for one table, want 1", warned)
 			}
 			s.raise("1000000")
 			s.run(0, "parked", "release", "--all", "--yes")
-			s.finish(p, "many that were too large", maxDuplicates)
+			s.finish(p, "many oversized events", maxDuplicates)
 		})
 	}
 }
 
-// A topic is made at last, and does not take all that has waited for it: what is refused goes
-// on waiting when the topic is released, and its aggregate behind it, and all others flow. A
-// kill in the middle of that loses nothing and has no aggregate overtaken.
+// A missing topic is finally created, but rejects some of the events parked for it. Releasing the topic keeps those
+// events and the rest of their aggregates parked, and publishes all others. A kill during the release loses and
+// reorders nothing.
 func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 	t.Parallel()
 	const waiting, aggregates = 4000, 40
@@ -506,7 +503,7 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 					s.event("a-2", 30000)
 				}
 				topic := s.topics[0]
-				harness.Eventually(t, "the topic is parked as one", func() bool {
+				harness.Eventually(t, "the topic is parked as one entry", func() bool {
 					list := s.parkedList()
 					return len(list) == 1 && list[topic] >= s.nextSeq
 				})
@@ -519,14 +516,14 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 				s.tail.WaitEvents(t, 2)
 				p.Kill()
 				if code := release.Wait(t); code != 1 {
-					t.Errorf("a release that was cut ends with exit code %d", code)
+					t.Errorf("an interrupted release exited with code %d, want 1", code)
 				}
 				// Checked before the restart, because an exactly-once connector continues the release by itself.
 				if n := len(harness.Records(t, topic)); n >= waiting*(aggregates-2)/aggregates {
 					t.Errorf("the kill came after the release: %d records", n)
 				}
 				p = s.startActive()
-				small(aggregates) // of each aggregate some wait still
+				small(aggregates) // every aggregate still has parked events
 				requireExit(t, harness.Start(t, c), 4, "event_refused", "too_large", topic+"/a-1", "1 more", "--skip")
 				small(aggregates)
 				theirs := 0
@@ -535,7 +532,7 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 						theirs++
 					}
 				}
-				harness.Eventually(t, "two aggregates wait, and no other", func() bool {
+				harness.Eventually(t, "exactly two aggregates remain parked", func() bool {
 					list := s.parkedList()
 					return len(list) == 2 && list[topic+"/a-1"] > 0 && list[topic+"/a-2"] > 0
 				})
@@ -543,7 +540,7 @@ func TestReleaseOfATopicThatTakesNotAll(t *testing.T) {
 				s.raise("1000000")
 				s.run(0, "parked", "release", "--all", "--yes")
 				small(aggregates)
-				s.finish(p, "a topic that did not take all", 2*(500+maxDuplicates)) // what is sent at once, too; one is refused among others, and one kill
+				s.finish(p, "a topic that rejected some released events", 2*(500+maxDuplicates)) // the rejection and the kill can each duplicate a release batch too
 			})
 		}
 	}

@@ -8,14 +8,15 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// payloadTables have a payload of JSON, one of text, and one of text whose blanks are tombstones.
+// payloadTables lists, per server, a table with a JSON payload, one with a text payload, and one whose empty payloads
+// are tombstones.
 var payloadTables = map[string][]string{
 	"postgres": {"objects jsonb", "words text", "blanks text"},
 	"mysql":    {"objects JSON", "words LONGTEXT", "blanks LONGTEXT"},
 }
 
-// A JSON payload is an object to its consumers, not a string with one in it; and of NULL, an empty text and JSON's
-// null each is what it is, without a word in the log about those that are published.
+// A JSON payload reaches consumers as an object, not as a quoted string. SQL NULL, the empty string and JSON null stay
+// distinct, and only unpublished events cause warnings.
 func TestPayloadsAsTheyAre(t *testing.T) {
 	t.Parallel()
 	const object = `{"id": 1, "amount": 10.50}`
@@ -24,7 +25,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 			t.Parallel()
 			s := newFixture(t, on(server))
 			prefix := harness.Unique("payloads-") + "."
-			want := map[string]string{ // by topic and id; what is not here is not published
+			want := map[string]string{ // keyed by topic and ID; no other event may be published
 				"objects 1": object, "objects 2": "null",
 				"words 1": object, "words 2": "null", "words 3": "",
 				"blanks 1": object, "blanks 2": "null", "blanks 3": "a tombstone", "blanks 4": "a tombstone",
@@ -60,7 +61,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 				}
 				var parsed map[string]any
 				if strings.HasSuffix(at, " 1") && (json.Unmarshal(r.Value, &parsed) != nil || parsed["id"] != 1.0) {
-					t.Errorf("%s is no object: %s", at, got)
+					t.Errorf("%s is not the expected JSON object: %s", at, got)
 				}
 				if server == "mysql" && at == "objects 1" {
 					got = strings.Replace(got, "10.5}", "10.50}", 1) // as the server prints it
@@ -80,7 +81,7 @@ func TestPayloadsAsTheyAre(t *testing.T) {
 				}
 			}
 			if warned != 2 { // NULL in objects and words
-				t.Errorf("%d warnings of events", warned)
+				t.Errorf("%d warnings about events, want 2", warned)
 			}
 		})
 	}

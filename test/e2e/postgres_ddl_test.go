@@ -20,7 +20,7 @@ func printedFix(t *testing.T, p *harness.Process, pattern string) string {
 	return found
 }
 
-// The default connector name changes with the table's. That must not abandon the slot.
+// Renaming the table changes the default connector name. That must not abandon the slot.
 func TestPostgresRenameWithDefaultName(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()

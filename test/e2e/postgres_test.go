@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// Several outbox tables of different shapes, one of them partitioned, under
-// names that need quoting, in one connector, with a crash in the middle.
+// One connector reads several outbox tables with different layouts and quoted names, one of them partitioned, and
+// crashes in between.
 func TestTablesOfDifferentShapes(t *testing.T) {
 	eachParallel(t, postgresOnly, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -46,7 +46,7 @@ func TestTablesOfDifferentShapes(t *testing.T) {
 			Name: `"My Shop"."Outbox.Events"`, ID: "id", AggregateType: "aggregatetype", AggregateID: "aggregateid", EventType: "type", Payload: "payload", Topic: "outbox.event.",
 		})...)
 		truth = append(truth, s.db.CommittedEvents(t, checker.Table{
-			// ::text takes the padding of char(n) away, the output function doesn't.
+			// A cast to text strips the padding of char(n), but the type's output function keeps it.
 			Name: `"発信箱"`, ID: "event_id", AggregateType: "aggregate_type", AggregateID: "aggregate_id", EventType: "concat(event_type)", Payload: "payload::json", Topic: "outbox.event.",
 		})...)
 		s.tail.WaitEvents(t, len(truth))
@@ -55,7 +55,7 @@ func TestTablesOfDifferentShapes(t *testing.T) {
 	})
 }
 
-// Payloads of 50 MB, in line with what Kafka is told to take.
+// A 50 MB payload is delivered intact when the topic's and the connector's limits allow it.
 func TestLargePayloads(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
 		s := newFixture(t, at)
@@ -70,7 +70,7 @@ func TestLargePayloads(t *testing.T) {
 		const random = "(SELECT string_agg(sha512((g * i)::text::bytea), '' ORDER BY g) FROM generate_series(1, %d) g)"
 		s.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, s.types[0], size/64, harness.Repetitions(1, 5)))
 		s.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, s.types[0]))
-		harness.Eventually(t, "both are there", func() bool {
+		harness.Eventually(t, "all events are delivered", func() bool {
 			delivered, _ := p.Metric("outboxd_events_delivered_total")
 			return delivered == float64(harness.Repetitions(1, 5)+1)
 		})
@@ -87,13 +87,13 @@ func TestLargePayloads(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !same {
-				t.Errorf("event %s: %d bytes that are not those of the table", id, len(r.Value))
+				t.Errorf("event %s: the record's %d bytes differ from the row", id, len(r.Value))
 			}
 		}
 	})
 }
 
-// The URL may name a Unix socket, as libpq's does.
+// The source URL can name a Unix socket, as in libpq.
 func TestUnixSocket(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -114,7 +114,7 @@ func TestUnixSocket(t *testing.T) {
 	s.finish(p, "through a Unix socket", 0)
 }
 
-// socket listens on a Unix socket and forwards to addr.
+// forwardUnixSocket listens on a Unix socket and forwards connections to addr.
 func socket(t *testing.T, path, addr string) {
 	t.Helper()
 	listener, err := net.Listen("unix", path)

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// recordTables are two outboxes of different shapes, in the words of each server.
+// recordTables holds each server's DDL for two outbox tables with different layouts.
 var recordTables = map[string][]string{
 	"postgres": {
 		`CREATE TABLE shop_orders (uid bigint PRIMARY KEY, kind text, order_id integer NOT NULL, body jsonb, made timestamptz, shard smallint, meta jsonb)`,
@@ -24,8 +24,8 @@ var recordTables = map[string][]string{
 	},
 }
 
-// Two tables, each with its own settings, all that a record can be made of, and
-// what check shows of it before anything is sent.
+// Two tables use per-table settings that cover every part of a record. check previews the records before anything is
+// published.
 func TestRecordsByAlias(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"postgres", "mysql"} {
@@ -70,7 +70,7 @@ func TestRecordsByAlias(t *testing.T) {
 			if out := s.run(0, "check", "--show-payload"); !strings.Contains(out, `value "{\"secret\": 1.25}"`) {
 				t.Errorf("check does not show the payload:\n%s", out)
 			}
-			harness.SetTopicConfig(t, s.topics[0], "retention.ms", "-1") // its records are older than a day
+			harness.SetTopicConfig(t, s.topics[0], "retention.ms", "-1") // the records' timestamps are more than a day old
 			p := s.startActive()
 			order(2, "2026-11-30 12:34:56.000001", "5")
 			order(3, "2026-11-30 12:34:56.000001", "NULL")
@@ -79,7 +79,7 @@ func TestRecordsByAlias(t *testing.T) {
 			s.tail.WaitRecords(t, 3)
 			p.Stop(t)
 			s.judgeRecords(harness.Records(t, s.topics...))
-			s.exec("DELETE FROM shop_orders WHERE uid = 1") // which was there before the start
+			s.exec("DELETE FROM shop_orders WHERE uid = 1") // this row predates the first start and was not published
 			if v := s.verify(0); v.Report.Matched != 3 {
 				t.Errorf("verify: %+v", v)
 			}
@@ -119,8 +119,8 @@ func (s *fixture) judgeRecords(records []checker.Record) {
 	}
 }
 
-// A change of the table that the mapping does not fit is told with the columns
-// there are, the row behind it is not lost, and another mapping goes on from it.
+// When a schema change breaks the column mapping, the error lists the table's columns. A corrected mapping continues
+// with the first row after the change.
 func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"postgres", "mysql"} {
@@ -138,7 +138,7 @@ func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
 				t.Fatalf("exit code %d\n%s", code, p.Log())
 			}
 			if out := s.run(2, "check"); !strings.Contains(out, `no column "tenant"`) || !strings.Contains(out, "customer") {
-				t.Errorf("check does not tell:\n%s", out)
+				t.Errorf("check does not report the renamed column:\n%s", out)
 			}
 			s.env["OUTBOXD_COLUMN_PLACEMENT"] = "customer:header:tenant"
 			p = s.startActive()

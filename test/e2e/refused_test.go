@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// requireExit starts the connector and wants it to end with that exit code, and
-// with a last log line that holds each of the texts: first the stable code, then what an operator needs.
+// requireExit waits for p to exit with the given code. Its last log line must have the error code texts[0] and a fix,
+// and must contain the remaining texts.
 func requireExit(t *testing.T, p *harness.Process, exit int, texts ...string) {
 	t.Helper()
 	if code := p.Wait(t); code != exit {
@@ -25,28 +25,28 @@ func requireExit(t *testing.T, p *harness.Process, exit int, texts ...string) {
 	}
 	last := lines[len(lines)-1]
 	if last.Fields == nil {
-		t.Errorf("the last line is no JSON: %s", last.Text)
+		t.Errorf("the last line is not JSON: %s", last.Text)
 	}
 	if code, _ := last.Fields["code"].(string); code != texts[0] {
 		t.Errorf("the last line has code %q, want %q", code, texts[0])
 	}
 	if fix, _ := last.Fields["fix"].(string); fix == "" {
-		t.Error("the last line does not say what to do")
+		t.Error("the last line has no fix")
 	}
 	for _, text := range texts[1:] {
 		if !strings.Contains(last.Text, text) {
-			t.Errorf("the last line does not hold %q: %s", text, last.Text)
+			t.Errorf("the last line does not contain %q: %s", text, last.Text)
 		}
 	}
 }
 
-// refusal is a first start that ends with exit code 2, or another one.
+// startupFailure is a test case in which the first start fails.
 type refusal struct {
 	name     string
 	prepare  func(s *fixture)
 	settings []string
-	exit     int
-	texts    []string // the code, then what the last line holds
+	exit     int      // defaults to 2
+	texts    []string // the error code, then substrings of the last log line
 }
 
 func (c refusal) check(t *testing.T, at variant) {
@@ -60,7 +60,7 @@ func (c refusal) check(t *testing.T, at variant) {
 	})
 }
 
-// redirect changes the database in the URL to one that does not exist, and returns its name.
+// useMissingDatabase points the source URL at a database that does not exist, and returns its name.
 func (s *fixture) redirect() string {
 	url := s.env["OUTBOXD_SOURCE_URL"]
 	slash := strings.LastIndexByte(url, '/')
@@ -69,14 +69,14 @@ func (s *fixture) redirect() string {
 	return absent
 }
 
-// What any server refuses at the start ends the process with exit code 2.
+// These configuration errors stop the first start on every database.
 func TestRefusedByTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, c := range []refusal{
 		{name: "wrong password", settings: []string{"OUTBOXD_SOURCE_PASSWORD=wrong"}, texts: []string{"access_denied"}},
 		{name: "no such user", settings: []string{"OUTBOXD_SOURCE_USER=nobody-here"}, texts: []string{"access_denied"}},
 		{name: "no such table", settings: []string{"OUTBOXD_TABLES=orders_outbox"}, texts: []string{"table_missing", "orders_outbox"}},
-		{name: "columns that don't fit", prepare: func(s *fixture) {
+		{name: "unusable columns", prepare: func(s *fixture) {
 			s.exec("CREATE TABLE letters (id INT PRIMARY KEY, body TEXT)")
 			if s.isPostgres() {
 				s.exec("ALTER TABLE letters OWNER TO cdc")
@@ -85,7 +85,7 @@ func TestRefusedByTheDatabase(t *testing.T) {
 		{name: "a view", prepare: func(s *fixture) {
 			s.exec("CREATE VIEW seen AS SELECT * FROM outbox")
 		}, settings: []string{"OUTBOXD_TABLES=seen"}, texts: []string{"table_unusable", "seen"}},
-		{name: "nothing saved and resume asked for", settings: []string{"OUTBOXD_START=resume"}, exit: 3, texts: []string{"position_lost"}},
+		{name: "resume without a checkpoint", settings: []string{"OUTBOXD_START=resume"}, exit: 3, texts: []string{"position_lost"}},
 	} {
 		for _, at := range allDatabases(2) {
 			c.check(t, at)
@@ -98,16 +98,16 @@ func TestRefusedByPostgres(t *testing.T) {
 	postgres := func(s *fixture) *harness.Postgres { return s.db.(*harness.Postgres) }
 	for _, c := range []refusal{
 		{name: "no such database", prepare: func(s *fixture) { s.redirect() }, texts: []string{"config_invalid", "absent_"}},
-		{name: "no right to replicate", prepare: func(s *fixture) {
+		{name: "no replication privilege", prepare: func(s *fixture) {
 			s.exec("GRANT ALL ON DATABASE " + postgres(s).Name + " TO norights")
 			s.exec("GRANT SELECT ON outbox TO norights")
 			s.env["OUTBOXD_SOURCE_URL"] = s.db.URL("norights")
 		}, texts: []string{"grant_missing", "REPLICATION"}},
-		{name: "table of somebody else", prepare: func(s *fixture) {
+		{name: "table owned by another role", prepare: func(s *fixture) {
 			s.exec("ALTER TABLE outbox OWNER TO postgres")
 			s.exec("GRANT SELECT ON outbox TO cdc")
 		}, texts: []string{"grant_missing", "PUBLICATION"}},
-		{name: "no right to read", prepare: func(s *fixture) {
+		{name: "no SELECT privilege", prepare: func(s *fixture) {
 			s.exec("ALTER TABLE outbox OWNER TO postgres")
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
 		{name: "slot of another database", prepare: func(s *fixture) {
@@ -124,7 +124,7 @@ func TestRefusedByPostgres(t *testing.T) {
 			s.exec("CREATE PUBLICATION taken FOR TABLE other")
 			s.env["OUTBOXD_POSTGRES_PUBLICATION"] = "taken"
 		}, texts: []string{"name_taken", "taken"}},
-		{name: "set-up asked not to", settings: []string{"OUTBOXD_AUTO_SETUP=false"}, texts: []string{"setup_needed", "CREATE PUBLICATION"}},
+		{name: "auto-setup off", settings: []string{"OUTBOXD_AUTO_SETUP=false"}, texts: []string{"setup_needed", "CREATE PUBLICATION"}},
 	} {
 		c.check(t, on("postgres"))
 	}
@@ -137,40 +137,40 @@ func TestRefusedByMySQL(t *testing.T) {
 		{name: "no such database", prepare: func(s *fixture) {
 			s.exec("GRANT SELECT ON " + s.redirect() + ".* TO " + account(s))
 		}, texts: []string{"table_missing", "absent_"}},
-		{name: "no rights at all", prepare: func(s *fixture) {
+		{name: "no privileges", prepare: func(s *fixture) {
 			s.env["OUTBOXD_SOURCE_URL"] = s.db.URL("norights")
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox", "norights"}},
-		{name: "no right to read", prepare: func(s *fixture) {
+		{name: "no SELECT privilege", prepare: func(s *fixture) {
 			s.exec("REVOKE SELECT ON " + account(s) + ".* FROM " + account(s))
 			s.exec("CREATE TABLE other (id INT)")
 			s.exec("GRANT SELECT ON other TO " + account(s))
 		}, texts: []string{"grant_missing", "GRANT SELECT", "outbox"}},
-		{name: "no right to replicate", prepare: func(s *fixture) {
+		{name: "no replication privilege", prepare: func(s *fixture) {
 			s.exec("REVOKE REPLICATION SLAVE ON *.* FROM " + account(s))
 		}, texts: []string{"grant_missing", "GRANT REPLICATION SLAVE ON *.* TO", "test_"}},
-		{name: "no right to see the log's end", prepare: func(s *fixture) {
+		{name: "no privilege to read the binlog position", prepare: func(s *fixture) {
 			right := "REPLICATION CLIENT"
 			if strings.HasPrefix(s.service, "mariadb") {
 				right = "BINLOG MONITOR"
 			}
 			s.exec("REVOKE " + right + " ON *.* FROM " + account(s))
 		}, texts: []string{"grant_missing", "GRANT ", " ON *.* TO"}},
-		{name: "GTIDs asked for and off", prepare: func(s *fixture) {
+		{name: "GTIDs required but off", prepare: func(s *fixture) {
 			s.env["OUTBOXD_MYSQL_POSITION"] = "gtid"
 		}, texts: []string{"server_setting", "gtid_mode"}},
-		{name: "no such TLS authority", prepare: func(s *fixture) {
+		{name: "missing CA file", prepare: func(s *fixture) {
 			s.env["OUTBOXD_SOURCE_URL"] += "?ssl-mode=VERIFY_CA&ssl-ca=absent.pem"
 		}, texts: []string{"config_invalid", "absent.pem"}},
 	} {
 		for _, service := range []string{"mysql-nogtid", "mariadb"} {
-			if c.name != "GTIDs asked for and off" || service == "mysql-nogtid" {
+			if c.name != "GTIDs required but off" || service == "mysql-nogtid" {
 				c.check(t, on(service))
 			}
 		}
 	}
 }
 
-// Servers that were not set up for this are told what to set.
+// For a server without the required settings, the error and check say what to set.
 func TestServerSettings(t *testing.T) {
 	t.Parallel()
 	t.Run("wal_level", func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestServerSettings(t *testing.T) {
 		t.Parallel()
 		s := newFixture(t, on(service))
 		requireExit(t, s.start(), 2, "server_setting", "wal_level", "logical")
-		s.db.SQL().SetMaxIdleConns(0) // a restart ends them
+		s.db.SQL().SetMaxIdleConns(0) // a restart would break idle connections
 		s.exec("ALTER SYSTEM SET max_replication_slots = 0")
 		for _, id := range []string{"pg.wal_level", "pg.slot"} {
 			statement, _, _ := strings.Cut(s.fix(s.run(2, "check"), id), ", then restart")
@@ -187,14 +187,14 @@ func TestServerSettings(t *testing.T) {
 			harness.Ctl(t, "start", service)
 		}
 		s.run(0, "check")
-		t.Cleanup(func() { // for the next start, and before the database is dropped: that would wait for a standby
+		t.Cleanup(func() { // runs before DROP DATABASE, which would wait for a synchronous standby
 			_, _ = s.db.SQL().Exec("ALTER SYSTEM RESET ALL")
 			_, _ = s.db.SQL().Exec("SELECT pg_reload_conf()")
 		})
 		s.exec("ALTER SYSTEM SET synchronous_standby_names = '*'")
 		s.exec("SELECT pg_reload_conf()")
 		var printed string
-		harness.Eventually(t, "check tells that commits may wait", func() bool {
+		harness.Eventually(t, "check warns about synchronous standbys", func() bool {
 			_, printed, _ = strings.Cut(s.run(0, "check"), "WARN pg.synchronous_standbys")
 			return printed != ""
 		})
@@ -202,7 +202,7 @@ func TestServerSettings(t *testing.T) {
 		statement, _, _ = strings.Cut(statement, ", with their names")
 		s.exec(statement)
 		s.exec("SELECT pg_reload_conf()")
-		harness.Eventually(t, "check is content", func() bool { return !strings.Contains(s.run(0, "check"), "WARN pg.synchronous_standbys") })
+		harness.Eventually(t, "the warning is gone", func() bool { return !strings.Contains(s.run(0, "check"), "WARN pg.synchronous_standbys") })
 	})
 	t.Run("log_bin", func(t *testing.T) {
 		t.Parallel()
@@ -212,7 +212,7 @@ func TestServerSettings(t *testing.T) {
 	})
 }
 
-// Rows that are there before the first start need a choice, and the choice works.
+// If the table has rows at the first start, OUTBOXD_START must be set explicitly.
 func TestStartNeedsChoice(t *testing.T) {
 	eachParallel(t, allDatabases(1), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -242,7 +242,7 @@ func without(events, old []checker.Event) []checker.Event {
 	return rest
 }
 
-// The slot behind a checkpoint is gone: what was committed meanwhile can't be read any more.
+// If the slot is dropped, the events committed since the checkpoint can no longer be read.
 func TestSlotDropped(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -252,7 +252,7 @@ func TestSlotDropped(t *testing.T) {
 	s.lost("slot")
 }
 
-// The same where the log itself was thrown away.
+// The position is also lost if the binlogs after the checkpoint are purged.
 func TestLogPurged(t *testing.T) {
 	eachExclusive(t, allServers(1)[1:4], func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -263,7 +263,7 @@ func TestLogPurged(t *testing.T) {
 	})
 }
 
-// once runs the connector for n events and stops it.
+// deliverAndStop starts the connector, commits n events, waits for them, and stops it.
 func (s *fixture) once(n int) {
 	s.t.Helper()
 	p := s.startActive()
@@ -272,18 +272,19 @@ func (s *fixture) once(n int) {
 	p.Stop(s.t)
 }
 
-// lost wants that the connector, which delivered 50 events, starts no more, whatever it is told.
+// requirePositionLost requires that every start mode fails with position_lost and publishes nothing. The connector must
+// have delivered exactly 50 events before.
 func (s *fixture) lost(texts ...string) {
 	s.t.Helper()
 	for _, start := range []string{"auto", "now", "resume"} {
 		requireExit(s.t, s.start("OUTBOXD_START="+start), 3, append([]string{"position_lost"}, texts...)...)
 	}
 	if records, _ := s.tail.Counts(); records != 50 {
-		s.t.Errorf("%d records, want the 50 of before", records)
+		s.t.Errorf("%d records, want only the 50 delivered before the loss", records)
 	}
 }
 
-// A database that can't be reached is waited for, until the limit if there is one.
+// The connector waits for an unreachable database, until OUTBOXD_START_TIMEOUT if that is set.
 func TestDatabaseAbsentAtStart(t *testing.T) {
 	t.Parallel()
 	for _, scheme := range []string{"postgres", "mysql"} {
@@ -298,7 +299,7 @@ func TestDatabaseAbsentAtStart(t *testing.T) {
 			p.WaitCode(t, "/livez", 200)
 			p.Stop(t)
 		})
-		t.Run(scheme+"/limit reached", func(t *testing.T) {
+		t.Run(scheme+"/timeout", func(t *testing.T) {
 			t.Parallel()
 			limited := maps.Clone(env)
 			limited["OUTBOXD_START_TIMEOUT"] = "1s"
@@ -307,19 +308,19 @@ func TestDatabaseAbsentAtStart(t *testing.T) {
 	}
 }
 
-// Kafka refuses one event among many of its transaction. Starts against it send no other event
-// more than once again, and skipping it by its id lets everything else go on.
+// Kafka rejects one event of a large transaction. Repeated starts duplicate no other event more than once, and skipping
+// the event by ID lets the rest continue.
 func TestRefusedByKafka(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
 		s := newFixture(t, at).withTopics()
-		if !at.isPostgres() { // else it is lz4
+		if !at.isPostgres() { // Postgres covers the default, lz4
 			s.env["OUTBOXD_KAFKA_COMPRESSION"] = "none"
 		}
 		p := s.startActive()
 		s.commit(100)
 		s.waitDelivered()
-		harness.SetTopicConfig(t, s.topics[0], "max.message.bytes", "20000") // the sink has learned more: it sends the large one with others
+		harness.SetTopicConfig(t, s.topics[0], "max.message.bytes", "20000") // the sink has cached the old limit, so it batches the large event with others
 		large, row := s.largeAmong(999)
 		s.commit(100)
 		requireExit(t, p, 4, "event_refused", "too_large", string(large.ID), "outbox", fmt.Sprintf("row %d of transaction", row))
@@ -332,15 +333,15 @@ func TestRefusedByKafka(t *testing.T) {
 		rest := without(s.committedEvents(), []checker.Event{large})
 		s.tail.WaitEvents(t, len(rest))
 		p.Stop(t)
-		s.requireDelivered("refused by Kafka and skipped", rest, 999+100)
+		s.requireDelivered("rejected by Kafka and skipped", rest, 999+100)
 		if n := s.most(); n > 2 {
-			t.Errorf("an event is there %d times", n)
+			t.Errorf("an event has %d copies, want at most 2", n)
 		}
 	})
 }
 
-// A row that its topic takes and our own limit does not is refused, with both sizes, and
-// never dropped. The limit is a setting.
+// An event above the connector's limit is rejected, never dropped, even if its topic would accept it. The error gives
+// both sizes, and raising the limit publishes the event.
 func TestRefusedForOurOwnLimit(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres"))
@@ -354,19 +355,19 @@ func TestRefusedForOurOwnLimit(t *testing.T) {
 	s.commit(50)
 	requireExit(t, p, 4, "event_refused", "too_large", "are 1500", "the limit is 1048576", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
 	p = s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MiB")
-	s.finish(p, "refused for our own limit", 0)
+	s.finish(p, "rejected by the connector's size limit", 0)
 }
 
-// Whatever an event is refused for: the run stops at it and names it, the place and the way
-// out; parked, it holds up nobody, in the middle of a transaction either. Nothing is repeated:
-// where the broker alone finds the reason, delivery is exactly once, and what it has taken is void.
+// For each rejection reason, the connector stops and reports the event, its position and the fix. Once parked, the
+// event delays no other, even in the middle of a transaction. There are no duplicates: the case that only the broker
+// detects uses exactly-once delivery, which aborts the records that were already accepted.
 func TestRefusedForEachReason(t *testing.T) {
 	t.Parallel()
 	for i, c := range []struct{ reason, column, value, settings string }{
 		{"null_key", "aggregate_id", "NULL", ""},
 		{"unroutable", "aggregate_type", "NULL", ""},
 		{"bad_topic", "aggregate_type", "'no topic'", ""},
-		{"invalid_record", "aggregate_id", "NULL", "OUTBOXD_ON_NULL_KEY=null"}, // a compacted topic takes none
+		{"invalid_record", "aggregate_id", "NULL", "OUTBOXD_ON_NULL_KEY=null"}, // a compacted topic rejects null keys
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			t.Parallel()
@@ -383,7 +384,7 @@ func TestRefusedForEachReason(t *testing.T) {
 				s.env[name] = value
 			}
 			s.env["OUTBOXD_REJECT_AFTER"] = "1s"
-			// odd commits n events at once, and gives the one in the middle, which is refused.
+			// commitBad commits n events in one transaction and returns the middle one, which will be rejected.
 			odd := func(n int) checker.Event {
 				rows := make([]string, n)
 				for i := range rows {
@@ -411,18 +412,17 @@ func TestRefusedForEachReason(t *testing.T) {
 			s.tail.WaitEvents(t, 100)
 			second := odd(100)
 			s.tail.WaitEvents(t, 199)
-			harness.Eventually(t, "both are parked", func() bool { return len(s.parkedList()) == 2 })
+			harness.Eventually(t, "both events are parked", func() bool { return len(s.parkedList()) == 2 })
 			if n, _ := p.Metric("outboxd_events_rejected_total", `reason="`+c.reason+`"`); n != 2 {
-				t.Errorf("%v events rejected", n)
+				t.Errorf("%v events rejected, want 2", n)
 			}
 			p.Stop(t)
-			s.requireDelivered("refused: "+c.reason, without(s.committedEvents(), []checker.Event{first, second}), 0)
+			s.requireDelivered("rejected: "+c.reason, without(s.committedEvents(), []checker.Event{first, second}), 0)
 		})
 	}
 }
 
-// OUTBOXD_ON_REJECT=skip leaves out what Kafka refuses, wherever it stands, also
-// as the very first event, and nothing else.
+// OUTBOXD_ON_REJECT=skip skips exactly the rejected events, even if the very first event is one of them.
 func TestSkipsWhatIsRefused(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, on("mysql")}, func(t *testing.T, at variant) {
 		for _, once := range []bool{false, true} {
@@ -456,10 +456,11 @@ func TestSkipsWhatIsRefused(t *testing.T) {
 			rest := without(s.committedEvents(), bad)
 			s.tail.WaitEvents(t, len(rest))
 			p.Stop(t)
-			// under way at the first refusal; not saved at the kill; under way when the limit was not known yet
-			s.requireDelivered("refused events skipped", rest, 200+400+400)
+			// Duplicates: in flight at the first rejection, unsaved at the kill, and in flight before the restarted
+			// process knows the topic's limit.
+			s.requireDelivered("rejected events skipped", rest, 200+400+400)
 			if v := s.verify(0, "--allow-repeats"); v.Report.Counts["skipped"] != len(bad) || v.Report.Counts["missing"] > 0 {
-				t.Errorf("verify does not tell %d skipped events: %+v", len(bad), v)
+				t.Errorf("verify does not report %d skipped events: %+v", len(bad), v)
 			}
 		}
 	})

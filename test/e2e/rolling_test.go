@@ -7,9 +7,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A rolling update of one and of two replicas with maxUnavailable 0 finishes: each new
-// one is ready as a standby before an old one is stopped, and takes over. None
-// missing, none repeated.
+// A rolling update with maxUnavailable 0 completes for one and for two replicas, without loss or duplicates. Each new
+// replica is ready as a standby before an old one stops.
 func TestRollingUpdate(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
 	eachParallel(t, stages, func(t *testing.T, at variant) {
@@ -28,13 +27,13 @@ func TestRollingUpdate(t *testing.T) {
 			l := s.startLoad(300)
 			s.waitRecords(50)
 			for i, old := range pods {
-				pods[i] = replica() // while the old ones are up: it is ready without the lease
+				pods[i] = replica() // becomes ready without the lease, while the old replicas run
 				old.Stop(t)
-				s.waitRecords(50) // somebody goes on
+				s.waitRecords(50) // another replica continues
 			}
 			s.stopLoad(l)
 			active := 0
-			harness.Eventually(t, "one of them is active", func() bool {
+			harness.Eventually(t, "exactly one replica is active", func() bool {
 				active = 0
 				for _, p := range pods {
 					if n, _ := p.Metric("outboxd_active"); n == 1 {

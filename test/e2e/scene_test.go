@@ -1,8 +1,8 @@
-// Package e2e runs the real binary between real databases and a real Kafka and
-// lets the checker judge what arrived.
+// Package e2e runs the outboxd binary between real databases and a real Kafka broker, and verifies the result with
+// package checker.
 //
-// All tests are parallel. One that disturbs a server takes an exclusive one.
-// Tests with Killed or Crash in their name run with -race; see test/run.
+// All tests are parallel. A test that disturbs a server takes an exclusive one. Tests with Killed or Crash in their
+// name run with -race; see test/run.
 package e2e
 
 import (
@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// fixture is one application with its database, its topics and its connector.
+// fixture is one test's database, topics and connector configuration.
 type fixture struct {
 	variant
 	t       *testing.T
@@ -29,11 +29,11 @@ type fixture struct {
 	types   []string
 	topics  []string
 	tail    *harness.Tail
-	dir     string            // the connector's working folder: a checkpoint file stays there
-	level   checker.Isolation // of those who read the topics
-	env     map[string]string // what every start of the connector gets
-	saves   *harness.Tail     // of the checkpoint topic, once it was needed
-	nextSeq int               // events committed one by one
+	dir     string            // the connector's working directory, which holds any checkpoint file
+	level   checker.Isolation // used when reading the topics
+	env     map[string]string // the environment of every outboxd process
+	saves   *harness.Tail     // consumes the checkpoint topic; created by waitSaves
+	nextSeq int               // last sequence number given to an event that package load did not write
 }
 
 const (
@@ -41,7 +41,7 @@ const (
 	checkpointFile = "outboxd.checkpoint"
 )
 
-// newFixture makes a database with an empty outbox, and names for topics.
+// newFixture creates a database with an empty outbox table, and chooses topic names. It does not create the topics.
 func newFixture(t *testing.T, at variant) *fixture {
 	t.Helper()
 	if at.isPostgres() { // creating a slot waits for every open transaction on the server
@@ -65,12 +65,12 @@ func newFixture(t *testing.T, at variant) *fixture {
 	return s
 }
 
-// checkpointTopic is the checkpoint topic.
+// checkpointTopic returns the name of the checkpoint topic.
 func (s *fixture) checkpointTopic() string {
 	return strings.TrimPrefix(s.env["OUTBOXD_CHECKPOINT"], "kafka:")
 }
 
-// withTopics makes the scene's topics and follows them.
+// withTopics creates the event topics and starts consuming them.
 func (s *fixture) withTopics() *fixture {
 	s.t.Helper()
 	harness.CreateTopics(s.t, partitions, s.topics...)
@@ -78,12 +78,11 @@ func (s *fixture) withTopics() *fixture {
 	return s
 }
 
-// exactlyOnce makes the scene's connector deliver exactly once, for readers of
-// what is committed. It comes before withTopics.
+// exactlyOnce configures exactly-once delivery and read_committed consumers. Call it before withTopics.
 func (s *fixture) exactlyOnce() *fixture {
 	s.level = checker.Committed
 	s.env["OUTBOXD_DELIVERY"] = "exactly-once"
-	s.env["OUTBOXD_NAME"] = harness.Unique("once-") // the transactional id, which all of Kafka shares
+	s.env["OUTBOXD_NAME"] = harness.Unique("once-") // determines the transactional ID, which must be unique in the cluster
 	if s.store == inFile {
 		s.store = inTopic
 		s.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-")
@@ -92,18 +91,18 @@ func (s *fixture) exactlyOnce() *fixture {
 	return s
 }
 
-// smallWindow bounds what a crash may repeat to window events.
+// smallWindow limits the duplicates after a crash to maxDuplicates.
 func (s *fixture) smallWindow() *fixture {
 	s.env["OUTBOXD_CHECKPOINT_MAX_EVENTS"] = "100"
 	s.env["OUTBOXD_BUFFER_EVENTS"] = "400"
 	return s
 }
 
-// maxDuplicates is what one crash may repeat after smallWindow: events delivered and
-// not saved, events in flight, and the rest of a transaction at either end.
+// maxDuplicates is the most duplicates that one crash can cause after smallWindow: events delivered since the last
+// checkpoint, events in flight, and a partial transaction at either end.
 const maxDuplicates = 100 + 400 + 2*load.MaxTransaction
 
-// command is the connector's with "NAME=value" settings on top.
+// command returns the connector's command, with "NAME=value" settings overriding its environment.
 func (s *fixture) command(settings ...string) harness.Command {
 	env := maps.Clone(s.env)
 	for _, setting := range settings {
@@ -119,7 +118,7 @@ func (s *fixture) start(settings ...string) *harness.Process {
 	return harness.Start(s.t, s.command(settings...))
 }
 
-// startActive starts the connector and waits until it reads the log.
+// startActive starts the connector and waits until it is active.
 func (s *fixture) startActive(settings ...string) *harness.Process {
 	s.t.Helper()
 	p := s.start(settings...)
@@ -131,7 +130,7 @@ func (s *fixture) loadConfig() load.Config {
 	return load.Config{Types: s.types, Table: s.shape.Load(), Dialect: s.db.Dialect()}
 }
 
-// commit has the application commit n events.
+// commit commits n events in small concurrent transactions.
 func (s *fixture) commit(n int) {
 	s.t.Helper()
 	cfg := s.loadConfig()
@@ -141,7 +140,7 @@ func (s *fixture) commit(n int) {
 	}
 }
 
-// commitBacklog commits n events in transactions of a few hundred, which costs far less than commit.
+// commitBacklog commits n events in transactions of a few hundred, which is much faster than commit.
 func (s *fixture) commitBacklog(n int) {
 	s.t.Helper()
 	for ; n > 0; n -= 500 {
@@ -149,7 +148,7 @@ func (s *fixture) commitBacklog(n int) {
 	}
 }
 
-// commitInOneTx has the application commit n events in one transaction.
+// commitInOneTx commits n events in one transaction.
 func (s *fixture) commitInOneTx(n int) {
 	s.t.Helper()
 	cfg := s.loadConfig()
@@ -159,7 +158,7 @@ func (s *fixture) commitInOneTx(n int) {
 	}
 }
 
-// startLoad has the application commit until the load is stopped.
+// startLoad commits events in the background until stopLoad. A rate of 0 is unlimited.
 func (s *fixture) startLoad(perSecond int) *load.Load {
 	s.t.Helper()
 	cfg := s.loadConfig()
@@ -176,7 +175,7 @@ func (s *fixture) startLoad(perSecond int) *load.Load {
 	return l
 }
 
-// stopLoad ends a load.
+// stopLoad stops a load and fails the test if a writer failed.
 func (s *fixture) stopLoad(l *load.Load) {
 	s.t.Helper()
 	if _, err := l.Stop(); err != nil {
@@ -184,21 +183,21 @@ func (s *fixture) stopLoad(l *load.Load) {
 	}
 }
 
-// waitRecords waits until n more records were seen.
+// waitRecords waits until n more records have been consumed.
 func (s *fixture) waitRecords(n int) {
 	s.t.Helper()
 	records, _ := s.tail.Counts()
 	s.tail.WaitRecords(s.t, records+n)
 }
 
-// waitResumed waits for events that the running load has yet to commit. Unlike more, it is not satisfied by events
-// that were in flight before a database fault, so it shows that the connector has reconnected.
+// waitResumed waits for events that the running load has yet to commit. Unlike waitRecords, it is not satisfied by
+// events that were in flight before a database fault, so it shows that the connector has reconnected.
 func (s *fixture) waitResumed() {
 	s.t.Helper()
 	s.tail.WaitEvents(s.t, len(s.committedEvents())+100)
 }
 
-// waitSaves returns as soon as the checkpoint was saved n more times, so that a kill hits right behind a save.
+// waitSaves returns as soon as the checkpoint has been saved n more times, so that a kill lands just after a save.
 func (s *fixture) waitSaves(n int) {
 	s.t.Helper()
 	if s.store == inTopic {
@@ -224,29 +223,30 @@ func (s *fixture) waitSaves(n int) {
 			n--
 		}
 		if time.Now().After(late) {
-			s.t.Fatalf("%s is not saved any more", path)
+			s.t.Fatalf("timed out waiting for %s to be saved", path)
 		}
 	}
 }
 
-// committedEvents is every committed event.
+// committedEvents returns the rows of the outbox table as events.
 func (s *fixture) committedEvents() []checker.Event {
 	s.t.Helper()
 	return s.db.CommittedEvents(s.t, s.table)
 }
 
-// waitDelivered waits until every committed event was seen in Kafka.
+// waitDelivered waits until every committed event has been consumed from Kafka.
 func (s *fixture) waitDelivered() {
 	s.t.Helper()
 	s.tail.WaitEvents(s.t, len(s.committedEvents()))
 }
 
-// report compares the table with the topics and prints the one line per fault.
+// report compares the table with the topics and logs a summary labelled what.
 func (s *fixture) report(what string) *checker.Report {
 	s.t.Helper()
 	return s.compare(what, s.committedEvents())
 }
 
+// compare is like report for an explicit list of expected events.
 func (s *fixture) compare(what string, truth []checker.Event) *checker.Report {
 	s.t.Helper()
 	report := checker.Check(truth, harness.RecordsAt(s.t, s.level, s.topics...))
@@ -254,7 +254,8 @@ func (s *fixture) compare(what string, truth []checker.Event) *checker.Report {
 	return report
 }
 
-// requireDelivered judges: sound, and with at most window repeats, exactly once with none.
+// requireDelivered requires the topics to hold exactly the given events, in order. It allows at most maxDups
+// duplicates, or none with exactly-once delivery.
 func (s *fixture) requireDelivered(what string, truth []checker.Event, window int) {
 	s.t.Helper()
 	if s.level == checker.Committed {
@@ -263,7 +264,7 @@ func (s *fixture) requireDelivered(what string, truth []checker.Event, window in
 	checker.Require(s.t, s.compare(what, truth), window)
 }
 
-// finish waits for what was committed, stops the connector, and judges.
+// finish waits for all committed events, stops the connector, and calls requireDelivered.
 func (s *fixture) finish(p *harness.Process, what string, window int) {
 	s.t.Helper()
 	s.waitDelivered()

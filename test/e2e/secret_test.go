@@ -13,16 +13,15 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// marked is a secret with all that must be escaped somewhere.
+// canarySecret contains characters that need escaping in URLs and in JSON.
 const marked = `C4n4ry/"+%&ü:@pass`
 
-// E10: whatever goes wrong, no secret is told: not in the log, by commands, over HTTP, on the
-// page, or in the stacks of a crash. The harness searches each process of each test for its
-// secrets and for payloads; here are the ways that no other test goes.
+// No failure reveals a secret in the log, command output, HTTP responses, the web page or a stack dump. The harness
+// scans every process of every test for secrets and payloads; this test covers the failures that no other test causes.
 func TestNoSecretIsTold(t *testing.T) {
 	t.Parallel()
 	pg, my := newFixture(t, on("postgres")), newFixture(t, on("mysql"))
-	in := func(s *fixture, rest string) string { // the URL of a scene with the marked password
+	in := func(s *fixture, rest string) string { // the fixture's URL with canarySecret as the password
 		login, host, _ := strings.Cut(s.env["OUTBOXD_SOURCE_URL"], "@")
 		scheme, _, _ := strings.Cut(login, "://")
 		return "OUTBOXD_SOURCE_URL=" + scheme + "://cdc:" + url.PathEscape(marked) + "@" + host + rest
@@ -34,26 +33,26 @@ func TestNoSecretIsTold(t *testing.T) {
 		s        *fixture
 		settings []string
 	}{
-		"refused by Postgres":   {pg, []string{in(pg, "")}},
-		"refused by MySQL":      {my, []string{in(my, "")}},
-		"no TLS there":          {pg, []string{in(pg, "?sslmode=verify-full&sslpassword="+url.QueryEscape(marked))}},
-		"no such parameter":     {my, []string{in(my, "?password="+url.QueryEscape(marked))}},
-		"no URL":                {pg, []string{"OUTBOXD_SOURCE_URL=postgres://cdc:" + marked + "@127.0.0.1:port/shop"}},
-		"no scheme":             {pg, []string{"OUTBOXD_SOURCE_URL=cdc:" + marked + "@127.0.0.1/shop"}},
-		"a password by itself":  {my, []string{"OUTBOXD_SOURCE_PASSWORD=" + marked}},
-		"no host":               {pg, []string{"OUTBOXD_SOURCE_URL=postgres://cdc:" + url.PathEscape(marked) + "@no.invalid/shop"}},
-		"a broker without SASL": {pg, []string{"OUTBOXD_KAFKA_SASL_MECHANISM=PLAIN", "OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=" + marked, plain}},
-		"no token": {pg, []string{"OUTBOXD_KAFKA_SASL_MECHANISM=OAUTHBEARER", "OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL=http://" + harness.FreeAddr(t) + "/token",
+		"rejected by Postgres":       {pg, []string{in(pg, "")}},
+		"rejected by MySQL":          {my, []string{in(my, "")}},
+		"a database without TLS":     {pg, []string{in(pg, "?sslmode=verify-full&sslpassword="+url.QueryEscape(marked))}},
+		"no such parameter":          {my, []string{in(my, "?password="+url.QueryEscape(marked))}},
+		"malformed URL":              {pg, []string{"OUTBOXD_SOURCE_URL=postgres://cdc:" + marked + "@127.0.0.1:port/shop"}},
+		"no scheme":                  {pg, []string{"OUTBOXD_SOURCE_URL=cdc:" + marked + "@127.0.0.1/shop"}},
+		"separate password variable": {my, []string{"OUTBOXD_SOURCE_PASSWORD=" + marked}},
+		"unresolvable host":          {pg, []string{"OUTBOXD_SOURCE_URL=postgres://cdc:" + url.PathEscape(marked) + "@no.invalid/shop"}},
+		"a broker without SASL":      {pg, []string{"OUTBOXD_KAFKA_SASL_MECHANISM=PLAIN", "OUTBOXD_KAFKA_SASL_USERNAME=u", "OUTBOXD_KAFKA_SASL_PASSWORD=" + marked, plain}},
+		"unreachable token endpoint": {pg, []string{"OUTBOXD_KAFKA_SASL_MECHANISM=OAUTHBEARER", "OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL=http://" + harness.FreeAddr(t) + "/token",
 			"OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID=u", "OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_SECRET=" + marked, plain}},
-		"a broker without TLS": {pg, []string{"OUTBOXD_KAFKA_TLS=true", "OUTBOXD_KAFKA_TLS_CERT_FILE=" + key + ".crt", "OUTBOXD_KAFKA_TLS_KEY_FILE=" + key + ".key"}},
-		"another key":          {pg, []string{"OUTBOXD_KAFKA_TLS=true", "OUTBOXD_KAFKA_TLS_CERT_FILE=" + key + ".key", "OUTBOXD_KAFKA_TLS_KEY_FILE=" + key + ".crt"}},
+		"a broker without TLS":        {pg, []string{"OUTBOXD_KAFKA_TLS=true", "OUTBOXD_KAFKA_TLS_CERT_FILE=" + key + ".crt", "OUTBOXD_KAFKA_TLS_KEY_FILE=" + key + ".key"}},
+		"certificate and key swapped": {pg, []string{"OUTBOXD_KAFKA_TLS=true", "OUTBOXD_KAFKA_TLS_CERT_FILE=" + key + ".key", "OUTBOXD_KAFKA_TLS_KEY_FILE=" + key + ".crt"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			command := c.s.command(append(c.settings, "OUTBOXD_HTTP_TOKEN="+marked, "OUTBOXD_CHECKPOINT=file:"+filepath.Join(t.TempDir(), "place"), "OUTBOXD_START=now")...)
 			command.Dir = ""
 			p := harness.Start(t, command)
-			harness.Eventually(t, "it ends or tells of a failure", func() bool { return !p.Running() || p.Status()["error"] != nil })
+			harness.Eventually(t, "the process exits or reports an error", func() bool { return !p.Running() || p.Status()["error"] != nil })
 			for _, path := range []string{"/", "/readyz", "/metrics"} {
 				p.Get(path)
 			}
@@ -61,10 +60,10 @@ func TestNoSecretIsTold(t *testing.T) {
 				text, _ := bufio.NewReader(news.Body).ReadString('\n')
 				_ = news.Body.Close()
 				if strings.Contains(text, "C4n4ry") {
-					t.Errorf("the page's feed tells a secret: %s", text)
+					t.Errorf("the page's event stream leaks a secret: %s", text)
 				}
 			}
-			p.Signal(syscall.SIGQUIT) // what a crash writes
+			p.Signal(syscall.SIGQUIT) // prints the same stack dump as a crash
 			p.Wait(t)
 			for _, args := range [][]string{{"check"}, {"config"}, {"config", "--json"}, {"setup", "--dry-run"}} {
 				command.Args = args
@@ -74,16 +73,16 @@ func TestNoSecretIsTold(t *testing.T) {
 	}
 }
 
-// A payload that is the very cause of a refusal is not told either.
+// A payload is not revealed even when it is the cause of a rejection.
 func TestNoPayloadIsTold(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ setting, payload string }{
-		"headers":       {"OUTBOXD_COLUMN_HEADERS=payload", `[{"order_id": 1}]`},
-		"a member":      {"OUTBOXD_COLUMN_AGGREGATE_ID=payload:$.order", `{"order": {"order_id": 1}}`},
-		"a partition":   {"OUTBOXD_COLUMN_PLACEMENT=payload:partition", `{"order_id": 1}`},
-		"a timestamp":   {"OUTBOXD_COLUMN_TIMESTAMP=payload", `{"order_id": 1}`},
-		"too large":     {"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1KiB", `{"order_id": "` + strings.Repeat("x", 2000) + `"}`},
-		"for Kafka too": {"OUTBOXD_KAFKA_COMPRESSION=none", `{"order_id": "` + strings.Repeat("x", 30000) + `"}`},
+		"headers":                 {"OUTBOXD_COLUMN_HEADERS=payload", `[{"order_id": 1}]`},
+		"a member":                {"OUTBOXD_COLUMN_AGGREGATE_ID=payload:$.order", `{"order": {"order_id": 1}}`},
+		"a partition":             {"OUTBOXD_COLUMN_PLACEMENT=payload:partition", `{"order_id": 1}`},
+		"a timestamp":             {"OUTBOXD_COLUMN_TIMESTAMP=payload", `{"order_id": 1}`},
+		"too large":               {"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=1KiB", `{"order_id": "` + strings.Repeat("x", 2000) + `"}`},
+		"too large for the topic": {"OUTBOXD_KAFKA_COMPRESSION=none", `{"order_id": "` + strings.Repeat("x", 30000) + `"}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -93,7 +92,7 @@ func TestNoPayloadIsTold(t *testing.T) {
 			setting, value, _ := strings.Cut(c.setting, "=")
 			s.env[setting] = value
 			p := s.start()
-			harness.Eventually(t, "it is active, or refuses the setting", func() bool { code, _ := p.Get("/readyz"); return code == 200 || !p.Running() })
+			harness.Eventually(t, "the process is ready or has rejected the setting", func() bool { code, _ := p.Get("/readyz"); return code == 200 || !p.Running() })
 			if !p.Running() {
 				requireExit(t, p, 2, "table_unusable")
 				return

@@ -7,12 +7,12 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// E13: a bad setting is never another behaviour. Each of these ends the process
-// with exit code 2 before anything is connected to, and its name is in the last line.
+// An invalid setting never falls back to another behavior. The process exits with code 2 before it connects to
+// anything, and the last log line names the variable.
 func TestBadSettings(t *testing.T) {
 	t.Parallel()
 	for _, setting := range []string{
-		// values
+		// invalid values
 		"OUTBOXD_NAME=Shop", "OUTBOXD_NAME=a_b", "OUTBOXD_NAME=" + strings.Repeat("x", 41),
 		"OUTBOXD_SOURCE_URL=localhost:5432/shop", "OUTBOXD_SOURCE_URL=oracle://h/db", "OUTBOXD_SOURCE_URL=postgres://h:notaport/db",
 		"OUTBOXD_SOURCE_URL=mysql://h", "OUTBOXD_SOURCE_URL=mysql://h/db?sslmode=require", "OUTBOXD_SOURCE_URL=mysql://h/db?ssl-mode=SOMETIMES",
@@ -31,10 +31,10 @@ func TestBadSettings(t *testing.T) {
 		"OUTBOXD_LOG_LEVEL=verbose", "OUTBOXD_LOG_FORMAT=xml", "OUTBOXD_POSTGRES_SLOT=My-Slot",
 		"OUTBOXD_PAYLOAD_FORMAT=avro", "OUTBOXD_COLUMN_PLACEMENT=tenant:footer", "OUTBOXD_TABLE_ORDERS_COLUMN_ID=x",
 		"OUTBOXD_DELIVERY=exactly-twice", "OUTBOXD_TRANSACTION_TIMEOUT=10ms",
-		// not there yet: refused by name, never accepted and ignored
+		// unsupported values are rejected, not ignored
 		"OUTBOXD_ON_STOP=stay",
 		"OUTBOXD_ON_REJECT=park", "OUTBOXD_PARK_MAX=0", "OUTBOXD_HTTP_TOKEN=abc",
-		// names
+		// unknown variables
 		"OUTBOXD_TABEL=outbox", "OUTBOXD_BUFFER_BYTE=1MiB", "OUTBOXD_SOURCE_PASWORD=x", "OUTBOXD_KAFKA_BROKER=h:9092", "OUTBOXD_X=1",
 	} {
 		name, _, _ := strings.Cut(setting, "=")
@@ -46,7 +46,7 @@ func TestBadSettings(t *testing.T) {
 	}
 }
 
-// withSettings is a faultless environment with settings on top. Nobody listens there.
+// offlineEnv returns a valid environment whose servers do not exist, with settings overriding it.
 func withSettings(t *testing.T, settings ...string) map[string]string {
 	t.Helper()
 	env := map[string]string{
@@ -60,7 +60,7 @@ func withSettings(t *testing.T, settings ...string) map[string]string {
 	return env
 }
 
-// A name that does not exist is answered with the nearest that does.
+// The error for an unknown variable suggests the closest known one.
 func TestUnknownNameGetsNearest(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABEL=outbox")})
@@ -72,14 +72,15 @@ func TestUnknownNameGetsNearest(t *testing.T) {
 	p.Stop(t)
 }
 
-// All that is wrong is said at once.
+// One error reports all invalid settings.
 func TestAllFaultsAtOnce(t *testing.T) {
 	t.Parallel()
 	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_START=x", "OUTBOXD_BUFFER_BYTES=y", "OUTBOXD_TABEL=z")})
 	requireExit(t, p, 2, "config_invalid", "OUTBOXD_START", "OUTBOXD_BUFFER_BYTES", "OUTBOXD_TABEL")
 }
 
-// What Kubernetes injects for a Service called outboxd is no setting, as long as it has that form.
+// The variables that Kubernetes injects for a Service named outboxd are ignored, provided that their values have the
+// injected form.
 func TestKubernetesNamesAreIgnored(t *testing.T) {
 	t.Parallel()
 	injected := []string{

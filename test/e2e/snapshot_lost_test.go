@@ -8,8 +8,9 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// amidSnapshot starts the connector on rows of two types of which only the first has a
-// topic: it publishes those, saves a place in the middle of the snapshot, and waits.
+// startAndStallInSnapshot commits rows of two aggregate types, creates a topic for only the first, and starts the
+// connector. It returns once the connector has saved a position inside the snapshot and is waiting for the second
+// topic.
 func (s *fixture) amidSnapshot(rows int, settings ...string) *harness.Process {
 	s.t.Helper()
 	types := s.types
@@ -21,7 +22,7 @@ func (s *fixture) amidSnapshot(rows int, settings ...string) *harness.Process {
 	harness.CreateTopics(s.t, partitions, s.topics[0])
 	p := s.start(settings...)
 	p.WaitLog(s.t, s.topics[1], 0)
-	harness.Eventually(s.t, "a saved place in the snapshot", func() bool {
+	harness.Eventually(s.t, "a position inside the snapshot is saved", func() bool {
 		positions, _ := p.Status()["positions"].(map[string]any)
 		saved, _ := positions["saved"].(string)
 		return strings.Contains(saved, "%22after%22")
@@ -29,8 +30,7 @@ func (s *fixture) amidSnapshot(rows int, settings ...string) *harness.Process {
 	return p
 }
 
-// A place that is lost in the middle of the snapshot: the way out that is printed
-// begins it anew, and nothing is missing then.
+// If the position is lost during a snapshot, the printed recovery restarts the snapshot and nothing is missing.
 func TestSnapshotPlaceLost(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
@@ -48,23 +48,22 @@ func TestSnapshotPlaceLost(t *testing.T) {
 			}
 			repair := regexp.MustCompile("`outboxd (checkpoint delete)`").FindStringSubmatch(line.Text)
 			if repair == nil {
-				t.Fatalf("no way out: %s", line.Text)
+				t.Fatalf("no recovery command: %s", line.Text)
 			}
 		}
 		s.run(0, "checkpoint", "delete", "--yes")
 		harness.CreateTopics(t, partitions, s.topics[1])
 		s.tail = harness.NewTail(t, s.topics...)
-		s.finish(s.start("OUTBOXD_START=snapshot"), "a snapshot begun anew", 4000)
+		s.finish(s.start("a restarted snapshot"), "a snapshot begun anew", 4000)
 	})
 }
 
-// SIGKILL in the middle of the snapshot, again and again, while the application
-// writes: who reads what is committed sees each event once, in order.
+// After repeated SIGKILLs during a snapshot under load, a read_committed consumer sees each event once, in order.
 func TestExactlyOnceSnapshotKilled(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Debezium}, on("mysql")}
 	eachParallel(t, stages, func(t *testing.T, at variant) {
 		s := newFixture(t, at).exactlyOnce().withTopics()
-		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "300ms" // slowly
+		s.env["OUTBOXD_BUFFER_EVENTS"], s.env["OUTBOXD_KAFKA_LINGER"] = "300", "300ms" // slows delivery down
 		s.commitBacklog(harness.Repetitions(10_000, 200_000))
 		l := s.startLoad(100)
 		settings := snapshotSettings(at)
@@ -76,14 +75,14 @@ func TestExactlyOnceSnapshotKilled(t *testing.T) {
 			before, _ = s.tail.Counts()
 			p = s.startActive(settings...)
 			for _, line := range p.Lines() {
-				if strings.Contains(line.Text, "going on with a later one") {
+				if strings.Contains(line.Text, snapshotResumedField) {
 					amid++
 				}
 			}
 		}
 		s.stopLoad(l)
 		if amid < 3 {
-			t.Errorf("only %d of the kills fell into the snapshot", amid)
+			t.Errorf("only %d kills landed in the snapshot, want at least 3", amid)
 		}
 		s.finish(p, "exactly once, a snapshot killed", 0)
 	})

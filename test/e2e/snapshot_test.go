@@ -8,7 +8,10 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// seq is an event's number within its aggregate, in SQL.
+// snapshotResumedField is a field of the warning that is logged when an interrupted snapshot resumes.
+const snapshotResumedField = `"all_of_them_known"`
+
+// seqExpr returns the SQL expression for an event's sequence number within its aggregate.
 func (at variant) seq() string {
 	if at.isPostgres() {
 		return "(payload->>'seq')::bigint"
@@ -16,7 +19,7 @@ func (at variant) seq() string {
 	return "CAST(JSON_VALUE(payload, '$.seq') AS UNSIGNED)"
 }
 
-// snapshotSettings give an order to tables that have neither an integer key nor a time.
+// snapshotSettings requests a snapshot, with an explicit order for tables that have no integer key or timestamp.
 func snapshotSettings(at variant) []string {
 	settings := []string{"OUTBOXD_START=snapshot"}
 	if at.shape != harness.Plain {
@@ -25,8 +28,7 @@ func snapshotSettings(at variant) []string {
 	return settings
 }
 
-// The rows that are there before the first start, and what is committed meanwhile, are
-// published once and in order.
+// Existing rows, and rows committed during the snapshot, are published once and in order.
 func TestSnapshot(t *testing.T) {
 	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -40,13 +42,12 @@ func TestSnapshot(t *testing.T) {
 		s.stopLoad(load)
 		s.finish(p, "snapshot under load", 0)
 		s.commit(100)
-		s.finish(s.startActive("OUTBOXD_START=resume"), "and a restart", 0)
+		s.finish(s.startActive("restart after the snapshot"), "and a restart", 0)
 	})
 }
 
-// SIGKILL in the middle of the snapshot, twice, while the application writes:
-// none missing, none out of order, repeats inside the window. Topics that are
-// not there yet hold up the snapshot where it is to be killed.
+// The connector is killed twice during a snapshot under load. Nothing is lost or reordered, and duplicates stay within
+// the limit. Missing topics stall the snapshot at the points where it is killed.
 func TestSnapshotKilled(t *testing.T) {
 	stages := []variant{{"postgres", inTopic, harness.Debezium},
 		{"mysql-nogtid", inTopic, harness.Plain}, {"mariadb", inFile, harness.Debezium}}
@@ -70,7 +71,7 @@ func TestSnapshotKilled(t *testing.T) {
 		for _, missing := range s.topics[1:] {
 			p := s.start(settings...)
 			p.WaitLog(t, missing, 0)
-			harness.Eventually(t, "a saved place in the snapshot", func() bool {
+			harness.Eventually(t, "a position inside the snapshot is saved", func() bool {
 				positions, _ := p.Status()["positions"].(map[string]any)
 				saved, _ := positions["saved"].(string)
 				return strings.Contains(saved, "%22after%22")
@@ -87,16 +88,16 @@ func TestSnapshotKilled(t *testing.T) {
 		p := s.start(settings...)
 		s.tail.WaitEvents(t, rows/len(all)*len(all))
 		s.stopLoad(load)
-		const batch = 1000 // passes alone where it is larger than the window
+		const batch = 1000 // a batch larger than the buffer is admitted alone
 		s.finish(p, "snapshot killed twice under load", 2*(maxDuplicates+2*batch))
-		line, _ := p.WaitLog(t, "going on with a later one", 0)
+		line, _ := p.WaitLog(t, snapshotResumedField, 0)
 		if line.Fields["all_of_them_known"] != true {
-			t.Errorf("rows that are left to the log: %s", line.Text)
+			t.Errorf("the resumed snapshot does not know all rows that the log will deliver: %s", line.Text)
 		}
 	})
 }
 
-// Setup makes slot and place; the rows are published by the run that follows.
+// setup creates the slot and saves the position; the next run publishes the existing rows.
 func TestSetupStartsSnapshot(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
@@ -111,13 +112,13 @@ func TestSetupStartsSnapshot(t *testing.T) {
 	})
 }
 
-// A condition leaves rows out; those committed later are all there.
+// OUTBOXD_SNAPSHOT_WHERE limits the snapshot to the matching rows.
 func TestSnapshotWhere(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
 	s.commit(400)
 	s.exec(`UPDATE outbox SET published_at = now() WHERE id % 3 > 0`)
-	// Per aggregate the rest begins anew, as the checker counts.
+	// Renumber the remaining events of each aggregate from 1 for the checker.
 	s.exec(`UPDATE outbox o SET payload = jsonb_set(payload, '{seq}', to_jsonb(n)) FROM
 		(SELECT id, row_number() OVER (PARTITION BY aggregate_type, aggregate_id ORDER BY id) n FROM outbox WHERE published_at IS NULL) k WHERE k.id = o.id`)
 	s.exec(`CREATE TABLE aside AS SELECT * FROM outbox WHERE published_at IS NOT NULL`)
@@ -132,7 +133,7 @@ func TestSnapshotWhere(t *testing.T) {
 	checker.Require(t, s.report("snapshot with a condition"), 0)
 }
 
-// Whoever holds up the slot is told of, until it is there.
+// The transaction that blocks slot creation is logged repeatedly until it ends.
 func TestSlotWaitsForATransaction(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -154,7 +155,7 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 		var line harness.Line
 		line, n = p.WaitLog(t, "waits for an open transaction", n)
 		if line.Fields["pid"] != pid || line.Fields["user"] != "postgres" || line.Fields["application_name"] != "month end" {
-			t.Errorf("told of %s, want pid %v", line.Text, pid)
+			t.Errorf("logged %s, want pid %v", line.Text, pid)
 		}
 	}
 	if err := tx.Commit(); err != nil {
@@ -163,14 +164,14 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 	s.finish(p, "snapshot after a long transaction", 0)
 }
 
-// How far the snapshot is stands in /status, and the log tells of its end.
+// /status reports the snapshot's progress, and the log reports its end.
 func TestSnapshotProgress(t *testing.T) {
 	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at)
 		s.commitBacklog(3000)
-		// There are no topics yet, and there is room for one batch: the snapshot stands still.
+		// The topics do not exist and the buffer holds one batch, so the snapshot stalls.
 		p := s.start(append(snapshotSettings(at), "OUTBOXD_BUFFER_EVENTS=1000")...)
-		harness.Eventually(t, "the snapshot in /status", func() bool {
+		harness.Eventually(t, "/status reports the snapshot", func() bool {
 			snapshot, _ := p.Status()["snapshot"].(map[string]any)
 			rows, _ := snapshot["rows"].(float64)
 			return rows > 0 && snapshot["rows_estimate"] != nil
@@ -178,7 +179,7 @@ func TestSnapshotProgress(t *testing.T) {
 		s.withTopics()
 		s.waitDelivered()
 		p.WaitLog(t, "the rows that were there are read", 0)
-		harness.Eventually(t, "the snapshot is over in /status", func() bool {
+		harness.Eventually(t, "/status no longer reports the snapshot", func() bool {
 			_, body := p.Get("/status")
 			return !strings.Contains(body, `"rows_estimate"`)
 		})

@@ -8,8 +8,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// variant is where a test takes place: a server, the store of the checkpoint, and
-// the outbox table.
+// variant is the configuration that a test runs in: a server, a checkpoint store and an outbox table layout.
 type variant struct {
 	service string
 	store   store
@@ -28,10 +27,11 @@ func (at variant) String() string { return fmt.Sprintf("%s/%s/%s", at.service, a
 
 func (at variant) isPostgres() bool { return strings.HasPrefix(at.service, "postgres") }
 
-// on is a stage with a plain table and a file, where neither matters.
+// on returns a variant with a checkpoint file and a plain table, for tests that depend on neither.
 func on(service string) variant { return variant{service, inFile, harness.Plain} }
 
-// variantsOn returns a stage on each service. At the next turn each has the other store and another table.
+// variantsOn returns one variant per service. Consecutive values of rotation give each service the other checkpoint
+// store and the next table layout, so that different tests cover different combinations.
 func variantsOn(turn int, services ...string) []variant {
 	shapes := []harness.Shape{harness.Plain, harness.Debezium, harness.Binary}
 	var all []variant
@@ -58,7 +58,7 @@ func allDatabases(turn int) []variant { return variantsOn(turn, "postgres", "mys
 // bothSources is for scenarios that depend on the source package, but not on MySQL versus MariaDB.
 func bothSources(turn int) []variant { return variantsOn(turn, "postgres", "mysql") }
 
-// eachParallel runs a test on all stages, beside other parallel tests.
+// eachParallel runs a test as a parallel subtest for each variant.
 func eachParallel(t *testing.T, stages []variant, test func(t *testing.T, at variant)) {
 	t.Helper()
 	t.Parallel()

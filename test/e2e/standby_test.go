@@ -42,7 +42,7 @@ func takeOver(t *testing.T, at variant, end syscall.Signal, window int) {
 	s.finish(second, "taken over after "+end.String(), window)
 }
 
-// A standby asks for the lease once a second, and leaves no line in the server's log.
+// A standby polls for the lease every second without causing errors in the server's log.
 func TestStandbyIsQuiet(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -55,7 +55,7 @@ func TestStandbyIsQuiet(t *testing.T) {
 		}
 		database := strings.TrimPrefix(source.Path, "/")
 		before := len(harness.ServerLog(t, at.service))
-		harness.Never(t, "a complaint about a standby in the server's log", func() bool {
+		harness.Never(t, "the standby caused an error in the server's log", func() bool {
 			for _, line := range harness.ServerLog(t, at.service)[before-1:] {
 				if strings.Contains(line, database) && !strings.Contains(line, "LOG:") {
 					t.Log(line)
@@ -69,7 +69,7 @@ func TestStandbyIsQuiet(t *testing.T) {
 	})
 }
 
-// An instance that was active, lost its lease with its connections, and finds another one active is a standby then.
+// An instance that loses its connections and its lease becomes a standby if another instance has taken over.
 func TestActiveAgainAsStandby(t *testing.T) {
 	eachParallel(t, allDatabases(1), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics().smallWindow()
@@ -93,6 +93,6 @@ func TestActiveAgainAsStandby(t *testing.T) {
 		s.stopLoad(l)
 		s.waitDelivered()
 		first.Stop(t)
-		s.finish(second, "taken over from one that lost its lease", maxDuplicates)
+		s.finish(second, "takeover after a lost lease", maxDuplicates)
 	})
 }

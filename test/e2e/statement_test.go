@@ -11,8 +11,8 @@ import (
 
 var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 
-// Rows that one session logs as text stop the connector, and are left out, and nothing
-// else is, by the skip that it prints: stopped, and told to a held instance.
+// An insert that is logged as a statement stops the connector. The printed skip command skips only that insert, whether
+// the connector has exited or is held.
 func TestStatementIsSkipped(t *testing.T) {
 	t.Parallel()
 	for _, held := range []bool{false, true} {
@@ -42,7 +42,7 @@ func TestStatementIsSkipped(t *testing.T) {
 				}
 				way := skipCommand.FindStringSubmatch(p.Log())
 				if way == nil {
-					t.Fatal("no way out in the log")
+					t.Fatal("no skip command in the log")
 				}
 				s.run(0, "skip", "--yes", "--id", way[1], "--reason", "published by hand")
 				if !held {
@@ -57,7 +57,7 @@ func TestStatementIsSkipped(t *testing.T) {
 	}
 }
 
-// asText has a session log an insert as a statement.
+// insertAsStatement inserts an event with binlog_format=STATEMENT.
 func (s *fixture) asText() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Patience)

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// silentBroker is a Kafka that takes events and never answers.
+// silentBroker starts a fake broker that never responds to produce requests. The channel receives when one arrives.
 func silentBroker(t *testing.T, topics ...string) (brokers string, asked <-chan struct{}) {
 	t.Helper()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topics...))
@@ -36,7 +36,7 @@ func silentBroker(t *testing.T, topics ...string) (brokers string, asked <-chan 
 	return strings.Join(cluster.ListenAddrs(), ","), produced
 }
 
-// A drain that can't be finished says so, and loses nothing.
+// A drain that cannot finish exits with drain_incomplete and loses nothing.
 func TestDrainIncomplete(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -57,25 +57,25 @@ func TestDrainIncomplete(t *testing.T) {
 			<-asked
 			p.Signal(syscall.SIGTERM)
 			if c.signals > 1 {
-				harness.Eventually(t, "it drains", func() bool {
+				harness.Eventually(t, "the connector is draining", func() bool {
 					_, status := p.Get("/status")
 					return strings.Contains(status, "draining")
 				})
 				p.Signal(syscall.SIGTERM)
 			}
 			requireExit(t, p, 1, "drain_incomplete")
-			s.finish(s.startActive(), "drain cut by "+c.name, 0) // the real broker never got them
+			s.finish(s.startActive(), "drain ended by "+c.name, 0) // the real broker never received the events
 		})
 	}
 }
 
-// A stop during the start is a clean stop.
+// SIGTERM during startup is a clean stop.
 func TestStoppedDuringStart(t *testing.T) {
 	eachParallel(t, bothSources(2), func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
 		for range harness.Repetitions(5, 30) {
 			p := s.start()
-			p.WaitLog(t, "", 0) // the first line, whichever it is
+			p.WaitLog(t, "", 0) // any first line
 			p.Stop(t)
 		}
 		p := s.startActive()
@@ -84,41 +84,41 @@ func TestStoppedDuringStart(t *testing.T) {
 	})
 }
 
-// SIGKILL in the middle of a first start: the next one takes it up, and it is no lost place.
+// After a SIGKILL during the first start, the next start completes it instead of reporting a lost position.
 func TestKilledDuringFirstStart(t *testing.T) {
 	eachExclusive(t, append(bothSources(0), variant{"postgres", inTopic, harness.Plain}), func(t *testing.T, at variant) {
-		at.shape = harness.Plain // of insertOne
+		at.shape = harness.Plain // required by insertUncommitted
 		for i := range harness.Repetitions(3, 30) {
 			t.Run(strconv.Itoa(i), func(t *testing.T) { killedDuringFirstStart(t, at, i) })
 		}
 	})
 }
 
-// killedDuringFirstStart kills at one of three moments, which i chooses.
+// testKillDuringFirstStart kills the connector at one of three points, chosen by i.
 func killedDuringFirstStart(t *testing.T, at variant, i int) {
 	s := newFixture(t, at).withTopics()
 	proxy := s.proxied()
 	release := func() {}
-	if i%3 == 0 { // an open transaction holds the place up: nothing but the intent is saved
+	if i%3 == 0 { // an open transaction blocks the starting position, so only the intent is saved
 		tx := s.insertOne()
 		release = func() { _ = tx.Rollback() }
 	}
-	if at.store == inTopic { // made before, so that it can be followed
+	if at.store == inTopic { // create the topic now, so that it can be consumed
 		harness.CreateTopic(t, s.checkpointTopic(), 1, map[string]string{"cleanup.policy": "compact"})
 	}
 	p := s.start()
 	switch i % 3 {
 	case 0:
 		s.intended()
-	case 1: // somewhere in its questions to the server
+	case 1: // in the middle of the startup queries
 		before := proxy.Forwarded(faultproxy.ToClient)
-		harness.Eventually(t, "it asks the server", func() bool { return proxy.Forwarded(faultproxy.ToClient) > before+int64(500*i) })
-	case 2: // at its end
+		harness.Eventually(t, "the connector has queried the server", func() bool { return proxy.Forwarded(faultproxy.ToClient) > before+int64(500*i) })
+	case 2: // at the end of the first start
 		p.WaitLog(t, "first start", 0)
 	}
 	p.Kill()
 	if i%3 == 0 && !strings.Contains(s.run(0, "checkpoint", "show"), "none") {
-		t.Error("it was killed past its intent")
+		t.Error("the kill came after a position was saved")
 	}
 	release()
 	p = s.startActive()
@@ -126,7 +126,7 @@ func killedDuringFirstStart(t *testing.T, at variant, i int) {
 	s.finish(p, "killed during the first start", 0)
 }
 
-// intended waits until there is any checkpoint.
+// waitIntentSaved waits until a checkpoint of any kind exists.
 func (s *fixture) intended() {
 	s.t.Helper()
 	if s.store == inFile {
@@ -139,7 +139,7 @@ func (s *fixture) intended() {
 	harness.NewTail(s.t, s.checkpointTopic()).WaitRecords(s.t, 1)
 }
 
-// A broker that isn't there at the start is waited for; nothing is ready meanwhile.
+// The connector waits for an unreachable broker at startup, and is not ready meanwhile.
 func TestBrokerAbsentAtStart(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -150,7 +150,7 @@ func TestBrokerAbsentAtStart(t *testing.T) {
 		t.Cleanup(proxy.Close)
 		proxy.Refuse()
 		p := s.start("OUTBOXD_KAFKA_BROKERS=" + proxy.Addr())
-		harness.Eventually(t, "it tries more than once", func() bool { return proxy.Connects() > 2 })
+		harness.Eventually(t, "the connector retries", func() bool { return proxy.Connects() > 2 })
 		p.WaitCode(t, "/readyz", 503)
 		p.WaitCode(t, "/livez", 200)
 		proxy.Heal()

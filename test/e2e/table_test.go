@@ -10,13 +10,12 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// workers are the stages for tables that a worker marks: where the log names its columns, and where it doesn't.
+// workerVariants have a table whose rows a worker updates, on servers with and without column names in the binlog.
 var workers = []variant{
 	{"mysql", inTopic, harness.Laravel}, {"mariadb-defaults", inFile, harness.Laravel},
 }
 
-// A table without aggregates: the key is the event's id, with one warning, or
-// a member of the payload.
+// In a table without aggregate columns, the key is the event ID, with one warning, or a member of the payload.
 func TestTableWithoutAggregates(t *testing.T) {
 	eachExclusive(t, workers, func(t *testing.T, at variant) { // other tests' statements cause warnings
 		t.Run("key from the id", func(t *testing.T) {
@@ -49,7 +48,7 @@ func TestTableWithoutAggregates(t *testing.T) {
 	})
 }
 
-// warnings counts the warnings that hold text.
+// countWarnings returns the number of warnings that contain text.
 func warnings(p *harness.Process, text string) (n int) {
 	for _, l := range p.Lines() {
 		if l.Level == "warn" && strings.Contains(l.Text, text) {
@@ -59,7 +58,7 @@ func warnings(p *harness.Process, text string) (n int) {
 	return n
 }
 
-// Where the table has no aggregate type and no topic is set, the table names it.
+// Without an aggregate type column or a configured topic, the topic is named after the table.
 func TestTopicOfTheTable(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mysql") // other tests' statements cause warnings
@@ -74,7 +73,7 @@ func TestTopicOfTheTable(t *testing.T) {
 	}
 }
 
-// A worker that marks rows makes no events, and no flood of lines in the log.
+// A worker that marks rows as processed causes no events and no log lines above debug level.
 func TestStatusUpdatesAreNoEvents(t *testing.T) {
 	eachExclusive(t, workers, func(t *testing.T, at variant) { // other tests' statements cause warnings
 		s := newFixture(t, at)
@@ -98,7 +97,7 @@ func TestStatusUpdatesAreNoEvents(t *testing.T) {
 	})
 }
 
-// mark updates each row twice, one by one, as workers do.
+// markProcessed updates each row twice, one row at a time, as a worker does.
 func (s *fixture) mark() {
 	s.t.Helper()
 	rows, err := s.db.SQL().QueryContext(s.t.Context(), "SELECT id FROM outbox")
@@ -116,7 +115,7 @@ func (s *fixture) mark() {
 	}
 }
 
-// Where nothing speaks for a worker, updates are told, but not each of them.
+// If the table has no status columns, updates cause a warning, but not one per update.
 func TestUpdatesAreWarnedOf(t *testing.T) {
 	eachParallel(t, []variant{{"mysql", inTopic, harness.Debezium}, {"mariadb-defaults", inFile, harness.Binary}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -135,11 +134,11 @@ func TestUpdatesAreWarnedOf(t *testing.T) {
 	})
 }
 
-// OUTBOXD_ON_UPDATE=stop ends at the first update, with everything before it delivered.
+// OUTBOXD_ON_UPDATE=stop exits at the first update, after delivering everything before it.
 func TestUpdateStops(t *testing.T) {
 	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
-		if at.isPostgres() { // our own publication carries inserts only
+		if at.isPostgres() { // the publication that outboxd creates has only inserts
 			s.exec("CREATE PUBLICATION given FOR TABLE outbox")
 			s.env["OUTBOXD_POSTGRES_PUBLICATION"] = "given"
 		}
@@ -154,8 +153,8 @@ func TestUpdateStops(t *testing.T) {
 	})
 }
 
-// TRUNCATE is no event, but is told of: ids may come again. Our own publication
-// on Postgres does not carry it, one that is not ours may.
+// TRUNCATE is not an event, but causes a warning because IDs may be reused. On Postgres it is visible only through a
+// publication that outboxd did not create.
 func TestTruncateIsWarnedOf(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Debezium}, {"mariadb", inFile, harness.Debezium}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -179,8 +178,7 @@ func TestTruncateIsWarnedOf(t *testing.T) {
 	})
 }
 
-// The record's timestamp is the time of the commit, not of the insert and not
-// of the delivery.
+// The record's timestamp is the commit time, not the time of the insert or the delivery.
 func TestCommitTime(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
 		at.shape = harness.Plain
@@ -197,7 +195,7 @@ func TestCommitTime(t *testing.T) {
 		p := s.startActive()
 		s.finish(p, "committed late and delivered late", 0)
 		got := harness.Records(t, s.topics...)[0].Timestamp
-		if strings.HasPrefix(at.service, "mariadb") { // it records seconds
+		if strings.HasPrefix(at.service, "mariadb") { // MariaDB logs whole seconds
 			before = before.Truncate(time.Second)
 		}
 		if got.Before(before.Truncate(time.Millisecond)) || got.After(after) {
@@ -206,7 +204,7 @@ func TestCommitTime(t *testing.T) {
 	})
 }
 
-// insertOne inserts one event into a plain table and leaves its transaction open.
+// insertUncommitted inserts one event into a plain table and leaves its transaction open.
 func (s *fixture) insertOne() *sql.Tx {
 	s.t.Helper()
 	tx, err := s.db.SQL().BeginTx(s.t.Context(), nil)
@@ -221,7 +219,7 @@ func (s *fixture) insertOne() *sql.Tx {
 	return tx
 }
 
-// pass returns when the server's clock has gone on by two seconds.
+// sleepOnServer returns when the server's clock has advanced by two seconds.
 func (s *fixture) pass() {
 	s.t.Helper()
 	if s.isPostgres() {
@@ -231,7 +229,7 @@ func (s *fixture) pass() {
 	}
 }
 
-// now is the server's clock.
+// serverTime returns the server's current time.
 func (s *fixture) now() time.Time {
 	s.t.Helper()
 	query := "SELECT CAST(1000000 * UNIX_TIMESTAMP(NOW(6)) AS SIGNED)"
@@ -245,7 +243,7 @@ func (s *fixture) now() time.Time {
 	return time.UnixMicro(micros)
 }
 
-// The place moves along with a busy server, so that what the outbox doesn't need may be purged.
+// The position of an idle outbox advances on a busy server, so that old binlogs can be purged.
 func TestIdleOutboxMovesAlong(t *testing.T) {
 	eachExclusive(t, []variant{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -260,10 +258,10 @@ func TestIdleOutboxMovesAlong(t *testing.T) {
 		s.exec("FLUSH BINARY LOGS")
 		s.exec("INSERT INTO busy (filler) SELECT filler FROM busy")
 		_, file := s.db.(*harness.MySQL).LogFiles(t)
-		harness.Eventually(t, "the saved place is in the newest file", func() bool {
+		harness.Eventually(t, "the saved position is in the newest binlog", func() bool {
 			return strings.Contains(s.run(0, "checkpoint", "show"), file)
 		})
-		p.Kill() // it saves nothing at its end
+		p.Kill() // a clean stop would save again
 		s.db.(*harness.MySQL).PurgeLogsTo(t, file)
 		p = s.startActive()
 		s.commit(10)

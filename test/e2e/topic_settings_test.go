@@ -42,7 +42,7 @@ func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 	s.tail.WaitEvents(t, 1)
 	s.event("poison", 30000)
 	s.event("poison", 10)
-	harness.Eventually(t, "parking is refused", func() bool {
+	harness.Eventually(t, "the connector refuses to park", func() bool {
 		if len(harness.Records(t, dead)) > 0 {
 			t.Fatal("an event was parked in a compacted topic")
 		}
@@ -50,7 +50,7 @@ func TestNothingIsParkedInACompactedTopic(t *testing.T) {
 	})
 	line, _ := p.WaitLog(t, "cannot park", 0)
 	harness.RunKafkaCommand(t, alterTopicCommand.FindString(line.Text))
-	harness.Eventually(t, "both are parked", func() bool { n, _ := p.Metric("outboxd_parked_events"); return n == 2 })
+	harness.Eventually(t, "both events are parked", func() bool { n, _ := p.Metric("outboxd_parked_events"); return n == 2 })
 	p.Stop(t)
 	p = s.startActive()
 	s.run(0, "parked", "release", "--all", "--yes")
@@ -64,7 +64,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 	s.limited()
 	p := s.startActive()
 	s.event("poison", 30000)
-	harness.Eventually(t, "it is parked", func() bool { return s.parkedList()[s.topics[0]+"/poison"] == 1 })
+	harness.Eventually(t, "the event is parked", func() bool { return s.parkedList()[s.topics[0]+"/poison"] == 1 })
 	p.Stop(t)
 
 	s.env["OUTBOXD_DEAD_LETTER_TOPIC"] = dead + "-typo"
@@ -85,7 +85,7 @@ func TestMistypedDeadLetterTopic(t *testing.T) {
 		t.Fatal("no command raises the topic's limit")
 	}
 	harness.RunKafkaCommand(t, fix)
-	harness.Eventually(t, "it is released", func() bool {
+	harness.Eventually(t, "the release succeeds", func() bool {
 		return harness.Start(t, s.commandOf("parked", "release", "--all", "--yes")).Wait(t) == 0
 	})
 	s.finish(p, "mistyped dead-letter topic", 0)

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// One transaction of many rows: in order, once, and the process stays small. A rolled back one of that size, which a
-// table without transactions puts into the log, is never seen.
+// A large transaction is delivered once, in order and in bounded memory. A large rolled-back transaction, which reaches
+// the binlog because it wrote to a non-transactional table, is not published.
 func TestLargeTransactionOfMySQL(t *testing.T) {
 	eachExclusive(t, []variant{on("mysql"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -18,16 +18,16 @@ func TestLargeTransactionOfMySQL(t *testing.T) {
 		p := s.startActive("OUTBOXD_BUFFER_BYTES=8MiB")
 		rows := harness.Repetitions(150_000, 1_000_000)
 		if at.service != "mysql" {
-			if harness.AtLeast(t, at.service, "11.7") { // a transaction of more than that is a file of its own
+			if harness.AtLeast(t, at.service, "11.7") { // a larger transaction gets its own binlog file
 				s.exec("SET GLOBAL binlog_large_commit_threshold = 10485760")
 				t.Cleanup(func() { _, _ = s.db.SQL().Exec("SET GLOBAL binlog_large_commit_threshold = DEFAULT") })
 			}
-			// MySQL refuses such a transaction with GTIDs.
+			// MySQL with GTIDs rejects such a transaction.
 			s.fillMySQL(rows/3, "BEGIN", "INSERT INTO notes VALUES (1)", fill, "ROLLBACK")
 		}
 		s.fillMySQL(rows, fill)
 		s.tail.WaitRecords(t, rows)
-		const ceiling = 96 << 20 // the rows alone are more than that
+		const ceiling = 96 << 20 // less than the total size of the rows
 		if peak := p.PeakMemory(t); peak > ceiling {
 			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, ceiling>>20)
 		} else {
@@ -37,8 +37,8 @@ func TestLargeTransactionOfMySQL(t *testing.T) {
 	})
 }
 
-// SIGKILL in the middle of one statement's rows, again and again: the transaction comes again as a whole and no row of it
-// is left out, by GTID (C01), out of a compressed transaction (C04), in the middle of an event (C05).
+// The connector is killed repeatedly among the rows of one statement. The transaction is replayed in full and no row is
+// skipped, including with GTIDs, inside a compressed transaction and inside a rows event.
 func TestKilledInATransaction(t *testing.T) {
 	eachExclusive(t, []variant{on("mysql"), on("mysql-nogtid"), {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, at variant) {
 		s := newFixture(t, at)
@@ -50,7 +50,7 @@ func TestKilledInATransaction(t *testing.T) {
 		if at.service == "mariadb" {
 			compressed = "DO 0"
 		}
-		// The last row waits for its topic, so every kill is in the middle.
+		// The last row's topic does not exist yet, so every kill lands inside the transaction.
 		s.fillMySQL(rows, compressed, "BEGIN", fill, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('"+s.types[1]+`', 'last', 'created', '{"seq": 1}')`, "COMMIT")
 		kills, before := []int{1, 2500}, 0
 		for _, n := range kills {
@@ -66,14 +66,15 @@ func TestKilledInATransaction(t *testing.T) {
 		r := s.report("killed in a transaction")
 		checker.Require(t, r, len(kills)*rows)
 		if r.Duplicates.Count == 0 {
-			t.Error("no kill came in the middle")
+			t.Error("no duplicates: the kills missed the transaction")
 		}
 	})
 }
 
+// bulkInsert is a placeholder statement for execMySQLBulk.
 const fill = "fill"
 
-// fillMySQL runs statements in one session; fill inserts n rows of about 500 bytes of payload.
+// execMySQLBulk runs statements in one session, replacing bulkInsert with an insert of n rows of about 500 bytes.
 func (s *fixture) fillMySQL(n int, statements ...string) {
 	s.t.Helper()
 	numbers := fmt.Sprintf("WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)", n)

@@ -12,7 +12,7 @@ import (
 // postgresOnly is for scenarios that are specific to Postgres.
 var postgresOnly = []variant{{"postgres", inTopic, harness.Plain}}
 
-// One transaction of a million rows and 500 MB: in order, once, in bounded memory.
+// A large transaction, a million rows and 500 MB in a long run, is delivered once, in order and in bounded memory.
 func TestLargeTransaction(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -20,7 +20,7 @@ func TestLargeTransaction(t *testing.T) {
 		rows := harness.Repetitions(150_000, 1_000_000)
 		s.fill(rows)
 		s.tail.WaitRecords(t, rows)
-		const ceiling = 96 << 20 // the rows alone are more than that
+		const ceiling = 96 << 20 // less than the total size of the rows
 		if peak := p.PeakMemory(t); peak > ceiling {
 			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, ceiling>>20)
 		} else {
@@ -30,7 +30,7 @@ func TestLargeTransaction(t *testing.T) {
 	})
 }
 
-// fill commits n rows of about 500 bytes of payload in one transaction.
+// commitPostgresBulk commits n rows of about 500 bytes in one transaction.
 func (s *fixture) fill(n int) {
 	s.t.Helper()
 	s.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
@@ -38,8 +38,8 @@ func (s *fixture) fill(n int) {
 		FROM generate_series(1, %d) i`, s.types[0], n))
 }
 
-// A transaction that stays open while others commit: it is delivered when it is
-// committed, the time until then is no lag, and /status tells whose it is.
+// A transaction stays open while others commit. /status identifies it, its open time does not count as lag, and it is
+// delivered when it commits.
 func TestLongTransaction(t *testing.T) {
 	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
 		s := newFixture(t, at).withTopics()
@@ -84,7 +84,7 @@ func TestLongTransaction(t *testing.T) {
 			}
 		}
 		s.waitDelivered()
-		harness.Eventually(t, "an open transaction is no lag", func() bool {
+		harness.Eventually(t, "the lag is 0 despite the open transaction", func() bool {
 			lag, ok := p.Metric("outboxd_lag_seconds")
 			return ok && lag == 0
 		})
@@ -99,14 +99,14 @@ func TestLongTransaction(t *testing.T) {
 			return events >= len(s.committedEvents())
 		})
 		if worst >= held.Seconds() {
-			t.Errorf("a lag of %.1f s was told, which counts the %.1f s that the transaction was open", worst, held.Seconds())
+			t.Errorf("the reported lag of %.1f s includes the %.1f s that the transaction was open", worst, held.Seconds())
 		}
-		harness.Eventually(t, "/status names it no longer", func() bool { return !strings.Contains(oldest(p), want) })
+		harness.Eventually(t, "/status no longer names the transaction", func() bool { return !strings.Contains(oldest(p), want) })
 		s.finish(p, "long transaction", 0)
 	})
 }
 
-// oldest is the name of the oldest open transaction, as /status gives it.
+// oldestTransaction returns the description of the oldest open transaction from /status.
 func oldest(p *harness.Process) string {
 	source, _ := p.Status()["source"].(map[string]any)
 	open, _ := source["oldest_transaction"].(map[string]any)

@@ -8,8 +8,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// An unknown topic's events wait, from the very first one on, and are delivered in order
-// when it is made; those of other topics are not held up. Exactly once they wait in the dead-letter topic.
+// Events for a missing topic wait, and are delivered in order once it is created. Other topics are not delayed. With
+// exactly-once delivery the events wait in the dead-letter topic.
 func TestUnknownTopicLetsOthersPass(t *testing.T) {
 	t.Parallel()
 	for _, at := range []variant{{"postgres", inTopic, harness.Plain}, on("mysql")} {
@@ -41,13 +41,14 @@ func TestUnknownTopicLetsOthersPass(t *testing.T) {
 				harness.CreateTopics(t, partitions, s.topics[0])
 				s.tail = harness.NewTailAt(t, s.level, s.topics...)
 				s.commit(100)
-				s.finish(p, "a topic that was made late", 0)
+				s.finish(p, "a topic created late", 0)
 			})
 		}
 	}
 }
 
-// Exactly once a topic that stays away ends the run when others have passed. The next one sends all that waited when it is there.
+// With exactly-once delivery, a topic that stays missing stops the connector after events for other topics were
+// delivered. Once the topic exists, the next run delivers the waiting events.
 func TestTopicThatStaysAway(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).exactlyOnce()
@@ -71,11 +72,11 @@ func TestTopicThatStaysAway(t *testing.T) {
 	s.tail = harness.NewTailAt(t, s.level, s.topics...)
 	p = s.startActive()
 	s.commit(50)
-	s.finish(p, "a topic that was made after a stop", 0)
+	s.finish(p, "a topic created after a stop", 0)
 }
 
-// A topic that stays away counts as refused: the run ends and names it with the command
-// that makes it, or, parked, it waits aside, and is released when it is there.
+// A topic that stays missing is a rejection. The connector either exits and prints the command that creates the topic,
+// or parks the events until they are released.
 func TestUnknownTopicIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, once := range []bool{false, true} {
@@ -105,19 +106,19 @@ func TestUnknownTopicIsRefused(t *testing.T) {
 			}
 			harness.NewTailAt(t, s.level, s.topics[1]).WaitEvents(t, theirs)
 			rest := len(s.committedEvents()) - theirs
-			harness.Eventually(t, "the topic is parked as one", func() bool {
+			harness.Eventually(t, "the topic is parked as one entry", func() bool {
 				list := s.parkedList()
 				return len(list) == 1 && list[s.topics[0]] >= rest
 			})
-			if n, _ := p.Metric("outboxd_events_rejected_total", `reason="unknown_topic"`); n != 1 && !once { // which was parked before
-				t.Errorf("%v events rejected, want the first alone", n)
+			if n, _ := p.Metric("outboxd_events_rejected_total", `reason="unknown_topic"`); n != 1 && !once { // with exactly-once delivery, the previous run parked it
+				t.Errorf("%v events rejected, want only the first", n)
 			}
 			harness.CreateTopics(t, partitions, s.topics[0])
 			s.tail = harness.NewTailAt(t, s.level, s.topics...)
 			s.run(0, "parked", "release", s.topics[0], "--yes")
 			s.commit(50)
-			// What had passed the event that was refused came once more.
-			s.finish(p, "a topic that was refused and released", 2*200+maxDuplicates)
+			// Events that were delivered after the rejected one are duplicated.
+			s.finish(p, "a missing topic parked and released", 2*200+maxDuplicates)
 		})
 	}
 }

@@ -69,7 +69,7 @@ func TestVerifyWait(t *testing.T) {
 	c := s.command()
 	c.Args = []string{"verify", "--json", "--wait"}
 	waiting := harness.Start(t, c)
-	waiting.WaitLog(t, "waiting for pending events", 0)
+	waiting.WaitLog(t, `"at_most"`, 0) // logged when verify starts to wait
 	p := s.startActive()
 	if code := waiting.Wait(t); code != 0 {
 		t.Errorf("exit code %d, want 0", code)

@@ -17,7 +17,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// verified is what `outboxd verify --json` prints.
+// verifyOutput is the output of `outboxd verify --json`.
 type verified struct {
 	Report struct {
 		Events, Records, Matched int
@@ -31,7 +31,7 @@ type verified struct {
 	}
 }
 
-// verify runs the command and gives what it found.
+// verify runs `outboxd verify --json`, requires the exit code want, and returns the parsed output.
 func (s *fixture) verify(want int, args ...string) (v verified) {
 	s.t.Helper()
 	return s.parseVerifyOutput(s.run(want, append([]string{"verify", "--json"}, args...)...))
@@ -54,7 +54,7 @@ func (v verified) require(t *testing.T, what string, counts map[string]int) {
 	}
 }
 
-// idOf is the event's id as the record has it.
+// eventID returns the record's id header.
 func idOf(r checker.Record) string {
 	for _, h := range r.Headers {
 		if h.Name == "id" {
@@ -64,7 +64,8 @@ func idOf(r checker.Record) string {
 	return ""
 }
 
-// again sends a record once more, as whom opts make the sender.
+// republish produces a copy of r, modified by change if that is not nil. If opts are given, they must include a
+// transactional ID, and the transaction is left open.
 func again(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(harness.Brokers(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionTimeout(harness.Patience))...)
@@ -90,7 +91,7 @@ func again(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo
 	return client
 }
 
-// A fault of each kind is planted between the tables and the topics, and verify finds it.
+// The test plants each kind of discrepancy between the table and the topics, and verify reports it.
 func TestVerify(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
@@ -110,38 +111,38 @@ func TestVerify(t *testing.T) {
 			}
 
 			s.commit(50)
-			s.verify(0).require(t, "nothing runs", map[string]int{"pending": 50})
+			s.verify(0).require(t, "connector stopped", map[string]int{"pending": 50})
 			p = s.startActive()
 			s.waitDelivered()
 
 			records := harness.Records(t, s.topics...)
 			id := idOf
-			// a re-run of the last record of the log is a repeat, one of the first is one out of order
+			// A copy of a key's last record is a duplicate. A copy of an earlier record is also out of order.
 			last, first := newest(records), records[slices.IndexFunc(records, func(r checker.Record) bool {
 				return slices.ContainsFunc(records, func(o checker.Record) bool {
 					return o.Topic == r.Topic && string(o.Key) == string(r.Key) && o.Offset > r.Offset
 				})
 			})]
 			again(t, last, nil)
-			s.verify(1).require(t, "repeated", map[string]int{"repeated": 1})
+			s.verify(1).require(t, "duplicate", map[string]int{"repeated": 1})
 			s.verify(0, "--allow-repeats")
 			again(t, first, nil)
-			s.verify(1).require(t, "an old one again", map[string]int{"repeated": 2, "out_of_order": 1})
+			s.verify(1).require(t, "duplicate of an earlier event", map[string]int{"repeated": 2, "out_of_order": 1})
 
-			// an event that has another payload, and one that has another id, in the table; those sent again stay the last of their keys
+			// Change one row's payload and another's ID. Use other keys, so that the copies stay last for theirs.
 			others := slices.DeleteFunc(slices.Clone(records), func(r checker.Record) bool {
 				return string(r.Key) == string(first.Key) || string(r.Key) == string(last.Key)
 			})
 			altered, absent := others[10], others[20]
 			s.exec(`UPDATE outbox SET payload = '{"seq": 0}' WHERE id = ` + id(altered))
 			s.exec(`UPDATE outbox SET id = 1000000 WHERE id = ` + id(absent))
-			// What is behind the saved place is pending. Other tests write to the same log: the place passes the end that verify
-			// asks for with the next event behind it.
+			// Events after the saved position count as pending, so keep committing until the position passes the end of
+			// the log that verify saw.
 			caughtUp := func(args ...string) (v verified) {
 				t.Helper()
 				c := s.command()
 				c.Args = append([]string{"verify", "--json"}, args...)
-				harness.Eventually(t, "the saved place is at the log's end", func() bool {
+				harness.Eventually(t, "the saved position has reached the end of the log", func() bool {
 					run := harness.Start(t, c)
 					for ; run.Running(); time.Sleep(100 * time.Millisecond) {
 						s.event("later", 1)
@@ -162,17 +163,17 @@ func TestVerify(t *testing.T) {
 			if err != nil || !strings.Contains(string(written), `"kind":"missing","topic":"`+absent.Topic+`","id":"1000000"`) {
 				t.Errorf("the file has %s (%v)", written, err)
 			}
-			harness.Eventually(t, "it is on the screen", func() bool {
+			harness.Eventually(t, "the text output reports the missing event", func() bool {
 				s.event("later", 1)
 				text := s.run(1, "verify")
 				if strings.Contains(text, "seq") {
-					t.Errorf("on the screen: %s", text)
+					t.Errorf("the text output shows a payload: %s", text)
 				}
 				return strings.Contains(text, "missing      1")
 			})
 			s.verify(0, "--from-id", id(last), "--to-id", id(last), "--allow-repeats")
 
-			// rolled back, the missing event stays missing; parked it is no more
+			// An aborted record leaves the event missing, but a dead letter accounts for it.
 			lost := func(r *kgo.Record) { r.Headers[0].Value = []byte("1000000") }
 			tx := again(t, absent, lost, kgo.TransactionalID(harness.Unique("tx-")))
 			open := s.verify(1)
@@ -187,24 +188,24 @@ func TestVerify(t *testing.T) {
 			harness.CreateTopics(t, 1, parked)
 			again(t, absent, func(r *kgo.Record) {
 				r.Headers = []kgo.RecordHeader{{Key: "outboxd-dl-id", Value: []byte("1000000")}, {Key: "outboxd-dl-topic", Value: []byte(r.Topic)}}
-				r.Topic, r.Partition, r.Value = parked, 0, nil // a tombstone may wait, too
+				r.Topic, r.Partition, r.Value = parked, 0, nil // a tombstone can be parked too
 			})
 			counts["missing"], counts["parked"] = 0, 1
 			caughtUp("--dead-letter", parked).require(t, "parked", counts)
 
-			// what the topic does not keep any more is no loss, but for what it should have
+			// Deleted records count as missing while they are younger than the retention, and as expired after that.
 			gone := deleteRecords(t, first.Topic)
 			if v := caughtUp("--dead-letter", parked); v.Report.Counts["expired"] > 0 || v.Report.Counts["missing"] < gone/2 {
-				t.Errorf("%d records are gone that are too young for it: %+v", gone, v.Report)
+				t.Errorf("%d records were deleted before their retention, want them reported as missing: %+v", gone, v.Report)
 			}
 			p.Stop(t)
 			harness.SetTopicConfig(t, first.Topic, "retention.ms", "1")
 			c := s.command()
 			c.Args = []string{"verify", "--json", "--dead-letter", parked}
 			var after *harness.Process
-			harness.Eventually(t, "verify reads to the end", func() bool { // or Kafka deletes while it reads
+			harness.Eventually(t, "verify reads to the end", func() bool { // fails if Kafka deletes segments during the read
 				after = harness.Start(t, c)
-				after.Wait(t) // with 0 or 1: some of what was planted is gone too
+				after.Wait(t) // exits with 0 or 1, because some planted records have expired too
 				return after.Stdout() != ""
 			})
 			if v := s.parseVerifyOutput(after.Stdout()); v.Report.Counts["expired"] < gone/2 || v.Report.Counts["missing"] > 0 {
@@ -214,7 +215,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// A table without a time and with random ids tells nothing of when a row was made. What follows from that is said, not guessed.
+// Without a timestamp column or ordered IDs, a row's age is unknown. verify reports such rows as undecided instead of
+// guessing.
 func TestVerifyWithoutTimes(t *testing.T) {
 	t.Parallel()
 	for _, at := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
@@ -226,30 +228,30 @@ func TestVerifyWithoutTimes(t *testing.T) {
 			s.commit(100)
 			s.waitDelivered()
 			if v := s.verify(0); v.Report.Matched != 100 {
-				t.Errorf("all is delivered: %+v", v)
+				t.Errorf("want 100 matched events: %+v", v)
 			}
 			s.run(2, "verify", "--since", "1h")
 			p.Stop(t)
 
 			s.commit(50)
-			s.verify(1).require(t, "nothing runs", map[string]int{"undecided": 50})
+			s.verify(1).require(t, "connector stopped", map[string]int{"undecided": 50})
 			if text := s.run(1, "verify"); !strings.Contains(text, "nothing tells when this one was made") {
-				t.Errorf("no reason is given: %s", text)
+				t.Errorf("verify does not explain the undecided events: %s", text)
 			}
 			p = s.startActive()
 			s.waitDelivered()
 			if v := s.verify(0); v.Report.Matched != 150 {
-				t.Errorf("all is delivered again: %+v", v)
+				t.Errorf("want 150 matched events: %+v", v)
 			}
 			p.Stop(t)
 
 			gone := deleteRecords(t, s.topics[0])
-			s.verify(1).require(t, "the topic begins later", map[string]int{"undecided": gone})
+			s.verify(1).require(t, "oldest records deleted", map[string]int{"undecided": gone})
 		})
 	}
 }
 
-// Rows are chosen by time and by table, and their records are found whatever their timestamps are.
+// verify selects rows by time and by table, and finds their records regardless of the record timestamps.
 func TestVerifyBounds(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "mysql"} {
@@ -258,7 +260,7 @@ func TestVerifyBounds(t *testing.T) {
 			s := newFixture(t, on(service)).withTopics()
 			ago, byCommit := "NOW(3) - INTERVAL 3 HOUR", 0
 			if s.isPostgres() {
-				ago, byCommit = "now() - INTERVAL '3 hours'", 5 // where commits are tracked, a row counts by its own
+				ago, byCommit = "now() - INTERVAL '3 hours'", 5 // with commit timestamps, a row is selected by its commit time
 				s.exec("CREATE TABLE other (LIKE outbox INCLUDING ALL)")
 				s.exec("ALTER TABLE other OWNER TO cdc")
 			} else {
@@ -294,7 +296,7 @@ func TestVerifyBounds(t *testing.T) {
 	}
 }
 
-// Two relays read one table: what the one published is what the other did.
+// verify --against compares the topics of two connectors that read the same table.
 func TestVerifyAgainst(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -318,10 +320,10 @@ func TestVerifyAgainst(t *testing.T) {
 	}
 	records := harness.Records(t, shadows...)
 	again(t, newest(records), func(r *kgo.Record) { r.Value = []byte("{}") })
-	s.verify(1, "--against", prefix).require(t, "another value", map[string]int{"repeated": 1, "altered": 1, "expired": 300})
+	s.verify(1, "--against", prefix).require(t, "different value", map[string]int{"repeated": 1, "altered": 1, "expired": 300})
 }
 
-// newest is the last record of its key, and of all keys the one committed last.
+// newestRecord returns the record with the highest event ID, which is also the last of its key.
 func newest(records []checker.Record) checker.Record {
 	last := records[0]
 	number := func(r checker.Record) (n int) {
@@ -336,7 +338,7 @@ func newest(records []checker.Record) checker.Record {
 	return last
 }
 
-// deleteRecords deletes the older half of each partition, as retention does.
+// deleteOlderHalf deletes the older half of each partition, as retention would, and returns the number of records.
 func deleteRecords(t *testing.T, topic string) (gone int) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))

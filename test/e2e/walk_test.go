@@ -9,15 +9,14 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// fixLines are what check prints to do: SQL, a command of outboxd, or one of Kafka.
+// fixLines matches the fixes in check's output. runnableFix matches the SQL, outboxd or Kafka command in a fix.
 var (
 	fixLines = regexp.MustCompile(`(?m)^\s+fix: (.*)$`)
 	doable   = regexp.MustCompile(`\b(?:GRANT|ALTER|CREATE|SELECT|outboxd|kafka-topics\.sh|kafka-configs\.sh) .*`)
 )
 
-// A role that may do nothing but log in, a table of somebody else, no slot, no
-// publication and no topics: what check prints, run as it stands, leads to a
-// connector that publishes, and check asks for nothing more.
+// The role can only log in and does not own the table, and there is no slot, publication or topic. Running the printed
+// fixes verbatim leads to a clean check and a connector that publishes.
 func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -34,10 +33,10 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	})
 	s.exec("ALTER TABLE outbox OWNER TO postgres")
 	s.exec("REVOKE CONNECT ON DATABASE " + s.db.(*harness.Postgres).Name + " FROM PUBLIC")
-	s.exec("GRANT SELECT ON outbox TO " + role) // by the newest row check knows a topic
+	s.exec("GRANT SELECT ON outbox TO " + role) // check derives a topic from the newest row
 	s.env["OUTBOXD_SOURCE_URL"] = s.db.URL(role)
 	s.env["OUTBOXD_AUTO_SETUP"], s.env["OUTBOXD_START"] = "false", "now"
-	s.commit(20) // so that check knows a topic
+	s.commit(20) // gives check a row to derive a topic from
 	before := s.committedEvents()
 	ran, same := map[string]bool{}, 0
 	for {
@@ -54,14 +53,14 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 				s.follow(m[1])
 			}
 		}
-		if len(ran) == done { // the broker that it asks may learn of a change late
+		if len(ran) == done { // the broker may apply a change with a delay
 			if same++; same > 20 {
-				t.Fatalf("check prints nothing new to do:\n%s", check.Stdout())
+				t.Fatalf("check still fails but prints no new fix:\n%s", check.Stdout())
 			}
 		}
 	}
-	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two ways to the topic
-		t.Errorf("only these were printed: %v", ran)
+	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two commands for the event topic
+		t.Errorf("want at least 7 fixes, got %v", ran)
 	}
 	s.tail = harness.NewTail(t, s.topics...)
 	p := s.startActive()
@@ -70,14 +69,14 @@ func TestWhatCheckPrintsIsEnough(t *testing.T) {
 	p.Stop(t)
 }
 
-// commandOf is a command of outboxd with the scene's environment.
+// commandWithArgs returns an outboxd command with the fixture's environment.
 func (s *fixture) commandOf(args ...string) harness.Command {
 	c := s.command()
 	c.Args = args
 	return c
 }
 
-// follow runs one line of what check prints.
+// applyFix runs the command in a fix that check printed.
 func (s *fixture) follow(line string) {
 	s.t.Helper()
 	s.t.Logf("run: %s", line)
@@ -92,11 +91,11 @@ func (s *fixture) follow(line string) {
 	case "kafka-topics.sh", "kafka-configs.sh":
 		harness.RunKafkaCommand(s.t, command)
 	default:
-		s.t.Fatalf("nobody can run this: %s", line)
+		s.t.Fatalf("the fix contains no runnable command: %s", line)
 	}
 }
 
-// Topics that lose what they must keep: the printed command mends each.
+// The printed commands fix topics whose settings would lose data.
 func TestUnfitTopicsAreMended(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, variant{"postgres", inTopic, harness.Plain})
@@ -111,7 +110,7 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 		_, after, found := strings.Cut(out, id)
 		printed := fixLines.FindAllStringSubmatch(after, 2)
 		if !found || len(printed) == 0 {
-			t.Fatalf("check does not tell %s, or no fix:\n%s", id, out)
+			t.Fatalf("check does not report %s with a fix:\n%s", id, out)
 		}
 		for _, line := range printed {
 			if strings.Contains(line[1], "kafka-configs.sh") {
@@ -120,7 +119,7 @@ func TestUnfitTopicsAreMended(t *testing.T) {
 			}
 		}
 	}
-	harness.Eventually(t, "check asks for nothing more", func() bool { // the broker that it asks may learn of it late
+	harness.Eventually(t, "check prints no more fixes", func() bool { // the broker may apply the change with a delay
 		p := harness.Start(t, s.commandOf("check"))
 		return p.Wait(t) == 0 && !strings.Contains(p.Stdout(), "fix:")
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-var errSpent = errors.New("the bytes until the cut are spent")
+var errSpent = errors.New("byte limit reached")
 
 func (p *Proxy) serve(client *net.TCPConn) {
 	p.mu.Lock()
@@ -31,7 +31,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	p.mu.Lock()
 	p.links[l] = struct{}{}
 	p.mu.Unlock()
-	if p.ctx.Err() != nil { // Close may have passed by before the link was known
+	if p.ctx.Err() != nil { // Close may have run before the link was registered
 		l.reset()
 	}
 
@@ -46,8 +46,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	l.close()
 }
 
-// copy forwards one direction. A clean end is passed on as one; any error ends
-// both directions.
+// copy forwards one direction. It propagates EOF as a half-close; any other error resets both directions.
 func (p *Proxy) copy(l *link, d Direction) {
 	from, to := l.sides[d], l.sides[1-d]
 	buf := make([]byte, 32<<10)
@@ -73,7 +72,7 @@ func (p *Proxy) copy(l *link, d Direction) {
 	}
 }
 
-// send writes data once the faults of the direction allow it.
+// send writes data, applying the direction's stall, delay and byte limit.
 func (p *Proxy) send(l *link, to *net.TCPConn, data []byte, d Direction) error {
 	if err := p.open(l, d); err != nil {
 		return err
@@ -109,8 +108,7 @@ func (p *Proxy) send(l *link, to *net.TCPConn, data []byte, d Direction) error {
 	return nil
 }
 
-// open waits until the direction is not stalled, or the link is gone. One that
-// is forgotten stays stalled.
+// waitUnstalled waits until the direction is not stalled or the link is closed. A blackholed link stays stalled.
 func (p *Proxy) open(l *link, d Direction) error {
 	for {
 		p.mu.Lock()
@@ -141,7 +139,7 @@ func (l *link) close() {
 	}
 }
 
-// abort closes with a reset instead of a clean end.
+// abort closes the connection with a TCP reset.
 func abort(c *net.TCPConn) {
 	_ = c.SetLinger(0)
 	_ = c.Close()

@@ -1,5 +1,5 @@
-// Package faultproxy is a TCP proxy on loopback that can be told to misbehave:
-// refuse, cut, go silent, be slow, or end in the middle of a message.
+// Package faultproxy is a loopback TCP proxy that injects faults. It can refuse, reset, stall or delay connections, or
+// cut them in the middle of a message.
 package faultproxy
 
 import (
@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// Direction is the way bytes go.
+// Direction is a direction of traffic.
 type Direction int
 
-// The two directions; Both names them together where a fault takes one.
+// The directions. Both applies a fault to both.
 const (
 	ToServer Direction = iota
 	ToClient
 	Both
 )
 
-// Proxy forwards TCP connections to a target. Its methods are safe for
-// concurrent use; a fault applies to open connections and to those that follow.
+// Proxy forwards TCP connections to a target. Its methods are safe for concurrent use. Unless a method says otherwise,
+// a fault applies to open and future connections.
 type Proxy struct {
 	listener net.Listener
-	ctx      context.Context // ends with Close: dials and waits follow it
+	ctx      context.Context // canceled by Close, which aborts dials and waits
 	end      context.CancelFunc
 	wg       sync.WaitGroup
 
@@ -34,31 +34,31 @@ type Proxy struct {
 	refusing bool
 	ways     [2]way
 	links    map[*link]struct{}
-	changed  chan struct{} // closed and replaced at each change of a fault
+	changed  chan struct{} // closed and replaced whenever a fault changes
 	connects int
 }
 
-// way is what happens to the bytes of one direction.
+// flow holds the faults and the byte count of one direction.
 type way struct {
 	stalled bool
 	delay   time.Duration
-	budget  int64 // bytes until the cut; negative: no limit
+	budget  int64 // bytes until the cut; negative means no limit
 	passed  int64
 }
 
-// link is one connection: client and server side.
+// link is a client connection and its server connection.
 type link struct {
 	sides [2]*net.TCPConn
-	gone  context.Context // ends when the link does
+	gone  context.Context // canceled when the link closes
 	end   context.CancelFunc
 
-	forgotten bool // nothing of it goes anywhere any more
+	forgotten bool // all its traffic is dropped
 }
 
 // New starts a proxy in front of target ("host:port") on a free loopback port.
 func New(target string) (*Proxy, error) { return Listen("127.0.0.1:0", target) }
 
-// Listen is New on a given address.
+// Listen is like New but listens on addr.
 func Listen(addr, target string) (*Proxy, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -71,10 +71,10 @@ func Listen(addr, target string) (*Proxy, error) {
 	return p, nil
 }
 
-// Addr is where clients connect: "127.0.0.1:port".
+// Addr returns the address that clients connect to.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
-// Close cuts everything and ends the proxy.
+// Close resets all connections and stops the proxy.
 func (p *Proxy) Close() {
 	p.end()
 	_ = p.listener.Close()
@@ -82,14 +82,14 @@ func (p *Proxy) Close() {
 	p.wg.Wait()
 }
 
-// Connects is how many connections were taken so far, refused ones included.
+// Connects returns the number of connections accepted so far, including refused ones.
 func (p *Proxy) Connects() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.connects
 }
 
-// Forwarded is how many bytes went through in a direction so far.
+// Forwarded returns the number of bytes forwarded in a direction so far.
 func (p *Proxy) Forwarded(d Direction) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,13 +99,13 @@ func (p *Proxy) Forwarded(d Direction) int64 {
 	return p.ways[d].passed
 }
 
-// Target sends connections that follow to another server.
+// Target sends future connections to another server.
 func (p *Proxy) Target(addr string) { p.change(func() { p.target = addr }) }
 
-// Refuse resets connections that follow, until Heal. Open ones go on.
+// Refuse resets new connections until Heal. Open connections are not affected.
 func (p *Proxy) Refuse() { p.change(func() { p.refusing = true }) }
 
-// Cut resets every open connection. Those that follow work.
+// Cut resets every open connection. Future connections are not affected.
 func (p *Proxy) Cut() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,12 +114,11 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Stall forwards nothing in a direction, while connections are still taken
-// and stay open, until Heal.
+// Stall stops forwarding in a direction until Heal. Connections are still accepted and stay open.
 func (p *Proxy) Stall(d Direction) { p.each(d, func(w *way) { w.stalled = true }) }
 
-// Blackhole drops what comes on connections that are open now, for ever and without
-// a word, as a NAT does that has forgotten them. Those that follow work.
+// Blackhole silently and permanently drops the traffic of the open connections, like a NAT whose entries have expired.
+// Future connections are not affected.
 func (p *Proxy) Blackhole() {
 	p.change(func() {
 		for l := range p.links {
@@ -128,14 +127,13 @@ func (p *Proxy) Blackhole() {
 	})
 }
 
-// Delay holds each piece of data back for that long.
+// Delay delays each chunk of data in a direction.
 func (p *Proxy) Delay(d Direction, by time.Duration) { p.each(d, func(w *way) { w.delay = by }) }
 
-// CutAfter lets n more bytes through in a direction, then resets every
-// connection, once.
+// CutAfter forwards n more bytes in a direction and then resets every open connection, once.
 func (p *Proxy) CutAfter(d Direction, n int64) { p.each(d, func(w *way) { w.budget = n }) }
 
-// Heal ends every fault but a changed target.
+// Heal removes all faults. It does not undo Target or Blackhole.
 func (p *Proxy) Heal() {
 	p.change(func() {
 		p.refusing = false

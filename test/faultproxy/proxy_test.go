@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// echo starts a server that answers each line with its name and the line.
+// echo starts a server that replies to each line with its name and the line.
 func echo(t *testing.T, name string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -76,11 +76,11 @@ func (c client) ask(line string) (string, error) {
 func (c client) want(t *testing.T, line, answer string) {
 	t.Helper()
 	if got, err := c.ask(line); err != nil || got != answer+"\n" {
-		t.Fatalf("answer is %q, %v; want %q", got, err, answer)
+		t.Fatalf("reply = %q, %v; want %q", got, err, answer)
 	}
 }
 
-// refused reports whether a new connection is of no use.
+// refused reports whether a round trip on a new connection fails.
 func refused(p *Proxy) bool {
 	c, err := net.Dial("tcp", p.Addr())
 	if err != nil {
@@ -111,7 +111,7 @@ func TestForwards(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.lines.ReadByte(); err != io.EOF {
-		t.Errorf("a clean end arrives as %v", err)
+		t.Errorf("read after a half-close: %v, want EOF", err)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestStall(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		way    Direction
-		passed int64 // bytes the server got while stalled
+		passed int64 // bytes that reach the server during the stall
 	}{{"to server", ToServer, 0}, {"to client", ToClient, 2}, {"both", Both, 0}} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -159,9 +159,9 @@ func TestStall(t *testing.T) {
 			if _, err := fmt.Fprintln(conn, "a"); err != nil {
 				t.Fatal(err)
 			}
-			harness.Eventually(t, "the server has what may reach it", func() bool { return p.Forwarded(ToServer) >= c.passed })
+			harness.Eventually(t, "the unstalled bytes reach the server", func() bool { return p.Forwarded(ToServer) >= c.passed })
 			if !conn.silent() {
-				t.Error("something came through")
+				t.Error("data arrived through a stalled proxy")
 			}
 			if got := p.Forwarded(ToServer); got != c.passed {
 				t.Errorf("%d bytes reached the server, want %d", got, c.passed)
@@ -169,7 +169,7 @@ func TestStall(t *testing.T) {
 			p.Heal()
 			_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 			if got, err := conn.lines.ReadString('\n'); err != nil || got != "one a\n" {
-				t.Errorf("after healing: %q, %v", got, err)
+				t.Errorf("after Heal: %q, %v", got, err)
 			}
 		})
 	}
@@ -184,7 +184,7 @@ func TestCutEndsStalled(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !c.silent() {
-		t.Fatal("something came through")
+		t.Fatal("data arrived through a stalled proxy")
 	}
 	p.Cut()
 	if _, err := c.ask("b"); err == nil {
@@ -199,7 +199,7 @@ func TestDelay(t *testing.T) {
 	begin := time.Now()
 	dial(t, p).want(t, "a", "one a")
 	if took := time.Since(begin); took < 100*time.Millisecond {
-		t.Errorf("an answer took %v through twice 50 ms", took)
+		t.Errorf("a round trip with two 50 ms delays took only %v", took)
 	}
 }
 
@@ -266,10 +266,10 @@ func TestConcurrentUse(t *testing.T) {
 		p.Heal()
 	}
 	users.Wait()
-	for range 100 { // a cut that was due may still hit the first of these
+	for range 100 { // a pending CutAfter may still hit the first attempt
 		if !refused(p) {
 			return
 		}
 	}
-	t.Error("a healed proxy forwards nothing")
+	t.Error("the proxy forwards nothing after Heal")
 }

@@ -15,7 +15,7 @@ import (
 // parallel is the default of -parallel. The tests mostly wait for servers, so it exceeds a small machine's cores.
 const parallel = 8
 
-// Main is the whole of TestMain. It runs the tests and then removes the pool's servers and the binary, if it built one.
+// Main implements TestMain. It runs the tests, then removes the pool's servers and the binary, if it built one.
 func Main(m *testing.M) {
 	flag.Parse()
 	explicit := false
@@ -57,7 +57,7 @@ var binary = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	if buildDir, err = os.MkdirTemp("", "outboxd-test-"); err != nil {
-		return "", fmt.Errorf("create a folder for the binary: %w", err)
+		return "", fmt.Errorf("create a directory for the binary: %w", err)
 	}
 	path := filepath.Join(buildDir, "outboxd")
 	build := exec.Command("go", "build", "-race="+strconv.FormatBool(Race), "-o", path, "./cmd/outboxd")
@@ -68,7 +68,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// repository is the folder above that holds the product's command.
+// repositoryRoot returns the nearest ancestor of the working directory that contains cmd/outboxd.
 func repository() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -80,7 +80,7 @@ func repository() (string, error) {
 		}
 		up := filepath.Dir(dir)
 		if up == dir {
-			return "", fmt.Errorf("no folder above holds cmd/outboxd")
+			return "", fmt.Errorf("no parent directory contains cmd/outboxd")
 		}
 		dir = up
 	}

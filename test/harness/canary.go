@@ -13,14 +13,14 @@ import (
 	"testing"
 )
 
-// payloadMark is in every payload that the load of the tests commits.
+// payloadMark appears in every payload that package load commits.
 const payloadMark = `"order_id": `
 
-// canaries are texts that must not come out of a process, each by the name of what it gives away.
+// canaries maps each string that must not appear in a process's output to the name of the secret it would reveal.
 type canaries map[string]string
 
-// newCanaries takes them from what the process is told: secrets in its environment, in
-// the files that this names, and payloads, unless it is asked to show those.
+// newCanaries collects the secrets in the command's environment and in the files that it names. Payloads count as
+// secrets unless the command is configured to print them.
 func newCanaries(c Command) canaries {
 	all := canaries{}
 	for name, value := range c.Env {
@@ -28,14 +28,14 @@ func newCanaries(c Command) canaries {
 		if file {
 			text, err := os.ReadFile(value)
 			if err != nil {
-				continue // some tests name files that are not there
+				continue // some tests name missing files on purpose
 			}
 			value = strings.TrimSpace(string(text))
 		}
 		switch {
 		case strings.HasSuffix(kind, "_URL"):
 			all.url(name, value)
-		case strings.HasSuffix(kind, "_KEY"): // a line of the PEM will do
+		case strings.HasSuffix(kind, "_KEY"): // one line of the PEM block is enough
 			if lines := strings.Split(value, "\n"); len(lines) > 2 {
 				all.add(name, lines[1])
 			}
@@ -50,7 +50,7 @@ func newCanaries(c Command) canaries {
 	return all
 }
 
-// url adds the passwords of a URL, which need not be a legal one.
+// addURL adds the passwords in a URL, which may be malformed.
 func (c canaries) url(name, value string) {
 	_, rest, _ := strings.Cut(value, "://")
 	var passwords []string
@@ -71,7 +71,7 @@ func (c canaries) url(name, value string) {
 
 var passwordParameter = regexp.MustCompile(`[?&](?:ssl)?password=([^&]*)`)
 
-// add takes a text in every form it could be told in. What is short stands in other words, too.
+// add adds text in every encoding that could leak it. Short strings are ignored, because they occur in ordinary words.
 func (c canaries) add(name, text string) {
 	if len(text) < 6 {
 		return
@@ -80,7 +80,7 @@ func (c canaries) add(name, text string) {
 	for _, form := range []string{text, quoted(text), quoted(quoted(text)), url.QueryEscape(text), url.PathEscape(text), hex.EncodeToString([]byte(text))} {
 		c[form] = name
 	}
-	for before := range 3 { // bytes that stand in front of it in what was encoded
+	for before := range 3 { // base64 output depends on the number of preceding bytes
 		encoded := base64.StdEncoding.EncodeToString(append(make([]byte, before), text...))
 		from, to := (before*8+5)/6, (before+len(text))*8/6
 		c[encoded[from:to]] = name
@@ -88,7 +88,7 @@ func (c canaries) add(name, text string) {
 	}
 }
 
-// in names what the text gives away, and where; "" when that is nothing.
+// find describes a secret that text contains, with its context. It returns "" if there is none.
 func (c canaries) in(text string) string {
 	for form, name := range c {
 		if i := strings.Index(text, form); i >= 0 {
@@ -98,10 +98,10 @@ func (c canaries) in(text string) string {
 	return ""
 }
 
-// sound fails the test when anything that came out of an ended process tells a secret or a payload.
+// requireNoLeak fails the test if any output of the exited process contains a secret or a payload.
 func (p *Process) sound(t testing.TB, c Command) {
 	t.Helper()
-	canaries := newCanaries(c) // again: secrets in files may have been replaced
+	canaries := newCanaries(c) // secret files may have been rotated since the start
 	maps.Copy(canaries, p.canaries)
 	found := []string{canaries.in(p.stdout.String())}
 	for _, line := range p.Lines() {
@@ -111,7 +111,7 @@ func (p *Process) sound(t testing.TB, c Command) {
 	defer p.mu.Unlock()
 	for _, text := range append(found, p.told) {
 		if text != "" {
-			t.Errorf("the process tells %s", text)
+			t.Errorf("the process leaked %s", text)
 			return
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A secret is known again in each form that it could be told in, wherever it came from.
+// A secret is detected in every encoding, whichever variable or file it came from.
 func TestCanaries(t *testing.T) {
 	t.Parallel()
 	const secret = `p/w "d+ü`
@@ -31,11 +31,11 @@ func TestCanaries(t *testing.T) {
 			base64.StdEncoding.EncodeToString([]byte("\x00u\x00" + secret)), `{"found":"row {\"seq\": 1, \"order_id\": 5}"}`,
 		} {
 			if all.in(text) == "" {
-				t.Errorf("%s is not seen in %s", name, text)
+				t.Errorf("%s was not detected in %s", name, text)
 			}
 		}
 		if found := all.in("everybody may log in, as order_id 5"); found != "" {
-			t.Errorf("%s: %s", name, found)
+			t.Errorf("%s: false positive: %s", name, found)
 		}
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// container makes a cgroup whose processes get so many bytes of memory together, and are killed beyond them.
-// It returns the file that takes a process in, or "" where this machine has no such group to give.
+// memoryCgroup creates a cgroup whose processes are killed if together they use more than memory bytes. It returns the
+// path of the group's cgroup.procs file, or "" if the group cannot be created on this machine.
 func container(t testing.TB, memory uint64) string {
 	t.Helper()
 	for _, version := range []struct{ root, limit string }{{"/sys/fs/cgroup/memory", "memory.limit_in_bytes"}, {"/sys/fs/cgroup", "memory.max"}} {

@@ -9,53 +9,51 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// Shape is one of the outbox tables that applications have.
+// Shape is a common outbox table layout.
 type Shape int
 
-// The shapes.
+// The supported table layouts.
 const (
 	Plain    Shape = iota // serial id, aggregate_type, …, published_at, retry_count
 	Debezium              // uuid, aggregatetype, aggregateid, type, payload
-	Binary                // the same with BINARY(16) ids, not on Postgres
-	Laravel               // event_type, payload, status, attempts, …: no aggregates, not on Postgres
+	Binary                // like Debezium with BINARY(16) ids; MySQL and MariaDB only
+	Laravel               // event_type, payload, status, attempts, …; no aggregate columns; MySQL and MariaDB only
 )
 
 func (s Shape) String() string { return [...]string{"plain", "debezium", "binary", "laravel"}[s] }
 
-// Load is the table as the load writes it.
+// Load returns the table description for package load.
 func (s Shape) Load() load.Table {
 	return [...]load.Table{load.Outbox, load.Debezium, load.Binary, load.Laravel}[s]
 }
 
-// Checker is the table as the checker reads it.
+// Checker returns the table description for package checker.
 func (s Shape) Checker() checker.Table {
 	return [...]checker.Table{checker.Outbox, checker.Debezium, checker.Debezium, checker.Laravel}[s]
 }
 
-// Database is a fresh database of one server, for one test. What was made in it,
-// and what was made on the server for it, is removed at the test's end.
+// Database is a new database for one test. It is dropped at the end of the test, together with the server objects that
+// were created for it.
 type Database interface {
-	// Service is the server's name for Ctl.
+	// Service returns the server's name for Ctl.
 	Service() string
-	// Addr is the server's host:port.
+	// Addr returns the server's host:port.
 	Addr() string
-	// URL is what the product is given. user is "cdc", which may do all the
-	// product needs, or "norights".
+	// URL returns a source URL for outboxd. user is "cdc", which has every privilege that outboxd needs, or "norights".
 	URL(user string) string
-	// SQL is the application's access.
+	// SQL returns an administrator's connection pool, which also serves as the application's.
 	SQL() *sql.DB
-	// Dialect is what SQL speaks.
+	// Dialect returns the server's SQL dialect.
 	Dialect() load.Dialect
-	// CreateOutbox makes the table "outbox" of that shape.
+	// CreateOutbox creates the table "outbox" with the given layout.
 	CreateOutbox(t testing.TB, s Shape)
-	// CommittedEvents reads the committed events of the outbox table.
+	// CommittedEvents returns the rows of an outbox table as events.
 	CommittedEvents(t testing.TB, table checker.Table) []checker.Event
-	// KillLogReaders ends the connections that read the log of this database, as an administrator would, and
-	// returns how many there were.
+	// KillLogReaders terminates this database's replication connections and returns how many there were.
 	KillLogReaders(t testing.TB) int
 }
 
-// NewDatabase makes a database on a service; test/services/README.md lists them.
+// NewDatabase creates a database on one of the services listed in test/services/README.md.
 func NewDatabase(t testing.TB, service string) Database {
 	t.Helper()
 	if strings.HasPrefix(service, "postgres") {

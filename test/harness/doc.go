@@ -1,10 +1,8 @@
-// Package harness runs the real binary against real services: it builds and
-// starts the binary, makes databases and topics for one test and removes them,
-// stops and kills services, and waits for what must happen.
+// Package harness runs the outboxd binary against real servers. It builds and starts the binary, creates and removes
+// each test's databases and topics, stops and kills servers, and waits for conditions.
 //
-// The services' addresses come from the environment, as `make test` sets it:
-// OUTBOXD_TEST_KAFKA, OUTBOXD_TEST_POSTGRES and so on, and OUTBOXD_TEST_CTL, the
-// program that stops and starts them. A service that is missing fails the test.
+// Server addresses come from the environment that `make test` sets up: OUTBOXD_TEST_KAFKA, OUTBOXD_TEST_POSTGRES and so
+// on. OUTBOXD_TEST_CTL names the program that starts and stops the servers. A missing server fails the test.
 package harness
 
 import (
@@ -15,14 +13,14 @@ import (
 	"time"
 )
 
-// Patience is how long anything may take before a test gives up. Waits end when
-// what they wait for happens, so it only bounds what is broken.
+// Patience is the timeout of every wait. A wait ends as soon as its condition holds, so only failing tests take this
+// long. The default is 5 minutes; OUTBOXD_TEST_PATIENCE overrides it.
 const Patience = 5 * time.Minute
 
-// Long reports whether full repetition counts and real durations are asked for.
+// Long reports whether tests should use full repetition counts and real durations.
 func Long() bool { return os.Getenv("OUTBOXD_TEST_LONG") != "" }
 
-// Repetitions is the number of repetitions: the second in a long run, else the first.
+// Repetitions returns long if Long reports true, and short otherwise.
 func Repetitions(short, long int) int {
 	if Long() {
 		return long
@@ -30,31 +28,30 @@ func Repetitions(short, long int) int {
 	return short
 }
 
-// Unique returns prefix with a random end: a name nobody else uses.
+// Unique returns prefix with a random suffix.
 func Unique(prefix string) string {
 	b := make([]byte, 4)
 	_, _ = rand.Read(b)
 	return prefix + hex.EncodeToString(b)
 }
 
-// Eventually asks until done says yes, or ends the test.
+// Eventually polls until done returns true. It stops the test after Patience; what describes the condition.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	if !within(Patience, done) {
-		t.Fatalf("waited %v for this: %s", Patience, what)
+		t.Fatalf("timed out after %v waiting until %s", Patience, what)
 	}
 }
 
-// Never watches for a while that something does not happen. A wrong answer
-// takes a fault that shows itself later than that.
+// Never fails the test if bad returns true within two seconds. It cannot detect a fault that appears later.
 func Never(t testing.TB, what string, bad func() bool) {
 	t.Helper()
 	if within(2*time.Second, bad) {
-		t.Errorf("this happened: %s", what)
+		t.Errorf("unexpected: %s", what)
 	}
 }
 
-// within polls less and less often, so that tests that wait leave the processors to those that work.
+// pollUntil reports whether done returned true within limit. It backs off, so that waiting tests use little CPU.
 func within(limit time.Duration, done func() bool) bool {
 	late := time.After(limit)
 	for pause := 5 * time.Millisecond; !done(); pause = min(pause*5/4, 100*time.Millisecond) {

@@ -47,10 +47,10 @@ func (s *scoped[V]) all(t testing.TB) map[string]V {
 
 var variables scoped[string]
 
-// Setenv is t.Setenv for parallel tests: it sets a variable for Need and Ctl in t and its subtests.
+// Setenv is t.Setenv for parallel tests: it sets a variable for RequireEnv and Ctl in t and its subtests.
 func Setenv(t testing.TB, name, value string) { variables.set(t, name, value) }
 
-// RequireEnv returns a variable of the test's environment, or ends the test.
+// RequireEnv returns a variable of the test's environment. It stops the test if the variable is not set.
 func RequireEnv(t testing.TB, name string) string {
 	t.Helper()
 	v, ok := variables.all(t)[name]
@@ -63,7 +63,7 @@ func RequireEnv(t testing.TB, name string) string {
 	return v
 }
 
-// variable is the name of the variable that holds a service's address.
+// variable returns the name of the variable that holds a service's address.
 func variable(service string) string {
 	return "OUTBOXD_TEST_" + strings.ToUpper(strings.ReplaceAll(service, "-", "_"))
 }
@@ -75,11 +75,11 @@ func AtLeast(t testing.TB, service, version string) bool {
 	return slices.Compare(versionNumbers(t, RequireEnv(t, variable(product)+"_VERSION")), versionNumbers(t, version)) >= 0
 }
 
-// RequireVersion skips the test of a feature that the service lacks before version.
+// RequireVersion skips the test if the service is older than version.
 func RequireVersion(t testing.TB, service, version string) {
 	t.Helper()
 	if !AtLeast(t, service, version) {
-		t.Skipf("%s has this feature from version %s on", service, version)
+		t.Skipf("requires %s %s or later", service, version)
 	}
 }
 

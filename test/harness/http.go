@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// What is polled must not cost the process a compression each time.
+// client disables compression, so that polling costs the process little CPU.
 var client = http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableCompression: true}}
 
-// Get asks the process's HTTP endpoint; code 0: no answer.
+// Get requests a path from the process's HTTP server. The code is 0 if the request fails.
 func (p *Process) Get(path string) (code int, body string) {
 	resp, err := client.Get(p.HTTP + path)
 	if err != nil {
@@ -33,16 +33,16 @@ func (p *Process) Get(path string) (code int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-// WaitReady waits until /readyz is 200: an active instance that moves, or a standby.
+// WaitReady waits until /readyz returns 200, as it does for a healthy active instance and for a standby.
 func (p *Process) WaitReady(t testing.TB) { t.Helper(); p.WaitCode(t, "/readyz", http.StatusOK) }
 
-// WaitActive waits until the process is the active one and ready.
+// WaitActive waits until the process is active and ready.
 func (p *Process) WaitActive(t testing.TB) {
 	t.Helper()
 	p.WaitCode(t, "/readyz?role=active", http.StatusOK)
 }
 
-// WaitCode waits until path answers with that code. It ends the test when the process ends.
+// WaitCode waits until path returns the status code want. It stops the test if the process exits first.
 func (p *Process) WaitCode(t testing.TB, path string, want int) {
 	t.Helper()
 	var code int
@@ -52,11 +52,11 @@ func (p *Process) WaitCode(t testing.TB, path string, want int) {
 		return code == want || !p.Running()
 	})
 	if !ok || code != want {
-		t.Fatalf("%s answers %d %.300q, want %d; running: %v", path, code, body, want, p.Running())
+		t.Fatalf("GET %s = %d %.300q, want %d; running: %v", path, code, body, want, p.Running())
 	}
 }
 
-// Status is /status as a JSON object; nil: no answer.
+// Status returns the decoded /status response, or nil if the request fails.
 func (p *Process) Status() map[string]any {
 	_, body := p.Get("/status")
 	var status map[string]any
@@ -64,8 +64,8 @@ func (p *Process) Status() map[string]any {
 	return status
 }
 
-// Metric sums the samples of one metric whose labels hold all of the texts
-// ("code=\"foreign\""); ok is false when there is none.
+// Metric sums the samples of a metric that have all the given labels, each written as `code="foreign"`. ok is false if
+// no sample matches.
 func (p *Process) Metric(name string, labels ...string) (sum float64, ok bool) {
 	_, body := p.Get("/metrics")
 	lines := bufio.NewScanner(strings.NewReader(body))

@@ -16,13 +16,13 @@ import (
 	"github.com/outboxd/outboxd/test/checker"
 )
 
-// Brokers is where Kafka is.
+// Brokers returns Kafka's bootstrap addresses.
 func Brokers(t testing.TB) []string {
 	t.Helper()
 	return strings.Split(RequireEnv(t, "OUTBOXD_TEST_KAFKA"), ",")
 }
 
-// CreateTopics makes topics and deletes them at the end of the test.
+// CreateTopics creates topics and deletes them at the end of the test.
 func CreateTopics(t testing.TB, partitions int32, topics ...string) {
 	t.Helper()
 	DeleteTopicsLater(t, topics...)
@@ -31,7 +31,7 @@ func CreateTopics(t testing.TB, partitions int32, topics ...string) {
 	}
 }
 
-// CreateTopic makes a topic with settings.
+// CreateTopic creates a topic with the given configs. It does not delete the topic afterwards.
 func CreateTopic(t testing.TB, topic string, partitions int32, settings map[string]string) {
 	t.Helper()
 	values := make(map[string]*string)
@@ -42,7 +42,7 @@ func CreateTopic(t testing.TB, topic string, partitions int32, settings map[stri
 		if _, err := admin.CreateTopic(ctx, partitions, -1, values, topic); err != nil {
 			return err
 		}
-		Eventually(t, "the broker has the logs of "+topic, func() bool { // some time after it tells who leads them
+		Eventually(t, "the broker has created the logs of "+topic, func() bool { // metadata names the leaders before the logs exist
 			ends, err := admin.ListEndOffsets(ctx, topic)
 			return err == nil && len(ends[topic]) == int(partitions) && ends.Error() == nil
 		})
@@ -50,7 +50,7 @@ func CreateTopic(t testing.TB, topic string, partitions int32, settings map[stri
 	})
 }
 
-// SetTopicConfig changes a setting of a topic and waits until the broker enforces it. An empty value restores the default.
+// SetTopicConfig changes a topic config and waits until the broker enforces it. An empty value restores the default.
 func SetTopicConfig(t testing.TB, topic, name, value string) {
 	t.Helper()
 	alterTopic(t, topic, name, value)
@@ -60,7 +60,7 @@ func SetTopicConfig(t testing.TB, topic, name, value string) {
 
 var topicChanges atomic.Int64
 
-// alterTopic changes a setting and, unless value is empty, waits until the broker reports it.
+// alterTopic changes a topic config and, unless value is empty, waits until the broker reports it.
 func alterTopic(t testing.TB, topic, name, value string) {
 	t.Helper()
 	change := kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: &value}
@@ -75,7 +75,7 @@ func alterTopic(t testing.TB, topic, name, value string) {
 		if err != nil || value == "" {
 			return err
 		}
-		Eventually(t, "the broker knows "+name+" of "+topic, func() bool {
+		Eventually(t, "the broker reports the new "+name+" of "+topic, func() bool {
 			all, err := admin.DescribeTopicConfigs(ctx, topic)
 			if err != nil || len(all) == 0 {
 				return false
@@ -86,19 +86,19 @@ func alterTopic(t testing.TB, topic, name, value string) {
 	})
 }
 
-// DeleteTopic deletes a topic and waits until the broker knows it no more.
+// DeleteTopic deletes a topic and waits until the broker no longer lists it.
 func DeleteTopic(t testing.TB, topic string) {
 	t.Helper()
 	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
 		if _, err := admin.DeleteTopic(ctx, topic); err != nil {
 			return err
 		}
-		Eventually(t, topic+" is gone", func() bool { return !topicExists(ctx, t, admin, topic) })
+		Eventually(t, topic+" is deleted", func() bool { return !topicExists(ctx, t, admin, topic) })
 		return nil
 	})
 }
 
-// TopicExists reports whether the broker knows the topic.
+// TopicExists reports whether the broker lists the topic.
 func TopicExists(t testing.TB, topic string) (exists bool) {
 	t.Helper()
 	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
@@ -117,7 +117,7 @@ func topicExists(ctx context.Context, t testing.TB, admin *kadm.Client, topic st
 	return found.Has(topic)
 }
 
-// DeleteTopicsLater deletes topics at the end of the test, whoever made them.
+// DeleteTopicsLater deletes topics at the end of the test, including topics that outboxd created.
 func DeleteTopicsLater(t testing.TB, topics ...string) {
 	t.Helper()
 	t.Cleanup(func() {
@@ -140,7 +140,7 @@ func withAdmin(ctx context.Context, t testing.TB, do func(context.Context, *kadm
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	if err := do(ctx, admin); err != nil {
-		t.Errorf("administer topics: %v", err)
+		t.Errorf("Kafka admin request: %v", err)
 	}
 }
 
@@ -158,13 +158,13 @@ func Produce(t testing.TB, topic, key string, value []byte) {
 	}
 }
 
-// Records reads everything the topics hold.
+// Records returns all records of the topics, including uncommitted ones.
 func Records(t testing.TB, topics ...string) []checker.Record {
 	t.Helper()
 	return RecordsAt(t, checker.Uncommitted, topics...)
 }
 
-// RecordsAt reads what a consumer of that isolation level sees.
+// RecordsAt returns the records that a consumer with the given isolation level sees.
 func RecordsAt(t testing.TB, level checker.Isolation, topics ...string) []checker.Record {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
@@ -176,21 +176,21 @@ func RecordsAt(t testing.TB, level checker.Isolation, topics ...string) []checke
 	return records
 }
 
-// Tail follows topics and counts what arrives.
+// Tail consumes topics in the background and counts the records.
 type Tail struct {
 	mu      sync.Mutex
 	records int
 	ids     map[string]struct{}
-	more    chan struct{} // closed and replaced when something arrived
+	more    chan struct{} // closed and replaced after each fetch
 }
 
-// NewTail starts a Tail that ends with the test.
+// NewTail starts a Tail that runs until the end of the test.
 func NewTail(t testing.TB, topics ...string) *Tail {
 	t.Helper()
 	return NewTailAt(t, checker.Uncommitted, topics...)
 }
 
-// NewTailAt is Follow for a consumer of that isolation level.
+// NewTailAt is like NewTail with the given isolation level.
 func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	t.Helper()
 	isolation := kgo.ReadUncommitted()
@@ -199,7 +199,7 @@ func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	}
 	client, err := kgo.NewClient(kgo.FetchIsolationLevel(isolation), kgo.SeedBrokers(Brokers(t)...), kgo.ConsumeTopics(topics...),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(time.Second),
-		kgo.MetadataMinAge(100*time.Millisecond)) // the default waits five seconds to look for a new topic again
+		kgo.MetadataMinAge(100*time.Millisecond)) // by default a new topic is discovered only after five seconds
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,21 +234,21 @@ func (tail *Tail) take(fetches kgo.Fetches) {
 	tail.more = make(chan struct{})
 }
 
-// Counts returns how many records were seen, and how many events, copies aside.
+// Counts returns the number of records consumed so far, and the number of distinct events among them.
 func (tail *Tail) Counts() (records, events int) {
 	tail.mu.Lock()
 	defer tail.mu.Unlock()
 	return tail.records, len(tail.ids)
 }
 
-// WaitRecords waits until n records were seen in all.
+// WaitRecords waits until a total of n records has been consumed.
 func (tail *Tail) WaitRecords(t testing.TB, n int) {
 	t.Helper()
 	tail.wait(t, "records", func() int { return tail.records }, n)
 }
 
-// WaitEvents waits until n events were seen, copies aside. It fails the test
-// when they don't come and returns, so that the check can say which are missing.
+// WaitEvents waits until n distinct events have been consumed. On a timeout it fails the test but returns, so that the
+// checker can report which events are missing.
 func (tail *Tail) WaitEvents(t testing.TB, n int) {
 	t.Helper()
 	tail.wait(t, "events", func() int { return len(tail.ids) }, n)
@@ -267,12 +267,12 @@ func (tail *Tail) wait(t testing.TB, what string, count func() int, n int) {
 		}
 		if have > best {
 			best = have
-			late.Reset(Patience) // it moves
+			late.Reset(Patience) // progress restarts the timeout
 		}
 		select {
 		case <-more:
 		case <-late.C:
-			t.Errorf("%d of %d %s arrived, and no more for %v", have, n, what, Patience)
+			t.Errorf("got %d of %d %s, then nothing for %v", have, n, what, Patience)
 			return
 		}
 	}

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// PID is the process's id.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// PeakMemory is the most memory the running process ever had resident, in bytes.
+// PeakMemory returns the peak resident set size of the running process, in bytes.
 func (p *Process) PeakMemory(t testing.TB) int64 { t.Helper(); return p.memory(t, "VmHWM:") }
 
-// Memory is what it has resident now.
+// Memory returns the current resident set size, in bytes.
 func (p *Process) Memory(t testing.TB) int64 { t.Helper(); return p.memory(t, "VmRSS:") }
 
 func (p *Process) memory(t testing.TB, field string) int64 {
@@ -33,17 +33,17 @@ func (p *Process) memory(t testing.TB, field string) int64 {
 			return kib << 10
 		}
 	}
-	t.Fatalf("the kernel does not tell %s", field)
+	t.Fatalf("the process's status file in /proc has no %s", field)
 	return 0
 }
 
-// CPU is the processor time that a process has used so far; 0 when it is gone.
+// CPU returns the CPU time that a process has used, or 0 if the process does not exist.
 func CPU(pid int) time.Duration {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0
 	}
-	// The fields behind the command's name, which may hold anything.
+	// Skip the command name, which may contain spaces and parentheses.
 	fields := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
 	user, _ := strconv.ParseInt(fields[11], 10, 64)
 	system, _ := strconv.ParseInt(fields[12], 10, 64)

@@ -16,14 +16,14 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// MySQL is a database on a MySQL or MariaDB server, with an account of its own
-// that has the rights of cdc: by it the readers of this database are known, and
-// what a test takes away from it is missed by nobody else.
+// MySQL is a database on a MySQL or MariaDB server. It has a dedicated account with the privileges of cdc. The account
+// identifies this database's replication connections, and a test can revoke its privileges without affecting other
+// tests.
 type MySQL struct {
-	Name    string // of the database, and of its account
+	Name    string // names both the database and its account
 	service string
 	addr    string
-	admin   string // the administrator's user
+	admin   string // administrator's user name
 	db      *sql.DB
 }
 
@@ -45,7 +45,7 @@ var mysqlOutbox = [...]string{
 		processed_at DATETIME(3) NULL)`,
 }
 
-// NewMySQL makes a database and its account.
+// NewMySQL creates a database and its account.
 func NewMySQL(t testing.TB, service string) *MySQL {
 	t.Helper()
 	admin, err := url.Parse(RequireEnv(t, variable(service)))
@@ -67,7 +67,7 @@ func NewMySQL(t testing.TB, service string) *MySQL {
 	return m
 }
 
-// account are the statements that make the account.
+// createAccountSQL returns the statements that create the account.
 func (m *MySQL) account() []string {
 	return []string{
 		fmt.Sprintf("CREATE USER %s IDENTIFIED BY 'cdc-pw'", m.Name),
@@ -76,12 +76,12 @@ func (m *MySQL) account() []string {
 	}
 }
 
-// open gives access as the administrator. It connects to nothing yet.
+// open returns an administrator's connection pool. It does not connect yet.
 func (m *MySQL) open(t testing.TB, database string) *sql.DB {
 	t.Helper()
 	cfg := mysql.NewConfig()
 	cfg.User, cfg.Net, cfg.Addr, cfg.DBName = m.admin, "tcp", m.addr, database
-	cfg.InterpolateParams = true // one round trip a statement
+	cfg.InterpolateParams = true // one round trip per statement
 	cfg.Logger = &mysql.NopLogger{}
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
@@ -167,14 +167,14 @@ func (m *MySQL) endConnections(t testing.TB, db *sql.DB, command string) (ended 
 			t.Errorf("list the connections of %s: %v", m.Name, err)
 			return ended
 		}
-		if _, err := db.ExecContext(ctx, fmt.Sprintf("KILL %d", id)); err == nil { // else it ended by itself
+		if _, err := db.ExecContext(ctx, fmt.Sprintf("KILL %d", id)); err == nil { // KILL fails if the connection has already closed
 			ended++
 		}
 	}
 	return ended
 }
 
-// LogFiles are the oldest and the newest binary log.
+// LogFiles returns the names of the oldest and the newest binlog.
 func (m *MySQL) LogFiles(t testing.TB) (oldest, newest string) {
 	t.Helper()
 	rows, err := m.db.QueryContext(t.Context(), "SHOW BINARY LOGS")
@@ -186,7 +186,7 @@ func (m *MySQL) LogFiles(t testing.TB) (oldest, newest string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	into := make([]any, len(columns)) // MySQL has one more than MariaDB
+	into := make([]any, len(columns)) // MySQL returns one more column than MariaDB
 	for i := range into {
 		into[i] = new(any)
 	}
@@ -200,7 +200,7 @@ func (m *MySQL) LogFiles(t testing.TB) (oldest, newest string) {
 	return oldest, newest
 }
 
-// PurgeLogs throws away what is in the binary logs. Nobody else may read them now.
+// PurgeLogs deletes all existing binlogs. The server must be exclusive.
 func (m *MySQL) PurgeLogs(t testing.TB) {
 	t.Helper()
 	m.Exec(t, "FLUSH BINARY LOGS")
@@ -208,11 +208,11 @@ func (m *MySQL) PurgeLogs(t testing.TB) {
 	m.PurgeLogsTo(t, newest)
 }
 
-// PurgeLogsTo throws away what is in the binary logs before file. A server keeps
-// what it believes to be read, and notices late that a reader is gone.
+// PurgeLogsTo deletes the binlogs before file. It retries, because the server keeps a binlog that is being read and is
+// slow to notice that a reader has disconnected.
 func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
 	t.Helper()
-	Eventually(t, "the logs are purged", func() bool {
+	Eventually(t, "the binlogs are purged", func() bool {
 		m.KillLogReaders(t)
 		m.Exec(t, "PURGE BINARY LOGS TO '"+file+"'")
 		oldest, _ := m.LogFiles(t)
@@ -220,7 +220,7 @@ func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
 	})
 }
 
-// remove drops the account, what is connected with it, and the database.
+// remove drops the account and the database, and kills the account's connections.
 func (m *MySQL) remove(t testing.TB) {
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()

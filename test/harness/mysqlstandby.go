@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// Standby starts a replica of m's server, which follows it by GTID from here on, and gives m's
-// database there: its account and its tables, without the rows that were in them.
-// It is read-only until it is promoted, and thrown away at the end of the test.
+// Standby starts a replica of m's server that replicates by GTID from the current position, and returns m's database on
+// it, with the account and empty copies of the tables. The replica is read-only until it is promoted, and is discarded
+// at the end of the test.
 func (m *MySQL) Standby(t testing.TB) *MySQL {
 	t.Helper()
 	service := m.service + "-standby"
@@ -42,7 +42,7 @@ func (m *MySQL) Standby(t testing.TB) *MySQL {
 	return s
 }
 
-// tables are the statements that make m's tables.
+// createTablesSQL returns the statements that create m's tables.
 func (m *MySQL) tables(t testing.TB) (statements []string) {
 	t.Helper()
 	statements = append(statements, "USE "+m.Name)
@@ -64,7 +64,7 @@ func (m *MySQL) tables(t testing.TB) (statements []string) {
 	return statements
 }
 
-// following are the statements by which a fresh server follows m's from its log's end.
+// startReplicationSQL returns the statements that make a new server replicate from the end of m's binlog.
 func (m *MySQL) following(t testing.TB) []string {
 	t.Helper()
 	host, port, err := net.SplitHostPort(m.addr)
@@ -89,7 +89,7 @@ func (m *MySQL) following(t testing.TB) []string {
 	}
 }
 
-// WaitForStandby waits until the standby has all that m's server has committed so far.
+// WaitForStandby waits until the standby has applied everything that m's server has committed so far.
 func (m *MySQL) WaitForStandby(t testing.TB, standby *MySQL) {
 	t.Helper()
 	query := "SELECT @@global.gtid_executed"
@@ -97,16 +97,16 @@ func (m *MySQL) WaitForStandby(t testing.TB, standby *MySQL) {
 		query = "SELECT @@global.gtid_binlog_pos"
 	}
 	end := m.value(t, query)
-	Eventually(t, "the standby follows", func() bool {
+	Eventually(t, "the standby has caught up", func() bool {
 		var has bool
-		if m.mariadb() { // it may have more by now
+		if m.mariadb() { // the standby may already be past end
 			return standby.db.QueryRow("SELECT MASTER_GTID_WAIT(?, 1) = 0", end).Scan(&has) == nil && has
 		}
 		return standby.db.QueryRow("SELECT GTID_SUBSET(?, @@global.gtid_executed)", end).Scan(&has) == nil && has
 	})
 }
 
-// Promote makes a primary of a standby.
+// Promote turns a standby into a primary.
 func (m *MySQL) Promote(t testing.TB) {
 	t.Helper()
 	if m.mariadb() {
@@ -119,7 +119,7 @@ func (m *MySQL) Promote(t testing.TB) {
 	m.Exec(t, "SET GLOBAL read_only = OFF")
 }
 
-// StopReplication lets a standby get no more of its primary's log.
+// StopReplication stops a standby from receiving its primary's binlog.
 func (m *MySQL) StopReplication(t testing.TB) {
 	t.Helper()
 	if m.mariadb() {
@@ -131,7 +131,7 @@ func (m *MySQL) StopReplication(t testing.TB) {
 
 func (m *MySQL) mariadb() bool { return strings.HasPrefix(m.service, "mariadb") }
 
-// value is the text of a query's one field.
+// queryString runs a query that returns one value.
 func (m *MySQL) value(t testing.TB, query string) string {
 	t.Helper()
 	var v sql.NullString

@@ -8,30 +8,29 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// Outbox is an application with its database and topics, and the settings of
-// a connector between them, for tests of what happens at Kafka.
+// Outbox is a database with an outbox table, its topics, and the configuration of a connector between them. It is the
+// fixture for tests of Kafka's behavior.
 type Outbox struct {
 	DB     Database
 	Topics []string
-	Env    map[string]string // of the connector: a checkpoint in Kafka
+	Env    map[string]string // the connector's environment; the checkpoint is in Kafka
 	Tail   *Tail
 	types  []string
-	level  checker.Isolation // of those who read the topics
+	level  checker.Isolation // used when reading the topics
 }
 
-// NewOutbox makes an outbox on a database service, with topics.
+// NewOutbox creates an outbox table on a database service, and its topics.
 func NewOutbox(t testing.TB, service string, partitions int32) *Outbox {
 	t.Helper()
 	return newOutbox(t, service, partitions, checker.Uncommitted)
 }
 
-// NewExactlyOnce is NewOutbox with a connector that delivers exactly once, for
-// readers of what is committed.
+// NewExactlyOnce is like NewOutbox with exactly-once delivery and read_committed consumers.
 func NewExactlyOnce(t testing.TB, service string, partitions int32) *Outbox {
 	t.Helper()
 	o := newOutbox(t, service, partitions, checker.Committed)
 	o.Env["OUTBOXD_DELIVERY"] = "exactly-once"
-	o.Env["OUTBOXD_NAME"] = Unique("once-") // the transactional id, which all of Kafka shares
+	o.Env["OUTBOXD_NAME"] = Unique("once-") // determines the transactional ID, which must be unique in the cluster
 	return o
 }
 
@@ -55,7 +54,7 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 	return o
 }
 
-// Load is what the application commits.
+// Load returns a load configuration that writes to the outbox.
 func (o *Outbox) Load() load.Config {
 	return load.Config{Types: o.types, Table: Plain.Load(), Dialect: o.DB.Dialect()}
 }
@@ -70,8 +69,8 @@ func (o *Outbox) Commit(t testing.TB, n int) {
 	}
 }
 
-// Finish waits for every event, stops the connector, prints the line of the
-// fault, and requires that all is sound, with at most window repeats, exactly once with none.
+// Finish waits for every event, stops the connector, logs a summary labelled what, and compares the table with the
+// topics. It allows at most maxDuplicates duplicates, or none with exactly-once delivery.
 func (o *Outbox) Finish(t testing.TB, p *Process, what string, window int) {
 	t.Helper()
 	truth := o.DB.CommittedEvents(t, Plain.Checker())
@@ -85,5 +84,5 @@ func (o *Outbox) Finish(t testing.TB, p *Process, what string, window int) {
 	checker.Require(t, report, window)
 }
 
-// Type is an aggregate type that has a topic.
+// Type returns an aggregate type whose topic exists.
 func (o *Outbox) Type() string { return o.types[0] }

@@ -50,12 +50,12 @@ var (
 	pool      serverPool
 )
 
-// server is an instance of a service, with its own block of ports and its own folder.
+// server is an instance of a service, with its own block of ports and its own directory.
 type server struct {
 	service   string
-	claim     net.Listener      // on the block's last port, which keeps other processes out of the block
+	claim     net.Listener      // listens on the block's last port to reserve the block against other processes
 	dir       string            // data and logs
-	env       []string          // points ctl at the block and the folder
+	env       []string          // points ctl at the block and the directory
 	variables map[string]string // the addresses in the block
 }
 

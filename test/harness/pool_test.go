@@ -13,7 +13,7 @@ func TestExclusiveServerIsPrivateAndReused(t *testing.T) {
 		t.Run("subtest", func(t *testing.T) {
 			Exclusive(t, "postgres")
 			if got := address(t, "postgres"); got != first {
-				t.Errorf("the subtest has %s, its parent %s", got, first)
+				t.Errorf("the subtest uses %s, want its parent's %s", got, first)
 			}
 		})
 		Ctl(t, "kill", "postgres")
@@ -26,6 +26,6 @@ func TestExclusiveServerIsPrivateAndReused(t *testing.T) {
 	}
 	Exclusive(t, "postgres")
 	if got := NewPostgres(t, "postgres").Addr(); got != first {
-		t.Errorf("the next test has %s, want %s again", got, first)
+		t.Errorf("the next test uses %s, want %s again", got, first)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Each test process takes its addresses from a range of its own, below the ephemeral ports. A port that the kernel
-// picked could be taken by someone else before the binary listens on it.
+// Each test process reserves a range below the ephemeral ports. A port chosen by the kernel could be taken by another
+// process before the binary listens on it.
 const (
 	firstFreePort, lastFreePort = 10000, 19999
 	rangeSize                   = 500
@@ -16,12 +16,12 @@ const (
 
 var freePorts struct {
 	sync.Mutex
-	claim net.Listener // on the first port of the range
+	claim net.Listener // listens on the first port to reserve the range
 	first int
 	next  int
 }
 
-// FreeAddr returns a loopback address that nobody listens on. It is not returned again until the range is used up.
+// FreeAddr returns an unused loopback address. It is not returned again until the range is used up.
 func FreeAddr(t testing.TB) string {
 	t.Helper()
 	freePorts.Lock()

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+	_ "github.com/jackc/pgx/v5/stdlib" // registers the "pgx" driver
 
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/load"
@@ -35,7 +35,7 @@ var postgresOutbox = map[Shape]string{
 		type VARCHAR(255) NOT NULL, payload JSONB)`,
 }
 
-// NewPostgres makes a database that belongs to the role cdc, with more of CREATE DATABASE's options.
+// NewPostgres creates a database owned by the role cdc. options are appended to CREATE DATABASE.
 func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 	t.Helper()
 	address := RequireEnv(t, variable(service))
@@ -60,7 +60,7 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 	return p
 }
 
-// at is the URL of a database for a user.
+// urlFor returns the URL of a database for a user.
 func (p *Postgres) at(user *url.Userinfo, database string) string {
 	u := *p.admin
 	u.User, u.Path = user, "/"+database
@@ -86,7 +86,7 @@ func (p *Postgres) Dialect() load.Dialect { return load.Postgres }
 func (p *Postgres) CreateOutbox(t testing.TB, s Shape) {
 	t.Helper()
 	if postgresOutbox[s] == "" {
-		t.Fatalf("there is no table of shape %s for Postgres", s)
+		t.Fatalf("table shape %s is not supported on Postgres", s)
 	}
 	p.Exec(t, postgresOutbox[s])
 	p.Exec(t, "ALTER TABLE outbox OWNER TO cdc")
@@ -100,7 +100,7 @@ func (p *Postgres) Exec(t testing.TB, statement string, args ...any) {
 	}
 }
 
-// Int runs a query that gives one number.
+// Int runs a query that returns one integer.
 func (p *Postgres) Int(t testing.TB, query string, args ...any) int64 {
 	t.Helper()
 	var n sql.NullInt64
@@ -118,7 +118,7 @@ func (p *Postgres) CommittedEvents(t testing.TB, table checker.Table) []checker.
 		t.Fatal(err)
 	}
 	conn := p.connect(t, u)
-	defer func() { _ = conn.Close(context.Background()) }() // it is asked again and again
+	defer func() { _ = conn.Close(context.Background()) }() // tests call this repeatedly, so do not wait for the cleanup
 	events, err := checker.ReadPostgres(t.Context(), conn, table)
 	if err != nil {
 		t.Fatal(err)
@@ -133,14 +133,14 @@ func (p *Postgres) KillLogReaders(t testing.TB) int {
 		WHERE database = current_database() AND active_pid IS NOT NULL`))
 }
 
-// RetainedWAL is how many bytes of log the server keeps for readers of this database.
+// RetainedWAL returns how many bytes of WAL this database's slots have not confirmed.
 func (p *Postgres) RetainedWAL(t testing.TB) int64 {
 	t.Helper()
 	return p.Int(t, `SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn))::bigint
 		FROM pg_replication_slots WHERE database = current_database()`)
 }
 
-// connect waits for a server that was just started.
+// connect retries, because the server may still be starting.
 func (p *Postgres) connect(t testing.TB, u *url.URL) *pgx.Conn {
 	t.Helper()
 	var conn *pgx.Conn

@@ -18,42 +18,42 @@ import (
 	"time"
 )
 
-// Command is one run of the binary to be.
+// Command describes how to start the binary.
 type Command struct {
-	Binary string            // empty: the one under test
-	Args   []string          // none: "run"
-	Env    map[string]string // all it gets, beside PATH and an own address for HTTP
-	Dir    string            // working folder; empty: a new one
-	User   uint32            // id of the user it runs as; 0: the test's
-	Memory uint64            // of the container it runs in, bytes; 0: it runs in none. Without cgroups its heap is bounded as there.
+	Binary string            // defaults to the binary under test
+	Args   []string          // defaults to "run"
+	Env    map[string]string // the whole environment; Start adds PATH and a free HTTP address
+	Dir    string            // working directory; defaults to a new one
+	User   uint32            // user ID; 0 means the test's user
+	Memory uint64            // cgroup limit in bytes, or 0 for none; approximated by GOMEMLIMIT without cgroups
 }
 
-// Process is a run of the binary. It is killed at the end of the test.
+// Process is a started binary. It is killed at the end of the test.
 type Process struct {
 	Dir  string
-	HTTP string // "http://127.0.0.1:port", when HTTP is on
+	HTTP string // "http://127.0.0.1:port", if HTTP is enabled
 
 	cmd      *exec.Cmd
 	stdout   bytes.Buffer
-	done     chan struct{} // closed once it ended and its output is read
+	done     chan struct{} // closed once the process has exited and its output has been read
 	canaries canaries
 
 	mu   sync.Mutex
 	log  []Line
-	told string        // what an answer over HTTP gave away
-	more chan struct{} // closed and replaced at each line
+	told string        // describes a secret found in an HTTP response
+	more chan struct{} // closed and replaced after each line
 }
 
 // Line is one line of the log.
 type Line struct {
-	Text   string         // as it was written
-	Level  string         // "" when the line is not JSON
-	Msg    string         // the same
-	Fields map[string]any // the same
+	Text   string         // the raw line
+	Level  string         // empty if the line is not JSON
+	Msg    string         // empty if the line is not JSON
+	Fields map[string]any // nil if the line is not JSON
 }
 
-// Start starts the binary, which logs at the level debug unless it is told
-// otherwise. Whatever comes out of it is searched for its secrets and for payloads.
+// Start starts the binary, by default at log level debug. The test fails if any output of the process contains one of
+// its secrets or a payload.
 func Start(t testing.TB, c Command) *Process {
 	t.Helper()
 	p := &Process{Dir: c.Dir, done: make(chan struct{}), more: make(chan struct{})}
@@ -130,8 +130,8 @@ func (p *Process) raceReport() string {
 	return report.String()
 }
 
-// reachable copies the binary to where every user may run it, and lets every
-// user into dir, which is one of the test's own.
+// copyForAllUsers returns a copy of the binary that every user can run, and makes dir reachable for every user. dir
+// must come from t.TempDir.
 func reachable(t testing.TB, binary, dir string) string {
 	t.Helper()
 	open := t.TempDir()
@@ -179,16 +179,16 @@ func (p *Process) add(text string) {
 	p.more = make(chan struct{})
 }
 
-// Signal sends a signal; a process that has ended takes none.
+// Signal sends a signal. It does nothing if the process has exited.
 func (p *Process) Signal(s os.Signal) { _ = p.cmd.Process.Signal(s) }
 
-// Kill ends the process by SIGKILL and waits for its end.
+// Kill sends SIGKILL and waits for the process to exit.
 func (p *Process) Kill() {
 	_ = p.cmd.Process.Kill()
 	<-p.done
 }
 
-// Running reports whether the process has not ended.
+// Running reports whether the process is still running.
 func (p *Process) Running() bool {
 	select {
 	case <-p.done:
@@ -198,19 +198,19 @@ func (p *Process) Running() bool {
 	}
 }
 
-// Wait waits for the end and returns the exit code; -1 after a signal.
+// Wait waits for the process to exit and returns its exit code, or -1 if a signal killed it.
 func (p *Process) Wait(t testing.TB) int {
 	t.Helper()
 	select {
 	case <-p.done:
 	case <-time.After(Patience):
-		p.Signal(syscall.SIGQUIT) // its goroutines go to the log
-		t.Fatalf("waited %v for the end of the process", Patience)
+		p.Signal(syscall.SIGQUIT) // dumps the goroutines to the log
+		t.Fatalf("timed out after %v waiting for the process to exit", Patience)
 	}
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Stop sends SIGTERM and wants exit code 0.
+// Stop sends SIGTERM and requires exit code 0.
 func (p *Process) Stop(t testing.TB) {
 	t.Helper()
 	p.Signal(syscall.SIGTERM)
@@ -219,20 +219,20 @@ func (p *Process) Stop(t testing.TB) {
 	}
 }
 
-// Stdout is what an ended process wrote there.
+// Stdout waits for the process to exit and returns its standard output.
 func (p *Process) Stdout() string {
 	<-p.done
 	return p.stdout.String()
 }
 
-// Lines is the log so far.
+// Lines returns the lines logged so far.
 func (p *Process) Lines() []Line {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.log)
 }
 
-// Log is the log so far as text, its middle left out when it is long.
+// Log returns the log so far as text. It omits the middle of a long log.
 func (p *Process) Log() string {
 	const ends = 60
 	lines := p.Lines()
@@ -248,8 +248,8 @@ func (p *Process) Log() string {
 	return b.String()
 }
 
-// WaitLog waits for a line that holds text, the first n lines aside, and
-// returns it and the number of lines up to it.
+// WaitLog waits for a log line that contains text, skipping the first n lines. It returns the line and its 1-based
+// number, which can be passed as n to find the next match.
 func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 	t.Helper()
 	late := time.After(Patience)
@@ -260,18 +260,18 @@ func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 			return line, i
 		}
 		if ended {
-			t.Fatalf("the process ended with %d and never logged %q", p.cmd.ProcessState.ExitCode(), text)
+			t.Fatalf("the process exited with code %d without logging %q", p.cmd.ProcessState.ExitCode(), text)
 		}
 		select {
 		case <-more:
 		case <-p.done:
 		case <-late:
-			t.Fatalf("waited %v for %q in the log", Patience, text)
+			t.Fatalf("timed out after %v waiting for %q in the log", Patience, text)
 		}
 	}
 }
 
-// find also returns the channel that is closed at the next line.
+// find searches the log once. The returned channel is closed when the next line is logged.
 func (p *Process) find(text string, n int) (line Line, end int, more <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// script starts a shell script in the place of the binary.
+// script starts a shell script instead of the binary.
 func script(t *testing.T, text string, env map[string]string) *Process {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "script")

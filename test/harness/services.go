@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// shared are the services that `make test` starts once for all packages.
+// shared lists the services that `make test` starts once for all packages.
 var shared = []string{"kafka", "postgres", "postgres-timestamps", "mysql", "mysql-nogtid", "mariadb", "mariadb-defaults"}
 
 // Ctl runs an action of test/services/ctl on a service: start, stop, kill, freeze, thaw, move or discard.
@@ -19,7 +19,7 @@ func Ctl(t testing.TB, action, service string) string {
 	return runCtl(t, action, service)
 }
 
-// ServerLog is what a service has logged since its start.
+// ServerLog returns the lines that a service has logged since it started.
 func ServerLog(t testing.TB, service string) []string {
 	t.Helper()
 	return strings.Split(runCtl(t, "log", service), "\n")
@@ -42,13 +42,13 @@ func runCtl(t testing.TB, action, service string) string {
 	return out
 }
 
-// address is the host:port of a service.
+// address returns the host:port of a service.
 func address(t testing.TB, service string) string {
 	t.Helper()
 	return hostPort(RequireEnv(t, variable(service)))
 }
 
-// RestartOnCleanup promises that the service runs again at the end of the test, however it ends.
+// RestartOnCleanup makes sure that the service is running again at the end of the test.
 func RestartOnCleanup(t testing.TB, service string) {
 	t.Helper()
 	t.Cleanup(func() { Ctl(t, "start", service) })

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// relay does by hand what the product does: each committed row becomes a record.
+// relay stands in for outboxd: it produces one record for each event.
 func relay(t *testing.T, events []checker.Event) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(Brokers(t)...)) // its default partitioner is the Java client's
@@ -36,7 +36,7 @@ func relay(t *testing.T, events []checker.Event) {
 	}
 }
 
-// The load's truth, carried over by hand, satisfies the checker; with one row less it doesn't.
+// The checker accepts a correct relay of the generated load, and reports a record that has no row.
 func TestLoadAndCheck(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -63,7 +63,7 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 	topics := []string{"outbox.event." + kinds[0], "outbox.event." + kinds[1]}
 	CreateTopics(t, 6, topics...)
 	cfg := load.Config{Events: 1000, Aggregates: 50, Types: kinds, Table: shape.Load(), Dialect: db.Dialect()}
-	for range 2 { // the second goes on where the first ended
+	for range 2 { // the second run continues the first run's sequence numbers
 		got, err := load.Run(t.Context(), db.SQL(), cfg)
 		if err != nil || got.Committed != 1000 || got.Rollbacks == 0 {
 			t.Fatalf("load: %+v, %v", got, err)
@@ -83,11 +83,11 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 	records := Records(t, topics...)
 	checker.Require(t, checker.Check(events, records), 0)
 	if r := checker.Check(events[1:], records); r.Phantom.Count != 1 {
-		t.Errorf("a record without a row was not noticed:\n%s", r)
+		t.Errorf("a record without a row was not reported:\n%s", r)
 	}
 }
 
-// gapless wants the numbers of each aggregate to be 1, 2, 3, …
+// requireGapless requires each aggregate's sequence numbers to be 1, 2, 3, …
 func gapless(t *testing.T, events []checker.Event) {
 	t.Helper()
 	count, last := make(map[string]int64), make(map[string]int64)
@@ -98,7 +98,7 @@ func gapless(t *testing.T, events []checker.Event) {
 	}
 	for at, n := range count {
 		if last[at] != n {
-			t.Errorf("%s: %d events, the last is number %d", at, n, last[at])
+			t.Errorf("%s: %d events, but the last sequence number is %d", at, n, last[at])
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Standby starts a standby of p's server and gives p's database there. It is
-// thrown away at the end of the test.
+// Standby starts a standby of p's server and returns p's database on it. The standby is discarded at the end of the
+// test.
 func (p *Postgres) Standby(t testing.TB) *Postgres {
 	t.Helper()
 	service := p.service + "-standby"
@@ -31,10 +31,10 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	return s
 }
 
-// DropStandbySlot ends what a standby of p's server follows it by: it gets no more of its log.
+// DropStandbySlot drops the standby's physical slot, so that it receives no more WAL.
 func (p *Postgres) DropStandbySlot(t testing.TB) {
 	t.Helper()
-	Eventually(t, "the slot of the standby is gone", func() bool {
+	Eventually(t, "the standby's slot is dropped", func() bool {
 		_, _ = p.db.Exec(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = 'standby'`)
 		_, _ = p.db.Exec(`SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'standby'`)
 		var n int
@@ -42,29 +42,29 @@ func (p *Postgres) DropStandbySlot(t testing.TB) {
 	})
 }
 
-// WaitForStandby waits until the standby has all that p's server wrote so far.
+// WaitForStandby waits until the standby has replayed all WAL that p's server has written so far.
 func (p *Postgres) WaitForStandby(t testing.TB, standby *Postgres) {
 	t.Helper()
 	var end string
 	if err := p.db.QueryRow(`SELECT pg_current_wal_lsn()::text`).Scan(&end); err != nil {
 		t.Fatal(err)
 	}
-	Eventually(t, "the standby follows", func() bool {
+	Eventually(t, "the standby has caught up", func() bool {
 		var done bool
 		return standby.db.QueryRow(`SELECT pg_last_wal_replay_lsn() >= $1::pg_lsn`, end).Scan(&done) == nil && done
 	})
 }
 
-// Promote makes a primary of a standby.
+// Promote turns a standby into a primary.
 func (p *Postgres) Promote(t testing.TB) {
 	t.Helper()
 	p.Exec(t, `SELECT pg_promote()`)
 }
 
-// CopySlot copies a slot to a standby by hand, as tools do for servers older than 17.
+// CopySlot copies a slot's files to a standby, as failover tools do before Postgres 17.
 func (p *Postgres) CopySlot(t testing.TB, standby *Postgres, slot string) {
 	t.Helper()
-	p.Exec(t, `CHECKPOINT`) // writes the slot's state
+	p.Exec(t, `CHECKPOINT`) // flushes the slot's state to disk
 	var from, to string
 	if err := p.db.QueryRow(`SHOW data_directory`).Scan(&from); err != nil {
 		t.Fatal(err)

@@ -16,14 +16,14 @@ import (
 	"time"
 )
 
-// Authority signs certificates for one test.
+// Authority is a certificate authority for one test.
 type Authority struct {
-	File string // its own certificate, PEM
+	File string // path of the CA certificate, in PEM
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// NewAuthority makes one.
+// NewAuthority creates a self-signed certificate authority.
 func NewAuthority(t testing.TB) *Authority {
 	t.Helper()
 	a := &Authority{File: filepath.Join(t.TempDir(), "ca.pem"), key: newKey(t)}
@@ -39,8 +39,8 @@ func NewAuthority(t testing.TB) *Authority {
 	return a
 }
 
-// Issue writes a certificate of that name (the host's, or the user's), and its
-// key, encrypted when there is a passphrase. life may be negative.
+// Issue writes a certificate for a host or user name, and its key. The key is encrypted unless passphrase is empty. A
+// negative life issues an expired certificate.
 func (a *Authority) Issue(t testing.TB, certFile, keyFile, name, passphrase string, life time.Duration) {
 	t.Helper()
 	key := newKey(t)
@@ -67,7 +67,7 @@ func (a *Authority) Issue(t testing.TB, certFile, keyFile, name, passphrase stri
 	}
 	block := &pem.Block{Type: "EC PRIVATE KEY", Bytes: raw}
 	if passphrase != "" {
-		//nolint:staticcheck // old and weak, and the form that libpq's sslpassword is for
+		//nolint:staticcheck // legacy PEM encryption is what libpq's sslpassword decrypts
 		if block, err = x509.EncryptPEMBlock(rand.Reader, block.Type, raw, []byte(passphrase), x509.PEMCipherAES256); err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func newKey(t testing.TB) *ecdsa.PrivateKey {
 	return key
 }
 
-// writePEM replaces a file at once, so that nobody reads half of it.
+// writePEM replaces a file atomically.
 func writePEM(t testing.TB, file string, block *pem.Block) {
 	t.Helper()
 	if err := os.WriteFile(file+".new", pem.EncodeToMemory(block), 0o600); err != nil {
@@ -96,8 +96,8 @@ func writePEM(t testing.TB, file string, block *pem.Block) {
 	}
 }
 
-// EnableTLS has the server offer TLS, with a certificate for name that lives that
-// long, and take client certificates of the same authority, until the end of the test.
+// EnableTLS enables TLS on the server until the end of the test. The server presents a certificate for name that
+// expires after life, and accepts client certificates from the same authority.
 func (p *Postgres) EnableTLS(t testing.TB, a *Authority, name string, life time.Duration) {
 	t.Helper()
 	var data string
@@ -127,7 +127,7 @@ func (p *Postgres) EnableTLS(t testing.TB, a *Authority, name string, life time.
 	p.reload(t, "on")
 }
 
-// reload waits until new sessions see it.
+// reload reloads the configuration and waits until new sessions see the given value of ssl.
 func (p *Postgres) reload(t testing.TB, ssl string) {
 	t.Helper()
 	p.db.SetMaxIdleConns(0)
@@ -135,13 +135,13 @@ func (p *Postgres) reload(t testing.TB, ssl string) {
 	if _, err := p.db.Exec(`SELECT pg_reload_conf()`); err != nil {
 		t.Fatal(err)
 	}
-	Eventually(t, "the settings are read again", func() bool {
+	Eventually(t, "the configuration is reloaded", func() bool {
 		var is string
 		return p.db.QueryRow(`SHOW ssl`).Scan(&is) == nil && is == ssl
 	})
 }
 
-// PrependHBARule puts a line before all others of pg_hba.conf, until the end of the test.
+// PrependHBARule inserts a line at the top of pg_hba.conf until the end of the test.
 func (p *Postgres) PrependHBARule(t testing.TB, line string) {
 	t.Helper()
 	var file string
@@ -162,7 +162,7 @@ func (p *Postgres) PrependHBARule(t testing.TB, line string) {
 	t.Cleanup(func() { write(before) })
 }
 
-// giveTo makes the owner of folder the owner of file.
+// copyOwner gives file the same owner as dir.
 func giveTo(t testing.TB, file, folder string) {
 	t.Helper()
 	info, err := os.Stat(folder)
@@ -175,7 +175,7 @@ func giveTo(t testing.TB, file, folder string) {
 	}
 }
 
-// AuthorityOf is the authority whose own certificate is in file.
+// AuthorityOf returns an Authority for an existing CA whose certificate is stored in file.
 func AuthorityOf(file string, cert *x509.Certificate, key *ecdsa.PrivateKey) *Authority {
 	return &Authority{File: file, cert: cert, key: key}
 }

@@ -1,11 +1,9 @@
-// Package load is the application of the tests: concurrent writers that change
-// aggregates and insert outbox rows in the same transactions, some of which they
-// roll back, whole or to a savepoint, in Postgres, MySQL or MariaDB.
+// Package load generates application traffic on Postgres, MySQL or MariaDB. Concurrent writers update aggregates and
+// insert outbox rows in the same transactions, and roll some of them back, entirely or to a savepoint.
 //
-// Each aggregate has a row that a transaction locks before it numbers its
-// events, so the numbers follow the commit order and have no gaps. Every payload
-// carries its number as member "seq" and its aggregate as "order_id"; what was
-// rolled back carries "ghost".
+// A transaction locks an aggregate's row before it numbers that aggregate's events, so sequence numbers follow commit
+// order and have no gaps. Every payload has its sequence number in "seq" and its aggregate in "order_id". Rows that are
+// rolled back to a savepoint also have "ghost".
 package load
 
 import (
@@ -18,23 +16,22 @@ import (
 	"time"
 )
 
-// Config of a load. Zero fields take the default in brackets.
+// Config describes a load. Defaults are in brackets.
 type Config struct {
-	Events            int      // how many to commit; 0: until Stop
+	Events            int      // number of events to commit; 0 means until Stop
 	Writers           int      // [4]
 	Aggregates        int      // [500]
-	PerSecond         int      // events, roughly; 0: as fast as it goes
-	Types             []string // aggregate types; aggregate n has type n modulo their number
+	PerSecond         int      // approximate events per second; 0 means unlimited
+	Types             []string // aggregate types; aggregate n has Types[n%len(Types)]
 	Table             Table
 	Dialect           Dialect
-	SingleTransaction bool   // Events in one transaction of one writer
-	Seed              uint64 // of what is random, UUIDs included [random]
-	// RetryOnError says that the database will be ended under the writers: they try
-	// again instead of failing. A commit with an unknown outcome may then make
-	// more events than were asked for, and the database alone knows how many.
+	SingleTransaction bool   // commit all Events in one transaction
+	Seed              uint64 // seeds all random values, including UUIDs [random]
+	// RetryOnError makes writers retry instead of failing, for tests that stop the database. A commit with an unknown
+	// outcome may then add more events than requested, and only the table has the true count.
 	RetryOnError bool
-	// Consumed, if set, counts the events that have left the outbox since the start. While it lags far behind, the writers
-	// slow down, so that an outage costs a test the same however long it takes.
+	// Consumed, if set, returns the number of events delivered since the load started. The writers slow down while it
+	// lags far behind, so that the backlog a test must drain does not grow with the length of an outage.
 	Consumed func() int
 }
 
@@ -42,23 +39,23 @@ type Config struct {
 type Result struct {
 	Committed  int // events
 	Commits    int // transactions
-	Rollbacks  int // transactions, and pieces back to a savepoint
-	Interrupts int // transactions that an error ended
+	Rollbacks  int // whole transactions and savepoints
+	Interrupts int // transactions that failed with an error
 }
 
-// MaxTransaction is the most events one transaction commits.
+// MaxTransaction is the largest number of events in one transaction, unless SingleTransaction is set.
 const MaxTransaction = 12
 
-// Load is a load that is running.
+// Load is a running load.
 type Load struct {
 	cfg    Config
 	db     *sql.DB
 	cancel context.CancelFunc
 	done   chan struct{}
-	err    error // once done
+	err    error // valid once done is closed
 
 	stopped   atomic.Bool
-	left      atomic.Int64 // events not yet taken by a writer
+	left      atomic.Int64 // events that no writer has reserved yet
 	committed atomic.Int64
 	commits   atomic.Int64
 	rollbacks atomic.Int64
@@ -74,7 +71,7 @@ func Run(ctx context.Context, db *sql.DB, cfg Config) (Result, error) {
 	return l.Wait()
 }
 
-// Start begins a load and returns at once.
+// Start starts a load in the background.
 func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 	if cfg.Writers == 0 {
 		cfg.Writers = 4
@@ -101,10 +98,10 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 	return l, nil
 }
 
-// Committed is how many events were committed so far.
+// Committed returns the number of events committed so far.
 func (l *Load) Committed() int { return int(l.committed.Load()) }
 
-// Wait blocks until everything asked for is committed, or a writer failed.
+// Wait blocks until all requested events are committed or a writer fails.
 func (l *Load) Wait() (Result, error) {
 	<-l.done
 	return Result{
@@ -113,7 +110,7 @@ func (l *Load) Wait() (Result, error) {
 	}, l.err
 }
 
-// Stop ends the load after the open transactions.
+// Stop lets the open transactions finish and then stops the load.
 func (l *Load) Stop() (Result, error) {
 	l.stopped.Store(true)
 	return l.Wait()
@@ -134,7 +131,7 @@ func (l *Load) run(ctx context.Context) {
 	writers.Wait()
 }
 
-// write makes transactions until nothing is left.
+// write runs transactions until no events remain.
 func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 	for {
 		n := 1 + random.IntN(MaxTransaction)
@@ -167,7 +164,7 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 	}
 }
 
-// take reserves up to n of the events that are left.
+// reserve claims up to n of the remaining events.
 func (l *Load) take(n int) int {
 	for {
 		left := l.left.Load()
@@ -181,7 +178,7 @@ func (l *Load) take(n int) int {
 	}
 }
 
-// pace keeps a writer to its share of PerSecond.
+// pace limits a writer to its share of PerSecond, and slows it down while the consumer lags.
 func (l *Load) pace(ctx context.Context, n int, begin time.Time) {
 	if l.cfg.PerSecond > 0 {
 		share := time.Duration(n*l.cfg.Writers) * time.Second / time.Duration(l.cfg.PerSecond)

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// aggregateID names aggregate n: mostly plain, some with what breaks quoting and counting of bytes.
+// aggregateID returns the ID of aggregate n. Some IDs contain quotes or multi-byte characters.
 func aggregateID(n int) string {
 	switch n % 10 {
 	case 3:
@@ -20,7 +20,7 @@ func aggregateID(n int) string {
 	return fmt.Sprintf("agg-%06d", n)
 }
 
-// binaryAggregateID is 16 bytes; some end in zeros, which a log may leave out.
+// binaryAggregateID returns a 16-byte ID. Some end in zero bytes, which the binlog may omit.
 func binaryAggregateID(n int) []byte {
 	id := make([]byte, 16)
 	binary.BigEndian.PutUint64(id, uint64(n)<<(n%3*20))
@@ -35,8 +35,8 @@ func eventType(random *rand.Rand) string {
 	return types[random.IntN(len(types))]
 }
 
-// values are JSON that a careless relay alters: numbers beyond float64, forms
-// of numbers, escapes, and text beyond ASCII.
+// values holds JSON that changes if it is parsed and re-encoded: numbers that do not fit a float64, unusual number
+// formats, escapes and non-ASCII text.
 var values = []string{
 	`1`, `-0`, `1.0`, `2.50`, `1e20`, `1E-7`, `12345678901234567890`, `-9007199254740993`, `0.1234567890123456789`,
 	`""`, `"plain"`, `"h\u00e9 \ud83d\ude00 日本"`, `"tab\t line\n quote\" back\\ slash\/ <a>&\u2028"`, `"null"`,
@@ -64,7 +64,7 @@ func uuid(random *rand.Rand) string {
 	return fmt.Sprintf("%08x-%04x-%04x-%04x-%012x", hi>>32, hi>>16&0xffff, hi&0xffff, lo>>48, lo&(1<<48-1))
 }
 
-// binaryUUID ends in a zero now and then.
+// binaryUUID returns a random UUID that occasionally ends in zero bytes.
 func binaryUUID(random *rand.Rand) []byte {
 	hi, lo := uuidBits(random)
 	if random.IntN(20) == 0 {

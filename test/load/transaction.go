@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// Table is how rows are put into an outbox table.
+// Table describes how to insert into an outbox table.
 type Table struct {
 	Name string
-	// Columns for a random UUID, aggregate type, aggregate id, event type and
-	// payload. An empty one is not written: the database gives the id, or the table has no such column.
+	// Columns names the columns for a random UUID, the aggregate type, the aggregate ID, the event type and the
+	// payload. An empty name omits the column, because it is generated or does not exist.
 	Columns [5]string
 	Binary  bool // both ids are 16 bytes
 }
 
-// The tables of the tests.
+// The table layouts used in tests.
 var (
 	Outbox   = Table{Name: "outbox", Columns: [5]string{"", "aggregate_type", "aggregate_id", "event_type", "payload"}}
 	Debezium = Table{Name: "outbox", Columns: [5]string{"id", "aggregatetype", "aggregateid", "type", "payload"}}
@@ -27,10 +27,10 @@ var (
 	Laravel  = Table{Name: "outbox", Columns: [5]string{3: "event_type", 4: "payload"}}
 )
 
-// Dialect is what differs between databases in the statements.
+// Dialect selects the placeholder syntax.
 type Dialect int
 
-// The dialects.
+// The supported dialects.
 const (
 	Postgres Dialect = iota // parameters are $1, $2, …
 	MySQL                   // parameters are ?
@@ -43,7 +43,7 @@ func (d Dialect) parameter(n int) string {
 	return fmt.Sprintf("$%d", n)
 }
 
-// prepare makes the rows that writers lock; those of an earlier load go on.
+// prepare creates the aggregate rows that writers lock. Rows from an earlier load keep their sequence numbers.
 func prepare(ctx context.Context, db *sql.DB, cfg Config) error {
 	if _, err := db.ExecContext(ctx, "CREATE TABLE IF NOT EXISTS aggregates (id INT PRIMARY KEY, seq BIGINT NOT NULL)"); err != nil {
 		return err
@@ -60,25 +60,25 @@ func prepare(ctx context.Context, db *sql.DB, cfg Config) error {
 	return err
 }
 
-// tx is one open transaction and what it has numbered so far.
+// tx is an open transaction and the sequence numbers it has assigned.
 type tx struct {
 	*sql.Tx
 	cfg    *Config
 	random *rand.Rand
-	ids    []int // aggregates that are locked, ascending: no deadlocks
+	ids    []int // locked aggregates, in ascending order to avoid deadlocks
 	seq    map[int]int64
 }
 
 // transaction writes n events of a few aggregates and commits them, or rolls them back.
 func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (committed bool, err error) {
-	// What is locked must be read as it is, not as it was when the transaction began.
+	// READ COMMITTED makes locking reads return the latest committed sequence numbers.
 	raw, err := l.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	if err != nil {
 		return false, fmt.Errorf("begin: %w", err)
 	}
 	defer func() { _ = raw.Rollback() }()
 	t := &tx{Tx: raw, cfg: &l.cfg, random: random, seq: make(map[int]int64)}
-	most, statement := 3, 4 // aggregates, and rows of one statement
+	most, statement := 3, 4 // limits for aggregates per transaction and rows per statement
 	if l.cfg.SingleTransaction {
 		most, statement = 100, 400
 	}
@@ -88,7 +88,7 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 	for n > 0 {
 		if !l.cfg.SingleTransaction && random.IntN(8) == 0 {
 			if err := t.undone(ctx); err != nil {
-				return false, fmt.Errorf("go back to savepoint: %w", err)
+				return false, fmt.Errorf("roll back to savepoint: %w", err)
 			}
 			l.rollbacks.Add(1)
 		}
@@ -137,7 +137,7 @@ func (t *tx) lock(ctx context.Context, n int) error {
 	return rows.Err()
 }
 
-// update stores the last number of each locked aggregate.
+// update stores the last sequence number of each locked aggregate.
 func (t *tx) update(ctx context.Context) error {
 	var cases, ids []string
 	for _, id := range t.ids {
@@ -147,7 +147,7 @@ func (t *tx) update(ctx context.Context) error {
 	return err
 }
 
-// undone inserts events and goes back to before them.
+// insertAndRollBack inserts events and rolls them back to a savepoint.
 func (t *tx) undone(ctx context.Context) error {
 	if _, err := t.ExecContext(ctx, "SAVEPOINT here"); err != nil {
 		return err
@@ -159,7 +159,7 @@ func (t *tx) undone(ctx context.Context) error {
 	return err
 }
 
-// insert writes n events in one statement. A ghost takes no number.
+// insert writes n events in one statement. Ghost events, which will be rolled back, do not advance the sequence.
 func (t *tx) insert(ctx context.Context, n int, ghost bool) error {
 	var columns []string
 	for _, name := range t.cfg.Table.Columns {
@@ -189,7 +189,7 @@ func (t *tx) insert(ctx context.Context, n int, ghost bool) error {
 	return err
 }
 
-// row gives a value for each of Table.Columns.
+// row returns a value for each of Table.Columns.
 func (t *tx) row(id int, seq int64, ghost bool) [5]any {
 	random, aggregate := any(uuid(t.random)), any(aggregateID(id))
 	if t.cfg.Table.Binary {
