@@ -51,7 +51,7 @@ func Check(events []Event, records []Record) *Report {
 	slices.SortStableFunc(records, inLogOrder)
 
 	copies := make(map[*Event]int, len(events))
-	logs := make(map[place][]*Event)
+	logs := make(map[topicKey][]*Event)
 	for i := range records {
 		rec := &records[i]
 		r.checkPartition(rec)
@@ -65,8 +65,8 @@ func Check(events []Event, records []Record) *Report {
 		if copies[e] > 1 {
 			r.Duplicates.add("%s: copy %d", rec, copies[e])
 		}
-		at := place{e.Topic, string(e.Key)}
-		logs[at] = append(logs[at], e)
+		key := topicKey{e.Topic, string(e.Key)}
+		logs[key] = append(logs[key], e)
 	}
 	r.Delivered = len(copies)
 	for i := range events {
@@ -80,24 +80,24 @@ func Check(events []Event, records []Record) *Report {
 
 type eventID struct{ topic, id string }
 
-type place struct{ topic, key string }
+type topicKey struct{ topic, key string }
 
 func index(events []Event, r *Report) map[eventID]*Event {
 	byID := make(map[eventID]*Event, len(events))
-	seqs := make(map[place]map[int64]bool)
+	seqs := make(map[topicKey]map[int64]bool)
 	for i := range events {
 		e := &events[i]
-		id, at := eventID{e.Topic, string(e.ID)}, place{e.Topic, string(e.Key)}
+		id, key := eventID{e.Topic, string(e.ID)}, topicKey{e.Topic, string(e.Key)}
 		if byID[id] != nil {
 			r.InvalidInput.add("%s: two rows have this id", e)
 		}
-		if seqs[at] == nil {
-			seqs[at] = make(map[int64]bool)
+		if seqs[key] == nil {
+			seqs[key] = make(map[int64]bool)
 		}
-		if seqs[at][e.Seq] {
+		if seqs[key][e.Seq] {
 			r.InvalidInput.add("%s: two rows have this sequence number", e)
 		}
-		byID[id], seqs[at][e.Seq] = e, true
+		byID[id], seqs[key][e.Seq] = e, true
 	}
 	return byID
 }
@@ -109,8 +109,8 @@ func inLogOrder(a, b Record) int {
 // checkOrder applies one rule to each key: the log starts with the key's first event, event n is followed by n+1 or an
 // earlier event, and the log ends with the last event. First copies are therefore in commit order, and duplicates form
 // a contiguous replay. Events with no record at all count as missing and are ignored here.
-func (r *Report) checkOrder(logs map[place][]*Event) {
-	for at, log := range logs {
+func (r *Report) checkOrder(logs map[topicKey][]*Event) {
+	for key, log := range logs {
 		want := slices.Clone(log)
 		slices.SortFunc(want, func(a, b *Event) int { return cmp.Compare(a.Seq, b.Seq) })
 		want = slices.Compact(want)
@@ -126,7 +126,7 @@ func (r *Report) checkOrder(logs map[place][]*Event) {
 			last = rank[e]
 		}
 		if last != len(want)-1 {
-			r.Inversions.add("topic %s key %q: ends with seq %d, want %d", at.topic, at.key, want[last].Seq, want[len(want)-1].Seq)
+			r.Inversions.add("topic %s key %q: ends with seq %d, want %d", key.topic, key.key, want[last].Seq, want[len(want)-1].Seq)
 		}
 	}
 }
@@ -142,27 +142,27 @@ func (r *Report) checkPartition(rec *Record) {
 
 func (r *Report) checkBytes(rec *Record, e *Event) {
 	switch {
-	case !same(rec.Key, e.Key):
+	case !equalBytes(rec.Key, e.Key):
 		r.WrongBytes.add("%s: key is %q, committed %q", rec, rec.Key, e.Key)
-	case !same(rec.Value, e.Value):
+	case !equalBytes(rec.Value, e.Value):
 		r.WrongBytes.add("%s: value is %.120q, committed %.120q", rec, rec.Value, e.Value)
-	case !slices.EqualFunc(sorted(rec.Headers), sorted(e.Headers), sameHeader):
-		r.WrongBytes.add("%s: headers are %s, committed %s", rec, print(rec.Headers), print(e.Headers))
+	case !slices.EqualFunc(sortedHeaders(rec.Headers), sortedHeaders(e.Headers), equalHeader):
+		r.WrongBytes.add("%s: headers are %s, committed %s", rec, formatHeaders(rec.Headers), formatHeaders(e.Headers))
 	}
 }
 
 // equalBytes is like bytes.Equal but distinguishes nil from empty.
-func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+func equalBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-func sameHeader(a, b Header) bool { return a.Name == b.Name && same(a.Value, b.Value) }
+func equalHeader(a, b Header) bool { return a.Name == b.Name && equalBytes(a.Value, b.Value) }
 
-func sorted(hs []Header) []Header {
+func sortedHeaders(hs []Header) []Header {
 	hs = slices.Clone(hs)
 	slices.SortStableFunc(hs, func(a, b Header) int { return cmp.Compare(a.Name, b.Name) })
 	return hs
 }
 
-func print(hs []Header) string {
+func formatHeaders(hs []Header) string {
 	s := ""
 	for _, h := range hs {
 		s += fmt.Sprintf("[%s=%q]", h.Name, h.Value)

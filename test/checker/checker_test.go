@@ -39,7 +39,7 @@ func TestCheck(t *testing.T) {
 		change(&records[i])
 		return records
 	}
-	type counts struct{ missing, phantom, repeated, inversions, bytes, partition int }
+	type counts struct{ missing, phantom, duplicates, inversions, bytes, partition int }
 	for _, c := range []struct {
 		name    string
 		records []Record
@@ -54,13 +54,13 @@ func TestCheck(t *testing.T) {
 		{"no id header", altered(2, func(r *Record) { r.Headers = r.Headers[1:] }), counts{missing: 1, phantom: 1}},
 		{"wrong topic", altered(2, func(r *Record) { r.Topic = "other" }), counts{missing: 1, phantom: 1}},
 		{"two first copies swapped", logOf(a1, a3, a2, b1, b2), counts{inversions: 2}},
-		{"starts with the second event", logOf(a2, a1, a2, a3, b1, b2), counts{inversions: 1, repeated: 1}},
-		{"immediate duplicate", logOf(a1, a1, a2, a3, b1, b2), counts{repeated: 1}},
-		{"replay", logOf(a1, a2, a3, a1, a2, a3, b1, b2), counts{repeated: 3}},
-		{"replay followed by new events", logOf(a1, a2, a1, a2, a3, b1, b2), counts{repeated: 2}},
-		{"replay with a gap", logOf(a1, a2, a3, a1, a3, b1, b2), counts{repeated: 2, inversions: 1}},
-		{"incomplete replay", logOf(a1, a2, a3, a1, a2, b1, b2), counts{repeated: 2, inversions: 1}},
-		{"later event written after an earlier one failed", logOf(a1, a3, a1, a2, a3, b1, b2), counts{repeated: 2, inversions: 1}},
+		{"starts with the second event", logOf(a2, a1, a2, a3, b1, b2), counts{inversions: 1, duplicates: 1}},
+		{"immediate duplicate", logOf(a1, a1, a2, a3, b1, b2), counts{duplicates: 1}},
+		{"replay", logOf(a1, a2, a3, a1, a2, a3, b1, b2), counts{duplicates: 3}},
+		{"replay followed by new events", logOf(a1, a2, a1, a2, a3, b1, b2), counts{duplicates: 2}},
+		{"replay with a gap", logOf(a1, a2, a3, a1, a3, b1, b2), counts{duplicates: 2, inversions: 1}},
+		{"incomplete replay", logOf(a1, a2, a3, a1, a2, b1, b2), counts{duplicates: 2, inversions: 1}},
+		{"later event written after an earlier one failed", logOf(a1, a3, a1, a2, a3, b1, b2), counts{duplicates: 2, inversions: 1}},
 		{"value altered", altered(1, func(r *Record) { r.Value = []byte(`{"seq":1}`) }), counts{bytes: 1}},
 		{"value null", altered(1, func(r *Record) { r.Value = nil }), counts{bytes: 1}},
 		{"header altered", altered(1, func(r *Record) { r.Headers = []Header{r.Headers[0], {"eventType", []byte("x")}, r.Headers[2]} }), counts{bytes: 1}},
@@ -77,14 +77,14 @@ func TestCheck(t *testing.T) {
 			if got != c.want {
 				t.Errorf("got %+v, want %+v\n%s", got, c.want, r)
 			}
-			if want := c.want == (counts{repeated: c.want.repeated}); r.OK() != want {
+			if want := c.want == (counts{duplicates: c.want.duplicates}); r.OK() != want {
 				t.Errorf("OK() = %v, want %v", r.OK(), want)
 			}
 		})
 	}
 }
 
-func TestCheckKeyAltered(t *testing.T) {
+func TestCheckReportsAlteredKey(t *testing.T) {
 	t.Parallel()
 	e := event("a", 1)
 	records := logOf(e)
@@ -95,7 +95,7 @@ func TestCheckKeyAltered(t *testing.T) {
 	}
 }
 
-func TestCheckRefusesUnusableTruth(t *testing.T) {
+func TestCheckReportsInvalidInput(t *testing.T) {
 	t.Parallel()
 	sameID, sameSeq := event("a", 1), event("a", 1)
 	sameID.Seq = 2
@@ -135,10 +135,10 @@ func TestRequire(t *testing.T) {
 	t.Parallel()
 	a1, a2 := event("a", 1), event("a", 2)
 	for _, c := range []struct {
-		name   string
-		report *Report
-		window int
-		want   int
+		name          string
+		report        *Report
+		maxDuplicates int
+		want          int
 	}{
 		{"correct", Check([]Event{a1, a2}, logOf(a1, a2)), 0, 0},
 		{"duplicates within the limit", Check([]Event{a1, a2}, logOf(a1, a2, a1, a2)), 2, 0},
@@ -147,7 +147,7 @@ func TestRequire(t *testing.T) {
 		{"nothing committed", Check(nil, nil), 0, 1},
 	} {
 		f := &failures{TB: t}
-		if Require(f, c.report, c.window); f.n != c.want {
+		if Require(f, c.report, c.maxDuplicates); f.n != c.want {
 			t.Errorf("%s: %d failures, want %d", c.name, f.n, c.want)
 		}
 	}

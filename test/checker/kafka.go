@@ -24,23 +24,23 @@ const (
 
 // ReadTopics returns the records of the topics up to their current end offsets, in offset order within each partition.
 func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics ...string) ([]Record, error) {
-	seen := kgo.ReadUncommitted()
+	isolation := kgo.ReadUncommitted()
 	if level == Committed {
-		seen = kgo.ReadCommitted()
+		isolation = kgo.ReadCommitted()
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.FetchIsolationLevel(seen), kgo.KeepControlRecords(),
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.FetchIsolationLevel(isolation), kgo.KeepControlRecords(),
 		kgo.FetchMaxWait(fetchWait))
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", err)
 	}
 	defer client.Close()
 
-	left, partitions, err := ends(ctx, kadm.NewClient(client), topics)
+	remaining, partitions, err := endOffsets(ctx, kadm.NewClient(client), topics)
 	if err != nil {
 		return nil, err
 	}
 	from := make(map[string]map[int32]kgo.Offset)
-	for p := range left {
+	for p := range remaining {
 		if from[p.topic] == nil {
 			from[p.topic] = make(map[int32]kgo.Offset)
 		}
@@ -49,16 +49,16 @@ func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics .
 	client.AddConsumePartitions(from)
 
 	var records []Record
-	for len(left) > 0 {
+	for len(remaining) > 0 {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			return nil, fmt.Errorf("read topics, %d partitions left: %w", len(left), err)
+			return nil, fmt.Errorf("read topics, %d partitions left: %w", len(remaining), err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			p := partition{r.Topic, r.Partition}
-			end, ok := left[p]
+			end, ok := remaining[p]
 			if ok && r.Offset >= end-1 { // compaction may have removed the record at end-1
-				delete(left, p)
+				delete(remaining, p)
 			}
 			if !ok || r.Offset >= end {
 				return
@@ -77,29 +77,29 @@ type partition struct {
 }
 
 // endOffsets returns the end offset of each non-empty partition, and each topic's partition count.
-func ends(ctx context.Context, admin *kadm.Client, topics []string) (map[partition]int64, map[string]int32, error) {
-	first, err := listed(ctx, admin.ListStartOffsets, topics)
+func endOffsets(ctx context.Context, admin *kadm.Client, topics []string) (map[partition]int64, map[string]int32, error) {
+	first, err := listOffsets(ctx, admin.ListStartOffsets, topics)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list start offsets: %w", err)
 	}
-	last, err := listed(ctx, admin.ListEndOffsets, topics)
+	last, err := listOffsets(ctx, admin.ListEndOffsets, topics)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list end offsets: %w", err)
 	}
-	left, count := make(map[partition]int64), make(map[string]int32)
+	remaining, count := make(map[partition]int64), make(map[string]int32)
 	last.Each(func(o kadm.ListedOffset) {
 		count[o.Topic]++
 		if begin, ok := first.Lookup(o.Topic, o.Partition); ok && begin.Offset < o.Offset {
-			left[partition{o.Topic, o.Partition}] = o.Offset
+			remaining[partition{o.Topic, o.Partition}] = o.Offset
 		}
 	})
-	return left, count, nil
+	return remaining, count, nil
 }
 
 // listOffsets retries while a partition has no leader, for example after a broker restart.
-func listed(ctx context.Context, ask func(context.Context, ...string) (kadm.ListedOffsets, error), topics []string) (kadm.ListedOffsets, error) {
+func listOffsets(ctx context.Context, list func(context.Context, ...string) (kadm.ListedOffsets, error), topics []string) (kadm.ListedOffsets, error) {
 	for {
-		all, err := ask(ctx, topics...)
+		all, err := list(ctx, topics...)
 		if err == nil {
 			err = all.Error()
 		}

@@ -38,7 +38,7 @@ func (f *Finding) add(format string, args ...any) {
 
 // OK reports whether there are no findings other than duplicates.
 func (r *Report) OK() bool {
-	for _, f := range r.faults() {
+	for _, f := range r.violations() {
 		if f.Count > 0 {
 			return false
 		}
@@ -46,13 +46,13 @@ func (r *Report) OK() bool {
 	return true
 }
 
-type named struct {
+type namedFinding struct {
 	name string
 	Finding
 }
 
-func (r *Report) faults() []named {
-	return []named{
+func (r *Report) violations() []namedFinding {
+	return []namedFinding{
 		{"missing", r.Missing},
 		{"phantom", r.Phantom},
 		{"inversions", r.Inversions},
@@ -64,7 +64,7 @@ func (r *Report) faults() []named {
 
 // String returns a table of counts followed by the examples.
 func (r *Report) String() string {
-	all := append(r.faults(), named{"duplicates", r.Duplicates})
+	all := append(r.violations(), namedFinding{"duplicates", r.Duplicates})
 	var head, row, cases strings.Builder
 	cell := func(name string, n int) {
 		fmt.Fprintf(&head, " %s |", name)
@@ -92,7 +92,7 @@ func (r *Report) Summary() string {
 }
 
 // Require fails the test unless the report is OK and has at most maxDuplicates duplicates.
-func Require(t testing.TB, r *Report, window int) {
+func Require(t testing.TB, r *Report, maxDuplicates int) {
 	t.Helper()
 	if r.Committed == 0 {
 		t.Errorf("nothing was committed: the check proves nothing")
@@ -100,7 +100,7 @@ func Require(t testing.TB, r *Report, window int) {
 	if !r.OK() {
 		t.Errorf("the topics do not match the table:\n%s", r)
 	}
-	if r.Duplicates.Count > window {
-		t.Errorf("%d duplicates, want at most %d:\n%s", r.Duplicates.Count, window, r)
+	if r.Duplicates.Count > maxDuplicates {
+		t.Errorf("%d duplicates, want at most %d:\n%s", r.Duplicates.Count, maxDuplicates, r)
 	}
 }

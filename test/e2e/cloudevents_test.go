@@ -11,16 +11,16 @@ import (
 )
 
 func TestCloudEventsSDKReadsPlacedColumns(t *testing.T) {
-	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		s.exec("ALTER TABLE outbox ADD small int, ADD big bigint, ADD price decimal(10,2), ADD doc json, ADD list json, ADD unset int")
-		p := s.startActive("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.exec("ALTER TABLE outbox ADD small int, ADD big bigint, ADD price decimal(10,2), ADD doc json, ADD list json, ADD unset int")
+		p := f.startActive("OUTBOXD_PAYLOAD_FORMAT=cloudevents-json",
 			"OUTBOXD_COLUMN_PLACEMENT=small:envelope,big:envelope,price:envelope,doc:envelope,list:envelope,unset:envelope")
-		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, small, big, price, doc, list) VALUES ('" + s.types[0] +
+		f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, small, big, price, doc, list) VALUES ('" + f.types[0] +
 			`', 'a', 'created', '{}', -2147483648, 3000000000, 19.99, '{"a": 1}', '[1]')`)
-		s.tail.WaitEvents(t, 1)
+		f.tail.WaitEvents(t, 1)
 		p.Stop(t)
-		value := harness.Records(t, s.topics[0])[0].Value
+		value := harness.Records(t, f.topics[0])[0].Value
 		var e event.Event
 		if err := json.Unmarshal(value, &e); err != nil {
 			t.Fatalf("the SDK rejects %s: %v", value, err)

@@ -10,95 +10,95 @@ import (
 )
 
 // Without faults, every event arrives once, in order and byte for byte, and the connector stops cleanly.
-func TestDelivers(t *testing.T) {
-	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		p := s.startActive()
-		s.commit(harness.Repetitions(2000, 10_000))
-		s.finish(p, "no fault", 0)
+func TestDeliversEveryEventInOrder(t *testing.T) {
+	eachParallel(t, allServers(0), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		f.commit(harness.Repetitions(2000, 10_000))
+		f.finish(p, "no fault", 0)
 	})
 }
 
 // After a clean stop, the connector resumes with the events that were committed while it was down.
-func TestRestartResumes(t *testing.T) {
-	eachParallel(t, allServers(1), func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		p := s.startActive()
-		s.commit(200)
+func TestResumesAfterRestart(t *testing.T) {
+	eachParallel(t, allServers(1), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		f.commit(200)
 		p.Stop(t)
-		s.commit(200)
-		p = s.startActive("OUTBOXD_START=resume")
-		s.commit(200)
-		s.finish(p, "stopped and started", 0)
+		f.commit(200)
+		p = f.startActive("OUTBOXD_START=resume")
+		f.commit(200)
+		f.finish(p, "stopped and started", 0)
 	})
 }
 
 // A clean stop under load causes no duplicates.
-func TestStopUnderLoadRepeatsNothing(t *testing.T) {
-	eachExclusive(t, allDatabases(3), func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		p := s.startActive()
-		l := s.startLoad(0) // unlimited, so that events are in flight at each stop
+func TestStopUnderLoadCausesNoDuplicates(t *testing.T) {
+	eachExclusive(t, allDatabases(3), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		l := f.startLoad(0) // unlimited, so that events are in flight at each stop
 		for range harness.Repetitions(4, 50) {
-			s.waitRecords(300)
+			f.waitRecords(300)
 			p.Stop(t)
-			p = s.startActive()
+			p = f.startActive()
 		}
-		s.stopLoad(l)
-		s.finish(p, "stopped under load", 0)
+		f.stopLoad(l)
+		f.finish(p, "stopped under load", 0)
 	})
 }
 
 // A clean stop in the middle of a source transaction causes no duplicates.
-func TestStopInATransactionRepeatsNothing(t *testing.T) {
-	eachExclusive(t, allDatabases(2), func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		s.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slows delivery down
-		s.env["OUTBOXD_KAFKA_LINGER"] = "400ms"
-		p := s.startActive()
+func TestStopMidTransactionCausesNoDuplicates(t *testing.T) {
+	eachExclusive(t, allDatabases(2), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.env["OUTBOXD_BUFFER_EVENTS"] = "500" // slows delivery down
+		f.env["OUTBOXD_KAFKA_LINGER"] = "400ms"
+		p := f.startActive()
 		const rows = 20_000
-		s.commitInOneTx(rows)
+		f.commitInOneTx(rows)
 		for range 2 {
-			s.waitRecords(1000)
+			f.waitRecords(1000)
 			p.Stop(t)
-			if n, _ := s.tail.Counts(); n >= rows {
+			if n, _ := f.tail.Counts(); n >= rows {
 				t.Error("the transaction was fully delivered before the stop")
 			}
-			p = s.startActive()
+			p = f.startActive()
 		}
 		p.Stop(t)
-		s.finish(s.startActive("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
+		f.finish(f.startActive("OUTBOXD_KAFKA_LINGER=5ms"), "stopped in a transaction", 0)
 	})
 }
 
 // Updating or deleting rows, as a polling relay does, publishes nothing.
-func TestUpdatesAndDeletesAreNoEvents(t *testing.T) {
-	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
-		at.shape = harness.Plain
-		s := newFixture(t, at).withTopics()
-		p := s.startActive()
-		s.commit(200)
-		s.waitDelivered()
-		s.exec("UPDATE outbox SET published_at = now(), retry_count = retry_count + 1")
-		s.commit(200)
-		s.waitDelivered()
-		truth := s.committedEvents()
-		s.exec("UPDATE outbox SET published_at = now()")
-		s.exec("DELETE FROM outbox")
-		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] + `', 'last', 'created', '{"seq": 1}')`)
-		truth = append(truth, s.committedEvents()...)
-		s.tail.WaitEvents(t, len(truth))
+func TestUpdatesAndDeletesAreNotPublished(t *testing.T) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		f.commit(200)
+		f.waitDelivered()
+		f.exec("UPDATE outbox SET published_at = now(), retry_count = retry_count + 1")
+		f.commit(200)
+		f.waitDelivered()
+		expected := f.committedEvents()
+		f.exec("UPDATE outbox SET published_at = now()")
+		f.exec("DELETE FROM outbox")
+		f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.types[0] + `', 'last', 'created', '{"seq": 1}')`)
+		expected = append(expected, f.committedEvents()...)
+		f.tail.WaitEvents(t, len(expected))
 		p.Stop(t)
-		checker.Require(t, s.compare("updates and deletes", truth), 0)
+		checker.Require(t, f.compare("updates and deletes", expected), 0)
 	})
 }
 
 // The stdout sink writes the same events as the Kafka sink.
 func TestDeliversToStdout(t *testing.T) {
-	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, at variant) {
-		s := newFixture(t, at)
-		p := s.startActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
-		s.commit(1000)
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb-defaults")}, func(t *testing.T, v variant) {
+		f := newFixture(t, v)
+		p := f.startActive("OUTBOXD_SINK=stdout", "OUTBOXD_KAFKA_BROKERS=")
+		f.commit(1000)
 		harness.Eventually(t, "1000 events are delivered", func() bool {
 			n, _ := p.Metric("outboxd_events_delivered_total")
 			return n >= 1000
@@ -108,8 +108,8 @@ func TestDeliversToStdout(t *testing.T) {
 		for line := range strings.Lines(p.Stdout()) {
 			records = append(records, stdoutRecord(t, line, len(records)))
 		}
-		report := checker.Check(s.committedEvents(), records)
-		t.Logf("stdout on %s: %s", at, report.Summary())
+		report := checker.Check(f.committedEvents(), records)
+		t.Logf("stdout on %s: %s", v, report.Summary())
 		checker.Require(t, report, 0)
 	})
 }
@@ -135,46 +135,46 @@ func stdoutRecord(t *testing.T, line string, n int) checker.Record {
 }
 
 // A missing topic is named in the log and the status, and delivery continues once it is created.
-func TestUnknownTopicIsNamed(t *testing.T) {
+func TestMissingTopicIsReported(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, variant{"postgres", inFile, harness.Debezium})
-	p := s.startActive()
-	s.commit(20)
+	f := newFixture(t, variant{"postgres", inFile, harness.Debezium})
+	p := f.startActive()
+	f.commit(20)
 	// The first batch may contain events for only one of the topics.
-	if line, _ := p.WaitLog(t, "topic does not exist", 0); !strings.Contains(line.Text, s.topics[0]) && !strings.Contains(line.Text, s.topics[1]) {
+	if line, _ := p.WaitLog(t, "topic does not exist", 0); !strings.Contains(line.Text, f.topics[0]) && !strings.Contains(line.Text, f.topics[1]) {
 		t.Errorf("logged: %s", line.Text)
 	}
 	harness.Eventually(t, "/status names the topic and the fix, and /readyz names the topic", func() bool {
-		sentence, _ := p.Status()["sentence"].(string)
+		summary, _ := p.Status()["sentence"].(string)
 		_, ready := p.Get("/readyz")
 		named := func(text string) bool {
-			return strings.Contains(text, s.topics[0]) || strings.Contains(text, s.topics[1])
+			return strings.Contains(text, f.topics[0]) || strings.Contains(text, f.topics[1])
 		}
-		return named(sentence) && strings.Contains(sentence, "outboxd setup --topics") && !strings.Contains(sentence, "nothing to do") && named(ready)
+		return named(summary) && strings.Contains(summary, "outboxd setup --topics") && !strings.Contains(summary, "nothing to do") && named(ready)
 	})
 	if !p.Running() {
 		t.Fatal("the connector exited")
 	}
-	s.withTopics()
-	s.waitDelivered()
+	f.withTopics()
+	f.waitDelivered()
 	p.Stop(t)
-	checker.Require(t, s.report("topic created late"), 40)
+	checker.Require(t, f.report("topic created late"), 40)
 }
 
 // With OUTBOXD_KAFKA_CREATE_TOPICS, the connector creates topics with the configured number of partitions.
-func TestCreatesTopics(t *testing.T) {
+func TestCreatesMissingTopics(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium})
-	p := s.startActive("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
-	s.commit(200)
-	harness.DeleteTopicsLater(t, s.topics...)
+	f := newFixture(t, variant{"postgres", inTopic, harness.Debezium})
+	p := f.startActive("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
+	f.commit(200)
+	harness.DeleteTopicsLater(t, f.topics...)
 	harness.Eventually(t, "200 events are delivered", func() bool {
 		n, _ := p.Metric("outboxd_events_delivered_total")
 		return n >= 200
 	})
 	p.Stop(t)
-	checker.Require(t, s.report("topics created by the connector"), 0)
-	for _, r := range harness.Records(t, s.topics...) {
+	checker.Require(t, f.report("topics created by the connector"), 0)
+	for _, r := range harness.Records(t, f.topics...) {
 		if r.Partitions != 5 {
 			t.Fatalf("topic %s has %d partitions", r.Topic, r.Partitions)
 		}

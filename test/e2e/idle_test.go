@@ -13,80 +13,80 @@ import (
 const mebibyte = 1 << 20
 
 // The slot of an idle outbox retains little WAL while other tables and databases are busy, also after a restart.
-func TestIdleOutboxOnABusyServer(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		db := s.db.(*harness.Postgres)
-		p := s.startActive()
-		s.commit(10)
-		s.waitDelivered()
-		s.exec("CREATE TABLE busy (filler TEXT)")
-		other := harness.NewPostgres(t, at.service)
+func TestIdleOutboxReleasesWAL(t *testing.T) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		db := f.db.(*harness.Postgres)
+		p := f.startActive()
+		f.commit(10)
+		f.waitDelivered()
+		f.exec("CREATE TABLE busy (filler TEXT)")
+		other := harness.NewPostgres(t, v.service)
 		other.Exec(t, "CREATE TABLE busy (filler TEXT)")
 
-		var most int64
+		var peak int64
 		for range 10 { // unrelated activity may delay the position briefly
-			harness.Eventually(t, "the confirmed LSN has caught up", func() bool { return kept(t, db, "confirmed_flush_lsn") < 32*mebibyte })
-			confirmed := watched(t, db, "confirmed_flush_lsn")
+			harness.Eventually(t, "the confirmed LSN has caught up", func() bool { return slotLag(t, db, "confirmed_flush_lsn") < 32*mebibyte })
+			confirmed := watchSlotLag(t, db, "confirmed_flush_lsn")
 			for i := range harness.Repetitions(15, 50) {
-				in := db.SQL()
+				target := db.SQL()
 				if i%2 == 1 {
-					in = other.SQL()
+					target = other.SQL()
 				}
-				if _, err := in.ExecContext(t.Context(), "INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i"); err != nil { // 10 MiB
+				if _, err := target.ExecContext(t.Context(), "INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i"); err != nil { // 10 MiB
 					t.Fatal(err)
 				}
 			}
-			if most = confirmed(); most <= 64*mebibyte {
+			if peak = confirmed(); peak <= 64*mebibyte {
 				break
 			}
 		}
-		if most > 64*mebibyte {
-			t.Errorf("confirmed_flush_lsn lagged by %d MiB, want at most 64", most/mebibyte)
+		if peak > 64*mebibyte {
+			t.Errorf("confirmed_flush_lsn lagged by %d MiB, want at most 64", peak/mebibyte)
 		} else {
-			t.Logf("confirmed_flush_lsn lagged by at most %d MiB", most/mebibyte)
+			t.Logf("confirmed_flush_lsn lagged by at most %d MiB", peak/mebibyte)
 		}
-		s.releases(db, "after the writes")
+		f.waitWALReleased(db, "after the writes")
 
 		p.Stop(t)
 		for range 10 {
-			s.exec("INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i")
+			f.exec("INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 9500) i")
 		}
-		p = s.startActive()
-		s.releases(db, "after a restart")
-		s.commit(10)
-		s.finish(p, "idle on a busy server", 0)
+		p = f.startActive()
+		f.waitWALReleased(db, "after a restart")
+		f.commit(10)
+		f.finish(p, "idle on a busy server", 0)
 	})
 }
 
 // waitWALReleased waits until the slot's restart_lsn catches up. That needs a running-transactions record, which the
 // server logs every 15 s.
-func (s *fixture) releases(db *harness.Postgres, when string) {
-	s.t.Helper()
-	harness.Eventually(s.t, "the slot keeps less than 64 MiB of WAL "+when, func() bool { return kept(s.t, db, "restart_lsn") <= 64*mebibyte })
+func (f *fixture) waitWALReleased(db *harness.Postgres, when string) {
+	f.t.Helper()
+	harness.Eventually(f.t, "the slot keeps less than 64 MiB of WAL "+when, func() bool { return slotLag(f.t, db, "restart_lsn") <= 64*mebibyte })
 }
 
 // slotLag returns how many bytes an LSN column of the slot lags the end of the WAL.
-func kept(t testing.TB, db *harness.Postgres, place string) int64 {
+func slotLag(t testing.TB, db *harness.Postgres, column string) int64 {
 	t.Helper()
-	return db.Int(t, "SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), "+place+"))::bigint FROM pg_replication_slots WHERE database = current_database()")
+	return db.Int(t, "SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), "+column+"))::bigint FROM pg_replication_slots WHERE database = current_database()")
 }
 
 // watchSlotLag samples slotLag in the background. The returned function stops sampling and returns the maximum.
-func watched(t testing.TB, db *harness.Postgres, place string) func() int64 {
+func watchSlotLag(t testing.TB, db *harness.Postgres, column string) func() int64 {
 	ctx, cancel := context.WithCancel(t.Context())
-	var most int64
+	var peak int64
 	var done sync.WaitGroup
 	done.Go(func() {
 		for ctx.Err() == nil {
 			var n sql.NullInt64
-			_ = db.SQL().QueryRowContext(ctx, "SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), "+place+"))::bigint FROM pg_replication_slots WHERE database = current_database()").Scan(&n)
-			most = max(most, n.Int64)
+			_ = db.SQL().QueryRowContext(ctx, "SELECT max(pg_wal_lsn_diff(pg_current_wal_lsn(), "+column+"))::bigint FROM pg_replication_slots WHERE database = current_database()").Scan(&n)
+			peak = max(peak, n.Int64)
 			select {
 			case <-time.After(20 * time.Millisecond):
 			case <-ctx.Done():
 			}
 		}
 	})
-	return func() int64 { cancel(); done.Wait(); return most }
+	return func() int64 { cancel(); done.Wait(); return peak }
 }

@@ -12,12 +12,12 @@ import (
 
 // With lsn.flush.mode=manual, Debezium's slot can lag its offset. The import reports that lag, and outboxd publishes
 // everything after the slot's position.
-func TestImportFromASlotThatStaysBehind(t *testing.T) {
+func TestImportReportsLaggingSlot(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, variant{"postgres", inTopic, harness.Debezium}).withTopics()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Debezium}).withTopics()
 	slot := harness.Unique("dbz_")
-	s.exec("CREATE PUBLICATION " + slot + " FOR TABLE outbox")
-	s.exec("SELECT pg_create_logical_replication_slot('" + slot + "', 'pgoutput')")
+	f.exec("CREATE PUBLICATION " + slot + " FOR TABLE outbox")
+	f.exec("SELECT pg_create_logical_replication_slot('" + slot + "', 'pgoutput')")
 	file := filepath.Join(t.TempDir(), "connector.json")
 	if err := os.WriteFile(file, fmt.Appendf(nil, `{"name": "orders", "connector.class": "io.debezium.connector.postgresql.PostgresConnector", "topic.prefix": "shop",
 		"plugin.name": "pgoutput", "slot.name": %q, "publication.name": %[1]q, "lsn.flush.mode": "manual", "table.include.list": "public.outbox", "database.hostname": "db",
@@ -25,17 +25,17 @@ func TestImportFromASlotThatStaysBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply := func(lsn string) string {
-		offset := s.queryString("SELECT (" + lsn + " - '0/0')::bigint::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
-		return s.run(0, "import-debezium", file, "--apply", "--yes", "--offset", fmt.Sprintf(`{"lsn":%s,"lsn_commit":%[1]s,"ts_usec":1700000000000000}`, offset))
+		offset := f.queryString("SELECT (" + lsn + " - '0/0')::bigint::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
+		return f.run(0, "import-debezium", file, "--apply", "--yes", "--offset", fmt.Sprintf(`{"lsn":%s,"lsn_commit":%[1]s,"ts_usec":1700000000000000}`, offset))
 	}
-	const far = "of log since the slot was last confirmed"
-	if out := apply("confirmed_flush_lsn"); strings.Contains(out, far) {
+	const lagNotice = "of log since the slot was last confirmed"
+	if out := apply("confirmed_flush_lsn"); strings.Contains(out, lagNotice) {
 		t.Errorf("a lag is reported although the slot is at the offset: %s", out)
 	}
-	s.commit(100)
-	if out := apply("pg_current_wal_lsn()"); !strings.Contains(out, far) {
+	f.commit(100)
+	if out := apply("pg_current_wal_lsn()"); !strings.Contains(out, lagNotice) {
 		t.Errorf("the slot's lag is not reported: %s", out)
 	}
-	s.env["OUTBOXD_POSTGRES_SLOT"], s.env["OUTBOXD_POSTGRES_PUBLICATION"], s.env["OUTBOXD_NAME"] = slot, slot, "orders"
-	s.finish(s.startActive(), "imported from a lagging slot", 0)
+	f.env["OUTBOXD_POSTGRES_SLOT"], f.env["OUTBOXD_POSTGRES_PUBLICATION"], f.env["OUTBOXD_NAME"] = slot, slot, "orders"
+	f.finish(f.startActive(), "imported from a lagging slot", 0)
 }

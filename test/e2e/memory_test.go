@@ -11,20 +11,20 @@ import (
 
 // With 100 MiB of memory, a 50 MB payload causes an error instead of an OOM kill. The event is rejected if it can be
 // read; otherwise the connector waits and reports how much memory it needs.
-func TestLargePayloadInLittleMemory(t *testing.T) {
+func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for service, want := range map[string]string{"postgres": "too_large", "mysql": "a container needs"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
-			command := s.command("OUTBOXD_ON_STOP=hold")
+			f := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
+			command := f.command("OUTBOXD_ON_STOP=hold")
 			command.Memory = 100 << 20
 			p := harness.Start(t, command)
 			p.WaitActive(t)
-			s.commit(50)
-			s.tail.WaitEvents(t, 50)
-			s.event("large", 50e6)
+			f.commit(50)
+			f.tail.WaitEvents(t, 50)
+			f.commitEvent("large", 50e6)
 			harness.Eventually(t, "the status reports the large event", func() bool { return strings.Contains(fmt.Sprint(p.Status()), want) })
 			if peak := p.PeakMemory(t); peak > 100<<20 {
 				t.Errorf("peak memory is %d MiB, want at most 100", peak>>20)
@@ -48,16 +48,16 @@ func TestAllocationsPerEvent(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
-			p := s.startActive()
+			f := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
+			p := f.startActive()
 			before, _ := p.Metric("go_memstats_mallocs_total")
 			const each, times = 1000, 100
 			object := map[string]string{"postgres": "jsonb_build_object", "mysql": "JSON_OBJECT"}[service]
 			for i := range times {
-				s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + s.types[0] + "', concat('agg-', n % 97), 'made', " +
+				f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) SELECT '" + f.types[0] + "', concat('agg-', n % 97), 'made', " +
 					object + "('seq', n, 'fill', repeat('x', 250)) FROM (" + fmt.Sprintf(numbers, i*each+1, (i+1)*each) + ") numbers")
 			}
-			s.tail.WaitEvents(t, each*times)
+			f.tail.WaitEvents(t, each*times)
 			after, _ := p.Metric("go_memstats_mallocs_total")
 			if got := (after - before) / (each * times); got > allocationBudget {
 				t.Errorf("%.2f allocations per event, want at most %.1f", got, allocationBudget)

@@ -13,32 +13,32 @@ import (
 
 // fixTests maps each check ID to the test that applies the printed fix and sees the check pass. An empty name means
 // that no test can apply the fix.
-var mendedBy = map[string]string{
-	"pg.reachable": "TestWhatCheckPrintsIsEnough", "pg.replication": "TestWhatCheckPrintsIsEnough", "pg.publication": "TestWhatCheckPrintsIsEnough", "pg.slot": "TestWhatCheckPrintsIsEnough",
-	"pg.wal_level": "TestServerSettings", "pg.select": "TestCheckTriesToRead", "pg.tables": "TestCheckIsMended", "pg.first_start": "TestCheckIsMended",
-	"pg.synchronous_standbys": "TestServerSettings", "pg.inheritance": "TestCheckIsMended", "pg.patroni": "TestPatroniIsNamed",
+var fixTests = map[string]string{
+	"pg.reachable": "TestPrintedFixesCompleteSetup", "pg.replication": "TestPrintedFixesCompleteSetup", "pg.publication": "TestPrintedFixesCompleteSetup", "pg.slot": "TestPrintedFixesCompleteSetup",
+	"pg.wal_level": "TestMissingServerSettingsAreReported", "pg.select": "TestCheckReportsMissingSelectPrivilege", "pg.tables": "TestPrintedFixesResolveChecks", "pg.first_start": "TestPrintedFixesResolveChecks",
+	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsNamed",
 
-	"mysql.reachable": "TestCheckIsMended", "mysql.first_start": "TestCheckIsMended", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
+	"mysql.reachable": "TestPrintedFixesResolveChecks", "mysql.first_start": "TestPrintedFixesResolveChecks", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
 	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
 	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
 	"mysql.sync_binlog": "TestSettingsAreMended", "mysql.binlog_retention": "TestSettingsAreMended", "mysql.gtid": "TestGTIDModeSteps", "mysql.replica": "TestReplicaWithoutLog",
 
-	"kafka.reachable": "TestCheckIsMended", "kafka.checkpoint_topic": "TestUnfitTopicsAreMended", "kafka.retention": "TestUnfitTopicsAreMended",
-	"kafka.topic": "TestCheckIsMended", "kafka.dead_letter_topic": "TestCheckIsMended",
+	"kafka.reachable": "TestPrintedFixesResolveChecks", "kafka.checkpoint_topic": "TestPrintedFixesCorrectTopicSettings", "kafka.retention": "TestPrintedFixesCorrectTopicSettings",
+	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
 	"kafka.acl.write": "TestPrintedCommandsGiveTheRights", "kafka.acl.checkpoint": "TestPrintedCommandsGiveTheRights", "kafka.acl.dead_letter": "TestPrintedCommandsGiveTheRights",
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
-	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZone",
-	"kafka.parked_events": "TestMistypedDeadLetterTopic", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
+	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
+	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
 	"pg.partitions": "", // the fix is another server version
 	"kafka.version": "", // the fix is newer brokers
 	"kafka.config":  "", // settings are validated when they are loaded
 
-	"checkpoint.writable": "TestCheckIsMended", "checkpoint.place": "TestCheckIsMended", "table.mapping": "TestCheckIsMended", "record.preview": "TestCheckIsMended",
+	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
 }
 
 // Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
 // preflight, at any depth of the repository.
-func TestEachCheckHasARepair(t *testing.T) {
+func TestEveryCheckHasAFixTest(t *testing.T) {
 	t.Parallel()
 	ids := map[string]bool{}
 	tests := ""
@@ -68,111 +68,111 @@ func TestEachCheckHasARepair(t *testing.T) {
 		t.Errorf("found only %d check IDs in the source, want at least 30", len(ids))
 	}
 	for id := range ids {
-		if name, known := mendedBy[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
+		if name, known := fixTests[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
 			t.Errorf("fixTests names no existing test for check %s", id)
 		}
 	}
-	for id := range mendedBy {
+	for id := range fixTests {
 		if !ids[id] {
 			t.Errorf("fixTests lists %s, which is no longer in the source", id)
 		}
 	}
 }
 
-var setting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
+var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 
 // The SQL statement, command or setting that check prints fixes the problem when applied verbatim. Where check can only
 // give advice, the test case has a function that follows it.
-func TestCheckIsMended(t *testing.T) {
+func TestPrintedFixesResolveChecks(t *testing.T) {
 	t.Parallel()
-	inTopic, inFile := variant{"postgres", inTopic, harness.Plain}, on("postgres")
-	set := func(name, value string) func(*fixture) { return func(s *fixture) { s.env[name] = value } }
-	row := func(s *fixture) { s.commit(1) }
-	first := func(s *fixture) { s.topics = s.topics[:1]; s.types = s.types[:1] }
+	pgTopic, pgFile := variant{"postgres", inTopic, harness.Plain}, on("postgres")
+	set := func(name, value string) func(*fixture) { return func(f *fixture) { f.env[name] = value } }
+	row := func(f *fixture) { f.commit(1) }
+	first := func(f *fixture) { f.topics = f.topics[:1]; f.types = f.types[:1] }
 	for _, c := range []struct {
 		id      string
-		at      variant
-		ail     []func(*fixture)
+		variant variant
+		setup   []func(*fixture)
 		printed string // a substring of the expected fix
-		mend    func(*fixture)
+		fix     func(*fixture)
 	}{
-		{"pg.first_start", inFile, []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.first_start", inFile, []func(*fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
+		{"pg.first_start", pgFile, []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
+		{"pg.first_start", pgFile, []func(*fixture){set("OUTBOXD_START", "resume")}, "OUTBOXD_START to auto", nil},
 		{"mysql.first_start", on("mysql"), []func(*fixture){row}, "OUTBOXD_START=snapshot", nil},
-		{"pg.tables", inFile, []func(*fixture){func(s *fixture) { s.exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
-		{"pg.inheritance", inFile, []func(*fixture){func(s *fixture) { s.exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
+		{"pg.tables", pgFile, []func(*fixture){func(f *fixture) { f.exec("ALTER TABLE outbox SET UNLOGGED") }}, "SET LOGGED", nil},
+		{"pg.inheritance", pgFile, []func(*fixture){func(f *fixture) { f.exec("CREATE TABLE archived () INHERITS (outbox)") }}, "NO INHERIT", nil},
 		{"mysql.reachable", on("mysql"), []func(*fixture){set("OUTBOXD_SOURCE_PASSWORD", "another")}, "OUTBOXD_SOURCE_PASSWORD", set("OUTBOXD_SOURCE_PASSWORD", "")},
-		{"kafka.reachable", inFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
-		{"kafka.reachable", inFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(s *fixture) {
-			s.env["OUTBOXD_KAFKA_TLS"], s.env["OUTBOXD_KAFKA_TLS_CA_FILE"] = "", ""
+		{"kafka.reachable", pgFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on")}, "Unset OUTBOXD_KAFKA_TLS", set("OUTBOXD_KAFKA_TLS", "")},
+		{"kafka.reachable", pgFile, []func(*fixture){set("OUTBOXD_KAFKA_TLS", "on"), set("OUTBOXD_KAFKA_TLS_CA_FILE", "absent.pem")}, "OUTBOXD_KAFKA_TLS_CA_FILE", func(f *fixture) {
+			f.env["OUTBOXD_KAFKA_TLS"], f.env["OUTBOXD_KAFKA_TLS_CA_FILE"] = "", ""
 		}},
-		{"kafka.topic", inFile, []func(*fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(s *fixture) {
-			harness.CreateTopics(s.t, 2, s.topics...)
-			s.commit(1)
-			s.exec("UPDATE outbox SET retry_count = 4")
+		{"kafka.topic", pgFile, []func(*fixture){first, set("OUTBOXD_START", "now"), set("OUTBOXD_COLUMN_PLACEMENT", "retry_count:partition"), func(f *fixture) {
+			harness.CreateTopics(f.t, 2, f.topics...)
+			f.commit(1)
+			f.exec("UPDATE outbox SET retry_count = 4")
 		}}, "--partitions 5", nil},
-		{"kafka.dead_letter_topic", inTopic, []func(*fixture){func(s *fixture) {
-			harness.CreateTopic(s.t, s.parking(), 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "-1"})
+		{"kafka.dead_letter_topic", pgTopic, []func(*fixture){func(f *fixture) {
+			harness.CreateTopic(f.t, f.withDeadLetter(), 1, map[string]string{"cleanup.policy": "compact", "retention.ms": "-1"})
 		}}, "cleanup.policy=delete", nil},
-		{"kafka.dead_letter_topic", inTopic, []func(*fixture){func(s *fixture) {
-			harness.CreateTopic(s.t, s.parking(), 1, map[string]string{"retention.ms": "3600000"})
+		{"kafka.dead_letter_topic", pgTopic, []func(*fixture){func(f *fixture) {
+			harness.CreateTopic(f.t, f.withDeadLetter(), 1, map[string]string{"retention.ms": "3600000"})
 		}}, "retention.ms=-1", nil},
-		{"checkpoint.writable", inFile, []func(*fixture){set("OUTBOXD_CHECKPOINT", "file:places/outboxd")}, "Create the folder", func(s *fixture) {
-			if err := os.Mkdir(filepath.Join(s.dir, "places"), 0o755); err != nil {
-				s.t.Fatal(err)
+		{"checkpoint.writable", pgFile, []func(*fixture){set("OUTBOXD_CHECKPOINT", "file:places/outboxd")}, "Create the folder", func(f *fixture) {
+			if err := os.Mkdir(filepath.Join(f.dir, "places"), 0o755); err != nil {
+				f.t.Fatal(err)
 			}
 		}},
-		{"checkpoint.place", inFile, []func(*fixture){func(s *fixture) {
-			s.withTopics().once(5)
-			s.commit(5)
-			s.onSlot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
+		{"checkpoint.place", pgFile, []func(*fixture){func(f *fixture) {
+			f.withTopics().deliverAndStop(5)
+			f.commit(5)
+			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 		}}, "outboxd checkpoint set --to", nil},
-		{"checkpoint.place", inTopic, []func(*fixture){func(s *fixture) {
-			s.withTopics().once(5)
-			s.onSlot("pg_drop_replication_slot(slot_name)")
-		}}, "run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", func(s *fixture) {
-			s.run(0, "checkpoint", "delete", "--yes")
-			s.env["OUTBOXD_START"] = "now"
+		{"checkpoint.place", pgTopic, []func(*fixture){func(f *fixture) {
+			f.withTopics().deliverAndStop(5)
+			f.callOnSlots("pg_drop_replication_slot(slot_name)")
+		}}, "run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", func(f *fixture) {
+			f.run(0, "checkpoint", "delete", "--yes")
+			f.env["OUTBOXD_START"] = "now"
 		}},
-		{"table.mapping", on("mysql"), []func(*fixture){func(s *fixture) {
-			s.exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
+		{"table.mapping", on("mysql"), []func(*fixture){func(f *fixture) {
+			f.exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
 		}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},
-		{"record.preview", inFile, []func(*fixture){set("OUTBOXD_START", "now"), row, func(s *fixture) {
-			s.exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
-			s.exec("UPDATE outbox SET payload = NULL")
+		{"record.preview", pgFile, []func(*fixture){set("OUTBOXD_START", "now"), row, func(f *fixture) {
+			f.exec("ALTER TABLE outbox ALTER COLUMN payload DROP NOT NULL")
+			f.exec("UPDATE outbox SET payload = NULL")
 		}}, "OUTBOXD_TOMBSTONE_ON_EMPTY to true", nil},
 	} {
-		t.Run(fmt.Sprintf("%s/%s/%s", c.id, c.at.service, c.printed), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s/%s/%s", c.id, c.variant.service, c.printed), func(t *testing.T) {
 			t.Parallel()
-			s := newFixture(t, c.at)
-			for _, ail := range c.ail {
-				ail(s)
+			f := newFixture(t, c.variant)
+			for _, setup := range c.setup {
+				setup(f)
 			}
-			fix := s.ails(c.id)
-			switch way := setting.FindStringSubmatch(fix); {
+			fix := f.checkFix(c.id)
+			switch match := suggestedSetting.FindStringSubmatch(fix); {
 			case !strings.Contains(fix, c.printed):
 				t.Fatalf("%s: the fix is %q", c.id, fix)
-			case c.mend != nil:
-				c.mend(s)
-			case way != nil:
-				s.env[way[1]] = way[2]
+			case c.fix != nil:
+				c.fix(f)
+			case match != nil:
+				f.env[match[1]] = match[2]
 			default:
-				if _, quoted, is := strings.Cut(fix, "`"); is {
+				if _, quoted, found := strings.Cut(fix, "`"); found {
 					fix, _, _ = strings.Cut(quoted, "`")
 				}
-				s.follow(fix)
+				f.applyFix(fix)
 			}
 			// The broker may apply the change with a delay.
-			harness.Eventually(t, c.id+" passes", func() bool { return s.ails(c.id) == "" })
+			harness.Eventually(t, c.id+" passes", func() bool { return f.checkFix(c.id) == "" })
 		})
 	}
 }
 
 // checkFix runs check and returns the fix for one check ID, or "" if that check passes.
-func (s *fixture) ails(id string) string {
-	s.t.Helper()
-	p := harness.Start(s.t, s.commandOf("check"))
-	p.Wait(s.t)
+func (f *fixture) checkFix(id string) string {
+	f.t.Helper()
+	p := harness.Start(f.t, f.commandWithArgs("check"))
+	p.Wait(f.t)
 	lines := strings.Split(p.Stdout(), "\n")
 	for i, line := range lines {
 		if words := strings.Fields(line); len(words) > 1 && words[1] == id && words[0] != "OK" {

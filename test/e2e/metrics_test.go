@@ -8,21 +8,21 @@ import (
 )
 
 // The metrics are accurate when caught up, on a standby, during database and Kafka outages, and after recovery.
-func TestMetricsAreTrue(t *testing.T) {
-	eachExclusive(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, metricsAreTrue)
+func TestMetricsAreAccurateInEveryState(t *testing.T) {
+	eachExclusive(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, testMetrics)
 }
 
-func metricsAreTrue(t *testing.T, at variant) {
-	withoutKafka := at.isPostgres() // the Kafka outage does not depend on the database, so test it once
+func testMetrics(t *testing.T, v variant) {
+	withoutKafka := v.isPostgres() // the Kafka outage does not depend on the database, so test it once
 	if withoutKafka {
 		harness.Exclusive(t, "kafka")
 		harness.RestartOnCleanup(t, "kafka")
 	}
-	harness.RestartOnCleanup(t, at.service)
-	s := newFixture(t, at).withTopics()
-	p := s.startActive()
-	s.commit(100)
-	s.waitDelivered()
+	harness.RestartOnCleanup(t, v.service)
+	f := newFixture(t, v).withTopics()
+	p := f.startActive()
+	f.commit(100)
+	f.waitDelivered()
 	metric := func(p *harness.Process, name string, labels ...string) float64 {
 		n, _ := p.Metric(name, labels...)
 		return n
@@ -47,7 +47,7 @@ func metricsAreTrue(t *testing.T, at variant) {
 		}
 	}
 	// requireLagGrows requires that the lag grows in real time during an outage.
-	grows := func(without string) {
+	requireLagGrows := func(without string) {
 		t.Helper()
 		began, first, last := time.Now(), metric(p, "outboxd_lag_seconds"), 0.0
 		eventually("the lag grows without "+without, func() bool { last = metric(p, "outboxd_lag_seconds"); return last > first+5 })
@@ -57,78 +57,78 @@ func metricsAreTrue(t *testing.T, at variant) {
 	}
 	caughtUp(100)
 
-	other := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
-	s.inState(other, "standby")
-	s.commit(20)
-	s.waitDelivered()
+	other := f.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+	f.waitState(other, "standby")
+	f.commit(20)
+	f.waitDelivered()
 	for name, want := range map[string]float64{"outboxd_up": 1, "outboxd_active": 0, "outboxd_lag_seconds": 0, "outboxd_in_flight_events": 0} {
-		if n, told := other.Metric(name); n != want || !told {
+		if n, present := other.Metric(name); n != want || !present {
 			t.Errorf("standby: %s is %v, want %v", name, n, want)
 		}
 	}
-	if n, told := other.Metric("outboxd_source_retained_bytes"); told {
+	if n, present := other.Metric("outboxd_source_retained_bytes"); present {
 		t.Errorf("the standby reports %v retained bytes, want no sample", n)
 	}
 	other.Stop(t)
 	caughtUp(120)
 
-	harness.Ctl(t, "kill", at.service)
+	harness.Ctl(t, "kill", v.service)
 	eventually("the connector is inactive and reports a lag", func() bool {
 		return metric(p, "outboxd_active") == 0 && metric(p, "outboxd_up") == 1 && metric(p, "outboxd_lag_seconds") > 0
 	})
-	grows("the database")
-	harness.Ctl(t, "start", at.service)
+	requireLagGrows("the database")
+	harness.Ctl(t, "start", v.service)
 	eventually("the connector is active again", func() bool { return metric(p, "outboxd_active") == 1 && metric(p, "outboxd_restarts_total") > 0 })
 	caughtUp(120)
 
 	if !withoutKafka {
-		s.finish(p, "metrics in each state", 0)
+		f.finish(p, "metrics in each state", 0)
 		return
 	}
 	harness.Ctl(t, "kill", "kafka")
-	s.commit(10)
+	f.commit(10)
 	eventually("the events are in flight", func() bool {
 		return metric(p, "outboxd_in_flight_events") == 10 && metric(p, "outboxd_lag_seconds") > 0 && metric(p, "outboxd_active") == 1
 	})
-	grows("Kafka")
+	requireLagGrows("Kafka")
 	harness.Ctl(t, "start", "kafka")
-	s.waitDelivered()
+	f.waitDelivered()
 	caughtUp(130)
 	if n := metric(p, "outboxd_retries_total"); n == 0 {
 		t.Error("outboxd_retries_total = 0 after a broker outage")
 	}
-	s.finish(p, "metrics in each state", 0)
+	f.finish(p, "metrics in each state", 0)
 }
 
 // While the connector is paused, the metrics and the status report the log that the server retains.
-func TestRetainedLogIsToldWhilePaused(t *testing.T) {
-	eachExclusive(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		s.steerable()
-		p := s.startActive()
-		s.commit(10)
-		s.waitDelivered()
-		s.run(0, "pause", "--yes")
-		s.inState(p, "paused")
-		kept, told := p.Metric("outboxd_source_retained_bytes")
-		s.exec("CREATE TABLE busy (filler TEXT)")
+func TestRetainedLogIsReportedWhilePaused(t *testing.T) {
+	eachExclusive(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.enableCommands()
+		p := f.startActive()
+		f.commit(10)
+		f.waitDelivered()
+		f.run(0, "pause", "--yes")
+		f.waitState(p, "paused")
+		kept, present := p.Metric("outboxd_source_retained_bytes")
+		f.exec("CREATE TABLE busy (filler TEXT)")
 		fill := "INSERT INTO busy SELECT repeat(md5(i::text), 32) FROM generate_series(1, 3000) i" // 3 MB
-		if !at.isPostgres() {
-			s.exec("ALTER TABLE busy MODIFY filler LONGTEXT")
+		if !v.isPostgres() {
+			f.exec("ALTER TABLE busy MODIFY filler LONGTEXT")
 			fill = "INSERT INTO busy VALUES (REPEAT('x', 3000000))"
 		}
 		for range 4 {
-			s.exec(fill)
+			f.exec(fill)
 		}
 		harness.Eventually(t, "the metric reports the retained log", func() bool {
 			now, _ := p.Metric("outboxd_source_retained_bytes")
 			return now > kept+10e6
 		})
 		if source, _ := p.Status()["source"].(map[string]any); source["retained_bytes"].(float64) < 10e6 {
-			t.Errorf("the status does not report the retained log (metric before the writes: %v, present: %t): %v", kept, told, source)
+			t.Errorf("the status does not report the retained log (metric before the writes: %v, present: %t): %v", kept, present, source)
 		}
-		s.run(0, "resume", "--yes")
-		s.commit(10)
-		s.finish(p, "paused while the log grows", 0)
+		f.run(0, "resume", "--yes")
+		f.commit(10)
+		f.finish(p, "paused while the log grows", 0)
 	})
 }

@@ -21,59 +21,59 @@ func printedFix(t *testing.T, p *harness.Process, pattern string) string {
 }
 
 // Renaming the table changes the default connector name. That must not abandon the slot.
-func TestPostgresRenameWithDefaultName(t *testing.T) {
+func TestPostgresTableRenameKeepsSlot(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
-	s.once(5)
-	s.commit(5)
-	s.exec("DELETE FROM outbox")
-	s.exec("ALTER TABLE outbox RENAME TO events")
-	s.env["OUTBOXD_TABLES"] = "events"
-	p := s.start()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).withTopics()
+	f.deliverAndStop(5)
+	f.commit(5)
+	f.exec("DELETE FROM outbox")
+	f.exec("ALTER TABLE outbox RENAME TO events")
+	f.env["OUTBOXD_TABLES"] = "events"
+	p := f.start()
 	requireExit(t, p, 2, "start_choice_needed")
-	p = s.startActive(printedFix(t, p, `OUTBOXD_NAME=\S+`))
-	s.tail.WaitEvents(t, 10)
+	p = f.startActive(printedFix(t, p, `OUTBOXD_NAME=\S+`))
+	f.tail.WaitEvents(t, 10)
 	p.Stop(t)
 }
 
-func TestPostgresRecreatedTableFix(t *testing.T) {
+func TestPostgresRecreatedTableHasWorkingFix(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("postgres")).withTopics()
-	p := s.startActive()
-	s.commit(5)
-	s.waitDelivered()
-	s.exec("DROP TABLE outbox")
-	s.db.CreateOutbox(t, harness.Plain)
-	s.exec("ALTER SEQUENCE outbox_id_seq RESTART 100")
+	f := newFixture(t, on("postgres")).withTopics()
+	p := f.startActive()
+	f.commit(5)
+	f.waitDelivered()
+	f.exec("DROP TABLE outbox")
+	f.db.CreateOutbox(t, harness.Plain)
+	f.exec("ALTER SEQUENCE outbox_id_seq RESTART 100")
 	requireExit(t, p, 3, "publication_lost")
-	s.exec(printedFix(t, p, `ALTER [^;]+`))
-	s.run(0, strings.Fields(printedFix(t, p, "checkpoint set [^`]+")+" --yes")...)
-	p = s.startActive()
-	s.commit(5)
-	s.tail.WaitEvents(t, 10)
+	f.exec(printedFix(t, p, `ALTER [^;]+`))
+	f.run(0, strings.Fields(printedFix(t, p, "checkpoint set [^`]+")+" --yes")...)
+	p = f.startActive()
+	f.commit(5)
+	f.tail.WaitEvents(t, 10)
 	p.Stop(t)
 }
 
-func TestPostgresLargeObjectPayload(t *testing.T) {
+func TestPostgresLargeObjectPayloadIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"oid", "lo"} {
-		s := newFixture(t, on("postgres")).withTopics()
-		s.commit(1)
-		s.exec("CREATE DOMAIN lo AS oid")
-		s.exec("ALTER TABLE outbox ALTER payload TYPE " + kind + " USING lo_from_bytea(0, 'content')")
-		s.env["OUTBOXD_START"] = "snapshot"
+		f := newFixture(t, on("postgres")).withTopics()
+		f.commit(1)
+		f.exec("CREATE DOMAIN lo AS oid")
+		f.exec("ALTER TABLE outbox ALTER payload TYPE " + kind + " USING lo_from_bytea(0, 'content')")
+		f.env["OUTBOXD_START"] = "snapshot"
 		for _, command := range []string{"check", "verify"} {
-			if p := s.ended(2, command); !strings.Contains(p.Stdout()+p.Log(), "large object") {
+			if p := f.runProcess(2, command); !strings.Contains(p.Stdout()+p.Log(), "large object") {
 				t.Errorf("%s: %s%s", command, p.Stdout(), p.Log())
 			}
 		}
-		p := s.start()
+		p := f.start()
 		requireExit(t, p, 2, "table_unusable", "large object")
-		s.exec(printedFix(t, p, `ALTER [^;]+`))
-		p = s.startActive()
-		s.tail.WaitEvents(t, 1)
+		f.exec(printedFix(t, p, `ALTER [^;]+`))
+		p = f.startActive()
+		f.tail.WaitEvents(t, 1)
 		p.Stop(t)
-		if got := harness.Records(t, s.topics...)[0].Value; string(got) != "content" {
+		if got := harness.Records(t, f.topics...)[0].Value; string(got) != "content" {
 			t.Errorf("value %q", got)
 		}
 	}

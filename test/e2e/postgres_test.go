@@ -13,69 +13,69 @@ import (
 
 // One connector reads several outbox tables with different layouts and quoted names, one of them partitioned, and
 // crashes in between.
-func TestTablesOfDifferentShapes(t *testing.T) {
-	eachParallel(t, postgresOnly, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		s.exec(`CREATE SCHEMA "My Shop" AUTHORIZATION cdc`)
-		s.exec(`CREATE TYPE "My Shop"."Kind" AS ENUM ('created', 'paid')`)
-		s.exec(`CREATE DOMAIN "My Shop"."Key" AS text CHECK (VALUE <> '')`)
-		s.exec(`CREATE TABLE "My Shop"."Outbox.Events" (payload json NOT NULL, type "My Shop"."Kind", aggregateid uuid NOT NULL, aggregatetype text NOT NULL, id uuid PRIMARY KEY DEFAULT gen_random_uuid())`)
-		s.exec(`CREATE TABLE "発信箱" (event_id bigint GENERATED ALWAYS AS IDENTITY (START WITH 1000001), event_type char(10), aggregate_type varchar, aggregate_id "My Shop"."Key", payload text, made timestamptz DEFAULT now()) PARTITION BY RANGE (event_id)`)
-		s.exec(`CREATE TABLE p1 PARTITION OF "発信箱" FOR VALUES FROM (1000001) TO (1000050)`)
+func TestDeliversTablesWithDifferentLayouts(t *testing.T) {
+	eachParallel(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.exec(`CREATE SCHEMA "My Shop" AUTHORIZATION cdc`)
+		f.exec(`CREATE TYPE "My Shop"."Kind" AS ENUM ('created', 'paid')`)
+		f.exec(`CREATE DOMAIN "My Shop"."Key" AS text CHECK (VALUE <> '')`)
+		f.exec(`CREATE TABLE "My Shop"."Outbox.Events" (payload json NOT NULL, type "My Shop"."Kind", aggregateid uuid NOT NULL, aggregatetype text NOT NULL, id uuid PRIMARY KEY DEFAULT gen_random_uuid())`)
+		f.exec(`CREATE TABLE "発信箱" (event_id bigint GENERATED ALWAYS AS IDENTITY (START WITH 1000001), event_type char(10), aggregate_type varchar, aggregate_id "My Shop"."Key", payload text, made timestamptz DEFAULT now()) PARTITION BY RANGE (event_id)`)
+		f.exec(`CREATE TABLE p1 PARTITION OF "発信箱" FOR VALUES FROM (1000001) TO (1000050)`)
 		for _, table := range []string{`"My Shop"."Outbox.Events"`, `"発信箱"`} {
-			s.exec("ALTER TABLE " + table + " OWNER TO cdc")
+			f.exec("ALTER TABLE " + table + " OWNER TO cdc")
 		}
-		s.env["OUTBOXD_TABLES"] = `public.outbox,"My Shop"."Outbox.Events","発信箱"`
-		s.env["OUTBOXD_NAME"] = harness.Unique("shapes-")
+		f.env["OUTBOXD_TABLES"] = `public.outbox,"My Shop"."Outbox.Events","発信箱"`
+		f.env["OUTBOXD_NAME"] = harness.Unique("shapes-")
 		write := func(from, to int) {
-			s.exec(fmt.Sprintf(`INSERT INTO "My Shop"."Outbox.Events" (payload, type, aggregateid, aggregatetype)
-				SELECT format('{"seq":  %%s, "seq2": 1.0}', i)::json, 'paid', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '%s' FROM generate_series(%d, %d) i`, s.types[0], from, to))
-			s.exec(fmt.Sprintf(`INSERT INTO "発信箱" (event_type, aggregate_type, aggregate_id, payload)
-				SELECT 'created', '%s', 'k', format('{ "seq" : %%s}', i) FROM generate_series(%d, %d) i`, s.types[1], from, to))
+			f.exec(fmt.Sprintf(`INSERT INTO "My Shop"."Outbox.Events" (payload, type, aggregateid, aggregatetype)
+				SELECT format('{"seq":  %%s, "seq2": 1.0}', i)::json, 'paid', 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '%s' FROM generate_series(%d, %d) i`, f.types[0], from, to))
+			f.exec(fmt.Sprintf(`INSERT INTO "発信箱" (event_type, aggregate_type, aggregate_id, payload)
+				SELECT 'created', '%s', 'k', format('{ "seq" : %%s}', i) FROM generate_series(%d, %d) i`, f.types[1], from, to))
 		}
-		p := s.startActive()
-		s.commit(50)
+		p := f.startActive()
+		f.commit(50)
 		write(1, 40)
-		s.tail.WaitEvents(t, 130)
+		f.tail.WaitEvents(t, 130)
 		p.Kill()
-		s.exec(`CREATE TABLE p2 PARTITION OF "発信箱" FOR VALUES FROM (1000050) TO (1000500)`)
+		f.exec(`CREATE TABLE p2 PARTITION OF "発信箱" FOR VALUES FROM (1000050) TO (1000500)`)
 		write(41, 100)
-		s.commit(50)
-		p = s.startActive()
-		truth := append(s.committedEvents(), s.db.CommittedEvents(t, checker.Table{
+		f.commit(50)
+		p = f.startActive()
+		expected := append(f.committedEvents(), f.db.CommittedEvents(t, checker.Table{
 			Name: `"My Shop"."Outbox.Events"`, ID: "id", AggregateType: "aggregatetype", AggregateID: "aggregateid", EventType: "type", Payload: "payload", Topic: "outbox.event.",
 		})...)
-		truth = append(truth, s.db.CommittedEvents(t, checker.Table{
+		expected = append(expected, f.db.CommittedEvents(t, checker.Table{
 			// A cast to text strips the padding of char(n), but the type's output function keeps it.
 			Name: `"発信箱"`, ID: "event_id", AggregateType: "aggregate_type", AggregateID: "aggregate_id", EventType: "concat(event_type)", Payload: "payload::json", Topic: "outbox.event.",
 		})...)
-		s.tail.WaitEvents(t, len(truth))
+		f.tail.WaitEvents(t, len(expected))
 		p.Stop(t)
-		checker.Require(t, s.compare("tables of different shapes", truth), maxDuplicates)
+		checker.Require(t, f.compare("tables of different shapes", expected), maxDuplicates)
 	})
 }
 
 // A 50 MB payload is delivered intact when the topic's and the connector's limits allow it.
-func TestLargePayloads(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
-		s := newFixture(t, at)
-		s.exec("DROP TABLE outbox")
-		s.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
-		s.exec("ALTER TABLE outbox OWNER TO cdc")
-		s.topics = s.topics[:1]
+func TestDeliversLargePayloads(t *testing.T) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v)
+		f.exec("DROP TABLE outbox")
+		f.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
+		f.exec("ALTER TABLE outbox OWNER TO cdc")
+		f.topics = f.topics[:1]
 		const size = 50 << 20
-		harness.DeleteTopicsLater(t, s.topics...)
-		harness.CreateTopic(t, s.topics[0], 1, map[string]string{"max.message.bytes": fmt.Sprint(size + 1<<20)})
-		p := s.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
+		harness.DeleteTopicsLater(t, f.topics...)
+		harness.CreateTopic(t, f.topics[0], 1, map[string]string{"max.message.bytes": fmt.Sprint(size + 1<<20)})
+		p := f.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
 		const random = "(SELECT string_agg(sha512((g * i)::text::bytea), '' ORDER BY g) FROM generate_series(1, %d) g)"
-		s.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, s.types[0], size/64, harness.Repetitions(1, 5)))
-		s.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, s.types[0]))
+		f.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, f.types[0], size/64, harness.Repetitions(1, 5)))
+		f.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, f.types[0]))
 		harness.Eventually(t, "all events are delivered", func() bool {
 			delivered, _ := p.Metric("outboxd_events_delivered_total")
 			return delivered == float64(harness.Repetitions(1, 5)+1)
 		})
 		p.Stop(t)
-		for _, r := range harness.Records(t, s.topics...) {
+		for _, r := range harness.Records(t, f.topics...) {
 			var id string
 			for _, h := range r.Headers {
 				if h.Name == "id" {
@@ -83,7 +83,7 @@ func TestLargePayloads(t *testing.T) {
 				}
 			}
 			var same bool
-			if err := s.db.SQL().QueryRow("SELECT sha256(payload) = sha256($1) FROM outbox WHERE id = $2::bigint", r.Value, id).Scan(&same); err != nil {
+			if err := f.db.SQL().QueryRow("SELECT sha256(payload) = sha256($1) FROM outbox WHERE id = $2::bigint", r.Value, id).Scan(&same); err != nil {
 				t.Fatal(err)
 			}
 			if !same {
@@ -94,28 +94,28 @@ func TestLargePayloads(t *testing.T) {
 }
 
 // The source URL can name a Unix socket, as in libpq.
-func TestUnixSocket(t *testing.T) {
+func TestConnectsThroughUnixSocket(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("postgres")).withTopics()
+	f := newFixture(t, on("postgres")).withTopics()
 	dir := t.TempDir()
-	socket(t, filepath.Join(dir, ".s.PGSQL.5432"), s.db.Addr())
-	u, err := url.Parse(s.db.URL("cdc"))
+	forwardUnixSocket(t, filepath.Join(dir, ".s.PGSQL.5432"), f.db.Addr())
+	u, err := url.Parse(f.db.URL("cdc"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	u.Host, u.RawQuery = "", url.Values{"host": {dir}, "port": {"5432"}}.Encode()
-	s.env["OUTBOXD_SOURCE_URL"] = u.String()
-	p := s.startActive()
-	s.commit(500)
-	s.waitDelivered()
+	f.env["OUTBOXD_SOURCE_URL"] = u.String()
+	p := f.startActive()
+	f.commit(500)
+	f.waitDelivered()
 	p.Stop(t)
-	s.commitBacklog(10_000)
-	p = s.startActive()
-	s.finish(p, "through a Unix socket", 0)
+	f.commitBacklog(10_000)
+	p = f.startActive()
+	f.finish(p, "through a Unix socket", 0)
 }
 
 // forwardUnixSocket listens on a Unix socket and forwards connections to addr.
-func socket(t *testing.T, path, addr string) {
+func forwardUnixSocket(t *testing.T, path, addr string) {
 	t.Helper()
 	listener, err := net.Listen("unix", path)
 	if err != nil {

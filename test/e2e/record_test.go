@@ -26,35 +26,35 @@ var recordTables = map[string][]string{
 
 // Two tables use per-table settings that cover every part of a record. check previews the records before anything is
 // published.
-func TestRecordsByAlias(t *testing.T) {
+func TestPerTableSettingsShapeRecords(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			s := newFixture(t, on(server))
+			f := newFixture(t, on(server))
 			for _, statement := range recordTables[server] {
-				s.exec(statement)
+				f.exec(statement)
 			}
-			harness.DeleteTopicsLater(t, s.topics...)
-			harness.CreateTopic(t, s.topics[0], recordPartitions, map[string]string{"retention.ms": "86400000"})
-			harness.CreateTopic(t, s.topics[1], recordPartitions, nil)
+			harness.DeleteTopicsLater(t, f.topics...)
+			harness.CreateTopic(t, f.topics[0], recordPartitions, map[string]string{"retention.ms": "86400000"})
+			harness.CreateTopic(t, f.topics[1], recordPartitions, nil)
 			for name, value := range map[string]string{
 				"TABLES": "orders=shop_orders,bills=shop_bills", "NAME": harness.Unique("by-alias-"), "START": "now",
 				"TABLE_ORDERS_COLUMN_ID": "uid", "TABLE_ORDERS_COLUMN_AGGREGATE_ID": "order_id", "TABLE_ORDERS_COLUMN_EVENT_TYPE": "kind", "TABLE_ORDERS_COLUMN_PAYLOAD": "body",
 				"TABLE_ORDERS_COLUMN_TIMESTAMP": "made", "TABLE_ORDERS_COLUMN_HEADERS": "meta", "TABLE_ORDERS_COLUMN_PLACEMENT": "shard:partition,shard:header:on",
-				"TABLE_ORDERS_HEADERS": "id,eventType:kind,position", "TABLE_ORDERS_KEY_FORMAT": "connect-json-schema", "TABLE_ORDERS_TOPIC": s.topics[0],
+				"TABLE_ORDERS_HEADERS": "id,eventType:kind,position", "TABLE_ORDERS_KEY_FORMAT": "connect-json-schema", "TABLE_ORDERS_TOPIC": f.topics[0],
 				"TABLE_BILLS_HEADERS": "none", "TABLE_BILLS_COLUMN_AGGREGATE_ID": "customer", "TABLE_BILLS_PAYLOAD_FORMAT": "envelope", "TABLE_BILLS_COLUMN_PLACEMENT": "amount:envelope,raw:envelope",
 				"TABLE_BILLS_EXPAND_JSON": "true", "TABLE_BILLS_TOPIC_ROUTE_BY": "customer", "TABLE_BILLS_TOPIC_ROUTE_REGEX": "c-(.*)", "TABLE_BILLS_TOPIC_ROUTE_REPLACEMENT": "outbox.event.$1",
 			} {
-				s.env["OUTBOXD_"+name] = value
+				f.env["OUTBOXD_"+name] = value
 			}
-			order := func(uid int, made, shard string) {
-				s.exec(fmt.Sprintf(`INSERT INTO shop_orders VALUES (%d, 'placed', 42, '{"secret": 1.25}', '%s', %s, '{"tenant": "aä", "n": 7}')`, uid, made, shard))
+			order := func(uid int, createdAt, shard string) {
+				f.exec(fmt.Sprintf(`INSERT INTO shop_orders VALUES (%d, 'placed', 42, '{"secret": 1.25}', '%s', %s, '{"tenant": "aä", "n": 7}')`, uid, createdAt, shard))
 			}
 			order(1, "2018-06-20 15:13:16.945104", "3")
-			out := s.run(0, "check")
+			out := f.run(0, "check")
 			for _, want := range []string{
-				"record.preview", "topic " + s.topics[0], `headers id="1" kind="placed" position=`, `on="3" n="7" tenant="aä", timestamp 2018-06-20T15:13:16.945104Z, value of 16 bytes`,
+				"record.preview", "topic " + f.topics[0], `headers id="1" kind="placed" position=`, `on="3" n="7" tenant="aä", timestamp 2018-06-20T15:13:16.945104Z, value of 16 bytes`,
 				"goes to partition 3", "WARN kafka.retention", "keeps records for 24h0m0s", "OUTBOXD_COLUMN_TIMESTAMP unset",
 			} {
 				if !strings.Contains(out, want) {
@@ -67,31 +67,31 @@ func TestRecordsByAlias(t *testing.T) {
 			if t.Failed() {
 				t.Logf("check prints\n%s", out)
 			}
-			if out := s.run(0, "check", "--show-payload"); !strings.Contains(out, `value "{\"secret\": 1.25}"`) {
+			if out := f.run(0, "check", "--show-payload"); !strings.Contains(out, `value "{\"secret\": 1.25}"`) {
 				t.Errorf("check does not show the payload:\n%s", out)
 			}
-			harness.SetTopicConfig(t, s.topics[0], "retention.ms", "-1") // the records' timestamps are more than a day old
-			p := s.startActive()
+			harness.SetTopicConfig(t, f.topics[0], "retention.ms", "-1") // the records' timestamps are more than a day old
+			p := f.startActive()
 			order(2, "2026-11-30 12:34:56.000001", "5")
 			order(3, "2026-11-30 12:34:56.000001", "NULL")
-			s.exec(fmt.Sprintf(`INSERT INTO shop_bills VALUES ('406c07f3-26f0-4eea-a50c-109940064b8f', 'c-%s', '{"sum":  1.50}', 10.50, '%s')`, s.types[1], map[string]string{"mysql": "ab"}[server]))
-			s.tail = harness.NewTail(t, s.topics...)
-			s.tail.WaitRecords(t, 3)
+			f.exec(fmt.Sprintf(`INSERT INTO shop_bills VALUES ('406c07f3-26f0-4eea-a50c-109940064b8f', 'c-%s', '{"sum":  1.50}', 10.50, '%s')`, f.types[1], map[string]string{"mysql": "ab"}[server]))
+			f.tail = harness.NewTail(t, f.topics...)
+			f.tail.WaitRecords(t, 3)
 			p.Stop(t)
-			s.judgeRecords(harness.Records(t, s.topics...))
-			s.exec("DELETE FROM shop_orders WHERE uid = 1") // this row predates the first start and was not published
-			if v := s.verify(0); v.Report.Matched != 3 {
-				t.Errorf("verify: %+v", v)
+			f.requireAliasRecords(harness.Records(t, f.topics...))
+			f.exec("DELETE FROM shop_orders WHERE uid = 1") // this row predates the first start and was not published
+			if result := f.verify(0); result.Report.Matched != 3 {
+				t.Errorf("verify: %+v", result)
 			}
 		})
 	}
 }
 
-// recordPartitions covers the partitions that the rows of TestRecordsByAlias name.
+// recordPartitions covers the partitions that the rows of TestPerTableSettingsShapeRecords name.
 const recordPartitions = 6
 
-func (s *fixture) judgeRecords(records []checker.Record) {
-	s.t.Helper()
+func (f *fixture) requireAliasRecords(records []checker.Record) {
+	f.t.Helper()
 	pinned := map[string]int32{"2": 5, "3": checker.Partition([]byte(`{"schema":{"type":"int32","optional":false},"payload":42}`), recordPartitions)}
 	position := regexp.MustCompile(`^\S+#\d+$`)
 	for _, r := range records {
@@ -99,52 +99,52 @@ func (s *fixture) judgeRecords(records []checker.Record) {
 		for _, h := range r.Headers {
 			headers[h.Name] = string(h.Value)
 		}
-		if r.Topic == s.topics[1] {
+		if r.Topic == f.topics[1] {
 			want := fmt.Sprintf(`{"id":"406c07f3-26f0-4eea-a50c-109940064b8f","aggregateId":"c-%s","occurredAt":"…","payload":{"sum":  1.50},"amount":10.50,"raw":"%s"}`,
-				s.types[1], map[string]string{"mysql": "YWI="}[s.service])
+				f.types[1], map[string]string{"mysql": "YWI="}[f.service])
 			value := regexp.MustCompile(`"occurredAt":"[^"]*"`).ReplaceAllString(string(r.Value), `"occurredAt":"…"`)
-			if value != want || !json.Valid(r.Value) || string(r.Key) != "c-"+s.types[1] {
-				s.t.Errorf("bill %s %s, want %s", r.Key, value, want)
+			if value != want || !json.Valid(r.Value) || string(r.Key) != "c-"+f.types[1] {
+				f.t.Errorf("bill %s %s, want %s", r.Key, value, want)
 			}
 			continue
 		}
 		id := headers["id"]
 		if r.Partition != pinned[id] || r.Timestamp.UnixMilli() != 1796042096000 || string(r.Value) != `{"secret": 1.25}` ||
 			string(r.Key) != `{"schema":{"type":"int32","optional":false},"payload":42}` {
-			s.t.Errorf("order %s on partition %d at %s: %s %s", id, r.Partition, r.Timestamp, r.Key, r.Value)
+			f.t.Errorf("order %s on partition %d at %s: %s %s", id, r.Partition, r.Timestamp, r.Key, r.Value)
 		}
 		if headers["kind"] != "placed" || headers["tenant"] != "aä" || headers["n"] != "7" || !position.MatchString(headers["position"]) || headers["on"] != map[string]string{"2": "5"}[id] {
-			s.t.Errorf("order %s has headers %v", id, headers)
+			f.t.Errorf("order %s has headers %v", id, headers)
 		}
 	}
 }
 
 // When a schema change breaks the column mapping, the error lists the table's columns. A corrected mapping continues
 // with the first row after the change.
-func TestMappingIsJudgedAfterASchemaChange(t *testing.T) {
+func TestMappingIsValidatedAfterSchemaChange(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"postgres", "mysql"} {
 		t.Run(server, func(t *testing.T) {
 			t.Parallel()
-			s := newFixture(t, on(server)).withTopics()
-			s.exec("ALTER TABLE outbox ADD COLUMN tenant varchar(10) NOT NULL DEFAULT 'a'")
-			s.env["OUTBOXD_COLUMN_PLACEMENT"] = "tenant:header"
-			p := s.startActive()
-			s.commit(20)
-			s.waitDelivered()
-			s.exec("ALTER TABLE outbox RENAME COLUMN tenant TO customer")
-			s.commit(1)
+			f := newFixture(t, on(server)).withTopics()
+			f.exec("ALTER TABLE outbox ADD COLUMN tenant varchar(10) NOT NULL DEFAULT 'a'")
+			f.env["OUTBOXD_COLUMN_PLACEMENT"] = "tenant:header"
+			p := f.startActive()
+			f.commit(20)
+			f.waitDelivered()
+			f.exec("ALTER TABLE outbox RENAME COLUMN tenant TO customer")
+			f.commit(1)
 			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), `no column \"tenant\", which is placed as header; its columns are id`) || !strings.Contains(p.Log(), "OUTBOXD_COLUMN_PLACEMENT") {
 				t.Fatalf("exit code %d\n%s", code, p.Log())
 			}
-			if out := s.run(2, "check"); !strings.Contains(out, `no column "tenant"`) || !strings.Contains(out, "customer") {
+			if out := f.run(2, "check"); !strings.Contains(out, `no column "tenant"`) || !strings.Contains(out, "customer") {
 				t.Errorf("check does not report the renamed column:\n%s", out)
 			}
-			s.env["OUTBOXD_COLUMN_PLACEMENT"] = "customer:header:tenant"
-			p = s.startActive()
-			s.waitDelivered()
+			f.env["OUTBOXD_COLUMN_PLACEMENT"] = "customer:header:tenant"
+			p = f.startActive()
+			f.waitDelivered()
 			p.Stop(t)
-			for _, r := range harness.Records(t, s.topics...) {
+			for _, r := range harness.Records(t, f.topics...) {
 				if last := r.Headers[len(r.Headers)-1]; last.Name != "tenant" || string(last.Value) != "a" {
 					t.Errorf("headers %v", r.Headers)
 				}

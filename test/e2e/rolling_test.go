@@ -9,13 +9,13 @@ import (
 
 // A rolling update with maxUnavailable 0 completes for one and for two replicas, without loss or duplicates. Each new
 // replica is ready as a standby before an old one stops.
-func TestRollingUpdate(t *testing.T) {
-	stages := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
-	eachParallel(t, stages, func(t *testing.T, at variant) {
+func TestRollingUpdateCausesNoDuplicates(t *testing.T) {
+	variants := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	eachParallel(t, variants, func(t *testing.T, v variant) {
 		for _, replicas := range []int{1, 2} {
-			s := newFixture(t, at).withTopics()
+			f := newFixture(t, v).withTopics()
 			replica := func() *harness.Process {
-				p := s.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+				p := f.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
 				p.WaitCode(t, "/readyz", http.StatusOK)
 				return p
 			}
@@ -24,14 +24,14 @@ func TestRollingUpdate(t *testing.T) {
 				pods = append(pods, replica())
 			}
 			pods[0].WaitActive(t)
-			l := s.startLoad(300)
-			s.waitRecords(50)
+			l := f.startLoad(300)
+			f.waitRecords(50)
 			for i, old := range pods {
 				pods[i] = replica() // becomes ready without the lease, while the old replicas run
 				old.Stop(t)
-				s.waitRecords(50) // another replica continues
+				f.waitRecords(50) // another replica continues
 			}
-			s.stopLoad(l)
+			f.stopLoad(l)
 			active := 0
 			harness.Eventually(t, "exactly one replica is active", func() bool {
 				active = 0
@@ -46,7 +46,7 @@ func TestRollingUpdate(t *testing.T) {
 				p.Stop(t)
 			}
 			pods[0].WaitActive(t)
-			s.finish(pods[0], "rolling update", 0)
+			f.finish(pods[0], "rolling update", 0)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 
 // An invalid setting never falls back to another behavior. The process exits with code 2 before it connects to
 // anything, and the last log line names the variable.
-func TestBadSettings(t *testing.T) {
+func TestInvalidSettingsStopStartup(t *testing.T) {
 	t.Parallel()
 	for _, setting := range []string{
 		// invalid values
@@ -40,14 +40,14 @@ func TestBadSettings(t *testing.T) {
 		name, _, _ := strings.Cut(setting, "=")
 		t.Run(setting[:min(len(setting), 60)], func(t *testing.T) {
 			t.Parallel()
-			p := harness.Start(t, harness.Command{Env: withSettings(t, setting)})
+			p := harness.Start(t, harness.Command{Env: offlineEnv(t, setting)})
 			requireExit(t, p, 2, "config_invalid", name)
 		})
 	}
 }
 
 // offlineEnv returns a valid environment whose servers do not exist, with settings overriding it.
-func withSettings(t *testing.T, settings ...string) map[string]string {
+func offlineEnv(t *testing.T, settings ...string) map[string]string {
 	t.Helper()
 	env := map[string]string{
 		"OUTBOXD_SOURCE_URL":    "postgres://cdc:cdc-pw@" + harness.FreeAddr(t) + "/shop",
@@ -61,36 +61,36 @@ func withSettings(t *testing.T, settings ...string) map[string]string {
 }
 
 // The error for an unknown variable suggests the closest known one.
-func TestUnknownNameGetsNearest(t *testing.T) {
+func TestUnknownVariableSuggestsClosest(t *testing.T) {
 	t.Parallel()
-	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABEL=outbox")})
+	p := harness.Start(t, harness.Command{Env: offlineEnv(t, "OUTBOXD_TABEL=outbox")})
 	requireExit(t, p, 2, "config_invalid", "OUTBOXD_TABEL", "OUTBOXD_TABLES")
 
-	p = harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_TABEL=outbox", "OUTBOXD_STRICT_ENV=false")})
+	p = harness.Start(t, harness.Command{Env: offlineEnv(t, "OUTBOXD_TABEL=outbox", "OUTBOXD_STRICT_ENV=false")})
 	p.WaitLog(t, "OUTBOXD_TABEL", 0)
 	p.WaitCode(t, "/livez", 200)
 	p.Stop(t)
 }
 
 // One error reports all invalid settings.
-func TestAllFaultsAtOnce(t *testing.T) {
+func TestAllInvalidSettingsAreReportedTogether(t *testing.T) {
 	t.Parallel()
-	p := harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_START=x", "OUTBOXD_BUFFER_BYTES=y", "OUTBOXD_TABEL=z")})
+	p := harness.Start(t, harness.Command{Env: offlineEnv(t, "OUTBOXD_START=x", "OUTBOXD_BUFFER_BYTES=y", "OUTBOXD_TABEL=z")})
 	requireExit(t, p, 2, "config_invalid", "OUTBOXD_START", "OUTBOXD_BUFFER_BYTES", "OUTBOXD_TABEL")
 }
 
 // The variables that Kubernetes injects for a Service named outboxd are ignored, provided that their values have the
 // injected form.
-func TestKubernetesNamesAreIgnored(t *testing.T) {
+func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 	t.Parallel()
 	injected := []string{
 		"OUTBOXD_SERVICE_HOST=10.0.171.239", "OUTBOXD_SERVICE_PORT=8080", "OUTBOXD_SERVICE_PORT_HTTP=8080", "OUTBOXD_PORT=tcp://10.0.171.239:8080",
 		"OUTBOXD_PORT_8080_TCP=tcp://10.0.171.239:8080", "OUTBOXD_PORT_8080_TCP_PROTO=tcp", "OUTBOXD_PORT_8080_TCP_PORT=8080", "OUTBOXD_PORT_8080_TCP_ADDR=10.0.171.239",
 		"OUTBOXD_ORDERS_SERVICE_HOST=10.0.171.240", "OUTBOXD_ORDERS_SERVICE_PORT=9090",
 	}
-	p := harness.Start(t, harness.Command{Env: withSettings(t, injected...)})
+	p := harness.Start(t, harness.Command{Env: offlineEnv(t, injected...)})
 	p.WaitCode(t, "/livez", 200)
 	p.Stop(t)
-	p = harness.Start(t, harness.Command{Env: withSettings(t, "OUTBOXD_SERVICE_HOST=shop")})
+	p = harness.Start(t, harness.Command{Env: offlineEnv(t, "OUTBOXD_SERVICE_HOST=shop")})
 	requireExit(t, p, 2, "config_invalid", "OUTBOXD_SERVICE_HOST")
 }

@@ -12,64 +12,64 @@ import (
 const snapshotResumedField = `"all_of_them_known"`
 
 // seqExpr returns the SQL expression for an event's sequence number within its aggregate.
-func (at variant) seq() string {
-	if at.isPostgres() {
+func (v variant) seqExpr() string {
+	if v.isPostgres() {
 		return "(payload->>'seq')::bigint"
 	}
 	return "CAST(JSON_VALUE(payload, '$.seq') AS UNSIGNED)"
 }
 
 // snapshotSettings requests a snapshot, with an explicit order for tables that have no integer key or timestamp.
-func snapshotSettings(at variant) []string {
+func snapshotSettings(v variant) []string {
 	settings := []string{"OUTBOXD_START=snapshot"}
-	if at.shape != harness.Plain {
-		settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY="+at.seq())
+	if v.shape != harness.Plain {
+		settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY="+v.seqExpr())
 	}
 	return settings
 }
 
 // Existing rows, and rows committed during the snapshot, are published once and in order.
-func TestSnapshot(t *testing.T) {
-	eachParallel(t, allServers(0), func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		s.commitBacklog(3000)
-		if at.shape != harness.Plain {
-			requireExit(t, s.start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
+func TestSnapshotPublishesExistingRows(t *testing.T) {
+	eachParallel(t, allServers(0), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.commitBacklog(3000)
+		if v.shape != harness.Plain {
+			requireExit(t, f.start("OUTBOXD_START=snapshot"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
 		}
-		load := s.startLoad(300)
-		p := s.start(snapshotSettings(at)...)
-		s.tail.WaitEvents(t, 3000)
-		s.stopLoad(load)
-		s.finish(p, "snapshot under load", 0)
-		s.commit(100)
-		s.finish(s.startActive("restart after the snapshot"), "and a restart", 0)
+		load := f.startLoad(300)
+		p := f.start(snapshotSettings(v)...)
+		f.tail.WaitEvents(t, 3000)
+		f.stopLoad(load)
+		f.finish(p, "snapshot under load", 0)
+		f.commit(100)
+		f.finish(f.startActive("restart after the snapshot"), "and a restart", 0)
 	})
 }
 
 // The connector is killed twice during a snapshot under load. Nothing is lost or reordered, and duplicates stay within
 // the limit. Missing topics stall the snapshot at the points where it is killed.
-func TestSnapshotKilled(t *testing.T) {
-	stages := []variant{{"postgres", inTopic, harness.Debezium},
+func TestSnapshotResumesWhenKilled(t *testing.T) {
+	variants := []variant{{"postgres", inTopic, harness.Debezium},
 		{"mysql-nogtid", inTopic, harness.Plain}, {"mariadb", inFile, harness.Debezium}}
-	eachParallel(t, stages, func(t *testing.T, at variant) {
+	eachParallel(t, variants, func(t *testing.T, v variant) {
 		rows := harness.Repetitions(7500, 200_000)
-		s := newFixture(t, at).smallWindow()
+		f := newFixture(t, v).smallWindow()
 		all := []string{harness.Unique("a-"), harness.Unique("b-"), harness.Unique("c-")}
-		s.topics = nil
+		f.topics = nil
 		for _, name := range all {
-			s.types = []string{name}
-			s.topics = append(s.topics, "outbox.event."+name)
-			s.commitBacklog(rows / len(all))
+			f.types = []string{name}
+			f.topics = append(f.topics, "outbox.event."+name)
+			f.commitBacklog(rows / len(all))
 		}
-		harness.CreateTopics(t, partitions, s.topics[0])
-		s.types = all[:1]
-		load := s.startLoad(100)
+		harness.CreateTopics(t, partitions, f.topics[0])
+		f.types = all[:1]
+		load := f.startLoad(100)
 		settings := []string{"OUTBOXD_START=snapshot"}
-		if at.shape != harness.Plain {
-			settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY=aggregatetype, "+at.seq())
+		if v.shape != harness.Plain {
+			settings = append(settings, "OUTBOXD_SNAPSHOT_ORDER_BY=aggregatetype, "+v.seqExpr())
 		}
-		for _, missing := range s.topics[1:] {
-			p := s.start(settings...)
+		for _, missing := range f.topics[1:] {
+			p := f.start(settings...)
 			p.WaitLog(t, missing, 0)
 			harness.Eventually(t, "a position inside the snapshot is saved", func() bool {
 				positions, _ := p.Status()["positions"].(map[string]any)
@@ -77,19 +77,19 @@ func TestSnapshotKilled(t *testing.T) {
 				return strings.Contains(saved, "%22after%22")
 			})
 			p.Kill()
-			if at.isPostgres() {
-				s.exec(`UPDATE outbox SET payload = payload WHERE (payload->>'seq')::bigint % 2 = 0`)
-			} else if at.shape == harness.Plain {
-				s.exec(`UPDATE outbox SET retry_count = retry_count + 1 WHERE id % 2 = 0`)
+			if v.isPostgres() {
+				f.exec(`UPDATE outbox SET payload = payload WHERE (payload->>'seq')::bigint % 2 = 0`)
+			} else if v.shape == harness.Plain {
+				f.exec(`UPDATE outbox SET retry_count = retry_count + 1 WHERE id % 2 = 0`)
 			}
 			harness.CreateTopics(t, partitions, missing)
 		}
-		s.tail = harness.NewTail(t, s.topics...)
-		p := s.start(settings...)
-		s.tail.WaitEvents(t, rows/len(all)*len(all))
-		s.stopLoad(load)
+		f.tail = harness.NewTail(t, f.topics...)
+		p := f.start(settings...)
+		f.tail.WaitEvents(t, rows/len(all)*len(all))
+		f.stopLoad(load)
 		const batch = 1000 // a batch larger than the buffer is admitted alone
-		s.finish(p, "snapshot killed twice under load", 2*(maxDuplicates+2*batch))
+		f.finish(p, "snapshot killed twice under load", 2*(maxDuplicates+2*batch))
 		line, _ := p.WaitLog(t, snapshotResumedField, 0)
 		if line.Fields["all_of_them_known"] != true {
 			t.Errorf("the resumed snapshot does not know all rows that the log will deliver: %s", line.Text)
@@ -99,46 +99,46 @@ func TestSnapshotKilled(t *testing.T) {
 
 // setup creates the slot and saves the position; the next run publishes the existing rows.
 func TestSetupStartsSnapshot(t *testing.T) {
-	eachParallel(t, allDatabases(0), func(t *testing.T, at variant) {
-		at.shape = harness.Plain
-		s := newFixture(t, at).withTopics()
-		s.commit(500)
-		requireExit(t, s.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
-		if out := s.run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot=") {
+	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v).withTopics()
+		f.commit(500)
+		requireExit(t, f.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
+		if out := f.run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot=") {
 			t.Errorf("setup: %s", out)
 		}
-		s.commit(500)
-		s.finish(s.startActive("OUTBOXD_START=resume"), "setup with a snapshot", 0)
+		f.commit(500)
+		f.finish(f.startActive("OUTBOXD_START=resume"), "setup with a snapshot", 0)
 	})
 }
 
 // OUTBOXD_SNAPSHOT_WHERE limits the snapshot to the matching rows.
-func TestSnapshotWhere(t *testing.T) {
+func TestSnapshotWhereFiltersRows(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("postgres")).withTopics()
-	s.commit(400)
-	s.exec(`UPDATE outbox SET published_at = now() WHERE id % 3 > 0`)
+	f := newFixture(t, on("postgres")).withTopics()
+	f.commit(400)
+	f.exec(`UPDATE outbox SET published_at = now() WHERE id % 3 > 0`)
 	// Renumber the remaining events of each aggregate from 1 for the checker.
-	s.exec(`UPDATE outbox o SET payload = jsonb_set(payload, '{seq}', to_jsonb(n)) FROM
+	f.exec(`UPDATE outbox o SET payload = jsonb_set(payload, '{seq}', to_jsonb(n)) FROM
 		(SELECT id, row_number() OVER (PARTITION BY aggregate_type, aggregate_id ORDER BY id) n FROM outbox WHERE published_at IS NULL) k WHERE k.id = o.id`)
-	s.exec(`CREATE TABLE aside AS SELECT * FROM outbox WHERE published_at IS NOT NULL`)
-	p := s.startActive("OUTBOXD_START=snapshot", "OUTBOXD_SNAPSHOT_WHERE=published_at IS NULL")
+	f.exec(`CREATE TABLE aside AS SELECT * FROM outbox WHERE published_at IS NOT NULL`)
+	p := f.startActive("OUTBOXD_START=snapshot", "OUTBOXD_SNAPSHOT_WHERE=published_at IS NULL")
 	var left int
-	if err := s.db.SQL().QueryRowContext(t.Context(), `SELECT count(*) FROM outbox WHERE published_at IS NULL`).Scan(&left); err != nil {
+	if err := f.db.SQL().QueryRowContext(t.Context(), `SELECT count(*) FROM outbox WHERE published_at IS NULL`).Scan(&left); err != nil {
 		t.Fatal(err)
 	}
-	s.tail.WaitEvents(t, left)
+	f.tail.WaitEvents(t, left)
 	p.Stop(t)
-	s.exec(`DELETE FROM outbox WHERE published_at IS NOT NULL`)
-	checker.Require(t, s.report("snapshot with a condition"), 0)
+	f.exec(`DELETE FROM outbox WHERE published_at IS NOT NULL`)
+	checker.Require(t, f.report("snapshot with a condition"), 0)
 }
 
 // The transaction that blocks slot creation is logged repeatedly until it ends.
-func TestSlotWaitsForATransaction(t *testing.T) {
+func TestSlotCreationReportsBlockingTransaction(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("postgres")).withTopics()
-	s.commit(50)
-	tx, err := s.db.SQL().BeginTx(t.Context(), nil)
+	f := newFixture(t, on("postgres")).withTopics()
+	f.commit(50)
+	tx, err := f.db.SQL().BeginTx(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +149,7 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 	if err := tx.QueryRowContext(t.Context(), begin).Scan(&pid, &name, &xid); err != nil {
 		t.Fatal(err)
 	}
-	p := s.start("OUTBOXD_START=snapshot")
+	p := f.start("OUTBOXD_START=snapshot")
 	n := 0
 	for range 2 {
 		var line harness.Line
@@ -161,28 +161,28 @@ func TestSlotWaitsForATransaction(t *testing.T) {
 	if err := tx.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	s.finish(p, "snapshot after a long transaction", 0)
+	f.finish(p, "snapshot after a long transaction", 0)
 }
 
 // /status reports the snapshot's progress, and the log reports its end.
-func TestSnapshotProgress(t *testing.T) {
-	eachParallel(t, bothSources(0), func(t *testing.T, at variant) {
-		s := newFixture(t, at)
-		s.commitBacklog(3000)
+func TestSnapshotReportsProgress(t *testing.T) {
+	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
+		f := newFixture(t, v)
+		f.commitBacklog(3000)
 		// The topics do not exist and the buffer holds one batch, so the snapshot stalls.
-		p := s.start(append(snapshotSettings(at), "OUTBOXD_BUFFER_EVENTS=1000")...)
+		p := f.start(append(snapshotSettings(v), "OUTBOXD_BUFFER_EVENTS=1000")...)
 		harness.Eventually(t, "/status reports the snapshot", func() bool {
 			snapshot, _ := p.Status()["snapshot"].(map[string]any)
 			rows, _ := snapshot["rows"].(float64)
 			return rows > 0 && snapshot["rows_estimate"] != nil
 		})
-		s.withTopics()
-		s.waitDelivered()
+		f.withTopics()
+		f.waitDelivered()
 		p.WaitLog(t, "the rows that were there are read", 0)
 		harness.Eventually(t, "/status no longer reports the snapshot", func() bool {
 			_, body := p.Get("/status")
 			return !strings.Contains(body, `"rows_estimate"`)
 		})
-		s.finish(p, "snapshot without topics", 0)
+		f.finish(p, "snapshot without topics", 0)
 	})
 }

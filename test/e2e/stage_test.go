@@ -23,58 +23,60 @@ const (
 	inTopic store = "topic"
 )
 
-func (at variant) String() string { return fmt.Sprintf("%s/%s/%s", at.service, at.store, at.shape) }
+func (v variant) String() string { return fmt.Sprintf("%s/%s/%s", v.service, v.store, v.shape) }
 
-func (at variant) isPostgres() bool { return strings.HasPrefix(at.service, "postgres") }
+func (v variant) isPostgres() bool { return strings.HasPrefix(v.service, "postgres") }
 
 // on returns a variant with a checkpoint file and a plain table, for tests that depend on neither.
 func on(service string) variant { return variant{service, inFile, harness.Plain} }
 
 // variantsOn returns one variant per service. Consecutive values of rotation give each service the other checkpoint
 // store and the next table layout, so that different tests cover different combinations.
-func variantsOn(turn int, services ...string) []variant {
+func variantsOn(rotation int, services ...string) []variant {
 	shapes := []harness.Shape{harness.Plain, harness.Debezium, harness.Binary}
 	var all []variant
 	for i, service := range services {
-		at := variant{service: service, store: [...]store{inFile, inTopic}[(i+turn)%2]}
+		v := variant{service: service, store: [...]store{inFile, inTopic}[(i+rotation)%2]}
 		n := len(shapes)
-		if at.isPostgres() {
+		if v.isPostgres() {
 			n--
 		}
-		at.shape = shapes[(i+turn)%n]
-		all = append(all, at)
+		v.shape = shapes[(i+rotation)%n]
+		all = append(all, v)
 	}
 	return all
 }
 
 // allServers is for scenarios that depend on the kind of position or on the binlog's row metadata.
-func allServers(turn int) []variant {
-	return variantsOn(turn, "postgres", "mysql", "mariadb", "mysql-nogtid", "mariadb-defaults")
+func allServers(rotation int) []variant {
+	return variantsOn(rotation, "postgres", "mysql", "mariadb", "mysql-nogtid", "mariadb-defaults")
 }
 
 // allDatabases is for scenarios that depend on the database.
-func allDatabases(turn int) []variant { return variantsOn(turn, "postgres", "mysql", "mariadb") }
+func allDatabases(rotation int) []variant {
+	return variantsOn(rotation, "postgres", "mysql", "mariadb")
+}
 
 // bothSources is for scenarios that depend on the source package, but not on MySQL versus MariaDB.
-func bothSources(turn int) []variant { return variantsOn(turn, "postgres", "mysql") }
+func bothSources(rotation int) []variant { return variantsOn(rotation, "postgres", "mysql") }
 
 // eachParallel runs a test as a parallel subtest for each variant.
-func eachParallel(t *testing.T, stages []variant, test func(t *testing.T, at variant)) {
+func eachParallel(t *testing.T, variants []variant, test func(t *testing.T, v variant)) {
 	t.Helper()
 	t.Parallel()
-	for _, at := range stages {
-		t.Run(at.String(), func(t *testing.T) {
+	for _, v := range variants {
+		t.Run(v.String(), func(t *testing.T) {
 			t.Parallel()
-			test(t, at)
+			test(t, v)
 		})
 	}
 }
 
 // eachExclusive is eachParallel for tests that disturb their database server or write a lot to its log.
-func eachExclusive(t *testing.T, stages []variant, test func(t *testing.T, at variant)) {
+func eachExclusive(t *testing.T, variants []variant, test func(t *testing.T, v variant)) {
 	t.Helper()
-	eachParallel(t, stages, func(t *testing.T, at variant) {
-		harness.Exclusive(t, at.service)
-		test(t, at)
+	eachParallel(t, variants, func(t *testing.T, v variant) {
+		harness.Exclusive(t, v.service)
+		test(t, v)
 	})
 }

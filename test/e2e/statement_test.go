@@ -13,84 +13,84 @@ var skipCommand = regexp.MustCompile(`outboxd skip --id '([^']+)'`)
 
 // An insert that is logged as a statement stops the connector. The printed skip command skips only that insert, whether
 // the connector has exited or is held.
-func TestStatementIsSkipped(t *testing.T) {
+func TestLoggedStatementCanBeSkipped(t *testing.T) {
 	t.Parallel()
 	for _, held := range []bool{false, true} {
-		for _, at := range []variant{{"mysql", inTopic, harness.Plain}, on("mariadb")} {
-			name := at.service + "/stopped"
+		for _, v := range []variant{{"mysql", inTopic, harness.Plain}, on("mariadb")} {
+			name := v.service + "/stopped"
 			if held {
-				name = at.service + "/held"
+				name = v.service + "/held"
 			}
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				s := newFixture(t, at).withTopics()
-				s.steerable()
-				p := s.startActive()
+				f := newFixture(t, v).withTopics()
+				f.enableCommands()
+				p := f.startActive()
 				if held {
 					p.Stop(t)
-					p = s.startActive("OUTBOXD_ON_STOP=hold")
+					p = f.startActive("OUTBOXD_ON_STOP=hold")
 				}
-				s.commit(50)
-				before := s.committedEvents()
-				s.asText()
-				lost := without(s.committedEvents(), before)
-				s.commit(50)
+				f.commit(50)
+				before := f.committedEvents()
+				f.insertAsStatement()
+				lost := without(f.committedEvents(), before)
+				f.commit(50)
 				if !held {
 					requireExit(t, p, 4, "statement_logged", "logged as text", "outboxd skip --id")
 				} else {
-					s.held(p, "statement_logged")
+					f.waitHeld(p, "statement_logged")
 				}
-				way := skipCommand.FindStringSubmatch(p.Log())
-				if way == nil {
+				match := skipCommand.FindStringSubmatch(p.Log())
+				if match == nil {
 					t.Fatal("no skip command in the log")
 				}
-				s.run(0, "skip", "--yes", "--id", way[1], "--reason", "published by hand")
+				f.run(0, "skip", "--yes", "--id", match[1], "--reason", "published by hand")
 				if !held {
-					p = s.startActive()
+					p = f.startActive()
 				}
-				truth := without(s.committedEvents(), lost)
-				s.tail.WaitEvents(t, len(truth))
+				expected := without(f.committedEvents(), lost)
+				f.tail.WaitEvents(t, len(expected))
 				p.Stop(t)
-				checker.Require(t, s.compare("a statement was skipped", truth), 0)
+				checker.Require(t, f.compare("a statement was skipped", expected), 0)
 			})
 		}
 	}
 }
 
 // insertAsStatement inserts an event with binlog_format=STATEMENT.
-func (s *fixture) asText() {
-	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Patience)
+func (f *fixture) insertAsStatement() {
+	f.t.Helper()
+	ctx, cancel := context.WithTimeout(f.t.Context(), harness.Patience)
 	defer cancel()
-	c, err := s.db.SQL().Conn(ctx)
+	c, err := f.db.SQL().Conn(ctx)
 	if err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	defer c.Close()
 	for _, statement := range []string{
 		"SET SESSION binlog_format = 'STATEMENT'",
-		"INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + s.types[0] + "', 'text', 'made', '{\"seq\": 1}')",
+		"INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.types[0] + "', 'text', 'made', '{\"seq\": 1}')",
 		"SET SESSION binlog_format = 'ROW'",
 	} {
 		if _, err := c.ExecContext(ctx, statement); err != nil {
-			s.t.Fatalf("%s: %v", statement, err)
+			f.t.Fatalf("%s: %v", statement, err)
 		}
 	}
 }
 
 // A position after the statement would also skip the rest of an interrupted snapshot.
-func TestStatementLoggedDuringSnapshot(t *testing.T) {
+func TestLoggedStatementRequiresSnapshotRestart(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("mariadb")).smallWindow()
-	s.amidSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
-	s.asText()
-	p := s.start()
+	f := newFixture(t, on("mariadb")).smallWindow()
+	f.startAndStallInSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
+	f.insertAsStatement()
+	p := f.start()
 	requireExit(t, p, 4, "statement_logged", "outboxd checkpoint delete", "OUTBOXD_START=snapshot")
 	if skipCommand.MatchString(p.Log()) {
 		t.Fatal("the fix skips the rest of the snapshot")
 	}
-	s.run(0, "checkpoint", "delete", "--yes")
-	harness.CreateTopics(t, partitions, s.topics[1])
-	s.tail = harness.NewTail(t, s.topics...)
-	s.finish(s.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
+	f.run(0, "checkpoint", "delete", "--yes")
+	harness.CreateTopics(t, partitions, f.topics[1])
+	f.tail = harness.NewTail(t, f.topics...)
+	f.finish(f.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
 }

@@ -9,40 +9,40 @@ import (
 )
 
 // The application writes Tokyo time without a zone. Read as UTC it is nine hours ahead, which Kafka 4 rejects.
-func TestTimestampZone(t *testing.T) {
-	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, at variant) {
+func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
+	eachParallel(t, []variant{on("postgres"), on("mysql"), on("mariadb")}, func(t *testing.T, v variant) {
 		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
-		s := newFixture(t, at).withTopics()
-		if at.isPostgres() {
-			s.exec("ALTER TABLE outbox ADD written timestamp(3)")
+		f := newFixture(t, v).withTopics()
+		if v.isPostgres() {
+			f.exec("ALTER TABLE outbox ADD written timestamp(3)")
 		} else {
-			s.exec("ALTER TABLE outbox ADD written datetime(3)")
+			f.exec("ALTER TABLE outbox ADD written datetime(3)")
 		}
-		s.env["OUTBOXD_COLUMN_TIMESTAMP"] = "written"
-		if out := s.run(0, "check"); !strings.Contains(out, variable) {
+		f.env["OUTBOXD_COLUMN_TIMESTAMP"] = "written"
+		if out := f.run(0, "check"); !strings.Contains(out, variable) {
 			t.Fatalf("check of the empty table does not name %s:\n%s", variable, out)
 		}
-		p := s.startActive()
+		p := f.startActive()
 		now := time.Now().Truncate(time.Second)
-		s.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, written) VALUES ('" + s.types[0] +
+		f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, written) VALUES ('" + f.types[0] +
 			"', 'a', 'created', '{}', '" + now.UTC().Add(9*time.Hour).Format(time.DateTime) + "')")
 		if code, lines := p.Wait(t), p.Lines(); code != 4 || !strings.Contains(lines[len(lines)-1].Text, variable) {
 			t.Fatalf("exit code %d, want 4 and %s in the last line:\n%s", code, variable, p.Log())
 		}
-		if out := s.run(0, "check"); !strings.Contains(out, "WARN record.timestamp") {
+		if out := f.run(0, "check"); !strings.Contains(out, "WARN record.timestamp") {
 			t.Errorf("check does not flag the row:\n%s", out)
 		}
 
-		s.env[variable] = "Asia/Tokio"
-		s.run(2, "check")
-		s.env[variable] = "Asia/Tokyo"
-		p = s.startActive()
-		s.tail.WaitEvents(t, 1)
+		f.env[variable] = "Asia/Tokio"
+		f.run(2, "check")
+		f.env[variable] = "Asia/Tokyo"
+		p = f.startActive()
+		f.tail.WaitEvents(t, 1)
 		p.Stop(t)
-		if got := harness.Records(t, s.topics[0])[0].Timestamp; !got.Equal(now) {
+		if got := harness.Records(t, f.topics[0])[0].Timestamp; !got.Equal(now) {
 			t.Errorf("timestamp %s, want %s", got, now)
 		}
-		if out := s.run(0, "check"); strings.Contains(out, variable) {
+		if out := f.run(0, "check"); strings.Contains(out, variable) {
 			t.Errorf("check still warns:\n%s", out)
 		}
 	})

@@ -13,38 +13,38 @@ import (
 var postgresOnly = []variant{{"postgres", inTopic, harness.Plain}}
 
 // A large transaction, a million rows and 500 MB in a long run, is delivered once, in order and in bounded memory.
-func TestLargeTransaction(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		p := s.startActive("OUTBOXD_BUFFER_BYTES=8MiB")
+func TestLargePostgresTransactionUsesBoundedMemory(t *testing.T) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive("OUTBOXD_BUFFER_BYTES=8MiB")
 		rows := harness.Repetitions(150_000, 1_000_000)
-		s.fill(rows)
-		s.tail.WaitRecords(t, rows)
+		f.commitPostgresBulk(rows)
+		f.tail.WaitRecords(t, rows)
 		const ceiling = 96 << 20 // less than the total size of the rows
 		if peak := p.PeakMemory(t); peak > ceiling {
 			t.Errorf("%d rows in one transaction took %d MiB, want at most %d", rows, peak>>20, ceiling>>20)
 		} else {
 			t.Logf("%d rows in one transaction took %d MiB", rows, peak>>20)
 		}
-		s.finish(p, "one large transaction", 0)
+		f.finish(p, "one large transaction", 0)
 	})
 }
 
 // commitPostgresBulk commits n rows of about 500 bytes in one transaction.
-func (s *fixture) fill(n int) {
-	s.t.Helper()
-	s.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+func (f *fixture) commitPostgresBulk(n int) {
+	f.t.Helper()
+	f.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
 		SELECT '%s', 'agg-' || i %% 500, 'created', jsonb_build_object('seq', i / 500, 'fill', repeat(md5(i::text), 14))
-		FROM generate_series(1, %d) i`, s.types[0], n))
+		FROM generate_series(1, %d) i`, f.types[0], n))
 }
 
 // A transaction stays open while others commit. /status identifies it, its open time does not count as lag, and it is
 // delivered when it commits.
-func TestLongTransaction(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, at variant) {
-		s := newFixture(t, at).withTopics()
-		p := s.startActive()
-		conn, err := s.db.SQL().Conn(t.Context())
+func TestOpenTransactionDoesNotCountAsLag(t *testing.T) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		conn, err := f.db.SQL().Conn(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func TestLongTransaction(t *testing.T) {
 			}
 		}
 		insert := func(seq int) string {
-			return fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', 'long', 'created', '{"seq": %d}')`, s.types[0], seq)
+			return fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', 'long', 'created', '{"seq": %d}')`, f.types[0], seq)
 		}
 		var pid int
 		run("SET application_name = 'a slow job'")
@@ -65,17 +65,17 @@ func TestLongTransaction(t *testing.T) {
 		run("BEGIN")
 		run(insert(1))
 		began := time.Now()
-		s.commit(200)
-		s.tail.WaitEvents(t, 200)
+		f.commit(200)
+		f.tail.WaitEvents(t, 200)
 
 		want := fmt.Sprintf("pid %d (application 'a slow job'", pid)
 		harness.Eventually(t, "/status names the open transaction", func() bool {
-			return strings.Contains(oldest(p), want)
+			return strings.Contains(oldestTransaction(p), want)
 		})
 		if harness.Long() {
 			deadline := time.After(10 * time.Minute)
 			for open := true; open; {
-				s.commit(20)
+				f.commit(20)
 				select {
 				case <-deadline:
 					open = false
@@ -83,7 +83,7 @@ func TestLongTransaction(t *testing.T) {
 				}
 			}
 		}
-		s.waitDelivered()
+		f.waitDelivered()
 		harness.Eventually(t, "the lag is 0 despite the open transaction", func() bool {
 			lag, ok := p.Metric("outboxd_lag_seconds")
 			return ok && lag == 0
@@ -95,19 +95,19 @@ func TestLongTransaction(t *testing.T) {
 		harness.Eventually(t, "the transaction is delivered", func() bool {
 			lag, _ := p.Metric("outboxd_lag_seconds")
 			worst = max(worst, lag)
-			_, events := s.tail.Counts()
-			return events >= len(s.committedEvents())
+			_, events := f.tail.Counts()
+			return events >= len(f.committedEvents())
 		})
 		if worst >= held.Seconds() {
 			t.Errorf("the reported lag of %.1f s includes the %.1f s that the transaction was open", worst, held.Seconds())
 		}
-		harness.Eventually(t, "/status no longer names the transaction", func() bool { return !strings.Contains(oldest(p), want) })
-		s.finish(p, "long transaction", 0)
+		harness.Eventually(t, "/status no longer names the transaction", func() bool { return !strings.Contains(oldestTransaction(p), want) })
+		f.finish(p, "long transaction", 0)
 	})
 }
 
 // oldestTransaction returns the description of the oldest open transaction from /status.
-func oldest(p *harness.Process) string {
+func oldestTransaction(p *harness.Process) string {
 	source, _ := p.Status()["source"].(map[string]any)
 	open, _ := source["oldest_transaction"].(map[string]any)
 	name, _ := open["name"].(string)

@@ -18,7 +18,7 @@ import (
 )
 
 // verifyOutput is the output of `outboxd verify --json`.
-type verified struct {
+type verifyOutput struct {
 	Report struct {
 		Events, Records, Matched int
 		Counts                   map[string]int
@@ -32,30 +32,30 @@ type verified struct {
 }
 
 // verify runs `outboxd verify --json`, requires the exit code want, and returns the parsed output.
-func (s *fixture) verify(want int, args ...string) (v verified) {
-	s.t.Helper()
-	return s.parseVerifyOutput(s.run(want, append([]string{"verify", "--json"}, args...)...))
+func (f *fixture) verify(want int, args ...string) (result verifyOutput) {
+	f.t.Helper()
+	return f.parseVerifyOutput(f.run(want, append([]string{"verify", "--json"}, args...)...))
 }
 
-func (s *fixture) parseVerifyOutput(text string) (v verified) {
-	s.t.Helper()
-	if err := json.Unmarshal([]byte(text), &v); err != nil {
-		s.t.Fatalf("verify printed %q: %v", text, err)
+func (f *fixture) parseVerifyOutput(text string) (result verifyOutput) {
+	f.t.Helper()
+	if err := json.Unmarshal([]byte(text), &result); err != nil {
+		f.t.Fatalf("verify printed %q: %v", text, err)
 	}
-	return v
+	return result
 }
 
-func (v verified) require(t *testing.T, what string, counts map[string]int) {
+func (result verifyOutput) requireCounts(t *testing.T, what string, counts map[string]int) {
 	t.Helper()
 	for _, kind := range []string{"missing", "undecided", "repeated", "out_of_order", "altered", "pending", "expired", "parked", "refused"} {
-		if v.Report.Counts[kind] != counts[kind] {
-			t.Errorf("%s: %d %s, want %d: %+v", what, v.Report.Counts[kind], kind, counts[kind], v)
+		if result.Report.Counts[kind] != counts[kind] {
+			t.Errorf("%s: %d %s, want %d: %+v", what, result.Report.Counts[kind], kind, counts[kind], result)
 		}
 	}
 }
 
 // eventID returns the record's id header.
-func idOf(r checker.Record) string {
+func eventID(r checker.Record) string {
 	for _, h := range r.Headers {
 		if h.Name == "id" {
 			return string(h.Value)
@@ -66,7 +66,7 @@ func idOf(r checker.Record) string {
 
 // republish produces a copy of r, modified by change if that is not nil. If opts are given, they must include a
 // transactional ID, and the transaction is left open.
-func again(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo.Opt) *kgo.Client {
+func republish(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(harness.Brokers(t)...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.TransactionTimeout(harness.Patience))...)
 	if err != nil {
@@ -92,115 +92,115 @@ func again(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo
 }
 
 // The test plants each kind of discrepancy between the table and the topics, and verify reports it.
-func TestVerify(t *testing.T) {
+func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "postgres", "mysql"} { // the first one tracks commit timestamps
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)
-			s := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
-			s.env["OUTBOXD_HEADERS"] = "id,eventType,aggregateType,position"
-			p := s.startActive()
-			s.commit(600)
-			s.waitDelivered()
+			f := newFixture(t, variant{service, inTopic, harness.Plain}).withTopics()
+			f.env["OUTBOXD_HEADERS"] = "id,eventType,aggregateType,position"
+			p := f.startActive()
+			f.commit(600)
+			f.waitDelivered()
 			p.Stop(t)
-			v := s.verify(0)
-			v.require(t, "clean", nil)
-			if v.Report.Events != len(s.committedEvents()) || v.Report.Matched != v.Report.Events {
-				t.Errorf("%+v", v.Report)
+			result := f.verify(0)
+			result.requireCounts(t, "clean", nil)
+			if result.Report.Events != len(f.committedEvents()) || result.Report.Matched != result.Report.Events {
+				t.Errorf("%+v", result.Report)
 			}
 
-			s.commit(50)
-			s.verify(0).require(t, "connector stopped", map[string]int{"pending": 50})
-			p = s.startActive()
-			s.waitDelivered()
+			f.commit(50)
+			f.verify(0).requireCounts(t, "connector stopped", map[string]int{"pending": 50})
+			p = f.startActive()
+			f.waitDelivered()
 
-			records := harness.Records(t, s.topics...)
-			id := idOf
+			records := harness.Records(t, f.topics...)
+			id := eventID
 			// A copy of a key's last record is a duplicate. A copy of an earlier record is also out of order.
-			last, first := newest(records), records[slices.IndexFunc(records, func(r checker.Record) bool {
+			last, first := newestRecord(records), records[slices.IndexFunc(records, func(r checker.Record) bool {
 				return slices.ContainsFunc(records, func(o checker.Record) bool {
 					return o.Topic == r.Topic && string(o.Key) == string(r.Key) && o.Offset > r.Offset
 				})
 			})]
-			again(t, last, nil)
-			s.verify(1).require(t, "duplicate", map[string]int{"repeated": 1})
-			s.verify(0, "--allow-repeats")
-			again(t, first, nil)
-			s.verify(1).require(t, "duplicate of an earlier event", map[string]int{"repeated": 2, "out_of_order": 1})
+			republish(t, last, nil)
+			f.verify(1).requireCounts(t, "duplicate", map[string]int{"repeated": 1})
+			f.verify(0, "--allow-repeats")
+			republish(t, first, nil)
+			f.verify(1).requireCounts(t, "duplicate of an earlier event", map[string]int{"repeated": 2, "out_of_order": 1})
 
 			// Change one row's payload and another's ID. Use other keys, so that the copies stay last for theirs.
 			others := slices.DeleteFunc(slices.Clone(records), func(r checker.Record) bool {
 				return string(r.Key) == string(first.Key) || string(r.Key) == string(last.Key)
 			})
 			altered, absent := others[10], others[20]
-			s.exec(`UPDATE outbox SET payload = '{"seq": 0}' WHERE id = ` + id(altered))
-			s.exec(`UPDATE outbox SET id = 1000000 WHERE id = ` + id(absent))
+			f.exec(`UPDATE outbox SET payload = '{"seq": 0}' WHERE id = ` + id(altered))
+			f.exec(`UPDATE outbox SET id = 1000000 WHERE id = ` + id(absent))
 			// Events after the saved position count as pending, so keep committing until the position passes the end of
 			// the log that verify saw.
-			caughtUp := func(args ...string) (v verified) {
+			caughtUp := func(args ...string) (result verifyOutput) {
 				t.Helper()
-				c := s.command()
+				c := f.command()
 				c.Args = append([]string{"verify", "--json"}, args...)
 				harness.Eventually(t, "the saved position has reached the end of the log", func() bool {
 					run := harness.Start(t, c)
 					for ; run.Running(); time.Sleep(100 * time.Millisecond) {
-						s.event("later", 1)
+						f.commitEvent("later", 1)
 					}
 					if code := run.Wait(t); code != 1 {
 						t.Errorf("verify: exit code %d, want 1", code)
 					}
-					v = s.parseVerifyOutput(run.Stdout())
-					return v.Report.CaughtUp && len(v.Report.OpenTransactions) == 0
+					result = f.parseVerifyOutput(run.Stdout())
+					return result.Report.CaughtUp && len(result.Report.OpenTransactions) == 0
 				})
-				return v
+				return result
 			}
 			counts := map[string]int{"repeated": 2, "out_of_order": 1, "altered": 1, "missing": 1}
 			out := filepath.Join(t.TempDir(), "found")
-			v = caughtUp("--out", out)
-			v.require(t, "altered and missing", counts)
+			result = caughtUp("--out", out)
+			result.requireCounts(t, "altered and missing", counts)
 			written, err := os.ReadFile(out)
 			if err != nil || !strings.Contains(string(written), `"kind":"missing","topic":"`+absent.Topic+`","id":"1000000"`) {
 				t.Errorf("the file has %s (%v)", written, err)
 			}
 			harness.Eventually(t, "the text output reports the missing event", func() bool {
-				s.event("later", 1)
-				text := s.run(1, "verify")
+				f.commitEvent("later", 1)
+				text := f.run(1, "verify")
 				if strings.Contains(text, "seq") {
 					t.Errorf("the text output shows a payload: %s", text)
 				}
 				return strings.Contains(text, "missing      1")
 			})
-			s.verify(0, "--from-id", id(last), "--to-id", id(last), "--allow-repeats")
+			f.verify(0, "--from-id", id(last), "--to-id", id(last), "--allow-repeats")
 
 			// An aborted record leaves the event missing, but a dead letter accounts for it.
 			lost := func(r *kgo.Record) { r.Headers[0].Value = []byte("1000000") }
-			tx := again(t, absent, lost, kgo.TransactionalID(harness.Unique("tx-")))
-			open := s.verify(1)
+			tx := republish(t, absent, lost, kgo.TransactionalID(harness.Unique("tx-")))
+			open := f.verify(1)
 			if len(open.Report.OpenTransactions) != 1 || open.Report.Counts["missing"] != 0 || open.Report.Counts["pending"] != 1 {
 				t.Errorf("with an open transaction: %+v", open)
 			}
 			if err := tx.EndTransaction(t.Context(), kgo.TryAbort); err != nil {
 				t.Fatal(err)
 			}
-			caughtUp().require(t, "rolled back", counts)
+			caughtUp().requireCounts(t, "rolled back", counts)
 			parked := harness.Unique("dead-letter-")
 			harness.CreateTopics(t, 1, parked)
-			again(t, absent, func(r *kgo.Record) {
+			republish(t, absent, func(r *kgo.Record) {
 				r.Headers = []kgo.RecordHeader{{Key: "outboxd-dl-id", Value: []byte("1000000")}, {Key: "outboxd-dl-topic", Value: []byte(r.Topic)}}
 				r.Topic, r.Partition, r.Value = parked, 0, nil // a tombstone can be parked too
 			})
 			counts["missing"], counts["parked"] = 0, 1
-			caughtUp("--dead-letter", parked).require(t, "parked", counts)
+			caughtUp("--dead-letter", parked).requireCounts(t, "parked", counts)
 
 			// Deleted records count as missing while they are younger than the retention, and as expired after that.
-			gone := deleteRecords(t, first.Topic)
-			if v := caughtUp("--dead-letter", parked); v.Report.Counts["expired"] > 0 || v.Report.Counts["missing"] < gone/2 {
-				t.Errorf("%d records were deleted before their retention, want them reported as missing: %+v", gone, v.Report)
+			deleted := deleteOlderHalf(t, first.Topic)
+			if result := caughtUp("--dead-letter", parked); result.Report.Counts["expired"] > 0 || result.Report.Counts["missing"] < deleted/2 {
+				t.Errorf("%d records were deleted before their retention, want them reported as missing: %+v", deleted, result.Report)
 			}
 			p.Stop(t)
 			harness.SetTopicConfig(t, first.Topic, "retention.ms", "1")
-			c := s.command()
+			c := f.command()
 			c.Args = []string{"verify", "--json", "--dead-letter", parked}
 			var after *harness.Process
 			harness.Eventually(t, "verify reads to the end", func() bool { // fails if Kafka deletes segments during the read
@@ -208,8 +208,8 @@ func TestVerify(t *testing.T) {
 				after.Wait(t) // exits with 0 or 1, because some planted records have expired too
 				return after.Stdout() != ""
 			})
-			if v := s.parseVerifyOutput(after.Stdout()); v.Report.Counts["expired"] < gone/2 || v.Report.Counts["missing"] > 0 {
-				t.Errorf("after %d records expired: %+v", gone, v.Report)
+			if result := f.parseVerifyOutput(after.Stdout()); result.Report.Counts["expired"] < deleted/2 || result.Report.Counts["missing"] > 0 {
+				t.Errorf("after %d records expired: %+v", deleted, result.Report)
 			}
 		})
 	}
@@ -217,117 +217,117 @@ func TestVerify(t *testing.T) {
 
 // Without a timestamp column or ordered IDs, a row's age is unknown. verify reports such rows as undecided instead of
 // guessing.
-func TestVerifyWithoutTimes(t *testing.T) {
+func TestVerifyIsUndecidedWithoutTimestamps(t *testing.T) {
 	t.Parallel()
-	for _, at := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
-		t.Run(at.service, func(t *testing.T) {
+	for _, v := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
+		t.Run(v.service, func(t *testing.T) {
 			t.Parallel()
-			s := newFixture(t, at).withTopics()
-			s.env["OUTBOXD_HEADER_FORMAT"] = "connect"
-			p := s.startActive()
-			s.commit(100)
-			s.waitDelivered()
-			if v := s.verify(0); v.Report.Matched != 100 {
-				t.Errorf("want 100 matched events: %+v", v)
+			f := newFixture(t, v).withTopics()
+			f.env["OUTBOXD_HEADER_FORMAT"] = "connect"
+			p := f.startActive()
+			f.commit(100)
+			f.waitDelivered()
+			if result := f.verify(0); result.Report.Matched != 100 {
+				t.Errorf("want 100 matched events: %+v", result)
 			}
-			s.run(2, "verify", "--since", "1h")
+			f.run(2, "verify", "--since", "1h")
 			p.Stop(t)
 
-			s.commit(50)
-			s.verify(1).require(t, "connector stopped", map[string]int{"undecided": 50})
-			if text := s.run(1, "verify"); !strings.Contains(text, "nothing tells when this one was made") {
+			f.commit(50)
+			f.verify(1).requireCounts(t, "connector stopped", map[string]int{"undecided": 50})
+			if text := f.run(1, "verify"); !strings.Contains(text, "nothing tells when this one was made") {
 				t.Errorf("verify does not explain the undecided events: %s", text)
 			}
-			p = s.startActive()
-			s.waitDelivered()
-			if v := s.verify(0); v.Report.Matched != 150 {
-				t.Errorf("want 150 matched events: %+v", v)
+			p = f.startActive()
+			f.waitDelivered()
+			if result := f.verify(0); result.Report.Matched != 150 {
+				t.Errorf("want 150 matched events: %+v", result)
 			}
 			p.Stop(t)
 
-			gone := deleteRecords(t, s.topics[0])
-			s.verify(1).require(t, "oldest records deleted", map[string]int{"undecided": gone})
+			deleted := deleteOlderHalf(t, f.topics[0])
+			f.verify(1).requireCounts(t, "oldest records deleted", map[string]int{"undecided": deleted})
 		})
 	}
 }
 
 // verify selects rows by time and by table, and finds their records regardless of the record timestamps.
-func TestVerifyBounds(t *testing.T) {
+func TestVerifySelectsByTimeAndTable(t *testing.T) {
 	t.Parallel()
 	for _, service := range []string{"postgres-timestamps", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
-			s := newFixture(t, on(service)).withTopics()
+			f := newFixture(t, on(service)).withTopics()
 			ago, byCommit := "NOW(3) - INTERVAL 3 HOUR", 0
-			if s.isPostgres() {
+			if f.isPostgres() {
 				ago, byCommit = "now() - INTERVAL '3 hours'", 5 // with commit timestamps, a row is selected by its commit time
-				s.exec("CREATE TABLE other (LIKE outbox INCLUDING ALL)")
-				s.exec("ALTER TABLE other OWNER TO cdc")
+				f.exec("CREATE TABLE other (LIKE outbox INCLUDING ALL)")
+				f.exec("ALTER TABLE other OWNER TO cdc")
 			} else {
-				s.exec("CREATE TABLE other LIKE outbox")
+				f.exec("CREATE TABLE other LIKE outbox")
 			}
 			insert := func(table string, from, n int) {
 				for id := from; id < from+n; id++ {
-					s.exec(fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload, created_at) VALUES (%d, '%s', 'a', 'made', '{"seq": %[2]d}', %[4]s)`, table, id, s.types[0], ago))
+					f.exec(fmt.Sprintf(`INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload, created_at) VALUES (%d, '%s', 'a', 'made', '{"seq": %[2]d}', %[4]s)`, table, id, f.types[0], ago))
 				}
 			}
 			verify := func(events int, args ...string) {
 				t.Helper()
-				if v := s.verify(0, args...); v.Report.Events != events || v.Report.Matched != events {
-					t.Errorf("verify %v, want %d events: %+v", args, events, v)
+				if result := f.verify(0, args...); result.Report.Events != events || result.Report.Matched != events {
+					t.Errorf("verify %v, want %d events: %+v", args, events, result)
 				}
 			}
-			s.env["OUTBOXD_TABLES"], s.env["OUTBOXD_COLUMN_TIMESTAMP"] = "outbox,other", "created_at"
-			p := s.startActive()
+			f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_COLUMN_TIMESTAMP"] = "outbox,other", "created_at"
+			p := f.startActive()
 			insert("outbox", 1000000, 5)
-			s.waitDelivered()
+			f.waitDelivered()
 			verify(byCommit, "--since", "1h")
 			insert("other", 2000000, 3)
-			s.commit(50)
-			s.tail.WaitEvents(t, 58)
+			f.commit(50)
+			f.tail.WaitEvents(t, 58)
 			p.Stop(t)
 			verify(50+byCommit, "--since", "1h", "--table", "outbox")
 			verify(5-byCommit, "--until", "1h", "--table", "outbox")
 			verify(3, "--table", "other")
-			s.env["OUTBOXD_HEADERS"] = "none" // as if another relay had published them
-			s.run(2, "verify")
+			f.env["OUTBOXD_HEADERS"] = "none" // as if another relay had published them
+			f.run(2, "verify")
 			verify(58, "--id", "header:id")
 		})
 	}
 }
 
 // verify --against compares the topics of two connectors that read the same table.
-func TestVerifyAgainst(t *testing.T) {
+func TestVerifyComparesTwoConnectors(t *testing.T) {
 	t.Parallel()
-	s := newFixture(t, on("postgres")).withTopics()
+	f := newFixture(t, on("postgres")).withTopics()
 	prefix := harness.Unique("shadow-") + "."
 	var shadows []string
-	for _, topic := range s.topics {
+	for _, topic := range f.topics {
 		shadows = append(shadows, prefix+topic)
 	}
 	harness.CreateTopics(t, partitions, shadows...)
-	p := s.startActive()
-	s.commit(300)
-	shadow := s.startActive("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START=now")
+	p := f.startActive()
+	f.commit(300)
+	shadow := f.startActive("OUTBOXD_TOPIC="+prefix+"outbox.event.{aggregate_type}", "OUTBOXD_NAME=shadow", "OUTBOXD_CHECKPOINT=file:shadow", "OUTBOXD_START=now")
 	tail := harness.NewTail(t, shadows...)
-	s.commit(500)
-	s.waitDelivered()
+	f.commit(500)
+	f.waitDelivered()
 	tail.WaitEvents(t, 500)
 	p.Stop(t)
 	shadow.Stop(t)
-	if v := s.verify(0, "--against", prefix); v.Report.Matched < 500 || v.Report.Counts["expired"] != v.Report.Events-v.Report.Matched {
-		t.Errorf("%+v", v)
+	if result := f.verify(0, "--against", prefix); result.Report.Matched < 500 || result.Report.Counts["expired"] != result.Report.Events-result.Report.Matched {
+		t.Errorf("%+v", result)
 	}
 	records := harness.Records(t, shadows...)
-	again(t, newest(records), func(r *kgo.Record) { r.Value = []byte("{}") })
-	s.verify(1, "--against", prefix).require(t, "different value", map[string]int{"repeated": 1, "altered": 1, "expired": 300})
+	republish(t, newestRecord(records), func(r *kgo.Record) { r.Value = []byte("{}") })
+	f.verify(1, "--against", prefix).requireCounts(t, "different value", map[string]int{"repeated": 1, "altered": 1, "expired": 300})
 }
 
 // newestRecord returns the record with the highest event ID, which is also the last of its key.
-func newest(records []checker.Record) checker.Record {
+func newestRecord(records []checker.Record) checker.Record {
 	last := records[0]
 	number := func(r checker.Record) (n int) {
-		_, _ = fmt.Sscan(idOf(r), &n)
+		_, _ = fmt.Sscan(eventID(r), &n)
 		return n
 	}
 	for _, r := range records {
@@ -339,7 +339,7 @@ func newest(records []checker.Record) checker.Record {
 }
 
 // deleteOlderHalf deletes the older half of each partition, as retention would, and returns the number of records.
-func deleteRecords(t *testing.T, topic string) (gone int) {
+func deleteOlderHalf(t *testing.T, topic string) (deleted int) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
 	if err != nil {
@@ -354,11 +354,11 @@ func deleteRecords(t *testing.T, topic string) (gone int) {
 	offsets := kadm.Offsets{}
 	ends.Offsets().Each(func(o kadm.Offset) {
 		o.At /= 2
-		gone += int(o.At)
+		deleted += int(o.At)
 		offsets.Add(o)
 	})
 	if _, err := admin.DeleteRecords(t.Context(), offsets); err != nil {
 		t.Fatal(err)
 	}
-	return gone
+	return deleted
 }

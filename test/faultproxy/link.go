@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-var errSpent = errors.New("byte limit reached")
+var errByteLimit = errors.New("byte limit reached")
 
 func (p *Proxy) serve(client *net.TCPConn) {
 	p.mu.Lock()
@@ -27,7 +27,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 		return
 	}
 	l := &link{sides: [2]*net.TCPConn{client, conn.(*net.TCPConn)}}
-	l.gone, l.end = context.WithCancel(p.ctx)
+	l.ctx, l.cancel = context.WithCancel(p.ctx)
 	p.mu.Lock()
 	p.links[l] = struct{}{}
 	p.mu.Unlock()
@@ -53,7 +53,7 @@ func (p *Proxy) copy(l *link, d Direction) {
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {
-			if sendErr := p.send(l, to, buf[:n], d); errors.Is(sendErr, errSpent) {
+			if sendErr := p.send(l, to, buf[:n], d); errors.Is(sendErr, errByteLimit) {
 				p.Cut()
 				err = sendErr
 			} else if sendErr != nil {
@@ -63,7 +63,7 @@ func (p *Proxy) copy(l *link, d Direction) {
 		if err == nil {
 			continue
 		}
-		if errors.Is(err, io.EOF) && p.open(l, d) == nil {
+		if errors.Is(err, io.EOF) && p.waitUnstalled(l, d) == nil {
 			_ = to.CloseWrite()
 			return
 		}
@@ -74,20 +74,20 @@ func (p *Proxy) copy(l *link, d Direction) {
 
 // send writes data, applying the direction's stall, delay and byte limit.
 func (p *Proxy) send(l *link, to *net.TCPConn, data []byte, d Direction) error {
-	if err := p.open(l, d); err != nil {
+	if err := p.waitUnstalled(l, d); err != nil {
 		return err
 	}
 	p.mu.Lock()
-	w := &p.ways[d]
-	delay, spent := w.delay, w.budget >= 0 && int64(len(data)) >= w.budget
+	f := &p.flows[d]
+	delay, limitReached := f.delay, f.budget >= 0 && int64(len(data)) >= f.budget
 	switch {
-	case spent:
-		data = data[:w.budget]
-		w.budget = -1
-	case w.budget > 0:
-		w.budget -= int64(len(data))
+	case limitReached:
+		data = data[:f.budget]
+		f.budget = -1
+	case f.budget > 0:
+		f.budget -= int64(len(data))
 	}
-	w.passed += int64(len(data))
+	f.forwarded += int64(len(data))
 	p.mu.Unlock()
 
 	if delay > 0 {
@@ -95,45 +95,45 @@ func (p *Proxy) send(l *link, to *net.TCPConn, data []byte, d Direction) error {
 		defer timer.Stop()
 		select {
 		case <-timer.C:
-		case <-l.gone.Done():
-			return l.gone.Err()
+		case <-l.ctx.Done():
+			return l.ctx.Err()
 		}
 	}
 	if _, err := to.Write(data); err != nil {
 		return err
 	}
-	if spent {
-		return errSpent
+	if limitReached {
+		return errByteLimit
 	}
 	return nil
 }
 
 // waitUnstalled waits until the direction is not stalled or the link is closed. A blackholed link stays stalled.
-func (p *Proxy) open(l *link, d Direction) error {
+func (p *Proxy) waitUnstalled(l *link, d Direction) error {
 	for {
 		p.mu.Lock()
-		stalled, changed := p.ways[d].stalled || l.forgotten, p.changed
+		stalled, changed := p.flows[d].stalled || l.blackholed, p.changed
 		p.mu.Unlock()
 		if !stalled {
 			return nil
 		}
 		select {
 		case <-changed:
-		case <-l.gone.Done():
-			return l.gone.Err()
+		case <-l.ctx.Done():
+			return l.ctx.Err()
 		}
 	}
 }
 
 func (l *link) reset() {
-	l.end()
+	l.cancel()
 	for _, c := range l.sides {
 		abort(c)
 	}
 }
 
 func (l *link) close() {
-	l.end()
+	l.cancel()
 	for _, c := range l.sides {
 		_ = c.Close()
 	}

@@ -26,33 +26,33 @@ const (
 type Proxy struct {
 	listener net.Listener
 	ctx      context.Context // canceled by Close, which aborts dials and waits
-	end      context.CancelFunc
+	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 
 	mu       sync.Mutex
 	target   string
 	refusing bool
-	ways     [2]way
+	flows    [2]flow
 	links    map[*link]struct{}
 	changed  chan struct{} // closed and replaced whenever a fault changes
 	connects int
 }
 
 // flow holds the faults and the byte count of one direction.
-type way struct {
-	stalled bool
-	delay   time.Duration
-	budget  int64 // bytes until the cut; negative means no limit
-	passed  int64
+type flow struct {
+	stalled   bool
+	delay     time.Duration
+	budget    int64 // bytes until the cut; negative means no limit
+	forwarded int64
 }
 
 // link is a client connection and its server connection.
 type link struct {
-	sides [2]*net.TCPConn
-	gone  context.Context // canceled when the link closes
-	end   context.CancelFunc
+	sides  [2]*net.TCPConn
+	ctx    context.Context // canceled when the link closes
+	cancel context.CancelFunc
 
-	forgotten bool // all its traffic is dropped
+	blackholed bool // all its traffic is dropped
 }
 
 // New starts a proxy in front of target ("host:port") on a free loopback port.
@@ -65,8 +65,8 @@ func Listen(addr, target string) (*Proxy, error) {
 		return nil, fmt.Errorf("listen: %w", err)
 	}
 	p := &Proxy{listener: listener, target: target, links: make(map[*link]struct{}), changed: make(chan struct{})}
-	p.ctx, p.end = context.WithCancel(context.Background())
-	p.ways[ToServer].budget, p.ways[ToClient].budget = -1, -1
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.flows[ToServer].budget, p.flows[ToClient].budget = -1, -1
 	p.wg.Go(p.accept)
 	return p, nil
 }
@@ -76,7 +76,7 @@ func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
 // Close resets all connections and stops the proxy.
 func (p *Proxy) Close() {
-	p.end()
+	p.cancel()
 	_ = p.listener.Close()
 	p.Cut()
 	p.wg.Wait()
@@ -94,9 +94,9 @@ func (p *Proxy) Forwarded(d Direction) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if d == Both {
-		return p.ways[ToServer].passed + p.ways[ToClient].passed
+		return p.flows[ToServer].forwarded + p.flows[ToClient].forwarded
 	}
-	return p.ways[d].passed
+	return p.flows[d].forwarded
 }
 
 // Target sends future connections to another server.
@@ -115,39 +115,41 @@ func (p *Proxy) Cut() {
 }
 
 // Stall stops forwarding in a direction until Heal. Connections are still accepted and stay open.
-func (p *Proxy) Stall(d Direction) { p.each(d, func(w *way) { w.stalled = true }) }
+func (p *Proxy) Stall(d Direction) { p.changeFlows(d, func(f *flow) { f.stalled = true }) }
 
 // Blackhole silently and permanently drops the traffic of the open connections, like a NAT whose entries have expired.
 // Future connections are not affected.
 func (p *Proxy) Blackhole() {
 	p.change(func() {
 		for l := range p.links {
-			l.forgotten = true
+			l.blackholed = true
 		}
 	})
 }
 
 // Delay delays each chunk of data in a direction.
-func (p *Proxy) Delay(d Direction, by time.Duration) { p.each(d, func(w *way) { w.delay = by }) }
+func (p *Proxy) Delay(d Direction, by time.Duration) {
+	p.changeFlows(d, func(f *flow) { f.delay = by })
+}
 
 // CutAfter forwards n more bytes in a direction and then resets every open connection, once.
-func (p *Proxy) CutAfter(d Direction, n int64) { p.each(d, func(w *way) { w.budget = n }) }
+func (p *Proxy) CutAfter(d Direction, n int64) { p.changeFlows(d, func(f *flow) { f.budget = n }) }
 
 // Heal removes all faults. It does not undo Target or Blackhole.
 func (p *Proxy) Heal() {
 	p.change(func() {
 		p.refusing = false
-		for i := range p.ways {
-			p.ways[i] = way{budget: -1, passed: p.ways[i].passed}
+		for i := range p.flows {
+			p.flows[i] = flow{budget: -1, forwarded: p.flows[i].forwarded}
 		}
 	})
 }
 
-func (p *Proxy) each(d Direction, set func(*way)) {
+func (p *Proxy) changeFlows(d Direction, set func(*flow)) {
 	p.change(func() {
-		for i := range p.ways {
+		for i := range p.flows {
 			if d == Both || d == Direction(i) {
-				set(&p.ways[i])
+				set(&p.flows[i])
 			}
 		}
 	})

@@ -65,7 +65,7 @@ func dial(t *testing.T, p *Proxy) client {
 	return client{c.(*net.TCPConn), bufio.NewReader(c)}
 }
 
-func (c client) ask(line string) (string, error) {
+func (c client) roundTrip(line string) (string, error) {
 	if _, err := fmt.Fprintln(c, line); err != nil {
 		return "", err
 	}
@@ -73,10 +73,10 @@ func (c client) ask(line string) (string, error) {
 	return c.lines.ReadString('\n')
 }
 
-func (c client) want(t *testing.T, line, answer string) {
+func (c client) want(t *testing.T, line, reply string) {
 	t.Helper()
-	if got, err := c.ask(line); err != nil || got != answer+"\n" {
-		t.Fatalf("reply = %q, %v; want %q", got, err, answer)
+	if got, err := c.roundTrip(line); err != nil || got != reply+"\n" {
+		t.Fatalf("reply = %q, %v; want %q", got, err, reply)
 	}
 }
 
@@ -87,7 +87,7 @@ func refused(p *Proxy) bool {
 		return true
 	}
 	defer func() { _ = c.Close() }()
-	_, err = client{c.(*net.TCPConn), bufio.NewReader(c)}.ask("anyone there?")
+	_, err = client{c.(*net.TCPConn), bufio.NewReader(c)}.roundTrip("anyone there?")
 	return err != nil
 }
 
@@ -121,7 +121,7 @@ func TestCut(t *testing.T) {
 	c := dial(t, p)
 	c.want(t, "a", "one a")
 	p.Cut()
-	if got, err := c.ask("b"); err == nil {
+	if got, err := c.roundTrip("b"); err == nil {
 		t.Errorf("got %q through a cut connection", got)
 	}
 	dial(t, p).want(t, "c", "one c")
@@ -175,7 +175,7 @@ func TestStall(t *testing.T) {
 	}
 }
 
-func TestCutEndsStalled(t *testing.T) {
+func TestCutResetsStalledConnection(t *testing.T) {
 	t.Parallel()
 	p := start(t)
 	p.Stall(Both)
@@ -187,7 +187,7 @@ func TestCutEndsStalled(t *testing.T) {
 		t.Fatal("data arrived through a stalled proxy")
 	}
 	p.Cut()
-	if _, err := c.ask("b"); err == nil {
+	if _, err := c.roundTrip("b"); err == nil {
 		t.Error("a stalled connection survived a cut")
 	}
 }
@@ -210,7 +210,7 @@ func TestCutAfter(t *testing.T) {
 	c.want(t, "a", "one a")
 	p.CutAfter(ToClient, 6+3)
 	c.want(t, "b", "one b")
-	got, err := c.ask("c")
+	got, err := c.roundTrip("c")
 	if err == nil || got != "one" {
 		t.Errorf("got %q, %v; want the first 3 bytes and an error", got, err)
 	}
@@ -227,7 +227,7 @@ func TestTarget(t *testing.T) {
 	old.want(t, "c", "one c")
 }
 
-func TestServerGone(t *testing.T) {
+func TestUnreachableTargetResetsClient(t *testing.T) {
 	t.Parallel()
 	p := start(t)
 	gone, err := net.Listen("tcp", "127.0.0.1:0")

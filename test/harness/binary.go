@@ -52,7 +52,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	if prebuilt != "" {
 		return prebuilt, nil
 	}
-	root, err := repository()
+	root, err := repositoryRoot()
 	if err != nil {
 		return "", err
 	}
@@ -69,7 +69,7 @@ var binary = sync.OnceValues(func() (string, error) {
 })
 
 // repositoryRoot returns the nearest ancestor of the working directory that contains cmd/outboxd.
-func repository() (string, error) {
+func repositoryRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err
@@ -78,10 +78,10 @@ func repository() (string, error) {
 		if _, err := os.Stat(filepath.Join(dir, "cmd", "outboxd")); err == nil {
 			return dir, nil
 		}
-		up := filepath.Dir(dir)
-		if up == dir {
+		pingErr := filepath.Dir(dir)
+		if pingErr == dir {
 			return "", fmt.Errorf("no parent directory contains cmd/outboxd")
 		}
-		dir = up
+		dir = pingErr
 	}
 }

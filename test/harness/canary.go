@@ -34,7 +34,7 @@ func newCanaries(c Command) canaries {
 		}
 		switch {
 		case strings.HasSuffix(kind, "_URL"):
-			all.url(name, value)
+			all.addURL(name, value)
 		case strings.HasSuffix(kind, "_KEY"): // one line of the PEM block is enough
 			if lines := strings.Split(value, "\n"); len(lines) > 2 {
 				all.add(name, lines[1])
@@ -51,7 +51,7 @@ func newCanaries(c Command) canaries {
 }
 
 // addURL adds the passwords in a URL, which may be malformed.
-func (c canaries) url(name, value string) {
+func (c canaries) addURL(name, value string) {
 	_, rest, _ := strings.Cut(value, "://")
 	var passwords []string
 	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
@@ -89,7 +89,7 @@ func (c canaries) add(name, text string) {
 }
 
 // find describes a secret that text contains, with its context. It returns "" if there is none.
-func (c canaries) in(text string) string {
+func (c canaries) find(text string) string {
 	for form, name := range c {
 		if i := strings.Index(text, form); i >= 0 {
 			return name + " as " + form + " in …" + text[max(0, i-200):min(len(text), i+len(form)+100)] + "…"
@@ -99,17 +99,17 @@ func (c canaries) in(text string) string {
 }
 
 // requireNoLeak fails the test if any output of the exited process contains a secret or a payload.
-func (p *Process) sound(t testing.TB, c Command) {
+func (p *Process) requireNoLeak(t testing.TB, c Command) {
 	t.Helper()
 	canaries := newCanaries(c) // secret files may have been rotated since the start
 	maps.Copy(canaries, p.canaries)
-	found := []string{canaries.in(p.stdout.String())}
+	found := []string{canaries.find(p.stdout.String())}
 	for _, line := range p.Lines() {
-		found = append(found, canaries.in(line.Text))
+		found = append(found, canaries.find(line.Text))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, text := range append(found, p.told) {
+	for _, text := range append(found, p.httpLeak) {
 		if text != "" {
 			t.Errorf("the process leaked %s", text)
 			return

@@ -10,14 +10,14 @@ import (
 )
 
 // A secret is detected in every encoding, whichever variable or file it came from.
-func TestCanaries(t *testing.T) {
+func TestCanariesDetectEncodedSecrets(t *testing.T) {
 	t.Parallel()
 	const secret = `p/w "d+ü`
 	file := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(file, []byte(secret+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	told, err := json.Marshal("login with " + secret)
+	logged, err := json.Marshal("login with " + secret)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,14 +27,14 @@ func TestCanaries(t *testing.T) {
 	} {
 		all := newCanaries(Command{Env: map[string]string{name: value, "OUTBOXD_SOURCE_USER": "everybody"}})
 		for _, text := range []string{
-			"with " + secret, string(told), url.QueryEscape("u:" + secret), "Basic " + base64.StdEncoding.EncodeToString([]byte("user:"+secret)),
+			"with " + secret, string(logged), url.QueryEscape("u:" + secret), "Basic " + base64.StdEncoding.EncodeToString([]byte("user:"+secret)),
 			base64.StdEncoding.EncodeToString([]byte("\x00u\x00" + secret)), `{"found":"row {\"seq\": 1, \"order_id\": 5}"}`,
 		} {
-			if all.in(text) == "" {
+			if all.find(text) == "" {
 				t.Errorf("%s was not detected in %s", name, text)
 			}
 		}
-		if found := all.in("everybody may log in, as order_id 5"); found != "" {
+		if found := all.find("everybody may log in, as order_id 5"); found != "" {
 			t.Errorf("%s: false positive: %s", name, found)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // memoryCgroup creates a cgroup whose processes are killed if together they use more than memory bytes. It returns the
 // path of the group's cgroup.procs file, or "" if the group cannot be created on this machine.
-func container(t testing.TB, memory uint64) string {
+func memoryCgroup(t testing.TB, memory uint64) string {
 	t.Helper()
 	for _, version := range []struct{ root, limit string }{{"/sys/fs/cgroup/memory", "memory.limit_in_bytes"}, {"/sys/fs/cgroup", "memory.max"}} {
 		dir := filepath.Join(version.root, Unique("outboxd-test-"))

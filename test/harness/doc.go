@@ -38,7 +38,7 @@ func Unique(prefix string) string {
 // Eventually polls until done returns true. It stops the test after Patience; what describes the condition.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
-	if !within(Patience, done) {
+	if !pollUntil(Patience, done) {
 		t.Fatalf("timed out after %v waiting until %s", Patience, what)
 	}
 }
@@ -46,18 +46,18 @@ func Eventually(t testing.TB, what string, done func() bool) {
 // Never fails the test if bad returns true within two seconds. It cannot detect a fault that appears later.
 func Never(t testing.TB, what string, bad func() bool) {
 	t.Helper()
-	if within(2*time.Second, bad) {
+	if pollUntil(2*time.Second, bad) {
 		t.Errorf("unexpected: %s", what)
 	}
 }
 
 // pollUntil reports whether done returned true within limit. It backs off, so that waiting tests use little CPU.
-func within(limit time.Duration, done func() bool) bool {
-	late := time.After(limit)
+func pollUntil(limit time.Duration, done func() bool) bool {
+	timeout := time.After(limit)
 	for pause := 5 * time.Millisecond; !done(); pause = min(pause*5/4, 100*time.Millisecond) {
 		select {
 		case <-time.After(pause):
-		case <-late:
+		case <-timeout:
 			return done()
 		}
 	}

@@ -25,9 +25,9 @@ func (p *Process) Get(path string) (code int, body string) {
 	if err != nil {
 		return 0, ""
 	}
-	if found := p.canaries.in(string(b)); found != "" {
+	if found := p.canaries.find(string(b)); found != "" {
 		p.mu.Lock()
-		p.told = path + ": " + found
+		p.httpLeak = path + ": " + found
 		p.mu.Unlock()
 	}
 	return resp.StatusCode, string(b)
@@ -47,7 +47,7 @@ func (p *Process) WaitCode(t testing.TB, path string, want int) {
 	t.Helper()
 	var code int
 	var body string
-	ok := within(Patience, func() bool {
+	ok := pollUntil(Patience, func() bool {
 		code, body = p.Get(path)
 		return code == want || !p.Running()
 	})

@@ -68,9 +68,9 @@ func alterTopic(t testing.TB, topic, name, value string) {
 		change = kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name}
 	}
 	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
-		answer, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, topic)
+		resp, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, topic)
 		if err == nil {
-			_, err = answer.On(topic, func(r *kadm.AlterConfigsResponse) error { return r.Err })
+			_, err = resp.On(topic, func(r *kadm.AlterConfigsResponse) error { return r.Err })
 		}
 		if err != nil || value == "" {
 			return err
@@ -181,7 +181,7 @@ type Tail struct {
 	mu      sync.Mutex
 	records int
 	ids     map[string]struct{}
-	more    chan struct{} // closed and replaced after each fetch
+	fetched chan struct{} // closed and replaced after each fetch
 }
 
 // NewTail starts a Tail that runs until the end of the test.
@@ -203,7 +203,7 @@ func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tail := &Tail{ids: make(map[string]struct{}), more: make(chan struct{})}
+	tail := &Tail{ids: make(map[string]struct{}), fetched: make(chan struct{})}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -212,14 +212,14 @@ func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 			if fetches.IsClientClosed() {
 				return
 			}
-			tail.take(fetches)
+			tail.count(fetches)
 		}
 	}()
 	t.Cleanup(func() { client.Close(); <-done })
 	return tail
 }
 
-func (tail *Tail) take(fetches kgo.Fetches) {
+func (tail *Tail) count(fetches kgo.Fetches) {
 	tail.mu.Lock()
 	defer tail.mu.Unlock()
 	fetches.EachRecord(func(r *kgo.Record) {
@@ -230,8 +230,8 @@ func (tail *Tail) take(fetches kgo.Fetches) {
 			}
 		}
 	})
-	close(tail.more)
-	tail.more = make(chan struct{})
+	close(tail.fetched)
+	tail.fetched = make(chan struct{})
 }
 
 // Counts returns the number of records consumed so far, and the number of distinct events among them.
@@ -256,22 +256,22 @@ func (tail *Tail) WaitEvents(t testing.TB, n int) {
 
 func (tail *Tail) wait(t testing.TB, what string, count func() int, n int) {
 	t.Helper()
-	late := time.NewTimer(Patience)
-	defer late.Stop()
+	timeout := time.NewTimer(Patience)
+	defer timeout.Stop()
 	for best := 0; ; {
 		tail.mu.Lock()
-		have, more := count(), tail.more
+		have, more := count(), tail.fetched
 		tail.mu.Unlock()
 		if have >= n {
 			return
 		}
 		if have > best {
 			best = have
-			late.Reset(Patience) // progress restarts the timeout
+			timeout.Reset(Patience) // progress restarts the timeout
 		}
 		select {
 		case <-more:
-		case <-late.C:
+		case <-timeout.C:
 			t.Errorf("got %d of %d %s, then nothing for %v", have, n, what, Patience)
 			return
 		}

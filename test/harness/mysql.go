@@ -54,13 +54,13 @@ func NewMySQL(t testing.TB, service string) *MySQL {
 	}
 	m := &MySQL{Name: Unique("test_"), service: service, addr: admin.Host, admin: admin.User.Username()}
 	server := m.open(t, "")
-	var up error
-	if !within(30*time.Second, func() bool { up = server.PingContext(t.Context()); return up == nil }) {
-		t.Fatalf("connect to %s: %v", service, up)
+	var pingErr error
+	if !pollUntil(30*time.Second, func() bool { pingErr = server.PingContext(t.Context()); return pingErr == nil }) {
+		t.Fatalf("connect to %s: %v", service, pingErr)
 	}
 	t.Cleanup(func() { m.remove(t) })
 	m.exec(t, server, "CREATE DATABASE "+m.Name)
-	for _, statement := range m.account() {
+	for _, statement := range m.createAccountSQL() {
 		m.exec(t, server, statement)
 	}
 	m.db = m.open(t, m.Name)
@@ -68,7 +68,7 @@ func NewMySQL(t testing.TB, service string) *MySQL {
 }
 
 // createAccountSQL returns the statements that create the account.
-func (m *MySQL) account() []string {
+func (m *MySQL) createAccountSQL() []string {
 	return []string{
 		fmt.Sprintf("CREATE USER %s IDENTIFIED BY 'cdc-pw'", m.Name),
 		fmt.Sprintf("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO %s", m.Name),
@@ -148,10 +148,10 @@ func (m *MySQL) CommittedEvents(t testing.TB, table checker.Table) []checker.Eve
 // KillLogReaders implements Database.
 func (m *MySQL) KillLogReaders(t testing.TB) int {
 	t.Helper()
-	return m.endConnections(t, m.db, "Binlog Dump%")
+	return m.killConnections(t, m.db, "Binlog Dump%")
 }
 
-func (m *MySQL) endConnections(t testing.TB, db *sql.DB, command string) (ended int) {
+func (m *MySQL) killConnections(t testing.TB, db *sql.DB, command string) (ended int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
@@ -186,13 +186,13 @@ func (m *MySQL) LogFiles(t testing.TB) (oldest, newest string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	into := make([]any, len(columns)) // MySQL returns one more column than MariaDB
-	for i := range into {
-		into[i] = new(any)
+	dest := make([]any, len(columns)) // MySQL returns one more column than MariaDB
+	for i := range dest {
+		dest[i] = new(any)
 	}
-	into[0] = &newest
+	dest[0] = &newest
 	for rows.Next() {
-		if err := rows.Scan(into...); err != nil {
+		if err := rows.Scan(dest...); err != nil {
 			t.Fatal(err)
 		}
 		oldest = cmp.Or(oldest, newest)
@@ -230,7 +230,7 @@ func (m *MySQL) remove(t testing.TB) {
 			t.Errorf("remove %s: %v", m.Name, err)
 		}
 	}
-	m.endConnections(t, db, "%")
+	m.killConnections(t, db, "%")
 }
 
 // On returns the same database on another node of the cluster, once that node has the outbox table.

@@ -36,14 +36,14 @@ func (m *MySQL) Standby(t testing.TB) *MySQL {
 			}
 		}
 	}
-	session(append([]string{"SET SESSION sql_log_bin = 0", "CREATE DATABASE " + m.Name}, append(m.account(), m.tables(t)...)...)...)
-	session(m.following(t)...)
+	session(append([]string{"SET SESSION sql_log_bin = 0", "CREATE DATABASE " + m.Name}, append(m.createAccountSQL(), m.createTablesSQL(t)...)...)...)
+	session(m.startReplicationSQL(t)...)
 	s.db = s.open(t, m.Name)
 	return s
 }
 
 // createTablesSQL returns the statements that create m's tables.
-func (m *MySQL) tables(t testing.TB) (statements []string) {
+func (m *MySQL) createTablesSQL(t testing.TB) (statements []string) {
 	t.Helper()
 	statements = append(statements, "USE "+m.Name)
 	rows, err := m.db.QueryContext(t.Context(), "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = ?", m.Name)
@@ -65,15 +65,15 @@ func (m *MySQL) tables(t testing.TB) (statements []string) {
 }
 
 // startReplicationSQL returns the statements that make a new server replicate from the end of m's binlog.
-func (m *MySQL) following(t testing.TB) []string {
+func (m *MySQL) startReplicationSQL(t testing.TB) []string {
 	t.Helper()
 	host, port, err := net.SplitHostPort(m.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.mariadb() {
+	if m.isMariaDB() {
 		return []string{
-			"RESET MASTER", fmt.Sprintf("SET GLOBAL gtid_slave_pos = '%s'", m.value(t, "SELECT @@global.gtid_binlog_pos")),
+			"RESET MASTER", fmt.Sprintf("SET GLOBAL gtid_slave_pos = '%s'", m.queryString(t, "SELECT @@global.gtid_binlog_pos")),
 			fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '%s', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_SSL = 0", host, port, m.admin),
 			"START SLAVE", "SET GLOBAL read_only = ON",
 		}
@@ -83,7 +83,7 @@ func (m *MySQL) following(t testing.TB) []string {
 		reset = "RESET BINARY LOGS AND GTIDS"
 	}
 	return []string{
-		reset, fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.value(t, "SELECT @@global.gtid_executed")),
+		reset, fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.queryString(t, "SELECT @@global.gtid_executed")),
 		fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '%s', SOURCE_PORT = %s, SOURCE_USER = '%s', SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, GET_SOURCE_PUBLIC_KEY = 1", host, port, m.admin),
 		"START REPLICA", "SET GLOBAL read_only = ON",
 	}
@@ -93,13 +93,13 @@ func (m *MySQL) following(t testing.TB) []string {
 func (m *MySQL) WaitForStandby(t testing.TB, standby *MySQL) {
 	t.Helper()
 	query := "SELECT @@global.gtid_executed"
-	if m.mariadb() {
+	if m.isMariaDB() {
 		query = "SELECT @@global.gtid_binlog_pos"
 	}
-	end := m.value(t, query)
+	end := m.queryString(t, query)
 	Eventually(t, "the standby has caught up", func() bool {
 		var has bool
-		if m.mariadb() { // the standby may already be past end
+		if m.isMariaDB() { // the standby may already be past end
 			return standby.db.QueryRow("SELECT MASTER_GTID_WAIT(?, 1) = 0", end).Scan(&has) == nil && has
 		}
 		return standby.db.QueryRow("SELECT GTID_SUBSET(?, @@global.gtid_executed)", end).Scan(&has) == nil && has
@@ -109,7 +109,7 @@ func (m *MySQL) WaitForStandby(t testing.TB, standby *MySQL) {
 // Promote turns a standby into a primary.
 func (m *MySQL) Promote(t testing.TB) {
 	t.Helper()
-	if m.mariadb() {
+	if m.isMariaDB() {
 		m.Exec(t, "STOP SLAVE")
 		m.Exec(t, "RESET SLAVE ALL")
 	} else {
@@ -122,17 +122,17 @@ func (m *MySQL) Promote(t testing.TB) {
 // StopReplication stops a standby from receiving its primary's binlog.
 func (m *MySQL) StopReplication(t testing.TB) {
 	t.Helper()
-	if m.mariadb() {
+	if m.isMariaDB() {
 		m.Exec(t, "STOP SLAVE")
 		return
 	}
 	m.Exec(t, "STOP REPLICA")
 }
 
-func (m *MySQL) mariadb() bool { return strings.HasPrefix(m.service, "mariadb") }
+func (m *MySQL) isMariaDB() bool { return strings.HasPrefix(m.service, "mariadb") }
 
 // queryString runs a query that returns one value.
-func (m *MySQL) value(t testing.TB, query string) string {
+func (m *MySQL) queryString(t testing.TB, query string) string {
 	t.Helper()
 	var v sql.NullString
 	if err := m.db.QueryRowContext(t.Context(), query).Scan(&v); err != nil {

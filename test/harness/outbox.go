@@ -71,17 +71,17 @@ func (o *Outbox) Commit(t testing.TB, n int) {
 
 // Finish waits for every event, stops the connector, logs a summary labelled what, and compares the table with the
 // topics. It allows at most maxDuplicates duplicates, or none with exactly-once delivery.
-func (o *Outbox) Finish(t testing.TB, p *Process, what string, window int) {
+func (o *Outbox) Finish(t testing.TB, p *Process, what string, maxDuplicates int) {
 	t.Helper()
-	truth := o.DB.CommittedEvents(t, Plain.Checker())
-	o.Tail.WaitEvents(t, len(truth))
+	events := o.DB.CommittedEvents(t, Plain.Checker())
+	o.Tail.WaitEvents(t, len(events))
 	p.Stop(t)
-	report := checker.Check(truth, RecordsAt(t, o.level, o.Topics...))
+	report := checker.Check(events, RecordsAt(t, o.level, o.Topics...))
 	t.Logf("%s from %s: %s", what, o.DB.Service(), report.Summary())
 	if o.level == checker.Committed {
-		window = 0
+		maxDuplicates = 0
 	}
-	checker.Require(t, report, window)
+	checker.Require(t, report, maxDuplicates)
 }
 
 // Type returns an aggregate type whose topic exists.

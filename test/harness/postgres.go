@@ -52,7 +52,7 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 		t.Fatalf("create database on %s: %v", service, err)
 	}
 	t.Cleanup(func() { p.remove(t) })
-	if p.db, err = sql.Open("pgx", p.at(p.admin.User, p.Name)); err != nil {
+	if p.db, err = sql.Open("pgx", p.urlFor(p.admin.User, p.Name)); err != nil {
 		t.Fatal(err)
 	}
 	p.db.SetMaxIdleConns(20)
@@ -61,7 +61,7 @@ func NewPostgres(t testing.TB, service string, options ...string) *Postgres {
 }
 
 // urlFor returns the URL of a database for a user.
-func (p *Postgres) at(user *url.Userinfo, database string) string {
+func (p *Postgres) urlFor(user *url.Userinfo, database string) string {
 	u := *p.admin
 	u.User, u.Path = user, "/"+database
 	return u.String()
@@ -71,7 +71,9 @@ func (p *Postgres) at(user *url.Userinfo, database string) string {
 func (p *Postgres) Service() string { return p.service }
 
 // URL implements Database.
-func (p *Postgres) URL(user string) string { return p.at(url.UserPassword(user, user+"-pw"), p.Name) }
+func (p *Postgres) URL(user string) string {
+	return p.urlFor(url.UserPassword(user, user+"-pw"), p.Name)
+}
 
 // Addr implements Database.
 func (p *Postgres) Addr() string { return p.admin.Host }
@@ -113,7 +115,7 @@ func (p *Postgres) Int(t testing.TB, query string, args ...any) int64 {
 // CommittedEvents implements Database.
 func (p *Postgres) CommittedEvents(t testing.TB, table checker.Table) []checker.Event {
 	t.Helper()
-	u, err := url.Parse(p.at(p.admin.User, p.Name))
+	u, err := url.Parse(p.urlFor(p.admin.User, p.Name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +147,7 @@ func (p *Postgres) connect(t testing.TB, u *url.URL) *pgx.Conn {
 	t.Helper()
 	var conn *pgx.Conn
 	var err error
-	within(30*time.Second, func() bool {
+	pollUntil(30*time.Second, func() bool {
 		conn, err = pgx.Connect(context.Background(), u.String())
 		return err == nil
 	})
@@ -167,7 +169,7 @@ func (p *Postgres) remove(t testing.TB) {
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	const mine = "FROM pg_replication_slots WHERE database = $1"
-	ok := within(Patience, func() bool {
+	ok := pollUntil(Patience, func() bool {
 		if _, err = conn.Exec(ctx, "SELECT pg_terminate_backend(active_pid) "+mine+" AND active_pid IS NOT NULL", p.Name); err != nil {
 			return false
 		}

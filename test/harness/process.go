@@ -38,10 +38,10 @@ type Process struct {
 	done     chan struct{} // closed once the process has exited and its output has been read
 	canaries canaries
 
-	mu   sync.Mutex
-	log  []Line
-	told string        // describes a secret found in an HTTP response
-	more chan struct{} // closed and replaced after each line
+	mu       sync.Mutex
+	log      []Line
+	httpLeak string        // describes a secret found in an HTTP response
+	newLine  chan struct{} // closed and replaced after each line
 }
 
 // Line is one line of the log.
@@ -56,7 +56,7 @@ type Line struct {
 // its secrets or a payload.
 func Start(t testing.TB, c Command) *Process {
 	t.Helper()
-	p := &Process{Dir: c.Dir, done: make(chan struct{}), more: make(chan struct{})}
+	p := &Process{Dir: c.Dir, done: make(chan struct{}), newLine: make(chan struct{})}
 	if p.Dir == "" {
 		p.Dir = t.TempDir()
 	}
@@ -81,11 +81,11 @@ func Start(t testing.TB, c Command) *Process {
 		c.Binary = BinaryPath(t)
 	}
 	if c.User != 0 {
-		c.Binary = reachable(t, c.Binary, p.Dir)
+		c.Binary = copyForAllUsers(t, c.Binary, p.Dir)
 	}
 	p.cmd = exec.Command(c.Binary, c.Args...)
 	if c.Memory > 0 {
-		if processes := container(t, c.Memory); processes != "" {
+		if processes := memoryCgroup(t, c.Memory); processes != "" {
 			p.cmd = exec.Command("/bin/sh", append([]string{"-c", `echo 0 >"$0" && exec "$@"`, processes, c.Binary}, c.Args...)...)
 		} else {
 			env["GOMEMLIMIT"] = strconv.FormatUint(c.Memory/5*4, 10)
@@ -108,7 +108,7 @@ func Start(t testing.TB, c Command) *Process {
 	go p.read(stderr)
 	t.Cleanup(func() {
 		p.Kill()
-		p.sound(t, c)
+		p.requireNoLeak(t, c)
 		if report := p.raceReport(); report != "" {
 			t.Errorf("the binary has a data race:\n%s", report)
 		}
@@ -132,7 +132,7 @@ func (p *Process) raceReport() string {
 
 // copyForAllUsers returns a copy of the binary that every user can run, and makes dir reachable for every user. dir
 // must come from t.TempDir.
-func reachable(t testing.TB, binary, dir string) string {
+func copyForAllUsers(t testing.TB, binary, dir string) string {
 	t.Helper()
 	open := t.TempDir()
 	for _, d := range []string{filepath.Dir(open), filepath.Dir(dir)} {
@@ -175,8 +175,8 @@ func (p *Process) add(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.log = append(p.log, line)
-	close(p.more)
-	p.more = make(chan struct{})
+	close(p.newLine)
+	p.newLine = make(chan struct{})
 }
 
 // Signal sends a signal. It does nothing if the process has exited.
@@ -252,7 +252,7 @@ func (p *Process) Log() string {
 // number, which can be passed as n to find the next match.
 func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 	t.Helper()
-	late := time.After(Patience)
+	timeout := time.After(Patience)
 	for {
 		ended := !p.Running()
 		line, i, more := p.find(text, n)
@@ -265,7 +265,7 @@ func (p *Process) WaitLog(t testing.TB, text string, n int) (Line, int) {
 		select {
 		case <-more:
 		case <-p.done:
-		case <-late:
+		case <-timeout:
 			t.Fatalf("timed out after %v waiting for %q in the log", Patience, text)
 		}
 	}
@@ -277,8 +277,8 @@ func (p *Process) find(text string, n int) (line Line, end int, more <-chan stru
 	defer p.mu.Unlock()
 	for i := n; i < len(p.log); i++ {
 		if strings.Contains(p.log[i].Text, text) {
-			return p.log[i], i + 1, p.more
+			return p.log[i], i + 1, p.newLine
 		}
 	}
-	return Line{}, 0, p.more
+	return Line{}, 0, p.newLine
 }

@@ -63,9 +63,9 @@ func TestProcessSignals(t *testing.T) {
 	}
 }
 
-func TestRaceReportOfAKilledProcess(t *testing.T) {
+func TestRaceReportIsExtractedFromLog(t *testing.T) {
 	t.Parallel()
-	p := &Process{more: make(chan struct{})}
+	p := &Process{newLine: make(chan struct{})}
 	p.add("an unrelated line")
 	if report := p.raceReport(); report != "" {
 		t.Errorf("report without a race: %q", report)

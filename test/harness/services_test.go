@@ -37,7 +37,7 @@ func relay(t *testing.T, events []checker.Event) {
 }
 
 // The checker accepts a correct relay of the generated load, and reports a record that has no row.
-func TestLoadAndCheck(t *testing.T) {
+func TestCheckerAcceptsRelayedLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		service string
@@ -73,7 +73,7 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 	if len(events) != 2000 {
 		t.Fatalf("%d events committed, want 2000", len(events))
 	}
-	gapless(t, events)
+	requireGapless(t, events)
 
 	tail := NewTail(t, topics...)
 	slices.SortFunc(events, func(a, b checker.Event) int { return cmp.Compare(a.Seq, b.Seq) })
@@ -88,7 +88,7 @@ func loadAndCheck(t *testing.T, service string, shape Shape) {
 }
 
 // requireGapless requires each aggregate's sequence numbers to be 1, 2, 3, …
-func gapless(t *testing.T, events []checker.Event) {
+func requireGapless(t *testing.T, events []checker.Event) {
 	t.Helper()
 	count, last := make(map[string]int64), make(map[string]int64)
 	for _, e := range events {

@@ -24,7 +24,7 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	})
 	Ctl(t, "start", service)
 	s := &Postgres{Name: p.Name, service: service, admin: admin}
-	if s.db, err = sql.Open("pgx", s.at(admin.User, p.Name)); err != nil {
+	if s.db, err = sql.Open("pgx", s.urlFor(admin.User, p.Name)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.db.Close() })
@@ -77,14 +77,14 @@ func (p *Postgres) CopySlot(t testing.TB, standby *Postgres, slot string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	as := owner.Sys().(*syscall.Stat_t)
+	stat := owner.Sys().(*syscall.Stat_t)
 	from, to = filepath.Join(from, "pg_replslot", slot), filepath.Join(to, "pg_replslot", slot)
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"", "state"} {
 		path := filepath.Join(to, name)
-		if err := os.Chown(path, int(as.Uid), int(as.Gid)); err != nil {
+		if err := os.Chown(path, int(stat.Uid), int(stat.Gid)); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Chmod(path, 0o700); err != nil {

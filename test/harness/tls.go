@@ -106,15 +106,15 @@ func (p *Postgres) EnableTLS(t testing.TB, a *Authority, name string, life time.
 	}
 	cert, key, root := filepath.Join(data, "test.crt"), filepath.Join(data, "test.key"), filepath.Join(data, "test-root.crt")
 	a.Issue(t, cert, key, name, "", life)
-	own, err := os.ReadFile(a.File)
+	caCert, err := os.ReadFile(a.File)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(root, own, 0o600); err != nil {
+	if err := os.WriteFile(root, caCert, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, file := range []string{cert, key, root} {
-		giveTo(t, file, data)
+		copyOwner(t, file, data)
 	}
 	p.Exec(t, `ALTER SYSTEM SET ssl_cert_file = 'test.crt'`)
 	p.Exec(t, `ALTER SYSTEM SET ssl_key_file = 'test.key'`)
@@ -163,9 +163,9 @@ func (p *Postgres) PrependHBARule(t testing.TB, line string) {
 }
 
 // copyOwner gives file the same owner as dir.
-func giveTo(t testing.TB, file, folder string) {
+func copyOwner(t testing.TB, file, dir string) {
 	t.Helper()
-	info, err := os.Stat(folder)
+	info, err := os.Stat(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

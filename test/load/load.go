@@ -55,11 +55,11 @@ type Load struct {
 	err    error // valid once done is closed
 
 	stopped   atomic.Bool
-	left      atomic.Int64 // events that no writer has reserved yet
+	remaining atomic.Int64 // events that no writer has reserved yet
 	committed atomic.Int64
 	commits   atomic.Int64
 	rollbacks atomic.Int64
-	broken    atomic.Int64
+	failures  atomic.Int64
 }
 
 // Run commits cfg.Events events and returns.
@@ -89,9 +89,9 @@ func Start(ctx context.Context, db *sql.DB, cfg Config) (*Load, error) {
 		return nil, fmt.Errorf("prepare aggregates: %w", err)
 	}
 	l := &Load{cfg: cfg, db: db, done: make(chan struct{})}
-	l.left.Store(int64(cfg.Events))
+	l.remaining.Store(int64(cfg.Events))
 	if cfg.Events == 0 {
-		l.left.Store(1 << 40)
+		l.remaining.Store(1 << 40)
 	}
 	ctx, l.cancel = context.WithCancel(ctx)
 	go l.run(ctx)
@@ -106,7 +106,7 @@ func (l *Load) Wait() (Result, error) {
 	<-l.done
 	return Result{
 		Committed: int(l.committed.Load()), Commits: int(l.commits.Load()),
-		Rollbacks: int(l.rollbacks.Load()), Interrupts: int(l.broken.Load()),
+		Rollbacks: int(l.rollbacks.Load()), Interrupts: int(l.failures.Load()),
 	}, l.err
 }
 
@@ -138,7 +138,7 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 		if l.cfg.SingleTransaction {
 			n = l.cfg.Events
 		}
-		n = l.take(n)
+		n = l.reserve(n)
 		if n == 0 {
 			return nil
 		}
@@ -150,12 +150,12 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 		case err != nil && !l.cfg.RetryOnError:
 			return err
 		case err != nil:
-			l.broken.Add(1)
-			l.left.Add(int64(n))
+			l.failures.Add(1)
+			l.remaining.Add(int64(n))
 			pause(ctx, 50*time.Millisecond)
 		case !committed:
 			l.rollbacks.Add(1)
-			l.left.Add(int64(n))
+			l.remaining.Add(int64(n))
 		default:
 			l.commits.Add(1)
 			l.committed.Add(int64(n))
@@ -165,14 +165,14 @@ func (l *Load) write(ctx context.Context, random *rand.Rand) error {
 }
 
 // reserve claims up to n of the remaining events.
-func (l *Load) take(n int) int {
+func (l *Load) reserve(n int) int {
 	for {
-		left := l.left.Load()
+		left := l.remaining.Load()
 		if left <= 0 || l.stopped.Load() {
 			return 0
 		}
 		got := min(int64(n), left)
-		if l.left.CompareAndSwap(left, left-got) {
+		if l.remaining.CompareAndSwap(left, left-got) {
 			return int(got)
 		}
 	}

@@ -78,21 +78,21 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 	}
 	defer func() { _ = raw.Rollback() }()
 	t := &tx{Tx: raw, cfg: &l.cfg, random: random, seq: make(map[int]int64)}
-	most, statement := 3, 4 // limits for aggregates per transaction and rows per statement
+	maxAggregates, maxRows := 3, 4 // limits for aggregates per transaction and rows per statement
 	if l.cfg.SingleTransaction {
-		most, statement = 100, 400
+		maxAggregates, maxRows = 100, 400
 	}
-	if err := t.lock(ctx, 1+random.IntN(most)); err != nil {
+	if err := t.lock(ctx, 1+random.IntN(maxAggregates)); err != nil {
 		return false, fmt.Errorf("lock aggregates: %w", err)
 	}
 	for n > 0 {
 		if !l.cfg.SingleTransaction && random.IntN(8) == 0 {
-			if err := t.undone(ctx); err != nil {
+			if err := t.insertAndRollBack(ctx); err != nil {
 				return false, fmt.Errorf("roll back to savepoint: %w", err)
 			}
 			l.rollbacks.Add(1)
 		}
-		rows := min(n, 1+random.IntN(statement))
+		rows := min(n, 1+random.IntN(maxRows))
 		if err := t.insert(ctx, rows, false); err != nil {
 			return false, fmt.Errorf("insert: %w", err)
 		}
@@ -148,7 +148,7 @@ func (t *tx) update(ctx context.Context) error {
 }
 
 // insertAndRollBack inserts events and rolls them back to a savepoint.
-func (t *tx) undone(ctx context.Context) error {
+func (t *tx) insertAndRollBack(ctx context.Context) error {
 	if _, err := t.ExecContext(ctx, "SAVEPOINT here"); err != nil {
 		return err
 	}
