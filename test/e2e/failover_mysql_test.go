@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"database/sql/driver"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -79,8 +78,6 @@ func (f *fixture) prepareXA(xid string) {
 	}
 	_ = c.Raw(func(any) error { return driver.ErrBadConn }) // discards the session, which accepts no other statement now
 }
-
-var setCommand = regexp.MustCompile("checkpoint set --to '?([^`']+)'?`")
 
 // The connector does not follow a replica that lacks published transactions. The printed recovery command works.
 func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"database/sql"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -89,4 +90,30 @@ func watchSlotLag(t testing.TB, db *harness.Postgres, column string) func() int6
 		}
 	})
 	return func() int64 { cancel(); done.Wait(); return peak }
+}
+
+// The position of an idle outbox advances on a busy server, so that old binlogs can be purged.
+func TestIdleOutboxAdvancesBinlogPosition(t *testing.T) {
+	eachExclusive(t, []variant{{"mysql", inTopic, harness.Plain}, {"mysql-nogtid", inFile, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		p := f.startActive()
+		f.commit(10)
+		f.waitDelivered()
+		f.exec("CREATE TABLE busy (id BIGINT AUTO_INCREMENT PRIMARY KEY, filler TEXT)")
+		f.exec("INSERT INTO busy (filler) VALUES (REPEAT('x', 1024))")
+		for range 14 { // 16 MiB of rows
+			f.exec("INSERT INTO busy (filler) SELECT filler FROM busy")
+		}
+		f.exec("FLUSH BINARY LOGS")
+		f.exec("INSERT INTO busy (filler) SELECT filler FROM busy")
+		_, file := f.db.(*harness.MySQL).LogFiles(t)
+		harness.Eventually(t, "the saved position is in the newest binlog", func() bool {
+			return strings.Contains(f.run(0, "checkpoint", "show"), file)
+		})
+		p.Kill() // a clean stop would save again
+		f.db.(*harness.MySQL).PurgeLogsTo(t, file)
+		p = f.startActive()
+		f.commit(10)
+		f.finish(p, "idle on a busy server", 0)
+	})
 }

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -85,4 +86,67 @@ func TestPayloadsArePublishedVerbatim(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPostgresLargeObjectPayloadIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"oid", "lo"} {
+		f := newFixture(t, on("postgres")).withTopics()
+		f.commit(1)
+		f.exec("CREATE DOMAIN lo AS oid")
+		f.exec("ALTER TABLE outbox ALTER payload TYPE " + kind + " USING lo_from_bytea(0, 'content')")
+		f.env["OUTBOXD_START"] = "snapshot"
+		for _, command := range []string{"check", "verify"} {
+			if p := f.runProcess(2, command); !strings.Contains(p.Stdout()+p.Log(), "large object") {
+				t.Errorf("%s: %s%s", command, p.Stdout(), p.Log())
+			}
+		}
+		p := f.start()
+		requireExit(t, p, 2, "table_unusable", "large object")
+		f.exec(printedFix(t, p, `ALTER [^;]+`))
+		p = f.startActive()
+		f.tail.WaitEvents(t, 1)
+		p.Stop(t)
+		if got := harness.Records(t, f.topics...)[0].Value; string(got) != "content" {
+			t.Errorf("value %q", got)
+		}
+	}
+}
+
+// A 50 MB payload is delivered intact when the topic's and the connector's limits allow it.
+func TestDeliversLargePayloads(t *testing.T) {
+	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v)
+		f.exec("DROP TABLE outbox")
+		f.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
+		f.exec("ALTER TABLE outbox OWNER TO cdc")
+		f.topics = f.topics[:1]
+		const size = 50 << 20
+		harness.DeleteTopicsLater(t, f.topics...)
+		harness.CreateTopic(t, f.topics[0], 1, map[string]string{"max.message.bytes": fmt.Sprint(size + 1<<20)})
+		p := f.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
+		const random = "(SELECT string_agg(sha512((g * i)::text::bytea), '' ORDER BY g) FROM generate_series(1, %d) g)"
+		f.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, f.types[0], size/64, harness.Repetitions(1, 5)))
+		f.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, f.types[0]))
+		harness.Eventually(t, "all events are delivered", func() bool {
+			delivered, _ := p.Metric("outboxd_events_delivered_total")
+			return delivered == float64(harness.Repetitions(1, 5)+1)
+		})
+		p.Stop(t)
+		for _, r := range harness.Records(t, f.topics...) {
+			var id string
+			for _, h := range r.Headers {
+				if h.Name == "id" {
+					id = string(h.Value)
+				}
+			}
+			var same bool
+			if err := f.db.SQL().QueryRow("SELECT sha256(payload) = sha256($1) FROM outbox WHERE id = $2::bigint", r.Value, id).Scan(&same); err != nil {
+				t.Fatal(err)
+			}
+			if !same {
+				t.Errorf("event %s: the record's %d bytes differ from the row", id, len(r.Value))
+			}
+		}
+	})
 }

@@ -55,44 +55,6 @@ func TestDeliversTablesWithDifferentLayouts(t *testing.T) {
 	})
 }
 
-// A 50 MB payload is delivered intact when the topic's and the connector's limits allow it.
-func TestDeliversLargePayloads(t *testing.T) {
-	eachExclusive(t, postgresOnly, func(t *testing.T, v variant) {
-		f := newFixture(t, v)
-		f.exec("DROP TABLE outbox")
-		f.exec("CREATE TABLE outbox (id bigint, aggregate_type text, aggregate_id text, event_type text, payload bytea)")
-		f.exec("ALTER TABLE outbox OWNER TO cdc")
-		f.topics = f.topics[:1]
-		const size = 50 << 20
-		harness.DeleteTopicsLater(t, f.topics...)
-		harness.CreateTopic(t, f.topics[0], 1, map[string]string{"max.message.bytes": fmt.Sprint(size + 1<<20)})
-		p := f.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=51MiB")
-		const random = "(SELECT string_agg(sha512((g * i)::text::bytea), '' ORDER BY g) FROM generate_series(1, %d) g)"
-		f.exec(fmt.Sprintf(`INSERT INTO outbox SELECT i, '%s', 'a', 'large', `+random+` FROM generate_series(1, %d) i`, f.types[0], size/64, harness.Repetitions(1, 5)))
-		f.exec(fmt.Sprintf(`INSERT INTO outbox VALUES (100, '%s', 'a', 'small', '\x00')`, f.types[0]))
-		harness.Eventually(t, "all events are delivered", func() bool {
-			delivered, _ := p.Metric("outboxd_events_delivered_total")
-			return delivered == float64(harness.Repetitions(1, 5)+1)
-		})
-		p.Stop(t)
-		for _, r := range harness.Records(t, f.topics...) {
-			var id string
-			for _, h := range r.Headers {
-				if h.Name == "id" {
-					id = string(h.Value)
-				}
-			}
-			var same bool
-			if err := f.db.SQL().QueryRow("SELECT sha256(payload) = sha256($1) FROM outbox WHERE id = $2::bigint", r.Value, id).Scan(&same); err != nil {
-				t.Fatal(err)
-			}
-			if !same {
-				t.Errorf("event %s: the record's %d bytes differ from the row", id, len(r.Value))
-			}
-		}
-	})
-}
-
 // The source URL can name a Unix socket, as in libpq.
 func TestConnectsThroughUnixSocket(t *testing.T) {
 	t.Parallel()

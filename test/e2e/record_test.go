@@ -119,36 +119,50 @@ func (f *fixture) requireAliasRecords(records []checker.Record) {
 	}
 }
 
-// When a schema change breaks the column mapping, the error lists the table's columns. A corrected mapping continues
-// with the first row after the change.
-func TestMappingIsValidatedAfterSchemaChange(t *testing.T) {
-	t.Parallel()
-	for _, server := range []string{"postgres", "mysql"} {
-		t.Run(server, func(t *testing.T) {
-			t.Parallel()
-			f := newFixture(t, on(server)).withTopics()
-			f.exec("ALTER TABLE outbox ADD COLUMN tenant varchar(10) NOT NULL DEFAULT 'a'")
-			f.env["OUTBOXD_COLUMN_PLACEMENT"] = "tenant:header"
+// In a table without aggregate columns, the key is the event ID, with one warning, or a member of the payload.
+func TestDerivesKeyWithoutAggregateColumns(t *testing.T) {
+	eachExclusive(t, workerVariants, func(t *testing.T, v variant) { // other tests' statements cause warnings
+		t.Run("key from the id", func(t *testing.T) {
+			f := newFixture(t, v)
+			f.topics = f.topics[:1]
+			f.table.Topic = f.topics[0]
+			f.env["OUTBOXD_TOPIC"] = f.topics[0]
+			f.withTopics()
 			p := f.startActive()
-			f.commit(20)
-			f.waitDelivered()
-			f.exec("ALTER TABLE outbox RENAME COLUMN tenant TO customer")
-			f.commit(1)
-			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), `no column \"tenant\", which is placed as header; its columns are id`) || !strings.Contains(p.Log(), "OUTBOXD_COLUMN_PLACEMENT") {
-				t.Fatalf("exit code %d\n%s", code, p.Log())
-			}
-			if out := f.run(2, "check"); !strings.Contains(out, `no column "tenant"`) || !strings.Contains(out, "customer") {
-				t.Errorf("check does not report the renamed column:\n%s", out)
-			}
-			f.env["OUTBOXD_COLUMN_PLACEMENT"] = "customer:header:tenant"
-			p = f.startActive()
-			f.waitDelivered()
-			p.Stop(t)
-			for _, r := range harness.Records(t, f.topics...) {
-				if last := r.Headers[len(r.Headers)-1]; last.Name != "tenant" || string(last.Value) != "a" {
-					t.Errorf("headers %v", r.Headers)
-				}
+			f.commit(500)
+			f.finish(p, "no aggregates", 0)
+			if n := countWarnings(p, "OUTBOXD_COLUMN_AGGREGATE_ID"); n != 1 {
+				t.Errorf("%d warnings about the missing aggregate id, want 1", n)
 			}
 		})
+		t.Run("key from the payload", func(t *testing.T) {
+			f := newFixture(t, v)
+			f.topics = f.topics[:1]
+			f.table.Topic, f.table.AggregateID = f.topics[0], "JSON_VALUE(payload, '$.order_id')"
+			f.env["OUTBOXD_TOPIC"] = f.topics[0]
+			f.env["OUTBOXD_COLUMN_AGGREGATE_ID"] = "payload:$.order_id"
+			f.withTopics()
+			p := f.startActive()
+			f.commit(500)
+			f.finish(p, "aggregate in the payload", 0)
+			if n := countWarnings(p, ""); n != 0 {
+				t.Errorf("%d warnings, want none", n)
+			}
+		})
+	})
+}
+
+// Without an aggregate type column or a configured topic, the topic is named after the table.
+func TestTopicDefaultsToTableName(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "mysql") // other tests' statements cause warnings
+	f := newFixture(t, variant{"mysql", inFile, harness.Laravel})
+	f.topics = []string{f.table.Topic}
+	f.withTopics()
+	p := f.startActive("OUTBOXD_COLUMN_AGGREGATE_ID=none")
+	f.commit(100)
+	f.finish(p, "topic of the table", 0)
+	if n := countWarnings(p, ""); n != 0 {
+		t.Errorf("%d warnings, want none", n)
 	}
 }

@@ -46,20 +46,6 @@ func TestInvalidSettingsStopStartup(t *testing.T) {
 	}
 }
 
-// offlineEnv returns a valid environment whose servers do not exist, with settings overriding it.
-func offlineEnv(t *testing.T, settings ...string) map[string]string {
-	t.Helper()
-	env := map[string]string{
-		"OUTBOXD_SOURCE_URL":    "postgres://cdc:cdc-pw@" + harness.FreeAddr(t) + "/shop",
-		"OUTBOXD_KAFKA_BROKERS": harness.FreeAddr(t),
-	}
-	for _, setting := range settings {
-		name, value, _ := strings.Cut(setting, "=")
-		env[name] = value
-	}
-	return env
-}
-
 // The error for an unknown variable suggests the closest known one.
 func TestUnknownVariableSuggestsClosest(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"net/http"
 	"net/url"
 	"strings"
 	"syscall"
@@ -8,6 +9,50 @@ import (
 
 	"github.com/outboxd/outboxd/test/harness"
 )
+
+// A rolling update with maxUnavailable 0 completes for one and for two replicas, without loss or duplicates. Each new
+// replica is ready as a standby before an old one stops.
+func TestRollingUpdateCausesNoDuplicates(t *testing.T) {
+	variants := []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}
+	eachParallel(t, variants, func(t *testing.T, v variant) {
+		for _, replicas := range []int{1, 2} {
+			f := newFixture(t, v).withTopics()
+			replica := func() *harness.Process {
+				p := f.start("OUTBOXD_HTTP_ADDR=" + harness.FreeAddr(t))
+				p.WaitCode(t, "/readyz", http.StatusOK)
+				return p
+			}
+			var pods []*harness.Process
+			for range replicas {
+				pods = append(pods, replica())
+			}
+			pods[0].WaitActive(t)
+			l := f.startLoad(300)
+			f.waitRecords(50)
+			for i, old := range pods {
+				pods[i] = replica() // becomes ready without the lease, while the old replicas run
+				old.Stop(t)
+				f.waitRecords(50) // another replica continues
+			}
+			f.stopLoad(l)
+			active := 0
+			harness.Eventually(t, "exactly one replica is active", func() bool {
+				active = 0
+				for _, p := range pods {
+					if n, _ := p.Metric("outboxd_active"); n == 1 {
+						active++
+					}
+				}
+				return active == 1
+			})
+			for _, p := range pods[1:] {
+				p.Stop(t)
+			}
+			pods[0].WaitActive(t)
+			f.finish(pods[0], "rolling update", 0)
+		}
+	})
+}
 
 // A second instance is ready as a standby, publishes nothing, and takes over.
 func TestStandbyTakesOver(t *testing.T) {
@@ -95,4 +140,43 @@ func TestBecomesStandbyAfterLosingLease(t *testing.T) {
 		first.Stop(t)
 		f.finish(second, "takeover after a lost lease", maxDuplicates)
 	})
+}
+
+// A suspended instance that wakes up after a takeover is fenced: none of its writes become visible.
+func TestExactlyOnceFencesSuspendedInstance(t *testing.T) {
+	eachParallel(t, bothSources(1), func(t *testing.T, v variant) {
+		f := newFixture(t, v).exactlyOnce().withTopics()
+		suspendActiveInstance(f, "exactly once, suspended", 0)
+	})
+}
+
+// With at-least-once delivery, a suspended instance causes a bounded number of duplicates, and each key still ends with
+// its latest event.
+func TestSuspendedInstanceCausesBoundedDuplicates(t *testing.T) {
+	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics().smallWindow()
+		suspendActiveInstance(f, "suspended", 2*maxDuplicates)
+	})
+}
+
+// suspendActiveInstance suspends the active instance under load until a standby has taken over, then lets it continue.
+func suspendActiveInstance(f *fixture, what string, maxDups int) {
+	t := f.t
+	first := f.startActive()
+	second := f.start()
+	second.WaitReady(t)
+	l := f.startLoad(300)
+	f.waitRecords(200)
+	first.Signal(syscall.SIGSTOP)
+	second.WaitActive(t)
+	f.waitRecords(200)
+	first.Signal(syscall.SIGCONT)
+	first.WaitCode(t, "/readyz?role=active", 503)
+	first.WaitReady(t)
+	second.WaitCode(t, "/readyz?role=active", 200) // a save by the woken instance may have conflicted with one of its own
+	f.waitRecords(200)
+	f.stopLoad(l)
+	f.waitDelivered()
+	first.Stop(t)
+	f.finish(second, what, maxDups)
 }

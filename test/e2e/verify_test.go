@@ -54,16 +54,6 @@ func (result verifyOutput) requireCounts(t *testing.T, what string, counts map[s
 	}
 }
 
-// eventID returns the record's id header.
-func eventID(r checker.Record) string {
-	for _, h := range r.Headers {
-		if h.Name == "id" {
-			return string(h.Value)
-		}
-	}
-	return ""
-}
-
 // republish produces a copy of r, modified by change if that is not nil. If opts are given, they must include a
 // transactional ID, and the transaction is left open.
 func republish(t *testing.T, r checker.Record, change func(*kgo.Record), opts ...kgo.Opt) *kgo.Client {
@@ -361,4 +351,59 @@ func deleteOlderHalf(t *testing.T, topic string) (deleted int) {
 		t.Fatal(err)
 	}
 	return deleted
+}
+
+func TestVerifyAccountsForCompaction(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres"))
+	topic := f.topics[0]
+	harness.DeleteTopicsLater(t, topic)
+	harness.CreateTopic(t, topic, 1, map[string]string{"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
+	f.tail = harness.NewTail(t, topic)
+	p := f.startActive()
+	f.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
+		SELECT '%s', 'same', 'made', '{}' FROM generate_series(1, 10)`, f.types[0]))
+	harness.Eventually(t, "the topic is compacted", func() bool {
+		f.commitEvent(harness.Unique("other-"), 1) // rolls the segment
+		time.Sleep(200 * time.Millisecond)
+		records := harness.Records(t, topic)
+		return len(records) > 0 && records[0].Offset == 9
+	})
+	if result := f.verify(0); result.Report.Counts["compacted"] != 9 {
+		t.Errorf("want 9 compacted events: %+v", result)
+	}
+	p.Stop(t)
+}
+
+func TestVerifyCompletesUnderFetchQuota(t *testing.T) {
+	t.Parallel()
+	harness.Exclusive(t, "kafka") // the quota applies to every outboxd that uses the broker
+	f := newFixture(t, on("postgres")).withTopics()
+	p := f.startActive("OUTBOXD_KAFKA_COMPRESSION=none")
+	const events = 130 // Kafka allows a burst of ten seconds' quota
+	for i := range events {
+		f.commitEvent(fmt.Sprint(i), 100<<10)
+	}
+	f.waitDelivered()
+	p.Stop(t)
+
+	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	alterQuota := func(remove bool) {
+		results, err := kadm.NewClient(client).AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
+			Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: kadm.StringPtr("outboxd")}},
+			Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 1 << 20, Remove: remove}},
+		}})
+		if err != nil || results[0].Err != nil {
+			t.Fatal(results, err)
+		}
+	}
+	alterQuota(false)
+	defer alterQuota(true)
+	if result := f.verify(0); result.Report.Matched != events {
+		t.Errorf("want %d matched events: %+v", events, result)
+	}
 }

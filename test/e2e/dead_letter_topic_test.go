@@ -90,14 +90,3 @@ func TestMistypedDeadLetterTopicIsReported(t *testing.T) {
 	})
 	f.finish(p, "mistyped dead-letter topic", 0)
 }
-
-func TestImpossibleReplicationFactorStopsStartup(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
-	f.env["OUTBOXD_KAFKA_TOPIC_REPLICATION"] = "3"
-	for _, command := range []string{"check", "run"} {
-		if p := f.runProcess(2, command); !strings.Contains(p.Stdout()+p.Log(), "OUTBOXD_KAFKA_TOPIC_REPLICATION") {
-			t.Fatalf("%s does not name the setting:\n%s%s", command, p.Stdout(), p.Log())
-		}
-	}
-}

@@ -1,87 +1,55 @@
 package e2e
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/faultproxy"
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// silentBroker starts a fake broker that never responds to produce requests. The channel receives when one arrives.
-func silentBroker(t *testing.T, topics ...string) (brokers string, produceSeen <-chan struct{}) {
-	t.Helper()
-	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topics...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	release, produced := make(chan struct{}), make(chan struct{}, 1)
-	t.Cleanup(func() { close(release); cluster.Close() })
-	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
-		cluster.KeepControl()
-		select {
-		case produced <- struct{}{}:
-		default:
-		}
-		cluster.SleepControl(func() { <-release })
-		return nil, nil, true
+// If the table has rows at the first start, OUTBOXD_START must be set explicitly.
+func TestExistingRowsNeedStartChoice(t *testing.T) {
+	eachParallel(t, allDatabases(1), func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.commit(50)
+		requireExit(t, f.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot", "OUTBOXD_START=now")
+		before := f.committedEvents()
+		p := f.startActive("OUTBOXD_START=now")
+		f.commit(50)
+		f.tail.WaitEvents(t, 50)
+		p.Stop(t)
+		checker.Require(t, f.compare("started at now", without(f.committedEvents(), before)), 0)
 	})
-	return strings.Join(cluster.ListenAddrs(), ","), produced
 }
 
-// A drain that cannot finish exits with drain_incomplete and loses nothing.
-func TestIncompleteDrainLosesNothing(t *testing.T) {
+// The connector waits for an unreachable database, until OUTBOXD_START_TIMEOUT if that is set.
+func TestWaitsForDatabaseAtStartup(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		name    string
-		variant variant
-		timeout string
-		signals int
-	}{
-		{"time limit", variant{"postgres", inFile, harness.Debezium}, "1s", 1},
-		{"second signal", variant{"mysql", inFile, harness.Binary}, "1h", 2},
-	} {
-		t.Run(c.name, func(t *testing.T) {
+	for _, scheme := range []string{"postgres", "mysql"} {
+		env := map[string]string{
+			"OUTBOXD_SOURCE_URL":    scheme + "://cdc:cdc-pw@" + harness.FreeAddr(t) + "/shop",
+			"OUTBOXD_KAFKA_BROKERS": harness.FreeAddr(t),
+		}
+		t.Run(scheme+"/stopped while waiting", func(t *testing.T) {
 			t.Parallel()
-			f := newFixture(t, c.variant).withTopics()
-			brokers, produceSeen := silentBroker(t, f.topics...)
-			p := f.startActive("OUTBOXD_KAFKA_BROKERS="+brokers, "OUTBOXD_DRAIN_TIMEOUT="+c.timeout)
-			f.commit(100)
-			<-produceSeen
-			p.Signal(syscall.SIGTERM)
-			if c.signals > 1 {
-				harness.Eventually(t, "the connector is draining", func() bool {
-					_, status := p.Get("/status")
-					return strings.Contains(status, "draining")
-				})
-				p.Signal(syscall.SIGTERM)
-			}
-			requireExit(t, p, 1, "drain_incomplete")
-			f.finish(f.startActive(), "drain ended by "+c.name, 0) // the real broker never received the events
+			p := harness.Start(t, harness.Command{Env: env})
+			p.WaitCode(t, "/readyz", 503)
+			p.WaitCode(t, "/livez", 200)
+			p.Stop(t)
+		})
+		t.Run(scheme+"/timeout", func(t *testing.T) {
+			t.Parallel()
+			limited := maps.Clone(env)
+			limited["OUTBOXD_START_TIMEOUT"] = "1s"
+			requireExit(t, harness.Start(t, harness.Command{Env: limited}), 1, "start_timeout")
 		})
 	}
-}
-
-// SIGTERM during startup is a clean stop.
-func TestStopsCleanlyDuringStartup(t *testing.T) {
-	eachParallel(t, bothSources(2), func(t *testing.T, v variant) {
-		f := newFixture(t, v).withTopics()
-		for range harness.Repetitions(5, 30) {
-			p := f.start()
-			p.WaitLog(t, "", 0) // any first line
-			p.Stop(t)
-		}
-		p := f.startActive()
-		f.commit(100)
-		f.finish(p, "stopped during start", 0)
-	})
 }
 
 // After a SIGKILL during the first start, the next start completes it instead of reporting a lost position.

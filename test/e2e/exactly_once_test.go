@@ -70,45 +70,6 @@ func TestExactlyOnceStandbyAbortsTransactionAfterCrash(t *testing.T) {
 	})
 }
 
-// A suspended instance that wakes up after a takeover is fenced: none of its writes become visible.
-func TestExactlyOnceFencesSuspendedInstance(t *testing.T) {
-	eachParallel(t, bothSources(1), func(t *testing.T, v variant) {
-		f := newFixture(t, v).exactlyOnce().withTopics()
-		suspendActiveInstance(f, "exactly once, suspended", 0)
-	})
-}
-
-// With at-least-once delivery, a suspended instance causes a bounded number of duplicates, and each key still ends with
-// its latest event.
-func TestSuspendedInstanceCausesBoundedDuplicates(t *testing.T) {
-	eachParallel(t, bothSources(0), func(t *testing.T, v variant) {
-		f := newFixture(t, v).withTopics().smallWindow()
-		suspendActiveInstance(f, "suspended", 2*maxDuplicates)
-	})
-}
-
-// suspendActiveInstance suspends the active instance under load until a standby has taken over, then lets it continue.
-func suspendActiveInstance(f *fixture, what string, maxDups int) {
-	t := f.t
-	first := f.startActive()
-	second := f.start()
-	second.WaitReady(t)
-	l := f.startLoad(300)
-	f.waitRecords(200)
-	first.Signal(syscall.SIGSTOP)
-	second.WaitActive(t)
-	f.waitRecords(200)
-	first.Signal(syscall.SIGCONT)
-	first.WaitCode(t, "/readyz?role=active", 503)
-	first.WaitReady(t)
-	second.WaitCode(t, "/readyz?role=active", 200) // a save by the woken instance may have conflicted with one of its own
-	f.waitRecords(200)
-	f.stopLoad(l)
-	f.waitDelivered()
-	first.Stop(t)
-	f.finish(second, what, maxDups)
-}
-
 // Another connector's open Kafka transaction delays neither startup nor delivery.
 func TestExactlyOnceIgnoresOtherOpenTransactions(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,74 +11,6 @@ import (
 
 	"github.com/outboxd/outboxd/test/harness"
 )
-
-// fixTests maps each check ID to the test that applies the printed fix and sees the check pass. An empty name means
-// that no test can apply the fix.
-var fixTests = map[string]string{
-	"pg.reachable": "TestPrintedFixesCompleteSetup", "pg.replication": "TestPrintedFixesCompleteSetup", "pg.publication": "TestPrintedFixesCompleteSetup", "pg.slot": "TestPrintedFixesCompleteSetup",
-	"pg.wal_level": "TestMissingServerSettingsAreReported", "pg.select": "TestCheckReportsMissingSelectPrivilege", "pg.tables": "TestPrintedFixesResolveChecks", "pg.first_start": "TestPrintedFixesResolveChecks",
-	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsNamed",
-
-	"mysql.reachable": "TestPrintedFixesResolveChecks", "mysql.first_start": "TestPrintedFixesResolveChecks", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
-	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
-	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
-	"mysql.sync_binlog": "TestSettingsAreMended", "mysql.binlog_retention": "TestSettingsAreMended", "mysql.gtid": "TestGTIDModeSteps", "mysql.replica": "TestReplicaWithoutLog",
-
-	"kafka.reachable": "TestPrintedFixesResolveChecks", "kafka.checkpoint_topic": "TestPrintedFixesCorrectTopicSettings", "kafka.retention": "TestPrintedFixesCorrectTopicSettings",
-	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
-	"kafka.acl.write": "TestPrintedCommandsGiveTheRights", "kafka.acl.checkpoint": "TestPrintedCommandsGiveTheRights", "kafka.acl.dead_letter": "TestPrintedCommandsGiveTheRights",
-	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
-	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
-	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
-	"pg.partitions": "", // the fix is another server version
-	"kafka.version": "", // the fix is newer brokers
-	"kafka.config":  "", // settings are validated when they are loaded
-
-	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
-}
-
-// Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
-// preflight, at any depth of the repository.
-func TestEveryCheckHasAFixTest(t *testing.T) {
-	t.Parallel()
-	ids := map[string]bool{}
-	tests := ""
-	root := filepath.Join("..", "..")
-	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") {
-			if err == nil && d.IsDir() && path != root && strings.HasPrefix(d.Name(), ".") {
-				return filepath.SkipDir
-			}
-			return err
-		}
-		text, err := os.ReadFile(path)
-		switch {
-		case strings.HasSuffix(path, "_test.go"):
-			tests += string(text)
-		case strings.Contains(string(text), "outboxd/preflight\""):
-			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
-				ids[m[1]] = true
-			}
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(ids) < 30 {
-		t.Errorf("found only %d check IDs in the source, want at least 30", len(ids))
-	}
-	for id := range ids {
-		if name, known := fixTests[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
-			t.Errorf("fixTests names no existing test for check %s", id)
-		}
-	}
-	for id := range fixTests {
-		if !ids[id] {
-			t.Errorf("fixTests lists %s, which is no longer in the source", id)
-		}
-	}
-}
 
 var suggestedSetting = regexp.MustCompile(`(OUTBOXD_[A-Z_]+)(?:=| to )'?([\w:]+)`)
 
@@ -180,4 +113,113 @@ func (f *fixture) checkFix(id string) string {
 		}
 	}
 	return ""
+}
+
+// fixLines matches the fixes in check's output. runnableFix matches the SQL, outboxd or Kafka command in a fix.
+var (
+	fixLines    = regexp.MustCompile(`(?m)^\s+fix: (.*)$`)
+	runnableFix = regexp.MustCompile(`\b(?:GRANT|ALTER|CREATE|SELECT|outboxd|kafka-topics\.sh|kafka-configs\.sh) .*`)
+)
+
+// The role can only log in and does not own the table, and there is no slot, publication or topic. Running the printed
+// fixes verbatim leads to a clean check and a connector that publishes.
+func TestPrintedFixesCompleteSetup(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
+	f.types, f.topics = f.types[:1], f.topics[:1]
+	harness.DeleteTopicsLater(t, f.topics...)
+	role := strings.ReplaceAll(harness.Unique("walker-"), "-", "_")
+	f.exec("CREATE ROLE " + role + " LOGIN PASSWORD '" + role + "-pw'")
+	t.Cleanup(func() {
+		for _, statement := range []string{"DROP OWNED BY ", "DROP ROLE "} {
+			if _, err := f.db.SQL().ExecContext(context.Background(), statement+role); err != nil {
+				t.Errorf("%s%s: %v", statement, role, err)
+			}
+		}
+	})
+	f.exec("ALTER TABLE outbox OWNER TO postgres")
+	f.exec("REVOKE CONNECT ON DATABASE " + f.db.(*harness.Postgres).Name + " FROM PUBLIC")
+	f.exec("GRANT SELECT ON outbox TO " + role) // check derives a topic from the newest row
+	f.env["OUTBOXD_SOURCE_URL"] = f.db.URL(role)
+	f.env["OUTBOXD_AUTO_SETUP"], f.env["OUTBOXD_START"] = "false", "now"
+	f.commit(20) // gives check a row to derive a topic from
+	before := f.committedEvents()
+	ran, same := map[string]bool{}, 0
+	for {
+		check := harness.Start(t, f.commandWithArgs("check"))
+		code := check.Wait(t)
+		printed := fixLines.FindAllStringSubmatch(check.Stdout(), -1)
+		if code == 0 && len(printed) == 0 {
+			break
+		}
+		done := len(ran)
+		for _, m := range printed {
+			if !ran[m[1]] {
+				ran[m[1]] = true
+				f.applyFix(m[1])
+			}
+		}
+		if len(ran) == done { // the broker may apply a change with a delay
+			if same++; same > 20 {
+				t.Fatalf("check still fails but prints no new fix:\n%s", check.Stdout())
+			}
+		}
+	}
+	if len(ran) < 7 { // CONNECT, REPLICATION, checkpoint topic, publication, slot, and two commands for the event topic
+		t.Errorf("want at least 7 fixes, got %v", ran)
+	}
+	f.tail = harness.NewTail(t, f.topics...)
+	p := f.startActive()
+	f.commit(30)
+	f.tail.WaitEvents(t, len(f.committedEvents())-len(before))
+	p.Stop(t)
+}
+
+// applyFix runs the command in a fix that check printed.
+func (f *fixture) applyFix(line string) {
+	f.t.Helper()
+	f.t.Logf("run: %s", line)
+	command := runnableFix.FindString(line)
+	switch word, _, _ := strings.Cut(command, " "); word {
+	case "GRANT", "ALTER", "CREATE", "SELECT":
+		for one := range strings.SplitSeq(strings.TrimSuffix(command, ";"), "; ") { // as psql would
+			f.exec(one)
+		}
+	case "outboxd":
+		f.run(0, append(strings.Fields(command)[1:], "--yes")...)
+	case "kafka-topics.sh", "kafka-configs.sh":
+		harness.RunKafkaCommand(f.t, command)
+	default:
+		f.t.Fatalf("the fix contains no runnable command: %s", line)
+	}
+}
+
+// The printed commands fix topics whose settings would lose data.
+func TestPrintedFixesCorrectTopicSettings(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
+	harness.CreateTopic(t, f.checkpointTopic(), 1, map[string]string{"cleanup.policy": "delete"})
+	harness.CreateTopic(t, f.topics[0], 1, map[string]string{"retention.ms": "3600000"})
+	harness.DeleteTopicsLater(t, f.topics[0])
+	f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + f.types[0] + "', '1', 'made', '{}', now() - interval '1 day')")
+	f.env["OUTBOXD_COLUMN_TIMESTAMP"], f.env["OUTBOXD_START"] = "created_at", "now"
+	f.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC"
+	out := f.run(2, "check")
+	for _, id := range []string{"FAIL kafka.checkpoint_topic", "WARN kafka.retention"} {
+		_, after, found := strings.Cut(out, id)
+		printed := fixLines.FindAllStringSubmatch(after, 2)
+		if !found || len(printed) == 0 {
+			t.Fatalf("check does not report %s with a fix:\n%s", id, out)
+		}
+		for _, line := range printed {
+			if strings.Contains(line[1], "kafka-configs.sh") {
+				f.applyFix(line[1])
+				break
+			}
+		}
+	}
+	harness.Eventually(t, "check prints no more fixes", func() bool { // the broker may apply the change with a delay
+		p := harness.Start(t, f.commandWithArgs("check"))
+		return p.Wait(t) == 0 && !strings.Contains(p.Stdout(), "fix:")
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 )
 
@@ -120,5 +121,52 @@ func TestMissingTopicIsRejectedAfterTimeout(t *testing.T) {
 			// Events that were delivered after the rejected one are duplicated.
 			f.finish(p, "a missing topic parked and released", 2*200+maxDuplicates)
 		})
+	}
+}
+
+// A missing topic is named in the log and the status, and delivery continues once it is created.
+func TestMissingTopicIsReported(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, variant{"postgres", inFile, harness.Debezium})
+	p := f.startActive()
+	f.commit(20)
+	// The first batch may contain events for only one of the topics.
+	if line, _ := p.WaitLog(t, "topic does not exist", 0); !strings.Contains(line.Text, f.topics[0]) && !strings.Contains(line.Text, f.topics[1]) {
+		t.Errorf("logged: %s", line.Text)
+	}
+	harness.Eventually(t, "/status names the topic and the fix, and /readyz names the topic", func() bool {
+		summary, _ := p.Status()["sentence"].(string)
+		_, ready := p.Get("/readyz")
+		named := func(text string) bool {
+			return strings.Contains(text, f.topics[0]) || strings.Contains(text, f.topics[1])
+		}
+		return named(summary) && strings.Contains(summary, "outboxd setup --topics") && !strings.Contains(summary, "nothing to do") && named(ready)
+	})
+	if !p.Running() {
+		t.Fatal("the connector exited")
+	}
+	f.withTopics()
+	f.waitDelivered()
+	p.Stop(t)
+	checker.Require(t, f.report("topic created late"), 40)
+}
+
+// With OUTBOXD_KAFKA_CREATE_TOPICS, the connector creates topics with the configured number of partitions.
+func TestCreatesMissingTopics(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Debezium})
+	p := f.startActive("OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=5") // the broker's default is 6
+	f.commit(200)
+	harness.DeleteTopicsLater(t, f.topics...)
+	harness.Eventually(t, "200 events are delivered", func() bool {
+		n, _ := p.Metric("outboxd_events_delivered_total")
+		return n >= 200
+	})
+	p.Stop(t)
+	checker.Require(t, f.report("topics created by the connector"), 0)
+	for _, r := range harness.Records(t, f.topics...) {
+		if r.Partitions != 5 {
+			t.Fatalf("topic %s has %d partitions", r.Topic, r.Partitions)
+		}
 	}
 }

@@ -272,10 +272,26 @@ func (f *fixture) finish(p *harness.Process, what string, maxDups int) {
 	f.requireDelivered(what, f.committedEvents(), maxDups)
 }
 
-// exec runs a statement as the administrator.
-func (f *fixture) exec(statement string, args ...any) {
-	f.t.Helper()
-	if _, err := f.db.SQL().ExecContext(f.t.Context(), statement, args...); err != nil {
-		f.t.Fatalf("%.80s: %v", statement, err)
+// without returns the events that are not in old.
+func without(events, old []checker.Event) []checker.Event {
+	known := make(map[string]bool)
+	for _, e := range old {
+		known[string(e.ID)] = true
 	}
+	var rest []checker.Event
+	for _, e := range events {
+		if !known[string(e.ID)] {
+			rest = append(rest, e)
+		}
+	}
+	return rest
+}
+
+// deliverAndStop starts the connector, commits n events, waits for them, and stops it.
+func (f *fixture) deliverAndStop(n int) {
+	f.t.Helper()
+	p := f.startActive()
+	f.commit(n)
+	f.waitDelivered()
+	p.Stop(f.t)
 }

@@ -1,31 +1,13 @@
 package e2e
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/outboxd/outboxd/test/harness"
 )
-
-// losePosition drops the connector's slot or purges the server's binlogs.
-func (f *fixture) losePosition() {
-	f.t.Helper()
-	if m, ok := f.db.(*harness.MySQL); ok {
-		m.PurgeLogs(f.t)
-		return
-	}
-	harness.Eventually(f.t, "the slot is dropped", func() bool {
-		f.db.KillLogReaders(f.t)
-		_, err := f.db.SQL().ExecContext(f.t.Context(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
-		return err == nil
-	})
-}
 
 // verify fails at every stage of a lost position, from the loss to the reset.
 func TestVerifyFailsAfterLostPosition(t *testing.T) {
@@ -78,61 +60,6 @@ func TestVerifyWaitsForPendingEvents(t *testing.T) {
 		t.Errorf("after the connector started: %+v", result)
 	}
 	p.Stop(t)
-}
-
-func TestVerifyAccountsForCompaction(t *testing.T) {
-	t.Parallel()
-	f := newFixture(t, on("postgres"))
-	topic := f.topics[0]
-	harness.DeleteTopicsLater(t, topic)
-	harness.CreateTopic(t, topic, 1, map[string]string{"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
-	f.tail = harness.NewTail(t, topic)
-	p := f.startActive()
-	f.exec(fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload)
-		SELECT '%s', 'same', 'made', '{}' FROM generate_series(1, 10)`, f.types[0]))
-	harness.Eventually(t, "the topic is compacted", func() bool {
-		f.commitEvent(harness.Unique("other-"), 1) // rolls the segment
-		time.Sleep(200 * time.Millisecond)
-		records := harness.Records(t, topic)
-		return len(records) > 0 && records[0].Offset == 9
-	})
-	if result := f.verify(0); result.Report.Counts["compacted"] != 9 {
-		t.Errorf("want 9 compacted events: %+v", result)
-	}
-	p.Stop(t)
-}
-
-func TestVerifyCompletesUnderFetchQuota(t *testing.T) {
-	t.Parallel()
-	harness.Exclusive(t, "kafka") // the quota applies to every outboxd that uses the broker
-	f := newFixture(t, on("postgres")).withTopics()
-	p := f.startActive("OUTBOXD_KAFKA_COMPRESSION=none")
-	const events = 130 // Kafka allows a burst of ten seconds' quota
-	for i := range events {
-		f.commitEvent(fmt.Sprint(i), 100<<10)
-	}
-	f.waitDelivered()
-	p.Stop(t)
-
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	alterQuota := func(remove bool) {
-		results, err := kadm.NewClient(client).AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
-			Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: kadm.StringPtr("outboxd")}},
-			Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 1 << 20, Remove: remove}},
-		}})
-		if err != nil || results[0].Err != nil {
-			t.Fatal(results, err)
-		}
-	}
-	alterQuota(false)
-	defer alterQuota(true)
-	if result := f.verify(0); result.Report.Matched != events {
-		t.Errorf("want %d matched events: %+v", events, result)
-	}
 }
 
 // A row with an invalid topic name stops the connector. verify reports the row and continues,

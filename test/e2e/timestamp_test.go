@@ -47,3 +47,53 @@ func TestTimestampZoneCorrectsLocalTimes(t *testing.T) {
 		}
 	})
 }
+
+// The record's timestamp is the commit time, not the time of the insert or the delivery.
+func TestRecordTimestampIsCommitTime(t *testing.T) {
+	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v).withTopics()
+		f.startActive().Stop(t)
+		tx := f.insertUncommitted()
+		f.sleepOnServer()
+		before := f.serverTime()
+		if err := tx.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		after := f.serverTime()
+		f.sleepOnServer()
+		p := f.startActive()
+		f.finish(p, "committed late and delivered late", 0)
+		got := harness.Records(t, f.topics...)[0].Timestamp
+		if strings.HasPrefix(v.service, "mariadb") { // MariaDB logs whole seconds
+			before = before.Truncate(time.Second)
+		}
+		if got.Before(before.Truncate(time.Millisecond)) || got.After(after) {
+			t.Errorf("the timestamp is %v, the commit was between %v and %v", got, before, after)
+		}
+	})
+}
+
+// sleepOnServer returns when the server's clock has advanced by two seconds.
+func (f *fixture) sleepOnServer() {
+	f.t.Helper()
+	if f.isPostgres() {
+		f.exec("SELECT pg_sleep(2)")
+	} else {
+		f.exec("DO SLEEP(2)")
+	}
+}
+
+// serverTime returns the server's current time.
+func (f *fixture) serverTime() time.Time {
+	f.t.Helper()
+	query := "SELECT CAST(1000000 * UNIX_TIMESTAMP(NOW(6)) AS SIGNED)"
+	if f.isPostgres() {
+		query = "SELECT (1000000 * extract(epoch FROM clock_timestamp()))::bigint"
+	}
+	var micros int64
+	if err := f.db.SQL().QueryRowContext(f.t.Context(), query).Scan(&micros); err != nil {
+		f.t.Fatal(err)
+	}
+	return time.UnixMicro(micros)
+}

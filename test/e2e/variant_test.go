@@ -80,3 +80,6 @@ func eachExclusive(t *testing.T, variants []variant, test func(t *testing.T, v v
 		test(t, v)
 	})
 }
+
+// postgresOnly is for scenarios that are specific to Postgres.
+var postgresOnly = []variant{{"postgres", inTopic, harness.Plain}}

@@ -1,0 +1,77 @@
+package e2e
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// fixTests maps each check ID to the test that applies the printed fix and sees the check pass. An empty name means
+// that no test can apply the fix.
+var fixTests = map[string]string{
+	"pg.reachable": "TestPrintedFixesCompleteSetup", "pg.replication": "TestPrintedFixesCompleteSetup", "pg.publication": "TestPrintedFixesCompleteSetup", "pg.slot": "TestPrintedFixesCompleteSetup",
+	"pg.wal_level": "TestMissingServerSettingsAreReported", "pg.select": "TestCheckReportsMissingSelectPrivilege", "pg.tables": "TestPrintedFixesResolveChecks", "pg.first_start": "TestPrintedFixesResolveChecks",
+	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsNamed",
+
+	"mysql.reachable": "TestPrintedFixesResolveChecks", "mysql.first_start": "TestPrintedFixesResolveChecks", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
+	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
+	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
+	"mysql.sync_binlog": "TestSettingsAreMended", "mysql.binlog_retention": "TestSettingsAreMended", "mysql.gtid": "TestGTIDModeSteps", "mysql.replica": "TestReplicaWithoutLog",
+
+	"kafka.reachable": "TestPrintedFixesResolveChecks", "kafka.checkpoint_topic": "TestPrintedFixesCorrectTopicSettings", "kafka.retention": "TestPrintedFixesCorrectTopicSettings",
+	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
+	"kafka.acl.write": "TestPrintedCommandsGiveTheRights", "kafka.acl.checkpoint": "TestPrintedCommandsGiveTheRights", "kafka.acl.dead_letter": "TestPrintedCommandsGiveTheRights",
+	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
+	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
+	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
+	"pg.partitions": "", // the fix is another server version
+	"kafka.version": "", // the fix is newer brokers
+	"kafka.config":  "", // settings are validated when they are loaded
+
+	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
+}
+
+// Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
+// preflight, at any depth of the repository.
+func TestEveryCheckHasAFixTest(t *testing.T) {
+	t.Parallel()
+	ids := map[string]bool{}
+	tests := ""
+	root := filepath.Join("..", "..")
+	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
+		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") {
+			if err == nil && d.IsDir() && path != root && strings.HasPrefix(d.Name(), ".") {
+				return filepath.SkipDir
+			}
+			return err
+		}
+		text, err := os.ReadFile(path)
+		switch {
+		case strings.HasSuffix(path, "_test.go"):
+			tests += string(text)
+		case strings.Contains(string(text), "outboxd/preflight\""):
+			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
+				ids[m[1]] = true
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(ids) < 30 {
+		t.Errorf("found only %d check IDs in the source, want at least 30", len(ids))
+	}
+	for id := range ids {
+		if name, known := fixTests[id]; !known || name != "" && !strings.Contains(tests, "func "+name+"(") {
+			t.Errorf("fixTests names no existing test for check %s", id)
+		}
+	}
+	for id := range fixTests {
+		if !ids[id] {
+			t.Errorf("fixTests lists %s, which is no longer in the source", id)
+		}
+	}
+}
