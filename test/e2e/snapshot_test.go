@@ -55,7 +55,7 @@ func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 		f.run(0, "checkpoint", "delete", "--yes")
 		harness.CreateTopics(t, partitions, f.topics[1])
 		f.tail = harness.NewTail(t, f.topics...)
-		f.finish(f.start("a restarted snapshot"), "a snapshot begun anew", 4000)
+		f.finish(f.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
 	})
 }
 
