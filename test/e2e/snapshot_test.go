@@ -123,7 +123,7 @@ func TestSnapshotPublishesExistingRows(t *testing.T) {
 		f.stopLoad(load)
 		f.finish(p, "snapshot under load", 0)
 		f.commit(100)
-		f.finish(f.startActive("restart after the snapshot"), "and a restart", 0)
+		f.finish(f.startActive("OUTBOXD_START=resume"), "restart after the snapshot", 0)
 	})
 }
 
