@@ -1,0 +1,125 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+// fields splits a command line at spaces. Two single quotes stand for an empty argument.
+func fields(line string) []string {
+	args := strings.Fields(line)
+	for i := range args {
+		args[i] = strings.ReplaceAll(args[i], "''", "")
+	}
+	return args
+}
+
+func TestEquivalentSpellings(t *testing.T) {
+	t.Parallel()
+	environ := env(t)
+	files := strings.NewReplacer("FILE", writeFile(t, "OUTBOXD_NAME=first\n"), "OTHER", writeFile(t, "OUTBOXD_NAME=second\n"))
+	for canonical, spellings := range map[string][]string{
+		"version":        {"--version", "-version", "version -json=false", "version --json=0", "version --json --json=F", "version --", "--env-file FILE version"},
+		"version --json": {"version -json", "version -json=true", "version --json=1", "--version --json", "-version -json", "version --json --"},
+		"config --json --env-file FILE": {
+			"config -json -env-file FILE", "config -env-file=FILE -json", "config --env-file=FILE --json",
+			"--env-file FILE config --json", "-env-file FILE config -json", "-env-file=FILE config --json", "--env-file=FILE config --json",
+			"config --env-file OTHER --json --env-file FILE", "--env-file FILE config --json --env-file OTHER",
+		},
+		"config":                          {"config --env-file=", "config --env-file ''", "--env-file '' config"},
+		"checkpoint show --env-file FILE": {"--env-file FILE checkpoint show", "checkpoint show -env-file=FILE"},
+		"setup --dry-run --start now --topics a,b": {"setup -dry-run -start now -topics a,b", "setup -topics=a,b --start=now -dry-run=true"},
+		"completion bash":                          {"completion bash --env-file FILE", "--env-file FILE completion bash"},
+		"--help":                                   {"help", "-h", "-help", "help --help", "help -h", "--help check", "-h --no-such-flag"},
+		"check --help":                             {"help check", "check -h", "check --h", "check -help", "check --json -h", "check -h --no-such-flag", "check -h extra", "help check extra", "--env-file FILE check -h"},
+		"checkpoint --help":                        {"checkpoint", "checkpoint -h", "checkpoint -help", "help checkpoint"},
+		"parked --help":                            {"parked", "parked -h", "help parked"},
+		"parked show --help":                       {"parked show -h", "parked show ID -help"},
+		"import-debezium --help":                   {"import-debezium -h", "import-debezium FILE --help", "help import-debezium"},
+		"verify --help": {
+			"verify --wait -h", "verify -wait -h", "verify --wait=5m -h", "verify -wait=5m -h", "verify --wait 5m -h", "verify -wait 0 -h",
+			"verify --wait=true -h", "verify --wait=false -h", "verify --wait --json -h", "verify --from-id -5 --to-id -1 -h",
+		},
+	} {
+		code, want, stderr := run(t, environ, fields(files.Replace(canonical))...)
+		if code != 0 || want == "" {
+			t.Fatalf("%s: exit %d, %s", canonical, code, stderr)
+		}
+		for _, line := range spellings {
+			if code, got, stderr := run(t, environ, fields(files.Replace(line))...); code != 0 || got != want {
+				t.Errorf("%s: exit %d, want the output of %s, got %.200s%s", line, code, canonical, got, stderr)
+			}
+		}
+	}
+}
+
+func TestFlagValuesAreNotInterpreted(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"skip --yes --id -5 --reason -json":              `skip id="-5" skip="" reason="-json"`,
+		"skip -yes -id=-5 -reason=--yes":                 `skip id="-5" skip="" reason="--yes"`,
+		"skip --id --help --reason -h --yes":             `skip id="--help" skip="" reason="-h"`,
+		"skip --id -- --reason - --yes":                  `skip id="--" skip="" reason="-"`,
+		"skip --id a=b --reason=c=d --yes":               `skip id="a=b" skip="" reason="c=d"`,
+		"pause --reason resume --yes":                    `pause id="" skip="" reason="resume"`,
+		"pause --reason '' --yes":                        `pause id="" skip="" reason=""`,
+		"resume --reason -version --yes":                 `resume id="" skip="" reason="-version"`,
+		"parked drop help --reason --env-file --yes":     `parked-drop id="help" skip="" reason="--env-file"`,
+		"parked release list -skip -7 -reason drop -yes": `parked-release id="list" skip="-7" reason="drop"`,
+		"parked release '' --all --yes":                  `parked-release id="t/a" skip="" reason=""`,
+	} {
+		var got string
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/actions/parked-list" {
+				fmt.Fprint(w, `[{"id":"t/a"}]`)
+				return
+			}
+			var body struct {
+				Reason    string
+				Arguments struct{ ID, Skip string }
+			}
+			_ = json.NewDecoder(r.Body).Decode(&body)
+			got = fmt.Sprintf("%s id=%q skip=%q reason=%q", strings.TrimPrefix(r.URL.Path, "/actions/"), body.Arguments.ID, body.Arguments.Skip, body.Reason)
+			fmt.Fprint(w, `{}`)
+		}))
+		code, stdout, stderr := run(t, env(t, "OUTBOXD_HTTP_ADDR="+server.Listener.Addr().String(), "OUTBOXD_HTTP_TOKEN="+token), fields(line)...)
+		server.Close()
+		if code != 0 || got != want || strings.HasPrefix(stdout, "{") {
+			t.Errorf("%s: exit %d, request %s, want %s; %s%s", line, code, got, want, stdout, stderr)
+		}
+	}
+}
+
+func TestNoCommandMeansRun(t *testing.T) {
+	t.Parallel()
+	environ, file := env(t, "OUTBOXD_START=later"), writeFile(t, "")
+	for _, args := range [][]string{nil, {"--"}, {"--env-file", file}, {"-env-file=" + file}, {"--env-file", file, "run"}} {
+		if code, stdout, stderr := run(t, environ, args...); code != 2 || stdout != "" || !strings.Contains(stderr, "OUTBOXD_START") {
+			t.Errorf("%q: exit %d, %s%s", args, code, stdout, stderr)
+		}
+	}
+	// The value of --env-file is a file even if it is the name of a command.
+	if code, stdout, stderr := run(t, environ, "--env-file", "version"); code != 2 || stdout != "" || !strings.Contains(stderr, "open version") {
+		t.Errorf("exit %d, %s%s", code, stdout, stderr)
+	}
+}
+
+func TestInvalidCommandLinesAreLogged(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{
+		"''", "-", "-x", "-- version", "--json version", "--version=true", "--env-file", "run extra", "help no-such-command", "help --json",
+		"version ''", "version -- extra", "version --json true", "version --json=maybe", "version ---json", "version -test.v", "version -j",
+		"version --no-such-flag --help", "version --json=maybe --help", "skip --yes --id", "checkpoint move --help", "checkpoint --json",
+		"parked show", "parked show -5", "parked show a b", "parked release --yes", "parked release a --all --yes", "parked drop a --yes",
+		"verify --wait=soon", "verify --wait -5m", "verify --wait soon", "verify --wait --against x", "import-debezium a b",
+	} {
+		code, stdout, stderr := run(t, env(t), fields(line)...)
+		if last := lastLine(t, stderr); code != 2 || stdout != "" || strings.Count(stderr, "\n") != 1 || last["code"] != "config_invalid" {
+			t.Errorf("%s: exit %d, %s%s", line, code, stdout, stderr)
+		}
+	}
+}
