@@ -113,7 +113,7 @@ func TestInvalidCommandLinesAreLogged(t *testing.T) {
 	for _, line := range []string{
 		"''", "-", "-x", "-- version", "--json version", "--version=true", "--env-file", "run extra", "help no-such-command", "help --json",
 		"version ''", "version -- extra", "version --json true", "version --json=maybe", "version ---json", "version -test.v", "version -j",
-		"version --no-such-flag --help", "version --json=maybe --help", "skip --yes --id", "checkpoint move --help", "checkpoint --json",
+		"version --no-such-flag --help", "version --json=maybe --help", "skip --yes --id", "--env-file= skip --yes --id", "checkpoint move --help", "checkpoint --json", "checkpoint -- show",
 		"parked show", "parked show -5", "parked show a b", "parked release --yes", "parked release a --all --yes", "parked drop a --yes",
 		"verify --wait=soon", "verify --wait -5m", "verify --wait soon", "verify --wait --against x", "import-debezium a b",
 	} {

@@ -5,59 +5,51 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/preflight"
 )
 
-func checkCommand(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("check")
-	asJSON := f.Bool("json", false, "as JSON")
-	payload := f.Bool("show-payload", false, "show the value of the newest row's record, too")
-	if err := p.parse(f, args); err != nil {
-		return err
+func newCheckCommand(p *process) *cobra.Command {
+	var showPayload bool
+	cmd := &cobra.Command{
+		Use:   "check",
+		Short: "Check the database, Kafka and the checkpoint",
+		Long: `Check that the database, Kafka and the checkpoint store are ready, and print a
+fix for each problem. It changes nothing and is safe while the connector runs.`,
+		Example: `  outboxd check
+  outboxd check --show-payload`,
+		Args: maxArgs(0),
+		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.check(ctx, showPayload) }),
 	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	results, err := app.Check(ctx, p.cfg, *payload, p.log)
-	if err != nil {
-		return err
-	}
-	if *asJSON {
-		err = p.printJSON(results)
-	} else {
-		err = p.print(checkText(results))
-	}
-	if err != nil {
-		return err
-	}
-	if failed := failures(results); len(failed) > 0 {
-		return fault.Config(fault.CodeConfig, "Apply the fix lines of the result, then check again.", nil,
-			"check failed: %s", strings.Join(failed, ", "))
-	}
-	return nil
+	cmd.Flags().BoolVar(&showPayload, "show-payload", false, "include the payload in the preview of the newest row")
+	p.addJSONFlag(cmd)
+	return cmd
 }
 
-func checkText(results []preflight.Result) string {
-	var b strings.Builder
+func (p *process) check(ctx context.Context, showPayload bool) error {
+	if err := p.loadConfig(); err != nil {
+		return err
+	}
+	results, err := ops.Check(ctx, p.cfg, showPayload, p.log)
+	if err != nil {
+		return err
+	}
+	var text strings.Builder
+	var failed []string
 	for _, r := range results {
-		fmt.Fprintf(&b, "%-4s %-22s %s\n", r.Status, r.ID, r.Found)
+		fmt.Fprintf(&text, "%-4s %-22s %s\n", r.Status, r.ID, r.Found)
 		for _, fix := range r.Fix {
-			fmt.Fprintf(&b, "     fix: %s\n", strings.ReplaceAll(fix, "\n", "\n          "))
+			fmt.Fprintf(&text, "     fix: %s\n", strings.ReplaceAll(fix, "\n", "\n          "))
 		}
-	}
-	return b.String()
-}
-
-func failures(results []preflight.Result) []string {
-	var ids []string
-	for _, r := range results {
 		if r.Status == preflight.Fail {
-			ids = append(ids, r.ID)
+			failed = append(failed, r.ID)
 		}
 	}
-	return ids
+	if err := p.printResult(results, text.String()); err != nil || len(failed) == 0 {
+		return err
+	}
+	return fault.Config(fault.CodeConfig, "Apply the fixes in the output, then run `outboxd check` again.", nil, "check failed: %s", strings.Join(failed, ", "))
 }

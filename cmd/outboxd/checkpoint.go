@@ -1,219 +1,190 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
-func checkpointCommand(ctx context.Context, p *process, args []string) error {
-	if len(args) == 0 || isHelp(args[0]) {
-		f, _ := flags("checkpoint")
-		return p.print(commandHelp(f))
+func newCheckpointCommand(p *process) *cobra.Command {
+	var to string
+	var parked bool
+	show := &cobra.Command{
+		Use:     "show",
+		Short:   "Print the checkpoint",
+		Example: `  outboxd checkpoint show`,
+		Args:    maxArgs(0),
+		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.showCheckpoint(ctx) }),
 	}
-	verb, args := args[0], args[1:]
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	switch {
-	case verb == "show":
-		return showCheckpoint(ctx, p, args)
-	case verb == "delete":
-		return deleteCheckpoint(ctx, p, args)
-	case verb == "copy":
-		return copyCheckpoint(ctx, p, args)
-	case verb == "set":
-		return setCheckpoint(ctx, p, args)
+	p.addJSONFlag(show)
+
+	set := &cobra.Command{
+		Use:   "set --to POSITION",
+		Short: "Set the position at which the connector resumes",
+		Long: `Set the position at which the connector resumes. Events committed before it
+will not be published. The connector must be stopped.
+
+POSITION is the encoded position that "checkpoint show" prints, or:
+- for Postgres: an LSN, "slot" or "current"
+- for MySQL and MariaDB: a GTID set, FILE:OFFSET or "oldest"`,
+		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'restored from backup'
+  outboxd checkpoint set --to binlog.000042:4`,
+		Args: maxArgs(0),
+		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.setCheckpoint(ctx, to) }),
 	}
-	return misuse("checkpoint %s: there is show, set, copy and delete", verb)
+	set.Flags().StringVar(&to, "to", "", "the new `POSITION`")
+	p.addChangeFlags(set)
+
+	cp := &cobra.Command{
+		Use:     "copy --to STORE",
+		Short:   "Copy the checkpoint to another store",
+		Example: `  outboxd checkpoint copy --to kafka:outboxd.checkpoints`,
+		Args:    maxArgs(0),
+		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.copyCheckpoint(ctx, to) }),
+	}
+	cp.Flags().StringVar(&to, "to", "", "the destination `STORE`: kafka:TOPIC or file:PATH")
+	p.addChangeFlags(cp)
+	cp.Flag("yes").Usage = "do not prompt, and overwrite a different checkpoint in the destination"
+
+	del := &cobra.Command{
+		Use:     "delete",
+		Short:   "Delete the checkpoint, so that the next start is a first start",
+		Example: `  outboxd checkpoint delete --reason 'database was recreated'`,
+		Args:    maxArgs(0),
+		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.deleteCheckpoint(ctx, parked) }),
+	}
+	del.Flags().BoolVar(&parked, "parked", false, "also delete the parked entries; their events stay in the dead-letter topic")
+	p.addChangeFlags(del)
+
+	cmd := &cobra.Command{Use: "checkpoint", Short: "Show, set, copy or delete the checkpoint", Example: show.Example}
+	cmd.AddCommand(show, set, cp, del)
+	return cmd
 }
 
-func showCheckpoint(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("checkpoint show")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+func (p *process) showCheckpoint(ctx context.Context) error {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	c, saved, err := app.ShowCheckpoint(ctx, p.cfg, p.log)
+	c, saved, err := ops.ShowCheckpoint(ctx, p.cfg, p.log)
 	if err != nil {
 		return err
 	}
-	switch {
-	case *asJSON && !saved:
-		return p.printJSON(nil)
-	case *asJSON:
-		return p.printJSON(checkpointJSON(c, p.cfg.Checkpoint.String()))
-	}
-	return p.print(checkpointText(c, saved, p.cfg.Checkpoint.String()))
-}
-
-func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
-	return map[string]any{"name": c.Name, "position": c.Position, "intent": c.Intent(), "savedAt": c.SavedAt, "store": store, "parked": c.Parked, "refused": c.Refused, "paused": c.Paused}
-}
-
-func checkpointText(c checkpoint.Checkpoint, saved bool, store string) string {
+	store := p.cfg.Checkpoint.String()
 	if !saved {
-		return fmt.Sprintf("nothing was ever saved in %s\n", store)
+		return p.printResult(nil, fmt.Sprintf("no checkpoint has been saved in %s\n", store))
 	}
-	position := string(c.Position)
-	if c.Intent() {
-		position = "none: a first start was begun and not finished"
-	}
-	text := fmt.Sprintf("name      %s\nposition  %s\nsaved at  %s\nstore     %s\n", c.Name, position, c.SavedAt.Format(time.RFC3339Nano), store)
-	if r := c.Refused; r != nil && r.Behind != "" {
-		text += fmt.Sprintf("refused   what stands at %s of the log, of %s: %s\n", r.ID, r.Table, r.Reason)
-	} else if r != nil {
-		text += fmt.Sprintf("refused   event %q of %s, row %d of transaction %s: %s\n", cmdline.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
-	}
-	if p := c.Paused; p != nil {
-		text += fmt.Sprintf("paused    by %s since %s, until outboxd resume: %s\n", p.By, p.At.Format(time.RFC3339), p.Why)
-	}
-	if n := len(c.Parked); n > 0 {
-		text += fmt.Sprintf("parked    %s\n", count(n, "entry"))
-	}
-	return text
+	return p.printResult(checkpointJSON(c, store), checkpointText(c, store))
 }
 
-func copyCheckpoint(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("checkpoint copy")
-	where := f.String("to", "", "the `STORE` to copy to, kafka:TOPIC or file:PATH")
-	reason := f.String("reason", "", "`TEXT` for the audit line")
-	yes := f.Bool("yes", false, "ask nothing, and replace another position that is there")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+func (p *process) setCheckpoint(ctx context.Context, position string) error {
+	if position == "" {
+		return usageError("checkpoint set: --to POSITION is required")
+	}
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if *where == "" {
-		return misuse("checkpoint copy: give --to kafka:TOPIC or --to file:PATH")
-	}
-	if err := p.load(*envFile); err != nil {
+	p.enableAuditLog()
+	question := fmt.Sprintf("Resume %q from %s? Events committed before that position will not be published.", p.cfg.Name, position)
+	if err := p.requireConfirmation("checkpoint set", question); err != nil {
 		return err
 	}
-	p.loud()
-	to, err := p.cfg.WithCheckpoint(*where)
+	c, err := ops.SetCheckpoint(ctx, p.cfg, position, p.reason, p.log)
 	if err != nil {
-		return misuse("checkpoint copy: --to %s %v", *where, err)
+		return err
 	}
-	if !*yes && p.terminal {
-		if err := p.confirm(fmt.Sprintf("Copy the checkpoint of %q from %s to %s?", p.cfg.Name, p.cfg.Checkpoint, to.Checkpoint)); err != nil {
+	store := p.cfg.Checkpoint.String()
+	return p.printResult(checkpointJSON(c, store), checkpointText(c, store))
+}
+
+func (p *process) copyCheckpoint(ctx context.Context, destination string) error {
+	if destination == "" {
+		return usageError("checkpoint copy: --to kafka:TOPIC or --to file:PATH is required")
+	}
+	if err := p.loadConfig(); err != nil {
+		return err
+	}
+	p.enableAuditLog()
+	to, err := p.cfg.WithCheckpoint(destination)
+	if err != nil {
+		return usageError("checkpoint copy: --to %s %v", destination, err)
+	}
+	store := to.Checkpoint.String()
+	if !p.yes && p.stdinTerminal {
+		if err := p.prompt(fmt.Sprintf("Copy the checkpoint of %q from %s to %s?", p.cfg.Name, p.cfg.Checkpoint, store)); err != nil {
 			return err
 		}
 	}
-	c, copied, err := app.CopyCheckpoint(ctx, p.cfg, to, *yes, *reason, p.log)
+	c, copied, err := ops.CopyCheckpoint(ctx, p.cfg, to, p.yes, p.reason, p.log)
 	if err != nil {
 		return err
 	}
-	if *asJSON {
-		return p.printJSON(checkpointJSON(c, to.Checkpoint.String()))
-	}
-	done := "is there already"
+	outcome := "already present"
 	if copied {
-		done = "copied"
+		outcome = "copied"
 	}
-	return p.print(checkpointText(c, true, to.Checkpoint.String()) +
-		fmt.Sprintf("%s; set OUTBOXD_CHECKPOINT=%s for the next start, the one in %s stays and gets older\n", done, to.Checkpoint, p.cfg.Checkpoint))
+	next := fmt.Sprintf("%s; set OUTBOXD_CHECKPOINT=%s for the next start. The checkpoint in %s is kept and will become stale.\n", outcome, store, p.cfg.Checkpoint)
+	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+next)
 }
 
-func setCheckpoint(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("checkpoint set")
-	where := f.String("to", "", "the `POSITION`: as checkpoint show prints it, for Postgres an LSN, slot or current, for MySQL and MariaDB a set of GTIDs, FILE:OFFSET or oldest")
-	reason := f.String("reason", "", "`TEXT` for the audit line")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+func (p *process) deleteCheckpoint(ctx context.Context, parked bool) error {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if *where == "" {
-		return misuse("checkpoint set: give --to POSITION")
+	p.enableAuditLog()
+	object := "checkpoint"
+	if parked {
+		object = "checkpoint and the parked entries"
 	}
-	if err := p.load(*envFile); err != nil {
+	question := fmt.Sprintf("Delete the %s of %q in %s? The next start will be a first start.", object, p.cfg.Name, p.cfg.Checkpoint)
+	if err := p.requireConfirmation("checkpoint delete", question); err != nil {
 		return err
 	}
-	p.loud()
-	if err := p.agreed(*yes, "checkpoint set", fmt.Sprintf("Let %q go on from %s? What was committed before it is not published any more.", p.cfg.Name, *where)); err != nil {
+	if err := ops.DeleteCheckpoint(ctx, p.cfg, parked, p.reason, p.log); err != nil {
 		return err
 	}
-	c, err := app.SetCheckpoint(ctx, p.cfg, *where, *reason, p.log)
-	if err != nil {
-		return err
-	}
-	if *asJSON {
-		return p.printJSON(checkpointJSON(c, p.cfg.Checkpoint.String()))
-	}
-	return p.print(checkpointText(c, true, p.cfg.Checkpoint.String()))
+	return p.printResult(map[string]any{"name": p.cfg.Name, "store": p.cfg.Checkpoint.String(), "deleted": true},
+		fmt.Sprintf("deleted the checkpoint of %q\n", p.cfg.Name))
 }
 
-func deleteCheckpoint(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("checkpoint delete")
-	parked := f.Bool("parked", false, "forget what is parked too: its events stay in the dead-letter topic")
-	reason := f.String("reason", "", "`TEXT` for the audit line")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
-		return err
+func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
+	return map[string]any{
+		"name": c.Name, "position": c.Position, "positionText": components.DescribePosition(c.Position), "intent": c.Intent(),
+		"savedAt": c.SavedAt, "store": store, "parked": c.Parked, "refused": c.Refused, "paused": c.Paused,
 	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	p.loud()
-	what := "checkpoint"
-	if *parked {
-		what = "checkpoint and all that is parked"
-	}
-	if err := p.agreed(*yes, "checkpoint delete", fmt.Sprintf("Delete the %s of %q in %s? The next start is then a first start.", what, p.cfg.Name, p.cfg.Checkpoint)); err != nil {
-		return err
-	}
-	if err := app.DeleteCheckpoint(ctx, p.cfg, *parked, *reason, p.log); err != nil {
-		return err
-	}
-	if *asJSON {
-		return p.printJSON(map[string]any{"name": p.cfg.Name, "store": p.cfg.Checkpoint.String(), "deleted": true})
-	}
-	return p.print(fmt.Sprintf("the checkpoint of %q is deleted\n", p.cfg.Name))
 }
 
-// agreed asks unless yes was given; a command that nobody can answer for does nothing.
-func (p *process) agreed(yes bool, command, question string) error {
-	switch {
-	case yes:
-		return nil
-	case !p.terminal:
-		return misuse("%s asks for confirmation and there is no terminal: give --yes", command)
+func checkpointText(c checkpoint.Checkpoint, store string) string {
+	var b strings.Builder
+	row := func(label, format string, args ...any) {
+		fmt.Fprintf(&b, "%-9s %s\n", label, fmt.Sprintf(format, args...))
 	}
-	return p.confirm(question)
-}
-
-// confirm asks on the terminal; anything but yes is a no, and so is a signal.
-func (p *process) confirm(question string) error {
-	if _, err := fmt.Fprintf(escaped(p.stderr), "%s [yes/no] ", question); err != nil {
-		return fmt.Errorf("ask: %w", err)
+	row("name", "%s", c.Name)
+	if c.Intent() {
+		row("position", "none: the first start has not completed")
+	} else {
+		row("position", "%s", components.DescribePosition(c.Position))
+		row("encoded", "%s", c.Position) // the exact form, for checkpoint set --to
 	}
-	typed, failed := make(chan string, 1), make(chan error, 1)
-	go func() { // nothing ends a read from a terminal but the process
-		answer, err := bufio.NewReader(p.stdin).ReadString('\n')
-		if err != nil && err != io.EOF {
-			failed <- err
-			return
-		}
-		typed <- answer
-	}()
-	select {
-	case answer := <-typed:
-		if a := strings.ToLower(strings.TrimSpace(answer)); a == "yes" || a == "y" {
-			return nil
-		}
-	case err := <-failed:
-		return fmt.Errorf("read answer: %w", err)
-	case <-p.stop:
+	row("saved at", "%s", c.SavedAt.Format(time.RFC3339Nano))
+	row("store", "%s", store)
+	if r := c.Refused; r != nil && r.Behind != "" {
+		row("rejected", "log entry %s of %s: %s", r.ID, r.Table, r.Reason)
+	} else if r != nil {
+		row("rejected", "event %q of %s, row %d of transaction %s: %s", cmdline.EventID(r.ID), r.Table, r.Row, r.Tx, r.Reason)
 	}
-	return misuse("not confirmed, nothing was done")
+	if p := c.Paused; p != nil {
+		row("paused", "by %s since %s, until outboxd resume: %s", p.By, p.At.Format(time.RFC3339), p.Why)
+	}
+	if n := len(c.Parked); n > 0 {
+		row("parked", "%s", plural(n, "entry"))
+	}
+	return b.String()
 }

@@ -1,52 +1,50 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"strings"
 	"text/tabwriter"
 
+	"github.com/spf13/cobra"
+
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// configCommand prints what holds even when something in it is wrong: that is
-// when it is looked for.
-func configCommand(_ context.Context, p *process, args []string) error {
-	f, envFile := flags("config")
-	asJSON := f.Bool("json", false, "as JSON")
-	markdown := f.Bool("markdown", false, "")
-	if err := p.parse(f, args); err != nil {
-		return err
+func newConfigCommand(p *process) *cobra.Command {
+	var markdown bool
+	cmd := &cobra.Command{
+		Use:   "config",
+		Short: "Print every variable with its value and origin",
+		Long: `Print every variable with its value and origin. Secrets are masked. An invalid
+configuration is printed too, followed by its errors.`,
+		Example: `  outboxd config
+  outboxd config --env-file outboxd.env --json`,
+		Args: maxArgs(0),
+		RunE: func(*cobra.Command, []string) error {
+			if markdown {
+				return p.print(config.Markdown())
+			}
+			invalid := p.loadConfig()
+			if p.cfg == nil {
+				return invalid
+			}
+			values := p.cfg.Values()
+			return cmp.Or(invalid, p.printResult(values, valueTable(values)))
+		},
 	}
-	if *markdown {
-		return p.print(config.Markdown())
-	}
-	wrong := p.load(*envFile)
-	if p.cfg == nil {
-		return wrong
-	}
-	var err error
-	if *asJSON {
-		err = p.printJSON(p.cfg.Values())
-	} else {
-		err = p.print(valueTable(p.cfg.Values()))
-	}
-	if wrong != nil {
-		return wrong
-	}
-	return err
+	p.addJSONFlag(cmd)
+	cmd.Flags().BoolVar(&markdown, "markdown", false, "print docs/configuration.md")
+	cmd.Flag("markdown").Hidden = true
+	return cmd
 }
 
 func valueTable(values []config.Value) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, v := range values {
-		shown := v.Value
-		if shown == "" {
-			shown = "(" + v.Unset + ")"
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\n", v.Name, shown, v.Origin)
+		fmt.Fprintf(w, "%s\t%s\t%s\n", v.Name, cmp.Or(v.Value, "("+v.Unset+")"), v.Origin)
 	}
-	_ = w.Flush() // to memory
+	_ = w.Flush() // a strings.Builder never fails
 	return b.String()
 }

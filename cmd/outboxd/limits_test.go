@@ -19,7 +19,7 @@ func writeFile(t *testing.T, content string) string {
 	return path
 }
 
-func TestOversizedFilesAreRefused(t *testing.T) {
+func TestOversizedFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		command, variable string

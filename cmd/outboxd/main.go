@@ -1,4 +1,6 @@
 // Command outboxd publishes the rows of a transactional outbox to Kafka.
+//
+// Each command has its own file, and root.go lists them. See docs/commands.md.
 package main
 
 import (
@@ -12,31 +14,32 @@ import (
 var version, commit string
 
 func main() {
-	ctx, cut := context.WithCancel(context.Background())
+	ctx, abort := context.WithCancel(context.Background())
 	stop := make(chan struct{})
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
+	// The first signal starts the drain, the second aborts it, and the third kills the process.
 	go func() {
 		<-signals
-		close(stop) // the first drains
+		close(stop)
 		<-signals
-		signal.Reset() // a third ends the process at once
-		cut()          // the second cuts the drain
+		signal.Reset()
+		abort()
 	}()
 	p := &process{
 		environ:        os.Environ(),
 		stdin:          os.Stdin,
 		stdout:         os.Stdout,
 		stderr:         os.Stderr,
-		terminal:       isTerminal(os.Stdin),
-		colour:         isTerminal(os.Stderr),
+		stdinTerminal:  isTerminal(os.Stdin),
 		stdoutTerminal: isTerminal(os.Stdout),
+		stderrTerminal: isTerminal(os.Stderr),
 		stop:           stop,
 	}
 	os.Exit(p.execute(ctx, os.Args[1:]))
 }
 
-// isTerminal takes a character device for a terminal, but for the one everybody uses to give nothing.
+// isTerminal reports whether f is a character device other than /dev/null.
 func isTerminal(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil || info.Mode()&os.ModeCharDevice == 0 {

@@ -14,34 +14,34 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// run executes one command line as a process would, without a terminal.
+// run executes a command line without a terminal.
 func run(t *testing.T, environ []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	return answer(t, nil, environ, args...)
+	return runWithInput(t, nil, environ, args...)
 }
 
-// answer is run with somebody at a terminal who types input; nil: nobody is.
-func answer(t *testing.T, input *string, environ []string, args ...string) (code int, stdout, stderr string) {
+// runWithInput executes a command line with input typed at a terminal. If input is nil, there is no terminal.
+func runWithInput(t *testing.T, input *string, environ []string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	p := &process{environ: environ, stdin: strings.NewReader(""), stdout: &out, stderr: &errs, stop: make(chan struct{})}
 	if input != nil {
-		p.stdin, p.terminal = strings.NewReader(*input), true
+		p.stdin, p.stdinTerminal = strings.NewReader(*input), true
 	}
 	code = p.execute(context.Background(), args)
 	return code, out.String(), errs.String()
 }
 
-// env is a whole configuration; nothing listens at its addresses.
+// env returns a valid configuration whose servers refuse connections.
 func env(t *testing.T, more ...string) []string {
 	return append([]string{
-		"OUTBOXD_SOURCE_URL=postgres://relay:geheim@127.0.0.1:1/shop",
+		"OUTBOXD_SOURCE_URL=postgres://relay:hunter2@127.0.0.1:1/shop",
 		"OUTBOXD_KAFKA_BROKERS=127.0.0.1:1",
-		"OUTBOXD_CHECKPOINT=file:" + filepath.Join(t.TempDir(), "place"),
+		"OUTBOXD_CHECKPOINT=file:" + filepath.Join(t.TempDir(), "checkpoint"),
 	}, more...)
 }
 
-// lastLine is the last log line, as JSON.
+// lastLine decodes the last log line.
 func lastLine(t *testing.T, stderr string) map[string]any {
 	t.Helper()
 	lines := strings.Split(strings.TrimSpace(stderr), "\n")
@@ -52,7 +52,7 @@ func lastLine(t *testing.T, stderr string) map[string]any {
 	return fields
 }
 
-func TestMistakesEndWithTwo(t *testing.T) {
+func TestUsageErrorsExitWithTwo(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name  string
@@ -60,27 +60,27 @@ func TestMistakesEndWithTwo(t *testing.T) {
 		more  string
 		found string
 	}{
-		{"unknown command", []string{"rum"}, "", `no command "rum"`},
-		{"later command", []string{"replay"}, "", "replay is not there yet"},
-		{"no file to import", []string{"import-debezium"}, "", "give the FILE"},
+		{"unknown command", []string{"rum"}, "", `unknown command "rum"`},
+		{"planned command", []string{"replay"}, "", "replay command is not implemented yet"},
+		{"no file to import", []string{"import-debezium"}, "", "FILE is required"},
 		{"unknown flag", []string{"check", "--payload"}, "", "payload"},
-		{"argument too many", []string{"version", "please"}, "", `"please"`},
-		{"unknown start", []string{"setup", "--start", "then"}, "", "the legal values are now and snapshot"},
-		{"place to set left out", []string{"checkpoint", "set"}, "", "give --to POSITION"},
-		{"unknown verb", []string{"checkpoint", "move"}, "", "there is show, set, copy and delete"},
-		{"copy to nowhere", []string{"checkpoint", "copy"}, "", "give --to"},
-		{"copy to what is no store", []string{"checkpoint", "copy", "--to", "place"}, "", "neither kafka:TOPIC nor file:PATH"},
-		{"no terminal", []string{"checkpoint", "delete"}, "", "give --yes"},
-		{"no terminal", []string{"checkpoint", "delete", "--json"}, "", "give --yes"},
-		{"no terminal", []string{"checkpoint", "set", "--to", "0/1"}, "", "give --yes"},
+		{"extra argument", []string{"version", "please"}, "", `"please"`},
+		{"unknown start", []string{"setup", "--start", "then"}, "", "expected now or snapshot"},
+		{"set without a position", []string{"checkpoint", "set"}, "", "--to POSITION is required"},
+		{"unknown subcommand", []string{"checkpoint", "move"}, "", "expected one of copy, delete, set, show"},
+		{"copy without a destination", []string{"checkpoint", "copy"}, "", "--to file:PATH is required"},
+		{"copy to an invalid store", []string{"checkpoint", "copy", "--to", "nowhere"}, "", "kafka:TOPIC"},
+		{"no terminal", []string{"checkpoint", "delete"}, "", "pass --yes"},
+		{"no terminal", []string{"checkpoint", "delete", "--json"}, "", "pass --yes"},
+		{"no terminal", []string{"checkpoint", "set", "--to", "0/1"}, "", "pass --yes"},
 		{"no such env file", []string{"--env-file", "/does/not/exist"}, "", "env file"},
-		{"flag before its command", []string{"--json", "check"}, "", "flags stand behind the command: outboxd check --json"},
-		{"flags before their command", []string{"--env-file=x", "--yes", "setup"}, "", "flags stand behind the command: outboxd setup"},
+		{"flag before its command", []string{"--json", "check"}, "", "flags must follow the command: outboxd check --json"},
+		{"flags before their command", []string{"--env-file=x", "--yes", "setup"}, "", "flags must follow the command: outboxd setup"},
 		{"bad setting", nil, "OUTBOXD_START=later", "OUTBOXD_START"},
 		{"bad setting", []string{"config"}, "OUTBOXD_START=later", "OUTBOXD_START"},
 		{"topics without kafka", []string{"setup", "--topics", "a"}, "OUTBOXD_SINK=stdout", "the sink is stdout"},
-		{"folder of the checkpoint", []string{"run"}, "OUTBOXD_CHECKPOINT=file:/does/not/exist/place", "/does/not/exist"},
-		{"address of the status page", []string{"run"}, "OUTBOXD_HTTP_ADDR=192.0.2.1:80", "192.0.2.1:80"},
+		{"missing checkpoint directory", []string{"run"}, "OUTBOXD_CHECKPOINT=file:/does/not/exist/checkpoint", "/does/not/exist"},
+		{"unavailable HTTP address", []string{"run"}, "OUTBOXD_HTTP_ADDR=192.0.2.1:80", "192.0.2.1:80"},
 	} {
 		t.Run(tc.name+" "+strings.Join(tc.args, " "), func(t *testing.T) {
 			t.Parallel()
@@ -90,7 +90,7 @@ func TestMistakesEndWithTwo(t *testing.T) {
 			if code != 2 || !strings.Contains(found, tc.found) || last["code"] != "config_invalid" || last["fix"] == "" || last["exit"] != 2.0 {
 				t.Errorf("exit %d, last line %v", code, last)
 			}
-			if strings.Contains(stderr, "geheim") {
+			if strings.Contains(stderr, "hunter2") {
 				t.Errorf("a secret is logged: %s", stderr)
 			}
 		})
@@ -105,7 +105,7 @@ func TestHelp(t *testing.T) {
 			t.Errorf("%v: exit %d, %q, %q", args, code, stdout, stderr)
 		}
 	}
-	if _, stdout, _ := run(t, nil, "help", "check"); !strings.HasPrefix(stdout, "outboxd check ") || !strings.Contains(stdout, "--show-payload") {
+	if _, stdout, _ := run(t, nil, "help", "check"); !strings.Contains(stdout, "outboxd check [flags]") || !strings.Contains(stdout, "--show-payload") {
 		t.Errorf("help check: %s", stdout)
 	}
 }
@@ -154,13 +154,12 @@ func TestConfig(t *testing.T) {
 			t.Errorf("%s is %+v, want %v", name, v, want)
 		}
 	}
-	if _, stdout, _ = run(t, env(t), "config"); strings.Contains(stdout, "geheim") || !strings.Contains(stdout, "OUTBOXD_SETUP_URL") {
+	if _, stdout, _ = run(t, env(t), "config"); strings.Contains(stdout, "hunter2") || !strings.Contains(stdout, "OUTBOXD_SETUP_URL") {
 		t.Errorf("%s", stdout)
 	}
 }
 
-// TestConfigShowsWhatIsWrong: this is where one looks when nothing starts.
-func TestConfigShowsWhatIsWrong(t *testing.T) {
+func TestConfigPrintsAnInvalidConfiguration(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := run(t, env(t, "OUTBOXD_KAFKA_LINGER=5", "OUTBOXD_TOPICS=x"), "config")
 	found := lastLine(t, stderr)["found"].(string)
@@ -169,7 +168,7 @@ func TestConfigShowsWhatIsWrong(t *testing.T) {
 	}
 }
 
-func TestDocsCommand(t *testing.T) {
+func TestConfigPrintsMarkdown(t *testing.T) {
 	t.Parallel()
 	if code, stdout, _ := run(t, nil, "config", "--markdown"); code != 0 || stdout != config.Markdown() {
 		t.Errorf("exit %d", code)
@@ -187,7 +186,7 @@ func TestUnknownVariableCanBeAWarning(t *testing.T) {
 func TestSetupDryRunNeedsNoServer(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := run(t, env(t, "OUTBOXD_TABLES=sales.outbox"), "setup", "--dry-run", "--start", "now", "--topics", "a, b")
-	for _, want := range []string{`CREATE PUBLICATION "shop_sales_outbox" FOR TABLE "sales"."outbox"`, `slot "shop_sales_outbox"`, `-- topic "a", as by: kafka-topics.sh --bootstrap-server 127.0.0.1:1 --create --if-not-exists --topic a --config cleanup.policy=delete`, "--topic b "} {
+	for _, want := range []string{`CREATE PUBLICATION "shop_sales_outbox" FOR TABLE "sales"."outbox"`, `slot "shop_sales_outbox"`, `-- topic "a": kafka-topics.sh --bootstrap-server 127.0.0.1:1 --create --if-not-exists --topic a --config cleanup.policy=delete`, "--topic b "} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("no %s in %s", want, stdout)
 		}
@@ -196,18 +195,17 @@ func TestSetupDryRunNeedsNoServer(t *testing.T) {
 		t.Errorf("exit %d: %s%s", code, stdout, stderr)
 	}
 	_, stdout, _ = run(t, env(t, "OUTBOXD_KAFKA_TOPIC_PARTITIONS=6", "OUTBOXD_KAFKA_TOPIC_REPLICATION=3"), "setup", "--dry-run", "--topics", "a")
-	for _, want := range []string{"--topic a --partitions 6 --replication-factor 3 ", `FOR TABLE "outbox"`, `schema of table "outbox" is not known here`} {
+	for _, want := range []string{"--topic a --partitions 6 --replication-factor 3 ", `FOR TABLE "outbox"`, `schema of table "outbox" is unknown`} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("no %s in %s", want, stdout)
 		}
 	}
 }
 
-// TestSetupOfMySQL: there is no SQL, and it says so.
-func TestSetupOfMySQL(t *testing.T) {
+func TestSetupOfMySQLNeedsNoSQL(t *testing.T) {
 	t.Parallel()
-	code, stdout, stderr := run(t, env(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop", "OUTBOXD_CHECKPOINT=kafka:places"), "setup", "--dry-run", "--start", "now")
-	want := []string{"-- mysql needs no SQL", `-- checkpoint topic "places", as by: kafka-topics.sh`, "cleanup.policy=compact", "the end of the binary log is saved in kafka:places"}
+	code, stdout, stderr := run(t, env(t, "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop", "OUTBOXD_CHECKPOINT=kafka:checkpoints"), "setup", "--dry-run", "--start", "now")
+	want := []string{"-- mysql needs no SQL", `-- checkpoint topic "checkpoints": kafka-topics.sh`, "cleanup.policy=compact", "save the end of the binary log in kafka:checkpoints"}
 	for _, w := range want {
 		if !strings.Contains(stdout, w) {
 			t.Errorf("no %s in %s", w, stdout)
@@ -218,11 +216,11 @@ func TestSetupOfMySQL(t *testing.T) {
 	}
 }
 
-func TestNothingIsDoneWithoutAYes(t *testing.T) {
+func TestDecliningThePromptChangesNothing(t *testing.T) {
 	t.Parallel()
 	for _, input := range []string{"no\n", "\n", ""} {
 		for _, args := range [][]string{{"setup"}, {"checkpoint", "delete", "--reason", "x"}, {"checkpoint", "copy", "--to", "file:other", "--reason", "x"}} {
-			code, stdout, stderr := answer(t, &input, env(t), args...)
+			code, stdout, stderr := runWithInput(t, &input, env(t), args...)
 			if code != 2 || stdout != "" || !strings.Contains(stderr, "not confirmed, nothing was done") {
 				t.Errorf("%v %q: exit %d, %s%s", args, input, code, stdout, stderr)
 			}
@@ -230,41 +228,41 @@ func TestNothingIsDoneWithoutAYes(t *testing.T) {
 	}
 }
 
-// signalled is a log that has the first signal come once text is in it.
-type signalled struct {
+// signalOnWrite simulates the first signal when text is written to it.
+type signalOnWrite struct {
 	bytes.Buffer
 	text string
 	stop chan struct{}
 }
 
-func (s *signalled) Write(b []byte) (int, error) {
+func (s *signalOnWrite) Write(b []byte) (int, error) {
 	if strings.Contains(string(b), s.text) {
 		close(s.stop)
 	}
 	return s.Buffer.Write(b)
 }
 
-func TestSignalIsANo(t *testing.T) {
+func TestSignalDeclinesThePrompt(t *testing.T) {
 	t.Parallel()
 	environ := env(t, "OUTBOXD_HTTP_TOKEN="+token)
 	for _, args := range []string{"setup", "checkpoint delete", "pause", "parked drop t/a --reason x"} {
-		stdin, typing := io.Pipe() // nobody types
-		stderr := &signalled{text: "[yes/no]", stop: make(chan struct{})}
-		p := &process{environ: environ, stdin: stdin, stdout: io.Discard, stderr: stderr, terminal: true, stop: stderr.stop}
+		stdin, typing := io.Pipe() // blocks
+		stderr := &signalOnWrite{text: "[yes/no]", stop: make(chan struct{})}
+		p := &process{environ: environ, stdin: stdin, stdout: io.Discard, stderr: stderr, stdinTerminal: true, stop: stderr.stop}
 		if code := p.execute(t.Context(), strings.Fields(args)); code != 2 || !strings.Contains(stderr.String(), "not confirmed, nothing was done") {
 			t.Errorf("%s: exit %d, %s", args, code, stderr)
 		}
-		_ = typing.Close() // the read of the answer ends
+		_ = typing.Close() // ends the prompt's goroutine
 	}
 }
 
-// The env file may hold the password: a file that others can read must not lend its mode.
+// The env file may contain a password, so it must not keep the mode of a file that it overwrites.
 func TestImportedEnvFileIsPrivate(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	connector, out := filepath.Join(folder, "connector.json"), filepath.Join(folder, "outboxd.env")
+	dir := t.TempDir()
+	connector, out := filepath.Join(dir, "connector.json"), filepath.Join(dir, "outboxd.env")
 	content := `{"name":"orders","config":{"connector.class":"io.debezium.connector.postgresql.PostgresConnector",
-		"database.hostname":"db","database.user":"relay","database.password":"geheim","database.dbname":"shop",
+		"database.hostname":"db","database.user":"relay","database.password":"hunter2","database.dbname":"shop",
 		"topic.prefix":"shop","plugin.name":"pgoutput","table.include.list":"public.outbox",
 		"key.converter":"org.apache.kafka.connect.storage.StringConverter","value.converter":"org.apache.kafka.connect.storage.StringConverter",
 		"transforms":"outbox","transforms.outbox.type":"io.debezium.transforms.outbox.EventRouter"}}`
@@ -279,7 +277,7 @@ func TestImportedEnvFileIsPrivate(t *testing.T) {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
 	text, err := os.ReadFile(out)
-	if err != nil || !strings.Contains(string(text), "geheim") {
+	if err != nil || !strings.Contains(string(text), "hunter2") {
 		t.Errorf("written: %q, %v", text, err)
 	}
 }
@@ -288,7 +286,7 @@ func TestCheckpointShow(t *testing.T) {
 	t.Parallel()
 	environ := env(t)
 	code, stdout, _ := run(t, environ, "checkpoint", "show")
-	if code != 0 || !strings.Contains(stdout, "nothing was ever saved") {
+	if code != 0 || !strings.Contains(stdout, "no checkpoint has been saved") {
 		t.Errorf("exit %d, %s", code, stdout)
 	}
 	file := filepath.Join(t.TempDir(), "env")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -8,193 +9,182 @@ import (
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/spf13/cobra"
+
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/control"
 )
 
-func parkedCommand(ctx context.Context, p *process, args []string) error {
-	if len(args) == 0 || isHelp(args[0]) {
-		f, _ := flags("parked")
-		return p.print(commandHelp(f))
+func newParkedCommand(p *process) *cobra.Command {
+	var showPayload, all bool
+	var skip string
+	list := &cobra.Command{
+		Use:     "list",
+		Short:   "List the parked entries",
+		Example: `  outboxd parked list`,
+		Args:    maxArgs(0),
+		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.listParked(ctx) }),
 	}
-	verb, args := args[0], args[1:]
-	switch verb {
-	case "list":
-		return listParked(ctx, p, args)
-	case "show":
-		return showParked(ctx, p, args)
-	case "release":
-		return releaseParked(ctx, p, args)
-	case "drop":
-		return dropParked(ctx, p, args)
+	p.addJSONFlag(list)
+
+	show := &cobra.Command{
+		Use:     "show ID",
+		Short:   "Show the events of a parked entry",
+		Example: `  outboxd parked show outbox.event.order/order-118`,
+		Args:    maxArgs(1),
+		RunE:    p.interruptible(func(ctx context.Context, id string) error { return p.showParked(ctx, id, showPayload) }),
 	}
-	return misuse("parked %s: there is list, show, release and drop", verb)
+	show.Flags().BoolVar(&showPayload, "show-payload", false, "include payloads and header values; the instance needs OUTBOXD_HTTP_SHOW_PAYLOADS=true")
+	p.addJSONFlag(show)
+
+	release := &cobra.Command{
+		Use:   "release {ID | --all}",
+		Short: "Publish parked events in their original order",
+		Example: `  outboxd parked release --all
+  outboxd parked release outbox.event.order/order-118 --skip 753 --reason 'too large'`,
+		Args: maxArgs(1),
+		RunE: p.interruptible(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
+	}
+	release.Flags().BoolVar(&all, "all", false, "release every entry")
+	release.Flags().StringVar(&skip, "skip", "", "omit the entry's first event, whose id is `EVENT`; requires --reason")
+	p.addChangeFlags(release)
+
+	drop := &cobra.Command{
+		Use:     "drop ID --reason TEXT",
+		Short:   "Remove a parked entry without publishing its events",
+		Example: `  outboxd parked drop outbox.event.order/order-118 --reason 'test data'`,
+		Args:    maxArgs(1),
+		RunE:    p.interruptible(p.dropParked),
+	}
+	p.addChangeFlags(drop)
+
+	cmd := &cobra.Command{
+		Use:   "parked",
+		Short: "List, show, release or drop parked events",
+		Long: `List, show, release or drop parked events. With OUTBOXD_ON_REJECT=dead-letter,
+a rejected event and the later events of its aggregate wait in the dead-letter
+topic as one entry. These commands need a running instance and
+OUTBOXD_HTTP_TOKEN.`,
+		Example: list.Example,
+	}
+	cmd.AddCommand(list, show, release, drop)
+	return cmd
 }
 
-// operand takes what stands before the flags.
-func operand(args []string) (string, []string) {
-	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
-		return "", args
-	}
-	return args[0], args[1:]
+func (c client) parkedEntries(ctx context.Context) (entries []control.ParkedEntry, err error) {
+	err = c.get(ctx, "parked-list", nil, &entries)
+	return entries, err
 }
 
-func listParked(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("parked list")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+func (p *process) listParked(ctx context.Context) error {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	list, err := p.parked(ctx)
+	entries, err := client{p.cfg}.parkedEntries(ctx)
 	if err != nil {
 		return err
 	}
-	if *asJSON {
-		return p.printJSON(list)
-	}
-	if len(list) == 0 {
-		return p.print("nothing is parked\n")
-	}
 	var b strings.Builder
-	for _, e := range list {
-		b.WriteString(entryText(e))
+	for _, e := range entries {
+		b.WriteString(parkedEntryText(e))
 	}
-	return p.print(b.String())
+	return p.printResult(entries, cmp.Or(b.String(), "nothing is parked\n"))
 }
 
-func (p *process) parked(ctx context.Context) (list []app.ParkedEntry, err error) {
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	err = p.inquire(ctx, "parked-list", nil, &list)
-	return list, err
+func parkedEntryText(e control.ParkedEntry) string {
+	return fmt.Sprintf("%s\n  %s, since %s: event %q of %s was rejected: %s: %s\n",
+		e.ID, plural(e.Events, "event"), e.Since.Format(time.RFC3339), cmdline.EventID(e.Event), e.Table, e.Reason, e.Detail)
 }
 
-func entryText(e app.ParkedEntry) string {
-	return fmt.Sprintf("%s\n  %s, since %s: event %q of %s was refused: %s: %s\n",
-		e.ID, count(e.Events, "event"), e.Since.Format(time.RFC3339), cmdline.EventID(e.Event), e.Table, e.Reason, e.Detail)
-}
-
-func showParked(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("parked show")
-	asJSON := f.Bool("json", false, "as JSON")
-	payload := f.Bool("show-payload", false, "headers' values and payloads too, where OUTBOXD_HTTP_SHOW_PAYLOADS allows it")
-	id, args := operand(args)
-	if err := p.parse(f, args); err != nil {
-		return err
-	}
+func (p *process) showParked(ctx context.Context, id string, showPayload bool) error {
 	if id == "" {
-		return misuse("parked show: give the ID that parked list shows, before the flags")
+		return usageError("parked show: an ID from `outboxd parked list` is required")
 	}
-	if err := p.load(*envFile); err != nil {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
 	query := url.Values{"id": {id}}
-	if *payload {
+	if showPayload {
 		query.Set("payload", "true")
 	}
-	var s app.ParkedShown
-	if err := p.inquire(ctx, "parked-show", query, &s); err != nil {
+	var entry control.ParkedDetails
+	if err := (client{p.cfg}).get(ctx, "parked-show", query, &entry); err != nil {
 		return err
 	}
-	if *asJSON {
-		return p.printJSON(s)
-	}
 	var b strings.Builder
-	b.WriteString(entryText(s.ParkedEntry))
-	for _, l := range s.Letters {
+	b.WriteString(parkedEntryText(entry.ParkedEntry))
+	for _, l := range entry.Letters {
 		fmt.Fprintf(&b, "  event %q, committed %s at %s, %d bytes", cmdline.EventID(l.ID), l.CommitAt.Format(time.RFC3339), l.Position, l.Bytes)
-		if l.Behind != "" {
-			fmt.Fprintf(&b, ", waits behind %q", l.Behind)
+		if l.WaitsFor != "" {
+			fmt.Fprintf(&b, ", waiting for %q", l.WaitsFor)
 		}
 		b.WriteByte('\n')
 		if l.Value != "" {
 			fmt.Fprintf(&b, "    %s\n", l.Value)
 		}
 	}
-	if len(s.Letters) < s.Events {
-		fmt.Fprintf(&b, "  and %d more\n", s.Events-len(s.Letters))
+	if more := entry.Events - len(entry.Letters); more > 0 {
+		fmt.Fprintf(&b, "  and %d more\n", more)
 	}
-	return p.print(b.String())
+	return p.printResult(entry, b.String())
 }
 
-func releaseParked(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("parked release")
-	all := f.Bool("all", false, "everything that is parked")
-	skip := f.String("skip", "", "`EVENT`, the id of the first that waits there, to be left out; takes a --reason")
-	reason := f.String("reason", "", "`TEXT` for the audit line")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	id, args := operand(args)
-	if err := p.parse(f, args); err != nil {
-		return err
-	}
+func (p *process) releaseParked(ctx context.Context, id string, all bool, skip string) error {
 	switch {
-	case *all == (id != ""):
-		return misuse("parked release: give the ID that parked list shows, before the flags, or --all")
-	case *skip != "" && (*all || *reason == ""):
-		return misuse("parked release: --skip takes one ID, and --reason TEXT")
+	case all == (id != ""):
+		return usageError("parked release: either an ID from `outboxd parked list` or --all is required")
+	case skip != "" && (all || p.reason == ""):
+		return usageError("parked release: --skip requires one ID and --reason TEXT")
 	}
-	if err := p.load(*envFile); err != nil {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	ids, what := []string{id}, fmt.Sprintf("what is parked as %q", id)
-	if *all {
-		list, err := p.parked(ctx)
+	ids, object := []string{id}, fmt.Sprintf("the events parked as %q", id)
+	if all {
+		entries, err := client{p.cfg}.parkedEntries(ctx)
 		if err != nil {
 			return err
 		}
 		ids = nil
-		for _, e := range slices.Backward(list) { // aggregates before their topic: what waits of them on their own is older
+		// Reverse order puts an aggregate's entry before the entry of its whole topic, whose events are newer.
+		for _, e := range slices.Backward(entries) {
 			ids = append(ids, e.ID)
 		}
-		what = fmt.Sprintf("all that is parked (%s)", count(len(ids), "entry"))
+		object = fmt.Sprintf("all parked events (%s)", plural(len(ids), "entry"))
 	}
-	if *skip != "" {
-		what += fmt.Sprintf(" but the event %q", *skip)
+	if skip != "" {
+		object += fmt.Sprintf(" except event %q", skip)
 	}
-	if err := p.agreed(*yes, "parked release", fmt.Sprintf("Publish %s again?", what)); err != nil {
+	if err := p.requireConfirmation("parked release", fmt.Sprintf("Publish %s?", object)); err != nil {
 		return err
 	}
-	return p.eachParked(ctx, "parked-release", ids, *skip, *reason, *asJSON, "%s: %s sent, later ones pass\n")
+	return p.forEachParked(ctx, "parked-release", ids, skip, "released")
 }
 
-func dropParked(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("parked drop")
-	reason := f.String("reason", "", "`TEXT` for the audit line; required")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	id, args := operand(args)
-	if err := p.parse(f, args); err != nil {
+func (p *process) dropParked(ctx context.Context, id string) error {
+	if id == "" || p.reason == "" {
+		return usageError("parked drop: an ID from `outboxd parked list` and --reason TEXT are required")
+	}
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if id == "" || *reason == "" {
-		return misuse("parked drop: give the ID that parked list shows, before the flags, and --reason TEXT")
-	}
-	if err := p.load(*envFile); err != nil {
+	question := fmt.Sprintf("Drop %q? Its events will remain only in the dead-letter topic; later events will be published.", id)
+	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err
 	}
-	if err := p.agreed(*yes, "parked drop", fmt.Sprintf("Forget %q? Its events stay in the dead-letter topic alone; later ones are published.", id)); err != nil {
-		return err
-	}
-	return p.eachParked(ctx, "parked-drop", []string{id}, "", *reason, *asJSON, "%s: forgotten with %s, later ones pass\n")
+	return p.forEachParked(ctx, "parked-drop", []string{id}, "", "dropped")
 }
 
-// eachParked has the running instance do something with each entry, and goes on behind one that fails, but not after a signal.
-func (p *process) eachParked(ctx context.Context, action string, ids []string, skip, reason string, asJSON bool, line string) error {
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	done := []app.ParkedDone{}
-	var failed error
+// forEachParked executes an action for each entry and returns the first error. It continues after an error, but not
+// after a signal.
+func (p *process) forEachParked(ctx context.Context, action string, ids []string, skip, outcome string) error {
+	results := []control.ParkedResult{}
+	var firstErr error
 	for _, id := range ids {
-		var d app.ParkedDone
-		if err := p.tell(ctx, action, reason, app.ParkedArguments{ID: id, Skip: skip}, &d); err != nil {
-			if failed == nil {
-				failed = err
+		var r control.ParkedResult
+		if err := (client{p.cfg}).post(ctx, action, p.reason, control.ParkedArguments{ID: id, Skip: skip}, &r); err != nil {
+			if firstErr == nil {
+				firstErr = err
 			} else {
 				p.log.Error(err.Error())
 			}
@@ -203,27 +193,15 @@ func (p *process) eachParked(ctx context.Context, action string, ids []string, s
 			}
 			continue
 		}
-		done = append(done, d)
-		if !asJSON {
-			if err := p.print(fmt.Sprintf(line, d.ID, count(d.Events, "event"))); err != nil {
+		results = append(results, r)
+		if !p.json {
+			if err := p.print(fmt.Sprintf("%s: %s %s; later events are published normally\n", r.ID, plural(r.Events, "event"), outcome)); err != nil {
 				return err
 			}
 		}
 	}
-	if asJSON {
-		if err := p.printJSON(done); err != nil {
-			return err
-		}
+	if p.json {
+		return cmp.Or(p.printJSON(results), firstErr)
 	}
-	return failed
-}
-
-func count(n int, what string) string {
-	switch {
-	case n == 1:
-		return "1 " + what
-	case strings.HasSuffix(what, "y"):
-		return fmt.Sprintf("%d %sies", n, strings.TrimSuffix(what, "y"))
-	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return firstErr
 }

@@ -4,52 +4,48 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/source"
 )
 
-func pauseCommand(ctx context.Context, p *process, args []string) error {
-	return p.steer(ctx, "pause", args, "Have %q stand still? Nothing is published until outboxd resume, also after a restart.")
+func newPauseCommand(p *process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "pause",
+		Short: "Stop publishing until resume",
+		Long: `Wait for the events in flight, save the checkpoint, and publish nothing until
+"outboxd resume". The pause survives a restart, and the database must retain
+its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
+		Example: `  outboxd pause --reason 'Kafka upgrade'`,
+		Args:    maxArgs(0),
+		RunE: p.interruptible(func(ctx context.Context, _ string) error {
+			return p.changeState(ctx, "pause", "Pause %q? Nothing will be published until outboxd resume, even after a restart.")
+		}),
+	}
+	p.addChangeFlags(cmd)
+	return cmd
 }
 
-func resumeCommand(ctx context.Context, p *process, args []string) error {
-	return p.steer(ctx, "resume", args, "Have %q go on?")
-}
-
-// steer is a command that tells the running instance one thing without arguments.
-func (p *process) steer(ctx context.Context, name string, args []string, question string) error {
-	f, envFile := flags(name)
-	reason := f.String("reason", "", "`TEXT` for the audit line and for those who look")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+// changeState sends pause or resume and prints the resulting state. question is a format for the connector's name.
+func (p *process) changeState(ctx context.Context, action, question string) error {
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if err := p.load(*envFile); err != nil {
+	if err := p.requireConfirmation(action, fmt.Sprintf(question, p.cfg.Name)); err != nil {
 		return err
 	}
-	if err := p.agreed(*yes, name, fmt.Sprintf(question, p.cfg.Name)); err != nil {
+	var r control.CommandResult
+	if err := (client{p.cfg}).post(ctx, action, p.reason, struct{}{}, &r); err != nil {
 		return err
 	}
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	var s app.Steered
-	if err := p.tell(ctx, name, *reason, struct{}{}, &s); err != nil {
-		return err
+	text := fmt.Sprintf("%s is %s", r.Name, r.State)
+	if r.Position != "" {
+		text += ", saved at " + components.DescribePosition(source.Position(r.Position))
 	}
-	if *asJSON {
-		return p.printJSON(s)
+	if r.Note != "" {
+		text += "\n" + r.Note
 	}
-	return p.print(steered(s))
-}
-
-// steered tells how the connector stands.
-func steered(s app.Steered) string {
-	text := fmt.Sprintf("%s is %s", s.Name, s.State)
-	if s.Position != "" {
-		text += ", saved at " + s.Position
-	}
-	if s.Note != "" {
-		text += "\n" + s.Note
-	}
-	return text + "\n"
+	return p.printResult(r, text+"\n")
 }

@@ -7,49 +7,48 @@ import (
 	"time"
 )
 
-// progress shows how far a long reading is: one line that is written over on a
-// terminal, else a line now and then.
+// progress reports the progress of a long scan. On a terminal it redraws one line; otherwise it writes a line periodically.
 type progress struct {
 	w        io.Writer
 	terminal bool
-	every    time.Duration // without a terminal
-	at       time.Time
+	interval time.Duration // between lines when w is not a terminal
+	last     time.Time
 	drawn    bool
 }
 
-func (b *progress) show(what string, done, of int64) {
-	every := b.every
-	if b.terminal {
-		every = 100 * time.Millisecond
+const clearLine = "\r\x1b[K"
+
+// update reports that done of total items are finished. total is 0 if unknown.
+func (p *progress) update(label string, done, total int64) {
+	interval := p.interval
+	if p.terminal {
+		interval = 100 * time.Millisecond
 	}
 	now := time.Now()
-	if b.at.IsZero() {
-		b.at = now
+	if p.last.IsZero() {
+		p.last = now
 	}
-	if now.Sub(b.at) < every {
+	if now.Sub(p.last) < interval {
 		return
 	}
-	b.at = now
-	if !b.terminal {
-		if of > 0 {
-			_, _ = fmt.Fprintf(b.w, "%s: %d of %d\n", what, done, of)
-		} else {
-			_, _ = fmt.Fprintf(b.w, "%s: %d\n", what, done)
-		}
-		return
+	p.last, p.drawn = now, p.terminal
+	switch {
+	case !p.terminal && total > 0:
+		_, _ = fmt.Fprintf(p.w, "%s: %d of %d\n", label, done, total)
+	case !p.terminal:
+		_, _ = fmt.Fprintf(p.w, "%s: %d\n", label, done)
+	case total > 0:
+		const width = 30
+		filled := int(min(done, total) * width / total)
+		bar := strings.Repeat("#", filled) + strings.Repeat(".", width-filled)
+		_, _ = fmt.Fprintf(p.w, clearLine+"%-22s [%s] %d%%  %d of %d", label, bar, min(done, total)*100/total, done, total)
+	default:
+		_, _ = fmt.Fprintf(p.w, clearLine+"%-22s %d", label, done)
 	}
-	b.drawn = true
-	if of <= 0 {
-		_, _ = fmt.Fprintf(b.w, "\r\x1b[K%-22s %d", what, done)
-		return
-	}
-	const width = 30
-	full := int(min(done, of) * width / of)
-	_, _ = fmt.Fprintf(b.w, "\r\x1b[K%-22s [%s%s] %d%%  %d of %d", what, strings.Repeat("#", full), strings.Repeat(".", width-full), min(done, of)*100/of, done, of)
 }
 
-func (b *progress) end() {
-	if b.drawn {
-		_, _ = fmt.Fprint(b.w, "\r\x1b[K")
+func (p *progress) finish() {
+	if p.drawn {
+		_, _ = fmt.Fprint(p.w, clearLine)
 	}
 }

@@ -7,9 +7,7 @@ import (
 	"time"
 )
 
-// On a terminal a long reading is one line that is written over, and gone in the end; else
-// it is a plain line now and then.
-func TestProgress(t *testing.T) {
+func TestProgressRedrawsOnlyOnATerminal(t *testing.T) {
 	t.Parallel()
 	for terminal, want := range map[bool]string{
 		false: "rows: 3000 of 4000\n",
@@ -17,12 +15,12 @@ func TestProgress(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var out strings.Builder
-			bar := progress{w: &out, terminal: terminal, every: 10 * time.Second}
+			bar := progress{w: &out, terminal: terminal, interval: 10 * time.Second}
 			for done := range int64(5) {
-				bar.show("rows", done*1000, 4000)
+				bar.update("rows", done*1000, 4000)
 				time.Sleep(4 * time.Second)
 			}
-			bar.end()
+			bar.finish()
 			if got := out.String(); !strings.Contains(got, want) || strings.Contains(got, "\x1b") != terminal || terminal && !strings.HasSuffix(got, "\r\x1b[K") {
 				t.Errorf("terminal %t: %q", terminal, got)
 			}

@@ -3,17 +3,45 @@ package main
 import (
 	"context"
 
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/config"
 )
 
-func runCommand(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("run")
-	if err := p.parse(f, args); err != nil {
+func newRunCommand(p *process) *cobra.Command {
+	return &cobra.Command{
+		Use:   "run",
+		Short: "Run the connector in the foreground (the default)",
+		Long: `Run the connector in the foreground. This is the default command.
+
+On SIGTERM or Ctrl-C it waits for the events in flight, saves the checkpoint
+and exits. A second signal ends the wait.`,
+		Example: `  outboxd run
+  outboxd run --env-file outboxd.env`,
+		Args: maxArgs(0),
+		RunE: p.runConnector,
+	}
+}
+
+func (p *process) runConnector(cmd *cobra.Command, _ []string) error {
+	defaults, err := p.readEnvFile()
+	if err != nil {
 		return err
 	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
+	cfg, _, _ := config.Load(p.environ, defaults...) // for the log settings; outboxd.New reports warnings and errors
+	p.log = p.newLogger(cfg.LogLevel, cfg.LogFormat)
 	v := readVersion()
-	return app.Run(ctx, p.stop, p.cfg, app.Build{Version: v.Version, Commit: v.Commit}, p.dataOutput(), p.log)
+	connector, err := outboxd.New(outboxd.Config{
+		Env: p.environ, Defaults: defaults, Logger: p.log, Stdout: p.dataOutput(), Version: v.Version, Commit: v.Commit,
+	})
+	if err != nil {
+		return err
+	}
+	app.TuneMemory(p.log)
+	defer context.AfterFunc(cmd.Context(), connector.Abort)() // on the second signal
+	ctx, cancel := p.untilSignal(cmd.Context())
+	defer cancel()
+	return connector.Run(ctx)
 }

@@ -1,59 +1,59 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
-func setupCommand(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("setup")
-	start := f.String("start", "", "make slot and first position too: `now`, from here on, or snapshot, with the rows that are there")
-	topics := f.String("topics", "", "create these event topics too: `NAME,…`")
-	dryRun := f.Bool("dry-run", false, "print what would be done; connects to nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	yes := f.Bool("yes", false, "ask nothing")
-	if err := p.parse(f, args); err != nil {
+func newSetupCommand(p *process) *cobra.Command {
+	var o ops.SetupOptions
+	var topics string
+	cmd := &cobra.Command{
+		Use:   "setup",
+		Short: "Create the missing database objects and topics",
+		Example: `  outboxd setup --dry-run
+  outboxd setup --start now --topics outbox.event.order,outbox.event.invoice`,
+		Args: maxArgs(0),
+		RunE: p.interruptible(func(ctx context.Context, _ string) error {
+			for topic := range strings.SplitSeq(topics, ",") {
+				if topic = strings.TrimSpace(topic); topic != "" {
+					o.Topics = append(o.Topics, topic)
+				}
+			}
+			return p.setup(ctx, o)
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.Start, "start", "", "also create the slot and the first checkpoint; `MODE` is now (new rows only) or snapshot (existing rows too)")
+	f.StringVar(&topics, "topics", "", "also create these event topics, a comma-separated `LIST`")
+	f.BoolVar(&o.DryRun, "dry-run", false, "print the plan without connecting to anything")
+	p.addYesFlag(cmd)
+	p.addJSONFlag(cmd)
+	return cmd
+}
+
+func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
+	if o.Start != "" && o.Start != "now" && o.Start != "snapshot" {
+		return usageError("setup --start %s: expected now or snapshot", o.Start)
+	}
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	o := app.SetupOptions{Start: *start, DryRun: *dryRun}
-	switch o.Start {
-	case "", "now", "snapshot":
-	default:
-		return misuse("setup --start %s: the legal values are now and snapshot", *start)
-	}
-	for t := range strings.SplitSeq(*topics, ",") {
-		if t = strings.TrimSpace(t); t != "" {
-			o.Topics = append(o.Topics, t)
-		}
-	}
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	p.loud()
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	if !*dryRun && !*yes && p.terminal {
-		plan, err := app.Setup(ctx, p.cfg, app.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)
+	p.enableAuditLog()
+	if !o.DryRun && !p.yes && p.stdinTerminal {
+		plan, err := ops.Setup(ctx, p.cfg, ops.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)
 		if err != nil {
 			return err
 		}
-		if err := p.confirm("Make what is missing of this?\n  " + strings.Join(plan, "\n  ")); err != nil {
+		if err := p.prompt("Create any of the following that are missing?\n  " + strings.Join(plan, "\n  ")); err != nil {
 			return err
 		}
 	}
-	done, err := app.Setup(ctx, p.cfg, o, p.log)
-	if *asJSON {
-		if werr := p.printJSON(done); err == nil {
-			err = werr
-		}
-		return err
-	}
-	for _, line := range done {
-		if werr := p.print(line + "\n"); err == nil {
-			err = werr
-		}
-	}
-	return err
+	steps, err := ops.Setup(ctx, p.cfg, o, p.log) // the completed steps are printed even after an error
+	return cmp.Or(err, p.printResult(steps, strings.Join(append(steps, ""), "\n")))
 }

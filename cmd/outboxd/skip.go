@@ -5,60 +5,69 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/spf13/cobra"
+
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
-// skipCommand tells the running instance, if it takes orders and answers. Else it
-// takes the lease and stores the decision for whoever starts, or looks again, next.
-func skipCommand(ctx context.Context, p *process, args []string) error {
-	f, envFile := flags("skip")
-	id := f.String("id", "", "the `ID` of the event, as the last log line, status and checkpoint show name it")
-	reason := f.String("reason", "", "`TEXT` for the audit line")
-	yes := f.Bool("yes", false, "ask nothing")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
+func newSkipCommand(p *process) *cobra.Command {
+	var id string
+	cmd := &cobra.Command{
+		Use:   "skip --id ID",
+		Short: "Skip the rejected event that stopped publishing",
+		Long: `Skip the rejected event that stopped publishing. That event is never published;
+later events of its aggregate are.
+
+With OUTBOXD_HTTP_TOKEN the command goes to the running instance. Otherwise, or
+if none is running, the decision is saved in the checkpoint.`,
+		Example: `  outboxd skip --id 753 --reason 'sent by hand'`,
+		Args:    maxArgs(0),
+		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.skip(ctx, id) }),
+	}
+	cmd.Flags().StringVar(&id, "id", "", "the event's `ID`, as shown by status, checkpoint show and the last log line")
+	p.addChangeFlags(cmd)
+	return cmd
+}
+
+func (p *process) skip(ctx context.Context, id string) error {
+	if id == "" {
+		return usageError("skip: --id ID is required")
+	}
+	if err := p.loadConfig(); err != nil {
 		return err
 	}
-	if *id == "" {
-		return misuse("skip: give --id ID")
-	}
-	ctx, cancel := p.brief(ctx)
-	defer cancel()
-	if err := p.load(*envFile); err != nil {
-		return err
-	}
-	p.loud()
-	if err := p.agreed(*yes, "skip", fmt.Sprintf("Leave event %q out? It is not published any more; later events of its aggregate are.", *id)); err != nil {
+	p.enableAuditLog()
+	if err := p.requireConfirmation("skip", fmt.Sprintf("Skip event %q? It will never be published; later events of its aggregate will be.", id)); err != nil {
 		return err
 	}
 	if p.cfg.HTTPToken != nil && p.cfg.HTTPAddr != "" {
-		var s app.Steered
-		err := p.tell(ctx, "skip", *reason, app.SkipArguments{ID: *id}, &s)
-		switch {
-		case errors.Is(err, errNobody): // then it does not run, or not here
-		case err != nil:
+		var r control.CommandResult
+		err := client{p.cfg}.post(ctx, "skip", p.reason, control.SkipArguments{ID: id}, &r)
+		if err == nil {
+			return p.printResult(r, fmt.Sprintf("event %q was skipped; the running instance is %s\n", id, r.State))
+		}
+		if !errors.Is(err, errNoInstance) {
 			return err
-		case *asJSON:
-			return p.printJSON(s)
-		default:
-			return p.print(fmt.Sprintf("event %q is left out: the running instance was told, and is %s\n", *id, s.State))
 		}
 	}
-	r, err := app.SkipEvent(ctx, p.cfg, *id, *reason, p.log)
-	if f := fault.As(err); fault.Is(err, fault.CodeLeaseHeld) {
-		held := *f
-		held.Fix = "Tell that one: set OUTBOXD_HTTP_TOKEN for both, and OUTBOXD_HTTP_ADDR to where it listens. Or stop it first."
+	return p.skipInCheckpoint(ctx, id)
+}
+
+// skipInCheckpoint takes the lease and saves the decision for the next start or retry.
+func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
+	r, err := ops.SkipEvent(ctx, p.cfg, id, p.reason, p.log)
+	if fault.Is(err, fault.CodeLeaseHeld) {
+		held := *fault.As(err)
+		held.Fix = "Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both. Or stop it first."
 		return &held
 	}
 	if err != nil {
 		return err
 	}
-	if *asJSON {
-		return p.printJSON(r)
-	}
 	if r.Behind != "" {
-		return p.print(fmt.Sprintf("no instance was told; what stands at %s of the log (%s, %s) is left out: the next start goes on behind it\n", r.ID, r.Table, r.Reason))
+		return p.printResult(r, fmt.Sprintf("saved in the checkpoint: log entry %s (%s, %s) will be skipped at the next start\n", r.ID, r.Table, r.Reason))
 	}
-	return p.print(fmt.Sprintf("no instance was told; event %q of %s (row %d of transaction %s) is left out at the next start, or when a held instance looks again\n", r.ID, r.Table, r.Row, r.Tx))
+	return p.printResult(r, fmt.Sprintf("saved in the checkpoint: event %q of %s (row %d of transaction %s) will be skipped at the next start or retry\n", r.ID, r.Table, r.Row, r.Tx))
 }

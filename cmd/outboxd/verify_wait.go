@@ -4,27 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/verify"
 )
 
-// defaultWait covers the minute that an idle connector may take to move its checkpoint.
+// defaultWait covers the minute that an idle connector may take to advance its checkpoint.
 const defaultWait = 2 * time.Minute
 
-// waitFlag is --wait with an optional duration.
+// waitFlag is the value of --wait: true, false or a duration.
 type waitFlag struct {
 	on    bool
 	limit time.Duration
 }
 
-func (w *waitFlag) IsBoolFlag() bool { return true }
-func (w *waitFlag) String() string   { return "" }
+func (w *waitFlag) Type() string   { return "duration" }
+func (w *waitFlag) String() string { return "" }
 
 func (w *waitFlag) Set(text string) (err error) {
 	w.on, w.limit = text != "false", defaultWait
@@ -32,27 +31,17 @@ func (w *waitFlag) Set(text string) (err error) {
 		return nil
 	}
 	if w.limit, err = time.ParseDuration(text); err != nil || w.limit < 0 {
-		return errors.New("want a duration such as 5m")
+		return errors.New("expected a duration such as 5m")
 	}
 	return nil
 }
 
-// joinWait rewrites "--wait 5m" as "--wait=5m", the only form in which package flag takes an optional value.
-func joinWait(args []string) []string {
-	for i := 1; i < len(args); i++ {
-		if _, err := time.ParseDuration(args[i]); err == nil && (args[i-1] == "--wait" || args[i-1] == "-wait") {
-			return slices.Concat(args[:i-1], []string{"--wait=" + args[i]}, args[i+1:])
-		}
-	}
-	return args
-}
-
-// compare runs the comparison, and with --wait repeats it while events are pending. Each round gives
-// the connector twice as long to pass the rows, so that a constant lag under load is waited out too.
-func (p *process) compare(ctx context.Context, v app.Verification, wait waitFlag, found *examples) (verify.Report, error) {
+// compare runs the comparison, and with --wait repeats it while events are pending. Each round allows
+// the connector twice as long to publish the rows, so that a constant lag under load is tolerated.
+func (p *process) compare(ctx context.Context, v ops.Verification, wait waitFlag, found *examples) (verify.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	for next := 5 * time.Second; ; next = 2 * v.Wait {
-		report, err := found.collect(func() (verify.Report, error) { return app.Verify(ctx, p.cfg, v, p.log) })
+		report, err := found.collect(func() (verify.Report, error) { return ops.Verify(ctx, p.cfg, v, p.log) })
 		left := time.Until(deadline)
 		if err != nil || !wait.on || !report.Unsettled() || left <= 0 {
 			return report, err
@@ -62,7 +51,7 @@ func (p *process) compare(ctx context.Context, v app.Verification, wait waitFlag
 	}
 }
 
-func stillPending(r verify.Report, limit time.Duration) error {
+func pendingError(r verify.Report, limit time.Duration) error {
 	return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure,
 		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[verify.Pending]+r.Counts[verify.Refused], limit),
 		Fix:   "Keep their rows. Run `outboxd status` to see what the connector is waiting for, then `outboxd verify --wait` again."}

@@ -2,12 +2,28 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"regexp"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/spf13/cobra"
 )
+
+func newVersionCommand(p *process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "version",
+		Short:   "Print the version, commit and Go version (also --version)",
+		Example: `  outboxd version --json`,
+		Args:    maxArgs(0),
+		RunE: func(*cobra.Command, []string) error {
+			v := readVersion()
+			return p.printResult(v, fmt.Sprintf("outboxd %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
+		},
+	}
+	p.addJSONFlag(cmd)
+	return cmd
+}
 
 type versionInfo struct {
 	Version string `json:"version"`
@@ -41,17 +57,4 @@ func resolveVersion(version, commit string, info *debug.BuildInfo) versionInfo {
 		}
 	}
 	return versionInfo{cmp.Or(version, moduleVersion, "dev"), cmp.Or(commit, revision, "unknown"), runtime.Version()}
-}
-
-func versionCommand(_ context.Context, p *process, args []string) error {
-	f, _ := flags("version")
-	asJSON := f.Bool("json", false, "as JSON")
-	if err := p.parse(f, args); err != nil {
-		return err
-	}
-	v := readVersion()
-	if *asJSON {
-		return p.printJSON(v)
-	}
-	return p.print(fmt.Sprintf("outboxd %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
 }

@@ -62,8 +62,8 @@ func (c Call) Arguments(into any) error {
 	return nil
 }
 
-// Refusal is the answer of an action that was not done.
-type Refusal struct {
+// ActionError is the answer of an action that was not done.
+type ActionError struct {
 	Error string `json:"error"` // the whole chain
 	Code  string `json:"code,omitempty"`
 	Exit  int    `json:"exit,omitempty"` // the exit code of a command that is told so
@@ -180,10 +180,10 @@ func (s *Server) act(w http.ResponseWriter, r *http.Request, a Action, c Call) {
 
 // refuse says why an action was not done.
 func refuse(w http.ResponseWriter, err error) {
-	refusal, status := Refusal{Error: err.Error()}, http.StatusInternalServerError
+	refusal, status := ActionError{Error: err.Error()}, http.StatusInternalServerError
 	if f := fault.As(err); f != nil {
 		status = http.StatusConflict
-		refusal = Refusal{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: f.Fix}
+		refusal = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: f.Fix}
 		if f.Err != nil {
 			refusal.Found += ": " + f.Err.Error()
 		}

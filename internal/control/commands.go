@@ -28,20 +28,20 @@ type steering struct {
 	log *zap.Logger
 }
 
-// Steered is the answer: how the connector stands now.
-type Steered struct {
+// CommandResult is the answer: how the connector stands now.
+type CommandResult struct {
 	Name     string `json:"name"`
 	State    string `json:"state"`
 	Position string `json:"position"`       // saved
 	Note     string `json:"note,omitempty"` // what to keep an eye on
 }
 
-func (s steering) now(note string) Steered {
+func (s steering) now(note string) CommandResult {
 	now := s.e.Status()
-	return Steered{s.c.Name, string(now.State), string(now.Saved), note}
+	return CommandResult{s.c.Name, string(now.State), string(now.Saved), note}
 }
 
-func (s steering) pause(ctx context.Context, call admin.Call, _ struct{}) (Steered, error) {
+func (s steering) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
 	before, after := string(s.e.Status().State), "paused"
 	err := s.e.Pause(ctx, call.Actor, call.Reason)
 	if err != nil && ctx.Err() != nil {
@@ -53,7 +53,7 @@ func (s steering) pause(ctx context.Context, call admin.Call, _ struct{}) (Steer
 	return s.now(pausing(s.c)), err
 }
 
-func (s steering) resume(ctx context.Context, call admin.Call, _ struct{}) (Steered, error) {
+func (s steering) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
 	before := string(s.e.Status().State)
 	err := s.e.Resume(ctx)
 	if err == nil {
@@ -67,7 +67,7 @@ type SkipArguments struct {
 	ID string `json:"id"`
 }
 
-func (s steering) skip(ctx context.Context, call admin.Call, a SkipArguments) (Steered, error) {
+func (s steering) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
 	at := s.e.Status().Stopped
 	err := s.e.Skip(ctx, a.ID, call.Reason)
 	if err == nil && at != nil {

@@ -28,10 +28,10 @@ type ParkedEntry struct {
 	Events int       `json:"events"` // that wait, at least
 }
 
-// ParkedLetter is one event that waits.
-type ParkedLetter struct {
+// ParkedEvent is one event that waits.
+type ParkedEvent struct {
 	ID          string            `json:"id"`
-	Behind      string            `json:"held_behind,omitempty"`
+	WaitsFor    string            `json:"held_behind,omitempty"`
 	Position    string            `json:"position"`
 	CommitAt    time.Time         `json:"commit_time"`
 	Topic       string            `json:"topic,omitempty"`
@@ -42,10 +42,10 @@ type ParkedLetter struct {
 	ValueBase64 []byte            `json:"value_base64,omitempty"`
 }
 
-// ParkedShown is an entry with the first of its events.
-type ParkedShown struct {
+// ParkedDetails is an entry with the first of its events.
+type ParkedDetails struct {
 	ParkedEntry
-	Letters []ParkedLetter `json:"letters"`
+	Letters []ParkedEvent `json:"letters"`
 }
 
 // ParkedArguments name what is to be done with what is parked.
@@ -55,8 +55,8 @@ type ParkedArguments struct {
 	Skip    string `json:"skip,omitempty"`    // of a release: the event to leave out
 }
 
-// ParkedDone tells what was done with an entry.
-type ParkedDone struct {
+// ParkedResult tells what was done with an entry.
+type ParkedResult struct {
 	ID     string `json:"id"`
 	Events int    `json:"events"`
 }
@@ -77,20 +77,20 @@ func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLe
 			}
 			return list, nil
 		}),
-		asked("parked-show", func(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedShown, error) {
+		asked("parked-show", func(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {
 			return showParked(ctx, c, e, letters, a)
 		}),
-		told("parked-release", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedDone, error) {
+		told("parked-release", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
 			after := "%d events sent"
 			if a.Skip != "" {
 				after += fmt.Sprintf(", event %q left out", a.Skip)
 			}
 			n, err := e.Release(ctx, a.ID, a.Skip, auditParked(log, e, call, "parked release", a.ID, after))
-			return ParkedDone{a.ID, n}, err
+			return ParkedResult{a.ID, n}, err
 		}),
-		told("parked-drop", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedDone, error) {
+		told("parked-drop", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
 			n, err := e.Drop(ctx, a.ID, auditParked(log, e, call, "parked drop", a.ID, "forgotten with %d events"))
-			return ParkedDone{a.ID, n}, err
+			return ParkedResult{a.ID, n}, err
 		}),
 	}
 }
@@ -116,10 +116,10 @@ func entryOf(p checkpoint.Parked) ParkedEntry {
 	return ParkedEntry{ID: p.ID, Topic: p.Topic, Table: p.Table, Event: p.Event, Reason: p.Reason, Detail: p.Detail, Since: p.Since, Events: p.Events}
 }
 
-func showParked(ctx context.Context, c *config.Config, e *pipeline.Engine, letters pipeline.DeadLetters, a ParkedArguments) (ParkedShown, error) {
+func showParked(ctx context.Context, c *config.Config, e *pipeline.Engine, letters pipeline.DeadLetters, a ParkedArguments) (ParkedDetails, error) {
 	payload := a.Payload == "true"
 	if payload && !c.ShowPayloads {
-		return ParkedShown{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_SHOW_PAYLOADS=true at the running instance, or read the dead-letter topic.", nil, "the running instance shows no payloads")
+		return ParkedDetails{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_SHOW_PAYLOADS=true at the running instance, or read the dead-letter topic.", nil, "the running instance shows no payloads")
 	}
 	for _, p := range e.Parked() {
 		if p.ID != a.ID {
@@ -127,19 +127,19 @@ func showParked(ctx context.Context, c *config.Config, e *pipeline.Engine, lette
 		}
 		found, _, err := letters.Read(ctx, &p, shownLetters)
 		if err != nil {
-			return ParkedShown{}, err
+			return ParkedDetails{}, err
 		}
-		s := ParkedShown{ParkedEntry: entryOf(p)}
+		s := ParkedDetails{ParkedEntry: entryOf(p)}
 		for i := range found {
 			s.Letters = append(s.Letters, letterOf(&found[i], payload))
 		}
 		return s, nil
 	}
-	return ParkedShown{}, fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", a.ID)
+	return ParkedDetails{}, fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", a.ID)
 }
 
-func letterOf(l *pipeline.Letter, payload bool) ParkedLetter {
-	out := ParkedLetter{ID: l.Event(), Behind: l.Behind, Position: l.Position, CommitAt: l.CommitAt}
+func letterOf(l *pipeline.Letter, payload bool) ParkedEvent {
+	out := ParkedEvent{ID: l.Event(), WaitsFor: l.Behind, Position: l.Position, CommitAt: l.CommitAt}
 	m := l.Message
 	if m == nil { // a row that no record could be made of
 		for _, v := range l.Row.Values {

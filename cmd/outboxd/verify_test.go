@@ -8,13 +8,12 @@ import (
 	"github.com/outboxd/outboxd/internal/verify"
 )
 
-// What counts as a difference depends on what is compared and what is expected.
-func TestDifferences(t *testing.T) {
+func TestWhichKindsAreDifferences(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		kind                  verify.Kind
-		against, allowRepeats bool
-		differs               bool
+		kind                     verify.Kind
+		against, allowDuplicates bool
+		differs                  bool
 	}{
 		{verify.Missing, false, true, true},
 		{verify.Altered, false, true, true},
@@ -24,22 +23,21 @@ func TestDifferences(t *testing.T) {
 		{verify.Extra, false, false, false},
 		{verify.Extra, true, false, true},
 	} {
-		err := differences(verify.Report{Counts: map[verify.Kind]int64{tc.kind: 2}}, tc.against, tc.allowRepeats)
+		err := differenceError(verify.Report{Counts: map[verify.Kind]int64{tc.kind: 2}}, tc.against, tc.allowDuplicates)
 		if fault.Is(err, fault.CodeVerifyDiffers) != tc.differs || tc.differs && fault.ExitCode(err) != fault.ExitFailure || !tc.differs && err != nil {
 			t.Errorf("%+v: %v", tc, err)
 		}
 	}
 }
 
-// What can't be judged is no difference, and not fine either.
-func TestUndecided(t *testing.T) {
+func TestUndecidedEventsFailWithTheirOwnCode(t *testing.T) {
 	t.Parallel()
-	err := differences(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Pending: 1}}, false, true)
+	err := differenceError(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Pending: 1}}, false, true)
 	if !fault.Is(err, fault.CodeVerifyUndecided) || fault.ExitCode(err) != fault.ExitFailure || !strings.Contains(err.Error(), "50 events") {
 		t.Errorf("undecided alone: %v", err)
 	}
-	err = differences(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Missing: 1}}, false, true)
+	err = differenceError(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Missing: 1}}, false, true)
 	if !fault.Is(err, fault.CodeVerifyDiffers) || !strings.Contains(err.Error(), "1 missing, 50 undecided") {
-		t.Errorf("beside a difference: %v", err)
+		t.Errorf("with a difference: %v", err)
 	}
 }

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// plannedCommands are reserved for a later version.
+var plannedCommands = []string{"replay", "recover", "purge", "teardown"}
+
+// normalizeArgs rewrites a command line as COMMAND… --flag[=value]… -- OPERAND…, which cobra parses unambiguously.
+//
+// It exists because the released syntax is that of the standard flag package, which differs from cobra's: a long flag
+// may have one dash, and whatever follows a help flag is ignored. An unknown command must also be a usage error where
+// cobra would print help and succeed.
+func normalizeArgs(root *cobra.Command, args []string) ([]string, error) {
+	if len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd) {
+		return args, nil
+	}
+	cmd := root
+	var flags, rootFlags, operands []string
+	for len(args) > 0 {
+		arg := args[0]
+		args = args[1:]
+		name, isFlag := flagName(arg)
+		var err error
+		switch {
+		case arg == "--":
+			operands, args = append(operands, args...), nil
+		case name == "h" || name == "help":
+			flags, args = append(flags, "--help"), nil
+		case cmd == root && (arg == "--version" || arg == "-version"):
+			cmd, err = subcommand(root, "version")
+		case isFlag && cmd.Flag(name) == nil:
+			err = unknownFlagError(cmd, arg, args)
+		case isFlag:
+			if arg, args, err = joinFlag(cmd, arg, args); cmd == root {
+				rootFlags = append(rootFlags, arg)
+			} else {
+				flags = append(flags, arg)
+			}
+		case cmd == root && arg == "help":
+			cmd, err = helpTopic(root, args)
+			args = []string{"--help"}
+		case cmd.HasSubCommands():
+			cmd, err = subcommand(cmd, arg)
+		default:
+			operands = append(operands, arg)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if cmd.HasSubCommands() && len(operands) > 0 {
+		return nil, maxArgs(0)(cmd, operands)
+	}
+	// An --env-file before the command overrides one after it.
+	return slices.Concat(strings.Fields(cmd.CommandPath())[1:], flags, rootFlags, []string{"--"}, operands), nil
+}
+
+// flagName returns the name in -name, --name or --name=value.
+func flagName(arg string) (name string, ok bool) {
+	if len(arg) < 2 || arg[0] != '-' {
+		return "", false
+	}
+	name, _, _ = strings.Cut(strings.TrimPrefix(arg[1:], "-"), "=")
+	return name, true
+}
+
+// joinFlag returns a flag of cmd as --name or --name=value, and the arguments that follow it.
+func joinFlag(cmd *cobra.Command, arg string, args []string) (flag string, rest []string, err error) {
+	name, _ := flagName(arg)
+	flag = "--" + strings.TrimLeft(arg, "-")
+	needsValue := cmd.Flag(name).NoOptDefVal == ""
+	switch {
+	case strings.Contains(arg, "="):
+	case len(args) > 0 && (needsValue || name == "wait" && isDuration(args[0])):
+		return flag + "=" + args[0], args[1:], nil
+	case needsValue:
+		err = usageError("%s: %s needs a value", commandName(cmd), flag)
+	}
+	return flag, args, err
+}
+
+func isDuration(s string) bool {
+	_, err := time.ParseDuration(s)
+	return err == nil
+}
+
+func unknownFlagError(cmd *cobra.Command, arg string, rest []string) error {
+	for _, word := range rest {
+		if sub, err := subcommand(cmd, word); err == nil {
+			return usageError("flags must follow the command: %s %s …", sub.CommandPath(), arg)
+		}
+	}
+	name, _, _ := strings.Cut(arg, "=")
+	return usageError("%s: unknown flag %s", commandName(cmd), name)
+}
+
+func subcommand(parent *cobra.Command, name string) (*cobra.Command, error) {
+	var names []string
+	for _, cmd := range parent.Commands() {
+		if cmd.Name() == name {
+			return cmd, nil
+		}
+		names = append(names, cmd.Name())
+	}
+	switch {
+	case parent.HasParent():
+		return nil, usageError("unknown command %s %s: expected one of %s", parent.Name(), name, strings.Join(names, ", "))
+	case slices.Contains(plannedCommands, name):
+		return nil, usageError("the %s command is not implemented yet", name)
+	}
+	return nil, usageError("unknown command %q", name)
+}
+
+// helpTopic returns the command that the arguments of "outboxd help" name. Only the first must be valid.
+func helpTopic(root *cobra.Command, args []string) (*cobra.Command, error) {
+	cmd := root
+	for _, arg := range args {
+		sub, err := subcommand(cmd, arg)
+		if err == nil {
+			cmd = sub
+			continue
+		}
+		if name, _ := flagName(arg); cmd == root && name != "h" && name != "help" && arg != "help" {
+			return nil, err
+		}
+		break
+	}
+	return cmd, nil
+}

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+const token = "the-command-token-1"
+
+func newTestClient(t *testing.T, server *httptest.Server, more ...string) client {
+	t.Helper()
+	p := &process{environ: env(t, append(more, "OUTBOXD_HTTP_ADDR="+strings.TrimPrefix(server.URL, "http://"))...)}
+	p.stderr = new(strings.Builder)
+	if err := p.loadConfig(); err != nil {
+		t.Fatal(err)
+	}
+	return client{p.cfg}
+}
+
+func TestClientSendsActionsAndMapsErrors(t *testing.T) {
+	t.Parallel()
+	var got struct {
+		Actor, Reason string
+		Arguments     struct{ ID string }
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("Authorization") != "Bearer "+token:
+			w.WriteHeader(http.StatusUnauthorized)
+			_, _ = fmt.Fprint(w, `{"error":"token required"}`)
+		case r.URL.Path == "/actions/fail":
+			w.WriteHeader(http.StatusConflict)
+			_, _ = fmt.Fprint(w, `{"error":"e","code":"foreign","exit":3,"found":"another","fix":"Fix it."}`)
+		case r.URL.Path == "/actions/list" && r.Method == http.MethodGet:
+			_, _ = fmt.Fprintf(w, "%q", r.URL.Query().Get("topic"))
+		case r.URL.Path == "/actions/pause" && r.Method == http.MethodPost && json.NewDecoder(r.Body).Decode(&got) == nil:
+			_, _ = fmt.Fprint(w, `{"state":"paused"}`)
+		default:
+			w.WriteHeader(http.StatusNotFound)
+		}
+	}))
+	defer server.Close()
+	c := newTestClient(t, server, "OUTBOXD_HTTP_TOKEN="+token)
+	var result struct{ State string }
+	err := c.post(t.Context(), "pause", "why", map[string]string{"id": "7"}, &result)
+	if err != nil || result.State != "paused" || got.Reason != "why" || got.Arguments.ID != "7" || got.Actor == "" {
+		t.Errorf("post: %v, result %+v, request %+v", err, result, got)
+	}
+	var topic string
+	if err := c.get(t.Context(), "list", url.Values{"topic": {"a b"}}, &topic); err != nil || topic != "a b" {
+		t.Errorf("get: %q, %v", topic, err)
+	}
+	if err := c.post(t.Context(), "fail", "", nil, &result); !fault.Is(err, fault.CodeForeign) || fault.ExitCode(err) != 3 || fault.As(err).Fix != "Fix it." {
+		t.Errorf("failed action: %v", err)
+	}
+	if err := c.post(t.Context(), "other", "", nil, &result); err == nil || !strings.Contains(err.Error(), "404") {
+		t.Errorf("unknown action: %v", err)
+	}
+	for name, c := range map[string]client{"no token": newTestClient(t, server), "a wrong token": newTestClient(t, server, "OUTBOXD_HTTP_TOKEN="+token+"x")} {
+		err := c.post(context.Background(), "pause", "", nil, &result)
+		if fault.ExitCode(err) != 2 || !strings.Contains(fault.As(err).Fix, "OUTBOXD_HTTP_TOKEN") || strings.Contains(err.Error(), token) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	server.Close()
+	if err := c.post(t.Context(), "pause", "", nil, &result); !fault.Is(err, fault.CodeNotReached) {
+		t.Errorf("no instance: %v", err)
+	}
+}
+
+func TestDialAddress(t *testing.T) {
+	t.Parallel()
+	for addr, want := range map[string]string{":8080": "localhost:8080", "0.0.0.0:1": "localhost:1", "[::]:1": "localhost:1", "127.0.0.1:1": "127.0.0.1:1", "db:1": "db:1"} {
+		if got := dialAddress(addr); got != want {
+			t.Errorf("dialAddress(%s) = %s, want %s", addr, got, want)
+		}
+	}
+}

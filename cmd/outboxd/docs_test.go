@@ -1,0 +1,93 @@
+package main
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+var update = flag.Bool("update", false, "rewrite "+referencePath)
+
+const referencePath = "../../docs/commands.md"
+
+const referenceIntro = "# Commands\n\n" +
+	"<!-- Generated from cmd/outboxd. To update: go test ./cmd/outboxd -run Reference -update -->\n\n" +
+	"`outboxd help COMMAND` prints the same text. Without a command, outboxd runs the connector.\n\n" +
+	"Commands read the [configuration](configuration.md) from the environment and from `--env-file FILE`; the environment\n" +
+	"takes precedence. Results go to stdout and logs to stderr. [Errors](errors.md) explains the exit codes.\n\n" +
+	"| Command | Purpose |\n|---|---|\n"
+
+// allCommands returns the descendants of cmd, grouped as in the help.
+func allCommands(cmd *cobra.Command) (all []*cobra.Command) {
+	for _, group := range append(cmd.Groups(), &cobra.Group{}) {
+		for _, sub := range cmd.Commands() {
+			if sub.GroupID == group.ID {
+				all = append(append(all, sub), allCommands(sub)...)
+			}
+		}
+	}
+	return all
+}
+
+func reference(root *cobra.Command) string {
+	var index, sections strings.Builder
+	for _, cmd := range allCommands(root) {
+		name, heading := commandName(cmd), "###"
+		if cmd.Parent() == root {
+			heading = "##"
+			fmt.Fprintf(&index, "| [`%s`](#%[1]s) | %s |\n", name, cmd.Short)
+		}
+		description := cmd.Long
+		if description == "" {
+			description = cmd.Short + "."
+		}
+		fmt.Fprintf(&sections, "\n%s %s\n\n%s\n", heading, name, description)
+		if !cmd.Runnable() {
+			continue
+		}
+		fmt.Fprintf(&sections, "\n```text\n%s\n", cmd.UseLine())
+		if flags := cmd.LocalFlags().FlagUsagesWrapped(110); flags != "" {
+			sections.WriteString("\n" + strings.ReplaceAll("\n"+flags, "\n    ", "\n")[1:])
+		}
+		fmt.Fprintf(&sections, "\nExamples:\n%s\n```\n", cmd.Example)
+	}
+	return referenceIntro + index.String() + sections.String()
+}
+
+func newTestRoot() *cobra.Command {
+	return newRootCommand(&process{stdout: io.Discard, stderr: io.Discard})
+}
+
+func TestCommandReferenceIsCurrent(t *testing.T) {
+	t.Parallel()
+	want := reference(newTestRoot())
+	if *update {
+		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(referencePath); err != nil || string(got) != want {
+		t.Errorf("docs/commands.md is stale (%v); run go test ./cmd/outboxd -run Reference -update", err)
+	}
+}
+
+func TestEveryCommandHasValidExamples(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands(newTestRoot()) {
+		if cmd.Short == "" || !strings.Contains(cmd.Example, cmd.CommandPath()) {
+			t.Errorf("%s lacks a description or an example", cmd.CommandPath())
+		}
+		for line := range strings.Lines(cmd.Example) {
+			_, line, _ = strings.Cut(line, "outboxd ")
+			line = line[:strings.IndexAny(line+"|", "|>)")]
+			if code, _, stderr := run(t, nil, append(strings.Fields(line), "--help")...); code != 0 {
+				t.Errorf("example %q: exit %d, %s", line, code, stderr)
+			}
+		}
+	}
+}

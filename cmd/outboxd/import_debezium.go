@@ -1,0 +1,169 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/ops"
+)
+
+type importOptions struct {
+	out                               string
+	apply, back                       bool
+	offset, offsetsTopic, offsetsFile string // in order of precedence
+}
+
+func newImportDebeziumCommand(p *process) *cobra.Command {
+	var o importOptions
+	cmd := &cobra.Command{
+		Use:   "import-debezium FILE",
+		Short: "Convert a Debezium connector's configuration and offset",
+		Long: `Convert a Debezium connector's configuration to an env file and, with --apply,
+its offset to a checkpoint. FILE is the connector's JSON or the properties file
+of Debezium Server.`,
+		Example: `  outboxd import-debezium connector.json --out outboxd.env
+  outboxd import-debezium connector.json --env-file outboxd.env --apply
+  outboxd import-debezium connector.json --env-file outboxd.env --back`,
+		Args: maxArgs(1),
+		RunE: p.interruptible(func(ctx context.Context, path string) error { return p.importDebezium(ctx, path, o) }),
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.out, "out", "", "write the env file to `FILE`, with mode 0600, instead of stdout")
+	f.BoolVar(&o.apply, "apply", false, "save the connector's offset as the checkpoint; stop the connector first")
+	f.StringVar(&o.offset, "offset", "", "use this offset, in `JSON`, instead of the stored one")
+	f.StringVar(&o.offsetsTopic, "offsets-topic", "", "Kafka Connect's offsets `TOPIC` (default: the connector's own, or connect-offsets)")
+	f.StringVar(&o.offsetsFile, "offsets-file", "", "Debezium Server's offsets `FILE` (default: from its properties)")
+	f.BoolVar(&o.back, "back", false, "print outboxd's position as the body of Kafka Connect's PATCH /connectors/NAME/offsets")
+	p.addYesFlag(cmd)
+	return cmd
+}
+
+func (p *process) importDebezium(ctx context.Context, path string, o importOptions) error {
+	if path == "" {
+		return usageError("import-debezium: FILE is required: the connector's JSON or the properties of Debezium Server")
+	}
+	text, err := boundedfile.Read(path, boundedfile.Config)
+	if err != nil {
+		return usageError("import-debezium: %v", err)
+	}
+	imported, err := debezium.Read(text)
+	if err != nil {
+		return usageError("import-debezium: %s: %v", path, err)
+	}
+	if o.out != "" {
+		err = writePrivate(o.out, []byte(imported.EnvFile()))
+	} else if !o.apply && !o.back {
+		_, err = fmt.Fprint(p.dataOutput(), imported.EnvFile())
+	}
+	if err != nil {
+		return fmt.Errorf("write the env file: %w", err)
+	}
+	if len(imported.Refused) > 0 && p.envFile == "" { // an env file holds the operator's decisions about these options
+		options := make([]string, len(imported.Refused))
+		for i, r := range imported.Refused {
+			options[i] = r.Option + " " + r.Reason
+		}
+		return fault.Config(fault.CodeConfig, "Resolve each one in the connector's file or in the env file.", nil, "unsupported options: %s", strings.Join(options, "; "))
+	}
+	if !o.apply && !o.back {
+		return nil
+	}
+	if err := p.loadImportedConfig(imported); err != nil {
+		return err
+	}
+	p.enableAuditLog()
+	if !o.back {
+		return p.applyOffset(ctx, imported, o)
+	}
+	offset, err := ops.OffsetForDebezium(ctx, p.cfg, p.log)
+	if err != nil {
+		return err
+	}
+	return p.printJSON(offset.Request(imported.TopicPrefix))
+}
+
+// writePrivate writes a file with mode 0600, even if it exists with another mode.
+func writePrivate(path string, data []byte) error {
+	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() { // not /dev/stdout
+		if err := os.Chmod(path, 0o600); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(path, data, 0o600)
+}
+
+// loadImportedConfig loads the configuration that run would use. The imported settings stand in for a missing --env-file.
+func (p *process) loadImportedConfig(imported *debezium.Import) error {
+	defaults, err := p.readEnvFile()
+	if err != nil {
+		return err
+	}
+	if p.envFile == "" {
+		for _, s := range imported.Settings {
+			defaults = append(defaults, s.Name+"="+s.Value)
+		}
+	}
+	p.cfg, _, err = config.Load(p.environ, defaults...)
+	return err
+}
+
+func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o importOptions) error {
+	position, duplicates, err := p.debeziumPosition(ctx, imported, o)
+	if err != nil {
+		return err
+	}
+	question := fmt.Sprintf("Resume %q from %s? The Debezium connector must be stopped. Expected duplicates: %s.", p.cfg.Name, position, duplicates)
+	if err := p.requireConfirmation("import-debezium --apply", question); err != nil {
+		return err
+	}
+	c, err := ops.SetCheckpoint(ctx, p.cfg, position, "import-debezium", p.log)
+	if err != nil {
+		return err
+	}
+	return p.print(checkpointText(c, p.cfg.Checkpoint.String()) + "expected duplicates: " + duplicates + "\n")
+}
+
+// debeziumPosition returns the connector's position and a description of the events that will be published twice.
+func (p *process) debeziumPosition(ctx context.Context, imported *debezium.Import, o importOptions) (position, duplicates string, err error) {
+	stored, err := p.readOffset(ctx, imported, o)
+	if f := fault.As(err); f != nil && imported.Kind == "postgres" { // the replication slot is sufficient
+		return debezium.SlotPlace, "everything committed since the slot was last confirmed. That is the last transaction Debezium published, " +
+			"or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). " +
+			"The slot was not compared with the connector's offset: " + f.Found, nil
+	}
+	if err != nil {
+		return "", "", err
+	}
+	offset, err := debezium.ParseOffset(stored)
+	if err == nil {
+		position, err = offset.Place(imported.Kind)
+	}
+	if err != nil {
+		return "", "", usageError("import-debezium: %v", err)
+	}
+	if imported.DriverMoves {
+		position = debezium.SlotPlace
+	}
+	lag, err := ops.BehindDebezium(ctx, p.cfg, offset, p.log)
+	return position, offset.Repeats(lag), err
+}
+
+func (p *process) readOffset(ctx context.Context, imported *debezium.Import, o importOptions) ([]byte, error) {
+	file := cmp.Or(o.offsetsFile, imported.OffsetsFile)
+	switch {
+	case o.offset != "":
+		return []byte(o.offset), nil
+	case file != "" && o.offsetsTopic == "":
+		return ops.DebeziumFileOffset(file, imported.Name, imported.TopicPrefix)
+	}
+	return ops.DebeziumOffset(ctx, p.cfg, cmp.Or(o.offsetsTopic, imported.OffsetsTopic, "connect-offsets"), imported.Name, imported.TopicPrefix)
+}

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+// process holds the inputs and outputs of one invocation.
+type process struct {
+	environ        []string
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	stop           <-chan struct{} // closed on the first signal
+
+	stdinTerminal, stdoutTerminal, stderrTerminal bool
+
+	// Flags that several commands share.
+	envFile, reason string
+	json, yes       bool
+
+	cfg *config.Config // set by loadConfig
+	log *zap.Logger
+}
+
+// execute runs a command line and returns the exit code.
+func (p *process) execute(ctx context.Context, args []string) int {
+	p.log = p.newLogger("info", "")
+	root := newRootCommand(p)
+	args, err := normalizeArgs(root, args)
+	if err == nil {
+		root.SetArgs(args)
+		err = root.ExecuteContext(ctx)
+	}
+	if err != nil {
+		p.logExit(err)
+	}
+	_ = p.log.Sync() // fails on terminals and pipes
+	return fault.ExitCode(err)
+}
+
+// untilSignal returns a context that the first signal cancels.
+func (p *process) untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		select {
+		case <-p.stop:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
+
+// readEnvFile returns the entries of --env-file, if it is set.
+func (p *process) readEnvFile() ([]string, error) {
+	if p.envFile == "" {
+		return nil, nil
+	}
+	return config.ReadEnvFile(p.envFile)
+}
+
+// loadConfig reads the configuration and applies its log settings.
+// After an error, p.cfg is nil or suitable only for display.
+func (p *process) loadConfig() error {
+	defaults, err := p.readEnvFile()
+	if err != nil {
+		return err
+	}
+	cfg, warnings, err := config.Load(p.environ, defaults...)
+	p.cfg, p.log = cfg, p.newLogger(cfg.LogLevel, cfg.LogFormat)
+	for _, w := range warnings {
+		p.log.Warn("configuration", zap.String("variable", w.Name), zap.String("found", w.Text))
+	}
+	return err
+}
+
+// enableAuditLog lowers the log level to info, so that the audit line of a change is always written.
+func (p *process) enableAuditLog() {
+	if p.cfg.LogLevel != "debug" {
+		p.log = p.newLogger("info", p.cfg.LogFormat)
+	}
+}
+
+func (p *process) newLogger(level, format string) *zap.Logger {
+	if format == "" && p.stderrTerminal {
+		format = "console"
+	}
+	return app.NewLogger(escaped(p.stderr), level, format)
+}
+
+// logExit writes the last log line of a failed command.
+func (p *process) logExit(err error) {
+	code, found := fault.CodeUnexpected, err.Error()
+	fix := "If a server was unreachable, check its address and that it is running, then try again. Otherwise report this error with the preceding log lines."
+	if f := fault.As(err); f != nil {
+		code, fix = f.Code, f.Fix
+		found = strings.TrimPrefix(f.Error(), f.Code+": ")
+	}
+	p.log.Error("stopped", zap.String("code", code), zap.String("found", found), zap.String("fix", fix), zap.Int("exit", fault.ExitCode(err)))
+}
+
+func (p *process) print(s string) error {
+	if _, err := io.WriteString(escaped(p.stdout), s); err != nil {
+		return fmt.Errorf("write result: %w", err)
+	}
+	return nil
+}
+
+func (p *process) printJSON(v any) error {
+	e := json.NewEncoder(escaped(p.stdout))
+	e.SetEscapeHTML(false)
+	e.SetIndent("", "  ")
+	if err := e.Encode(v); err != nil {
+		return fmt.Errorf("write result: %w", err)
+	}
+	return nil
+}
+
+// printResult prints v if --json is set, and text otherwise.
+func (p *process) printResult(v any, text string) error {
+	if p.json {
+		return p.printJSON(v)
+	}
+	return p.print(text)
+}
+
+// requireConfirmation prompts unless --yes is set. Without a terminal it fails.
+func (p *process) requireConfirmation(command, question string) error {
+	switch {
+	case p.yes:
+		return nil
+	case !p.stdinTerminal:
+		return usageError("%s needs confirmation, but stdin is not a terminal: pass --yes", command)
+	}
+	return p.prompt(question)
+}
+
+// prompt returns nil if the user answers yes. Any other answer, or a signal, is an error.
+func (p *process) prompt(question string) error {
+	if _, err := fmt.Fprintf(escaped(p.stderr), "%s [yes/no] ", question); err != nil {
+		return fmt.Errorf("write prompt: %w", err)
+	}
+	typed, failed := make(chan string, 1), make(chan error, 1)
+	go func() { // a read from a terminal cannot be cancelled, so this may last until the process exits
+		answer, err := bufio.NewReader(p.stdin).ReadString('\n')
+		if err != nil && err != io.EOF {
+			failed <- err
+			return
+		}
+		typed <- answer
+	}()
+	select {
+	case answer := <-typed:
+		if a := strings.ToLower(strings.TrimSpace(answer)); a == "yes" || a == "y" {
+			return nil
+		}
+	case err := <-failed:
+		return fmt.Errorf("read answer: %w", err)
+	case <-p.stop:
+	}
+	return usageError("not confirmed, nothing was done")
+}
+
+// plural returns a count with its noun, such as "1 entry" or "2 entries".
+func plural(n int, noun string) string {
+	switch {
+	case n == 1:
+		return "1 " + noun
+	case strings.HasSuffix(noun, "y"):
+		return fmt.Sprintf("%d %sies", n, strings.TrimSuffix(noun, "y"))
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// newRootCommand returns the command tree.
+//
+// Do not set a cobra template. Linking text/template turns off the removal of unused methods, which increases the
+// size of the binary and its resident memory.
+func newRootCommand(p *process) *cobra.Command {
+	root := &cobra.Command{
+		Use: "outboxd",
+		Long: `outboxd publishes the rows of a transactional outbox table to Kafka.
+
+Without a command it runs the connector. Settings are environment variables;
+"outboxd config" lists them. Results go to stdout and logs to stderr.
+
+Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
+3 the stored position is unusable, 4 an event was rejected.`,
+		Example: `  export OUTBOXD_SOURCE_URL=postgres://user:password@host:5432/database
+  export OUTBOXD_KAFKA_BROKERS=host:9092
+  outboxd check
+  outboxd run`,
+		Args:          maxArgs(0),
+		RunE:          p.runConnector,
+		SilenceErrors: true, // execute logs them
+		SilenceUsage:  true,
+	}
+	root.SetOut(escaped(p.stdout))
+	root.SetErr(escaped(p.stderr))
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return usageError("%s: %v", commandName(cmd), err) })
+	root.PersistentFlags().StringVar(&p.envFile, "env-file", "", "read variables from `FILE`; the environment takes precedence")
+	root.PersistentFlags().BoolP("help", "h", false, "show this help")
+
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+		}
+		root.AddCommand(commands...)
+	}
+	group("Set up and run", newCheckCommand(p), newSetupCommand(p), newRunCommand(p), newImportDebeziumCommand(p))
+	group("Control a running instance", newStatusCommand(p), newPauseCommand(p), newResumeCommand(p), newSkipCommand(p), newParkedCommand(p))
+	group("Inspect and repair", newConfigCommand(p), newCheckpointCommand(p), newVerifyCommand(p))
+	root.AddCommand(newCompletionCommand(p), newVersionCommand(p))
+	return root
+}
+
+// interruptible adapts a function to cobra's RunE. The first signal cancels its context.
+func (p *process) interruptible(run func(ctx context.Context, operand string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		ctx, cancel := p.untilSignal(cmd.Context())
+		defer cancel()
+		if len(args) == 0 {
+			return run(ctx, "")
+		}
+		return run(ctx, args[0])
+	}
+}
+
+func (p *process) addJSONFlag(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&p.json, "json", false, "print the result as JSON")
+}
+
+func (p *process) addYesFlag(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&p.yes, "yes", false, "do not prompt for confirmation")
+}
+
+// addChangeFlags adds the flags of a command that changes the connector's state.
+func (p *process) addChangeFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&p.reason, "reason", "", "`TEXT` to record in the audit log")
+	p.addYesFlag(cmd)
+	p.addJSONFlag(cmd)
+}
+
+// maxArgs is cobra.MaximumNArgs with a usage error.
+func maxArgs(n int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > n {
+			return usageError("%s: unexpected argument %q", commandName(cmd), args[n])
+		}
+		return nil
+	}
+}
+
+// commandName returns a name such as "checkpoint show".
+func commandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "outboxd ") }
+
+// usageError reports an invalid command line.
+func usageError(format string, args ...any) error {
+	return fault.Config(fault.CodeConfig, "See `outboxd help`.", nil, format, args...)
+}

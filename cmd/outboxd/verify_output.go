@@ -1,0 +1,116 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/verify"
+)
+
+// shownExamples is the number of examples that verify prints.
+const shownExamples = 20
+
+func kindLabel(k verify.Kind) string { return strings.ReplaceAll(string(k), "_", " ") }
+
+// examples keeps the first findings for display, and writes all of them to a file.
+type examples struct {
+	differences, others []verify.Example
+	path                string // --out; may be empty
+	file                *bufio.Writer
+}
+
+// collect runs one comparison, whose examples replace those of an earlier one.
+func (x *examples) collect(compare func() (verify.Report, error)) (verify.Report, error) {
+	x.differences, x.others = nil, nil
+	if x.path == "" {
+		return compare()
+	}
+	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return verify.Report{}, usageError("verify: --out: %v", err)
+	}
+	x.file = bufio.NewWriter(escaped(file))
+	report, err := compare()
+	return report, errors.Join(err, x.file.Flush(), file.Close())
+}
+
+// shown returns the examples to print, differences first.
+func (x *examples) shown() []verify.Example {
+	return append(slices.Clip(x.differences), x.others[:min(len(x.others), shownExamples-len(x.differences))]...)
+}
+
+func (x *examples) add(e verify.Example) error {
+	list := &x.others
+	switch e.Kind {
+	case verify.Missing, verify.Undecided, verify.Altered, verify.Disordered, verify.Repeated, verify.Suspect:
+		list = &x.differences
+	}
+	if len(*list) < shownExamples {
+		*list = append(*list, e)
+	}
+	if x.file == nil {
+		return nil
+	}
+	line, err := json.Marshal(e)
+	if err != nil {
+		return fmt.Errorf("write an example: %w", err)
+	}
+	if _, err := x.file.Write(append(line, '\n')); err != nil {
+		return fmt.Errorf("write an example: %w", err)
+	}
+	return nil
+}
+
+func verifyText(r verify.Report, shown []verify.Example, out string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "events    %d\nrecords   %d\nmatched   %d\n", r.Events, r.Records, r.Matched)
+	for _, k := range []verify.Kind{verify.Missing, verify.Altered, verify.Disordered, verify.Repeated, verify.Undecided, verify.Suspect,
+		verify.Pending, verify.Expired, verify.Compacted, verify.Parked, verify.Skipped, verify.Refused, verify.Extra} {
+		if n := r.Counts[k]; n > 0 || k == verify.Missing || k == verify.Altered || k == verify.Disordered || k == verify.Repeated {
+			fmt.Fprintf(&b, "%-12s %d\n", kindLabel(k), n)
+		}
+	}
+	bases := make([]string, 0, len(r.Order))
+	for by, n := range r.Order {
+		bases = append(bases, fmt.Sprintf("%s (%d aggregates)", by, n))
+	}
+	slices.Sort(bases)
+	if len(bases) > 0 {
+		fmt.Fprintf(&b, "order checked by %s\n", strings.Join(bases, ", "))
+	}
+	if r.NoID > 0 {
+		fmt.Fprintf(&b, "%d records have no id; specify its location with --id\n", r.NoID)
+	}
+	for _, t := range r.NoTopic {
+		fmt.Fprintf(&b, "topic %s does not exist\n", t)
+	}
+	if r.Unread != "" && r.Counts[verify.Missing] > 0 {
+		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.Unread)
+	}
+	if r.Counts[verify.Pending] > 0 && !r.CaughtUp {
+		b.WriteString("pending events are not in Kafka yet: before deleting rows, run outboxd verify --wait\n")
+	}
+	for _, t := range r.Open {
+		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
+	}
+	var all int64
+	for _, n := range r.Counts {
+		all += n
+	}
+	for _, e := range shown {
+		at := ""
+		if e.Partition >= 0 {
+			at = fmt.Sprintf(" at %d/%d", e.Partition, e.Offset)
+		}
+		fmt.Fprintf(&b, "  %-12s %s id %s%s %s\n", kindLabel(e.Kind), e.Topic, e.ID, at, e.Detail)
+	}
+	if rest := all - int64(len(shown)); rest > 0 && out == "" {
+		fmt.Fprintf(&b, "  and %d more; --out FILE writes all of them\n", rest)
+	}
+	return b.String()
+}
