@@ -7,12 +7,12 @@ import (
 )
 
 const (
-	kafkaCheckpoint = "kafka:outboxd.checkpoints"
-	fileCheckpoint  = "file:outboxd.checkpoint"
-	checkpointLegal = "kafka:TOPIC, file:PATH"
+	kafkaCheckpoint  = "kafka:outboxd.checkpoints"
+	fileCheckpoint   = "file:outboxd.checkpoint"
+	checkpointSyntax = "kafka:TOPIC, file:PATH"
 )
 
-// String is the store as OUTBOXD_CHECKPOINT names it.
+// String returns the store in the syntax of OUTBOXD_CHECKPOINT.
 func (c Checkpoint) String() string {
 	if c.Topic != "" {
 		return "kafka:" + c.Topic
@@ -22,14 +22,16 @@ func (c Checkpoint) String() string {
 
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
-// set takes kafka:TOPIC or file:PATH.
+func validTopic(s string) bool { return topicName.MatchString(s) && s != "." && s != ".." }
+
+// set parses kafka:TOPIC or file:PATH.
 func (c *Checkpoint) set(v string) error {
 	store, where, _ := strings.Cut(v, ":")
 	switch {
-	case store == "kafka" && topicName.MatchString(where) && where != "." && where != "..":
+	case store == "kafka" && validTopic(where):
 		c.Topic, c.Path = where, ""
 	case store == "kafka":
-		return errors.New("names no topic: 1 to 249 of a-z A-Z 0-9 . _ -")
+		return errors.New("has an invalid topic name: use 1 to 249 of a-z A-Z 0-9 . _ -")
 	case store == "file" && where != "":
 		c.Topic, c.Path = "", where
 	default:
@@ -38,15 +40,15 @@ func (c *Checkpoint) set(v string) error {
 	return nil
 }
 
-// WithCheckpoint is c with another store, written as OUTBOXD_CHECKPOINT is.
-// The error says what is wrong with it.
+// WithCheckpoint returns a copy of c that uses the store v, which has the syntax
+// of OUTBOXD_CHECKPOINT.
 func (c *Config) WithCheckpoint(v string) (*Config, error) {
 	other := *c
 	if err := other.Checkpoint.set(v); err != nil {
 		return nil, err
 	}
 	if other.Checkpoint.Topic != "" && len(c.Kafka.Brokers) == 0 {
-		return nil, errors.New("needs OUTBOXD_KAFKA_BROKERS")
+		return nil, errors.New("requires OUTBOXD_KAFKA_BROKERS")
 	}
 	return &other, nil
 }

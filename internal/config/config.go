@@ -1,124 +1,125 @@
-// Package config is the only reader of the environment.
+// Package config loads outboxd's configuration from environment variables.
 //
-// One table (Sections) has a row for every variable of the product: its name,
-// default, meaning, what is legal, and the field it fills. Load, the masking
-// of secrets, `outboxd config` and docs/configuration.md all come from that
-// table. To add an option, add a field to Config and a row to the table, and
-// generate the docs again.
+// The table in variables.go defines every variable: its name, default,
+// description, accepted values and the Config field it sets. Load, secret
+// masking, `outboxd config` and docs/configuration.md are all driven by that
+// table. To add an option, add a field to Config and an entry to the table, then
+// run `make docs`.
 //
-// A variable that a later version will bring has a row too: it is refused by
-// name when set, so that nothing is ever accepted and ignored. All faults are
-// reported at once, as one *fault.Error with exit code 2.
+// Unknown and inapplicable variables are errors, so no setting is silently
+// ignored. Load reports all problems together in one *fault.Error with exit
+// code 2.
 package config
 
 import "time"
 
-// Config is the whole configuration, checked and with every default filled in.
+// Config is the validated configuration, with defaults applied.
 type Config struct {
-	Name   string // names slot, publication, lease, checkpoint and metric label
+	Name   string // identifies the slot, publication, lease, checkpoint and metrics
 	Source Source
-	Tables []Table // none only with Postgres.MessagePrefix
+	Tables []Table // may be empty only if Postgres.MessagePrefix is set
 
 	Delivery     string      // at-least-once, exactly-once
-	Transaction  Transaction // exactly-once
+	Transaction  Transaction // exactly-once only
 	Start        string      // auto, now, snapshot, resume
 	Snapshot     Snapshot
-	StartTimeout time.Duration // how long to wait for an unreachable server at start; 0: for ever
+	StartTimeout time.Duration // how long to wait for an unreachable server at startup; 0: no limit
 	DrainTimeout time.Duration
-	BufferEvents int   // read and not yet acknowledged
-	BufferBytes  int64 // the same in bytes
-	AutoSetup    bool  // whether run may create publication, slot and checkpoint topic
-	SetupURL     Login // another login for setup; zero: none
+	BufferEvents int   // limit on events read but not yet acknowledged
+	BufferBytes  int64 // limit on the size of those events
+	AutoSetup    bool  // whether run may create the publication, slot and checkpoint topic
+	SetupURL     Login // separate credentials for setup; zero: use Source
 	Postgres     Postgres
 	MySQL        MySQL
-	OnUpdate     string // ignore, warn, stop; empty: the source decides by the table
+	OnUpdate     string // ignore, warn, stop; empty: chosen from the table's columns
 	OnReject     string // stop, dead-letter, skip
 	OnStop       string // exit, hold
-	// DeadLetterTopic keeps what is parked, ParkMax entries at most.
+	// DeadLetterTopic holds parked events, for at most ParkMax entries.
 	DeadLetterTopic string
 	ParkMax         int
 	Checkpoint      Checkpoint
 	Event           // for tables without an alias
 	Aliased         []Aliased
-	TopicPrefix     string // what Debezium's was; empty: Name
+	TopicPrefix     string // Debezium's topic.prefix; empty: Name
 
 	Sink  string // kafka, stdout
 	Kafka Kafka
 
-	HTTPAddr  string   // empty: no HTTP
-	HTTPHosts []string // names that may be asked for, beside IP addresses and localhost
-	// HTTPViewToken guards page and status; nil: they are open.
+	HTTPAddr  string   // empty: HTTP is disabled
+	HTTPHosts []string // accepted Host headers, in addition to IP addresses and localhost
+	// HTTPViewToken protects the status page and /status. If nil, they are public.
 	HTTPViewToken Secret
-	HTTPToken     Secret // enables acting; nil: HTTP only reads
-	ShowPayloads  bool   // of the last events on the page, and of parked ones
-	HideKeys      bool   // the same for keys
+	HTTPToken     Secret // enables operator commands; nil: HTTP is read-only
+	ShowPayloads  bool   // show the payloads of recent and parked events
+	HideKeys      bool   // hide the keys of recent and parked events
 	LogLevel      string // debug, info, warn, error
 	LogFormat     string // json, console; empty: console on a terminal, else json
 
 	values []Value
 }
 
-// Source says which database to read and as whom.
+// Source identifies the database to read and the credentials to use.
 type Source struct {
 	Scheme string // postgres, mysql, mariadb
 	Login
-	Shown    string // the URL for people, with *** for each secret
-	Database string // as the URL names it
+	Shown    string // the URL with each secret replaced by ***
+	Database string // from the URL
 }
 
 // MySQL reports whether the source is MySQL or MariaDB.
 func (s Source) MySQL() bool { return s.Scheme == "mysql" || s.Scheme == "mariadb" }
 
-// Login is a database address. The password is kept apart from the URL.
+// Login is a database URL and its credentials.
 type Login struct {
-	// URL has no password, but may have the passphrase of a client key (sslpassword), so it is not to be shown.
+	// URL excludes the password but may contain a client key's passphrase
+	// (sslpassword), so it must not be logged.
 	URL string
-	// User overrides the user of URL; empty: the URL's.
+	// User, if not empty, overrides the user in URL.
 	User string
-	// Password is asked for at each connect: a password that came from a file
-	// is read again each time. It is "" when none is set. Safe for concurrent use.
+	// Password is called for each connection, so a password file can be rotated.
+	// It returns "" if no password is set and is safe for concurrent use.
 	Password Secret
 }
 
-// Postgres holds what only a Postgres source needs.
+// Postgres holds the Postgres-specific settings.
 type Postgres struct {
 	Slot        string
 	Publication string
-	Failover    bool // the slot is one that standbys keep
-	// MessagePrefix is that of logical messages which are events; empty: none are.
+	Failover    bool // use a failover slot, which is synchronized to standbys
+	// MessagePrefix selects the logical decoding messages to publish. If empty, none are.
 	MessagePrefix string
 }
 
-// Snapshot says what a first snapshot publishes, and in which order.
+// Snapshot selects and orders the rows of the initial snapshot.
 type Snapshot struct {
 	Where   string // an SQL condition; empty: all rows
-	OrderBy string // SQL expressions; empty: found by the table's key
+	OrderBy string // SQL expressions; empty: derived from the table's key
 }
 
-// MySQL holds what only a MySQL or MariaDB source needs.
+// MySQL holds the settings specific to MySQL and MariaDB.
 type MySQL struct {
 	ServerID uint32 // 0: derived by the source
 	Position string // auto, gtid, file
 }
 
-// ExactlyOnce is the value of Delivery that needs transactions.
+// ExactlyOnce is the Delivery mode that uses Kafka transactions.
 const ExactlyOnce = "exactly-once"
 
-// Transaction says how events are committed in Kafka with Delivery exactly-once.
+// Transaction configures the Kafka transactions of exactly-once delivery.
 type Transaction struct {
 	Interval time.Duration // longest time between a delivery and its commit
-	Timeout  time.Duration // after which the brokers end an open transaction
+	Timeout  time.Duration // after which the brokers abort an open transaction
 }
 
-// Checkpoint says where the place is stored and how often. Either Topic or Path is set.
+// Checkpoint says where and how often the checkpoint is saved. Either Topic or Path is set.
 type Checkpoint struct {
-	Topic     string // of Kafka
-	Path      string // of a file
+	Topic     string
+	Path      string
 	Interval  time.Duration
-	MaxEvents int // delivered and not yet saved
+	MaxEvents int // limit on events delivered but not yet checkpointed
 }
 
-// Event says how a row becomes a record.
+// Event configures how a row is converted to a record.
 type Event struct {
 	Columns          Columns
 	TimestampZone    *time.Location // of timestamp values without a zone; nil: UTC is assumed
@@ -127,45 +128,46 @@ type Event struct {
 	Placement        []Placement
 	OnMissingColumn  string // fail, ignore
 	Topic            string // template
-	Route            Route  // instead of it, unless it is zero
+	Route            Route  // replaces Topic unless zero
 	PayloadFormat    string // raw, envelope, cloudevents, cloudevents-json, connect-json, connect-json-schema
 	KeyFormat        string // raw, connect-json, connect-json-schema
-	ExpandJSON       bool   // text that is a JSON object or array is taken as such
+	ExpandJSON       bool   // treat text that holds a JSON object or array as JSON
 	TombstoneOnEmpty bool   // NULL or blank payload becomes a tombstone
 	OnNullKey        string // reject, id, null
 }
 
-// Aliased is how the rows of one table become records: what is set for its
-// alias, and the general settings for the rest.
+// Aliased holds the event settings of a table that has an alias: the global
+// settings with the table's overrides applied.
 type Aliased struct {
 	Table Table
 	Event
 }
 
-// Columns names the column of each role; empty: found by its usual names, or,
-// from Timestamp on, that there is none. AggregateID may be None, or payload: and a path to a member.
+// Columns maps each role to a column name. An empty name selects the conventional
+// column, or no column for Timestamp, Headers and SchemaVersion. AggregateID may
+// also be None, or "payload:" followed by a JSONPath.
 type Columns struct {
 	ID, AggregateID, AggregateType, EventType, Payload string
 	Timestamp, Headers, Trace, SchemaVersion           string
 }
 
-// Placement sends a further column along.
+// Placement adds a column to the record as a header, envelope field or partition.
 type Placement struct {
 	Column string
 	Place  string // header, envelope, partition
 	Alias  string // empty: the column's name
 }
 
-// Route is a column whose value is rewritten into the topic.
+// Route derives the topic by applying a regular expression to a column's value.
 type Route struct{ By, Regex, Replacement string }
 
-// None is the word for "there is no such column".
+// None is the value that turns off a column, a header list or the table list.
 const None = "none"
 
-// Header is one of the connector's own record headers.
+// Header selects one of the built-in record headers.
 type Header struct {
 	Name  string // id, eventType, aggregateType, position, source, traceparent, debezium-context; None alone: no header
-	Alias string // as it is written; equal to Name unless renamed
+	Alias string // the header key; equal to Name unless renamed
 }
 
 // Kafka holds the settings of the Kafka sink.
@@ -179,5 +181,5 @@ type Kafka struct {
 	CreateTopics     bool
 	TopicPartitions  int           // -1: the broker's default
 	TopicReplication int           // -1: the broker's default
-	RejectAfter      time.Duration // how long what may be mended is tried before it counts as refused
+	RejectAfter      time.Duration // how long to retry a recoverable error before rejecting the event
 }

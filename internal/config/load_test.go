@@ -13,13 +13,13 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// least is the smallest environment that is legal.
-var least = []string{
+// minimalEnv is the smallest valid environment.
+var minimalEnv = []string{
 	"OUTBOXD_SOURCE_URL=postgres://relay@db.example/shop",
 	"OUTBOXD_KAFKA_BROKERS=k1",
 }
 
-func with(more ...string) []string { return append(slices.Clone(least), more...) }
+func with(more ...string) []string { return append(slices.Clone(minimalEnv), more...) }
 
 func problems(t *testing.T, err error) SettingErrors {
 	t.Helper()
@@ -32,7 +32,7 @@ func problems(t *testing.T, err error) SettingErrors {
 
 func TestDefaults(t *testing.T) {
 	t.Parallel()
-	c, warnings, err := Load(least)
+	c, warnings, err := Load(minimalEnv)
 	if err != nil || len(warnings) != 0 {
 		t.Fatal(err, warnings)
 	}
@@ -72,7 +72,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestEverythingSet(t *testing.T) {
+func TestLoadsEveryVariable(t *testing.T) {
 	t.Parallel()
 	c, _, err := Load([]string{
 		"OUTBOXD_NAME=orders-1", "OUTBOXD_SOURCE_URL=postgresql://u:p%40ss@a:5432,b:5433/shop?sslmode=require",
@@ -85,7 +85,7 @@ func TestEverythingSet(t *testing.T) {
 		"OUTBOXD_KAFKA_BROKERS=a:1,[::1]:2,[::2],a:1", "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=a:1,[::1]:2,[::2],a:1", "OUTBOXD_KAFKA_COMPRESSION=zstd", "OUTBOXD_KAFKA_LINGER=0",
 		"OUTBOXD_KAFKA_BATCH_BYTES=512KiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MB", "OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=12",
 		"OUTBOXD_KAFKA_TOPIC_REPLICATION=3", "OUTBOXD_POSTGRES_SLOT=s_1", "OUTBOXD_POSTGRES_FAILOVER_SLOT=true", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_POSTGRES_MESSAGE_PREFIX=Events 1", "OUTBOXD_SNAPSHOT_ORDER_BY=created_at, id", "OUTBOXD_POSTGRES_PUBLICATION=My Pub", "OUTBOXD_AUTO_SETUP=false",
-		"OUTBOXD_SETUP_URL=postgres://admin:geheim@a/shop", "OUTBOXD_BUFFER_EVENTS=7", "OUTBOXD_BUFFER_BYTES=1GiB", "OUTBOXD_DRAIN_TIMEOUT=1h30m", "OUTBOXD_START_TIMEOUT=5s",
+		"OUTBOXD_SETUP_URL=postgres://admin:hunter2@a/shop", "OUTBOXD_BUFFER_EVENTS=7", "OUTBOXD_BUFFER_BYTES=1GiB", "OUTBOXD_DRAIN_TIMEOUT=1h30m", "OUTBOXD_START_TIMEOUT=5s",
 		"OUTBOXD_HTTP_ADDR=off", "OUTBOXD_LOG_LEVEL=debug", "OUTBOXD_LOG_FORMAT=console", "OUTBOXD_ON_STOP=exit", "OUTBOXD_ON_REJECT=stop", "OUTBOXD_REJECT_AFTER=3s",
 		"OUTBOXD_PAYLOAD_FORMAT=envelope", "OUTBOXD_KEY_FORMAT=connect-json", "OUTBOXD_KAFKA_PARTITIONER=murmur2", "OUTBOXD_KAFKA_TLS=off", "OUTBOXD_ON_UPDATE=stop",
 		"OUTBOXD_HTTP_HOSTS=relay.example, outboxd", "OUTBOXD_TRANSACTION_INTERVAL=1s", "OUTBOXD_TRANSACTION_TIMEOUT=1m",
@@ -96,7 +96,7 @@ func TestEverythingSet(t *testing.T) {
 	if p, _ := c.Source.Password(); p != "p@ss" {
 		t.Errorf("password %q", p)
 	}
-	if p, _ := c.SetupURL.Password(); p != "geheim" {
+	if p, _ := c.SetupURL.Password(); p != "hunter2" {
 		t.Errorf("setup password %q", p)
 	}
 	c.Source.Password, c.SetupURL.Password, c.values = nil, nil, nil
@@ -125,108 +125,107 @@ func TestEverythingSet(t *testing.T) {
 	}
 }
 
-// TestBadSettings gives each bad setting alone: it is the one problem, it
-// names the variable, and the process would end with 2.
-func TestBadSettings(t *testing.T) {
+// Each invalid setting yields exactly one problem, which names the variable, and exit code 2.
+func TestRejectsInvalidSettings(t *testing.T) {
 	t.Parallel()
 	cases := []struct{ set, reason string }{
 		{"OUTBOXD_NAME=Shop", "form"},
 		{"OUTBOXD_NAME=" + strings.Repeat("a", 41), "form"},
 		{"OUTBOXD_SOURCE_URL=shop", "not a URL"},
 		{"OUTBOXD_SOURCE_URL=host=db dbname=shop", "not a URL"},
-		{"OUTBOXD_SOURCE_URL=oracle://u@h/d", "no database that is known"},
-		{"OUTBOXD_SOURCE_URL=mysql://u@h", "names no database"},
-		{"OUTBOXD_SOURCE_URL=mysql:///d", "names no host"},
-		{"OUTBOXD_SOURCE_URL=mysql://u:1?geheim@h/d", "names no database"},
-		{"OUTBOXD_SOURCE_URL=mysql://u:1/d?geheim@h/d", "percent-encode"},
-		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?password=geheim", `parameter "password"`},
+		{"OUTBOXD_SOURCE_URL=oracle://u@h/d", "unsupported scheme"},
+		{"OUTBOXD_SOURCE_URL=mysql://u@h", "has no database name"},
+		{"OUTBOXD_SOURCE_URL=mysql:///d", "has no host"},
+		{"OUTBOXD_SOURCE_URL=mysql://u:1?hunter2@h/d", "has no database name"},
+		{"OUTBOXD_SOURCE_URL=mysql://u:1/d?hunter2@h/d", "percent-encode"},
+		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?password=hunter2", `parameter "password"`},
 		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?sslmode=require", `parameter "sslmode"`},
 		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?ssl-mode=REQUIRED&ssl-mode=DISABLED", "ssl-mode twice"},
 		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?ssl-ca=", "without a value"},
 		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?ssl-mode=verify-full", "VERIFY_IDENTITY"},
 		{"OUTBOXD_SOURCE_URL=mysql://u@h/d?ssl-cert=/c", "ssl-cert and ssl-key"},
 		{"OUTBOXD_SOURCE_URL=mariadb://u@h/d?socket", "malformed parameter"},
-		{"OUTBOXD_SOURCE_URL=postgres://u@h", "names no database"},
-		{"OUTBOXD_SOURCE_URL=postgres:///d", "names no host"},
+		{"OUTBOXD_SOURCE_URL=postgres://u@h", "has no database name"},
+		{"OUTBOXD_SOURCE_URL=postgres:///d", "has no host"},
 		{"OUTBOXD_SOURCE_URL=postgres://u@h:port/d", "host[:port]"},
 		{"OUTBOXD_SOURCE_URL=postgres://u:p#s@h/d", "percent-encode"},
 		{"OUTBOXD_SOURCE_URL=postgres://u:12/3@h/d", "percent-encode"},
 		{"OUTBOXD_SOURCE_URL=postgres://u:%zz@h/d", "percent-encode"},
 		{"OUTBOXD_SOURCE_URL=postgres://u@h/d?sslmode", "malformed parameter"},
-		{"OUTBOXD_SOURCE_PASSWORD_FILE=/does/not/exist", "can't be used"},
+		{"OUTBOXD_SOURCE_PASSWORD_FILE=/does/not/exist", "cannot be used"},
 		{"OUTBOXD_SETUP_URL=postgres://h:99999/d", "host[:port]"},
 		{"OUTBOXD_TABLES=a,", "empty name"},
 		{"OUTBOXD_TABLES=a.b.c", "more than two parts"},
 		{"OUTBOXD_TABLES=a,A", "twice"},
-		{"OUTBOXD_TABLES=\"a", "not closed"},
-		{"OUTBOXD_TABLES=or-ders=shop.outbox", "alias that is not made of"},
+		{"OUTBOXD_TABLES=\"a", "unterminated quote"},
+		{"OUTBOXD_TABLES=or-ders=shop.outbox", "invalid alias"},
 		{"OUTBOXD_TABLES=a=x,A=y", "has the alias a twice"},
-		{"OUTBOXD_TABLES=a=x,b=x", "names x twice"},
-		{"OUTBOXD_TABLE_A_COLUMN_ID=x", "no such alias; write it as alias=table there"},
-		{"OUTBOXD_TABLES=outbox,none", "none beside a table"},
+		{"OUTBOXD_TABLES=a=x,b=x", "lists x twice"},
+		{"OUTBOXD_TABLE_A_COLUMN_ID=x", "no table alias in OUTBOXD_TABLES; define one with alias=table"},
+		{"OUTBOXD_TABLES=outbox,none", "cannot combine none"},
 		{"OUTBOXD_TABLES=a b", "dot or a comma"},
-		{"OUTBOXD_START=Now", "none of the legal"},
-		{"OUTBOXD_SINK=redis", "none of the legal"},
-		{"OUTBOXD_DELIVERY=once", "none of the legal"},
+		{"OUTBOXD_START=Now", "not a valid choice"},
+		{"OUTBOXD_SINK=redis", "not a valid choice"},
+		{"OUTBOXD_DELIVERY=once", "not a valid choice"},
 		{"OUTBOXD_TRANSACTION_TIMEOUT=10ms", "too short"},
-		{"OUTBOXD_CHECKPOINT=kafka:", "names no topic"},
-		{"OUTBOXD_CHECKPOINT=kafka:a/b", "names no topic"},
-		{"OUTBOXD_CHECKPOINT=kafka:..", "names no topic"},
-		{"OUTBOXD_CHECKPOINT=kafka:" + strings.Repeat("x", 250), "names no topic"},
-		{"OUTBOXD_CHECKPOINT=kafka", "names no topic"},
-		{"OUTBOXD_CHECKPOINT=/var/lib/place", "neither kafka:TOPIC nor file:PATH"},
+		{"OUTBOXD_CHECKPOINT=kafka:", "invalid topic name"},
+		{"OUTBOXD_CHECKPOINT=kafka:a/b", "invalid topic name"},
+		{"OUTBOXD_CHECKPOINT=kafka:..", "invalid topic name"},
+		{"OUTBOXD_CHECKPOINT=kafka:" + strings.Repeat("x", 250), "invalid topic name"},
+		{"OUTBOXD_CHECKPOINT=kafka", "invalid topic name"},
+		{"OUTBOXD_CHECKPOINT=/var/lib/cp", "neither kafka:TOPIC nor file:PATH"},
 		{"OUTBOXD_CHECKPOINT=file:", "neither kafka:TOPIC nor file:PATH"},
 		{"OUTBOXD_CHECKPOINT_INTERVAL=1", "without a unit"},
 		{"OUTBOXD_CHECKPOINT_INTERVAL=1ms", "too short"},
 		{"OUTBOXD_CHECKPOINT_MAX_EVENTS=0", "out of range"},
-		{"OUTBOXD_CHECKPOINT_MAX_EVENTS=10k", "whole number"},
+		{"OUTBOXD_CHECKPOINT_MAX_EVENTS=10k", "integer"},
 		{"OUTBOXD_COLUMN_AGGREGATE_ID=payload:order_id", ".name and ['name']"},
 		{"OUTBOXD_COLUMN_AGGREGATE_ID=payload:$", ".name and ['name']"},
 		{"OUTBOXD_COLUMN_AGGREGATE_ID=payload:$.a[0]", ".name and ['name']"},
 		{"OUTBOXD_COLUMN_AGGREGATE_ID=payload:$..a", ".name and ['name']"},
-		{"OUTBOXD_ON_UPDATE=skip", "none of the legal"},
-		{"OUTBOXD_MYSQL_SERVER_ID=0", "whole number from 1 to 4294967295"},
+		{"OUTBOXD_ON_UPDATE=skip", "not a valid choice"},
+		{"OUTBOXD_MYSQL_SERVER_ID=0", "integer from 1 to 4294967295"},
 		{"OUTBOXD_MYSQL_SERVER_ID=4294967296", "out of range"},
 		{"OUTBOXD_MYSQL_SERVER_ID=99999999999999999999", "out of range"},
-		{"OUTBOXD_MYSQL_SERVER_ID=-1", "whole number"},
+		{"OUTBOXD_MYSQL_SERVER_ID=-1", "integer"},
 		{"OUTBOXD_MYSQL_SERVER_ID=1", "the source is postgres://"},
-		{"OUTBOXD_MYSQL_POSITION=offset", "none of the legal"},
+		{"OUTBOXD_MYSQL_POSITION=offset", "not a valid choice"},
 		{"OUTBOXD_MYSQL_POSITION=auto", "the source is postgres://"},
-		{"OUTBOXD_SETUP_URL=mysql://root@h/d", "another kind of database"},
-		{"OUTBOXD_HTTP_HOSTS=relay.example:8080", "no host name"},
-		{"OUTBOXD_HTTP_HOSTS=a,,b", "no host name"},
-		{"OUTBOXD_HTTP_HOSTS=*", "no host name"},
-		{"OUTBOXD_HEADERS=id,traceparent:tp", "renames traceparent"},
+		{"OUTBOXD_SETUP_URL=mysql://root@h/d", "different type of database"},
+		{"OUTBOXD_HTTP_HOSTS=relay.example:8080", "invalid host name"},
+		{"OUTBOXD_HTTP_HOSTS=a,,b", "invalid host name"},
+		{"OUTBOXD_HTTP_HOSTS=*", "invalid host name"},
+		{"OUTBOXD_HEADERS=id,traceparent:tp", "cannot rename traceparent"},
 		{"OUTBOXD_HEADERS=id,none", "unknown header"},
-		{"OUTBOXD_HEADER_FORMAT=json", "none of the legal"},
+		{"OUTBOXD_HEADER_FORMAT=json", "not a valid choice"},
 		{"OUTBOXD_COLUMN_PLACEMENT=type", "column:place"},
-		{"OUTBOXD_COLUMN_PLACEMENT=type:body", `as "body"`},
-		{"OUTBOXD_COLUMN_PLACEMENT=type:header:", "unusable alias"},
-		{"OUTBOXD_COLUMN_PLACEMENT=p:partition:x", "unusable alias"},
+		{"OUTBOXD_COLUMN_PLACEMENT=type:body", `placement "body"`},
+		{"OUTBOXD_COLUMN_PLACEMENT=type:header:", "invalid alias"},
+		{"OUTBOXD_COLUMN_PLACEMENT=p:partition:x", "invalid alias"},
 		{"OUTBOXD_COLUMN_PLACEMENT=type:header,", "column:place"},
 		{"OUTBOXD_HEADERS=id,kind", "unknown header"},
 		{"OUTBOXD_HEADERS=id,eventType:id", "twice"},
-		{"OUTBOXD_HEADERS=id:", "unusable name"},
+		{"OUTBOXD_HEADERS=id:", "invalid alias"},
 		{"OUTBOXD_TOPIC=a.{kind}", "unknown placeholder"},
 		{"OUTBOXD_TOPIC=a.{table", "brace"},
 		{"OUTBOXD_TOPIC=a.}", "brace"},
-		{"OUTBOXD_PAYLOAD_FORMAT=json", "none of the legal"},
-		{"OUTBOXD_KEY_FORMAT=envelope", "none of the legal"},
+		{"OUTBOXD_PAYLOAD_FORMAT=json", "not a valid choice"},
+		{"OUTBOXD_KEY_FORMAT=envelope", "not a valid choice"},
 		{"OUTBOXD_TOMBSTONE_ON_EMPTY=ture", "neither true nor false"},
-		{"OUTBOXD_DEAD_LETTER_TOPIC=dead letters", "not legal"},
+		{"OUTBOXD_DEAD_LETTER_TOPIC=dead letters", "invalid format"},
 		{"OUTBOXD_PARK_MAX=0", "out of range"},
-		{"OUTBOXD_ON_REJECT=ignore", "none of the legal"},
-		{"OUTBOXD_ON_NULL_KEY=zero", "none of the legal"},
-		{"OUTBOXD_ON_STOP=wait", "none of the legal"},
+		{"OUTBOXD_ON_REJECT=ignore", "not a valid choice"},
+		{"OUTBOXD_ON_NULL_KEY=zero", "not a valid choice"},
+		{"OUTBOXD_ON_STOP=wait", "not a valid choice"},
 		{"OUTBOXD_KAFKA_BROKERS=PLAINTEXT://k:9092", "listener"},
 		{"OUTBOXD_KAFKA_BROKERS=k:9092,", "host[:port]"},
 		{"OUTBOXD_KAFKA_BROKERS=k:0", "host[:port]"},
-		{"OUTBOXD_KAFKA_COMPRESSION=lz5", "none of the legal"},
+		{"OUTBOXD_KAFKA_COMPRESSION=lz5", "not a valid choice"},
 		{"OUTBOXD_KAFKA_LINGER=-1ms", "too short"},
 		{"OUTBOXD_KAFKA_BATCH_BYTES=1Mb", "not a size"},
 		{"OUTBOXD_KAFKA_BATCH_BYTES=9GiB", "out of range"},
 		{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=99999999999999999999", "out of range"},
-		{"OUTBOXD_KAFKA_PARTITIONER=random", "none of the legal"},
+		{"OUTBOXD_KAFKA_PARTITIONER=random", "not a valid choice"},
 		{"OUTBOXD_KAFKA_CREATE_TOPICS=yes", "neither true nor false"},
 		{"OUTBOXD_KAFKA_TOPIC_PARTITIONS=0", "out of range"},
 		{"OUTBOXD_KAFKA_TOPIC_REPLICATION=-2", "out of range"},
@@ -238,21 +237,21 @@ func TestBadSettings(t *testing.T) {
 		{"OUTBOXD_START_TIMEOUT=soon", "not a duration"},
 		{"OUTBOXD_HTTP_ADDR=8080", "host]:port"},
 		{"OUTBOXD_HTTP_ADDR=:http", "not a number"},
-		{"OUTBOXD_LOG_LEVEL=warning", "none of the legal"},
-		{"OUTBOXD_LOG_FORMAT=text", "none of the legal"},
+		{"OUTBOXD_LOG_LEVEL=warning", "not a valid choice"},
+		{"OUTBOXD_LOG_FORMAT=text", "not a valid choice"},
 		{"OUTBOXD_STRICT_ENV=no", "neither true nor false"},
 		{"OUTBOXD_KAFKA_TLS=yes", "neither on nor off"},
 		{"OUTBOXD_KAFKA_TLS_CA_FILE=/ca", "OUTBOXD_KAFKA_TLS is off"},
-		{"OUTBOXD_KAFKA_SASL_MECHANISM=GSSAPI", "none of the legal"},
+		{"OUTBOXD_KAFKA_SASL_MECHANISM=GSSAPI", "not a valid choice"},
 		{"OUTBOXD_KAFKA_SASL_USERNAME=x", "MECHANISM is not"},
 		{"OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE=/x", "MECHANISM is not"},
-		{"OUTBOXD_HTTP_TOKEN_FILE=/absent", "can't be used"},
+		{"OUTBOXD_HTTP_TOKEN_FILE=/absent", "cannot be used"},
 		{"OUTBOXD_HTTP_TOKEN=short", "too short"},
-		{"OUTBOXD_LOGLEVEL=info", "nearest is OUTBOXD_LOG_LEVEL"},
-		{"OUTBOXD_TABLE=outbox", "nearest is OUTBOXD_TABLES"},
+		{"OUTBOXD_LOGLEVEL=info", "closest match is OUTBOXD_LOG_LEVEL"},
+		{"OUTBOXD_TABLE=outbox", "closest match is OUTBOXD_TABLES"},
 		{"OUTBOXD_TABLES_FILE=/x", "only secrets"},
-		{"OUTBOXD_SERVICE_HOST=db.example", "not a variable"},
-		{"OUTBOXD_PORT=8080", "not a variable"},
+		{"OUTBOXD_SERVICE_HOST=db.example", "not a known variable"},
+		{"OUTBOXD_PORT=8080", "not a known variable"},
 	}
 	for _, tc := range cases {
 		t.Run(tc.set, func(t *testing.T) {
@@ -267,33 +266,33 @@ func TestBadSettings(t *testing.T) {
 				t.Errorf("problems %v, want one of %s with %q", ps, name, tc.reason)
 			}
 			if strings.Contains(name, "URL") && strings.Contains(err.Error(), value) {
-				t.Errorf("error repeats a secret: %v", err)
+				t.Errorf("error leaks a secret: %v", err)
 			}
 		})
 	}
 }
 
-// Who may look must not be able to act.
-func TestTokensAreTwo(t *testing.T) {
+// The view token must not authorize commands.
+func TestViewAndCommandTokensMustDiffer(t *testing.T) {
 	t.Parallel()
 	const view, act = "OUTBOXD_HTTP_VIEW_TOKEN=", "OUTBOXD_HTTP_TOKEN="
 	_, _, err := Load(with(view+"0123456789abcdef", act+"0123456789abcdef"))
 	if ps := problems(t, err); len(ps) != 1 || ps[0].Name != "OUTBOXD_HTTP_TOKEN" || strings.Contains(err.Error(), "0123456789") {
-		t.Errorf("one token for both: %v", err)
+		t.Errorf("identical tokens: %v", err)
 	}
 	c, _, err := Load(with(view+"0123456789abcdef", act+"fedcba9876543210"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if token, err := c.HTTPToken(); token != "fedcba9876543210" || err != nil {
-		t.Errorf("acting token %q, %v", token, err)
+		t.Errorf("command token %q, %v", token, err)
 	}
 	if c, _, err = Load(with(view + "0123456789abcdef")); err != nil || c.HTTPToken != nil {
-		t.Errorf("acting is on without its token: %v", err)
+		t.Errorf("commands are enabled without a token: %v", err)
 	}
 }
 
-func TestAllFaultsAtOnce(t *testing.T) {
+func TestReportsAllProblemsTogether(t *testing.T) {
 	t.Parallel()
 	_, _, err := Load([]string{"OUTBOXD_START=maybe", "OUTBOXD_KAFKA_LINGER=5", "OUTBOXD_TOPICS=x"})
 	var names []string
@@ -308,17 +307,17 @@ func TestAllFaultsAtOnce(t *testing.T) {
 
 func TestAliasConflict(t *testing.T) {
 	t.Parallel()
-	_, _, err := Load([]string{least[0], "OUTBOXD_KAFKA_BROKERS=a", "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=b"})
+	_, _, err := Load([]string{minimalEnv[0], "OUTBOXD_KAFKA_BROKERS=a", "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=b"})
 	if ps := problems(t, err); len(ps) != 1 || !strings.Contains(ps[0].String(), "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS are both set") {
 		t.Error(ps)
 	}
-	c, _, err := Load([]string{least[0], "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=b:1"})
+	c, _, err := Load([]string{minimalEnv[0], "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=b:1"})
 	if err != nil || !slices.Equal(c.Kafka.Brokers, []string{"b:1"}) {
 		t.Error(c.Kafka.Brokers, err)
 	}
 }
 
-func TestLooseEnvWarns(t *testing.T) {
+func TestUnknownVariableWarnsWhenNotStrict(t *testing.T) {
 	t.Parallel()
 	_, warnings, err := Load(with("OUTBOXD_STRICT_ENV=false", "OUTBOXD_TOPICS=x"))
 	if err != nil || len(warnings) != 1 || warnings[0].Name != "OUTBOXD_TOPICS" || !strings.Contains(warnings[0].Text, "OUTBOXD_TOPIC") {
@@ -326,7 +325,7 @@ func TestLooseEnvWarns(t *testing.T) {
 	}
 }
 
-func TestKubernetesServiceNames(t *testing.T) {
+func TestIgnoresKubernetesServiceVariables(t *testing.T) {
 	t.Parallel()
 	good := []string{
 		"OUTBOXD_SERVICE_HOST=10.0.0.7", "OUTBOXD_SERVICE_PORT=8080", "OUTBOXD_SERVICE_PORT_HTTP=8080", "OUTBOXD_PORT=tcp://10.0.0.7:8080",
@@ -363,10 +362,10 @@ func TestEmptyIsUnset(t *testing.T) {
 	}
 }
 
-func TestEnvFileLosesToEnvironment(t *testing.T) {
+func TestEnvironmentOverridesEnvFile(t *testing.T) {
 	t.Parallel()
-	c, _, err := Load([]string{least[1], "OUTBOXD_START=now", "OUTBOXD_SOURCE_PASSWORD=one"},
-		least[0], "OUTBOXD_START=resume", "OUTBOXD_SOURCE_PASSWORD_FILE=/does/not/exist", "OUTBOXD_SINK=kafka", "OUTBOXD_SINK=stdout") // the last one counts
+	c, _, err := Load([]string{minimalEnv[1], "OUTBOXD_START=now", "OUTBOXD_SOURCE_PASSWORD=one"},
+		minimalEnv[0], "OUTBOXD_START=resume", "OUTBOXD_SOURCE_PASSWORD_FILE=/does/not/exist", "OUTBOXD_SINK=kafka", "OUTBOXD_SINK=stdout") // the last one counts
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -385,7 +384,7 @@ func value(c *Config, name string) Value {
 	return c.Values()[i]
 }
 
-func TestSecretFilesAreReadAgain(t *testing.T) {
+func TestSecretFilesAreReread(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -396,7 +395,7 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 		return path
 	}
 	url := write("url", "postgres://u:first@h/shop\n")
-	c, _, err := Load([]string{least[1], "OUTBOXD_SOURCE_URL_FILE=" + url})
+	c, _, err := Load([]string{minimalEnv[1], "OUTBOXD_SOURCE_URL_FILE=" + url})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -421,11 +420,11 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 	}
 	write("password", "\n")
 	if _, err := c.Source.Password(); err == nil {
-		t.Error("an empty secret file was taken")
+		t.Error("an empty secret file was accepted")
 	}
 }
 
-func TestBothSecretForms(t *testing.T) {
+func TestRejectsSecretAndSecretFileTogether(t *testing.T) {
 	t.Parallel()
 	_, _, err := Load(with("OUTBOXD_SOURCE_PASSWORD=x", "OUTBOXD_SOURCE_PASSWORD_FILE=/run/x"))
 	if ps := problems(t, err); len(ps) != 1 || !strings.Contains(ps[0].String(), "both set") {
@@ -433,26 +432,26 @@ func TestBothSecretForms(t *testing.T) {
 	}
 }
 
-func TestMasking(t *testing.T) {
+func TestMasksURLPasswords(t *testing.T) {
 	t.Parallel()
 	for url, shown := range map[string]string{
-		"postgres://u:geheim@h/d":                              "postgres://u:***@h/d",
-		"postgres://u@h:1/d?password=geheim&sslmode=require":   "postgres://u:***@h:1/d?sslmode=require",
-		"postgres://u@h/d":                                     "postgres://u@h/d",
-		"postgres://u:geheim@h":                                "***",
-		"postgres://u:geheim?x@h/d":                            "***",
-		"postgres://h,i:2/d?target_session_attrs=read-write":   "postgres://h,i:2/d?target_session_attrs=read-write",
-		"postgres:///d?host=/run/postgresql&password=geheim":   "postgres://:***@/d?host=/run/postgresql",
-		"postgres://u:geheim@h/d?sslpassword=geheim&a=b":       "postgres://u:***@h/d?sslpassword=***&a=b",
-		"postgres://u:geheim@h/?dbname=d&passfile=/etc/pgpass": "postgres://u:***@h/?dbname=d&passfile=/etc/pgpass",
-		"mariadb://u:geheim@h/d?ssl-mode=REQUIRED":             "mariadb://u:***@h/d?ssl-mode=REQUIRED",
-		"mysql://u:geheim@h/d?password=geheim":                 "***",
+		"postgres://u:hunter2@h/d":                              "postgres://u:***@h/d",
+		"postgres://u@h:1/d?password=hunter2&sslmode=require":   "postgres://u:***@h:1/d?sslmode=require",
+		"postgres://u@h/d":                                      "postgres://u@h/d",
+		"postgres://u:hunter2@h":                                "***",
+		"postgres://u:hunter2?x@h/d":                            "***",
+		"postgres://h,i:2/d?target_session_attrs=read-write":    "postgres://h,i:2/d?target_session_attrs=read-write",
+		"postgres:///d?host=/run/postgresql&password=hunter2":   "postgres://:***@/d?host=/run/postgresql",
+		"postgres://u:hunter2@h/d?sslpassword=hunter2&a=b":      "postgres://u:***@h/d?sslpassword=***&a=b",
+		"postgres://u:hunter2@h/?dbname=d&passfile=/etc/pgpass": "postgres://u:***@h/?dbname=d&passfile=/etc/pgpass",
+		"mariadb://u:hunter2@h/d?ssl-mode=REQUIRED":             "mariadb://u:***@h/d?ssl-mode=REQUIRED",
+		"mysql://u:hunter2@h/d?password=hunter2":                "***",
 	} {
-		c, _, err := Load([]string{least[1], "OUTBOXD_SOURCE_URL=" + url})
+		c, _, err := Load([]string{minimalEnv[1], "OUTBOXD_SOURCE_URL=" + url})
 		if v := value(c, "OUTBOXD_SOURCE_URL"); v.Value != shown {
 			t.Errorf("%s is shown as %s", url, v.Value)
 		}
-		if err != nil && strings.Contains(err.Error(), "geheim") {
+		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("not masked: %v", err)
 		}
 	}
@@ -489,7 +488,7 @@ func TestDeriveName(t *testing.T) {
 	}
 }
 
-func TestMySQL(t *testing.T) {
+func TestLoadsMySQLSettings(t *testing.T) {
 	t.Parallel()
 	c, _, err := Load([]string{
 		"OUTBOXD_SOURCE_URL=MySQL://u:p%40ss@a,b:3307/Shop?ssl-mode=verify_ca&ssl-ca=/ca.pem", "OUTBOXD_KAFKA_BROKERS=k1",
@@ -518,7 +517,7 @@ func TestMySQL(t *testing.T) {
 	}
 }
 
-func TestBadSettingsOfMySQL(t *testing.T) {
+func TestRejectsInvalidMySQLSettings(t *testing.T) {
 	t.Parallel()
 	for set, reason := range map[string]string{
 		"OUTBOXD_POSTGRES_SLOT=s":                   "the source is mysql://",
@@ -526,7 +525,7 @@ func TestBadSettingsOfMySQL(t *testing.T) {
 		"OUTBOXD_POSTGRES_FAILOVER_SLOT=false":      "the source is mysql://",
 		"OUTBOXD_POSTGRES_MESSAGE_PREFIX=p":         "the source is mysql://",
 		"OUTBOXD_SETUP_URL=mysql://root@h/d":        "the source is mysql://",
-		"OUTBOXD_TABLES=outbox,shop.outbox":         "names shop.outbox twice",
+		"OUTBOXD_TABLES=outbox,shop.outbox":         "lists shop.outbox twice",
 		"OUTBOXD_TABLES=" + string(make([]byte, 1)): "control character",
 		"OUTBOXD_TABLES=" + strings.Repeat("ä", 65): "65 characters",
 	} {
@@ -541,7 +540,7 @@ func TestBadSettingsOfMySQL(t *testing.T) {
 	}
 }
 
-func TestCheckpointGoesWithTheSink(t *testing.T) {
+func TestCheckpointDefaultDependsOnSink(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		more []string
@@ -553,7 +552,7 @@ func TestCheckpointGoesWithTheSink(t *testing.T) {
 		{[]string{"OUTBOXD_DELIVERY=exactly-once", "OUTBOXD_CHECKPOINT=kafka:own"}, Checkpoint{Topic: "own"}},
 		{[]string{"OUTBOXD_SINK=stdout"}, Checkpoint{Path: "outboxd.checkpoint"}},
 		{[]string{"OUTBOXD_SINK=stdout", "OUTBOXD_CHECKPOINT=kafka:Own_topic-1.x"}, Checkpoint{Topic: "Own_topic-1.x"}},
-		{[]string{"OUTBOXD_CHECKPOINT=file:place"}, Checkpoint{Path: "place"}},
+		{[]string{"OUTBOXD_CHECKPOINT=file:cp"}, Checkpoint{Path: "cp"}},
 	} {
 		c, _, err := Load(with(tc.more...))
 		if err != nil || c.Checkpoint.Topic != tc.want.Topic || c.Checkpoint.Path != tc.want.Path {
@@ -564,7 +563,7 @@ func TestCheckpointGoesWithTheSink(t *testing.T) {
 			t.Errorf("%v: shown as %+v", tc.more, v)
 		}
 	}
-	_, _, err := Load([]string{least[0], "OUTBOXD_SINK=stdout", "OUTBOXD_CHECKPOINT=kafka:t"})
+	_, _, err := Load([]string{minimalEnv[0], "OUTBOXD_SINK=stdout", "OUTBOXD_CHECKPOINT=kafka:t"})
 	if ps := problems(t, err); len(ps) != 1 || ps[0].Name != "OUTBOXD_KAFKA_BROKERS" || !strings.Contains(ps[0].Reason, "OUTBOXD_CHECKPOINT=kafka:t") {
 		t.Error(ps)
 	}
@@ -577,9 +576,9 @@ func TestExactlyOnceNeedsKafka(t *testing.T) {
 		set  []string
 		want string
 	}{
-		{"another sink", []string{"OUTBOXD_SINK=stdout"}, "OUTBOXD_SINK=stdout"},
-		{"a file", []string{"OUTBOXD_CHECKPOINT=file:place"}, "OUTBOXD_CHECKPOINT=file:place"},
-		{"hardly time for a commit", []string{"OUTBOXD_TRANSACTION_INTERVAL=6s"}, "OUTBOXD_TRANSACTION_INTERVAL=6s"},
+		{"stdout sink", []string{"OUTBOXD_SINK=stdout"}, "OUTBOXD_SINK=stdout"},
+		{"file checkpoint", []string{"OUTBOXD_CHECKPOINT=file:cp"}, "OUTBOXD_CHECKPOINT=file:cp"},
+		{"interval too close to the timeout", []string{"OUTBOXD_TRANSACTION_INTERVAL=6s"}, "OUTBOXD_TRANSACTION_INTERVAL=6s"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -593,7 +592,7 @@ func TestExactlyOnceNeedsKafka(t *testing.T) {
 
 func TestWithCheckpoint(t *testing.T) {
 	t.Parallel()
-	c, _, err := Load([]string{least[0], "OUTBOXD_SINK=stdout"})
+	c, _, err := Load([]string{minimalEnv[0], "OUTBOXD_SINK=stdout"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -601,53 +600,52 @@ func TestWithCheckpoint(t *testing.T) {
 	if err != nil || other.Checkpoint.String() != "file:b" || c.Checkpoint.String() != "file:outboxd.checkpoint" {
 		t.Error(other, err)
 	}
-	for _, wrong := range []string{"kafka:t", "kafka:", "b"} {
-		if _, err := c.WithCheckpoint(wrong); err == nil {
-			t.Errorf("%s was taken", wrong)
+	for _, invalid := range []string{"kafka:t", "kafka:", "b"} {
+		if _, err := c.WithCheckpoint(invalid); err == nil {
+			t.Errorf("%s was accepted", invalid)
 		}
 	}
 }
 
-func TestTableIsSound(t *testing.T) {
+func TestVariableDefinitionsAreComplete(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
-	rows := Variables()
-	for i := range rows {
-		v := &rows[i]
+	vars := Variables()
+	for i := range vars {
+		v := &vars[i]
 		for _, n := range v.names() {
 			if seen[n] || !strings.HasPrefix(n, Prefix) {
-				t.Errorf("%s stands twice or has no prefix", n)
+				t.Errorf("%s is defined twice or lacks the prefix", n)
 			}
 			seen[n] = true
 		}
-		if v.Meaning == "" || v.legal == "" || v.set == nil || (v.Default == "") == (v.Unset == "") {
-			t.Errorf("row %s is not whole", v.Name)
+		if v.Description == "" || v.expected == "" || v.set == nil || (v.Default == "") == (v.Unset == "") {
+			t.Errorf("definition of %s is incomplete", v.Name)
 		}
-		if strings.ContainsAny(v.Meaning, "\n") {
-			t.Errorf("meaning of %s is not one line", v.Name)
+		if strings.ContainsAny(v.Description, "\n") {
+			t.Errorf("description of %s spans several lines", v.Name)
 		}
 	}
 }
 
-func TestDocsAreGenerated(t *testing.T) {
+func TestGeneratedDocsAreCurrent(t *testing.T) {
 	t.Parallel()
 	have, err := os.ReadFile(filepath.Join("..", "..", "docs", "configuration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if string(have) != Markdown() {
-		t.Error("docs/configuration.md is out of date: run `go run ./cmd/outboxd config --markdown > docs/configuration.md`")
+		t.Error("docs/configuration.md is out of date: run `make docs`")
 	}
 }
 
-// Settings of a table's alias go before the general ones, which hold for the rest.
-func TestTablesWithAliases(t *testing.T) {
+func TestTableOverridesTakePrecedence(t *testing.T) {
 	t.Parallel()
 	c, _, err := Load([]string{
 		"OUTBOXD_SOURCE_URL=postgres://u@h/shop", "OUTBOXD_KAFKA_BROKERS=k1", "OUTBOXD_TABLES=Orders=shop.outbox_orders, bills = billing.\"Outbox\",plain",
 		"OUTBOXD_COLUMN_ID=key", "OUTBOXD_TOPIC=all.{table}", "OUTBOXD_TABLE_ORDERS_COLUMN_ID=uid", "OUTBOXD_TABLE_ORDERS_TOPIC_ROUTE_REGEX=(.*)",
 		"OUTBOXD_TABLE_BILLS_PAYLOAD_FORMAT=envelope", "OUTBOXD_TABLE_BILLS_HEADERS=position",
-		"OUTBOXD_COLUMN_PLACEMENT=tenant:header", "OUTBOXD_COLUMN_TIMESTAMP=made", "OUTBOXD_TABLE_BILLS_COLUMN_PLACEMENT=none", "OUTBOXD_TABLE_BILLS_COLUMN_TIMESTAMP=none",
+		"OUTBOXD_COLUMN_PLACEMENT=tenant:header", "OUTBOXD_COLUMN_TIMESTAMP=created", "OUTBOXD_TABLE_BILLS_COLUMN_PLACEMENT=none", "OUTBOXD_TABLE_BILLS_COLUMN_TIMESTAMP=none",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -668,7 +666,7 @@ func TestTablesWithAliases(t *testing.T) {
 	if bills.Table != c.Tables[1] || bills.Columns.ID != "key" || bills.PayloadFormat != "envelope" || bills.Topic != "all.{table}" || bills.Headers[0].Name != "position" || len(bills.Headers) != 1 {
 		t.Errorf("bills %+v", bills)
 	}
-	if len(orders.Placement) != 1 || orders.Columns.Timestamp != "made" || bills.Placement != nil || bills.Columns.Timestamp != "" {
+	if len(orders.Placement) != 1 || orders.Columns.Timestamp != "created" || bills.Placement != nil || bills.Columns.Timestamp != "" {
 		t.Errorf("placed %+v and %+v", orders.Event, bills.Event)
 	}
 	shown := 0
@@ -682,13 +680,13 @@ func TestTablesWithAliases(t *testing.T) {
 	}
 }
 
-func TestTablesWithAliasesRefuse(t *testing.T) {
+func TestRejectsInvalidTableOverrides(t *testing.T) {
 	t.Parallel()
 	for set, want := range map[string]string{
-		"OUTBOXD_TABLE_A_COLUM_ID=x":                               "the nearest is OUTBOXD_TABLE_A_COLUMN_ID",
-		"OUTBOXD_TABLE_C_COLUMN_ID=x":                              "OUTBOXD_TABLES has no such alias, it has a",
-		"OUTBOXD_TABLE_A_KEY_FORMAT=json":                          `OUTBOXD_TABLE_A_KEY_FORMAT="json": is none of the legal`,
-		"OUTBOXD_TABLE_A_TOPIC_PREFIX=x":                           "is not a variable",
+		"OUTBOXD_TABLE_A_COLUM_ID=x":                               "the closest match is OUTBOXD_TABLE_A_COLUMN_ID",
+		"OUTBOXD_TABLE_C_COLUMN_ID=x":                              "no table alias in OUTBOXD_TABLES; the aliases are a",
+		"OUTBOXD_TABLE_A_KEY_FORMAT=json":                          `OUTBOXD_TABLE_A_KEY_FORMAT="json": is not a valid choice`,
+		"OUTBOXD_TABLE_A_TOPIC_PREFIX=x":                           "is not a known variable",
 		"OUTBOXD_TOPIC=x OUTBOXD_TOPIC_ROUTE_BY=y":                 "OUTBOXD_TOPIC and OUTBOXD_TOPIC_ROUTE_… are both set",
 		"OUTBOXD_TABLE_A_TOPIC=x OUTBOXD_TABLE_A_TOPIC_ROUTE_BY=y": "OUTBOXD_TABLE_A_TOPIC and OUTBOXD_TABLE_A_TOPIC_ROUTE_… are both set",
 	} {
@@ -699,11 +697,10 @@ func TestTablesWithAliasesRefuse(t *testing.T) {
 	}
 }
 
-// Dead letters need a topic.
 func TestDeadLettersNeedKafka(t *testing.T) {
 	t.Parallel()
 	_, _, err := Load(with("OUTBOXD_SINK=stdout", "OUTBOXD_ON_REJECT=dead-letter"))
-	if ps := problems(t, err); len(ps) != 1 || ps[0].Name != "OUTBOXD_ON_REJECT" || !strings.Contains(ps[0].String(), "needs a topic") {
+	if ps := problems(t, err); len(ps) != 1 || ps[0].Name != "OUTBOXD_ON_REJECT" || !strings.Contains(ps[0].String(), "requires Kafka") {
 		t.Errorf("problems %v", ps)
 	}
 }

@@ -8,26 +8,26 @@ import (
 
 const maxName = 40
 
-// deriveName makes the connector's name from the database and the first
-// table. home is the schema that goes without saying. Whatever can't be told from the name alone (cut off, or no usable
-// letter left) is told apart by a hash.
-func deriveName(database, home string, t Table) string {
+// deriveName builds the connector name from the database and the first table,
+// omitting the schema if it is home. If the name must be truncated, or a part has
+// no usable characters, a hash is appended to keep it unique.
+func deriveName(database, defaultSchema string, t Table) string {
 	parts := []string{database}
-	if t.Schema != "" && t.Schema != home {
+	if t.Schema != "" && t.Schema != defaultSchema {
 		parts = append(parts, t.Schema)
 	}
 	parts = append(parts, t.Name)
 	var kept []string
-	lost := false
+	dropped := false
 	for _, p := range parts {
 		if s := slug(p); s != "" {
 			kept = append(kept, s)
 		} else {
-			lost = true
+			dropped = true
 		}
 	}
 	name := strings.Join(kept, "-")
-	if name != "" && !lost && len(name) <= maxName {
+	if name != "" && !dropped && len(name) <= maxName {
 		return name
 	}
 	if name == "" {
@@ -54,5 +54,5 @@ func validName(s string) bool {
 }
 
 func validSlot(s string) bool {
-	return s != "" && len(s) <= identifierBytes && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
+	return s != "" && len(s) <= maxPostgresIdentifierBytes && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }

@@ -11,28 +11,69 @@ import (
 	"time"
 )
 
-// kind is how a value is read: what is legal, in words, and the setter. set
-// is called with a non-empty value; its error says what is wrong with it and
-// never repeats a secret.
+// A kind parses one type of value. legal describes the accepted values. set is
+// called with a non-empty value; its error completes a sentence that starts with
+// the variable's name, and never includes a secret.
 type kind struct {
-	legal string
-	set   func(c *Config, v string) error
+	expected string
+	set      func(c *Config, v string) error
 }
 
-// choice takes one of the words of legal.
-func choice(field func(*Config) *string, legal []string) kind {
-	return kind{strings.Join(legal, ", "), func(c *Config, v string) error {
-		if !slices.Contains(legal, v) {
-			return errors.New("is none of the legal values")
+var (
+	errFormat     = errors.New("has an invalid format")
+	errRange      = errors.New("is out of range")
+	errNotInteger = errors.New("is not an integer")
+)
+
+func text(field func(*Config) *string) kind {
+	return kind{"any text", func(c *Config, v string) error { *field(c) = v; return nil }}
+}
+
+// describedText is text with a more specific description of the value.
+func describedText(expected string, field func(*Config) *string) kind {
+	return kind{expected, text(field).set}
+}
+
+// secretText accepts any text without storing it. The loader exposes the value as a Secret.
+func secretText() kind { return text(func(*Config) *string { return new(string) }) }
+
+func column(field func(*Config) *string) kind { return describedText("a column name", field) }
+
+// optionalColumn also accepts None, which lets a table clear a global setting.
+func optionalColumn(field func(*Config) *string) kind {
+	return kind{"a column name, or none", func(c *Config, v string) error {
+		if *field(c) = v; v == None {
+			*field(c) = ""
+		}
+		return nil
+	}}
+}
+
+// checked accepts the text for which valid returns true.
+func checked(expected string, field func(*Config) *string, valid func(string) bool) kind {
+	return kind{expected, func(c *Config, v string) error {
+		if !valid(v) {
+			return errFormat
 		}
 		*field(c) = v
 		return nil
 	}}
 }
 
-// only takes nothing but the words of legal and keeps none: there is nothing to choose yet.
-func only(legal []string) kind {
-	return choice(func(*Config) *string { return new(string) }, legal)
+// choice accepts one of the given words.
+func choice(field func(*Config) *string, expected []string) kind {
+	return kind{strings.Join(expected, ", "), func(c *Config, v string) error {
+		if !slices.Contains(expected, v) {
+			return errors.New("is not a valid choice")
+		}
+		*field(c) = v
+		return nil
+	}}
+}
+
+// fixedChoice is a choice whose value is validated but not stored.
+func fixedChoice(expected []string) kind {
+	return choice(func(*Config) *string { return new(string) }, expected)
 }
 
 func boolean(field func(*Config) *bool) kind {
@@ -45,14 +86,14 @@ func boolean(field func(*Config) *bool) kind {
 	}}
 }
 
-func duration(field func(*Config) *time.Duration, least time.Duration) kind {
-	legal := fmt.Sprintf("a duration like 500ms, 20s or 1h30m, at least %s", shortDuration(least))
-	return kind{legal, func(c *Config, v string) error {
+func duration(field func(*Config) *time.Duration, lowest time.Duration) kind {
+	expected := fmt.Sprintf("a duration such as 500ms or 1h30m, at least %s", shortDuration(lowest))
+	return kind{expected, func(c *Config, v string) error {
 		d, err := parseDuration(v)
 		if err != nil {
 			return err
 		}
-		if d < least {
+		if d < lowest {
 			return errors.New("is too short")
 		}
 		*field(c) = d
@@ -60,49 +101,49 @@ func duration(field func(*Config) *time.Duration, least time.Duration) kind {
 	}}
 }
 
-func size[T int | int64](field func(*Config) *T, least, most int64) kind {
-	legal := fmt.Sprintf("a size like 512KiB or 16MiB, from %s to %s", shortSize(least), shortSize(most))
-	return kind{legal, func(c *Config, v string) error {
+func size[T int | int64](field func(*Config) *T, lowest, limit int64) kind {
+	expected := fmt.Sprintf("a size from %s to %s", shortSize(lowest), shortSize(limit))
+	return kind{expected, func(c *Config, v string) error {
 		n, err := parseSize(v)
 		if err != nil {
 			return err
 		}
-		if n < least || n > most {
-			return errors.New("is out of range")
+		if n < lowest || n > limit {
+			return errRange
 		}
 		*field(c) = T(n)
 		return nil
 	}}
 }
 
-// integer takes a whole number from 1 to most; and unset, whatever that is.
-func integer(field func(*Config) *int, most, unset int) kind {
-	legal := fmt.Sprintf("a whole number from 1 to %d", most)
+// integer accepts 1 to most, and the sentinel unset.
+func integer(field func(*Config) *int, limit, unset int) kind {
+	expected := fmt.Sprintf("an integer from 1 to %d", limit)
 	if unset < 1 {
-		legal += fmt.Sprintf(", or %d", unset)
+		expected += fmt.Sprintf(", or %d", unset)
 	}
-	return kind{legal, func(c *Config, v string) error {
+	return kind{expected, func(c *Config, v string) error {
 		n, err := strconv.Atoi(v)
 		if err != nil {
-			return errors.New("is not a whole number")
+			return errNotInteger
 		}
-		if (n < 1 || n > most) && n != unset {
-			return errors.New("is out of range")
+		if (n < 1 || n > limit) && n != unset {
+			return errRange
 		}
 		*field(c) = n
 		return nil
 	}}
 }
 
-// wholeNumber takes one from 1 to most.
-func wholeNumber(field func(*Config) *uint32, most uint32) kind {
-	return kind{fmt.Sprintf("a whole number from 1 to %d", most), func(c *Config, v string) error {
+// positiveUint32 accepts 1 to most.
+func positiveUint32(field func(*Config) *uint32, limit uint32) kind {
+	return kind{fmt.Sprintf("an integer from 1 to %d", limit), func(c *Config, v string) error {
 		n, err := strconv.ParseUint(v, 10, 64)
 		switch {
 		case err != nil && !errors.Is(err, strconv.ErrRange):
-			return errors.New("is not a whole number")
-		case err != nil || n < 1 || n > uint64(most):
-			return errors.New("is out of range")
+			return errNotInteger
+		case err != nil || n < 1 || n > uint64(limit):
+			return errRange
 		}
 		*field(c) = uint32(n)
 		return nil
@@ -128,7 +169,7 @@ var sizeUnits = []struct {
 	{"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1}, {"", 1},
 }
 
-// parseSize reads a whole number of bytes with an optional unit.
+// parseSize parses a byte count with an optional unit.
 func parseSize(s string) (int64, error) {
 	for _, u := range sizeUnits {
 		digits, ok := strings.CutSuffix(s, u.suffix)
@@ -138,7 +179,7 @@ func parseSize(s string) (int64, error) {
 		n, err := strconv.ParseUint(digits, 10, 63)
 		switch {
 		case errors.Is(err, strconv.ErrRange) || err == nil && n > uint64(math.MaxInt64/u.bytes):
-			return 0, errors.New("is out of range")
+			return 0, errRange
 		case err != nil:
 			return 0, errors.New("is not a size")
 		}
@@ -163,13 +204,13 @@ func shortDuration(d time.Duration) string {
 	return d.String()
 }
 
-// parseBrokers fills in Kafka's usual port.
+// parseBrokers parses a broker list. The port defaults to 9092.
 func parseBrokers(s string) ([]string, error) {
 	var brokers []string
 	for b := range strings.SplitSeq(s, ",") {
 		b = strings.TrimSpace(b)
 		if strings.Contains(b, "://") {
-			return nil, errors.New("has a listener name or scheme before a host")
+			return nil, errors.New("must not include a listener name or scheme")
 		}
 		host, port, err := splitHostPort(b)
 		if err != nil {
@@ -194,24 +235,24 @@ func parseHosts(s string) ([]string, error) {
 	var hosts []string
 	for h := range strings.SplitSeq(s, ",") {
 		if h = strings.TrimSpace(h); !hostName.MatchString(h) {
-			return nil, fmt.Errorf("has %q, which is no host name", h)
+			return nil, fmt.Errorf("has the invalid host name %q", h)
 		}
 		hosts = append(hosts, h)
 	}
 	return hosts, nil
 }
 
-// memberPath is the form of a path into the payload; what its quotes hold is
-// judged where it is used.
+// memberPath matches a JSONPath into the payload. Package transform validates the
+// contents of quoted names.
 var memberPath = regexp.MustCompile(`^payload:\$(\.[^.\[\]'"\s]+|\['([^'\\]|\\.)*'\]|\["([^"\\]|\\.)*"\])+$`)
 
-// Headers by the name of what they carry; those of the second list stand for several.
+// The built-in headers. Each of headerGroups expands to several headers.
 var (
 	headerNames  = []string{"id", "eventType", "aggregateType", "position", "source"}
 	headerGroups = []string{"traceparent", "debezium-context"}
 )
 
-// parseHeaders reads NAME[:ALIAS][,…], or none.
+// parseHeaders parses NAME[:ALIAS][,…] or "none".
 func parseHeaders(s string) ([]Header, error) {
 	if s == None {
 		return []Header{{Name: None}}, nil
@@ -226,11 +267,11 @@ func parseHeaders(s string) ([]Header, error) {
 		group := slices.Contains(headerGroups, name)
 		switch {
 		case group && renamed:
-			return nil, fmt.Errorf("renames %s, which stands for several headers", name)
+			return nil, fmt.Errorf("cannot rename %s, which expands to several headers", name)
 		case !group && !slices.Contains(headerNames, name):
-			return nil, fmt.Errorf("names the unknown header %q", name)
-		case !usableName(alias):
-			return nil, fmt.Errorf("gives the header %s an unusable name", name)
+			return nil, fmt.Errorf("has the unknown header %q", name)
+		case !validHeaderName(alias):
+			return nil, fmt.Errorf("has an invalid alias for header %s", name)
 		case seen[alias]:
 			return nil, fmt.Errorf("has the header %q twice", alias)
 		}
@@ -240,11 +281,11 @@ func parseHeaders(s string) ([]Header, error) {
 	return headers, nil
 }
 
-func usableName(s string) bool {
+func validHeaderName(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == 0x7f })
 }
 
-// parsePlacement reads COLUMN:PLACE[:ALIAS][,…].
+// parsePlacement parses COLUMN:PLACEMENT[:ALIAS][,…] or "none".
 func parsePlacement(s string) ([]Placement, error) {
 	if s == None {
 		return nil, nil
@@ -257,11 +298,11 @@ func parsePlacement(s string) ([]Placement, error) {
 		}
 		switch {
 		case len(parts) < 2 || len(parts) > 3 || parts[0] == "":
-			return nil, fmt.Errorf("has %q, which is not column:place or column:place:alias", strings.TrimSpace(p))
+			return nil, fmt.Errorf("has %q, which is not column:placement[:alias]", strings.TrimSpace(p))
 		case parts[1] != "header" && parts[1] != "envelope" && parts[1] != "partition":
-			return nil, fmt.Errorf("places column %s as %q", parts[0], parts[1])
-		case len(parts) == 3 && (!usableName(parts[2]) || parts[1] == "partition"):
-			return nil, fmt.Errorf("gives column %s an unusable alias", parts[0])
+			return nil, fmt.Errorf("has the unknown placement %q for column %s", parts[1], parts[0])
+		case len(parts) == 3 && (!validHeaderName(parts[2]) || parts[1] == "partition"):
+			return nil, fmt.Errorf("has an invalid alias for column %s", parts[0])
 		}
 		at := Placement{Column: parts[0], Place: parts[1]}
 		if len(parts) == 3 {
@@ -274,7 +315,7 @@ func parsePlacement(s string) ([]Placement, error) {
 
 var placeholders = []string{"aggregate_type", "event_type", "schema", "table"}
 
-// checkTopic judges a template's form. What the placeholders hold is judged per event.
+// checkTopic validates the syntax of a topic template. Expanded names are validated per event.
 func checkTopic(s string) error {
 	for rest := s; ; {
 		open := strings.IndexAny(rest, "{}")
@@ -283,7 +324,7 @@ func checkTopic(s string) error {
 		}
 		end := strings.IndexByte(rest[open:], '}')
 		if rest[open] == '}' || end < 0 {
-			return errors.New("has a brace without its partner")
+			return errors.New("has an unmatched brace")
 		}
 		name := rest[open+1 : open+end]
 		column, isColumn := strings.CutPrefix(name, "column:")

@@ -21,7 +21,7 @@ func TestParseTables(t *testing.T) {
 		`A_1 = "S"."x=y", b=c.D`:      {{"S", "x=y", "a_1"}, {"c", "d", "b"}},
 		`o.outbox,p.outbox,"O"."out"`: {{"o", "outbox", ""}, {"p", "outbox", ""}, {"O", "out", ""}},
 	} {
-		got, err := parseTables(in, namesOf(Source{Scheme: "postgres"}))
+		got, err := parseTables(in, identifierRulesFor(Source{Scheme: "postgres"}))
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %v, %v; want %v", in, got, err, want)
 		}
@@ -39,7 +39,7 @@ func TestParseSize(t *testing.T) {
 	}
 	for _, in := range []string{"", "B", "-1", "1.5MiB", "1 MiB", "1mib", "1M", "0x10", "1_000", "+1", "9223372036854775808", "9007199254740992KiB"} {
 		if got, err := parseSize(in); err == nil {
-			t.Errorf("%q gave %d", in, got)
+			t.Errorf("%q parsed as %d", in, got)
 		}
 	}
 }
@@ -52,15 +52,15 @@ func TestParseEnvFile(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	for in, reason := range map[string]string{
-		"A=1\nrubbish":   "line 2 is not",
-		"=x":             "line 1 is not",
-		"A B=x":          "line 1 is not",
-		"A=\"geheim":     "quote of A is not closed",
-		"A='":            "quote of A is not closed",
-		"A=geheim\x00ab": "NUL",
+		"A=1\nrubbish":    "line 2 is not",
+		"=x":              "line 1 is not",
+		"A B=x":           "line 1 is not",
+		"A=\"hunter2":     "A has an unterminated quote",
+		"A='":             "A has an unterminated quote",
+		"A=hunter2\x00ab": "NUL",
 	} {
 		_, err := ParseEnvFile(strings.NewReader(in))
-		if err == nil || !strings.Contains(err.Error(), reason) || strings.Contains(err.Error(), "geheim") {
+		if err == nil || !strings.Contains(err.Error(), reason) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v", in, err)
 		}
 	}
@@ -76,7 +76,7 @@ func FuzzParseSize(f *testing.F) {
 			return
 		}
 		if n < 0 {
-			t.Fatalf("%q gave %d", s, n)
+			t.Fatalf("%q parsed as %d", s, n)
 		}
 		if again, err := parseSize(shortSize(n)); err != nil || again != n {
 			t.Fatalf("%q: %d is written %s and read %d, %v", s, n, shortSize(n), again, err)
@@ -90,8 +90,8 @@ func FuzzParseTables(f *testing.F) {
 		f.Add(s, "postgres")
 	}
 	f.Fuzz(func(t *testing.T, s, scheme string) {
-		as := namesOf(Source{Scheme: scheme, Database: "shop"})
-		tables, err := parseTables(s, as)
+		rules := identifierRulesFor(Source{Scheme: scheme, Database: "shop"})
+		tables, err := parseTables(s, rules)
 		if err != nil {
 			return
 		}
@@ -106,9 +106,9 @@ func FuzzParseTables(f *testing.F) {
 			}
 			quoted = append(quoted, q)
 		}
-		again, err := parseTables(strings.Join(quoted, ","), as)
+		again, err := parseTables(strings.Join(quoted, ","), rules)
 		if err != nil || !reflect.DeepEqual(again, tables) {
-			t.Fatalf("%q: %v read again as %v, %v", s, tables, again, err)
+			t.Fatalf("%q: %v round-trips to %v, %v", s, tables, again, err)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func FuzzParseEnvFile(f *testing.F) {
 		for _, v := range vars {
 			name, value, ok := strings.Cut(v, "=")
 			if !ok || !envName.MatchString(name) || strings.ContainsAny(value, "\n\x00") {
-				t.Fatalf("%q gave %q", s, v)
+				t.Fatalf("%q parsed as %q", s, v)
 			}
 		}
 	})
@@ -142,7 +142,7 @@ func FuzzParseURL(f *testing.F) {
 		}
 		again, err := parseURL(a.String())
 		if err != nil || again.password != "" || again.database != a.database || again.String() != a.String() {
-			t.Fatalf("%q: %q read again as %+v, %v", s, a.String(), again, err)
+			t.Fatalf("%q: %q round-trips to %+v, %v", s, a.String(), again, err)
 		}
 	})
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Problem is one fault of one setting.
+// Problem describes one invalid or missing setting.
 type Problem struct {
 	Name   string `json:"name"`            // the variable, as it was set
 	Value  string `json:"value,omitempty"` // masked
 	Reason string `json:"reason"`          // what is wrong with it
-	Legal  string `json:"legal,omitempty"` // what may be set
+	Legal  string `json:"legal,omitempty"` // the accepted values
 }
 
 func (p Problem) String() string {
@@ -27,21 +27,21 @@ func (p Problem) String() string {
 		s += " " + p.Reason
 	}
 	if p.Legal != "" {
-		s += " (legal: " + p.Legal + ")"
+		s += " (expected: " + p.Legal + ")"
 	}
 	return s
 }
 
-// quote keeps a log line readable whatever somebody has set.
+// quote quotes s and truncates it to keep the log line readable.
 func quote(s string) string {
-	const most = 80
-	if r := []rune(s); len(r) > most {
-		return strconv.Quote(string(r[:most])) + "…"
+	const limit = 80
+	if r := []rune(s); len(r) > limit {
+		return strconv.Quote(string(r[:limit])) + "…"
 	}
 	return strconv.Quote(s)
 }
 
-// SettingErrors is every fault that was found, in the table's order.
+// SettingErrors lists every problem that Load found.
 type SettingErrors []Problem
 
 func (ps SettingErrors) Error() string {
@@ -52,19 +52,19 @@ func (ps SettingErrors) Error() string {
 	return strings.Join(lines, "; ")
 }
 
-// fault is nil when there is no problem.
+// fault wraps ps in a *fault.Error, or returns nil if ps is empty.
 func (ps SettingErrors) fault() error {
 	if len(ps) == 0 {
 		return nil
 	}
-	found := "1 setting is wrong"
+	found := "1 setting is invalid"
 	if len(ps) > 1 {
-		found = fmt.Sprintf("%d settings are wrong", len(ps))
+		found = fmt.Sprintf("%d settings are invalid", len(ps))
 	}
-	return fault.Config(fault.CodeConfig, "Correct what is named; `outboxd config` shows every variable, its value and where it comes from.", ps, "%s", found)
+	return fault.Config(fault.CodeConfig, "Correct the listed settings. `outboxd config` shows the value and origin of every variable.", ps, "%s", found)
 }
 
-// Warning is something about one setting that does not stop us.
+// Warning describes a setting that is suspect but does not prevent startup.
 type Warning struct {
 	Name string `json:"name"`
 	Text string `json:"text"`

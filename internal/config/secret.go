@@ -7,15 +7,14 @@ import (
 	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
-// Secret gives a secret's present value. One that was given as a file is read
-// again at each call, because whoever rotates it only replaces the file.
+// Secret returns the current value of a secret. A secret file is reread on each
+// call, so it can be rotated without a restart.
 type Secret func() (string, error)
 
-func plain(s string) Secret { return func() (string, error) { return s, nil } }
+func staticSecret(s string) Secret { return func() (string, error) { return s, nil } }
 
-// fromFile reads path at each call. One line end at the end belongs to the
-// file, not to the secret.
-func fromFile(path string) Secret {
+// fileSecret returns a Secret that reads path and strips one trailing newline.
+func fileSecret(path string) Secret {
 	return func() (string, error) {
 		b, err := boundedfile.Read(path, boundedfile.Secret)
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// kafkaAt is a faultless environment with a broker elsewhere, and settings on top.
+// kafkaAt returns a valid environment with a broker on host, plus the given settings.
 func kafkaAt(host string, settings ...string) []string {
 	env := []string{"OUTBOXD_SOURCE_URL=postgres://u@h/db", "OUTBOXD_KAFKA_BROKERS=127.0.0.1:9092," + host + ":9092"}
 	for _, s := range settings {
@@ -19,7 +19,7 @@ func kafkaAt(host string, settings ...string) []string {
 func TestSecurity(t *testing.T) {
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
-	if err := os.WriteFile(secret, []byte("geheim\n"), 0o600); err != nil {
+	if err := os.WriteFile(secret, []byte("hunter2\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	scram := []string{"SASL_MECHANISM=SCRAM-SHA-512", "SASL_USERNAME=u", "SASL_PASSWORD_FILE=" + secret}
@@ -30,30 +30,30 @@ func TestSecurity(t *testing.T) {
 		settings []string
 		problems []string // each "NAME: part of the reason"
 	}{
-		"TLS":                                 {"kafka", []string{"TLS=on", "TLS_CA_FILE=/ca", "TLS_SERVER_NAME=kafka.example"}, nil},
-		"mutual TLS":                          {"kafka", []string{"TLS=true", "TLS_CERT_FILE=/crt", "TLS_KEY_FILE=/key"}, nil},
-		"half a certificate":                  {"kafka", []string{"TLS=on", "TLS_CERT_FILE=/crt"}, []string{"TLS_KEY_FILE: is required by the other half"}},
-		"TLS files with TLS off":              {"kafka", []string{"TLS_CA_FILE=/ca", "TLS_SERVER_NAME=x"}, []string{"TLS_CA_FILE: OUTBOXD_KAFKA_TLS is off", "TLS_SERVER_NAME: OUTBOXD_KAFKA_TLS is off"}},
-		"SCRAM":                               {"kafka", scram, nil},
-		"SCRAM without user and password":     {"kafka", scram[:1], []string{"SASL_USERNAME: is required", "SASL_PASSWORD: is required"}},
-		"a login without a mechanism":         {"kafka", scram[1:], []string{"SASL_USERNAME: MECHANISM is not", "SASL_PASSWORD_FILE: MECHANISM is not"}},
-		"PLAIN on this machine":               {"localhost", plain, nil},
-		"PLAIN over the network":              {"kafka", plain, []string{"SASL_MECHANISM: PLAIN would send a secret unencrypted to kafka"}},
-		"PLAIN over the network, as asked":    {"10.0.0.1", append(plain, "ALLOW_PLAINTEXT=true"), nil},
-		"PLAIN with TLS":                      {"kafka", append(plain, "TLS=on"), nil},
-		"OAUTHBEARER from a file":             {"kafka", []string{"TLS=on", "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE=/token", "SASL_OAUTH_EXTENSIONS=logicalCluster=lkc-1, identityPoolId=p=1"}, nil},
-		"OAUTHBEARER from an endpoint":        {"kafka", append(endpoint, "SASL_OAUTH_SCOPE=a b"), nil},
-		"OAUTHBEARER over the network":        {"kafka", []string{"SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE=/token"}, []string{"SASL_MECHANISM: unencrypted"}},
-		"OAUTHBEARER from nowhere":            {"kafka", endpoint[:2], []string{"SASL_OAUTH_TOKEN_URL: is required"}},
-		"OAUTHBEARER from two places":         {"kafka", append(endpoint, "SASL_OAUTH_TOKEN_FILE=/token"), []string{"SASL_OAUTH_TOKEN_URL: are both set"}},
-		"an endpoint without a client":        {"kafka", endpoint[:3], []string{"SASL_OAUTH_CLIENT_ID: is required", "SASL_OAUTH_CLIENT_SECRET: is required"}},
-		"an endpoint without TLS":             {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=http://idp/token"}, append(endpoint[:2:2], endpoint[3:]...)...), []string{"SASL_OAUTH_TOKEN_URL: the client's secret unencrypted"}},
-		"an endpoint on this machine":         {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=http://127.0.0.1:1/token"}, append(endpoint[:2:2], endpoint[3:]...)...), nil},
-		"an endpoint that holds a password":   {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=https://u:p@idp/token"}, append(endpoint[:2:2], endpoint[3:]...)...), []string{"SASL_OAUTH_TOKEN_URL: holds a user"}},
-		"a password with OAUTHBEARER":         {"kafka", append(endpoint, "SASL_PASSWORD=p"), []string{"SASL_PASSWORD: has no use with"}},
-		"a token file with SCRAM":             {"kafka", append(scram, "SASL_OAUTH_TOKEN_FILE=/t"), []string{"SASL_OAUTH_TOKEN_FILE: has no use with"}},
-		"an extension that is none":           {"kafka", append(endpoint, "SASL_OAUTH_EXTENSIONS=auth=x"), []string{"SASL_OAUTH_EXTENSIONS: form"}},
-		"a mechanism that is none, and users": {"kafka", append([]string{"SASL_MECHANISM=scram"}, scram[1:]...), []string{"SASL_MECHANISM: none of the legal"}},
+		"TLS":                                     {"kafka", []string{"TLS=on", "TLS_CA_FILE=/ca", "TLS_SERVER_NAME=kafka.example"}, nil},
+		"mutual TLS":                              {"kafka", []string{"TLS=true", "TLS_CERT_FILE=/crt", "TLS_KEY_FILE=/key"}, nil},
+		"certificate without a key":               {"kafka", []string{"TLS=on", "TLS_CERT_FILE=/crt"}, []string{"TLS_KEY_FILE: is required by mutual TLS"}},
+		"TLS files with TLS off":                  {"kafka", []string{"TLS_CA_FILE=/ca", "TLS_SERVER_NAME=x"}, []string{"TLS_CA_FILE: OUTBOXD_KAFKA_TLS is off", "TLS_SERVER_NAME: OUTBOXD_KAFKA_TLS is off"}},
+		"SCRAM":                                   {"kafka", scram, nil},
+		"SCRAM without user and password":         {"kafka", scram[:1], []string{"SASL_USERNAME: is required", "SASL_PASSWORD: is required"}},
+		"credentials without a mechanism":         {"kafka", scram[1:], []string{"SASL_USERNAME: MECHANISM is not", "SASL_PASSWORD_FILE: MECHANISM is not"}},
+		"PLAIN on loopback":                       {"localhost", plain, nil},
+		"PLAIN over the network":                  {"kafka", plain, []string{"SASL_MECHANISM: PLAIN would send a secret unencrypted to kafka"}},
+		"PLAIN over the network, allowed":         {"10.0.0.1", append(plain, "ALLOW_PLAINTEXT=true"), nil},
+		"PLAIN with TLS":                          {"kafka", append(plain, "TLS=on"), nil},
+		"OAUTHBEARER from a file":                 {"kafka", []string{"TLS=on", "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE=/token", "SASL_OAUTH_EXTENSIONS=logicalCluster=lkc-1, identityPoolId=p=1"}, nil},
+		"OAUTHBEARER from an endpoint":            {"kafka", append(endpoint, "SASL_OAUTH_SCOPE=a b"), nil},
+		"OAUTHBEARER over the network":            {"kafka", []string{"SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE=/token"}, []string{"SASL_MECHANISM: unencrypted"}},
+		"OAUTHBEARER without a token source":      {"kafka", endpoint[:2], []string{"SASL_OAUTH_TOKEN_URL: is required"}},
+		"OAUTHBEARER with two token sources":      {"kafka", append(endpoint, "SASL_OAUTH_TOKEN_FILE=/token"), []string{"SASL_OAUTH_TOKEN_URL: are both set"}},
+		"an endpoint without a client":            {"kafka", endpoint[:3], []string{"SASL_OAUTH_CLIENT_ID: is required", "SASL_OAUTH_CLIENT_SECRET: is required"}},
+		"an endpoint without TLS":                 {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=http://idp/token"}, append(endpoint[:2:2], endpoint[3:]...)...), []string{"SASL_OAUTH_TOKEN_URL: the client secret unencrypted"}},
+		"an endpoint on loopback":                 {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=http://127.0.0.1:1/token"}, append(endpoint[:2:2], endpoint[3:]...)...), nil},
+		"an endpoint with credentials in the URL": {"kafka", append([]string{"SASL_OAUTH_TOKEN_URL=https://u:p@idp/token"}, append(endpoint[:2:2], endpoint[3:]...)...), []string{"SASL_OAUTH_TOKEN_URL: must not contain credentials"}},
+		"a password with OAUTHBEARER":             {"kafka", append(endpoint, "SASL_PASSWORD=p"), []string{"SASL_PASSWORD: does not apply to"}},
+		"a token file with SCRAM":                 {"kafka", append(scram, "SASL_OAUTH_TOKEN_FILE=/t"), []string{"SASL_OAUTH_TOKEN_FILE: does not apply to"}},
+		"reserved extension name":                 {"kafka", append(endpoint, "SASL_OAUTH_EXTENSIONS=auth=x"), []string{"SASL_OAUTH_EXTENSIONS: form"}},
+		"unknown mechanism with credentials":      {"kafka", append([]string{"SASL_MECHANISM=scram"}, scram[1:]...), []string{"SASL_MECHANISM: not a valid choice"}},
 	}
 	for name, c := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestSecurity(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, v := range loaded.Values() {
-					if v.Value == "geheim" || (strings.HasSuffix(v.Name, "SECRET") && v.Value == "s") {
+					if v.Value == "hunter2" || (strings.HasSuffix(v.Name, "SECRET") && v.Value == "s") {
 						t.Errorf("%s is shown", v.Name)
 					}
 				}
@@ -84,8 +84,7 @@ func TestSecurity(t *testing.T) {
 	}
 }
 
-// A secret from a file is read again each time.
-func TestKafkaPasswordIsReadAgain(t *testing.T) {
+func TestKafkaPasswordFileIsReread(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "secret")
 	write := func(password string) {

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -8,33 +10,78 @@ import (
 	"strings"
 )
 
-// Limits on the report of unknown variables: finding the nearest name is expensive.
+// Limits on reporting unknown variables, because computing suggestions is expensive.
 const (
 	maxUnknown   = 50
 	maxNameBytes = 200
 )
 
-// hint is the nearest right name, as a half sentence.
-func hint(name string, rows []Variable) string {
-	if base, ok := strings.CutSuffix(name, fileSuffix); ok {
-		if slices.ContainsFunc(rows, func(v Variable) bool { return v.Name == base && !v.Secret }) {
-			return "; only secrets may be given as a file, set " + base
+// checkUnknown reports the variables that start with Prefix but are not defined.
+func (l *loader) checkUnknown(vars []Variable) {
+	known := knownNames(vars)
+	names := map[string]string{}
+	for _, lv := range slices.Backward(l.levels) {
+		maps.Copy(names, lv.vars)
+	}
+	strict := true
+	if s, ok := l.settings["OUTBOXD_STRICT_ENV"]; ok {
+		strict = s.value == "true"
+	}
+	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
+		return slices.Contains(known, name) || isServiceLink(name, names)
+	})
+	for i, name := range unknown[:min(len(unknown), maxUnknown)] {
+		name = name[:min(len(name), maxNameBytes)]
+		reason := "is not a known variable" + suggestion(name, vars)
+		if strings.HasPrefix(name, Prefix+"TABLE_") && !slices.ContainsFunc(l.c.Tables, func(t Table) bool { return t.Alias != "" && strings.HasPrefix(name, t.Variables()) }) {
+			reason = "matches no table alias in OUTBOXD_TABLES" + l.aliasHint()
+		}
+		if i == maxUnknown-1 && len(unknown) > maxUnknown {
+			reason += fmt.Sprintf("; %d more variables are unknown", len(unknown)-maxUnknown)
+		}
+		if strict {
+			l.reject(name, reason, "")
+		} else {
+			l.warnings = append(l.warnings, Warning{Name: name, Text: reason})
 		}
 	}
-	best, least := "", len(name)
-	for _, known := range knownNames(rows) {
-		if d := distance(name, known); d < least {
-			best, least = known, d
+}
+
+// aliasHint returns an error suffix that lists the defined table aliases.
+func (l *loader) aliasHint() string {
+	var names []string
+	for _, t := range l.c.Tables {
+		if t.Alias != "" {
+			names = append(names, t.Alias)
+		}
+	}
+	if names == nil {
+		return "; define one with alias=table"
+	}
+	return "; the aliases are " + strings.Join(names, ", ")
+}
+
+// suggestion returns an error suffix that suggests the closest known name.
+func suggestion(name string, vars []Variable) string {
+	if base, ok := strings.CutSuffix(name, fileSuffix); ok {
+		if slices.ContainsFunc(vars, func(v Variable) bool { return v.Name == base && !v.Secret }) {
+			return "; only secrets can be read from a file, so set " + base
+		}
+	}
+	best, lowest := "", len(name)
+	for _, known := range knownNames(vars) {
+		if d := editDistance(name, known); d < lowest {
+			best, lowest = known, d
 		}
 	}
 	if best == "" {
 		return ""
 	}
-	return "; the nearest is " + best
+	return "; the closest match is " + best
 }
 
-// distance is Levenshtein's.
-func distance(a, b string) int {
+// editDistance returns the Levenshtein distance between a and b.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
@@ -62,9 +109,9 @@ var (
 	linkProto = regexp.MustCompile(`^(OUTBOXD(?:_[A-Z0-9_]+)?_PORT_([0-9]+)_(TCP|UDP|SCTP))(?:_(PROTO|PORT|ADDR))?$`)
 )
 
-// serviceLink reports whether a variable is one of those, by its name and by
-// its value: a mistyped setting must not hide behind such a name.
-func serviceLink(name string, vars map[string]string) bool {
+// isServiceLink reports whether Kubernetes injected the variable. It checks the
+// value too, so that a mistyped setting with a similar name is still reported.
+func isServiceLink(name string, vars map[string]string) bool {
 	value := vars[name]
 	if linkHost.MatchString(name) && isIP(value) || linkURL.MatchString(name) && isLinkURL(value, "", "") {
 		return true
@@ -101,7 +148,7 @@ func isPort(s string) bool {
 	return err == nil && n > 0
 }
 
-// isLinkURL takes PROTO://IP:PORT; an empty proto or port takes any.
+// isLinkURL reports whether s is PROTO://IP:PORT. An empty proto or port matches any.
 func isLinkURL(s, proto, port string) bool {
 	p, rest, ok := strings.Cut(s, "://")
 	if !ok || (p != "tcp" && p != "udp" && p != "sctp") || (proto != "" && p != proto) {

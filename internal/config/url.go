@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	postgresLegal = "postgres://user@host[:port][,host[:port]]/database[?sslmode=…]"
-	urlLegal      = postgresLegal + ", mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…]"
+	postgresURLSyntax = "postgres://user@host[:port][,host[:port]]/database[?sslmode=…]"
+	urlSyntax         = postgresURLSyntax + ", mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…]"
 )
 
-// address is a database URL taken apart. Nothing here but password is secret.
+// address is a parsed database URL.
 type address struct {
 	scheme   string
 	user     string // as written, percent-encoded
@@ -26,10 +26,10 @@ type address struct {
 	database string
 }
 
-var errURLChars = errors.New("can't be taken apart: percent-encode % / ? # @ and : within user and password, or give the password as OUTBOXD_SOURCE_PASSWORD")
+var errURLChars = errors.New("cannot be parsed: percent-encode % / ? # @ and : in the user and password, or set OUTBOXD_SOURCE_PASSWORD")
 
-// parseURL splits a database URL. It is not net/url's job: a list of hosts
-// with ports is legal here and not there. No error repeats any part of s.
+// parseURL parses a database URL. Unlike net/url, it accepts a list of hosts with
+// ports. Errors never include credentials.
 func parseURL(s string) (address, error) {
 	var a address
 	scheme, rest, ok := strings.Cut(s, "://")
@@ -42,7 +42,7 @@ func parseURL(s string) (address, error) {
 		a.scheme = "postgres"
 	case "mysql", "mariadb":
 	default:
-		return a, errors.New("names no database that is known here")
+		return a, errors.New("has an unsupported scheme")
 	}
 	if strings.Contains(rest, "#") {
 		return a, errURLChars
@@ -51,9 +51,9 @@ func parseURL(s string) (address, error) {
 	authority, path, _ := strings.Cut(rest, "/")
 	a.path = path
 	if at := strings.LastIndexByte(authority, '@'); at >= 0 {
-		login := authority[:at]
+		userinfo := authority[:at]
 		a.hosts = authority[at+1:]
-		user, password, _ := strings.Cut(login, ":")
+		user, password, _ := strings.Cut(userinfo, ":")
 		var err error
 		if _, err = url.PathUnescape(user); err != nil {
 			return a, errURLChars
@@ -74,22 +74,22 @@ func parseURL(s string) (address, error) {
 	}
 	a.database = database
 	if a.scheme == "postgres" {
-		err = a.takeQuery(query)
+		err = a.parsePostgresQuery(query)
 	} else if a.database != "" {
-		err = a.takeMySQLQuery(query)
+		err = a.parseMySQLQuery(query)
 	}
 	if err == nil && a.database == "" {
-		err = errors.New("names no database")
+		err = errors.New("has no database name")
 	}
 	return a, err
 }
 
 var sslModes = []string{"DISABLED", "PREFERRED", "REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY"}
 
-// takeMySQLQuery takes the parameters that source/mysql knows. Files are opened there.
-func (a *address) takeMySQLQuery(query string) error {
+// parseMySQLQuery validates the parameters that source/mysql supports. It opens no files.
+func (a *address) parseMySQLQuery(query string) error {
 	if strings.Contains(query, "@") {
-		return errURLChars // what stands before it may be half a password
+		return errURLChars // the text before the @ may be part of a password
 	}
 	given := map[string]string{}
 	for p := range strings.SplitSeq(query, "&") {
@@ -98,31 +98,31 @@ func (a *address) takeMySQLQuery(query string) error {
 		}
 		name, value, ok := strings.Cut(p, "=")
 		text, err := url.QueryUnescape(value)
-		_, twice := given[name]
+		_, duplicate := given[name]
 		switch {
 		case !ok || err != nil:
 			return errors.New("has a malformed parameter")
 		case !slices.Contains([]string{"ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "socket"}, name):
-			return fmt.Errorf("has the parameter %q, which is not known; there is ssl-mode, ssl-ca, ssl-cert, ssl-key, socket", name)
-		case twice || text == "":
+			return fmt.Errorf("has the unknown parameter %q; the parameters are ssl-mode, ssl-ca, ssl-cert, ssl-key and socket", name)
+		case duplicate || text == "":
 			return fmt.Errorf("has the parameter %s twice, or without a value", name)
 		case name == "ssl-mode" && !slices.Contains(sslModes, strings.ToUpper(text)):
-			return fmt.Errorf("has an ssl-mode that is none of %s", strings.Join(sslModes, ", "))
+			return fmt.Errorf("has an invalid ssl-mode; use one of %s", strings.Join(sslModes, ", "))
 		}
 		given[name] = text
 		a.query = append(a.query, p)
 	}
 	switch {
 	case a.hosts == "" && given["socket"] == "":
-		return errors.New("names no host")
+		return errors.New("has no host")
 	case (given["ssl-cert"] == "") != (given["ssl-key"] == ""):
-		return errors.New("has one of ssl-cert and ssl-key without the other")
+		return errors.New("must set ssl-cert and ssl-key together")
 	}
 	return nil
 }
 
-// takeQuery keeps the parameters but for the password, which has its own place.
-func (a *address) takeQuery(query string) error {
+// parsePostgresQuery keeps the libpq parameters, moving a password to a.password.
+func (a *address) parsePostgresQuery(query string) error {
 	host := false
 	for p := range strings.SplitSeq(query, "&") {
 		if p == "" {
@@ -145,7 +145,7 @@ func (a *address) takeQuery(query string) error {
 		a.query = append(a.query, p)
 	}
 	if a.hosts == "" && !host {
-		return errors.New("names no host")
+		return errors.New("has no host")
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ func checkHosts(hosts string) error {
 	return nil
 }
 
-// splitHostPort takes host, host:port, [v6] and [v6]:port. port is "" when absent.
+// splitHostPort parses host, host:port, [v6] or [v6]:port. The port is "" if absent.
 func splitHostPort(s string) (host, port string, err error) {
 	bad := errors.New("has a host that is not host[:port]")
 	host = s
@@ -192,19 +192,19 @@ func splitHostPort(s string) (host, port string, err error) {
 	return host, port, nil
 }
 
-// String is the URL without the password, for the driver: sslpassword is in it.
+// String returns the URL for the driver. It omits the password but keeps sslpassword.
 func (a address) String() string { return a.text(false) }
 
-// masked is the URL as it may be shown: with *** where a password stands.
+// masked returns the URL with each password replaced by ***.
 func (a address) masked() string { return a.text(true) }
 
 func (a address) text(masked bool) string {
-	login := a.user
+	userinfo := a.user
 	if masked && a.password != "" {
-		login += ":***"
+		userinfo += ":***"
 	}
-	if login != "" {
-		login += "@"
+	if userinfo != "" {
+		userinfo += "@"
 	}
 	query := strings.Join(a.query, "&")
 	if masked {
@@ -213,9 +213,9 @@ func (a address) text(masked bool) string {
 	if query != "" {
 		query = "?" + query
 	}
-	return a.scheme + "://" + login + a.hosts + "/" + a.path + query
+	return a.scheme + "://" + userinfo + a.hosts + "/" + a.path + query
 }
 
-// keyPassword opens a client key's file. It stays in the URL, for no other
-// place carries it to the driver.
+// keyPassword matches the passphrase of a client key. It stays in the URL because
+// that is the only way to pass it to the driver.
 var keyPassword = regexp.MustCompile(`\bsslpassword=[^&]*`)

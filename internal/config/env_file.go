@@ -14,23 +14,22 @@ import (
 
 var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// ReadEnvFile reads the file for Load. Its error is a *fault.Error.
+// ReadEnvFile returns the entries of an env file, for Load. The error is a *fault.Error.
 func ReadEnvFile(path string) ([]string, error) {
 	data, err := boundedfile.Read(path, boundedfile.Config)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Give --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
+		return nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
 	vars, err := ParseEnvFile(bytes.NewReader(data))
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE a line.", err, "env file %q", path)
+		return nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
 	}
 	return vars, nil
 }
 
-// ParseEnvFile reads KEY=VALUE lines. Empty lines and lines that begin with #
-// are skipped, "export " before a name too. A value within one pair of single
-// or double quotes is taken without them and as it stands: nothing is
-// expanded. No error repeats a value.
+// ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and
+// strips a leading "export " and one pair of single or double quotes around the
+// value. Nothing is expanded. Errors never include a value.
 func ParseEnvFile(r io.Reader) ([]string, error) {
 	var vars []string
 	lines := bufio.NewScanner(r)
@@ -40,9 +39,7 @@ func ParseEnvFile(r io.Reader) ([]string, error) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		if rest, ok := strings.CutPrefix(line, "export "); ok {
-			line = rest
-		}
+		line = strings.TrimPrefix(line, "export ")
 		name, value, ok := strings.Cut(line, "=")
 		name = strings.TrimSpace(name)
 		if !ok || !envName.MatchString(name) {
@@ -52,12 +49,12 @@ func ParseEnvFile(r io.Reader) ([]string, error) {
 		if value != "" && (value[0] == '"' || value[0] == '\'') {
 			q := value[0]
 			if len(value) < 2 || value[len(value)-1] != q {
-				return nil, fmt.Errorf("line %d: the quote of %s is not closed", n, name)
+				return nil, fmt.Errorf("line %d: the value of %s has an unterminated quote", n, name)
 			}
 			value = value[1 : len(value)-1]
 		}
 		if strings.ContainsRune(value, 0) {
-			return nil, fmt.Errorf("line %d: the value of %s holds a NUL byte", n, name)
+			return nil, fmt.Errorf("line %d: the value of %s contains a NUL byte", n, name)
 		}
 		vars = append(vars, name+"="+value)
 	}

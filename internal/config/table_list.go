@@ -8,46 +8,46 @@ import (
 	"unicode/utf8"
 )
 
-const tablesLegal = "[alias=][schema.]table[,…], with \"…\" or `…` where a name holds dots, or on Postgres capitals"
+const tablesSyntax = "[alias=][schema.]table[,…]; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
 
-// identifierBytes is the longest name Postgres keeps whole.
-const identifierBytes = 63
+// maxPostgresIdentifierBytes is the length at which Postgres truncates an identifier.
+const maxPostgresIdentifierBytes = 63
 
-// identifierRunes is the longest name MySQL takes.
-const identifierRunes = 64
+// maxMySQLIdentifierRunes is MySQL's limit on the length of an identifier.
+const maxMySQLIdentifierRunes = 64
 
-// names is how a database takes names.
-type names struct {
-	home    string // the schema of a table without one; empty: not known here
-	fold    bool   // unquoted names are lower-cased
-	tooLong func(name string) error
+// identifierRules describes how a database interprets identifiers.
+type identifierRules struct {
+	defaultSchema string // schema of an unqualified table; empty: resolved by the server
+	fold          bool   // unquoted names are lower-cased
+	checkLength   func(name string) error
 }
 
-func namesOf(s Source) names {
+func identifierRulesFor(s Source) identifierRules {
 	if s.MySQL() {
-		return names{home: s.Database, tooLong: func(name string) error {
-			if n := utf8.RuneCountInString(name); n > identifierRunes {
-				return fmt.Errorf("has a name of %d characters, the limit is %d", n, identifierRunes)
+		return identifierRules{defaultSchema: s.Database, checkLength: func(name string) error {
+			if n := utf8.RuneCountInString(name); n > maxMySQLIdentifierRunes {
+				return fmt.Errorf("has a name of %d characters, the limit is %d", n, maxMySQLIdentifierRunes)
 			}
 			return nil
 		}}
 	}
-	return names{fold: true, tooLong: func(name string) error {
-		if len(name) > identifierBytes {
-			return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), identifierBytes)
+	return identifierRules{fold: true, checkLength: func(name string) error {
+		if len(name) > maxPostgresIdentifierBytes {
+			return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), maxPostgresIdentifierBytes)
 		}
 		return nil
 	}}
 }
 
-// Table names one outbox table. Schema and name are meant literally.
+// Table identifies an outbox table. Schema and Name are unquoted and case-sensitive.
 type Table struct {
-	Schema string // empty: found by the server
+	Schema string // empty: resolved by the server
 	Name   string
-	Alias  string // [a-z0-9_]+: of its own settings and its metric label; empty: none
+	Alias  string // [a-z0-9_]+, used in per-table variables and metric labels; may be empty
 }
 
-// Variables is what the names of the table's own variables begin with.
+// Variables returns the prefix of the table's per-table variables.
 func (t Table) Variables() string { return Prefix + "TABLE_" + strings.ToUpper(t.Alias) + "_" }
 
 func (t Table) String() string {
@@ -57,8 +57,8 @@ func (t Table) String() string {
 	return t.Schema + "." + t.Name
 }
 
-// parseTables reads OUTBOXD_TABLES.
-func parseTables(s string, as names) ([]Table, error) {
+// parseTables parses the value of OUTBOXD_TABLES.
+func parseTables(s string, rules identifierRules) ([]Table, error) {
 	if strings.Trim(s, " \t") == None {
 		return nil, nil
 	}
@@ -75,7 +75,7 @@ func parseTables(s string, as names) ([]Table, error) {
 			return nil, fmt.Errorf("has the alias %s twice", alias)
 		}
 		aliases[alias] = true
-		parts, rest, err = parseTable(rest, as)
+		parts, rest, err = parseTable(rest, rules)
 		if err != nil {
 			return nil, err
 		}
@@ -83,14 +83,14 @@ func parseTables(s string, as names) ([]Table, error) {
 		if len(parts) == 2 {
 			t.Schema = parts[0]
 		}
-		whole := t
-		if whole.Schema == "" {
-			whole.Schema = as.home
+		qualified := t
+		if qualified.Schema == "" {
+			qualified.Schema = rules.defaultSchema
 		}
-		if seen[whole] {
-			return nil, fmt.Errorf("names %s twice", t)
+		if seen[qualified] {
+			return nil, fmt.Errorf("lists %s twice", t)
 		}
-		seen[whole] = true
+		seen[qualified] = true
 		t.Alias = alias
 		tables = append(tables, t)
 		if rest == "" {
@@ -102,7 +102,7 @@ func parseTables(s string, as names) ([]Table, error) {
 
 var tableAlias = regexp.MustCompile(`^[ \t]*([A-Za-z0-9_]{1,40})[ \t]*=`)
 
-// cutAlias takes what stands before an equals sign, in lower case.
+// cutAlias removes a leading "alias=" and returns the alias in lower case.
 func cutAlias(s string) (alias, rest string) {
 	m := tableAlias.FindStringSubmatch(s)
 	if m == nil {
@@ -111,11 +111,11 @@ func cutAlias(s string) (alias, rest string) {
 	return strings.ToLower(m[1]), s[len(m[0]):]
 }
 
-// parseTable reads one [schema.]table and stops at the end or at a comma.
-func parseTable(s string, as names) (parts []string, rest string, err error) {
+// parseTable parses one [schema.]table, stopping at a comma or the end of s.
+func parseTable(s string, rules identifierRules) (parts []string, rest string, err error) {
 	rest = s
 	for {
-		name, quoted, after, err := parseIdentifier(rest, as)
+		name, quoted, after, err := parseIdentifier(rest, rules)
 		if err != nil {
 			return nil, "", err
 		}
@@ -124,22 +124,22 @@ func parseTable(s string, as names) (parts []string, rest string, err error) {
 		end := rest == "" || rest[0] == ','
 		switch {
 		case end && len(parts) == 1 && !quoted && name == None:
-			return nil, "", errors.New("has none beside a table")
+			return nil, "", errors.New("cannot combine none with a table")
 		case end:
 			return parts, rest, nil
 		case rest[0] == '=':
-			return nil, "", errors.New("has an alias that is not made of letters, digits and _")
+			return nil, "", errors.New("has an invalid alias: use only letters, digits and _")
 		case rest[0] != '.':
 			return nil, "", fmt.Errorf("has something other than a dot or a comma after %q", name)
 		case len(parts) == 2:
-			return nil, "", errors.New("has a name of more than two parts")
+			return nil, "", errors.New("has a name with more than two parts")
 		}
 		rest = rest[1:]
 	}
 }
 
-// parseIdentifier reads one name. Within quotes a doubled quote is a quote.
-func parseIdentifier(s string, as names) (name string, quoted bool, rest string, err error) {
+// parseIdentifier parses one name. In a quoted name, a doubled quote is a literal quote.
+func parseIdentifier(s string, rules identifierRules) (name string, quoted bool, rest string, err error) {
 	s = strings.TrimLeft(s, " \t")
 	if s == "" || s[0] == ',' || s[0] == '.' {
 		return "", false, "", errors.New("has an empty name")
@@ -153,7 +153,7 @@ func parseIdentifier(s string, as names) (name string, quoted bool, rest string,
 			end = len(s)
 		}
 		name, rest = s[:end], s[end:]
-		if as.fold {
+		if rules.fold {
 			name = lowerASCII(name)
 		}
 	}
@@ -161,15 +161,17 @@ func parseIdentifier(s string, as names) (name string, quoted bool, rest string,
 	case err != nil:
 	case name == "":
 		err = errors.New("has an empty name")
-	case strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == 0x7f || r == 0xfffd }):
+	case strings.ContainsFunc(name, isControlOrInvalid):
 		err = errors.New("has a control character or malformed UTF-8 in a name")
 	default:
-		err = as.tooLong(name)
+		err = rules.checkLength(name)
 	}
 	return name, quoted, rest, err
 }
 
-// lowerASCII folds as Postgres does in a multibyte encoding: ASCII letters only.
+func isControlOrInvalid(r rune) bool { return r < ' ' || r == 0x7f || r == utf8.RuneError }
+
+// lowerASCII folds only ASCII letters, as Postgres does in a multibyte encoding.
 func lowerASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' {
@@ -193,10 +195,10 @@ func unquote(s string, q byte) (name, rest string, err error) {
 		}
 		return b.String(), s[i+1:], nil
 	}
-	return "", "", errors.New("has a quote that is not closed")
+	return "", "", errors.New("has an unterminated quote")
 }
 
-// WithTable is the configuration for one of its tables alone, by its alias or name.
+// WithTable returns a copy of c restricted to the table with the given alias or name.
 func (c *Config) WithTable(name string) (*Config, error) {
 	for _, t := range c.Tables {
 		if name == t.Alias || name == t.Name || name == t.String() {

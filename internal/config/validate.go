@@ -1,0 +1,94 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+)
+
+func (l *loader) checkRouting() {
+	if _, ok := l.settings["OUTBOXD_TOPIC"]; ok && l.c.Route != (Route{}) {
+		l.rejectTopicConflict(Prefix)
+	}
+}
+
+func (l *loader) rejectTopicConflict(prefix string) {
+	l.reject(prefix+"TOPIC", "and "+prefix+"TOPIC_ROUTE_… are both set", "only one of them")
+}
+
+// checkRequired reports missing variables, except those already reported as invalid.
+func (l *loader) checkRequired(vars []Variable) {
+	missing := func(name, reason string) {
+		if !l.hasProblem(vars, name) {
+			l.reject(name, reason, definition(vars, name).expected)
+		}
+	}
+	if _, ok := l.settings["OUTBOXD_SOURCE_URL"]; !ok {
+		missing("OUTBOXD_SOURCE_URL", "is required")
+	}
+	if tables, ok := l.settings["OUTBOXD_TABLES"]; ok && len(l.c.Tables) == 0 && l.c.Postgres.MessagePrefix == "" {
+		missing("OUTBOXD_POSTGRES_MESSAGE_PREFIX", "is required by OUTBOXD_TABLES="+tables.value)
+	}
+	switch {
+	case len(l.c.Kafka.Brokers) > 0:
+	case l.c.Sink == "kafka":
+		missing("OUTBOXD_KAFKA_BROKERS", "is required")
+	case l.c.Checkpoint.Topic != "":
+		missing("OUTBOXD_KAFKA_BROKERS", "is required by OUTBOXD_CHECKPOINT="+l.c.Checkpoint.String())
+	}
+}
+
+// checkSourceType reports settings meant for a different type of database.
+func (l *loader) checkSourceType(vars []Variable) {
+	for i := range vars {
+		v := &vars[i]
+		s, set := l.settings[v.Name]
+		switch {
+		case !set:
+		case !appliesTo(v.Name, l.c.Source):
+			l.reject(s.name, "is set but the source is "+l.c.Source.Scheme+"://", "unset")
+		case v.Name == "OUTBOXD_SETUP_URL" && l.c.Source.Scheme == "postgres" && !strings.HasPrefix(l.c.SetupURL.URL, "postgres://"):
+			l.reject(s.name, "is for a different type of database than OUTBOXD_SOURCE_URL", v.expected)
+		}
+	}
+}
+
+// appliesTo reports whether the variable applies to the source's type of database.
+// MySQL has no use for OUTBOXD_SETUP_URL because setup creates nothing there.
+func appliesTo(name string, s Source) bool {
+	switch {
+	case s.Scheme == "":
+		return true
+	case s.MySQL():
+		return !strings.HasPrefix(name, "OUTBOXD_POSTGRES_") && name != "OUTBOXD_SETUP_URL"
+	}
+	return !strings.HasPrefix(name, "OUTBOXD_MYSQL_")
+}
+
+func (l *loader) checkTokens() {
+	view, command := l.settings["OUTBOXD_HTTP_VIEW_TOKEN"], l.settings["OUTBOXD_HTTP_TOKEN"]
+	if command.value != "" && command.value == view.value {
+		l.reject(command.name, "is the same token as "+view.name, "a different token, so that viewers cannot run commands")
+	}
+}
+
+func (l *loader) checkDeadLetter() {
+	if l.c.Sink != "kafka" && l.c.OnReject == "dead-letter" {
+		l.problems = append(l.problems, Problem{Name: "OUTBOXD_ON_REJECT", Value: "dead-letter",
+			Reason: "requires Kafka, but OUTBOXD_SINK is " + l.c.Sink, Legal: "stop or skip, or OUTBOXD_SINK=kafka"})
+	}
+}
+
+func (l *loader) checkExactlyOnce() {
+	c := l.c
+	if c.Delivery != ExactlyOnce {
+		return
+	}
+	if c.Sink != "kafka" {
+		l.reject("OUTBOXD_SINK", "does not support transactions, but OUTBOXD_DELIVERY is exactly-once", "kafka, or OUTBOXD_DELIVERY=at-least-once")
+	} else if c.Checkpoint.Path != "" {
+		l.reject("OUTBOXD_CHECKPOINT", "is a file, but OUTBOXD_DELIVERY is exactly-once", "kafka:TOPIC, or OUTBOXD_DELIVERY=at-least-once")
+	}
+	if c.Transaction.Timeout > 0 && c.Transaction.Interval > c.Transaction.Timeout/3 {
+		l.reject("OUTBOXD_TRANSACTION_INTERVAL", fmt.Sprintf("is more than a third of OUTBOXD_TRANSACTION_TIMEOUT (%s)", c.Transaction.Timeout), "at most a third of the timeout")
+	}
+}

@@ -1,0 +1,306 @@
+package config
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Prefix starts the name of every variable.
+const Prefix = "OUTBOXD_"
+
+// Variable defines one environment variable.
+type Variable struct {
+	Name        string
+	Default     string // parsed like a supplied value; if empty, see Unset
+	Unset       string // describes the behavior when there is no Default
+	Description string // a single line of Markdown
+	Secret      bool   // masked, and may be supplied as NAME_FILE
+	Alias       string // an alternative name
+	kind
+}
+
+// Section is a titled group of variables in the documentation.
+type Section struct {
+	Title     string
+	Variables []Variable
+}
+
+// Sections returns the definitions of all variables.
+func Sections() []Section {
+	return []Section{
+		{"Connector", connectorVariables()},
+		{"Source database", sourceVariables()},
+		{"Event mapping", eventVariables()},
+		{"Sink", sinkVariables()},
+		{"Kafka TLS and SASL", securityVariables()},
+		{"Checkpoint, buffers and timeouts", runtimeVariables()},
+		{"HTTP and logging", httpAndLogVariables()},
+	}
+}
+
+// Variables returns the variables of all sections.
+func Variables() []Variable {
+	var vars []Variable
+	for _, s := range Sections() {
+		vars = append(vars, s.Variables...)
+	}
+	return vars
+}
+
+func connectorVariables() []Variable {
+	return []Variable{
+		{Name: "OUTBOXD_NAME", Unset: "derived from database and first table",
+			Description: "Connector name. It identifies the lease and the checkpoint, labels the metrics, and names the slot and publication (with `_` for `-`).",
+			kind:        checked("1 to 40 of a-z, 0-9 and -", func(c *Config) *string { return &c.Name }, validName)},
+		{Name: "OUTBOXD_START", Default: "auto",
+			Description: "Where to start when there is no checkpoint. `auto`: start only if the table is empty. `now`: start at the current log position, without publishing existing rows. `snapshot`: publish existing rows, then stream the log with no gap. `resume`: require a checkpoint. The setting also applies separately to a table added to `OUTBOXD_TABLES`; if that table has rows, `auto` and `resume` require you to choose.",
+			kind:        choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"})},
+		{Name: "OUTBOXD_SNAPSHOT_WHERE", Unset: "all rows", Description: "SQL condition that selects the rows to publish in the initial snapshot of each table, including a table added later.",
+			kind: text(func(c *Config) *string { return &c.Snapshot.Where })},
+		{Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unset: "an integer key, or else the creation time and the key", Description: "SQL expressions that sort the initial snapshot in ascending order. They determine the order of events within an aggregate. Required if the order cannot be inferred from the table.",
+			kind: text(func(c *Config) *string { return &c.Snapshot.OrderBy })},
+		{Name: "OUTBOXD_DELIVERY", Default: "at-least-once", Description: "Delivery guarantee. `exactly-once` commits events and the checkpoint in one Kafka transaction, so consumers with `isolation.level=read_committed` see no duplicates. It requires the Kafka sink and a Kafka checkpoint.",
+			kind: choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce})},
+		{Name: "OUTBOXD_TRANSACTION_INTERVAL", Default: "100ms", Description: "With exactly-once, the longest a published event waits for its commit. A longer interval lowers overhead and raises latency. At most a third of the timeout.",
+			kind: duration(func(c *Config) *time.Duration { return &c.Transaction.Interval }, time.Millisecond)},
+		{Name: "OUTBOXD_TRANSACTION_TIMEOUT", Default: "15s", Description: "With exactly-once, how long a transaction may stay open before the brokers abort it. After a crash, consumers wait this long unless another instance takes over.",
+			kind: duration(func(c *Config) *time.Duration { return &c.Transaction.Timeout }, time.Second)},
+		{Name: "OUTBOXD_ON_REJECT", Default: "stop", Description: "What to do with an event that cannot be routed or that Kafka permanently rejects. `stop`: stop before the event, with exit code 4. `dead-letter`: park it, and later events of its aggregate, in the dead-letter topic until `outboxd parked release`. `skip`: log, count and drop it; later events of its aggregate are still published.",
+			kind: choice(func(c *Config) *string { return &c.OnReject }, []string{"stop", "dead-letter", "skip"})},
+		{Name: "OUTBOXD_DEAD_LETTER_TOPIC", Default: "outbox.dead-letter", Description: "Topic for parked events. Connectors can share it.",
+			kind: checked("a topic name", func(c *Config) *string { return &c.DeadLetterTopic }, validTopic)},
+		{Name: "OUTBOXD_PARK_MAX", Default: "10000", Description: "Maximum number of parked aggregates, topics and keyless events. Exceeding it stops publishing with exit code 4.",
+			kind: integer(func(c *Config) *int { return &c.ParkMax }, 1e6, 1)},
+		{Name: "OUTBOXD_REJECT_AFTER", Default: "1m", Description: "How long to retry a recoverable Kafka error (unknown topic, missing ACL, policy violation, invalid record) before rejecting the event. Oversized records, invalid timestamps and invalid topic names are rejected immediately. With exactly-once the limit is half of `OUTBOXD_TRANSACTION_TIMEOUT`, except for an unknown topic. With `dead-letter`, events for an unknown topic are parked after 2 s.",
+			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond)},
+		{Name: "OUTBOXD_ON_STOP", Default: "exit", Description: "What to do after an unrecoverable error. `exit`: exit with code 3 or 4. `hold`: keep running without publishing, report not ready, show the cause and the fix, and retry periodically until the cause is gone. The container image sets `hold`.",
+			kind: choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"})},
+		{Name: "OUTBOXD_STRICT_ENV", Default: "true", Description: "Treat an unknown `OUTBOXD_` variable as an error. If `false`, it is a warning.",
+			kind: boolean(func(*Config) *bool { return new(bool) })},
+	}
+}
+
+func sourceVariables() []Variable {
+	return []Variable{
+		{Name: "OUTBOXD_SOURCE_URL", Unset: "required", Secret: true,
+			Description: "Database URL. `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
+			kind: kind{urlSyntax, func(c *Config, v string) error {
+				a, err := parseURL(v)
+				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.Shown = a.scheme, a.database, a.String(), a.masked()
+				return err
+			}}},
+		{Name: "OUTBOXD_SOURCE_USER", Unset: "from the URL", Description: "Overrides the user in the URL. Not percent-encoded.",
+			kind: text(func(c *Config) *string { return &c.Source.User })},
+		{Name: "OUTBOXD_SOURCE_PASSWORD", Unset: "from the URL", Secret: true, Description: "Overrides the password in the URL. Not percent-encoded. A password file is reread for each connection.",
+			kind: secretText()},
+		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case. MySQL uses names as written, and the schema defaults to the URL's database.",
+			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
+				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
+				return err
+			}}},
+		{Name: "OUTBOXD_ON_UPDATE", Unset: "`ignore` if the table has a column that a worker updates, such as `status`; otherwise `warn`",
+			Description: "What to do when an outbox row is updated: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Updates are never published. On Postgres this matters only with an existing publication, such as Debezium's, because the one outboxd creates includes only inserts.",
+			kind:        choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"})},
+		{Name: "OUTBOXD_MYSQL_SERVER_ID", Unset: "derived from name and source", Description: "Server ID for the replication connection. It must be unique among the server's replicas.",
+			kind: positiveUint32(func(c *Config) *uint32 { return &c.MySQL.ServerID }, 1<<32-1)},
+		{Name: "OUTBOXD_MYSQL_POSITION", Default: "auto", Description: "Position format for the first checkpoint: `gtid`, or `file` for binlog file and offset. `auto` uses GTIDs if they are enabled.",
+			kind: choice(func(c *Config) *string { return &c.MySQL.Position }, []string{"auto", "gtid", "file"})},
+		{Name: "OUTBOXD_POSTGRES_SLOT", Unset: "derived from the connector name", Description: "Name of the logical replication slot.",
+			kind: checked("1 to 63 of a-z, 0-9 and _", func(c *Config) *string { return &c.Postgres.Slot }, validSlot)},
+		{Name: "OUTBOXD_POSTGRES_PUBLICATION", Unset: "derived from the connector name", Description: "Name of the publication. Case-sensitive; do not quote it.",
+			kind: checked("1 to 63 bytes", func(c *Config) *string { return &c.Postgres.Publication },
+				func(s string) bool { return len(s) <= maxPostgresIdentifierBytes && !strings.ContainsRune(s, 0) })},
+		{Name: "OUTBOXD_POSTGRES_MESSAGE_PREFIX", Unset: "none", Description: "Publish events written with `pg_logical_emit_message(true, PREFIX, '{…}')`, in addition to table rows or, with `OUTBOXD_TABLES=none`, instead of them. The members of the JSON object act as columns: `id`, `aggregate_id`, `aggregate_type`, `event_type`, `payload`.",
+			kind: checked("1 to 200 bytes, without control characters", func(c *Config) *string { return &c.Postgres.MessagePrefix },
+				func(s string) bool { return len(s) <= 200 && !strings.ContainsFunc(s, isControlOrInvalid) })},
+		{Name: "OUTBOXD_POSTGRES_FAILOVER_SLOT", Default: "false", Description: "Use a failover slot. Standbys with `sync_replication_slots` keep a copy, so outboxd can continue on a promoted standby. Requires PostgreSQL 17 or later.",
+			kind: boolean(func(c *Config) *bool { return &c.Postgres.Failover })},
+		{Name: "OUTBOXD_AUTO_SETUP", Default: "true", Description: "Let `run` create the publication, slot and checkpoint topic. If `false`, it prints the SQL or command that creates them.",
+			kind: boolean(func(c *Config) *bool { return &c.AutoSetup })},
+		{Name: "OUTBOXD_SETUP_URL", Unset: "the source URL", Secret: true, Description: "Database URL used only by `setup`, for a user with more privileges. Postgres only, because `setup` creates nothing in MySQL.",
+			kind: kind{postgresURLSyntax, func(c *Config, v string) error {
+				a, err := parseURL(v)
+				c.SetupURL.URL = a.String()
+				return err
+			}}},
+	}
+}
+
+func eventVariables() []Variable {
+	return []Variable{
+		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID.",
+			kind: column(func(c *Config) *string { return &c.Columns.ID })},
+		{Name: "OUTBOXD_COLUMN_AGGREGATE_ID", Unset: "`aggregate_id` or `aggregateid`",
+			Description: "Column that holds the record key, or a JSONPath of member names into the payload, such as `payload:$.order_id` or `payload:$.order['the id']`. A member that is not a string, number or boolean counts as NULL. If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
+			kind: kind{"a column name, payload:$.member, or none", func(c *Config, v string) error {
+				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
+					return errors.New("has an unsupported JSONPath: use only .name and ['name']")
+				}
+				c.Columns.AggregateID = v
+				return nil
+			}}},
+		{Name: "OUTBOXD_COLUMN_AGGREGATE_TYPE", Unset: "`aggregate_type` or `aggregatetype`", Description: "Column that holds the aggregate type.",
+			kind: column(func(c *Config) *string { return &c.Columns.AggregateType })},
+		{Name: "OUTBOXD_COLUMN_EVENT_TYPE", Unset: "`event_type` or `type`", Description: "Column that holds the event type.",
+			kind: column(func(c *Config) *string { return &c.Columns.EventType })},
+		{Name: "OUTBOXD_COLUMN_PAYLOAD", Unset: "`payload`", Description: "Column that holds the record value.",
+			kind: column(func(c *Config) *string { return &c.Columns.Payload })},
+		{Name: "OUTBOXD_COLUMN_TIMESTAMP", Unset: "none: the commit time", Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time.",
+			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp })},
+		{Name: "OUTBOXD_COLUMN_TIMESTAMP_ZONE", Unset: "UTC, with a warning for a column without a zone", Description: "Time zone of `OUTBOXD_COLUMN_TIMESTAMP` values that have none, such as Postgres `timestamp` and MySQL `DATETIME`. It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
+			kind: timeZone(func(c *Config) **time.Location { return &c.TimestampZone })},
+		{Name: "OUTBOXD_COLUMN_HEADERS", Unset: "none", Description: "Column that holds a JSON object whose members become headers. Strings are unquoted, null becomes a null header, and other values are copied as written. A member cannot override a header that outboxd sets.",
+			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Headers })},
+		{Name: "OUTBOXD_COLUMN_TRACE", Unset: "`traceparent` or `tracingspancontext`", Description: "Column for the `traceparent` header. It holds either the header value or, like Debezium's `tracingspancontext`, a `java.util.Properties` text whose entries each become a header.",
+			kind: column(func(c *Config) *string { return &c.Columns.Trace })},
+		{Name: "OUTBOXD_COLUMN_SCHEMA_VERSION", Unset: "none", Description: "Integer column that holds the version of the value schema. As in Debezium, it applies only to `connect-json-schema` with a column placed in the envelope.",
+			kind: optionalColumn(func(c *Config) *string { return &c.Columns.SchemaVersion })},
+		{Name: "OUTBOXD_COLUMN_PLACEMENT", Unset: "none", Description: "Additional columns to publish, like Debezium's `table.fields.additional.placement`. `header`: as a record header. `envelope`: as a field, in formats whose value is an object. `partition`: an integer that selects the partition; NULL partitions by key.",
+			kind: kind{"column:header|envelope|partition[:alias][,…], or none", func(c *Config, v string) (err error) { c.Placement, err = parsePlacement(v); return err }}},
+		{Name: "OUTBOXD_ON_MISSING_COLUMN", Default: "fail", Description: "What to do if a column in `OUTBOXD_COLUMN_PLACEMENT` does not exist: `fail` and list the table's columns, or `ignore` it.",
+			kind: choice(func(c *Config) *string { return &c.OnMissingColumn }, []string{"fail", "ignore"})},
+		{Name: "OUTBOXD_HEADERS", Default: "id,eventType,aggregateType", Description: "Record headers; `NAME:ALIAS` renames one. The default list omits headers whose column is missing; any other list requires the columns. `position` is the row's log position, `TRANSACTION#INDEX`. `source` is `/NAME/TABLE`. `traceparent` comes from `OUTBOXD_COLUMN_TRACE`. `debezium-context` adds the three headers that Debezium 3 puts on every record.",
+			kind: kind{"a list of id, eventType, aggregateType, position, source, each with an optional :ALIAS, and traceparent, debezium-context; or none",
+				func(c *Config, v string) (err error) { c.Headers, err = parseHeaders(v); return err }}},
+		{Name: "OUTBOXD_HEADER_FORMAT", Default: "raw", Description: "Encoding of header values. `raw`: the database's text format. The others match Debezium with Kafka Connect's SimpleHeaderConverter (`connect`) or JsonConverter (`connect-json`, `connect-json-schema`).",
+			kind: choice(func(c *Config) *string { return &c.HeaderFormat }, []string{"raw", "connect", "connect-json", "connect-json-schema"})},
+		{Name: "OUTBOXD_TOPIC", Default: "outbox.event.{aggregate_type}",
+			Description: "Topic name template. If the table has no aggregate type column, the default is `outbox.event.{table}`.",
+			kind: kind{"text with {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME}",
+				func(c *Config, v string) error { c.Topic = v; return checkTopic(v) }}},
+		{Name: "OUTBOXD_TOPIC_ROUTE_BY", Unset: "the aggregate type column", Description: "Column whose value is rewritten into the topic name, as in Debezium. The `OUTBOXD_TOPIC_ROUTE_` variables are an alternative to `OUTBOXD_TOPIC`.",
+			kind: column(func(c *Config) *string { return &c.Route.By })},
+		{Name: "OUTBOXD_TOPIC_ROUTE_REGEX", Unset: "`(?<routedByValue>.*)`", Description: "RE2 pattern that must match the whole value. A value that does not match is used as the topic unchanged. Java-only syntax is an error.",
+			kind: text(func(c *Config) *string { return &c.Route.Regex })},
+		{Name: "OUTBOXD_TOPIC_ROUTE_REPLACEMENT", Unset: "`outbox.event.${routedByValue}`", Description: "Replacement for the match, in Java syntax: `$1`, `${name}`, and `\\` to escape a character.",
+			kind: text(func(c *Config) *string { return &c.Route.Replacement })},
+		{Name: "OUTBOXD_PAYLOAD_FORMAT", Default: "raw", Description: "Encoding of the record value. `raw`: the payload bytes. `envelope`: a JSON object with the ID, types, time and payload. `cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. `connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas.",
+			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema"})},
+		{Name: "OUTBOXD_KEY_FORMAT", Default: "raw", Description: "Encoding of the record key, which determines the partition. `raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
+			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"})},
+		{Name: "OUTBOXD_EXPAND_JSON", Default: "false", Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`.",
+			kind: boolean(func(c *Config) *bool { return &c.ExpandJSON })},
+		{Name: "OUTBOXD_TOPIC_PREFIX", Unset: "the connector name", Description: "Debezium's `topic.prefix`, used in the `debezium-context` headers and in schema names. It cannot be set per table.",
+			kind: text(func(c *Config) *string { return &c.TopicPrefix })},
+		{Name: "OUTBOXD_TOMBSTONE_ON_EMPTY", Default: "false",
+			Description: "Publish a NULL or blank text payload as a tombstone. If `false`, NULL is rejected and `''` is a zero-length value.",
+			kind:        boolean(func(c *Config) *bool { return &c.TombstoneOnEmpty })},
+		{Name: "OUTBOXD_ON_NULL_KEY", Default: "reject", Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
+			kind: choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"})},
+	}
+}
+
+func sinkVariables() []Variable {
+	const limit = 90 << 20 // leaves headroom under the brokers' default request limit of 100 MiB
+	return []Variable{
+		{Name: "OUTBOXD_SINK", Default: "kafka", Description: "Where to publish. `stdout` writes JSON lines.",
+			kind: choice(func(c *Config) *string { return &c.Sink }, []string{"kafka", "stdout"})},
+		{Name: "OUTBOXD_KAFKA_BROKERS", Unset: "required with the Kafka sink", Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS", Description: "Bootstrap brokers. The port defaults to 9092.",
+			kind: kind{"host[:port][,…]", func(c *Config, v string) (err error) { c.Kafka.Brokers, err = parseBrokers(v); return err }}},
+		{Name: "OUTBOXD_KAFKA_COMPRESSION", Default: "lz4", Description: "Compression codec for record batches.",
+			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"})},
+		{Name: "OUTBOXD_KAFKA_LINGER", Default: "5ms", Description: "How long after the previous produce request to wait for more events. It applies only at high event rates or while that request is in flight, and grows up to fourfold during a backlog.",
+			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0)},
+		{Name: "OUTBOXD_KAFKA_BATCH_BYTES", Default: "1MiB", Description: "Maximum size of a record batch.",
+			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit)},
+		{Name: "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES", Default: "1MiB", Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are rejected.",
+			kind: size(func(c *Config) *int { return &c.Kafka.MaxMessageBytes }, 1<<10, limit)},
+		{Name: "OUTBOXD_KAFKA_PARTITIONER", Default: "murmur2", Description: "Partitioner. `murmur2` assigns a key to the same partition as the Java client does.",
+			kind: fixedChoice([]string{"murmur2"})},
+		{Name: "OUTBOXD_KAFKA_CREATE_TOPICS", Default: "false", Description: "Create a missing topic before publishing to it. outboxd never relies on the brokers' `auto.create.topics.enable`.",
+			kind: boolean(func(c *Config) *bool { return &c.Kafka.CreateTopics })},
+		{Name: "OUTBOXD_KAFKA_TOPIC_PARTITIONS", Default: "-1", Description: "Partition count of the event topics that outboxd creates. `-1` uses the broker default.",
+			kind: integer(func(c *Config) *int { return &c.Kafka.TopicPartitions }, 100000, -1)},
+		{Name: "OUTBOXD_KAFKA_TOPIC_REPLICATION", Default: "-1", Description: "Replication factor of every topic that outboxd creates, including the checkpoint and dead-letter topics. `-1` uses the broker default.",
+			kind: integer(func(c *Config) *int { return &c.Kafka.TopicReplication }, 32767, -1)},
+	}
+}
+
+func runtimeVariables() []Variable {
+	return []Variable{
+		{Name: "OUTBOXD_CHECKPOINT", Unset: "`" + kafkaCheckpoint + "` with the Kafka sink (exactly-once: `" + kafkaCheckpoint + ".NAME`), `" + fileCheckpoint + "` with stdout",
+			Description: "Where to store the checkpoint: a file, or a compacted topic with one partition. Connectors can share the topic, and `run` creates it if it is missing.",
+			kind:        kind{checkpointSyntax, func(c *Config, v string) error { return c.Checkpoint.set(v) }}},
+		{Name: "OUTBOXD_CHECKPOINT_INTERVAL", Default: "1s", Description: "Maximum time between delivering an event and saving a checkpoint that covers it.",
+			kind: duration(func(c *Config) *time.Duration { return &c.Checkpoint.Interval }, 10*time.Millisecond)},
+		{Name: "OUTBOXD_CHECKPOINT_MAX_EVENTS", Default: "10000", Description: "Maximum number of events delivered since the last checkpoint. If the checkpoint cannot be saved, reading pauses at this limit.",
+			kind: integer(func(c *Config) *int { return &c.Checkpoint.MaxEvents }, 1e9, 1)},
+		{Name: "OUTBOXD_BUFFER_EVENTS", Default: "50000", Description: "Maximum number of events read but not yet acknowledged.",
+			kind: integer(func(c *Config) *int { return &c.BufferEvents }, 1e9, 1)},
+		{Name: "OUTBOXD_BUFFER_BYTES", Default: "32MiB", Description: "Maximum total size of events read but not yet acknowledged. A single larger event is published alone.",
+			kind: size(func(c *Config) *int64 { return &c.BufferBytes }, 1<<10, 1<<40)},
+		{Name: "OUTBOXD_DRAIN_TIMEOUT", Default: "20s", Description: "How long shutdown waits for outstanding acknowledgements.",
+			kind: duration(func(c *Config) *time.Duration { return &c.DrainTimeout }, time.Millisecond)},
+		{Name: "OUTBOXD_START_TIMEOUT", Unset: "no limit", Description: "How long startup waits for an unreachable database or broker, or for an open transaction that blocks slot creation, before exiting with code 1.",
+			kind: duration(func(c *Config) *time.Duration { return &c.StartTimeout }, time.Millisecond)},
+	}
+}
+
+func httpAndLogVariables() []Variable {
+	return []Variable{
+		{Name: "OUTBOXD_HTTP_ADDR", Default: "127.0.0.1:8080", Description: "Listen address for `/livez`, `/readyz`, `/metrics`, `/status` and the status page at `/`.",
+			kind: kind{"[host]:port, or off", func(c *Config, v string) error {
+				if v == "off" {
+					return nil
+				}
+				_, port, err := net.SplitHostPort(v)
+				if err != nil {
+					return errors.New("is not [host]:port")
+				}
+				if _, err = strconv.ParseUint(port, 10, 16); err != nil {
+					return errors.New("has a port that is not a number from 0 to 65535")
+				}
+				c.HTTPAddr = v
+				return nil
+			}}},
+		{Name: "OUTBOXD_HTTP_HOSTS", Unset: "none", Description: "Host names to accept in the `Host` header, in addition to IP addresses and `localhost`. Others are rejected to prevent DNS rebinding.",
+			kind: kind{"a list of host names without port", func(c *Config, v string) (err error) { c.HTTPHosts, err = parseHosts(v); return err }}},
+		{Name: "OUTBOXD_HTTP_VIEW_TOKEN", Unset: "none: no authentication", Secret: true, Description: "Token required for the status page and `/status`. Send it as a bearer token, or as the Basic authentication password with any user name. Probes and `/metrics` stay public.",
+			kind: secretText()},
+		{Name: "OUTBOXD_HTTP_TOKEN", Unset: "none: HTTP is read-only", Secret: true, Description: "Bearer token that enables `/actions/`, which CLI commands use to control a running instance. Set it for both the instance and the commands. It must differ from the view token.",
+			kind: kind{"at least 16 characters", func(_ *Config, v string) error {
+				if len(v) < 16 {
+					return errors.New("is too short")
+				}
+				return nil
+			}}},
+		{Name: "OUTBOXD_HTTP_SHOW_PAYLOADS", Default: "false", Description: "Show the first 1 KiB of recent payloads on the status page, and allow `outboxd parked show --show-payload` to print parked payloads in full.",
+			kind: boolean(func(c *Config) *bool { return &c.ShowPayloads })},
+		{Name: "OUTBOXD_HIDE_KEYS", Default: "false", Description: "Hide the keys of recent and parked events on the status page and in `/status`.",
+			kind: boolean(func(c *Config) *bool { return &c.HideKeys })},
+		{Name: "OUTBOXD_LOG_LEVEL", Default: "info", Description: "Minimum log level.",
+			kind: choice(func(c *Config) *string { return &c.LogLevel }, []string{"debug", "info", "warn", "error"})},
+		{Name: "OUTBOXD_LOG_FORMAT", Unset: "`console` on a terminal, otherwise `json`", Description: "Log format. Logs go to stderr.",
+			kind: choice(func(c *Config) *string { return &c.LogFormat }, []string{"json", "console"})},
+	}
+}
+
+// definition returns the variable called name, which must be in rows.
+func definition(vars []Variable, name string) *Variable {
+	return &vars[slices.IndexFunc(vars, func(v Variable) bool { return v.Name == name })]
+}
+
+// names returns every name that v can be set under.
+func (v *Variable) names() []string {
+	names := []string{v.Name}
+	if v.Alias != "" {
+		names = append(names, v.Alias)
+	}
+	if v.Secret {
+		names = append(names, v.Name+fileSuffix)
+	}
+	return names
+}
+
+func knownNames(vars []Variable) []string {
+	var names []string
+	for i := range vars {
+		names = append(names, vars[i].names()...)
+	}
+	slices.Sort(names)
+	return names
+}
