@@ -1,23 +1,23 @@
 package transform
 
-// arena is where a batch's derived bytes are kept: values in another form than
-// the row's, places, names. What was taken stays where it is, for messages outlive the batch.
+// An arena holds the bytes that a batch derives from its rows, such as encoded
+// values and positions. It is append-only, because messages outlive the batch.
 type arena struct {
 	b []byte
 }
 
-// maxChunk bounds what is asked for at once on behalf of rows still to come.
+// maxChunk limits how much is allocated ahead for the remaining rows.
 const maxChunk = 64 << 10
 
-// room makes sure of n bytes for a row; rows is how many are still to come, with this one.
-func (a *arena) room(n, rows int) {
+// reserve reserves n bytes for the current row. rows counts it and the rest of the batch.
+func (a *arena) reserve(n, rows int) {
 	if cap(a.b)-len(a.b) < n {
 		a.b = make([]byte, 0, max(n, min(n*rows, maxChunk)))
 	}
 }
 
-// since gives what was appended behind from, safe from what is appended next.
-// Nothing is an empty value, not a missing one.
+// since returns the bytes appended since offset from, capped so that appending to
+// them cannot overwrite the arena. It never returns nil, which would mean NULL.
 func (a *arena) since(from int) []byte {
 	if from == len(a.b) {
 		return []byte{}

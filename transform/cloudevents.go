@@ -10,12 +10,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// ceSource is the CloudEvents source: a URI reference of connector and table.
+// ceSource returns the CloudEvents source attribute, /CONNECTOR/TABLE.
 func (r *rules) ceSource(p *plan) string {
 	return "/" + url.PathEscape(r.cfg.Name) + "/" + url.PathEscape(p.name)
 }
 
-// ceType is the event type, else the aggregate type, else the table's name: CloudEvents demands one.
+// ceType returns the required CloudEvents type attribute: the event type, falling
+// back to the aggregate type and then to the table name.
 func (p *plan) ceType(row *source.Row) []byte {
 	for _, c := range []int{p.eventType, p.aggregateType} {
 		if c >= 0 && len(row.Values[c].Data) > 0 {
@@ -29,21 +30,20 @@ func (p *plan) ceType(row *source.Row) []byte {
 // a boolean, null or a 32-bit integer. Any other value must be written as a string.
 func isAttributeLiteral(value []byte) bool {
 	value = bytes.TrimSpace(value)
-	if n, ok := wholeNumber(value); ok {
+	if n, ok := parseInt(value); ok {
 		return n >= math.MinInt32 && n <= math.MaxInt32
 	}
 	return len(value) > 0 && value[0] == '"' || string(value) == "true" || string(value) == "false" || string(value) == "null"
 }
 
-// contentType tells what the payload is.
-func (p *plan) contentType(payload []byte) string {
+func (p *plan) contentType(payload []byte) []byte {
 	switch {
 	case p.isJSON(payload):
-		return "application/json"
+		return contentJSON
 	case p.table.Columns[p.payload].Kind == source.Bytes:
-		return "application/octet-stream"
+		return contentBinary
 	}
-	return "text/plain"
+	return contentText
 }
 
 // The fixed values of CloudEvents headers.
@@ -55,8 +55,8 @@ var (
 	contentBinary = []byte("application/octet-stream")
 )
 
-// cloudEvent appends the headers of CloudEvents' binary mode, or the one of its structured mode.
-func (r *Router) cloudEvent(e *event) {
+// addCloudEventHeaders appends the ce_ headers in binary mode, or only content-type in structured mode.
+func (r *Router) addCloudEventHeaders(e *event) {
 	p := r.plan
 	add := func(name string, value []byte) { r.headers = append(r.headers, sink.Header{Name: name, Value: value}) }
 	if p.format == FormatCloudEventsJSON {
@@ -67,9 +67,9 @@ func (r *Router) cloudEvent(e *event) {
 	add("ce_id", r.printable(p.id, e.row.Values[p.id].Data))
 	add("ce_source", p.ceSource)
 	add("ce_type", p.ceType(e.row))
-	if c := p.aggregateID; c >= 0 && len(e.row.Values[c].Data) > 0 { // an attribute that is there is not empty
+	if c := p.aggregateID; c >= 0 && len(e.row.Values[c].Data) > 0 { // CloudEvents forbids an empty subject
 		add("ce_subject", r.printable(c, e.row.Values[c].Data))
-	} else if p.member != nil && len(e.key) > 0 {
+	} else if p.keyPath != nil && len(e.key) > 0 {
 		add("ce_subject", e.key)
 	}
 	from := len(r.arena.b)
@@ -78,20 +78,12 @@ func (r *Router) cloudEvent(e *event) {
 	if len(e.key) > 0 {
 		add("ce_partitionkey", r.printable(p.keyColumn(e), e.key))
 	}
-	if e.payload == nil {
-		return
+	if e.payload != nil {
+		add("content-type", p.contentType(e.payload))
 	}
-	content := contentText
-	switch p.contentType(e.payload) {
-	case "application/json":
-		content = contentJSON
-	case "application/octet-stream":
-		content = contentBinary
-	}
-	add("content-type", content)
 }
 
-// printable gives a column's value as text: bytes in base64.
+// printable returns value as text, base64-encoded if the column is binary.
 func (r *Router) printable(column int, value []byte) []byte {
 	if r.plan.table.Columns[column].Kind != source.Bytes {
 		return value
@@ -101,11 +93,11 @@ func (r *Router) printable(column int, value []byte) []byte {
 	return r.arena.since(from)
 }
 
-// data appends subject, key, type and data of the structured mode.
-func (r *Router) data(b []byte, e *event) []byte {
+// appendCloudEventData appends the subject, partitionkey, datacontenttype and data of a structured-mode event.
+func (r *Router) appendCloudEventData(b []byte, e *event) []byte {
 	p := r.plan
-	text := func(lead string, column int, value []byte) {
-		b = append(b, lead...)
+	text := func(prefix string, column int, value []byte) {
+		b = append(b, prefix...)
 		if p.table.Columns[column].Kind == source.Bytes {
 			b = appendBase64(b, value)
 		} else {
@@ -114,7 +106,7 @@ func (r *Router) data(b []byte, e *event) []byte {
 	}
 	if c := p.aggregateID; c >= 0 && len(e.row.Values[c].Data) > 0 {
 		text(`,"subject":`, c, e.row.Values[c].Data)
-	} else if p.member != nil && len(e.key) > 0 {
+	} else if p.keyPath != nil && len(e.key) > 0 {
 		text(`,"subject":`, p.key, e.key)
 	}
 	if len(e.key) > 0 {

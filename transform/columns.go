@@ -10,27 +10,28 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// None as Columns.AggregateID keys every event by its id, without a warning.
+// None as Columns.AggregateID keys every event by its ID, without a warning.
 const None = "none"
 
-// Columns names the column of each role, exactly as the server spells it. ""
-// means: found by its usual names, in any case.
+// Columns maps each role to a column name, which is case-sensitive. An empty name
+// selects the conventional column, matched case-insensitively.
 type Columns struct {
 	ID string // id or event_id; required
-	// AggregateID is aggregate_id or aggregateid; absent: the event id is the
-	// key. It may also be payload: and a JSONPath of member names ($.order.id).
+	// AggregateID defaults to aggregate_id or aggregateid; without such a column the
+	// event ID is the key. It may also be "payload:" followed by a JSONPath of member
+	// names, such as $.order.id.
 	AggregateID   string
 	AggregateType string // aggregate_type or aggregatetype; optional
 	EventType     string // event_type or type; optional
 	Payload       string // payload; required
-	Timestamp     string // of the record; "": the commit time
-	Headers       string // a JSON object, each member a header; "": none
-	Trace         string // traceparent or tracingspancontext; only with the header traceparent
-	SchemaVersion string // an integer, of the value's schema; "": none
+	Timestamp     string // record timestamp; "": the commit time
+	Headers       string // a JSON object whose members become headers; "": none
+	Trace         string // traceparent or tracingspancontext; used only for the traceparent header
+	SchemaVersion string // integer version of the value schema; "": none
 }
 
-// Mapping is how a table will be read: the column of each role ("" where there
-// is none), the topic template and the headers.
+// Mapping describes how a table's rows are converted: the column for each role
+// ("" if there is none), the topic template and the headers.
 type Mapping struct {
 	Table         string
 	ID            string
@@ -40,17 +41,17 @@ type Mapping struct {
 	Payload       string
 	Timestamp     string `json:",omitempty"` // "": the commit time
 	Topic         string
-	Headers       []string // names as they are sent
-	Warning       string   // what the operator should know; "" if nothing
+	Headers       []string // header keys as sent
+	Warning       string   // for the operator; may be empty
 }
 
-// role is one thing a column is needed for.
+// A role is a purpose that a column serves, such as the event ID.
 type role struct {
-	what     string // in messages
-	variable string
-	setting  string   // column asked for, or ""
-	usual    []string // names it is found by
-	required bool
+	label        string // in messages
+	variable     string
+	configured   string   // configured column name, or ""
+	conventional []string // conventional column names
+	required     bool
 }
 
 func (r *rules) id() role {
@@ -77,83 +78,83 @@ func (r *rules) trace() role {
 	return role{"trace", r.variable("COLUMN_TRACE"), r.cfg.Columns.Trace, []string{"traceparent", "tracingspancontext"}, true}
 }
 
-// named is the role of a column that has no usual name; it is not looked for unless it is set.
-func (r *rules) named(what, variable, setting string) role {
-	return role{what: what, variable: r.variable(variable), setting: setting}
+// optionalRole returns a role that has no conventional column and is unused unless configured.
+func (r *rules) optionalRole(what, variable, setting string) role {
+	return role{label: what, variable: r.variable(variable), configured: setting}
 }
 
-// none as a column's index says that there is no such column.
-const none = -100
+// noColumn is the column index of a role that has no column.
+const noColumn = -100
 
-// plan is a Config bound to one version of a table. Columns are indexes, or none.
+// A plan is a Config bound to one version of a table. Columns are indexes, or none.
 type plan struct {
 	rules         *rules
 	table         *source.Table
 	name          string // schema.table
-	label         string // the same, or the alias
+	label         string // name, or the table's alias
 	tableName     []byte
 	id            int
-	key           int   // the id's where there is no aggregate id
-	member        *path // the key within the column key; nil: all of it is the key
+	key           int       // the ID column if there is no aggregate ID
+	keyPath       *jsonPath // selects the key within the key column; nil: the whole value
 	aggregateID   int
 	aggregateType int
 	eventType     int
 	payload       int
 	timestamp     int
-	zone          *time.Location // of timestamp values without one
-	version       int            // of the value's schema
-	textual       bool           // the payload is text, so blank means something
-	used          []int
+	zone          *time.Location // for timestamp values without a zone
+	version       int            // schema version column
+	textPayload   bool           // the payload is text, so it can be blank
+	used          []int          // columns that must not be absent from a row
 
-	topic    []piece
-	fixed    string // the topic where no column is in it
-	template string
-	routeBy  int // the column that is rewritten into the topic; none: a template
+	topic         []boundPart
+	constantTopic string // the topic, if it depends on no column
+	template      string
+	routeBy       int // the column that is rewritten into the topic; none: use the template
 
-	headers   []bound
-	most      int // headers there is room for, per row: as many as a row had
-	spread    int // the column whose members are headers
-	trace     int
-	partition int
-	ceSource  []byte
+	headers       []boundHeader
+	headerCap     int // headers to preallocate per row; grows to the most seen
+	headersColumn int // the column whose JSON members become headers
+	trace         int
+	partition     int
+	ceSource      []byte
 
-	format  Format
-	head    string // what a value begins with
-	members []member
-	braces  bool // around the members
-	named   bool // the schema's name has the aggregate type in it
+	format      Format
+	valuePrefix string // constant prefix of every value
+	members     []member
+	braces      bool // wrap the members in an object
+	namedSchema bool // the schema name includes the aggregate type
 
-	derives  bool           // something is not the row's own bytes
-	keyTypes [2]connectType // of the key, and of the event id where it stands in for it
-	keyHeads [2]string
-	warning  string
+	needsArena  bool           // messages need arena space, not just the row's bytes
+	keyTypes    [2]connectType // of the key, and of the event ID when it replaces a NULL key
+	keyPrefixes [2]string
+	warning     string
 }
 
 // compile binds the rules to table.
 func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 	var bad problems
 	c := &r.cfg.Columns
-	p := &plan{rules: r, table: table, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name), aggregateID: none, routeBy: none, trace: none, partition: none}
+	p := &plan{rules: r, table: table, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name), aggregateID: noColumn, routeBy: noColumn, trace: noColumn, partition: noColumn}
 	if p.label == "" {
 		p.label = p.name
 	}
-	p.id = find(table, r.id(), &bad)
-	p.aggregateType = find(table, r.aggregateType(), &bad)
-	p.eventType = find(table, r.eventType(), &bad)
-	p.payload = find(table, r.payload(), &bad)
-	p.timestamp = find(table, r.named("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
-	p.spread = find(table, r.named("headers", "COLUMN_HEADERS", c.Headers), &bad)
-	p.version = find(table, r.named("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
+	p.id = findColumn(table, r.id(), &bad)
+	p.aggregateType = findColumn(table, r.aggregateType(), &bad)
+	p.eventType = findColumn(table, r.eventType(), &bad)
+	p.payload = findColumn(table, r.payload(), &bad)
+	p.timestamp = findColumn(table, r.optionalRole("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
+	p.headersColumn = findColumn(table, r.optionalRole("headers", "COLUMN_HEADERS", c.Headers), &bad)
+	p.version = findColumn(table, r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
 	switch {
-	case r.member != nil:
-		p.member = r.member
-		r.mustHoldJSON(p, &bad)
+	case r.keyPath != nil:
+		p.keyPath = r.keyPath
+		r.checkKeyPathColumn(p, &bad)
 	case c.AggregateID != None:
-		p.aggregateID = find(table, r.aggregateID(), &bad)
+		p.aggregateID = findColumn(table, r.aggregateID(), &bad)
 	}
-	r.mustFit(p, &bad)
-	if len(bad) == 0 { // else the same column would be missed twice
-		p.textual = table.Columns[p.payload].Kind != source.Bytes
+	r.checkColumnTypes(p, &bad)
+	if len(bad) == 0 { // otherwise a missing column would be reported twice
+		p.textPayload = table.Columns[p.payload].Kind != source.Bytes
 		p.ceSource = []byte(r.ceSource(p))
 		p.bindKey(&bad)
 		r.bindZone(p)
@@ -164,31 +165,31 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 	if err := bad.fault(fault.CodeTableUnusable); err != nil {
 		return nil, err
 	}
-	p.use()
-	p.most = len(p.headers)
+	p.collectUsedColumns()
+	p.headerCap = len(p.headers)
 	if p.format == FormatCloudEvents {
-		p.most += 8
+		p.headerCap += 8
 	} else if p.format == FormatCloudEventsJSON {
-		p.most++
+		p.headerCap++
 	}
-	p.derives = len(p.members) > 0 || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
-		slices.ContainsFunc(p.headers, func(h bound) bool { return h.column == itsPosition })
+	p.needsArena = len(p.members) > 0 || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
+		slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.column == headerPosition })
 	return p, nil
 }
 
-// mustFit judges the kinds of the columns that hold more than text.
-func (r *rules) mustFit(p *plan, bad *problems) {
-	judge := func(column int, what, variable, want string, kinds ...source.Kind) {
+// checkColumnTypes validates the types of the timestamp, headers, schema version and payload columns.
+func (r *rules) checkColumnTypes(p *plan, bad *problems) {
+	check := func(column int, what, variable, want string, kinds ...source.Kind) {
 		if column < 0 {
 			return
 		}
 		if c := &p.table.Columns[column]; !slices.Contains(kinds, c.Kind) {
-			bad.add(fmt.Sprintf("column %q of table %s, the %s, is %s", c.Name, p.name, what, c.Type), fmt.Sprintf("Set %s to a column of %s.", r.variable(variable), want))
+			bad.add(fmt.Sprintf("%s column %q of table %s has unsupported type %s", what, c.Name, p.name, c.Type), fmt.Sprintf("Set %s to a column of %s.", r.variable(variable), want))
 		}
 	}
-	judge(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers", source.Time, source.Number, source.Text)
-	judge(p.spread, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text)
-	judge(p.version, "schema version", "COLUMN_SCHEMA_VERSION", "whole numbers", source.Number)
+	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers", source.Time, source.Number, source.Text)
+	check(p.headersColumn, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text)
+	check(p.version, "schema version", "COLUMN_SCHEMA_VERSION", "integers", source.Number)
 	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
 		quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 		name := p.table.Columns[p.payload].Name
@@ -198,17 +199,17 @@ func (r *rules) mustFit(p *plan, bad *problems) {
 	}
 }
 
-// bindKey settles what the key is made of, and how it is written.
+// bindKey selects the key's column and encoding.
 func (p *plan) bindKey(bad *problems) {
 	switch {
-	case p.member != nil:
+	case p.keyPath != nil:
 		p.key = p.payload
 	case p.aggregateID >= 0:
 		p.key = p.aggregateID
 	default:
 		p.key = p.id
 		if p.rules.cfg.Columns.AggregateID == "" {
-			p.warning = noAggregateID(p)
+			p.warning = noAggregateIDWarning(p)
 		}
 	}
 	f := p.rules.cfg.KeyFormat
@@ -217,34 +218,34 @@ func (p *plan) bindKey(bad *problems) {
 	}
 	for i, column := range []int{p.key, p.id} {
 		optional := false
-		if i == 0 && p.member != nil {
-			p.keyTypes[i] = connectType{typ: "string", as: asText, pairs: true}
+		if i == 0 && p.keyPath != nil {
+			p.keyTypes[i] = connectType{typ: "string", encoding: asText, escapePairs: true}
 		} else {
-			p.keyTypes[i] = p.rules.connect(p, column, f == FormatConnectJSONSchema, bad)
+			p.keyTypes[i] = p.rules.connectType(p, column, f == FormatConnectJSONSchema, bad)
 			optional = !p.table.Columns[column].NotNull
 		}
 		if f == FormatConnectJSONSchema {
-			p.keyHeads[i] = `{"schema":` + p.keyTypes[i].schema(optional, "") + `,"payload":`
+			p.keyPrefixes[i] = `{"schema":` + p.keyTypes[i].schema(optional, "") + `,"payload":`
 		}
 	}
 }
 
-func noAggregateID(p *plan) string {
+func noAggregateIDWarning(p *plan) string {
 	of := p.rules.aggregateID()
-	ways := fmt.Sprintf("one of its columns (%s)", columns(p.table))
+	choices := fmt.Sprintf("one of its columns (%s)", columnList(p.table))
 	if holdsJSON(p) {
-		ways += ", to a member of the payload (payload:$.order_id)"
+		choices += ", to a member of the payload (payload:$.order_id)"
 	}
-	return fmt.Sprintf("table %s has no %s column (%s): the event id is the key, so events of one aggregate may overtake each other; "+
-		"set %s to %s, or to none if this is meant", p.name, of.what, strings.Join(of.usual, ", "), of.variable, ways)
+	return fmt.Sprintf("table %s has no %s column (%s): the event id is the key, so events of one aggregate may be consumed out of order; "+
+		"set %s to %s, or to none if this is intended", p.name, of.label, strings.Join(of.conventional, ", "), of.variable, choices)
 }
 
-func (r *rules) mustHoldJSON(p *plan, bad *problems) {
+func (r *rules) checkKeyPathColumn(p *plan, bad *problems) {
 	if p.payload < 0 || holdsJSON(p) {
 		return
 	}
 	c := &p.table.Columns[p.payload]
-	bad.add(fmt.Sprintf("the key is the member %s of column %q of table %s, which is neither JSON nor text but %s", p.member.text, c.Name, p.name, c.Type),
+	bad.add(fmt.Sprintf("cannot read the key %s from column %q of table %s: its type is %s, not JSON or text", p.keyPath.text, c.Name, p.name, c.Type),
 		fmt.Sprintf("Set %s to a column, or to none.", r.variable("COLUMN_AGGREGATE_ID")))
 }
 
@@ -253,8 +254,8 @@ func holdsJSON(p *plan) bool {
 	return kind == source.JSON || kind == source.Text
 }
 
-// use collects the columns a row must have a value or a NULL for.
-func (p *plan) use() {
+// collectUsedColumns fills p.used with the columns that the plan reads.
+func (p *plan) collectUsedColumns() {
 	p.used = []int{p.id, p.key, p.payload}
 	for _, t := range p.topic {
 		p.used = append(p.used, t.column)
@@ -265,7 +266,7 @@ func (p *plan) use() {
 	for _, m := range p.members {
 		p.used = append(p.used, m.column)
 	}
-	p.used = append(p.used, p.routeBy, p.timestamp, p.spread, p.trace, p.partition, p.version)
+	p.used = append(p.used, p.routeBy, p.timestamp, p.headersColumn, p.trace, p.partition, p.version)
 	if p.format != FormatRaw && p.format != "" {
 		p.used = append(p.used, p.aggregateID, p.aggregateType, p.eventType)
 	}
@@ -274,23 +275,23 @@ func (p *plan) use() {
 	p.used = slices.Compact(p.used)
 }
 
-// aggregateColumn is where the aggregate id stands, for values of ours.
+// aggregateColumn returns the source of the envelope's aggregateId field.
 func (p *plan) aggregateColumn() int {
-	if p.member != nil {
-		return theKey
+	if p.keyPath != nil {
+		return memberKey
 	}
 	return p.aggregateID
 }
 
-// namedBy is the column whose value is in the name of a value's schema.
-func (p *plan) namedBy() int {
+// schemaNameColumn returns the column whose value is part of the value schema's name.
+func (p *plan) schemaNameColumn() int {
 	if p.routeBy >= 0 {
 		return p.routeBy
 	}
 	return p.aggregateType
 }
 
-// versionOf gives the version of a value's schema, nil if it has none.
+// versionOf returns the version of the value schema, or nil.
 func (p *plan) versionOf(row *source.Row) []byte {
 	if p.version < 0 {
 		return nil
@@ -300,71 +301,61 @@ func (p *plan) versionOf(row *source.Row) []byte {
 
 func (p *plan) mapping() Mapping {
 	m := Mapping{
-		Table: p.name, ID: p.column(p.id), AggregateID: p.column(p.aggregateID), AggregateType: p.column(p.aggregateType),
-		EventType: p.column(p.eventType), Payload: p.column(p.payload), Timestamp: p.column(p.timestamp), Topic: p.template, Warning: p.warning,
+		Table: p.name, ID: p.columnName(p.id), AggregateID: p.columnName(p.aggregateID), AggregateType: p.columnName(p.aggregateType),
+		EventType: p.columnName(p.eventType), Payload: p.columnName(p.payload), Timestamp: p.columnName(p.timestamp), Topic: p.template, Warning: p.warning,
 	}
-	if p.member != nil {
-		m.AggregateID = payloadMember + p.member.text
+	if p.keyPath != nil {
+		m.AggregateID = keyPathPrefix + p.keyPath.text
 	}
 	for _, h := range p.headers {
 		m.Headers = append(m.Headers, h.name)
 	}
-	if p.spread >= 0 {
-		m.Headers = append(m.Headers, "members of "+p.column(p.spread))
+	if p.headersColumn >= 0 {
+		m.Headers = append(m.Headers, "members of "+p.columnName(p.headersColumn))
 	}
 	return m
 }
 
-// column gives the name of a column, "" for none.
-func (p *plan) column(i int) string {
+// columnName returns the name of column i, or "" for none.
+func (p *plan) columnName(i int) string {
 	if i < 0 {
 		return ""
 	}
 	return p.table.Columns[i].Name
 }
 
-// find gives the column of a role, none when there is none. A column that was
-// asked for or is required and isn't there is a problem, and so are two that
-// could be meant.
-func find(table *source.Table, of role, bad *problems) int {
-	if of.setting != "" {
-		i := table.Column(of.setting)
+// findColumn returns the index of the role's column, or none. It records a problem if a
+// configured or required column is missing, or if two columns match.
+func findColumn(table *source.Table, of role, bad *problems) int {
+	if of.configured != "" {
+		i := table.Column(of.configured)
 		if i < 0 {
-			bad.add(fmt.Sprintf("table %s has no column %q for the %s; its columns are %s", table, of.setting, of.what, columns(table)),
+			bad.add(fmt.Sprintf("table %s has no column %q for the %s; its columns are %s", table, of.configured, of.label, columnList(table)),
 				fmt.Sprintf("Set %s to one of them.", of.variable))
-			return none
+			return noColumn
 		}
 		return i
 	}
-	found := none
+	found := noColumn
 	for i := range table.Columns {
-		if !usual(of, table.Columns[i].Name) {
+		if !slices.ContainsFunc(of.conventional, func(name string) bool { return strings.EqualFold(name, table.Columns[i].Name) }) {
 			continue
 		}
 		if found >= 0 {
-			bad.add(fmt.Sprintf("table %s has two columns for the %s: %s and %s", table, of.what, table.Columns[found].Name, table.Columns[i].Name),
-				fmt.Sprintf("Set %s to the one that is meant.", of.variable))
-			return none
+			bad.add(fmt.Sprintf("table %s has two columns for the %s: %s and %s", table, of.label, table.Columns[found].Name, table.Columns[i].Name),
+				fmt.Sprintf("Set %s to the one to use.", of.variable))
+			return noColumn
 		}
 		found = i
 	}
 	if found < 0 && of.required {
-		bad.add(fmt.Sprintf("table %s has no column for the %s (%s); its columns are %s", table, of.what, strings.Join(of.usual, ", "), columns(table)),
+		bad.add(fmt.Sprintf("table %s has no column for the %s (%s); its columns are %s", table, of.label, strings.Join(of.conventional, ", "), columnList(table)),
 			fmt.Sprintf("Set %s to one of them.", of.variable))
 	}
 	return found
 }
 
-func usual(r role, column string) bool {
-	for _, name := range r.usual {
-		if strings.EqualFold(name, column) {
-			return true
-		}
-	}
-	return false
-}
-
-func columns(table *source.Table) string {
+func columnList(table *source.Table) string {
 	names := make([]string, len(table.Columns))
 	for i := range table.Columns {
 		names[i] = table.Columns[i].Name

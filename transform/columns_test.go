@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-func TestDescribeRefuses(t *testing.T) {
+func TestDescribeRejectsUnusableTable(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name    string
@@ -20,9 +20,9 @@ func TestDescribeRefuses(t *testing.T) {
 		{"neither", Config{}, []string{"x text"}, []string{"OUTBOXD_COLUMN_ID", "OUTBOXD_COLUMN_PAYLOAD"}},
 		{"two ids", Config{}, []string{"id bigint", "event_id uuid", "payload jsonb"}, []string{"id and event_id", "OUTBOXD_COLUMN_ID"}},
 		{"two event types", Config{}, []string{"id bigint", "type text", "event_type text", "payload jsonb"}, []string{"type and event_type", "OUTBOXD_COLUMN_EVENT_TYPE"}},
-		{"two cases of one name", Config{}, []string{"id bigint", "payload json", "Payload json"}, []string{"payload and Payload", "OUTBOXD_COLUMN_PAYLOAD"}},
-		{"asked for, missing", Config{Columns: Columns{AggregateID: "order"}}, []string{"id bigint", "payload jsonb"}, []string{`"order"`, "id, payload", "OUTBOXD_COLUMN_AGGREGATE_ID"}},
-		{"asked for in another case", Config{Columns: Columns{Payload: "PAYLOAD"}}, []string{"id bigint", "payload jsonb"}, []string{`"PAYLOAD"`, "OUTBOXD_COLUMN_PAYLOAD"}},
+		{"names that differ only in case", Config{}, []string{"id bigint", "payload json", "Payload json"}, []string{"payload and Payload", "OUTBOXD_COLUMN_PAYLOAD"}},
+		{"configured column missing", Config{Columns: Columns{AggregateID: "order"}}, []string{"id bigint", "payload jsonb"}, []string{`"order"`, "id, payload", "OUTBOXD_COLUMN_AGGREGATE_ID"}},
+		{"configured column in the wrong case", Config{Columns: Columns{Payload: "PAYLOAD"}}, []string{"id bigint", "payload jsonb"}, []string{`"PAYLOAD"`, "OUTBOXD_COLUMN_PAYLOAD"}},
 		{"header without column", Config{Headers: []Header{{Name: "id"}, {Name: "eventType"}}}, []string{"id bigint", "payload jsonb"}, []string{"eventType", "OUTBOXD_COLUMN_EVENT_TYPE", "OUTBOXD_HEADERS"}},
 		{"topic without column", Config{Topic: "x.{aggregate_type}"}, []string{"id bigint", "payload jsonb"}, []string{"{aggregate_type}", "x.{aggregate_type}", "OUTBOXD_COLUMN_AGGREGATE_TYPE"}},
 		{"topic with unknown column", Config{Topic: "x.{column:tenant}"}, []string{"id bigint", "payload jsonb"}, []string{"{column:tenant}", "id, payload", "OUTBOXD_TOPIC"}},
@@ -44,7 +44,7 @@ func TestDescribeRefuses(t *testing.T) {
 	}
 }
 
-func TestDescribeSchemaOfNoSchema(t *testing.T) {
+func TestSchemaPlaceholderRequiresSchema(t *testing.T) {
 	t.Parallel()
 	_, err := newRouter(t, Config{Topic: "{schema}.x"}).Describe(newTable("", "outbox", "id bigint", "payload jsonb"))
 	if !fault.Is(err, fault.CodeTableUnusable) {
@@ -70,7 +70,7 @@ func TestWarningWithoutAggregateID(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
@@ -80,11 +80,11 @@ func TestNewRefuses(t *testing.T) {
 		{"topic", Config{Topic: "orders of {table}"}, []string{"OUTBOXD_TOPIC", `" "`}},
 		{"placeholder", Config{Topic: "{aggregatetype}"}, []string{"OUTBOXD_TOPIC", "{aggregatetype}"}},
 		{"header", Config{Headers: []Header{{Name: "tenant"}}}, []string{"OUTBOXD_HEADERS", `"tenant"`}},
-		{"headers renamed as one", Config{Headers: []Header{{Name: "traceparent", Alias: "tp"}}}, []string{"OUTBOXD_HEADERS", "can't be renamed"}},
-		{"two headers of one name", Config{Headers: []Header{{Name: "id"}, {Name: "eventType", Alias: "id"}}}, []string{"OUTBOXD_HEADERS", `"id"`}},
+		{"renamed header group", Config{Headers: []Header{{Name: "traceparent", Alias: "tp"}}}, []string{"OUTBOXD_HEADERS", "cannot be renamed"}},
+		{"duplicate header name", Config{Headers: []Header{{Name: "id"}, {Name: "eventType", Alias: "id"}}}, []string{"OUTBOXD_HEADERS", `"id"`}},
 		{"null key", Config{NullKey: "drop"}, []string{"OUTBOXD_ON_NULL_KEY", "drop", "reject, id or null"}},
 		{"member of the payload", Config{Columns: Columns{AggregateID: "payload:$[0]"}}, []string{"OUTBOXD_COLUMN_AGGREGATE_ID", "payload:$[0]", "only .name and ['name']"}},
-		{"all at once", Config{Topic: "{", Headers: []Header{{Name: "x"}}, NullKey: "y"}, []string{"OUTBOXD_TOPIC", "OUTBOXD_HEADERS", "OUTBOXD_ON_NULL_KEY"}},
+		{"several problems", Config{Topic: "{", Headers: []Header{{Name: "x"}}, NullKey: "y"}, []string{"OUTBOXD_TOPIC", "OUTBOXD_HEADERS", "OUTBOXD_ON_NULL_KEY"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -102,8 +102,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// A default that is written out is still the default.
-func TestDefaultsWrittenOut(t *testing.T) {
+// Spelling out a default behaves the same as omitting it.
+func TestExplicitDefaultsMatchImplicitDefaults(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Topic: defaultTopic, Headers: []Header{{"id", "id"}, {"eventType", "eventType"}, {"aggregateType", "aggregateType"}}}
 	m, err := newRouter(t, cfg).Describe(newTable("public", "outbox", "id bigint", "aggregate_id text", "payload jsonb"))

@@ -12,40 +12,39 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// encoding is how a value is written: one of these for each type that Debezium
-// and Kafka Connect have a form of their own for.
+// An encoding is one of the ways Debezium and Kafka Connect serialize a value.
 type encoding uint8
 
 const (
 	asText    encoding = iota // a JSON string
-	asJSON                    // JSON as it stands
-	asNumber                  // a number as it stands; NaN and infinities are strings
-	asFlag                    // true or false
-	asBase64                  // a string
+	asJSON                    // JSON, verbatim
+	asNumber                  // a number, verbatim
+	asBool                    // true or false
+	asBase64                  // a base64 string
 	asFloat                   // a number as Java prints a double
-	asFloat32                 // the same of a float
+	asFloat32                 // a number as Java prints a float
 	asDecimal                 // base64 of the unscaled number's bytes
 	asDays                    // days since 1970
 	asMillis                  // milliseconds since 1970, or since midnight
-	asMicros                  // microseconds, likewise
+	asMicros                  // microseconds since 1970, or since midnight
 	asZoned                   // ISO 8601
 )
 
-// connectType is what Debezium makes of a column: the type of Kafka Connect, the
-// logical type, and how the value is written.
+// connectType is Debezium's mapping of a column: the Kafka Connect type, the
+// logical type and the encoding.
 type connectType struct {
-	typ    string // int64, string, …
-	name   string // of the logical type; "": none
-	extra  string // more members of the schema
-	as     encoding
-	scale  int  // of a decimal
-	digits int  // of a zoned time's seconds
-	clock  bool // a time of day
-	pairs  bool // text: see appendString
+	typ         string // int64, string, …
+	name        string // of the logical type; "": none
+	extra       string // additional schema members
+	encoding    encoding
+	scale       int  // of a decimal
+	digits      int  // fractional digits of a zoned timestamp
+	timeOfDay   bool // a time of day
+	escapePairs bool // escape surrogate pairs; see appendString
 }
 
-// schema appends the schema as JsonConverter writes it. field is the column's name
-// in a struct, "" outside of one.
+// schema returns the schema as JsonConverter writes it. field is the column's name
+// within a struct, or "" at the top level.
 func (t connectType) schema(optional bool, field string) string {
 	s := fmt.Sprintf(`{"type":%q,"optional":%t`, t.typ, optional)
 	if t.name != "" {
@@ -57,28 +56,28 @@ func (t connectType) schema(optional bool, field string) string {
 	return s + "}"
 }
 
-// connectTypeOf tells what Debezium makes of a column with its default settings;
-// false when outboxd has no form of it. mysql: the names are those of MySQL.
+// connectTypeOf returns the type that Debezium's default settings assign to c, and
+// whether outboxd supports it. mysql selects MySQL's type names.
 func connectTypeOf(c *source.Column, mysql bool) (connectType, bool) {
-	base, args := typeOf(c.Type)
+	base, args := parseTypeName(c.Type)
 	unsigned := strings.Contains(c.Type, "unsigned")
-	simple := func(typ string, as encoding) (connectType, bool) { return connectType{typ: typ, as: as}, true }
+	simple := func(typ string, as encoding) (connectType, bool) { return connectType{typ: typ, encoding: as}, true }
 	logical := func(typ, name string, as encoding) (connectType, bool) {
-		return connectType{typ: typ, name: name, as: as}, true
+		return connectType{typ: typ, name: name, encoding: as}, true
 	}
-	precision := func(otherwise int) int {
+	precision := func(fallback int) int {
 		if len(args) > 0 {
 			return args[0]
 		}
-		return otherwise
+		return fallback
 	}
 	switch c.Kind {
 	case source.Bytes:
 		return simple("bytes", asBase64)
 	case source.JSON:
-		return connectType{typ: "string", name: "io.debezium.data.Json", as: asText, pairs: true}, true
+		return connectType{typ: "string", name: "io.debezium.data.Json", encoding: asText, escapePairs: true}, true
 	case source.Boolean:
-		return simple("boolean", asFlag)
+		return simple("boolean", asBool)
 	}
 	switch base {
 	case "int2", "smallint", "tinyint":
@@ -101,7 +100,7 @@ func connectTypeOf(c *source.Column, mysql bool) (connectType, bool) {
 		if len(args) == 0 {
 			return connectType{}, false
 		}
-		t := connectType{typ: "bytes", name: "org.apache.kafka.connect.data.Decimal", as: asDecimal}
+		t := connectType{typ: "bytes", name: "org.apache.kafka.connect.data.Decimal", encoding: asDecimal}
 		if len(args) > 1 {
 			t.scale = args[1]
 		}
@@ -112,40 +111,40 @@ func connectTypeOf(c *source.Column, mysql bool) (connectType, bool) {
 	case "date":
 		return logical("int32", "io.debezium.time.Date", asDays)
 	case "time", "time without time zone":
-		t := connectType{typ: "int64", name: "io.debezium.time.MicroTime", as: asMicros, clock: true}
+		t := connectType{typ: "int64", name: "io.debezium.time.MicroTime", encoding: asMicros, timeOfDay: true}
 		if !mysql && precision(6) <= 3 {
-			t = connectType{typ: "int32", name: "io.debezium.time.Time", as: asMillis, clock: true}
+			t = connectType{typ: "int32", name: "io.debezium.time.Time", encoding: asMillis, timeOfDay: true}
 		}
 		return t, true
 	case "timestamptz", "timestamp with time zone":
-		return connectType{typ: "string", name: "io.debezium.time.ZonedTimestamp", as: asZoned, digits: 6}, true
+		return connectType{typ: "string", name: "io.debezium.time.ZonedTimestamp", encoding: asZoned, digits: 6}, true
 	case "timestamp", "timestamp without time zone", "datetime":
 		if mysql && base == "timestamp" {
-			return connectType{typ: "string", name: "io.debezium.time.ZonedTimestamp", as: asZoned, digits: precision(0)}, true
+			return connectType{typ: "string", name: "io.debezium.time.ZonedTimestamp", encoding: asZoned, digits: precision(0)}, true
 		}
-		otherwise := 6
+		fallback := 6
 		if mysql {
-			otherwise = 0
+			fallback = 0
 		}
-		if precision(otherwise) <= 3 {
+		if precision(fallback) <= 3 {
 			return logical("int64", "io.debezium.time.Timestamp", asMillis)
 		}
 		return logical("int64", "io.debezium.time.MicroTimestamp", asMicros)
 	case "uuid":
-		if mysql { // MariaDB's is a string to Debezium
+		if mysql { // Debezium maps MariaDB's uuid to a plain string
 			break
 		}
-		return connectType{typ: "string", name: "io.debezium.data.Uuid", as: asText, pairs: true}, true
+		return connectType{typ: "string", name: "io.debezium.data.Uuid", encoding: asText, escapePairs: true}, true
 	case "text", "varchar", "character varying", "bpchar", "character", "char", "name", "citext", "blob",
 		"tinytext", "mediumtext", "longtext", "tinyblob", "mediumblob", "longblob", "inet", "cidr", "macaddr", "macaddr8", "inet4", "inet6":
 	default:
-		return connectType{typ: "string", as: asText, pairs: true}, false
+		return connectType{typ: "string", encoding: asText, escapePairs: true}, false
 	}
-	return connectType{typ: "string", as: asText, pairs: true}, true
+	return connectType{typ: "string", encoding: asText, escapePairs: true}, true
 }
 
-// typeOf takes a type's name apart: numeric(10,2), timestamp(3) without time zone, int unsigned.
-func typeOf(typ string) (base string, args []int) {
+// parseTypeName splits a type name such as numeric(10,2), timestamp(3) without time zone or int unsigned.
+func parseTypeName(typ string) (base string, args []int) {
 	base = strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(typ), " zerofill"), " unsigned")
 	open := strings.IndexByte(base, '(')
 	if open < 0 {
@@ -165,20 +164,20 @@ func typeOf(typ string) (base string, args []int) {
 	return base[:open] + base[open+end+1:], args
 }
 
-// appendJSON appends a value as JsonConverter writes it. It is false when the
-// value has no such form: infinity where a number is due.
+// appendJSON appends v as JsonConverter writes it. It returns false if the type
+// cannot represent v, such as an infinite timestamp.
 func (t connectType) appendJSON(b []byte, v *source.Value) ([]byte, bool) {
 	if v.State != source.Present {
 		return append(b, "null"...), true
 	}
-	switch t.as {
+	switch t.encoding {
 	case asText:
-		return appendString(b, v.Data, t.pairs), true
+		return appendString(b, v.Data, t.escapePairs), true
 	case asBase64:
 		return appendBase64(b, v.Data), true
 	case asDecimal:
 		var scratch [32]byte
-		raw, ok := unscaled(scratch[:0], v.Data, t.scale)
+		raw, ok := appendUnscaled(scratch[:0], v.Data, t.scale)
 		if !ok {
 			return b, false
 		}
@@ -187,7 +186,7 @@ func (t connectType) appendJSON(b []byte, v *source.Value) ([]byte, bool) {
 		b, ok := t.appendPlain(append(b, '"'), v.Data)
 		return append(b, '"'), ok
 	case asFloat, asFloat32:
-		if _, special := javaSpecial(v.Data); special {
+		if isNonFinite(v.Data) {
 			b, ok := t.appendPlain(append(b, '"'), v.Data)
 			return append(b, '"'), ok
 		}
@@ -195,12 +194,12 @@ func (t connectType) appendJSON(b []byte, v *source.Value) ([]byte, bool) {
 	return t.appendPlain(b, v.Data)
 }
 
-// appendPlain appends a value as SimpleHeaderConverter writes it: without quotes.
+// appendPlain appends a value as SimpleHeaderConverter writes it, without quotes.
 func (t connectType) appendPlain(b, data []byte) ([]byte, bool) {
-	switch t.as {
+	switch t.encoding {
 	case asBase64:
 		return base64.StdEncoding.AppendEncode(b, data), true
-	case asFlag:
+	case asBool:
 		if len(data) > 0 && (data[0] == 't' || data[0] == '1') {
 			return append(b, "true"...), true
 		}
@@ -216,9 +215,9 @@ func (t connectType) appendPlain(b, data []byte) ([]byte, bool) {
 }
 
 func (t connectType) appendTime(b, data []byte) ([]byte, bool) {
-	if t.clock {
-		n, ok := sinceMidnight(data)
-		if t.as == asMillis {
+	if t.timeOfDay {
+		n, ok := parseTimeOfDay(data)
+		if t.encoding == asMillis {
 			n /= 1000
 		}
 		return strconv.AppendInt(b, n, 10), ok
@@ -227,7 +226,7 @@ func (t connectType) appendTime(b, data []byte) ([]byte, bool) {
 	if !ok {
 		return b, false
 	}
-	switch t.as {
+	switch t.encoding {
 	case asDays:
 		return strconv.AppendInt(b, floorDiv(at.Unix(), 86400), 10), true
 	case asMillis:
@@ -254,34 +253,34 @@ func floorDiv(a, b int64) int64 {
 	return q
 }
 
-// sinceMidnight reads [-]HH:MM:SS[.ffffff], in microseconds; MySQL's hours may be many.
-func sinceMidnight(text []byte) (int64, bool) {
-	s := digits{text: text}
+// parseTimeOfDay parses [-]HH:MM:SS[.ffffff] into microseconds. MySQL allows three-digit hours.
+func parseTimeOfDay(text []byte) (int64, bool) {
+	s := timeScanner{text: text}
 	sign := int64(1)
-	if s.take('-') {
+	if s.accept('-') {
 		sign = -1
 	}
 	n := int64(s.number(2, 3)) * 3600
-	n += int64(s.two(':')) * 60
-	n += int64(s.two(':'))
+	n += int64(s.twoDigitsAfter(':')) * 60
+	n += int64(s.twoDigitsAfter(':'))
 	n = n*1e6 + int64(s.fraction()/1000)
 	return sign * n, !s.bad && len(s.text) == 0
 }
 
-// javaSpecial gives Java's word for what is no number.
-func javaSpecial(text []byte) (string, bool) {
+// isNonFinite reports whether text is NaN or an infinity, which Java spells the same way.
+func isNonFinite(text []byte) bool {
 	switch string(text) {
 	case "NaN", "Infinity", "-Infinity":
-		return string(text), true
+		return true
 	}
-	return "", false
+	return false
 }
 
-// appendJavaFloat prints as Java's Double.toString does (since JDK 19): the
-// fewest digits that tell the number, with a point in any case.
+// appendJavaFloat formats like Java's Double.toString (JDK 19 and later): the
+// shortest representation that round-trips, always with a decimal point.
 func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
-	if word, special := javaSpecial(text); special {
-		return append(b, word...), true
+	if isNonFinite(text) {
+		return append(b, text...), true
 	}
 	f, err := strconv.ParseFloat(string(text), bits)
 	if err != nil {
@@ -305,15 +304,15 @@ func appendJavaFloat(b, text []byte, bits int) ([]byte, bool) {
 	return strconv.AppendInt(append(b, 'E'), int64(n), 10), true
 }
 
-// unscaled appends a decimal's digits as the big-endian two's complement that
-// Connect's Decimal is; false when it is no decimal of that scale.
-func unscaled(b, text []byte, scale int) ([]byte, bool) {
-	n, ok := scaled(text, scale)
+// appendUnscaled appends a decimal's unscaled value in big-endian two's complement, as
+// Connect's Decimal requires. It returns false if text is not a decimal of that scale.
+func appendUnscaled(b, text []byte, scale int) ([]byte, bool) {
+	n, ok := parseSmallDecimal(text, scale)
 	if !ok {
-		return unscaledBig(b, text, scale)
+		return appendUnscaledBig(b, text, scale)
 	}
 	size := 1
-	for size < 8 && n>>(8*size-1) != 0 && n>>(8*size-1) != -1 { // more than signs are left
+	for size < 8 && n>>(8*size-1) != 0 && n>>(8*size-1) != -1 { // until only sign bits remain
 		size++
 	}
 	for size--; size >= 0; size-- {
@@ -322,8 +321,8 @@ func unscaled(b, text []byte, scale int) ([]byte, bool) {
 	return b, true
 }
 
-// scaled reads a decimal of up to 18 digits.
-func scaled(text []byte, scale int) (n int64, ok bool) {
+// parseSmallDecimal returns the unscaled value of a decimal of up to 18 digits.
+func parseSmallDecimal(text []byte, scale int) (n int64, ok bool) {
 	unsigned := bytes.TrimPrefix(text, []byte("-"))
 	digits, fraction, point := 0, 0, false
 	for _, c := range unsigned {
@@ -353,7 +352,7 @@ func scaled(text []byte, scale int) (n int64, ok bool) {
 	return n, true
 }
 
-func unscaledBig(b, text []byte, scale int) ([]byte, bool) {
+func appendUnscaledBig(b, text []byte, scale int) ([]byte, bool) {
 	whole, fraction, _ := strings.Cut(string(text), ".")
 	if len(fraction) > scale {
 		return b, false
@@ -369,7 +368,7 @@ func unscaledBig(b, text []byte, scale int) ([]byte, bool) {
 		}
 		return append(b, raw...), true
 	}
-	// As many bytes as hold -n-1 and a sign.
+	// Enough bytes for -n-1 plus a sign bit.
 	size := new(big.Int).Not(n).BitLen()/8 + 1
 	n.Add(n, new(big.Int).Lsh(big.NewInt(1), uint(8*size)))
 	return append(b, n.FillBytes(make([]byte, size))...), true

@@ -1,7 +1,6 @@
 package transform
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,84 +11,80 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxShownID is how much of an event id a message shows, in bytes.
+// maxShownID is the number of bytes of an event ID to include in an error.
 const maxShownID = 64
 
-// refuse says why row can't become a message; its id is told when there is one.
-func (p *plan) refuse(row *source.Row, reason, detail, fix string) error {
-	where := ""
-	if id := bytesOf(&row.Values[p.id]); id != nil {
+// reject returns the error that rejects row. It includes the event ID if there is one.
+func (p *plan) reject(row *source.Row, reason, detail, fix string) error {
+	id, event := bytesOf(&row.Values[p.id]), ""
+	if id != nil {
 		text := cmdline.EventID(id)
-		where = fmt.Sprintf(", event %q", text[:min(len(text), maxShownID)])
+		event = fmt.Sprintf(", event %q", text[:min(len(text), maxShownID)])
 	}
-	err := refusal(row, where, reason, detail, fix)
-	var refused *sink.Refusal
-	if errors.As(err, &refused) {
-		refused.ID = bytesOf(&row.Values[p.id])
-	}
-	return err
+	return rejection(row, id, event, reason, detail, fix)
 }
 
-func refusal(row *source.Row, event, reason, detail, fix string) error {
+func rejection(row *source.Row, id []byte, event, reason, detail, fix string) error {
 	return fmt.Errorf("route row: %w", &sink.Refusal{
+		ID:     id,
 		Reason: reason,
 		Detail: fmt.Sprintf("table %s%s (row %d of transaction %s): %s", row.Table, event, row.Index, row.Tx.ID, detail),
 		Fix:    fix,
 	})
 }
 
-func (p *plan) absent(row *source.Row, column int) error {
-	return p.refuse(row, ReasonAbsentValue,
-		fmt.Sprintf("the log does not carry column %q", p.column(column)),
-		"A generated column, or one that is not published, is not in the log: publish it, or map its role to another column with OUTBOXD_COLUMN_….")
+func (p *plan) rejectAbsent(row *source.Row, column int) error {
+	return p.reject(row, ReasonAbsentValue,
+		fmt.Sprintf("column %q is missing from the log", p.columnName(column)),
+		"Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
 }
 
-// nullKey says what was found instead of a key.
-func (p *plan) nullKey(row *source.Row, instead string) error {
-	fix := fmt.Sprintf("Set %s to null to send it without a key.", p.rules.variable("ON_NULL_KEY"))
+// rejectNullKey rejects a row without a key. instead describes what was found.
+func (p *plan) rejectNullKey(row *source.Row, reason string) error {
+	fix := fmt.Sprintf("Set %s to null to publish such events without a key.", p.rules.variable("ON_NULL_KEY"))
 	if p.key != p.id {
-		fix = fmt.Sprintf("Set %s to id to key it by its event id, or to null to send it without a key.", p.rules.variable("ON_NULL_KEY"))
+		fix = fmt.Sprintf("Set %s to id to use the event id as the key, or to null to publish without a key.", p.rules.variable("ON_NULL_KEY"))
 	}
-	what := fmt.Sprintf("column %q, the key,", p.column(p.key))
-	if p.member != nil {
-		what = fmt.Sprintf("the key, %s of column %q,", p.member.text, p.column(p.key))
+	what := fmt.Sprintf("key column %q", p.columnName(p.key))
+	if p.keyPath != nil {
+		what = fmt.Sprintf("key %s of column %q", p.keyPath.text, p.columnName(p.key))
 	}
-	return p.refuse(row, ReasonNullKey, what+" is "+instead, fix)
+	return p.reject(row, ReasonNullKey, what+" is "+reason, fix)
 }
 
-func (p *plan) nullPayload(row *source.Row) error {
-	return p.refuse(row, ReasonNullPayload, fmt.Sprintf("column %q, the payload, is NULL", p.column(p.payload)),
-		fmt.Sprintf("Set %s to true to send a tombstone for it.", p.rules.variable("TOMBSTONE_ON_EMPTY")))
+func (p *plan) rejectNullPayload(row *source.Row) error {
+	return p.reject(row, ReasonNullPayload, fmt.Sprintf("payload column %q is NULL", p.columnName(p.payload)),
+		fmt.Sprintf("Set %s to true to publish a tombstone instead.", p.rules.variable("TOMBSTONE_ON_EMPTY")))
 }
 
-func (p *plan) unroutable(row *source.Row, column int) error {
+func (p *plan) rejectUnroutable(row *source.Row, column int) error {
 	found := "is empty"
 	if row.Values[column].State == source.Null {
 		found = "is NULL"
 	}
-	return p.refuse(row, ReasonUnroutable, fmt.Sprintf("column %q, of topic %s, %s", p.column(column), p.template, found),
+	return p.reject(row, ReasonUnroutable, fmt.Sprintf("column %q %s, but topic %s requires it", p.columnName(column), found, p.template),
 		fmt.Sprintf("Set %s to a template without that column.", p.rules.variable("TOPIC")))
 }
 
-func (p *plan) badTimestamp(row *source.Row) error {
-	return p.refuse(row, ReasonBadTimestamp, fmt.Sprintf("column %q, the timestamp, holds %.40q, which is no point in time", p.column(p.timestamp), row.Values[p.timestamp].Data),
+func (p *plan) rejectTimestamp(row *source.Row) error {
+	return p.reject(row, ReasonBadTimestamp, fmt.Sprintf("timestamp column %q holds %.40q, which is not a valid time", p.columnName(p.timestamp), row.Values[p.timestamp].Data),
 		fmt.Sprintf("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.rules.variable("COLUMN_TIMESTAMP")))
 }
 
-// badValue says that a column's value has no form in the format that variable asks for.
-func (p *plan) badValue(row *source.Row, column int, variable string) error {
-	return p.refuse(row, ReasonBadValue, fmt.Sprintf("column %q, of type %s, holds a value that Kafka Connect has no form of", p.column(column), p.table.Columns[column].Type),
+// rejectValue rejects a value that the format selected by variable cannot represent.
+func (p *plan) rejectValue(row *source.Row, column int, variable string) error {
+	return p.reject(row, ReasonBadValue, fmt.Sprintf("column %q of type %s holds a value that Kafka Connect cannot represent", p.columnName(column), p.table.Columns[column].Type),
 		fmt.Sprintf("Set %s to another format.", p.rules.variable(variable)))
 }
 
-// problems collects what is wrong with a mapping, so that all of it is told at once.
+// problems collects mapping errors so that they can be reported together.
 type problems []problem
 
 type problem struct{ found, fix string }
 
 func (b *problems) add(found, fix string) { *b = append(*b, problem{found, fix}) }
 
-// fault makes one error of all problems, nil if there are none.
+// fault combines the problems into one error, or returns nil if there are none.
 func (b problems) fault(code string) *fault.Error {
 	if len(b) == 0 {
 		return nil

@@ -10,10 +10,10 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// wide is an outbox with a column of each kind.
+// wide returns an outbox table with a column of each kind.
 func wide(payload string) *source.Table {
 	t := newTable("shop", "my outbox", "id uuid", "aggregate_type text", "aggregate_id text", "event_type text", "payload "+payload,
-		"n integer", "doc json", "raw bytea", "note text", "made timestamp")
+		"n integer", "doc json", "raw bytea", "note text", "created_at timestamp")
 	t.Columns = append(t.Columns, source.Column{Name: "flag", Type: "boolean", Kind: source.Boolean})
 	return t
 }
@@ -54,7 +54,7 @@ func TestFormats(t *testing.T) {
 		{"envelope of JSON", FormatEnvelope, false, "jsonb", jsonText, envelope(jsonText), ""},
 		{"envelope of text", FormatEnvelope, false, "text", jsonText, envelope(`"{\"x\": 1.50}"`), ""},
 		{"envelope of text expanded", FormatEnvelope, true, "text", jsonText, envelope(jsonText), ""},
-		{"envelope of text that is no JSON", FormatEnvelope, true, "text", "{x", envelope(`"{x"`), ""},
+		{"envelope of text that is not JSON", FormatEnvelope, true, "text", "{x", envelope(`"{x"`), ""},
 		{"envelope of bytes", FormatEnvelope, false, "bytea", []byte{0, 1}, envelope(`"AAE=","payloadEncoding":"base64"`), ""},
 		{"envelope of a tombstone", FormatEnvelope, false, "jsonb", nil, "-", ""},
 		{"binary mode of JSON", FormatCloudEvents, false, "jsonb", jsonText, jsonText, ce("application/json")},
@@ -68,7 +68,7 @@ func TestFormats(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			cfg := Config{Headers: []Header{{Name: None}}, PayloadFormat: c.format, ExpandJSON: c.expand, TombstoneOnEmpty: true, Name: "orders", Columns: Columns{Timestamp: "made"}}
+			cfg := Config{Headers: []Header{{Name: None}}, PayloadFormat: c.format, ExpandJSON: c.expand, TombstoneOnEmpty: true, Name: "orders", Columns: Columns{Timestamp: "created_at"}}
 			if c.format.hasEnvelope() {
 				cfg.Placement = formatPlacement
 			}
@@ -83,13 +83,13 @@ func TestFormats(t *testing.T) {
 				t.Errorf("headers %s\nwant    %s", headersOf(got[0]), c.headers)
 			}
 			if c.format.hasEnvelope() && got[0].Value != nil && !json.Valid(got[0].Value) {
-				t.Error("the value is no JSON")
+				t.Error("the value is not valid JSON")
 			}
 		})
 	}
 }
 
-// What a row lacks is null in an envelope, and left out of a CloudEvent.
+// A missing value is null in an envelope and omitted from a CloudEvent.
 func TestFormatsWithoutValues(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "bills", "id bytea", "order_id text", "type text", "payload text", "price numeric")
@@ -115,8 +115,8 @@ func TestFormatsWithoutValues(t *testing.T) {
 	}
 }
 
-// CloudEvents has no empty subject or partition key.
-func TestCloudEventOfAnEmptyKey(t *testing.T) {
+// CloudEvents forbids an empty subject or partition key.
+func TestCloudEventOmitsEmptyKey(t *testing.T) {
 	t.Parallel()
 	row := newRow(outbox(), "7", "order", "", "made", "{}")
 	row.Tx = &source.Tx{}
@@ -131,7 +131,7 @@ func TestCloudEventOfAnEmptyKey(t *testing.T) {
 	}
 }
 
-// The event id that stands in for a key is written as ids are, whatever the column of keys holds.
+// An event ID that replaces a NULL key is encoded by the ID column's type, not the key column's.
 func TestCloudEventKeyedByID(t *testing.T) {
 	t.Parallel()
 	row := newRow(newTable("shop", "outbox", "id bytea", "aggregate_id text", "payload text"), []byte{0xff, 1}, nil, "x")
@@ -148,8 +148,8 @@ func TestCloudEventKeyedByID(t *testing.T) {
 	}
 }
 
-// The key within the payload is the subject, too.
-func TestFormatsWithAMemberAsKey(t *testing.T) {
+// A key taken from the payload is also the CloudEvents subject.
+func TestFormatsWithKeyFromPayload(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Columns: Columns{AggregateID: "payload:$.k"}, Headers: []Header{{Name: None}}, PayloadFormat: FormatCloudEvents, Name: "b", KeyFormat: FormatConnectJSONSchema}
 	row := newRow(outbox(), "7", "order", "other", "made", `{"k":"a"}`)
@@ -168,8 +168,8 @@ func TestFormatsWithAMemberAsKey(t *testing.T) {
 	}
 }
 
-// A wire format of Confluent's is bytes like any others.
-func TestBytesPassUntouched(t *testing.T) {
+// Confluent's wire format needs no special handling.
+func TestBinaryPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
 	avro := []byte{0, 0, 0, 0, 42, 2, 'a', 0xff, 0xfe}
 	for _, format := range []Format{FormatRaw, FormatCloudEvents} {
@@ -180,15 +180,15 @@ func TestBytesPassUntouched(t *testing.T) {
 	}
 }
 
-func TestFormatsRefuse(t *testing.T) {
+func TestFormatsRejectUnsupportedValues(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "outbox", "id bigint", "aggregate_id text", "payload jsonb", "price numeric", "list text[]")
 	for _, c := range []struct {
 		cfg  Config
 		want string
 	}{
-		{Config{PayloadFormat: FormatConnectJSON, Placement: []Placement{{"price", PlaceEnvelope, ""}}}, `column "price" of table public.outbox is numeric, of which`},
-		{Config{PayloadFormat: FormatConnectJSONSchema, Placement: []Placement{{"list", PlaceEnvelope, ""}}}, `column "list" of table public.outbox is text[], of which`},
+		{Config{PayloadFormat: FormatConnectJSON, Placement: []Placement{{"price", PlaceEnvelope, ""}}}, `column "price" of table public.outbox is numeric, which has no supported`},
+		{Config{PayloadFormat: FormatConnectJSONSchema, Placement: []Placement{{"list", PlaceEnvelope, ""}}}, `column "list" of table public.outbox is text[], which has no supported`},
 		{Config{HeaderFormat: FormatConnectJSONSchema, Placement: []Placement{{"list", PlaceHeader, ""}}}, `column "list"`},
 		{Config{KeyFormat: FormatConnectJSON, Columns: Columns{AggregateID: "price"}}, `column "price"`},
 		{Config{PayloadFormat: FormatConnectJSONSchema, ExpandJSON: true}, "OUTBOXD_EXPAND_JSON"},
@@ -202,34 +202,34 @@ func TestFormatsRefuse(t *testing.T) {
 			t.Errorf("%+v: %s, want %q", c.cfg, describe(err), c.want)
 		}
 	}
-	made := newTable("public", "outbox", "id bigint", "aggregate_id text", "payload jsonb", "made timestamp")
+	compiled := newTable("public", "outbox", "id bigint", "aggregate_id text", "payload jsonb", "created_at timestamp")
 	for _, cfg := range []Config{
-		{PayloadFormat: FormatConnectJSON, Placement: []Placement{{"made", PlaceEnvelope, ""}}},
-		{HeaderFormat: FormatConnect, Placement: []Placement{{"made", PlaceHeader, ""}}},
-		{KeyFormat: FormatConnectJSON, Columns: Columns{AggregateID: "made"}},
+		{PayloadFormat: FormatConnectJSON, Placement: []Placement{{"created_at", PlaceEnvelope, ""}}},
+		{HeaderFormat: FormatConnect, Placement: []Placement{{"created_at", PlaceHeader, ""}}},
+		{KeyFormat: FormatConnectJSON, Columns: Columns{AggregateID: "created_at"}},
 	} {
-		_, err := newRouter(t, cfg).Route([]source.Row{newRow(made, "7", "k", "{}", "infinity")}, nil)
-		if !strings.Contains(describe(err), ReasonBadValue) || !strings.Contains(describe(err), `"made"`) || strings.Contains(describe(err), "infinity") {
+		_, err := newRouter(t, cfg).Route([]source.Row{newRow(compiled, "7", "k", "{}", "infinity")}, nil)
+		if !strings.Contains(describe(err), ReasonBadValue) || !strings.Contains(describe(err), `"created_at"`) || strings.Contains(describe(err), "infinity") {
 			t.Errorf("%+v: %s", cfg, describe(err))
 		}
 	}
 }
 
-// Small decimals, which most are, cost no allocation, and are what large ones are made of.
+// Small decimals, the common case, do not allocate and match the big.Int encoding.
 func TestDecimals(t *testing.T) {
 	for _, text := range []string{"0", "0.00", "-0.01", "1.27", "1.28", "-1.28", "-1.29", "10.5", "-327.68", "327.68", "9999999999999999.99", "-9999999999999999.99", "12345678901234567890.12", "-99999999999999999999.99", "0000000000000000000001.00"} {
-		small, ok := unscaled(nil, []byte(text), 2)
-		large, known := unscaledBig(nil, []byte(text), 2)
+		small, ok := appendUnscaled(nil, []byte(text), 2)
+		large, known := appendUnscaledBig(nil, []byte(text), 2)
 		if !ok || !known || string(small) != string(large) {
 			t.Errorf("%s: %x %t, want %x", text, small, ok, large)
 		}
 	}
 	for _, text := range []string{"NaN", "1.234", "1.2.3", "1e5", "Infinity"} {
-		if got, ok := unscaled(nil, []byte(text), 2); ok {
-			t.Errorf("%q is taken as %x", text, got)
+		if got, ok := appendUnscaled(nil, []byte(text), 2); ok {
+			t.Errorf("%q was accepted as %x", text, got)
 		}
 	}
-	typ := connectType{as: asDecimal, scale: 2}
+	typ := connectType{encoding: asDecimal, scale: 2}
 	b, price := make([]byte, 0, 64), source.Value{State: source.Present, Data: []byte("-12345678.90")}
 	if n := testing.AllocsPerRun(100, func() { _, _ = typ.appendJSON(b, &price) }); n > 0 {
 		t.Errorf("%.0f allocations", n)
@@ -274,7 +274,7 @@ func FuzzString(f *testing.F) {
 				t.Fatalf("%q: %s: %v", text, b, err)
 			}
 			if want := strings.ToValidUTF8(string(text), "\uFFFD"); utf8.Valid(text) && got != want {
-				t.Fatalf("%q: %s is read as %q", text, b, got)
+				t.Fatalf("%q: %s decodes to %q", text, b, got)
 			}
 		}
 	})
@@ -282,12 +282,12 @@ func FuzzString(f *testing.F) {
 
 var formatBudgets = []struct {
 	name   string
-	budget float64 // allocations of a batch of 100 rows, with room in dst
+	budget float64 // allocations per batch of 100 rows, with dst preallocated
 	cfg    Config
 }{
 	{"raw", 1, Config{}}, // the headers
 	{"envelope", 2, Config{PayloadFormat: FormatEnvelope}},       // and one chunk for the values
-	{"cloudevents", 2, Config{PayloadFormat: FormatCloudEvents}}, // of which times take little
+	{"cloudevents", 2, Config{PayloadFormat: FormatCloudEvents}}, // one chunk for the timestamps
 	{"cloudevents-json", 3, Config{PayloadFormat: FormatCloudEventsJSON}},
 	{"connect-json", 2, Config{PayloadFormat: FormatConnectJSON}},
 	{"connect-json-schema", 3, Config{PayloadFormat: FormatConnectJSONSchema}},
@@ -296,7 +296,7 @@ var formatBudgets = []struct {
 	{"keys connect-json-schema", 2, Config{KeyFormat: FormatConnectJSONSchema}},
 	{"headers connect-json", 2, Config{HeaderFormat: FormatConnectJSON}},
 	{"position", 2, Config{Headers: []Header{{Name: "position"}}}},
-	{"timestamp", 1, Config{Columns: Columns{Timestamp: "made"}}},
+	{"timestamp", 1, Config{Columns: Columns{Timestamp: "created_at"}}},
 	{"headers from JSON", 1, Config{Columns: Columns{Headers: "doc"}}},
 	{"placed", 1, Config{Placement: []Placement{{"n", PlaceHeader, ""}, {"n", PlacePartition, ""}}}},
 }
@@ -310,7 +310,7 @@ func formatRows() []source.Row {
 	return rows
 }
 
-// A format costs the memory its bytes take, and a bounded number of allocations for a whole batch.
+// Every format makes a bounded number of allocations per batch.
 func TestFormatAllocations(t *testing.T) {
 	rows := formatRows()
 	for _, c := range formatBudgets {

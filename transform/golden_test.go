@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // TestGolden routes testdata/NAME.rows.json and compares with NAME.messages.json.
 func TestGolden(t *testing.T) {

@@ -9,18 +9,18 @@ import (
 	"unicode/utf8"
 )
 
-// payloadMember is what a path into the payload begins with as Columns.AggregateID.
-const payloadMember = "payload:"
+// keyPathPrefix is the prefix that marks Columns.AggregateID as a JSONPath.
+const keyPathPrefix = "payload:"
 
-// path leads to one member of a JSON text, by the names of the members on the way.
-type path struct {
-	text  string // as it was set
+// A path selects a nested member of a JSON document.
+type jsonPath struct {
+	text  string // as configured
 	names []string
 }
 
-// parsePath reads a JSONPath of member names: $.a.b, $['a name'], $["a name"].
-func parsePath(text string) (*path, error) {
-	p := &path{text: text}
+// parsePath parses a JSONPath of member names: $.a.b, $['a name'], $["a name"].
+func parsePath(text string) (*jsonPath, error) {
+	p := &jsonPath{text: text}
 	rest, ok := strings.CutPrefix(text, "$")
 	if !ok || !utf8.ValidString(text) {
 		return nil, errors.New("does not begin with $")
@@ -34,10 +34,10 @@ func parsePath(text string) (*path, error) {
 		case rest[0] == '.':
 			name, rest = shorthand(rest[1:])
 			if name == "" {
-				err = errors.New("has something other than a member's name behind a dot")
+				err = errors.New("has no valid member name after a dot")
 			}
 		default:
-			err = errors.New("names something other than a member: only .name and ['name'] are known")
+			err = errors.New("has an unsupported selector: only .name and ['name'] are allowed")
 		}
 		if err != nil {
 			return nil, err
@@ -45,12 +45,12 @@ func parsePath(text string) (*path, error) {
 		p.names = append(p.names, name)
 	}
 	if len(p.names) == 0 {
-		return nil, errors.New("names no member")
+		return nil, errors.New("selects no member")
 	}
 	return p, nil
 }
 
-// shorthand takes a name that needs no quotes.
+// shorthand consumes an unquoted name.
 func shorthand(s string) (name, rest string) {
 	end := strings.IndexFunc(s, func(r rune) bool {
 		return !(r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r > 0x7f)
@@ -64,7 +64,7 @@ func shorthand(s string) (name, rest string) {
 	return s[:end], s[end:]
 }
 
-// bracketed takes ['name'] or ["name"], with the escapes of JSON.
+// bracketed consumes ['name'] or ["name"], with JSON escapes.
 func bracketed(s string) (name, rest string, err error) {
 	quote := s[1]
 	literal := []byte{'"'}
@@ -87,84 +87,83 @@ func bracketed(s string) (name, rest string, err error) {
 			literal = append(literal, c)
 		}
 	}
-	return "", "", errors.New("has a bracket or quote that is not closed")
+	return "", "", errors.New("has an unterminated bracket or quote")
 }
 
-// What is found in place of a value that can be a key.
+// Reasons why a path yields no key. Each completes the sentence "the key is …".
 const (
 	isMissing = "missing"
 	isNull    = "null"
 	isObject  = "an object"
 	isArray   = "an array"
-	isBroken  = "not to be found, for the column holds no whole JSON"
+	isInvalid = "unreadable because the column is not valid JSON"
 )
 
-// find gives the string, unescaped, or the number, true or false, as it stands,
-// that the path leads to. The result shares text's memory where it can. When it
-// is nil, instead says what is there. Of members of one name the last one
-// counts, as it does for the servers.
-func (p *path) find(text []byte) (value []byte, instead string) {
+// find returns the scalar at the path: a string unescaped, a number or boolean
+// verbatim. The result aliases text where possible. If it is nil, instead says
+// why. The last of several duplicate members wins, as in Postgres and MySQL.
+func (p *jsonPath) find(text []byte) (value []byte, reason string) {
 	s := scanner{text: text, names: p.names}
 	f, ok := s.value(0)
-	s.space()
+	s.skipSpace()
 	switch {
-	case !ok || s.at < len(text):
-		return nil, isBroken
-	case f.instead != "":
-		return nil, f.instead
+	case !ok || s.pos < len(text):
+		return nil, isInvalid
+	case f.reason != "":
+		return nil, f.reason
 	case text[f.from] == '"':
 		return unquote(text[f.from:f.to]), ""
 	}
 	return text[f.from:f.to], ""
 }
 
-// unquote takes a sound JSON string.
+// unquote decodes a valid JSON string literal.
 func unquote(literal []byte) []byte {
 	inner := literal[1 : len(literal)-1]
 	if bytes.IndexByte(inner, '\\') < 0 {
 		return inner
 	}
 	var s string
-	_ = json.Unmarshal(literal, &s) // it is sound
+	_ = json.Unmarshal(literal, &s) // already validated
 	return []byte(s)
 }
 
-// scanner passes over a JSON text once, checks its form and keeps nothing but
-// where the path's value is. It takes and refuses what encoding/json does.
+// A scanner validates JSON in one pass and locates the value at a path. It accepts
+// the same inputs as encoding/json.
 type scanner struct {
 	text  []byte
-	at    int
+	pos   int
 	depth int
 	names []string
 }
 
-// unwanted as a level is for values the path does not go through.
-const unwanted = -1
+// offPath is the level of values that are not on the path.
+const offPath = -1
 
 const maxDepth = 10000
 
-// finding is a scalar's place, or what is there instead.
-type finding struct {
-	instead  string
+// A finding is the byte range of a scalar, or the reason there is none.
+type match struct {
+	reason   string
 	from, to int
 }
 
-// value passes over the space and the value ahead. level is how many names led
-// here. It is false when the text is not JSON.
-func (s *scanner) value(level int) (f finding, ok bool) {
-	s.space()
-	from := s.at
+// value consumes leading whitespace and one value. level is the number of path
+// names matched so far. ok is false if the text is not valid JSON.
+func (s *scanner) value(level int) (f match, ok bool) {
+	s.skipSpace()
+	from := s.pos
 	switch s.peek() {
 	case '{':
 		f, ok = s.object(level)
 		if level == len(s.names) {
-			f.instead = isObject
+			f.reason = isObject
 		}
 		return f, ok
 	case '[':
-		f.instead = isMissing
+		f.reason = isMissing
 		if level == len(s.names) {
-			f.instead = isArray
+			f.reason = isArray
 		}
 		return f, s.array()
 	case '"':
@@ -174,50 +173,50 @@ func (s *scanner) value(level int) (f finding, ok bool) {
 	case 'f':
 		ok = s.word("false")
 	case 'n':
-		f.instead = isNull
+		f.reason = isNull
 		ok = s.word("null")
 	default:
 		ok = s.number()
 	}
 	if level != len(s.names) {
-		f.instead = isMissing
+		f.reason = isMissing
 	}
-	f.from, f.to = from, s.at
+	f.from, f.to = from, s.pos
 	return f, ok
 }
 
-func (s *scanner) object(level int) (f finding, ok bool) {
-	f.instead = isMissing
+func (s *scanner) object(level int) (f match, ok bool) {
+	f.reason = isMissing
 	if !s.enter() {
 		return f, false
 	}
-	if s.space(); s.take('}') {
+	if s.skipSpace(); s.accept('}') {
 		return f, s.leave()
 	}
 	for {
-		s.space()
-		from := s.at
+		s.skipSpace()
+		from := s.pos
 		if !s.string() {
 			return f, false
 		}
-		inner := unwanted
-		if level >= 0 && level < len(s.names) && string(unquote(s.text[from:s.at])) == s.names[level] {
+		inner := offPath
+		if level >= 0 && level < len(s.names) && string(unquote(s.text[from:s.pos])) == s.names[level] {
 			inner = level + 1
 		}
-		if s.space(); !s.take(':') {
+		if s.skipSpace(); !s.accept(':') {
 			return f, false
 		}
 		in, ok := s.value(inner)
 		if !ok {
 			return f, false
 		}
-		if inner != unwanted {
+		if inner != offPath {
 			f = in
 		}
-		if s.space(); s.take('}') {
+		if s.skipSpace(); s.accept('}') {
 			return f, s.leave()
 		}
-		if !s.take(',') {
+		if !s.accept(',') {
 			return f, false
 		}
 	}
@@ -227,24 +226,24 @@ func (s *scanner) array() bool {
 	if !s.enter() {
 		return false
 	}
-	if s.space(); s.take(']') {
+	if s.skipSpace(); s.accept(']') {
 		return s.leave()
 	}
 	for {
-		if _, ok := s.value(unwanted); !ok {
+		if _, ok := s.value(offPath); !ok {
 			return false
 		}
-		if s.space(); s.take(']') {
+		if s.skipSpace(); s.accept(']') {
 			return s.leave()
 		}
-		if !s.take(',') {
+		if !s.accept(',') {
 			return false
 		}
 	}
 }
 
 func (s *scanner) enter() bool {
-	s.at++
+	s.pos++
 	s.depth++
 	return s.depth <= maxDepth
 }
@@ -255,12 +254,12 @@ func (s *scanner) leave() bool {
 }
 
 func (s *scanner) string() bool {
-	if !s.take('"') {
+	if !s.accept('"') {
 		return false
 	}
-	for s.at < len(s.text) {
-		c := s.text[s.at]
-		s.at++
+	for s.pos < len(s.text) {
+		c := s.text[s.pos]
+		s.pos++
 		switch {
 		case c == '"':
 			return true
@@ -275,7 +274,7 @@ func (s *scanner) string() bool {
 
 func (s *scanner) escape() bool {
 	c := s.peek()
-	s.at++
+	s.pos++
 	if c != 'u' {
 		return strings.IndexByte(`"\/bfnrt`, c) >= 0
 	}
@@ -284,22 +283,22 @@ func (s *scanner) escape() bool {
 		if !(c >= '0' && c <= '9' || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F') {
 			return false
 		}
-		s.at++
+		s.pos++
 	}
 	return true
 }
 
 func (s *scanner) number() bool {
-	s.take('-')
-	if !s.take('0') && !s.digits() {
+	s.accept('-')
+	if !s.accept('0') && !s.digits() {
 		return false
 	}
-	if s.take('.') && !s.digits() {
+	if s.accept('.') && !s.digits() {
 		return false
 	}
-	if s.take('e') || s.take('E') {
-		if !s.take('-') {
-			s.take('+')
+	if s.accept('e') || s.accept('E') {
+		if !s.accept('-') {
+			s.accept('+')
 		}
 		return s.digits()
 	}
@@ -307,44 +306,44 @@ func (s *scanner) number() bool {
 }
 
 func (s *scanner) digits() bool {
-	from := s.at
+	from := s.pos
 	for c := s.peek(); c >= '0' && c <= '9'; c = s.peek() {
-		s.at++
+		s.pos++
 	}
-	return s.at > from
+	return s.pos > from
 }
 
 func (s *scanner) word(w string) bool {
-	if !bytes.HasPrefix(s.text[s.at:], []byte(w)) {
+	if !bytes.HasPrefix(s.text[s.pos:], []byte(w)) {
 		return false
 	}
-	s.at += len(w)
+	s.pos += len(w)
 	return true
 }
 
-func (s *scanner) space() {
-	for s.at < len(s.text) {
-		switch s.text[s.at] {
+func (s *scanner) skipSpace() {
+	for s.pos < len(s.text) {
+		switch s.text[s.pos] {
 		case ' ', '\t', '\n', '\r':
-			s.at++
+			s.pos++
 		default:
 			return
 		}
 	}
 }
 
-func (s *scanner) take(c byte) bool {
+func (s *scanner) accept(c byte) bool {
 	if s.peek() != c {
 		return false
 	}
-	s.at++
+	s.pos++
 	return true
 }
 
-// peek gives 0 at the end, which is not legal anywhere outside of a string.
+// peek returns the next byte, or at the end of input 0, which is never valid JSON.
 func (s *scanner) peek() byte {
-	if s.at < len(s.text) {
-		return s.text[s.at]
+	if s.pos < len(s.text) {
+		return s.text[s.pos]
 	}
 	return 0
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-func newPath(t testing.TB, text string) *path {
+func newPath(t testing.TB, text string) *jsonPath {
 	t.Helper()
 	p, err := parsePath(text)
 	if err != nil {
@@ -93,26 +93,26 @@ func TestFind(t *testing.T) {
 		{"$.a", `[{"a":1}]`, "", isMissing},
 		{"$.a", `"a"`, "", isMissing},
 		{"$.a", `null`, "", isMissing},
-		{"$.a", ``, "", isBroken},
-		{"$.a", `{"a":1`, "", isBroken},
-		{"$.a", `{"a":1}x`, "", isBroken},
-		{"$.a", `{"a":01}`, "", isBroken},
-		{"$.a", `{"a":"x","b":"` + "\n" + `"}`, "", isBroken},
-		{"$.a", `{"a":"\u12"}`, "", isBroken},
-		{"$.a", `{"a":"\`, "", isBroken},
-		{"$.a", `plain text`, "", isBroken},
-		{"$.a", strings.Repeat("[", 1<<20), "", isBroken},
+		{"$.a", ``, "", isInvalid},
+		{"$.a", `{"a":1`, "", isInvalid},
+		{"$.a", `{"a":1}x`, "", isInvalid},
+		{"$.a", `{"a":01}`, "", isInvalid},
+		{"$.a", `{"a":"x","b":"` + "\n" + `"}`, "", isInvalid},
+		{"$.a", `{"a":"\u12"}`, "", isInvalid},
+		{"$.a", `{"a":"\`, "", isInvalid},
+		{"$.a", `plain text`, "", isInvalid},
+		{"$.a", strings.Repeat("[", 1<<20), "", isInvalid},
 		{"$.a", `{"a":1,"b":` + strings.Repeat("[", maxDepth-1) + strings.Repeat("]", maxDepth-1) + "}", "1", ""},
-		{"$.a", `{"a":1,"b":` + strings.Repeat("[", maxDepth) + strings.Repeat("]", maxDepth) + "}", "", isBroken},
+		{"$.a", `{"a":1,"b":` + strings.Repeat("[", maxDepth) + strings.Repeat("]", maxDepth) + "}", "", isInvalid},
 	} {
-		got, instead := newPath(t, c.path).find([]byte(c.text))
-		if string(got) != c.want || instead != c.instead || (got == nil) != (instead != "") {
-			t.Errorf("%s in %.60s: %q, %q", c.path, c.text, got, instead)
+		got, reason := newPath(t, c.path).find([]byte(c.text))
+		if string(got) != c.want || reason != c.instead || (got == nil) != (reason != "") {
+			t.Errorf("%s in %.60s: %q, %q", c.path, c.text, got, reason)
 		}
 	}
 }
 
-// A key is the payload's own bytes.
+// The key aliases the payload.
 func TestFindDoesNotAllocate(t *testing.T) {
 	text := []byte(`{"id":17,"items":[{"sku":"a\u0062"},null,true],"order":{"id":"o-4711"}}`)
 	p := newPath(t, "$.order.id")
@@ -132,7 +132,7 @@ func BenchmarkFind(b *testing.B) {
 	}
 }
 
-// FuzzFind compares with encoding/json: what is JSON, and what a member holds.
+// FuzzFind compares validity and member values with encoding/json.
 func FuzzFind(f *testing.F) {
 	for _, s := range []string{
 		`{"a":{"b":"x"}}`, `{"a":{"b":-0.1e5},"a":{"b":[]}}`, ` {"a" : {"\u0062":"\ud83d\ude00\ud800"}} `, `{"a":1,"b":{"a":{"b":true}}}`,
@@ -146,21 +146,21 @@ func FuzzFind(f *testing.F) {
 			p.find(text) // must not panic; encoding/json alters such text
 			return
 		}
-		got, instead := p.find(text)
-		if valid := json.Valid(text); valid == (instead == isBroken) {
-			t.Fatalf("%q is JSON: %t; found %q, %q", text, valid, got, instead)
+		got, reason := p.find(text)
+		if valid := json.Valid(text); valid == (reason == isInvalid) {
+			t.Fatalf("%q is JSON: %t; found %q, %q", text, valid, got, reason)
 		} else if !valid {
 			return
 		}
 		want, wantInstead := lookUp(t, text, p.names)
-		if instead != wantInstead || want != string(got) || (got == nil) != (instead != "") {
-			t.Fatalf("%q: found %q, %q; want %q, %q", text, got, instead, want, wantInstead)
+		if reason != wantInstead || want != string(got) || (got == nil) != (reason != "") {
+			t.Fatalf("%q: found %q, %q; want %q, %q", text, got, reason, want, wantInstead)
 		}
 	})
 }
 
-// lookUp is find by way of maps.
-func lookUp(t *testing.T, text []byte, names []string) (value, instead string) {
+// lookUp is a reference implementation of find that decodes into maps.
+func lookUp(t *testing.T, text []byte, names []string) (value, reason string) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	var at any
@@ -211,7 +211,7 @@ func FuzzParsePath(f *testing.F) {
 	})
 }
 
-func TestMemberAsKey(t *testing.T) {
+func TestKeyFromPayload(t *testing.T) {
 	t.Parallel()
 	const secret = "s3cret"
 	table := newTable("shop", "outbox", "id bigint", "payload json")
@@ -220,19 +220,19 @@ func TestMemberAsKey(t *testing.T) {
 		policy  NullKey
 		payload any
 		key     string // "-": none
-		detail  string // of the refusal
+		detail  string // of the rejection
 	}{
 		{"a string", "", `{"order_id":"o-1"}`, "o-1", ""},
 		{"a number", "", `{"order_id":42}`, "42", ""},
-		{"nothing", "", `{"note":"s3cret"}`, "", `$.order_id of column "payload", is missing`},
+		{"missing member", "", `{"note":"s3cret"}`, "", `$.order_id of column "payload" is missing`},
 		{"null", "", `{"order_id":null}`, "", "is null"},
 		{"an object", "", `{"order_id":{"s3cret":1}}`, "", "is an object"},
 		{"an array", "", `{"order_id":["s3cret"]}`, "", "is an array"},
-		{"no JSON", "", "s3cret", "", "no whole JSON"},
-		{"nothing, keyed by id", NullKeyID, `{}`, "7", ""},
-		{"no JSON, keyed by id", NullKeyID, "s3cret", "7", ""},
-		{"nothing, without key", NullKeyNull, `{}`, "-", ""},
-		{"a payload that is NULL", NullKeyID, nil, "", `column "payload", the payload, is NULL`},
+		{"invalid JSON", "", "s3cret", "", "not valid JSON"},
+		{"missing member, keyed by id", NullKeyID, `{}`, "7", ""},
+		{"invalid JSON, keyed by id", NullKeyID, "s3cret", "7", ""},
+		{"missing member, without key", NullKeyNull, `{}`, "-", ""},
+		{"NULL payload", NullKeyID, nil, "", `payload column "payload" is NULL`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -254,7 +254,7 @@ func TestMemberAsKey(t *testing.T) {
 	}
 }
 
-func TestMemberNeedsJSON(t *testing.T) {
+func TestKeyPathRequiresJSONOrTextColumn(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.a['b']"}})
 	for typ, ok := range map[string]bool{"json": true, "jsonb": true, "text": true, "bytea": false, "integer": false, "timestamp": false} {
@@ -271,18 +271,17 @@ func TestMemberNeedsJSON(t *testing.T) {
 	}
 }
 
-// A tombstone has no payload to find a key in.
-func TestMemberOfATombstone(t *testing.T) {
+// A tombstone has no payload to take a key from.
+func TestKeyPathRejectsTombstone(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.k"}, TombstoneOnEmpty: true})
 	_, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "a", "made", nil)}, nil)
-	if !strings.Contains(describe(err), `$.k of column "payload", is NULL`) {
+	if !strings.Contains(describe(err), `$.k of column "payload" is NULL`) {
 		t.Error(describe(err))
 	}
 }
 
-// The column is not looked for: a member is what was asked for.
-func TestMemberGoesBeforeTheColumn(t *testing.T) {
+func TestKeyPathOverridesAggregateIDColumn(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.k"}})
 	got, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "column", "made", `{"k":"member"}`)}, nil)
@@ -291,7 +290,7 @@ func TestMemberGoesBeforeTheColumn(t *testing.T) {
 	}
 }
 
-func TestMemberAllocations(t *testing.T) {
+func TestKeyPathAllocations(t *testing.T) {
 	table := outbox()
 	rows := make([]source.Row, 100)
 	for i := range rows {
@@ -306,6 +305,6 @@ func TestMemberAllocations(t *testing.T) {
 	}
 	route()
 	if n := testing.AllocsPerRun(100, route); n > 1 {
-		t.Errorf("%.1f allocations with room in dst, want 1", n)
+		t.Errorf("%.1f allocations with dst preallocated, want 1", n)
 	}
 }

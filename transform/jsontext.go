@@ -7,8 +7,8 @@ import (
 
 const hexDigits = "0123456789ABCDEF"
 
-// appendString appends text as a JSON string. What is not UTF-8 becomes U+FFFD.
-// escapePairs writes what lies beyond the basic plane as two \u escapes, as Jackson does.
+// appendString appends text as a JSON string, replacing invalid UTF-8 with U+FFFD.
+// escapePairs writes characters above U+FFFF as escaped surrogate pairs, as Jackson does.
 func appendString(b, text []byte, escapePairs bool) []byte {
 	b = append(b, '"')
 	from := 0
@@ -60,7 +60,7 @@ func appendEscape(b []byte, r rune) []byte {
 	return append(b, '\\', 'u', hexDigits[r>>12&15], hexDigits[r>>8&15], hexDigits[r>>4&15], hexDigits[r&15])
 }
 
-// quoted is text as a JSON string, for what is made once per plan.
+// quoted returns text as a JSON string. It allocates, so use it only when building a plan.
 func quoted(text string) string { return string(appendString(nil, []byte(text), false)) }
 
 func appendBase64(b, data []byte) []byte {
@@ -68,10 +68,10 @@ func appendBase64(b, data []byte) []byte {
 	return append(b, '"')
 }
 
-// sound reports whether text is one whole JSON value.
-func sound(text []byte) bool {
+// validJSON reports whether text is exactly one valid JSON value.
+func validJSON(text []byte) bool {
 	s := scanner{text: text}
-	_, ok := s.value(unwanted)
-	s.space()
-	return ok && s.at == len(text)
+	_, ok := s.value(offPath)
+	s.skipSpace()
+	return ok && s.pos == len(text)
 }

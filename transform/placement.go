@@ -1,6 +1,8 @@
 package transform
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -8,30 +10,25 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Place is where a further column goes.
+// Place is the part of a record that an additional column goes to.
 type Place string
 
-// The places of OUTBOXD_COLUMN_PLACEMENT.
+// The placements of OUTBOXD_COLUMN_PLACEMENT.
 const (
 	PlaceHeader    Place = "header"
-	PlaceEnvelope  Place = "envelope"  // a member of the value; only in formats that are JSON objects of ours
-	PlacePartition Place = "partition" // the record's partition, in place of the key's
+	PlaceEnvelope  Place = "envelope"  // a field of the value, in formats whose value is a JSON object
+	PlacePartition Place = "partition" // the record's partition, overriding the key's
 )
 
-// Placement sends a further column along, as Debezium's
+// Placement adds a column to the record, as Debezium's
 // table.fields.additional.placement does.
 type Placement struct {
-	Column string // exactly as the server spells it
+	Column string // case-sensitive
 	Place  Place
-	Alias  string // the name it is sent under; "": the column's
+	Alias  string // header key or field name; "": Column
 }
 
-func (p Placement) sentAs() string {
-	if p.Alias != "" {
-		return p.Alias
-	}
-	return p.Column
-}
+func (p Placement) outputName() string { return cmp.Or(p.Alias, p.Column) }
 
 func checkPlacement(list []Placement, f Format) error {
 	partition := false
@@ -40,18 +37,18 @@ func checkPlacement(list []Placement, f Format) error {
 		case PlaceHeader:
 		case PlaceEnvelope:
 			if !f.hasEnvelope() {
-				return fmt.Errorf("column %q is placed into the envelope, and there is none in the format %s", p.Column, f)
+				return fmt.Errorf("column %q is placed in the envelope, but format %s has no envelope", p.Column, f)
 			}
-			if f == FormatCloudEventsJSON && !isExtension(p.sentAs()) {
-				return fmt.Errorf("%q can't be the name of a CloudEvents attribute: use 1 to 20 of a-z and 0-9, by an alias", p.sentAs())
+			if f == FormatCloudEventsJSON && !isExtension(p.outputName()) {
+				return fmt.Errorf("%q is not a valid CloudEvents attribute name: use an alias of 1 to 20 of a-z and 0-9", p.outputName())
 			}
 		case PlacePartition:
 			if partition {
-				return fmt.Errorf("two columns are placed as the partition")
+				return errors.New("two columns are placed as the partition")
 			}
 			partition = true
 		default:
-			return fmt.Errorf("%q is no place: there are header, envelope and partition", p.Place)
+			return fmt.Errorf("unknown placement %q: use header, envelope or partition", p.Place)
 		}
 	}
 	return nil
@@ -66,26 +63,26 @@ func isExtension(name string) bool {
 	return len(name) > 0 && len(name) <= 20
 }
 
-// bindPlacement finds the placed columns. What goes into the envelope is returned.
+// bindPlacement binds the additional columns and returns those that go in the envelope.
 func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 	for _, at := range r.cfg.Placement {
 		column := p.table.Column(at.Column)
 		if column < 0 {
 			if !r.cfg.IgnoreMissing {
-				bad.add(fmt.Sprintf("table %s has no column %q, which is placed as %s; its columns are %s", p.name, at.Column, at.Place, columns(p.table)),
+				bad.add(fmt.Sprintf("table %s has no column %q, which is placed as %s; its columns are %s", p.name, at.Column, at.Place, columnList(p.table)),
 					fmt.Sprintf("Correct %s, or set %s to ignore.", r.variable("COLUMN_PLACEMENT"), r.variable("ON_MISSING_COLUMN")))
 			}
 			continue
 		}
 		switch at.Place {
 		case PlaceHeader:
-			r.addHeader(p, bound{name: at.sentAs(), column: column}, "COLUMN_PLACEMENT", bad)
+			r.addHeader(p, boundHeader{name: at.outputName(), column: column}, "COLUMN_PLACEMENT", bad)
 		case PlaceEnvelope:
-			envelope = append(envelope, member{name: at.sentAs(), column: column})
+			envelope = append(envelope, member{name: at.outputName(), column: column})
 		case PlacePartition:
 			if p.table.Columns[column].Kind != source.Number {
-				bad.add(fmt.Sprintf("column %q of table %s is placed as the partition and is no integer but %s", at.Column, p.name, p.table.Columns[column].Type),
-					fmt.Sprintf("Place an integer column as partition in %s.", r.variable("COLUMN_PLACEMENT")))
+				bad.add(fmt.Sprintf("partition column %q of table %s is %s, not an integer", at.Column, p.name, p.table.Columns[column].Type),
+					fmt.Sprintf("Use an integer column for the partition in %s.", r.variable("COLUMN_PLACEMENT")))
 			}
 			p.partition = column
 		}
@@ -93,16 +90,16 @@ func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 	return envelope
 }
 
-// pin sets the partition a row asks for. NULL leaves it to the key.
-func (p *plan) pin(m *sink.Message, row *source.Row) error {
+// pinPartition sets m's partition from the row. If the column is NULL, the key selects the partition.
+func (p *plan) pinPartition(m *sink.Message, row *source.Row) error {
 	v := &row.Values[p.partition]
 	if v.State != source.Present {
 		return nil
 	}
 	n, err := strconv.ParseInt(string(v.Data), 10, 32)
 	if err != nil || n < 0 {
-		return p.refuse(row, ReasonBadPartition, fmt.Sprintf("column %q, the partition, is %.20q, which is no partition's number", p.column(p.partition), v.Data),
-			"Take the column out of "+p.rules.variable("COLUMN_PLACEMENT")+".")
+		return p.reject(row, ReasonBadPartition, fmt.Sprintf("partition column %q holds %.20q, which is not a valid partition number", p.columnName(p.partition), v.Data),
+			"Remove the column from "+p.rules.variable("COLUMN_PLACEMENT")+".")
 	}
 	m.Pinned, m.Partition = true, int32(n)
 	return nil

@@ -1,17 +1,18 @@
 package transform
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
 )
 
-// Route is Debezium's way to a topic: the value of a column, which a regular
-// expression takes apart and a replacement puts together. The zero value is: none.
+// Route derives the topic as Debezium does, by applying a regular expression and a
+// replacement to a column's value. The zero value disables it.
 type Route struct {
-	By          string // column; "": that of the aggregate type
-	Regex       string // in RE2; "": (?<routedByValue>.*)
+	By          string // column; "": the aggregate type column
+	Regex       string // RE2 syntax; "": (?<routedByValue>.*)
 	Replacement string // with Java's $1 and ${name}; "": outbox.event.${routedByValue}
 }
 
@@ -20,32 +21,26 @@ const (
 	defaultReplacement = "outbox.event.${routedByValue}"
 )
 
-// rewriter is a compiled Route. It does what Java's matches and replaceFirst
-// do: a value that does not match as a whole stays as it is.
+// A rewriter is a compiled Route. It mimics Java's matches followed by
+// replaceFirst: a value that does not match in full is left unchanged.
 type rewriter struct {
 	by          string
-	whole       *regexp.Regexp // matches all of a value or nothing
-	first       *regexp.Regexp // finds what is replaced
+	anchored    *regexp.Regexp // anchored at both ends
+	first       *regexp.Regexp // finds the text to replace
 	replacement []replacement
 	text        string // for messages
 }
 
-// replacement is a literal, or a group.
+// A replacement is a literal or a group reference.
 type replacement struct {
 	literal string
 	group   int // -1: literal
 }
 
 func compileRoute(r Route) (*rewriter, error) {
-	regex, into := r.Regex, r.Replacement
-	if regex == "" {
-		regex = defaultRegex
-	}
-	if into == "" {
-		into = defaultReplacement
-	}
-	if what := onlyJava(regex); what != "" {
-		return nil, fmt.Errorf("the pattern %q has %s, which RE2 does not have or takes otherwise", regex, what)
+	regex, replaceWith := cmp.Or(r.Regex, defaultRegex), cmp.Or(r.Replacement, defaultReplacement)
+	if what := javaOnlySyntax(regex); what != "" {
+		return nil, fmt.Errorf("the pattern %q has %s, which RE2 does not support or interprets differently", regex, what)
 	}
 	first, err := regexp.Compile(regex)
 	if err != nil {
@@ -55,17 +50,17 @@ func compileRoute(r Route) (*rewriter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the pattern %q: %s", regex, strings.TrimPrefix(err.Error(), "error parsing regexp: "))
 	}
-	w := &rewriter{by: r.By, whole: whole, first: first, text: into}
-	w.replacement, err = parseReplacement(into, first)
+	w := &rewriter{by: r.By, anchored: whole, first: first, text: replaceWith}
+	w.replacement, err = parseReplacement(replaceWith, first)
 	if err != nil {
-		return nil, fmt.Errorf("the replacement %q %w", into, err)
+		return nil, fmt.Errorf("the replacement %q %w", replaceWith, err)
 	}
 	return w, nil
 }
 
-// onlyJava names the first thing in a pattern that Java has and RE2 either
-// lacks or reads as something else; "" if there is none.
-func onlyJava(regex string) string {
+// javaOnlySyntax describes the first Java construct in regex that RE2 lacks or interprets
+// differently. It returns "" if there is none.
+func javaOnlySyntax(regex string) string {
 	class := false
 	for i := 0; i < len(regex); i++ {
 		rest := regex[i:]
@@ -77,7 +72,7 @@ func onlyJava(regex string) string {
 			}
 			i += end + 1
 		case rest[0] == '\\' && len(rest) > 1:
-			if found := onlyJavaEscape(rest[1]); found != "" {
+			if found := javaOnlyEscape(rest[1]); found != "" {
 				return found
 			}
 			i++
@@ -93,11 +88,11 @@ func onlyJava(regex string) string {
 			if strings.HasPrefix(rest[1:], "^") {
 				i++
 			}
-			if strings.HasPrefix(regex[i+1:], "]") { // a literal there for RE2, and for Java an error or literal
+			if strings.HasPrefix(regex[i+1:], "]") { // a literal in RE2; an error or a literal in Java
 				return "a ] at the start of a class"
 			}
 		default:
-			if found := onlyJavaGroup(rest); found != "" {
+			if found := javaOnlyGroup(rest); found != "" {
 				return found
 			}
 			if len(rest) > 1 && rest[1] == '+' && strings.IndexByte("*+?}", rest[0]) >= 0 {
@@ -108,7 +103,7 @@ func onlyJava(regex string) string {
 	return ""
 }
 
-func onlyJavaEscape(c byte) string {
+func javaOnlyEscape(c byte) string {
 	switch {
 	case c >= '1' && c <= '9':
 		return fmt.Sprintf(`a back reference (\%c)`, c)
@@ -118,7 +113,7 @@ func onlyJavaEscape(c byte) string {
 	return ""
 }
 
-func onlyJavaGroup(rest string) string {
+func javaOnlyGroup(rest string) string {
 	for _, g := range []struct{ form, what string }{
 		{"(?=", "a look-ahead"}, {"(?!", "a look-ahead"}, {"(?<=", "a look-behind"}, {"(?<!", "a look-behind"}, {"(?>", "an atomic group"},
 	} {
@@ -135,8 +130,8 @@ func onlyJavaGroup(rest string) string {
 	return ""
 }
 
-// parseReplacement reads a replacement as Java's Matcher does: $ and as many
-// digits as still name a group, ${name}, and \ before a literal.
+// parseReplacement parses s as Java's Matcher does: $ followed by the longest valid
+// group number, ${name}, and \ to escape a character.
 func parseReplacement(s string, re *regexp.Regexp) ([]replacement, error) {
 	var all []replacement
 	var literal strings.Builder
@@ -160,14 +155,14 @@ func parseReplacement(s string, re *regexp.Regexp) ([]replacement, error) {
 			name, _, closed := strings.Cut(s[i+2:], "}")
 			n := re.SubexpIndex(name)
 			if !closed || n < 0 {
-				return nil, fmt.Errorf("names a group %q that the pattern does not have", name)
+				return nil, fmt.Errorf("refers to a group %q that the pattern does not have", name)
 			}
 			group(n)
 			i += len(name) + 2
 		default:
 			n, used := groupNumber(s[i+1:], re.NumSubexp())
 			if used == 0 {
-				return nil, errors.New("has a $ before something other than a group of the pattern")
+				return nil, errors.New("has a $ that is not followed by a valid group")
 			}
 			group(n)
 			i += used
@@ -179,7 +174,7 @@ func parseReplacement(s string, re *regexp.Regexp) ([]replacement, error) {
 	return all, nil
 }
 
-// groupNumber takes digits as long as they name a group; used is how many.
+// groupNumber parses the longest prefix of s that is a valid group number, and returns its length.
 func groupNumber(s string, groups int) (n, used int) {
 	for used < len(s) && s[used] >= '0' && s[used] <= '9' {
 		next := 10*n + int(s[used]-'0')
@@ -194,7 +189,7 @@ func groupNumber(s string, groups int) (n, used int) {
 
 // topic rewrites one value.
 func (w *rewriter) topic(value string) string {
-	if !w.whole.MatchString(value) {
+	if !w.anchored.MatchString(value) {
 		return value
 	}
 	at := w.first.FindStringSubmatchIndex(value)

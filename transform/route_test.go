@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// What Java's replaceFirst gives, by hand from its documentation; test/debezium runs the real one.
+// The expected values follow the documentation of Java's replaceFirst; test/debezium runs the real one.
 func TestRewrite(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -20,8 +20,8 @@ func TestRewrite(t *testing.T) {
 		{Route{By: "x"}, "My $1 Order", "outbox.event.My $1 Order"},
 		{Route{Regex: `(.*)\.(.*)`, Replacement: "$1.events.$2"}, "shop.order", "shop.events.order"},
 		{Route{Regex: `^x(.*)$`, Replacement: "evt.$1"}, "Order", "Order"},
-		{Route{Regex: `rd`, Replacement: "x"}, "Order", "Order"}, // found, but it is not the whole
-		{Route{Regex: `a|ab`, Replacement: "X"}, "ab", "Xb"},     // the whole matches, the first match is replaced
+		{Route{Regex: `rd`, Replacement: "x"}, "Order", "Order"}, // matches only part of the value
+		{Route{Regex: `a|ab`, Replacement: "X"}, "ab", "Xb"},     // matches in full; the first match is replaced
 		{Route{Regex: `.*?`, Replacement: "X"}, "ab", "Xab"},
 		{Route{Regex: `(a)(b)?(.*)`, Replacement: `$1-$2-$3`}, "ac", "a--c"},
 		{Route{Regex: `(.)(.*)`, Replacement: `$11`}, "ab", "a1"}, // there is no group 11
@@ -41,7 +41,7 @@ func TestRewrite(t *testing.T) {
 	}
 }
 
-func TestRewriteRefuses(t *testing.T) {
+func TestRewriteRejectsUnsupportedSyntax(t *testing.T) {
 	t.Parallel()
 	for route, want := range map[Route]string{
 		{Regex: "(?=a).*"}:                "a look-ahead",
@@ -61,8 +61,8 @@ func TestRewriteRefuses(t *testing.T) {
 		{Regex: "(?U)a"}:                  "the flags (?U)",
 		{Regex: "(?x:a )"}:                "the flags (?x)",
 		{Regex: "(a"}:                     "missing closing )",
-		{Replacement: "a$"}:               "a $ before something other",
-		{Replacement: "$2"}:               "a $ before something other",
+		{Replacement: "a$"}:               "not followed by a valid group",
+		{Replacement: "$2"}:               "not followed by a valid group",
 		{Replacement: "${x}"}:             `a group "x" that the pattern does not have`,
 		{Replacement: "${routedByValue"}:  "does not have",
 		{Replacement: `a\`}:               `ends with a \`,
@@ -112,7 +112,7 @@ func TestRouteByColumn(t *testing.T) {
 	}
 }
 
-// A rewritten topic costs its regular expression once.
+// The regular expression runs once per distinct value.
 func TestRouteAllocations(t *testing.T) {
 	rows := []source.Row{newRow(outbox(), "1", "order", "a", "made", "{}"), newRow(outbox(), "1", "bill", "a", "made", "{}")}
 	rows[1].Table = rows[0].Table

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// newTable makes a table of "name type" columns.
+// newTable builds a table from "name type" column definitions.
 func newTable(schema, name string, columns ...string) *source.Table {
 	table := &source.Table{Schema: schema, Name: name}
 	for _, c := range columns {
@@ -38,7 +38,7 @@ func outbox() *source.Table {
 	return newTable("public", "outbox", "id bigint", "aggregate_type varchar", "aggregate_id varchar", "event_type varchar", "payload jsonb")
 }
 
-// newRow makes a row; nil is NULL, a string or []byte a value, anything else is absent.
+// newRow builds a row. nil is NULL, a string or []byte is a value, and anything else is absent.
 func newRow(table *source.Table, values ...any) source.Row {
 	row := source.Row{Table: table, Tx: &source.Tx{ID: "0/10", CommitAt: time.Unix(1700000000, 0)}}
 	for _, v := range values {
@@ -65,21 +65,21 @@ func newRouter(t testing.TB, cfg Config) *Router {
 	return r
 }
 
-// describe gives an error's text with the way out.
+// describe returns an error's text followed by its suggested fix.
 func describe(err error) string {
-	var refused *sink.Refusal
+	var rejected *sink.Refusal
 	switch f := fault.As(err); {
 	case err == nil:
 		return ""
 	case f != nil:
 		return f.Error() + " | " + f.Fix
-	case errors.As(err, &refused):
-		return err.Error() + " | " + refused.Fix
+	case errors.As(err, &rejected):
+		return err.Error() + " | " + rejected.Fix
 	}
 	return err.Error()
 }
 
-func TestRefusals(t *testing.T) {
+func TestRouteRejectsInvalidRows(t *testing.T) {
 	t.Parallel()
 	const secret = "s3cret-payload"
 	tests := []struct {
@@ -91,7 +91,7 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"null aggregate id", Config{}, newRow(outbox(), "7", "order", nil, "made", secret), ReasonNullKey, []string{"public.outbox", `"7"`, `"aggregate_id"`, "0/10"}},
 		{"null event id as key", Config{Columns: Columns{AggregateID: None}}, newRow(outbox(), nil, "order", "1", "made", secret), ReasonNullKey, []string{"public.outbox", `"id"`}},
-		{"null event id behind null aggregate id", Config{NullKey: NullKeyID}, newRow(outbox(), nil, "order", nil, "made", secret), ReasonNullKey, []string{`"aggregate_id"`}},
+		{"null event id and null aggregate id", Config{NullKey: NullKeyID}, newRow(outbox(), nil, "order", nil, "made", secret), ReasonNullKey, []string{`"aggregate_id"`}},
 		{"null payload", Config{}, newRow(outbox(), "7", "order", "1", "made", nil), ReasonNullPayload, []string{`"7"`, `"payload"`}},
 		{"null aggregate type", Config{}, newRow(outbox(), "7", nil, "1", "made", secret), ReasonUnroutable, []string{`"7"`, `"aggregate_type"`, "NULL"}},
 		{"empty aggregate type", Config{}, newRow(outbox(), "7", "", "1", "made", secret), ReasonUnroutable, []string{`"aggregate_type"`, "empty"}},
@@ -108,29 +108,29 @@ func TestRefusals(t *testing.T) {
 			r := newRouter(t, tt.cfg)
 			good := newRow(outbox(), "6", "order", "1", "made", "{}")
 			got, err := r.Route([]source.Row{good, tt.row, good}, nil)
-			var refused *sink.Refusal
-			if !errors.As(err, &refused) {
-				t.Fatalf("error is %v, want a refusal", err)
+			var rejected *sink.Refusal
+			if !errors.As(err, &rejected) {
+				t.Fatalf("error is %v, want a rejection", err)
 			}
 			if len(got) != 1 || string(got[0].ID) != "6" {
-				t.Errorf("messages before the refusal: %v, want the first row's", got)
+				t.Errorf("messages before the rejection: %v, want the first row's", got)
 			}
-			if refused.Reason != tt.reason {
-				t.Errorf("reason %q, want %q", refused.Reason, tt.reason)
+			if rejected.Reason != tt.reason {
+				t.Errorf("reason %q, want %q", rejected.Reason, tt.reason)
 			}
 			for _, want := range tt.detail {
-				if !strings.Contains(refused.Detail, want) {
-					t.Errorf("detail %q lacks %q", refused.Detail, want)
+				if !strings.Contains(rejected.Detail, want) {
+					t.Errorf("detail %q lacks %q", rejected.Detail, want)
 				}
 			}
-			if all := describe(err); strings.Contains(all, secret) || refused.Fix == "" {
-				t.Errorf("refusal shows the payload or has no way out: %s", all)
+			if all := describe(err); strings.Contains(all, secret) || rejected.Fix == "" {
+				t.Errorf("rejection leaks the payload or suggests no fix: %s", all)
 			}
 		})
 	}
 }
 
-func TestLongIDIsCutInMessages(t *testing.T) {
+func TestLongIDIsTruncatedInErrors(t *testing.T) {
 	t.Parallel()
 	_, err := newRouter(t, Config{}).Route([]source.Row{newRow(outbox(), strings.Repeat("x", 10_000), "order", "1", "made", nil)}, nil)
 	if err == nil || len(err.Error()) > 400 {
@@ -138,7 +138,7 @@ func TestLongIDIsCutInMessages(t *testing.T) {
 	}
 }
 
-// Rows of several tables and versions in one batch, with header lists of different length.
+// One batch mixes tables and table versions whose header lists differ in length.
 func TestTablesInOneBatch(t *testing.T) {
 	t.Parallel()
 	full, bare := outbox(), newTable("", "plain", "event_id text", "payload bytea")
@@ -170,7 +170,7 @@ func TestTablesInOneBatch(t *testing.T) {
 	}
 }
 
-// Messages of one batch and of two keep their own headers.
+// Messages do not share headers, within a batch or across batches.
 func TestHeadersAreNotShared(t *testing.T) {
 	t.Parallel()
 	r, table := newRouter(t, Config{}), outbox()
@@ -183,7 +183,7 @@ func TestHeadersAreNotShared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = append(all[0].Headers, sink.Header{Name: "more"}) // must not reach into the next message
+	_ = append(all[0].Headers, sink.Header{Name: "more"}) // must not overwrite the next message
 	for i, want := range []string{"1", "2", "2"} {
 		if h := all[i].Headers[0]; h.Name != "id" || string(h.Value) != want {
 			t.Errorf("message %d has header %s=%s, want id=%s", i, h.Name, h.Value, want)
@@ -235,7 +235,7 @@ func TestTopicsAndPlansStayBounded(t *testing.T) {
 	}
 	for name := range r.topics {
 		if len(name) > maxTopicBytes {
-			t.Errorf("a name of %d bytes is kept", len(name))
+			t.Errorf("a name of %d bytes is cached", len(name))
 		}
 	}
 	for range 3 * maxPlans {
@@ -244,7 +244,7 @@ func TestTopicsAndPlansStayBounded(t *testing.T) {
 		}
 	}
 	if len(r.topics) > maxTopics || len(r.plans) > maxPlans {
-		t.Errorf("%d topics and %d plans are kept", len(r.topics), len(r.plans))
+		t.Errorf("%d topics and %d plans are cached", len(r.topics), len(r.plans))
 	}
 }
 
@@ -258,7 +258,7 @@ func batch(n int) []source.Row {
 	return rows
 }
 
-// The budget: the messages and the slab of headers, whatever the number of rows.
+// A batch allocates only the messages and the header slab, regardless of its size.
 func TestAllocationsPerBatch(t *testing.T) {
 	r, rows := newRouter(t, Config{}), batch(100)
 	route := func(dst []sink.Message) {
@@ -272,7 +272,7 @@ func TestAllocationsPerBatch(t *testing.T) {
 	}
 	dst := make([]sink.Message, 0, 100)
 	if n := testing.AllocsPerRun(100, func() { route(dst[:0]) }); n > 1 {
-		t.Errorf("%.1f allocations with room in dst, want 1", n)
+		t.Errorf("%.1f allocations with dst preallocated, want 1", n)
 	}
 }
 

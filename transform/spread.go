@@ -8,60 +8,61 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// members calls each for the members of a JSON object, name unescaped and value as it
-// stands. It returns what text is instead when that is no whole object, else "".
-func members(text []byte, each func(name, value []byte)) (instead string) {
+// eachMember calls each with the unescaped name and raw value of every member of a JSON
+// object. It returns "" on success, or else a description of what text is.
+func eachMember(text []byte, each func(name, value []byte)) (reason string) {
+	const invalid = "invalid JSON"
 	s := scanner{text: text}
-	s.space()
+	s.skipSpace()
 	if s.peek() != '{' {
-		if !sound(text) {
-			return "no whole JSON"
+		if !validJSON(text) {
+			return invalid
 		}
-		return "JSON, but no object"
+		return "JSON that is not an object"
 	}
 	s.enter()
-	if s.space(); !s.take('}') {
+	if s.skipSpace(); !s.accept('}') {
 		for {
-			s.space()
-			from := s.at
+			s.skipSpace()
+			from := s.pos
 			if !s.string() {
-				return "no whole JSON"
+				return invalid
 			}
-			name := unquote(text[from:s.at])
-			if s.space(); !s.take(':') {
-				return "no whole JSON"
+			name := unquote(text[from:s.pos])
+			if s.skipSpace(); !s.accept(':') {
+				return invalid
 			}
-			s.space()
-			from = s.at
-			if _, ok := s.value(unwanted); !ok {
-				return "no whole JSON"
+			s.skipSpace()
+			from = s.pos
+			if _, ok := s.value(offPath); !ok {
+				return invalid
 			}
-			each(name, text[from:s.at])
-			if s.space(); s.take('}') {
+			each(name, text[from:s.pos])
+			if s.skipSpace(); s.accept('}') {
 				break
 			}
-			if !s.take(',') {
-				return "no whole JSON"
+			if !s.accept(',') {
+				return invalid
 			}
 		}
 	}
-	if s.space(); s.at < len(text) {
-		return "no whole JSON"
+	if s.skipSpace(); s.pos < len(text) {
+		return invalid
 	}
 	return ""
 }
 
-// spread appends the members of the JSON object in the headers column: a
-// string's text, null as a null header, all else as it stands. A name that
-// is among the headers already stays with those; of two members of one name the last counts.
-func (r *Router) spread(row *source.Row) error {
+// addJSONHeaders appends the members of the headers column as headers. Strings are unquoted,
+// null becomes a null header, and other values are copied verbatim. A member cannot
+// override a configured header, and the last of several duplicate members wins.
+func (r *Router) addJSONHeaders(row *source.Row) error {
 	p := r.plan
-	v := &row.Values[p.spread]
+	v := &row.Values[p.headersColumn]
 	if v.State != source.Present {
 		return nil
 	}
 	fixed := len(r.headers)
-	instead := members(v.Data, func(name, value []byte) {
+	reason := eachMember(v.Data, func(name, value []byte) {
 		at := slices.IndexFunc(r.headers, func(h sink.Header) bool { return h.Name == string(name) }) // does not allocate
 		if at >= 0 && at < fixed {
 			return
@@ -78,24 +79,24 @@ func (r *Router) spread(row *source.Row) error {
 		}
 		r.headers = append(r.headers, sink.Header{Name: r.intern(name), Value: value})
 	})
-	if instead != "" {
-		return p.refuse(row, ReasonBadHeaders, fmt.Sprintf("column %q, the headers, holds %s", p.column(p.spread), instead),
-			"Take the column out of "+p.rules.variable("COLUMN_HEADERS")+".")
+	if reason != "" {
+		return p.reject(row, ReasonBadHeaders, fmt.Sprintf("headers column %q holds %s", p.columnName(p.headersColumn), reason),
+			"Unset "+p.rules.variable("COLUMN_HEADERS")+".")
 	}
 	return nil
 }
 
-// properties calls each for the entries of what java.util.Properties wrote: the
-// form of Debezium's tracingspancontext. Lines that begin with # or ! are comments.
-func properties(text []byte, each func(name, value []byte)) {
+// eachProperty calls each for every entry of a java.util.Properties text, the format of
+// Debezium's tracingspancontext. Lines that begin with # or ! are comments.
+func eachProperty(text []byte, each func(name, value []byte)) {
 	for len(text) > 0 {
 		var line []byte
 		line, text = cutLine(text)
 		if len(line) == 0 || line[0] == '#' || line[0] == '!' {
 			continue
 		}
-		name, rest := property(line, true)
-		value, _ := property(rest, false)
+		name, rest := cutProperty(line, true)
+		value, _ := cutProperty(rest, false)
 		each(name, value)
 	}
 }
@@ -109,9 +110,9 @@ func cutLine(text []byte) (line, rest []byte) {
 	return text, nil
 }
 
-// property takes a name up to = or :, or all of a value. Escapes are undone; it
-// allocates only where there are any.
-func property(s []byte, name bool) (out, rest []byte) {
+// cutProperty consumes a name up to = or :, or a whole value, and unescapes it. It
+// allocates only if there are escapes.
+func cutProperty(s []byte, name bool) (out, rest []byte) {
 	end, escaped := len(s), false
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' {

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// headersOf writes headers as name=value, <null> for a null one.
+// headersOf formats headers as name=value, with <null> for a null value.
 func headersOf(m sink.Message) string {
 	var all []string
 	for _, h := range m.Headers {
@@ -28,24 +28,24 @@ func headersOf(m sink.Message) string {
 	return strings.Join(all, " ")
 }
 
-func TestSpread(t *testing.T) {
+func TestHeadersFromJSONColumn(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "outbox", "id bigint", "payload jsonb", "headers jsonb")
 	for _, c := range []struct {
 		value any
-		want  string // or what the refusal says
+		want  string // or the rejection message
 	}{
 		{`{}`, "id=7"},
 		{nil, "id=7"},
 		{` { "tenant" : "a\"b\u00e4" , "n":1.50,"t":true,"z":null,"o":{"a": [1]},"l":[ ] } `, `id=7 tenant=a"bä n=1.50 t=true z=<null> o={"a": [1]} l=[ ]`},
 		{`{"id":"other","a":1,"a":"2"}`, "id=7 a=2"},
 		{`{"":""}`, "id=7 ="},
-		{`["a"]`, "JSON, but no object"},
-		{`"x"`, "JSON, but no object"},
-		{`{"a":1`, "no whole JSON"},
-		{`{"a":1} x`, "no whole JSON"},
-		{`{a:1}`, "no whole JSON"},
-		{``, "no whole JSON"},
+		{`["a"]`, "JSON that is not an object"},
+		{`"x"`, "JSON that is not an object"},
+		{`{"a":1`, "invalid JSON"},
+		{`{"a":1} x`, "invalid JSON"},
+		{`{a:1}`, "invalid JSON"},
+		{``, "invalid JSON"},
 	} {
 		r := newRouter(t, Config{Columns: Columns{AggregateID: None, Headers: "headers"}})
 		got, err := r.Route([]source.Row{newRow(table, "7", "{}", c.value)}, nil)
@@ -66,8 +66,8 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// Rows of different numbers of headers do not write over each other's.
-func TestSpreadKeepsHeadersApart(t *testing.T) {
+// Rows with different numbers of headers do not overwrite each other's headers.
+func TestJSONHeadersAreNotShared(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "outbox", "id bigint", "payload jsonb", "headers jsonb")
 	r := newRouter(t, Config{Columns: Columns{AggregateID: None, Headers: "headers"}, HeaderFormat: FormatConnectJSON})
@@ -98,8 +98,7 @@ func TestSpreadKeepsHeadersApart(t *testing.T) {
 	}
 }
 
-// One event with many headers does not make all that come after it heavy.
-func TestManyHeadersAreOneEventsOwn(t *testing.T) {
+func TestManyHeadersDoNotInflateLaterBatches(t *testing.T) {
 	table := newTable("public", "outbox", "id bigint", "payload jsonb", "headers jsonb")
 	r := newRouter(t, Config{Columns: Columns{AggregateID: None, Headers: "headers"}})
 	var members []string
@@ -123,7 +122,7 @@ func TestManyHeadersAreOneEventsOwn(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if n := after.TotalAlloc - before.TotalAlloc; n > 4<<20 {
-		t.Errorf("a batch takes %d bytes", n)
+		t.Errorf("a batch allocates %d bytes", n)
 	}
 }
 
@@ -134,14 +133,14 @@ func FuzzMembers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		got := map[string]string{}
-		instead := members(text, func(name, value []byte) { got[string(name)] = string(value) })
+		reason := eachMember(text, func(name, value []byte) { got[string(name)] = string(value) })
 		if !utf8.Valid(text) {
 			return
 		}
 		var want map[string]json.RawMessage
 		isObject := json.Unmarshal(text, &want) == nil && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{"))
-		if isObject != (instead == "") {
-			t.Fatalf("%q is an object: %t, instead %q", text, isObject, instead)
+		if isObject != (reason == "") {
+			t.Fatalf("%q is an object: %t, instead %q", text, isObject, reason)
 		}
 		if !isObject {
 			return
@@ -156,7 +155,7 @@ func FuzzMembers(f *testing.F) {
 	})
 }
 
-func TestOwnHeaders(t *testing.T) {
+func TestBuiltInAndPlacedHeaders(t *testing.T) {
 	t.Parallel()
 	table := newTable("shop", "My Outbox", "id bigint", "type text", "payload jsonb", "tracingspancontext text", "flag bool")
 	row := newRow(table, "7", "made", "{}", "#Fri\ntraceparent=00-a-b-01\ntracestate=x\\=1\n", "t")
@@ -172,11 +171,11 @@ func TestOwnHeaders(t *testing.T) {
 		{"Debezium's context", Config{Headers: []Header{{Name: "id"}, {Name: "debezium-context"}}, TopicPrefix: "srv"},
 			"id=7 __debezium.context.connectorLogicalName=srv __debezium.context.taskId=0 __debezium.context.connectorName=postgresql"},
 		{"Debezium's trace", Config{Headers: []Header{{Name: "traceparent"}}}, "traceparent=00-a-b-01 tracestate=x=1"},
-		{"a trace is for tracers, whatever other headers are written like", Config{Headers: []Header{{Name: "traceparent"}}, HeaderFormat: FormatConnectJSONSchema}, "traceparent=00-a-b-01 tracestate=x=1"},
-		{"a column's trace", Config{Headers: []Header{{Name: "traceparent"}}, Columns: Columns{Trace: "type"}}, "traceparent=made"},
+		{"trace headers ignore the header format", Config{Headers: []Header{{Name: "traceparent"}}, HeaderFormat: FormatConnectJSONSchema}, "traceparent=00-a-b-01 tracestate=x=1"},
+		{"trace from a named column", Config{Headers: []Header{{Name: "traceparent"}}, Columns: Columns{Trace: "type"}}, "traceparent=made"},
 		{"placed", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"type", PlaceHeader, "eventType"}, {"flag", PlaceHeader, ""}}}, "id=7 eventType=made flag=t"},
-		{"placed under the name it has", Config{Placement: []Placement{{"type", PlaceHeader, "eventType"}}}, "id=7 eventType=made"},
-		{"a missing one ignored", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"zz", PlaceHeader, ""}}, IgnoreMissing: true}, "id=7"},
+		{"placement duplicates a default header", Config{Placement: []Placement{{"type", PlaceHeader, "eventType"}}}, "id=7 eventType=made"},
+		{"missing column ignored", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"zz", PlaceHeader, ""}}, IgnoreMissing: true}, "id=7"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -189,7 +188,7 @@ func TestOwnHeaders(t *testing.T) {
 	}
 }
 
-func TestPlacementRefuses(t *testing.T) {
+func TestRejectsInvalidPlacement(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "outbox", "id bigint", "type text", "payload jsonb", "p integer")
 	for _, c := range []struct {
@@ -197,14 +196,14 @@ func TestPlacementRefuses(t *testing.T) {
 		want string
 	}{
 		{Config{Placement: []Placement{{"zz", PlaceHeader, ""}}}, `no column "zz", which is placed as header; its columns are id, type, payload, p | Correct OUTBOXD_COLUMN_PLACEMENT, or set OUTBOXD_ON_MISSING_COLUMN to ignore`},
-		{Config{Placement: []Placement{{"type", PlaceEnvelope, ""}}}, "there is none in the format"},
-		{Config{Placement: []Placement{{"type", PlacePartition, ""}}}, "is no integer but text"},
+		{Config{Placement: []Placement{{"type", PlaceEnvelope, ""}}}, "has no envelope"},
+		{Config{Placement: []Placement{{"type", PlacePartition, ""}}}, "is text, not an integer"},
 		{Config{Placement: []Placement{{"p", PlacePartition, ""}, {"id", PlacePartition, ""}}}, "two columns are placed as the partition"},
 		{Config{Placement: []Placement{{"p", PlaceHeader, "id"}}}, `two headers "id"`},
-		{Config{Placement: []Placement{{"p", "body", ""}}}, `"body" is no place`},
+		{Config{Placement: []Placement{{"p", "body", ""}}}, `unknown placement "body"`},
 		{Config{Placement: []Placement{{"p", PlaceEnvelope, "payload"}}, PayloadFormat: FormatEnvelope}, `two members "payload"`},
-		{Config{Placement: []Placement{{"p", PlaceEnvelope, "data"}}, PayloadFormat: FormatCloudEventsJSON}, `"data" is an attribute of CloudEvents already`},
-		{Config{Placement: []Placement{{"p", PlaceEnvelope, "my_p"}}, PayloadFormat: FormatCloudEventsJSON}, "can't be the name of a CloudEvents attribute"},
+		{Config{Placement: []Placement{{"p", PlaceEnvelope, "data"}}, PayloadFormat: FormatCloudEventsJSON}, `"data" is a reserved CloudEvents attribute`},
+		{Config{Placement: []Placement{{"p", PlaceEnvelope, "my_p"}}, PayloadFormat: FormatCloudEventsJSON}, "is not a valid CloudEvents attribute name"},
 	} {
 		r, err := New(c.cfg)
 		if err == nil {
@@ -271,8 +270,8 @@ func TestTimestamp(t *testing.T) {
 			t.Errorf("%q: %v, %t; want %v", text, got, ok, want)
 		}
 	}
-	table := newTable("public", "outbox", "id bigint", "payload jsonb", "made timestamp")
-	r := newRouter(t, Config{Columns: Columns{AggregateID: None, Timestamp: "made"}})
+	table := newTable("public", "outbox", "id bigint", "payload jsonb", "created_at timestamp")
+	r := newRouter(t, Config{Columns: Columns{AggregateID: None, Timestamp: "created_at"}})
 	rows := []source.Row{newRow(table, "7", "{}", "2018-06-20 15:13:16.945104"), newRow(table, "8", "{}", nil), newRow(table, "9", "{}", "infinity")}
 	got, err := r.Route(rows, nil)
 	if len(got) != 2 || !got[0].Timestamp.Equal(at) || !got[1].Timestamp.Equal(rows[1].Tx.CommitAt) {
@@ -283,8 +282,8 @@ func TestTimestamp(t *testing.T) {
 	}
 }
 
-// Each table by its own settings, which messages name.
-func TestTablesOfTheirOwn(t *testing.T) {
+// Each table uses its own settings, and errors name its own variables.
+func TestPerTableConfig(t *testing.T) {
 	t.Parallel()
 	r, err := New(Config{Columns: Columns{AggregateID: None}, Topic: "all"},
 		Table{Schema: "shop", Name: "orders", Config: Config{Columns: Columns{ID: "uid", AggregateID: "order_id"}, Topic: "orders", Alias: "o", Variables: "OUTBOXD_TABLE_O_"}},

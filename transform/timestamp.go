@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-// Epochs are told by their size: up to these they are seconds, milliseconds,
-// microseconds, and beyond them nanoseconds. The first reaches the year 5138.
+// The unit of a Unix time is inferred from its magnitude: seconds, milliseconds or
+// microseconds below these limits, nanoseconds above. maxSeconds is in the year 5138.
 const (
 	maxSeconds = 1e11
 	maxMillis  = 1e14
 	maxMicros  = 1e17
 )
 
-// parseTime reads a point in time as the servers print it (a time without a
-// zone is UTC), as RFC 3339, or as a whole number since 1970. It doesn't
-// allocate. ok is false for what has no place on that line: infinity, 0000-00-00, BC.
+// parseTime parses a database timestamp, an RFC 3339 time or a Unix time, without
+// allocating. A time without a zone is UTC. ok is false for infinity, 0000-00-00
+// and BC dates.
 func parseTime(text []byte) (at time.Time, ok bool) { return parseTimeIn(text, time.UTC) }
 
-// parseTimeIn is parseTime with another zone for text that has none.
+// parseTimeIn is like parseTime but interprets a time without a zone in zone.
 func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
-	if n, ok := wholeNumber(text); ok {
+	if n, ok := parseInt(text); ok {
 		return fromEpoch(n), true
 	}
-	s := digits{text: text}
+	s := timeScanner{text: text}
 	year := s.number(4, 6)
-	month, day := s.two('-'), s.two('-')
+	month, day := s.twoDigitsAfter('-'), s.twoDigitsAfter('-')
 	if s.bad || month < 1 || month > 12 || day < 1 || day > 31 {
 		return at, false
 	}
 	var hour, minute, second, nanos int
-	if s.take(' ') || s.take('T') {
-		hour, minute = s.number(2, 2), s.two(':')
-		if s.take(':') {
+	if s.accept(' ') || s.accept('T') {
+		hour, minute = s.number(2, 2), s.twoDigitsAfter(':')
+		if s.accept(':') {
 			second = s.number(2, 2)
 			nanos = s.fraction()
 		}
@@ -49,8 +49,8 @@ func parseTimeIn(text []byte, zone *time.Location) (at time.Time, ok bool) {
 	return at, true
 }
 
-// wholeNumber reads one that 64 bits hold, without the allocation of strconv's error.
-func wholeNumber(text []byte) (n int64, ok bool) {
+// parseInt parses an int64. Unlike strconv, it does not allocate on failure.
+func parseInt(text []byte) (n int64, ok bool) {
 	unsigned := bytes.TrimPrefix(text, []byte("-"))
 	if len(unsigned) == 0 || len(unsigned) > 19 {
 		return 0, false
@@ -83,13 +83,13 @@ func fromEpoch(n int64) time.Time {
 	return time.Unix(0, n)
 }
 
-// digits takes a text apart from its start.
-type digits struct {
+// timeScanner consumes a date or time from left to right. bad records any syntax error.
+type timeScanner struct {
 	text []byte
 	bad  bool
 }
 
-func (s *digits) take(c byte) bool {
+func (s *timeScanner) accept(c byte) bool {
 	if len(s.text) == 0 || s.text[0] != c {
 		return false
 	}
@@ -97,27 +97,27 @@ func (s *digits) take(c byte) bool {
 	return true
 }
 
-func (s *digits) number(least, most int) int {
+func (s *timeScanner) number(minDigits, maxDigits int) int {
 	n, i := 0, 0
-	for ; i < len(s.text) && i < most && s.text[i] >= '0' && s.text[i] <= '9'; i++ {
+	for ; i < len(s.text) && i < maxDigits && s.text[i] >= '0' && s.text[i] <= '9'; i++ {
 		n = 10*n + int(s.text[i]-'0')
 	}
-	s.bad = s.bad || i < least
+	s.bad = s.bad || i < minDigits
 	s.text = s.text[i:]
 	return n
 }
 
-// two takes two digits behind c.
-func (s *digits) two(c byte) int {
-	if !s.take(c) {
+// twoDigitsAfter consumes c followed by two digits.
+func (s *timeScanner) twoDigitsAfter(c byte) int {
+	if !s.accept(c) {
 		s.bad = true
 	}
 	return s.number(2, 2)
 }
 
-// fraction gives nanoseconds; digits behind the ninth are dropped.
-func (s *digits) fraction() int {
-	if !s.take('.') {
+// fraction consumes fractional seconds and returns them truncated to nanoseconds.
+func (s *timeScanner) fraction() int {
+	if !s.accept('.') {
 		return 0
 	}
 	n, i := 0, 0
@@ -134,23 +134,23 @@ func (s *digits) fraction() int {
 	return n
 }
 
-// zone gives the offset from UTC in seconds: Z, +HH, +HHMM, +HH:MM, +HH:MM:SS, or nothing.
-func (s *digits) zone() int {
+// zone consumes Z, +HH, +HHMM, +HH:MM, +HH:MM:SS or nothing, and returns the UTC offset in seconds.
+func (s *timeScanner) zone() int {
 	sign := 1
 	switch {
-	case s.take('Z'), len(s.text) == 0:
+	case s.accept('Z'), len(s.text) == 0:
 		return 0
-	case s.take('-'):
+	case s.accept('-'):
 		sign = -1
-	case !s.take('+'):
+	case !s.accept('+'):
 		s.bad = true
 		return 0
 	}
 	offset := s.number(2, 2) * 3600
-	if s.take(':') || len(s.text) > 0 {
+	if s.accept(':') || len(s.text) > 0 {
 		offset += s.number(2, 2) * 60
 	}
-	if s.take(':') {
+	if s.accept(':') {
 		offset += s.number(2, 2)
 	}
 	return sign * offset

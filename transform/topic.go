@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 const defaultTopic = "outbox.event.{aggregate_type}"
@@ -29,8 +30,8 @@ func (t template) String() string {
 	return b.String()
 }
 
-// parseTemplate reads a topic template. Literals hold only what a Kafka topic
-// name may hold.
+// parseTemplate parses a topic template. Literals may contain only characters that
+// are valid in a Kafka topic name.
 func parseTemplate(s string) (template, error) {
 	if s == "" {
 		return nil, errors.New("is empty")
@@ -43,16 +44,17 @@ func parseTemplate(s string) (template, error) {
 				n = len(s)
 			}
 			if i := strings.IndexFunc(s[:n], notInTopic); i >= 0 {
-				return nil, fmt.Errorf("%q cannot be part of a topic name", firstRune(s[i:]))
+				_, size := utf8.DecodeRuneInString(s[i:])
+				return nil, fmt.Errorf("%q cannot be part of a topic name", s[i:i+size])
 			}
 			t, s = append(t, part{literal: s[:n]}), s[n:]
 			continue
 		}
 		name, rest, closed := strings.Cut(s[1:], "}")
 		if !closed {
-			return nil, errors.New("a { is not closed")
+			return nil, errors.New("unmatched {")
 		}
-		if !known(name) {
+		if !validPlaceholder(name) {
 			return nil, fmt.Errorf("unknown placeholder {%s}", name)
 		}
 		t, s = append(t, part{placeholder: name}), rest
@@ -60,7 +62,7 @@ func parseTemplate(s string) (template, error) {
 	return t, nil
 }
 
-func known(placeholder string) bool {
+func validPlaceholder(placeholder string) bool {
 	switch placeholder {
 	case "aggregate_type", "event_type", "schema", "table":
 		return true
@@ -77,22 +79,13 @@ func notInTopic(r rune) bool {
 	return true
 }
 
-func firstRune(s string) string {
-	for i := range s {
-		if i > 0 {
-			return s[:i]
-		}
-	}
-	return s
-}
-
-// piece is a part bound to a table: text, or the index of a column.
-type piece struct {
+// A piece is a part bound to a table: constant text or a column index.
+type boundPart struct {
 	text   string
 	column int
 }
 
-// bindTopic binds the template to the plan's table, or the column that is rewritten.
+// bindTopic binds the topic template or Route to the plan's table.
 func (r *rules) bindTopic(p *plan, bad *problems) {
 	if r.rewrite != nil {
 		r.bindRoute(p, bad)
@@ -107,7 +100,7 @@ func (r *rules) bindTopic(p *plan, bad *problems) {
 	}
 	p.template = t.String()
 	for _, part := range t {
-		b := r.bind(p, part, bad)
+		b := r.bindPart(p, part, bad)
 		if last := len(p.topic) - 1; b.column < 0 && last >= 0 && p.topic[last].column < 0 {
 			p.topic[last].text += b.text
 		} else {
@@ -115,25 +108,25 @@ func (r *rules) bindTopic(p *plan, bad *problems) {
 		}
 	}
 	if len(p.topic) == 1 && p.topic[0].column < 0 {
-		p.fixed = p.topic[0].text
+		p.constantTopic = p.topic[0].text
 	}
 }
 
 func (r *rules) bindRoute(p *plan, bad *problems) {
 	p.template = r.rewrite.text
 	if p.routeBy = p.aggregateType; r.rewrite.by != "" {
-		p.routeBy = find(p.table, r.named("route", "TOPIC_ROUTE_BY", r.rewrite.by), bad)
+		p.routeBy = findColumn(p.table, r.optionalRole("route", "TOPIC_ROUTE_BY", r.rewrite.by), bad)
 		return
 	}
 	if p.routeBy < 0 {
-		bad.add(fmt.Sprintf("table %s has no aggregate type column that could be rewritten into the topic; its columns are %s", p.name, columns(p.table)),
+		bad.add(fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s", p.name, columnList(p.table)),
 			fmt.Sprintf("Set %s to one of them.", r.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
-// bind binds one part. A part without a column or a text here is a problem.
-func (r *rules) bind(p *plan, part part, bad *problems) piece {
-	b := piece{text: part.literal, column: none}
+// bindPart binds one part. A placeholder that the table has no value for is a problem.
+func (r *rules) bindPart(p *plan, part part, bad *problems) boundPart {
+	b := boundPart{text: part.literal, column: noColumn}
 	topic := r.variable("TOPIC")
 	fix := "Use another placeholder in " + topic + "."
 	role := func(column int, variable string) {
@@ -155,7 +148,7 @@ func (r *rules) bind(p *plan, part part, bad *problems) piece {
 		b.column = p.table.Column(strings.TrimPrefix(name, "column:"))
 	}
 	if b.column < 0 && b.text == "" {
-		bad.add(fmt.Sprintf("table %s has nothing for {%s} of the topic %s; its columns are %s", p.name, part.placeholder, p.template, columns(p.table)), fix)
+		bad.add(fmt.Sprintf("table %s has no value for {%s} in topic %s; its columns are %s", p.name, part.placeholder, p.template, columnList(p.table)), fix)
 	}
 	return b
 }

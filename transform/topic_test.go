@@ -9,7 +9,7 @@ func TestParseTemplate(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		in    string
-		parts int // 0: refused
+		parts int // 0: invalid
 	}{
 		{"orders", 1},
 		{"outbox.event.{aggregate_type}", 2},
@@ -42,15 +42,15 @@ func TestParseTemplate(t *testing.T) {
 	}
 }
 
-// A topic without columns costs nothing per row.
-func TestTopicOfTableIsFixed(t *testing.T) {
+// A topic that depends on no column is computed once.
+func TestConstantTopicIsPrecomputed(t *testing.T) {
 	t.Parallel()
-	p, err := newRouter(t, Config{Topic: "a.{schema}.{table}.v1"}).general.compile(outbox())
+	p, err := newRouter(t, Config{Topic: "a.{schema}.{table}.v1"}).defaults.compile(outbox())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p.fixed != "a.public.outbox.v1" {
-		t.Errorf("fixed topic is %q", p.fixed)
+	if p.constantTopic != "a.public.outbox.v1" {
+		t.Errorf("fixed topic is %q", p.constantTopic)
 	}
 }
 
@@ -68,10 +68,10 @@ func FuzzParseTemplate(f *testing.F) {
 		}
 		for _, p := range got {
 			if (p.literal == "") == (p.placeholder == "") {
-				t.Errorf("part %+v of %q is neither one nor the other", p, s)
+				t.Errorf("part %+v of %q must be either a literal or a placeholder", p, s)
 			}
 			if strings.ContainsAny(p.literal, "{} /\x00") {
-				t.Errorf("literal %q of %q is no topic text", p.literal, s)
+				t.Errorf("literal %q of %q is not valid in a topic name", p.literal, s)
 			}
 		}
 	})

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// bindZone selects the time zone of timestamp values that carry none, and warns when UTC is only assumed.
+// bindZone selects the time zone for timestamps that have none, and warns if UTC is only assumed.
 func (r *rules) bindZone(p *plan) {
 	p.zone = time.UTC
 	if p.timestamp < 0 {
 		return
 	}
 	column := &p.table.Columns[p.timestamp]
-	base, _ := typeOf(column.Type)
+	base, _ := parseTypeName(column.Type)
 	switch {
 	case r.cfg.mysql() && base == "timestamp": // an instant, which the source prints in UTC
 	case r.cfg.TimestampZone != nil:
