@@ -1,5 +1,5 @@
 // Package boundedfile reads files that an operator names, up to a size limit, so
-// that a wrong path (a dump, a log, a device) fails at once instead of exhausting memory.
+// that a wrong path (a dump, a log, a device) fails quickly instead of exhausting memory.
 package boundedfile
 
 import (
@@ -13,7 +13,7 @@ import (
 // Limit is the maximum size of one kind of file, in MiB.
 type Limit int64
 
-// The limits. docs/operations.md lists them.
+// The limits. docs/configuration.md lists them.
 const (
 	Config     Limit = 1    // env files and Debezium connector configurations
 	Secret     Limit = 1    // passwords and tokens

@@ -4,17 +4,18 @@ import "strings"
 
 const jsonConverter = "org.apache.kafka.connect.json.JsonConverter"
 
-// converters sets the formats of key, value and headers, and gives that of the value.
-func (i *Import) converters() (value string) {
-	i.converter("key.converter", "KEY_FORMAT", map[string]string{"StringConverter": "raw", "BinaryDataConverter": "raw", "ByteArrayConverter": "raw", "ByteBufferConverter": "raw"})
-	// A header that is no text is printed by StringConverter much as by SimpleHeaderConverter, Connect's default.
-	i.converter("header.converter", "HEADER_FORMAT", map[string]string{"SimpleHeaderConverter": "connect", "StringConverter": "connect", "": "connect"})
-	return i.converter("value.converter", "PAYLOAD_FORMAT", map[string]string{"StringConverter": "raw", "BinaryDataConverter": "raw", "ByteArrayConverter": "raw", "ByteBufferConverter": "raw"})
+// importConverters imports the key, value and header formats, and returns the value format.
+func (i *Import) importConverters() (value string) {
+	raw := map[string]string{"StringConverter": "raw", "BinaryDataConverter": "raw", "ByteArrayConverter": "raw", "ByteBufferConverter": "raw"}
+	i.importConverter("key.converter", "KEY_FORMAT", raw)
+	// StringConverter prints non-text headers much like SimpleHeaderConverter, Connect's default.
+	i.importConverter("header.converter", "HEADER_FORMAT", map[string]string{"SimpleHeaderConverter": "connect", "StringConverter": "connect", "": "connect"})
+	return i.importConverter("value.converter", "PAYLOAD_FORMAT", raw)
 }
 
-func (i *Import) converter(option, setting string, formats map[string]string) (format string) {
-	class := short(i.take(option, ""))
-	schemas := i.is(option+".schemas.enable", true)
+func (i *Import) importConverter(option, setting string, formats map[string]string) (format string) {
+	class := simpleClassName(i.take(option, ""))
+	schemas := i.takeBool(option+".schemas.enable", true)
 	format, known := formats[class]
 	switch {
 	case known:
@@ -23,20 +24,20 @@ func (i *Import) converter(option, setting string, formats map[string]string) (f
 	case class == "JsonConverter":
 		format = "connect-json"
 	case class == "":
-		i.refuse(option, "is not set, so the worker's holds, which this file does not tell: add it, and "+option+".schemas.enable, as they are in the worker's configuration")
+		i.reject(option, "is inherited from the worker: copy it and "+option+".schemas.enable from the worker's configuration into this file")
 	case class == "CloudEventsConverter":
-		i.refuse(option, "writes CloudEvents of Debezium's own kind: outboxd's are OUTBOXD_PAYLOAD_FORMAT=cloudevents and cloudevents-json")
+		i.reject(option, "writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
 	case option == "value.converter":
-		i.refuse(option, class+" has no counterpart: let the application serialise the payload into a bytes column, which passes untouched")
+		i.reject(option, class+" is not supported: have the application serialize the payload into a binary column, which is published unchanged")
 	default:
-		i.refuse(option, class+" has no counterpart")
+		i.reject(option, class+" is not supported")
 	}
 	if format == "" {
-		i.pass(option + ".")
+		i.markUsed(option + ".")
 	}
 	for o := range i.options {
 		if strings.HasPrefix(o, option+".delegate.") {
-			i.ignore(o, "is for heartbeats, which outboxd sends nowhere")
+			i.ignore(o, "applies to heartbeats, which outboxd does not publish")
 		}
 	}
 	i.set(setting, format)

@@ -1,10 +1,10 @@
-// Package debezium reads the configuration of a Debezium connector with the Outbox
-// Event Router, and the offsets it stored, and says what they are for outboxd. Every option is
-// mapped, ignored for a reason, or refused by name; none is dropped in silence.
+// Package debezium translates the configuration and stored offsets of a Debezium
+// connector that uses the Outbox Event Router. Every option is mapped to a setting,
+// ignored with a reason, or reported as unsupported; none is silently dropped.
 //
-// file.go reads what a configuration is written in. source.go, router.go and converter.go take the
-// options that become settings, and options.go knows what to say of all others. What an option
-// means to records is told by docs/debezium.md.
+// parse.go reads the configuration file formats. source.go, router.go and
+// converter.go map options to settings, and options.go classifies the rest.
+// docs/debezium.md describes how each option affects records.
 package debezium
 
 import (
@@ -14,34 +14,34 @@ import (
 	"strings"
 )
 
-// Setting is a variable of outboxd and its value.
+// Setting is an outboxd variable and its value.
 type Setting struct{ Name, Value string }
 
-// Note is what became of an option that is no setting, or not that alone.
+// Note explains why an option is ignored, in whole or in part, or unsupported.
 type Note struct{ Option, Reason string }
 
-// Import is a connector's configuration in outboxd's words.
+// Import is a connector's configuration translated to outboxd settings.
 type Import struct {
 	Kind         string // postgres, mysql, mariadb
-	Name         string // the connector's, under which its offsets are kept; "": any
+	Name         string // connector name in the offset keys; "": match any
 	TopicPrefix  string
-	OffsetsTopic string // of its own; "": the worker's
-	OffsetsFile  string // of Debezium Server; "": none
+	OffsetsTopic string // connector-specific offsets topic; "": the worker's
+	OffsetsFile  string // Debezium Server's offsets file; "": none
 	Settings     []Setting
 	Ignored      []Note
-	Refused      []Note // must be solved first
-	DriverMoves  bool   // Postgres: the slot may be past the offset, for the driver confirms what holds no events
+	Refused      []Note // unsupported options, which must be resolved before migrating
+	DriverMoves  bool   // Postgres: the driver confirms WAL without events, so the slot may be past the offset
 
-	server  bool // Debezium Server, not Kafka Connect
-	options map[string]string
-	used    map[string]bool
-	foreign map[string]bool // options whose value stands somewhere else: ${…}
+	server      bool // Debezium Server, not Kafka Connect
+	options     map[string]string
+	used        map[string]bool
+	isReference map[string]bool // options whose value is a ${…} reference
 }
 
-// Read takes a connector's JSON (with "config" or flat), its properties for a standalone
-// worker, or those of Debezium Server.
+// Read translates a connector's JSON (flat or nested under "config"), a standalone
+// worker's connector properties, or Debezium Server's properties.
 func Read(file []byte) (*Import, error) {
-	i := &Import{options: map[string]string{}, used: map[string]bool{}, foreign: map[string]bool{}}
+	i := &Import{options: map[string]string{}, used: map[string]bool{}, isReference: map[string]bool{}}
 	if err := i.read(file); err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func Read(file []byte) (*Import, error) {
 	case strings.HasSuffix(class, "MariaDbConnector"):
 		i.Kind = "mariadb"
 	default:
-		return nil, fmt.Errorf("connector.class %q is none of Debezium's connectors for PostgreSQL, MySQL and MariaDB", class)
+		return nil, fmt.Errorf("connector.class %q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", class)
 	}
 	router, err := i.findRouter()
 	if err != nil {
@@ -63,16 +63,16 @@ func Read(file []byte) (*Import, error) {
 	i.TopicPrefix = i.take("topic.prefix", i.take("database.server.name", ""))
 	if name := connectorName(i.Name); name != "" {
 		i.set("NAME", name)
-	} else { // each Debezium Server calls its engine the same
+	} else { // Debezium Server uses the same engine name in every deployment
 		i.set("NAME", connectorName(i.TopicPrefix))
 	}
-	i.source(i.tables(i.routed(router)))
-	i.router(router)
-	i.producer()
+	i.importSource(i.tables(i.tableFilter(router)))
+	i.importRouter(router)
+	i.importProducer()
 	i.set("TOPIC_PREFIX", i.TopicPrefix)
 	i.OffsetsTopic = i.take("offsets.storage.topic", i.take("offset.storage.topic", ""))
 	i.OffsetsFile = i.take("offset.storage.file.filename", "")
-	i.rest()
+	i.classifyRemaining()
 	byOption := func(a, b Note) int { return strings.Compare(a.Option, b.Option) }
 	slices.SortFunc(i.Ignored, byOption)
 	slices.SortFunc(i.Refused, byOption)
@@ -86,36 +86,37 @@ func connectorName(name string) string {
 	return strings.TrimRight(name[:min(len(name), 40)], "-")
 }
 
-// take gives an option's value. One that can't be a setting is refused.
-func (i *Import) take(option, unset string) string {
+// take marks option as used and returns its value, or fallback if it has none. A value
+// that cannot be written as a setting is reported as unsupported.
+func (i *Import) take(option, fallback string) string {
 	i.used[option] = true
 	value := i.options[option]
-	var why string
+	var reason string
 	switch {
 	case value == "":
-		return unset
-	case i.foreign[option]:
-		why = "is a reference, which outboxd does not resolve: write the value itself into the file"
+		return fallback
+	case i.isReference[option]:
+		reason = "is a reference, which outboxd does not resolve: replace it with the value"
 	case strings.ContainsAny(value, "\r\n\x00"):
-		why = "has more than one line"
+		reason = "has more than one line"
 	default:
 		return value
 	}
 	delete(i.options, option)
-	i.refuse(option, why)
-	return unset
+	i.reject(option, reason)
+	return fallback
 }
 
-// is reports whether an option is true, as Java reads it.
-func (i *Import) is(option string, unset bool) bool {
+// takeBool is like take, for a boolean option, which it parses as Java does.
+func (i *Import) takeBool(option string, fallback bool) bool {
 	if v := i.take(option, ""); v != "" {
 		return strings.EqualFold(v, "true")
 	}
-	return unset
+	return fallback
 }
 
-// pass takes all options that begin like this without a word: what is said of another one counts for them.
-func (i *Import) pass(prefix string) {
+// markUsed marks all options with prefix as used, when another option's note covers them.
+func (i *Import) markUsed(prefix string) {
 	for option := range i.options {
 		if strings.HasPrefix(option, prefix) {
 			i.used[option] = true
@@ -129,23 +130,23 @@ func (i *Import) set(name, value string) {
 	}
 }
 
-func (i *Import) ignore(option, why string) {
+func (i *Import) ignore(option, reason string) {
 	i.used[option] = true
-	i.Ignored = append(i.Ignored, Note{option, why})
+	i.Ignored = append(i.Ignored, Note{option, reason})
 }
 
-func (i *Import) refuse(option, why string) {
+func (i *Import) reject(option, reason string) {
 	i.used[option] = true
-	i.Refused = append(i.Refused, Note{option, why})
+	i.Refused = append(i.Refused, Note{option, reason})
 }
 
-// EnvFile is the import as a file for --env-file.
+// EnvFile renders the import as a file for --env-file.
 func (i *Import) EnvFile() string {
 	var b strings.Builder
 	comment := func(what string, n Note) {
-		b.WriteString("# " + strings.Join(strings.Fields(what+n.Option+": "+n.Reason), " ") + "\n") // one line, whatever an option is called
+		b.WriteString("# " + strings.Join(strings.Fields(what+n.Option+": "+n.Reason), " ") + "\n") // an option name may contain newlines
 	}
-	b.WriteString("# Made of a Debezium connector's configuration. It may hold a password.\n")
+	b.WriteString("# Generated from a Debezium connector configuration. It may contain a password.\n")
 	for _, n := range i.Refused {
 		comment("REFUSED ", n)
 	}

@@ -11,7 +11,7 @@ import (
 
 const smt = "transforms.outbox."
 
-// orders is a connector as many are.
+// orders is a typical connector configuration.
 var orders = map[string]any{
 	"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "tasks.max": "1",
 	"database.hostname": "db", "database.port": "5433", "database.user": "u", "database.password": "p w", "database.dbname": "shop",
@@ -20,7 +20,7 @@ var orders = map[string]any{
 	"transforms": "outbox", smt + "type": "io.debezium.transforms.outbox.EventRouter",
 }
 
-// options are some on top of those of orders; nil takes one out.
+// options overrides entries of orders; nil removes one.
 type options map[string]any
 
 func (o options) read(t *testing.T) *Import {
@@ -39,7 +39,7 @@ func (o options) read(t *testing.T) *Import {
 	return i
 }
 
-// has judges the lines of the env file: each of want is there, and "-NAME" is of a variable that isn't.
+// has checks that the env file contains each line of want. "-NAME" requires that NAME is not set.
 func has(t *testing.T, i *Import, want ...string) {
 	t.Helper()
 	text := i.EnvFile()
@@ -54,7 +54,7 @@ func has(t *testing.T, i *Import, want ...string) {
 	}
 }
 
-func TestConnector(t *testing.T) {
+func TestImportsTypicalConnector(t *testing.T) {
 	t.Parallel()
 	i := options{}.read(t)
 	if len(i.Refused) > 0 {
@@ -64,12 +64,12 @@ func TestConnector(t *testing.T) {
 		"OUTBOXD_TABLES=public.outbox", "OUTBOXD_POSTGRES_SLOT=dbz", "OUTBOXD_POSTGRES_PUBLICATION=dbz_publication", "OUTBOXD_TOPIC_PREFIX=shop",
 		"OUTBOXD_COLUMN_ID=id", "OUTBOXD_COLUMN_AGGREGATE_ID=aggregateid", "OUTBOXD_COLUMN_PAYLOAD=payload", "-OUTBOXD_COLUMN_TIMESTAMP", "-OUTBOXD_TOPIC_ROUTE_BY",
 		"OUTBOXD_KEY_FORMAT=raw", "OUTBOXD_PAYLOAD_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect", "OUTBOXD_HEADERS=debezium-context,id", "OUTBOXD_ON_NULL_KEY=null",
-		"# ignored heartbeat.interval.ms: outboxd moves on in an idle table by itself",
-		"# ignored bootstrap.servers: is the worker's, which this file does not tell: set OUTBOXD_KAFKA_BROKERS")
+		"# ignored heartbeat.interval.ms: outboxd advances its position automatically while the table is idle",
+		"# ignored bootstrap.servers: is set on the worker, not in this file: set OUTBOXD_KAFKA_BROKERS")
 }
 
-// Each option of the router, and those of the connector that change records, become settings.
-func TestOptionsThatAreSettings(t *testing.T) {
+// The router's options, and the connector options that affect records, map to settings.
+func TestMapsOptionsToSettings(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		options options
@@ -96,7 +96,7 @@ func TestOptionsThatAreSettings(t *testing.T) {
 		{options{smt + "tracing.with.context.field.only": "true", "extended.headers.enabled": "false"}, []string{"-OUTBOXD_COLUMN_TRACE", "OUTBOXD_HEADERS=traceparent,id"}},
 		{options{"key.converter": "JsonConverter", "key.converter.schemas.enable": "false"}, []string{"OUTBOXD_KEY_FORMAT=connect-json"}},
 		{options{"key.converter": "JsonConverter"}, []string{"OUTBOXD_KEY_FORMAT=connect-json-schema"}},
-		{options{"value.converter": "io.debezium.converters.BinaryDataConverter", "value.converter.delegate.converter.type": "x"}, []string{"OUTBOXD_PAYLOAD_FORMAT=raw", "# ignored value.converter.delegate.converter.type: is for heartbeats, which outboxd sends nowhere"}},
+		{options{"value.converter": "io.debezium.converters.BinaryDataConverter", "value.converter.delegate.converter.type": "x"}, []string{"OUTBOXD_PAYLOAD_FORMAT=raw", "# ignored value.converter.delegate.converter.type: applies to heartbeats, which outboxd does not publish"}},
 		{options{"header.converter": "org.apache.kafka.connect.json.JsonConverter"}, []string{"OUTBOXD_HEADER_FORMAT=connect-json-schema"}},
 		{options{"header.converter": "a.JsonConverter", "header.converter.schemas.enable": false}, []string{"OUTBOXD_HEADER_FORMAT=connect-json"}},
 		{options{"header.converter": "org.apache.kafka.connect.storage.StringConverter"}, []string{"OUTBOXD_HEADER_FORMAT=connect"}},
@@ -109,23 +109,23 @@ func TestOptionsThatAreSettings(t *testing.T) {
 			[]string{"OUTBOXD_SOURCE_URL=mysql://db:5433/shop?ssl-mode=VERIFY_CA", "OUTBOXD_TABLES=shop.Outbox", "OUTBOXD_MYSQL_SERVER_ID=5432001", "OUTBOXD_START=resume"}},
 		{options{"connector.class": "io.debezium.connector.mariadb.MariaDbConnector", "topic.prefix": nil, "database.server.name": "old", "table.include.list": nil, "table.whitelist": "a.b", "plugin.name": nil, "slot.name": nil},
 			[]string{"OUTBOXD_SOURCE_URL=mariadb://db:5433/shop", "OUTBOXD_TABLES=a.b", "OUTBOXD_TOPIC_PREFIX=old"}},
-		// a predicate keeps what is no outbox from the router, or heartbeats
+		// a predicate that filters out heartbeats or other tables
 		{options{smt + "predicate": "p", "predicates": "p", "predicates.p.type": "org.apache.kafka.connect.transforms.predicates.TopicNameMatches", "predicates.p.pattern": `shop\..*\.outbox`}, []string{"OUTBOXD_TABLES=public.outbox"}},
 		{options{smt + "predicate": "p", smt + "negate": "true", "predicates": "p", "predicates.p.type": "TopicNameMatches", "predicates.p.pattern": "__debezium.*"}, []string{"OUTBOXD_TABLES=public.outbox"}},
-		// a login may be given in other ways
+		// credentials can be supplied separately
 		{options{"database.user": "${file:/s:user}", "database.password": "${env:PW}"}, []string{"-OUTBOXD_SOURCE_USER", "-OUTBOXD_SOURCE_PASSWORD",
 			"# ignored database.user: is a reference, which outboxd does not resolve: set OUTBOXD_SOURCE_USER, and OUTBOXD_SOURCE_PASSWORD or OUTBOXD_SOURCE_PASSWORD_FILE"}},
 		{options{"database.password": "a${b"}, []string{"OUTBOXD_SOURCE_PASSWORD=a${b"}},
 	} {
 		i := tc.options.read(t)
 		if has(t, i, tc.want...); len(i.Refused) > 0 {
-			t.Errorf("%v: refused %v", tc.options, i.Refused)
+			t.Errorf("%v: unsupported %v", tc.options, i.Refused)
 		}
 	}
 }
 
-// What outboxd can't do like Debezium is refused by its name, for a reason.
-func TestOptionsThatAreRefused(t *testing.T) {
+// Each unsupported option is reported by name, with a reason.
+func TestReportsUnsupportedOptions(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		options     options
@@ -134,39 +134,39 @@ func TestOptionsThatAreRefused(t *testing.T) {
 		{options{"plugin.name": nil}, "plugin.name", "setup --start now"},
 		{options{"plugin.name": "decoderbufs"}, "plugin.name", "setup --start now"},
 		{options{"value.converter": "io.confluent.connect.avro.AvroConverter", "value.converter.schema.registry.url": "http://r"}, "value.converter", "AvroConverter"},
-		{options{"key.converter": nil}, "key.converter", "the worker's holds"},
-		{options{"value.converter": nil}, "value.converter", "the worker's holds"},
+		{options{"key.converter": nil}, "key.converter", "inherited from the worker"},
+		{options{"value.converter": nil}, "value.converter", "inherited from the worker"},
 		{options{"key.converter": "org.apache.kafka.connect.converters.LongConverter"}, "key.converter", "LongConverter"},
 		{options{"value.converter": "io.debezium.converters.CloudEventsConverter"}, "value.converter", "cloudevents"},
 		{options{"transforms": "outbox,x", "transforms.x.type": "a.B", "transforms.x.c": "1"}, "transforms.x.type", "a.B"},
 		{options{"transforms": "outbox,more", "transforms.more.type": "io.debezium.transforms.outbox.EventRouter", "transforms.more.route.by.field": "x"}, "transforms.more.type", "second router"},
 		{options{smt + "route.topic.regex": "(?=a).*"}, smt + "route.topic.regex", "look-ahead"},
-		{options{smt + "route.topic.regex": "[a-z&&[^x]]+"}, smt + "route.topic.regex", "intersection"}, // which RE2 reads as something else
+		{options{smt + "route.topic.regex": "[a-z&&[^x]]+"}, smt + "route.topic.regex", "intersection"}, // RE2 would interpret it differently
 		{options{smt + "route.topic.replacement": "$7"}, smt + "route.topic.regex", "replacement"},
 		{options{smt + "table.expand.json.payload": "true"}, smt + "table.expand.json.payload", "schemas.enable=false"},
 		{options{smt + "table.fields.additional.placement": "type:envelope", "value.converter": "StringConverter"}, smt + "table.fields.additional.placement", "JsonConverter"},
 		{options{"table.include.list": "public.out.*"}, "table.include.list", "pattern"},
-		{options{"table.include.list": nil}, "table.include.list", "name each"},
+		{options{"table.include.list": nil}, "table.include.list", "list each"},
 		{options{"table.include.list": "public.outbox,public.customers", smt + "predicate": "p", "predicates": "p", "predicates.p.type": "TopicNameMatches", "predicates.p.pattern": `.*\.outbox`}, "table.include.list", "public.customers"},
 		{options{smt + "predicate": "p", "predicates": "p", "predicates.p.type": "a.HasHeaderKey"}, "predicates.p.type", "HasHeaderKey"},
 		{options{"database.hostname": "${env:HOST}", "database.user": "x"}, "database.hostname", "reference"},
 		{options{"topic.prefix": "a\nOUTBOXD_ON_REJECT=skip"}, "topic.prefix", "more than one line"},
 		{options{"decimal.handling.mode": "string"}, "decimal.handling.mode", "decimal numbers"},
-		{options{"binary.handling.mode": "base64"}, "binary.handling.mode", "bytes"},
+		{options{"binary.handling.mode": "base64"}, "binary.handling.mode", "binary columns"},
 		{options{"producer.override.partitioner.class": "a.B"}, "producer.override.partitioner.class", "aggregates would move"},
-		{options{"column.mask.hash.SHA-256.with.salt.x": "a.b.c"}, "column.mask.hash.SHA-256.with.salt.x", "what is in the table"},
+		{options{"column.mask.hash.SHA-256.with.salt.x": "a.b.c"}, "column.mask.hash.SHA-256.with.salt.x", "stored values"},
 		{options{"frobnicate": "1"}, "frobnicate", "not known"},
 		{options{"a\nOUTBOXD_ON_REJECT=skip\n": "1"}, "a\nOUTBOXD_ON_REJECT=skip\n", "not known"},
 	} {
 		i := tc.options.read(t)
 		if len(i.Refused) != 1 || i.Refused[0].Option != tc.option || !strings.Contains(i.Refused[0].Reason, tc.why) {
-			t.Errorf("%v: refused %q", tc.options, i.Refused)
+			t.Errorf("%v: unsupported %q", tc.options, i.Refused)
 		}
 		has(t, i, "-OUTBOXD_ON_REJECT")
 	}
 }
 
-func TestOptionsOfNoAccount(t *testing.T) {
+func TestIgnoresIrrelevantOptions(t *testing.T) {
 	t.Parallel()
 	i := options{"decimal.handling.mode": "precise", "time.precision.mode": "adaptive", "snapshot.mode": "no_data", "errors.tolerance": "all", "database.whitelist": "x", "tasks.max": nil,
 		"value.converter.replace.null.with.default": "false", "offset.flush.interval.ms": 5, "signal.data.collection": "", "exactly.once.support": "requested", "read.only": nil}.read(t)
@@ -176,27 +176,27 @@ func TestOptionsOfNoAccount(t *testing.T) {
 	}
 	want := []string{"bootstrap.servers", "database.whitelist", "decimal.handling.mode", "errors.tolerance", "exactly.once.support", "heartbeat.interval.ms", "offset.flush.interval.ms", "snapshot.mode", "time.precision.mode", "value.converter.replace.null.with.default"}
 	if !slices.Equal(names, want) || len(i.Refused) > 0 {
-		t.Errorf("ignored %v, refused %v", names, i.Refused)
+		t.Errorf("ignored %v, unsupported %v", names, i.Refused)
 	}
 }
 
-func TestWhatIsNoRelay(t *testing.T) {
+func TestRejectsFilesThatAreNotOutboxConnectors(t *testing.T) {
 	t.Parallel()
-	for text, why := range map[string]string{
-		`{"connector.class": "io.debezium.connector.mysql.MySqlConnector"}`: "no outbox relay",
+	for text, reason := range map[string]string{
+		`{"connector.class": "io.debezium.connector.mysql.MySqlConnector"}`: "not an outbox relay",
 		`{"connector.class": "x.OracleConnector"}`:                          "OracleConnector",
-		`{"connector.class": {"a": 1}}`:                                     "neither a text nor a number",
+		`{"connector.class": {"a": 1}}`:                                     "not a string or a number",
 		`{`:                                                                 "JSON",
 		`connector`:                                                         "KEY=VALUE",
 		``:                                                                  "connector.class",
 	} {
-		if _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), why) {
+		if _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), reason) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
 }
 
-// A connector as it is in a file of a standalone worker, which has no "config" and is written by Java's rules.
+// A standalone worker's connector file uses Java properties syntax.
 func TestStandaloneProperties(t *testing.T) {
 	t.Parallel()
 	i, err := Read([]byte("name=Orders\r\n" + `! of a standalone worker
@@ -248,11 +248,11 @@ quarkus.log.level=INFO
 			"OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect-json-schema", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT=ev.${routedByValue}",
 		}, ""},
 		{"one setting for all formats", "debezium.format.schemas.enable=false\ndebezium.format.key.schemas.enable=true", []string{"OUTBOXD_KEY_FORMAT=connect-json-schema", "OUTBOXD_HEADER_FORMAT=connect-json"}, ""},
-		{"names of Quarkus", "quarkus.debezium.database.port=3307\nquarkus.debezium.key.converter.schemas.enable=false", []string{"OUTBOXD_SOURCE_URL=mysql://db:3307/shop", "OUTBOXD_KEY_FORMAT=connect-json"}, ""},
-		{"names of an environment", `DEBEZIUM_SOURCE_DATABASE_PASSWORD="a\b"` + "\nDEBEZIUM_TRANSFORMS_OUTBOX_ROUTE_BY_FIELD=kind", []string{`OUTBOXD_SOURCE_PASSWORD=a\b`, "OUTBOXD_TOPIC_ROUTE_BY=kind"}, ""},
-		{"what the server leaves out", "debezium.transforms.outbox.table.field.event.timestamp=at\ndebezium.transforms.outbox.table.fields.additional.placement=a:header,p:partition", []string{"-OUTBOXD_COLUMN_TIMESTAMP", "OUTBOXD_COLUMN_PLACEMENT=a:header"}, ""},
-		{"a login in the environment", "debezium.source.database.user=${DB_USER}", []string{"-OUTBOXD_SOURCE_USER"}, ""},
-		{"a host in the environment", "debezium.source.database.port=${PORT:3306}", nil, "database.port"},
+		{"Quarkus names", "quarkus.debezium.database.port=3307\nquarkus.debezium.key.converter.schemas.enable=false", []string{"OUTBOXD_SOURCE_URL=mysql://db:3307/shop", "OUTBOXD_KEY_FORMAT=connect-json"}, ""},
+		{"environment names", `DEBEZIUM_SOURCE_DATABASE_PASSWORD="a\b"` + "\nDEBEZIUM_TRANSFORMS_OUTBOX_ROUTE_BY_FIELD=kind", []string{`OUTBOXD_SOURCE_PASSWORD=a\b`, "OUTBOXD_TOPIC_ROUTE_BY=kind"}, ""},
+		{"options that Debezium Server ignores", "debezium.transforms.outbox.table.field.event.timestamp=at\ndebezium.transforms.outbox.table.fields.additional.placement=a:header,p:partition", []string{"-OUTBOXD_COLUMN_TIMESTAMP", "OUTBOXD_COLUMN_PLACEMENT=a:header"}, ""},
+		{"credentials from the environment", "debezium.source.database.user=${DB_USER}", []string{"-OUTBOXD_SOURCE_USER"}, ""},
+		{"port from the environment", "debezium.source.database.port=${PORT:3306}", nil, "database.port"},
 		{"another sink", "debezium.sink.type=redis", nil, "debezium.sink.type"},
 		{"another format", "debezium.format.key=avro", nil, "key.converter"},
 	} {
@@ -262,7 +262,7 @@ quarkus.log.level=INFO
 			continue
 		}
 		if has(t, i, tc.want...); (tc.refused == "") != (len(i.Refused) == 0) || tc.refused != "" && i.Refused[0].Option != tc.refused {
-			t.Errorf("%s: refused %v", tc.name, i.Refused)
+			t.Errorf("%s: unsupported %v", tc.name, i.Refused)
 		}
 		if i.Name != "" || i.OffsetsFile != "data/offsets.dat" {
 			t.Errorf("%s: name %q, offsets in %q", tc.name, i.Name, i.OffsetsFile)
@@ -270,16 +270,16 @@ quarkus.log.level=INFO
 	}
 }
 
-func TestOffsets(t *testing.T) {
+func TestOffsetToPosition(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, kind, offset, want string }{
 		{"GTIDs before the transaction", "mysql", `{"ts_sec":1,"file":"bin.000003","pos":194,"gtids":"u:1-9","row":1,"event":2,"server_id":1}`, "u:1-9"},
 		{"no GTIDs", "mysql", `{"file":"bin.000003","pos":194,"row":1,"event":2}`, "bin.000003:194"},
 		{"MariaDB", "mariadb", `{"file":"bin.000003","pos":194,"gtids":"0-1-9"}`, "bin.000003:194"},
-		{"the slot has it, up to the last event", "postgres", `{"lsn":4294967298,"lsn_commit":1}`, SlotPlace + ":1/2"},
-		{"behind a snapshot", "postgres", `{"last_snapshot_record":true,"lsn":26,"snapshot":"INITIAL","snapshot_completed":true}`, SlotPlace + ":0/1A"},
-		{"Postgres, and no place", "postgres", `{}`, ""},
-		{"within a snapshot", "mysql", `{"file":"bin.000003","pos":194,"snapshot":true}`, ""},
+		{"slot position bounded by the last event", "postgres", `{"lsn":4294967298,"lsn_commit":1}`, SlotPlace + ":1/2"},
+		{"after a snapshot", "postgres", `{"last_snapshot_record":true,"lsn":26,"snapshot":"INITIAL","snapshot_completed":true}`, SlotPlace + ":0/1A"},
+		{"Postgres without an LSN", "postgres", `{}`, ""},
+		{"during a snapshot", "mysql", `{"file":"bin.000003","pos":194,"snapshot":true}`, ""},
 		{"nothing", "mysql", `{}`, ""},
 	} {
 		o, err := ParseOffset([]byte(tc.offset))
@@ -292,15 +292,15 @@ func TestOffsets(t *testing.T) {
 		}
 	}
 	if !OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "shop") || OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "other") {
-		t.Error("the key of an offset is not told")
+		t.Error("offset key was not recognized")
 	}
 }
 
-// The slot may be far behind the offset: lsn.flush.mode=manual leaves it to others.
-func TestRepeats(t *testing.T) {
+// With lsn.flush.mode=manual the slot can lag far behind the offset.
+func TestDescribesDuplicatesAfterResume(t *testing.T) {
 	t.Parallel()
-	const last = "the last transaction that Debezium saved, committed at 1970-01-01T00:00:01Z; and, unless it was stopped cleanly, what it published after that"
-	for behind, want := range map[int64]string{0: last, 1: "what was committed in the 1 KiB of log ", 3 << 30: "what was committed in the 3072 MiB of log "} {
+	const last = "the last transaction that Debezium saved, committed at 1970-01-01T00:00:01Z; and, unless Debezium stopped cleanly, any events it published later"
+	for behind, want := range map[int64]string{0: last, 1: "events in the 1 KiB of WAL ", 3 << 30: "events in the 3072 MiB of WAL "} {
 		if got := (Offset{Micros: 1e6}).Repeats(behind); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, last) {
 			t.Errorf("%d bytes behind: %s", behind, got)
 		}
@@ -326,7 +326,7 @@ func TestFileOffset(t *testing.T) {
 	}
 	for n := range file[:len(file)-1] { // the last byte only ends the map
 		if _, err := FileOffset(file[:n], "", "nobody"); err == nil {
-			t.Errorf("cut at %d: taken", n)
+			t.Errorf("file truncated at %d was accepted", n)
 		}
 	}
 }

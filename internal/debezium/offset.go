@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Offset is a place that Debezium stored: of the last event it published, or of the end of its snapshot.
+// Offset is Debezium's stored position: its last published event or the end of its snapshot.
 type Offset struct {
 	Snapshot  any    `json:"snapshot,omitempty"`
 	Completed bool   `json:"snapshot_completed,omitempty"`
@@ -20,20 +20,21 @@ type Offset struct {
 	Seconds   int64  `json:"ts_sec,omitempty"` // MySQL, MariaDB
 }
 
-// ParseOffset reads the JSON of one offset.
+// ParseOffset parses one JSON offset. It fails if the initial snapshot is incomplete.
 func ParseOffset(text []byte) (o Offset, err error) {
 	if err := json.Unmarshal(text, &o); err != nil {
 		return o, fmt.Errorf("read the offset: %w", err)
 	}
 	if done := o.Completed || o.Snapshot == nil || o.Snapshot == false || o.Snapshot == "false" || o.Snapshot == "last"; !done {
-		return o, errors.New("the connector is within its first snapshot: let it end first")
+		return o, errors.New("the connector is still taking its initial snapshot: wait for it to finish")
 	}
 	return o, nil
 }
 
-// Place is where to go on, as `outboxd checkpoint set` takes it: never within a transaction.
-// On Postgres that is the slot's own place, which can't be past what Debezium published. On MySQL it is the set of
-// transactions before the one Debezium was in, on MariaDB the end of the one before it.
+// Place returns the position to resume from, in the syntax of `outboxd checkpoint set`.
+// It is always a transaction boundary. On Postgres it is the slot's confirmed LSN,
+// which must not be past what Debezium published. On MySQL it is the set of
+// transactions before Debezium's current one; on MariaDB, the end of the previous one.
 func (o Offset) Place(kind string) (string, error) {
 	switch {
 	case kind == "postgres" && o.LSN == 0:
@@ -49,32 +50,33 @@ func (o Offset) Place(kind string) (string, error) {
 	return "", errors.New("the offset has neither gtids nor file and pos")
 }
 
-// Repeats tells what comes again behind Place. behind is how many bytes of the log the slot is before the last transaction.
-func (o Offset) Repeats(behind int64) string {
+// Repeats describes the events that will be published again when resuming from the
+// offset. lag is the slot's lag, in bytes, relative to Debezium's last transaction.
+func (o Offset) Repeats(lag int64) string {
 	at := time.Unix(o.Seconds, 0)
 	if o.Micros > 0 {
 		at = time.UnixMicro(o.Micros)
 	}
 	before := ""
-	if behind > 0 {
-		size := fmt.Sprintf("%d KiB", (behind+1023)>>10)
-		if behind >= 10<<20 {
-			size = fmt.Sprintf("%d MiB", behind>>20)
+	if lag > 0 {
+		size := fmt.Sprintf("%d KiB", (lag+1023)>>10)
+		if lag >= 10<<20 {
+			size = fmt.Sprintf("%d MiB", lag>>20)
 		}
-		before = "what was committed in the " + size + " of log since the slot was last confirmed (see lsn.flush.mode and flush.lsn.source of the connector); "
+		before = "events in the " + size + " of WAL since the slot was last confirmed (see the connector's lsn.flush.mode and flush.lsn.source); "
 	}
-	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; and, unless it was stopped cleanly, what it published after that", before, at.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; and, unless Debezium stopped cleanly, any events it published later", before, at.UTC().Format(time.RFC3339))
 }
 
-// Request is the body of Kafka Connect's PATCH /connectors/NAME/offsets for the connector with that topic.prefix.
+// Request returns the body for Kafka Connect's PATCH /connectors/NAME/offsets. prefix is the connector's topic.prefix.
 func (o Offset) Request(prefix string) any {
 	return map[string]any{"offsets": []any{map[string]any{"partition": map[string]string{"server": prefix}, "offset": o}}}
 }
 
-// SlotPlace is the word for the place that a Postgres slot was confirmed up to; with ":LSN" it must not be past that.
+// SlotPlace is the position keyword for a Postgres slot's confirmed LSN. A ":LSN" suffix sets an upper bound.
 const SlotPlace = "slot"
 
-// OffsetKey reports whether key is that of a connector's offsets; name "" is any.
+// OffsetKey reports whether key is the offset key for a connector and topic.prefix. An empty name matches any connector.
 func OffsetKey(key []byte, name, prefix string) bool {
 	var parts []json.RawMessage
 	var connector string

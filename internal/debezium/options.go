@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// defaults are options that decide how a column is written, and the values for which outboxd writes the same.
-var defaults = []struct {
-	option, same string // several with commas
+// encodingOptions lists the options that control column encoding, with the values that match outboxd's output.
+var encodingOptions = []struct {
+	option, same string // same is a comma-separated list
 	of           string
 }{
 	{"decimal.handling.mode", "precise", "decimal numbers"},
-	{"binary.handling.mode", "bytes", "bytes, the payload's too,"},
+	{"binary.handling.mode", "bytes", "binary columns (including the payload)"},
 	{"time.precision.mode", "adaptive,adaptive_time_microseconds", "dates and times"},
 	{"interval.handling.mode", "numeric", "intervals"},
 	{"hstore.handling.mode", "json", "hstore"},
@@ -23,100 +23,124 @@ var defaults = []struct {
 	{"header.converter.decimal.format", "base64", "decimal numbers"},
 }
 
-const asJavaStores = "is a key store of Java: give outboxd PEM files, by ssl-ca, ssl-cert and ssl-key in OUTBOXD_SOURCE_URL"
-
-// harmful are options that change what is published, or who may read it, by what they begin with.
-var harmful = []Note{
-	{"converters", "changes columns before the router sees them, and outboxd publishes what is in the table"},
-	{"post.processors", "changes columns before the router sees them, and outboxd publishes what is in the table"},
-	{"column.mask.", "changes columns before the router sees them, and outboxd publishes what is in the table"},
-	{"column.truncate.", "changes columns before the router sees them, and outboxd publishes what is in the table"},
-	{"column.propagate.source.type", "adds to schemas what those of outboxd don't have: take it out if consumers read no schemas"},
-	{"datatype.propagate.source.type", "adds to schemas what those of outboxd don't have: take it out if consumers read no schemas"},
-	{"table.exclude.list", "names what is left out: name each outbox table in OUTBOXD_TABLES"},
-	{"table.blacklist", "names what is left out: name each outbox table in OUTBOXD_TABLES"},
-	{"message.prefix.include.list", "takes logical messages: those that are events are taken with OUTBOXD_POSTGRES_MESSAGE_PREFIX"},
-	{"producer.override.partitioner.class", "decides about partitions: outboxd has the Java client's own way alone, so aggregates would move"},
-	{"database.connection.factory.class", "has a login of its own kind: outboxd has passwords and client certificates"},
-	{"database.sslpassword", "belongs to a key with a passphrase: give outboxd one without"},
-	{"database.sslfactory", "is a class of Java: outboxd has sslmode, sslrootcert, sslcert and sslkey in OUTBOXD_SOURCE_URL"},
-	{"database.ssl.keystore", asJavaStores},
-	{"database.ssl.truststore", asJavaStores},
-	{"quarkus.datasource.", "is the database for Quarkus: write debezium.source.database.hostname, .port, .user, .password and .dbname instead"},
+// An optionGroup gives one reason for all options that start with one of its prefixes.
+type optionGroup struct {
+	prefixes string // separated by spaces
+	reason   string
 }
 
-// unneeded are options that outboxd does without, by what they begin with.
-var unneeded = []Note{
-	{"tasks.max", "one task reads a log, here too"}, {"task.id", "one task reads a log, here too"},
-	{"config.action.reload", "is for Kafka Connect"}, {"connector.plugin.", "is for Kafka Connect"}, {"executor.", "is for Kafka Connect"},
-	{"key.converter.", "outboxd needs no more to write the same"}, {"value.converter.", "outboxd needs no more to write the same"}, {"header.converter.", "outboxd needs no more to write the same"},
-	{"snapshot.", "what is taken over is a running connector's place; a first snapshot is OUTBOXD_START=snapshot"},
-	{"incremental.snapshot.", "what is taken over is a running connector's place"}, {"legacy.snapshot.", "what is taken over is a running connector's place"}, {"streaming.delay.ms", "what is taken over is a running connector's place"},
-	{"schema.history.", "outboxd keeps no history of schemas"}, {"database.history.", "outboxd keeps no history of schemas"}, {"include.schema.", "outboxd keeps no history of schemas"},
-	{"ddl.", "outboxd parses no DDL"}, {"table.ignore.builtin", "outboxd parses no DDL"}, {"include.query", "outboxd reads no statements"},
-	{"database.include.list", "OUTBOXD_TABLES names the tables"}, {"database.exclude.list", "OUTBOXD_TABLES names the tables"}, {"database.whitelist", "OUTBOXD_TABLES names the tables"},
-	{"schema.include.list", "OUTBOXD_TABLES names the tables"}, {"schema.exclude.list", "OUTBOXD_TABLES names the tables"}, {"schema.whitelist", "OUTBOXD_TABLES names the tables"}, {"guardrail.", "OUTBOXD_TABLES names the tables"},
-	{"column.include.list", "outboxd takes the columns that a record needs"}, {"column.exclude.list", "outboxd takes the columns that a record needs"}, {"include.unknown.datatypes", "outboxd takes the columns that a record needs"},
-	{"message.key.columns", "the key is the router's"}, {"message.prefix.exclude.list", "outboxd takes no logical messages unless it is told to"},
-	{"heartbeat.", "outboxd moves on in an idle table by itself"}, {"topic.heartbeat.", "outboxd moves on in an idle table by itself"},
-	{"topic.creation.", "OUTBOXD_KAFKA_CREATE_TOPICS, _TOPIC_PARTITIONS and _TOPIC_REPLICATION"}, {"topic.", "the router names the topics"},
-	{"tombstones.on.delete", "deletes are no events"}, {"skipped.operations", "updates, deletes and truncations are no events"}, {"skip.messages.without.change", "updates are no events"},
-	{"publication.autocreate.mode", "the publication is there"}, {"publish.via.partition.root", "belongs to the publication, which is there"}, {"replica.identity.", "inserts need none"},
-	{"slot.", "outboxd keeps the slot and waits for it"}, {"create.slot.", "outboxd keeps the slot and waits for it"},
-	{"lsn.flush.", "outboxd confirms what is saved"}, {"flush.lsn.source", "outboxd confirms what is saved"}, {"status.update.interval.ms", "outboxd has its own"}, {"xmin.fetch.interval.ms", "is for Debezium's offsets"},
-	{"offset.", "the place is kept in OUTBOXD_CHECKPOINT"}, {"log.position.", "outboxd judges its place before it reads"}, {"gtid.", "all transactions of the server are read"},
-	{"max.batch.size", "OUTBOXD_BUFFER_EVENTS"}, {"max.queue.size", "OUTBOXD_BUFFER_EVENTS, OUTBOXD_BUFFER_BYTES"}, {"queue.provider.", "OUTBOXD_BUFFER_EVENTS, OUTBOXD_BUFFER_BYTES"}, {"memory.management.", "OUTBOXD_BUFFER_BYTES"},
-	{"poll.", "outboxd does not poll"}, {"query.fetch.size", "outboxd asks for no tables"}, {"min.row.count.", "outboxd asks for no tables"},
-	{"errors.", "OUTBOXD_ON_REJECT says what to do with an event that can't be published; all else is tried again for ever"}, {"retriable.", "what mends itself is tried again for ever"}, {"custom.retriable.exception", "what mends itself is tried again for ever"},
-	{"event.", "what can't be decoded stops the connector"}, {"inconsistent.schema.handling.mode", "what can't be decoded stops the connector"},
-	{"producer.override.", "the producer has its own settings: OUTBOXD_KAFKA_LINGER, _BATCH_BYTES, _TLS, _SASL_…"},
-	{"driver.", "outboxd has another driver"}, {"connect.", "outboxd has its own time limits"}, {"connection.", "outboxd has its own time limits"}, {"use.nongraceful.disconnect", "outboxd has its own time limits"},
-	{"database.", "outboxd's sessions have settings of their own"}, {"binlog.", "outboxd's sessions have settings of their own"},
-	{"provide.transaction.metadata", "the header position tells the transaction"}, {"transaction.metadata.factory", "the header position tells the transaction"},
-	{"signal.", "there are no signals; see docs/operations.md"}, {"notification.", "there are no notifications; see /status and the log"}, {"openlineage.", "outboxd reports to nobody; see /metrics"},
-	{"field.name.adjustment.mode", "names are left as they are"}, {"schema.name.adjustment.mode", "names are left as they are"}, {"sanitize.field.names", "names are left as they are"}, {"custom.sanitize.pattern", "no value is in a log"},
-	{"money.fraction.digits", "values are the server's text"}, {"enable.time.adjuster", "values are the server's text"}, {"unavailable.value.placeholder", "inserts carry all values"},
-	{"sourceinfo.struct.maker", "no record has it behind the router"}, {"source.struct.version", "no record has it behind the router"},
-	{"statistics.", "see /metrics"}, {"custom.metric.tags", "see /metrics"}, {"advanced.metrics.enable", "see /metrics"},
-	{"read.only", "outboxd writes nothing"}, {"schema.refresh.mode", "outboxd follows the log's own description"},
-	{"predicates", "outboxd sends heartbeats nowhere, so there is nothing to leave out"},
-	{"transaction.boundary", "OUTBOXD_TRANSACTION_INTERVAL"},
-	{"internal.", "internal to Debezium"}, {"test.", "internal to Debezium"}, {"multi.partition.mode", "is for another database"},
-	{"debezium.", "is for Debezium Server"}, {"quarkus.", "outboxd is no Quarkus application"},
-}
-
-// rest finds what nothing else has taken: ignored for a reason, or refused.
-func (i *Import) rest() {
-	if sink := i.take("debezium.sink.type", "kafka"); sink != "kafka" {
-		i.refuse("debezium.sink.type", "is "+sink+", and outboxd publishes to Kafka")
+// reasonFor returns the reason of the first group that matches option, or "".
+func reasonFor(groups []optionGroup, option string) string {
+	for _, g := range groups {
+		for prefix := range strings.FieldsSeq(g.prefixes) {
+			if strings.HasPrefix(option, prefix) {
+				return g.reason
+			}
+		}
 	}
-	begins := func(notes []Note, option string) int {
-		return slices.IndexFunc(notes, func(n Note) bool { return strings.HasPrefix(option, n.Option) })
+	return ""
+}
+
+// unsupported lists the options that change what is published or how the database is accessed.
+var unsupported = []optionGroup{
+	{"converters post.processors column.mask. column.truncate.", "modifies columns before routing, but outboxd publishes the stored values"},
+	{"column.propagate.source.type datatype.propagate.source.type", "adds schema parameters that outboxd does not write: remove it if consumers do not read schemas"},
+	{"table.exclude.list table.blacklist", "exclusion lists are not supported: list each outbox table in OUTBOXD_TABLES"},
+	{"message.prefix.include.list", "captures logical decoding messages: to publish them as events, set OUTBOXD_POSTGRES_MESSAGE_PREFIX"},
+	{"producer.override.partitioner.class", "outboxd supports only the Java client's default partitioner, so aggregates would move to other partitions"},
+	{"database.connection.factory.class", "uses custom authentication: outboxd supports passwords and client certificates"},
+	{"database.sslpassword", "the client key has a passphrase: provide a key without one"},
+	{"database.sslfactory", "is a Java class: use sslmode, sslrootcert, sslcert and sslkey in OUTBOXD_SOURCE_URL"},
+	{"database.ssl.keystore database.ssl.truststore", "is a Java key store: pass PEM files as ssl-ca, ssl-cert and ssl-key in OUTBOXD_SOURCE_URL"},
+	{"quarkus.datasource.", "is a Quarkus datasource: use debezium.source.database.hostname, .port, .user, .password and .dbname instead"},
+}
+
+// unneeded lists the options that outboxd can safely ignore. Longer prefixes come before shorter ones that overlap.
+var unneeded = []optionGroup{
+	{"tasks.max task.id", "outboxd also reads the log with a single task"},
+	{"config.action.reload connector.plugin. executor.", "applies only to Kafka Connect"},
+	{"key.converter. value.converter. header.converter.", "is not needed to produce the same output"},
+	{"snapshot.", "the import resumes from the connector's position; for an initial snapshot, set OUTBOXD_START=snapshot"},
+	{"incremental.snapshot. legacy.snapshot. streaming.delay.ms", "the import resumes from the connector's position"},
+	{"schema.history. database.history. include.schema.", "outboxd keeps no schema history"},
+	{"ddl. table.ignore.builtin", "outboxd does not parse DDL"},
+	{"include.query", "outboxd does not read SQL statements"},
+	{"database.include.list database.exclude.list database.whitelist schema.include.list schema.exclude.list schema.whitelist guardrail.", "OUTBOXD_TABLES selects the tables"},
+	{"column.include.list column.exclude.list include.unknown.datatypes", "outboxd uses only the columns that a record needs"},
+	{"message.key.columns", "the router sets the key"},
+	{"message.prefix.exclude.list", "outboxd ignores logical decoding messages by default"},
+	{"heartbeat. topic.heartbeat.", "outboxd advances its position automatically while the table is idle"},
+	{"topic.creation.", "see OUTBOXD_KAFKA_CREATE_TOPICS, _TOPIC_PARTITIONS and _TOPIC_REPLICATION"},
+	{"topic.", "the router sets the topic"},
+	{"tombstones.on.delete skipped.operations skip.messages.without.change", "outboxd does not publish updates, deletes or truncations"},
+	{"publication.autocreate.mode publish.via.partition.root", "the existing publication is reused"},
+	{"replica.identity.", "inserts need no replica identity"},
+	{"slot. create.slot.", "outboxd keeps the slot and waits until it is available"},
+	{"lsn.flush. flush.lsn.source", "outboxd confirms the LSN of its saved checkpoint"},
+	{"status.update.interval.ms", "outboxd uses its own interval"},
+	{"xmin.fetch.interval.ms", "applies only to Debezium's offsets"},
+	{"offset.", "the position is stored in OUTBOXD_CHECKPOINT"},
+	{"log.position.", "outboxd validates its position before reading"},
+	{"gtid.", "outboxd reads all of the server's transactions"},
+	{"max.batch.size max.queue.size queue.provider. memory.management.", "see OUTBOXD_BUFFER_EVENTS and OUTBOXD_BUFFER_BYTES"},
+	{"poll.", "outboxd does not poll"},
+	{"query.fetch.size min.row.count.", "outboxd does not query the tables while streaming"},
+	{"errors.", "OUTBOXD_ON_REJECT handles events that cannot be published; transient errors are retried indefinitely"},
+	{"retriable. custom.retriable.exception", "transient errors are retried indefinitely"},
+	{"event. inconsistent.schema.handling.mode", "a decoding error always stops outboxd"},
+	{"producer.override.", "see OUTBOXD_KAFKA_LINGER, _BATCH_BYTES, _TLS and _SASL_…"},
+	{"driver.", "outboxd uses a different driver"},
+	{"connect. connection. use.nongraceful.disconnect", "outboxd uses its own timeouts"},
+	{"database. binlog.", "outboxd uses its own session settings"},
+	{"provide.transaction.metadata transaction.metadata.factory", "the position header identifies the transaction"},
+	{"signal.", "outboxd uses commands instead of signals; see docs/runbooks.md"},
+	{"notification.", "outboxd sends no notifications; see /status and the log"},
+	{"openlineage.", "outboxd does not report lineage; see /metrics"},
+	{"field.name.adjustment.mode schema.name.adjustment.mode sanitize.field.names", "outboxd does not adjust names"},
+	{"custom.sanitize.pattern", "outboxd does not log secrets or payloads"},
+	{"money.fraction.digits enable.time.adjuster", "outboxd uses the server's text format"},
+	{"unavailable.value.placeholder", "inserts include every value"},
+	{"sourceinfo.struct.maker source.struct.version", "routed records have no source struct"},
+	{"statistics. custom.metric.tags advanced.metrics.enable", "see /metrics"},
+	{"read.only", "outboxd does not write to the tables while streaming"},
+	{"schema.refresh.mode", "outboxd uses the table metadata in the log"},
+	{"predicates", "outboxd publishes no heartbeats, so there is nothing to filter"},
+	{"transaction.boundary", "see OUTBOXD_TRANSACTION_INTERVAL"},
+	{"internal. test.", "is internal to Debezium"},
+	{"multi.partition.mode", "applies to another database"},
+	{"debezium.", "applies only to Debezium Server"},
+	{"quarkus.", "applies only to Quarkus"},
+}
+
+// classifyRemaining reports each option that has not been used as ignored or unsupported.
+func (i *Import) classifyRemaining() {
+	if sink := i.take("debezium.sink.type", "kafka"); sink != "kafka" {
+		i.reject("debezium.sink.type", "is "+sink+", but outboxd publishes to Kafka")
 	}
 	for _, option := range slices.Sorted(maps.Keys(i.options)) {
 		value := i.options[option]
 		if i.used[option] || value == "" {
 			continue
 		}
-		for _, d := range defaults {
+		for _, d := range encodingOptions {
 			if d.option != option {
 				continue
 			}
 			if slices.Contains(strings.Split(d.same, ","), strings.ToLower(value)) {
-				i.ignore(option, "outboxd writes "+d.of+" like that")
+				i.ignore(option, "outboxd encodes "+d.of+" the same way")
 			} else {
-				i.refuse(option, fmt.Sprintf("writes %s in another way than outboxd: take it out if no such column is in a record, or if consumers can do with Debezium's default", d.of))
+				i.reject(option, fmt.Sprintf("encodes %s differently from outboxd: remove it if no such column is published, or if consumers accept Debezium's default", d.of))
 			}
 		}
 		if i.used[option] {
 			continue
 		}
-		if at := begins(harmful, option); at >= 0 {
-			i.refuse(option, harmful[at].Reason)
-		} else if at = begins(unneeded, option); at >= 0 {
-			i.ignore(option, unneeded[at].Reason)
+		if reason := reasonFor(unsupported, option); reason != "" {
+			i.reject(option, reason)
+		} else if reason = reasonFor(unneeded, option); reason != "" {
+			i.ignore(option, reason)
 		} else {
-			i.refuse(option, "is not known to this version: find out what it does, and take it out of the file when outboxd can do without")
+			i.reject(option, "is not known to this version of outboxd: check what it does, and remove it from the file if it is not needed")
 		}
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// plainTable is a name that is no pattern, but for escaped dots.
+// plainTable matches a literal schema.table name, as opposed to a pattern.
 var plainTable = regexp.MustCompile(`^[A-Za-z0-9_$-]+\.[A-Za-z0-9_$-]+$`)
 
-// tables gives the outbox tables as the connector names them; routed tells which of them the router sees.
+// tables returns the connector's outbox tables. routed reports whether a table goes through the router.
 func (i *Import) tables(routed func(table string) bool) (tables []string) {
 	option := "table.include.list"
 	if i.options[option] == "" && i.options["table.whitelist"] != "" { // before Debezium 1.3
@@ -20,9 +20,9 @@ func (i *Import) tables(routed func(table string) bool) (tables []string) {
 	for t := range strings.SplitSeq(i.take(option, ""), ",") {
 		switch t = strings.ReplaceAll(strings.TrimSpace(t), `\.`, "."); {
 		case !plainTable.MatchString(t):
-			i.refuse(option, fmt.Sprintf("%q is a pattern or names no schema: name each outbox table in OUTBOXD_TABLES", t))
+			i.reject(option, fmt.Sprintf("%q is a pattern or has no schema: list each outbox table in OUTBOXD_TABLES", t))
 		case !routed(t):
-			i.refuse(option, fmt.Sprintf("the changes of %s don't go through the router: take it out here, and keep a connector for it with a slot or server id of its own", t))
+			i.reject(option, fmt.Sprintf("changes to %s do not go through the router: remove it, and keep a separate connector for it with its own slot or server ID", t))
 		default:
 			tables = append(tables, t)
 		}
@@ -30,9 +30,9 @@ func (i *Import) tables(routed func(table string) bool) (tables []string) {
 	return tables
 }
 
-func (i *Import) source(tables []string) {
+func (i *Import) importSource(tables []string) {
 	if i.options["database.hostname"] == "" {
-		i.refuse("database.hostname", "is needed")
+		i.reject("database.hostname", "is required")
 	}
 	host, database, port := i.take("database.hostname", ""), i.take("database.dbname", ""), "3306"
 	if i.Kind == "postgres" {
@@ -53,8 +53,8 @@ func (i *Import) source(tables []string) {
 	}
 	u.RawQuery = q.Encode()
 	i.set("SOURCE_URL", u.String())
-	i.set("SOURCE_USER", i.secret("database.user"))
-	i.set("SOURCE_PASSWORD", i.secret("database.password"))
+	i.set("SOURCE_USER", i.takeCredential("database.user"))
+	i.set("SOURCE_PASSWORD", i.takeCredential("database.password"))
 	if i.Kind != "postgres" {
 		i.set("TABLES", strings.Join(tables, ","))
 		i.set("MYSQL_SERVER_ID", i.take("database.server.id", ""))
@@ -67,45 +67,45 @@ func (i *Import) source(tables []string) {
 		}
 	}
 	i.set("TABLES", strings.Join(tables, ","))
-	i.slot()
+	i.importSlot()
 }
 
-func (i *Import) slot() {
+func (i *Import) importSlot() {
 	if plugin := i.take("plugin.name", "decoderbufs"); plugin != "pgoutput" {
-		// Their slot and publication are of no use: the settings leave room for those of outboxd.
+		// The slot and publication cannot be reused, so outboxd derives new names.
 		for _, option := range []string{"slot.name", "publication.name"} {
 			i.take(option, "")
 		}
-		i.refuse("plugin.name", fmt.Sprintf("is %s (Debezium's default when unset), and outboxd reads pgoutput alone, so it needs a slot of its own: stop the writers of the outbox for a moment, let Debezium publish the rest, stop it, and run `outboxd setup --start now` with the env file that --out writes; then the writers may go on, and `outboxd run` starts where they stopped", plugin))
+		i.reject("plugin.name", fmt.Sprintf("is %s (Debezium's default is decoderbufs), but outboxd reads only pgoutput and needs a new slot: pause writes to the outbox, let Debezium catch up, stop it, and run `outboxd setup --start now` with the env file that --out writes; then resume writes and start `outboxd run`", plugin))
 		return
 	}
 	i.DriverMoves = i.options["lsn.flush.mode"] == "connector_and_driver"
 	i.set("POSTGRES_SLOT", i.take("slot.name", "debezium"))
 	i.set("POSTGRES_PUBLICATION", i.take("publication.name", "dbz_publication"))
-	if i.is("slot.failover", false) {
+	if i.takeBool("slot.failover", false) {
 		i.set("POSTGRES_FAILOVER_SLOT", "true")
 	}
 }
 
-// secret takes a part of the login. Where it is a reference, outboxd may be given it in another way than by the file.
-func (i *Import) secret(option string) string {
-	if i.foreign[option] {
+// takeCredential is like take, for a credential. A reference is not an error, because the credential can be supplied separately.
+func (i *Import) takeCredential(option string) string {
+	if i.isReference[option] {
 		i.ignore(option, "is a reference, which outboxd does not resolve: set OUTBOXD_SOURCE_USER, and OUTBOXD_SOURCE_PASSWORD or OUTBOXD_SOURCE_PASSWORD_FILE")
 		return ""
 	}
 	return i.take(option, "")
 }
 
-// producer takes what decides where records go, and which.
-func (i *Import) producer() {
+// importProducer imports the Kafka producer options.
+func (i *Import) importProducer() {
 	brokers := ""
 	for _, option := range []string{"producer.override.bootstrap.servers", "schema.history.internal.kafka.bootstrap.servers", "database.history.kafka.bootstrap.servers"} {
-		if brokers == "" && !i.foreign[option] {
+		if brokers == "" && !i.isReference[option] {
 			brokers = i.take(option, "")
 		}
 	}
 	if i.set("KAFKA_BROKERS", brokers); brokers == "" {
-		i.ignore("bootstrap.servers", "is the worker's, which this file does not tell: set OUTBOXD_KAFKA_BROKERS")
+		i.ignore("bootstrap.servers", "is set on the worker, not in this file: set OUTBOXD_KAFKA_BROKERS")
 	}
 	i.set("KAFKA_MAX_MESSAGE_BYTES", i.take("producer.override.max.request.size", ""))
 	i.set("KAFKA_COMPRESSION", i.take("producer.override.compression.type", ""))
@@ -113,6 +113,6 @@ func (i *Import) producer() {
 	case "required":
 		i.set("DELIVERY", "exactly-once")
 	case "requested":
-		i.ignore("exactly.once.support", "the worker decides about it, which this file does not tell: OUTBOXD_DELIVERY=exactly-once")
+		i.ignore("exactly.once.support", "depends on the worker's configuration: to enable it, set OUTBOXD_DELIVERY=exactly-once")
 	}
 }

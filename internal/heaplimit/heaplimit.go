@@ -8,24 +8,24 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// besides is what the process takes beside one large row.
-const besides = 24 << 20
+// baseline is the memory that the process needs in addition to one large row.
+const baseline = 24 << 20
 
-// Copies is how often an event may be in memory on its way: as it is sent, as it was read, compressed,
-// and the next one, which is read meanwhile.
+// Copies is the number of event-sized buffers that can be live together: the event
+// as read, as compressed and as sent, plus the next event being read.
 const Copies = 4
 
-// HeapShare of a container's limit is for the heap: the rest is for stacks and the program itself.
+// HeapShare is the fraction of a container's memory limit given to the heap. The rest is for stacks and the binary.
 const HeapShare = 0.8
 
-// Memory refuses to hold n bytes of one row at once where the heap's limit leaves no room for them:
-// a kill would not tell why, and come again at each start.
+// Check returns an error if n bytes for one row would exceed the memory limit.
+// Otherwise the process would be OOM-killed without explanation on every start.
 func Check(n int64) error {
 	limit := debug.SetMemoryLimit(-1)
-	if limit == math.MaxInt64 || n+besides <= limit || n <= limit/Copies {
+	if limit == math.MaxInt64 || n+baseline <= limit || n <= limit/Copies {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "Raise the container's memory limit, or GOMEMLIMIT where that is set.", nil,
-		"a row takes %d MiB of memory, and %d MiB of the %d that the heap may have are free: a container needs %d MiB for it",
-		n>>20, max(0, limit-besides)>>20, limit>>20, int64(float64(n+besides)/HeapShare)>>20+1)
+	return fault.Config(fault.CodeConfig, "Raise the container's memory limit, or GOMEMLIMIT if it is set.", nil,
+		"a row needs %d MiB of memory, but only %d MiB of the %d MiB heap limit is available: the container needs %d MiB",
+		n>>20, max(0, limit-baseline)>>20, limit>>20, int64(float64(n+baseline)/HeapShare)>>20+1)
 }

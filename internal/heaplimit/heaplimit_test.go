@@ -8,8 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// What does not fit is refused by name, and nothing is where there is no limit.
-func TestMemory(t *testing.T) {
+func TestCheckRejectsRowsAboveTheMemoryLimit(t *testing.T) {
 	if err := Check(1 << 40); err != nil {
 		t.Errorf("without a limit: %v", err)
 	}
@@ -18,12 +17,12 @@ func TestMemory(t *testing.T) {
 		t.Errorf("50 of 80 MiB: %v", err)
 	}
 	debug.SetMemoryLimit(20 << 20)
-	if err := Check(1 << 20); err != nil { // as any limit has room for
+	if err := Check(1 << 20); err != nil { // a small row fits any limit
 		t.Errorf("1 of 20 MiB: %v", err)
 	}
 	debug.SetMemoryLimit(80 << 20)
 	err := fault.As(Check(100 << 20))
-	if err == nil || err.Exit != fault.ExitConfig || !strings.Contains(err.Found, "takes 100 MiB") || !strings.Contains(err.Found, "needs 156 MiB") {
+	if err == nil || err.Exit != fault.ExitConfig || !strings.Contains(err.Found, "needs 100 MiB") || !strings.Contains(err.Found, "needs 156 MiB") {
 		t.Errorf("100 of 80 MiB: %v", err)
 	}
 }

@@ -5,141 +5,140 @@ import (
 	"time"
 )
 
-// absentee is an event without a record.
-type absentee struct {
+// An absentee is an event that has no record.
+type absentEvent struct {
 	topic int64
 	id    []byte
-	wanted
+	expected
 }
 
-// mayBeIn reports whether the event may belong in that one of n partitions.
-func (a *absentee) mayBeIn(partition int32, n int) bool {
-	return a.spread < 0 || int64(partition) == a.spread%int64(n)
+// mayBeIn reports whether the event could belong to the given one of n partitions.
+func (a *absentEvent) mayBeIn(partition int32, n int) bool {
+	return a.partitionHash < 0 || int64(partition) == a.partitionHash%int64(n)
 }
 
-// absences reports the unmatched events and records of file n.
-func (c *Comparison) absences(absent *spill, n int) error {
+// reportUnmatched reports the unmatched events and records of file n.
+func (c *Comparison) reportUnmatched(absent *spill, n int) error {
 	byKey, err := readSuccessors(absent, n)
 	if err != nil {
 		return err
 	}
-	return absent.each(n, func(b []byte) error { return c.absence(b, byKey) })
+	return absent.each(n, func(b []byte) error { return c.reportUnmatchedEntry(b, byKey) })
 }
 
-// absence says why an event has no record.
-func (c *Comparison) absence(b []byte, byKey map[topicKey]successors) error {
+// reportUnmatchedEntry classifies and reports one unmatched event or record.
+func (c *Comparison) reportUnmatchedEntry(b []byte, byKey map[topicKey]successors) error {
 	r := entry{b}
 	kind := r.readInt()
 	if kind == isSuccessor {
 		return nil
 	}
-	a := absentee{topic: r.readInt(), id: r.readBytes()}
+	a := absentEvent{topic: r.readInt(), id: r.readBytes()}
 	topic := c.names[a.topic]
 	e := Example{Kind: Missing, Topic: topic, ID: printable(a.id), Partition: -1, Offset: -1}
 	if kind == isRecord {
 		partition, offset, at := r.readInt(), r.readInt(), r.readInt()
 		e.Kind, e.Partition, e.Offset = Extra, int32(partition), offset
 		if c.opts.Against {
-			e.Kind = c.beside(Extra, ofRecords, a.topic, partition, offset, at)
+			e.Kind = c.classifyBySpan(Extra, recordSide, a.topic, partition, offset, at)
 		}
-		return c.tell(e)
+		return c.addFinding(e)
 	}
-	a.wanted = readWanted(&r)
+	a.expected = readExpected(&r)
 	switch {
 	case c.opts.Against:
-		p, _ := parsePlace(a.place)
-		e.Kind = c.beside(Missing, ofEvents, a.topic, a.spread, int64(p.n[1]), a.at)
+		p, _ := parsePosition(a.position)
+		e.Kind = c.classifyBySpan(Missing, eventSide, a.topic, a.partitionHash, int64(p.n[1]), a.at)
 	default:
 		e.Kind, e.Detail = c.explain(&a, byKey[topicKey{a.topic, string(a.key)}])
 	}
-	return c.tell(e)
+	return c.addFinding(e)
 }
 
-// explain says why an event has no record. What would be no loss and can't be known leaves it undecided.
-func (c *Comparison) explain(a *absentee, s successors) (Kind, string) {
-	gone, how := c.gone(a)
+// explain determines why an event has no record. It is Undecided if a harmless cause can be neither confirmed nor excluded.
+func (c *Comparison) explain(a *absentEvent, s successors) (Kind, string) {
+	expired, detail := c.expired(a)
 	compacted, doubt := c.compacted(a, s)
 	pending := c.pending(a)
 	if c.progress.afterCheckpoint(a) && (pending != no || c.progress.Lost) { // it was not delivered, so Kafka cannot have removed it
-		gone, compacted, how = no, no, ""
+		expired, compacted, detail = no, no, ""
 	}
 	switch {
 	case compacted == yes:
 		return Compacted, ""
-	case gone == yes:
+	case expired == yes:
 		return Expired, ""
 	case pending == yes:
 		return Pending, ""
 	case compacted == unknown:
 		return Undecided, doubt
 	case pending == unknown:
-		return Undecided, c.progress.doubt(a)
-	case gone == unknown:
-		return Undecided, how
+		return Undecided, c.progress.pendingOrLost(a)
+	case expired == unknown:
+		return Undecided, detail
 	case slices.Contains(c.report.NoTopic, c.names[a.topic]):
 		return Missing, "the topic does not exist"
 	}
-	return Missing, how
+	return Missing, detail
 }
 
-// answer is yes, no, or that it can't be known.
-type answer int
+// An answer is a three-valued boolean.
+type tristate int
 
 const (
-	no answer = iota
+	no tristate = iota
 	unknown
 	yes
 )
 
-func is(b bool) answer {
+func tristateOf(b bool) tristate {
 	if b {
 		return yes
 	}
 	return no
 }
 
-// gone tells whether the event's record was deleted with the oldest ones of its partition, and what
-// there is to say about it.
-func (c *Comparison) gone(a *absentee) (found answer, how string) {
+// expired reports whether retention deleted the event's record, with a detail for the report.
+func (c *Comparison) expired(a *absentEvent) (found tristate, detail string) {
 	all := c.extents[c.names[a.topic]]
 	for i := range all {
 		e := &all[i]
 		if e.Start == 0 || !a.mayBeIn(e.Partition, len(all)) {
 			continue
 		}
-		switch now, why := a.before(e, all); {
+		switch now, why := a.precedesLogStart(e, all); {
 		case now == yes:
 			return yes, ""
 		case now >= found && why != "":
-			found, how = now, why
+			found, detail = now, why
 		}
 	}
-	return found, how
+	return found, detail
 }
 
-// before tells whether the event belongs before what is left of a partition that lost its oldest records.
-func (a *absentee) before(e *extent, all []extent) (found answer, how string) {
-	left := e.rest
-	if !e.any { // the other partitions tell how far back the topic goes
+// precedesLogStart reports whether the event precedes the oldest remaining record of partition e.
+func (a *absentEvent) precedesLogStart(e *extent, all []extent) (found tristate, detail string) {
+	left := e.retained
+	if !e.any { // use the other partitions to estimate how far back the topic goes
 		for i := range all {
-			left.add(all[i].rest)
+			left.add(all[i].retained)
 		}
 	}
 	older, stamp := unknown, time.UnixMicro(a.stamp)
-	if n, isNumber := number(a.id); a.stamp != 0 && left.any {
-		older = is(stamp.Before(left.oldest.Add(time.Millisecond))) // a record's is cut to that, and all of a transaction have one
+	if n, isNumber := numericID(a.id); a.stamp != 0 && left.any {
+		older = tristateOf(stamp.Before(left.oldest.Add(time.Millisecond))) // record timestamps are in milliseconds and shared by a transaction's rows
 	} else if a.stamp == 0 && isNumber && left.num {
-		older = is(n < left.smallest)
+		older = tristateOf(n < left.smallest)
 	}
 	switch {
 	case older == no && e.any:
 		return no, ""
 	case a.stamp != 0 && !e.Kept.IsZero() && !stamp.Before(e.Kept):
-		return no, "its partition begins later, but the topic keeps records for longer than that: unless somebody deleted them by hand, it never was there"
+		return no, "its partition starts later, but the event is within the retention period: it was never published, unless records were deleted manually"
 	case older == yes, a.stamp != 0 && !e.Kept.IsZero():
 		return yes, ""
 	case a.stamp == 0:
-		return unknown, "deleted from the topic for its age, or lost: its partition begins later, and nothing tells when this row was made"
+		return unknown, "expired or lost: its partition starts later, and the row's age is unknown"
 	}
-	return unknown, "deleted from the topic for its age, or lost: nothing is left in its partition, and for how long the topic keeps records is not known"
+	return unknown, "expired or lost: its partition is empty, and the topic's retention is unknown"
 }

@@ -29,8 +29,8 @@ func TestAbsenceIsExplained(t *testing.T) {
 
 		{name: "superseded by id", ids: "12", present: "2", untimed: true, extent: compacted, want: Compacted},
 		{name: "superseded by time", ids: "ba", present: "a", extent: compacted, want: Compacted},
-		{name: "the latest of its key", ids: "12", present: "1", extent: compacted, progress: caughtUp, want: Missing},
-		{name: "the whole key", ids: "12", extent: compacted, progress: caughtUp, want: Missing},
+		{name: "latest event of its key", ids: "12", present: "1", extent: compacted, progress: caughtUp, want: Missing},
+		{name: "every event of a key", ids: "12", extent: compacted, progress: caughtUp, want: Missing},
 		{name: "nothing was compacted yet", ids: "12", present: "2", extent: Extent{Cleanup: Compacting, End: 1}, progress: caughtUp, want: Missing},
 		{name: "not a compacted topic", ids: "12", present: "2", extent: Extent{End: 2}, progress: caughtUp, want: Missing},
 		{name: "unknown policy", ids: "12", present: "2", extent: Extent{Cleanup: CleanupUnknown, End: 2}, progress: caughtUp, want: Undecided},

@@ -4,7 +4,7 @@ package verify
 // tombstone too. Records that remain, and tombstones that do not, are therefore written to the
 // same files as the absent events of their key, as possible successors.
 
-// Cleanup is what is known of a topic's cleanup.policy.
+// Cleanup summarizes a topic's cleanup.policy.
 type Cleanup int
 
 // The values of Cleanup.
@@ -14,29 +14,29 @@ const (
 	CleanupUnknown // the topic's settings could not be read
 )
 
-// newest is the highest id and the latest time of some events of one key.
+// newest tracks the highest ID and the latest time among events of one key.
 type newest struct {
 	any, numeric bool
 	id, at       int64
 }
 
 func (n *newest) add(id []byte, at int64) {
-	if v, ok := number(id); ok && (!n.numeric || v > n.id) {
+	if v, ok := numericID(id); ok && (!n.numeric || v > n.id) {
 		n.numeric, n.id = true, v
 	}
 	n.any, n.at = true, max(n.at, at)
 }
 
 // covers reports whether a is no later than the newest event.
-func (n newest) covers(a *absentee) answer {
-	id, numeric := number(a.id)
+func (n newest) covers(a *absentEvent) tristate {
+	id, numeric := numericID(a.id)
 	switch {
 	case !n.any:
 		return no
 	case numeric && n.numeric:
-		return is(id <= n.id)
+		return tristateOf(id <= n.id)
 	case a.at != 0 && n.at != 0:
-		return is(a.at <= n.at)
+		return tristateOf(a.at <= n.at)
 	}
 	return unknown
 }
@@ -49,16 +49,16 @@ type topicKey struct {
 	key   string
 }
 
-// addSuccessor notes a record in the file of its key, if its topic may be compacted.
-func (c *Comparison) addSuccessor(absent *spill, g *group, f *found) error {
+// addSuccessor writes a record to its key's file if the topic may be compacted.
+func (c *Comparison) addSuccessor(absent *spill, g *group, f *observed) error {
 	if all := c.extents[c.names[g.topic]]; len(f.key) == 0 || len(all) == 0 || all[0].Cleanup == NotCompacting {
 		return nil
 	}
 	at := f.at
-	if len(g.wanted) > 0 { // compare row times with row times where possible
-		at = g.wanted[0].at
+	if len(g.events) > 0 { // compare row times with row times where possible
+		at = g.events[0].at
 	}
-	e := c.begin(isSuccessor, c.names[g.topic], g.id)
+	e := c.newEntry(isSuccessor, c.names[g.topic], g.id)
 	e.bytes(f.key)
 	e.int(at)
 	return absent.add(f.key, e.b)
@@ -76,7 +76,7 @@ func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
 			s.records.add(id, r.readInt())
 			all[k] = s
 		case isEvent:
-			if w := readWanted(&r); w.tombstone && len(w.key) > 0 {
+			if w := readExpected(&r); w.tombstone && len(w.key) > 0 {
 				k := topicKey{topic, string(w.key)}
 				s := all[k]
 				s.absentTombstones.add(id, w.at)
@@ -88,8 +88,8 @@ func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
 	return all, err
 }
 
-// compacted reports whether compaction explains the event's absence, and why that is unknown.
-func (c *Comparison) compacted(a *absentee, s successors) (answer, string) {
+// compacted reports whether compaction explains the event's absence. The string is the detail for an unknown result.
+func (c *Comparison) compacted(a *absentEvent, s successors) (tristate, string) {
 	all := c.extents[c.names[a.topic]]
 	removed, partial := false, false
 	for _, e := range all {

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// ID says where a record has its event's id, or something else that is told like it.
+// ID locates a value, usually the event ID, in a record's headers or JSON value.
 type ID struct {
 	header string
-	path   []string // of members, in the value
+	path   []string // member names within the value
 }
 
-// Header is the ID in a header.
+// Header returns the ID that reads the named header.
 func Header(name string) ID { return ID{header: name} }
 
-// ParseID reads header:NAME or json:$.path.
+// ParseID parses header:NAME or json:$.path.
 func ParseID(text string) (ID, error) {
 	if name, ok := strings.CutPrefix(text, "header:"); ok && name != "" {
 		return Header(name), nil
@@ -25,7 +25,7 @@ func ParseID(text string) (ID, error) {
 		parts := strings.Split(path, ".")
 		for _, p := range parts {
 			if p == "" || strings.ContainsAny(p, "[]*'\"") {
-				return ID{}, errors.New("has a path that is not made of members")
+				return ID{}, errors.New("has an unsupported path: use only member names")
 			}
 		}
 		return ID{path: parts}, nil
@@ -33,11 +33,11 @@ func ParseID(text string) (ID, error) {
 	return ID{}, errors.New("is neither header:NAME nor json:$.path")
 }
 
-// Of gives a record's id; nil when it has none. A header that JsonConverter wrote is read as what it stands for.
+// Of extracts the value from a record, undoing JsonConverter's encoding. It returns nil if there is none.
 func (i ID) Of(header func(string) ([]byte, bool), value []byte) []byte {
 	if i.header != "" {
 		v, _ := header(i.header)
-		return plain(v)
+		return unwrap(v)
 	}
 	for _, p := range i.path {
 		var members map[string]json.RawMessage
@@ -46,11 +46,11 @@ func (i ID) Of(header func(string) ([]byte, bool), value []byte) []byte {
 		}
 		value = members[p]
 	}
-	return plain(value)
+	return unwrap(value)
 }
 
-// plain takes JSON's quotes, and Connect's schema, from around an id.
-func plain(v []byte) []byte {
+// unwrap strips JSON quotes and any Connect schema wrapper from v.
+func unwrap(v []byte) []byte {
 	if len(v) < 2 {
 		return v
 	}
@@ -63,13 +63,13 @@ func plain(v []byte) []byte {
 	case '{':
 		var whole struct{ Schema, Payload json.RawMessage }
 		if json.Unmarshal(v, &whole) == nil && whole.Schema != nil && whole.Payload != nil {
-			return plain(whole.Payload)
+			return unwrap(whole.Payload)
 		}
 	}
 	return v
 }
 
-// Without leaves a text member of the outermost object out of a value that outboxd wrote.
+// Without removes a top-level string member from a JSON value that outboxd wrote.
 func Without(value []byte, member string) []byte {
 	if member == "" || value == nil {
 		return value

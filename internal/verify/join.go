@@ -2,37 +2,38 @@ package verify
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 )
 
-// wanted and found are the two sides of one event.
-type wanted struct {
+// expected and observed are the event side and the record side of the join.
+type expected struct {
 	digest, key      []byte
-	spread           int64
+	partitionHash    int64
 	at, stamp        int64
 	exact, tombstone bool
-	tx, place        string
+	tx, position     string
 }
 
-type found struct {
+type observed struct {
 	digest, key       []byte
 	partition, offset int64
 	at                int64
-	place             string
+	position          string
 }
 
-// group is all that has one topic and id.
+// A group holds the events and records that share a topic and ID.
 type group struct {
-	topic  int64
-	id     []byte
-	wanted []wanted
-	found  []found
-	aside  Kind // Parked or Skipped: why there need not be a record
+	topic     int64
+	id        []byte
+	events    []expected
+	records   []observed
+	exemption Kind // Parked or Skipped if no record is expected
 }
 
-// Judge compares what was added. Nothing is added any more.
+// Judge runs the comparison. Nothing may be added afterwards.
 func (c *Comparison) Judge() (Report, error) {
 	absent := newSpill(c.dir, "absent")
 	defer absent.close()
@@ -42,12 +43,12 @@ func (c *Comparison) Judge() (Report, error) {
 		}
 	}
 	for n := range parts {
-		if err := c.absences(absent, n); err != nil {
+		if err := c.reportUnmatched(absent, n); err != nil {
 			return c.report, err
 		}
 	}
 	for n := range parts {
-		if err := c.order(n); err != nil {
+		if err := c.checkOrder(n); err != nil {
 			return c.report, err
 		}
 	}
@@ -68,13 +69,13 @@ func (c *Comparison) join(n int, absent *spill) error {
 		}
 		switch kind {
 		case isEvent:
-			g.wanted = append(g.wanted, readWanted(&r))
+			g.events = append(g.events, readExpected(&r))
 		case isRecord:
-			g.found = append(g.found, found{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), place: string(r.readBytes())})
+			g.records = append(g.records, observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes())})
 		case isParked:
-			g.aside = Parked
+			g.exemption = Parked
 		case isSkipped:
-			g.aside = Skipped
+			g.exemption = Skipped
 		}
 		return nil
 	})
@@ -82,83 +83,80 @@ func (c *Comparison) join(n int, absent *spill) error {
 		return err
 	}
 	for _, g := range groups {
-		if err := c.judge(g, absent); err != nil {
+		if err := c.compareGroup(g, absent); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func readWanted(r *entry) wanted {
-	return wanted{digest: r.readBytes(), key: r.readBytes(), spread: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1, tx: string(r.readBytes()), place: string(r.readBytes())}
+func readExpected(r *entry) expected {
+	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1, tx: string(r.readBytes()), position: string(r.readBytes())}
 }
 
-func (w *wanted) write(e *entry) {
+func (w *expected) write(e *entry) {
 	e.bytes(w.digest)
 	e.bytes(w.key)
-	e.int(w.spread)
+	e.int(w.partitionHash)
 	e.int(w.at)
 	e.int(w.stamp)
 	e.bool(w.exact)
 	e.bool(w.tombstone)
 	e.string(w.tx)
-	e.string(w.place)
+	e.string(w.position)
 }
 
-func (c *Comparison) judge(g *group, absent *spill) error {
-	slices.SortFunc(g.found, func(a, b found) int {
-		if a.partition != b.partition {
-			return int(a.partition - b.partition)
-		}
-		return int(min(max(a.offset-b.offset, -1), 1))
+func (c *Comparison) compareGroup(g *group, absent *spill) error {
+	slices.SortFunc(g.records, func(a, b observed) int {
+		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
 	})
 	topic := c.names[g.topic]
-	example := func(kind Kind, f *found, detail string) error {
-		return c.tell(Example{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
+	example := func(kind Kind, f *observed, detail string) error {
+		return c.addFinding(Example{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
 	}
-	for i := range g.found {
-		if err := c.addSuccessor(absent, g, &g.found[i]); err != nil {
+	for i := range g.records {
+		if err := c.addSuccessor(absent, g, &g.records[i]); err != nil {
 			return err
 		}
 	}
-	if len(g.wanted) == 0 {
-		return c.spare(g, absent)
+	if len(g.events) == 0 {
+		return c.spillExtra(g, absent)
 	}
-	matched := min(len(g.wanted), len(g.found))
+	matched := min(len(g.events), len(g.records))
 	c.report.Matched += int64(matched)
-	for i := range g.found {
-		f := &g.found[i]
-		if !slices.ContainsFunc(g.wanted, func(w wanted) bool { return bytes.Equal(w.digest, f.digest) }) {
-			what := "the value is another one"
-			if !slices.ContainsFunc(g.wanted, func(w wanted) bool { return bytes.Equal(w.key, f.key) }) {
-				what = "the key is another one"
+	for i := range g.records {
+		f := &g.records[i]
+		if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.digest, f.digest) }) {
+			what := "the value differs"
+			if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.key, f.key) }) {
+				what = "the key differs"
 			}
 			if err := example(Altered, f, what); err != nil {
 				return err
 			}
 		}
-		if i >= len(g.wanted) {
-			first := g.found[0]
+		if i >= len(g.events) {
+			first := g.records[0]
 			if err := example(Repeated, f, fmt.Sprintf("first at %d/%d", first.partition, first.offset)); err != nil {
 				return err
 			}
 		}
-		if err := c.arrange(g, f, i == 0); err != nil {
+		if err := c.spillForOrderCheck(g, f, i == 0); err != nil {
 			return err
 		}
 	}
 	if matched > 0 {
-		c.reached(g)
+		c.noteMatched(g)
 	}
 	if matched > 0 && c.opts.Against {
-		if p, ok := parsePlace(g.wanted[0].place); ok {
-			c.spanned(ofEvents, g.topic, g.wanted[0].spread, int64(p.n[1]))
+		if p, ok := parsePosition(g.events[0].position); ok {
+			c.extendSpan(eventSide, g.topic, g.events[0].partitionHash, int64(p.n[1]))
 		}
-		c.spanned(ofRecords, g.topic, g.found[0].partition, g.found[0].offset)
+		c.extendSpan(recordSide, g.topic, g.records[0].partition, g.records[0].offset)
 	}
-	for _, w := range g.wanted[matched:] {
-		if g.aside != "" {
-			if err := c.tell(Example{Kind: g.aside, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
+	for _, w := range g.events[matched:] {
+		if g.exemption != "" {
+			if err := c.addFinding(Example{Kind: g.exemption, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
 				return err
 			}
 			continue
@@ -175,9 +173,9 @@ func (c *Comparison) judge(g *group, absent *spill) error {
 	return nil
 }
 
-// reached keeps the newest event that has a record.
-func (c *Comparison) reached(g *group) {
-	for _, w := range g.wanted {
+// noteMatched updates the time and ID bounds of the events that have a record.
+func (c *Comparison) noteMatched(g *group) {
+	for _, w := range g.events {
 		if w.at == 0 {
 			continue
 		}
@@ -189,52 +187,45 @@ func (c *Comparison) reached(g *group) {
 			c.oldest = at
 		}
 	}
-	if n, ok := number(g.id); ok {
+	if n, ok := numericID(g.id); ok {
 		c.highest = max(c.highest, n)
-		if time.UnixMicro(g.found[0].at).Before(c.last.Add(-overlap)) {
-			c.due = max(c.due, n)
+		if time.UnixMicro(g.records[0].at).Before(c.last.Add(-maxOverlap)) {
+			c.settledID = max(c.settledID, n)
 		}
 	}
 }
 
-// arrange sends a record on to where its key's order is judged.
-func (c *Comparison) arrange(g *group, f *found, first bool) error {
-	w := g.wanted[0]
+// spillForOrderCheck writes a matched record to its key's file for the order check.
+func (c *Comparison) spillForOrderCheck(g *group, f *observed, first bool) error {
+	if len(f.key) == 0 { // records without a key have no order
+		return nil
+	}
+	w := g.events[0]
 	e := entry{}
 	e.int(g.topic)
 	e.int(f.partition)
 	e.bytes(f.key)
 	key := slices.Clone(e.b)
-	if len(f.key) == 0 { // each event is an aggregate of its own
-		return nil
-	}
 	e.int(f.offset)
 	e.bool(first)
 	e.bytes(g.id)
-	e.string(orElse(w.place, f.place))
+	e.string(cmp.Or(w.position, f.position))
 	e.int(w.at)
-	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // a row that was updated later shows that commit
+	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // an updated row has the update's commit time, not the insert's
 	e.string(w.tx)
 	return c.orders.add(key, e.b)
 }
 
-func orElse(a, b string) string {
-	if a != "" {
-		return a
-	}
-	return b
-}
+// maxOverlap bounds how long transactions are assumed to overlap when only creation times
+// are known, and how far apart in time partitions may be while they are read.
+const maxOverlap = time.Minute
 
-// overlap is how long two transactions are taken to have run side by side at most, where
-// only the time is known at which their rows were made, and how far partitions may be apart while they are read.
-const overlap = time.Minute
-
-// spare keeps records that no event asks for, until it is known how far both sides reach.
-func (c *Comparison) spare(g *group, absent *spill) error {
+// spillExtra defers records without an event until the range of both sides is known.
+func (c *Comparison) spillExtra(g *group, absent *spill) error {
 	if !c.opts.Whole {
 		return nil
 	}
-	for _, f := range g.found {
+	for _, f := range g.records {
 		e := entry{}
 		e.int(isRecord)
 		e.int(g.topic)
@@ -249,22 +240,22 @@ func (c *Comparison) spare(g *group, absent *spill) error {
 	return nil
 }
 
-// spanOf names what both relays have of a partition, by the offsets of one of them.
-type spanOf struct {
+// spanKey identifies a partition of one of two compared relays. Its span is the offset range that both relays have.
+type spanKey struct {
 	side             int
 	topic, partition int64
 }
 
 // The sides of a spanOf.
 const (
-	ofEvents = iota
-	ofRecords
+	eventSide = iota
+	recordSide
 )
 
 type span struct{ first, last int64 }
 
-func (c *Comparison) spanned(side int, topic, partition, offset int64) {
-	key := spanOf{side, topic, partition}
+func (c *Comparison) extendSpan(side int, topic, partition, offset int64) {
+	key := spanKey{side, topic, partition}
 	s, ok := c.spans[key]
 	if !ok {
 		s = span{offset, offset}
@@ -272,9 +263,10 @@ func (c *Comparison) spanned(side int, topic, partition, offset int64) {
 	c.spans[key] = span{min(s.first, offset), max(s.last, offset)}
 }
 
-// beside judges what only one of two relays has: the other may have begun later, or be behind.
-func (c *Comparison) beside(kind Kind, side int, topic, partition, offset, at int64) Kind {
-	s, ok := c.spans[spanOf{side, topic, partition}]
+// classifyBySpan classifies an entry that only one of two relays has. The other relay may have
+// started later (Expired) or be lagging (Pending).
+func (c *Comparison) classifyBySpan(kind Kind, side int, topic, partition, offset, at int64) Kind {
+	s, ok := c.spans[spanKey{side, topic, partition}]
 	when := time.UnixMicro(at)
 	switch {
 	case ok && offset < s.first, !ok && when.Before(c.oldest):

@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// copied is a record of an aggregate.
-type copied struct {
-	offset  int64
-	first   bool
-	id      []byte
-	place   place
-	placed  bool
-	at      int64
-	exact   bool
-	tx      string
-	n       int64
-	numeric bool
+// orderedRecord is a matched record with the attributes that can order it.
+type orderedRecord struct {
+	offset      int64
+	first       bool
+	id          []byte
+	position    position
+	hasPosition bool
+	at          int64
+	exact       bool
+	tx          string
+	n           int64
+	numeric     bool
 }
 
-// By what an order is judged.
+// The bases for ordering an aggregate, from most to least reliable.
 const (
 	byPosition = "position"
 	byCommit   = "commit_time"
@@ -30,21 +30,21 @@ const (
 	byNothing  = "none"
 )
 
-// close is how near two commit times may be and still be in the other order in the log.
-const closeCommits = int64(100 * time.Millisecond / time.Microsecond)
+// commitTimeSkew is the largest gap at which commit times can disagree with log order.
+const commitTimeSkew = int64(100 * time.Millisecond / time.Microsecond)
 
-// order judges the aggregates of file n. One may be larger than memory: its records are
-// looked at twice, first for what they can be compared by, then one behind the other.
-func (c *Comparison) order(n int) error {
+// checkOrder checks the aggregates in file n. An aggregate may not fit in memory, so it makes
+// two passes: one to choose each aggregate's ordering basis, and one in offset order.
+func (c *Comparison) checkOrder(n int) error {
 	bases := map[string]*basis{}
 	err := c.orders.each(n, func(b []byte) error {
-		key, x := readCopied(b)
+		key, x := readOrderedRecord(b)
 		of := bases[string(key)]
 		if of == nil {
 			of = newBasis(&x)
 			bases[string(key)] = of
 		}
-		of.see(&x)
+		of.observe(&x)
 		return nil
 	})
 	if err != nil {
@@ -52,7 +52,7 @@ func (c *Comparison) order(n int) error {
 	}
 	s := &sequence{c: c}
 	err = c.orders.sorted(n, c.dir, func(b []byte) error {
-		key, x := readCopied(b)
+		key, x := readOrderedRecord(b)
 		if !bytes.Equal(key, s.key) {
 			if err := s.end(); err != nil {
 				return err
@@ -69,13 +69,13 @@ func (c *Comparison) order(n int) error {
 	return s.end()
 }
 
-// readCopied gives what is the same for all records of an aggregate (topic, partition, key), and the rest.
-func readCopied(b []byte) (key []byte, x copied) {
+// readOrderedRecord decodes an entry into its aggregate key (topic, partition, key) and its record.
+func readOrderedRecord(b []byte) (key []byte, x orderedRecord) {
 	key, r := cutKey(b)
-	x = copied{offset: r.readInt(), first: r.readInt() == 1, id: r.readBytes()}
-	x.place, x.placed = parsePlace(string(r.readBytes()))
+	x = orderedRecord{offset: r.readInt(), first: r.readInt() == 1, id: r.readBytes()}
+	x.position, x.hasPosition = parsePosition(string(r.readBytes()))
 	x.at, x.exact, x.tx = r.readInt(), r.readInt() == 1, string(r.readBytes())
-	x.n, x.numeric = number(x.id)
+	x.n, x.numeric = numericID(x.id)
 	return key, x
 }
 
@@ -87,57 +87,57 @@ func cutKey(b []byte) (key []byte, rest entry) {
 	return b[:len(b)-len(rest.b)], rest
 }
 
-// sequence judges the records of one aggregate in the order of their offsets: first copies stand
-// in the order of their events, and the last record is the last event.
+// A sequence checks one aggregate's records in offset order. First deliveries must be
+// in event order, and the last record must be the latest event.
 type sequence struct {
-	c    *Comparison
-	key  []byte
-	by   string
-	last *copied // the latest event so far
-	back *copied // a repeat of an earlier one, if nothing came behind it yet
+	c         *Comparison
+	key       []byte
+	by        string
+	last      *orderedRecord // the latest event so far
+	duplicate *orderedRecord // the previous record, if it duplicates an earlier event
 }
 
-func (s *sequence) next(x copied) error {
-	s.back = nil // what was behind it comes again
+func (s *sequence) next(x orderedRecord) error {
+	s.duplicate = nil // a duplicate is harmless if the later events follow it again
 	switch {
 	case s.by == byNothing:
 	case s.last == nil || compare(s.by, &x, s.last) >= 0:
 		s.last = &x
 	case x.first:
-		return s.tell(&x, "an event that was committed later is before it, at offset %d")
+		return s.reportOutOfOrder(&x, "it follows an event that was committed later, at offset %d")
 	default:
-		s.back = &x
+		s.duplicate = &x
 	}
 	return nil
 }
 
 func (s *sequence) end() error {
-	if s.back == nil {
+	if s.duplicate == nil {
 		return nil
 	}
-	return s.tell(s.back, "it is the last record of its key, and the event at offset %d was committed later")
+	return s.reportOutOfOrder(s.duplicate, "it is the last record of its key, but the event at offset %d was committed later")
 }
 
-func (s *sequence) tell(x *copied, what string) error {
+func (s *sequence) reportOutOfOrder(x *orderedRecord, what string) error {
 	kind := Disordered
-	if !certain(s.by, x, s.last) {
+	if !definitelyOlder(s.by, x, s.last) {
 		kind = Suspect
 	}
 	r := entry{s.key}
 	topic, partition := s.c.names[r.readInt()], int32(r.readInt())
-	return s.c.tell(Example{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: fmt.Sprintf(what+", by "+s.by, s.last.offset)})
+	return s.c.addFinding(Example{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: fmt.Sprintf(what+", by "+s.by, s.last.offset)})
 }
 
-// basis finds the best thing that all records of an aggregate can be compared by.
+// basis tracks which ordering attributes all records of an aggregate have.
 type basis struct {
-	line                          string
-	placed, exact, numeric, timed bool
+	stream                             string
+	hasPosition, exact, numeric, timed bool
 }
 
-func newBasis(x *copied) *basis { return &basis{x.place.line, true, true, true, true} }
+func newBasis(x *orderedRecord) *basis { return &basis{x.position.stream, true, true, true, true} }
 
-func (b *basis) see(x *copied) {
-	b.placed = b.placed && x.placed && x.place.line == b.line
+func (b *basis) observe(x *orderedRecord) {
+	b.hasPosition = b.hasPosition && x.hasPosition && x.position.stream == b.stream
 	b.exact = b.exact && x.exact
 	b.numeric = b.numeric && x.numeric
 	b.timed = b.timed && x.at != 0
@@ -145,7 +145,7 @@ func (b *basis) see(x *copied) {
 
 func (b *basis) best() string {
 	switch {
-	case b.placed:
+	case b.hasPosition:
 		return byPosition
 	case b.exact:
 		return byCommit
@@ -157,23 +157,23 @@ func (b *basis) best() string {
 	return byNothing
 }
 
-func compare(by string, a, b *copied) int {
+func compare(by string, a, b *orderedRecord) int {
 	switch by {
 	case byPosition:
-		return a.place.compare(b.place)
+		return a.position.compare(b.position)
 	case byID:
 		return cmp.Compare(a.n, b.n)
 	case byCommit:
-		if a.at == b.at && a.numeric && b.numeric { // of one transaction
+		if a.at == b.at && a.numeric && b.numeric { // same transaction
 			return cmp.Compare(a.n, b.n)
 		}
 	}
 	return cmp.Compare(a.at, b.at)
 }
 
-// certain tells whether a is surely older than b. Without the log's order that
-// can't be said of what may have been written by transactions side by side.
-func certain(by string, a, b *copied) bool {
+// definitelyOlder reports whether a is definitely older than b. Without log positions, that is
+// unknown for rows that concurrent transactions may have written.
+func definitelyOlder(by string, a, b *orderedRecord) bool {
 	if by == byPosition || a.tx != "" && a.tx == b.tx && by != byTime {
 		return true
 	}
@@ -181,7 +181,7 @@ func certain(by string, a, b *copied) bool {
 		return false
 	}
 	if by == byCommit {
-		return b.at-a.at > closeCommits
+		return b.at-a.at > commitTimeSkew
 	}
-	return b.at-a.at > int64(overlap/time.Microsecond)
+	return b.at-a.at > int64(maxOverlap/time.Microsecond)
 }

@@ -12,57 +12,57 @@ import (
 	"slices"
 )
 
-// sortable is how many entries are sorted in memory; more go through a file.
-const sortable = 1 << 16
+// maxSortEntries is the number of entries sorted in memory. Larger inputs use an external merge sort.
+const maxSortEntries = 1 << 16
 
-// located is an entry with what it is sorted by: its aggregate, then its offset.
-type located struct {
+// sortEntry is an entry with its sort key: aggregate, then offset.
+type sortEntry struct {
 	entry, key []byte
 	offset     int64
 }
 
-func locate(b []byte) located {
+func newSortEntry(b []byte) sortEntry {
 	key, rest := cutKey(b)
-	return located{b, key, rest.readInt()}
+	return sortEntry{b, key, rest.readInt()}
 }
 
-func (a located) compare(b located) int {
+func (a sortEntry) compare(b sortEntry) int {
 	return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.offset, b.offset))
 }
 
-// sorted hands the entries of file n over, aggregate by aggregate, in the order of their offsets.
-func (s *spill) sorted(n int, dir string, take func(entry []byte) error) error {
+// sorted calls visit for each entry of file n, ordered by aggregate and offset.
+func (s *spill) sorted(n int, dir string, visit func(entry []byte) error) error {
 	var runs sortedRuns
 	defer runs.close()
-	var piece []located
+	var run []sortEntry
 	err := s.each(n, func(b []byte) error {
-		piece = append(piece, locate(b))
-		if len(piece) < s.room {
+		run = append(run, newSortEntry(b))
+		if len(run) < s.sortLimit {
 			return nil
 		}
-		err := runs.add(dir, piece)
-		piece = piece[:0]
+		err := runs.add(dir, run)
+		run = run[:0]
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	if runs.file != nil {
-		if err := runs.add(dir, piece); err != nil {
+		if err := runs.add(dir, run); err != nil {
 			return err
 		}
-		return runs.merge(take)
+		return runs.merge(visit)
 	}
-	slices.SortFunc(piece, located.compare)
-	for _, p := range piece {
-		if err := take(p.entry); err != nil {
+	slices.SortFunc(run, sortEntry.compare)
+	for _, p := range run {
+		if err := visit(p.entry); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sortedRuns are sorted pieces in one file, one behind the other.
+// sortedRuns stores sorted runs consecutively in one file.
 type sortedRuns struct {
 	file *os.File
 	size int64
@@ -76,15 +76,15 @@ func (r *sortedRuns) close() {
 	}
 }
 
-func (r *sortedRuns) add(dir string, piece []located) (err error) {
+func (r *sortedRuns) add(dir string, run []sortEntry) (err error) {
 	if r.file == nil {
 		if r.file, err = os.CreateTemp(dir, "sorted"); err != nil {
-			return fmt.Errorf("make a temporary file: %w", err)
+			return fmt.Errorf("create a temporary file: %w", err)
 		}
 	}
-	slices.SortFunc(piece, located.compare)
+	slices.SortFunc(run, sortEntry.compare)
 	w := bufio.NewWriterSize(r.file, partBuffer)
-	for _, p := range piece {
+	for _, p := range run {
 		n, err := writeEntry(w, p.entry)
 		if r.size += int64(n); err != nil {
 			return err
@@ -97,8 +97,8 @@ func (r *sortedRuns) add(dir string, piece []located) (err error) {
 	return nil
 }
 
-// merge reads all pieces side by side.
-func (r *sortedRuns) merge(take func(entry []byte) error) error {
+// merge calls visit for the entries of all runs, in sorted order.
+func (r *sortedRuns) merge(visit func(entry []byte) error) error {
 	var heads runHeads
 	from := int64(0)
 	for _, end := range r.ends {
@@ -114,7 +114,7 @@ func (r *sortedRuns) merge(take func(entry []byte) error) error {
 	heap.Init(&heads)
 	for len(heads) > 0 {
 		h := heads[0]
-		if err := take(h.first.entry); err != nil {
+		if err := visit(h.first.entry); err != nil {
 			return err
 		}
 		switch err := h.next(); {
@@ -129,16 +129,16 @@ func (r *sortedRuns) merge(take func(entry []byte) error) error {
 	return nil
 }
 
-// runHead is a piece that is being read, and its first entry.
+// runHead is a run being merged and its next entry.
 type runHead struct {
 	r     *bufio.Reader
-	first located
+	first sortEntry
 }
 
 func (h *runHead) next() error {
 	b, err := readEntry(h.r)
 	if err == nil {
-		h.first = locate(b)
+		h.first = newSortEntry(b)
 	}
 	return err
 }

@@ -16,24 +16,24 @@ const (
 	partBuffer = 16 << 10
 )
 
-// spill is a set of files that entries are spread over by a key.
+// A spill is a set of temporary files that partitions entries by the hash of a key.
 type spill struct {
-	path  string // of the files, without their number
-	seed  maphash.Seed
-	files [parts]*os.File // made when they are needed
-	bufs  [parts]*bufio.Writer
-	room  int // how many entries are sorted in memory
+	path      string // file name without the numeric suffix
+	seed      maphash.Seed
+	files     [parts]*os.File // created on first use
+	bufs      [parts]*bufio.Writer
+	sortLimit int // how many entries are sorted in memory
 }
 
 func newSpill(dir, name string) *spill {
-	return &spill{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), room: sortable}
+	return &spill{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), sortLimit: maxSortEntries}
 }
 
 func (s *spill) buffer(n uint64) (*bufio.Writer, error) {
 	if s.bufs[n] == nil {
 		f, err := os.OpenFile(fmt.Sprintf("%s.%03d", s.path, n), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
-			return nil, fmt.Errorf("make a temporary file: %w", err)
+			return nil, fmt.Errorf("create a temporary file: %w", err)
 		}
 		s.files[n], s.bufs[n] = f, bufio.NewWriterSize(f, partBuffer)
 	}
@@ -48,7 +48,7 @@ func (s *spill) close() {
 	}
 }
 
-// add writes an entry into the file of key.
+// add appends entry to the file for key.
 func (s *spill) add(key, entry []byte) error {
 	b, err := s.buffer(maphash.Bytes(s.seed, key) % parts)
 	if err != nil {
@@ -70,7 +70,7 @@ func writeEntry(w *bufio.Writer, entry []byte) (size int, err error) {
 	return len(head) + len(entry), nil
 }
 
-// readEntry gives io.EOF behind the last one.
+// readEntry returns the next entry, or io.EOF after the last.
 func readEntry(r *bufio.Reader) ([]byte, error) {
 	size, err := binary.ReadUvarint(r)
 	if errors.Is(err, io.EOF) {
@@ -89,8 +89,8 @@ func readEntry(r *bufio.Reader) ([]byte, error) {
 	return entry, nil
 }
 
-// each hands the entries of file n over; they stay good.
-func (s *spill) each(n int, take func(entry []byte) error) error {
+// each calls visit for every entry of file n. visit may retain the entry.
+func (s *spill) each(n int, visit func(entry []byte) error) error {
 	if s.bufs[n] == nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (s *spill) each(n int, take func(entry []byte) error) error {
 			return nil
 		}
 		if err == nil {
-			err = take(entry)
+			err = visit(entry)
 		}
 		if err != nil {
 			return err
@@ -116,7 +116,7 @@ func (s *spill) each(n int, take func(entry []byte) error) error {
 	}
 }
 
-// entry writes and reads the fields of one entry.
+// entry encodes and decodes the fields of one spilled entry.
 type entry struct{ b []byte }
 
 func (e *entry) int(v int64)    { e.b = binary.AppendVarint(e.b, v) }

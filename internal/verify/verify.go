@@ -3,27 +3,29 @@ package verify
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"os"
 	"strconv"
 	"time"
 	"unicode/utf8"
 )
 
-// Options say how to judge.
+// Options configures a Comparison.
 type Options struct {
-	Dir string // for temporary files; "": the system's
-	// Example is called with each thing found, in no order.
+	Dir string // for temporary files; "": the system default
+	// Example is called for each finding, in no particular order.
 	Example func(Example) error
-	// Whole tells that all events of the topics were added: a record without one is told.
+	// Whole means that every event of the topics is added, so a record without one is reported.
 	Whole bool
-	// Against tells that the events are records of another relay, which may have begun
-	// earlier or later: what one of them has before, or behind, all that the other has is no difference.
+	// Against means that the events are another relay's records. The relays may cover
+	// different periods, so entries outside their common range are not discrepancies.
 	Against bool
 }
 
-// Comparison takes both sides and then judges. One goroutine uses it.
+// Comparison collects events and records and then compares them. It is not safe for concurrent use.
 type Comparison struct {
 	opts   Options
 	dir    string
@@ -35,30 +37,30 @@ type Comparison struct {
 
 	progress Progress
 
-	extents map[string][]extent // by topic
-	newest  time.Time           // of the events that have a record
-	oldest  time.Time           // the same
-	last    time.Time           // of all records
-	due     int64               // highest id, of those that are numbers, that was published clearly before last
-	highest int64               // highest numeric id that was published
-	scratch entry
-	spans   map[spanOf]span // with Against
+	extents   map[string][]extent // by topic
+	newest    time.Time           // latest event that has a record
+	oldest    time.Time           // earliest event that has a record
+	last      time.Time           // latest record timestamp
+	settledID int64               // highest numeric ID published more than maxOverlap before last
+	highest   int64               // highest numeric id that was published
+	scratch   entry
+	spans     map[spanKey]span // with Against
 }
 
 type extent struct {
 	Extent
-	rest
-	records int64 // read
+	retained
+	records int64 // number of records read
 }
 
-// rest is what is left of a partition's records, or of a topic's.
-type rest struct {
+// retained summarizes the records that remain in a partition or topic.
+type retained struct {
 	oldest   time.Time
-	smallest int64 // of the ids that are numbers
+	smallest int64 // lowest numeric ID
 	any, num bool
 }
 
-func (r *rest) add(o rest) {
+func (r *retained) add(o retained) {
 	if o.any && (!r.any || o.oldest.Before(r.oldest)) {
 		r.any, r.oldest = true, o.oldest
 	}
@@ -67,19 +69,17 @@ func (r *rest) add(o rest) {
 	}
 }
 
-// New begins a comparison. Close it.
+// New returns an empty Comparison. The caller must Close it.
 func New(opts Options) (*Comparison, error) {
 	dir, err := os.MkdirTemp(opts.Dir, "outboxd-verify-")
 	if err != nil {
-		return nil, fmt.Errorf("make a temporary folder: %w", err)
+		return nil, fmt.Errorf("create a temporary directory: %w", err)
 	}
-	c := &Comparison{opts: opts, dir: dir, topics: map[string]int64{}, extents: map[string][]extent{}, due: minInt, highest: minInt, spans: map[spanOf]span{}}
+	c := &Comparison{opts: opts, dir: dir, topics: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
 	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
 	return c, nil
 }
-
-const minInt = -1 << 63
 
 // Close removes the temporary files.
 func (c *Comparison) Close() {
@@ -88,7 +88,7 @@ func (c *Comparison) Close() {
 	_ = os.RemoveAll(c.dir)
 }
 
-// What an entry of the files by id is.
+// The types of spilled entries.
 const (
 	isEvent = iota
 	isRecord
@@ -100,15 +100,14 @@ const (
 // Expect adds an event.
 func (c *Comparison) Expect(e *Event) error {
 	c.report.Events++
-	w := c.begin(isEvent, e.Topic, e.ID)
-	event := wanted{digest: digest(e.Key, e.Value), key: keyHash(e.Key), spread: e.Spread, at: micros(e.At), stamp: micros(e.Stamp),
-		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, place: e.Place}
+	w := c.newEntry(isEvent, e.Topic, e.ID)
+	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.Spread, at: micros(e.At), stamp: micros(e.Stamp),
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Place}
 	event.write(w)
 	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
 }
 
-// Published adds a record of the relay that is compared with another, as an event. Its
-// order is that of the offsets.
+// Published adds another relay's record as an expected event, ordered by its offset.
 func (c *Comparison) Published(r *Record) error {
 	if r.ID == nil {
 		c.report.NoID++
@@ -118,15 +117,15 @@ func (c *Comparison) Published(r *Record) error {
 		At: r.At, Place: fmt.Sprintf("partition%d.0:%d#0", r.Partition, r.Offset)})
 }
 
-// Find adds a record. One without an id is counted.
+// Find adds a record. A record without an ID is only counted.
 func (c *Comparison) Find(r *Record) error {
 	c.report.Records++
-	c.touch(r)
+	c.noteRecord(r)
 	if r.ID == nil {
 		c.report.NoID++
 		return nil
 	}
-	w := c.begin(isRecord, r.Topic, r.ID)
+	w := c.newEntry(isRecord, r.Topic, r.ID)
 	w.bytes(digest(r.Key, r.Value))
 	w.bytes(keyHash(r.Key))
 	w.int(int64(r.Partition))
@@ -138,25 +137,25 @@ func (c *Comparison) Find(r *Record) error {
 
 // Parked adds an event that is in the dead-letter topic.
 func (c *Comparison) Parked(topic string, id []byte) error {
-	w := c.begin(isParked, topic, id)
+	w := c.newEntry(isParked, topic, id)
 	return c.joins.add(c.joinKey(topic, id), w.b)
 }
 
-// Unread tells that the topic of parked events can't be read.
+// Unread records that the dead-letter topic could not be read.
 func (c *Comparison) Unread(topic string) { c.report.Unread = topic }
 
-// Skipped adds an event that was left out by decision.
+// Skipped adds an event that was skipped deliberately.
 func (c *Comparison) Skipped(topic string, id []byte) error {
-	w := c.begin(isSkipped, topic, id)
+	w := c.newEntry(isSkipped, topic, id)
 	return c.joins.add(c.joinKey(topic, id), w.b)
 }
 
-// Refused counts a row that is no event, for the mapping refuses it.
+// Refused reports a row that the mapping rejects.
 func (c *Comparison) Refused(table string, id []byte, why string) error {
-	return c.tell(Example{Kind: Refused, Topic: "", ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
+	return c.addFinding(Example{Kind: Refused, ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
 }
 
-// Extents tells how far the topics reach; call it before Find.
+// Extents sets the partition ranges and the topics that do not exist. Call it before adding records.
 func (c *Comparison) Extents(all []Extent, missing []string) {
 	for _, e := range all {
 		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e})
@@ -167,21 +166,21 @@ func (c *Comparison) Extents(all []Extent, missing []string) {
 	c.report.NoTopic = missing
 }
 
-// touch keeps the oldest record of each partition, and the newest of all.
-func (c *Comparison) touch(r *Record) {
+// noteRecord tracks the oldest record of each partition and the newest overall.
+func (c *Comparison) noteRecord(r *Record) {
 	if r.At.After(c.last) {
 		c.last = r.At
 	}
-	n, isNumber := number(r.ID)
+	n, isNumber := numericID(r.ID)
 	for i := range c.extents[r.Topic] {
 		if e := &c.extents[r.Topic][i]; e.Partition == r.Partition {
 			e.records++
-			e.add(rest{any: true, oldest: r.At, num: isNumber, smallest: n})
+			e.add(retained{any: true, oldest: r.At, num: isNumber, smallest: n})
 		}
 	}
 }
 
-func (c *Comparison) begin(kind int64, topic string, id []byte) *entry {
+func (c *Comparison) newEntry(kind int64, topic string, id []byte) *entry {
 	w := &c.scratch
 	w.b = w.b[:0]
 	w.int(kind)
@@ -204,7 +203,7 @@ func (c *Comparison) joinKey(topic string, id []byte) []byte {
 	return append(strconv.AppendInt(nil, c.topic(topic), 10), append([]byte{0}, id...)...)
 }
 
-func (c *Comparison) tell(e Example) error {
+func (c *Comparison) addFinding(e Example) error {
 	c.report.Counts[e.Kind]++
 	if c.opts.Example == nil {
 		return nil
@@ -212,7 +211,7 @@ func (c *Comparison) tell(e Example) error {
 	return c.opts.Example(e)
 }
 
-// digest tells key and value of one record from another's.
+// digest hashes a key and a value, distinguishing null from empty.
 func digest(key, value []byte) []byte {
 	h := sha256.New()
 	for _, b := range [][]byte{key, value} {
@@ -220,18 +219,13 @@ func digest(key, value []byte) []byte {
 			h.Write([]byte{0})
 			continue
 		}
-		var head [9]byte
-		head[0] = 1
-		for i := range 8 {
-			head[i+1] = byte(len(b) >> (8 * i))
-		}
-		h.Write(head[:])
+		h.Write(binary.LittleEndian.AppendUint64([]byte{1}, uint64(len(b))))
 		h.Write(b)
 	}
 	return h.Sum(nil)[:16]
 }
 
-// keyHash stands for the key in the temporary files.
+// keyHash returns the hash that represents key in the temporary files.
 func keyHash(key []byte) []byte {
 	if key == nil {
 		return nil
@@ -247,12 +241,12 @@ func micros(t time.Time) int64 {
 	return t.UnixMicro()
 }
 
-func number(id []byte) (int64, bool) {
+func numericID(id []byte) (int64, bool) {
 	n, err := strconv.ParseInt(string(id), 10, 64)
 	return n, err == nil
 }
 
-// printable is an id as it is shown.
+// printable returns id as text, or in hex if it is not printable.
 func printable(id []byte) string {
 	if utf8.Valid(id) && !bytes.ContainsFunc(id, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return string(id)

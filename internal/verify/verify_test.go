@@ -13,11 +13,11 @@ import (
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// side makes events and records of one topic, an aggregate "k", in a short form.
+// event and record are shorthand for the entries of one topic and one aggregate, "k".
 type event struct {
 	id    string
 	value string
-	at    time.Duration // after noon; 0: not known
+	at    time.Duration // after noon; 0: unknown
 	exact bool
 	tx    string
 }
@@ -59,37 +59,37 @@ func TestComparison(t *testing.T) {
 		{name: "missing at the end, caught up", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, want: map[Kind]int64{Missing: 1}},
 		{name: "pending at the end", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, behind: true, want: map[Kind]int64{Pending: 1}},
 		{name: "missing in the middle, not caught up", events: []event{e("1"), e("2"), e("3"), e("4")}, records: []record{early(0, "1"), early(1, "3"), r(2, "4")}, behind: true, want: map[Kind]int64{Missing: 1}},
-		{name: "pending in the middle, for partitions are read one by one", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
-		{name: "the same by time", events: []event{at("1", time.Hour), at("2", time.Hour), at("3", time.Hour)}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
-		{name: "neither a time nor a number, caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, want: map[Kind]int64{Missing: 1}},
-		{name: "neither a time nor a number, not caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, behind: true, want: map[Kind]int64{Undecided: 1}},
-		{name: "neither a time nor a number, the topic begins later", events: []event{e("a"), e("b")}, records: []record{r(5, "a")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
+		{name: "pending in the middle, because partitions are read separately", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
+		{name: "pending in the middle, by time", events: []event{at("1", time.Hour), at("2", time.Hour), at("3", time.Hour)}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
+		{name: "no time or numeric id, caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, want: map[Kind]int64{Missing: 1}},
+		{name: "no time or numeric id, not caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, behind: true, want: map[Kind]int64{Undecided: 1}},
+		{name: "no time or numeric id, the topic begins later", events: []event{e("a"), e("b")}, records: []record{r(5, "a")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
 		{name: "pending by time", events: []event{at("a", 0), commit("b", time.Hour), commit("c", 2*time.Hour)}, records: []record{r(0, "a"), r(1, "b")}, behind: true, want: map[Kind]int64{Pending: 1}},
 		{name: "altered", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, want: map[Kind]int64{Altered: 1}},
-		{name: "re-run of two", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Repeated: 2}},
-		{name: "an earlier event is the last", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
+		{name: "two duplicates", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Repeated: 2}},
+		{name: "earlier event is the last record", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
 			records: []record{r(0, "1"), r(1, "2"), r(2, "1")}, want: map[Kind]int64{Repeated: 1, Disordered: 1}},
 		{name: "out of order by position", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "0/20#0"), placed(1, "1", "0/10#3")}, want: map[Kind]int64{Disordered: 1}},
 		{name: "in order by position, not by id", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "0/FF#0"), placed(1, "1", "1/0#0")}},
 		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "u:9#1"), placed(1, "1", "u:9#0")}, want: map[Kind]int64{Disordered: 1}},
 		{name: "across binary logs", events: []event{e("1"), e("2")}, records: []record{placed(0, "1", "bin.000009:900#0"), placed(1, "2", "bin.000010:4#0")}},
 		{name: "out of order by commit time", events: []event{commit("a", time.Minute), commit("b", 2*time.Minute)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Disordered: 1}},
-		{name: "commits side by side", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
+		{name: "concurrent commits", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Disordered: 1}},
-		{name: "ids made an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "ids created an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Disordered: 1}},
 		{name: "expired by id", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "2"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
-		{name: "nothing is left, and nothing tells how old the event is", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "nothing is left, and how long records are kept is not known", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "expired, all of it", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Expired: 1}},
-		{name: "nothing is left, and the event is too young for that", events: []event{at("1", 3*time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
-		{name: "before what is left, and too young for that", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
-		{name: "expired by time, with settings that can't be read", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
+		{name: "empty partition, unknown event age", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
+		{name: "empty partition, unknown retention", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
+		{name: "empty partition, expired", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Expired: 1}},
+		{name: "empty partition, event within retention", events: []event{at("1", 3*time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
+		{name: "before the log start, within retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
+		{name: "expired by time, unknown retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "expired, and the topic begins within its transaction", events: []event{commit("a", time.Hour+time.Microsecond), commit("b", time.Hour+time.Microsecond)}, records: []record{early(5, "b")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "missing in a topic that begins later", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "1"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Missing: 1}},
-		{name: "behind an open transaction", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, extent: Extent{Open: true}, want: map[Kind]int64{Pending: 1}},
+		{name: "after an open transaction", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, extent: Extent{Open: true}, want: map[Kind]int64{Pending: 1}},
 		{name: "parked", events: []event{e("1"), e("2")}, records: []record{r(0, "2")}, parked: []string{"1"}, want: map[Kind]int64{Parked: 1}},
-		{name: "a row that was deleted", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}, whole: true, want: map[Kind]int64{Extra: 1}},
+		{name: "deleted row", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}, whole: true, want: map[Kind]int64{Extra: 1}},
 		{name: "a record outside of the range", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -125,8 +125,8 @@ func TestComparison(t *testing.T) {
 	}
 }
 
-// Of two relays one began later and is behind; between, each has one that the other lacks.
-func TestTwoRelays(t *testing.T) {
+// One of two relays started later and is lagging. Within their common range, each lacks one event.
+func TestComparesTwoRelays(t *testing.T) {
 	t.Parallel()
 	c, err := New(Options{Dir: t.TempDir(), Whole: true, Against: true})
 	if err != nil {
@@ -151,8 +151,8 @@ func TestTwoRelays(t *testing.T) {
 	}
 }
 
-// Many go through the files and not through memory, nothing is lost between them, and the files are gone behind.
-func TestMany(t *testing.T) { // not parallel: the heap is its own
+// A large comparison spills to disk, loses nothing and removes its files.
+func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it measures the heap
 	const every, room = 1000, 24 << 20
 	n := 200_000
 	if os.Getenv("OUTBOXD_TEST_LONG") != "" {
@@ -181,9 +181,9 @@ func TestMany(t *testing.T) { // not parallel: the heap is its own
 		switch i % every {
 		case 7:
 			continue
-		case 8: // told while the rows are joined
+		case 8: // reported during the join
 			r.Value = nil
-		case 9: // told while the order is judged
+		case 9: // reported during the order check
 			r.Offset += every
 		}
 		must(t, c.Find(&r))
@@ -196,17 +196,17 @@ func TestMany(t *testing.T) { // not parallel: the heap is its own
 	if report.Matched != int64(n)-each || !maps.Equal(report.Counts, want) || report.Order[byID] != 100 {
 		t.Errorf("found %+v, want %v", report, want)
 	}
-	t.Logf("%d MiB of heap at most", (most-before)>>20)
+	t.Logf("%d MiB peak heap", (most-before)>>20)
 	if most > before+room {
-		t.Errorf("%d MiB of heap, and there should be %d at most", (most-before)>>20, room>>20)
+		t.Errorf("%d MiB of heap, want at most %d", (most-before)>>20, room>>20)
 	}
 	c.Close()
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("%d files are left", len(left))
+		t.Errorf("%d temporary files remain", len(left))
 	}
 }
 
-// An aggregate that is larger than what is sorted in memory is judged like any other.
+// An aggregate that exceeds the in-memory sort limit is still checked.
 func TestLargeAggregate(t *testing.T) {
 	t.Parallel()
 	c, err := New(Options{Dir: t.TempDir()})
@@ -215,14 +215,14 @@ func TestLargeAggregate(t *testing.T) {
 	}
 	defer c.Close()
 	const n, early = 2005, 706
-	c.orders.room = 100
+	c.orders.sortLimit = 100
 	for i := range n {
 		id, key := fmt.Appendf(nil, "%d", i), []byte("k")
 		if i%10 == 3 {
 			key = []byte("l")
 		}
 		offset := int64(i)
-		if i == early { // it stands behind all others
+		if i == early { // published after all others
 			offset = n
 		}
 		must(t, c.Expect(&Event{Topic: "t", ID: id, Key: key, Value: id, Spread: -1, Tx: "7"}))
@@ -264,7 +264,7 @@ func TestID(t *testing.T) {
 	}
 	for _, bad := range []string{"", "id", "header:", "json:$", "json:$.", "json:$.a[0]"} {
 		if _, err := ParseID(bad); err == nil {
-			t.Errorf("%q is taken", bad)
+			t.Errorf("%q was accepted", bad)
 		}
 	}
 	if got := string(Without([]byte(`{"id":"1","occurredAt":"2026","payload":{"occurredAt":"x"}}`), "occurredAt")); got != `{"id":"1",,"payload":{"occurredAt":"x"}}` {

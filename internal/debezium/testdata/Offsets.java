@@ -5,7 +5,7 @@ import org.apache.kafka.connect.json.JsonConverter;
 import org.apache.kafka.connect.storage.FileOffsetBackingStore;
 
 // Writes a file of offsets, with the jars of Kafka Connect: java -cp "LIBS/*" Offsets.java FILE KEY VALUE KEY VALUE ...
-// That of TestFileOffset has '["kafka",{"server":"shop"}]' '{"file":"bin.000003","pos":194}'
+// The file for TestFileOffset uses '["kafka",{"server":"shop"}]' '{"file":"bin.000003","pos":194}'
 // '["kafka",{"server":"other"}]' '{"file":"bin.000004","pos":4}' '["kafka",{"server":"gone"}]' null
 public class Offsets extends FileOffsetBackingStore {
     Offsets() { super(keys()); }

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// EventID returns an event id in the form that commands accept: as it is, or as 0x and
-// hexadecimal digits if it is not text that a command line can carry.
+// EventID returns an event ID in the form that commands accept: unchanged, or
+// hex-encoded with a 0x prefix if it is not valid UTF-8 or contains a NUL.
 func EventID[T ~string | ~[]byte](id T) string {
 	if text := string(id); utf8.ValidString(text) && !strings.ContainsRune(text, 0) {
 		return text
@@ -15,7 +15,7 @@ func EventID[T ~string | ~[]byte](id T) string {
 	return fmt.Sprintf("0x%x", []byte(id))
 }
 
-// SameEvent reports whether two ids, each raw or in the form of EventID, name the same event.
+// SameEvent reports whether two IDs, each raw or formatted by EventID, identify the same event.
 func SameEvent(a, b string) bool { return EventID(a) == EventID(b) }
 
 // SkipCommand returns the command that skips the event, without its optional flags.

@@ -19,20 +19,20 @@ func (i *Import) read(file []byte) error {
 	} else {
 		err = i.readProperties(string(file))
 	}
-	if name := i.take("name", i.Name); !i.server { // the engine of Debezium Server has one of its own
+	if name := i.take("name", i.Name); !i.server { // Debezium Server names its engine itself
 		i.Name = name
 	}
 	return err
 }
 
-// reference is how Kafka Connect names a value that a config provider has: ${file:/secrets:password}.
-// ${routedByValue} is none.
+// reference matches a Kafka Connect config provider reference such as
+// ${file:/secrets:password}, but not ${routedByValue}.
 var reference = regexp.MustCompile(`\$\{[^}:]*:[^}]*\}`)
 
 func (i *Import) readJSON(file []byte) error {
 	var whole map[string]any
 	d := json.NewDecoder(bytes.NewReader(file))
-	d.UseNumber() // 5432001 is no 5.432001e+06
+	d.UseNumber() // or 5432001 would print as 5.432001e+06
 	if err := d.Decode(&whole); err != nil {
 		return fmt.Errorf("read the connector's JSON: %w", err)
 	}
@@ -46,18 +46,18 @@ func (i *Import) readJSON(file []byte) error {
 		case nil:
 			continue
 		case map[string]any, []any:
-			return fmt.Errorf("%s is neither a text nor a number", option)
+			return fmt.Errorf("%s is not a string or a number", option)
 		}
 		i.options[option] = fmt.Sprint(value)
-		i.foreign[option] = reference.MatchString(i.options[option])
+		i.isReference[option] = reference.MatchString(i.options[option])
 	}
 	return nil
 }
 
-// readProperties takes a standalone worker's file of one connector, or Debezium Server's, whose names say more.
+// readProperties reads a standalone worker's connector file or Debezium Server's prefixed properties.
 func (i *Import) readProperties(file string) error {
 	all := map[string]string{}
-	if err := properties(file, func(name, value string) { all[name] = value }); err != nil {
+	if err := parseProperties(file, func(name, value string) { all[name] = value }); err != nil {
 		return err
 	}
 	for name := range all {
@@ -69,12 +69,12 @@ func (i *Import) readProperties(file string) error {
 	}
 	for option, value := range all {
 		i.options[option] = value
-		i.foreign[option] = reference.MatchString(value)
+		i.isReference[option] = reference.MatchString(value)
 	}
 	return nil
 }
 
-// serverNames are what Debezium Server calls the options of its one connector. The first that fits counts.
+// serverNames maps Debezium Server's property prefixes to connector options. The first match wins.
 var serverNames = []struct{ server, option string }{
 	{"debezium.source.", ""}, {"quarkus.debezium.", ""},
 	{"debezium.transforms", "transforms"}, {"debezium.predicates", "predicates"},
@@ -83,7 +83,7 @@ var serverNames = []struct{ server, option string }{
 }
 
 func (i *Import) readServer(all map[string]string) {
-	shared := map[string]string{} // by the three converters
+	shared := map[string]string{} // options for all three converters
 	for name, value := range all {
 		plain := strings.ReplaceAll(value, "$$", "")
 		value = strings.ReplaceAll(value, "$$", "$")
@@ -105,7 +105,7 @@ func (i *Import) readServer(all map[string]string) {
 			continue
 		}
 		i.options[option] = value
-		i.foreign[option] = strings.Contains(plain, "${")
+		i.isReference[option] = strings.Contains(plain, "${")
 	}
 	for _, part := range []string{"key", "value", "header"} {
 		for option, value := range shared {
@@ -123,28 +123,28 @@ var serverFormats = map[string]string{
 	"avro": "AvroConverter", "protobuf": "ProtobufConverter", "cloudevents": "CloudEventsConverter",
 }
 
-// shellName is the form of names that an environment has: DEBEZIUM_SOURCE_DATABASE_HOSTNAME.
-var shellName = regexp.MustCompile(`^(?:export )?((?:DEBEZIUM|QUARKUS)_[A-Z0-9_]+)=(.*)$`)
+// envAssignment matches an environment-style assignment such as DEBEZIUM_SOURCE_DATABASE_HOSTNAME=db.
+var envAssignment = regexp.MustCompile(`^(?:export )?((?:DEBEZIUM|QUARKUS)_[A-Z0-9_]+)=(.*)$`)
 
-// properties reads a file as java.util.Properties does: \ escapes, and joins lines. Names of
-// an environment are taken too, whose values have no escapes.
-func properties(file string, take func(name, value string)) error {
+// parseProperties parses a file as java.util.Properties does, with escapes and line
+// continuations. It also accepts environment-style assignments, which have no escapes.
+func parseProperties(file string, emit func(name, value string)) error {
 	lines := strings.Split(strings.ReplaceAll(file, "\r\n", "\n"), "\n")
 	for n := 0; n < len(lines); n++ {
 		line := strings.TrimSpace(lines[n])
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
-		if m := shellName.FindStringSubmatch(line); m != nil {
+		if m := envAssignment.FindStringSubmatch(line); m != nil {
 			value := strings.TrimSpace(m[2])
 			if n := len(value); n > 1 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
 				value = value[1 : n-1]
 			}
-			take(strings.ToLower(strings.ReplaceAll(m[1], "_", ".")), value)
+			emit(strings.ToLower(strings.ReplaceAll(m[1], "_", ".")), value)
 			continue
 		}
 		first := n + 1
-		for goesOn(line) && n+1 < len(lines) {
+		for continues(line) && n+1 < len(lines) {
 			n++
 			line = line[:len(line)-1] + strings.TrimSpace(lines[n])
 		}
@@ -169,13 +169,13 @@ func properties(file string, take func(name, value string)) error {
 		if err != nil {
 			return fmt.Errorf("line %d: %w", first, err)
 		}
-		take(name, value)
+		emit(name, value)
 	}
 	return nil
 }
 
-// goesOn reports whether a line ends with a \ that is not itself escaped.
-func goesOn(line string) bool { return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 }
+// continues reports whether line ends with an unescaped backslash.
+func continues(line string) bool { return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 }
 
 func unescape(s string) (string, error) {
 	if !strings.Contains(s, `\`) {
@@ -192,14 +192,14 @@ func unescape(s string) (string, error) {
 		case 't':
 			b.WriteByte('\t')
 		case 'n', 'r', 'f':
-			b.WriteByte('\n') // refused later
+			b.WriteByte('\n') // reported as unsupported if the option is used
 		case 'u':
 			if i+4 >= len(s) {
-				return "", errors.New(`a \u without four digits`)
+				return "", errors.New(`\u must be followed by four hex digits`)
 			}
 			r, err := strconv.ParseUint(s[i+1:i+5], 16, 16)
 			if err != nil {
-				return "", errors.New(`a \u without four digits`)
+				return "", errors.New(`\u must be followed by four hex digits`)
 			}
 			b.WriteRune(rune(r))
 			i += 4

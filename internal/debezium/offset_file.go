@@ -6,16 +6,16 @@ import (
 	"errors"
 )
 
-// FileOffset gives the offset of the connector with that topic.prefix from the file in which
-// Debezium Server keeps it: a java.util.HashMap of byte arrays, as Java serialises it.
+// FileOffset returns the offset for a connector and topic.prefix, or nil, from Debezium
+// Server's offsets file, which is a serialized java.util.HashMap of byte arrays.
 func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 	const (
 		hashMap = "\xac\xed\x00\x05sr\x00\x11java.util.HashMap"
-		entries = "w\x08" // the fields end, and 8 bytes follow: room and number
+		entries = "w\x08" // an 8-byte data block follows: capacity and size
 	)
 	_, rest, ok := bytes.Cut(file, []byte(entries))
 	if !ok || !bytes.HasPrefix(file, []byte(hashMap)) || len(rest) < 8 {
-		return nil, errors.New("it is none of Kafka Connect's FileOffsetBackingStore")
+		return nil, errors.New("not a Kafka Connect FileOffsetBackingStore file")
 	}
 	n := binary.BigEndian.Uint32(rest[4:])
 	rest = rest[8:]
@@ -25,7 +25,7 @@ func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 			value, rest, ok = javaBytes(rest)
 		}
 		if !ok {
-			return nil, errors.New("it is cut short, or of another form than outboxd knows")
+			return nil, errors.New("the file is truncated or in an unsupported format")
 		}
 		if OffsetKey(key, name, prefix) && value != nil {
 			return value, nil
@@ -34,7 +34,7 @@ func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 	return nil, nil
 }
 
-// javaBytes takes a byte[], or null. The class is described with the first one, and referred to by the others.
+// javaBytes consumes a byte[] or null. The first array includes the class descriptor; later ones refer to it.
 func javaBytes(b []byte) (array, rest []byte, ok bool) {
 	const (
 		null      = "p"
