@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// Samples hold every member of a checkpoint, in the order of a golden file's lines.
+// Samples returns checkpoints that exercise the stored fields, one for each line of a golden file.
 func Samples() []checkpoint.Checkpoint {
 	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.UTC)
 	c := checkpoint.Checkpoint{Name: "orders", Position: "pg1?lsn=0/10", SavedAt: at}
@@ -24,8 +24,8 @@ func Samples() []checkpoint.Checkpoint {
 	return []checkpoint.Checkpoint{{Name: "orders", SavedAt: at}, c, done, refused, passed, paused, parked}
 }
 
-// FullSample returns a checkpoint with every kind of state of format 1 at once: it is in mid-snapshot, stopped at
-// an event and paused, and it has parked and skipped events. Golden files depend on it, so it never changes.
+// FullSample returns a checkpoint with all the state of format 1: a snapshot in progress, a rejected
+// event, a pause, and parked and skipped events. Golden files depend on it, so it must not change.
 func FullSample() checkpoint.Checkpoint {
 	at := time.Date(2026, 11, 30, 12, 0, 0, 123456789, time.UTC)
 	const table = "public.outbox"
@@ -50,8 +50,8 @@ func FullSample() checkpoint.Checkpoint {
 	}
 }
 
-// Golden wants saved, lines that a store writes of the samples, to be byte for byte what is in
-// the file. So the releases before this one can read what it saves, and it what they saved.
+// Golden fails the test unless saved, a store's encoding of the samples, is identical to the
+// contents of file. That keeps checkpoints compatible with earlier releases in both directions.
 func Golden(t *testing.T, file string, saved []byte) {
 	t.Helper()
 	want, err := os.ReadFile(file)
@@ -59,6 +59,6 @@ func Golden(t *testing.T, file string, saved []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(saved, want) {
-		t.Errorf("Checkpoints have another form than in %s. An earlier release can't read them: raise their version, go on reading the old one, keep its file, and tell the operator in CHANGELOG.md.\ngot\n%s\nwant\n%s", file, saved, want)
+		t.Errorf("The checkpoint format differs from %s, so earlier releases cannot read it. Increment the format version, keep reading the old format, keep its fixture, and add a note to CHANGELOG.md.\ngot\n%s\nwant\n%s", file, saved, want)
 	}
 }

@@ -1,6 +1,5 @@
-// Package checkpointtest holds the contract suite that every checkpoint store
-// must pass, and a store in memory that fails on cue for the tests of those
-// who use one.
+// Package checkpointtest provides the contract suite that every checkpoint store must
+// pass, and an in-memory store with fault injection.
 package checkpointtest
 
 import (
@@ -11,13 +10,13 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Memory is a checkpoint.Store that outlives its Close, so one value stands
-// for the place where checkpoints are kept. Its zero value is empty and
-// belongs to nobody: the first Save names its owner. Its methods may be called from any goroutine.
+// Memory is an in-memory checkpoint.Store. It keeps its contents after Close, so a test
+// can reuse it across restarts. The zero value is an empty store. It is safe for
+// concurrent use.
 type Memory struct {
-	// Name is the connector it is opened for; empty takes the name of what is saved first.
+	// Name is the connector that owns the store. If it is empty, the first Save sets it.
 	Name string
-	// Deaf has a held Save take no notice of its context, as a disk that hangs does.
+	// Deaf makes a held Save ignore its context, like a hung disk.
 	Deaf bool
 
 	mu      sync.Mutex
@@ -30,7 +29,7 @@ type Memory struct {
 	changed chan struct{}
 }
 
-// Load gives the last save, or the error set by FailLoad.
+// Load returns the stored checkpoint, or the error set by FailLoad.
 func (m *Memory) Load(context.Context) (checkpoint.Checkpoint, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -47,8 +46,8 @@ func (m *Memory) Load(context.Context) (checkpoint.Checkpoint, error) {
 	return *m.stored, nil
 }
 
-// Save keeps c, after waiting for ReleaseSaves when saves are held, or gives
-// the error set by FailSave.
+// Save stores c, or returns the error set by FailSave. After HoldSaves it first waits
+// for ReleaseSaves.
 func (m *Memory) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	m.mu.Lock()
 	gate := m.gate
@@ -90,7 +89,7 @@ func (m *Memory) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	return nil
 }
 
-// Delete forgets the checkpoint.
+// Delete removes the checkpoint.
 func (m *Memory) Delete(context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -104,14 +103,14 @@ func (m *Memory) Delete(context.Context) error {
 // Close does nothing: the same value may be used again.
 func (m *Memory) Close() error { return nil }
 
-// Put places c there as another process would.
+// Put stores c directly, as another process would.
 func (m *Memory) Put(c checkpoint.Checkpoint) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stored = &c
 }
 
-// Corrupt makes what is stored unreadable until Delete.
+// Corrupt makes the checkpoint unreadable until Delete.
 func (m *Memory) Corrupt() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -151,14 +150,14 @@ func (m *Memory) ReleaseSaves() {
 	}
 }
 
-// Saves gives every successful save in order.
+// Saves returns every successful save, in order.
 func (m *Memory) Saves() []checkpoint.Checkpoint {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return append([]checkpoint.Checkpoint(nil), m.saves...)
 }
 
-// Wait blocks until n saves succeeded, and returns ctx's error when it ends first.
+// Wait blocks until n saves have succeeded or ctx is done.
 func (m *Memory) Wait(ctx context.Context, n int) error {
 	for {
 		m.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// view is one connector's store on a shared Memory, as another process has it.
+// view is one connector's handle on a shared Memory.
 type view struct {
 	*Memory
 	name string
@@ -32,7 +32,7 @@ func TestMemoryContract(t *testing.T) {
 	})
 }
 
-func TestMemoryFailsOnCue(t *testing.T) {
+func TestMemoryInjectsFailures(t *testing.T) {
 	t.Parallel()
 	m := &Memory{}
 	save(t, m, at("1"))
@@ -74,6 +74,6 @@ func TestMemoryFailsOnCue(t *testing.T) {
 		t.Fatalf("Save: %v", err)
 	}
 	if got := m.Saves(); len(got) != 2 || !got[1].Equal(at("3")) {
-		t.Fatalf("Saves gave %+v", got)
+		t.Fatalf("Saves returned %+v", got)
 	}
 }

@@ -13,29 +13,29 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Place is one empty place where checkpoints can be kept.
+// Place is an initially empty storage location, such as a file or a topic, for one test case.
 type Place struct {
-	// Open gives the store of the connector called name, as a new process would.
+	// Open opens the named connector's store, as a new process would.
 	Open func(t *testing.T, name string) checkpoint.Store
-	// Corrupt damages what is stored, for sure.
+	// Corrupt makes the stored checkpoint unreadable.
 	Corrupt func(t *testing.T)
 }
 
-// Run checks the contract of checkpoint.Store. fresh is called once a case.
+// Run tests the checkpoint.Store contract. It calls fresh once for each case.
 func Run(t *testing.T, fresh func(t *testing.T) Place) {
 	for _, c := range []struct {
 		name string
 		test func(*testing.T, Place)
 	}{
-		{"nothing saved is ErrNone", nothingSaved},
-		{"a save is read back by the next process", readBack},
-		{"the last save counts", lastSave},
-		{"an intent is a checkpoint", intent},
-		{"what is known and decided beside the place is kept", beside},
-		{"what is parked is kept with it", parked},
-		{"another connector's is refused and kept", foreign},
-		{"a damaged one is refused until deleted", damaged},
-		{"delete forgets", deleted},
+		{"empty store returns ErrNone", testEmpty},
+		{"another process loads a saved checkpoint", testRoundTrip},
+		{"last save wins", testLastSaveWins},
+		{"stores a first-start marker", testFirstStartMarker},
+		{"stores progress, rejection, pause and skips", testOperatorState},
+		{"stores parked entries", testParked},
+		{"rejects and preserves another connector's checkpoint", testForeign},
+		{"rejects a corrupt checkpoint until it is deleted", testCorrupt},
+		{"Delete removes the checkpoint", testDelete},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, fresh(t)) })
 	}
@@ -44,12 +44,12 @@ func Run(t *testing.T, fresh func(t *testing.T) Place) {
 const name = "orders-outbox"
 
 func at(position source.Position) checkpoint.Checkpoint {
-	// Nanoseconds and a zone that is not UTC, to see that both survive.
+	// Check that nanoseconds and a non-UTC time survive the round trip.
 	when := time.Date(2026, 11, 30, 12, 34, 56, 123456789, time.FixedZone("", 3600))
 	return checkpoint.Checkpoint{Name: name, Position: position, SavedAt: when}
 }
 
-func beside(t *testing.T, p Place) {
+func testOperatorState(t *testing.T, p Place) {
 	c := at("pos:7")
 	c.Done = checkpoint.Done{Tx: "t", Rows: 3, ID: "e3"}
 	c.Refused = &checkpoint.Refused{Tx: "t", Row: 3, ID: "e4", Table: "outbox", Reason: "too_large", Skip: true, Why: "known"}
@@ -61,11 +61,11 @@ func beside(t *testing.T, p Place) {
 	case err != nil:
 		t.Fatal(err)
 	case !slices.Equal(got.Skipped, c.Skipped):
-		t.Errorf("Load gave %+v", got.Skipped)
+		t.Errorf("Load returned %+v", got.Skipped)
 	case got.Done != c.Done, got.Refused == nil || *got.Refused != *c.Refused:
-		t.Errorf("Load gave %+v %+v", got, got.Refused)
+		t.Errorf("Load returned %+v %+v", got, got.Refused)
 	case got.Paused == nil || got.Paused.By != c.Paused.By || got.Paused.Why != c.Paused.Why || !got.Paused.At.Equal(c.Paused.At):
-		t.Errorf("Load gave %+v", got.Paused)
+		t.Errorf("Load returned %+v", got.Paused)
 	}
 }
 
@@ -94,14 +94,14 @@ func expect(t *testing.T, s checkpoint.Store, want checkpoint.Checkpoint) {
 		t.Fatalf("Load: %v", err)
 	}
 	if !got.Equal(want) {
-		t.Fatalf("Load gave %+v, want %+v", got, want)
+		t.Fatalf("Load returned %+v, want %+v", got, want)
 	}
 }
 
 func expectNone(t *testing.T, s checkpoint.Store) {
 	t.Helper()
 	if c, err := s.Load(t.Context()); !errors.Is(err, checkpoint.ErrNone) {
-		t.Fatalf("Load gave %+v, %v; want ErrNone", c, err)
+		t.Fatalf("Load returned %+v, %v; want ErrNone", c, err)
 	}
 }
 
@@ -112,20 +112,20 @@ func expectFault(t *testing.T, err error, code string) {
 		t.Fatalf("got %v, want a fault %s with exit %d", err, code, fault.ExitPosition)
 	}
 	if f.Found == "" || f.Fix == "" {
-		t.Fatalf("fault says too little: %+v", f)
+		t.Fatalf("fault lacks a cause or a fix: %+v", f)
 	}
 	if errors.Is(err, checkpoint.ErrNone) {
-		t.Fatal("a refusal must not be ErrNone")
+		t.Fatal("the fault must not match ErrNone")
 	}
 }
 
-func nothingSaved(t *testing.T, p Place) {
+func testEmpty(t *testing.T, p Place) {
 	s := open(t, p, name)
 	expectNone(t, s)
 	expectNone(t, s)
 }
 
-func readBack(t *testing.T, p Place) {
+func testRoundTrip(t *testing.T, p Place) {
 	want := at(`pg1;7301;"tab	and ü\"";0/16B3748`)
 	s := open(t, p, name)
 	save(t, s, want)
@@ -136,7 +136,7 @@ func readBack(t *testing.T, p Place) {
 	expect(t, open(t, p, name), want)
 }
 
-func lastSave(t *testing.T, p Place) {
+func testLastSaveWins(t *testing.T, p Place) {
 	s := open(t, p, name)
 	long := at(source.Position(make([]byte, 4096)))
 	save(t, s, long)
@@ -146,7 +146,7 @@ func lastSave(t *testing.T, p Place) {
 	expect(t, open(t, p, name), want)
 }
 
-func intent(t *testing.T, p Place) {
+func testFirstStartMarker(t *testing.T, p Place) {
 	save(t, open(t, p, name), at(""))
 	s := open(t, p, name)
 	expect(t, s, at(""))
@@ -155,14 +155,14 @@ func intent(t *testing.T, p Place) {
 	}
 }
 
-func parked(t *testing.T, p Place) {
+func testParked(t *testing.T, p Place) {
 	when := time.Date(2026, 11, 30, 1, 2, 3, 4000, time.UTC)
 	entry := func(id string, key []byte, events int) checkpoint.Parked {
 		return checkpoint.Parked{ID: id, Topic: "orders", Key: key, Event: "7", Table: "public.outbox", Reason: "too_large", Detail: `"<ü>"`, Since: when, Events: events, Next: 12}
 	}
 	whole := entry("orders", nil, 3)
 	whole.Whole = true
-	many := func(events int) (all []checkpoint.Parked) { // the most there are by default, more than Kafka takes at once
+	many := func(events int) (all []checkpoint.Parked) { // the default maximum, which exceeds one Kafka batch
 		for i := range 10_000 {
 			key := fmt.Sprintf("%05d", i)
 			all = append(all, entry("orders/"+key, []byte(key), events))
@@ -173,8 +173,8 @@ func parked(t *testing.T, p Place) {
 	for i, entries := range [][]checkpoint.Parked{
 		{entry("orders/7", []byte("7"), 1)},
 		{entry("orders/0xff", []byte{0xff}, 1), entry("orders/7", []byte("7"), 2)}, // one more, one changed
-		{entry("orders/0xff", []byte{0xff}, 1), entry("orders/7", []byte("7"), 2)}, // neither
-		{whole, entry("orders#9", nil, 1), entry("orders/", []byte{}, 1)},          // others; an empty key is one
+		{entry("orders/0xff", []byte{0xff}, 1), entry("orders/7", []byte("7"), 2)}, // unchanged
+		{whole, entry("orders#9", nil, 1), entry("orders/", []byte{}, 1)},          // all replaced; an empty key is not a null key
 		{},
 		{entry("orders/8", []byte("8"), 1)},
 		many(1),
@@ -185,7 +185,7 @@ func parked(t *testing.T, p Place) {
 		c.Parked = entries
 		save(t, s, c)
 		if i == 2 {
-			s = open(t, p, name) // a later process, which has not loaded it yet, saves next
+			s = open(t, p, name) // the next save comes from a new process that has not called Load
 			continue
 		}
 		for _, reader := range []checkpoint.Store{s, open(t, p, name)} {
@@ -207,13 +207,13 @@ func parked(t *testing.T, p Place) {
 	}
 }
 
-func foreign(t *testing.T, p Place) {
+func testForeign(t *testing.T, p Place) {
 	want := at("1")
 	ours := open(t, p, name)
 	save(t, ours, want)
 
 	other := want
-	other.Name = "somebody-else"
+	other.Name = "another-connector"
 	theirs := open(t, p, other.Name)
 	_, err := theirs.Load(t.Context())
 	expectFault(t, err, fault.CodeForeign)
@@ -221,12 +221,12 @@ func foreign(t *testing.T, p Place) {
 	expectFault(t, theirs.Delete(t.Context()), fault.CodeForeign)
 	expectFault(t, ours.Save(t.Context(), other), fault.CodeForeign)
 
-	// Without a Load before it.
+	// Save must check ownership even without a prior Load.
 	expectFault(t, open(t, p, other.Name).Save(t.Context(), other), fault.CodeForeign)
 	expect(t, ours, want)
 }
 
-func damaged(t *testing.T, p Place) {
+func testCorrupt(t *testing.T, p Place) {
 	save(t, open(t, p, name), at("1"))
 	p.Corrupt(t)
 	s := open(t, p, name)
@@ -239,7 +239,7 @@ func damaged(t *testing.T, p Place) {
 	expectNone(t, s)
 }
 
-func deleted(t *testing.T, p Place) {
+func testDelete(t *testing.T, p Place) {
 	s := open(t, p, name)
 	if err := s.Delete(t.Context()); err != nil {
 		t.Fatalf("Delete of nothing: %v", err)

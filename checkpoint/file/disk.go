@@ -14,21 +14,21 @@ import (
 	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
-// disk is what the store needs of the operating system; tests make it fail.
+// disk abstracts the file system so that tests can inject failures.
 type disk interface {
 	read(path string) ([]byte, error)
 	stat(path string) error
-	// write makes the file temp, which must not exist, with mode 0600 and for the
-	// owner of path, and syncs it.
+	// write creates and syncs the file temp, which must not exist, with mode 0600.
+	// When run as root, it gives the file the owner of path.
 	write(temp, path string, data []byte) error
 	rename(from, to string) error
 	remove(path string) error
-	syncFolder(path string) error
+	syncDir(path string) error
 }
 
-// Check proves that a save is possible, by doing one beside the checkpoint
-// file, which it leaves alone: another instance may be saving to it now. A
-// missing or read-only folder is a *fault.Error that names the variable.
+// Check verifies that a save can succeed by writing a probe file in the same
+// directory. It does not touch the checkpoint, which another instance may be saving.
+// A missing or read-only directory yields a *fault.Error.
 func (s *Store) Check(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -36,14 +36,14 @@ func (s *Store) Check(ctx context.Context) error {
 	probe := s.path + ".probe-" + rand.Text()
 	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
 	if err := s.replace(probe+".tmp", probe, []byte("probe\n")); err != nil {
-		return s.folderFault(err)
+		return s.dirError(err)
 	}
 	return nil
 }
 
-// replace puts data at path, whole or not at all.
+// replace atomically replaces the file at path with data.
 func (s *Store) replace(temp, path string, data []byte) error {
-	// A cut-short save may have left one, with any content and mode.
+	// An interrupted save may have left temp behind, with any content and mode.
 	if err := s.disk.remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -55,19 +55,19 @@ func (s *Store) replace(temp, path string, data []byte) error {
 		_ = s.disk.remove(temp)
 		return err
 	}
-	return s.disk.syncFolder(s.folder())
+	return s.disk.syncDir(s.dir())
 }
 
-// folderFault makes what only the operator can mend a *fault.Error.
-func (s *Store) folderFault(err error) error {
+// dirError converts errors that need operator action to a *fault.Error.
+func (s *Store) dirError(err error) error {
 	for _, cause := range []error{fs.ErrNotExist, fs.ErrPermission, syscall.ENOTDIR, syscall.EROFS} {
 		if errors.Is(err, cause) {
 			return fault.Config(fault.CodeConfig,
-				"Create the folder and let this user write to it, or name another one in "+variable+".",
-				err, "%s=file:%s: nothing can be saved in folder %q", variable, s.path, s.folder())
+				"Create the directory and make it writable by this user, or choose another path in "+variable+".",
+				err, "%s=file:%s: cannot write to directory %q", variable, s.path, s.dir())
 		}
 	}
-	return fmt.Errorf("save in folder %q: %w", s.folder(), err)
+	return fmt.Errorf("write to directory %q: %w", s.dir(), err)
 }
 
 type osDisk struct{}
@@ -90,7 +90,7 @@ func (osDisk) write(temp, path string, data []byte) error {
 		return err
 	}
 	if os.Geteuid() == 0 {
-		handOver(f, path)
+		chownToService(f, path)
 	}
 	_, err = f.Write(data)
 	if err == nil {
@@ -102,10 +102,10 @@ func (osDisk) write(temp, path string, data []byte) error {
 	return err
 }
 
-// handOver gives what root saves to the service that will read it: to the owner
-// of the file at path, or else of its folder. Where root may not do that, Load
-// tells the way out.
-func handOver(f *os.File, path string) {
+// chownToService keeps a checkpoint saved by root readable by the service. It gives f to the
+// non-root owner of path, or else of its directory. If that fails, the service's next
+// Load suggests the chown command.
+func chownToService(f *os.File, path string) {
 	for _, p := range []string{path, filepath.Dir(path)} {
 		info, err := os.Stat(p)
 		if err != nil {
@@ -118,7 +118,7 @@ func handOver(f *os.File, path string) {
 	}
 }
 
-func (osDisk) syncFolder(path string) error {
+func (osDisk) syncDir(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

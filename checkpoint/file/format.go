@@ -16,29 +16,29 @@ import (
 
 const version = 1
 
-// content is the file: one JSON object, so that an operator can read it.
+// content is the file format: a single JSON object, so that operators can read it.
 type content struct {
 	Version  int                  `json:"version"`
 	Name     string               `json:"name"`
-	Position string               `json:"position"` // empty: the intent of a first start
+	Position string               `json:"position"` // empty: a first start is in progress
 	SavedAt  string               `json:"saved_at"` // RFC 3339, UTC
 	Done     *done                `json:"done,omitempty"`
 	Refused  *checkpoint.Refused  `json:"refused,omitempty"`
 	Paused   *checkpoint.Paused   `json:"paused,omitempty"`
 	Skipped  []checkpoint.Skipped `json:"skipped,omitempty"`
 	Parked   []checkpoint.Parked  `json:"parked,omitempty"`
-	Checksum string               `json:"checksum"` // over all the others
+	Checksum string               `json:"checksum"` // see sum
 }
 
-// done is a checkpoint.Done.
+// done is the stored form of checkpoint.Done.
 type done struct {
 	Tx   string `json:"tx"`
 	Rows uint32 `json:"rows"`
 	ID   string `json:"id"`
 }
 
-// sum covers the fields as they stand in the file, each led by its length, so
-// that no two contents share one.
+// sum returns the checksum of every field except Skipped. Fields are length-prefixed or
+// quoted so that the encoding is unambiguous.
 func (c *content) sum() string {
 	h := sha256.New()
 	fmt.Fprintf(h, "%d", c.Version)
@@ -58,7 +58,7 @@ func (c *content) sum() string {
 		fmt.Fprintf(h, "\n%q", []string{"paused", p.By, p.Why, p.At.UTC().Format(time.RFC3339Nano)})
 	}
 	if len(c.Parked) > 0 {
-		parked, _ := json.Marshal(c.Parked) // strings, numbers and times: it can't fail
+		parked, _ := json.Marshal(c.Parked) // cannot fail for strings, numbers and times
 		fmt.Fprintf(h, "\n%d:%s", len(parked), parked)
 	}
 	return "sha256:" + hex.EncodeToString(h.Sum(nil))
@@ -66,7 +66,7 @@ func (c *content) sum() string {
 
 func encode(c checkpoint.Checkpoint) ([]byte, error) {
 	if !utf8.ValidString(c.Name) || !utf8.ValidString(string(c.Position)) {
-		return nil, errors.New("name and position must be text") // JSON would alter them
+		return nil, errors.New("name and position must be valid UTF-8") // JSON would alter them
 	}
 	f := content{
 		Version:  version,
@@ -83,24 +83,24 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 	return append(data, '\n'), err
 }
 
-// decode gives the checkpoint, or why data is not one that was saved.
+// decode parses and verifies the contents of a checkpoint file.
 func decode(data []byte) (checkpoint.Checkpoint, error) {
 	if len(data) == 0 {
 		return checkpoint.Checkpoint{}, errors.New("it is empty")
 	}
 	var f content
 	if err := json.Unmarshal(data, &f); err != nil {
-		return checkpoint.Checkpoint{}, fmt.Errorf("it is no whole JSON object: %w", err)
+		return checkpoint.Checkpoint{}, fmt.Errorf("it is not a valid JSON object: %w", err)
 	}
 	if f.Version != version {
-		return checkpoint.Checkpoint{}, fmt.Errorf("its version is %d, this program knows %d", f.Version, version)
+		return checkpoint.Checkpoint{}, fmt.Errorf("its version is %d, but this outboxd supports version %d", f.Version, version)
 	}
 	if f.Checksum != f.sum() {
 		return checkpoint.Checkpoint{}, checkpoint.ChecksumError(data, new(content))
 	}
 	at, err := time.Parse(time.RFC3339Nano, f.SavedAt)
 	if err != nil {
-		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is no time: %w", err)
+		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is invalid: %w", err)
 	}
 	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped}
 	if f.Done != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 )
 
-func TestFormOfVersion1(t *testing.T) {
+func TestVersion1FormatIsStable(t *testing.T) {
 	t.Parallel()
 	var saved []byte
 	for _, c := range checkpointtest.Samples() {
@@ -18,15 +18,15 @@ func TestFormOfVersion1(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := decode(line); err != nil || !reflect.DeepEqual(got, c) {
-			t.Errorf("%s is read as %+v, %v", line, got, err)
+			t.Errorf("%s decodes to %+v, %v", line, got, err)
 		}
 		saved = append(saved, line...)
 	}
 	checkpointtest.Golden(t, "testdata/version1.jsonl", saved)
 }
 
-// A store loads the file that the release saved, and saves the same bytes.
-func TestReleasedFile(t *testing.T) {
+// The store loads the released fixture and saves identical bytes.
+func TestReleasedFileRoundTrips(t *testing.T) {
 	t.Parallel()
 	const fixture = "testdata/version1-full.json"
 	want := checkpointtest.FullSample()

@@ -6,8 +6,8 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// Commit implements sink.Committer: it waits until nothing is held and every done has returned, and makes
-// what was delivered since the last Commit part of Committed.
+// Commit implements sink.Committer. It waits until no batch is outstanding and every done
+// has returned, then adds the messages delivered since the last Commit to Committed.
 func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error {
 	gate := f.gate()
 	select {
@@ -22,7 +22,7 @@ func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error 
 			defer f.mu.Unlock()
 			return f.err
 		}
-		if len(f.pending)+len(f.guarded)+f.calls == 0 {
+		if len(f.pending)+len(f.blocked)+f.calls == 0 {
 			break
 		}
 		changed := f.change()
@@ -51,22 +51,22 @@ func (f *Fake) Commit(ctx context.Context, records func() []sink.Message) error 
 	return f.commitErr
 }
 
-// FailCommit makes the next Commit fail with err, after it was carried out or without.
+// FailCommit makes the next Commit return err. If applied is true, the commit still takes effect.
 func (f *Fake) FailCommit(err error, applied bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.commitErr, f.commitApplied = err, applied
 }
 
-// Committed gives what readers of committed messages see, in order.
+// Committed returns the messages that a read_committed consumer would see, in order.
 func (f *Fake) Committed() []sink.Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]sink.Message(nil), f.committed...)
 }
 
-// gate is held by a Publish for a moment, and by Commit until it is over. It is a
-// channel, so that time in a synctest bubble goes on while somebody waits for it.
+// gate returns the lock that serializes Publish and Commit. It is a channel so that a
+// synctest clock can advance while a goroutine waits for it.
 func (f *Fake) gate() chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,3 +1,3 @@
-// Package sinktest holds the contract suite that every sink must pass, and a
-// scripted fake sink for the tests of those who use one.
+// Package sinktest provides the contract suite that every sink must pass, and a
+// scriptable fake sink.
 package sinktest

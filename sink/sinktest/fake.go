@@ -9,44 +9,42 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// ErrClosed is what a Fake answers for batches that were held when it was
-// closed, and for those published afterwards.
+// ErrClosed is the result of batches that are outstanding at Close or published after it.
 var ErrClosed = errors.New("sink is closed")
 
-// Fake is a scripted sink.Sink. Without a script it takes every batch and
-// settles it at once, before Publish returns. Its zero value is ready, and its
-// methods may be called from any goroutine. done is never called under its lock.
+// Fake is a scriptable sink.Sink. The zero value acknowledges every batch before Publish
+// returns. Set the exported fields before first use; the methods are safe for concurrent
+// use. done is never called with the Fake's mutex held.
 type Fake struct {
-	// Refuse, when set before first use, is the answer of Judge.
+	// Refuse, if not nil, supplies the result of Judge.
 	Refuse func(*sink.Message) *sink.Refusal
-	// Alone, when set before first use, is the answer of Isolate.
+	// Alone, if not nil, supplies the result of Isolate.
 	Alone func(*sink.Message) bool
-	// RefuseSent, when set before first use, is what the brokers say to each
-	// message they are sent; a refusal finishes the sink.
+	// RefuseSent, if not nil, simulates the broker's response to each message. A
+	// rejection fails the sink.
 	RefuseSent func(*sink.Message) *sink.Refusal
-	// There, when set before first use, is the answer of Found.
+	// There, if not nil, supplies the result of Found.
 	There func(topic string) (bool, error)
-	// OnCommit, when set before first use, is given the record of each commit
-	// that is carried out.
+	// OnCommit, if not nil, is called with the last record of each commit that takes effect.
 	OnCommit func(record sink.Message)
 
 	mu        sync.Mutex
-	may       func() bool   // nil: always
-	guarded   []pending     // published and not sent, because may said no
+	allowed   func() bool   // nil: always
+	blocked   []pending     // published but blocked by Guard or Stall
 	stalled   bool          // nothing is sent until the next Guard
 	stuck     chan struct{} // Publish waits for it to be closed
 	held      bool
 	pending   []pending
-	taken     []sink.Message
+	accepted  []sink.Message
 	delivered []sink.Message
-	calls     int   // of done that have not returned
-	err       error // the sink is finished
-	failAfter int   // messages still accepted before failWith; only when failWith is set
+	calls     int   // calls to done that have not returned
+	err       error // set once the sink has failed or been closed
+	failAfter int   // messages to accept before failing with failWith, if that is set
 	failWith  error
 	changed   chan struct{}
 
 	gated         chan struct{}
-	visible       int // of delivered, that are committed
+	visible       int // length of the committed prefix of delivered
 	committed     []sink.Message
 	commitErr     error
 	commitApplied bool
@@ -57,13 +55,13 @@ type pending struct {
 	done  func(error)
 }
 
-// Guard sets what is asked before each batch, and sends what waits if that allows it.
-func (f *Fake) Guard(may func() bool) {
+// Guard sets the check that runs before each batch, and sends blocked batches if it passes.
+func (f *Fake) Guard(allowed func() bool) {
 	f.mu.Lock()
-	f.may = may
+	f.allowed = allowed
 	var waiting []pending
-	if may() {
-		waiting, f.guarded, f.stalled = f.guarded, nil, false
+	if allowed() {
+		waiting, f.blocked, f.stalled = f.blocked, nil, false
 	}
 	f.mu.Unlock()
 	for _, p := range waiting {
@@ -79,11 +77,11 @@ func (f *Fake) Found(_ context.Context, topic string) (bool, error) {
 	return f.There(topic)
 }
 
-// Try publishes one message; what RefuseSent says of it does not finish the Fake.
+// Try publishes one message. Unlike in Publish, a rejection by RefuseSent does not fail the sink.
 func (f *Fake) Try(ctx context.Context, one []sink.Message, done func(error)) {
 	f.mu.Lock()
 	var refusal *sink.Refusal
-	if f.err == nil && f.RefuseSent != nil && !f.stalled && (f.may == nil || f.may()) {
+	if f.err == nil && f.RefuseSent != nil && !f.stalled && (f.allowed == nil || f.allowed()) {
 		refusal = f.RefuseSent(&one[0])
 	}
 	f.mu.Unlock()
@@ -95,7 +93,7 @@ func (f *Fake) Try(ctx context.Context, one []sink.Message, done func(error)) {
 	done(refusal)
 }
 
-// Publish records the batch and settles it as the script says.
+// Publish records the batch and completes it as scripted.
 func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)) {
 	gate := f.gate()
 	gate <- struct{}{}
@@ -111,8 +109,8 @@ func (f *Fake) Publish(_ context.Context, batch []sink.Message, done func(error)
 
 func (f *Fake) publish(batch []sink.Message, done func(error)) {
 	f.mu.Lock()
-	if f.err == nil && (f.stalled || f.may != nil && !f.may()) {
-		f.guarded = append(f.guarded, pending{batch, done})
+	if f.err == nil && (f.stalled || f.allowed != nil && !f.allowed()) {
+		f.blocked = append(f.blocked, pending{batch, done})
 		f.notify()
 		f.mu.Unlock()
 		return
@@ -135,25 +133,23 @@ func (f *Fake) publish(batch []sink.Message, done func(error)) {
 		done(err)
 		return
 	}
-	f.taken = append(f.taken, batch...)
+	f.accepted = append(f.accepted, batch...)
 	hold := f.held
 	if hold {
 		f.pending = append(f.pending, pending{batch, done})
 	} else {
 		f.delivered = append(f.delivered, batch...)
-	}
-	if !hold {
 		f.calls++
 	}
 	f.notify()
 	f.mu.Unlock()
 	if !hold {
-		f.settle(done)
+		f.ack(done)
 	}
 }
 
-// settle says that a batch is durable. Commit waits for that too.
-func (f *Fake) settle(done func(error)) {
+// ack acknowledges a batch. Commit waits until it returns.
+func (f *Fake) ack(done func(error)) {
 	done(nil)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -161,7 +157,7 @@ func (f *Fake) settle(done func(error)) {
 	f.notify()
 }
 
-// Judge answers with Refuse, or accepts everything.
+// Judge returns the result of Refuse, or nil if Refuse is not set.
 func (f *Fake) Judge(m *sink.Message) *sink.Refusal {
 	if f.Refuse == nil {
 		return nil
@@ -169,11 +165,11 @@ func (f *Fake) Judge(m *sink.Message) *sink.Refusal {
 	return f.Refuse(m)
 }
 
-// Isolate answers with Alone, or lets everything go with others.
+// Isolate returns the result of Alone, or false if Alone is not set.
 func (f *Fake) Isolate(m *sink.Message) bool { return f.Alone != nil && f.Alone(m) }
 
-// Close finishes the sink and settles held batches with ErrClosed, or with
-// the error it had failed with.
+// Close fails outstanding batches with ErrClosed, or with the sink's earlier error if it
+// has one.
 func (f *Fake) Close(context.Context) error {
 	f.Fail(ErrClosed)
 	f.mu.Lock()
@@ -185,14 +181,14 @@ func (f *Fake) Close(context.Context) error {
 	return nil
 }
 
-// Hold keeps batches unsettled from now on, until one of the Release methods, Fail or Close.
+// Hold leaves later batches unacknowledged until one of the Release methods, Fail or Close.
 func (f *Fake) Hold() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.held = true
 }
 
-// ReleaseAll settles every held batch, oldest first, and ends Hold.
+// ReleaseAll acknowledges every held batch, oldest first, and ends Hold.
 func (f *Fake) ReleaseAll() {
 	f.mu.Lock()
 	f.held = false
@@ -201,8 +197,7 @@ func (f *Fake) ReleaseAll() {
 	f.ReleaseN(n)
 }
 
-// ReleaseN settles the n oldest held batches, or all when there are fewer.
-// Hold stays on.
+// ReleaseN acknowledges up to n of the oldest held batches. It does not end Hold.
 func (f *Fake) ReleaseN(n int) {
 	for range n {
 		if !f.Release(0) {
@@ -211,8 +206,8 @@ func (f *Fake) ReleaseN(n int) {
 	}
 }
 
-// Release settles the i-th held batch, 0 being the oldest, so a test can
-// settle out of order. It reports whether there was one.
+// Release acknowledges the i-th oldest held batch, counting from 0, so that a test can
+// acknowledge out of order. It reports whether the batch exists.
 func (f *Fake) Release(i int) bool {
 	f.mu.Lock()
 	if i >= len(f.pending) {
@@ -225,20 +220,19 @@ func (f *Fake) Release(i int) bool {
 	f.calls++
 	f.notify()
 	f.mu.Unlock()
-	f.settle(p.done)
+	f.ack(p.done)
 	return true
 }
 
-// Fail finishes the sink: held batches and all later ones are answered with
-// err. Only the first failure counts.
+// Fail fails all outstanding and later batches with err. Only the first error is kept.
 func (f *Fake) Fail(err error) {
 	f.mu.Lock()
 	if f.err == nil {
 		f.err = err
 	}
 	err = f.err
-	held := slices.Concat(f.guarded, f.pending)
-	f.guarded, f.pending = nil, nil
+	held := slices.Concat(f.blocked, f.pending)
+	f.blocked, f.pending = nil, nil
 	f.notify()
 	f.mu.Unlock()
 	for _, p := range held {
@@ -246,8 +240,8 @@ func (f *Fake) Fail(err error) {
 	}
 }
 
-// FailOne finishes the sink and answers the oldest batch; the others are
-// answered by Close.
+// FailOne fails the sink but completes only the oldest outstanding batch. Close completes
+// the others.
 func (f *Fake) FailOne(err error) {
 	f.mu.Lock()
 	f.err = err
@@ -255,8 +249,8 @@ func (f *Fake) FailOne(err error) {
 	switch {
 	case len(f.pending) > 0:
 		first, f.pending = f.pending[0], f.pending[1:]
-	case len(f.guarded) > 0:
-		first, f.guarded = f.guarded[0], f.guarded[1:]
+	case len(f.blocked) > 0:
+		first, f.blocked = f.blocked[0], f.blocked[1:]
 	}
 	f.notify()
 	f.mu.Unlock()
@@ -265,64 +259,61 @@ func (f *Fake) FailOne(err error) {
 	}
 }
 
-// FailAfter makes the sink accept n more messages and fail with err at the
-// batch that goes beyond; batches held at that moment stay held.
+// FailAfter makes the sink accept n more messages and then fail with err, at the first
+// batch that exceeds n. Batches that are already held stay held.
 func (f *Fake) FailAfter(n int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.failAfter, f.failWith = n, err
 }
 
-// Messages gives everything accepted so far, settled or not, in order.
+// Messages returns every accepted message, acknowledged or not, in order.
 func (f *Fake) Messages() []sink.Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]sink.Message(nil), f.taken...)
+	return append([]sink.Message(nil), f.accepted...)
 }
 
-// Delivered gives what was settled with nil, in the order of settling.
+// Delivered returns the acknowledged messages, in order of acknowledgement.
 func (f *Fake) Delivered() []sink.Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]sink.Message(nil), f.delivered...)
 }
 
-// Stall keeps what is published from now on in the sink, not sent, until the
-// next Guard that allows it.
+// Stall blocks later batches from being sent until a call to Guard allows them.
 func (f *Fake) Stall() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stalled = true
 }
 
-// Stick has Publish take no notice of anything from now on until Close, as a
-// call to a server that is gone does.
+// Stick makes Publish block until Close, ignoring its context, like a call to a dead server.
 func (f *Fake) Stick() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stuck = make(chan struct{})
 }
 
-// Guarded is the number of batches that wait for leave to be sent.
+// Guarded returns the number of batches blocked by Guard or Stall.
 func (f *Fake) Guarded() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.guarded)
+	return len(f.blocked)
 }
 
-// Held is the number of unsettled batches.
+// Held returns the number of batches held by Hold.
 func (f *Fake) Held() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.pending)
 }
 
-// Wait blocks until n messages were accepted, and returns ctx's error when it
-// ends first.
+// Wait blocks until n messages have been accepted or ctx is done.
 func (f *Fake) Wait(ctx context.Context, n int) error {
 	for {
 		f.mu.Lock()
-		if len(f.taken) >= n {
+		if len(f.accepted) >= n {
 			f.mu.Unlock()
 			return nil
 		}
@@ -336,7 +327,7 @@ func (f *Fake) Wait(ctx context.Context, n int) error {
 	}
 }
 
-// change is closed at the next change. f.mu is held.
+// change returns a channel that is closed at the next state change. f.mu must be held.
 func (f *Fake) change() chan struct{} {
 	if f.changed == nil {
 		f.changed = make(chan struct{})
@@ -344,7 +335,7 @@ func (f *Fake) change() chan struct{} {
 	return f.changed
 }
 
-// notify wakes Wait. f.mu is held.
+// notify wakes Wait and Commit. f.mu must be held.
 func (f *Fake) notify() {
 	if f.changed != nil {
 		close(f.changed)

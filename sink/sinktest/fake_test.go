@@ -26,7 +26,7 @@ func TestFakeContract(t *testing.T) {
 	})
 }
 
-func TestFakeSettlesOnCue(t *testing.T) {
+func TestFakeCompletesBatchesAsScripted(t *testing.T) {
 	t.Parallel()
 	f := &Fake{}
 	got := map[string]error{}
@@ -38,36 +38,36 @@ func TestFakeSettlesOnCue(t *testing.T) {
 		publish(id)
 	}
 	if len(got) != 0 || f.Held() != 4 {
-		t.Fatalf("settled %v while held, %d held", got, f.Held())
+		t.Fatalf("completed %v while held, %d held", got, f.Held())
 	}
 	f.Release(2) // c
 	f.ReleaseN(1)
 	if err, ok := got["c"]; !ok || err != nil {
-		t.Fatalf("settled %v, want c", got)
+		t.Fatalf("completed %v, want c", got)
 	}
 	if _, ok := got["a"]; !ok || len(got) != 2 {
-		t.Fatalf("settled %v, want a and c", got)
+		t.Fatalf("completed %v, want a and c", got)
 	}
 	down := errors.New("down")
 	f.Fail(down)
 	publish("e")
 	for _, id := range []string{"b", "d", "e"} {
 		if !errors.Is(got[id], down) {
-			t.Fatalf("%s was settled with %v", id, got[id])
+			t.Fatalf("%s completed with %v", id, got[id])
 		}
 	}
 	if d := f.Delivered(); len(d) != 2 || string(d[0].ID) != "c" {
 		t.Fatalf("delivered %v", d)
 	}
 	if m := f.Messages(); len(m) != 4 {
-		t.Fatalf("took %d", len(m))
+		t.Fatalf("accepted %d", len(m))
 	}
 	if err := f.Wait(t.Context(), 4); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestFakeJudges(t *testing.T) {
+func TestFakeValidatesWithRefuse(t *testing.T) {
 	t.Parallel()
 	refusal := &sink.Refusal{Reason: "too_large"}
 	f := &Fake{Refuse: func(m *sink.Message) *sink.Refusal {
@@ -78,6 +78,6 @@ func TestFakeJudges(t *testing.T) {
 	}}
 	var j sink.Validator = f
 	if j.Judge(&sink.Message{Value: []byte("1234")}) != refusal || j.Judge(&sink.Message{}) != nil {
-		t.Fatal("Refuse was not asked")
+		t.Fatal("Refuse was not called")
 	}
 }

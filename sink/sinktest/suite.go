@@ -12,66 +12,66 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-// Rig is one open sink and what the suite needs around it.
+// Rig is an open sink and the hooks that the suite needs to test it.
 type Rig struct {
 	Sink sink.Sink
-	// Topic takes messages and is empty at first.
+	// Topic is an initially empty topic.
 	Topic string
-	// Read gives everything that is durable in Topic: in order per key, with keys, values,
-	// headers and timestamps as they were stored.
+	// Read returns every durable message in Topic, in order per key, with its stored
+	// key, value, headers and timestamp.
 	Read func(t *testing.T) []sink.Message
-	// Break makes every later write fail for good.
+	// Break makes every later write fail permanently.
 	Break func(t *testing.T)
 }
 
-// Factory opens a fresh sink. It is called once a case.
+// Factory opens a new sink. It is called once for each case.
 type Factory func(t *testing.T) Rig
 
-// patience ends a case that would hang; no case waits for it to pass.
-const patience = 5 * time.Minute
+// caseTimeout is the timeout for a case that hangs.
+const caseTimeout = 5 * time.Minute
 
-// Run checks the contract of sink.Sink.
+// Run tests the sink.Sink contract.
 func Run(t *testing.T, open Factory) {
 	for _, c := range []struct {
 		name string
-		test func(*testing.T, *bench)
+		test func(*testing.T, *harness)
 	}{
-		{"a message arrives as it was given", asGiven},
-		{"order per key over many batches", order},
-		{"an empty batch is settled", emptyBatch},
-		{"Close settles everything", closeSettles},
-		{"nothing succeeds after Close", afterClose},
-		{"nothing succeeds after a failure", afterFailure},
-		{"an ended context settles the batch", endedContext},
+		{"messages arrive unchanged", testRoundTrip},
+		{"order per key is preserved across batches", testOrder},
+		{"an empty batch is acknowledged", testEmptyBatch},
+		{"Close completes every batch", testCloseCompletesBatches},
+		{"Publish fails after Close", testPublishAfterClose},
+		{"Publish fails after an earlier failure", testPublishAfterFailure},
+		{"a batch with a canceled context completes", testCanceledContext},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 			defer cancel()
-			b := &bench{Rig: open(t), ctx: ctx}
-			defer b.once(t)
-			defer b.Sink.Close(ctx) //nolint:errcheck // the cases that look at it close on their own
+			b := &harness{Rig: open(t), ctx: ctx}
+			defer b.checkCompletedOnce(t)
+			defer b.Sink.Close(ctx) //nolint:errcheck // cases that test Close check its error themselves
 			c.test(t, b)
 		})
 	}
 }
 
-// bench counts how often each published batch was settled, and with what.
-type bench struct {
+// harness records every call to each batch's done.
+type harness struct {
 	Rig
-	ctx context.Context //nolint:containedctx // one bench is one case
+	ctx context.Context //nolint:containedctx // a harness lives for one case
 
 	mu      sync.Mutex
 	batches []*outcome
 }
 
 type outcome struct {
-	calls   int
-	err     error
-	settled chan struct{}
+	calls     int
+	err       error
+	completed chan struct{}
 }
 
-func (b *bench) publish(ctx context.Context, batch []sink.Message) *outcome {
-	o := &outcome{settled: make(chan struct{})}
+func (b *harness) publish(ctx context.Context, batch []sink.Message) *outcome {
+	o := &outcome{completed: make(chan struct{})}
 	b.mu.Lock()
 	b.batches = append(b.batches, o)
 	b.mu.Unlock()
@@ -80,33 +80,33 @@ func (b *bench) publish(ctx context.Context, batch []sink.Message) *outcome {
 		defer b.mu.Unlock()
 		if o.calls++; o.calls == 1 {
 			o.err = err
-			close(o.settled)
+			close(o.completed)
 		}
 	})
 	return o
 }
 
-func (b *bench) wait(t *testing.T, o *outcome) error {
+func (b *harness) wait(t *testing.T, o *outcome) error {
 	t.Helper()
 	select {
-	case <-o.settled:
+	case <-o.completed:
 	case <-b.ctx.Done():
-		t.Fatal("a batch was never settled")
+		t.Fatal("a batch never completed")
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return o.err
 }
 
-func (b *bench) delivered(t *testing.T, o *outcome) {
+func (b *harness) delivered(t *testing.T, o *outcome) {
 	t.Helper()
 	if err := b.wait(t, o); err != nil {
 		t.Fatalf("done(%v), want done(nil)", err)
 	}
 }
 
-// once checks, at the end of a case, that done was called exactly once a batch.
-func (b *bench) once(t *testing.T) {
+// checkCompletedOnce checks that done was called exactly once for each batch.
+func (b *harness) checkCompletedOnce(t *testing.T) {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,8 +117,8 @@ func (b *bench) once(t *testing.T) {
 	}
 }
 
-// messages makes n of them over a few keys; the value is the number.
-func (b *bench) messages(from, n int) []sink.Message {
+// messages returns n messages spread over a few keys. Each value is its sequence number.
+func (b *harness) messages(from, n int) []sink.Message {
 	batch := make([]sink.Message, n)
 	for i := range batch {
 		id := fmt.Appendf(nil, "%06d", from+i)
@@ -130,7 +130,7 @@ func (b *bench) messages(from, n int) []sink.Message {
 	return batch
 }
 
-func asGiven(t *testing.T, b *bench) {
+func testRoundTrip(t *testing.T, b *harness) {
 	at := time.Date(2026, 11, 30, 12, 34, 56, 789999999, time.UTC)
 	stored := at.Truncate(time.Millisecond)
 	sent := []sink.Message{
@@ -167,10 +167,10 @@ func asGiven(t *testing.T, b *bench) {
 	}
 }
 
-// same tells nil from empty.
+// same is bytes.Equal, except that it distinguishes nil from empty.
 func same(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
 
-func order(t *testing.T, b *bench) {
+func testOrder(t *testing.T, b *harness) {
 	const batches, size = 40, 25
 	var last *outcome
 	for i := range batches {
@@ -194,7 +194,7 @@ func order(t *testing.T, b *bench) {
 	}
 }
 
-func emptyBatch(t *testing.T, b *bench) {
+func testEmptyBatch(t *testing.T, b *harness) {
 	b.delivered(t, b.publish(b.ctx, nil))
 	b.delivered(t, b.publish(b.ctx, b.messages(0, 1)))
 	b.delivered(t, b.publish(b.ctx, []sink.Message{}))
@@ -203,14 +203,14 @@ func emptyBatch(t *testing.T, b *bench) {
 	}
 }
 
-func closeSettles(t *testing.T, b *bench) {
+func testCloseCompletesBatches(t *testing.T, b *harness) {
 	for i := range 20 {
 		b.publish(b.ctx, b.messages(i*50, 50))
 	}
 	if err := b.Sink.Close(b.ctx); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
-	b.once(t)
+	b.checkCompletedOnce(t)
 	stored := map[string]bool{}
 	for _, m := range b.Read(t) {
 		stored[string(m.Value)] = true
@@ -221,13 +221,13 @@ func closeSettles(t *testing.T, b *bench) {
 		}
 		for _, m := range b.messages(i*50, 50) {
 			if !stored[string(m.Value)] {
-				t.Fatalf("batch %d was settled with nil, but %s did not arrive", i, m.Value)
+				t.Fatalf("batch %d was acknowledged, but %s did not arrive", i, m.Value)
 			}
 		}
 	}
 }
 
-func afterClose(t *testing.T, b *bench) {
+func testPublishAfterClose(t *testing.T, b *harness) {
 	b.delivered(t, b.publish(b.ctx, b.messages(0, 5)))
 	if err := b.Sink.Close(b.ctx); err != nil {
 		t.Fatalf("Close: %v", err)
@@ -235,7 +235,7 @@ func afterClose(t *testing.T, b *bench) {
 	for _, batch := range [][]sink.Message{b.messages(5, 5), nil} {
 		o := b.publish(b.ctx, batch)
 		if err := b.wait(t, o); err == nil {
-			t.Fatal("a batch published after Close was settled with nil")
+			t.Fatal("a batch published after Close was acknowledged")
 		}
 	}
 	if got := b.Read(t); len(got) != 5 {
@@ -243,27 +243,27 @@ func afterClose(t *testing.T, b *bench) {
 	}
 }
 
-func afterFailure(t *testing.T, b *bench) {
+func testPublishAfterFailure(t *testing.T, b *harness) {
 	b.delivered(t, b.publish(b.ctx, b.messages(0, 5)))
 	b.Break(t)
 	if err := b.wait(t, b.publish(b.ctx, b.messages(5, 5))); err == nil {
-		t.Fatal("a batch to a broken place was settled with nil")
+		t.Fatal("a batch published to a broken sink was acknowledged")
 	}
 	for i := range 5 {
 		if err := b.wait(t, b.publish(b.ctx, b.messages(10+i, 1))); err == nil {
-			t.Fatal("a batch after the failure was settled with nil")
+			t.Fatal("a batch after the failure was acknowledged")
 		}
 	}
 	if err := b.wait(t, b.publish(b.ctx, nil)); err == nil {
-		t.Fatal("an empty batch after the failure was settled with nil")
+		t.Fatal("an empty batch after the failure was acknowledged")
 	}
 	if err := b.Sink.Close(b.ctx); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
 }
 
-// A sink may take such a batch or fail it, but must not keep it.
-func endedContext(t *testing.T, b *bench) {
+// A sink may deliver or fail such a batch, but it must call done.
+func testCanceledContext(t *testing.T, b *harness) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	cancel()
 	o := b.publish(ctx, b.messages(0, 5))
@@ -271,6 +271,6 @@ func endedContext(t *testing.T, b *bench) {
 		t.Fatalf("Close: %v", err)
 	}
 	if err := b.wait(t, o); err == nil && len(b.Read(t)) != 5 {
-		t.Fatal("settled with nil, but it did not arrive")
+		t.Fatal("the batch was acknowledged but did not arrive")
 	}
 }

@@ -1,12 +1,14 @@
-// Package stdout is a sink that writes one JSON object a line. It is also the
-// example to copy for a new sink: the whole contract in one short file.
+// Package stdout is a sink that writes one JSON object per line. It implements the
+// whole sink contract in one short file, so it is a good model for a new sink.
 //
 //	{"topic":"…","key":"…","headers":{"id":"…"},"timestamp":"2026-11-30T12:34:56.123Z","value":"…"}
 //
-// A partition the row asks for stands behind the topic. Key, value and header values are strings, or null. Bytes that aren't UTF-8
-// stand in key_base64, value_base64 and headers_base64 instead. Delivered means written
-// and flushed; the word given ends at the pipe. A line that a failed write cut short stays
-// as it is, and its event comes again in a line of its own.
+// An explicit partition follows the topic. The key, the value and header values are
+// strings or null. Bytes that are not valid UTF-8 go in key_base64, value_base64 and
+// headers_base64 instead.
+//
+// An event counts as delivered once it is flushed to the writer. If a write fails in
+// the middle of a line, the partial line remains and the event is retried on a new line.
 package stdout
 
 import (
@@ -25,52 +27,53 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
-const milliseconds = "2006-01-02T15:04:05.000Z07:00"
+const timeLayout = "2006-01-02T15:04:05.000Z07:00"
 
 var errClosed = errors.New("sink is closed")
 
-// Output is the writer that one sink after the other writes to. It knows what the last one left.
+// Output is a writer shared by successive sinks. It remembers whether the last write ended a line.
 type Output struct {
 	io.Writer
-	half bool // a line is begun and not ended
+	partialLine bool // the last line is incomplete
 }
 
+// Write implements io.Writer.
 func (o *Output) Write(b []byte) (int, error) {
 	n, err := o.Writer.Write(b)
 	if n > 0 {
-		o.half = b[n-1] != '\n'
+		o.partialLine = b[n-1] != '\n'
 	}
 	return n, err
 }
 
-// Sink is a sink.Sink on an Output.
+// Sink is a sink.Sink that writes to an Output.
 type Sink struct {
 	out    *bufio.Writer
 	line   []byte
 	quoted bytes.Buffer
-	quote  *json.Encoder // to quoted
-	err    error         // why the sink is finished
+	quote  *json.Encoder // writes to quoted
+	err    error         // set once the sink has failed or been closed
 }
 
 // New returns a sink that writes to o and leaves it open.
 func New(o *Output) *Sink {
 	s := &Sink{out: bufio.NewWriterSize(o, 64<<10)}
-	if o.half {
-		_ = s.out.WriteByte('\n') // goes out with the first event
+	if o.partialLine {
+		_ = s.out.WriteByte('\n') // flushed with the first batch
 	}
 	s.quote = json.NewEncoder(&s.quoted)
 	s.quote.SetEscapeHTML(false)
 	return s
 }
 
-// Guard has nothing to guard: nothing is sent outside of Publish.
+// Guard does nothing, because the sink writes only during Publish.
 func (s *Sink) Guard(func() bool) {}
 
-// Publish writes the batch and settles it before it returns. A write error
-// finishes the sink: a part of a line may be out, so nothing may follow it.
+// Publish writes the batch and calls done before returning. A write error is
+// permanent, because it may have left a partial line.
 func (s *Sink) Publish(_ context.Context, batch []sink.Message, done func(error)) {
 	for i := 0; i < len(batch) && s.err == nil; i++ {
-		s.line = s.append(s.line[:0], &batch[i])
+		s.line = s.appendLine(s.line[:0], &batch[i])
 		_, err := s.out.Write(s.line)
 		s.fail(err)
 	}
@@ -80,7 +83,7 @@ func (s *Sink) Publish(_ context.Context, batch []sink.Message, done func(error)
 	done(s.err)
 }
 
-// Close finishes the sink. Nothing is left to settle.
+// Close makes later calls to Publish fail. No batch is ever outstanding.
 func (s *Sink) Close(context.Context) error {
 	if s.err == nil {
 		s.err = errClosed
@@ -94,24 +97,24 @@ func (s *Sink) fail(err error) {
 	}
 }
 
-func (s *Sink) append(b []byte, m *sink.Message) []byte {
+func (s *Sink) appendLine(b []byte, m *sink.Message) []byte {
 	at := m.Timestamp
 	if at.IsZero() {
 		at = time.Now()
 	}
-	b = s.text(append(b, `{"topic":`...), m.Topic)
+	b = s.appendString(append(b, `{"topic":`...), m.Topic)
 	if m.Pinned {
 		b = strconv.AppendInt(append(b, `,"partition":`...), int64(m.Partition), 10)
 	}
-	b = s.bytes(append(b, ','), "key", m.Key)
-	b = s.headers(append(b, ','), m.Headers)
+	b = s.appendField(append(b, ','), "key", m.Key)
+	b = s.appendHeaders(append(b, ','), m.Headers)
 	b = append(b, `,"timestamp":"`...)
-	b = at.UTC().AppendFormat(b, milliseconds)
-	b = s.bytes(append(b, `",`...), "value", m.Value)
+	b = at.UTC().AppendFormat(b, timeLayout)
+	b = s.appendField(append(b, `",`...), "value", m.Value)
 	return append(b, "}\n"...)
 }
 
-func (s *Sink) headers(b []byte, headers []sink.Header) []byte {
+func (s *Sink) appendHeaders(b []byte, headers []sink.Header) []byte {
 	b = append(b, `"headers":{`...)
 	n, encoded := 0, 0
 	for _, h := range headers {
@@ -122,11 +125,11 @@ func (s *Sink) headers(b []byte, headers []sink.Header) []byte {
 		if n++; n > 1 {
 			b = append(b, ',')
 		}
-		b = append(s.text(b, h.Name), ':')
+		b = append(s.appendString(b, h.Name), ':')
 		if h.Value == nil {
 			b = append(b, "null"...)
 		} else {
-			b = s.text(b, string(h.Value))
+			b = s.appendString(b, string(h.Value))
 		}
 	}
 	if encoded == 0 {
@@ -137,7 +140,7 @@ func (s *Sink) headers(b []byte, headers []sink.Header) []byte {
 		if utf8.Valid(h.Value) {
 			continue
 		}
-		b = appendBase64(append(s.text(b, h.Name), ':'), h.Value)
+		b = appendBase64(append(s.appendString(b, h.Name), ':'), h.Value)
 		if encoded--; encoded > 0 {
 			b = append(b, ',')
 		}
@@ -145,21 +148,21 @@ func (s *Sink) headers(b []byte, headers []sink.Header) []byte {
 	return append(b, '}')
 }
 
-// bytes appends "name":null, "name":"text" or "name_base64":"…".
-func (s *Sink) bytes(b []byte, name string, value []byte) []byte {
+// appendField appends "name":null, "name":"text" or "name_base64":"…".
+func (s *Sink) appendField(b []byte, name string, value []byte) []byte {
 	b = append(append(b, '"'), name...)
 	switch {
 	case value == nil:
 		return append(b, `":null`...)
 	case utf8.Valid(value):
-		return s.text(append(b, `":`...), string(value))
+		return s.appendString(append(b, `":`...), string(value))
 	}
 	return appendBase64(append(b, `_base64":`...), value)
 }
 
-func (s *Sink) text(b []byte, value string) []byte {
+func (s *Sink) appendString(b []byte, value string) []byte {
 	s.quoted.Reset()
-	_ = s.quote.Encode(value) // a string into memory can't fail
+	_ = s.quote.Encode(value) // encoding a string to a buffer cannot fail
 	return append(b, bytes.TrimSuffix(s.quoted.Bytes(), []byte("\n"))...)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
-// pipe keeps what was written until it is broken.
+// pipe records writes and fails once broken is set.
 type pipe struct {
 	bytes.Buffer
 	broken bool
@@ -107,9 +107,9 @@ func TestLines(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 11, 30, 13, 34, 56, 123999999, time.FixedZone("", 3600))
 	for _, c := range []struct {
-		name string
-		give sink.Message
-		want string
+		name    string
+		message sink.Message
+		want    string
 	}{
 		{
 			"text", sink.Message{
@@ -119,7 +119,7 @@ func TestLines(t *testing.T) {
 			`{"topic":"orders","key":"42","headers":{"id":"7","none":null,"empty":""},"timestamp":"2026-11-30T12:34:56.123Z","value":"{\"a\":\"<ü>\"}"}`,
 		},
 		{
-			"partition asked for", sink.Message{Topic: "t", Pinned: true, Partition: 3, Key: []byte("k"), Value: []byte("v"), Timestamp: at},
+			"explicit partition", sink.Message{Topic: "t", Pinned: true, Partition: 3, Key: []byte("k"), Value: []byte("v"), Timestamp: at},
 			`{"topic":"t","partition":3,"key":"k","headers":{},"timestamp":"2026-11-30T12:34:56.123Z","value":"v"}`,
 		},
 		{
@@ -141,7 +141,7 @@ func TestLines(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			var out bytes.Buffer
-			New(&Output{Writer: &out}).Publish(t.Context(), []sink.Message{c.give}, func(err error) {
+			New(&Output{Writer: &out}).Publish(t.Context(), []sink.Message{c.message}, func(err error) {
 				if err != nil {
 					t.Errorf("done(%v)", err)
 				}
@@ -153,7 +153,7 @@ func TestLines(t *testing.T) {
 	}
 }
 
-func TestOwnClock(t *testing.T) {
+func TestZeroTimestampUsesCurrentTime(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	before := time.Now().Truncate(time.Millisecond)
@@ -163,8 +163,8 @@ func TestOwnClock(t *testing.T) {
 	}
 }
 
-// After half a line nothing may follow, or it would be glued to it.
-func TestNothingFollowsHalfALine(t *testing.T) {
+// Further output would be appended to the partial line.
+func TestWritesNothingAfterPartialLine(t *testing.T) {
 	t.Parallel()
 	p := &pipe{broken: true, room: 10}
 	s := New(&Output{Writer: p})

@@ -1,5 +1,5 @@
-// Package sourcetest holds the contract suite that every source must pass,
-// and a scripted source in memory for the tests of those who use one.
+// Package sourcetest provides the contract suite that every source must pass, and a
+// scriptable in-memory source.
 package sourcetest
 
 import (
@@ -17,44 +17,44 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Fake is a scripted source.Source: an append-only log of transactions. Its
-// methods beyond the contract may be called from any goroutine. It keeps an
-// eye on its user: Broken tells what broke the contract.
+// Fake is a scriptable source.Source backed by an append-only log of transactions. Its
+// scripting methods are safe for concurrent use. It also records contract violations by
+// its caller; see Broken.
 type Fake struct {
-	// Piece is the most rows of one transaction in a batch; 0 means all.
+	// Piece is the maximum number of a transaction's rows in one batch; 0 means no limit.
 	Piece int
 	// Together is how many transactions share a batch; 0 means one.
 	Together int
 
-	mu        sync.Mutex
-	log       [][]source.Row // transactions
-	first     int            // place Begin gives
-	begun     bool
-	beginErr  error
-	openErr   error
-	keptErr   error
-	failAt    int // transaction that streams fail in front of, from 1; 0: none …
-	failWith  error
-	confirmed int
-	stream    *fakeStream
-	lease     *fakeLease
-	taken     bool // somebody else holds the lease
-	broken    []string
-	changed   chan struct{} // closed and made anew when anything changes
-	opens     []source.Position
+	mu         sync.Mutex
+	log        [][]source.Row // transactions
+	first      int            // the position that Begin returns
+	begun      bool
+	beginErr   error
+	openErr    error
+	keptErr    error
+	failAt     int // streams fail before this transaction, counting from 1; 0: never
+	failWith   error
+	confirmed  int
+	stream     *fakeStream
+	lease      *fakeLease
+	taken      bool // another instance holds the lease
+	violations []string
+	changed    chan struct{} // closed and replaced on every change
+	opens      []source.Position
 }
 
-// Table is the shape of a Fake's rows: id, aggregate_id, payload.
+// Table is the table of a Fake's rows: id, aggregate_id, payload.
 var Table = &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{
 	{Name: "id", Type: "int8", Kind: source.Number},
 	{Name: "aggregate_id", Type: "text"},
 	{Name: "payload", Type: "jsonb", Kind: source.JSON},
 }}
 
-// NewFake makes an empty log.
+// NewFake returns a Fake with an empty log.
 func NewFake() *Fake { return &Fake{changed: make(chan struct{})} }
 
-// Append commits one transaction with one row per aggregate id. Rows get ids 1, 2, 3, …
+// Append commits a transaction with one row for each aggregate ID. It increments *id to number the rows.
 func (f *Fake) Append(at time.Time, id *int, aggregates ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -82,7 +82,7 @@ func (f *Fake) BreakStream(err error) {
 	f.notify()
 }
 
-// LoseLease ends the lease that is held. While taken, nobody gets it back.
+// LoseLease ends the current lease. If taken is true, Acquire blocks until FreeLease.
 func (f *Fake) LoseLease(taken bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -94,12 +94,12 @@ func (f *Fake) LoseLease(taken bool) {
 	f.notify()
 }
 
-// DoubtLease makes the lease that is held invalid for a time, without its end.
+// DoubtLease sets whether the current lease reports itself invalid, without ending it.
 func (f *Fake) DoubtLease(doubt bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.lease != nil {
-		f.lease.doubt.Store(doubt)
+		f.lease.invalid.Store(doubt)
 	}
 }
 
@@ -111,19 +111,19 @@ func (f *Fake) FreeLease() {
 	f.notify()
 }
 
-// FailOpen and FailBegin make these fail until called with nil.
+// FailOpen makes Open fail with err until FailOpen(nil).
 func (f *Fake) FailOpen(err error) { f.set(&f.openErr, err) }
 
 // FailKept makes Kept fail until called with nil.
 func (f *Fake) FailKept(err error) { f.set(&f.keptErr, err) }
 
-// Kept implements source.RetentionQuerier: a byte for each transaction behind from.
+// Kept implements source.RetentionQuerier. It reports one byte for each transaction after from.
 func (f *Fake) Kept(_ context.Context, from source.Position) (source.Retention, error) {
-	n, err := number(from)
+	n, err := parsePosition(from)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stream != nil {
-		f.breaks("asked what is kept while a stream is open")
+		f.recordViolation("Kept was called while a stream is open")
 	}
 	if f.keptErr != nil {
 		err = f.keptErr
@@ -140,32 +140,32 @@ func (f *Fake) set(p *error, err error) {
 	*p = err
 }
 
-// Confirmed is the number of transactions the source was told are stored.
+// Confirmed returns the number of transactions that have been confirmed.
 func (f *Fake) Confirmed() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.confirmed
 }
 
-// Opens gives the places streams were opened at.
+// Opens returns the position of every stream opened so far.
 func (f *Fake) Opens() []source.Position {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]source.Position(nil), f.opens...)
 }
 
-// Begun reports whether Begin made its place.
+// Begun reports whether Begin has established a start position.
 func (f *Fake) Begun() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.begun
 }
 
-// Broken lists what the user of the source did against the contract.
+// Broken returns the caller's contract violations.
 func (f *Fake) Broken() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]string(nil), f.broken...)
+	return append([]string(nil), f.violations...)
 }
 
 func (f *Fake) notify() {
@@ -173,13 +173,13 @@ func (f *Fake) notify() {
 	f.changed = make(chan struct{})
 }
 
-func (f *Fake) breaks(format string, args ...any) {
-	f.broken = append(f.broken, fmt.Sprintf(format, args...))
+func (f *Fake) recordViolation(format string, args ...any) {
+	f.violations = append(f.violations, fmt.Sprintf(format, args...))
 }
 
 // Acquire implements source.Source.
 func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
-	told := false
+	notified := false
 	for {
 		f.mu.Lock()
 		if !f.taken {
@@ -190,8 +190,8 @@ func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (source.Lease,
 		}
 		changed := f.changed
 		f.mu.Unlock()
-		if !told && waiting != nil {
-			told = true
+		if !notified && waiting != nil {
+			notified = true
 			waiting("another")
 		}
 		select {
@@ -202,14 +202,14 @@ func (f *Fake) Acquire(ctx context.Context, waiting func(string)) (source.Lease,
 	}
 }
 
-// Forget has the next Begin take the log's end again, as after the loss of what it made.
+// Forget discards the start position, as if a slot had been dropped. The next Begin uses the end of the log.
 func (f *Fake) Forget() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.begun = false
 }
 
-// Begin implements source.Source: the place is the log's end of now, the first time.
+// Begin implements source.Source. The first call fixes the start position at the end of the log.
 func (f *Fake) Begin(_ context.Context, first source.First) (source.Position, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -227,9 +227,9 @@ func (f *Fake) Begin(_ context.Context, first source.First) (source.Position, er
 
 // Open implements source.Source.
 func (f *Fake) Open(_ context.Context, from source.Position) (source.Stream, error) {
-	n, err := number(from)
+	n, err := parsePosition(from)
 	if err != nil {
-		return nil, fault.Position(fault.CodeCheckpointUnreadable, "", err, "not a place of this source")
+		return nil, fault.Position(fault.CodeCheckpointUnreadable, "", err, "unrecognized position format")
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -240,10 +240,10 @@ func (f *Fake) Open(_ context.Context, from source.Position) (source.Stream, err
 		return nil, errors.New("the lease is not held")
 	}
 	if f.stream != nil {
-		f.breaks("a stream was opened while another is open")
+		f.recordViolation("a stream was opened while another is open")
 	}
 	if n < f.confirmed {
-		f.breaks("opened at %d, confirmed is %d: those are gone", n, f.confirmed)
+		f.recordViolation("opened at %d, before the confirmed position %d", n, f.confirmed)
 	}
 	f.opens = append(f.opens, from)
 	f.stream = &fakeStream{fake: f, next: n}
@@ -252,8 +252,8 @@ func (f *Fake) Open(_ context.Context, from source.Position) (source.Stream, err
 
 type fakeStream struct {
 	fake *Fake
-	next int // transaction
-	row  int // of it
+	next int // index of the next transaction
+	row  int // index of the next row within it
 	err  error
 }
 
@@ -283,7 +283,7 @@ func (s *fakeStream) Next(ctx context.Context) (source.Batch, error) {
 	}
 }
 
-// FailAt has streams fail in front of transaction n, from 1.
+// FailAt makes streams fail with err before transaction n, counting from 1.
 func (f *Fake) FailAt(n int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -291,33 +291,33 @@ func (f *Fake) FailAt(n int, err error) {
 }
 
 func (s *fakeStream) batch() source.Batch {
-	rows := slices.Clone(s.fake.log[s.next][s.row:]) // a batch is its receiver's
+	rows := slices.Clone(s.fake.log[s.next][s.row:]) // the caller owns the batch
 	if s.fake.Piece > 0 && len(rows) > s.fake.Piece {
 		s.row += s.fake.Piece
 		return source.Batch{Rows: rows[:s.fake.Piece:s.fake.Piece]}
 	}
 	s.next, s.row = s.next+1, 0
-	borders := map[int]source.Position{len(rows): position(s.next)}
+	boundaries := map[int]source.Position{len(rows): position(s.next)}
 	for n := 1; n < s.fake.Together && s.next < len(s.fake.log); n++ {
 		rows = append(rows, s.fake.log[s.next]...)
 		s.next++
-		borders[len(rows)] = position(s.next)
+		boundaries[len(rows)] = position(s.next)
 	}
 	return source.Batch{
 		Rows: rows, Position: position(s.next), CaughtUp: s.next == len(s.fake.log),
-		At: func(n int) source.Position { return borders[n] },
+		At: func(n int) source.Position { return boundaries[n] },
 	}
 }
 
 func (s *fakeStream) Confirm(pos source.Position) {
-	n, err := number(pos)
+	n, err := parsePosition(pos)
 	s.fake.mu.Lock()
 	defer s.fake.mu.Unlock()
 	switch {
 	case err != nil:
-		s.fake.breaks("confirmed %q", pos)
+		s.fake.recordViolation("confirmed %q", pos)
 	case n > s.next:
-		s.fake.breaks("confirmed %d, read only %d", n, s.next)
+		s.fake.recordViolation("confirmed %d, read only %d", n, s.next)
 	case n > s.fake.confirmed:
 		s.fake.confirmed = n
 	}
@@ -335,9 +335,9 @@ func (s *fakeStream) Close(context.Context) error {
 }
 
 type fakeLease struct {
-	doubt atomic.Bool
-	once  sync.Once
-	done  chan struct{}
+	invalid atomic.Bool
+	once    sync.Once
+	done    chan struct{}
 }
 
 func (l *fakeLease) end()                          { l.once.Do(func() { close(l.done) }) }
@@ -348,13 +348,13 @@ func (l *fakeLease) Valid() bool {
 	case <-l.done:
 		return false
 	default:
-		return !l.doubt.Load()
+		return !l.invalid.Load()
 	}
 }
 
 func position(n int) source.Position { return source.Position("fake:" + strconv.Itoa(n)) }
 
-func number(p source.Position) (int, error) {
+func parsePosition(p source.Position) (int, error) {
 	text, ok := strings.CutPrefix(string(p), "fake:")
 	if !ok {
 		return 0, fmt.Errorf("parse position: %q", p)

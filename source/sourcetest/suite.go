@@ -13,44 +13,44 @@ import (
 // Subject is a source under test with a way to write to its database. The
 // outbox table has the columns id, aggregate_id and payload, and is empty.
 type Subject struct {
-	// New makes another Source on the same database and name, as another process would.
+	// New returns another Source for the same database and connector, as another process would have.
 	New func(t *testing.T) source.Source
 	// Commit writes rows in one transaction, one per id.
 	Commit func(t *testing.T, ids ...string)
-	// KeepsPlace is true when the server itself keeps the place that Begin made.
+	// KeepsPlace is true if the server stores the position that Begin establishes, as a replication slot does.
 	KeepsPlace bool
 	// Rollback writes rows and rolls them back.
 	Rollback func(t *testing.T, ids ...string)
 }
 
-// Run is the contract every source must pass. make gives each subtest a
-// database of its own.
-func Run(t *testing.T, make func(t *testing.T) Subject) {
+// Run tests the source.Source contract. It calls newSubject once for each case, and each
+// Subject must have a separate database.
+func Run(t *testing.T, newSubject func(t *testing.T) Subject) {
 	for _, c := range []struct {
 		name string
 		test func(*testing.T, Subject)
 	}{
-		{"committed rows in order, rolled back never", rowsInOrder},
-		{"a position resumes right behind its rows", resumes},
-		{"a large transaction has one position at its end", largeTransaction},
-		{"a batch tells the places inside it", borders},
-		{"what was confirmed is not sent again, the rest is", confirms},
-		{"the lease has one holder", leaseIsExclusive},
-		{"a position of something else is refused", strangePositions},
-		{"auto refuses rows that are there", autoWithRows},
-		{"an unfinished first start is taken up", intendedStart},
-		{"Next ends with its context, Close ends the stream", ends},
+		{"streams only committed rows, in order", testCommitOrder},
+		{"resumes immediately after a position", testResume},
+		{"a large transaction has one position, at its end", testLargeTransaction},
+		{"a batch reports its transaction boundaries", testTransactionBoundaries},
+		{"resends only unconfirmed rows", testConfirm},
+		{"the lease is exclusive", testExclusiveLease},
+		{"rejects malformed and foreign positions", testInvalidPositions},
+		{"auto rejects a table with rows", testAutoWithRows},
+		{"continues an interrupted first start", testInterruptedFirstStart},
+		{"Next stops on cancellation and after Close", testStreamEnd},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.test(t, make(t)) })
+		t.Run(c.name, func(t *testing.T) { c.test(t, newSubject(t)) })
 	}
 }
 
-const patience = 5 * time.Minute
+const caseTimeout = 5 * time.Minute
 
-// open takes the lease, begins, and opens at the first place.
+// open acquires the lease and opens a stream at from, or at Begin's position if from is empty.
 func open(t *testing.T, s source.Source, from source.Position) (source.Stream, source.Position) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	lease, err := s.Acquire(ctx, nil)
 	if err != nil {
@@ -71,26 +71,26 @@ func open(t *testing.T, s source.Source, from source.Position) (source.Stream, s
 
 func release(t *testing.T, l source.Lease) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 	defer cancel()
 	if err := l.Release(ctx); err != nil {
 		t.Errorf("release: %v", err)
 	}
 }
 
-func shut(t *testing.T, s source.Stream) {
+func closeStream(t *testing.T, s source.Stream) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), caseTimeout)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
 		t.Errorf("close: %v", err)
 	}
 }
 
-// collect reads until n rows came and a position closes them, and gives their ids and the last position.
+// collect reads at least n rows, up to a position, and returns their IDs and that position.
 func collect(t *testing.T, s source.Stream, n int) (ids []string, last source.Position) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	for len(ids) < n || last == "" {
 		b, err := s.Next(ctx)
@@ -104,7 +104,7 @@ func collect(t *testing.T, s source.Stream, n int) (ids []string, last source.Po
 				size += len(v.Data)
 			}
 			if int(r.Size) < size {
-				t.Errorf("row %s has %d bytes, and is said to hold %d", ids[len(ids)-1], size, r.Size)
+				t.Errorf("row %s has %d bytes, but Size is %d", ids[len(ids)-1], size, r.Size)
 			}
 		}
 		if len(b.Rows) > 0 || b.Position != "" {
@@ -114,51 +114,51 @@ func collect(t *testing.T, s source.Stream, n int) (ids []string, last source.Po
 	return ids, last
 }
 
-func same(t *testing.T, got []string, want ...string) {
+func expectIDs(t *testing.T, got []string, want ...string) {
 	t.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("rows %v, want %v", got, want)
 	}
 }
 
-func rowsInOrder(t *testing.T, s Subject) {
+func testCommitOrder(t *testing.T, s Subject) {
 	stream, _ := open(t, s.New(t), "")
-	defer shut(t, stream)
+	defer closeStream(t, stream)
 	s.Commit(t, "1", "2")
 	s.Rollback(t, "3")
 	s.Commit(t, "4")
 	ids, _ := collect(t, stream, 3)
-	same(t, ids, "1", "2", "4")
+	expectIDs(t, ids, "1", "2", "4")
 }
 
-func resumes(t *testing.T, s Subject) {
-	one := s.New(t)
-	stream, _ := open(t, one, "")
+func testResume(t *testing.T, s Subject) {
+	src := s.New(t)
+	stream, _ := open(t, src, "")
 	s.Commit(t, "1")
 	_, at := collect(t, stream, 1)
 	s.Commit(t, "2")
 	collect(t, stream, 1)
-	shut(t, stream)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	closeStream(t, stream)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
-	again, err := one.Open(ctx, at)
+	reopened, err := src.Open(ctx, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer shut(t, again)
-	ids, _ := collect(t, again, 1)
-	same(t, ids, "2")
+	defer closeStream(t, reopened)
+	ids, _ := collect(t, reopened, 1)
+	expectIDs(t, ids, "2")
 }
 
-func largeTransaction(t *testing.T, s Subject) {
-	one := s.New(t)
-	stream, first := open(t, one, "")
+func testLargeTransaction(t *testing.T, s Subject) {
+	src := s.New(t)
+	stream, first := open(t, src, "")
 	want := make([]string, 5000)
 	for i := range want {
 		want[i] = fmt.Sprint(i + 1)
 	}
 	s.Commit(t, want...)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	var got []string
 	positions := 0
@@ -177,37 +177,37 @@ func largeTransaction(t *testing.T, s Subject) {
 			positions++
 		}
 	}
-	same(t, got, want...)
+	expectIDs(t, got, want...)
 	if positions > 1 {
 		t.Errorf("%d positions inside one transaction", positions)
 	}
-	shut(t, stream)
-	again, err := one.Open(ctx, first)
+	closeStream(t, stream)
+	reopened, err := src.Open(ctx, first)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer shut(t, again)
-	ids, _ := collect(t, again, len(want))
+	defer closeStream(t, reopened)
+	ids, _ := collect(t, reopened, len(want))
 	if len(ids) != len(want) {
 		t.Errorf("%d rows the second time, want the whole transaction", len(ids))
 	}
 }
 
-// Written while nobody reads, several transactions share a batch.
-func borders(t *testing.T, s Subject) {
-	one := s.New(t)
-	stream, first := open(t, one, "")
-	shut(t, stream)
+// Transactions that commit while no stream is open can share a batch.
+func testTransactionBoundaries(t *testing.T, s Subject) {
+	src := s.New(t)
+	stream, first := open(t, src, "")
+	closeStream(t, stream)
 	s.Commit(t, "1", "2")
 	s.Commit(t, "3")
 	s.Commit(t, "4", "5")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
-	stream, err := one.Open(ctx, first)
+	stream, err := src.Open(ctx, first)
 	if err != nil {
 		t.Fatal(err)
 	}
-	places := map[int]source.Position{} // rows before it -> place
+	positions := map[int]source.Position{} // by the number of preceding rows
 	for n := 0; n < 5; {
 		b, err := stream.Next(ctx)
 		if err != nil {
@@ -215,51 +215,51 @@ func borders(t *testing.T, s Subject) {
 		}
 		for i := range b.Rows {
 			if at := b.At(i + 1); at != "" {
-				places[n+i+1] = at
+				positions[n+i+1] = at
 			}
 		}
 		n += len(b.Rows)
 	}
-	shut(t, stream)
-	if len(places) != 3 {
-		t.Fatalf("places %v, want one behind each of three transactions", places)
+	closeStream(t, stream)
+	if len(positions) != 3 {
+		t.Fatalf("positions %v, want one after each of three transactions", positions)
 	}
 	all := []string{"1", "2", "3", "4", "5"}
-	for _, n := range []int{2, 3} { // forwards: a server may forget what is before a place that was opened
-		again, err := one.Open(ctx, places[n])
+	for _, n := range []int{2, 3} { // ascending, because a server may discard the log before an opened position
+		reopened, err := src.Open(ctx, positions[n])
 		if err != nil {
 			t.Fatal(err)
 		}
-		ids, _ := collect(t, again, len(all)-n)
-		same(t, ids, all[n:]...)
-		shut(t, again)
+		ids, _ := collect(t, reopened, len(all)-n)
+		expectIDs(t, ids, all[n:]...)
+		closeStream(t, reopened)
 	}
 }
 
-func confirms(t *testing.T, s Subject) {
-	one := s.New(t)
-	stream, _ := open(t, one, "")
+func testConfirm(t *testing.T, s Subject) {
+	src := s.New(t)
+	stream, _ := open(t, src, "")
 	s.Commit(t, "1")
 	_, at := collect(t, stream, 1)
 	stream.Confirm(at)
 	s.Commit(t, "2")
 	collect(t, stream, 1)
-	shut(t, stream)
+	closeStream(t, stream)
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		again, err := one.Open(ctx, at)
+		ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
+		reopened, err := src.Open(ctx, at)
 		cancel()
 		if err != nil {
 			t.Fatal(err)
 		}
-		ids, _ := collect(t, again, 1)
-		same(t, ids, "2")
-		shut(t, again)
+		ids, _ := collect(t, reopened, 1)
+		expectIDs(t, ids, "2")
+		closeStream(t, reopened)
 	}
 }
 
-func leaseIsExclusive(t *testing.T, s Subject) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+func testExclusiveLease(t *testing.T, s Subject) {
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
 	first, err := s.New(t).Acquire(ctx, nil)
 	if err != nil {
@@ -278,10 +278,10 @@ func leaseIsExclusive(t *testing.T, s Subject) {
 	case l := <-got:
 		t.Fatalf("two holders (%v)", l)
 	case <-ctx.Done():
-		t.Fatal("the second is neither told to wait nor given the lease")
+		t.Fatal("the second Acquire neither returned nor reported that it is waiting")
 	}
 	if !first.Valid() {
-		t.Error("the first holder lost it by being asked for it")
+		t.Error("the second Acquire invalidated the first lease")
 	}
 	release(t, first)
 	if first.Valid() {
@@ -292,54 +292,54 @@ func leaseIsExclusive(t *testing.T, s Subject) {
 	}
 }
 
-func strangePositions(t *testing.T, s Subject) {
-	one := s.New(t)
-	stream, _ := open(t, one, "")
-	shut(t, stream)
+func testInvalidPositions(t *testing.T, s Subject) {
+	src := s.New(t)
+	stream, _ := open(t, src, "")
+	closeStream(t, stream)
 	for p, code := range map[source.Position]string{
 		"": fault.CodeCheckpointUnreadable, "x": fault.CodeCheckpointUnreadable, "fake:7": fault.CodeCheckpointUnreadable,
 		"fake1?n=7": fault.CodeForeign, // of another source
 	} {
-		_, err := one.Open(t.Context(), p)
+		_, err := src.Open(t.Context(), p)
 		if !fault.Is(err, code) || fault.ExitCode(err) != fault.ExitPosition {
 			t.Errorf("position %q: %v, want %s", p, err, code)
 		}
 	}
 }
 
-func autoWithRows(t *testing.T, s Subject) {
+func testAutoWithRows(t *testing.T, s Subject) {
 	s.Commit(t, "1")
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
-	one := s.New(t)
-	lease, err := one.Acquire(ctx, nil)
+	src := s.New(t)
+	lease, err := src.Acquire(ctx, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer release(t, lease)
-	if _, err := one.Begin(ctx, source.First{Mode: source.StartAuto}); !fault.Is(err, fault.CodeStartChoice) {
+	if _, err := src.Begin(ctx, source.First{Mode: source.StartAuto}); !fault.Is(err, fault.CodeStartChoice) {
 		t.Errorf("auto with rows: %v", err)
 	}
-	if _, err := one.Begin(ctx, source.First{Mode: source.StartResume}); fault.ExitCode(err) != fault.ExitPosition {
-		t.Errorf("resume without a place: %v", err)
+	if _, err := src.Begin(ctx, source.First{Mode: source.StartResume}); fault.ExitCode(err) != fault.ExitPosition {
+		t.Errorf("resume without a checkpoint: %v", err)
 	}
-	if _, err := one.Begin(ctx, source.First{Mode: source.StartNow, Intended: true}); err != nil {
+	if _, err := src.Begin(ctx, source.First{Mode: source.StartNow, Intended: true}); err != nil {
 		t.Errorf("now after that: %v", err)
 	}
 }
 
-// A crash between Begin and the save of its place: where the server keeps the
-// place, the next Begin goes on from it, and what was committed in between is
-// not lost. Elsewhere the first start begins anew.
-func intendedStart(t *testing.T, s Subject) {
-	one := s.New(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+// Simulates a crash between Begin and the first checkpoint. If the server stores the
+// position, the next Begin returns it and rows committed in between are kept. Otherwise
+// the first start begins again.
+func testInterruptedFirstStart(t *testing.T, s Subject) {
+	src := s.New(t)
+	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()
-	lease, err := one.Acquire(ctx, nil)
+	lease, err := src.Acquire(ctx, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := one.Begin(ctx, source.First{Mode: source.StartNow}); err != nil {
+	if _, err := src.Begin(ctx, source.First{Mode: source.StartNow}); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"2"}
@@ -347,19 +347,19 @@ func intendedStart(t *testing.T, s Subject) {
 	if s.KeepsPlace {
 		want = []string{"1", "2"}
 	}
-	at, err := one.Begin(ctx, source.First{Mode: source.StartNow, Intended: true})
+	at, err := src.Begin(ctx, source.First{Mode: source.StartNow, Intended: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	release(t, lease)
-	stream, _ := open(t, one, at)
-	defer shut(t, stream)
+	stream, _ := open(t, src, at)
+	defer closeStream(t, stream)
 	s.Commit(t, "2")
 	ids, _ := collect(t, stream, len(want))
-	same(t, ids, want...)
+	expectIDs(t, ids, want...)
 }
 
-func ends(t *testing.T, s Subject) {
+func testStreamEnd(t *testing.T, s Subject) {
 	stream, _ := open(t, s.New(t), "")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -372,8 +372,8 @@ func ends(t *testing.T, s Subject) {
 			t.Fatalf("next with a cancelled context: %v", err)
 		}
 	}
-	shut(t, stream)
+	closeStream(t, stream)
 	if _, err := stream.Next(t.Context()); err == nil {
-		t.Error("a batch from a closed stream")
+		t.Error("Next succeeded on a closed stream")
 	}
 }
