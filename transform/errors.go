@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -97,4 +98,28 @@ func (b problems) fault(code string) *fault.Error {
 		}
 	}
 	return fault.Config(code, strings.Join(fix, " "), nil, "%s", strings.Join(found, "; "))
+}
+
+// annotateRejection attaches the row's topic and key, as far as they can be determined, to a
+// rejection. The caller needs them to hold back later events of the same aggregate.
+func (r *Router) annotateRejection(row *source.Row, err error) error {
+	p := r.plan
+	var rejected *sink.Refusal
+	if !errors.As(err, &rejected) || len(row.Values) != len(p.table.Columns) {
+		return err
+	}
+	m := &sink.Message{ID: rejected.ID, Table: p.label}
+	if topic, bad := r.topicOf(row); bad < 0 {
+		m.Topic = topic
+	}
+	key, _ := p.keyOf(row)
+	byID := key == nil && p.rules.cfg.NullKey == NullKeyID
+	if byID {
+		key = rejected.ID
+	}
+	if m.Key = key; r.encodeKeyAndValue(m, &event{row: row, key: key, byID: byID}) != nil {
+		m.Key = nil
+	}
+	rejected.Message = m
+	return err
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/source"
 )
 
 const defaultTopic = "outbox.event.{aggregate_type}"
@@ -151,4 +153,64 @@ func (r *rules) bindPart(p *plan, part part, bad *problems) boundPart {
 		bad.add(fmt.Sprintf("table %s has no value for {%s} in topic %s; its columns are %s", p.name, part.placeholder, p.template, columnList(p.table)), fix)
 	}
 	return b
+}
+
+// topicOf returns the row's topic and -1, or the index of a column that the topic
+// requires and that is NULL or empty.
+func (r *Router) topicOf(row *source.Row) (string, int) {
+	p := r.plan
+	if p.constantTopic != "" {
+		return p.constantTopic, -1
+	}
+	if p.routeBy >= 0 {
+		return r.rewriteTopic(row)
+	}
+	b := r.topicBuf[:0]
+	for i := range p.topic {
+		if c := p.topic[i].column; c >= 0 {
+			v := row.Values[c].Data
+			if row.Values[c].State != source.Present || len(v) == 0 {
+				return "", c
+			}
+			b = append(b, v...)
+		} else {
+			b = append(b, p.topic[i].text...)
+		}
+	}
+	if len(b) > maxTopicBytes {
+		return string(b), -1
+	}
+	r.topicBuf = b
+	if s, ok := r.topics[string(b)]; ok { // this conversion does not allocate
+		return s, -1
+	}
+	if len(r.topics) == maxTopics {
+		clear(r.topics)
+	}
+	s := string(b)
+	r.topics[s] = s
+	return s, -1
+}
+
+// rewriteTopic is topicOf for a Route. It caches the result for each value.
+func (r *Router) rewriteTopic(row *source.Row) (string, int) {
+	p := r.plan
+	v := row.Values[p.routeBy].Data
+	if row.Values[p.routeBy].State != source.Present || len(v) == 0 {
+		return "", p.routeBy
+	}
+	if s, ok := r.routes[routeKey{p.rules.rewrite, string(v)}]; ok { // this conversion does not allocate
+		return s, -1
+	}
+	s := p.rules.rewrite.topic(string(v))
+	if s == "" {
+		return "", p.routeBy
+	}
+	if len(v) <= maxTopicBytes {
+		if len(r.routes) == maxTopics {
+			clear(r.routes)
+		}
+		r.routes[routeKey{p.rules.rewrite, string(v)}] = s
+	}
+	return s, -1
 }

@@ -1,0 +1,130 @@
+package transform
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// NullKey says what happens to a row whose aggregate id is NULL.
+type NullKey string
+
+// The values of OUTBOXD_ON_NULL_KEY. The zero value is NullKeyReject.
+const (
+	NullKeyReject NullKey = "reject" // reject the row
+	NullKeyID     NullKey = "id"     // use the event ID as the key
+	NullKeyNull   NullKey = "null"   // send no key; the record may go to any partition
+)
+
+// Config controls how rows are converted. The zero value selects every default.
+type Config struct {
+	Columns Columns
+	// TimestampZone is the zone of Columns.Timestamp values that have none. If nil, UTC is assumed.
+	TimestampZone *time.Location
+	// Headers lists the record headers. An empty list, or exactly id, eventType and
+	// aggregateType, sends whichever of those three the table has columns for. Any
+	// other list requires every column. A single entry named None sends no headers.
+	Headers      []Header
+	HeaderFormat Format // raw, connect, connect-json, connect-json-schema
+	Placement    []Placement
+	// IgnoreMissing skips Placement entries whose column does not exist.
+	IgnoreMissing bool
+	// Topic is a template with the placeholders {aggregate_type}, {event_type},
+	// {schema}, {table} and {column:NAME}. "" and outbox.event.{aggregate_type}
+	// mean outbox.event.{table} for a table without an aggregate type column.
+	Topic string
+	// Route replaces Topic unless it is zero.
+	Route         Route
+	PayloadFormat Format
+	KeyFormat     Format // raw, connect-json, connect-json-schema
+	// ExpandJSON treats text that holds a JSON object or array as JSON, in formats
+	// that distinguish JSON from a string.
+	ExpandJSON bool
+	// TombstoneOnEmpty turns a NULL or blank text payload into a tombstone.
+	// Otherwise NULL is rejected and the empty string is a zero-length value.
+	TombstoneOnEmpty bool
+	NullKey          NullKey
+
+	Name        string // connector name, used in the source header and CloudEvents attribute
+	Connector   string // postgres, mysql or mariadb; determines how type names are interpreted
+	TopicPrefix string // Debezium's topic.prefix, used in schema names and headers; "": Name
+	Alias       string // the value of Message.Table; "": schema.table
+	Variables   string // prefix of the variable names in errors; "": OUTBOXD_
+}
+
+// Table is a Config for one table.
+type Table struct {
+	Schema string // "": any
+	Name   string
+	Config
+}
+
+func (c *Config) mysql() bool { return c.Connector == "mysql" || c.Connector == "mariadb" }
+
+// rules is a validated Config.
+type rules struct {
+	cfg     Config
+	topic   template  // nil: the table's default
+	rewrite *rewriter // nil: use the template
+	headers []Header  // nil: the default list
+	keyPath *jsonPath // selects the key within the payload; nil: the key is a column
+}
+
+// variable returns the full name of a variable, for errors.
+func (r *rules) variable(name string) string { return cmp.Or(r.cfg.Variables, "OUTBOXD_") + name }
+
+func (r *rules) topicPrefix() string { return cmp.Or(r.cfg.TopicPrefix, r.cfg.Name) }
+
+func newRules(cfg Config, bad *problems) *rules {
+	r := &rules{cfg: cfg}
+	invalid := func(variable, value string, err error, fix string) {
+		if value != "" {
+			value = fmt.Sprintf(" %q", value)
+		}
+		bad.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), fmt.Sprintf(fix, r.variable(variable)))
+	}
+	if cfg.Topic != "" && cfg.Topic != defaultTopic {
+		t, err := parseTemplate(cfg.Topic)
+		if err != nil {
+			invalid("TOPIC", cfg.Topic, err, "Use letters, digits, '.', '_', '-' and {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s.")
+		}
+		r.topic = t
+	}
+	if cfg.Route != (Route{}) {
+		w, err := compileRoute(cfg.Route)
+		if err != nil {
+			invalid("TOPIC_ROUTE_REGEX", "", err, "Correct %s or its replacement, or use a template in "+r.variable("TOPIC")+".")
+		}
+		r.rewrite = w
+	}
+	if !isDefault(cfg.Headers) {
+		if err := checkHeaders(cfg.Headers); err != nil {
+			invalid("HEADERS", "", err, "List id, eventType, aggregateType, position, source, traceparent, debezium-context in %s, each as NAME or NAME:ALIAS.")
+		}
+		if r.headers = cfg.Headers; cfg.Headers[0].Name == None {
+			r.headers = []Header{}
+		}
+	}
+	if err := checkPlacement(cfg.Placement, cfg.PayloadFormat); err != nil {
+		invalid("COLUMN_PLACEMENT", "", err, "Write COLUMN:header, COLUMN:envelope or COLUMN:partition, each with an optional :ALIAS, in %s. For an envelope, set "+r.variable("PAYLOAD_FORMAT")+" to a format whose value is a JSON object.")
+	}
+	switch cfg.NullKey {
+	case "", NullKeyReject, NullKeyID, NullKeyNull:
+	default:
+		bad.add(fmt.Sprintf("%s has the unknown value %q", r.variable("ON_NULL_KEY"), cfg.NullKey), fmt.Sprintf("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
+	}
+	if cfg.ExpandJSON && cfg.PayloadFormat == FormatConnectJSONSchema {
+		invalid("EXPAND_JSON", "", errors.New("cannot be used with schemas, because outboxd does not infer a schema from the payload"), "Unset %s, or set "+r.variable("PAYLOAD_FORMAT")+" to connect-json or raw.")
+	}
+	if text, ok := strings.CutPrefix(cfg.Columns.AggregateID, keyPathPrefix); ok {
+		m, err := parsePath(text)
+		if err != nil {
+			invalid("COLUMN_AGGREGATE_ID", cfg.Columns.AggregateID, fmt.Errorf("the path %w", err),
+				"Set %s to a column, or to a path such as payload:$.name, payload:$.outer.inner or payload:$['a name'].")
+		}
+		r.keyPath = m
+	}
+	return r
+}

@@ -1,0 +1,185 @@
+package transform
+
+import (
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Mapping describes how a table's rows are converted: the column for each role
+// ("" if there is none), the topic template and the headers.
+type Mapping struct {
+	Table         string
+	ID            string
+	AggregateID   string // "": the event id is the key; or payload:PATH
+	AggregateType string
+	EventType     string
+	Payload       string
+	Timestamp     string `json:",omitempty"` // "": the commit time
+	Topic         string
+	Headers       []string // header keys as sent
+	Warning       string   // for the operator; may be empty
+}
+
+// A plan is a Config bound to one version of a table. Columns are indexes, or none.
+type plan struct {
+	rules         *rules
+	table         *source.Table
+	name          string // schema.table
+	label         string // name, or the table's alias
+	tableName     []byte
+	id            int
+	key           int       // the ID column if there is no aggregate ID
+	keyPath       *jsonPath // selects the key within the key column; nil: the whole value
+	aggregateID   int
+	aggregateType int
+	eventType     int
+	payload       int
+	timestamp     int
+	zone          *time.Location // for timestamp values without a zone
+	version       int            // schema version column
+	textPayload   bool           // the payload is text, so it can be blank
+	used          []int          // columns that must not be absent from a row
+
+	topic         []boundPart
+	constantTopic string // the topic, if it depends on no column
+	template      string
+	routeBy       int // the column that is rewritten into the topic; none: use the template
+
+	headers       []boundHeader
+	headerCap     int // headers to preallocate per row; grows to the most seen
+	headersColumn int // the column whose JSON members become headers
+	trace         int
+	partition     int
+	ceSource      []byte
+
+	format      Format
+	valuePrefix string // constant prefix of every value
+	members     []member
+	braces      bool // wrap the members in an object
+	namedSchema bool // the schema name includes the aggregate type
+
+	needsArena  bool           // messages need arena space, not just the row's bytes
+	keyTypes    [2]connectType // of the key, and of the event ID when it replaces a NULL key
+	keyPrefixes [2]string
+	warning     string
+}
+
+// compile binds the rules to table.
+func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
+	var bad problems
+	c := &r.cfg.Columns
+	p := &plan{rules: r, table: table, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name), aggregateID: noColumn, routeBy: noColumn, trace: noColumn, partition: noColumn}
+	if p.label == "" {
+		p.label = p.name
+	}
+	p.id = findColumn(table, r.id(), &bad)
+	p.aggregateType = findColumn(table, r.aggregateType(), &bad)
+	p.eventType = findColumn(table, r.eventType(), &bad)
+	p.payload = findColumn(table, r.payload(), &bad)
+	p.timestamp = findColumn(table, r.optionalRole("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
+	p.headersColumn = findColumn(table, r.optionalRole("headers", "COLUMN_HEADERS", c.Headers), &bad)
+	p.version = findColumn(table, r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
+	switch {
+	case r.keyPath != nil:
+		p.keyPath = r.keyPath
+		r.checkKeyPathColumn(p, &bad)
+	case c.AggregateID != None:
+		p.aggregateID = findColumn(table, r.aggregateID(), &bad)
+	}
+	r.checkColumnTypes(p, &bad)
+	if len(bad) == 0 { // otherwise a missing column would be reported twice
+		p.textPayload = table.Columns[p.payload].Kind != source.Bytes
+		p.ceSource = []byte(r.ceSource(p))
+		p.bindKey(&bad)
+		r.bindZone(p)
+		r.bindTopic(p, &bad)
+		r.bindHeaders(p, &bad)
+		r.bindFormat(p, r.bindPlacement(p, &bad), &bad)
+	}
+	if err := bad.fault(fault.CodeTableUnusable); err != nil {
+		return nil, err
+	}
+	p.collectUsedColumns()
+	p.headerCap = len(p.headers)
+	if p.format == FormatCloudEvents {
+		p.headerCap += 8
+	} else if p.format == FormatCloudEventsJSON {
+		p.headerCap++
+	}
+	p.needsArena = len(p.members) > 0 || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
+		slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.column == headerPosition })
+	return p, nil
+}
+
+// collectUsedColumns fills p.used with the columns that the plan reads.
+func (p *plan) collectUsedColumns() {
+	p.used = []int{p.id, p.key, p.payload}
+	for _, t := range p.topic {
+		p.used = append(p.used, t.column)
+	}
+	for _, h := range p.headers {
+		p.used = append(p.used, h.column)
+	}
+	for _, m := range p.members {
+		p.used = append(p.used, m.column)
+	}
+	p.used = append(p.used, p.routeBy, p.timestamp, p.headersColumn, p.trace, p.partition, p.version)
+	if p.format != FormatRaw && p.format != "" {
+		p.used = append(p.used, p.aggregateID, p.aggregateType, p.eventType)
+	}
+	p.used = slices.DeleteFunc(p.used, func(c int) bool { return c < 0 })
+	slices.Sort(p.used)
+	p.used = slices.Compact(p.used)
+}
+
+// aggregateColumn returns the source of the envelope's aggregateId field.
+func (p *plan) aggregateColumn() int {
+	if p.keyPath != nil {
+		return memberKey
+	}
+	return p.aggregateID
+}
+
+// schemaNameColumn returns the column whose value is part of the value schema's name.
+func (p *plan) schemaNameColumn() int {
+	if p.routeBy >= 0 {
+		return p.routeBy
+	}
+	return p.aggregateType
+}
+
+// versionOf returns the version of the value schema, or nil.
+func (p *plan) versionOf(row *source.Row) []byte {
+	if p.version < 0 {
+		return nil
+	}
+	return bytesOf(&row.Values[p.version])
+}
+
+func (p *plan) mapping() Mapping {
+	m := Mapping{
+		Table: p.name, ID: p.columnName(p.id), AggregateID: p.columnName(p.aggregateID), AggregateType: p.columnName(p.aggregateType),
+		EventType: p.columnName(p.eventType), Payload: p.columnName(p.payload), Timestamp: p.columnName(p.timestamp), Topic: p.template, Warning: p.warning,
+	}
+	if p.keyPath != nil {
+		m.AggregateID = keyPathPrefix + p.keyPath.text
+	}
+	for _, h := range p.headers {
+		m.Headers = append(m.Headers, h.name)
+	}
+	if p.headersColumn >= 0 {
+		m.Headers = append(m.Headers, "members of "+p.columnName(p.headersColumn))
+	}
+	return m
+}
+
+// columnName returns the name of column i, or "" for none.
+func (p *plan) columnName(i int) string {
+	if i < 0 {
+		return ""
+	}
+	return p.table.Columns[i].Name
+}
