@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -52,7 +53,7 @@ func TestEventsComeWhenTheirTopicIsThere(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := exactlyOnce(t).parking()
+				r := exactlyOnce(t).withParking()
 				core, logs := observer.New(zap.WarnLevel)
 				r.log = zap.New(core)
 				var tries atomic.Int32
@@ -86,7 +87,7 @@ func TestEventsComeWhenTheirTopicIsThere(t *testing.T) {
 				if _, err := r.engine.Release(t.Context(), "t", "1", func(int, error) {}); !fault.Is(err, fault.CodeConfig) {
 					t.Errorf("left an event out that was sent: %v", err)
 				}
-				if n := logs.FilterMessageSnippet("stays parked").Len(); n != int(tries.Load()) {
+				if n := logs.FilterMessageSnippet("stay parked").Len(); n != int(tries.Load()) {
 					t.Errorf("%d warnings that it stays parked", n)
 				}
 				r.append("a")
@@ -115,20 +116,20 @@ func twoTopics(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 func TestTopicThatStaysAway(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		onReject OnReject
+		onReject parking.Policy
 		hold     bool
 		after    string // what is parked when it was away for too long
 		then     string // what it has when it was made
 	}{
-		"stop":        {onReject: Stop, after: "t:2", then: "1 3 5"},
-		"held":        {onReject: Stop, hold: true, after: "t:2", then: "1 3 5"},
-		"skip":        {onReject: Skip, after: "", then: "5"},
-		"dead letter": {onReject: DeadLetter, after: "t:2", then: "1 3 5"},
+		"stop":        {onReject: parking.Stop, after: "t:2", then: "1 3 5"},
+		"held":        {onReject: parking.Stop, hold: true, after: "t:2", then: "1 3 5"},
+		"skip":        {onReject: parking.Skip, after: "", then: "5"},
+		"dead letter": {onReject: parking.Park, after: "t:2", then: "1 3 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := exactlyOnce(t).parking()
+				r := exactlyOnce(t).withParking()
 				r.onReject, r.hold, r.route = c.onReject, c.hold, twoTopics
 				there := r.withoutTopic(func(*sink.Message) *sink.Refusal { return nil })
 				r.start()
@@ -144,7 +145,7 @@ func TestTopicThatStaysAway(t *testing.T) {
 				if got := r.parked(); got != c.after {
 					t.Errorf("when it stayed away, parked %q, want %q", got, c.after)
 				}
-				if c.onReject == Stop && !c.hold {
+				if c.onReject == parking.Stop && !c.hold {
 					if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), `event "1"`) {
 						t.Errorf("ended with %v", err)
 					}
@@ -162,11 +163,11 @@ func TestTopicThatStaysAway(t *testing.T) {
 // What is refused on its own when its topic is there at last is OnReject's matter, too.
 func TestRefusedWhenItsTopicIsThere(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[OnReject]string{Stop: "1 3", Skip: "1 3 4 5", DeadLetter: "1 3"} {
+	for name, c := range map[parking.Policy]string{parking.Stop: "1 3", parking.Skip: "1 3 4 5", parking.Park: "1 3"} {
 		t.Run(string(name), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := exactlyOnce(t).parking()
+				r := exactlyOnce(t).withParking()
 				r.onReject = name
 				there := r.withoutTopic(func(m *sink.Message) *sink.Refusal {
 					if string(m.ID) == "2" {
@@ -179,7 +180,7 @@ func TestRefusedWhenItsTopicIsThere(t *testing.T) {
 				r.want("before", "t", "")
 				there.Store(true)
 				time.Sleep(time.Minute)
-				if name == Stop {
+				if name == parking.Stop {
 					if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "too_large") {
 						t.Errorf("ended with %v", err)
 					}
@@ -197,7 +198,7 @@ func TestRefusedWhenItsTopicIsThere(t *testing.T) {
 func TestSkipLeavesWhatWasParkedBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := exactlyOnce(t).parking()
+		r := exactlyOnce(t).withParking()
 		there := r.withoutTopic(func(*sink.Message) *sink.Refusal { return nil })
 		r.start()
 		r.append("a")
@@ -205,7 +206,7 @@ func TestSkipLeavesWhatWasParkedBefore(t *testing.T) {
 		if err := r.end(true); err != nil {
 			t.Fatal(err)
 		}
-		r.onReject = Skip
+		r.onReject = parking.Skip
 		r.start()
 		time.Sleep(2 * absentFor)
 		there.Store(true)
@@ -218,7 +219,7 @@ func TestSkipLeavesWhatWasParkedBefore(t *testing.T) {
 func TestUnreadableLettersHoldUpNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := exactlyOnce(t).parking()
+		r := exactlyOnce(t).withParking()
 		core, logs := observer.New(zap.WarnLevel)
 		r.log = zap.New(core)
 		r.route = twoTopics
@@ -228,13 +229,13 @@ func TestUnreadableLettersHoldUpNothing(t *testing.T) {
 		r.want("before", "t", "")
 		r.letters.(*box).closed.Store(true)
 		there.Store(true)
-		time.Sleep(2 * lookPause)
+		time.Sleep(2 * time.Second)
 		for _, ids := range []string{"2", "2 3", "2 3 4"} {
 			r.append("other")
 			r.want("others", "u", ids)
 		}
 		time.Sleep(10 * time.Minute)
-		if n := logs.FilterMessageSnippet("can't be read").Len(); n != 1 {
+		if n := logs.FilterMessageSnippet("cannot be read").Len(); n != 1 {
 			t.Errorf("told %d times", n)
 		}
 		r.letters.(*box).closed.Store(false)

@@ -6,24 +6,30 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// keptLease is one that is never lost.
-type keptLease struct{ source.Lease }
+type validLease struct{ source.Lease }
 
-func (keptLease) Valid() bool { return true }
+func (validLease) Valid() bool { return true }
 
-// ready takes every batch at once.
-type ready struct{ sink.Sink }
+// instantSink acknowledges every batch immediately.
+type instantSink struct{ sink.Sink }
 
-func (ready) Publish(_ context.Context, _ []sink.Message, done func(error)) { done(nil) }
+func (instantSink) Publish(_ context.Context, _ []sink.Message, done func(error)) { done(nil) }
 
-// taker gives what hands a batch of n rows to a sink that takes it at once.
-func taker(tb testing.TB, n int) func() {
+// repeatingStream returns the same batch forever.
+type repeatingStream struct {
+	source.Stream
+	batch source.Batch
+}
+
+func (s *repeatingStream) Next(context.Context) (source.Batch, error) { return s.batch, nil }
+
+// forwarder returns a function that moves one batch of n rows through a reader.
+func forwarder(tb testing.TB, n int) func() {
 	tb.Helper()
 	tx := &source.Tx{ID: "1", CommitAt: time.Unix(0, 0)}
 	rows, messages := make([]source.Row, n), make([]sink.Message, n)
@@ -31,33 +37,35 @@ func taker(tb testing.TB, n int) func() {
 		rows[i] = source.Row{Table: sourcetest.Table, Tx: tx, Index: uint32(i)}
 		messages[i] = sink.Message{Topic: "t", Table: "outbox", ID: []byte(strconv.Itoa(i)), Value: []byte("{}")}
 	}
-	e := New(Config{Route: func(_ []source.Row, dst []sink.Message) ([]sink.Message, error) { return append(dst, messages...), nil }})
-	e.lease = keptLease{}
-	r := &run{Engine: e, sink: ready{}, tracker: newTracker(limits{events: 1 << 40, bytes: 1 << 40, unsaved: 1 << 40}, "", checkpoint.Done{})}
-	batch := source.Batch{Rows: rows, Position: "fake1?n=1"}
+	s := New(Config{
+		Route:        func(_ []source.Row, dst []sink.Message) ([]sink.Message, error) { return append(dst, messages...), nil },
+		BufferEvents: 1 << 40, BufferBytes: 1 << 40, CheckpointMaxEvents: 1 << 40,
+	}).supervisor
+	s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
+	r := s.newSession(newStreamHandle(&repeatingStream{batch: source.Batch{Rows: rows, Position: "fake1?n=1"}})).reader
+	ctx := tb.Context()
+	r.publisher.bind(ctx)
 	return func() {
-		if err := r.take(tb.Context(), tb.Context(), nil, batch); err != nil {
+		if err := r.forward(ctx, ctx); err != nil {
 			tb.Fatal(err)
 		}
 	}
 }
 
-// The engine's part of the budget: a handful of allocations for a batch,
-// however many rows it has.
-func TestTakeAllocations(t *testing.T) {
+func TestAllocationsDoNotGrowWithBatchSize(t *testing.T) {
 	for _, n := range []int{1, 10, 1000} {
-		if allocs := testing.AllocsPerRun(100, taker(t, n)); allocs > 8 {
-			t.Errorf("%.0f allocations for a batch of %d", allocs, n)
+		if allocs := testing.AllocsPerRun(100, forwarder(t, n)); allocs > 8 {
+			t.Errorf("%.0f allocations for a batch of %d rows", allocs, n)
 		}
 	}
 }
 
-// BenchmarkTake is the engine's work for batches of 1000 rows.
-func BenchmarkTake(b *testing.B) {
-	take := taker(b, 1000)
+// BenchmarkForward measures the engine's work on batches of 1000 rows.
+func BenchmarkForward(b *testing.B) {
+	forward := forwarder(b, 1000)
 	b.ReportAllocs()
 	for b.Loop() {
-		take()
+		forward()
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*1000), "ns/row")
 }

@@ -1,56 +1,53 @@
-// Package pipeline is the engine: it moves rows from a source to a sink and
-// places from the sink back to the checkpoint and the source.
+// Package pipeline moves rows from a source to a sink, and acknowledged positions back to the
+// checkpoint store and the source.
 //
-//	Next -> Route -> tracker.add -> Publish ....done....> tracker.settle
-//	                                                        | settled prefix
-//	                Confirm(pos) <- Save(pos) <-------------+
-//	goroutine A (forward): Next, Route, add, Publish
-//	goroutine B (backward): wait, Save, Confirm
+//	reader:   Next -> Route -> validate -> track -> Publish
+//	                                         |         | acknowledgement
+//	                                      tracker <----+
+//	                                         | settled prefix
+//	session:           Confirm <- Save <-----+
 //
-// With exactly-once delivery the sink's Commit takes the place of Save: it makes
-// the events visible and the checkpoint durable in one (saver.go, commit).
+// Start reading at reader.forward, which is the normal path of a batch. With exactly-once
+// delivery the sink's Commit replaces Save, and makes events and checkpoint visible together.
 //
-// One loop (Engine.Run) decides about restarts. Each turn is a session: lease,
-// checkpoint, sink, stream, the two goroutines, settle. A *fault.Error ends the
-// run, or has it held (held.go). Everything else waits and opens a new session; so
-// does a configuration fault once a stream was open (permanent).
+// # Goroutines
+//
+// [Engine.Run] runs the supervisor, which owns the lease, the sink and the checkpointer, and
+// makes every decision to retry, hold or exit. Each attempt is a session: the lifetime of one
+// stream. The session's loop runs on the supervisor's goroutine and starts three others: the
+// reader, one save at a time, and the watcher for missing topics in package parking. Other
+// goroutines reach the engine only through the commandQueue, the statusBoard and the registry of
+// parked entries.
 //
 // # Invariants
 //
-// They are cited by number at the lines that uphold them.
+// The code cites them by number.
 //
-//   - I1: A position is saved only when every row up to it is durable at the
-//     sink (or durably parked).
-//   - I2: The source is told (Confirm) only after Save returned. Idle progress
-//     obeys it too: it is a Batch without rows whose Position is the log's end as the
-//     server told it; at most one per checkpoint interval, at once if the server
-//     asks for a reply. So confirmed <= saved, always.
-//   - I3: A position is a commit boundary, or (exactly-once, or where it
-//     stopped) a row ordinal inside one named transaction, or a border of the first
-//     snapshot. Progress never moves on BEGIN, on a GTID event, on a timer, or in
-//     the middle of a multi-row event.
-//   - I4: A new stream is opened only when no batch of the old one is open:
-//     settle, save, then reopen from the settled place (a reconnect repeats
-//     nothing). If they can't settle, the producer ends first.
-//   - I5: Nothing is skipped silently. A row that can't be routed or is refused
-//     stops the stream or is parked. A log record that can't be decoded is an
-//     error. Every default branch over event kinds counts and decides. What can be
-//     judged before sending (size, topic name, key, mapping) is judged before
-//     anything behind that row is handed to the sink.
-//   - I6: Save is atomic; an unreadable or foreign checkpoint is refused, never
-//     taken as "start anew". No fallback ever means "start at now". The first
-//     start saves an intent before it makes anything on the server, so that a
-//     crash in between is told from a loss.
-//   - I7: A stop is: stop reading, settle, save, confirm, close; in that order,
-//     each with a time limit.
-//   - I8: Alive means moving: readiness follows bytes read and acks received,
-//     not the existence of a process.
-//   - I9: A session starts in this order: lease held, then (exactly-once) the
-//     sink opened, which fences the old producer and ends its transaction, then the
-//     checkpoint loaded, then the stream opened. On losing the lease nothing is
-//     read, sent, sent again or saved; answers to requests on the wire still
-//     count. The next session takes the lease again and reloads the checkpoint: if
-//     it equals its own last save, nobody was active, the sink finishes what it
-//     has, and it goes on without a repeat; otherwise all that is in doubt is
-//     abandoned.
+//   - I1: A position is saved only when every row up to it is durable at the sink, or durably parked.
+//   - I2: A position is confirmed to the source only after it is saved. This includes idle
+//     progress, which is a batch without rows that carries the end of the log. It is saved at most
+//     once per checkpoint interval, or immediately if the server requests a reply.
+//   - I3: A position is a commit boundary, a snapshot boundary, or a row ordinal inside one named
+//     transaction (with exactly-once delivery, or at a stop). Progress never advances on BEGIN, on
+//     a GTID event, on a timer, or inside a multi-row event.
+//   - I4: A new stream is opened only when no batch of the previous one is in flight. The engine
+//     settles, saves and reopens at the settled position, so a reconnect causes no duplicates.
+//     If the batches cannot settle, the sink is closed first.
+//   - I5: Nothing is skipped silently. An unroutable or rejected row stops the stream, is parked,
+//     or is skipped on request and logged. An undecodable log record is an error, and every
+//     default branch over event kinds counts the event and decides explicitly. Whatever can be
+//     validated in advance (size, topic name, key, mapping) is validated before any later row
+//     reaches the sink.
+//   - I6: Save is atomic. An unreadable or foreign checkpoint is an error, never a first start, and
+//     no fallback means "start from now". A first start saves its intent before it creates anything
+//     on the server, so that a crash in between can be distinguished from a lost checkpoint.
+//   - I7: Shutdown stops reading, settles, saves, confirms and closes, in that order, each step
+//     with a time limit.
+//   - I8: Readiness depends on bytes read and acknowledgements received, not on the process being alive.
+//   - I9: A session acquires the lease, opens the sink (exactly-once only; this fences the previous
+//     producer and ends its transaction), loads the checkpoint and opens the stream, in that order.
+//     Without the lease nothing is read, sent, retried or saved, but responses to requests already
+//     sent still count. The next session reacquires the lease and reloads the checkpoint. If that is
+//     this instance's own last save, no other instance was active: the sink finishes its batches
+//     and there are no duplicates. Otherwise those batches are abandoned.
 package pipeline

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -36,8 +37,8 @@ type rig struct {
 	nextID int
 
 	transactions *Transactions
-	onReject     OnReject
-	letters      DeadLetters
+	onReject     parking.Policy
+	letters      parking.Log
 	parkMax      int
 	startTimeout time.Duration
 	hold         bool
@@ -568,7 +569,7 @@ func TestEngineKnowsItsOwnSaveInDoubt(t *testing.T) {
 		r.source.LoseLease(true)
 		time.Sleep(5 * time.Second)
 		r.store.ReleaseSaves()
-		r.store.Put(r.engine.tried[0]) // it had arrived
+		r.store.Put(r.engine.supervisor.checkpoints.inDoubt[0]) // it had arrived
 		r.source.FreeLease()
 		time.Sleep(10 * time.Second)
 		_ = r.end(true)

@@ -422,10 +422,10 @@ func TestEngineKnowsEachOfItsSavesInDoubt(t *testing.T) {
 		r.append("c")
 		time.Sleep(30 * time.Second) // the first try is given up, others follow
 		synctest.Wait()
-		if n := len(r.engine.tried); n != 2 {
+		if n := len(r.engine.supervisor.checkpoints.inDoubt); n != 2 {
 			t.Fatalf("%d tries are remembered, want one for each place", n)
 		}
-		first := r.engine.tried[0]
+		first := r.engine.supervisor.checkpoints.inDoubt[0]
 		r.source.LoseLease(true)
 		time.Sleep(5 * time.Second)
 		r.store.ReleaseSaves()
@@ -480,9 +480,9 @@ func TestEngineSinkFailsWithoutTheLease(t *testing.T) {
 		r.append("b")
 		r.append("c")
 		synctest.Wait()
-		r.engine.tracker.mu.Lock()
-		r.engine.tracker.err = errLeaseLost // a ticket that was held back under load
-		r.engine.tracker.mu.Unlock()
+		r.engine.status.tracker.mu.Lock()
+		r.engine.status.tracker.err = errLeaseLost // a ticket that was held back under load
+		r.engine.status.tracker.mu.Unlock()
 		r.source.LoseLease(true)
 		time.Sleep(5 * time.Second)
 		r.sink().FailOne(errors.New("the topic is gone"))

@@ -45,11 +45,11 @@ func TestKeptIsToldWhileItStandsStill(t *testing.T) {
 				}
 				time.Sleep(time.Hour)
 				s := r.engine.Status()
-				if string(s.State) != name || s.Retention.Bytes < 100 || time.Since(s.Retention.AskedAt) > 2*keptEvery {
+				if string(s.State) != name || s.Retention.Bytes < 100 || time.Since(s.Retention.AskedAt) > 2*retentionInterval {
 					t.Errorf("%s: %+v, asked %v ago", s.State, s.Retention, time.Since(s.Retention.AskedAt))
 				}
 				r.source.FailKept(errors.New("no database"))
-				time.Sleep(2 * maxAttemptPause)
+				time.Sleep(2 * maxHeldDelay)
 				if s := r.engine.Status(); !s.Retention.AskedAt.IsZero() {
 					t.Errorf("an old answer is told: %+v", s.Retention)
 				}

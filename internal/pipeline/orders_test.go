@@ -454,7 +454,7 @@ func TestHoldsForALostPlace(t *testing.T) {
 func TestADeletedCheckpointForgetsWhatIsParked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.hold = true
 		r.start()
 		r.append("bad")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 	"github.com/outboxd/outboxd/source"
@@ -24,14 +25,14 @@ import (
 // box keeps dead letters in the sinks of a rig, in a topic called dead.
 type box struct {
 	r       *rig
-	letters []Letter      // by number
-	slow    time.Duration // what a read takes
-	closed  atomic.Bool   // a read fails after 30 s, for a transaction is open in the topic
-	end     int64         // as it was …
-	asked   time.Time     // … then
+	letters []parking.Letter // by number
+	slow    time.Duration    // what a read takes
+	closed  atomic.Bool      // a read fails after 30 s, for a transaction is open in the topic
+	end     int64            // as it was …
+	asked   time.Time        // … then
 }
 
-func (b *box) Wrap(_ context.Context, l *Letter) ([]sink.Message, error) {
+func (b *box) Wrap(_ context.Context, l *parking.Letter) ([]sink.Message, error) {
 	b.letters = append(b.letters, *l)
 	m := sink.Message{Topic: "dead", Value: fmt.Append(nil, len(b.letters)-1), Headers: []sink.Header{{Name: "entry", Value: []byte(l.Entry)}}}
 	if l.Known != nil {
@@ -66,7 +67,7 @@ func (b *box) there() (all []sink.Message) {
 	return all
 }
 
-func (b *box) Read(_ context.Context, e *checkpoint.Parked, limit int) (found []Letter, more bool, err error) {
+func (b *box) Read(_ context.Context, e *checkpoint.Parked, limit int) (found []parking.Letter, more bool, err error) {
 	time.Sleep(b.slow)
 	if b.closed.Load() {
 		time.Sleep(30 * time.Second)
@@ -91,9 +92,9 @@ func (b *box) Read(_ context.Context, e *checkpoint.Parked, limit int) (found []
 }
 
 // parking makes a rig that parks what its sinks refuse: key bad, once it was sent.
-func (r *rig) parking() *rig {
+func (r *rig) withParking() *rig {
 	r.refusing()
-	r.onReject, r.parkMax = DeadLetter, 10
+	r.onReject, r.parkMax = parking.Park, 10
 	r.letters = &box{r: r}
 	return r
 }
@@ -146,7 +147,7 @@ func everyDelivery(t *testing.T, test func(t *testing.T, r *rig)) {
 	for name, rigOf := range map[string]func(*testing.T) *rig{"at-least-once": newRig, "exactly-once": exactlyOnce} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(t, rigOf(t).parking()) })
+			synctest.Test(t, func(t *testing.T) { test(t, rigOf(t).withParking()) })
 		})
 	}
 }
@@ -287,7 +288,7 @@ func TestParkingHasLimits(t *testing.T) {
 			}
 		}
 		r.start()
-		if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic refuses") {
+		if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
 			t.Fatalf("result %v", err)
 		}
 		r.prepare = refusing
@@ -311,7 +312,7 @@ func TestParkingHasNoRoomForAKey(t *testing.T) {
 		})
 		r.start()
 		r.append("a", strings.Repeat("k", checkpoint.MaxParkedIDBytes), "b")
-		if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "no room") || !strings.Contains(fault.As(err).Fix, "outboxd skip --id '2'") {
+		if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "the checkpoint allows") || !strings.Contains(fault.As(err).Fix, "outboxd skip --id '2'") {
 			t.Errorf("result %.300v", err)
 		}
 		if got := r.parked(); got != "" {
@@ -346,7 +347,7 @@ func TestDeadLetterTopicRefuses(t *testing.T) {
 			r.append("a", key, "b")
 			r.append("c")
 			for range 20 {
-				if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic refuses") {
+				if err := r.end(false); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
 					t.Fatalf("%s: result %v", key, err)
 				}
 				r.start()
@@ -634,7 +635,7 @@ func TestAnAggregateWaitsInOnePlace(t *testing.T) {
 func TestARefusedEventDoesNotWaitBehindItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.prepare = func(f *sinktest.Fake) {
 			f.Refuse = func(m *sink.Message) *sink.Refusal {
 				if string(m.Key) == "bad" && m.Topic == "t" {
@@ -729,7 +730,7 @@ func TestReleaseWithRareSaves(t *testing.T) {
 	everyDelivery(t, func(t *testing.T, r *rig) {
 		r.interval = 10 * time.Minute
 		r.start()
-		for range sentAgain + 1 {
+		for range parking.ReleaseBatchSize + 1 {
 			r.append("bad")
 		}
 		time.Sleep(5 * time.Second)
@@ -742,7 +743,7 @@ func TestReleaseWithRareSaves(t *testing.T) {
 			released <- err
 		}()
 		time.Sleep(25 * time.Second)
-		if got := len(strings.Fields(r.to("t"))); got != sentAgain {
+		if got := len(strings.Fields(r.to("t"))); got != parking.ReleaseBatchSize {
 			t.Errorf("while it reads on, t has %d", got)
 		}
 		if err := <-released; err != nil {
@@ -830,7 +831,7 @@ func TestAsksOfWhoCanNot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t).parking()
+				r := newRig(t).withParking()
 				r.hold = true
 				r.start()
 				r.append("bad")
@@ -855,7 +856,7 @@ func TestAsksOfWhoCanNot(t *testing.T) {
 func TestAskThatDoesNotBeginInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.start()
 		r.append("bad", "unroutable")
 		time.Sleep(5 * time.Second)
@@ -868,7 +869,7 @@ func TestAskThatDoesNotBeginInTime(t *testing.T) {
 		if _, err := r.release(ctx, "t/bad"); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "not finished yet") {
 			t.Errorf("release: %v", err)
 		}
-		if _, err := r.engine.Drop(ctx, "t#2", func(int, error) {}); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "could not begin") {
+		if _, err := r.engine.Drop(ctx, "t#2", func(int, error) {}); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "timed out in the queue") {
 			t.Errorf("drop: %v", err)
 		}
 		r.sink().ReleaseAll()
@@ -897,7 +898,7 @@ func TestParkedWithoutDeadLetters(t *testing.T) {
 func TestStopWithAsks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.start()
 		r.append("bad", "unroutable")
 		time.Sleep(5 * time.Second)
@@ -933,7 +934,7 @@ func TestStopWithAsks(t *testing.T) {
 func TestAStoppedEventWaitsToo(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.start()
 		r.append("bad")
 		time.Sleep(5 * time.Second)
@@ -957,7 +958,7 @@ func TestAStoppedEventWaitsToo(t *testing.T) {
 func TestReleaseStopsWhenSavesFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t).parking()
+		r := newRig(t).withParking()
 		r.start()
 		for range 1200 {
 			r.append("bad")
@@ -971,7 +972,7 @@ func TestReleaseStopsWhenSavesFail(t *testing.T) {
 			released <- err
 		}()
 		time.Sleep(time.Minute)
-		if n := len(strings.Fields(r.to("t"))); n != sentAgain {
+		if n := len(strings.Fields(r.to("t"))); n != parking.ReleaseBatchSize {
 			t.Errorf("sent %d without a save", n)
 		}
 		r.store.FailSave(nil)
@@ -1011,7 +1012,7 @@ func TestReleaseEndsNoHold(t *testing.T) {
 		if s := r.engine.Status(); s.State != Held || len(s.Parked) != 0 {
 			t.Errorf("it is %s with %v parked", s.State, s.Parked)
 		}
-		if n := lines.FilterMessageSnippet("going on").Len(); n != 0 {
+		if n := lines.FilterMessageSnippet("hold ended").Len(); n != 0 {
 			t.Errorf("%d times it said that it goes on", n)
 		}
 		r.want("what stands before it", "t", "2 1")
@@ -1068,14 +1069,4 @@ func TestReleaseWithoutAnEvent(t *testing.T) {
 		}
 		_ = r.end(true)
 	})
-}
-
-func TestLowerDeadLetterOffsetDoesNotHideParkedEvents(t *testing.T) {
-	t.Parallel()
-	var e entry
-	e.add(100)
-	e.add(1) // written while OUTBOXD_DEAD_LETTER_TOPIC named another topic
-	if e.Last != 100 || e.Events != 2 {
-		t.Errorf("%d events up to offset %d, want 2 up to 100", e.Events, e.Last)
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 )
@@ -164,7 +165,7 @@ func TestEngineSkipsWhatIsRefused(t *testing.T) {
 				if once {
 					r = exactlyOnce(t)
 				}
-				r.onReject = Skip
+				r.onReject = parking.Skip
 				r.refusing()
 				r.source.Together = 10
 				r.start()
@@ -191,9 +192,9 @@ func TestEngineSkipsWhatIsRefused(t *testing.T) {
 				if r.saved() != "fake:4" && !once {
 					t.Errorf("saved %q", r.saved())
 				}
-				for _, rows := range r.engine.refused {
+				for _, rows := range r.engine.supervisor.rejections.byTx {
 					for _, w := range rows {
-						if refusal := refusalOf(w.err); refusal == nil || refusal.Message != nil {
+						if refusal := asRefusal(w.err); refusal == nil || refusal.Message != nil {
 							t.Errorf("event %s is remembered with its batch", w.ID)
 						}
 					}
@@ -209,13 +210,13 @@ func TestSkippedIsKeptWhereItStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		r.refusing()
-		r.onReject = Skip
+		r.onReject = parking.Skip
 		r.start()
 		r.append("bad")
 		r.append("a")
 		time.Sleep(5 * time.Second)
 		_ = r.end(true)
-		r.onReject = Stop
+		r.onReject = parking.Stop
 		r.start()
 		r.append("bad")
 		_ = r.end(false)
@@ -251,7 +252,7 @@ func TestEngineSendsAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		r.onReject = Skip
+		r.onReject = parking.Skip
 		r.refusing()
 		r.wrap = func(s sink.Sink) sink.Sink { return isolating{s.(*sinktest.Fake), t} }
 		r.source.Together = 10

@@ -243,7 +243,7 @@ func TestReleaseOfATopicNeedsTheDeadLetterTopic(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		there.Store(true)
 		full.Store(true)
-		if n, err := r.release(t.Context(), "t"); n != 1 || !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic refuses") {
+		if n, err := r.release(t.Context(), "t"); n != 1 || !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
 			t.Errorf("released %d, %v", n, err)
 		}
 		time.Sleep(5 * time.Second)

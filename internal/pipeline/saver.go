@@ -10,179 +10,182 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 )
 
-const (
-	saveLimit = 10 * time.Second // of one save; as long as a lease is trusted
-	cutLimit  = time.Second      // of the last one after a cut
-	// endLimit is for ending a sink and for the last save. A sink of transactions may be ended only behind that, in closeLimit:
-	// so a stop takes less than 10 s more than its drain, as the documents say.
-	endLimit = 6 * time.Second
-)
+const saveRetryInterval = time.Second
 
-// saver has one place at a time saved, beside the loop that owns it, and
-// confirms it afterwards (I2). A failed save is tried again each second; meanwhile
-// the tracker's limit stops reading.
+// saver schedules a session's checkpoints. It runs one save at a time in the background and then
+// confirms the position to the source (I2). While saves fail, the tracker's limit stops the reader.
+// Only the session's loop calls its methods.
 type saver struct {
-	*run
-	result  chan saved // of the save that is under way; nil when none is
+	cfg         *Config
+	checkpoints *checkpointer
+	tracker     *tracker
+	counter     *deliveryCounter
+	status      *statusBoard
+	lease       source.Lease
+	stream      source.Stream
+	committer   sink.Committer // nil with at-least-once delivery
+
+	result  chan saveResult // of the running save; nil if there is none
 	cancel  context.CancelFunc
-	late    <-chan time.Time // when it takes longer than it may
-	tried   time.Time        // last attempt
-	failing bool             // it failed
-	barred  bool             // the lease is gone: nothing is saved any more
-	broken  error            // exactly-once: a commit failed, and its outcome is not known
+	overdue <-chan time.Time // fires when the running save has ignored its timeout
+
+	lastAttempt time.Time
+	failing     bool
+	disabled    bool  // the lease is lost
+	commitErr   error // a commit failed with an unknown outcome, which ends the session
 }
 
-// saved is what became of one save.
-type saved struct {
-	progress
+type saveResult struct {
+	progress   progress
 	checkpoint checkpoint.Checkpoint
 	err        error
 }
 
-// start begins a save when one is due. It reports that the lease forbids it.
-func (v *saver) start(ctx context.Context, p progress, now bool) (lost bool) {
-	if v.result != nil || v.barred || v.broken != nil || !p.moved || time.Now().Before(v.due(p, now)) {
+// ready reports whether there is something to save and a save may start.
+func (s *saver) ready(p progress) bool {
+	return p.dirty && s.result == nil && !s.disabled && s.commitErr == nil
+}
+
+// dueAt returns when p should be saved.
+func (s *saver) dueAt(p progress, immediately bool) time.Time {
+	switch {
+	case s.failing:
+		return s.lastAttempt.Add(saveRetryInterval)
+	case immediately, p.urgent:
+		return time.Time{}
+	case s.committer != nil && p.insideTx():
+		// Split a source transaction only if it would outlast the Kafka transaction.
+		return p.uncommittedSince.Add(s.cfg.Transactions.Timeout / 3)
+	case s.committer != nil && (p.rows > 0 || p.parkingDirty): // a drop involves no rows
+		return s.lastAttempt.Add(s.cfg.Transactions.Interval)
+	case p.rows*2 >= s.cfg.CheckpointMaxEvents:
+		return time.Time{}
+	}
+	return s.lastAttempt.Add(s.cfg.CheckpointInterval)
+}
+
+// schedule sets timer to the next due save.
+func (s *saver) schedule(timer *time.Timer, p progress) {
+	if s.ready(p) {
+		timer.Reset(max(0, time.Until(s.dueAt(p, false))))
+	}
+}
+
+// startIfDue starts a save if one is due. It reports whether it found the lease invalid instead.
+func (s *saver) startIfDue(ctx context.Context, p progress, immediately bool) (leaseLost bool) {
+	if !s.ready(p) || time.Now().Before(s.dueAt(p, immediately)) {
 		return false
 	}
-	if !v.lease.Valid() {
+	if !s.lease.Valid() {
 		return true
 	}
-	v.tried = time.Now()
-	result := make(chan saved, 1)
-	v.result = result
-	if v.committer != nil { // it has its own limits, and waits for brokers as long as they are away
-		ctx, v.cancel = context.WithCancel(ctx)
-		go func() { result <- v.commit(ctx) }()
+	result := make(chan saveResult, 1)
+	s.result, s.lastAttempt = result, time.Now()
+	if s.committer != nil { // Commit has its own timeouts and waits out a broker outage
+		ctx, s.cancel = context.WithCancel(ctx)
+		go func() { result <- s.commit(ctx) }()
 		return false
 	}
-	ctx, v.cancel = context.WithTimeout(ctx, saveLimit)
-	v.late = time.After(saveLimit + time.Second) // a store that heeds its context has answered by then
-	c := v.attempt(p.pos, p.inside)
-	go func() { result <- saved{p, c, v.store(ctx, c)} }()
+	ctx, s.cancel = context.WithTimeout(ctx, saveTimeout)
+	s.overdue = time.After(saveTimeout + saveGrace)
+	c := s.checkpoints.prepare(p.cursor)
+	go func() { result <- saveResult{p, c, s.checkpoints.write(ctx, c)} }()
 	return false
 }
 
-// commit makes what was published visible, and the place behind it durable with
-// it. The place is told when nothing more joins the transaction.
-func (v *saver) commit(ctx context.Context) (s saved) {
-	var sent []delivery
-	s.err = v.committer.Commit(ctx, func() []sink.Message {
-		s.progress = v.tracker.progress()
-		s.checkpoint = checkpoint.Checkpoint{Name: v.Name, Position: s.pos, Done: s.inside, Refused: v.refusedBehind(s.pos, s.inside), Parked: v.parking.entries(), Skipped: v.skips.all(), SavedAt: time.Now().UTC()}
-		sent = v.takeSent()
-		return v.Transactions.Records(s.checkpoint)
+// commit makes the published events and their checkpoint visible together. It runs in the
+// background and uses none of the saver's mutable fields.
+func (s *saver) commit(ctx context.Context) (r saveResult) {
+	var deliveries []delivery
+	r.checkpoint, r.err = s.checkpoints.commit(ctx, s.committer, func() checkpoint.Checkpoint {
+		r.progress, deliveries = s.tracker.progress(), s.counter.takeUncommitted()
+		return s.checkpoints.build(r.progress.cursor, s.checkpoints.parked.Entries())
 	})
-	if s.err == nil {
-		v.Transactions.Saved(s.checkpoint)
-		v.delivered(sent...)
+	if r.err == nil {
+		s.counter.count(deliveries...)
 	}
-	return s
+	return r
 }
 
-// took acts on the end of a save.
-func (v *saver) took(r saved) {
-	v.cancel()
-	v.result, v.late = nil, nil
-	if r.err != nil && v.committer != nil {
-		v.broken = fmt.Errorf("commit: %w", r.err)
-		return
-	}
-	if r.err != nil {
-		v.fails(r.err)
-		return
-	}
-	if v.failing {
-		v.Log.Info("checkpoint saved again", zap.String("position", string(r.pos)))
-	}
-	v.failing = false
-	v.note(r.checkpoint)
-	v.tracker.stored(r.progress)
-	v.stream.Confirm(r.pos) // I2: after Save, never before
-}
-
-// fails tells that the checkpoint can't be saved, or not yet: a disk that hangs gives no error.
-func (v *saver) fails(err error) {
-	if !v.failing && !v.barred {
-		v.Log.Error("can't save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached", zap.Error(err))
-	}
-	v.failing = true
-	v.update(func(s *Status) { s.SaveErr = err })
-}
-
-// bar ends saving: the lease is gone (I9).
-func (v *saver) bar() {
-	v.barred = true
-	if v.cancel != nil {
-		v.cancel()
-	}
-}
-
-// last waits for the save that is under way, and saves what is settled since, until a time.
-func (v *saver) last(ctx context.Context, until time.Time) {
-	limit := max(time.Until(until), cutLimit)
-	if ctx.Err() != nil {
-		limit = cutLimit
-	}
-	over := time.After(limit)
-	ctx = context.WithoutCancel(ctx)
-	v.failing = false
-	for range 2 {
-		if v.result == nil && (v.committer == nil || v.Engine.sink != nil) {
-			v.start(ctx, v.tracker.progress(), true)
+func (s *saver) handleResult(r saveResult) {
+	s.cancel()
+	s.result, s.overdue = nil, nil
+	switch {
+	case r.err != nil && s.committer != nil:
+		s.commitErr = fmt.Errorf("commit: %w", r.err)
+	case r.err != nil:
+		s.reportFailure(r.err)
+	default:
+		if s.failing {
+			s.cfg.Log.Info("checkpoint saved again", zap.String("position", string(r.progress.pos)))
 		}
-		if v.result == nil {
+		s.failing = false
+		s.checkpoints.markSaved(r.checkpoint)
+		s.tracker.markSaved(r.progress)
+		s.stream.Confirm(r.progress.pos) // I2: only after the save
+	}
+}
+
+// reportFailure reports a save that failed or is overdue.
+func (s *saver) reportFailure(err error) {
+	if !s.failing && !s.disabled {
+		s.cfg.Log.Error("cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached", zap.Error(err))
+	}
+	s.failing = true
+	s.status.update(func(status *Status) { status.SaveErr = err })
+}
+
+// disable cancels the running save and prevents further ones, because the lease is lost (I9).
+func (s *saver) disable() {
+	s.disabled = true
+	if s.cancel != nil {
+		s.cancel()
+	}
+}
+
+// flush waits for the running save and then saves whatever has settled since. It gives up at
+// deadline, or after saveGrace if ctx has ended.
+func (s *saver) flush(ctx context.Context, deadline time.Time, sinkClosed bool) {
+	limit := max(time.Until(deadline), saveGrace)
+	if ctx.Err() != nil {
+		limit = saveGrace
+	}
+	expired := time.After(limit)
+	ctx = context.WithoutCancel(ctx)
+	s.failing = false
+	for range 2 {
+		if s.committer == nil || !sinkClosed {
+			s.startIfDue(ctx, s.tracker.progress(), true)
+		}
+		if s.result == nil {
 			return
 		}
 		select {
-		case r := <-v.result:
-			v.took(r)
+		case r := <-s.result:
+			s.handleResult(r)
 			if r.err != nil {
 				return
 			}
-		case <-over:
-			v.cancel()
-			if v.committer != nil { // it may be carried out all the same
-				v.broken = errors.New("a commit was given up without its answer")
+		case <-expired:
+			s.cancel()
+			if s.committer != nil { // the brokers may still complete it
+				s.commitErr = errors.New("a commit was abandoned without a response")
 			}
 			return
 		}
 	}
 }
 
-// leave waits for a commit that was given up: closing the sink ends it.
-func (v *saver) leave() {
-	if v.result == nil {
+// awaitAbandonedCommit waits for the commit goroutine, which returns once the sink is closed.
+func (s *saver) awaitAbandonedCommit() {
+	if s.result == nil {
 		return
 	}
 	select {
-	case <-v.result:
-	case <-time.After(closeLimit):
-	}
-}
-
-// due tells when p is to be saved.
-func (v *saver) due(p progress, now bool) time.Time {
-	switch {
-	case v.failing:
-		return v.tried.Add(time.Second)
-	case now, p.urgent:
-		return time.Time{}
-	case v.committer != nil && p.inside != (checkpoint.Done{}):
-		// A transaction of the source is cut only when it would outlast one of Kafka.
-		return p.since.Add(v.Transactions.Timeout / 3)
-	case v.committer != nil && (p.rows > 0 || p.other): // a drop counts no rows
-		return v.tried.Add(v.Transactions.Interval)
-	case p.rows*2 >= v.CheckpointMaxEvents:
-		return time.Time{}
-	}
-	return v.tried.Add(v.CheckpointInterval)
-}
-
-// arm sets the loop's timer to the next save that is due.
-func (v *saver) arm(tick *time.Timer, p progress) {
-	if p.moved && v.result == nil && !v.barred && v.broken == nil {
-		tick.Reset(max(0, time.Until(v.due(p, false))))
+	case <-s.result:
+	case <-time.After(closeTimeout):
 	}
 }

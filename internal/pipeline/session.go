@@ -1,330 +1,272 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/source"
 )
 
-var (
-	errLeaseLost = errors.New("the lease is lost or in doubt")
-	// errOver is the cause that ends goroutine A when the session ends for
-	// another reason; it is never that reason itself.
-	errOver = errors.New("session over")
-)
-
 const (
-	// leaveTime is how long goroutine A may take to leave the sink after that
-	// failed or the lease is lost; it may wait there for a topic.
-	leaveTime = 2 * time.Second
-	// closeLimit bounds the end of a stream and of a failed sink.
-	closeLimit = 3 * time.Second
+	// readerExitTimeout is how long the reader may stay inside the sink, waiting for a topic for
+	// example, after the sink has failed or the lease is lost.
+	readerExitTimeout = 2 * time.Second
+	// closeTimeout limits closing a stream or a failed sink.
+	closeTimeout = 3 * time.Second
+	// finishTimeout limits closing the sink and the final save together. A transactional sink may
+	// need another closeTimeout, so a stop takes less than the documented DrainTimeout plus 10 s.
+	finishTimeout = 6 * time.Second
 )
 
-// session is one life of a stream. reading ends when a stop is asked for, ctx
-// when the drain is cut. moved reports whether anything was settled, which
-// resets the back-off.
-func (e *Engine) session(ctx, reading context.Context) (moved bool, err error) {
-	if e.Status().State != Standby {
-		e.enter(Starting, e.Status().Err)
-	}
-	if err := e.prepare(reading); err != nil {
-		return false, err
-	}
-	if e.from != e.last.Position { // I2, I4: what is settled is saved before the server is told by Open
-		if err := e.save(reading, e.from); err != nil {
-			return false, inPart("checkpoint", err)
-		}
-	}
-	e.unsettle()
-	stream, err := e.Source.Open(reading, e.from)
-	if err != nil {
-		return false, inPart("source", fmt.Errorf("open stream: %w", err))
-	}
-	if err := e.claim(reading); err != nil {
-		e.closeStream(ctx, stream)
-		return false, inPart("checkpoint", err)
-	}
-	r := e.newRun(stream)
-	e.activate(r)
-	began, done := e.from, e.done
-	err = r.run(ctx, reading)
-	e.update(func(s *Status) { heard(e.stream, s); e.stream, s.TakenAt = nil, time.Time{} })
-	p := r.tracker.progress()
-	e.from, e.done = p.pos, p.inside
-	if e.Transactions != nil { // what is acknowledged and not committed is void, or soon will be
-		e.from, e.done = e.last.Position, e.last.Done
-	}
-	if errors.Is(err, errOthers) {
-		e.done = checkpoint.Done{}
-	}
-	r.mu.Lock() // without the lease the sink goes on
-	void := r.lateRefusal
-	r.mu.Unlock()
-	if void != nil {
-		e.remember(void)
-	}
-	if fault.Is(err, fault.CodeEventRefused) {
-		if e.stoppedAt = r.stopped; r.stopped != nil {
-			e.saveRefused(ctx, r.stopped)
-		}
-	}
-	if at := (*source.SkippableError)(nil); errors.As(err, &at) && fault.As(err) != nil {
-		e.stoppedAt = &checkpoint.Refused{ID: at.ID, Table: at.Table, Reason: at.Reason, Behind: at.Behind}
-		e.saveRefused(ctx, e.stoppedAt)
-	}
-	return e.from != began || e.done != done, err
+// session is the lifetime of one stream. Its loop waits for acknowledgements, drives the saver and
+// decides when the session ends. The loop never blocks on a save or on the reader, so it reacts
+// immediately to a lost lease, a stop and an aborted drain.
+type session struct {
+	cfg     *Config
+	states  *stateMachine
+	parker  *parking.Parker
+	lease   source.Lease
+	stream  *streamHandle
+	sink    *sinkHandle
+	tracker *tracker
+	saver   *saver
+	reader  *reader // runs on its own goroutine
+	start   cursor
+
+	stopReading    context.CancelCauseFunc
+	stopPublishing context.CancelCauseFunc
+	readerResult   chan error
+
+	err        error            // first reason for ending
+	held       bool             // the engine is held for an event that the session has not passed yet
+	readerDone bool             // readerResult was received
+	leaseLost  bool             // nothing more may be sent or saved
+	deadline   <-chan time.Time // fires when the batches in flight are abandoned
+
+	// Results for the supervisor.
+	sinkClosed    bool
+	sinkSuspended bool // the sink keeps its batches until the next session knows whether it may send them
 }
 
-func (e *Engine) newRun(stream source.Stream) *run {
-	r := &run{Engine: e, stream: stream, sink: e.sink}
-	l := limits{events: e.BufferEvents, bytes: e.BufferBytes, unsaved: e.CheckpointMaxEvents}
-	if e.Transactions != nil {
-		r.committer = e.sink.(sink.Committer) // openSink has looked
-		l.inside, l.unsaved = true, math.MaxInt
+// newSession wires up a session for a stream that was opened at the settled position.
+func (s *supervisor) newSession(stream *streamHandle) *session {
+	cfg, start, exactlyOnce := s.cfg, s.checkpoints.settled, s.cfg.Transactions != nil
+	limits := limits{events: cfg.BufferEvents, bytes: cfg.BufferBytes, unsaved: cfg.CheckpointMaxEvents}
+	if exactlyOnce {
+		limits.savesInsideTx, limits.unsaved = true, math.MaxInt
 	}
-	r.doneBefore = e.done
-	r.tracker = newTracker(l, e.from, r.doneBefore)
-	return r
-}
-
-func (e *Engine) activate(r *run) {
-	e.mu.Lock()
-	e.tracker, e.stream, e.told = r.tracker, r.stream, r.sink
-	e.status.Sessions++
-	e.status.CaughtUp = false
-	e.status.LastRead = time.Now()
-	e.mu.Unlock()
-	e.started, e.reached, e.anew = true, true, false
-	if fault.Is(e.heldBy, fault.CodeEventRefused) { // that one may come again: it counts when it is behind us
-		return
+	tracker := newTracker(limits, start)
+	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
+	partial := &partialTx{delivered: start.partial, route: cfg.Route, exactlyOnce: exactlyOnce}
+	publisher := &publisher{sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
+	return &session{
+		cfg: cfg, states: s.states, parker: s.parker, lease: s.lease, stream: stream, sink: s.sink, tracker: tracker, start: start,
+		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
+		reader: &reader{
+			stream: stream.Stream, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
+			validator: validator{sink: s.sink, parked: s.checkpoints.parked, history: &s.rejections},
+			rejections: &rejectionHandler{
+				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked, skipped: &s.checkpoints.skipped, previousStop: s.stoppedAt,
+			},
+		},
 	}
-	e.goOn()
-	e.Log.Info("active", zap.String("position", string(e.from)))
 }
 
-// run is the state of one session while its stream is open.
-type run struct {
-	*Engine
-	stream     source.Stream
-	sink       sink.Sink
-	tracker    *tracker
-	committer  sink.Committer  // exactly-once only
-	doneBefore checkpoint.Done // rows that come first and are delivered
+// run publishes until the stream ends, something fails or attempt ends. It then settles, saves,
+// confirms and closes, in that order (I4, I7). It returns nil only after a clean stop.
+func (s *session) run(ctx, attempt context.Context) error {
+	status := s.states.status
+	status.attach(s.tracker, s.stream, s.sink)
+	defer status.detachStream()
+	// The event may be rejected again, so a hold for it ends only when the session has passed it.
+	if s.held = fault.Is(status.heldBy(), fault.CodeEventRefused); !s.held {
+		s.states.activate()
+		s.cfg.Log.Info("active", zap.String("position", string(s.start.pos)))
+	}
 
-	mu          sync.Mutex
-	sent        []delivery  // exactly-once: acknowledged and not committed
-	lateRefusal *refusedRow // what the sink refused after it was sent
-
-	stopped *checkpoint.Refused // what goroutine A stopped at
-	without error               // why the message that was tried last is refused; goroutine A reads it when nothing is open
-}
-
-// delivery is what one acknowledged batch adds to the counters. It keeps no
-// message: their memory is given back already.
-type delivery struct {
-	runs   []stretch
-	oldest time.Time // commit time of its first row
-}
-
-// stretch is a number of messages in a row with one table and topic.
-type stretch struct {
-	table, topic string
-	n            int
-}
-
-// run moves batches until the stream ends, something fails, or a stop is asked
-// for; then it settles, saves, confirms and closes, in that order (I4, I7).
-func (r *run) run(ctx, reading context.Context) error {
-	readCtx, stopReading := context.WithCancelCause(reading)
+	reading, stopReading := context.WithCancelCause(attempt)
 	defer stopReading(nil)
-	// Publishing goes on while a stop drains; it ends with the session only.
-	pubCtx, stopPublishing := context.WithCancelCause(ctx)
+	publishing, stopPublishing := context.WithCancelCause(ctx) // outlasts reading during a drain
 	defer stopPublishing(nil)
+	s.stopReading, s.stopPublishing, s.readerResult = stopReading, stopPublishing, make(chan error, 1)
+	go func() { s.readerResult <- s.reader.run(reading, publishing) }()
+	go s.parker.WatchTopics(reading, s.sink.topics, s.states.commands.submitOperation, stopReading)
 
-	forward := make(chan error, 1)
-	go func() { forward <- r.forward(readCtx, pubCtx) }()
-	go r.lookForTopics(readCtx, stopReading)
-
-	b := backward{run: r, saver: saver{run: r}, forward: forward, stopReading: stopReading, stopPublishing: stopPublishing}
-	end := b.loop(ctx, reading)
-	r.closeStream(ctx, r.stream)
-	return end
+	s.loop(ctx, attempt)
+	err := s.finish(ctx, attempt)
+	closeAndLog(ctx, s.stream, s.cfg.Log, "close stream")
+	return err
 }
 
-func (e *Engine) closeStream(ctx context.Context, stream source.Stream) {
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeLimit)
-	defer cancel()
-	if err := stream.Close(closing); err != nil {
-		e.Log.Debug("close stream", zap.Error(err))
-	}
-}
-
-// forward is goroutine A: Next, Route, add, Publish.
-func (r *run) forward(read, publish context.Context) error {
-	judge, _ := r.sink.(sink.Validator)
-	r.answerAsks(read, publish)
-	next := r.awaitAsks(read)
-	defer r.endAsks()
+// loop returns when there is nothing left to wait for, or no time left to wait.
+func (s *session) loop(ctx, attempt context.Context) {
+	saveTimer := time.NewTimer(s.cfg.CheckpointInterval)
+	defer saveTimer.Stop()
+	stopping, leaseDone := attempt.Done(), s.lease.Done()
 	for {
-		batch, err := r.stream.Next(next)
-		if err != nil && read.Err() == nil && errors.Is(err, errAsked) {
-			r.answerAsks(read, publish)
-			next = r.awaitAsks(read) //nolint:fatcontext // not made of the one before, which has ended
-			continue
+		if stopping != nil && attempt.Err() != nil {
+			stopping = nil
+			s.states.drain(context.Cause(attempt))
+			s.deadline = time.After(s.cfg.DrainTimeout)
 		}
-		if err != nil {
-			if read.Err() != nil {
-				return context.Cause(read)
+		p := s.tracker.progress()
+		s.observe(p)
+		if s.saver.startIfDue(ctx, p, s.readerDone && p.open == 0) {
+			s.loseLease()
+		}
+		if s.drained(p, attempt.Err() != nil) {
+			return
+		}
+		s.saver.schedule(saveTimer, p)
+		select {
+		case err := <-s.readerResult:
+			s.readerDone = true
+			if !errors.Is(err, errSessionEnded) && !errors.Is(err, errStop) {
+				s.fail(err)
 			}
-			return inPart("source", fmt.Errorf("read: %w", err))
-		}
-		r.update(func(s *Status) { s.TakenAt = time.Now() })
-		if batch, err = r.rest(batch); err != nil {
-			return err
-		}
-		if err := r.take(read, publish, judge, batch); err != nil {
-			return err
+		case r := <-s.saver.result:
+			s.saver.handleResult(r)
+		case <-s.saver.overdue:
+			s.saver.reportFailure(fmt.Errorf("save checkpoint: no response for %s", saveTimeout))
+		case <-s.tracker.changed:
+		case <-saveTimer.C:
+		case <-stopping: // handled at the top of the loop
+		case <-leaseDone:
+			leaseDone = nil
+			s.loseLease()
+		case <-s.deadline:
+			return
+		case <-ctx.Done():
+			return
 		}
 	}
 }
 
-// publisher is Publish or Try of the sink.
-type publisher func(ctx context.Context, batch []sink.Message, done func(error))
-
-// send hands messages, one per row, to the sink. pos is the resume point behind them, or "".
-func (r *run) send(read, publish context.Context, rows []source.Row, messages []sink.Message, pos source.Position, urgent bool) error {
-	return r.sendBy(read, publish, r.sink.Publish, rows, messages, pos, urgent)
-}
-
-func (r *run) sendBy(read, publish context.Context, by publisher, rows []source.Row, messages []sink.Message, pos source.Position, urgent bool) error {
-	if len(messages) == 0 {
-		if pos == "" {
-			return nil
-		}
-		// What is known of a transaction that was cut holds behind pos, too: it may be still to come.
-		return r.tracker.add(read, &ticket{pos: pos, urgent: urgent, beside: r.doneBefore != (checkpoint.Done{})})
+// observe ends a hold once a row from the stream has settled, and reacts to failures.
+func (s *session) observe(p progress) {
+	if s.held && (p.rows > p.replayed || p.partial != s.start.partial) {
+		s.held = false
+		s.states.activate()
 	}
-	last := len(messages) - 1
-	t := &ticket{pos: pos, rows: len(messages), messages: messages, urgent: urgent, oldest: rows[0].Tx.CommitAt, newest: rows[last].Tx.CommitAt}
-	for i := range messages {
-		size := messages[i].Size()
-		t.bytes += int64(max(size, int(rows[i].Size))) // a message keeps its row's other columns in memory, too
-		if r.Hooks.EventBytes != nil {
-			r.Hooks.EventBytes(size)
-		}
-	}
-	r.endsWith(t, rows[last], messages[last].ID)
-	if err := r.tracker.add(read, t); err != nil {
-		return err
-	}
-	for i := range rows { // until the answer only the places are needed: the messages hold what they took of the values
-		rows[i].Values = nil
-	}
-	r.update(func(s *Status) { s.EventsRead += uint64(len(messages)) })
-	if !r.lease.Valid() {
-		r.tracker.settle(t, errLeaseLost)
-		return errLeaseLost
-	}
-	by(publish, messages, func(err error) { r.settle(t, rows, messages, err) })
-	return nil
-}
-
-// endsWith notes the place behind t's last row in its transaction, when that goes on. Without an id nothing
-// proves later that the row is the same. Rows of a snapshot leave the log's transaction where it was.
-func (r *run) endsWith(t *ticket, row source.Row, id []byte) {
-	t.beside = row.Tx.Loose
 	switch {
-	case t.beside:
-		t.inside = r.doneBefore
-	case t.pos == "":
-		t.inside = checkpoint.Done{Tx: row.Tx.ID, Rows: row.Index + 1}
-		if id != nil {
-			t.inside.ID = nameOf(row, id)
+	case p.sinkFailed():
+		s.failSink(sinkError(p.err, &s.cfg.Hooks))
+	case s.saver.commitErr != nil:
+		s.failSink(s.saver.commitErr)
+	case p.err != nil:
+		s.loseLease()
+	}
+}
+
+// drained reports whether the loop has nothing left to wait for. A stop also waits until the
+// settled position is saved.
+func (s *session) drained(p progress, stopping bool) bool {
+	if !s.readerDone || s.saver.result != nil {
+		return false
+	}
+	return p.sinkFailed() || s.leaseLost || s.saver.commitErr != nil || p.open == 0 && (!p.dirty || !stopping)
+}
+
+// fail records the first reason for ending and stops the reader.
+func (s *session) fail(err error) {
+	if s.err == nil {
+		s.err = err
+	}
+	s.stopReading(errSessionEnded)
+}
+
+// failSink ends the session because the sink accepts nothing more. The reader may be blocked
+// inside it until it is closed.
+func (s *session) failSink(err error) {
+	s.fail(inSink.wrap(err))
+	s.stopPublishing(errSessionEnded)
+	s.limitWait()
+}
+
+// loseLease stops reading and saving. The sink checks the lease itself before it sends (I9).
+func (s *session) loseLease() {
+	s.fail(inLease.wrap(errLeaseLost))
+	s.saver.disable()
+	s.leaseLost = true
+	s.limitWait()
+}
+
+func (s *session) limitWait() {
+	if s.deadline == nil {
+		s.deadline = time.After(readerExitTimeout)
+	}
+}
+
+// finish stops the reader, closes the sink if any of its batches are in doubt, and saves the
+// settled position if that is still allowed. It returns the session's result.
+func (s *session) finish(ctx, attempt context.Context) error {
+	deadline, exactlyOnce := time.Now().Add(finishTimeout), s.sink.committer != nil
+	s.stopReading(errSessionEnded)
+	switch p := s.tracker.progress(); {
+	case s.leaseLost && s.readerDone && !exactlyOnce && !p.sinkFailed():
+		s.sinkSuspended = true
+	case s.leaseLost, p.open > 0, p.err != nil, !s.readerDone, s.saver.commitErr != nil:
+		s.closeSink(ctx)
+	}
+	s.saver.flush(ctx, deadline, s.sinkClosed)
+	if s.saver.commitErr != nil && !s.sinkClosed {
+		s.fail(inSink.wrap(s.saver.commitErr))
+		s.closeSink(ctx)
+		s.saver.awaitAbandonedCommit()
+	}
+
+	p := s.tracker.progress()
+	undelivered := p.open > 0 || p.err != nil || exactlyOnce && p.dirty
+	if undelivered && fault.As(s.err) != nil && componentOf(s.err) == inSource {
+		// The fault's fix would move the position past everything read so far. Make it transient:
+		// the next session delivers the missing events and then hits the fault again.
+		s.err = inSink.wrap(fmt.Errorf("cannot read further in the log (%s), and some earlier events are not delivered yet: %w", s.err.Error(), cmp.Or(p.err, s.saver.commitErr, errLeaseLost)))
+	}
+	if attempt.Err() != nil && fault.As(s.err) == nil && (p.dirty || p.err != nil) {
+		return drainIncomplete(fmt.Sprintf("stopped with %d unacknowledged batches (checkpoint saved: %t)", p.failed, !p.dirty), s.err)
+	}
+	return s.err
+}
+
+// closeSink stops the reader and closes the sink, so that a new stream may resend whatever could
+// not settle (I4).
+func (s *session) closeSink(ctx context.Context) {
+	s.stopPublishing(errSessionEnded)
+	s.sinkClosed = true
+	if !s.awaitReader() {
+		// The reader may be in a call to an unresponsive server. A forced close interrupts that.
+		canceled, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		cancel()
+		closed := make(chan struct{})
+		go func() {
+			defer close(closed)
+			_ = s.sink.Close(canceled)
+		}()
+		if !s.awaitReader() { // I7: a hung sink must not block shutdown
+			s.err = drainIncomplete(fmt.Sprintf("the sink did not return within %s of being closed", closeTimeout), s.err)
+			return
+		}
+		<-closed
+	}
+	closeAndLog(ctx, s.sink, s.cfg.Log, "close sink")
+}
+
+// awaitReader reports whether the reader returned within closeTimeout.
+func (s *session) awaitReader() bool {
+	if !s.readerDone {
+		select {
+		case <-s.readerResult:
+			s.readerDone = true
+		case <-time.After(closeTimeout):
 		}
 	}
-}
-
-// settle is called by the sink, once per ticket.
-func (r *run) settle(t *ticket, rows []source.Row, messages []sink.Message, err error) {
-	d := delivery{oldest: t.oldest}
-	if err == nil {
-		d.runs = runsOf(messages)
-	}
-	switch refusal := refusalOf(err); {
-	case refusal != nil && refusal.GoesOn:
-		r.without = inRow(rows[0], err)
-		r.tracker.withdraw(t)
-		return
-	case err != nil:
-		err = r.mark(messages, err, func(i int, why error) refusedRow {
-			return refusedRow{refusedAt(rows[i], &messages[i], refusal), inRow(rows[i], why)}
-		})
-	default:
-		r.count(d)
-	}
-	r.tracker.settle(t, err)
-}
-
-// count counts an acknowledged batch, as soon as somebody can read it.
-func (r *run) count(d delivery) {
-	if r.committer == nil {
-		r.delivered(d)
-		return
-	}
-	r.mu.Lock()
-	r.sent = append(r.sent, d)
-	r.mu.Unlock()
-}
-
-// takeSent gives what was acknowledged since the last commit.
-func (r *run) takeSent() []delivery {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	sent := r.sent
-	r.sent = nil
-	return sent
-}
-
-// delivered counts batches that readers can see.
-func (r *run) delivered(all ...delivery) {
-	now, n := time.Now(), 0
-	for _, d := range all {
-		for _, x := range d.runs {
-			n += x.n
-			if r.Hooks.Delivered != nil {
-				r.Hooks.Delivered(x.table, x.topic, x.n)
-			}
-		}
-		if r.Hooks.Latency != nil {
-			r.Hooks.Latency(now.Sub(d.oldest))
-		}
-	}
-	r.update(func(s *Status) {
-		s.EventsDelivered += uint64(n)
-		s.LastDelivered = now
-	})
-}
-
-// runsOf counts messages by stretches.
-func runsOf(messages []sink.Message) (runs []stretch) {
-	for i := 0; i < len(messages); {
-		j := i + 1
-		for j < len(messages) && messages[j].Topic == messages[i].Topic && messages[j].Table == messages[i].Table {
-			j++
-		}
-		runs = append(runs, stretch{messages[i].Table, messages[i].Topic, j - i})
-		i = j
-	}
-	return runs
+	return s.readerDone
 }

@@ -43,7 +43,7 @@ func TestEachStateIsLogged(t *testing.T) {
 			{func() { _ = r.pause() }, Paused, []string{draining, "paused: "}},
 			{func() { _ = r.resume() }, Active, []string{"resumed", active}},
 			{func() { r.append("bad") }, Held, []string{"held: "}},
-			{func() { r.mended.Store(true) }, Active, []string{"going on: "}},
+			{func() { r.mended.Store(true) }, Active, []string{"hold ended: "}},
 			{func() { r.sink().Hold(); r.append("a"); synctest.Wait(); close(r.stop) }, Draining, []string{draining}},
 		} {
 			logs.TakeAll()
@@ -51,7 +51,7 @@ func TestEachStateIsLogged(t *testing.T) {
 			if step.state == Draining {
 				synctest.Wait()
 			} else {
-				time.Sleep(2 * maxAttemptPause)
+				time.Sleep(2 * maxHeldDelay)
 			}
 			lines := logs.All()
 			for i, l := range lines {

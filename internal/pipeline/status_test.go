@@ -4,7 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 )
 
@@ -27,8 +26,8 @@ func TestFailedStartLeavesCheckpointUnchanged(t *testing.T) {
 
 func TestUnsavedCountsEventsAfterAWaitingOne(t *testing.T) {
 	t.Parallel()
-	k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 1000}, "p0", checkpoint.Done{})
-	waiting, delivered := &ticket{pos: "p1", rows: 1}, &ticket{pos: "p2", rows: 120}
+	k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 1000}, cursor{pos: "p0"})
+	waiting, delivered := &ticket{cursor: cursor{pos: "p1"}, rows: 1}, &ticket{cursor: cursor{pos: "p2"}, rows: 120}
 	for _, next := range []*ticket{waiting, delivered} {
 		if err := k.add(t.Context(), next); err != nil {
 			t.Fatal(err)
@@ -36,7 +35,7 @@ func TestUnsavedCountsEventsAfterAWaitingOne(t *testing.T) {
 	}
 	k.settle(delivered, nil)
 	var s Status
-	if k.fill(&s); s.UnsavedEvents != 120 || s.InFlightEvents != 1 {
+	if k.fillStatus(&s); s.UnsavedEvents != 120 || s.InFlightEvents != 1 {
 		t.Errorf("%d unsaved, %d in flight; want 120 and 1", s.UnsavedEvents, s.InFlightEvents)
 	}
 }

@@ -7,112 +7,127 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
 
-// ticket stands for one batch between Publish and its acknowledgement.
-type ticket struct {
-	pos      source.Position // resume point behind the batch; zero inside a transaction
-	inside   checkpoint.Done // its last row's place, where pos is zero
-	beside   bool            // it has no rows of the log's transactions: what is inside of one stays so behind pos
-	rows     int
-	bytes    int64
-	added    time.Time
-	oldest   time.Time      // commit time of the first row
-	newest   time.Time      // commit time of the last row
-	messages []sink.Message // kept until settled, for counting
-	urgent   bool
-	again    bool // an old event sent again: it says nothing of the log
-	settled  bool
-}
-
-// tracker is the FIFO of tickets that turns acknowledgements in any order into
-// the settled prefix (I1). It is safe for concurrent use by one adder, one
-// saver, and any number of settlers.
-type tracker struct {
-	limit limits
-
-	mu      sync.Mutex
-	queue   []*ticket // queue[head:] are open, oldest first
-	head    int
-	rows    int   // rows in tickets not yet settled
-	bytes   int64 // bytes of those
-	open    int   // tickets not yet settled
+// cursor is an exact point in the stream: a position plus the first rows of the next transaction.
+type cursor struct {
 	pos     source.Position
-	saved   source.Position
-	covered int             // rows settled up to pos and not saved
-	again   int             // of these, old events that were sent again
-	beyond  int             // rows settled behind pos, inside a transaction that goes on
-	passed  int             // rows settled behind one that is not
-	inside  checkpoint.Done // rows of the prefix behind pos
-	kept    checkpoint.Done // exactly-once: what of that is saved
-	since   time.Time       // exactly-once: when the first of the rows that are not committed was settled
-	waiting time.Time       // exactly-once: commit time of the oldest row that is not committed in Kafka
-	urgent  bool            // the server waits for pos
-	newest  time.Time       // commit time of the last row of the prefix
-	err     error           // first failure; nothing settles the prefix past it
-	failed  int             // tickets that failed
-	changes int             // counts what else is to be saved …
-	kepts   int             // … and what of it is
-
-	room    chan struct{} // size 1: something left or was saved
-	changed chan struct{} // size 1: the prefix, the failure, or the number of open tickets changed
+	partial checkpoint.Done
 }
 
-// limits bound what is read and not acknowledged, and what is acknowledged and not saved.
+func (c cursor) insideTx() bool { return c.partial != checkpoint.Done{} }
+
+// ticket represents one batch from Publish until it settles, that is, until it is acknowledged.
+type ticket struct {
+	cursor            // the end of the batch; pos is zero inside a transaction
+	keepsPartial bool // it has no rows from the log, so pos does not complete a partial transaction
+	replay       bool // it holds released dead letters and does not move the cursor
+	urgent       bool // the server is waiting for the confirmation of pos
+	settled      bool
+	rows         int
+	bytes        int64
+	addedAt      time.Time
+	oldestCommit time.Time
+	newestCommit time.Time
+	messages     []sink.Message // for the status, while in flight
+}
+
+// limits bound the rows in flight and the rows that are acknowledged but not saved.
 type limits struct {
-	events  int
-	bytes   int64
-	unsaved int
-	inside  bool // exactly-once: a place inside a transaction is saved, not only at a stop
+	events        int
+	bytes         int64
+	unsaved       int
+	savesInsideTx bool // exactly-once: routine saves may end inside a transaction
 }
 
-func newTracker(l limits, from source.Position, done checkpoint.Done) *tracker {
-	return &tracker{limit: l, pos: from, saved: from, inside: done, kept: done, room: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+// tracker is a queue of tickets that turns acknowledgements in any order into a settled prefix
+// (I1). It is safe for one goroutine that adds and waits, one that saves, and any number that settle.
+type tracker struct {
+	limits  limits
+	room    chan struct{} // signals the adding goroutine: a ticket finished or a save succeeded
+	changed chan struct{} // signals the saving goroutine: progress may have changed
+
+	mu    sync.Mutex
+	queue []*ticket // queue[head:] follows the settled prefix, oldest first
+	head  int
+
+	// In flight.
+	open  int // tickets
+	rows  int
+	bytes int64
+
+	// Settled rows that are not saved.
+	savable    int // would be covered by a save now
+	replayed   int // the part of savable that came from dead letters
+	midTx      int // in the prefix, but after its last commit boundary
+	outOfOrder int // after a ticket that has not settled
+
+	settled, saved               cursor
+	parkingVersion, savedVersion int       // changes to the parked entries, and how many of them are saved
+	urgent                       bool      // save without waiting for the interval
+	newestCommit                 time.Time // of the last row of the prefix
+	oldestUncommitted            time.Time // exactly-once: database commit time of the oldest row not committed in Kafka
+	uncommittedSince             time.Time // exactly-once: when that row settled
+
+	err    error // first failure
+	failed int   // tickets
 }
 
-// add waits for room and appends t; after a failure it returns errOver. A ticket larger than the limits passes
-// alone. A ticket without rows needs no room and settles by itself.
+func newTracker(l limits, start cursor) *tracker {
+	return &tracker{limits: l, settled: start, saved: start, room: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+}
+
+// add waits until t fits and appends it. After a failure it returns errSessionEnded. A ticket that
+// exceeds the limits is admitted when nothing else is in flight. A ticket without rows always fits
+// and settles immediately.
 func (k *tracker) add(ctx context.Context, t *ticket) error {
-	for {
-		k.mu.Lock()
-		if k.err != nil {
-			k.mu.Unlock()
-			return errOver
+	err := k.wait(ctx, func() bool {
+		if !k.fits(t) {
+			return false
 		}
-		if k.fits(t) {
-			t.added = time.Now()
-			k.queue = append(k.queue, t)
-			k.rows += t.rows
-			k.bytes += t.bytes
-			k.open++
-			k.mu.Unlock()
-			if t.rows == 0 {
-				k.settle(t, nil)
-			}
-			return nil
-		}
-		k.mu.Unlock()
-		select {
-		case <-k.room:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		t.addedAt = time.Now()
+		k.queue = append(k.queue, t)
+		k.rows += t.rows
+		k.bytes += t.bytes
+		k.open++
+		return true
+	})
+	if err == nil && t.rows == 0 {
+		k.settle(t, nil)
 	}
+	return err
 }
 
-// idle returns when nothing is open, or with errOver after a failure. It is called
-// by the one that adds.
-func (k *tracker) idle(ctx context.Context) error {
+// waitIdle waits until nothing is in flight.
+func (k *tracker) waitIdle(ctx context.Context) error {
+	return k.wait(ctx, func() bool { return k.open == 0 })
+}
+
+// waitSaved waits until nothing is in flight and everything is saved. It requests an immediate save.
+func (k *tracker) waitSaved(ctx context.Context) error {
+	return k.wait(ctx, func() bool {
+		if k.open == 0 && k.dirty() && !k.urgent {
+			k.urgent = true
+			signal(k.changed)
+		}
+		return k.open == 0 && !k.dirty()
+	})
+}
+
+// wait blocks until done, which runs under the lock, returns true. After a failure it returns errSessionEnded.
+func (k *tracker) wait(ctx context.Context, done func() bool) error {
 	for {
 		k.mu.Lock()
-		open, err := k.open, k.err
+		failed := k.err != nil
+		ok := !failed && done()
 		k.mu.Unlock()
 		switch {
-		case err != nil:
-			return errOver
-		case open == 0:
+		case failed:
+			return errSessionEnded
+		case ok:
 			return nil
 		}
 		select {
@@ -124,183 +139,175 @@ func (k *tracker) idle(ctx context.Context) error {
 }
 
 func (k *tracker) fits(t *ticket) bool {
-	if t.rows == 0 {
-		return true
-	}
-	// Only rows a save would cover, or will when one that waits is through, count here: inside a huge transaction there
-	// is nothing to save yet, and waiting for it would never end.
-	if k.full() {
-		return false
-	}
-	return k.rows == 0 || (k.rows+t.rows <= k.limit.events && k.bytes+t.bytes <= k.limit.bytes)
+	return t.rows == 0 || !k.windowFull() && (k.rows == 0 || k.rows+t.rows <= k.limits.events && k.bytes+t.bytes <= k.limits.bytes)
 }
 
-// full reports whether as much is delivered and not saved as may be. What has passed
-// an event that waits counts too: a crash would repeat it.
-func (k *tracker) full() bool { return k.covered >= k.limit.unsaved-k.passed }
+// windowFull reports whether the limit on unsaved rows is reached. Rows that settled out of order
+// count, because a crash would duplicate them. Rows inside an unfinished transaction do not: no
+// save could cover them, so the wait would never end.
+func (k *tracker) windowFull() bool { return k.savable >= k.limits.unsaved-k.outOfOrder }
 
-// settle records the outcome of t and moves the settled prefix. A failed
-// ticket never leaves the queue, so the prefix never passes it (I1).
+// dirty reports whether there is anything to save.
+func (k *tracker) dirty() bool {
+	return k.settled.pos != k.saved.pos || k.limits.savesInsideTx && k.settled.partial != k.saved.partial ||
+		k.parkingVersion != k.savedVersion || k.replayed > 0
+}
+
+// settle records the result of t and extends the settled prefix. A failed ticket never leaves the
+// queue, so the prefix never passes it (I1).
 func (k *tracker) settle(t *ticket, err error) {
 	k.mu.Lock()
-	k.rows -= t.rows
-	k.bytes -= t.bytes
-	k.open--
 	t.messages = nil
 	if err == nil {
 		t.settled = true
-		k.passed += t.rows
+		k.outOfOrder += t.rows
 	} else {
 		k.failed++
-		if k.err == nil || errors.Is(k.err, errLeaseLost) { // that the sink failed counts more
+		if k.err == nil || errors.Is(k.err, errLeaseLost) { // a sink failure takes precedence
 			k.err = err
 		}
 	}
 	for k.head < len(k.queue) && k.queue[k.head].settled {
-		k.pop()
+		k.advance(k.pop())
 	}
-	k.mu.Unlock()
-	wake(k.room)
-	wake(k.changed)
+	k.releaseAndUnlock(t)
 }
 
-// withdraw takes back t, which is the only one that is open, as if it had never been added.
+// withdraw undoes the addition of t, which must be the only ticket in flight.
 func (k *tracker) withdraw(t *ticket) {
 	k.mu.Lock()
+	k.queue, k.head = k.queue[:0], 0
+	k.releaseAndUnlock(t)
+}
+
+// releaseAndUnlock frees the buffer space of t and wakes both waiting goroutines.
+func (k *tracker) releaseAndUnlock(t *ticket) {
 	k.rows -= t.rows
 	k.bytes -= t.bytes
 	k.open--
-	k.queue, k.head = k.queue[:0], 0
 	k.mu.Unlock()
-	wake(k.room)
-	wake(k.changed)
+	signal(k.room)
+	signal(k.changed)
 }
 
-func (k *tracker) pop() {
+func (k *tracker) pop() *ticket {
 	t := k.queue[k.head]
 	k.queue[k.head] = nil
 	k.head++
-	k.passed -= t.rows
 	if k.head == len(k.queue) {
 		k.queue, k.head = k.queue[:0], 0
 	} else if k.head >= 1024 && k.head*2 >= len(k.queue) {
 		k.queue, k.head = append(k.queue[:0], k.queue[k.head:]...), 0
 	}
-	if t.again { // a crash would repeat them, though the place does not move
-		k.covered += t.rows
-		k.again += t.rows
+	return t
+}
+
+// advance appends t to the settled prefix.
+func (k *tracker) advance(t *ticket) {
+	k.outOfOrder -= t.rows
+	if t.replay { // the cursor stays, but a crash before the next save would duplicate these rows
+		k.savable += t.rows
+		k.replayed += t.rows
 		return
 	}
-	k.beyond += t.rows
 	if t.rows > 0 {
-		k.newest = t.newest
+		k.midTx += t.rows
+		k.newestCommit, k.settled.partial = t.newestCommit, t.partial
+		if k.limits.savesInsideTx && k.oldestUncommitted.IsZero() {
+			k.oldestUncommitted, k.uncommittedSince = t.oldestCommit, time.Now()
+		}
 	}
-	if t.rows > 0 {
-		k.inside = t.inside
-	}
-	if k.limit.inside && t.rows > 0 && k.waiting.IsZero() {
-		k.waiting, k.since = t.oldest, time.Now()
-	}
-	if t.pos != "" { // I3: only commit boundaries move the place
-		k.pos = t.pos
-		if !t.beside {
-			k.inside = checkpoint.Done{}
+	if t.pos != "" { // I3: only a commit boundary moves the position
+		k.settled.pos = t.pos
+		if !t.keepsPartial {
+			k.settled.partial = checkpoint.Done{}
 		}
 		k.urgent = k.urgent || t.urgent
 	}
-	if t.pos != "" || k.limit.inside {
-		k.covered += k.beyond
-		k.beyond = 0
+	if t.pos != "" || k.limits.savesInsideTx {
+		k.savable += k.midTx
+		k.midTx = 0
 	}
 }
 
-// progress is what the saver acts on.
+// progress is a snapshot of a tracker.
 type progress struct {
-	pos    source.Position // settled prefix
-	rows   int             // rows a save of pos would cover
-	inside checkpoint.Done // rows settled behind pos, in a transaction that goes on
-	moved  bool            // pos, or with exactly-once inside, differs from what is saved, or something else does
-	again  int             // of rows, old events that were sent again
-	other  bool            // that is something else
-	change int             // what else is to be saved, up to here
-	since  time.Time       // exactly-once: when the first of rows was settled
-	urgent bool
-	open   int   // tickets without an outcome
-	failed int   // tickets that failed
-	err    error // the first failure
+	cursor                // end of the settled prefix
+	rows             int  // that a save would cover
+	replayed         int  // the part of rows that came from dead letters
+	dirty            bool // there is something to save
+	parkingDirty     bool // the parked entries have unsaved changes
+	parkingVersion   int
+	urgent           bool
+	uncommittedSince time.Time
+	open, failed     int   // tickets
+	err              error // first failure
 }
+
+// sinkFailed reports whether the sink failed and must be closed. A ticket that was withheld because
+// the lease was in doubt says nothing about the sink.
+func (p *progress) sinkFailed() bool { return p.err != nil && !errors.Is(p.err, errLeaseLost) }
 
 func (k *tracker) progress() progress {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return progress{
-		pos: k.pos, inside: k.inside, since: k.since, rows: k.covered, moved: k.pos != k.saved || k.limit.inside && k.inside != k.kept || k.changes != k.kepts || k.again > 0,
-		again: k.again, other: k.changes != k.kepts, change: k.changes, urgent: k.urgent, open: k.open, failed: k.failed, err: k.err,
+		cursor: k.settled, rows: k.savable, replayed: k.replayed, dirty: k.dirty(),
+		parkingDirty: k.parkingVersion != k.savedVersion, parkingVersion: k.parkingVersion,
+		urgent: k.urgent, uncommittedSince: k.uncommittedSince, open: k.open, failed: k.failed, err: k.err,
 	}
 }
 
-// stored says that p, a value progress returned, is now in the store.
-func (k *tracker) stored(p progress) {
+// markSaved records that p is in the checkpoint store.
+func (k *tracker) markSaved(p progress) {
 	k.mu.Lock()
-	k.saved, k.kept, k.kepts = p.pos, p.inside, p.change
-	k.covered -= p.rows
-	k.again -= p.again
-	k.waiting = time.Time{}
-	if k.covered > 0 {
-		k.waiting, k.since = k.newest, time.Now()
+	k.saved, k.savedVersion = p.cursor, p.parkingVersion
+	k.savable -= p.rows
+	k.replayed -= p.replayed
+	k.oldestUncommitted = time.Time{}
+	if k.savable > 0 {
+		k.oldestUncommitted, k.uncommittedSince = k.newestCommit, time.Now()
 	}
-	if k.pos == p.pos || p.urgent { // what came since asks anew
+	if k.settled.pos == p.pos || p.urgent { // otherwise the request is for a later position
 		k.urgent = false
 	}
 	k.mu.Unlock()
-	wake(k.room)
+	signal(k.room)
 }
 
-// touch says that something else than the place is to be saved.
-func (k *tracker) touch() {
+// markDirty records a change to the parked entries, which needs a save.
+func (k *tracker) markDirty() {
 	k.mu.Lock()
-	k.changes++
+	k.parkingVersion++
 	k.mu.Unlock()
-	wake(k.changed)
+	signal(k.changed)
 }
 
-// hurry has what is settled saved at once: somebody waits for it.
-func (k *tracker) hurry() {
-	k.mu.Lock()
-	was := k.urgent
-	k.urgent = true
-	k.mu.Unlock()
-	if !was {
-		wake(k.changed)
-	}
-}
-
-// fill writes the tracker's part of a Status.
-func (k *tracker) fill(s *Status) {
+// fillStatus sets the fields of s that the tracker owns.
+func (k *tracker) fillStatus(s *Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s.Settled = k.pos
+	s.Settled, s.SettledCommit = k.settled.pos, k.newestCommit
 	s.InFlightEvents, s.InFlightBytes = k.rows, k.bytes
-	s.UnsavedEvents = k.covered + k.beyond + k.passed
-	s.SettledCommit = k.newest
-	s.WindowFull = k.full()
-	s.OldestCommit = k.waiting
+	s.UnsavedEvents, s.WindowFull = k.savable+k.midTx+k.outOfOrder, k.windowFull()
+	s.OldestCommit = k.oldestUncommitted
 	for _, t := range k.queue[k.head:] {
 		if t.settled || t.rows == 0 {
 			continue
 		}
 		if s.OldestCommit.IsZero() {
-			s.OldestCommit = t.oldest
+			s.OldestCommit = t.oldestCommit
 		}
 		if len(t.messages) > 0 {
 			first := &t.messages[0]
-			s.Oldest = &sink.Unanswered{Topic: first.Topic, Partition: -1, ID: idText(first.ID), Since: t.added}
+			s.Oldest = &sink.Unanswered{Topic: first.Topic, Partition: -1, ID: parking.IDText(first.ID), Since: t.addedAt}
 		}
 		break
 	}
 }
 
-func wake(c chan struct{}) {
+// signal wakes the receiver of a channel of capacity 1 without blocking.
+func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

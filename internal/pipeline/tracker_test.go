@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -18,7 +17,7 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		k := newTracker(limits{events: 1 << 30, bytes: 1 << 40, unsaved: 1 << 30}, "0", checkpoint.Done{})
+		k := newTracker(limits{events: 1 << 30, bytes: 1 << 40, unsaved: 1 << 30}, cursor{pos: "0"})
 		type entry struct {
 			*ticket
 			outcome error
@@ -76,8 +75,8 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 			}
 			check()
 			if rng.IntN(5) == 0 {
-				k.stored(k.progress())
-				if p := k.progress(); p.moved || p.rows != 0 {
+				k.markSaved(k.progress())
+				if p := k.progress(); p.dirty || p.rows != 0 {
 					t.Fatalf("seed %d: %d rows left after a save of everything", seed, p.rows)
 				}
 			}
@@ -95,45 +94,45 @@ func TestTrackerLimits(t *testing.T) {
 	ctx := context.Background()
 
 	t.Run("rows", func(t *testing.T) {
-		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, "0", checkpoint.Done{})
-		first := &ticket{rows: 8, pos: "1"}
+		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
+		first := &ticket{rows: 8, cursor: cursor{pos: "1"}}
 		_ = k.add(ctx, first)
-		if !full(k, &ticket{rows: 3, pos: "2"}) {
+		if !full(k, &ticket{rows: 3, cursor: cursor{pos: "2"}}) {
 			t.Error("11 rows in flight with a limit of 10")
 		}
 		k.settle(first, nil)
-		if full(k, &ticket{rows: 3, pos: "2"}) {
+		if full(k, &ticket{rows: 3, cursor: cursor{pos: "2"}}) {
 			t.Error("no room although all is settled")
 		}
 	})
 	t.Run("bytes", func(t *testing.T) {
-		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, "0", checkpoint.Done{})
-		_ = k.add(ctx, &ticket{rows: 1, bytes: 900, pos: "1"})
-		if !full(k, &ticket{rows: 1, bytes: 200, pos: "2"}) {
+		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
+		_ = k.add(ctx, &ticket{rows: 1, bytes: 900, cursor: cursor{pos: "1"}})
+		if !full(k, &ticket{rows: 1, bytes: 200, cursor: cursor{pos: "2"}}) {
 			t.Error("1100 bytes in flight with a limit of 1000")
 		}
 	})
 	t.Run("one larger event passes alone", func(t *testing.T) {
-		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, "0", checkpoint.Done{})
-		if full(k, &ticket{rows: 1, bytes: 5000, pos: "1"}) {
+		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
+		if full(k, &ticket{rows: 1, bytes: 5000, cursor: cursor{pos: "1"}}) {
 			t.Error("a large event never gets in")
 		}
 	})
 	t.Run("delivered and not saved", func(t *testing.T) {
-		k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 5}, "0", checkpoint.Done{})
-		first := &ticket{rows: 5, pos: "1"}
+		k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 5}, cursor{pos: "0"})
+		first := &ticket{rows: 5, cursor: cursor{pos: "1"}}
 		_ = k.add(ctx, first)
 		k.settle(first, nil)
-		if !full(k, &ticket{rows: 1, pos: "2"}) {
+		if !full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
 			t.Error("reads on although the window is full")
 		}
-		k.stored(k.progress())
-		if full(k, &ticket{rows: 1, pos: "2"}) {
+		k.markSaved(k.progress())
+		if full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
 			t.Error("no room although all is saved")
 		}
 	})
 	t.Run("a transaction larger than the window", func(t *testing.T) {
-		k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 5}, "0", checkpoint.Done{})
+		k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 5}, cursor{pos: "0"})
 		for range 10 {
 			piece := &ticket{rows: 4}
 			if full(k, piece) {
@@ -143,9 +142,9 @@ func TestTrackerLimits(t *testing.T) {
 		}
 	})
 	t.Run("empty batches need no room", func(t *testing.T) {
-		k := newTracker(limits{events: 1, bytes: 1, unsaved: 1}, "0", checkpoint.Done{})
-		_ = k.add(ctx, &ticket{rows: 1, bytes: 1, pos: "1"})
-		if full(k, &ticket{pos: "2"}) {
+		k := newTracker(limits{events: 1, bytes: 1, unsaved: 1}, cursor{pos: "0"})
+		_ = k.add(ctx, &ticket{rows: 1, bytes: 1, cursor: cursor{pos: "1"}})
+		if full(k, &ticket{cursor: cursor{pos: "2"}}) {
 			t.Error("idle progress waits for room")
 		}
 	})
@@ -154,8 +153,8 @@ func TestTrackerLimits(t *testing.T) {
 // What has passed an event that waits counts as delivered and not saved: a crash would repeat it.
 func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 	t.Parallel()
-	k := newTracker(limits{events: 1000, bytes: 1 << 20, unsaved: 10}, "0", checkpoint.Done{})
-	waits := &ticket{pos: "1", rows: 1}
+	k := newTracker(limits{events: 1000, bytes: 1 << 20, unsaved: 10}, cursor{pos: "0"})
+	waits := &ticket{cursor: cursor{pos: "1"}, rows: 1}
 	add := func(x *ticket) bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that add does not wait
@@ -166,7 +165,7 @@ func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 	}
 	passed := 0
 	for range 20 {
-		x := &ticket{pos: "2", rows: 1}
+		x := &ticket{cursor: cursor{pos: "2"}, rows: 1}
 		if !add(x) {
 			break
 		}
@@ -177,8 +176,8 @@ func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 		t.Errorf("%d rows passed one that waits, the limit is 10", passed)
 	}
 	k.settle(waits, nil)
-	k.stored(k.progress())
-	if !add(&ticket{pos: "3", rows: 1}) {
+	k.markSaved(k.progress())
+	if !add(&ticket{cursor: cursor{pos: "3"}, rows: 1}) {
 		t.Error("no room after it was settled and saved")
 	}
 }
@@ -187,20 +186,20 @@ func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 // as unsaved from then on, so a save is due once more: else nothing would ever make room.
 func TestTrackerSentAgainBehindItsSave(t *testing.T) {
 	t.Parallel()
-	k := newTracker(limits{events: 10, bytes: 10, unsaved: 2}, "", checkpoint.Done{})
-	again := &ticket{again: true, rows: 2}
+	k := newTracker(limits{events: 10, bytes: 10, unsaved: 2}, cursor{pos: ""})
+	again := &ticket{replay: true, rows: 2}
 	if err := k.add(t.Context(), again); err != nil {
 		t.Fatal(err)
 	}
-	k.touch()
-	k.stored(k.progress())
+	k.markDirty()
+	k.markSaved(k.progress())
 	k.settle(again, nil)
 	p := k.progress()
-	if !p.moved {
+	if !p.dirty {
 		t.Fatal("no save is due")
 	}
-	k.stored(p)
-	if p = k.progress(); p.moved || !k.fits(&ticket{rows: 1}) {
+	k.markSaved(p)
+	if p = k.progress(); p.dirty || !k.fits(&ticket{rows: 1}) {
 		t.Errorf("after the save: %+v", p)
 	}
 }

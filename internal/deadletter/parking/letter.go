@@ -1,0 +1,58 @@
+package parking
+
+import (
+	"context"
+	"fmt"
+	"time"
+	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Log encodes and reads the dead-letter topic. The records themselves are written through the
+// pipeline's sink. Every method may do I/O. Wrap and End are called only by the publishing goroutine.
+type Log interface {
+	// Wrap encodes a letter as one or more records, which must be published in order.
+	Wrap(ctx context.Context, l *Letter) ([]sink.Message, error)
+	// End returns the end offset of the topic as observed at some time after since.
+	End(ctx context.Context, since time.Time) (int64, error)
+	// Read returns up to limit letters of an entry in order, starting at offset e.Next, and
+	// reports whether more may follow. It may be called from any goroutine.
+	Read(ctx context.Context, e *checkpoint.Parked, limit int) (letters []Letter, more bool, err error)
+}
+
+// Letter is a parked event together with the reason it was parked.
+type Letter struct {
+	Entry    string        // ID of the entry it belongs to
+	Behind   string        // id of the rejected event it waits for; empty if it was itself rejected
+	Message  *sink.Message // nil if the row could not be routed
+	Row      source.Row    // its values are needed only if Message is nil
+	Known    *sink.Message // topic, key and id of an unroutable row, as far as known; may be nil
+	Reason   string        // sink.Refusal.Reason
+	Detail   string        // sink.Refusal.Detail
+	Position string        // TRANSACTION#ROW
+	CommitAt time.Time
+	Next     int64 // offset after the letter's last record; set by Log.Read
+}
+
+// Event returns the event id as text.
+func (l *Letter) Event() string {
+	switch {
+	case l.Message != nil:
+		return IDText(l.Message.ID)
+	case l.Known != nil:
+		return IDText(l.Known.ID)
+	}
+	return ""
+}
+
+// IDText returns an event id in the form stored in checkpoints: unchanged if it is valid UTF-8,
+// otherwise in hexadecimal.
+func IDText(id []byte) string {
+	if utf8.Valid(id) {
+		return string(id)
+	}
+	return fmt.Sprintf("0x%x", id)
+}

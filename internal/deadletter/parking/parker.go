@@ -1,0 +1,195 @@
+// Package parking sets rejected events aside in a dead-letter log and releases them later,
+// without reordering any aggregate.
+//
+// Parking an event opens an [Entry] for its aggregate, or for its topic if the whole topic is
+// rejected. Later events that match the entry are parked too, until it is released or dropped.
+// The entries are part of the checkpoint.
+//
+// The package depends on neither Kafka nor the pipeline. It reads through a [Log] and writes
+// through a [Publisher]. Most of its tests are in internal/pipeline, where they run against the engine.
+package parking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Policy says what happens to a rejected event.
+type Policy string
+
+// The values of OUTBOXD_ON_REJECT. The zero value means Stop.
+const (
+	Stop Policy = "stop"        // stop before the event
+	Park Policy = "dead-letter" // park it and the later events of its aggregate
+	Skip Policy = "skip"        // count it, log it and continue
+)
+
+// Config configures a Parker.
+type Config struct {
+	Log         Log // nil if the sink has no dead-letter topic
+	MaxEntries  int
+	Policy      Policy
+	Hold        bool // the engine is held, instead of exiting, when it stops at an event
+	ExactlyOnce bool
+	// Route is applied again to a row that was unroutable when it was parked.
+	Route      func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+	OnRejected func(reason string) // counts a rejected event
+	OnParked   func(n int)         // counts acknowledged letters
+	Logger     *zap.Logger
+}
+
+// Publisher is a running session's path to the sink and the checkpoint.
+type Publisher interface {
+	// Validate returns the reason the sink is certain to reject m, or nil.
+	Validate(m *sink.Message) *sink.Refusal
+	// Isolate reports whether the sink may reject m and wants it sent on its own.
+	Isolate(m *sink.Message) bool
+	// Replay publishes r and waits for the result. If the sink rejects a message, the error
+	// wraps the *sink.Refusal, and the session ends unless the refusal has GoesOn set.
+	Replay(ctx context.Context, r Replay) error
+	// MarkDirty schedules a checkpoint because the entries have changed.
+	MarkDirty()
+	// WaitSaved returns when nothing is in flight and the checkpoint is up to date.
+	WaitSaved(ctx context.Context) error
+}
+
+// Operation is a release or a drop. The publishing goroutine runs it between two batches.
+// It returns the number of events it published or dropped.
+type Operation func(ctx context.Context, pub Publisher) (int, error)
+
+// Parker parks, releases and drops the events of one connector. It outlives sessions.
+type Parker struct {
+	cfg          Config
+	registry     *Registry
+	autoReleases autoReleaseLog
+}
+
+// New returns a Parker that keeps its entries in registry.
+func New(cfg Config, registry *Registry) *Parker {
+	return &Parker{cfg: cfg, registry: registry}
+}
+
+// Open returns the entry for a newly rejected event. m and refusal may be nil.
+// Only the publishing goroutine may call it.
+func (p *Parker) Open(ctx context.Context, event checkpoint.Refused, m *sink.Message, refusal *sink.Refusal) (*Entry, error) {
+	e := p.newEntry(event, m, refusal)
+	if existing := p.registry.byID[e.ID]; existing != nil { // an event without a key was read again
+		return existing, nil
+	}
+	if n := len(e.ID); n > checkpoint.MaxParkedIDBytes { // every later save would fail
+		id := cmdline.ShellQuote(cmdline.EventID(event.ID))
+		return nil, fault.Refused(fmt.Sprintf("Skip the event: outboxd skip --id %[1]s --reason TEXT. If its topic is being released: outboxd parked release TOPIC --skip %[1]s --reason TEXT", id), refusal,
+			"cannot park event %q in %s: its topic and key take %d bytes; the checkpoint allows %d", event.ID, event.Table, n, checkpoint.MaxParkedIDBytes)
+	}
+	if n := len(p.registry.byID); n >= p.cfg.MaxEntries {
+		return nil, fault.Refused("Raise OUTBOXD_PARK_MAX and restart, then release or drop the entries shown by outboxd parked list. A held instance accepts outboxd parked release and drop without a restart.", refusal,
+			"cannot park event %q in %s: OUTBOXD_PARK_MAX is reached with %d parked aggregates", event.ID, event.Table, n)
+	}
+	end, err := p.cfg.Log.End(ctx, p.registry.lastRemoval)
+	if err != nil {
+		return nil, fmt.Errorf("look up the dead-letter topic: %w", err)
+	}
+	e.Next = end
+	p.registry.insert(e)
+	fix := "fix the cause, then: outboxd parked release " + cmdline.ShellQuote(e.ID)
+	if p.awaitsTopic(&e.Parked) {
+		fix = "Create the topic and the events are released automatically. With OUTBOXD_ON_REJECT=skip, do so within OUTBOXD_REJECT_AFTER. " + refusal.Fix
+	}
+	p.cfg.Logger.Warn("parked a rejected event; later events of its aggregate are parked too", zap.String("entry", e.ID),
+		zap.String("table", e.Table), zap.String("id", e.Event), zap.String("reason", e.Reason), zap.String("detail", e.Detail),
+		zap.String("fix", fix))
+	return e, nil
+}
+
+func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *sink.Refusal) *Entry {
+	e := &Entry{Parked: checkpoint.Parked{Event: event.ID, Table: event.Table, Reason: event.Reason, Since: time.Now().UTC().Truncate(time.Microsecond)}}
+	if refusal != nil {
+		e.Detail, e.Early = strings.ToValidUTF8(refusal.Detail, "?"), refusal.Early && p.cfg.Policy != Park
+	}
+	if m != nil && m.Topic != "" {
+		e.Topic = strings.ToValidUTF8(m.Topic, "?")
+		e.Whole = refusal != nil && refusal.TopicWide
+		if !e.Whole {
+			e.Key = m.Key
+		}
+	}
+	e.ID = checkpoint.ParkedID(e.Topic, e.Key, e.Whole, event.ID)
+	return e
+}
+
+// Wrap returns the records that store l as part of e. The caller publishes them and then calls
+// Written. Only the publishing goroutine may call it.
+func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([]sink.Message, error) {
+	l.Entry, l.Reason, l.Detail = e.ID, e.Reason, e.Detail
+	if l.Behind != "" {
+		l.Detail = ""
+	}
+	records, err := p.cfg.Log.Wrap(ctx, &l)
+	if err != nil {
+		return nil, fmt.Errorf("encode dead letter: %w", err)
+	}
+	for i := range records {
+		if refusal := pub.Validate(&records[i]); refusal != nil {
+			return nil, e.LetterError(refusal)
+		}
+	}
+	return records, nil
+}
+
+// Written adds a letter to e once its records are acknowledged. It may be called from any goroutine.
+func (p *Parker) Written(e *Entry, records []sink.Message) {
+	p.registry.update(func() { e.add(records[len(records)-1].Behind) })
+	p.cfg.OnParked(1)
+}
+
+// LetterError turns the rejection of one of e's letters into a fault, because the event has
+// nowhere else to go. It returns other errors unchanged.
+func (e *Entry) LetterError(err error) error {
+	refusal := asRefusal(err)
+	if refusal == nil {
+		return err
+	}
+	return fault.Refused(refusal.Fix, err, "the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID)
+}
+
+// Drop returns the operation that removes an entry without publishing its events. Its letters
+// stay in the dead-letter topic.
+func (p *Parker) Drop(id string) Operation {
+	return func(ctx context.Context, pub Publisher) (int, error) {
+		e := p.registry.byID[id]
+		if e == nil {
+			return 0, notParked(id)
+		}
+		// A store can record the removal only of an entry that it is known to hold.
+		if err := pub.WaitSaved(ctx); err != nil {
+			return 0, err
+		}
+		return e.Events, p.removeAndSave(ctx, pub, e)
+	}
+}
+
+func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) error {
+	p.registry.remove(e)
+	pub.MarkDirty()
+	return pub.WaitSaved(ctx)
+}
+
+func notParked(id string) error {
+	return fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", id)
+}
+
+func asRefusal(err error) *sink.Refusal {
+	refusal, _ := errors.AsType[*sink.Refusal](err)
+	return refusal
+}

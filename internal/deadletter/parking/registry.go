@@ -1,0 +1,178 @@
+package parking
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// Entry is a parked aggregate, a parked topic, or a single parked event that has no key.
+type Entry struct {
+	checkpoint.Parked
+	durable bool // its first letter is acknowledged; until then it stays out of checkpoints
+}
+
+// Blocker returns the id of the event that the given event waits for. It returns "" for the
+// entry's own rejected event, which is read again after a crash.
+func (e *Entry) Blocker(event string) string {
+	if event == e.Event {
+		return ""
+	}
+	return e.Event
+}
+
+// single reports whether e is an event without a key, which blocks no other event.
+func (e *Entry) single() bool { return !e.Whole && e.Key == nil }
+
+// add counts an acknowledged letter. end is the offset after it, or 0 if that is unknown.
+func (e *Entry) add(end int64) {
+	if end > 0 {
+		end = max(end, e.Last) // an offset in a mistyped topic must not hide the earlier events
+	}
+	e.durable, e.Last = true, end
+	e.Events++
+}
+
+// consume removes the first n letters, which end at offset next.
+func (e *Entry) consume(n int, next int64) {
+	e.Next, e.Events = next, max(0, e.Events-n)
+}
+
+// Registry indexes the parked entries. The zero value is empty.
+//
+// Entries are added and removed by the publishing goroutine during a session and by the
+// supervisor between sessions, so the publishing goroutine reads the maps without locking.
+// Entries may be called from any goroutine.
+type Registry struct {
+	mu          sync.Mutex
+	byTopic     map[string]*topicEntries
+	byID        map[string]*Entry
+	sorted      []checkpoint.Parked // cached result of Entries; nil if stale
+	lastRemoval time.Time           // a new entry must start after the letters of a removed one
+}
+
+type topicEntries struct {
+	whole *Entry
+	byKey map[string]*Entry
+}
+
+// Entries returns the durable entries, sorted by ID. The result is shared and must not be modified.
+func (r *Registry) Entries() []checkpoint.Parked {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.sorted == nil && len(r.byID) > 0 {
+		r.sorted = []checkpoint.Parked{}
+		for _, id := range slices.Sorted(maps.Keys(r.byID)) {
+			if e := r.byID[id]; e.durable {
+				r.sorted = append(r.sorted, e.Parked)
+			}
+		}
+	}
+	return r.sorted
+}
+
+// Reset replaces all entries with those of a checkpoint.
+func (r *Registry) Reset(entries []checkpoint.Parked) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.byTopic, r.byID, r.sorted = nil, nil, nil
+	for i := range entries {
+		r.insertLocked(&Entry{Parked: entries[i], durable: true})
+	}
+}
+
+// DiscardUnacknowledged removes the entries whose first letter was never acknowledged.
+func (r *Registry) DiscardUnacknowledged() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.byID {
+		if !e.durable {
+			r.removeLocked(e)
+		}
+	}
+}
+
+// Blocking returns the entry that a new message must join, or nil if it can be published.
+// It is called for every event and does not allocate.
+//
+// A parked topic takes precedence over a parked aggregate. The letters in the aggregate's entry
+// are therefore always older than that aggregate's letters in the topic's entry.
+func (r *Registry) Blocking(m *sink.Message) *Entry {
+	if len(r.byTopic) == 0 {
+		return nil
+	}
+	return r.blocking(m)
+}
+
+func (r *Registry) blocking(m *sink.Message) *Entry {
+	if topic := r.byTopic[m.Topic]; topic != nil && topic.whole != nil {
+		return topic.whole
+	}
+	return r.aggregateEntry(m)
+}
+
+// aggregateEntry returns the entry for m's topic and key, or nil.
+func (r *Registry) aggregateEntry(m *sink.Message) *Entry {
+	if topic := r.byTopic[m.Topic]; topic != nil && m.Key != nil {
+		return topic.byKey[string(m.Key)]
+	}
+	return nil
+}
+
+// update runs change, which modifies entries, under the lock.
+func (r *Registry) update(change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change()
+	r.sorted = nil
+}
+
+func (r *Registry) insert(e *Entry) { r.update(func() { r.insertLocked(e) }) }
+
+func (r *Registry) remove(e *Entry) {
+	r.update(func() {
+		r.removeLocked(e)
+		r.lastRemoval = time.Now()
+	})
+}
+
+func (r *Registry) insertLocked(e *Entry) {
+	if r.byID == nil {
+		r.byTopic, r.byID = map[string]*topicEntries{}, map[string]*Entry{}
+	}
+	r.byID[e.ID] = e
+	if e.single() {
+		return
+	}
+	topic := r.byTopic[e.Topic]
+	if topic == nil {
+		topic = &topicEntries{byKey: map[string]*Entry{}}
+		r.byTopic[e.Topic] = topic
+	}
+	if e.Whole {
+		topic.whole = e
+	} else {
+		topic.byKey[string(e.Key)] = e
+	}
+}
+
+func (r *Registry) removeLocked(e *Entry) {
+	delete(r.byID, e.ID)
+	r.sorted = nil
+	if e.single() {
+		return
+	}
+	topic := r.byTopic[e.Topic]
+	if e.Whole {
+		topic.whole = nil
+	} else {
+		delete(topic.byKey, string(e.Key))
+	}
+	if topic.whole == nil && len(topic.byKey) == 0 {
+		delete(r.byTopic, e.Topic)
+	}
+}

@@ -1,0 +1,304 @@
+package parking
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// ReleaseBatchSize is the maximum number of letters that a release reads and publishes together.
+const ReleaseBatchSize = 500
+
+// ErrUnfinished is returned by a release when the sink rejected an event inside a batch, which
+// ends the session. The next session must run the same Operation again.
+var ErrUnfinished = errors.New("the release continues in the next session")
+
+// Release returns the operation that publishes an entry's events in order and removes the entry.
+// If skipID is not empty it must name the first event, which is skipped. The work is durable
+// when the operation succeeds. After a crash the entry is still parked, from the last saved offset.
+//
+// An event that is still rejected ends the release. The exception is the release of a topic: there
+// an individually rejected event moves to an entry for its aggregate, followed by that
+// aggregate's later events. The rest is published, and the error names the entries that remain.
+func (p *Parker) Release(id, skipID string) Operation {
+	// The first event is sent on its own because the cause may not be fixed.
+	r := &release{parker: p, id: id, skipID: skipID, sendAlone: 1, stillParked: map[string]*fault.Error{}}
+	return r.run
+}
+
+type release struct {
+	parker      *Parker
+	id, skipID  string
+	started     bool                    // skipID has been checked against the first letter
+	sendAlone   int                     // number of events still to be sent one at a time
+	stillParked map[string]*fault.Error // why events of a topic moved to another entry, by its ID
+
+	// Reset for each session.
+	publisher Publisher
+	entry     *Entry
+	batch     replayBatch
+	published int
+}
+
+func (r *release) run(ctx context.Context, pub Publisher) (int, error) {
+	r.publisher, r.entry, r.batch, r.published = pub, r.parker.registry.byID[r.id], replayBatch{}, 0
+	if r.entry == nil {
+		if auto, ok := r.parker.autoReleases.recent(r.id); ok && r.skipID == "" {
+			return auto.events, auto.err
+		}
+		return 0, notParked(r.id)
+	}
+	if err := pub.WaitSaved(ctx); err != nil { // makes the latest letters readable
+		return 0, err
+	}
+	err := r.releaseEntry(ctx)
+	return r.published, err
+}
+
+func (r *release) releaseEntry(ctx context.Context) error {
+	for more := true; more; {
+		var letters []Letter
+		var err error
+		if letters, more, err = r.parker.cfg.Log.Read(ctx, &r.entry.Parked, ReleaseBatchSize); err != nil {
+			return fmt.Errorf("read the dead letters of %q: %w", r.id, err)
+		}
+		if !r.started && r.skipID != "" && len(letters) > 0 && !cmdline.SameEvent(letters[0].Event(), r.skipID) {
+			return fault.Config(fault.CodeConfig, "See outboxd parked show.", nil, "the first parked event of %q is %q, not %.64q", r.id, cmdline.EventID(letters[0].Event()), r.skipID)
+		}
+		r.started = true
+		if err := r.releaseLetters(ctx, letters); err != nil {
+			if asRefusal(err) != nil {
+				_ = r.publisher.WaitSaved(ctx) // keep the progress so far, if the session allows it
+				r.parker.registry.DiscardUnacknowledged()
+			}
+			return err
+		}
+	}
+	if r.entry.Events > 0 {
+		return fault.Config(fault.CodeConfig, "Check OUTBOXD_DEAD_LETTER_TOPIC: if it changed, the events are still in the previous topic. "+
+			"Only if retention deleted them, unblock later events: outboxd parked drop "+cmdline.ShellQuote(r.id)+" --reason TEXT", nil,
+			"%d dead letters of %q are missing from the dead-letter topic; the entry stays parked", r.entry.Events, r.id)
+	}
+	if err := r.parker.removeAndSave(ctx, r.publisher, r.entry); err != nil {
+		return err
+	}
+	return r.stillParkedError()
+}
+
+func (r *release) releaseLetters(ctx context.Context, letters []Letter) error {
+	for i := range letters {
+		if err := r.releaseLetter(ctx, &letters[i]); err != nil {
+			return err
+		}
+	}
+	return r.flush(ctx)
+}
+
+// releaseLetter adds l to the current batch unless it is likely to be rejected. Such an event is
+// sent on its own, so that its rejection leaves no other event in doubt.
+func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
+	if r.skipID != "" && cmdline.SameEvent(l.Event(), r.skipID) {
+		if err := r.flush(ctx); err != nil {
+			return err
+		}
+		r.skip(l, "skipped a parked event on request", l.Reason)
+		return nil
+	}
+	m, rejection := r.message(l)
+	if r.entry.Whole {
+		if target := r.parker.registry.aggregateEntry(cmp.Or(m, l.Known)); target != nil {
+			return r.move(ctx, l, m, target)
+		}
+	}
+	if rejection == nil && r.sendAlone == 0 && l.Behind != "" && !r.publisher.Isolate(m) {
+		r.batch.addEvent(l, m)
+		return nil
+	}
+	if err := r.flush(ctx); err != nil {
+		return err
+	}
+	if rejection == nil {
+		rejection = r.publishAlone(ctx, l, m)
+	}
+	if rejection == nil {
+		return nil
+	}
+	return r.handleRejection(ctx, l, m, rejection)
+}
+
+// message returns the message for l, routing its row if necessary, and the reason it is still
+// rejected, if any. The message is nil if the row is still unroutable.
+func (r *release) message(l *Letter) (*sink.Message, error) {
+	m := l.Message
+	if m == nil {
+		routed, err := r.parker.cfg.Route([]source.Row{l.Row}, nil)
+		if err != nil {
+			return nil, err
+		}
+		m = &routed[0]
+	}
+	if refusal := r.publisher.Validate(m); refusal != nil {
+		return m, refusal
+	}
+	return m, nil
+}
+
+// handleRejection skips l, moves it to a new entry, or returns the error that ends the release.
+func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Message, err error) error {
+	refusal := asRefusal(err)
+	switch {
+	case refusal == nil:
+		return err
+	case r.entry.Early && r.parker.cfg.Policy == Skip && !refusal.TopicWide:
+		r.parker.cfg.OnRejected(refusal.Reason)
+		r.skip(l, "skipped a parked event because OUTBOXD_ON_REJECT is skip", refusal.Reason)
+		return nil
+	case !r.entry.Whole || refusal.TopicWide:
+		return stillRejected(r.entry, l.Event(), err)
+	}
+	event := checkpoint.Refused{ID: l.Event(), Table: l.Row.Table.String(), Reason: refusal.Reason}
+	target, openErr := r.parker.Open(ctx, event, cmp.Or(m, l.Known), refusal)
+	if openErr != nil {
+		return openErr
+	}
+	r.parker.cfg.OnRejected(refusal.Reason)
+	r.stillParked[target.ID] = stillRejected(target, l.Event(), err)
+	return r.move(ctx, l, m, target)
+}
+
+// skip consumes l, which must be the entry's first letter.
+func (r *release) skip(l *Letter, logMessage, reason string) {
+	r.parker.cfg.Logger.Warn(logMessage, zap.String("entry", r.entry.ID), zap.String("id", l.Event()), zap.String("reason", reason))
+	r.parker.registry.update(func() { r.entry.consume(1, l.Next) })
+	r.publisher.MarkDirty()
+}
+
+// move adds to the current batch the records that park l again as part of target.
+func (r *release) move(ctx context.Context, l *Letter, m *sink.Message, target *Entry) error {
+	if r.stillParked[target.ID] == nil { // target was parked before this release
+		r.stillParked[target.ID] = stillRejected(target, target.Event, &sink.Refusal{Reason: target.Reason, Detail: target.Detail})
+	}
+	moved := *l
+	moved.Message, moved.Behind = m, target.Blocker(l.Event())
+	records, err := r.parker.Wrap(ctx, r.publisher, target, moved)
+	if err != nil {
+		return err
+	}
+	r.batch.addMoved(l, records, target)
+	return nil
+}
+
+// publishAlone sends one event and returns its rejection or the error that ended the session.
+func (r *release) publishAlone(ctx context.Context, l *Letter, m *sink.Message) error {
+	var batch replayBatch
+	batch.addEvent(l, m)
+	err := r.replay(ctx, batch, true)
+	switch {
+	case r.sendAlone == 0:
+	case err == nil || r.publisher.Isolate(m): // events like m are sent on their own anyway
+		r.sendAlone--
+	default: // more unpredictable rejections may follow
+		r.sendAlone = ReleaseBatchSize
+	}
+	return err
+}
+
+// flush publishes the current batch. A rejection inside it ends the session. The next session
+// sends the events one at a time, unless the sink has learned which ones to isolate.
+func (r *release) flush(ctx context.Context) error {
+	batch := r.batch
+	if batch.letters == 0 {
+		return nil
+	}
+	r.batch = replayBatch{}
+	if r.parker.cfg.ExactlyOnce { // a rejection would abort everything uncommitted
+		if err := r.publisher.WaitSaved(ctx); err != nil {
+			return err
+		}
+	}
+	err := r.replay(ctx, batch, false)
+	refusal := asRefusal(err)
+	if refusal == nil || fault.As(err) != nil {
+		return err
+	}
+	if !r.publisher.Isolate(refusal.Message) {
+		r.sendAlone = ReleaseBatchSize
+	}
+	return ErrUnfinished
+}
+
+// replay publishes a batch and waits for the result. Either all of its letters are consumed or none.
+func (r *release) replay(ctx context.Context, batch replayBatch, alone bool) error {
+	parker, entry := r.parker, r.entry // the acknowledgement may arrive after this session has ended
+	messages := slices.Concat(batch.events, batch.records)
+	records := messages[len(batch.events):]
+	err := r.publisher.Replay(ctx, Replay{
+		Messages: messages, Events: len(batch.events), Letters: batch.letters, Alone: alone,
+		Acknowledged: func() {
+			parker.registry.update(func() {
+				entry.consume(batch.letters, batch.next)
+				for i, target := range batch.targets {
+					if target != nil {
+						target.add(records[i].Behind)
+					}
+				}
+			})
+			if moved := batch.letters - len(batch.events); moved > 0 {
+				parker.cfg.OnParked(moved)
+			}
+		},
+	})
+	if refusal := asRefusal(err); refusal != nil {
+		for i, target := range batch.targets {
+			if refusal.Message == &records[i] {
+				return cmp.Or(target, entry).LetterError(err)
+			}
+		}
+	}
+	if err == nil {
+		r.published += len(batch.events)
+	}
+	return err
+}
+
+// stillParkedError names the entries that remain after the release of a topic, or returns nil.
+func (r *release) stillParkedError() error {
+	maps.DeleteFunc(r.stillParked, func(id string, _ *fault.Error) bool { return r.parker.registry.byID[id] == nil })
+	if len(r.stillParked) == 0 {
+		return nil
+	}
+	first := slices.Min(slices.Collect(maps.Keys(r.stillParked)))
+	more := ""
+	if n := len(r.stillParked) - 1; n > 0 {
+		more = fmt.Sprintf(" and %d more", n)
+	}
+	cause := r.stillParked[first]
+	return fault.Refused(cause.Fix, cause.Err, "released %q except for aggregates with a rejected event, which stay parked as %q%s", r.id, first, more)
+}
+
+func stillRejected(e *Entry, event string, err error) *fault.Error {
+	fix := "Fix the cause, then release it again."
+	refusal := asRefusal(err)
+	switch {
+	case refusal == nil || refusal.Fix == "":
+	case refusal.TopicWide: // this fix ends with a command, so nothing may follow it
+		fix = "Release it again after this fix. " + refusal.Fix
+	default:
+		fix = refusal.Fix + " Then release it again."
+	}
+	if refusal == nil || !refusal.TopicWide {
+		fix += fmt.Sprintf(" Or skip that event and release the rest: outboxd parked release %s --skip %s --reason TEXT", cmdline.ShellQuote(e.ID), cmdline.ShellQuote(cmdline.EventID(event)))
+	}
+	return fault.Refused(fix, err, "event %q is still rejected, so %q stays parked", event, e.ID)
+}

@@ -1,0 +1,200 @@
+package parking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/sink"
+)
+
+const (
+	topicPollInterval = time.Second
+	// autoReleaseMemory is how long an operator's release of an automatically released entry
+	// returns that result instead of "nothing is parked".
+	autoReleaseMemory = time.Minute
+)
+
+// SubmitFunc queues op for the publishing goroutine and waits for its result or for ctx to end.
+// If op starts, onFinish receives the result either way.
+type SubmitFunc func(ctx context.Context, op Operation, onFinish func(n int, err error)) (int, error)
+
+// WatchTopics releases parked topics as they are created, until ctx ends.
+//
+// With exactly-once delivery an event that waits inside the sink blocks all others, because each
+// commit includes the position. Events for a missing topic are therefore parked under every
+// Policy. WatchTopics releases them once; if that release fails, it is left to the operator.
+// If the topic stays missing, the Policy applies, and endSession is called to enforce Stop.
+//
+// The session need not wait for WatchTopics to return: a slow broker request may outlast ctx,
+// and its result is then ignored.
+func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, submit SubmitFunc, endSession context.CancelCauseFunc) {
+	if topics == nil || p.cfg.Log == nil {
+		return
+	}
+	w := topicWatcher{parker: p, topics: topics, submit: submit, endSession: endSession, logger: p.cfg.Logger, readErrors: map[string]string{}}
+	for retry.Sleep(ctx, topicPollInterval) == nil {
+		for _, auto := range p.autoReleases.awaitingPolicy() { // possibly from an earlier session
+			if w.applyPolicy(ctx, auto.entry, fault.As(auto.err)) {
+				auto.awaitsPolicy = false
+				p.autoReleases.put(auto)
+			}
+		}
+		for _, entry := range p.registry.Entries() {
+			if p.awaitsTopic(&entry) && !p.autoReleases.contains(entry) {
+				w.check(ctx, entry)
+			}
+		}
+	}
+}
+
+// awaitsTopic reports whether e is released automatically when its topic is created. An Early
+// entry was parked under exactly-once delivery, even if the mode has changed since.
+func (p *Parker) awaitsTopic(e *checkpoint.Parked) bool {
+	return (p.cfg.ExactlyOnce || e.Early) && e.Whole && e.Reason == sink.ReasonUnknownTopic
+}
+
+type topicWatcher struct {
+	parker     *Parker
+	topics     sink.TopicChecker
+	submit     SubmitFunc
+	endSession context.CancelCauseFunc
+	logger     *zap.Logger
+	readErrors map[string]string // last logged error, by entry ID
+}
+
+// check releases entry if its topic exists.
+func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
+	exists, err := w.topics.Found(ctx, entry.Topic)
+	if refusal := asRefusal(err); refusal != nil {
+		fix := fmt.Sprintf("Create the topic and restart; the events are then released automatically. Or drop them while outboxd runs: outboxd parked drop %s --reason TEXT. %s", cmdline.ShellQuote(entry.ID), refusal.Fix)
+		w.applyPolicy(ctx, entry, fault.Refused(fix, refusal, "event %q in %s was rejected; %d events stay parked as %q", entry.Event, entry.Table, entry.Events, entry.ID))
+	}
+	if !exists {
+		return
+	}
+	// Another producer's open transaction can hide the letters. A release would block all
+	// publishing while it waits for them, so probe first.
+	if _, _, err := w.parker.cfg.Log.Read(ctx, &entry, 1); err != nil {
+		if ctx.Err() == nil && w.readErrors[entry.ID] != err.Error() {
+			w.readErrors[entry.ID] = err.Error()
+			w.logger.Warn("topic now exists, but its parked events cannot be read; retrying", zap.String("entry", entry.ID), zap.Error(err))
+		}
+		return
+	}
+	_, _ = w.submit(ctx, w.parker.Release(entry.ID, ""), func(n int, err error) { w.recordRelease(entry, n, err) })
+}
+
+// applyPolicy handles an entry that waited for its topic and cannot be published, for the reason
+// in cause. It returns false if the policy has to be applied again, possibly by the next session.
+func (w *topicWatcher) applyPolicy(ctx context.Context, entry checkpoint.Parked, cause *fault.Error) bool {
+	switch cfg := &w.parker.cfg; {
+	case !entry.Early || cfg.Policy == Park:
+		return true
+	case cfg.Policy == Skip:
+		return w.drop(ctx, entry, cause)
+	case cfg.Hold: // leaving the entry parked has the effect of a hold, without blocking other topics
+		return true
+	}
+	stop := *cause
+	if cause.Err != nil {
+		// Hide the *sink.Refusal, or the interrupted publisher would attribute it to its own event.
+		stop.Err = errors.New(cause.Err.Error())
+	}
+	w.endSession(&stop)
+	return false
+}
+
+// drop reports whether entry is gone.
+func (w *topicWatcher) drop(ctx context.Context, entry checkpoint.Parked, cause *fault.Error) bool {
+	same := func(e checkpoint.Parked) bool { return e.ID == entry.ID && e.Since.Equal(entry.Since) }
+	if !slices.ContainsFunc(w.parker.registry.Entries(), same) {
+		return true
+	}
+	_, err := w.submit(ctx, w.parker.Drop(entry.ID), func(n int, err error) {
+		if err != nil {
+			return
+		}
+		for range n - 1 { // the first was counted when it was parked
+			w.parker.cfg.OnRejected(entry.Reason)
+		}
+		w.logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
+			zap.String("entry", entry.ID), zap.Int("events", n), zap.NamedError("why", cause.Err))
+	})
+	return err == nil
+}
+
+// recordRelease logs the result of an automatic release and, unless it was interrupted, remembers it.
+func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) {
+	fields := []zap.Field{zap.String("entry", entry.ID), zap.Int("events", n), zap.Error(err)}
+	switch f := fault.As(err); {
+	case err == nil:
+		w.logger.Info("topic now exists; released its parked events", fields...)
+	case f == nil || f.Code == fault.CodeWrongState:
+		w.logger.Info("topic now exists; the release of its parked events will be retried", fields...)
+		return
+	case n == 0 && !slices.ContainsFunc(w.parker.registry.Entries(), func(e checkpoint.Parked) bool { return e.ID == entry.ID }):
+		return // an operator released it first
+	default:
+		w.logger.Warn("topic now exists, but some of its events could not be published and stay parked", append(fields, zap.String("fix", f.Fix))...)
+	}
+	w.parker.autoReleases.put(autoRelease{entry: entry, at: time.Now(), events: n, err: err, awaitsPolicy: fault.Is(err, fault.CodeEventRefused)})
+}
+
+// autoRelease is the result of a release that a topicWatcher started.
+type autoRelease struct {
+	entry        checkpoint.Parked
+	at           time.Time
+	events       int
+	err          error
+	awaitsPolicy bool // it ended in a rejection to which the Policy has not been applied yet
+}
+
+// autoReleaseLog holds the last autoRelease for each entry ID. It is safe for concurrent use.
+type autoReleaseLog struct {
+	mu   sync.Mutex
+	byID map[string]autoRelease
+}
+
+func (l *autoReleaseLog) put(auto autoRelease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byID == nil {
+		l.byID = map[string]autoRelease{}
+	}
+	l.byID[auto.entry.ID] = auto
+}
+
+func (l *autoReleaseLog) awaitingPolicy() (found []autoRelease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, auto := range l.byID {
+		if auto.awaitsPolicy {
+			found = append(found, auto)
+		}
+	}
+	return found
+}
+
+func (l *autoReleaseLog) contains(entry checkpoint.Parked) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	auto, ok := l.byID[entry.ID]
+	return ok && auto.entry.Since.Equal(entry.Since) // a later entry may reuse the ID
+}
+
+func (l *autoReleaseLog) recent(id string) (autoRelease, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	auto, ok := l.byID[id]
+	return auto, ok && time.Since(auto.at) < autoReleaseMemory
+}

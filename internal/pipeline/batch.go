@@ -1,0 +1,56 @@
+package pipeline
+
+import (
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// routeFunc is the type of Config.Route.
+type routeFunc = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+
+// batch is the unprocessed remainder of a source.Batch, with the messages for its rows.
+type batch struct {
+	source.Batch
+	removed  int            // rows removed from the front; At still counts them
+	messages []sink.Message // one per row, up to the first unroutable row
+	routeErr error          // why Rows[len(messages)] is unroutable
+}
+
+func (b *batch) route(route routeFunc) {
+	b.messages, b.routeErr = route(b.Rows, make([]sink.Message, 0, len(b.Rows)))
+}
+
+// removeFirst removes n rows from the front.
+func (b *batch) removeFirst(n int) {
+	b.Rows, b.messages = b.Rows[n:], b.messages[min(n, len(b.messages)):]
+	b.removed += n
+}
+
+// slice returns the routed rows from i up to j as a batch that ends at pos.
+func (b *batch) slice(i, j int, pos source.Position) *batch {
+	return &batch{Batch: source.Batch{Rows: b.Rows[i:j], Position: pos}, messages: b.messages[i:j]}
+}
+
+// positionAfter returns the position after the first n rows, or "" if that is not a commit boundary.
+func (b *batch) positionAfter(n int) source.Position {
+	switch {
+	case n == len(b.Rows):
+		return b.Position
+	case b.At == nil || n == 0:
+		return ""
+	}
+	return b.At(b.removed + n)
+}
+
+// boundaryBefore returns the number of rows before the transaction of row i, and the position
+// there. It returns 0 and "" if the source provides no such position.
+func (b *batch) boundaryBefore(i int) (int, source.Position) {
+	n := i
+	for n > 0 && b.Rows[n-1].Tx == b.Rows[i].Tx {
+		n--
+	}
+	if pos := b.positionAfter(n); pos != "" {
+		return n, pos
+	}
+	return 0, ""
+}

@@ -1,0 +1,73 @@
+package pipeline
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// This file holds every type assertion to an optional interface. Each is made once, when the
+// source, stream or sink is created. A nil field means that the interface is not implemented.
+
+type sourceCapabilities struct {
+	validator source.PositionValidator
+	retention source.RetentionQuerier
+}
+
+func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
+	c.validator, _ = s.(source.PositionValidator)
+	c.retention, _ = s.(source.RetentionQuerier)
+	return c
+}
+
+// streamHandle is an open stream with its capabilities.
+type streamHandle struct {
+	source.Stream
+	lastReceived source.LastReceivedReporter
+	bytes        source.ByteCounter
+	retention    source.RetentionReporter
+}
+
+func newStreamHandle(s source.Stream) *streamHandle {
+	h := &streamHandle{Stream: s}
+	h.lastReceived, _ = s.(source.LastReceivedReporter)
+	h.bytes, _ = s.(source.ByteCounter)
+	h.retention, _ = s.(source.RetentionReporter)
+	return h
+}
+
+// sinkHandle is an open sink with its capabilities.
+type sinkHandle struct {
+	sink.Sink
+	validator sink.Validator
+	isolator  sink.Isolator
+	committer sink.Committer // always nil with at-least-once delivery
+	topics    sink.TopicChecker
+	blocker   sink.BlockerReporter
+	oldest    sink.OldestInFlightReporter
+}
+
+func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
+	h := &sinkHandle{Sink: s}
+	h.validator, _ = s.(sink.Validator)
+	h.isolator, _ = h.validator.(sink.Isolator) // the contract makes it an extension of Validator
+	h.topics, _ = s.(sink.TopicChecker)
+	h.blocker, _ = s.(sink.BlockerReporter)
+	h.oldest, _ = s.(sink.OldestInFlightReporter)
+	if exactlyOnce {
+		h.committer, _ = s.(sink.Committer)
+	}
+	return h
+}
+
+// closeAndLog closes a stream or a sink within closeTimeout, even if ctx has ended.
+func closeAndLog(ctx context.Context, c interface{ Close(context.Context) error }, log *zap.Logger, message string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	if err := c.Close(ctx); err != nil {
+		log.Debug(message, zap.Error(err))
+	}
+}

@@ -1,0 +1,277 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	saveTimeout = 10 * time.Second // equal to the time for which a lease is trusted
+	// saveGrace is how long the engine still waits for a save after its context has ended.
+	saveGrace = time.Second
+)
+
+// checkpointer builds and stores checkpoints, and remembers what is settled and what is saved
+// across sessions. It belongs to the supervisor's goroutine. A save in the background may call
+// write, build and commit, during which last does not change.
+type checkpointer struct {
+	name         string
+	store        checkpoint.Store
+	transactions *Transactions // nil with at-least-once delivery
+	status       *statusBoard
+	parked       *parking.Registry
+	skipped      skipLog
+
+	settled   cursor                  // where the next stream starts; not updated during a session
+	last      checkpoint.Checkpoint   // last saved or loaded
+	inDoubt   []checkpoint.Checkpoint // saves attempted since last, any of which may have been stored
+	unclaimed bool                    // last was loaded and has not been saved again; see claim
+	writing   atomic.Bool
+}
+
+func (k *checkpointer) saved() cursor { return cursor{k.last.Position, k.last.Done} }
+
+func (k *checkpointer) dirty() bool { return k.settled != k.saved() }
+
+// adopt replaces all state with a loaded checkpoint.
+func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
+	k.last, k.settled, k.unclaimed = c, cursor{c.Position, c.Done}, k.transactions == nil
+	k.parked.Reset(c.Parked)
+	k.skipped.reset(c.Skipped)
+	k.status.update(func(s *Status) {
+		s.Settled, s.Saved, s.LastSaved = c.Position, c.Position, c.SavedAt
+		s.CaughtUpAt = c.SavedAt // nothing is known about the time since
+	})
+}
+
+// adoptIfOwn reports whether a loaded checkpoint is one that this instance saved. If so, the
+// settled position and the parked entries in memory remain valid.
+func (k *checkpointer) adoptIfOwn(c checkpoint.Checkpoint) bool {
+	own := k.settled.pos != "" && k.transactions == nil && (c.Equal(k.last) || slices.ContainsFunc(k.inDoubt, c.Equal))
+	if own {
+		k.last = c
+	}
+	return own
+}
+
+// reset forgets everything after the checkpoint was deleted.
+func (k *checkpointer) reset() {
+	k.settled, k.last, k.inDoubt = cursor{}, checkpoint.Checkpoint{}, nil
+	k.parked.Reset(nil)
+	k.skipped.reset(nil)
+}
+
+// discardUnfinishedParking undoes the changes to parked entries that the last session did not make durable.
+func (k *checkpointer) discardUnfinishedParking() {
+	if k.transactions != nil {
+		k.parked.Reset(k.last.Parked)
+	} else {
+		k.parked.DiscardUnacknowledged()
+	}
+}
+
+// durableParked returns the entries for a checkpoint that is not committed together with its events.
+func (k *checkpointer) durableParked() []checkpoint.Parked {
+	if k.transactions != nil {
+		return k.last.Parked
+	}
+	return k.parked.Entries()
+}
+
+// current returns the checkpoint for the settled cursor.
+func (k *checkpointer) current() checkpoint.Checkpoint { return k.build(k.settled, k.durableParked()) }
+
+func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.Checkpoint {
+	return checkpoint.Checkpoint{
+		Name: k.name, Position: at.pos, Done: at.partial, Refused: k.rejectedAfter(at), Paused: k.last.Paused,
+		Parked: parked, Skipped: k.skipped.list(), SavedAt: time.Now().UTC(),
+	}
+}
+
+// rejectedAfter returns the rejected event of the last checkpoint if it is still ahead of at:
+// either the position is unchanged, or only idle progress moved it before a partial transaction.
+func (k *checkpointer) rejectedAfter(at cursor) *checkpoint.Refused {
+	event := k.last.Refused
+	if event == nil || at.pos == k.last.Position || event.Behind == "" && at.insideTx() && at.partial == k.last.Done {
+		return event
+	}
+	return nil
+}
+
+// prepare returns the checkpoint for a routine save and records it as in doubt: a save that gets
+// no response may still be stored, and must then be recognized as this instance's. A retry for the
+// same state reuses the same checkpoint.
+//
+// A routine save never advances inside a transaction. It keeps the progress that a stop saved
+// until more of that transaction is delivered.
+func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
+	if at.partial != k.last.Done {
+		at.partial = checkpoint.Done{}
+	}
+	parked := k.durableParked()
+	if n := len(k.inDoubt); n > 0 {
+		previous := k.inDoubt[n-1]
+		if (cursor{previous.Position, previous.Done}) == at && slices.EqualFunc(previous.Parked, parked, sameEntry) {
+			return previous
+		}
+	}
+	c := k.build(at, parked)
+	k.inDoubt = append(k.inDoubt, c)
+	return c
+}
+
+func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
+
+// markSaved records a successful save. The store orders saves, so no earlier one can replace it.
+func (k *checkpointer) markSaved(c checkpoint.Checkpoint) {
+	k.last, k.inDoubt, k.unclaimed = c, nil, false
+	k.status.update(func(s *Status) { s.Saved, s.LastSaved, s.SaveErr = c.Position, c.SavedAt, nil })
+}
+
+// claim saves a loaded checkpoint again before anything is published, so that the next lease
+// holder can tell that this instance was active even if it saves nothing else. It runs after the
+// stream is open, because a failed start must not overwrite the time of the last real save.
+func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
+	if !k.unclaimed {
+		return nil
+	}
+	if !lease.Valid() {
+		return errLeaseLost
+	}
+	c := k.last
+	c.SavedAt = time.Now().UTC()
+	k.inDoubt = append(k.inDoubt, c)
+	if err := k.writeOrAbandon(ctx, c); err != nil {
+		return err
+	}
+	k.last, k.inDoubt, k.unclaimed = c, nil, false
+	return nil
+}
+
+// saveSettled saves the settled position if it has moved.
+func (k *checkpointer) saveSettled(ctx context.Context, lease source.Lease) error {
+	if k.settled.pos == k.last.Position {
+		return nil
+	}
+	return inCheckpoint.wrap(k.savePosition(ctx, lease, k.settled.pos))
+}
+
+// savePosition performs a routine save of pos and waits for it.
+func (k *checkpointer) savePosition(ctx context.Context, lease source.Lease, pos source.Position) error {
+	if !lease.Valid() {
+		return errLeaseLost
+	}
+	c := k.prepare(cursor{pos, k.settled.partial})
+	if err := k.writeOrAbandon(ctx, c); err != nil {
+		k.status.update(func(s *Status) { s.SaveErr = err })
+		return err
+	}
+	k.markSaved(c)
+	return nil
+}
+
+// saveNow saves c within saveTimeout, even if ctx has ended. With exactly-once delivery it
+// commits c in a separate transaction of out.
+func (k *checkpointer) saveNow(ctx context.Context, c checkpoint.Checkpoint, out *sinkHandle) (err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+	defer cancel()
+	switch {
+	case k.transactions == nil:
+		err = k.writeOrAbandon(ctx, c)
+	case out == nil:
+		err = errors.New("the sink is closed")
+	default:
+		_, err = k.commit(ctx, out.committer, func() checkpoint.Checkpoint { return c })
+	}
+	if err == nil {
+		k.markSaved(c)
+	}
+	return err
+}
+
+// commit ends the sink's transaction together with a checkpoint. It calls build when no more
+// events can join the transaction.
+func (k *checkpointer) commit(ctx context.Context, committer sink.Committer, build func() checkpoint.Checkpoint) (c checkpoint.Checkpoint, err error) {
+	err = committer.Commit(ctx, func() []sink.Message {
+		c = build()
+		return k.transactions.Records(c)
+	})
+	if err == nil {
+		k.transactions.Saved(c)
+	}
+	return c, err
+}
+
+// write stores c. It fails while an earlier write is still running, because a Store is not safe
+// for concurrent use.
+func (k *checkpointer) write(ctx context.Context, c checkpoint.Checkpoint) error {
+	if !k.writing.CompareAndSwap(false, true) {
+		return errors.New("save checkpoint: an earlier save is still running")
+	}
+	defer k.writing.Store(false)
+	if err := k.store.Save(ctx, c); err != nil {
+		return fmt.Errorf("save checkpoint: %w", err)
+	}
+	return nil
+}
+
+// writeOrAbandon is write, but returns soon after ctx ends even if the store ignores ctx, as a
+// hung disk does.
+func (k *checkpointer) writeOrAbandon(ctx context.Context, c checkpoint.Checkpoint) error {
+	result := make(chan error, 1)
+	go func() { result <- k.write(ctx, c) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result: // the store's own error is more informative
+		return err
+	case <-time.After(saveGrace):
+		return fmt.Errorf("save checkpoint: no response: %w", context.Cause(ctx))
+	}
+}
+
+// skipLog holds the most recently skipped events, so that the checkpoint that passes an event
+// also lists it. It is safe for concurrent use.
+type skipLog struct {
+	mu     sync.Mutex
+	events []checkpoint.Skipped // copied on write
+}
+
+func (l *skipLog) reset(events []checkpoint.Skipped) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.events = events
+}
+
+func (l *skipLog) list() []checkpoint.Skipped {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.events
+}
+
+// add records a skipped event. m may be nil.
+func (l *skipLog) add(event checkpoint.Refused, m *sink.Message) {
+	skipped := checkpoint.Skipped{ID: event.ID, Table: event.Table, Reason: event.Reason, At: time.Now().UTC().Truncate(time.Millisecond)}
+	if m != nil {
+		skipped.Topic = strings.ToValidUTF8(m.Topic, "?")
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first := max(0, len(l.events)+1-checkpoint.MaxSkipped)
+	l.events = append(slices.Clone(l.events[first:]), skipped)
+}

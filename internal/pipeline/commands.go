@@ -1,0 +1,267 @@
+package pipeline
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+)
+
+// commandKind is a bit set, so that one value can select several kinds.
+type commandKind uint8
+
+const (
+	cmdPause commandKind = 1 << iota
+	cmdResume
+	cmdSkip
+	cmdOperation // the release or drop of a parked entry
+
+	controlCommands = cmdPause | cmdResume | cmdSkip
+)
+
+var commandNames = map[commandKind]string{cmdPause: "pause", cmdResume: "resume", cmdSkip: "skip", cmdOperation: "command"}
+
+// command is a request to a running engine.
+type command struct {
+	kind       commandKind
+	by, reason string                 // pause, skip
+	eventID    string                 // skip
+	operation  parking.Operation      // cmdOperation
+	onFinish   func(n int, err error) // cmdOperation; called only if it started
+
+	// Guarded by commandQueue.mu.
+	started      bool // the reader has run it, in this session or an earlier one
+	running      bool // the reader is running it now
+	outlivedHold bool // one retry of a held engine has ended without running it
+	events       int
+	err          error
+	done         chan struct{} // closed when events and err are final
+}
+
+// commandQueue carries commands from any goroutine to the goroutine that executes them.
+//
+// A control command (pause, resume or skip) interrupts the supervisor's current session or wait.
+// The next session executes it before reading anything, so the decision is durable before it takes
+// effect. At most one is pending.
+//
+// An operation interrupts only the reader's wait for a batch. The reader runs operations in
+// order, between batches.
+type commandQueue struct {
+	status *statusBoard
+	// needsSession signals that an operation is pending, so that a held engine retries early.
+	needsSession chan struct{}
+
+	mu                  sync.Mutex // acquired before status.mu
+	pending             []*command
+	interruptSupervisor context.CancelCauseFunc
+	interruptReader     context.CancelCauseFunc
+}
+
+func newCommandQueue(status *statusBoard) *commandQueue {
+	nobody := func(error) {}
+	return &commandQueue{status: status, needsSession: make(chan struct{}, 1), interruptSupervisor: nobody, interruptReader: nobody}
+}
+
+// submit queues cmd and waits for its result or for ctx to end.
+func (q *commandQueue) submit(ctx context.Context, cmd *command) (int, error) {
+	if err := q.enqueue(cmd); err != nil {
+		return 0, err
+	}
+	select {
+	case <-cmd.done:
+		return cmd.events, cmd.err
+	case <-ctx.Done():
+		return q.timeOut(cmd)
+	}
+}
+
+// submitOperation is a parking.SubmitFunc.
+func (q *commandQueue) submitOperation(ctx context.Context, op parking.Operation, onFinish func(int, error)) (int, error) {
+	return q.submit(ctx, &command{kind: cmdOperation, operation: op, onFinish: onFinish})
+}
+
+func (q *commandQueue) enqueue(cmd *command) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	status := q.status.current()
+	if cmd.kind == cmdOperation {
+		if err := checkOperation(&status); err != nil {
+			return err
+		}
+		q.interruptReader(errCommand)
+		signal(q.needsSession)
+	} else {
+		previous := q.firstLocked(controlCommands)
+		if err := checkControl(cmd, previous, &status); err != nil {
+			return err
+		}
+		if previous != nil {
+			q.finishLocked(previous, wrongState(nil, "Run outboxd pause again if you still want it.", "the pause was canceled by a resume before it took effect"))
+		}
+		q.interruptSupervisor(errCommand)
+	}
+	cmd.done = make(chan struct{})
+	q.pending = append(q.pending, cmd)
+	return nil
+}
+
+// checkControl returns an error unless cmd is valid in the current state. previous is the pending
+// control command, if any. Only a resume may replace one, and only a pause.
+func checkControl(cmd, previous *command, s *Status) error {
+	switch {
+	case s.State == Stopped, s.State == Standby, s.State == Draining && previous == nil:
+		return notActive(s)
+	case previous != nil && previous.kind == cmdPause && cmd.kind == cmdResume:
+		return nil
+	case previous != nil:
+		return wrongState(nil, "Wait for it to finish, then try again.", "a %s is already in progress", commandNames[previous.kind])
+	case cmd.kind == cmdPause && s.Paused != nil:
+		return wrongState(nil, "To continue: outboxd resume.", "already paused by %s", s.Paused.By)
+	case cmd.kind == cmdResume && s.Paused == nil && s.State != Held && s.State != Waiting:
+		return wrongState(nil, "See outboxd status.", "nothing to resume: this instance is %s", s.State)
+	case cmd.kind == cmdSkip && s.Stopped == nil:
+		return wrongState(nil, "See outboxd status.", "publishing is not stopped at an event: this instance is %s", s.State)
+	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.Stopped.ID, cmd.eventID):
+		return wrongState(nil, "Use the id shown by outboxd status.", "publishing stopped at event %q, not at %.64q", cmdline.EventID(s.Stopped.ID), cmd.eventID)
+	}
+	return nil
+}
+
+// checkOperation returns an error in the states that no reader will follow.
+func checkOperation(s *Status) error {
+	if s.State == Standby || s.State == Draining || s.State == Paused || s.State == Stopped {
+		return notActive(s)
+	}
+	return nil
+}
+
+func notActive(s *Status) error {
+	switch s.State {
+	case Standby:
+		return wrongState(nil, "Send the command to the active instance: "+s.Holder+".", "this instance is a standby")
+	case Paused:
+		return wrongState(nil, "Run outboxd resume first.", "this instance is paused")
+	default:
+		return wrongState(nil, "Start outboxd again.", "this instance is %s", s.State)
+	}
+}
+
+// timeOut returns the result for a submitter that stopped waiting. A pause and a started
+// operation stay in the queue; any other command is withdrawn.
+func (q *commandQueue) timeOut(cmd *command) (int, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.status.current()
+	switch {
+	case !slices.Contains(q.pending, cmd):
+	case cmd.kind == cmdPause:
+		return 0, wrongState(s.Err, "The pause stays pending; see outboxd status. To cancel it: outboxd resume.",
+			"not paused yet: this instance is %s, and pauses once the events in flight are acknowledged and the checkpoint is saved", s.State)
+	case cmd.started:
+		return 0, wrongState(nil, "It continues in the background. See outboxd parked list and the log.", "the command has not finished yet")
+	default:
+		q.finishLocked(cmd, wrongState(s.Err, "See outboxd status, then try again.", "the %s timed out in the queue: this instance is %s", commandNames[cmd.kind], s.State))
+	}
+	return cmd.events, cmd.err
+}
+
+// interruptOnControl returns a context that the next control command cancels with errCommand.
+func (q *commandQueue) interruptOnControl(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	ctx, q.interruptSupervisor = context.WithCancelCause(ctx)
+	return ctx, q.interruptSupervisor
+}
+
+// interruptOnOperation returns a context that is canceled with errCommand as soon as an
+// operation is pending.
+func (q *commandQueue) interruptOnOperation(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	ctx, q.interruptReader = context.WithCancelCause(ctx)
+	if q.firstLocked(cmdOperation) != nil {
+		q.interruptReader(errCommand)
+	}
+	return ctx, q.interruptReader
+}
+
+// pendingControl returns the pending control command, or nil.
+func (q *commandQueue) pendingControl() *command {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.firstLocked(controlCommands)
+}
+
+// startOperation returns the next operation, or nil. The caller must call endOperation.
+func (q *commandQueue) startOperation() *command {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	cmd := q.firstLocked(cmdOperation)
+	if cmd != nil {
+		cmd.started, cmd.running = true, true
+	}
+	return cmd
+}
+
+// endOperation records the result of running cmd. An unfinished operation stays first in the queue.
+func (q *commandQueue) endOperation(cmd *command, events int, err error, finished bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	cmd.running = false
+	cmd.events += events
+	if finished {
+		q.finishLocked(cmd, err)
+	}
+}
+
+// complete finishes the pending command of the given control kinds, if there is one.
+func (q *commandQueue) complete(kinds commandKind, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if cmd := q.firstLocked(kinds); cmd != nil {
+		q.finishLocked(cmd, err)
+	}
+}
+
+// stateChanged fails the operations that cannot run in the new state. On a held engine, an
+// operation fails only after a retry that began after it was submitted.
+func (q *commandQueue) stateChanged() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	status := q.status.current()
+	for _, cmd := range slices.Clone(q.pending) {
+		if cmd.kind != cmdOperation || cmd.running {
+			continue
+		}
+		switch err := checkOperation(&status); {
+		case err != nil:
+			q.finishLocked(cmd, err)
+		case status.State == Held && cmd.outlivedHold:
+			q.finishLocked(cmd, status.Err)
+		case status.State == Held:
+			cmd.outlivedHold = true
+			signal(q.needsSession)
+		}
+	}
+}
+
+// firstLocked returns the oldest command of the given kinds that is not running, or nil.
+func (q *commandQueue) firstLocked(kinds commandKind) *command {
+	for _, cmd := range q.pending {
+		if cmd.kind&kinds != 0 && !cmd.running {
+			return cmd
+		}
+	}
+	return nil
+}
+
+func (q *commandQueue) finishLocked(cmd *command, err error) {
+	q.pending = slices.DeleteFunc(q.pending, func(c *command) bool { return c == cmd })
+	cmd.err = err
+	if cmd.started {
+		cmd.onFinish(cmd.events, err)
+	}
+	close(cmd.done)
+}

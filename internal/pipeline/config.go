@@ -1,0 +1,90 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Config configures an Engine. DeadLetters, Transactions and Hooks are optional.
+type Config struct {
+	Name   string
+	Source source.Source
+	// OpenSink creates a sink. It is called again after a sink has failed.
+	OpenSink func(ctx context.Context) (sink.Sink, error)
+	Store    checkpoint.Store
+	// Route appends one message per row to dst. At an unroutable row it returns the messages so
+	// far and an error that wraps a *sink.Refusal.
+	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+	Start    source.Start
+	OnReject parking.Policy
+	// Hold keeps Run from returning on a lost position or a rejected event. The engine enters
+	// Held instead, and retries periodically and on Resume.
+	Hold bool
+	// DeadLetters stores parked events. It may be nil only if nothing can be parked.
+	DeadLetters parking.Log
+	ParkMax     int // maximum number of parked entries
+
+	BufferEvents        int           // maximum events read but not acknowledged
+	BufferBytes         int64         // the same limit in bytes
+	CheckpointInterval  time.Duration // maximum time between delivery and save
+	CheckpointMaxEvents int           // maximum events delivered but not saved
+	DrainTimeout        time.Duration // how long a stop waits for events in flight
+	StartTimeout        time.Duration // time limit for startup; 0 means none
+
+	// Transactions enables exactly-once delivery. The sink must be a sink.Committer.
+	Transactions *Transactions
+
+	Hooks Hooks
+	Log   *zap.Logger
+}
+
+// Transactions configures exactly-once delivery, in which the checkpoint is written inside the
+// sink's transactions.
+type Transactions struct {
+	Interval time.Duration // maximum time between a delivery and its commit
+	Timeout  time.Duration // after which the brokers abort an open transaction
+	// Records encodes c as the records that differ from the checkpoint last loaded or passed to Saved.
+	Records func(c checkpoint.Checkpoint) []sink.Message
+	// Saved is called when the records of c are committed.
+	Saved func(c checkpoint.Checkpoint)
+}
+
+// Hooks report measurements. Each may be nil. They must be fast and must not call the engine.
+type Hooks struct {
+	// Delivered counts n acknowledged events from one table to one topic.
+	Delivered func(table, topic string, n int)
+	// EventBytes receives the size of each event: key, value and headers.
+	EventBytes func(size int)
+	// Latency receives the time from commit to acknowledgement for the oldest event of each batch.
+	Latency func(d time.Duration)
+	// Restart counts a session that ended with a transient error. The reason is a metric label.
+	Restart func(reason string)
+	// Rejected counts an event that could not be published.
+	Rejected func(reason string)
+	// DeadLettered counts n events written to the dead-letter topic.
+	DeadLettered func(n int)
+}
+
+// setDefaults replaces nil hooks with no-ops, except for EventBytes, which would cost a call per event.
+func (h *Hooks) setDefaults() {
+	if h.Delivered == nil {
+		h.Delivered = func(string, string, int) {}
+	}
+	defaultHook(&h.Latency)
+	defaultHook(&h.Restart)
+	defaultHook(&h.Rejected)
+	defaultHook(&h.DeadLettered)
+}
+
+func defaultHook[T any](hook *func(T)) {
+	if *hook == nil {
+		*hook = func(T) {}
+	}
+}

@@ -1,0 +1,96 @@
+package pipeline
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/cmdline"
+)
+
+// executeControl executes the pending pause, resume or skip, and returns errPaused if the
+// checkpoint records a pause. The lease is held, the checkpoint is loaded and nothing is in flight.
+func (s *supervisor) executeControl(ctx context.Context) error {
+	if cmd := s.commands.pendingControl(); cmd != nil {
+		if err := s.execute(ctx, cmd); err != nil {
+			return err
+		}
+	}
+	pause := s.checkpoints.last.Paused
+	if pause == nil {
+		s.status.update(func(status *Status) { status.Paused = nil })
+		return nil
+	}
+	s.startupComplete = true
+	s.states.pause(*pause)
+	return errPaused
+}
+
+// execute saves the effect of cmd. A pause completes on entering Paused. A resume that only asks
+// for a retry completes when the session becomes active or fails.
+func (s *supervisor) execute(ctx context.Context, cmd *command) error {
+	c := s.checkpoints.current()
+	switch {
+	case cmd.kind == cmdPause:
+		c.Paused = &checkpoint.Paused{By: cmd.by, Why: cmd.reason, At: c.SavedAt}
+		return s.saveDecision(ctx, c)
+	case cmd.kind == cmdSkip:
+		return s.skip(ctx, cmd, c)
+	case cmd.kind == cmdResume && c.Paused != nil:
+		c.Paused = nil
+		if err := s.saveDecision(ctx, c); err != nil {
+			return err
+		}
+		s.cfg.Log.Info("resumed")
+		s.commands.complete(cmdResume, nil)
+	}
+	return nil
+}
+
+// skip saves c with the decision to skip the event that the engine stopped at.
+func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkpoint) error {
+	event := s.stoppedAt
+	// Behind is valid only for the position it was saved with, so it must come from the checkpoint.
+	if stored := s.checkpoints.last.Refused; stored != nil || event != nil && event.Behind != "" {
+		event = stored
+	}
+	if event == nil || !cmdline.SameEvent(event.ID, cmd.eventID) { // the checkpoint changed after the command was accepted
+		s.commands.complete(cmdSkip, wrongState(nil, "See outboxd status.", "publishing is not stopped at event %.64q", cmd.eventID))
+		return nil
+	}
+	if event.Behind != "" { // an unreadable log record: jump over it
+		c.Position, c.Done, c.Refused = event.Behind, checkpoint.Done{}, nil
+		if err := s.saveDecision(ctx, c); err != nil {
+			return err
+		}
+		s.checkpoints.settled, s.stoppedAt = cursor{pos: c.Position}, nil
+	} else {
+		decision := *event
+		decision.Skip, decision.Why = true, cmd.reason
+		c.Refused = &decision
+		if err := s.saveDecision(ctx, c); err != nil {
+			return err
+		}
+		s.rejections.add(&rejection{Refused: decision})
+	}
+	s.commands.complete(cmdSkip, nil)
+	return nil
+}
+
+// saveDecision makes c durable between sessions, before the engine acts on it.
+func (s *supervisor) saveDecision(ctx context.Context, c checkpoint.Checkpoint) error {
+	if !s.lease.Valid() {
+		return inLease.wrap(errLeaseLost)
+	}
+	if s.sink != nil {
+		s.sink.Guard(s.lease.Valid)
+	}
+	err := s.checkpoints.saveNow(ctx, c, s.sink)
+	if err == nil {
+		return nil
+	}
+	if s.cfg.Transactions != nil && s.sink != nil { // only a new sink and a reload show whether the commit succeeded
+		s.abandonSink(ctx)
+	}
+	return inCheckpoint.wrap(fmt.Errorf("record the state change: %w", err))
+}

@@ -1,0 +1,77 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+)
+
+var (
+	errStop      = errors.New("stop requested")
+	errCommand   = errors.New("command received")
+	errPaused    = errors.New("paused")
+	errLeaseLost = errors.New("the lease is lost or in doubt")
+	// errSessionEnded stops the reader when the session ends. It is never the reason for that end.
+	errSessionEnded = errors.New("session ended")
+	// errRejectedLate ends a session whose sink rejected an event after accepting it. The next
+	// session resends the unsettled events before that one, and handles it before any later event.
+	errRejectedLate = errors.New("an event was rejected after it was sent")
+)
+
+// component is where an error came from. It is the reason label of outboxd_restarts_total.
+type component string
+
+const (
+	inSource     component = "source"
+	inSink       component = "sink"
+	inCheckpoint component = "checkpoint"
+	inLease      component = "lease"
+	inOther      component = "other"
+)
+
+// wrap attributes err to c. It returns nil if err is nil.
+func (c component) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return componentError{c, err}
+}
+
+func componentOf(err error) component {
+	if e, ok := errors.AsType[componentError](err); ok {
+		return e.component
+	}
+	return inOther
+}
+
+type componentError struct {
+	component component
+	err       error
+}
+
+func (e componentError) Error() string { return e.err.Error() }
+func (e componentError) Unwrap() error { return e.err }
+
+func asRefusal(err error) *sink.Refusal {
+	refusal, _ := errors.AsType[*sink.Refusal](err)
+	return refusal
+}
+
+// drainIncomplete returns the fault for a stop that left events unacknowledged or unsaved.
+func drainIncomplete(found string, cause error) *fault.Error {
+	advice := "Raise OUTBOXD_DRAIN_TIMEOUT to give the sink more time."
+	if errors.Is(cause, errLeaseLost) {
+		advice = "Saving requires the lease, so check the connection to the database."
+	}
+	return &fault.Error{
+		Code: fault.CodeDrainIncomplete, Exit: fault.ExitFailure, Found: found, Err: cause,
+		Fix: "No events are lost: the next start sends the unsaved ones again. " + advice,
+	}
+}
+
+// wrongState returns the fault for a command that the engine cannot carry out now.
+func wrongState(cause error, fix, found string, args ...any) error {
+	return &fault.Error{Code: fault.CodeWrongState, Exit: fault.ExitFailure, Found: fmt.Sprintf(found, args...), Fix: fix, Err: cause}
+}

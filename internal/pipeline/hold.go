@@ -1,0 +1,70 @@
+package pipeline
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+)
+
+// A held engine has hit an unrecoverable error and stays running so that an operator can inspect
+// it. It releases the lease, which repair commands and healthy instances need. Periodically it
+// does what a restart would do. While the cause persists, such a retry sends nothing except the
+// rejected event, on its own.
+
+// Bounds of the delay between retries while held.
+const (
+	minHeldDelay = 5 * time.Second
+	maxHeldDelay = time.Minute
+)
+
+// shouldHold reports whether f starts or continues a hold.
+func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
+	return s.cfg.Hold && f != nil && (f.Exit == fault.ExitPosition || f.Exit == fault.ExitRefused || held && f.Exit == fault.ExitConfig)
+}
+
+// hold enters Held because of err, which wraps a fault.
+func (s *supervisor) hold(err error) {
+	f := fault.As(err)
+	log := s.cfg.Log.Error
+	if previous := fault.As(s.status.heldBy()); previous != nil && previous.Code == f.Code && previous.Found == f.Found {
+		log = s.cfg.Log.Debug
+	}
+	log("held: nothing is published until the cause is fixed", zap.String("code", f.Code),
+		zap.String("found", strings.TrimPrefix(f.Error(), f.Code+": ")), zap.String("fix", f.Fix), zap.Int("exit", f.Exit))
+	s.expectFirstStart = true
+	s.releaseResources()
+	var event *checkpoint.Refused
+	if f.Exit == fault.ExitRefused {
+		event = s.stoppedAt
+	}
+	if event != nil && event.Behind == "" {
+		s.rejections.add(&rejection{Refused: *event}) // without its cause, so that it is tried again
+	}
+	s.states.enter(Held, err)
+	s.status.update(func(status *Status) { status.Stopped = event })
+	s.commands.complete(controlCommands, err)
+}
+
+// releaseResources gives up the sink and the lease. The next session reloads the checkpoint.
+func (s *supervisor) releaseResources() {
+	if err := s.closeSinkAndLease(); err != nil {
+		s.cfg.Log.Debug("release the sink and the lease", zap.Error(err))
+	}
+	if s.leftover != nil { // some of its batches may have been acknowledged
+		s.checkpoints.settled, s.leftover = s.leftover.tracker.progress().cursor, nil
+	}
+	s.loaded = false
+}
+
+// waitWhileHeld waits for delay, until ctx ends, or until a release or drop needs a session.
+func (s *supervisor) waitWhileHeld(ctx context.Context, delay time.Duration) {
+	s.status.update(func(status *Status) { status.AttemptAt = time.Now().Add(delay) })
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	s.idle(ctx, s.commands.needsSession)
+}

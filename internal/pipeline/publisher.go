@@ -1,0 +1,248 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// sendFunc is a sink's Publish or Try, bound to the session's publishing context.
+type sendFunc func(messages []sink.Message, done func(error))
+
+// publisher hands messages to the sink and reports the results to the tracker. The reader calls
+// its methods; the sink calls the completion callbacks from any goroutine.
+type publisher struct {
+	sink       *sinkHandle
+	lease      source.Lease
+	tracker    *tracker
+	counter    *deliveryCounter
+	status     *statusBoard
+	partial    *partialTx
+	eventBytes func(size int) // may be nil
+
+	send      sendFunc
+	sendAlone sendFunc // for one message that may be rejected, while nothing else is in flight
+
+	lateRejection atomic.Pointer[rejection] // the event that the sink rejected after accepting it
+}
+
+var _ parking.Publisher = (*publisher)(nil)
+
+// bind sets the context for all calls to the sink. It is captured here because it has a different
+// lifetime from the context that the methods receive: a stop cancels their waits at once, while a
+// call to the sink continues until the session ends.
+func (p *publisher) bind(ctx context.Context) {
+	out, isolator := p.sink.Sink, p.sink.isolator
+	p.send = func(messages []sink.Message, done func(error)) { out.Publish(ctx, messages, done) }
+	p.sendAlone = p.send
+	if isolator != nil {
+		p.sendAlone = func(messages []sink.Message, done func(error)) { isolator.Try(ctx, messages, done) }
+	}
+}
+
+// track waits for buffer space and registers b with the tracker. It returns a nil ticket if b has
+// nothing to publish.
+func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
+	rows, messages := b.Rows, b.messages
+	if len(rows) == 0 {
+		if b.Position == "" {
+			return nil, nil
+		}
+		// The partially delivered transaction may still come after this position.
+		return nil, p.tracker.add(ctx, &ticket{cursor: cursor{pos: b.Position}, urgent: b.Urgent, keepsPartial: p.partial.pending()})
+	}
+	last := len(rows) - 1
+	t := p.newTicket(&rows[last], messages[last].ID, b.Position)
+	t.rows, t.messages, t.urgent, t.oldestCommit = len(rows), messages, b.Urgent, rows[0].Tx.CommitAt
+	for i := range rows {
+		size := messages[i].Size()
+		t.bytes += int64(max(size, int(rows[i].Size))) // a message also keeps its row's other columns in memory
+		if p.eventBytes != nil {
+			p.eventBytes(size)
+		}
+	}
+	if err := p.tracker.add(ctx, t); err != nil {
+		return nil, err
+	}
+	for i := range rows { // from here on a row is needed only to identify a rejected event
+		rows[i].Values = nil
+	}
+	p.status.update(func(s *Status) { s.EventsRead += uint64(len(rows)) })
+	return t, nil
+}
+
+// trackRow registers a row that is skipped, or for which dead-letter records are published instead.
+func (p *publisher) trackRow(ctx context.Context, single singleRow, id []byte, records []sink.Message) (*ticket, error) {
+	t := p.newTicket(single.row, id, single.pos)
+	t.bytes = totalSize(records)
+	return t, p.tracker.add(ctx, t)
+}
+
+// newTicket returns a ticket for one row. id, which may be nil, lets a later session verify that
+// it resumes after the same row.
+func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *ticket {
+	t := &ticket{cursor: cursor{pos: pos}, rows: 1, oldestCommit: row.Tx.CommitAt, newestCommit: row.Tx.CommitAt, keepsPartial: row.Tx.Loose}
+	switch {
+	case t.keepsPartial: // snapshot rows do not affect the log's current transaction
+		t.partial = p.partial.delivered
+	case pos == "":
+		t.partial = checkpoint.Done{Tx: row.Tx.ID, Rows: row.Index + 1}
+		if id != nil {
+			t.partial.ID = qualifiedID(row, id)
+		}
+	}
+	return t
+}
+
+// publish sends b, for which track returned t, without waiting for the acknowledgement.
+func (p *publisher) publish(t *ticket, b *batch) error {
+	if t == nil {
+		return nil
+	}
+	rows, messages := b.Rows, b.messages
+	return p.dispatch(p.send, t, messages, func(err error) { p.settle(t, rows, messages, err) })
+}
+
+// publishAlone sends one event while nothing else is in flight and waits for the result, so that
+// a rejection leaves no other event in doubt. It returns the rejection if the sink survived it.
+// Any other failure ends the session.
+func (p *publisher) publishAlone(ctx context.Context, single singleRow) (rejection, err error) {
+	if err := p.tracker.waitIdle(ctx); err != nil {
+		return nil, err
+	}
+	rows, messages := []source.Row{*single.row}, []sink.Message{*single.message}
+	t, err := p.track(ctx, &batch{Batch: source.Batch{Rows: rows, Position: single.pos}, messages: messages})
+	if err != nil {
+		return nil, err
+	}
+	var survived error
+	err = p.dispatch(p.sendAlone, t, messages, func(err error) {
+		if refusal := asRefusal(err); refusal != nil && refusal.GoesOn {
+			survived = err
+			p.tracker.withdraw(t)
+			return
+		}
+		p.settle(t, rows, messages, err)
+	})
+	if err == nil {
+		err = p.tracker.waitIdle(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return survived, nil
+}
+
+// dispatch hands the messages of t to the sink, provided that the lease is valid (I9).
+// done must settle or withdraw t.
+func (p *publisher) dispatch(send sendFunc, t *ticket, messages []sink.Message, done func(error)) error {
+	if !p.lease.Valid() {
+		p.tracker.settle(t, errLeaseLost)
+		return errLeaseLost
+	}
+	send(messages, done)
+	return nil
+}
+
+// settle records the sink's result for a batch of events.
+func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message, err error) {
+	if err == nil {
+		p.counter.acknowledged(messages, t.oldestCommit)
+	} else {
+		err = p.recordRejection(messages, err, func(i int, cause error) *rejection {
+			return &rejection{identify(&rows[i], &messages[i], asRefusal(cause)), cause}
+		})
+	}
+	p.tracker.settle(t, err)
+}
+
+// recordRejection turns a refusal into errRejectedLate and, if it names one of messages, stores
+// describe's result in lateRejection. Other errors are returned unchanged. The sink fails all of
+// its batches with the same error, so lateRejection is final only once the sink is closed.
+func (p *publisher) recordRejection(messages []sink.Message, err error, describe func(i int, cause error) *rejection) error {
+	refusal := asRefusal(err)
+	if refusal == nil || refusal.Message == nil {
+		return err
+	}
+	for i := range messages {
+		if &messages[i] == refusal.Message {
+			cause := *refusal
+			cause.Message = nil // it would keep the whole batch in memory for the life of the process
+			p.lateRejection.Store(describe(i, fmt.Errorf("%w (topic %q)", &cause, messages[i].Topic)))
+		}
+	}
+	return rejectedLate(err)
+}
+
+// rejectedLate hides the *sink.Refusal in err, which would end the run instead of the session.
+func rejectedLate(err error) error { return fmt.Errorf("%w: %s", errRejectedLate, err.Error()) }
+
+// Replay implements parking.Publisher.
+func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
+	t := &ticket{replay: true, rows: r.Letters, bytes: totalSize(r.Messages), oldestCommit: time.Now()}
+	if err := p.tracker.add(ctx, t); err != nil {
+		return err
+	}
+	send := p.send
+	if r.Alone {
+		send = p.sendAlone
+	}
+	var rejected error
+	err := p.dispatch(send, t, r.Messages, func(err error) {
+		switch refusal := asRefusal(err); {
+		case refusal != nil && refusal.GoesOn:
+			rejected = err
+			p.tracker.withdraw(t)
+			return
+		case refusal != nil:
+			rejected, err = err, rejectedLate(err)
+		case err == nil:
+			r.Acknowledged()
+			p.tracker.markDirty()
+			if r.Events > 0 {
+				p.counter.acknowledged(r.Messages[:r.Events], t.oldestCommit)
+			}
+		}
+		p.tracker.settle(t, err)
+	})
+	if err == nil {
+		err = p.tracker.waitIdle(ctx)
+	}
+	if (err == nil || errors.Is(err, errSessionEnded)) && rejected != nil { // after other errors the callback may not have run
+		return rejected
+	}
+	return err
+}
+
+// Validate implements parking.Publisher.
+func (p *publisher) Validate(m *sink.Message) *sink.Refusal {
+	if p.sink.validator == nil {
+		return nil
+	}
+	return p.sink.validator.Judge(m)
+}
+
+// Isolate implements parking.Publisher.
+func (p *publisher) Isolate(m *sink.Message) bool {
+	return p.sink.isolator != nil && p.sink.isolator.Isolate(m)
+}
+
+// MarkDirty implements parking.Publisher.
+func (p *publisher) MarkDirty() { p.tracker.markDirty() }
+
+// WaitSaved implements parking.Publisher.
+func (p *publisher) WaitSaved(ctx context.Context) error { return p.tracker.waitSaved(ctx) }
+
+func totalSize(messages []sink.Message) (n int64) {
+	for i := range messages {
+		n += int64(messages[i].Size())
+	}
+	return n
+}

@@ -1,0 +1,107 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/source"
+)
+
+// reader is the goroutine that moves batches from the stream to the sink. Between batches it runs
+// the queued releases and drops.
+type reader struct {
+	stream     source.Stream
+	route      routeFunc
+	partial    *partialTx
+	validator  validator
+	rejections *rejectionHandler
+	publisher  *publisher
+	commands   *commandQueue
+	status     *statusBoard
+}
+
+// run forwards batches until ctx ends or an error occurs. Calls to the sink use the publishing
+// context instead of ctx, so that they continue during a drain.
+func (r *reader) run(ctx, publishing context.Context) error {
+	r.publisher.bind(publishing)
+	for {
+		r.runOperations(ctx)
+		next, cancel := r.commands.interruptOnOperation(ctx)
+		var err error
+		for err == nil {
+			err = r.forward(ctx, next)
+		}
+		cancel(nil)
+		switch {
+		case !errors.Is(err, errCommand):
+			return err
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// forward is the path of one batch: read, route, validate, track, publish. next interrupts only
+// the wait for the batch.
+func (r *reader) forward(ctx, next context.Context) error {
+	b, err := r.read(ctx, next)
+	if err != nil {
+		return err
+	}
+	b.route(r.route)
+	// I5: a row that needs special handling is dealt with before any later row is sent.
+	// handle removes that row and all earlier ones from b.
+	for ex := r.validator.firstException(&b); ex != nil; ex = r.validator.firstException(&b) {
+		if err := r.rejections.handle(ctx, &b, ex); err != nil {
+			return err
+		}
+	}
+	t, err := r.publisher.track(ctx, &b)
+	if err != nil {
+		return err
+	}
+	if err := r.publisher.publish(t, &b); err != nil {
+		return err
+	}
+	r.status.batchPublished(b.Position, b.CaughtUp)
+	return nil
+}
+
+// read returns the next batch, without the rows that an earlier session delivered.
+func (r *reader) read(ctx, next context.Context) (batch, error) {
+	received, err := r.stream.Next(next)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return batch{}, context.Cause(ctx)
+	case err != nil:
+		return batch{}, inSource.wrap(fmt.Errorf("read: %w", err))
+	}
+	r.status.batchReceived()
+	b := batch{Batch: received}
+	err = r.partial.skipDelivered(&b)
+	return b, err
+}
+
+// runOperations runs the queued releases and drops. If the session fails, the rest stay queued.
+func (r *reader) runOperations(ctx context.Context) {
+	for r.publisher.tracker.progress().err == nil && ctx.Err() == nil {
+		cmd := r.commands.startOperation()
+		if cmd == nil {
+			return
+		}
+		n, err := cmd.operation(ctx, r.publisher)
+		if errors.Is(err, parking.ErrUnfinished) {
+			r.commands.endOperation(cmd, n, nil, false)
+			return
+		}
+		// The cause of ctx may itself be a fault, but one that is unrelated to this operation.
+		canceled := ctx.Err() != nil && (fault.As(err) == nil || errors.Is(err, context.Cause(ctx)))
+		if err != nil && (canceled || errors.Is(err, errSessionEnded) || errors.Is(err, errLeaseLost)) {
+			err = wrongState(nil, "See outboxd status and the log, then try again.", "the command was interrupted; unsent events stay parked")
+		}
+		r.commands.endOperation(cmd, n, err, true)
+	}
+}

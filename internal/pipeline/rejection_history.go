@@ -1,0 +1,71 @@
+package pipeline
+
+import (
+	"strings"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// maxRejectedTransactions bounds the rejectionHistory. A forgotten event is simply rejected again.
+const maxRejectedTransactions = 10000
+
+// rejection is an event that an earlier session or process could not publish.
+type rejection struct {
+	checkpoint.Refused
+	// err is the sink's reason. If it is nil the cause may have been fixed, so the event is
+	// validated again and sent on its own.
+	err error
+}
+
+// fatal reports whether the event's dead letter was rejected too, which stops publishing.
+func (r *rejection) fatal() bool { return fault.As(r.err) != nil }
+
+// matches reports whether row is the rejected event. The same transaction and index can hold
+// another event after a snapshot restarts or the table list changes. routeErr applies if m is nil.
+func (r *rejection) matches(row *source.Row, m *sink.Message, routeErr error) bool {
+	var refusal *sink.Refusal
+	if m == nil {
+		refusal = asRefusal(routeErr)
+	}
+	event := identify(row, m, refusal)
+	return r.Table == event.Table && (r.ID == "" || r.ID == event.ID)
+}
+
+// rejectionHistory holds rejections for the life of the process, because a position may be read
+// more than once. The supervisor writes it between sessions and the reader reads it during one.
+type rejectionHistory struct {
+	byTx map[string]map[uint32]*rejection // by transaction ID and row index
+}
+
+// add records r unless it is nil.
+func (h *rejectionHistory) add(r *rejection) {
+	if r == nil {
+		return
+	}
+	if h.byTx == nil || len(h.byTx) >= maxRejectedTransactions {
+		h.byTx = map[string]map[uint32]*rejection{}
+	}
+	if h.byTx[r.Tx] == nil {
+		h.byTx[r.Tx] = map[uint32]*rejection{}
+	}
+	h.byTx[r.Tx][r.Row] = r
+}
+
+// identify describes a row in the form that checkpoints store. m and refusal may be nil.
+func identify(row *source.Row, m *sink.Message, refusal *sink.Refusal) checkpoint.Refused {
+	event := checkpoint.Refused{Tx: strings.ToValidUTF8(row.Tx.ID, "?"), Row: row.Index, Table: strings.ToValidUTF8(row.Table.String(), "?")}
+	if m != nil {
+		event.ID = parking.IDText(m.ID)
+	}
+	if refusal != nil {
+		event.Reason = refusal.Reason
+		if event.ID == "" {
+			event.ID = parking.IDText(refusal.ID)
+		}
+	}
+	return event
+}

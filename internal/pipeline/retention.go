@@ -1,0 +1,50 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	retentionInterval = 10 * time.Second
+	retentionTimeout  = 5 * time.Second
+)
+
+// idle waits between sessions until ctx ends or wakeUp is ready. The log that the server retains
+// grows meanwhile and no stream reports it, so idle polls the source.
+func (s *supervisor) idle(ctx context.Context, wakeUp <-chan struct{}) {
+	ticker := time.NewTicker(retentionInterval)
+	defer ticker.Stop()
+	for {
+		s.queryRetention(ctx)
+		select {
+		case <-wakeUp:
+			return
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
+
+func (s *supervisor) queryRetention(ctx context.Context) {
+	if s.source.retention == nil || time.Since(s.retentionQueriedAt) < retentionInterval/2 { // retries can be milliseconds apart
+		return
+	}
+	s.retentionQueriedAt = time.Now()
+	query, cancel := context.WithTimeout(ctx, retentionTimeout)
+	defer cancel()
+	retention, err := s.source.retention.Kept(query, s.checkpoints.settled.pos)
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		s.cfg.Log.Debug("query log retention", zap.Error(err))
+		retention = source.Retention{} // the previous value is stale
+	}
+	s.status.update(func(status *Status) { status.Retention = retention })
+}

@@ -1,0 +1,246 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// openStream acquires everything a session needs, in the order of I9.
+func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, error) {
+	if status := s.status.current(); status.State != Standby {
+		s.states.enter(Starting, status.Err)
+	}
+	steps := []func(context.Context) error{s.acquireLease, s.loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
+	if s.cfg.Transactions != nil { // the checkpoint is final only after the new sink has fenced the old one
+		steps = []func(context.Context) error{s.acquireLease, s.verifyOwnership, s.openSink, s.loadCheckpoint, s.executeControl}
+	}
+	for _, step := range steps {
+		if err := step(attempt); err != nil {
+			return nil, err
+		}
+	}
+	s.sink.Guard(s.lease.Valid)
+	// I2, I4: Open reveals the position to the server, so it must be saved first.
+	if err := s.checkpoints.saveSettled(attempt, s.lease); err != nil {
+		return nil, err
+	}
+	s.checkpoints.discardUnfinishedParking()
+	stream, err := s.cfg.Source.Open(attempt, s.checkpoints.settled.pos)
+	if err != nil {
+		return nil, inSource.wrap(fmt.Errorf("open stream: %w", err))
+	}
+	if err := s.checkpoints.claim(attempt, s.lease); err != nil {
+		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
+		return nil, inCheckpoint.wrap(err)
+	}
+	return newStreamHandle(stream), nil
+}
+
+// acquireLease blocks until this instance holds a valid lease.
+func (s *supervisor) acquireLease(ctx context.Context) error {
+	if s.lease != nil {
+		if !isLost(s.lease) {
+			return nil
+		}
+		s.discardLease(ctx)
+	}
+	lease, err := s.cfg.Source.Acquire(ctx, func(holder string) {
+		s.standby, s.startupComplete, s.expectFirstStart = true, true, false
+		s.states.standBy(holder)
+	})
+	if err != nil {
+		return inSource.wrap(fmt.Errorf("acquire the lease: %w", err))
+	}
+	s.lease, s.standby = lease, false
+	s.states.enter(Starting, s.status.current().Err)
+	return nil
+}
+
+func isLost(lease source.Lease) bool {
+	select {
+	case <-lease.Done():
+		return true
+	default:
+		return !lease.Valid()
+	}
+}
+
+// discardLease releases a lease that is lost or in doubt. The settled position is kept.
+func (s *supervisor) discardLease(ctx context.Context) {
+	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = s.lease.Release(releasing) // on failure the server expires it
+	s.lease, s.loaded = nil, false
+	if s.cfg.Transactions != nil && s.sink != nil { // each lease needs its own fencing
+		s.abandonSink(ctx)
+	}
+}
+
+// verifyOwnership checks that the checkpoint belongs to this database before the sink fences the
+// current user of the transactional id, which could be another database's connector with the same name.
+func (s *supervisor) verifyOwnership(ctx context.Context) error {
+	if s.sink != nil || s.streamOpened || s.source.validator == nil {
+		return nil
+	}
+	c, err := s.cfg.Store.Load(ctx)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone), errors.Is(err, checkpoint.ErrOpen):
+		return nil
+	case err != nil:
+		return inCheckpoint.wrap(fmt.Errorf("load checkpoint: %w", err))
+	case c.Intent():
+		return nil
+	}
+	return inSource.wrap(s.source.validator.Judge(ctx, c.Position))
+}
+
+func (s *supervisor) openSink(ctx context.Context) error {
+	if s.sink != nil {
+		return nil
+	}
+	opened, err := s.cfg.OpenSink(ctx)
+	if err != nil {
+		return inSink.wrap(fmt.Errorf("open sink: %w", err))
+	}
+	s.sink = newSinkHandle(opened, s.cfg.Transactions != nil)
+	if s.cfg.Transactions != nil {
+		if s.sink.committer == nil {
+			return fault.Config(fault.CodeConfig, "Use OUTBOXD_SINK=kafka, or OUTBOXD_DELIVERY=at-least-once.", nil, "this sink does not support transactions")
+		}
+		s.loaded = false // only the checkpoint shows whether the previous sink's last commit succeeded
+	}
+	return nil
+}
+
+// finishLeftover waits for the batches that the sink held when the lease was lost. The caller has
+// established that no other instance was active in the meantime.
+func (s *supervisor) finishLeftover(ctx context.Context) error {
+	leftover := s.leftover
+	if leftover == nil {
+		return nil
+	}
+	s.sink.Guard(s.lease.Valid)
+	for {
+		p := leftover.tracker.progress()
+		s.checkpoints.settled = p.cursor
+		switch {
+		case p.sinkFailed():
+			s.abandonSink(ctx) // more batches may be acknowledged while it closes
+			s.rejections.add(leftover.lateRejection.Load())
+			p = leftover.tracker.progress()
+			s.checkpoints.settled = p.cursor
+			if err := s.checkpoints.saveSettled(ctx, s.lease); err != nil {
+				return err
+			}
+			return inSink.wrap(sinkError(p.err, &s.cfg.Hooks))
+		case p.open == 0:
+			s.leftover = nil
+			return nil
+		}
+		select {
+		case <-leftover.tracker.changed:
+		case <-s.lease.Done():
+			return inLease.wrap(errLeaseLost)
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %d batches to be acknowledged: %w", p.open, ctx.Err())
+		}
+	}
+}
+
+// loadCheckpoint determines where to resume, once per lease.
+func (s *supervisor) loadCheckpoint(ctx context.Context) error {
+	if s.loaded {
+		return nil
+	}
+	c, err := s.cfg.Store.Load(ctx)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone):
+		err = s.firstStart(ctx, false)
+	case err != nil:
+		if errors.Is(err, checkpoint.ErrOpen) && s.sink != nil {
+			s.abandonSink(ctx) // opening the next sink ends that transaction
+		}
+		err = fmt.Errorf("load checkpoint: %w", err)
+	case c.Intent():
+		err = s.firstStart(ctx, true)
+	default:
+		err = s.resumeFrom(ctx, c)
+	}
+	s.loaded = err == nil
+	return inCheckpoint.wrap(err)
+}
+
+func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) error {
+	// I9: if the last save is this instance's, no other was active. Continue from the settled
+	// position, which may be after the saved one.
+	if s.checkpoints.adoptIfOwn(c) {
+		return nil
+	}
+	if len(c.Parked) > 0 && s.cfg.DeadLetters == nil {
+		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka again and release or drop the entries shown by outboxd parked list.", nil,
+			"%d entries are parked, but this sink has no dead-letter topic; later events would overtake them", len(c.Parked))
+	}
+	s.cfg.Log.Info("resuming from the checkpoint", zap.String("position", string(c.Position)), zap.Time("saved_at", c.SavedAt))
+	if s.leftover != nil { // another instance took over these batches, even if this start fails later
+		s.abandonSink(ctx)
+	}
+	s.checkpoints.adopt(c)
+	// A rejection seen by this process has the cause, so only a skip decision replaces it.
+	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections.byTx[event.Tx][event.Row] == nil) {
+		s.rejections.add(&rejection{Refused: *event})
+	}
+	return nil
+}
+
+// firstStart obtains and saves the initial position. The intent is saved before anything is
+// created on the server (I6); intentSaved says that an earlier attempt already did so.
+func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
+	cfg := s.cfg
+	if s.expectFirstStart {
+		s.checkpoints.reset()
+	}
+	if s.checkpoints.settled.pos != "" {
+		return fault.Position(fault.CodePositionLost,
+			"Find out who deleted the checkpoint, then restart. OUTBOXD_START determines where outboxd begins.",
+			nil, "the checkpoint of %q was deleted while this instance was running", cfg.Name)
+	}
+	savesIntent := cfg.Start != source.StartResume && !intentSaved
+	if savesIntent {
+		if !s.lease.Valid() {
+			return errLeaseLost
+		}
+		if err := cfg.Store.Save(ctx, checkpoint.Checkpoint{Name: cfg.Name, SavedAt: time.Now().UTC()}); err != nil {
+			return fmt.Errorf("save intent: %w", err)
+		}
+	}
+	begin := ctx
+	if cfg.StartTimeout > 0 && !s.startupComplete {
+		var cancel context.CancelFunc
+		begin, cancel = context.WithDeadline(ctx, s.startedAt.Add(cfg.StartTimeout))
+		defer cancel()
+	}
+	pos, err := cfg.Source.Begin(begin, source.First{Mode: cfg.Start, Intended: intentSaved, ExactlyOnce: cfg.Transactions != nil})
+	if err != nil {
+		if fault.As(err) != nil && savesIntent && s.lease.Valid() {
+			// Begin refused to start, so whatever exists on the server is not ours. With the
+			// intent in place, the next start would treat it as its own unfinished work.
+			err = errors.Join(err, cfg.Store.Delete(ctx))
+		}
+		return fmt.Errorf("first start: %w", err)
+	}
+	if err := s.checkpoints.savePosition(ctx, s.lease, pos); err != nil {
+		return err
+	}
+	s.checkpoints.settled.pos = pos
+	s.status.update(func(status *Status) { status.Settled, status.CaughtUpAt = pos, time.Now() })
+	cfg.Log.Info("first start", zap.String("start", string(cfg.Start)), zap.String("position", string(pos)))
+	return nil
+}

@@ -1,0 +1,83 @@
+package pipeline
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+)
+
+// State is what the engine is doing.
+type State string
+
+// The states of an engine.
+const (
+	Starting State = "starting" // acquiring the lease, loading the checkpoint, connecting
+	Standby  State = "standby"  // another instance holds the lease
+	Active   State = "active"   // reading and publishing
+	Waiting  State = "waiting"  // waiting to retry after a transient error
+	Draining State = "draining" // no longer reading; waiting for acknowledgements
+	Paused   State = "paused"   // paused by an operator; holds the lease
+	Held     State = "held"     // stopped by an unrecoverable error; retries periodically
+	Stopped  State = "stopped"  // Run has returned
+)
+
+// stateMachine performs state transitions: it updates the status, logs the transition, and
+// completes the commands that it decides. Only the supervisor's goroutine uses it.
+type stateMachine struct {
+	status       *statusBoard
+	commands     *commandQueue
+	log          *zap.Logger
+	drainTimeout time.Duration
+}
+
+// enter changes the state and the reported error. A held engine stays Held during its retries.
+func (m *stateMachine) enter(state State, err error) {
+	if m.status.heldBy() != nil && (state == Starting || state == Waiting || state == Draining) {
+		return
+	}
+	m.status.update(func(s *Status) {
+		s.setState(state)
+		s.Err, s.Holder = err, ""
+	})
+	m.commands.stateChanged()
+}
+
+// activate enters Active, which ends a hold.
+func (m *stateMachine) activate() {
+	if m.status.heldBy() != nil {
+		m.log.Info("hold ended: the cause is fixed")
+	}
+	m.status.update(func(s *Status) { s.Stopped = nil })
+	m.enter(Active, nil)
+	m.commands.complete(cmdResume, nil)
+}
+
+func (m *stateMachine) drain(cause error) {
+	if state := m.status.current().State; state == Draining || state == Held {
+		return
+	}
+	m.enter(Draining, nil)
+	m.log.Info("draining: waiting for events in flight", zap.NamedError("why", cause),
+		zap.Int("events_in_flight", m.status.snapshot().InFlightEvents), zap.Duration("at_most", m.drainTimeout))
+}
+
+func (m *stateMachine) pause(p checkpoint.Paused) {
+	m.status.update(func(s *Status) { s.Paused = &p })
+	if m.status.current().State != Paused {
+		m.log.Warn("paused: nothing is read until outboxd resume", zap.String("by", p.By), zap.String("reason", p.Why), zap.Time("since", p.At))
+	}
+	m.enter(Paused, nil)
+	m.commands.complete(cmdPause, nil)
+}
+
+func (m *stateMachine) standBy(holder string) {
+	m.status.update(func(s *Status) {
+		s.setState(Standby)
+		s.Holder, s.Err, s.Paused, s.Stopped = holder, nil, nil, nil
+	})
+	m.commands.complete(controlCommands, wrongState(nil, "Send the command to the active instance.", "another instance is active (%s)", holder))
+	m.commands.stateChanged()
+	m.log.Info("standby: another instance is active", zap.String("holder", holder))
+}

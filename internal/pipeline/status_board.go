@@ -1,0 +1,142 @@
+package pipeline
+
+import (
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/source"
+)
+
+// statusBoard assembles a Status from the fields that the engine's goroutines write and from the
+// current tracker, stream and sink. It is safe for concurrent use.
+type statusBoard struct {
+	parked *parking.Registry
+
+	mu      sync.Mutex // acquired before the tracker's and the registry's locks
+	status  Status
+	tracker *tracker      // of the current or last session
+	sink    *sinkHandle   // of the current or last session
+	stream  *streamHandle // nil between sessions
+}
+
+func newStatusBoard(parked *parking.Registry) *statusBoard {
+	return &statusBoard{parked: parked, status: Status{State: Starting, Since: time.Now()}}
+}
+
+func (b *statusBoard) update(change func(*Status)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.status)
+}
+
+// current returns the stored fields only. Unlike snapshot, it calls no other component.
+func (b *statusBoard) current() Status {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.status
+}
+
+// heldBy returns the error that the engine is held for, or nil if it is not held.
+func (b *statusBoard) heldBy() error {
+	if s := b.current(); s.State == Held {
+		return s.Err
+	}
+	return nil
+}
+
+// attach makes a new session the source of the live fields.
+func (b *statusBoard) attach(tracker *tracker, stream *streamHandle, sink *sinkHandle) {
+	b.update(func(s *Status) {
+		b.tracker, b.stream, b.sink = tracker, stream, sink
+		s.Sessions++
+		s.CaughtUp, s.LastRead = false, time.Now()
+	})
+}
+
+// detachStream keeps the final values of a closed stream.
+func (b *statusBoard) detachStream() {
+	b.update(func(s *Status) {
+		b.fillFromStream(s)
+		b.stream, s.TakenAt = nil, time.Time{}
+	})
+}
+
+func (b *statusBoard) batchReceived() {
+	b.update(func(s *Status) { s.TakenAt = time.Now() })
+}
+
+func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
+	b.update(func(s *Status) {
+		s.LastRead, s.TakenAt = time.Now(), time.Time{}
+		if s.CaughtUp && !caughtUp {
+			s.CaughtUpAt = s.LastRead
+		}
+		s.CaughtUp = caughtUp
+		if pos != "" {
+			s.Read = pos
+		}
+	})
+}
+
+func (b *statusBoard) snapshot() Status {
+	s, sink := b.snapshotWithoutSink()
+	if s.InFlightEvents == 0 || s.State != Active && s.State != Draining && s.State != Held {
+		return s
+	}
+	// The sink is queried without b.mu, which its completion callbacks acquire.
+	if sink.blocker != nil {
+		s.Waits, s.WaitsFix = sink.blocker.Waiting()
+	}
+	if sink.oldest != nil {
+		if oldest, ok := sink.oldest.Oldest(); ok {
+			if oldest.Since.IsZero() && s.Oldest != nil {
+				oldest.Since = s.Oldest.Since
+			}
+			s.Oldest = &oldest
+		}
+	}
+	return s
+}
+
+func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := b.status
+	b.fillFromStream(&s)
+	if s.State == Standby { // positions, lag and parked entries are the active instance's to report
+		return Status{
+			State: s.State, Since: s.Since, Holder: s.Holder,
+			SourceBytes: s.SourceBytes, EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
+		}, nil
+	}
+	if b.tracker != nil {
+		b.tracker.fillStatus(&s)
+	}
+	s.Parked = b.parked.Entries()
+	for i := range s.Parked {
+		s.ParkedEvents += s.Parked[i].Events
+	}
+	s.CaughtUp = s.CaughtUp && s.State == Active && s.InFlightEvents == 0
+	return s, b.sink
+}
+
+// fillFromStream adds the open stream's measurements to s. b.mu is held.
+func (b *statusBoard) fillFromStream(s *Status) {
+	if b.stream == nil {
+		return
+	}
+	if b.stream.lastReceived != nil {
+		if at := b.stream.lastReceived.LastReceived(); at.After(s.LastRead) {
+			s.LastRead = at
+		}
+	}
+	if b.stream.bytes != nil {
+		s.SourceBytes += b.stream.bytes.ReceivedBytes()
+	}
+	if b.stream.retention != nil {
+		if retention := b.stream.retention.Retention(); !retention.AskedAt.IsZero() {
+			s.Retention = retention
+		}
+	}
+}

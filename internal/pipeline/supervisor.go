@@ -1,0 +1,273 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
+	// shutdownTimeout limits closing the sink and releasing the lease together.
+	shutdownTimeout = 5 * time.Second
+)
+
+// supervisor runs one session after another and owns everything that outlives a session.
+// Only the goroutine in Engine.Run uses it.
+type supervisor struct {
+	cfg         *Config
+	source      sourceCapabilities
+	status      *statusBoard
+	commands    *commandQueue
+	states      *stateMachine
+	checkpoints *checkpointer
+	parker      *parking.Parker
+
+	lease    source.Lease
+	sink     *sinkHandle
+	leftover *publisher // of a session that lost the lease while the sink still had its batches
+	loaded   bool       // the checkpoint was loaded under the current lease
+
+	rejections rejectionHistory
+	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
+
+	startedAt          time.Time
+	standby            bool // another instance holds the lease
+	streamOpened       bool // at least once in this process
+	startupComplete    bool // the engine was active, standby or paused, so StartTimeout no longer applies
+	expectFirstStart   bool // no stream was opened since a hold, so a missing checkpoint was deleted on purpose
+	retentionQueriedAt time.Time
+}
+
+// run implements Engine.Run. running ends when a stop is requested, ctx when the drain is aborted.
+func (s *supervisor) run(ctx, running context.Context) error {
+	s.startedAt = time.Now()
+	s.status.update(func(status *Status) { status.CaughtUpAt = s.startedAt })
+	err := s.loop(ctx, running)
+	s.commands.complete(controlCommands, wrongState(err, "Start outboxd again.", "outboxd stopped before the command finished"))
+	err = errors.Join(err, s.closeSinkAndLease())
+	s.states.enter(Stopped, err)
+	return err
+}
+
+// retryState is what the loop remembers from one attempt to the next.
+type retryState struct {
+	transient, held retry.Backoff
+	lastLogged      string
+}
+
+func (s *supervisor) loop(ctx, running context.Context) error {
+	retries := retryState{transient: retry.NewBackoff(minRetryDelay, maxRetryDelay), held: retry.NewBackoff(minHeldDelay, maxHeldDelay)}
+	for running.Err() == nil {
+		if exit, err := s.attempt(ctx, running, &retries); exit {
+			return err
+		}
+	}
+	return s.shutDown(ctx, context.Cause(running))
+}
+
+// attempt runs one session and the wait that follows it; a control command interrupts either.
+// This is the only place that decides whether to retry, hold or exit.
+func (s *supervisor) attempt(ctx, running context.Context, retries *retryState) (exit bool, _ error) {
+	attempt, cancel := s.commands.interruptOnControl(running)
+	defer cancel(nil)
+	progressed, err := s.runSession(ctx, attempt)
+	if progressed {
+		retries.transient.Reset()
+	}
+	held := s.status.heldBy() != nil
+	if !held {
+		retries.held.Reset()
+	}
+	switch f := fault.As(err); {
+	case running.Err() != nil:
+		return true, s.shutDown(ctx, err)
+	case errors.Is(err, errPaused):
+		s.idle(attempt, s.lease.Done())
+	case attempt.Err() != nil && (f == nil || f.Code == fault.CodeDrainIncomplete): // the next session executes the command
+		if f != nil {
+			s.cfg.Log.Warn("some events in flight were not acknowledged; they will be sent again from the settled position", zap.Error(f))
+		}
+	case errors.Is(err, source.ErrReopen):
+	case s.shouldHold(f, held):
+		s.hold(err)
+		s.waitWhileHeld(attempt, retries.held.Next())
+	case s.isFatal(f):
+		return true, err
+	case held && errors.Is(err, errRejectedLate): // the next session handles the event
+	case held:
+		s.cfg.Log.Debug("retry failed while held", zap.Error(err))
+		s.releaseResources()
+		s.failResume(err)
+		s.waitWhileHeld(attempt, retries.held.Next())
+	default:
+		s.reportTransient(err, progressed, retries)
+		if err := s.waitToRetry(attempt, retries.transient.Next(), err); err != nil {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// isFatal reports whether f ends the run. Once a stream has been open, a configuration fault may
+// be a password or privilege rotation, so it is retried. A server id conflict is not: each retry
+// would disconnect the other replica.
+func (s *supervisor) isFatal(f *fault.Error) bool {
+	return f != nil && (f.Exit != fault.ExitConfig || f.Code == fault.CodeServerID || !s.streamOpened)
+}
+
+// reportTransient enters Waiting and logs err, unless it repeats the previous error.
+func (s *supervisor) reportTransient(err error, progressed bool, retries *retryState) {
+	if text := err.Error(); text != retries.lastLogged {
+		retries.lastLogged = text
+		fields := []zap.Field{zap.Error(err)}
+		if f := fault.As(err); f != nil {
+			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
+		}
+		s.cfg.Log.Warn("interrupted, will try again", fields...)
+	}
+	if progressed {
+		retries.lastLogged = ""
+	}
+	s.states.enter(Waiting, err)
+	s.failResume(err)
+	s.cfg.Hooks.Restart(string(componentOf(err)))
+}
+
+func (s *supervisor) failResume(cause error) {
+	s.commands.complete(cmdResume, wrongState(cause, "outboxd keeps retrying. See outboxd status.", "the retry failed"))
+}
+
+// waitToRetry waits for delay or until ctx ends. It fails if the wait would exceed StartTimeout.
+func (s *supervisor) waitToRetry(ctx context.Context, delay time.Duration, cause error) error {
+	if limit := s.cfg.StartTimeout; !s.startupComplete && limit > 0 && time.Since(s.startedAt)+delay > limit {
+		return &fault.Error{
+			Code: fault.CodeStartTimeout, Exit: fault.ExitFailure, Err: cause,
+			Found: fmt.Sprintf("not started within %s", limit),
+			Fix:   "Fix the cause, or unset OUTBOXD_START_TIMEOUT to retry indefinitely.",
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	s.idle(ctx, nil)
+	return nil
+}
+
+// runSession opens a stream and publishes from it. attempt ends on a stop or a control command,
+// ctx when the drain is aborted. progressed reports whether the settled position advanced.
+func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, err error) {
+	stream, err := s.openStream(ctx, attempt)
+	if err != nil {
+		return false, err
+	}
+	start := s.checkpoints.settled
+	session := s.newSession(stream)
+	s.streamOpened, s.startupComplete, s.expectFirstStart = true, true, false
+	err = session.run(ctx, attempt)
+	s.collect(ctx, session, err)
+	return s.checkpoints.settled != start, err
+}
+
+// collect takes over the state of a session that ended with err.
+func (s *supervisor) collect(ctx context.Context, session *session, err error) {
+	if session.sinkClosed {
+		s.sink = nil
+	}
+	if session.sinkSuspended {
+		s.leftover = session.reader.publisher
+	}
+	s.checkpoints.settled = session.tracker.progress().cursor
+	if s.cfg.Transactions != nil { // whatever is not committed will be aborted
+		s.checkpoints.settled = s.checkpoints.saved()
+	}
+	if errors.Is(err, errPartialTxMismatch) {
+		s.checkpoints.settled.partial = checkpoint.Done{}
+	}
+	s.rejections.add(session.reader.publisher.lateRejection.Load())
+	if fault.Is(err, fault.CodeEventRefused) {
+		s.saveStoppedAt(ctx, session.reader.rejections.stoppedAt)
+	}
+	if at, ok := errors.AsType[*source.SkippableError](err); ok && fault.As(err) != nil {
+		s.saveStoppedAt(ctx, &checkpoint.Refused{ID: at.ID, Table: at.Table, Reason: at.Reason, Behind: at.Behind})
+	}
+}
+
+// saveStoppedAt records the event that the session stopped at, if any. The checkpoint includes
+// the delivered rows of that event's transaction, so that a restart does not resend them.
+func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refused) {
+	s.stoppedAt = event
+	if event == nil || !s.lease.Valid() {
+		return
+	}
+	c := s.checkpoints.current()
+	c.Refused = event
+	if err := s.checkpoints.saveNow(ctx, c, s.sink); err != nil {
+		s.cfg.Log.Warn("could not save the position of the rejected event; the next start may resend earlier events of its transaction", zap.Error(err))
+	}
+}
+
+// shutDown returns the result of a run that was asked to stop. err ended the last session.
+func (s *supervisor) shutDown(ctx context.Context, err error) error {
+	if f := fault.As(err); f != nil {
+		return f
+	}
+	if held := s.status.heldBy(); held != nil { // stopping does not remove the cause
+		return held
+	}
+	if saveErr := s.saveLeftover(ctx); saveErr != nil {
+		return drainIncomplete("stopped before all acknowledged events were saved", errors.Join(saveErr, err))
+	}
+	return nil
+}
+
+// saveLeftover settles and saves whatever the last session could not.
+func (s *supervisor) saveLeftover(ctx context.Context) error {
+	if s.standby || s.leftover == nil && !s.checkpoints.dirty() { // a standby leaves it to the active instance
+		return nil
+	}
+	if s.lease == nil || !s.loaded {
+		return errLeaseLost
+	}
+	s.states.drain(errStop)
+	draining, cancel := context.WithTimeout(ctx, s.cfg.DrainTimeout)
+	defer cancel()
+	if err := s.finishLeftover(draining); err != nil || !s.checkpoints.dirty() {
+		return err
+	}
+	return s.saveDecision(ctx, s.checkpoints.current()) // includes progress inside a large transaction
+}
+
+// closeSinkAndLease closes the sink and then releases the lease (I7).
+func (s *supervisor) closeSinkAndLease() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer cancel()
+	if s.sink != nil {
+		if err = s.sink.Close(ctx); err != nil {
+			err = fmt.Errorf("close sink: %w", err)
+		}
+		s.sink = nil
+	}
+	if s.lease != nil {
+		if err := s.lease.Release(ctx); err != nil { // harmless: the server expires the lease
+			s.cfg.Log.Debug("release lease", zap.Error(err))
+		}
+		s.lease = nil
+	}
+	return err
+}
+
+// abandonSink closes the sink with whatever it still holds, so that a new stream may resend it (I4).
+func (s *supervisor) abandonSink(ctx context.Context) {
+	closeAndLog(ctx, s.sink, s.cfg.Log, "close sink")
+	s.sink, s.leftover = nil, nil
+}
