@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -17,29 +17,29 @@ import (
 const fixtureLimit = 6000
 
 // releasedLetters returns the content of each testdata/NAME.jsonl.
-func releasedLetters() map[string]pipeline.Letter {
-	letter := func(change func(*pipeline.Letter, *sink.Message)) pipeline.Letter {
-		l := pipeline.Letter{
-			Entry: "orders/42", Reason: "too_large", Detail: "over the limit", Position: "0/16B3748#3", CommitAt: at,
+func releasedLetters() map[string]parking.Letter {
+	letter := func(change func(*parking.Letter, *sink.Message)) parking.Letter {
+		l := parking.Letter{
+			Entry: "orders/42", Reason: "too_large", Detail: "over the limit", Position: "0/16B3748#3", CommitAt: commitTime,
 			Row: source.Row{Table: &source.Table{Name: "public.outbox"}},
 			Message: &sink.Message{
-				Topic: "orders", Key: []byte("42"), Value: []byte(`{"a": 1}`), Timestamp: at, Table: "public.outbox", ID: []byte("7"),
+				Topic: "orders", Key: []byte("42"), Value: []byte(`{"a": 1}`), Timestamp: commitTime, Table: "public.outbox", ID: []byte("7"),
 				Headers: []sink.Header{{Name: "id", Value: []byte("7")}, {Name: "null"}, {Name: "outboxd-dl-part", Value: []byte("the event's own")}},
 			},
 		}
 		change(&l, l.Message)
 		return l
 	}
-	return map[string]pipeline.Letter{
-		"whole": letter(func(_ *pipeline.Letter, m *sink.Message) { m.Pinned, m.Partition = true, 5 }),
-		"held-tombstone": letter(func(l *pipeline.Letter, m *sink.Message) {
+	return map[string]parking.Letter{
+		"whole": letter(func(_ *parking.Letter, m *sink.Message) { m.Pinned, m.Partition = true, 5 }),
+		"held-tombstone": letter(func(l *parking.Letter, m *sink.Message) {
 			l.Behind, l.Detail, m.Value = "6", "", nil
 		}),
-		"parts": letter(func(_ *pipeline.Letter, m *sink.Message) { m.Value = bytes.Repeat([]byte("0123456789\xff"), 1000) }),
-		"large-key": letter(func(_ *pipeline.Letter, m *sink.Message) {
+		"parts": letter(func(_ *parking.Letter, m *sink.Message) { m.Value = bytes.Repeat([]byte("0123456789\xff"), 1000) }),
+		"large-key": letter(func(_ *parking.Letter, m *sink.Message) {
 			m.Key, m.Value = bytes.Repeat([]byte("k"), 2000), nil
 		}),
-		"row": letter(func(l *pipeline.Letter, m *sink.Message) {
+		"row": letter(func(l *parking.Letter, m *sink.Message) {
 			l.Reason, l.Message, l.Row = "null_payload", nil, outboxRow()
 			l.Known = &sink.Message{Topic: m.Topic, Key: m.Key, Table: m.Table, ID: m.ID}
 		}),
@@ -57,9 +57,9 @@ type storedHeader struct {
 	Value *string
 }
 
-func fixtureOf(t *testing.T, l pipeline.Letter) []byte {
+func fixtureOf(t *testing.T, l parking.Letter) []byte {
 	t.Helper()
-	messages, err := letters(fixtureLimit).Wrap(t.Context(), &l)
+	messages, err := newLog(fixtureLimit).Wrap(t.Context(), &l)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func recordsOf(t *testing.T, fixture []byte) (messages []sink.Message) {
 		if err := json.Unmarshal(line, &r); err != nil {
 			t.Fatal(err)
 		}
-		m := sink.Message{Key: r.Key, Value: r.Value, Timestamp: at.Add(time.Hour)}
+		m := sink.Message{Key: r.Key, Value: r.Value, Timestamp: commitTime.Add(time.Hour)}
 		for _, stored := range r.Headers {
 			h := sink.Header{Name: stored.Name}
 			if stored.Value != nil {
@@ -100,7 +100,7 @@ func recordsOf(t *testing.T, fixture []byte) (messages []sink.Message) {
 	return messages
 }
 
-// Dead letters that the release wrote are read whole, and are written with the same keys, values and headers.
+// Letters written by the released version decode completely, and encode to the same keys, values and headers.
 func TestReleasedDeadLetters(t *testing.T) {
 	t.Parallel()
 	for name, want := range releasedLetters() {
@@ -110,7 +110,7 @@ func TestReleasedDeadLetters(t *testing.T) {
 		}
 		records := recordsOf(t, fixture)
 		want.Next = int64(len(records))
-		got, err := read(records)
+		got, err := decodeAll(records)
 		if err != nil || len(got) != 1 {
 			t.Fatalf("%s: read %d letters, %v", name, len(got), err)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// row is a source.Row as JSON, for an event that no record could be made of.
+// row is the JSON form of an unroutable source.Row.
 type row struct {
 	Schema  string    `json:"schema"`
 	Table   string    `json:"table"`
@@ -23,8 +23,8 @@ type column struct {
 	Type    string      `json:"type"`
 	Kind    source.Kind `json:"kind"`
 	NotNull bool        `json:"not_null,omitempty"`
-	State   string      `json:"state,omitempty"` // null or absent; empty: there is a value
-	Value   []byte      `json:"value,omitempty"` // base64: it need not be text
+	State   string      `json:"state,omitempty"` // stateNull, stateAbsent, or empty if there is a value
+	Value   []byte      `json:"value,omitempty"` // base64, because it may be binary
 }
 
 const (
@@ -55,7 +55,7 @@ func encodeRow(r *source.Row) ([]byte, error) {
 func decodeRow(value []byte) (source.Row, error) {
 	var in row
 	if err := json.Unmarshal(value, &in); err != nil {
-		return source.Row{}, fmt.Errorf("it is no row: %w", err)
+		return source.Row{}, fmt.Errorf("invalid row: %w", err)
 	}
 	r := source.Row{Table: &source.Table{Schema: in.Schema, Name: in.Table}, Tx: &source.Tx{ID: in.Tx, CommitAt: in.At}, Index: in.Index}
 	for _, c := range in.Columns {

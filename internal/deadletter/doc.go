@@ -1,0 +1,39 @@
+// Package deadletter stores parked events in a Kafka topic and reads them back. It implements
+// [parking.Log]. Package parking decides what is parked and released.
+//
+// # Record format
+//
+// A dead letter is the record that would have been published, with the same key and value. Its
+// headers are preceded by metadata headers whose names start with outboxd-dl-. All letters go to
+// partition 0, in the order of the database log.
+//
+//   - The event's timestamp moves to a header, because it may be the reason for the rejection.
+//     The record's timestamp is the time of writing, which is what topic retention uses.
+//   - A value that is too large for one record is split into numbered parts with a checksum.
+//   - If the key and headers leave no room for the value, they are prepended to it as JSON and
+//     split with it.
+//   - An unroutable row is stored as JSON, and routed again when it is released.
+package deadletter
+
+// The metadata headers, in the order they are written. The event's own headers follow headerEntry.
+const (
+	headerPrefix     = "outboxd-dl-"
+	headerCode       = headerPrefix + "code"   // sink.Refusal.Reason
+	headerReason     = headerPrefix + "reason" // sink.Refusal.Detail
+	headerTable      = headerPrefix + "table"
+	headerID         = headerPrefix + "id"
+	headerTopic      = headerPrefix + "topic"
+	headerPosition   = headerPrefix + "position" // TRANSACTION#ROW
+	headerCommitTime = headerPrefix + "commit-time"
+	headerHeldBehind = headerPrefix + "held-behind" // id of the event that this one waits for
+	headerTimestamp  = headerPrefix + "timestamp"   // of the event's record
+	headerPartition  = headerPrefix + "partition"   // if the row specifies one
+	headerForm       = headerPrefix + "form"        // formRow if the value is an unroutable row
+	headerHead       = headerPrefix + "head"        // length of the envelope that precedes the value
+	headerPart       = headerPrefix + "part"        // N/M for a split value
+	headerSHA256     = headerPrefix + "sha256"      // of the whole of a split value
+	headerName       = headerPrefix + "name"        // of the connector
+	headerEntry      = headerPrefix + "entry"       // ID of the parked entry
+)
+
+const formRow = "row"

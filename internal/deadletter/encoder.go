@@ -1,0 +1,108 @@
+package deadletter
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/sink"
+)
+
+const (
+	maxPartBytes = 512 << 10
+	// minPartBytes keeps a tiny record limit from producing millions of parts. Such a topic
+	// rejects the letter instead.
+	minPartBytes = 4 << 10
+	// recordOverhead is reserved for the part headers and for Kafka's record framing.
+	recordOverhead = 512
+)
+
+// encode returns the records for a letter, each within limit bytes if that is possible.
+func encode(l *parking.Letter, topic, connector string, limit int) ([]sink.Message, error) {
+	event, err := storedEvent(l)
+	if err != nil {
+		return nil, err
+	}
+	metadata := metadataHeaders(l, &event)
+	if used := len(event.Key) + headersSize(event.Headers); used > 0 && limit-used-headersSize(metadata)-recordOverhead < minPartBytes {
+		envelopeBytes, err := prependEnvelope(&event)
+		if err != nil {
+			return nil, err
+		}
+		metadata = append(metadata, textHeader(headerHead, strconv.Itoa(envelopeBytes)))
+	}
+	owner := []sink.Header{textHeader(headerName, connector), textHeader(headerEntry, l.Entry)}
+	record := sink.Message{
+		Topic: topic, Pinned: true, Partition: 0, Timestamp: time.Now(), Table: l.Row.Table.String(), ID: event.ID,
+		Key: event.Key, Headers: slices.Concat(metadata, owner, event.Headers),
+	}
+	partBytes := max(minPartBytes, min(maxPartBytes, limit-record.Size()-recordOverhead))
+	if len(event.Value) <= partBytes {
+		record.Value = event.Value
+		return []sink.Message{record}, nil
+	}
+
+	sum, parts := checksum(event.Value), slices.Collect(slices.Chunk(event.Value, partBytes))
+	records := make([]sink.Message, len(parts))
+	for i, value := range parts {
+		part := []sink.Header{textHeader(headerPart, fmt.Sprintf("%d/%d", i+1, len(parts))), textHeader(headerSHA256, sum)}
+		record.Value, record.Headers = value, slices.Concat(metadata, part, owner)
+		if i == 0 {
+			record.Headers = append(record.Headers, event.Headers...)
+		}
+		records[i] = record
+	}
+	return records, nil
+}
+
+// storedEvent returns the letter's message or, for an unroutable row, one whose value is the row.
+func storedEvent(l *parking.Letter) (event sink.Message, err error) {
+	if l.Message != nil {
+		return *l.Message, nil
+	}
+	if l.Known != nil {
+		event = sink.Message{Topic: l.Known.Topic, Key: l.Known.Key, ID: l.Known.ID}
+	}
+	event.Value, err = encodeRow(&l.Row)
+	return event, err
+}
+
+// metadataHeaders returns the headers from headerCode to headerForm.
+func metadataHeaders(l *parking.Letter, event *sink.Message) []sink.Header {
+	headers := []sink.Header{textHeader(headerCode, l.Reason)}
+	if l.Detail != "" {
+		headers = append(headers, textHeader(headerReason, l.Detail))
+	}
+	headers = append(headers,
+		textHeader(headerTable, l.Row.Table.String()),
+		sink.Header{Name: headerID, Value: event.ID},
+		textHeader(headerTopic, event.Topic),
+		textHeader(headerPosition, l.Position),
+		textHeader(headerCommitTime, l.CommitAt.UTC().Format(time.RFC3339Nano)))
+	if l.Behind != "" {
+		headers = append(headers, textHeader(headerHeldBehind, l.Behind))
+	}
+	if !event.Timestamp.IsZero() {
+		headers = append(headers, textHeader(headerTimestamp, event.Timestamp.UTC().Format(time.RFC3339Nano)))
+	}
+	if event.Pinned {
+		headers = append(headers, textHeader(headerPartition, strconv.Itoa(int(event.Partition))))
+	}
+	if l.Message == nil {
+		headers = append(headers, textHeader(headerForm, formRow))
+	}
+	return headers
+}
+
+func textHeader(name, value string) sink.Header { return sink.Header{Name: name, Value: []byte(value)} }
+
+func headersSize(headers []sink.Header) int { return (&sink.Message{Headers: headers}).Size() }
+
+func checksum(value []byte) string {
+	sum := sha256.Sum256(value)
+	return hex.EncodeToString(sum[:])
+}

@@ -1,0 +1,56 @@
+package deadletter
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+
+	"github.com/outboxd/outboxd/sink"
+)
+
+// envelope carries an event's key and headers inside the value, when they are too large for one
+// record. All fields are base64 because they may be binary.
+type envelope struct {
+	Key       []byte           `json:"key"`
+	Headers   []envelopeHeader `json:"headers"`
+	Tombstone bool             `json:"tombstone,omitempty"`
+}
+
+type envelopeHeader struct {
+	Name  []byte `json:"name"`
+	Value []byte `json:"value"`
+}
+
+// prependEnvelope moves m's key and headers to the start of its value, and returns their encoded length.
+func prependEnvelope(m *sink.Message) (int, error) {
+	e := envelope{Key: m.Key, Tombstone: m.Value == nil}
+	for _, h := range m.Headers {
+		e.Headers = append(e.Headers, envelopeHeader{[]byte(h.Name), h.Value})
+	}
+	encoded, err := json.Marshal(e)
+	if err != nil {
+		return 0, fmt.Errorf("encode key and headers: %w", err)
+	}
+	m.Key, m.Headers, m.Value = nil, nil, append(encoded, m.Value...)
+	return len(encoded), nil
+}
+
+// stripEnvelope reverses prependEnvelope. length is the value of headerHead.
+func stripEnvelope(m *sink.Message, length string) error {
+	n, err := strconv.Atoi(length)
+	if err != nil || n < 0 || n > len(m.Value) {
+		return fmt.Errorf("length %.20q in a value of %d bytes", length, len(m.Value))
+	}
+	var e envelope
+	if err := json.Unmarshal(m.Value[:n], &e); err != nil {
+		return err
+	}
+	m.Key, m.Value = e.Key, m.Value[n:]
+	for _, h := range e.Headers {
+		m.Headers = append(m.Headers, sink.Header{Name: string(h.Name), Value: h.Value})
+	}
+	if e.Tombstone {
+		m.Value = nil
+	}
+	return nil
+}

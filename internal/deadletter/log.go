@@ -1,0 +1,146 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/sink"
+)
+
+const (
+	// endCacheTTL spares a request per entry when many entries open together.
+	endCacheTTL = time.Second
+	// An open transaction hides every record after its first one. Read polls until it has ended.
+	stableTimeout      = 30 * time.Second
+	stablePollInterval = 20 * time.Millisecond
+)
+
+// Config configures a Log.
+type Config struct {
+	Conn     kafkaconn.Config
+	Topic    string
+	Name     string // of the connector
+	MaxBytes int    // limit on the key, value and headers of one record
+	// Limit returns the topic's own record size limit, or 0 if it is unknown. It may be nil.
+	Limit func(ctx context.Context) int
+	// Validate returns an error if the topic would lose parked events. It is called before
+	// each event is parked, until it succeeds. It may be nil.
+	Validate func(ctx context.Context) error
+}
+
+// Log is a connector's view of the dead-letter topic.
+type Log struct {
+	cfg    Config
+	extent func(ctx context.Context) (kafkaconn.Extent, error) // queryExtent, except in tests
+
+	// Used only by the publishing goroutine.
+	validated      bool
+	maxRecordBytes int // 0 until first needed
+	end            int64
+	endQueriedAt   time.Time
+}
+
+var _ parking.Log = (*Log)(nil)
+
+// New returns a Log. It does not connect.
+func New(cfg Config) *Log {
+	l := &Log{cfg: cfg}
+	l.extent = l.queryExtent
+	return l
+}
+
+// Wrap implements parking.Log.
+func (l *Log) Wrap(ctx context.Context, letter *parking.Letter) ([]sink.Message, error) {
+	if !l.validated && l.cfg.Validate != nil {
+		if err := l.cfg.Validate(ctx); err != nil {
+			return nil, err
+		}
+		l.validated = true
+	}
+	return encode(letter, l.cfg.Topic, l.cfg.Name, l.recordLimit(ctx))
+}
+
+// recordLimit queries the topic's limit once, so a change to it takes effect at the next start.
+func (l *Log) recordLimit(ctx context.Context) int {
+	if l.maxRecordBytes == 0 {
+		l.maxRecordBytes = l.cfg.MaxBytes
+		if l.cfg.Limit != nil {
+			if n := l.cfg.Limit(ctx); n > 0 {
+				l.maxRecordBytes = min(l.maxRecordBytes, n)
+			}
+		}
+	}
+	return l.maxRecordBytes
+}
+
+// End implements parking.Log.
+func (l *Log) End(ctx context.Context, since time.Time) (int64, error) {
+	if time.Since(l.endQueriedAt) < endCacheTTL && l.endQueriedAt.After(since) {
+		return l.end, nil
+	}
+	now := time.Now()
+	extent, err := l.extent(ctx)
+	if err == nil {
+		l.end, l.endQueriedAt = extent.End, now
+	}
+	return extent.End, err
+}
+
+// Read implements parking.Log.
+func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (letters []parking.Letter, more bool, err error) {
+	extent, err := l.waitStable(ctx, entry.Last)
+	if err == nil {
+		err = validateEnd(l.cfg.Topic, extent.End, entry)
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	d := decoder{connector: l.cfg.Name, entry: entry.ID, limit: limit}
+	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.Behind(entry.Next)}, d.add)
+	if more = errors.Is(err, errLimitReached); err != nil && !more {
+		return nil, false, err
+	}
+	return d.letters, more, nil
+}
+
+// waitStable waits until the records now in the topic are readable, up to offset upTo if that is
+// not 0, and returns their extent. The wait is needed because a commit returns before the brokers
+// have written its markers, and because other connectors may share the topic.
+func (l *Log) waitStable(ctx context.Context, upTo int64) (kafkaconn.Extent, error) {
+	extent, err := l.extent(ctx)
+	if upTo > 0 {
+		extent.End, extent.Stable = min(extent.End, upTo), min(extent.Stable, upTo)
+	}
+	for start := time.Now(); err == nil && extent.Stable < extent.End; {
+		if time.Since(start) > stableTimeout {
+			return extent, fmt.Errorf("dead-letter topic %q: a transaction has been open at offset %d for %s and hides later records; try again when it has ended", l.cfg.Topic, extent.Stable, stableTimeout)
+		}
+		if retry.Sleep(ctx, stablePollInterval) != nil {
+			return extent, context.Cause(ctx)
+		}
+		var latest kafkaconn.Extent
+		latest, err = l.extent(ctx)
+		extent.Stable = min(latest.Stable, extent.End)
+	}
+	return extent, err
+}
+
+func (l *Log) queryExtent(ctx context.Context) (kafkaconn.Extent, error) {
+	extents, _, err := l.cfg.Conn.Extents(ctx, []string{l.cfg.Topic}, time.Time{})
+	switch {
+	case kafkaconn.Denied(err):
+		return kafkaconn.Extent{}, fault.Config(fault.CodeGrantMissing, l.cfg.Conn.Grant("Read", kafkaconn.Topic, l.cfg.Topic), err, "dead-letter topic %q", l.cfg.Topic)
+	case err != nil:
+		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q: %w", l.cfg.Topic, err)
+	case len(extents) == 0:
+		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q does not exist: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup", l.cfg.Topic)
+	}
+	return extents[0], nil
+}

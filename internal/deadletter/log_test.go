@@ -1,0 +1,266 @@
+package deadletter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+var commitTime = time.Date(2026, 11, 30, 12, 0, 0, 123456000, time.UTC)
+
+func newLog(maxBytes int) *Log {
+	return New(Config{Topic: "dead", Name: "shop", MaxBytes: maxBytes})
+}
+
+// outboxRow returns a row with a value in each state.
+func outboxRow() source.Row {
+	return source.Row{
+		Table: &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{
+			{Name: "id", Type: "bigint", Kind: source.Number, NotNull: true}, {Name: "raw", Type: "bytea", Kind: source.Bytes}, {Name: "none", Type: "text"}, {Name: "toast", Type: "jsonb", Kind: source.JSON},
+		}},
+		Tx: &source.Tx{ID: "0/16B3748", CommitAt: commitTime}, Index: 3,
+		Values: []source.Value{{State: source.Present, Data: []byte("7")}, {State: source.Present, Data: []byte{0xff, 0}}, {State: source.Null}, {State: source.Absent}},
+	}
+}
+
+// decodeAll decodes records as Read does.
+func decodeAll(messages []sink.Message) ([]parking.Letter, error) {
+	d := decoder{connector: "shop", entry: "orders/42", limit: 500}
+	for i, m := range messages {
+		r := &kafkaconn.Record{Offset: int64(i), Timestamp: m.Timestamp, Key: m.Key, Value: m.Value}
+		for _, h := range m.Headers {
+			r.Headers = append(r.Headers, kafkaconn.Header(h))
+		}
+		if err := d.add(r); err != nil {
+			return d.letters, err
+		}
+	}
+	return d.letters, nil
+}
+
+// The event's own headers may use the names of metadata headers.
+func TestLetterRoundTrip(t *testing.T) {
+	t.Parallel()
+	base := sink.Message{
+		Topic: "orders", Key: []byte("42"), Value: []byte(`{"a": 1}`), Timestamp: commitTime.Truncate(time.Millisecond), Table: "public.outbox", ID: []byte("7"),
+		Headers: []sink.Header{{Name: "id", Value: []byte("7")}, {Name: "none"}, {Name: headerEntry, Value: []byte("not ours")}, {Name: headerName, Value: []byte("not ours either")}, {Name: headerPart, Value: []byte("x")}},
+	}
+	for name, change := range map[string]func(m *sink.Message){
+		"plain":                func(*sink.Message) {},
+		"tombstone":            func(m *sink.Message) { m.Value = nil },
+		"empty":                func(m *sink.Message) { m.Value, m.Key = []byte{}, []byte{} },
+		"no key":               func(m *sink.Message) { m.Key = nil },
+		"no headers":           func(m *sink.Message) { m.Headers = nil },
+		"no time":              func(m *sink.Message) { m.Timestamp = time.Time{} },
+		"year 9999":            func(m *sink.Message) { m.Timestamp = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC) },
+		"year 10000":           func(m *sink.Message) { m.Timestamp = time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) }, // not representable in RFC 3339
+		"partition":            func(m *sink.Message) { m.Pinned, m.Partition = true, 5 },
+		"one byte over a part": func(m *sink.Message) { m.Value = bytes.Repeat([]byte("x"), maxPartBytes+1) },
+		"large key":            func(m *sink.Message) { m.Key = bytes.Repeat([]byte("k"), 1<<20) },
+		"large headers": func(m *sink.Message) {
+			m.Headers = []sink.Header{{Name: "a", Value: bytes.Repeat([]byte("a"), 700_000)}, {Name: "none"}, {Name: "b", Value: bytes.Repeat([]byte("b"), 700_000)}}
+		},
+		"tombstone with large headers": func(m *sink.Message) {
+			m.Headers, m.Value = []sink.Header{{Name: "a", Value: bytes.Repeat([]byte("a"), 2<<20)}}, nil
+		},
+		"large": func(m *sink.Message) { m.Value = bytes.Repeat([]byte("0123456789abcde"), 100_000) },
+	} {
+		for _, limit := range []int{1 << 20, 20_000} {
+			m := base
+			change(&m)
+			wrapped, err := newLog(limit).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Known: &m, Row: outboxRow(), Reason: "too_large", Detail: "found", Position: "0/16B3748#3", CommitAt: commitTime})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i := range wrapped {
+				w := &wrapped[i]
+				if w.Topic != "dead" || !w.Pinned || w.Partition != 0 || w.Size() > limit || w.Key != nil && !bytes.Equal(w.Key, m.Key) || time.Since(w.Timestamp) > time.Minute {
+					t.Errorf("%s: %+v of %d bytes", name, w, w.Size())
+				}
+			}
+			if want := len(m.Value) > maxPartBytes || m.Size() > limit; (len(wrapped) > 1) != want {
+				t.Errorf("%s: %d records", name, len(wrapped))
+			}
+			// A letter interrupted by a crash is written again from its first part.
+			interrupted := wrapped[:len(wrapped)/2]
+			found, err := decodeAll(append(append([]sink.Message{}, interrupted...), wrapped...))
+			if err != nil || len(found) != 1 {
+				t.Fatalf("%s: %d letters, %v", name, len(found), err)
+			}
+			l := found[0]
+			if l.Entry != "orders/42" || l.Reason != "too_large" || l.Detail != "found" || l.Position != "0/16B3748#3" || !l.CommitAt.Equal(commitTime) {
+				t.Errorf("%s: %+v", name, l)
+			}
+			if !reflect.DeepEqual(*l.Message, m) {
+				t.Errorf("%s: decoded as %+v, want %+v", name, *l.Message, m)
+			}
+		}
+	}
+}
+
+// The limit counts whole letters, including those with a small last part or with large headers.
+func TestReadIsBoundedBySize(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]int{"values": 1 << 20, "headers": 8 << 20, "headers in parts": 1 << 20} {
+		var all []sink.Message
+		for i := range 10 {
+			m := sink.Message{Topic: "orders", Key: []byte("42")}
+			if large := bytes.Repeat([]byte{byte(i)}, maxReadBytes/3+1); name == "values" {
+				m.Value = large
+			} else {
+				m.Headers = []sink.Header{{Name: "large", Value: large}}
+			}
+			wrapped, err := newLog(limit).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Row: outboxRow(), CommitAt: commitTime})
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, wrapped...)
+		}
+		if found, err := decodeAll(all); len(found) > 3 || !errors.Is(err, errLimitReached) {
+			t.Errorf("%s: %d letters, %v", name, len(found), err)
+		}
+	}
+}
+
+func TestMissingOrAlteredPartYieldsNoLetter(t *testing.T) {
+	t.Parallel()
+	m := sink.Message{Topic: "orders", Key: []byte("42"), Value: bytes.Repeat([]byte("x"), 3*maxPartBytes)}
+	wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Row: outboxRow(), CommitAt: commitTime})
+	if err != nil || len(wrapped) != 3 {
+		t.Fatalf("%d records, %v", len(wrapped), err)
+	}
+	for missing := range wrapped {
+		if found, err := decodeAll(slices.Delete(slices.Clone(wrapped), missing, missing+1)); err != nil || len(found) != 0 {
+			t.Errorf("without part %d: %d letters, %v", missing+1, len(found), err)
+		}
+	}
+	altered := append([]sink.Message{}, wrapped...)
+	altered[1].Value = bytes.Repeat([]byte("y"), maxPartBytes)
+	if _, err := decodeAll(altered); err == nil || !strings.Contains(err.Error(), "checksum") {
+		t.Errorf("altered: %v", err)
+	}
+}
+
+// A request from a replaced instance can arrive at any offset.
+func TestLateDuplicatePartIsIgnored(t *testing.T) {
+	t.Parallel()
+	var all []sink.Message
+	var values [][]byte
+	for _, digits := range []string{"0123456789", "abcdefghij"} {
+		m := sink.Message{Topic: "orders", Key: []byte("42"), Value: bytes.Repeat([]byte(digits), 3*maxPartBytes/10)}
+		wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Row: outboxRow(), CommitAt: commitTime})
+		if err != nil || len(wrapped) != 3 {
+			t.Fatalf("%d records, %v", len(wrapped), err)
+		}
+		all, values = append(all, wrapped...), append(values, m.Value)
+	}
+	for late := range all[:3] {
+		for where := late; where <= len(all); where++ {
+			found, err := decodeAll(slices.Insert(slices.Clone(all), where, all[late]))
+			if err != nil || len(found) != 2 || !bytes.Equal(found[0].Message.Value, values[0]) || !bytes.Equal(found[1].Message.Value, values[1]) {
+				t.Errorf("part %d duplicated at %d: %d letters, %v", late+1, where, len(found), err)
+			}
+		}
+	}
+}
+
+func TestUnroutableRowRoundTrip(t *testing.T) {
+	t.Parallel()
+	row := outboxRow()
+	known := &sink.Message{Topic: "orders", Key: []byte("42"), ID: []byte("7")}
+	for _, known := range []*sink.Message{known, nil} {
+		wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Known: known, Row: row, Reason: "null_payload", CommitAt: commitTime})
+		if err != nil || len(wrapped) != 1 {
+			t.Fatalf("%d records, %v", len(wrapped), err)
+		}
+		if known != nil && string(wrapped[0].Key) != "42" {
+			t.Errorf("key %q", wrapped[0].Key)
+		}
+		found, err := decodeAll(wrapped)
+		if err != nil || len(found) != 1 || found[0].Message != nil {
+			t.Fatalf("%+v, %v", found, err)
+		}
+		if known != nil && (found[0].Event() != "7" || found[0].Known.Topic != "orders") {
+			t.Errorf("known: %+v", found[0].Known)
+		}
+		if got := found[0].Row; !reflect.DeepEqual(got, row) {
+			t.Errorf("decoded as %s, want %s", formatRow(got), formatRow(row))
+		}
+	}
+}
+
+func formatRow(r source.Row) string { return fmt.Sprintf("%+v %+v %+v", *r.Table, *r.Tx, r.Values) }
+
+// The topic's limit is queried once.
+func TestPartsFitTheTopicLimit(t *testing.T) {
+	t.Parallel()
+	queries := 0
+	l := New(Config{Topic: "dead", Name: "shop", MaxBytes: 1 << 20, Limit: func(context.Context) int { queries++; return 100_000 }})
+	for _, size := range []int{10, 90_000, 110_000, 1 << 20} {
+		m := sink.Message{Topic: "orders", Key: []byte("42"), Value: bytes.Repeat([]byte("x"), size)}
+		wrapped, err := l.Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Row: outboxRow(), CommitAt: commitTime})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range wrapped {
+			if n := wrapped[i].Size(); n > 100_000-150 { // leave room for record framing
+				t.Errorf("%d bytes: part %d has %d", size, i+1, n)
+			}
+		}
+		if many := size > 100_000; many != (len(wrapped) > 1) {
+			t.Errorf("%d bytes are in %d records", size, len(wrapped))
+		}
+	}
+	if queries != 1 {
+		t.Errorf("queried the limit %d times", queries)
+	}
+	// An unusably small limit must not produce a million records.
+	l = New(Config{Topic: "dead", Name: "shop", MaxBytes: 1 << 20, Limit: func(context.Context) int { return 100 }})
+	m := sink.Message{Topic: "orders", Value: bytes.Repeat([]byte("x"), 1<<20)}
+	if wrapped, err := l.Wrap(t.Context(), &parking.Letter{Entry: "orders#1", Message: &m, Row: outboxRow(), CommitAt: commitTime}); err != nil || len(wrapped) > 256 {
+		t.Errorf("%d records, %v", len(wrapped), err)
+	}
+}
+
+// A read waits for the transactions that were open when it began, but not for later ones, and
+// only up to a timeout.
+func TestReadWaitsForOpenTransactions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLog(1 << 20)
+		began := time.Now()
+		l.extent = func(context.Context) (kafkaconn.Extent, error) {
+			if time.Since(began) < 3*time.Second {
+				return kafkaconn.Extent{Start: 0, Stable: 5, End: 9}, nil
+			}
+			return kafkaconn.Extent{Start: 0, Stable: 10, End: 30}, nil
+		}
+		got, err := l.waitStable(t.Context(), 0)
+		if err != nil || got.Stable != 9 || got.End != 9 || time.Since(began) > 4*time.Second {
+			t.Errorf("%+v, %v, after %s", got, err, time.Since(began))
+		}
+		if _, err := l.waitStable(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "open at offset 10") {
+			t.Errorf("transaction never ends: %v", err)
+		}
+		if got, err := l.waitStable(t.Context(), 8); err != nil || got.Stable != 8 || got.End != 8 {
+			t.Errorf("with an upper offset: %+v, %v", got, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := l.waitStable(ctx, 0); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("canceled: %v", err)
+		}
+	})
+}
