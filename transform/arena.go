@@ -9,7 +9,7 @@ type arena struct {
 // maxChunk limits how much is allocated ahead for the remaining rows.
 const maxChunk = 64 << 10
 
-// reserve reserves n bytes for the current row. rows counts it and the rest of the batch.
+// reserve ensures capacity for n bytes for the current row. rows counts it and the rest of the batch.
 func (a *arena) reserve(n, rows int) {
 	if cap(a.b)-len(a.b) < n {
 		a.b = make([]byte, 0, max(n, min(n*rows, maxChunk)))

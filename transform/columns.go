@@ -91,7 +91,7 @@ func (r *rules) checkColumnTypes(p *plan, bad *problems) {
 	}
 }
 
-// findColumn returns the index of the role's column, or none. It records a problem if a
+// findColumn returns the index of the role's column, or noColumn. It records a problem if a
 // configured or required column is missing, or if two columns match.
 func findColumn(table *source.Table, of role, bad *problems) int {
 	if of.configured != "" {

@@ -40,7 +40,7 @@ func (p *plan) rejectAbsent(row *source.Row, column int) error {
 		"Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
 }
 
-// rejectNullKey rejects a row without a key. instead describes what was found.
+// rejectNullKey rejects a row without a key. reason describes what was found.
 func (p *plan) rejectNullKey(row *source.Row, reason string) error {
 	fix := fmt.Sprintf("Set %s to null to publish such events without a key.", p.rules.variable("ON_NULL_KEY"))
 	if p.key != p.id {

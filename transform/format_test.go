@@ -19,7 +19,7 @@ func wide(payload string) *source.Table {
 }
 
 func wideRow(payload string, value any) source.Row {
-	return newRow(wide(payload), "7", "order", "k \"1\"", "made", value, "42", `{"a": 1}`, []byte{1, 0xff}, "say \"hé\"", "2026-11-30 12:34:56.5", "t")
+	return newRow(wide(payload), "7", "order", "k \"1\"", "created", value, "42", `{"a": 1}`, []byte{1, 0xff}, "say \"hé\"", "2026-11-30 12:34:56.5", "t")
 }
 
 var formatPlacement = []Placement{
@@ -32,13 +32,13 @@ func TestFormats(t *testing.T) {
 	const placed = `,"n":42,"d":{"a": 1},"raw":"Af8=","note":"say \"hé\"","flag":true`
 	const attributes = `,"n":42,"d":"{\"a\": 1}","raw":"Af8=","note":"say \"hé\"","flag":true`
 	ce := func(content string) string {
-		return `ce_specversion=1.0 ce_id=7 ce_source=/orders/shop.my%20outbox ce_type=made ce_subject=k "1" ce_time=2026-11-30T12:34:56.500000Z ce_partitionkey=k "1" content-type=` + content
+		return `ce_specversion=1.0 ce_id=7 ce_source=/orders/shop.my%20outbox ce_type=created ce_subject=k "1" ce_time=2026-11-30T12:34:56.500000Z ce_partitionkey=k "1" content-type=` + content
 	}
 	structured := func(data string) string {
-		return `{"specversion":"1.0","source":"/orders/shop.my%20outbox","id":"7","type":"made","time":"2026-11-30T12:34:56.500000Z"` + attributes + `,"subject":"k \"1\"","partitionkey":"k \"1\"",` + data + `}`
+		return `{"specversion":"1.0","source":"/orders/shop.my%20outbox","id":"7","type":"created","time":"2026-11-30T12:34:56.500000Z"` + attributes + `,"subject":"k \"1\"","partitionkey":"k \"1\"",` + data + `}`
 	}
 	envelope := func(payload string) string {
-		return `{"id":"7","aggregateType":"order","aggregateId":"k \"1\"","type":"made","occurredAt":"2026-11-30T12:34:56.500000Z","payload":` + payload + placed + `}`
+		return `{"id":"7","aggregateType":"order","aggregateId":"k \"1\"","type":"created","occurredAt":"2026-11-30T12:34:56.500000Z","payload":` + payload + placed + `}`
 	}
 	const structuredHeader = "content-type=application/cloudevents+json; charset=UTF-8"
 	for _, c := range []struct {
@@ -118,7 +118,7 @@ func TestFormatsWithoutValues(t *testing.T) {
 // CloudEvents forbids an empty subject or partition key.
 func TestCloudEventOmitsEmptyKey(t *testing.T) {
 	t.Parallel()
-	row := newRow(outbox(), "7", "order", "", "made", "{}")
+	row := newRow(outbox(), "7", "order", "", "created", "{}")
 	row.Tx = &source.Tx{}
 	for _, format := range []Format{FormatCloudEvents, FormatCloudEventsJSON} {
 		got, err := newRouter(t, Config{Headers: []Header{{Name: None}}, PayloadFormat: format}).Route([]source.Row{row}, nil)
@@ -152,7 +152,7 @@ func TestCloudEventKeyedByID(t *testing.T) {
 func TestFormatsWithKeyFromPayload(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Columns: Columns{AggregateID: "payload:$.k"}, Headers: []Header{{Name: None}}, PayloadFormat: FormatCloudEvents, Name: "b", KeyFormat: FormatConnectJSONSchema}
-	row := newRow(outbox(), "7", "order", "other", "made", `{"k":"a"}`)
+	row := newRow(outbox(), "7", "order", "other", "created", `{"k":"a"}`)
 	row.Tx = &source.Tx{}
 	got, err := newRouter(t, cfg).Route([]source.Row{row}, nil)
 	if err != nil || !strings.Contains(headersOf(got[0]), "ce_subject=a ce_time") || !strings.Contains(headersOf(got[0]), "ce_partitionkey=a ") {

@@ -158,7 +158,7 @@ func FuzzMembers(f *testing.F) {
 func TestBuiltInAndPlacedHeaders(t *testing.T) {
 	t.Parallel()
 	table := newTable("shop", "My Outbox", "id bigint", "type text", "payload jsonb", "tracingspancontext text", "flag bool")
-	row := newRow(table, "7", "made", "{}", "#Fri\ntraceparent=00-a-b-01\ntracestate=x\\=1\n", "t")
+	row := newRow(table, "7", "created", "{}", "#Fri\ntraceparent=00-a-b-01\ntracestate=x\\=1\n", "t")
 	row.Tx = &source.Tx{ID: "0/16B3748"}
 	row.Index = 4
 	for _, c := range []struct {
@@ -172,9 +172,9 @@ func TestBuiltInAndPlacedHeaders(t *testing.T) {
 			"id=7 __debezium.context.connectorLogicalName=srv __debezium.context.taskId=0 __debezium.context.connectorName=postgresql"},
 		{"Debezium's trace", Config{Headers: []Header{{Name: "traceparent"}}}, "traceparent=00-a-b-01 tracestate=x=1"},
 		{"trace headers ignore the header format", Config{Headers: []Header{{Name: "traceparent"}}, HeaderFormat: FormatConnectJSONSchema}, "traceparent=00-a-b-01 tracestate=x=1"},
-		{"trace from a named column", Config{Headers: []Header{{Name: "traceparent"}}, Columns: Columns{Trace: "type"}}, "traceparent=made"},
-		{"placed", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"type", PlaceHeader, "eventType"}, {"flag", PlaceHeader, ""}}}, "id=7 eventType=made flag=t"},
-		{"placement duplicates a default header", Config{Placement: []Placement{{"type", PlaceHeader, "eventType"}}}, "id=7 eventType=made"},
+		{"trace from a named column", Config{Headers: []Header{{Name: "traceparent"}}, Columns: Columns{Trace: "type"}}, "traceparent=created"},
+		{"placed", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"type", PlaceHeader, "eventType"}, {"flag", PlaceHeader, ""}}}, "id=7 eventType=created flag=t"},
+		{"placement duplicates a default header", Config{Placement: []Placement{{"type", PlaceHeader, "eventType"}}}, "id=7 eventType=created"},
 		{"missing column ignored", Config{Headers: []Header{{Name: "id"}}, Placement: []Placement{{"zz", PlaceHeader, ""}}, IgnoreMissing: true}, "id=7"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 // keyPathPrefix is the prefix that marks Columns.AggregateID as a JSONPath.
 const keyPathPrefix = "payload:"
 
-// A path selects a nested member of a JSON document.
+// A jsonPath selects a nested member of a JSON document.
 type jsonPath struct {
 	text  string // as configured
 	names []string
@@ -100,7 +100,7 @@ const (
 )
 
 // find returns the scalar at the path: a string unescaped, a number or boolean
-// verbatim. The result aliases text where possible. If it is nil, instead says
+// verbatim. The result aliases text where possible. If it is nil, reason says
 // why. The last of several duplicate members wins, as in Postgres and MySQL.
 func (p *jsonPath) find(text []byte) (value []byte, reason string) {
 	s := scanner{text: text, names: p.names}

@@ -275,7 +275,7 @@ func TestKeyPathRequiresJSONOrTextColumn(t *testing.T) {
 func TestKeyPathRejectsTombstone(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.k"}, TombstoneOnEmpty: true})
-	_, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "a", "made", nil)}, nil)
+	_, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "a", "created", nil)}, nil)
 	if !strings.Contains(describe(err), `$.k of column "payload" is NULL`) {
 		t.Error(describe(err))
 	}
@@ -284,7 +284,7 @@ func TestKeyPathRejectsTombstone(t *testing.T) {
 func TestKeyPathOverridesAggregateIDColumn(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.k"}})
-	got, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "column", "made", `{"k":"member"}`)}, nil)
+	got, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "column", "created", `{"k":"member"}`)}, nil)
 	if err != nil || string(got[0].Key) != "member" {
 		t.Error(got, err)
 	}
@@ -294,7 +294,7 @@ func TestKeyPathAllocations(t *testing.T) {
 	table := outbox()
 	rows := make([]source.Row, 100)
 	for i := range rows {
-		rows[i] = newRow(table, "1", "order", "a", "made", `{"items":[1,2,3],"order":{"id":4711}}`)
+		rows[i] = newRow(table, "1", "order", "a", "created", `{"items":[1,2,3],"order":{"id":4711}}`)
 	}
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.order.id"}})
 	dst := make([]sink.Message, 0, 100)

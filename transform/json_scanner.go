@@ -19,7 +19,7 @@ const offPath = -1
 
 const maxDepth = 10000
 
-// A finding is the byte range of a scalar, or the reason there is none.
+// A match is the byte range of a scalar, or the reason there is none.
 type match struct {
 	reason   string
 	from, to int

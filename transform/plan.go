@@ -23,7 +23,7 @@ type Mapping struct {
 	Warning       string   // for the operator; may be empty
 }
 
-// A plan is a Config bound to one version of a table. Columns are indexes, or none.
+// A plan is a Config bound to one version of a table. Columns are indexes, or noColumn.
 type plan struct {
 	rules         *rules
 	table         *source.Table
@@ -46,7 +46,7 @@ type plan struct {
 	topic         []boundPart
 	constantTopic string // the topic, if it depends on no column
 	template      string
-	routeBy       int // the column that is rewritten into the topic; none: use the template
+	routeBy       int // the column that is rewritten into the topic; noColumn: use the template
 
 	headers       []boundHeader
 	headerCap     int // headers to preallocate per row; grows to the most seen
@@ -176,7 +176,7 @@ func (p *plan) mapping() Mapping {
 	return m
 }
 
-// columnName returns the name of column i, or "" for none.
+// columnName returns the name of column i, or "" for noColumn.
 func (p *plan) columnName(i int) string {
 	if i < 0 {
 		return ""

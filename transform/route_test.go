@@ -114,7 +114,7 @@ func TestRouteByColumn(t *testing.T) {
 
 // The regular expression runs once per distinct value.
 func TestRouteAllocations(t *testing.T) {
-	rows := []source.Row{newRow(outbox(), "1", "order", "a", "made", "{}"), newRow(outbox(), "1", "bill", "a", "made", "{}")}
+	rows := []source.Row{newRow(outbox(), "1", "order", "a", "created", "{}"), newRow(outbox(), "1", "bill", "a", "created", "{}")}
 	rows[1].Table = rows[0].Table
 	r := newRouter(t, Config{Route: Route{Regex: "(.*)", Replacement: "x.$1"}})
 	dst := make([]sink.Message, 0, 2)

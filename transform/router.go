@@ -2,7 +2,7 @@
 // and does not read the clock.
 //
 // A Config is compiled once for each version of a table into a plan, which binds
-// the roles (columns.go), the topic template (topic.go), the headers (header.go)
+// the roles (plan.go), the topic template (topic.go), the headers (header.go)
 // and the value format (format.go) to column indexes. Routing a row only executes
 // the plan. Raw keys, values and header values alias the row's bytes, topic names
 // are interned, and a batch shares one slab of headers and one arena for encoded

@@ -89,24 +89,24 @@ func TestRouteRejectsInvalidRows(t *testing.T) {
 		reason string
 		detail []string
 	}{
-		{"null aggregate id", Config{}, newRow(outbox(), "7", "order", nil, "made", secret), ReasonNullKey, []string{"public.outbox", `"7"`, `"aggregate_id"`, "0/10"}},
-		{"null event id as key", Config{Columns: Columns{AggregateID: None}}, newRow(outbox(), nil, "order", "1", "made", secret), ReasonNullKey, []string{"public.outbox", `"id"`}},
-		{"null event id and null aggregate id", Config{NullKey: NullKeyID}, newRow(outbox(), nil, "order", nil, "made", secret), ReasonNullKey, []string{`"aggregate_id"`}},
-		{"null payload", Config{}, newRow(outbox(), "7", "order", "1", "made", nil), ReasonNullPayload, []string{`"7"`, `"payload"`}},
-		{"null aggregate type", Config{}, newRow(outbox(), "7", nil, "1", "made", secret), ReasonUnroutable, []string{`"7"`, `"aggregate_type"`, "NULL"}},
-		{"empty aggregate type", Config{}, newRow(outbox(), "7", "", "1", "made", secret), ReasonUnroutable, []string{`"aggregate_type"`, "empty"}},
+		{"null aggregate id", Config{}, newRow(outbox(), "7", "order", nil, "created", secret), ReasonNullKey, []string{"public.outbox", `"7"`, `"aggregate_id"`, "0/10"}},
+		{"null event id as key", Config{Columns: Columns{AggregateID: None}}, newRow(outbox(), nil, "order", "1", "created", secret), ReasonNullKey, []string{"public.outbox", `"id"`}},
+		{"null event id and null aggregate id", Config{NullKey: NullKeyID}, newRow(outbox(), nil, "order", nil, "created", secret), ReasonNullKey, []string{`"aggregate_id"`}},
+		{"null payload", Config{}, newRow(outbox(), "7", "order", "1", "created", nil), ReasonNullPayload, []string{`"7"`, `"payload"`}},
+		{"null aggregate type", Config{}, newRow(outbox(), "7", nil, "1", "created", secret), ReasonUnroutable, []string{`"7"`, `"aggregate_type"`, "NULL"}},
+		{"empty aggregate type", Config{}, newRow(outbox(), "7", "", "1", "created", secret), ReasonUnroutable, []string{`"aggregate_type"`, "empty"}},
 		{"null placeholder", Config{Topic: "a.{column:event_type}"}, newRow(outbox(), "7", "order", "1", nil, secret), ReasonUnroutable, []string{`"event_type"`, "a.{column:event_type}"}},
-		{"absent payload", Config{}, newRow(outbox(), "7", "order", "1", "made", 0), ReasonAbsentValue, []string{`"7"`, `"payload"`}},
+		{"absent payload", Config{}, newRow(outbox(), "7", "order", "1", "created", 0), ReasonAbsentValue, []string{`"7"`, `"payload"`}},
 		{"absent header", Config{}, newRow(outbox(), "7", "order", "1", 0, secret), ReasonAbsentValue, []string{`"event_type"`}},
-		{"absent id", Config{}, newRow(outbox(), 0, "order", "1", "made", secret), ReasonAbsentValue, []string{"public.outbox", `"id"`}},
-		{"too few values", Config{}, newRow(outbox(), "7", "order", "1", "made"), ReasonShapeMismatch, []string{"4 values", "5 columns"}},
+		{"absent id", Config{}, newRow(outbox(), 0, "order", "1", "created", secret), ReasonAbsentValue, []string{"public.outbox", `"id"`}},
+		{"too few values", Config{}, newRow(outbox(), "7", "order", "1", "created"), ReasonShapeMismatch, []string{"4 values", "5 columns"}},
 		{"table without payload", Config{}, newRow(newTable("public", "outbox", "id bigint"), "7"), ReasonMissingColumn, []string{"public.outbox", "payload", "0/10"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			r := newRouter(t, tt.cfg)
-			good := newRow(outbox(), "6", "order", "1", "made", "{}")
+			good := newRow(outbox(), "6", "order", "1", "created", "{}")
 			got, err := r.Route([]source.Row{good, tt.row, good}, nil)
 			var rejected *sink.Refusal
 			if !errors.As(err, &rejected) {
@@ -132,7 +132,7 @@ func TestRouteRejectsInvalidRows(t *testing.T) {
 
 func TestLongIDIsTruncatedInErrors(t *testing.T) {
 	t.Parallel()
-	_, err := newRouter(t, Config{}).Route([]source.Row{newRow(outbox(), strings.Repeat("x", 10_000), "order", "1", "made", nil)}, nil)
+	_, err := newRouter(t, Config{}).Route([]source.Row{newRow(outbox(), strings.Repeat("x", 10_000), "order", "1", "created", nil)}, nil)
 	if err == nil || len(err.Error()) > 400 {
 		t.Errorf("error %v, want a short one", err)
 	}
@@ -147,7 +147,7 @@ func TestTablesInOneBatch(t *testing.T) {
 	for range 3 {
 		rows = append(rows,
 			newRow(bare, "e1", "\x00\xff"),
-			newRow(full, "1", "order", "a", "made", "{}"),
+			newRow(full, "1", "order", "a", "created", "{}"),
 			newRow(wider, "2", "n", "order", "b", "paid", "[]"))
 	}
 	got, err := newRouter(t, Config{}).Route(rows, nil)
@@ -163,7 +163,7 @@ func TestTablesInOneBatch(t *testing.T) {
 		b.WriteString("\n")
 	}
 	want := strings.Repeat("plain outbox.event.plain e1 id=e1\n"+
-		"public.outbox outbox.event.order a id=1 eventType=made aggregateType=order\n"+
+		"public.outbox outbox.event.order a id=1 eventType=created aggregateType=order\n"+
 		"public.outbox outbox.event.order b id=2 eventType=paid aggregateType=order\n", 3)
 	if b.String() != want {
 		t.Errorf("got\n%swant\n%s", b.String(), want)
@@ -174,7 +174,7 @@ func TestTablesInOneBatch(t *testing.T) {
 func TestHeadersAreNotShared(t *testing.T) {
 	t.Parallel()
 	r, table := newRouter(t, Config{}), outbox()
-	rows := []source.Row{newRow(table, "1", "order", "a", "made", "{}"), newRow(table, "2", "invoice", "b", "paid", "[]")}
+	rows := []source.Row{newRow(table, "1", "order", "a", "created", "{}"), newRow(table, "2", "invoice", "b", "paid", "[]")}
 	first, err := r.Route(rows, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -193,7 +193,7 @@ func TestHeadersAreNotShared(t *testing.T) {
 
 func TestPayloadIsNotCopied(t *testing.T) {
 	t.Parallel()
-	row := newRow(outbox(), "1", "order", "a", "made", `{"a":1}`)
+	row := newRow(outbox(), "1", "order", "a", "created", `{"a":1}`)
 	got, err := newRouter(t, Config{}).Route([]source.Row{row}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -223,13 +223,13 @@ func TestTopicsAndPlansStayBounded(t *testing.T) {
 	r, table := newRouter(t, Config{}), outbox()
 	for i := range 3 * maxTopics {
 		name := fmt.Sprint("t", i)
-		got, err := r.Route([]source.Row{newRow(table, "1", name, "a", "made", "{}")}, nil)
+		got, err := r.Route([]source.Row{newRow(table, "1", name, "a", "created", "{}")}, nil)
 		if err != nil || got[0].Topic != "outbox.event."+name {
 			t.Fatalf("topic of %s: %v, %v", name, got, err)
 		}
 	}
 	long := strings.Repeat("x", 1000)
-	got, err := r.Route([]source.Row{newRow(table, "1", long, "a", "made", "{}")}, nil)
+	got, err := r.Route([]source.Row{newRow(table, "1", long, "a", "created", "{}")}, nil)
 	if err != nil || got[0].Topic != "outbox.event."+long {
 		t.Errorf("long topic: %v, %v", got, err)
 	}
@@ -239,7 +239,7 @@ func TestTopicsAndPlansStayBounded(t *testing.T) {
 		}
 	}
 	for range 3 * maxPlans {
-		if _, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "a", "made", "{}")}, nil); err != nil {
+		if _, err := r.Route([]source.Row{newRow(outbox(), "1", "order", "a", "created", "{}")}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -253,7 +253,7 @@ func batch(n int) []source.Row {
 	payload := bytes.Repeat([]byte("x"), 300)
 	rows := make([]source.Row, n)
 	for i := range rows {
-		rows[i] = newRow(table, fmt.Sprint(i), fmt.Sprint("type", i%5), fmt.Sprint("aggregate-", i%50), "made", payload)
+		rows[i] = newRow(table, fmt.Sprint(i), fmt.Sprint("type", i%5), fmt.Sprint("aggregate-", i%50), "created", payload)
 	}
 	return rows
 }

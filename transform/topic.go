@@ -81,7 +81,7 @@ func notInTopic(r rune) bool {
 	return true
 }
 
-// A piece is a part bound to a table: constant text or a column index.
+// A boundPart is a part bound to a table: constant text or a column index.
 type boundPart struct {
 	text   string
 	column int

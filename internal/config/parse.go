@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A kind parses one type of value. legal describes the accepted values. set is
+// A kind parses one type of value. expected describes the accepted values. set is
 // called with a non-empty value; its error completes a sentence that starts with
 // the variable's name, and never includes a secret.
 type kind struct {

@@ -283,12 +283,12 @@ func TestOffsetToPosition(t *testing.T) {
 		{"nothing", "mysql", `{}`, ""},
 	} {
 		o, err := ParseOffset([]byte(tc.offset))
-		var place string
+		var position string
 		if err == nil {
-			place, err = o.Place(tc.kind)
+			position, err = o.Place(tc.kind)
 		}
-		if place != tc.want || (err != nil) != (tc.want == "") {
-			t.Errorf("%s: %q, %v", tc.name, place, err)
+		if position != tc.want || (err != nil) != (tc.want == "") {
+			t.Errorf("%s: %q, %v", tc.name, position, err)
 		}
 	}
 	if !OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "shop") || OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "other") {
@@ -300,9 +300,9 @@ func TestOffsetToPosition(t *testing.T) {
 func TestDescribesDuplicatesAfterResume(t *testing.T) {
 	t.Parallel()
 	const last = "the last transaction that Debezium saved, committed at 1970-01-01T00:00:01Z; and, unless Debezium stopped cleanly, any events it published later"
-	for behind, want := range map[int64]string{0: last, 1: "events in the 1 KiB of WAL ", 3 << 30: "events in the 3072 MiB of WAL "} {
-		if got := (Offset{Micros: 1e6}).Repeats(behind); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, last) {
-			t.Errorf("%d bytes behind: %s", behind, got)
+	for lag, want := range map[int64]string{0: last, 1: "events in the 1 KiB of WAL ", 3 << 30: "events in the 3072 MiB of WAL "} {
+		if got := (Offset{Micros: 1e6}).Repeats(lag); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, last) {
+			t.Errorf("%d bytes behind: %s", lag, got)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// An absentee is an event that has no record.
+// An absentEvent is an event that has no record.
 type absentEvent struct {
 	topic int64
 	id    []byte
@@ -82,7 +82,7 @@ func (c *Comparison) explain(a *absentEvent, s successors) (Kind, string) {
 	return Missing, detail
 }
 
-// An answer is a three-valued boolean.
+// A tristate is a three-valued boolean.
 type tristate int
 
 const (

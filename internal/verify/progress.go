@@ -19,7 +19,7 @@ type Progress struct {
 	Unknown string
 }
 
-// SetProgress must be called before Judge.
+// SetProgress sets the connector's progress. Call it before running the comparison.
 func (c *Comparison) SetProgress(p Progress) {
 	c.progress, c.report.CaughtUp, c.report.PositionError = p, p.CaughtUp, p.Unusable
 }

@@ -23,11 +23,11 @@ type event struct {
 }
 
 type record struct {
-	offset int64
-	id     string
-	value  string
-	place  string
-	at     time.Duration // after noon; 0: a day
+	offset   int64
+	id       string
+	value    string
+	position string
+	at       time.Duration // after noon; 0: a day
 }
 
 func TestComparison(t *testing.T) {
@@ -41,15 +41,15 @@ func TestComparison(t *testing.T) {
 	commit := func(id string, after time.Duration) event {
 		return event{id: id, value: "v" + id, at: after, exact: true}
 	}
-	placed := func(offset int64, id, place string) record {
-		return record{offset: offset, id: id, value: "v" + id, place: place}
+	positioned := func(offset int64, id, place string) record {
+		return record{offset: offset, id: id, value: "v" + id, position: place}
 	}
 	for _, tc := range []struct {
 		name    string
 		events  []event
 		records []record
 		extent  Extent
-		behind  bool // the relay is not known to have caught up
+		lagging bool // the relay is not known to have caught up
 		parked  []string
 		whole   bool
 		want    map[Kind]int64
@@ -57,22 +57,22 @@ func TestComparison(t *testing.T) {
 		{name: "clean", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2")}},
 		{name: "missing", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, want: map[Kind]int64{Missing: 1}},
 		{name: "missing at the end, caught up", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, want: map[Kind]int64{Missing: 1}},
-		{name: "pending at the end", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, behind: true, want: map[Kind]int64{Pending: 1}},
-		{name: "missing in the middle, not caught up", events: []event{e("1"), e("2"), e("3"), e("4")}, records: []record{early(0, "1"), early(1, "3"), r(2, "4")}, behind: true, want: map[Kind]int64{Missing: 1}},
-		{name: "pending in the middle, because partitions are read separately", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
-		{name: "pending in the middle, by time", events: []event{at("1", time.Hour), at("2", time.Hour), at("3", time.Hour)}, records: []record{r(0, "1"), r(1, "3")}, behind: true, want: map[Kind]int64{Pending: 1}},
+		{name: "pending at the end", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, lagging: true, want: map[Kind]int64{Pending: 1}},
+		{name: "missing in the middle, not caught up", events: []event{e("1"), e("2"), e("3"), e("4")}, records: []record{early(0, "1"), early(1, "3"), r(2, "4")}, lagging: true, want: map[Kind]int64{Missing: 1}},
+		{name: "pending in the middle, because partitions are read separately", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, lagging: true, want: map[Kind]int64{Pending: 1}},
+		{name: "pending in the middle, by time", events: []event{at("1", time.Hour), at("2", time.Hour), at("3", time.Hour)}, records: []record{r(0, "1"), r(1, "3")}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "no time or numeric id, caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, want: map[Kind]int64{Missing: 1}},
-		{name: "no time or numeric id, not caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, behind: true, want: map[Kind]int64{Undecided: 1}},
+		{name: "no time or numeric id, not caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, lagging: true, want: map[Kind]int64{Undecided: 1}},
 		{name: "no time or numeric id, the topic begins later", events: []event{e("a"), e("b")}, records: []record{r(5, "a")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "pending by time", events: []event{at("a", 0), commit("b", time.Hour), commit("c", 2*time.Hour)}, records: []record{r(0, "a"), r(1, "b")}, behind: true, want: map[Kind]int64{Pending: 1}},
+		{name: "pending by time", events: []event{at("a", 0), commit("b", time.Hour), commit("c", 2*time.Hour)}, records: []record{r(0, "a"), r(1, "b")}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "altered", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, want: map[Kind]int64{Altered: 1}},
 		{name: "two duplicates", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Repeated: 2}},
 		{name: "earlier event is the last record", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
 			records: []record{r(0, "1"), r(1, "2"), r(2, "1")}, want: map[Kind]int64{Repeated: 1, Disordered: 1}},
-		{name: "out of order by position", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "0/20#0"), placed(1, "1", "0/10#3")}, want: map[Kind]int64{Disordered: 1}},
-		{name: "in order by position, not by id", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "0/FF#0"), placed(1, "1", "1/0#0")}},
-		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{placed(0, "2", "u:9#1"), placed(1, "1", "u:9#0")}, want: map[Kind]int64{Disordered: 1}},
-		{name: "across binary logs", events: []event{e("1"), e("2")}, records: []record{placed(0, "1", "bin.000009:900#0"), placed(1, "2", "bin.000010:4#0")}},
+		{name: "out of order by position", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "0/20#0"), positioned(1, "1", "0/10#3")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "in order by position, not by id", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "0/FF#0"), positioned(1, "1", "1/0#0")}},
+		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "u:9#1"), positioned(1, "1", "u:9#0")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "across binary logs", events: []event{e("1"), e("2")}, records: []record{positioned(0, "1", "bin.000009:900#0"), positioned(1, "2", "bin.000010:4#0")}},
 		{name: "out of order by commit time", events: []event{commit("a", time.Minute), commit("b", 2*time.Minute)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Disordered: 1}},
 		{name: "concurrent commits", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
@@ -109,9 +109,9 @@ func TestComparison(t *testing.T) {
 			}
 			tc.extent.Topic = "t"
 			c.Extents([]Extent{tc.extent}, nil)
-			c.SetProgress(Progress{CaughtUp: !tc.behind})
+			c.SetProgress(Progress{CaughtUp: !tc.lagging})
 			for _, r := range tc.records {
-				must(t, c.Find(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Place: r.place, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
+				must(t, c.Find(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Place: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
 			}
 			for _, id := range tc.parked {
 				must(t, c.Parked("t", []byte(id)))
@@ -136,7 +136,7 @@ func TestComparesTwoRelays(t *testing.T) {
 	record := func(id string, offset int64) *Record {
 		return &Record{Topic: "t", Offset: offset, ID: []byte(id), Key: []byte("k"), Value: []byte(id), At: noon}
 	}
-	for i, id := range []string{"before", "1", "2", "lost", "4", "behind"} {
+	for i, id := range []string{"before", "1", "2", "lost", "4", "after"} {
 		must(t, c.Published(record(id, int64(i))))
 	}
 	c.Extents([]Extent{{Topic: "t"}}, nil)
@@ -153,7 +153,7 @@ func TestComparesTwoRelays(t *testing.T) {
 
 // A large comparison spills to disk, loses nothing and removes its files.
 func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it measures the heap
-	const every, room = 1000, 24 << 20
+	const every, budget = 1000, 24 << 20
 	n := 200_000
 	if os.Getenv("OUTBOXD_TEST_LONG") != "" {
 		n = 1_000_000
@@ -164,10 +164,10 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc
 	}
-	dir, before, most, told := t.TempDir(), heap(), uint64(0), 0
+	dir, before, peak, told := t.TempDir(), heap(), uint64(0), 0
 	c, err := New(Options{Dir: dir, Example: func(Example) error {
 		if told++; told%100 == 0 {
-			most = max(most, heap())
+			peak = max(peak, heap())
 		}
 		return nil
 	}})
@@ -196,9 +196,9 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 	if report.Matched != int64(n)-each || !maps.Equal(report.Counts, want) || report.Order[byID] != 100 {
 		t.Errorf("found %+v, want %v", report, want)
 	}
-	t.Logf("%d MiB peak heap", (most-before)>>20)
-	if most > before+room {
-		t.Errorf("%d MiB of heap, want at most %d", (most-before)>>20, room>>20)
+	t.Logf("%d MiB peak heap", (peak-before)>>20)
+	if peak > before+budget {
+		t.Errorf("%d MiB of heap, want at most %d", (peak-before)>>20, budget>>20)
 	}
 	c.Close()
 	if left, _ := os.ReadDir(dir); len(left) > 0 {

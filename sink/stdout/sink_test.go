@@ -16,16 +16,16 @@ import (
 // pipe records writes and fails once broken is set.
 type pipe struct {
 	bytes.Buffer
-	broken bool
-	room   int // bytes that still fit once broken
+	broken    bool
+	remaining int // bytes that still fit once broken
 }
 
 func (p *pipe) Write(b []byte) (int, error) {
 	if !p.broken {
 		return p.Buffer.Write(b)
 	}
-	n := min(p.room, len(b))
-	p.room -= n
+	n := min(p.remaining, len(b))
+	p.remaining -= n
 	p.Buffer.Write(b[:n])
 	return n, io.ErrClosedPipe
 }
@@ -166,7 +166,7 @@ func TestZeroTimestampUsesCurrentTime(t *testing.T) {
 // Further output would be appended to the partial line.
 func TestWritesNothingAfterPartialLine(t *testing.T) {
 	t.Parallel()
-	p := &pipe{broken: true, room: 10}
+	p := &pipe{broken: true, remaining: 10}
 	s := New(&Output{Writer: p})
 	for range 2 {
 		s.Publish(t.Context(), []sink.Message{{Topic: "t"}}, func(err error) {
@@ -174,7 +174,7 @@ func TestWritesNothingAfterPartialLine(t *testing.T) {
 				t.Fatalf("done(%v)", err)
 			}
 		})
-		p.room = 100
+		p.remaining = 100
 	}
 	if p.Len() != 10 {
 		t.Fatalf("written: %q", p.String())
