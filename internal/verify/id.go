@@ -33,7 +33,7 @@ func ParseID(text string) (ID, error) {
 	return ID{}, errors.New("is neither header:NAME nor json:$.path")
 }
 
-// Of extracts the value from a record, undoing JsonConverter's encoding. It returns nil if there is none.
+// Of returns the value from a record with JsonConverter's encoding removed, or nil if there is none.
 func (i ID) Of(header func(string) ([]byte, bool), value []byte) []byte {
 	if i.header != "" {
 		v, _ := header(i.header)
