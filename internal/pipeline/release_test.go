@@ -3,335 +3,338 @@ package pipeline
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
-// without has the sinks refuse all of topic t until it is there, and from then on the events
-// of these keys alone, until it is mended.
-func (r *rig) without(there *atomic.Bool, keys ...string) {
-	r.prepare = func(f *sinktest.Fake) {
-		f.RefuseSent = func(m *sink.Message) *sink.Refusal {
-			switch {
-			case m.Topic != "t" || r.mended.Load():
-			case !there.Load():
-				return &sink.Refusal{Reason: "unknown_topic", TopicWide: true, Fix: "make it"}
-			default:
-				for _, key := range keys {
-					if string(m.Key) == key {
-						return &sink.Refusal{Reason: "too_large", Detail: "large", Fix: "raise it"}
-					}
-				}
+func TestStillRejectedEventStaysParked(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert("bad", "a", "bad")
+		r.expectTopic("other events", "t", "2")
+		if n, err := r.release(t.Context(), "t/bad"); n != 0 || !fault.Is(err, fault.CodeEventRefused) {
+			t.Fatalf("released %d, %v", n, err)
+		}
+		r.insert("b")
+		r.expectTopic("after the failed release", "t", "2 4")
+		if got := r.savedEntries(); got != "t/bad:2" {
+			t.Errorf("parked %q", got)
+		}
+		r.fixed.Store(true)
+		if n, err := r.release(t.Context(), "t/bad"); n != 2 || err != nil {
+			t.Fatalf("released %d, %v", n, err)
+		}
+		r.expectTopic("released", "t", "2 4 1 3")
+		_ = r.shutDown()
+	})
+}
+
+// The failed releases before it cause no duplicates.
+func TestReleaseSkipsNamedEvent(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		large := map[string]bool{"1": true, "4": true}
+		reject := func(m *sink.Message) *sink.Refusal {
+			if m.Topic == "t" && large[string(m.ID)] {
+				return &sink.Refusal{Reason: "too_large"}
 			}
 			return nil
 		}
-	}
-}
-
-// Of a topic that is released, an event that is refused on its own goes on waiting, and
-// its aggregate behind it; all others flow.
-func TestReleaseOfATopicWithoutWhatIsRefused(t *testing.T) {
-	everyDelivery(t, func(t *testing.T, r *rig) {
-		var there atomic.Bool
-		r.without(&there, "bad", "")
-		r.start()
-		r.append("a", "bad", "b")
-		r.append("bad", "", "a")
-		r.want("nothing", "t", "")
-		if got := r.parked(); got != "t:6" {
-			t.Errorf("parked %q", got)
+		r.configureSink = func(f *sinktest.Fake) {
+			f.RefuseSent, f.Alone = reject, func(m *sink.Message) bool { return reject(m) != nil }
 		}
-		there.Store(true)
-		n, err := r.release(t.Context(), "t")
-		if f := fault.As(err); n != 3 || f == nil || f.Code != fault.CodeEventRefused || !strings.Contains(f.Fix, "raise it") || !strings.Contains(f.Fix, "parked release 't/") || !strings.Contains(f.Found, "1 more") {
+		r.start()
+		r.insert("a", "a", "a")
+		r.insert("a", "a", "b")
+		r.expectTopic("other events", "t", "6")
+		if n, err := r.release(t.Context(), "t/a"); n != 0 || !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(fault.As(err).Fix, "outboxd parked release 't/a' --skip '1'") {
 			t.Errorf("released %d, %v", n, err)
 		}
-		r.append("bad", "b")
-		r.want("the others", "t", "1 3 6 8")
-		if got := r.parked(); got != "t/:1 t/bad:3" {
+		if n, err := r.engine.Release(t.Context(), "t/a", "2", func(int, error) {}); n != 0 || !fault.Is(err, fault.CodeConfig) {
+			t.Errorf("skipping an event that is not first: %d, %v", n, err)
+		}
+		var results []string
+		onFinish := func(n int, err error) { results = append(results, fmt.Sprint(n, err == nil)) }
+		if n, err := r.engine.Release(t.Context(), "t/a", "1", onFinish); n != 2 || !fault.Is(err, fault.CodeEventRefused) {
+			t.Errorf("released %d, %v", n, err)
+		}
+		for range 3 {
+			if n, err := r.release(t.Context(), "t/a"); n != 0 || !fault.Is(err, fault.CodeEventRefused) {
+				t.Errorf("released %d, %v", n, err)
+			}
+		}
+		r.expectTopic("up to the next rejected event", "t", "6 2 3")
+		if got := r.savedEntries(); got != "t/a:2" {
 			t.Errorf("parked %q", got)
 		}
-		letters := r.letters.(*box).letters
-		for i, want := range map[int]string{6: "2 t/bad too_large large", 7: "4 t/bad behind 2 too_large", 8: "5 t/ too_large large"} {
-			l := &letters[i]
-			got := l.Event() + " " + l.Entry
-			if l.Behind != "" {
-				got += " behind " + l.Behind
-			}
-			if got = strings.TrimSpace(got + " " + l.Reason + " " + l.Detail); got != want {
-				t.Errorf("letter %d: %s, want %s", i, got, want)
-			}
+		if n, err := r.engine.Release(t.Context(), "t/a", "4", onFinish); n != 1 || err != nil {
+			t.Errorf("released %d, %v", n, err)
 		}
-		if err := r.end(true); err != nil {
-			t.Fatal(err)
+		r.insert("a")
+		r.expectTopic("without the skipped events", "t", "6 2 3 5 7")
+		if got := fmt.Sprint(r.savedEntries(), results); got != "[2 false 1 true]" {
+			t.Errorf("entries and reported results: %s", got)
 		}
-		r.mended.Store(true)
-		r.start()
-		for _, id := range []string{"t/bad", "t/"} {
-			if _, err := r.release(t.Context(), id); err != nil {
-				t.Error(err)
-			}
-		}
-		r.append("bad")
-		r.want("in the end", "t", "1 3 6 8 2 4 7 5 9")
-		_ = r.end(true)
+		_ = r.shutDown()
 	})
 }
 
-// What waits of an aggregate on its own is older than what waits of it with its topic, so
-// either may be released first.
-func TestReleaseOfATopicBehindAnAggregate(t *testing.T) {
-	for _, first := range []string{"t", "t/bad"} {
-		t.Run(strings.ReplaceAll(first, "/", " "), func(t *testing.T) {
-			everyDelivery(t, func(t *testing.T, r *rig) {
-				var there atomic.Bool
-				there.Store(true)
-				r.without(&there, "bad")
-				r.start()
-				r.append("bad", "a")
-				r.want("others", "t", "2")
-				there.Store(false)
-				r.append("a", "bad")
-				r.append("a", "bad")
-				time.Sleep(5 * time.Second)
-				if got := r.parked(); got != "t:4 t/bad:1" {
-					t.Errorf("parked %q", got)
-				}
-				r.mended.Store(true)
-				second, want := "t", "2 1 3 4 5 6"
-				if first == "t" {
-					second, want = "t/bad", "2 3 5 1 4 6"
-				}
-				if _, err := r.release(t.Context(), first); fault.Is(err, fault.CodeEventRefused) != (first == "t") {
-					t.Errorf("%s: %v", first, err)
-				}
-				if _, err := r.release(t.Context(), second); err != nil {
-					t.Errorf("%s: %v", second, err)
-				}
-				r.want("in order", "t", want)
-				if got := r.parked(); got != "" {
-					t.Errorf("parked %q", got)
-				}
-				_ = r.end(true)
-			})
+func TestFailedReleaseDoesNotAffectTheNext(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		fixed := false
+		r.rejectByKey(func(_ int, key string) *sink.Refusal {
+			if key == "worse" || key == "bad" && !fixed {
+				return &sink.Refusal{Reason: "too_large"}
+			}
+			return nil
 		})
-	}
-}
-
-// Whatever ends the release of a topic in the middle, no aggregate is overtaken: neither
-// those that flow, nor those that go on waiting.
-func TestReleaseOfATopicInterrupted(t *testing.T) {
-	key := func(id int) string { return fmt.Sprintf("k%d", id%7) }
-	for name, interrupt := range map[string]func(r *rig, s *sinktest.Fake){
-		"cut": func(r *rig, _ *sinktest.Fake) {
-			r.cut()
-			<-r.result
-			r.start()
-		},
-		"sink failed": func(_ *rig, s *sinktest.Fake) { s.Fail(errors.New("cut")) },
-		"lease lost": func(r *rig, s *sinktest.Fake) {
-			r.source.LoseLease(false)
-			time.Sleep(time.Second)
-			s.ReleaseAll()
-		},
-	} {
-		for _, answers := range []int{1, 2, 10, 510} {
-			t.Run(fmt.Sprintf("%s after %d answers", name, answers), func(t *testing.T) {
-				everyDelivery(t, func(t *testing.T, r *rig) {
-					var there, held atomic.Bool
-					r.without(&there, "k1", "k5")
-					refusing := r.prepare
-					r.prepare = func(f *sinktest.Fake) {
-						refusing(f)
-						if held.Load() {
-							f.Hold()
-						}
-					}
-					next := func(n int) {
-						for range n {
-							r.append(key(r.nextID + 1))
-						}
-						time.Sleep(10 * time.Second)
-					}
-					r.start()
-					next(900)
-					if got := r.parked(); got != "t:900" {
-						t.Fatalf("parked %q", got)
-					}
-					there.Store(true)
-					held.Store(true)
-					r.sink().Hold()
-					released := make(chan error, 1)
-					go func() {
-						_, err := r.release(t.Context(), "t")
-						released <- err
-					}()
-					for range answers {
-						time.Sleep(10 * time.Second) // a session may have to begin
-						r.sink().ReleaseN(1)
-					}
-					time.Sleep(10 * time.Second)
-					held.Store(false)
-					interrupt(r, r.sink())
-					if err := <-released; err == nil {
-						t.Error("a release that was interrupted says that it is done")
-					}
-					time.Sleep(time.Minute)
-					next(21) // of each aggregate some wait still
-					r.mended.Store(true)
-					for left := r.engine.Parked(); len(left) > 0; left = r.engine.Parked() {
-						if _, err := r.release(t.Context(), left[0].ID); err != nil && !fault.Is(err, fault.CodeEventRefused) {
-							t.Fatal(err)
-						}
-					}
-					next(7)
-					r.inOrderByKey(key)
-					_ = r.end(true)
-				})
-			})
-		}
-	}
-}
-
-// inOrderByKey wants all events in topic t, and of each key the first copies in order. What
-// is exactly once has no others.
-func (r *rig) inOrderByKey(key func(id int) string) {
-	r.t.Helper()
-	last, copies := map[string]int{}, map[int]int{}
-	for _, id := range strings.Fields(r.to("t")) {
-		var at int
-		_, _ = fmt.Sscan(id, &at)
-		k := key(at)
-		if copies[at]++; copies[at] == 1 && at < last[k] {
-			r.t.Fatalf("event %d of %s came first behind %d", at, k, last[k])
-		}
-		last[k] = max(last[k], at)
-	}
-	for at := 1; at <= r.nextID; at++ {
-		if n := copies[at]; n == 0 || r.transactions != nil && n > 1 {
-			r.t.Errorf("event %d came %d times", at, n)
-		}
-	}
-}
-
-// When the dead-letter topic does not take what goes on waiting, the topic stays parked as it is.
-func TestReleaseOfATopicNeedsTheDeadLetterTopic(t *testing.T) {
-	everyDelivery(t, func(t *testing.T, r *rig) {
-		var there, full atomic.Bool
-		r.without(&there, "bad")
-		refusing := r.prepare
-		r.prepare = func(f *sinktest.Fake) {
-			refusing(f)
-			refused := f.RefuseSent
-			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
-				if m.Topic == "dead" && full.Load() {
-					return &sink.Refusal{Reason: "policy_violation"}
-				}
-				return refused(m)
-			}
-		}
 		r.start()
-		r.append("a", "bad", "bad", "a")
-		time.Sleep(5 * time.Second)
-		there.Store(true)
-		full.Store(true)
-		if n, err := r.release(t.Context(), "t"); n != 1 || !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
+		r.insert("worse", "bad", "a")
+		r.expectTopic("other events", "t", "3")
+		fixed = true
+		if n, err := r.release(t.Context(), "t/worse"); n != 0 || !fault.Is(err, fault.CodeEventRefused) {
 			t.Errorf("released %d, %v", n, err)
 		}
-		time.Sleep(5 * time.Second)
-		if got := r.parked(); got != "t:3" || r.engine.Status().State != Active {
-			t.Errorf("parked %q, it is %s", got, r.engine.Status().State)
-		}
-		full.Store(false)
-		r.parkMax = 1
-		_ = r.end(true)
-		r.start()
-		if n, err := r.release(t.Context(), "t"); n != 0 || !strings.Contains(fmt.Sprint(err), "OUTBOXD_PARK_MAX") {
-			t.Errorf("released %d, %v", n, err)
-		}
-		r.parkMax = 2
-		_ = r.end(true)
-		r.start()
-		if n, err := r.release(t.Context(), "t"); n != 1 || !fault.Is(err, fault.CodeEventRefused) {
-			t.Errorf("released %d, %v", n, err)
-		}
-		r.want("others", "t", "1 4")
-		if got := r.parked(); got != "t/bad:2" {
-			t.Errorf("parked %q", got)
-		}
-		_ = r.end(true)
-	})
-}
-
-// An aggregate that is parked again right after its release does not wait with what was released.
-func TestParkAgainRightAfterARelease(t *testing.T) {
-	everyDelivery(t, func(t *testing.T, r *rig) {
-		r.start()
-		r.append("bad", "a")
-		time.Sleep(5 * time.Second)
-		for _, end := range []func() (int, error){
-			func() (int, error) {
-				r.mended.Store(true)
-				defer r.mended.Store(false)
-				return r.release(t.Context(), "t/bad")
-			},
-			func() (int, error) { return r.engine.Drop(t.Context(), "t/bad", func(int, error) {}) },
-		} {
-			if n, err := end(); n != 1 || err != nil {
-				t.Fatalf("ended %d, %v", n, err)
-			}
-			r.append("bad")
-			time.Sleep(5 * time.Second)
-		}
-		r.mended.Store(true)
 		if n, err := r.release(t.Context(), "t/bad"); n != 1 || err != nil {
 			t.Errorf("released %d, %v", n, err)
 		}
-		r.want("once", "t", "2 1 4")
-		_ = r.end(true)
+		r.expectTopic("released", "t", "3 2")
+		_ = r.shutDown()
 	})
 }
 
-// A release that starts at an oversized event still batches the others, because the sink can identify oversized events.
-func TestReleaseBatchesAfterAnIsolatedRejection(t *testing.T) {
-	everyDelivery(t, func(t *testing.T, r *rig) {
-		const others = 100
-		var there atomic.Bool
-		r.without(&there, "bad")
-		refusing := r.prepare
-		r.prepare = func(f *sinktest.Fake) {
-			refusing(f)
-			f.Alone = func(m *sink.Message) bool { return there.Load() && string(m.Key) == "bad" }
-		}
+func TestAbortedReleaseKeepsUnsentEventsParked(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
 		r.start()
-		r.append("bad")
-		r.append(slices.Repeat([]string{"a"}, others)...)
-		time.Sleep(10 * time.Second)
-		there.Store(true)
+		for range 700 { // more than one release batch
+			r.insert("bad")
+		}
+		r.insert("a")
+		r.expectTopic("other events", "t", "701")
+		r.fixed.Store(true)
 		r.sink().Hold()
-		var released sync.WaitGroup
-		released.Go(func() {
-			if n, err := r.release(t.Context(), "t"); n != others || !fault.Is(err, fault.CodeEventRefused) {
-				t.Errorf("released %d, %v", n, err)
+		released := make(chan error, 1)
+		go func() {
+			_, err := r.release(t.Context(), "t/bad")
+			released <- err
+		}()
+		synctest.Wait()
+		r.sink().ReleaseN(1) // the first event is sent on its own
+		time.Sleep(3 * time.Second)
+		r.abort()
+		if err := <-released; err == nil {
+			t.Error("an aborted release reported success")
+		}
+		<-r.result
+		r.start()
+		time.Sleep(5 * time.Second)
+		if _, err := r.release(t.Context(), "t/bad"); err != nil {
+			t.Fatal(err)
+		}
+		r.insert("bad")
+		time.Sleep(5 * time.Second)
+		r.expectOrdered(702, 701, r.transactions == nil)
+		_ = r.shutDown()
+	})
+}
+
+// The unsent events stay parked. There are no duplicates if the engine learns the result of what it sent.
+func TestInterruptedReleasePreservesOrder(t *testing.T) {
+	for name, c := range map[string]struct {
+		by         func(r *rig, s *sinktest.Fake)
+		duplicates bool // allowed with at-least-once delivery
+	}{
+		"lease lost": {func(r *rig, s *sinktest.Fake) {
+			r.source.LoseLease(false)
+			time.Sleep(time.Second)
+			s.ReleaseAll()
+		}, false},
+		"another was active": {func(r *rig, _ *sinktest.Fake) {
+			r.source.LoseLease(true)
+			time.Sleep(5 * time.Second)
+			saves := r.store.Saves()
+			theirs := saves[len(saves)-1]
+			theirs.SavedAt = time.Now()
+			r.store.Put(theirs)
+			r.source.FreeLease()
+		}, true},
+		"sink failed":     {func(_ *rig, s *sinktest.Fake) { s.Fail(errors.New("connection lost")) }, true},
+		"commit failed":   {func(_ *rig, s *sinktest.Fake) { s.FailCommit(errors.New("connection lost"), false); s.ReleaseAll() }, false},
+		"commit in doubt": {func(_ *rig, s *sinktest.Fake) { s.FailCommit(errors.New("connection lost"), true); s.ReleaseAll() }, false},
+		"paused": {func(r *rig, s *sinktest.Fake) {
+			paused := make(chan error, 1)
+			go func() { paused <- r.pause() }()
+			time.Sleep(time.Second)
+			s.ReleaseAll()
+			if err := errors.Join(<-paused, r.resume()); err != nil {
+				r.t.Error(err)
 			}
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModesWithParking(t, func(t *testing.T, r *rig) {
+				r.start()
+				for range 1200 {
+					r.insert("bad")
+				}
+				r.insert("a")
+				r.expectTopic("other events", "t", "1201")
+				r.fixed.Store(true)
+				s := r.sink()
+				s.Hold()
+				released := make(chan error, 1)
+				go func() {
+					_, err := r.release(t.Context(), "t/bad")
+					released <- err
+				}()
+				synctest.Wait()
+				s.ReleaseN(1) // the first event is sent on its own
+				time.Sleep(3 * time.Second)
+				c.by(r, s)
+				<-released
+				time.Sleep(time.Minute)
+				r.insert("bad")
+				time.Sleep(5 * time.Second)
+				if len(r.engine.Status().Parked) > 0 {
+					if _, err := r.release(t.Context(), "t/bad"); err != nil {
+						t.Fatal(err)
+					}
+				}
+				r.insert("bad")
+				time.Sleep(5 * time.Second)
+				r.expectOrdered(1203, 1201, c.duplicates && r.transactions == nil)
+				_ = r.shutDown()
+			})
 		})
-		batches := 0
-		for time.Sleep(time.Second); r.sink().Held() > 0; time.Sleep(time.Second) {
-			r.sink().ReleaseN(1)
-			batches++
+	}
+}
+
+// expectOrdered checks that topic t holds events 1 to n, with first copies in order. The event other
+// belongs to another aggregate and may appear anywhere.
+func (r *rig) expectOrdered(n, other int, allowDuplicates bool) {
+	r.t.Helper()
+	last, seen := 0, map[int]int{}
+	for _, id := range strings.Fields(r.topicIDs("t")) {
+		var at int
+		_, _ = fmt.Sscan(id, &at)
+		if seen[at]++; at == other {
+			continue
 		}
-		released.Wait()
-		if batches > others/10 {
-			t.Errorf("%d events took %d batches", others, batches)
+		if seen[at] == 1 && at < last {
+			r.t.Fatalf("event %d first appeared after %d", at, last)
 		}
-		_ = r.end(true)
+		last = max(last, at)
+	}
+	for at := 1; at <= n; at++ {
+		if copies := seen[at]; copies == 0 || !allowDuplicates && copies > 1 {
+			r.t.Errorf("event %d appeared %d times", at, copies)
+		}
+	}
+}
+
+// It neither waits for the interval nor leaves a transaction open.
+func TestReleaseIgnoresLongCheckpointInterval(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.checkpointInterval = 10 * time.Minute
+		r.start()
+		for range parking.ReleaseBatchSize + 1 {
+			r.insert("bad")
+		}
+		time.Sleep(5 * time.Second)
+		r.fixed.Store(true)
+		r.deadLetters.(*fakeLog).readDelay = 20 * time.Second
+		start := time.Now()
+		released := make(chan error, 1)
+		go func() {
+			_, err := r.release(t.Context(), "t/bad")
+			released <- err
+		}()
+		time.Sleep(25 * time.Second)
+		if got := len(strings.Fields(r.topicIDs("t"))); got != parking.ReleaseBatchSize {
+			t.Errorf("topic t has %d events during the second read", got)
+		}
+		if err := <-released; err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(start); took > 42*time.Second {
+			t.Errorf("two reads of 20 s and two saves took %s", took)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// Released events count as unsaved, because a crash would duplicate them.
+func TestReleaseStopsWhenSavesFail(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		for range 1200 {
+			r.insert("bad")
+		}
+		time.Sleep(5 * time.Second)
+		r.fixed.Store(true)
+		r.store.FailSave(errors.New("disk full"))
+		released := make(chan error, 1)
+		go func() {
+			_, err := r.release(t.Context(), "t/bad")
+			released <- err
+		}()
+		time.Sleep(time.Minute)
+		if n := len(strings.Fields(r.topicIDs("t"))); n != parking.ReleaseBatchSize {
+			t.Errorf("sent %d without a save", n)
+		}
+		r.store.FailSave(nil)
+		if err := <-released; err != nil {
+			t.Error(err)
+		}
+		if n := len(strings.Fields(r.topicIDs("t"))); n != 1200 {
+			t.Errorf("sent %d", n)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// The event that caused the hold is still ahead.
+func TestReleaseDoesNotEndHold(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(m *sink.Message) *sink.Refusal {
+				if key := string(m.Key); key == "worse" || key == "bad" && !r.fixed.Load() || m.Topic == "dead" && string(m.Headers[0].Value) == "t/worse" {
+					return &sink.Refusal{Reason: "too_large"}
+				}
+				return nil
+			}
+		}
+		r.hold = true
+		logged, lines := observer.New(zap.InfoLevel)
+		r.log = zap.New(logged)
+		r.start()
+		r.insert("bad", "a")
+		r.insert("worse", "b")
+		time.Sleep(time.Minute)
+		r.fixed.Store(true)
+		if n, err := r.release(t.Context(), "t/bad"); n != 1 || err != nil {
+			t.Errorf("released %d, %v", n, err)
+		}
+		time.Sleep(time.Minute)
+		if s := r.engine.Status(); s.State != Held || len(s.Parked) != 0 {
+			t.Errorf("state %s with %v parked", s.State, s.Parked)
+		}
+		if n := lines.FilterMessageSnippet("hold ended").Len(); n != 0 {
+			t.Errorf("logged the end of the hold %d times", n)
+		}
+		r.expectTopic("earlier events", "t", "2 1")
+		r.abort()
+		<-r.result
 	})
 }

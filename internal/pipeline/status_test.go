@@ -1,41 +1,215 @@
 package pipeline
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
-	"github.com/outboxd/outboxd/fault"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
-func TestFailedStartLeavesCheckpointUnchanged(t *testing.T) {
+// The caller of Run logs the start and the end.
+func TestEachTransitionIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.InfoLevel)
 		r := newRig(t)
-		r.start()
-		if err := r.end(true); err != nil {
-			t.Fatal(err)
+		r.log, r.hold = zap.New(core), true
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(m *sink.Message) *sink.Refusal {
+				if string(m.Key) == "bad" && !r.fixed.Load() {
+					return &sink.Refusal{Reason: "too_large"}
+				}
+				return nil
+			}
 		}
-		saves := len(r.store.Saves())
-		r.source.FailOpen(fault.Position(fault.CodePositionLost, "", nil, "the slot is gone"))
-		r.start()
-		if err := r.end(false); !fault.Is(err, fault.CodePositionLost) || len(r.store.Saves()) != saves {
-			t.Errorf("%v after %d more saves", err, len(r.store.Saves())-saves)
+		const active, waiting, draining = "active", "interrupted, will try again", "draining: "
+		for _, step := range []struct {
+			do    func()
+			state State
+			lines []string // prefixes
+		}{
+			{func() { r.source.FailOpen(errors.New("no route")); r.start() }, Waiting, []string{"first start", waiting}},
+			{func() { r.source.FailOpen(nil) }, Active, []string{active}},
+			{func() { r.source.LoseLease(true) }, Standby, []string{waiting, "standby: "}},
+			{r.source.FreeLease, Active, []string{active}},
+			{func() { _ = r.pause() }, Paused, []string{draining, "paused: "}},
+			{func() { _ = r.resume() }, Active, []string{"resumed", active}},
+			{func() { r.insert("bad") }, Held, []string{"held: "}},
+			{func() { r.fixed.Store(true) }, Active, []string{"hold ended: "}},
+			{func() { r.sink().Hold(); r.insert("a"); synctest.Wait(); close(r.stop) }, Draining, []string{draining}},
+		} {
+			logs.TakeAll()
+			step.do()
+			if step.state == Draining {
+				synctest.Wait()
+			} else {
+				time.Sleep(2 * maxHeldDelay)
+			}
+			lines := logs.All()
+			for i, l := range lines {
+				if i >= len(step.lines) || !strings.HasPrefix(l.Message, step.lines[i]) {
+					t.Errorf("%s: logged %q", step.state, l.Message)
+				}
+			}
+			if r.state() != step.state || len(lines) != len(step.lines) {
+				t.Errorf("state %s with %d lines, want %s with %q", r.state(), len(lines), step.state, step.lines)
+			}
+		}
+		r.sink().ReleaseAll()
+		if err := r.wait(); err != nil {
+			t.Error(err)
 		}
 	})
 }
 
-func TestUnsavedCountsEventsAfterAWaitingOne(t *testing.T) {
+// The sink reports it if it can. Otherwise it is the first event handed to the sink.
+func TestStatusNamesOldestEventInFlight(t *testing.T) {
 	t.Parallel()
-	k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 1000}, cursor{pos: "p0"})
-	waiting, delivered := &ticket{cursor: cursor{pos: "p1"}, rows: 1}, &ticket{cursor: cursor{pos: "p2"}, rows: 120}
-	for _, next := range []*ticket{waiting, delivered} {
-		if err := k.add(t.Context(), next); err != nil {
-			t.Fatal(err)
+	for _, reports := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			if reports {
+				r.wrapSink = func(s sink.Sink) sink.Sink { return oldestReportingSink{s} }
+			}
+			r.start()
+			r.insert("a")
+			synctest.Wait()
+			if s := r.engine.Status(); s.Oldest != nil {
+				t.Errorf("Oldest = %+v with nothing in flight", s.Oldest)
+			}
+			r.sink().Hold()
+			start := time.Now()
+			r.insert("b")
+			r.insert("c")
+			time.Sleep(time.Minute)
+			want := sink.Unanswered{Topic: "t", Partition: -1, ID: "2", Since: start}
+			if reports {
+				want = sink.Unanswered{Topic: "reported by the sink", Since: start, Tries: 3}
+			}
+			if s := r.engine.Status(); s.Oldest == nil || *s.Oldest != want {
+				t.Errorf("Oldest = %+v, want %+v", s.Oldest, want)
+			}
+			r.sink().ReleaseAll()
+			_ = r.shutDown()
+		})
+	}
+}
+
+type oldestReportingSink struct{ sink.Sink }
+
+func (oldestReportingSink) Oldest() (sink.Unanswered, bool) {
+	return sink.Unanswered{Topic: "reported by the sink", Tries: 3}, true
+}
+
+func TestStatusNamesSinkBlockerWhileEventsAreInFlight(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.configureSink = (*sinktest.Fake).Hold
+		r.wrapSink = func(s sink.Sink) sink.Sink { return blockedSink{s} }
+		r.start()
+		if s := r.engine.Status(); s.Waits != "" {
+			t.Errorf("blocker %q with nothing in flight", s.Waits)
 		}
+		r.insert("a")
+		synctest.Wait()
+		if s := r.engine.Status(); s.Waits != "no topic" || s.WaitsFix != "create it" {
+			t.Errorf("blocker %q, fix %q", s.Waits, s.WaitsFix)
+		}
+		close(r.stop)
+		synctest.Wait()
+		if s := r.engine.Status(); s.State != Draining || s.Waits != "no topic" {
+			t.Errorf("state %s, blocker %q", s.State, s.Waits)
+		}
+		r.sink().ReleaseAll()
+		if err := r.wait(); err != nil {
+			t.Error(err)
+		}
+		if s := r.engine.Status(); s.Waits != "" {
+			t.Errorf("blocker %q after the stop", s.Waits)
+		}
+	})
+}
+
+type blockedSink struct{ sink.Sink }
+
+func (blockedSink) Waiting() (what, fix string) { return "no topic", "create it" }
+
+func TestRetentionIsPolledBetweenSessions(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(t *testing.T, r *rig){
+		"paused": func(t *testing.T, r *rig) {
+			if err := r.pause(); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"held": func(_ *testing.T, r *rig) { r.insert("unroutable") },
+		"waiting": func(_ *testing.T, r *rig) {
+			r.mu.Lock()
+			r.openErr = func() error { return errors.New("no broker") }
+			r.mu.Unlock()
+			r.sink().Fail(errors.New("no broker"))
+			r.insert("a")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t)
+				r.hold = true
+				r.start()
+				r.insert("a")
+				time.Sleep(5 * time.Second)
+				if s := r.engine.Status(); !s.Retention.AskedAt.IsZero() {
+					t.Errorf("retention %+v from a stream that reports none", s.Retention)
+				}
+				stop(t, r)
+				for range 100 {
+					r.insert("a")
+				}
+				time.Sleep(time.Hour)
+				s := r.engine.Status()
+				if string(s.State) != name || s.Retention.Bytes < 100 || time.Since(s.Retention.AskedAt) > 2*retentionInterval {
+					t.Errorf("%s: %+v, queried %v ago", s.State, s.Retention, time.Since(s.Retention.AskedAt))
+				}
+				r.source.FailKept(errors.New("no database"))
+				time.Sleep(2 * maxHeldDelay)
+				if s := r.engine.Status(); !s.Retention.AskedAt.IsZero() {
+					t.Errorf("stale retention %+v", s.Retention)
+				}
+				_ = r.shutDown()
+			})
+		})
 	}
-	k.settle(delivered, nil)
-	var s Status
-	if k.fillStatus(&s); s.UnsavedEvents != 120 || s.InFlightEvents != 1 {
-		t.Errorf("%d unsaved, %d in flight; want 120 and 1", s.UnsavedEvents, s.InFlightEvents)
-	}
+}
+
+// The active instance reports it instead.
+func TestStandbyReportsNoBacklog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.configureSink = func(s *sinktest.Fake) { s.Hold() }
+		r.start()
+		r.insert("a", "b")
+		time.Sleep(time.Minute)
+		if s := r.engine.Status(); s.InFlightEvents != 2 || s.Lag(time.Now()) < time.Minute {
+			t.Errorf("%d in flight, lag %s", s.InFlightEvents, s.Lag(time.Now()))
+		}
+		r.source.LoseLease(true)
+		time.Sleep(time.Hour)
+		if s := r.engine.Status(); s.State != Standby || s.InFlightEvents != 0 || s.UnsavedEvents != 0 || s.Lag(time.Now()) != 0 || s.Oldest != nil || s.EventsRead != 2 {
+			t.Errorf("%+v, lag %s", s, s.Lag(time.Now()))
+		}
+		r.source.FreeLease()
+		time.Sleep(time.Minute)
+		r.sink().ReleaseAll()
+		_ = r.shutDown()
+	})
 }

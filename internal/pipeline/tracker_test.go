@@ -10,9 +10,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// The property behind I1 and I3: whatever order tickets settle in, and
-// whichever fail, the place to be saved never passes a row that is not settled, and is
-// always a commit boundary.
+// I1 and I3: for any order of acknowledgements and failures, the position is a commit boundary and never
+// passes an unsettled row.
 func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2000) {
@@ -38,7 +37,7 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 			}
 			p := k.progress()
 			if p.pos != want {
-				t.Fatalf("seed %d: place %q, the settled prefix ends at %q", seed, p.pos, want)
+				t.Fatalf("seed %d: position %q, want %q", seed, p.pos, want)
 			}
 		}
 		for step := range 60 {
@@ -61,7 +60,7 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 					if k.progress().err == nil {
 						t.Fatalf("seed %d: add: %v", seed, err)
 					}
-					continue // after a failure nothing is taken
+					continue // nothing is admitted after a failure
 				}
 				e.done = e.rows == 0
 				all = append(all, e)
@@ -84,7 +83,7 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 	}
 }
 
-func TestTrackerLimits(t *testing.T) {
+func TestTrackerEnforcesLimits(t *testing.T) {
 	t.Parallel()
 	full := func(k *tracker, tk *ticket) bool {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -102,7 +101,7 @@ func TestTrackerLimits(t *testing.T) {
 		}
 		k.settle(first, nil)
 		if full(k, &ticket{rows: 3, cursor: cursor{pos: "2"}}) {
-			t.Error("no room although all is settled")
+			t.Error("blocked although everything is settled")
 		}
 	})
 	t.Run("bytes", func(t *testing.T) {
@@ -112,10 +111,10 @@ func TestTrackerLimits(t *testing.T) {
 			t.Error("1100 bytes in flight with a limit of 1000")
 		}
 	})
-	t.Run("one larger event passes alone", func(t *testing.T) {
+	t.Run("oversized event is admitted alone", func(t *testing.T) {
 		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
 		if full(k, &ticket{rows: 1, bytes: 5000, cursor: cursor{pos: "1"}}) {
-			t.Error("a large event never gets in")
+			t.Error("an oversized event is never admitted")
 		}
 	})
 	t.Run("delivered and not saved", func(t *testing.T) {
@@ -124,11 +123,11 @@ func TestTrackerLimits(t *testing.T) {
 		_ = k.add(ctx, first)
 		k.settle(first, nil)
 		if !full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
-			t.Error("reads on although the window is full")
+			t.Error("admitted a ticket although the window is full")
 		}
 		k.markSaved(k.progress())
 		if full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
-			t.Error("no room although all is saved")
+			t.Error("blocked although everything is saved")
 		}
 	})
 	t.Run("a transaction larger than the window", func(t *testing.T) {
@@ -136,7 +135,7 @@ func TestTrackerLimits(t *testing.T) {
 		for range 10 {
 			piece := &ticket{rows: 4}
 			if full(k, piece) {
-				t.Fatal("stuck inside a transaction: nothing can be saved there")
+				t.Fatal("blocked inside a transaction, where no save can make room")
 			}
 			k.settle(piece, nil)
 		}
@@ -150,8 +149,8 @@ func TestTrackerLimits(t *testing.T) {
 	})
 }
 
-// What has passed an event that waits counts as delivered and not saved: a crash would repeat it.
-func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
+// They count as unsaved, because a crash would duplicate them.
+func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 	t.Parallel()
 	k := newTracker(limits{events: 1000, bytes: 1 << 20, unsaved: 10}, cursor{pos: "0"})
 	waits := &ticket{cursor: cursor{pos: "1"}, rows: 1}
@@ -161,7 +160,7 @@ func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 		return k.add(ctx, x) == nil
 	}
 	if !add(waits) {
-		t.Fatal("no room for the first")
+		t.Fatal("the first ticket was not admitted")
 	}
 	passed := 0
 	for range 20 {
@@ -173,18 +172,34 @@ func TestTrackerBoundsWhatPassesAnUnsettledRow(t *testing.T) {
 		passed++
 	}
 	if passed != 10 {
-		t.Errorf("%d rows passed one that waits, the limit is 10", passed)
+		t.Errorf("%d rows settled out of order, want 10", passed)
 	}
 	k.settle(waits, nil)
 	k.markSaved(k.progress())
 	if !add(&ticket{cursor: cursor{pos: "3"}, rows: 1}) {
-		t.Error("no room after it was settled and saved")
+		t.Error("blocked after everything was settled and saved")
 	}
 }
 
-// What is sent again may be noted and saved before its tickets settle. They count
-// as unsaved from then on, so a save is due once more: else nothing would ever make room.
-func TestTrackerSentAgainBehindItsSave(t *testing.T) {
+func TestTrackerReportsOutOfOrderRowsAsUnsaved(t *testing.T) {
+	t.Parallel()
+	k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 1000}, cursor{pos: "p0"})
+	waiting, delivered := &ticket{cursor: cursor{pos: "p1"}, rows: 1}, &ticket{cursor: cursor{pos: "p2"}, rows: 120}
+	for _, next := range []*ticket{waiting, delivered} {
+		if err := k.add(t.Context(), next); err != nil {
+			t.Fatal(err)
+		}
+	}
+	k.settle(delivered, nil)
+	var s Status
+	if k.fillStatus(&s); s.UnsavedEvents != 120 || s.InFlightEvents != 1 {
+		t.Errorf("%d unsaved, %d in flight; want 120 and 1", s.UnsavedEvents, s.InFlightEvents)
+	}
+}
+
+// A replay's change to the entries can be saved before its ticket settles. Its rows count as unsaved from
+// then on, so another save must be due, or the window would stay full.
+func TestTrackerNeedsSaveAfterLateReplayTicket(t *testing.T) {
 	t.Parallel()
 	k := newTracker(limits{events: 10, bytes: 10, unsaved: 2}, cursor{pos: ""})
 	again := &ticket{replay: true, rows: 2}

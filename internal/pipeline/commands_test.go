@@ -1,0 +1,146 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+func TestStandbyRejectsCommands(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.source.LoseLease(true)
+		r.start()
+		time.Sleep(time.Second)
+		for _, err := range []error{r.pause(), r.resume(), r.skip("1")} {
+			if !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "standby") {
+				t.Errorf("%v", err)
+			}
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestPendingCommandFailsOnBecomingStandby(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.source.FailOpen(errors.New("no route to the database"))
+		r.start()
+		time.Sleep(time.Minute)
+		r.source.LoseLease(true)
+		start := time.Now()
+		if err := r.pause(); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "another") || time.Since(start) > time.Second {
+			t.Errorf("%v after %s", err, time.Since(start))
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestReleaseFailsPromptlyWhenInactive(t *testing.T) {
+	t.Parallel()
+	for name, enter := range map[string]func(r *rig){
+		"paused": func(r *rig) {
+			if err := r.engine.Pause(r.t.Context(), "ann", ""); err != nil {
+				r.t.Error(err)
+			}
+		},
+		"standby": func(r *rig) { r.source.LoseLease(true) },
+		"held": func(r *rig) {
+			r.source.FailOpen(fault.Position(fault.CodePositionLost, "fix", nil, "gone"))
+			r.source.BreakStream(context.Canceled)
+		},
+		"stopped": func(r *rig) { close(r.stop); r.stop = make(chan struct{}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t).withParking()
+				r.hold = true
+				r.start()
+				r.insert("bad")
+				time.Sleep(5 * time.Second)
+				enter(r)
+				time.Sleep(time.Minute)
+				if s := r.engine.Status().State; string(s) != name {
+					t.Fatalf("state %s", s)
+				}
+				start := time.Now()
+				if _, err := r.release(t.Context(), "t/bad"); fault.As(err) == nil || time.Since(start) > 10*time.Second {
+					t.Errorf("after %s: %v", time.Since(start), err)
+				}
+				r.abort()
+				<-r.result
+			})
+		})
+	}
+}
+
+func TestTimeoutWithdrawsOnlyUnstartedOperation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		r.insert("bad", "unroutable")
+		time.Sleep(5 * time.Second)
+		r.sink().Hold()
+		r.insert("a")
+		time.Sleep(5 * time.Second)
+		r.fixed.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := r.release(ctx, "t/bad"); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "not finished yet") {
+			t.Errorf("release: %v", err)
+		}
+		if _, err := r.engine.Drop(ctx, "t#2", func(int, error) {}); !fault.Is(err, fault.CodeWrongState) || !strings.Contains(err.Error(), "timed out in the queue") {
+			t.Errorf("drop: %v", err)
+		}
+		r.sink().ReleaseAll()
+		r.expectTopic("after the release continued", "t", "3 1")
+		if got := r.savedEntries(); got != "t#2:1" { // nothing was dropped
+			t.Errorf("parked %q", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestStopFailsPendingOperations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		r.insert("bad", "unroutable")
+		time.Sleep(5 * time.Second)
+		r.sink().Hold()
+		r.insert("a")
+		time.Sleep(5 * time.Second)
+		acks := make(chan error, 2)
+		for _, id := range []string{"t/bad", "t#2"} {
+			go func() {
+				_, err := r.engine.Drop(t.Context(), id, func(int, error) {})
+				acks <- err
+			}()
+			synctest.Wait()
+		}
+		start := time.Now()
+		close(r.stop)
+		for range 2 {
+			if err := <-acks; !fault.Is(err, fault.CodeWrongState) || time.Since(start) > time.Second {
+				t.Errorf("after %s: %v", time.Since(start), err)
+			}
+		}
+		r.sink().ReleaseAll()
+		if err := r.wait(); err != nil {
+			t.Error(err)
+		}
+		if got := r.savedEntries(); got != "t#2:1 t/bad:1" {
+			t.Errorf("parked %q", got)
+		}
+	})
+}

@@ -1,0 +1,248 @@
+package pipeline
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
+)
+
+// The retries cause no duplicates, the event is counted once, and the hold ends when the cause is fixed.
+func TestHoldsForEventRejectedByBroker(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.rejectBadKey()
+		r.hold = true
+		rejected := 0
+		r.hooks.Rejected = func(string) { rejected++ }
+		core, logs := observer.New(zap.ErrorLevel)
+		r.log = zap.New(core)
+		r.start()
+		r.insert("a", "b", "bad", "c")
+		r.insert("d")
+		time.Sleep(time.Hour)
+		s := r.engine.Status()
+		if s.State != Held || !fault.Is(s.Err, fault.CodeEventRefused) || s.Stopped == nil || s.Stopped.ID != "3" || time.Until(s.AttemptAt) > time.Minute {
+			t.Errorf("status %+v", s)
+		}
+		r.expectVisible("while held", 1, 2)
+		if n := len(r.source.Opens()); n < 50 || n > 150 {
+			t.Errorf("%d attempts in an hour", n)
+		}
+		if rejected != 1 || logs.Len() != 1 {
+			t.Errorf("counted %d times, logged %v", rejected, logs.All())
+		}
+		r.fixed.Store(true)
+		time.Sleep(2 * time.Minute)
+		if r.expectVisible("after the fix", 1, 2, 3, 4, 5); r.state() != Active || r.engine.Status().Stopped != nil {
+			t.Errorf("state %s", r.state())
+		}
+		if err := r.shutDown(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The event is validated again at every retry and restart.
+func TestHoldsForEventThatFailsValidation(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.hold = true
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(m *sink.Message) *sink.Refusal {
+				if string(m.Key) == "bad" && !r.fixed.Load() {
+					return &sink.Refusal{Reason: "too_large"}
+				}
+				return nil
+			}
+		}
+		r.start()
+		r.insert("a", "bad", "b")
+		time.Sleep(time.Hour)
+		if r.expectVisible("while held", 1); r.state() != Held {
+			t.Errorf("state %s", r.state())
+		}
+		close(r.stop)
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) {
+			t.Errorf("Run returned %v", err)
+		}
+		r.start()
+		time.Sleep(time.Minute)
+		r.expectVisible("after a restart", 1)
+		r.fixed.Store(true)
+		time.Sleep(2 * time.Minute)
+		if r.expectVisible("after raising the limit", 1, 2, 3); r.state() != Active {
+			t.Errorf("state %s", r.state())
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestStatusStaysHeldDuringRetries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Minute)
+		since := r.engine.Status().Since
+		for range 3000 {
+			time.Sleep(10 * time.Millisecond)
+			if s := r.engine.Status(); s.State != Held || !s.Since.Equal(since) || s.Err == nil {
+				t.Fatalf("status %+v", s)
+			}
+		}
+		r.source.FailOpen(errors.New("no route to the database"))
+		time.Sleep(5 * time.Minute)
+		if s := r.engine.Status(); s.State != Held || !fault.Is(s.Err, fault.CodeEventRefused) {
+			t.Errorf("while the database is unreachable: %+v", s)
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestResumeRetriesHeldEngineImmediately(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Hour)
+		if err := r.resume(); !fault.Is(err, fault.CodeEventRefused) {
+			t.Errorf("before the fix: %v", err)
+		}
+		r.fixed.Store(true)
+		start := time.Now()
+		if err := r.resume(); err != nil || time.Since(start) > time.Second || r.state() != Active {
+			t.Errorf("%v after %s, state %s", err, time.Since(start), r.state())
+		}
+		_ = r.shutDown()
+	})
+}
+
+// It resumes from a position that is set, or performs a first start if the checkpoint is deleted.
+func TestHoldsForLostPositionUntilCheckpointChanges(t *testing.T) {
+	for _, repair := range []string{"set", "deleted"} {
+		t.Run(repair, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, r *rig) {
+				r.hold = true
+				r.start()
+				if repair == "set" {
+					r.insert("a")
+				}
+				time.Sleep(5 * time.Second)
+				r.source.FailOpen(fault.Position(fault.CodePositionLost, "outboxd checkpoint set", nil, "the slot is gone"))
+				r.source.BreakStream(errors.New("connection reset"))
+				r.insert("b")
+				time.Sleep(time.Hour)
+				if s := r.engine.Status(); s.State != Held || !fault.Is(s.Err, fault.CodePositionLost) || s.Stopped != nil {
+					t.Errorf("status %+v", s)
+				}
+				r.source.FailOpen(nil)
+				saves := r.store.Saves()
+				c := saves[len(saves)-1]
+				if repair == "set" {
+					c.SavedAt, c.Position = c.SavedAt.Add(time.Second), "fake:2"
+					r.store.Put(c)
+				} else if err := r.store.Delete(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				r.insert("c")
+				time.Sleep(2 * time.Minute)
+				want := map[string][]int{"set": {1, 3}, "deleted": {1, 2}}[repair] // a first start of the fake reads from the beginning
+				if r.expectVisible(repair, want...); r.state() != Active {
+					t.Errorf("state %s", r.state())
+				}
+				if err := r.shutDown(); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+func TestDeletingCheckpointClearsParkedEntries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(5 * time.Second)
+		if s := r.engine.Status(); len(s.Parked) != 1 {
+			t.Fatalf("%d parked", len(s.Parked))
+		}
+		r.source.FailOpen(fault.Position(fault.CodePositionLost, "outboxd checkpoint delete", nil, "the slot is gone"))
+		r.source.BreakStream(errors.New("connection reset"))
+		time.Sleep(time.Minute)
+		r.source.Forget()
+		if err := r.store.Delete(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.source.FailOpen(nil)
+		r.fixed.Store(true)
+		time.Sleep(2 * time.Minute)
+		if s := r.engine.Status(); s.State != Active || len(s.Parked) != 0 {
+			t.Errorf("state %s with %d parked", s.State, len(s.Parked))
+		}
+		_ = r.shutDown()
+	})
+}
+
+// It becomes a standby, and is no longer held when it takes over again.
+func TestHeldEngineYieldsToAnotherInstance(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Second)
+		r.source.LoseLease(true) // the other instance takes it
+		time.Sleep(2 * time.Minute)
+		if s := r.engine.Status(); s.State != Standby || s.Err != nil || s.Stopped != nil {
+			t.Errorf("status %+v", s)
+		}
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:1", SavedAt: time.Now()})
+		r.source.FreeLease()
+		time.Sleep(time.Minute)
+		if r.expectVisible("after the other instance passed the event", nil...); r.state() != Active {
+			t.Errorf("state %s", r.state())
+		}
+		_ = r.shutDown()
+	})
+}
+
+// A configuration fault at startup is not held.
+func TestHeldEngineExitsWithItsFault(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []*fault.Error{
+		fault.Position(fault.CodePositionLost, "", nil, "gone"), fault.Config(fault.CodeStartChoice, "", nil, "choose"),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t)
+			r.hold = true
+			r.source.FailOpen(cause)
+			r.start()
+			if cause.Exit == fault.ExitPosition {
+				time.Sleep(time.Minute)
+				close(r.stop)
+			}
+			start := time.Now()
+			if err := r.wait(); !fault.Is(err, cause.Code) || time.Since(start) > time.Second {
+				t.Errorf("%v after %s", err, time.Since(start))
+			}
+		})
+	}
+}

@@ -1,0 +1,510 @@
+package pipeline
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Later events of the aggregate are parked too, across restarts, while other aggregates flow. The release
+// preserves their order.
+func TestParksAggregateUntilReleased(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert("a", "bad", "b")
+		r.insert("c")
+		r.expectTopic("other events", "t", "1 3 4")
+		r.insert("bad", "d")
+		r.expectTopic("later events", "t", "1 3 4 6")
+		r.expectTopic("dead letters", "dead", "2 5")
+		if got := r.savedEntries(); got != "t/bad:2" {
+			t.Errorf("parked %q", got)
+		}
+		if err := r.shutDown(); err != nil {
+			t.Fatal(err)
+		}
+		r.fixed.Store(true)
+		r.start()
+		r.insert("bad", "e") // the aggregate stays parked although the sink would now accept it
+		r.expectTopic("after a restart", "t", "1 3 4 6 8")
+		if s := r.engine.Status(); len(s.Parked) != 1 || s.ParkedEvents != 3 {
+			t.Errorf("status %+v", s)
+		}
+		if n, err := r.release(t.Context(), "t/bad"); n != 3 || err != nil {
+			t.Fatalf("released %d, %v", n, err)
+		}
+		if got := r.savedEntries(); got != "" {
+			t.Errorf("parked %q after the release", got)
+		}
+		r.insert("bad")
+		r.expectTopic("after the release", "t", "1 3 4 6 8 2 5 7 9")
+		if n, err := r.release(t.Context(), "t/bad"); n != 0 || err == nil {
+			t.Errorf("released again: %d, %v", n, err)
+		}
+		if err := r.shutDown(); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestEventWithoutKeyIsParkedAlone(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert("unroutable", "a", "unroutable")
+		r.expectTopic("other events", "t", "2")
+		if got := r.savedEntries(); got != "t#1:1 t#3:1" {
+			t.Errorf("parked %q", got)
+		}
+		if n, err := r.engine.Drop(t.Context(), "t#1", func(int, error) {}); n != 1 || err != nil {
+			t.Errorf("dropped %d, %v", n, err)
+		}
+		if got := r.savedEntries(); got != "t#3:1" {
+			t.Errorf("parked %q after the drop", got)
+		}
+		if n, err := r.engine.Drop(t.Context(), "t#3", func(int, error) {}); n != 1 || err != nil {
+			t.Errorf("dropped %d, %v", n, err)
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestTopicWideRejectionParksOneEntry(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.configureSink = func(f *sinktest.Fake) {
+			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
+				if m.Topic == "t" && !r.fixed.Load() {
+					return &sink.Refusal{Reason: "not_authorized", TopicWide: true}
+				}
+				return nil
+			}
+		}
+		r.start()
+		r.insert("a", "b", "a")
+		r.insert("c", "a")
+		r.expectTopic("all", "dead", "1 2 3 4 5")
+		if got := r.savedEntries(); got != "t:5" {
+			t.Errorf("parked %q", got)
+		}
+		r.fixed.Store(true)
+		if n, err := r.release(t.Context(), "t"); n != 5 || err != nil {
+			t.Errorf("released %d, %v", n, err)
+		}
+		r.expectTopic("released", "t", "1 2 3 4 5")
+		_ = r.shutDown()
+	})
+}
+
+// Parking fails at ParkMax, and when the dead-letter topic rejects the letter.
+func TestStopsWithoutLossWhenParkingFails(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.parkMax = 1
+		r.start()
+		r.insert("unroutable", "a", "unroutable", "b")
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "OUTBOXD_PARK_MAX") {
+			t.Fatalf("Run returned %v", err)
+		}
+		if got := r.savedEntries(); got != "t#1:1" {
+			t.Errorf("parked %q", got)
+		}
+		r.parkMax = 2
+		configure := r.configureSink
+		r.configureSink = func(f *sinktest.Fake) {
+			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
+				if m.Topic == "dead" {
+					return &sink.Refusal{Reason: "too_large", Fix: "see the topic"}
+				}
+				return nil
+			}
+		}
+		r.start()
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
+			t.Fatalf("Run returned %v", err)
+		}
+		r.configureSink = configure
+		r.start()
+		r.expectTopic("finally", "t", "2 4")
+		if got := r.savedEntries(); got != "t#1:1 t#3:1" {
+			t.Errorf("parked %q", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// Such an entry would make every later checkpoint fail.
+func TestStopsAtKeyTooLargeToPark(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.rejectByKey(func(_ int, key string) *sink.Refusal {
+			if len(key) > 1 {
+				return &sink.Refusal{Reason: "too_large"}
+			}
+			return nil
+		})
+		r.start()
+		r.insert("a", strings.Repeat("k", checkpoint.MaxParkedIDBytes), "b")
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "the checkpoint allows") || !strings.Contains(fault.As(err).Fix, "outboxd skip --id '2'") {
+			t.Errorf("Run returned %.300v", err)
+		}
+		if got := r.savedEntries(); got != "" {
+			t.Errorf("parked %.300q", got)
+		}
+	})
+}
+
+// This holds over twenty restarts, both for a rejected event and for one that waits for another. The event
+// can then be skipped.
+func TestRejectedDeadLetterAddsAtMostOneDuplicate(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.source.Together = 10
+		r.start()
+		r.insert("bad")
+		r.expectTopic("first rejection", "dead", "1")
+		_ = r.shutDown()
+		configure := r.configureSink
+		r.configureSink = func(f *sinktest.Fake) {
+			configure(f)
+			events := f.RefuseSent
+			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
+				if m.Topic == "dead" {
+					return &sink.Refusal{Reason: "not_authorized", TopicWide: true, Fix: "grant it"}
+				}
+				return events(m)
+			}
+		}
+		next := 2
+		for _, key := range []string{"bad", "unroutable"} { // "bad" waits for event 1
+			r.start()
+			r.insert("a", key, "b")
+			r.insert("c")
+			for range 20 {
+				if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "dead-letter topic rejected") {
+					t.Fatalf("%s: result %v", key, err)
+				}
+				r.start()
+			}
+			_ = r.wait()
+			for id := range next + 4 {
+				if n := strings.Count(" "+r.topicIDs("t")+" ", fmt.Sprintf(" %d ", id)); n > 2 {
+					t.Errorf("%s: event %d was delivered %d times", key, id, n)
+				}
+			}
+			c := r.store.Saves()[len(r.store.Saves())-1]
+			if c.Refused == nil || c.Refused.ID != fmt.Sprint(next+1) {
+				t.Fatalf("%s: stopped at %+v", key, c.Refused)
+			}
+			decided := *c.Refused
+			decided.Skip = true
+			c.Refused = &decided
+			r.store.Put(c)
+			r.start()
+			time.Sleep(5 * time.Second)
+			_ = r.shutDown()
+			next += 4
+		}
+		for _, id := range []int{2, 4, 5, 6, 8, 9} {
+			if !strings.Contains(" "+r.topicIDs("t")+" ", fmt.Sprintf(" %d ", id)) {
+				t.Errorf("event %d is lost", id)
+			}
+		}
+	})
+}
+
+// The event can be skipped, and the hold ends once the topic accepts letters.
+func TestHoldsForRejectedDeadLetter(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		configure, full := r.configureSink, atomic.Bool{}
+		full.Store(true)
+		r.configureSink = func(f *sinktest.Fake) {
+			configure(f)
+			events := f.RefuseSent
+			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
+				if m.Topic == "dead" && full.Load() {
+					return &sink.Refusal{Reason: "not_authorized", TopicWide: true, Fix: "grant it"}
+				}
+				return events(m)
+			}
+		}
+		r.hold = true
+		r.start()
+		r.insert("a", "bad", "b", "unroutable", "c")
+		time.Sleep(5 * time.Minute)
+		if s := r.engine.Status(); s.State != Held || s.Stopped == nil || s.Stopped.ID != "2" {
+			t.Fatalf("state %s at %+v", s.State, s.Stopped)
+		}
+		if err := r.skip("2"); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(5 * time.Minute)
+		if s := r.engine.Status(); s.State != Held || s.Stopped == nil || s.Stopped.ID != "4" {
+			t.Fatalf("state %s at %+v", s.State, s.Stopped)
+		}
+		full.Store(false)
+		time.Sleep(5 * time.Minute)
+		r.expectTopic("finally", "dead", "4")
+		if s := r.engine.Status(); s.State != Active || s.Stopped != nil {
+			t.Errorf("state %s at %+v", s.State, s.Stopped)
+		}
+		if got := slices.Compact(strings.Fields(r.topicIDs("t"))); !slices.Equal(got, []string{"1", "3", "5"}) {
+			t.Errorf("topic t has %v", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// The row is the last before a stop, and the next start has no event id to verify it by.
+func TestResumesAfterParkedUnroutableRow(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.parkMax = 1
+		r.start()
+		r.insert("unroutable", "unroutable", "a")
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) || !strings.Contains(err.Error(), "OUTBOXD_PARK_MAX") {
+			t.Fatalf("Run returned %v", err)
+		}
+		r.parkMax = 2
+		r.start()
+		r.expectTopic("after raising ParkMax", "t", "3")
+		if got := r.savedEntries(); got != "t#1:1 t#2:1" {
+			t.Errorf("parked %q", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// Rejected and unroutable events join their topic's entry. In separate entries they could be released out
+// of order.
+func TestAggregateIsParkedInOnlyOneEntry(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.rejectByKey(func(number int, key string) *sink.Refusal {
+			switch {
+			case number == 1 && key == "bad":
+				return &sink.Refusal{Reason: "policy_violation"}
+			case number > 1: // the topic's ACL has been revoked
+				return &sink.Refusal{Reason: "not_authorized", TopicWide: true}
+			}
+			return nil
+		})
+		r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+			for i := range rows {
+				if key := rows[i].Values[1].Data; string(key) == "void" && !r.fixed.Load() {
+					id := rows[i].Values[0].Data
+					return dst, fmt.Errorf("event %q: %w", id, &sink.Refusal{Reason: "null_payload", ID: id, Message: &sink.Message{Topic: "t", Key: key, ID: id}})
+				}
+				dst, _ = route(rows[i:i+1], dst)
+			}
+			return dst, nil
+		}
+		r.start()
+		r.insert("other", "bad", "bad", "void")
+		r.insert("void")
+		time.Sleep(10 * time.Second)
+		if got := r.savedEntries(); got != "t:5" {
+			t.Errorf("parked %q", got)
+		}
+		r.expectTopic("dead letters", "dead", "1 2 3 4 5")
+		r.fixed.Store(true)
+		if n, err := r.release(t.Context(), "t"); n != 5 || err != nil {
+			t.Errorf("released %d, %v", n, err)
+		}
+		time.Sleep(5 * time.Second)
+		if got := r.topicIDs("t"); !strings.HasSuffix(got, "1 2 3 4 5") {
+			t.Errorf("topic t has %q", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestRejectedEventDoesNotWaitForItselfAfterCrash(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(m *sink.Message) *sink.Refusal {
+				if string(m.Key) == "bad" && m.Topic == "t" {
+					return &sink.Refusal{Reason: "too_large", Detail: "large"}
+				}
+				return nil
+			}
+		}
+		r.start()
+		r.insert("a")
+		time.Sleep(5 * time.Second)
+		r.sink().Hold()
+		r.insert("bad", "bad")
+		synctest.Wait()
+		r.sink().Release(0) // the first letter is durable, but its transaction is incomplete
+		time.Sleep(5 * time.Second)
+		if got := r.savedEntries(); got != "t/bad:1" || r.savedPosition() != "fake:1" {
+			t.Errorf("parked %q at %s", got, r.savedPosition())
+		}
+		r.abort()
+		<-r.result
+		r.start()
+		time.Sleep(5 * time.Second)
+		var behind []string
+		for _, l := range r.deadLetters.(*fakeLog).letters {
+			behind = append(behind, l.Behind+l.Detail)
+		}
+		if got := fmt.Sprint(behind); got != "[large 2 large 2]" {
+			t.Errorf("letters %s", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// If the earlier events were resent, they would be parked after the rejected one.
+func TestParksOnlyAfterEarlierEventsSettle(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(m *sink.Message) *sink.Refusal {
+				if string(m.ID) == "2" && m.Topic == "t" && !r.fixed.Load() {
+					return &sink.Refusal{Reason: "too_large"}
+				}
+				return nil
+			}
+		}
+		r.start()
+		r.sink().Hold()
+		r.insert("k")
+		r.insert("k")
+		synctest.Wait()
+		r.sink().Release(1) // would acknowledge a letter that was sent too early
+		time.Sleep(3 * time.Second)
+		r.sink().Fail(errors.New("broker gone"))
+		r.expectTopic("first event", "t", "1")
+		r.fixed.Store(true)
+		if _, err := r.release(t.Context(), "t/k"); err != nil {
+			t.Error(err)
+		}
+		r.expectTopic("in order", "t", "1 2")
+		_ = r.shutDown()
+	})
+}
+
+func TestPreviouslyRejectedEventJoinsParkedAggregate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		r.insert("bad")
+		time.Sleep(5 * time.Second)
+		_ = r.shutDown()
+		saves := r.store.Saves()
+		c := saves[len(saves)-1]
+		c.Refused = &checkpoint.Refused{Tx: "2", Row: 0, ID: "2", Table: "public.outbox", Reason: "policy_violation"}
+		r.store.Put(c)
+		r.fixed.Store(true)
+		r.insert("bad", "a")
+		r.start()
+		r.expectTopic("other events", "t", "3")
+		if got := r.savedEntries(); got != "t/bad:2" {
+			t.Errorf("parked %q", got)
+		}
+		_ = r.shutDown()
+	})
+}
+
+// Later events would otherwise overtake the parked ones.
+func TestParkedEntriesRequireDeadLetterLog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Parked: []checkpoint.Parked{{ID: "t/a", Topic: "t", Key: []byte("a")}}, SavedAt: time.Now()})
+		r.start()
+		if err := r.wait(); !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "overtake") {
+			t.Errorf("Run returned %v", err)
+		}
+	})
+}
+
+func TestNewEntryExcludesLettersOfRemovedOne(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert("bad", "a")
+		time.Sleep(5 * time.Second)
+		for _, end := range []func() (int, error){
+			func() (int, error) {
+				r.fixed.Store(true)
+				defer r.fixed.Store(false)
+				return r.release(t.Context(), "t/bad")
+			},
+			func() (int, error) { return r.engine.Drop(t.Context(), "t/bad", func(int, error) {}) },
+		} {
+			if n, err := end(); n != 1 || err != nil {
+				t.Fatalf("removed %d, %v", n, err)
+			}
+			r.insert("bad")
+			time.Sleep(5 * time.Second)
+		}
+		r.fixed.Store(true)
+		if n, err := r.release(t.Context(), "t/bad"); n != 1 || err != nil {
+			t.Errorf("released %d, %v", n, err)
+		}
+		r.expectTopic("once", "t", "2 1 4")
+		_ = r.shutDown()
+	})
+}
+
+// An entry whose save is in doubt could otherwise remain in the store.
+func TestDropWaitsUntilEntryIsSaved(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		if r.transactions != nil { // a failed commit ends the session instead
+			return
+		}
+		r.start()
+		r.store.FailSave(errors.New("no response"))
+		r.insert("bad")
+		time.Sleep(5 * time.Second)
+		dropped := make(chan error, 1)
+		go func() {
+			_, err := r.engine.Drop(t.Context(), "t/bad", func(int, error) {})
+			dropped <- err
+		}()
+		time.Sleep(5 * time.Second)
+		r.store.FailSave(nil)
+		if err := <-dropped; err != nil {
+			t.Error(err)
+		}
+		known := slices.ContainsFunc(r.store.Saves(), func(c checkpoint.Checkpoint) bool { return len(c.Parked) == 1 })
+		if got := r.savedEntries(); got != "" || !known {
+			t.Errorf("parked %q; entry was saved before the drop: %t", got, known)
+		}
+		_ = r.shutDown()
+	})
+}
+
+func TestDropEndsHoldForParkMax(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.parkMax, r.hold = 1, true
+		r.start()
+		r.insert("unroutable", "a", "unroutable", "b")
+		time.Sleep(5 * time.Minute)
+		if s := r.engine.Status(); s.State != Held || len(s.Parked) != 1 {
+			t.Fatalf("state %s with %d parked", s.State, len(s.Parked))
+		}
+		for range 5 { // back to back, so that some arrive during a retry
+			if n, err := r.engine.Drop(t.Context(), "t#2", func(int, error) {}); n != 0 || !fault.Is(err, fault.CodeConfig) {
+				t.Errorf("dropping an unknown entry: %d, %v", n, err)
+			}
+		}
+		time.Sleep(5 * time.Minute)
+		start := time.Now()
+		if n, err := r.engine.Drop(t.Context(), "t#1", func(int, error) {}); n != 1 || err != nil || time.Since(start) > 5*time.Second {
+			t.Errorf("dropped %d, %v after %s", n, err, time.Since(start))
+		}
+		r.expectTopic("after the drop", "t", "2 4")
+		if got := r.savedEntries(); got != "t#3:1" || r.engine.Status().State != Active {
+			t.Errorf("parked %q, state %s", got, r.engine.Status().State)
+		}
+		_ = r.shutDown()
+	})
+}
