@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -175,3 +176,31 @@ func (f isolatingSink) Try(ctx context.Context, one []sink.Message, done func(er
 }
 
 func (isolatingSink) Isolate(m *sink.Message) bool { return string(m.Key) == "bad" }
+
+func TestStopErrorStartsWithEventTableAndReason(t *testing.T) {
+	t.Parallel()
+	const prefix = `event_refused: publishing stopped at event "2" in public.outbox: `
+	for key, want := range map[string]string{
+		"invalid":    prefix + "too_large: 2 MiB",
+		"bad":        prefix + `too_large: 2 MiB (topic "t")`,
+		"unroutable": prefix + "null_key: ",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			rejecting := func(key string) func(*sink.Message) *sink.Refusal {
+				return func(m *sink.Message) *sink.Refusal {
+					if string(m.Key) != key {
+						return nil
+					}
+					return &sink.Refusal{Reason: "too_large", Detail: "2 MiB"}
+				}
+			}
+			r := newRig(t)
+			r.configureSink = func(f *sinktest.Fake) { f.Refuse, f.RefuseSent = rejecting("invalid"), rejecting("bad") }
+			r.start()
+			r.insert("a", key)
+			if err := r.wait(); fmt.Sprint(err) != want {
+				t.Errorf("%s: Run returned %q, want %q", key, err, want)
+			}
+		})
+	}
+}
