@@ -92,7 +92,9 @@ func (r *reader) runOperations(ctx context.Context) {
 		if cmd == nil {
 			return
 		}
+		r.status.suspendReading()
 		n, err := cmd.operation(ctx, r.publisher)
+		r.status.resumeReading()
 		if errors.Is(err, parking.ErrUnfinished) {
 			r.commands.endOperation(cmd, n, nil, false)
 			return

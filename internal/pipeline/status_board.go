@@ -18,6 +18,8 @@ type statusBoard struct {
 	tracker *tracker      // of the current or last session
 	sink    *sinkHandle   // of the current or last session
 	stream  *streamHandle // nil between sessions
+
+	readSuspendedAt time.Time // when the reader began the operation that it is running; otherwise zero
 }
 
 func newStatusBoard(parked *parking.Registry) *statusBoard {
@@ -58,7 +60,7 @@ func (b *statusBoard) attach(tracker *tracker, stream *streamHandle, sink *sinkH
 func (b *statusBoard) detachStream() {
 	b.update(func(s *Status) {
 		b.fillFromStream(s)
-		b.stream, s.TakenAt = nil, time.Time{}
+		b.stream, b.readSuspendedAt, s.TakenAt = nil, time.Time{}, time.Time{}
 	})
 }
 
@@ -76,6 +78,23 @@ func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 		if pos != "" {
 			s.Read = pos
 		}
+	})
+}
+
+// suspendReading stops the clock of source silence while the reader runs an operation. The stream
+// may be blocked by back-pressure meanwhile, and then receives nothing.
+func (b *statusBoard) suspendReading() {
+	b.update(func(s *Status) {
+		b.fillLastRead(s)
+		b.readSuspendedAt = time.Now()
+	})
+}
+
+// resumeReading restarts the clock where suspendReading stopped it.
+func (b *statusBoard) resumeReading() {
+	b.update(func(s *Status) {
+		b.fillLastRead(s)
+		b.readSuspendedAt = time.Time{}
 	})
 }
 
@@ -126,17 +145,27 @@ func (b *statusBoard) fillFromStream(s *Status) {
 	if b.stream == nil {
 		return
 	}
-	if b.stream.lastReceived != nil {
-		if at := b.stream.lastReceived.LastReceived(); at.After(s.LastRead) {
-			s.LastRead = at
-		}
-	}
+	b.fillLastRead(s)
 	if b.stream.bytes != nil {
 		s.SourceBytes += b.stream.bytes.ReceivedBytes()
 	}
 	if b.stream.retention != nil {
 		if retention := b.stream.retention.Retention(); !retention.AskedAt.IsZero() {
 			s.Retention = retention
+		}
+	}
+}
+
+// fillLastRead advances s.LastRead by the current suspension, and to the stream's last heartbeat.
+// b.mu is held.
+func (b *statusBoard) fillLastRead(s *Status) {
+	// I8: an operation that waits for a failing save is stalled, and must not look alive.
+	if !b.readSuspendedAt.IsZero() && s.SaveErr == nil {
+		s.LastRead = s.LastRead.Add(time.Since(b.readSuspendedAt))
+	}
+	if b.stream != nil && b.stream.lastReceived != nil {
+		if at := b.stream.lastReceived.LastReceived(); at.After(s.LastRead) {
+			s.LastRead = at
 		}
 	}
 }

@@ -213,3 +213,62 @@ func TestStandbyReportsNoBacklog(t *testing.T) {
 		_ = r.shutDown()
 	})
 }
+
+// The reader does not read the stream during a release, so that time says nothing about the source.
+// Readiness is computed from LastRead.
+func TestReleaseDoesNotCountAsSourceSilence(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		expectSilence := func(label string, want time.Duration) {
+			t.Helper()
+			if got := time.Since(r.engine.Status().LastRead); got != want {
+				t.Errorf("%s: source silent for %s, want %s", label, got, want)
+			}
+		}
+		r.start()
+		r.insert("bad")
+		time.Sleep(10 * time.Second)
+		before := time.Since(r.engine.Status().LastRead)
+		r.fixed.Store(true)
+		r.deadLetters.(*fakeLog).readDelay = 10 * time.Minute
+		released := make(chan error, 1)
+		go func() {
+			_, err := r.release(t.Context(), "t/bad")
+			released <- err
+		}()
+		time.Sleep(5 * time.Minute)
+		expectSilence("during the release", before)
+		if err := <-released; err != nil {
+			t.Fatal(err)
+		}
+		expectSilence("at the end of the release", before)
+		time.Sleep(time.Minute)
+		expectSilence("a minute later", before+time.Minute)
+		_ = r.shutDown()
+	})
+}
+
+// I8: a drop that waits for a failing save has nothing in flight and no unsaved events. LastRead
+// is then the only sign that the engine is stalled.
+func TestOperationBlockedOnSaveStillAgesLastRead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		r.insert("bad")
+		time.Sleep(10 * time.Second)
+		r.store.FailSave(errors.New("disk full"))
+		dropped := make(chan error, 1)
+		go func() {
+			_, err := r.engine.Drop(t.Context(), "t/bad", func(int, error) {})
+			dropped <- err
+		}()
+		time.Sleep(5 * time.Minute)
+		if s := r.engine.Status(); time.Since(s.LastRead) < 5*time.Minute {
+			t.Errorf("LastRead is %s old with %d unsaved events, want at least 5m", time.Since(s.LastRead), s.UnsavedEvents)
+		}
+		r.store.FailSave(nil)
+		if err := errors.Join(<-dropped, r.shutDown()); err != nil {
+			t.Error(err)
+		}
+	})
+}
