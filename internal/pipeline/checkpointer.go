@@ -141,7 +141,7 @@ func (k *checkpointer) markSaved(c checkpoint.Checkpoint) {
 }
 
 // claim saves a loaded checkpoint again before anything is published, so that the next lease
-// holder can tell that this instance was active even if it saves nothing else. It runs after the
+// holder can detect that this instance was active even if it saves nothing else. It runs after the
 // stream is open, because a failed start must not overwrite the time of the last real save.
 func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
 	if !k.unclaimed {

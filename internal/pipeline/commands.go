@@ -60,8 +60,8 @@ type commandQueue struct {
 }
 
 func newCommandQueue(status *statusBoard) *commandQueue {
-	nobody := func(error) {}
-	return &commandQueue{status: status, needsSession: make(chan struct{}, 1), interruptSupervisor: nobody, interruptReader: nobody}
+	noop := func(error) {}
+	return &commandQueue{status: status, needsSession: make(chan struct{}, 1), interruptSupervisor: noop, interruptReader: noop}
 }
 
 // submit queues cmd and waits for its result or for ctx to end.

@@ -322,7 +322,7 @@ func TestExactlyOnceCommitsEventsBeforeRejectedOne(t *testing.T) {
 		r.start()
 		r.insert("a")
 		r.insert("b")
-		r.insert("c", "refused", "d")
+		r.insert("c", "rejected", "d")
 		r.insert("e")
 		err := r.wait()
 		if f := fault.As(err); f == nil || f.Code != fault.CodeEventRefused {

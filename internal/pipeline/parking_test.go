@@ -295,7 +295,7 @@ func TestAggregateIsParkedInOnlyOneEntry(t *testing.T) {
 		})
 		r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 			for i := range rows {
-				if key := rows[i].Values[1].Data; string(key) == "void" && !r.fixed.Load() {
+				if key := rows[i].Values[1].Data; string(key) == "null-payload" && !r.fixed.Load() {
 					id := rows[i].Values[0].Data
 					return dst, fmt.Errorf("event %q: %w", id, &sink.Refusal{Reason: "null_payload", ID: id, Message: &sink.Message{Topic: "t", Key: key, ID: id}})
 				}
@@ -304,8 +304,8 @@ func TestAggregateIsParkedInOnlyOneEntry(t *testing.T) {
 			return dst, nil
 		}
 		r.start()
-		r.insert("other", "bad", "bad", "void")
-		r.insert("void")
+		r.insert("other", "bad", "bad", "null-payload")
+		r.insert("null-payload")
 		time.Sleep(10 * time.Second)
 		if got := r.savedEntries(); got != "t:5" {
 			t.Errorf("parked %q", got)
@@ -350,11 +350,11 @@ func TestRejectedEventDoesNotWaitForItselfAfterCrash(t *testing.T) {
 		<-r.result
 		r.start()
 		time.Sleep(5 * time.Second)
-		var behind []string
+		var blockers []string
 		for _, l := range r.deadLetters.(*fakeLog).letters {
-			behind = append(behind, l.Behind+l.Detail)
+			blockers = append(blockers, l.Behind+l.Detail)
 		}
-		if got := fmt.Sprint(behind); got != "[large 2 large 2]" {
+		if got := fmt.Sprint(blockers); got != "[large 2 large 2]" {
 			t.Errorf("letters %s", got)
 		}
 		_ = r.shutDown()

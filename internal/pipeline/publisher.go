@@ -36,7 +36,7 @@ type publisher struct {
 var _ parking.Publisher = (*publisher)(nil)
 
 // bind sets the context for all calls to the sink. It is captured here because it has a different
-// lifetime from the context that the methods receive: a stop cancels their waits at once, while a
+// lifetime from the context that the methods receive: a stop cancels their waits immediately, while a
 // call to the sink continues until the session ends.
 func (p *publisher) bind(ctx context.Context) {
 	out, isolator := p.sink.Sink, p.sink.isolator

@@ -2,16 +2,14 @@ package pipeline
 
 import "github.com/outboxd/outboxd/internal/deadletter/parking"
 
-// Former names of what is now in package parking.
 type (
-	OnReject    = parking.Policy
+	// OnReject is the former name of parking.Policy.
+	OnReject = parking.Policy
+	// DeadLetters is the former name of parking.Log.
 	DeadLetters = parking.Log
-	Letter      = parking.Letter
+	// Letter is the former name of parking.Letter.
+	Letter = parking.Letter
 )
 
-// Former names of the policies.
-const (
-	Stop       = parking.Stop
-	DeadLetter = parking.Park
-	Skip       = parking.Skip
-)
+// DeadLetter is the former name of parking.Park.
+const DeadLetter = parking.Park

@@ -58,11 +58,11 @@ func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
 			t.Errorf("parked %q", got)
 		}
 		letters := r.deadLetters.(*fakeLog).letters
-		for i, want := range map[int]string{6: "2 t/bad too_large large", 7: "4 t/bad behind 2 too_large", 8: "5 t/ too_large large"} {
+		for i, want := range map[int]string{6: "2 t/bad too_large large", 7: "4 t/bad waits for 2 too_large", 8: "5 t/ too_large large"} {
 			l := &letters[i]
 			got := l.Event() + " " + l.Entry
 			if l.Behind != "" {
-				got += " behind " + l.Behind
+				got += " waits for " + l.Behind
 			}
 			if got = strings.TrimSpace(got + " " + l.Reason + " " + l.Detail); got != want {
 				t.Errorf("letter %d: %s, want %s", i, got, want)
@@ -225,12 +225,12 @@ func TestTopicStaysParkedIfEventsCannotBeReparked(t *testing.T) {
 		configure := r.configureSink
 		r.configureSink = func(f *sinktest.Fake) {
 			configure(f)
-			refused := f.RefuseSent
+			reject := f.RefuseSent
 			f.RefuseSent = func(m *sink.Message) *sink.Refusal {
 				if m.Topic == "dead" && full.Load() {
 					return &sink.Refusal{Reason: "policy_violation"}
 				}
-				return refused(m)
+				return reject(m)
 			}
 		}
 		r.start()

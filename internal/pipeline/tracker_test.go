@@ -67,7 +67,7 @@ func TestTrackerNeverPassesAnUnsettledRow(t *testing.T) {
 			default:
 				e := open[rng.IntN(len(open))]
 				if rng.IntN(20) == 0 {
-					e.outcome = errors.New("refused")
+					e.outcome = errors.New("rejected")
 				}
 				e.done = true
 				k.settle(e.ticket, e.outcome)
