@@ -4,205 +4,113 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
-	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
 )
 
-// lease is a session that holds an advisory lock. One goroutine owns its
-// connection: it listens (so that the server's end of the session is seen at once) and asks
-// every leasePing. The server ends the session of a frozen holder by itself
-// (idle_session_timeout).
-type lease struct {
-	conn   *pgx.Conn
-	trust  moment // when the last answered question was sent
-	done   chan struct{}
-	cancel context.CancelFunc
-	ended  sync.WaitGroup
+// Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
+// one that holds the lease.
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	s.dialer.client.PinnedAddr = ""
+	db, err := s.connectForLease(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if client.MultipleHosts(db.Config()) {
+		s.dialer.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
+	}
+	var warnings []preflight.Result
+	if warnings, err = s.checkRequirements(ctx, db); err == nil {
+		err = checkReplication(ctx, s.dialer, db)
+	}
+	if err != nil {
+		db.Close()
+		return nil, err
+	}
+	l, err := lease.Acquire(ctx, &leaseSession{db: db, key: lockKey(s.cfg.Name), onContended: s.snapshots.closeView}, waiting)
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range warnings {
+		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
+	}
+	return l, nil
 }
 
-// lockKey gives the advisory lock of a connector. Advisory locks are per database.
+// connectForLease opens a direct session that the server ends if this process freezes.
+func (s *Source) connectForLease(ctx context.Context) (*catalog.Conn, error) {
+	db, err := s.dialer.connect(ctx, map[string]string{"idle_session_timeout": fmt.Sprintf("%dms", lease.IdleTimeout.Milliseconds())})
+	if err != nil {
+		return nil, err
+	}
+	if err := client.RejectPooler(ctx, db.Conn); err != nil {
+		db.Close()
+		return nil, err
+	}
+	return db, nil
+}
+
+// lockKey returns a connector's advisory lock key. Advisory locks are per database.
 func lockKey(name string) int64 {
 	h := fnv.New64a()
 	h.Write([]byte("outboxd lease " + name))
 	return int64(h.Sum64())
 }
 
-// leaseParams make the server end the session of a frozen holder.
-func leaseParams() map[string]string {
-	return map[string]string{"idle_session_timeout": fmt.Sprintf("%dms", leaseIdleTimeout.Milliseconds())}
+// leaseSession implements lease.Session with an advisory lock.
+type leaseSession struct {
+	db          *catalog.Conn
+	key         int64
+	onContended func() // called when another session holds the lock
 }
 
-// Acquire implements source.Source. It polls with the non-blocking form: a
-// waiting pg_advisory_lock would hold a snapshot, and with it vacuum.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	s.server = ""
-	conn, err := s.connect(ctx, leaseParams())
-	if err != nil {
-		return nil, err
-	}
-	held := false
-	defer func() {
-		if !held {
-			closeConn(conn)
-		}
-	}()
-	if err := s.mustBeDirect(ctx, conn); err != nil {
-		return nil, err
-	}
-	if severalHosts(conn.Config()) {
-		s.server = conn.PgConn().Conn().RemoteAddr().String()
-	}
-	if err := s.examine(ctx, conn); err != nil {
-		return nil, err
-	}
-	if err := s.mayReplicate(ctx, conn); err != nil {
-		return nil, err
-	}
-	var seen string
-	for {
-		sent := time.Now()
-		ok, holder, err := s.try(ctx, conn)
-		if err != nil {
-			return nil, s.explain(fmt.Errorf("try the lease: %w", err))
-		}
-		if ok {
-			held = true
-			if s.attachRisk {
-				s.log.Warn(attachRiskFound, zap.String("fix", attachRiskFix))
-			}
-			if s.delaysCommits {
-				s.log.Warn(standbyFound, zap.String("fix", standbyFix))
-			}
-			return newLease(conn, sent), nil
-		}
-		s.dropView()
-		if holder != seen && waiting != nil {
-			seen = holder
-			waiting(holder)
-		}
-		select {
-		case <-time.After(standbyPoll):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-}
-
-// try asks for the lock once, and for who holds it. A host that died never answers.
-func (s *Source) try(ctx context.Context, conn *pgx.Conn) (ok bool, holder string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
+// TryLock avoids the blocking pg_advisory_lock, which would hold a snapshot and so delay vacuum.
+func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	if err := conn.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", lockKey(s.cfg.Name)).Scan(&ok); err != nil || ok {
-		return ok, "", err
+	sent = time.Now()
+	var locked bool
+	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", l.key).Scan(&locked); err != nil || locked {
+		return "", sent, client.Wrap(err, "acquire the lease")
 	}
-	return false, s.holder(ctx, conn), nil
+	holder = l.holder(ctx)
+	l.onContended()
+	return holder, sent, nil
 }
 
-// mayReplicate judges the right by its effect: managed services give it under other names.
-func (s *Source) mayReplicate(ctx context.Context, conn *pgx.Conn) error {
-	rep, err := s.connectReplication(ctx)
-	if f := fault.As(err); f != nil && f.Code == fault.CodeGrantMissing {
-		var rds bool
-		if conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication')").Scan(&rds) == nil && rds {
-			f.Fix = "as the master user: GRANT rds_replication TO " + quote(conn.Config().User)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	defer closePgConn(rep)
-	_, err = s.identify(ctx, rep)
-	return err
-}
-
-// holder names the session that holds the lease, as well as our rights let us see it.
-func (s *Source) holder(ctx context.Context, conn *pgx.Conn) string {
-	key := uint64(lockKey(s.cfg.Name))
-	var holder string
-	err := conn.QueryRow(ctx, `
+// holder describes the session that holds the lock, as far as the role's privileges allow.
+func (l *leaseSession) holder(ctx context.Context) (holder string) {
+	err := l.db.QueryRow(ctx, `
 		SELECT format('pid %s%s', l.pid, coalesce(' from ' || host(a.client_addr), ''))
 		FROM pg_locks l LEFT JOIN pg_stat_activity a ON a.pid = l.pid
 		WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND l.classid = $1 AND l.objid = $2
 		  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())`,
-		uint32(key>>32), uint32(key)).Scan(&holder)
+		uint32(uint64(l.key)>>32), uint32(l.key)).Scan(&holder)
 	if err != nil {
 		return "unknown"
 	}
 	return holder
 }
 
-func newLease(conn *pgx.Conn, sent time.Time) *lease {
-	ctx, cancel := context.WithCancel(context.Background())
-	l := &lease{conn: conn, trust: moment{epoch: sent}, done: make(chan struct{}), cancel: cancel}
-	l.ended.Go(func() {
-		defer close(l.done)
-		l.keep(ctx)
-	})
-	return l
-}
-
-// keep returns when the lease can't be vouched for any more.
-func (l *lease) keep(ctx context.Context) {
-	defer closeConn(l.conn)
-	for {
-		listen, cancel := context.WithTimeout(ctx, leasePing)
-		err := l.conn.PgConn().WaitForNotification(listen)
-		cancel()
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil && !pgconn.Timeout(err) {
-			return // 57P01, a cut connection: the server has let go of the lock
-		}
-		sent := time.Now()
-		ask, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
-		_, err = l.conn.Exec(ask, "SELECT 1")
-		cancel()
-		if err != nil {
-			return
-		}
-		l.trust.set(sent)
-	}
-}
-
-func (l *lease) Done() <-chan struct{} { return l.done }
-
-// Valid compares on the monotonic clock, from the sending of the last answered
-// question: a process that wakes from a freeze may find an old answer waiting.
-func (l *lease) Valid() bool {
-	select {
-	case <-l.done:
-		return false
-	default:
-		return time.Since(l.trust.time()) < leaseTrust
-	}
-}
-
-func (l *lease) Release(ctx context.Context) error {
-	l.cancel()
-	select {
-	case <-l.done:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("release lease: %w", context.Cause(ctx))
-	}
-}
-
-func closeConn(conn *pgx.Conn) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+// Idle waits for a notification that never comes, to notice immediately when the server ends the session.
+func (l *leaseSession) Idle(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	_ = conn.Close(ctx) // nothing to do about it: the session ends with the socket
+	err := l.db.PgConn().WaitForNotification(ctx)
+	return err == nil || pgconn.Timeout(err)
 }
 
-func closePgConn(conn *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = conn.Close(ctx)
+func (l *leaseSession) Heartbeat(ctx context.Context) error {
+	_, err := l.db.Exec(ctx, "SELECT 1")
+	return err
 }
+
+func (l *leaseSession) Close() { l.db.Close() }

@@ -3,236 +3,159 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-var _ source.Lister = (*Source)(nil)
-
-// listRows is how many rows are handed over at once.
-const listRows = 1000
-
-// List implements source.Lister. All tables are read in one view.
-func (s *Source) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
-	conn, err := s.viewSession(ctx)
+// List implements source.Lister. It reads all tables in one transaction.
+func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
+	db, err := s.dialer.connectForReading(ctx)
 	if err != nil {
 		return err
 	}
-	defer closeConn(conn)
-	tables, err := s.resolve(ctx, conn)
+	defer db.Close()
+	tables, err := s.resolveTables(ctx, db)
 	if err != nil {
 		return err
 	}
-	if _, err := conn.PgConn().Exec(ctx, beginView).ReadAll(); err != nil {
-		return s.explain(fmt.Errorf("begin to read: %w", err))
+	if _, err := queryText(ctx, db, beginView); err != nil {
+		return client.Wrap(err, "begin a transaction")
 	}
 	for _, t := range tables {
-		if err := s.list(ctx, conn, t, what, take); err != nil {
+		if err := listTable(ctx, db, t, listing, emit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *Source) list(ctx context.Context, conn *pgx.Conn, t TableName, what source.Listing, take func([]source.Listed) error) error {
-	l := lister{take: take}
-	var err error
-	if l.table, _, err = s.describe(ctx, conn, t); err != nil {
-		return err
-	}
-	id, made, err := what.Columns(l.table)
+func listTable(ctx context.Context, db *catalog.Conn, t pgsql.Table, listing source.Listing, emit func([]source.Listed) error) error {
+	table, _, err := db.Describe(ctx, t)
 	if err != nil {
 		return err
 	}
-	var tracked bool
-	if err := conn.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracked); err != nil {
-		return s.explain(fmt.Errorf("ask the server's settings: %w", err))
+	query, err := listQuery(ctx, db, t, table, listing)
+	if err != nil {
+		return err
+	}
+	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
+	var rowErr error
+	err = forEachRow(ctx, db, query, func(row [][]byte) error {
+		rowErr = addListedRow(&buf, row)
+		return rowErr
+	})
+	switch {
+	case rowErr != nil:
+		return rowErr
+	case client.PermissionDenied(err):
+		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(t, db.Role()), err, "role %q may not read %s", db.Role(), t)
+	case err != nil:
+		return client.Wrap(err, "read the rows of %s", t)
+	}
+	return buf.Flush()
+}
+
+// listQuery selects the table's columns, followed by xmin, the commit time (or else the creation time),
+// the creation time, and whether the commit time is known.
+func listQuery(ctx context.Context, db *catalog.Conn, t pgsql.Table, table *source.Table, listing source.Listing) (string, error) {
+	idColumn, timeColumn, err := listing.Columns(table)
+	if err != nil {
+		return "", err
+	}
+	var timestamps []string
+	for _, c := range table.Columns {
+		if strings.HasPrefix(c.Type, "timestamp") {
+			timestamps = append(timestamps, c.Name)
+		}
 	}
 	created := "NULL::timestamptz"
-	if made = madeColumn(l.table, made); made != "" {
-		created = quote(made)
+	if timeColumn = snapshot.CreationColumn(timestamps, timeColumn); timeColumn != "" {
+		created = pgsql.Quote(timeColumn)
 	}
-	at := created
-	if tracked {
-		at = "coalesce(pg_xact_commit_timestamp(xmin), " + created + ")"
+	var tracksCommits bool
+	if err := db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracksCommits); err != nil {
+		return "", client.Wrap(err, "read the server's settings")
 	}
-	where, err := s.listed(t, what, id, at, made == "" && !tracked)
+	committed, exact := created, "false"
+	if tracksCommits {
+		committed, exact = "coalesce(pg_xact_commit_timestamp(xmin), "+created+")", "pg_xact_commit_timestamp(xmin) IS NOT NULL"
+	} else if timeColumn == "" && (!listing.Since.IsZero() || !listing.Until.IsZero()) {
+		return "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name the column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for future rows", nil,
+			"table %s has no creation time column", t)
+	}
+	from, err := db.PublishedRows(ctx, t, true)
 	if err != nil {
-		return err
+		return "", err
 	}
-	from, err := s.from(ctx, conn, t)
-	if err != nil {
-		return err
-	}
-	exact := "false"
-	if tracked {
-		exact = "pg_xact_commit_timestamp(xmin) IS NOT NULL"
-	}
-	names := make([]string, len(l.table.Columns))
-	for i, c := range l.table.Columns {
-		names[i] = quote(c.Name)
-	}
-	// A publication's filter makes a subquery of the table, which has no system columns.
-	xmin := "xmin"
-	if strings.HasPrefix(from, "(") {
-		from = strings.Replace(from, "SELECT *", "SELECT *, xmin", 1)
-	}
-	micros := func(at string) string { return "(extract(epoch FROM " + at + ") * 1000000)::bigint" }
-	query := fmt.Sprintf("SELECT %s, %s, %s, %s, %s FROM %s%s",
-		strings.Join(names, ", "), xmin, micros(at), micros(created), exact, from, where)
-	results := conn.PgConn().Exec(ctx, query)
-	for results.NextResult() {
-		for rows := results.ResultReader(); rows.NextRow(); {
-			if err := l.row(rows.Values()); err != nil {
-				_ = results.Close()
-				return err
-			}
-		}
-	}
-	if err := results.Close(); err != nil {
-		return s.explainList(conn, t, err)
-	}
-	return l.flush()
+	micros := func(expr string) string { return "(extract(epoch FROM " + expr + ") * 1000000)::bigint" }
+	columns := append(quotedColumns(table), "xmin", micros(committed), micros(created), exact)
+	return "SELECT " + strings.Join(columns, ", ") + " FROM " + from + listBounds(listing, pgsql.Quote(idColumn), committed), nil
 }
 
-func (s *Source) explainList(conn *pgx.Conn, t TableName, err error) error {
-	if hasCode(err, "42501") {
-		return fault.Config(fault.CodeGrantMissing, readFix(t, conn.Config().User), err,
-			"role %q may not read %s", conn.Config().User, t)
-	}
-	return s.explain(fmt.Errorf("read the rows of %s: %w", t, err))
-}
-
-// listed is the condition on the rows.
-func (s *Source) listed(t TableName, what source.Listing, id, at string, timeless bool) (string, error) {
-	if timeless && (!what.Since.IsZero() || !what.Until.IsZero()) {
-		return "", fault.Config(fault.CodeConfig, "leave --since and --until out; or bound the rows with --from-id and --to-id, where ids rise; or name the column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for rows to come", nil,
-			"table %s has no column that tells when a row was made", t)
-	}
-	var all []string
-	bound := func(expression, operator, value string) {
+// listBounds returns the WHERE clause for the listing's id and time ranges, or "".
+func listBounds(listing source.Listing, idExpr, timeExpr string) string {
+	var conditions []string
+	bound := func(expr, operator, value string) {
 		if value != "" {
-			all = append(all, expression+" "+operator+" "+quoteLiteral(value))
+			conditions = append(conditions, expr+" "+operator+" "+pgsql.Literal(value))
 		}
 	}
-	text := func(t time.Time) string {
+	format := func(t time.Time) string {
 		if t.IsZero() {
 			return ""
 		}
 		return t.UTC().Format("2006-01-02 15:04:05.999999Z07:00")
 	}
-	bound(at, ">=", text(what.Since))
-	bound(at, "<", text(what.Until))
-	bound(quote(id), ">=", what.FromID)
-	bound(quote(id), "<=", what.ToID)
-	if len(all) == 0 {
-		return "", nil
-	}
-	return " WHERE " + strings.Join(all, " AND "), nil
+	bound(timeExpr, ">=", format(listing.Since))
+	bound(timeExpr, "<", format(listing.Until))
+	bound(idExpr, ">=", listing.FromID)
+	bound(idExpr, "<=", listing.ToID)
+	return snapshot.WhereClause(strings.Join(conditions, " AND "))
 }
 
-// madeColumn is the column asked for, as far as it holds a time, or the one of the usual name; or "".
-func madeColumn(t *source.Table, asked string) string {
-	var times []string
-	for _, c := range t.Columns {
-		if strings.HasPrefix(c.Type, "timestamp") {
-			times = append(times, c.Name)
-			if c.Name == asked {
-				return asked
-			}
-		}
+// addListedRow adds a result row of listQuery to buf.
+func addListedRow(buf *snapshot.ListBuffer, row [][]byte) error {
+	n := len(buf.Table.Columns)
+	committed, err := buf.ParseMicros(row[n+1])
+	if err != nil {
+		return err
 	}
-	if i := snapshot.Creation(times); i >= 0 {
-		return times[i]
+	created, err := buf.ParseMicros(row[n+2])
+	if err != nil {
+		return err
 	}
-	return ""
-}
-
-// lister makes rows of one table's result.
-type lister struct {
-	table *source.Table
-	take  func([]source.Listed) error
-	rows  []source.Listed
-	bytes int
-}
-
-func (l *lister) row(columns [][]byte) error {
-	n := len(l.table.Columns)
-	values := make([]source.Value, n)
-	for i, v := range columns[:n] {
-		if v == nil {
-			values[i].State = source.Null
-			continue
-		}
-		l.bytes += len(v)
-		data := append(make([]byte, 0, len(v)), v...)
-		if l.table.Columns[i].Kind == source.Bytes {
-			var err error
-			if data, err = unhex(data); err != nil {
-				return fmt.Errorf("table %s: column %q: %w", l.table, l.table.Columns[i].Name, err)
-			}
-		}
-		values[i] = source.Value{Data: data, State: source.Present}
-	}
-	var times [2]time.Time
-	for i, at := range columns[n+1 : n+3] {
-		if at == nil {
-			continue
-		}
-		us, err := strconv.ParseInt(string(at), 10, 64)
-		if err != nil {
-			return fmt.Errorf("table %s: read a row's time: %w", l.table, err)
-		}
-		times[i] = time.UnixMicro(us).UTC()
-	}
-	tx := &source.Tx{ID: string(columns[n]), CommitAt: times[0]}
-	l.rows = append(l.rows, source.Listed{Row: source.Row{Table: l.table, Tx: tx, Values: values}, Exact: string(columns[n+3]) == "t", Made: times[1]})
-	if len(l.rows) < listRows && l.bytes < snapshotBytes {
-		return nil
-	}
-	return l.flush()
-}
-
-// snapshotBytes bounds what is handed over at once.
-const snapshotBytes = 1 << 20
-
-func (l *lister) flush() error {
-	rows := l.rows
-	l.rows, l.bytes = nil, 0
-	if len(rows) == 0 {
-		return nil
-	}
-	return l.take(rows)
+	return buf.Add(row[:n], source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(row[n]), CommitAt: committed}}, Exact: string(row[n+3]) == "t", Made: created})
 }
 
 // Mark implements source.Lister.
-func (s *Source) Mark(ctx context.Context) (string, error) {
-	conn, err := s.connect(ctx, nil)
+func (s *Source) Mark(ctx context.Context) (lsn string, err error) {
+	db, err := s.dialer.connect(ctx, nil)
 	if err != nil {
 		return "", err
 	}
-	defer closeConn(conn)
-	var lsn string
-	if err := conn.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&lsn); err != nil {
-		return "", s.explain(fmt.Errorf("ask for the end of the log: %w", err))
-	}
-	return lsn, nil
+	defer db.Close()
+	err = db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&lsn)
+	return lsn, client.Wrap(err, "read the end of the WAL")
 }
 
 // Passed implements source.Lister.
 func (s *Source) Passed(at source.Position, mark string) (bool, error) {
-	if _, joining := snapshot.PairOf(at); joining {
+	if _, addingTables := snapshot.ParsePair(at); addingTables {
 		return false, nil
 	}
-	p, err := parsePlace(at)
+	pos, err := position.Parse(at)
 	if err != nil {
 		return false, err
 	}
@@ -240,5 +163,5 @@ func (s *Source) Passed(at source.Position, mark string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("parse the mark: %w", err)
 	}
-	return p.snapshot == nil && p.lsn >= lsn, nil
+	return pos.Snapshot == nil && pos.LSN >= lsn, nil
 }

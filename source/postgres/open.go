@@ -2,348 +2,174 @@ package postgres
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// stored reads a position that was saved.
-func stored(from source.Position) (place, error) {
-	at, err := parsePlace(from)
-	if kind := from.Kind(); err != nil && kind != "" && kind != "pg" {
-		return at, fault.Position(fault.CodeForeign, "give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT, or go back to the old source", err,
-			"the checkpoint is of another kind of database (%s), the source is PostgreSQL", kind)
-	}
-	if err != nil {
-		return at, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the version this checkpoint was written by, or see `outboxd checkpoint show`", err, "the stored position can't be read")
-	}
-	return at, nil
-}
-
-// Judge implements source.PositionValidator. It needs no lease, and accepts a position that a running instance has passed.
-func (s *Source) Judge(ctx context.Context, from source.Position) error {
-	conn, err := s.connect(ctx, nil)
-	if err != nil {
-		return err
-	}
-	defer closeConn(conn)
-	rep, err := s.connectReplication(ctx)
-	if err != nil {
-		return err
-	}
-	defer closePgConn(rep)
-	if s.tables == nil {
-		if s.tables, err = s.resolve(ctx, conn); err != nil {
-			return err
-		}
-	}
-	places := []source.Position{from}
-	if pair, joining := snapshot.PairOf(from); joining {
-		places = []source.Position{pair.Known, pair.New}
-	}
-	for _, p := range places {
-		at, err := s.load(ctx, conn, p)
-		if err != nil {
-			return err
-		}
-		at, _, _ = s.compare(at)
-		if _, err = s.partOf(at).judge(ctx, conn, rep, at, false); err != nil {
-			return s.inSnapshot(at, err)
-		}
-	}
-	return nil
-}
-
-// Open implements source.Source. All questions go over a session of their own
-// before the replication connection streams.
+// Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	conn, err := s.connect(ctx, nil)
+	c, err := s.dialer.connectBoth(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer closeConn(conn)
-	rep, err := s.connectReplication(ctx)
-	if err != nil {
-		return nil, err
+	defer c.close()
+	o := opener{
+		conns: c, cfg: &s.cfg, log: s.log, dialer: s.dialer, tables: s.tables,
+		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, children: s.children,
 	}
-	o := opening{s, conn, rep}
-	stream, err := o.open(ctx, from)
-	if err != nil {
-		closePgConn(rep) // nothing happens where a stream has taken it over
-		return nil, err
+	if pair, ok := snapshot.ParsePair(from); ok {
+		return o.resumeAddingTables(ctx, pair)
 	}
-	return stream, nil
+	return o.open(ctx, from)
 }
 
-// opening is what a stream is opened with.
-type opening struct {
-	*Source
-	conn *pgx.Conn
-	rep  *pgconn.PgConn
+// opener assembles one stream. It lives for one call to Open.
+type opener struct {
+	conns
+	cfg         *Config
+	log         *zap.Logger
+	dialer      dialer
+	tables      []pgsql.Table // all configured tables; a position may cover fewer
+	validator   validate.Validator
+	provisioner provisioner
+	snapshots   *snapshotter
+	children    *childTableWarner
 }
 
-func (o opening) open(ctx context.Context, from source.Position) (source.Stream, error) {
-	if pair, joining := snapshot.PairOf(from); joining {
-		return o.goOnJoining(ctx, pair)
-	}
-	at, err := o.load(ctx, o.conn, from)
+func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
+	pos, added, err := o.load(ctx, from)
 	if err != nil {
 		return nil, err
 	}
-	at, fresh, gone := o.compare(at)
-	o.tellGone(at, gone)
-	if len(fresh) > 0 && at.snapshot == nil {
-		return o.join(ctx, at, fresh)
+	if pos, err = o.claim(ctx, pos); err != nil {
+		return nil, validate.WithSnapshotFix(err, o.db.Slot, pos)
 	}
-	known := o.partOf(at)
-	if at, err = known.take(ctx, o.conn, o.rep, at); err != nil {
-		return nil, o.inSnapshot(at, err)
+	switch {
+	case pos.Snapshot != nil:
+		if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {
+			return nil, err
+		}
+	case len(added) > 0:
+		return o.addTables(ctx, pos, added)
+	default:
+		o.snapshots.closeView()
 	}
-	var rest *view
-	if at.snapshot != nil {
-		rest, err = o.resume(ctx, o.conn, at, at.lsn)
-	} else {
-		o.dropView()
-	}
+	wal, err := o.openWAL(ctx, pos.WithSnapshot(nil), pos.LSN)
 	if err != nil {
 		return nil, err
 	}
-	log, err := o.follow(ctx, known, at.at(nil), at.lsn)
-	if err != nil || rest == nil {
-		return log, err
+	if pos.Snapshot == nil {
+		return wal, nil
 	}
-	x := o.startSnapshot(ctx, o.conn, at, rest, log)
-	x.turn = len(fresh) > 0 // they are taken in when this is done
-	return x, nil
+	cfg := o.snapshots.streamConfig(ctx, o.db, pos)
+	cfg.Log, cfg.LogEnded = wal, wal.Ended()
+	cfg.Reopen = len(added) > 0 // tables are added after the snapshot
+	return snapshot.Start(cfg), nil
 }
 
-// follow streams the log for tables from at on. The server may let go of what is before kept.
-func (o opening) follow(ctx context.Context, tables *Source, at place, kept pglogrepl.LSN) (source.Stream, error) {
-	dec := newDecoder(at, tables.wanted(), o.log)
-	dec.onUpdate = o.cfg.OnUpdate
-	if o.cfg.MessagePrefix != "" {
-		dec.messages = &messages{prefix: o.cfg.MessagePrefix, log: o.log, shapes: map[string]*source.Table{}}
+// load parses a stored position and removes the tables that are no longer configured. It also returns
+// the configured tables that the position does not cover.
+func (o *opener) load(ctx context.Context, stored source.Position) (pos position.Position, added []pgsql.Table, err error) {
+	if pos, err = validate.Load(ctx, o.db, stored, o.tables); err != nil {
+		return pos, nil, err
 	}
-	dec.lookUp = o.baseType
-	var err error
-	if dec.bases, err = o.columnTypes(ctx, o.conn); err != nil {
-		return nil, err
+	pos, added, removed := pos.Restrict(o.tables)
+	for _, t := range removed {
+		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
 	}
-	if dec.notNull, err = o.notNull(ctx, o.conn); err != nil {
-		return nil, err
-	}
-	if err := o.startReplication(ctx, o.rep, at.lsn); err != nil {
-		return nil, err
-	}
-	hijacked, err := o.rep.Hijack()
-	if err != nil {
-		return nil, fmt.Errorf("take over the replication connection: %w", err)
-	}
-	log, err := startStream(hijacked, at, kept, dec, o.far)
-	if err != nil {
-		return nil, err
-	}
-	log.watch = tables.startWatch(at, dec.validations)
-	return log, nil
+	return pos, added, nil
 }
 
-func (s *Source) startReplication(ctx context.Context, rep *pgconn.PgConn, from pglogrepl.LSN) error {
-	arguments := []string{
-		"proto_version '1'",
-		"publication_names " + quoteLiteral(quote(s.cfg.Publication)),
+// claim validates pos and frees the slot for this process, which holds the lease.
+func (o *opener) claim(ctx context.Context, pos position.Position) (position.Position, error) {
+	pos, err := o.validator.Position(ctx, pos, pos.Tables(o.tables))
+	if err != nil {
+		return pos, err
 	}
-	if s.cfg.MessagePrefix != "" {
-		arguments = append(arguments, "messages 'true'")
+	return pos, o.provisioner.claimSlot(ctx, o.repl)
+}
+
+// resumeSnapshot provides a view for the rest of the snapshot at pos. The slot is confirmed up to confirmed.
+func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
+	return o.snapshots.resume(ctx, o.dialer, pos, o.tables, func() (*lateRows, error) {
+		late, err := scanLateRows(ctx, o.dialer, o.db, pos, confirmed)
+		if err != nil {
+			return nil, err
+		}
+		slot, err := o.db.ReadSlot(ctx) // the scan's walsender may not have exited yet
+		if err != nil || slot == nil {
+			return late, err
+		}
+		return late, o.provisioner.endStaleWalsender(ctx, slot)
+	})
+}
+
+// openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
+func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) (*walStream, error) {
+	baseTypes, notNull, err := o.db.DecodingInfo(ctx, o.tables)
+	if err != nil {
+		return nil, err
 	}
-	err := pglogrepl.StartReplication(ctx, rep, quote(s.cfg.Slot), from, pglogrepl.StartReplicationOptions{
-		Mode:       pglogrepl.LogicalReplication,
-		PluginArgs: arguments,
+	m := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.children, o.log)
+	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
+		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.publicationLost,
+		Decoder: pgoutput.Config{
+			Start: pos, Tables: m.tables, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
+			BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(o.dialer, o.log), NotNull: notNull, Validations: m.validations, Logger: o.log,
+		},
 	})
 	if err != nil {
-		return s.explain(fmt.Errorf("start replication from slot %q: %w", s.cfg.Slot, inFull(err)))
+		return nil, err
 	}
-	return nil
+	return &walStream{Stream: stream, retention: m.retention, stopMonitor: m.start()}, nil
 }
 
-func (s *Source) wanted() map[TableName]bool {
-	m := make(map[TableName]bool, len(s.tables))
-	for _, t := range s.tables {
-		m[t] = true
-	}
-	return m
-}
-
-// take judges at, and makes its slot ours to read: we hold the lease.
-func (s *Source) take(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, at place) (place, error) {
-	at, err := s.judge(ctx, conn, rep, at, true)
-	if err != nil {
-		return at, err
-	}
-	st, err := s.slot(ctx, conn)
-	if err == nil && st == nil {
-		err = fmt.Errorf("slot %q has gone this moment", s.cfg.Slot)
-	}
-	if err == nil {
-		err = s.freeSlot(ctx, conn, st)
-	}
-	if err == nil {
-		err = s.keepOnStandbys(ctx, conn, rep, st)
-	}
-	return at, err
-}
-
-// judge decides whether this server can go on from at, without a gap. It gives
-// the place as it stands in this server's history: on its timeline. It changes nothing and
-// disturbs nobody who reads the slot. Unless leased, another instance may be advancing the checkpoint.
-func (s *Source) judge(ctx context.Context, conn *pgx.Conn, rep *pgconn.PgConn, at place, leased bool) (place, error) {
-	id, err := s.identify(ctx, rep)
-	if err != nil {
-		return at, err
-	}
-	if id.system != at.system {
-		return at, fault.Position(fault.CodeForeign,
-			"point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, if this is meant to be a new connector, give it another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT", nil,
-			"the checkpoint is of database cluster %s, the server is %s: either the address now leads to another server, or the name is reused", at.system, id.system)
-	}
-	if id.database != at.database || s.cfg.Slot != at.slot {
-		return at, fault.Position(fault.CodeForeign,
-			fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT", at.database, at.slot), nil,
-			"the checkpoint is of slot %q in database %q, the settings say slot %q in %q", at.slot, at.database, s.cfg.Slot, id.database)
-	}
-	end, err := s.logEnd(ctx, conn)
-	if err != nil {
-		return at, err
-	}
-	st, err := s.slot(ctx, conn)
-	if err != nil {
-		return at, err
-	}
-	if err := s.judgeHistory(ctx, rep, id, st, end, at); err != nil {
-		return at, err
-	}
-	target := at.lsn.String()
-	if !leased {
-		target = storedPlace
-		if st != nil && st.activeApp == s.applicationName() {
-			at.lsn = max(at.lsn, st.confirmed)
+// baseTypeLookup resolves the type of a column that was added after the stream was opened. It runs on
+// the stream's goroutine, so it must finish before the next status update is due.
+func baseTypeLookup(d dialer, log *zap.Logger) func(oid uint32) (uint32, error) {
+	return func(oid uint32) (uint32, error) {
+		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
+		defer cancel()
+		db, err := d.connect(ctx, nil)
+		if err != nil {
+			return 0, err
 		}
-	}
-	if err := s.judgeSlot(ctx, rep, st, id, at); err != nil {
-		return at, err
-	}
-	at.timeline = id.timeline
-	v, p, err := s.validateTables(ctx, conn, at, target)
-	if err != nil {
-		return at, err
-	}
-	if at.validated == 0 {
-		if at.oids != "" { // today's table may have been a shadow copy at this position
-			v.oids = at.oids
+		defer db.Close()
+		bases, err := db.BaseTypes(ctx, []uint32{oid})
+		if base, ok := bases[oid]; ok || err != nil {
+			return base, err
 		}
-		v.validated = at.lsn // so that setting the same LSN twice gives the same position
-		at.validation = v
+		log.Warn("a column's type has been dropped; treating its values as text", zap.Uint32("oid", oid))
+		return oid, nil
 	}
-	for _, t := range p.filtered {
-		s.log.Warn("the publication has a row filter: rows that don't match it are no events", zap.String("publication", s.cfg.Publication), zap.Stringer("table", t))
-	}
-	return at, nil
 }
 
-// logEnd also refuses a server that has become a standby since the lease was taken.
-func (s *Source) logEnd(ctx context.Context, conn *pgx.Conn) (pglogrepl.LSN, error) {
-	var end *string
-	err := conn.QueryRow(ctx, "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()::text END").Scan(&end)
-	if err != nil {
-		return 0, s.explain(fmt.Errorf("ask for the log's end: %w", err))
-	}
-	if end == nil {
-		return 0, errStandby
-	}
-	lsn, err := pglogrepl.ParseLSN(*end)
-	if err != nil {
-		return 0, fmt.Errorf("ask for the log's end: %w", err)
-	}
-	s.far.seen(lsn)
-	return lsn, nil
+// walStream is a replication stream together with its monitor.
+type walStream struct {
+	*replconn.Stream
+	retention   *retentionTracker
+	stopMonitor func()
 }
 
-func (s *Source) judgeSlot(ctx context.Context, rep *pgconn.PgConn, st *slotState, id identity, at place) error {
-	switch {
-	case st == nil:
-		why := "although the checkpoint at %s says it should be there"
-		if id.timeline != at.timeline {
-			why = "and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was carried over"
-		}
-		fix := checkHost + "rows committed since the checkpoint may be missing in Kafka: list them with `outboxd verify`; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now. " +
-			"Patroni drops slots that it does not know; if it manages this server, and " + s.patroniFix()
-		return fault.Position(fault.CodePositionLost, fix, s.refusal(ctx, rep), "slot %q is gone, "+why, s.cfg.Slot, at.lsn)
-	case fault.Is(s.ours(st, at.database), fault.CodeNameTaken):
-		return fault.Config(fault.CodeNameTaken,
-			checkHost+"our slot is gone and its name was given to another one: set another OUTBOXD_POSTGRES_SLOT; rows committed since the last saved place may be missing in Kafka: compare first; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", s.ours(st, at.database),
-			"the checkpoint at %s is of slot %q in database %q", at.lsn, s.cfg.Slot, at.database)
-	case s.ours(st, at.database) != nil:
-		return s.ours(st, at.database)
-	case st.lost:
-		return s.slotLost(st, s.refusal(ctx, rep))
-	case st.confirmed > at.lsn:
-		return fault.Position(fault.CodePositionLost,
-			checkNames+fmt.Sprintf("the rows between are missing in Kafka unless another outboxd published them: compare first; then `outboxd checkpoint set --to %s` goes on from the slot's place", st.confirmed), nil,
-			"slot %q was moved to %s by somebody else, past our checkpoint at %s: the rows between are gone from it", s.cfg.Slot, st.confirmed, at.lsn)
-	}
-	return nil
-}
+var (
+	_ source.Stream               = (*walStream)(nil)
+	_ source.LastReceivedReporter = (*walStream)(nil)
+	_ source.ByteCounter          = (*walStream)(nil)
+	_ source.RetentionReporter    = (*walStream)(nil)
+)
 
-// refusal has the server say in its own words why it does not read the slot. A
-// slot that it does read is not moved by this: no place is confirmed.
-func (s *Source) refusal(ctx context.Context, rep *pgconn.PgConn) error {
-	var pg *pgconn.PgError
-	if err := s.startReplication(ctx, rep, 0); errors.As(err, &pg) {
-		return inFull(pg)
-	}
-	return nil
-}
+func (s *walStream) Retention() source.Retention { return s.retention.latest() }
 
-// endTime is how long a walsender may take to end.
-const endTime = 2 * time.Second
-
-// freeSlot ends a walsender that a former holder of the lease left behind. We
-// hold the lease, so one of our own name has no right to the slot any more.
-func (s *Source) freeSlot(ctx context.Context, conn *pgx.Conn, st *slotState) error {
-	for over := time.Now().Add(endTime); st.activePID != 0 && st.activeApp == "" && time.Now().Before(over); { // it ends: its name goes first
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-		now, err := s.slot(ctx, conn)
-		if err != nil || now == nil {
-			return err
-		}
-		st = now
-	}
-	if st.activePID == 0 {
-		return nil
-	}
-	if st.activeApp != s.applicationName() {
-		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it", s.cfg.Slot, st.activePID, st.activeApp)
-	}
-	s.log.Info("ending the walsender of a former session", zap.String("slot", s.cfg.Slot), zap.Int32("pid", st.activePID))
-	// The second argument waits for its end (PostgreSQL 14 and newer).
-	_, err := conn.Exec(ctx, "SELECT pg_terminate_backend($1, $2)", st.activePID, endTime.Milliseconds())
-	if hasCode(err, "42501") { // another role's, after a change of OUTBOXD_SOURCE_USER: it ends with its own wal_sender_timeout
-		return fmt.Errorf("slot %q is in use by pid %d of another role, which we may not end: waiting for it", s.cfg.Slot, st.activePID)
-	}
-	if err != nil {
-		return s.explain(fmt.Errorf("end the walsender with pid %d: %w", st.activePID, err))
-	}
-	return nil
+func (s *walStream) Close(ctx context.Context) error {
+	defer s.stopMonitor()
+	return s.Stream.Close(ctx)
 }

@@ -3,147 +3,166 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"maps"
-	"net/url"
-	"slices"
-	"strings"
 
-	"github.com/jackc/pgx/v5"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
 )
 
-// marks tell a publication that was altered, and altered back, from one that
-// was left alone: rows committed in between are not in the stream, and the
-// server says nothing of them.
-type marks struct {
-	row    string               // which version of the publication's row it is (xmin): ALTER … SET makes a new one
-	tables map[TableName]string // which entries carry the table: ADD and SET TABLE make new ones
+// provisioner creates and alters the publication and the slot, or reports the SQL to do so if
+// autoSetup is off. It lives as long as its connection.
+type provisioner struct {
+	db        *catalog.Conn
+	tables    []pgsql.Table
+	autoSetup bool
+	client    client.Client
+	log       *zap.Logger
 }
 
-// String is the form in a position; "" for none.
-func (m marks) String() string {
-	if m.row == "" {
-		return ""
-	}
-	text := m.row
-	for _, t := range slices.SortedFunc(maps.Keys(m.tables), func(a, b TableName) int { return strings.Compare(a.String(), b.String()) }) {
-		text += "," + tableField(t, m.tables[t])
-	}
-	return text
+const asTableOwner = "as the owner of the tables, with CREATE on the database: "
+
+func setupNeeded(kind, name, statement string) error {
+	return fault.Config(fault.CodeSetupNeeded, statement, nil, "%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name)
 }
 
-// tableField is a table and a value, as a position lists them.
-func tableField(t TableName, value string) string {
-	schema := strings.ReplaceAll(url.QueryEscape(t.Schema), ".", "%2E") // the first dot ends it
-	return schema + "." + url.QueryEscape(t.Name) + ":" + value
-}
-
-func parseTableField(field string) (t TableName, value string, err error) {
-	name, value, hasValue := strings.Cut(field, ":")
-	schema, table, dotted := strings.Cut(name, ".")
-	if t.Schema, err = url.QueryUnescape(schema); err == nil {
-		t.Name, err = url.QueryUnescape(table)
-	}
-	if err != nil || !hasValue || !dotted {
-		return t, "", fmt.Errorf("malformed table entry %q", field)
-	}
-	return t, value, nil
-}
-
-func parseMarks(text string) (marks, error) {
-	if text == "" {
-		return marks{}, nil
-	}
-	fields := strings.Split(text, ",")
-	m := marks{row: fields[0], tables: make(map[TableName]string)}
-	for _, f := range fields[1:] {
-		t, mark, err := parseTableField(f)
-		if err != nil {
-			return marks{}, err
-		}
-		m.tables[t] = mark
-	}
-	return m, nil
-}
-
-// readMarks reads them for the outbox tables that p carries, and which of these are partitioned.
-func (s *Source) readMarks(ctx context.Context, conn *pgx.Conn, p *publicationState) error {
-	p.marks.tables = make(map[TableName]string, len(s.tables))
-	if err := conn.QueryRow(ctx, `SELECT xmin::text FROM pg_publication WHERE oid = $1`, p.oid).Scan(&p.marks.row); err != nil {
-		return fmt.Errorf("read its row: %w", err)
-	}
-	schemas, names := split(s.tables)
-	catalog := catalogOf(conn)
-	rows, err := conn.Query(ctx, `
-		SELECT n.nspname::text, c.relname::text, concat_ws('+', string_agg(r.oid::text, '+' ORDER BY r.oid),
-		         (SELECT string_agg(s.oid::text, '+') FROM `+catalog.schemas+` s WHERE s.pnpubid = $1 AND s.pnnspid = c.relnamespace)),
-		       coalesce(bool_or(`+catalog.hasFilter+`), false), c.relkind = 'p'
-		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		LEFT JOIN pg_publication_rel r ON r.prpubid = $1 AND (r.prrelid = c.oid OR r.prrelid IN (SELECT relid FROM pg_partition_ancestors(c.oid)))
-		WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))
-		GROUP BY n.nspname, c.oid, c.relname, c.relnamespace, c.relkind ORDER BY 1, 2`, p.oid, schemas, names)
-	type carried struct {
-		Schema, Name, Mark    string
-		Filtered, Partitioned bool
-	}
-	var all []carried
-	if err == nil {
-		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[carried])
-	}
-	if err != nil {
-		return fmt.Errorf("read its tables: %w", err)
-	}
-	for _, c := range all {
-		t := TableName{c.Schema, c.Name}
-		p.marks.tables[t] = c.Mark
-		if c.Filtered {
-			p.filtered = append(p.filtered, t)
-		}
-		if c.Partitioned {
-			p.parted = append(p.parted, t)
+// ensurePublication creates the publication if necessary and verifies that it covers the tables.
+// It must precede the creation of the slot.
+func (p provisioner) ensurePublication(ctx context.Context) (pub *catalog.Publication, created bool, err error) {
+	pub, err = p.db.ReadPublication(ctx, p.tables)
+	if created = err == nil && pub == nil; created {
+		if err = p.createPublication(ctx); err == nil {
+			pub, err = p.db.ReadPublication(ctx, p.tables)
 		}
 	}
-	for _, t := range s.tables {
-		if _, there := p.marks.tables[t]; !there {
-			return fmt.Errorf("table %s is gone", t)
-		}
+	switch {
+	case err != nil:
+		return nil, false, err
+	case pub == nil:
+		return nil, false, fmt.Errorf("publication %q was dropped right after it was created", p.db.Publication)
+	case len(pub.ByPartition) > 0:
+		return nil, false, p.notViaRootError(pub)
+	case pub.Missing(p.tables) != "":
+		return nil, false, fault.Config(fault.CodeNameTaken, "set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", nil,
+			"publication %q does not include %s (its tables: %s)", pub.Name, pub.Missing(p.tables), pgsql.Join(pub.Tables, ", "))
 	}
+	return pub, created, nil
+}
+
+func (p provisioner) createPublication(ctx context.Context) error {
+	name, statement := p.db.Publication, p.db.CreatePublicationSQL(p.tables)
+	if !p.autoSetup {
+		// The slot is created after the publication, so it is missing too.
+		return setupNeeded("publication", name, statement+"; "+p.db.CreateSlotSQL())
+	}
+	if _, err := p.db.Exec(ctx, statement); client.PermissionDenied(err) {
+		return fault.Config(fault.CodeGrantMissing, asTableOwner+statement, err, "role %q may not create publication %q", p.db.Role(), name)
+	} else if err != nil {
+		return client.Wrap(err, "create publication %q", name)
+	}
+	p.log.Info("publication created", zap.String("publication", name))
 	return nil
 }
 
-// shareEntry reports whether two marks have a catalog entry in common, which then published the table throughout.
-func shareEntry(a, b string) bool {
-	return slices.ContainsFunc(strings.Split(a, "+"), func(entry string) bool { return slices.Contains(strings.Split(b, "+"), entry) })
+// addToPublication adds the given tables to the publication if it lacks them.
+func (p provisioner) addToPublication(ctx context.Context, added []pgsql.Table) error {
+	pub, err := p.db.ReadPublication(ctx, p.tables)
+	if err != nil || pub == nil || pub.Missing(added) == "" { // boundaryFinder reports a dropped publication
+		return err
+	}
+	if len(pub.ByPartition) > 0 { // adding the table would not help
+		return p.notViaRootError(pub)
+	}
+	missing, statement := pub.Missing(added), pub.RepairSQL(added)
+	if !p.autoSetup {
+		return fault.Config(fault.CodeSetupNeeded, statement, nil, "publication %q does not include %s, and OUTBOXD_AUTO_SETUP is false", pub.Name, missing)
+	}
+	if _, err := p.db.Exec(ctx, statement); client.PermissionDenied(err) {
+		return fault.Config(fault.CodeGrantMissing, "as the owner of the publication and the table: "+statement, err,
+			"publication %q does not include %s, and role %q may not add it", pub.Name, missing, p.db.Role())
+	} else if err != nil {
+		return client.Wrap(err, "alter publication %q", pub.Name)
+	}
+	p.log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
+	return nil
 }
 
-// changed says what differs from m; a table that m does not know is a new one of ours.
-func (m marks) changed(now marks) string {
-	if m.row == "" { // a place of an earlier version, which had none
-		return ""
-	}
-	for t, mark := range m.tables {
-		if is, ours := now.tables[t]; ours && !shareEntry(is, mark) {
-			return fmt.Sprintf("table %s was replaced, taken out and put back, or given a row filter or a column list", t)
-		}
-	}
-	if m.row != now.row {
-		return "what it publishes, or its owner, was set anew"
-	}
-	return ""
+// notViaRootError rejects a publication without publish_via_partition_root. Changing that is left to
+// the operator, because it invalidates a saved checkpoint.
+func (p provisioner) notViaRootError(pub *catalog.Publication) error {
+	return fault.Config(fault.CodeNameTaken,
+		fmt.Sprintf("%s; if slot %q exists, rows committed before that are not read: compare the table with Kafka; if a checkpoint exists, do this with the previous OUTBOXD_TABLES, run `outboxd checkpoint set --to slot`, and then add the table; or, if the publication belongs to another application, set another OUTBOXD_NAME", pub.RepairSQL(p.tables), p.db.Slot), nil,
+		"publication %q publishes the rows of table %s under the names of its partitions", pub.Name, pub.ByPartition[0])
 }
 
-// mend is the statement that gives p what it lacks.
-func (s *Source) mend(p *publicationState) string {
-	if len(p.parted) > 0 {
-		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = true)", quote(s.cfg.Publication))
+// rejectSlotWithoutPublication fails if the slot exists but the publication does not. Creating it now
+// would not help: PostgreSQL 18 skips the rows committed in between with only a warning, and older
+// versions fail to decode them.
+func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *catalog.Slot) error {
+	if slot == nil {
+		return nil
 	}
-	if !p.inserts {
-		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish = 'insert%s')", quote(s.cfg.Publication), p.others)
+	if pub, err := p.db.ReadPublication(ctx, p.tables); err != nil || pub != nil {
+		return err
 	}
-	var lacking []string
-	for _, t := range s.tables {
-		if !slices.Contains(p.tables, t) {
-			lacking = append(lacking, t.String())
+	if err := validate.SlotUsable(p.db.Objects, slot, p.db.Database()); err != nil {
+		return err
+	}
+	other, err := p.db.LikelyPublication(ctx, p.tables)
+	if err != nil {
+		return err
+	}
+	if other != "" {
+		return fault.Position(fault.CodePublicationLost,
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and see docs/errors.md#publication_lost", cmdline.ShellQuote(other)), nil,
+			"slot %q exists and publication %q does not, but publication %q does", p.db.Slot, p.db.Publication, other)
+	}
+	return fault.Position(fault.CodePublicationLost,
+		advice.CheckNames+fmt.Sprintf("rows committed since the slot's position %s cannot be read from it: compare the table with Kafka; then drop the slot (%s) and start again, which creates the publication and the slot in the right order", slot.Confirmed, advice.DropSlotSQL(p.db.Slot)), nil,
+		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself", p.db.Slot, p.db.Publication)
+}
+
+// checkPublication describes the publication's state for Check.
+func (p provisioner) checkPublication(ctx context.Context) (string, error) {
+	slot, err := p.db.ReadSlot(ctx)
+	if err != nil {
+		return "", err
+	}
+	name := p.db.Publication
+	switch pub, err := p.db.ReadPublication(ctx, p.tables); {
+	case err != nil:
+		return "", err
+	case pub == nil && slot != nil:
+		return "", p.rejectSlotWithoutPublication(ctx, slot)
+	case pub == nil && p.autoSetup:
+		return fmt.Sprintf("%q is absent; run will create it", name), p.checkCreatePrivileges(ctx)
+	case pub == nil:
+		return "", setupNeeded("publication", name, p.db.CreatePublicationSQL(p.tables))
+	case len(pub.ByPartition) > 0:
+		return "", p.notViaRootError(pub)
+	case pub.Missing(p.tables) != "":
+		return "", fault.Config(fault.CodeNameTaken,
+			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES: %s (the next start runs this if it is allowed to); otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", pub.RepairSQL(p.tables)), nil,
+			"publication %q does not include %s", name, pub.Missing(p.tables))
+	}
+	return fmt.Sprintf("%q includes the outbox tables", name), nil
+}
+
+func (p provisioner) checkCreatePrivileges(ctx context.Context) error {
+	for _, t := range p.tables {
+		ok, err := p.db.CanPublish(ctx, t)
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return fault.Config(fault.CodeGrantMissing, asTableOwner+p.db.CreatePublicationSQL(p.tables), nil,
+				"role %q may not create publication %q: it must own %s and have CREATE on the database", p.db.Role(), p.db.Publication, t)
 		}
 	}
-	return fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s", quote(s.cfg.Publication), strings.Join(lacking, ", ONLY "))
+	return nil
 }

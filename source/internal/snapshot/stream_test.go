@@ -105,6 +105,9 @@ func TestStreamSkipsLateRows(t *testing.T) {
 	if b := mustNext(t, s); len(b.Rows) != 1 || string(b.Rows[0].Values[0].Data) != "2" || !b.CaughtUp {
 		t.Errorf("batch = %+v, want only row 2 and CaughtUp", b)
 	}
+	if last := s.LastReceived(); last == last.Round(0) {
+		t.Errorf("LastReceived = %s, without a monotonic clock reading", last)
+	}
 	if _, err := s.Next(t.Context()); !errors.Is(err, source.ErrReopen) {
 		t.Errorf("after the snapshot: %v, want ErrReopen", err)
 	}

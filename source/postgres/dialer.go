@@ -1,0 +1,58 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// dialer opens a connector's connections. It is a plain value, so each goroutine keeps its own copy.
+type dialer struct {
+	client   client.Client
+	objects  catalog.Objects
+	messages bool // whether to request logical messages
+}
+
+func (d dialer) connect(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
+	conn, err := d.client.Connect(ctx, params)
+	if err != nil {
+		return nil, err
+	}
+	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
+}
+
+// connectForReading opens a session for reading whole tables. It waits for locks without a limit.
+func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
+	return d.connect(ctx, map[string]string{"lock_timeout": "0"})
+}
+
+func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
+	return replconn.Connect(ctx, d.client, replconn.Options{Slot: d.objects.Slot, Publication: d.objects.Publication, Messages: d.messages})
+}
+
+// conns is an SQL session and a replication connection.
+type conns struct {
+	db   *catalog.Conn
+	repl *replconn.Conn
+}
+
+func (d dialer) connectBoth(ctx context.Context) (conns, error) {
+	db, err := d.connect(ctx, nil)
+	if err != nil {
+		return conns{}, err
+	}
+	repl, err := d.connectReplication(ctx)
+	if err != nil {
+		db.Close()
+		return conns{}, err
+	}
+	return conns{db, repl}, nil
+}
+
+// close closes both connections, except for a replication connection that a stream has taken over.
+func (c conns) close() {
+	c.repl.Close()
+	c.db.Close()
+}

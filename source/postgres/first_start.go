@@ -1,0 +1,234 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// Begin implements source.Source. It runs all checks, then creates the publication, then the slot.
+func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	c, err := s.dialer.connectBoth(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.close()
+	id, err := c.repl.Identify(ctx)
+	if err != nil {
+		return "", err
+	}
+	slot, err := s.inspectFirstStart(ctx, c.db, first, id.Database)
+	if err != nil {
+		return "", err
+	}
+	if slot != nil {
+		return s.beginWithExistingSlot(ctx, c.db, id, slot, first)
+	}
+
+	plan := startPlan{mode: first.Mode, tables: s.tables}
+	switch first.Mode {
+	case source.StartSnapshot:
+		if plan.orders, err = s.snapshots.chooseOrders(ctx, c.db, s.tables); err == nil && first.ExactlyOnce && anyPartial(plan.orders) {
+			err = fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or deliver the snapshot with OUTBOXD_DELIVERY=at-least-once", nil,
+				"exactly-once delivery needs a repeatable row order, which a table without a primary key does not have")
+		}
+	case source.StartAuto:
+		err = requireEmpty(ctx, c.db, s.tables)
+	}
+	if err != nil {
+		return "", err
+	}
+	p := s.provisioner(c.db)
+	pos, err := p.firstPosition(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	err = p.createSlot(ctx, c.repl, func(start pglogrepl.LSN, exported string) (err error) {
+		pos.LSN = start
+		pos.Snapshot, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, start, exported)
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	if first.Mode == source.StartSnapshot {
+		s.snapshots.initial = pos
+	}
+	return pos.Encode(), nil
+}
+
+// startPlan says what happens to the rows that tables hold at their start position.
+type startPlan struct {
+	mode   source.Start
+	tables []pgsql.Table
+	orders []snapshot.Order // for StartSnapshot; parallel to tables
+}
+
+// apply carries out the plan in the exported snapshot of a slot that starts at lsn. Everything committed
+// after that snapshot is in the slot's stream. It returns a cursor if there are rows to publish.
+func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, db *catalog.Conn, lsn pglogrepl.LSN, exported string) (*snapshot.Cursor, error) {
+	switch p.mode {
+	case source.StartSnapshot:
+		return snapshots.begin(ctx, d, exported, lsn, p.tables, p.orders)
+	case source.StartAuto:
+		defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
+		if err := importSnapshot(ctx, db, exported); err != nil {
+			return nil, err
+		}
+		if err := requireEmpty(ctx, db, p.tables); err != nil {
+			return nil, err
+		}
+		return nil, db.RequireNotRewritten(ctx, p.tables)
+	}
+	return nil, nil
+}
+
+// inspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
+func (s *Source) inspectFirstStart(ctx context.Context, db *catalog.Conn, first source.First, database string) (*catalog.Slot, error) {
+	slot, err := db.ReadSlot(ctx)
+	if err == nil {
+		err = rejectUnpublishedChildren(ctx, db, s.tables, s.configured)
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case slot != nil:
+		return slot, validate.SlotUsable(db.Objects, slot, database)
+	case first.Mode == source.StartResume:
+		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and this is a first start, set OUTBOXD_START to auto, now or snapshot", nil,
+			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
+	}
+	return nil, rejectRenamedTable(ctx, db, s.tables, s.cfg.Name)
+}
+
+// beginWithExistingSlot starts from the confirmed LSN of a slot that has no checkpoint, because it was
+// created by hand or the checkpoint was lost. Only saved positions are confirmed (I2), so nothing is skipped.
+func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id replconn.Identity, slot *catalog.Slot, first source.First) (source.Position, error) {
+	p := s.provisioner(db)
+	if slot.Confirmed == 0 && !slot.Invalidated {
+		if err := p.endStaleWalsender(ctx, slot); err != nil {
+			return "", err
+		}
+		return "", fmt.Errorf("slot %q is still being created by a previous session: waiting for it to end", db.Slot)
+	}
+	if err := rejectOrphanedSlot(db.Slot, slot, first); err != nil {
+		return "", err
+	}
+	if first.Mode == source.StartSnapshot {
+		return s.snapshots.initialPosition(db.Slot, slot, first)
+	}
+	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
+		return "", err
+	}
+	pos, err := p.firstPosition(ctx, id)
+	if err != nil {
+		return "", err
+	}
+	if slot.Invalidated {
+		return "", validate.SlotInvalidated(db.Slot, slot, nil)
+	}
+	if first.Intended && first.Mode == source.StartAuto && s.cfg.AutoSetup {
+		// An interrupted first start may have created the slot without verifying that the tables were empty.
+		if err := requireEmpty(ctx, db, s.tables); err != nil {
+			return "", err
+		}
+	}
+	pos.LSN = slot.Confirmed
+	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
+	return pos.Encode(), nil
+}
+
+// firstPosition ensures that the publication exists and returns a position that lacks only its LSN.
+func (p provisioner) firstPosition(ctx context.Context, id replconn.Identity) (position.Position, error) {
+	pub, _, err := p.ensurePublication(ctx)
+	if err != nil {
+		return position.Position{}, err
+	}
+	return validatedPosition(ctx, p.db, id, pub, p.tables)
+}
+
+// newPosition returns a position without an LSN. pub may be nil.
+func newPosition(id replconn.Identity, slot string, pub *catalog.Publication) position.Position {
+	pos := position.Position{System: id.System, Timeline: id.Timeline, Database: id.Database, Slot: slot}
+	if pub != nil {
+		pos.Publication, pos.Marks = pub.OID, pub.Marks.String()
+	}
+	return pos
+}
+
+// validatedPosition is like newPosition, with a validation that accepts tables as they are now.
+func validatedPosition(ctx context.Context, db *catalog.Conn, id replconn.Identity, pub *catalog.Publication, tables []pgsql.Table) (position.Position, error) {
+	pos := newPosition(id, db.Slot, pub)
+	found, err := db.FindTables(ctx, tables, nil)
+	if err == nil {
+		pos.Validation, _, err = db.InspectDDL(ctx, pub.OID, found)
+	}
+	return pos, err
+}
+
+// rejectOrphanedSlot prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
+func rejectOrphanedSlot(name string, slot *catalog.Slot, first source.First) error {
+	if !first.ExactlyOnce || first.Intended || first.Mode == source.StartNow {
+		return nil
+	}
+	return fault.Position(fault.CodePositionLost,
+		advice.CheckNames+"restore the checkpoint; or compare the table with Kafka and run `outboxd checkpoint set --to slot`, which duplicates the events already delivered after the slot's position", nil,
+		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered", name, slot.Confirmed)
+}
+
+func requireEmpty(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+	table, err := db.FirstNonEmpty(ctx, tables)
+	if err != nil || table == "" {
+		return err
+	}
+	return fault.Config(fault.CodeStartChoice, "if this connector has run before, check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS. Otherwise set OUTBOXD_START=snapshot to publish the existing rows first, set OUTBOXD_START=now to skip them, or empty the table",
+		nil, "table %s already has rows, and this is the first start", table)
+}
+
+// rejectUnpublishedChildren prevents a first start that would skip the rows of child tables.
+func rejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, configured []pgsql.Table) error {
+	children, err := db.UnpublishedChildren(ctx, tables, configured)
+	if err != nil || len(children) == 0 {
+		return err
+	}
+	problems, fixes := make([]string, len(children)), make([]string, len(children))
+	for i, child := range children {
+		problems[i], fixes[i], _ = child.Explain()
+	}
+	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s", strings.Join(problems, "; "))
+}
+
+var nameSeparators = regexp.MustCompile(`[^a-z0-9]+`)
+
+// rejectRenamedTable prevents a first start that results from renaming the table. The default connector
+// name includes the table's, so it changes too, and the old slot would be abandoned with its unread events.
+func rejectRenamedTable(ctx context.Context, db *catalog.Conn, tables []pgsql.Table, connector string) error {
+	normalize := func(name string) string {
+		return strings.Trim(nameSeparators.ReplaceAllString(strings.ToLower(name), "_"), "_")
+	}
+	prefix := normalize(db.Database()) + "_"
+	if len(tables) == 0 || !strings.HasPrefix(db.Slot, prefix) || !strings.HasSuffix(db.Slot, normalize(tables[0].Name)) {
+		return nil
+	}
+	slot, err := db.InactiveSlotFor(ctx, prefix, tables[0])
+	if err != nil || slot == "" {
+		return err
+	}
+	return fault.Config(fault.CodeStartChoice,
+		fmt.Sprintf("if that slot is outboxd's and the table was renamed, continue with OUTBOXD_NAME=%s (nothing is lost). If it is another program's, or for an additional connector, set OUTBOXD_NAME to a name that does not begin with the database's", strings.ReplaceAll(slot, "_", "-")), nil,
+		"this is the first start of connector %q, but inactive slot %q already follows table %s and may hold unpublished events", connector, slot, tables[0])
+}

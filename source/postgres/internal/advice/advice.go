@@ -1,0 +1,47 @@
+// Package advice holds the recovery instructions that several errors share.
+package advice
+
+import (
+	"fmt"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// A wrong setting can look like data loss, so one of these precedes any instruction that destroys a
+// slot or a checkpoint.
+const (
+	CheckHost  = "check first that OUTBOXD_SOURCE_URL names the current primary and not a copy of it. If it does, "
+	CheckNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. If they are, "
+)
+
+// DropSlotSQL returns the statement that drops a slot.
+func DropSlotSQL(slot string) string {
+	return fmt.Sprintf("SELECT pg_drop_replication_slot(%s)", pgsql.Literal(slot))
+}
+
+// StartOver explains how to recover from a lost position. The operator must assess the gap.
+func StartOver(slot string) string {
+	return fmt.Sprintf("rows committed since the last checkpoint may be missing from Kafka: compare the table with Kafka first; then drop the slot if it exists (%s), run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", DropSlotSQL(slot))
+}
+
+// RestartSnapshot replaces StartOver during the initial snapshot, whose remaining rows OUTBOXD_START=now would skip.
+func RestartSnapshot(slot string) string {
+	return fmt.Sprintf("the initial snapshot is incomplete: drop the slot if it exists (%s), run `outboxd checkpoint delete`, and start with OUTBOXD_START=snapshot; rows already published will be duplicated", DropSlotSQL(slot))
+}
+
+// Patroni explains how to keep Patroni from dropping the slot. It avoids a `slots` entry, with which
+// Patroni would create a missing slot itself, possibly before the publication.
+func Patroni(slot string) string {
+	return fmt.Sprintf("unless the slot is listed under slots, add this with patronictl edit-config: ignore_slots: [{name: %q, type: logical}]", slot)
+}
+
+// GrantSelect explains how to let a role read a table. It covers both a missing privilege and
+// row-level security, because the server uses one SQLSTATE for both.
+func GrantSelect(t pgsql.Table, role string) string {
+	return fmt.Sprintf("GRANT SELECT ON %s TO %s; or, if row-level security is enabled, %s", t, pgsql.Quote(role), BypassRowSecurity(role))
+}
+
+// BypassRowSecurity explains how to let a role see all rows. A table's owner does, unless row-level security is forced.
+func BypassRowSecurity(role string) string {
+	return fmt.Sprintf("as a superuser: ALTER ROLE %s BYPASSRLS; without a superuser, as on RDS: GRANT the table's owner TO %[1]s", pgsql.Quote(role))
+}

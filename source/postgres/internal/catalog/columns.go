@@ -1,0 +1,146 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// UnpublishedColumn is a column that the stream does not include.
+type UnpublishedColumn struct{ Name, Reason, Fix string }
+
+// Describe returns a table as the stream will describe it, and the columns that are left out.
+// Generated columns are sent only since PostgreSQL 18 and only if the publication enables them.
+// A publication that outboxd did not create may also have a column list.
+func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []UnpublishedColumn, error) {
+	type column struct {
+		Name      string
+		OID       uint32
+		Type      string
+		Generated string
+		NotNull   bool
+		Version   int
+		Published bool
+	}
+	// On PostgreSQL 15, attnames lists generated columns although they are never sent.
+	columns, err := collect[column](ctx, c, `
+		SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), a.attgenerated::text, a.attnotnull, current_setting('server_version_num')::int,
+		       CASE WHEN p.pubname IS NULL THEN a.attgenerated = ''
+		            ELSE `+c.dialect().listsColumn+` AND (a.attgenerated = '' OR current_setting('server_version_num')::int >= 180000) END
+		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+		LEFT JOIN pg_publication_tables p ON p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname
+		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped
+		ORDER BY a.attnum`, t.Schema, t.Name, c.Publication)
+	if err != nil {
+		return nil, nil, client.Wrap(err, "read the columns of %s", t)
+	}
+	oids := make([]uint32, len(columns))
+	for i, col := range columns {
+		oids[i] = col.OID
+	}
+	bases, err := c.BaseTypes(ctx, oids)
+	if err != nil {
+		return nil, nil, err
+	}
+	table, publication := &source.Table{Schema: t.Schema, Name: t.Name}, pgsql.Quote(c.Publication)
+	var unpublished []UnpublishedColumn
+	for _, col := range columns {
+		if bases[col.OID] == pgtype.OIDOID { // includes domains such as lo, which the stream names by their base type
+			col.Type = "oid"
+		}
+		switch {
+		case col.Published:
+			table.Columns = append(table.Columns, source.Column{Name: col.Name, Type: col.Type, Kind: pgoutput.KindOf(bases[col.OID]), NotNull: col.NotNull})
+		case col.Generated == "s" && col.Version >= 180000:
+			unpublished = append(unpublished, UnpublishedColumn{col.Name, "generated", fmt.Sprintf("ALTER PUBLICATION %s SET (publish_generated_columns = stored)", publication)})
+		case col.Generated != "":
+			unpublished = append(unpublished, UnpublishedColumn{col.Name, "generated", "make it an ordinary column that a trigger fills"})
+		default:
+			unpublished = append(unpublished, UnpublishedColumn{col.Name, "not in the publication's column list", fmt.Sprintf("remove the table's column list from publication %s", publication)})
+		}
+	}
+	return table, unpublished, nil
+}
+
+// BaseTypes maps each domain to its innermost base type and every other type to itself. It omits
+// types that do not exist.
+func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32, error) {
+	if len(oids) == 0 {
+		return nil, nil
+	}
+	pairs, err := collect[struct{ Type, Base uint32 }](ctx, c, `
+		WITH RECURSIVE chain(typ, base, next) AS (
+			SELECT oid, oid AS base, typbasetype FROM pg_type WHERE oid = ANY($1::oid[])
+			UNION ALL
+			SELECT c.typ, t.oid, t.typbasetype FROM chain c JOIN pg_type t ON t.oid = c.next
+		) SELECT typ, base FROM chain WHERE next = 0`, oids)
+	bases := make(map[uint32]uint32, len(pairs))
+	for _, p := range pairs {
+		bases[p.Type] = p.Base
+	}
+	return bases, client.Wrap(err, "look up base types")
+}
+
+// DecodingInfo returns what a decoder needs but the stream does not include: the base types of the
+// tables' user-defined types, and their NOT NULL columns.
+func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
+	type column struct {
+		Name    string
+		Type    uint32
+		NotNull bool
+	}
+	var userTypes []uint32
+	notNull = map[pgoutput.Column]bool{}
+	for _, t := range tables {
+		columns, err := collect[column](ctx, c, `
+			SELECT a.attname, a.atttypid, a.attnotnull FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0`, t.Schema, t.Name)
+		if err != nil {
+			return nil, nil, client.Wrap(err, "read the columns of %s", t)
+		}
+		for _, col := range columns {
+			notNull[pgoutput.Column{Table: t, Name: col.Name}] = col.NotNull
+			if col.Type >= pgoutput.FirstUserType {
+				userTypes = append(userTypes, col.Type)
+			}
+		}
+	}
+	baseTypes, err = c.BaseTypes(ctx, userTypes)
+	return baseTypes, notNull, err
+}
+
+// Column is a column and its role in the table's key.
+type Column struct {
+	Name     string
+	BaseType uint32
+	NotNull  bool
+	KeyIndex int32 // position in the key, or -1
+}
+
+// ColumnsAndKey returns all columns of a table, and those of its key in index order. The key is the
+// primary key, or else a unique index on NOT NULL columns. It is empty if there is neither.
+func (c *Conn) ColumnsAndKey(ctx context.Context, t pgsql.Table) (columns, key []Column, err error) {
+	columns, err = collect[Column](ctx, c, `
+		SELECT a.attname, coalesce(nullif(y.typbasetype, 0), y.oid), a.attnotnull,
+		       coalesce(array_position((k.indkey::int2[])[0:k.indnkeyatts - 1], a.attnum), 0) - 1
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type y ON y.oid = a.atttypid
+		LEFT JOIN LATERAL (
+			SELECT i.indkey, i.indnkeyatts FROM pg_index i
+			WHERE i.indrelid = c.oid AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
+			  AND NOT EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND NOT x.attnotnull
+			                  AND x.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]))
+			ORDER BY i.indisprimary DESC, i.indexrelid LIMIT 1) k ON true
+		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped
+		ORDER BY a.attnum`, t.Schema, t.Name)
+	key = slices.DeleteFunc(slices.Clone(columns), func(col Column) bool { return col.KeyIndex < 0 })
+	slices.SortFunc(key, func(a, b Column) int { return int(a.KeyIndex - b.KeyIndex) })
+	return columns, key, client.Wrap(err, "read the key of %s", t)
+}

@@ -1,0 +1,128 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// DDLTrace is evidence in the catalog of DDL that can keep rows out of the stream.
+type DDLTrace struct {
+	ID     string
+	Gap    string // why rows may be missing; "" if the DDL was harmless
+	Repair string // SQL to run, if rows are still being left out
+	// Refresh is SQL to run before accepting the gap, if the catalog cannot show whether rows are still being left out.
+	Refresh string `db:"-"`
+}
+
+// InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
+func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
+	var end int64
+	if err := c.QueryRow(ctx, `SELECT pg_current_wal_flush_lsn() - '0/0'`).Scan(&end); err != nil {
+		return position.Validation{}, nil, client.Wrap(err, "read the end of the WAL")
+	}
+	names, oids := position.TableOIDs{}, []uint32{}
+	for _, t := range tables {
+		names[t.OID], oids = t.Configured, append(oids, t.OID)
+	}
+	traces, err := collect[DDLTrace](ctx, c, ddlTracesQuery(c.dialect()), publication, oids)
+	if err != nil {
+		return position.Validation{}, nil, client.Wrap(err, "check the outbox tables for DDL")
+	}
+	attached, err := c.attachTraces(ctx, publication, oids)
+	if err != nil {
+		return position.Validation{}, nil, client.Wrap(err, "check the outbox tables for attached partitions")
+	}
+	traces = append(traces, attached...)
+	ids := make([]string, len(traces))
+	for i, t := range traces {
+		ids[i] = t.ID
+	}
+	return position.Validation{OIDs: names.String(), DDL: strings.Join(ids, "."), Validated: pglogrepl.LSN(end)}, traces, nil
+}
+
+// partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree
+// it locks none of them, so it cannot deadlock with partition maintenance.
+const partitionsOf = `LATERAL (
+	WITH RECURSIVE level(inhrelid, inhparent) AS (
+		SELECT t.oid, 0::oid
+		UNION ALL
+		SELECT i.inhrelid, i.inhparent FROM level JOIN pg_inherits i ON i.inhparent = level.inhrelid JOIN pg_class k ON k.oid = i.inhrelid AND k.relispartition)
+	SELECT * FROM level WHERE inhparent <> 0) partitions`
+
+// ddlTracesQuery returns the query that finds, for tables $2 and their partitions in publication $1:
+//
+//   - Unlogged tables.
+//   - Tables that were unlogged for a while. SET LOGGED creates a TOAST table and links it in one transaction
+//     that changes no column. VACUUM FULL, CLUSTER, TRUNCATE and SET TABLESPACE keep the TOAST table. The server
+//     refuses SET UNLOGGED on a table that a publication lists.
+//   - Tables published through their schema that were moved: SET SCHEMA updates the row in pg_depend.
+//   - Tables that became partitions, and whose rows are now sent as their parent's.
+//
+// The catalog row of a system column (attnum -1) is as old as its table.
+func ddlTracesQuery(d dialect) string {
+	return `
+	WITH tree AS (
+		SELECT c.oid, c.relkind, c.relpersistence, c.reltoastrelid, c.relnamespace, c.oid = ANY($2::oid[]) AS root, format('%I.%I', n.nspname, c.relname) AS name,
+		       a.xmin AS created, EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = $1 AND prrelid = c.oid) AS listed
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
+		WHERE c.oid = ANY($2::oid[] || ARRAY(SELECT inhrelid FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `)))
+	SELECT 'u' || oid, format('table %s is unlogged', name), format('ALTER TABLE %s SET LOGGED', name) FROM tree WHERE relkind = 'r' AND relpersistence = 'u'
+	UNION ALL
+	SELECT 't' || t.reltoastrelid, CASE WHEN a.xmin = d.xmin
+			AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = t.oid AND xmin = a.xmin)
+			AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = t.oid AND NOT t.root AND age(xmin) BETWEEN 0 AND age(a.xmin))
+		THEN format('table %s was rewritten, as by SET UNLOGGED and SET LOGGED', name) ELSE '' END, ''
+	FROM tree t JOIN pg_attribute a ON a.attrelid = t.reltoastrelid AND a.attnum = -1
+	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.reltoastrelid AND d.deptype = 'i'
+	WHERE NOT t.listed AND NOT a.xmin = t.created
+	UNION ALL
+	SELECT concat('s', d.xmin), format('table %s was outside the published schema for a while', name), ''
+	FROM tree t JOIN ` + d.schemas + ` p ON p.pnpubid = $1 AND p.pnnspid = t.relnamespace
+	JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = t.oid AND d.refclassid = 'pg_namespace'::regclass
+	WHERE t.root AND NOT t.listed AND NOT d.xmin = t.created
+	UNION ALL
+	SELECT 'p' || t.oid, format('table %s is a partition, and is published under the name of its parent', name),
+	       format('ALTER TABLE %s DETACH PARTITION %s', (pg_identify_object('pg_class'::regclass, i.inhparent, 0)).identity, name)
+	FROM tree t JOIN pg_inherits i ON i.inhrelid = t.oid JOIN pg_publication p ON p.oid = $1 AND p.pubviaroot
+	WHERE t.root AND EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g JOIN pg_partition_ancestors(t.oid) a ON a.relid = g.relid WHERE g.relid <> t.oid)
+	ORDER BY 3 DESC, 1`
+}
+
+// attachedPartitions finds the partitions of tables $2 that existed before the transaction that attached them.
+// The catalog row of a system column (attnum -1) is as old as its table.
+const attachedPartitions = `
+	SELECT concat('a', i.inhrelid, 'x', i.xmin), format('%I.%I', n.nspname, c.relname), p.pubname::text, p.pubviaroot
+	FROM unnest($2::oid[]) t(oid), ` + partitionsOf + `
+	JOIN pg_inherits i USING (inhrelid) JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+	JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1 JOIN pg_publication p ON p.oid = $1
+	WHERE NOT a.xmin = i.xmin ORDER BY 1`
+
+// attachTraces returns a trace for each attached partition on PostgreSQL 14. That version decides whether to publish a
+// table at its first change in a session, and reconsiders only when a publication changes. It silently skips the rows of a table
+// that was written to and then attached. The catalog does not show whether a table was written to, so every one is reported.
+func (c *Conn) attachTraces(ctx context.Context, publication uint32, tables []uint32) ([]DDLTrace, error) {
+	if !c.IsPostgres14() {
+		return nil, nil
+	}
+	type partition struct {
+		ID, Name, Publication string
+		ViaRoot               bool
+	}
+	partitions, err := collect[partition](ctx, c, attachedPartitions, publication, tables)
+	var traces []DDLTrace
+	for _, p := range partitions {
+		traces = append(traces, DDLTrace{
+			ID:      p.ID,
+			Gap:     fmt.Sprintf("table %s was attached as a partition; PostgreSQL 14 skips its rows if it was written to before that (CREATE TABLE … PARTITION OF avoids this)", p.Name),
+			Refresh: fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t)", pgsql.Quote(p.Publication), p.ViaRoot),
+		})
+	}
+	return traces, err
+}

@@ -1,0 +1,101 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Slot is a row of pg_replication_slots.
+type Slot struct {
+	Plugin, Database string
+	Confirmed        pglogrepl.LSN // 0 while the slot is being created
+	Invalidated      bool          // its WAL has been removed
+	Status           string        // wal_status and, since PostgreSQL 17, invalidation_reason
+	ActivePID        int32
+	ActiveApp        string // application_name of the session that reads it
+	Failover         bool
+	TwoPhase         bool // it sends prepared transactions before they commit
+}
+
+// ReadSlot returns the connector's slot, or nil if it does not exist.
+func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) {
+	var s Slot
+	var confirmed string
+	err := c.QueryRow(ctx, `
+		SELECT coalesce(s.plugin, ''), coalesce(s.database, ''), coalesce(s.confirmed_flush_lsn, '0/0')::text, coalesce(s.wal_status, '') = 'lost',
+		       concat_ws(', ', 'wal_status ' || s.wal_status, 'invalidation_reason ' || (to_jsonb(s)->>'invalidation_reason')),
+		       coalesce(s.active_pid, 0), coalesce(a.application_name, ''), s.two_phase, coalesce((to_jsonb(s)->>'failover')::bool, false)
+		FROM pg_replication_slots s LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid
+		WHERE s.slot_name = $1`, c.Slot).
+		Scan(&s.Plugin, &s.Database, &confirmed, &s.Invalidated, &s.Status, &s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, nil
+	}
+	if err == nil {
+		s.Confirmed, err = pglogrepl.ParseLSN(confirmed)
+	}
+	if err != nil {
+		return nil, client.Wrap(err, "look up slot %q", c.Slot)
+	}
+	return &s, nil
+}
+
+// SlotUsage describes the WAL that a slot retains.
+type SlotUsage struct {
+	Now         time.Time // the server's clock
+	FlushLSN    int64
+	Retained    int64  // bytes since restart_lsn
+	Unconfirmed int64  // bytes since confirmed_flush_lsn
+	SafeBytes   *int64 // safe_wal_size; nil if max_slot_wal_keep_size is -1
+}
+
+// ReadSlotUsage returns the WAL usage of the connector's slot.
+func (c *Conn) ReadSlotUsage(ctx context.Context) (u SlotUsage, err error) {
+	err = c.QueryRow(ctx, `
+		SELECT clock_timestamp(), pg_current_wal_flush_lsn() - '0/0', coalesce(pg_current_wal_lsn() - restart_lsn, 0)::bigint,
+		       coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::bigint, safe_wal_size
+		FROM pg_replication_slots WHERE slot_name = $1`, c.Slot).Scan(&u.Now, &u.FlushLSN, &u.Retained, &u.Unconfirmed, &u.SafeBytes)
+	return u, client.Wrap(err, "read the WAL usage of slot %q", c.Slot)
+}
+
+// RequireFreeSlot returns a fault if the server cannot create another slot.
+func (c *Conn) RequireFreeSlot(ctx context.Context) error {
+	var used, limit int
+	err := c.QueryRow(ctx, "SELECT count(*), current_setting('max_replication_slots')::int FROM pg_replication_slots").Scan(&used, &limit)
+	if err != nil || used < limit {
+		return client.Wrap(err, "count the replication slots")
+	}
+	return fault.Config(fault.CodeServerSetting,
+		fmt.Sprintf("ALTER SYSTEM SET max_replication_slots = %d, then restart the server; or drop a slot whose reader has been retired, not just stopped (SELECT slot_name FROM pg_replication_slots WHERE NOT active)", limit+10), nil,
+		"no replication slot is free: max_replication_slots is %d", limit)
+}
+
+// InactiveSlotFor returns an inactive slot whose name starts with prefix and whose publication of the
+// same name includes t. It returns "" if there is none.
+func (c *Conn) InactiveSlotFor(ctx context.Context, prefix string, t pgsql.Table) (slot string, err error) {
+	err = c.QueryRow(ctx, `
+		SELECT coalesce(min(s.slot_name::text), '') FROM pg_replication_slots s JOIN pg_publication_tables p ON p.pubname = s.slot_name
+		JOIN pg_publication b ON b.pubname = p.pubname AND NOT (b.puballtables AND b.pubupdate) -- that would be a general CDC tool's
+		WHERE s.database = current_database() AND NOT s.active AND starts_with(s.slot_name::text, $1) AND p.schemaname = $2 AND p.tablename = $3`,
+		prefix, t.Schema, t.Name).Scan(&slot)
+	return slot, client.Wrap(err, "look for other slots of table %s", t)
+}
+
+// InactiveStandbySlots returns the slots in synchronized_standby_slots that have no reader, as a
+// comma-separated list.
+func (c *Conn) InactiveStandbySlots(ctx context.Context) (slots string, err error) {
+	err = c.QueryRow(ctx, `
+		SELECT coalesce(string_agg(name, ', '), '')
+		FROM (SELECT trim(both ' "' FROM n) AS name FROM unnest(string_to_array(current_setting('synchronized_standby_slots', true), ',')) n) t
+		WHERE name <> '' AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = t.name AND s.active)`).Scan(&slots)
+	return slots, client.Wrap(err, "read synchronized_standby_slots")
+}

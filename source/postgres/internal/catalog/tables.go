@@ -1,0 +1,153 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// ResolveTables checks that each configured table exists and is logged, and adds the schema to bare
+// names. It also reports whether any is partitioned. The connector's name is used in an error.
+func (c *Conn) ResolveTables(ctx context.Context, configured []pgsql.Table, connector string) (tables []pgsql.Table, partitioned bool, err error) {
+	type match struct {
+		Schema, Kind string
+		Unlogged     bool
+	}
+	tables = make([]pgsql.Table, 0, len(configured))
+	for _, t := range configured {
+		matches, err := collect[match](ctx, c, `
+			SELECT n.nspname, c.relkind::text, c.relpersistence = 'u' FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE c.relname = $1 AND ($2 = '' OR n.nspname = $2) AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
+			  AND n.nspname NOT IN ('pg_catalog', 'information_schema') AND c.relpersistence <> 't'
+			ORDER BY 1`, t.Name, t.Schema)
+		var names []pgsql.Table
+		for _, m := range matches {
+			names = append(names, pgsql.Table{Schema: m.Schema, Name: t.Name})
+		}
+		switch {
+		case err != nil:
+			return nil, false, client.Wrap(err, "look up table %s", t)
+		case len(matches) == 0:
+			return nil, false, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+cmdline.ShellQuote(connector),
+				nil, "table %s does not exist in database %q", t, c.Database())
+		case len(matches) > 1:
+			return nil, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil, "table %s is ambiguous: there are %s", t, pgsql.Join(names, " and "))
+		case matches[0].Kind != "r" && matches[0].Kind != "p":
+			return nil, false, fault.Config(fault.CodeTableUnusable, "name an ordinary table in OUTBOXD_TABLES", nil, "%s is a view or a foreign table, so its rows are not in the WAL", t)
+		case matches[0].Unlogged:
+			return nil, false, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s SET LOGGED", names[0]), nil, "table %s is unlogged, so its rows are not in the WAL", t)
+		}
+		tables, partitioned = append(tables, names[0]), partitioned || matches[0].Kind == "p"
+	}
+	return tables, partitioned, nil
+}
+
+// Table is the current identity of a configured table.
+type Table struct {
+	Configured, Current pgsql.Table
+	OID                 uint32
+	version             string // changes with each DDL statement on the table or its schema
+}
+
+// FindTables looks up tables by name, or else by their OID in known. It omits dropped tables.
+func (c *Conn) FindTables(ctx context.Context, tables []pgsql.Table, known position.TableOIDs) ([]Table, error) {
+	var found []Table
+	for _, name := range tables {
+		oids := slices.DeleteFunc(slices.Collect(maps.Keys(known)), func(oid uint32) bool { return known[oid] != name })
+		t := Table{Configured: name}
+		err := c.QueryRow(ctx, `
+			SELECT c.oid, n.nspname::text, c.relname::text, concat(c.xmin, '/', n.xmin) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE (n.nspname = $1 AND c.relname = $2 OR c.oid = ANY($3)) AND c.relkind IN ('r', 'p')
+			ORDER BY n.nspname = $1 AND c.relname = $2 DESC, c.oid DESC LIMIT 1`, name.Schema, name.Name, oids).
+			Scan(&t.OID, &t.Current.Schema, &t.Current.Name, &t.version)
+		if err == nil {
+			found = append(found, t)
+		} else if !errors.Is(err, pgx.ErrNoRows) {
+			return nil, client.Wrap(err, "look up table %s", name)
+		}
+	}
+	return found, nil
+}
+
+// FirstNonEmpty returns the quoted name of the first table that has a row visible to the session, or "".
+func (c *Conn) FirstNonEmpty(ctx context.Context, tables []pgsql.Table) (string, error) {
+	if err := c.RequireSelect(ctx, tables); err != nil {
+		return "", err
+	}
+	for _, t := range tables {
+		var hasRows bool
+		if err := c.QueryRow(ctx, fmt.Sprintf("SELECT EXISTS (SELECT FROM %s)", t)).Scan(&hasRows); err != nil {
+			return "", client.Wrap(err, "look for rows in %s", t)
+		}
+		if hasRows {
+			return t.String(), nil
+		}
+	}
+	return "", nil
+}
+
+// RequireNotRewritten fails if a table was rewritten, for example by a column type change, after the
+// transaction's snapshot was taken. Such a table appears empty. The caller must have read the tables
+// already, which locks them against later rewrites.
+func (c *Conn) RequireNotRewritten(ctx context.Context, tables []pgsql.Table) error {
+	for _, t := range tables {
+		var rewritten bool
+		err := c.QueryRow(ctx, `
+			SELECT EXISTS (SELECT FROM pg_class WHERE relfilenode <> pg_relation_filenode(oid) -- as of the snapshot, and current
+				AND (oid = $1::text::regclass OR oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))))`, t.String()).Scan(&rewritten)
+		if err != nil {
+			return client.Wrap(err, "check whether table %s was rewritten", t)
+		}
+		if rewritten {
+			return fmt.Errorf("table %s was rewritten while the snapshot was being taken, which hides its rows: starting again", t)
+		}
+	}
+	return nil
+}
+
+// RequireSelect returns a fault unless the role can read all rows of the tables.
+func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
+	for _, t := range tables {
+		var canUseSchema, canSelect, rowSecurity bool
+		err := c.QueryRow(ctx, `SELECT has_schema_privilege(n.oid, 'USAGE'), has_any_column_privilege(c.oid, 'SELECT'), row_security_active(c.oid)
+			FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`, t.Schema, t.Name).Scan(&canUseSchema, &canSelect, &rowSecurity)
+		if err != nil {
+			return client.Wrap(err, "check the privileges on %s", t)
+		}
+		var grants []string
+		if !canUseSchema {
+			grants = append(grants, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.Schema), pgsql.Quote(c.Role())))
+		}
+		if !canSelect {
+			grants = append(grants, fmt.Sprintf("GRANT SELECT ON %s TO %s;", t, pgsql.Quote(c.Role())))
+		}
+		if len(grants) > 0 {
+			return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), nil,
+				"role %q may not read %s, which OUTBOXD_START=auto and snapshot require", c.Role(), t)
+		}
+		if rowSecurity {
+			return fault.Config(fault.CodeGrantMissing, advice.BypassRowSecurity(c.Role()), nil,
+				"OUTBOXD_START=auto and snapshot read %s, and row-level security may hide rows from role %q", t, c.Role())
+		}
+	}
+	return nil
+}
+
+// CanPublish reports whether the role has the privileges to create a publication for t.
+func (c *Conn) CanPublish(ctx context.Context, t pgsql.Table) (ok bool, err error) {
+	err = c.QueryRow(ctx, `SELECT has_database_privilege(current_database(), 'CREATE') AND pg_has_role(c.relowner, 'USAGE')
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`, t.Schema, t.Name).Scan(&ok)
+	return ok, client.Wrap(err, "check the privileges on %s", t)
+}

@@ -1,0 +1,144 @@
+// Package client opens PostgreSQL connections with outboxd's session settings, and translates server
+// errors into faults for the operator.
+package client
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+const (
+	// WalsenderExitTime is how long a walsender may take to exit.
+	WalsenderExitTime = 2 * time.Second
+
+	connectTimeout = 10 * time.Second
+	senderTimeout  = 10 * time.Second // wal_sender_timeout of our replication sessions
+)
+
+// Client holds connection settings. It has no mutable state, so each goroutine can keep a copy.
+type Client struct {
+	URL string
+	// User, if not empty, overrides the URL's user.
+	User string
+	// Password, if not nil, is called for each connection. A non-empty result overrides the URL's password.
+	Password func() (string, error)
+	// Application is the application_name of every session.
+	Application string
+	// PinnedAddr, if not empty, is the only address that is dialed. While the lease is held on one
+	// of several hosts, no other may be used, even if it is a primary.
+	PinnedAddr string
+}
+
+// Validate checks the settings without connecting.
+func (c Client) Validate() error {
+	_, err := c.config(nil)
+	return err
+}
+
+func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
+	if err := checkFileSizes(c.URL); err != nil {
+		return nil, err
+	}
+	cfg, err := pgx.ParseConfig(c.URL)
+	if err != nil { // pgx masks the password in this error
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters", err, "the source URL is invalid")
+	}
+	if c.User != "" {
+		cfg.User = c.User
+	}
+	if c.Password != nil {
+		password, err := c.Password()
+		if err != nil {
+			return nil, fmt.Errorf("read the source password: %w", err)
+		}
+		if password != "" {
+			cfg.Password = password
+		}
+	}
+	if cfg.ConnectTimeout == 0 {
+		cfg.ConnectTimeout = connectTimeout
+	}
+	cfg.RuntimeParams["application_name"] = c.Application
+	setParams(&cfg.Config, sessionSettings())
+	setParams(&cfg.Config, params)
+	return cfg, requirePrimary(cfg, c.URL)
+}
+
+func (c Client) pin(dial pgconn.DialFunc) pgconn.DialFunc {
+	if c.PinnedAddr == "" {
+		return dial
+	}
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr != c.PinnedAddr {
+			return nil, fmt.Errorf("the lease is held on %s", c.PinnedAddr)
+		}
+		return dial(ctx, network, addr)
+	}
+}
+
+// Connect opens an SQL session. params are additional startup parameters.
+func (c Client) Connect(ctx context.Context, params map[string]string) (*pgx.Conn, error) {
+	cfg, err := c.config(params)
+	if err != nil {
+		return nil, err
+	}
+	cfg.DialFunc = c.pin(cfg.DialFunc)
+	conn, err := pgx.ConnectConfig(ctx, cfg)
+	if PermissionDenied(err) && rejectedParameter(err) == nil {
+		return nil, fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(cfg.Database), pgsql.Quote(cfg.User)), err,
+			"role %q may not connect to database %q", cfg.User, cfg.Database)
+	}
+	if err != nil {
+		return nil, explainConnect(&cfg.Config, fmt.Errorf("connect: %w", err))
+	}
+	if err := configureSession(ctx, conn.PgConn()); err != nil {
+		Close(conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// ConnectReplication opens a logical replication session through dial.
+func (c Client) ConnectReplication(ctx context.Context, dial pgconn.DialFunc) (*pgconn.PgConn, error) {
+	cfg, err := c.config(map[string]string{
+		"replication":        "database",
+		"wal_sender_timeout": fmt.Sprintf("%dms", senderTimeout.Milliseconds()),
+		"lock_timeout":       "0", // creating a slot waits for older transactions
+	})
+	if err != nil {
+		return nil, err
+	}
+	cfg.DialFunc = c.pin(dial)
+	conn, err := pgconn.ConnectConfig(ctx, &cfg.Config)
+	for deadline := time.Now().Add(WalsenderExitTime); NoFreeWalsender(err) && time.Now().Before(deadline); { // one of ours may still be exiting
+		time.Sleep(WalsenderExitTime / 10)
+		conn, err = pgconn.ConnectConfig(ctx, &cfg.Config)
+	}
+	if PermissionDenied(err) && rejectedParameter(err) == nil {
+		return nil, fault.Config(fault.CodeGrantMissing, fmt.Sprintf("as a superuser: ALTER ROLE %s REPLICATION", pgsql.Quote(cfg.User)), err,
+			"role %q may not replicate", cfg.User)
+	}
+	if err != nil {
+		return nil, explainConnect(&cfg.Config, fmt.Errorf("connect for replication: %w", err))
+	}
+	if err := configureSession(ctx, conn); err != nil {
+		Close(conn)
+		return nil, err
+	}
+	return conn, nil
+}
+
+// Close closes a connection, waiting at most a second. Errors are ignored, because the session ends with the socket.
+func Close(conn interface{ Close(context.Context) error }) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx)
+}

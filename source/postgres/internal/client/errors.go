@@ -1,0 +1,142 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// Wrap prefixes err with the operation that failed. If retrying cannot help, it returns a fault that
+// names the fix. It returns nil if err is nil.
+func Wrap(err error, format string, args ...any) error {
+	if err == nil {
+		return nil
+	}
+	return explain(fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err))
+}
+
+func explain(err error) error {
+	if fault.As(err) != nil {
+		return err
+	}
+	var pg *pgconn.PgError
+	switch {
+	case certificateRejected(err):
+		return fault.Config(fault.CodeConfig, "set sslrootcert to the CA that signed the server's certificate, and use a host name that the certificate lists; sslmode=verify-ca skips the name check, and sslmode=require without sslrootcert verifies nothing", err, "the server's certificate is not accepted")
+	case strings.Contains(err.Error(), "remote error: tls: "): // crypto/tls has no type for it
+		return fault.Config(fault.CodeAccessDenied, "check that sslcert and sslkey are signed by a CA in the server's ssl_ca_file and have not expired", err, "the server rejected the TLS handshake, usually because of the client certificate")
+	case !errors.As(err, &pg):
+		return err
+	}
+	switch pg.Code {
+	case "28P01": // invalid_password
+		err = pg // drop the errors of earlier connection attempts
+		fallthrough
+	case "28000": // invalid_authorization_specification
+		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, the client certificate if the server requires one, and the server's pg_hba.conf", err, "database authentication failed")
+	case "3D000": // invalid_catalog_name
+		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", pg, "the database does not exist")
+	case insufficientPrivilege:
+		return fault.Config(fault.CodeGrantMissing, "grant the privilege named in the message to outboxd's role", err, "a privilege is missing")
+	case "08P01": // protocol_violation: PgBouncer rejects startup parameters that PostgreSQL accepts
+		return poolerError(err)
+	}
+	if strings.Contains(pg.Message, "RDS Proxy") || strings.Contains(strings.ToLower(pg.Message), "pgbouncer") {
+		return poolerError(err)
+	}
+	return err
+}
+
+// explainConnect extends explain with the errors of a connection attempt.
+func explainConnect(c *pgconn.Config, err error) error {
+	tlsRequired := c.TLSConfig != nil
+	for _, f := range c.Fallbacks {
+		tlsRequired = tlsRequired && f.TLSConfig != nil
+	}
+	if tlsRequired && strings.Contains(err.Error(), "server refused TLS connection") { // pgx has no type for it
+		return fault.Config(fault.CodeConfig, "enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection", err, "the server offers no TLS, but sslmode requires it")
+	}
+	if NoFreeWalsender(err) {
+		return fault.Config(fault.CodeServerSetting, "raise max_wal_senders and restart the server, standbys first; or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)", err,
+			"no replication connection is free: max_wal_senders is exhausted; nothing is lost")
+	}
+	switch pg := rejectedParameter(err); {
+	case pg == nil:
+		return explain(err)
+	case strings.Contains(pg.Message, "idle_session_timeout"): // set by outboxd; added in PostgreSQL 14
+		return TooOld("13 or older")
+	default:
+		return fault.Config(fault.CodeConfig, "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES", pg,
+			"the server rejects a parameter of the source URL")
+	}
+}
+
+// TooOld reports an unsupported server version.
+func TooOld(version string) error {
+	return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14 or newer", nil, "the server is PostgreSQL %s; outboxd needs PostgreSQL 14 or newer", version)
+}
+
+// rejectedParameter returns the server's error if a connection failed because of a startup parameter.
+func rejectedParameter(err error) *pgconn.PgError {
+	var pg *pgconn.PgError
+	if errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601") {
+		return pg
+	}
+	return nil
+}
+
+const insufficientPrivilege = "42501"
+
+// HasCode reports whether err is a server error with the given SQLSTATE.
+func HasCode(err error, code string) bool {
+	var pg *pgconn.PgError
+	return errors.As(err, &pg) && pg.Code == code
+}
+
+// PermissionDenied reports whether err is the server's insufficient_privilege error.
+func PermissionDenied(err error) bool { return HasCode(err, insufficientPrivilege) }
+
+// NoFreeWalsender reports whether a connection failed because max_wal_senders is exhausted.
+func NoFreeWalsender(err error) bool {
+	return HasCode(err, "53300") && strings.Contains(err.Error(), "max_wal_senders")
+}
+
+// certificateRejected also matches bare x509 errors, which pgx returns with sslmode=verify-ca.
+func certificateRejected(err error) bool {
+	var verification *tls.CertificateVerificationError
+	var authority x509.UnknownAuthorityError
+	var invalid x509.CertificateInvalidError
+	var name x509.HostnameError
+	return errors.As(err, &verification) || errors.As(err, &authority) || errors.As(err, &invalid) || errors.As(err, &name)
+}
+
+func poolerError(cause error) error {
+	return fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to the address of the database server itself", cause,
+		"the source URL points to a connection pooler (such as PgBouncer or RDS Proxy), but the lease and replication need dedicated sessions")
+}
+
+// RejectPooler detects a pooler that accepted the connection. A lock taken through it would pass to
+// the next client of the pooled session. conn must have been opened with an idle_session_timeout.
+func RejectPooler(ctx context.Context, conn *pgx.Conn) error {
+	var pid uint32
+	var timeout string
+	err := conn.QueryRow(ctx, `SELECT pg_backend_pid(), current_setting('idle_session_timeout')`, pgx.QueryExecModeSimpleProtocol).Scan(&pid, &timeout)
+	if err != nil {
+		return Wrap(err, "identify the session")
+	}
+	if announced := conn.PgConn().PID(); announced != pid {
+		return poolerError(fmt.Errorf("the session was announced with pid %d, but has pid %d on the server", announced, pid))
+	}
+	if timeout == "0" {
+		return poolerError(errors.New("the lease session's idle_session_timeout did not reach the server"))
+	}
+	return nil
+}

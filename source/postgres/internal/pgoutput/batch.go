@@ -1,0 +1,140 @@
+package pgoutput
+
+import (
+	"github.com/jackc/pglogrepl"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Batch limits. A larger transaction is delivered in pieces.
+const (
+	batchRows  = 1000
+	batchBytes = 256 << 10
+)
+
+// Allocation sizes. Rows, values, transactions and row data are carved from larger blocks.
+const (
+	arenaBytes = 128 << 10
+	rowSlab    = 128
+	valueSlab  = 1024
+	txSlab     = 64
+)
+
+// batchBuilder buffers rows until they are taken as a batch.
+type batchBuilder struct {
+	rows      []source.Row
+	bytes     int
+	commits   []commitPoint
+	committed int           // rows[:committed] belong to committed transactions
+	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
+
+	arena  []byte
+	values []source.Value
+	txs    []source.Tx
+}
+
+// commitPoint is the end of a transaction within a batch.
+type commitPoint struct {
+	rows int // number of rows before it
+	lsn  pglogrepl.LSN
+}
+
+func (b *batchBuilder) newTx() *source.Tx {
+	if len(b.txs) == 0 {
+		b.txs = make([]source.Tx, txSlab)
+	}
+	tx := &b.txs[0]
+	b.txs = b.txs[1:]
+	return tx
+}
+
+func (b *batchBuilder) newValues(n int) []source.Value {
+	if len(b.values) < n {
+		b.values = make([]source.Value, max(valueSlab, n))
+	}
+	v := b.values[:n:n]
+	b.values = b.values[n:]
+	return v
+}
+
+// retain adds a row's data to the batch, copying it unless it is owned.
+func (b *batchBuilder) retain(data []byte, owned bool) []byte {
+	b.bytes += len(data)
+	if owned {
+		return data
+	}
+	if cap(b.arena)-len(b.arena) < len(data) {
+		b.arena = make([]byte, 0, max(arenaBytes, len(data)))
+	}
+	start := len(b.arena)
+	b.arena = append(b.arena, data...)
+	return b.arena[start:len(b.arena):len(b.arena)]
+}
+
+func (b *batchBuilder) commit(end pglogrepl.LSN) {
+	b.lsn, b.committed = end, len(b.rows)
+	if n := len(b.commits); n > 0 && b.commits[n-1].rows == b.committed {
+		b.commits[n-1].lsn = end // the transaction had no outbox rows
+	} else {
+		b.commits = append(b.commits, commitPoint{b.committed, end})
+	}
+}
+
+func (b *batchBuilder) full() bool { return len(b.rows) >= batchRows || b.bytes >= batchBytes }
+
+// take implements Decoder.Batch. prefix is the encoded position without its LSN.
+func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LSN, ok bool) {
+	switch {
+	case b.lsn != 0:
+		batch, lsn = source.Batch{Rows: b.rows[:b.committed:b.committed], Position: positionAt(prefix, b.lsn), At: positionsWithin(prefix, b.commits)}, b.lsn
+	case b.full():
+		batch = source.Batch{Rows: b.rows[:len(b.rows):len(b.rows)]}
+	default:
+		return batch, 0, false
+	}
+	rest := b.rows[len(batch.Rows):]
+	if need := len(b.rows); cap(rest) < need { // expect the next batch to be as large as this one
+		rest = append(make([]source.Row, 0, max(rowSlab, need)), rest...)
+	}
+	b.rows = rest
+	b.bytes, b.committed, b.lsn, b.commits = 0, 0, 0, make([]commitPoint, 0, len(b.commits))
+	return batch, lsn, true
+}
+
+// positionsWithin returns a Batch.At function. It runs on another goroutine, so it shares no decoder state.
+func positionsWithin(prefix string, commits []commitPoint) func(int) source.Position {
+	return func(rows int) source.Position {
+		for _, c := range commits {
+			if c.rows == rows {
+				return positionAt(prefix, c.lsn)
+			}
+		}
+		return ""
+	}
+}
+
+func positionAt(prefix string, lsn pglogrepl.LSN) source.Position {
+	return source.Position(prefix + string(formatLSN(uint64(lsn), new(lsnBuffer))))
+}
+
+// lsnBuffer holds the longest LSN: two eight-digit numbers and a slash.
+type lsnBuffer [17]byte
+
+// formatLSN matches pglogrepl.LSN.String at a tenth of the cost, which matters for one-row transactions.
+func formatLSN(lsn uint64, b *lsnBuffer) []byte {
+	const digits = "0123456789ABCDEF"
+	i := len(b)
+	for _, half := range [2]uint32{uint32(lsn), uint32(lsn >> 32)} {
+		for {
+			i--
+			b[i] = digits[half&15]
+			if half >>= 4; half == 0 {
+				break
+			}
+		}
+		if i--; i >= 0 {
+			b[i] = '/'
+		}
+	}
+	return b[i+1:]
+}

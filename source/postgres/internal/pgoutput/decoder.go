@@ -1,0 +1,360 @@
+// Package pgoutput decodes the output of PostgreSQL's pgoutput plugin into batches of rows. It does
+// no I/O and does not allocate per row.
+//
+// The format is protocol version 1 of "Logical Replication Message Formats" in the PostgreSQL manual.
+package pgoutput
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/texts"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+var (
+	// ErrTruncated reports a message that ends early.
+	ErrTruncated = errors.New("truncated message")
+	// ErrUnknownRelation reports a row that no Relation message preceded.
+	ErrUnknownRelation = errors.New("row of a table without a Relation message")
+)
+
+// Epoch is 2000-01-01, the origin of the protocol's timestamps, in Unix microseconds.
+const Epoch = 946684800000000
+
+// restartIdentity is the option bit of TRUNCATE … RESTART IDENTITY.
+const restartIdentity = 2
+
+// Config describes what a Decoder extracts.
+type Config struct {
+	// Start is the position at which the stream starts, and the template for later positions.
+	Start position.Position
+	// Tables are the outbox tables. Rows of other tables are ignored.
+	Tables []pgsql.Table
+	// MessagePrefix selects the logical messages that are events. If it is empty, none are.
+	MessagePrefix string
+	OnUpdate      source.OnUpdate
+	// BaseTypes maps user-defined types to their base types. LookupBaseType, which may be nil, is
+	// called for a type that BaseTypes lacks.
+	BaseTypes      map[uint32]uint32
+	LookupBaseType func(oid uint32) (base uint32, err error)
+	// NotNull lists the NOT NULL columns, which the stream does not mark.
+	NotNull map[Column]bool
+	// Validations delivers the results of periodic catalog checks. It must be buffered, or nil.
+	Validations <-chan position.Validation
+	Logger      *zap.Logger
+}
+
+// Column names a column of a table.
+type Column struct {
+	Table pgsql.Table
+	Name  string
+}
+
+// Decoder turns pgoutput messages into batches. It is not safe for concurrent use.
+type Decoder struct {
+	log      *zap.Logger
+	tables   tableTracker
+	types    typeCache
+	batch    batchBuilder
+	messages *messageParser // nil if logical messages are not events
+	notNull  map[Column]bool
+	onUpdate source.OnUpdate
+
+	// The current transaction.
+	tx        *source.Tx // nil between transactions
+	commitLSN pglogrepl.LSN
+	nextIndex uint32
+	txEmpty   bool // only Begin and Origin messages so far
+	txIDs     texts.Slab
+
+	emptyTxEnd     pglogrepl.LSN
+	ignored        uint64 // messages that were not events
+	updates        uint64 // updates of outbox rows
+	updateWarnedAt time.Time
+}
+
+// NewDecoder returns a Decoder for a stream that starts at cfg.Start.
+func NewDecoder(cfg Config) *Decoder {
+	d := &Decoder{log: cfg.Logger, tables: newTableTracker(cfg), types: newTypeCache(cfg), notNull: cfg.NotNull, onUpdate: cfg.OnUpdate}
+	if cfg.MessagePrefix != "" {
+		d.messages = &messageParser{prefix: cfg.MessagePrefix, log: cfg.Logger, tables: map[string]*source.Table{}}
+	}
+	return d
+}
+
+// Decode processes one message. If owned is set, rows refer to m, which the caller must not reuse.
+// Otherwise they get a copy.
+func (d *Decoder) Decode(m []byte, owned bool) error {
+	if len(m) == 0 {
+		return ErrTruncated
+	}
+	r := reader{rest: m[1:]}
+	if m[0] != 'C' && m[0] != 'O' {
+		d.txEmpty = m[0] == 'B'
+	}
+	switch m[0] {
+	case 'I':
+		return d.insert(&r, owned)
+	case 'B':
+		return d.begin(&r)
+	case 'C':
+		return d.commit(&r)
+	case 'R':
+		return d.relation(&r)
+	case 'Y':
+		return d.types.define(&r)
+	case 'T':
+		return d.truncate(&r)
+	case 'M':
+		return d.logicalMessage(&r, owned)
+	case 'U':
+		return d.update(&r)
+	case 'O':
+		// If the session set no origin LSN and time, Begin carries the time of an earlier commit.
+		if r.uint64() == 0 && d.tx != nil {
+			d.tx.CommitAt = time.Now().UTC()
+		}
+		d.ignored++
+		return nil
+	case 'D': // a publication that outboxd did not create may include deletes
+		d.ignored++
+		return nil
+	}
+	return fmt.Errorf("unknown message type %q", m[0]) // I5
+}
+
+// Full reports whether the buffered rows should be taken with Batch before decoding continues.
+func (d *Decoder) Full() bool { return d.batch.full() }
+
+// Batch removes and returns the committed transactions, with the LSN of the batch's position. If
+// there are none and the decoder is full, it returns part of the open transaction, without a position
+// (I3). Otherwise ok is false.
+func (d *Decoder) Batch() (b source.Batch, lsn pglogrepl.LSN, ok bool) {
+	return d.batch.take(d.tables.prefix)
+}
+
+// InTransaction reports whether a Begin message awaits its Commit.
+func (d *Decoder) InTransaction() bool { return d.tx != nil }
+
+// Idle reports whether no transaction is open and Batch has nothing to return.
+func (d *Decoder) Idle() bool { return d.tx == nil && len(d.batch.rows) == 0 && d.batch.lsn == 0 }
+
+// EmptyTxEnd returns the end of the last empty transaction that produced no batch.
+func (d *Decoder) EmptyTxEnd() pglogrepl.LSN { return d.emptyTxEnd }
+
+// Position returns the stream's position at lsn.
+func (d *Decoder) Position(lsn pglogrepl.LSN) source.Position {
+	return positionAt(d.tables.prefix, lsn)
+}
+
+// Delivered reports that all rows before lsn have been passed on. Later positions then include any
+// catalog validation up to lsn.
+func (d *Decoder) Delivered(lsn pglogrepl.LSN) { d.tables.applyValidation(lsn) }
+
+func (d *Decoder) begin(r *reader) error {
+	commitLSN, micros := r.uint64(), r.uint64()
+	if d.tx != nil {
+		return errors.New("a transaction begins inside another")
+	}
+	d.tx = d.batch.newTx()
+	*d.tx = source.Tx{CommitAt: time.UnixMicro(int64(micros) + Epoch).UTC(), ID: d.txID(commitLSN)}
+	if micros == 0 { // a session with a replication origin that set no commit time
+		d.tx.CommitAt = time.Now().UTC()
+	}
+	d.nextIndex, d.commitLSN = 0, pglogrepl.LSN(commitLSN)
+	return r.err()
+}
+
+func (d *Decoder) txID(lsn uint64) string { return d.txIDs.Text(formatLSN(lsn, new(lsnBuffer))) }
+
+func (d *Decoder) commit(r *reader) error {
+	r.skip(1 + 8) // flags, LSN of the commit record
+	// The position is the end of the commit record, because the server resends every transaction
+	// that ends after the confirmed LSN (I3).
+	end := pglogrepl.LSN(r.uint64())
+	if d.tx == nil {
+		return errors.New("a commit outside of a transaction")
+	}
+	d.tx = nil
+	if d.txEmpty && d.batch.lsn == 0 {
+		// PostgreSQL 14 sends an empty transaction for each one on other tables. It must not start a batch.
+		d.emptyTxEnd = end
+	} else {
+		d.batch.commit(end)
+	}
+	return r.err()
+}
+
+func (d *Decoder) relation(r *reader) error {
+	oid := r.uint32()
+	logged := pgsql.Table{Schema: r.string(), Name: r.string()}
+	name, outbox := d.tables.resolve(oid, logged, d.commitLSN)
+	t := &source.Table{Schema: name.Schema, Name: name.Name}
+	r.skip(1) // replica identity
+	for range r.uint16() {
+		r.skip(1) // key flag
+		column, typeOID, modifier := r.string(), r.uint32(), int32(r.uint32())
+		if r.truncated {
+			return ErrTruncated
+		}
+		if !outbox {
+			continue
+		}
+		base, err := d.types.base(typeOID)
+		if err != nil {
+			return fmt.Errorf("table %s, column %q: %w", t, column, err)
+		}
+		t.Columns = append(t.Columns, source.Column{
+			Name: column, Kind: KindOf(base), Type: d.types.name(typeOID) + formatModifier(typeOID, modifier), NotNull: d.notNull[Column{name, column}],
+		})
+	}
+	d.tables.relations[oid] = relation{table: t, outbox: outbox, renamed: name != logged, onUpdate: d.onUpdate.For(t)}
+	return r.err()
+}
+
+func (d *Decoder) insert(r *reader, owned bool) error {
+	oid := r.uint32()
+	rel, ok := d.tables.relations[oid]
+	if !ok {
+		return ErrUnknownRelation
+	}
+	if !rel.outbox {
+		d.ignored++
+		return nil
+	}
+	if d.tx == nil {
+		return errors.New("a row outside of a transaction")
+	}
+	if rel.renamed {
+		d.tables.insertedAfterRename(oid)
+	}
+	if r.byte() != 'N' {
+		return errors.New("an insert without a new tuple")
+	}
+	n := int(r.uint16())
+	if n != len(rel.table.Columns) {
+		return fmt.Errorf("table %s has %d columns, but its row has %d", rel.table, len(rel.table.Columns), n)
+	}
+	values := d.batch.newValues(n)
+	tuple := reader{d.batch.retain(r.rest, owned), r.truncated}
+	if err := decodeTuple(&tuple, rel.table, values); err != nil {
+		return fmt.Errorf("table %s: %w", rel.table, err)
+	}
+	d.addRow(rel.table, values, len(r.rest))
+	return nil
+}
+
+func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
+	d.batch.rows = append(d.batch.rows, source.Row{Table: table, Tx: d.tx, Index: d.nextIndex, Size: uint32(size), Values: values})
+	d.nextIndex++
+}
+
+// decodeTuple fills values with slices of r's buffer.
+func decodeTuple(r *reader, table *source.Table, values []source.Value) error {
+	for i := range values {
+		switch format := r.byte(); format {
+		case 'n':
+			values[i] = source.Value{State: source.Null}
+		case 'u': // an unchanged TOAST value, which is not NULL
+			values[i] = source.Value{State: source.Absent}
+		case 't':
+			data := r.bytes(int(r.uint32()))
+			if table.Columns[i].Kind == source.Bytes && !r.truncated {
+				var err error
+				if data, err = decodeBytea(data); err != nil {
+					return fmt.Errorf("column %q: %w", table.Columns[i].Name, err)
+				}
+			}
+			values[i] = source.Value{Data: data, State: source.Present}
+		default:
+			if r.truncated {
+				return ErrTruncated
+			}
+			return fmt.Errorf("column %q: unknown value format %q", table.Columns[i].Name, format)
+		}
+	}
+	return r.err()
+}
+
+// update applies OUTBOXD_ON_UPDATE. A publication that outboxd created includes no updates.
+func (d *Decoder) update(r *reader) error {
+	d.ignored++
+	rel := d.tables.relations[r.uint32()]
+	if !rel.outbox || rel.onUpdate == source.UpdateIgnore {
+		return r.err()
+	}
+	if rel.onUpdate == source.UpdateStop {
+		return fault.Refused("updates are never published; if the update is intended, set OUTBOXD_ON_UPDATE to ignore or warn", nil,
+			"an outbox row of %s was updated and OUTBOXD_ON_UPDATE is stop", rel.table)
+	}
+	d.updates++
+	if now := time.Now(); now.Sub(d.updateWarnedAt) >= time.Minute {
+		d.updateWarnedAt = now
+		d.log.Warn("outbox rows were updated; updates are never published", zap.Stringer("table", rel.table), zap.Uint64("updates", d.updates))
+	}
+	return r.err()
+}
+
+// truncate warns if an outbox table was truncated. A publication that outboxd created includes no truncations.
+func (d *Decoder) truncate(r *reader) error {
+	d.ignored++
+	n, options := int(r.uint32()), r.byte()
+	for range n {
+		rel := d.tables.relations[r.uint32()]
+		if r.truncated {
+			return ErrTruncated
+		}
+		if !rel.outbox {
+			continue
+		}
+		if d.tx == nil {
+			return errors.New("a truncation outside of a transaction")
+		}
+		d.log.Warn("an outbox table was truncated; event ids may be reused",
+			zap.Stringer("table", rel.table), zap.Bool("restart_identity", options&restartIdentity != 0), zap.String("transaction", d.tx.ID),
+			zap.String("fix", "if consumers detect duplicates by event id, use DELETE, or TRUNCATE without RESTART IDENTITY"))
+	}
+	return r.err()
+}
+
+// logicalMessage handles the output of pg_logical_emit_message.
+func (d *Decoder) logicalMessage(r *reader, owned bool) error {
+	if d.messages == nil {
+		d.ignored++
+		return nil
+	}
+	transactional, lsn, prefix := r.byte()&1 != 0, pglogrepl.LSN(r.uint64()), r.string()
+	content := r.bytes(int(r.uint32()))
+	switch {
+	case r.truncated:
+		return ErrTruncated
+	case prefix != d.messages.prefix:
+		d.ignored++
+		return nil
+	case !transactional:
+		d.ignored++
+		d.messages.warnNonTransactional(lsn)
+		return nil
+	case d.tx == nil:
+		return errors.New("a transactional message outside of a transaction")
+	}
+	table, err := d.messages.parse(d.batch.retain(content, owned))
+	if err != nil {
+		return fault.Refused("fix the code that writes the message; to skip this one, see docs/errors.md#event_refused", nil,
+			"the message with prefix %q at %s, event %d of transaction %s, %v", prefix, lsn, d.nextIndex, d.tx.ID, err)
+	}
+	values := d.batch.newValues(len(table.Columns))
+	for i := range values {
+		values[i] = d.messages.members[i].value
+	}
+	d.addRow(table, values, len(content))
+	return nil
+}

@@ -1,0 +1,116 @@
+package pgoutput
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// FirstUserType is the lowest OID that pgoutput describes with a Type message. Lower OIDs are built in
+// and mean the same on every server.
+const FirstUserType = 10000
+
+var builtinTypes = pgtype.NewMap()
+
+// typeCache holds the names and base types of user-defined types.
+type typeCache struct {
+	names  map[uint32]string
+	bases  map[uint32]uint32
+	lookup func(oid uint32) (base uint32, err error)
+}
+
+func newTypeCache(cfg Config) typeCache {
+	c := typeCache{names: map[uint32]string{}, bases: map[uint32]uint32{}, lookup: cfg.LookupBaseType}
+	maps.Copy(c.bases, cfg.BaseTypes)
+	return c
+}
+
+// define handles a Type message.
+func (c *typeCache) define(r *reader) error {
+	oid, schema, name := r.uint32(), r.string(), r.string()
+	if schema != "" && schema != "pg_catalog" {
+		name = schema + "." + name
+	}
+	c.names[oid] = name
+	return r.err()
+}
+
+// base returns a domain's base type, or oid itself for any other type.
+func (c *typeCache) base(oid uint32) (uint32, error) {
+	if base, ok := c.bases[oid]; ok {
+		return base, nil
+	}
+	if oid < FirstUserType || c.lookup == nil {
+		return oid, nil
+	}
+	base, err := c.lookup(oid)
+	if err != nil {
+		return 0, err
+	}
+	c.bases[oid] = base
+	return base, nil
+}
+
+func (c *typeCache) name(oid uint32) string {
+	if name, ok := c.names[oid]; ok {
+		return name
+	}
+	if t, ok := builtinTypes.TypeForOID(oid); ok {
+		return t.Name
+	}
+	return fmt.Sprintf("oid %d", oid)
+}
+
+// formatModifier returns the precision and scale of the types whose text depends on them.
+func formatModifier(oid uint32, modifier int32) string {
+	switch {
+	case modifier < 0:
+	case oid == pgtype.NumericOID && modifier >= 4:
+		return fmt.Sprintf("(%d,%d)", (modifier-4)>>16&0xffff, ((modifier-4)&0x7ff^0x400)-0x400)
+	case oid == pgtype.TimeOID, oid == pgtype.TimestampOID, oid == pgtype.TimestamptzOID:
+		return fmt.Sprintf("(%d)", modifier)
+	}
+	return ""
+}
+
+// KindOf classifies a type. For a domain, pass its base type. Enums and composite types are text.
+func KindOf(oid uint32) source.Kind {
+	switch oid {
+	case pgtype.JSONOID, pgtype.JSONBOID:
+		return source.JSON
+	case pgtype.ByteaOID:
+		return source.Bytes
+	case pgtype.BoolOID:
+		return source.Boolean
+	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.OIDOID, pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID:
+		return source.Number
+	case pgtype.DateOID, pgtype.TimeOID, pgtype.TimetzOID, pgtype.TimestampOID, pgtype.TimestamptzOID:
+		return source.Time
+	}
+	return source.Text
+}
+
+// DecodeText converts a column's text in a query result, in place, to the value that the stream would yield.
+func DecodeText(c source.Column, text []byte) ([]byte, error) {
+	if c.Kind != source.Bytes {
+		return text, nil
+	}
+	return decodeBytea(text)
+}
+
+// decodeBytea decodes the bytea_output=hex format in place.
+func decodeBytea(text []byte) ([]byte, error) {
+	if len(text) < 2 || text[0] != '\\' || text[1] != 'x' {
+		return nil, errors.New("decode bytea: not in hex format")
+	}
+	n, err := hex.Decode(text, text[2:])
+	if err != nil {
+		return nil, fmt.Errorf("decode bytea: %w", err)
+	}
+	return text[:n:n], nil
+}

@@ -1,0 +1,121 @@
+package position
+
+import (
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Marks identify the catalog rows that make up a publication. They reveal a publication that was
+// altered and then restored: rows committed in between are silently missing from the stream.
+type Marks struct {
+	// Version is the xmin of the pg_publication row, which ALTER PUBLICATION … SET changes.
+	// It is empty if the position has no marks.
+	Version string
+	// Tables maps each table to the OIDs of the catalog entries that publish it, joined by "+".
+	// ADD TABLE and SET TABLE create new entries.
+	Tables map[pgsql.Table]string
+}
+
+// String returns the stored form.
+func (m Marks) String() string {
+	if m.Version == "" {
+		return ""
+	}
+	text := m.Version
+	for _, t := range slices.SortedFunc(maps.Keys(m.Tables), pgsql.Compare) {
+		text += "," + tableField(t, m.Tables[t])
+	}
+	return text
+}
+
+func parseMarks(text string) (Marks, error) {
+	if text == "" {
+		return Marks{}, nil
+	}
+	fields := strings.Split(text, ",")
+	m := Marks{Version: fields[0], Tables: make(map[pgsql.Table]string)}
+	for _, f := range fields[1:] {
+		t, entries, err := parseTableField(f)
+		if err != nil {
+			return Marks{}, err
+		}
+		m.Tables[t] = entries
+	}
+	return m, nil
+}
+
+// Diff describes how the publication changed from m to current, or returns "". It compares only the
+// tables that both have.
+func (m Marks) Diff(current Marks) string {
+	if m.Version == "" {
+		return ""
+	}
+	for t, before := range m.Tables {
+		if now, ok := current.Tables[t]; ok && !ShareEntry(now, before) {
+			return fmt.Sprintf("table %s was replaced, removed and added again, or given a row filter or a column list", t)
+		}
+	}
+	if m.Version != current.Version {
+		return "its options or its owner were changed"
+	}
+	return ""
+}
+
+// ShareEntry reports whether two values of Marks.Tables have a catalog entry in common. That entry
+// then published the table throughout.
+func ShareEntry(a, b string) bool {
+	return slices.ContainsFunc(strings.Split(a, "+"), func(entry string) bool { return slices.Contains(strings.Split(b, "+"), entry) })
+}
+
+// TableOIDs maps each followed relation to the configured name that its rows are published under.
+// A rename keeps the OID. A name has several entries while a replaced table is still in use.
+type TableOIDs map[uint32]pgsql.Table
+
+// String returns the stored form.
+func (o TableOIDs) String() string {
+	var fields []string
+	for _, oid := range slices.Sorted(maps.Keys(o)) {
+		fields = append(fields, tableField(o[oid], fmt.Sprint(oid)))
+	}
+	return strings.Join(fields, ",")
+}
+
+func parseOIDs(text string) (TableOIDs, error) {
+	oids := TableOIDs{}
+	for field := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' }) {
+		t, value, err := parseTableField(field)
+		if err != nil {
+			return nil, err
+		}
+		oid, err := strconv.ParseUint(value, 10, 32)
+		if err != nil {
+			return nil, fmt.Errorf("OID of table %s: %w", t, err)
+		}
+		oids[uint32(oid)] = t
+	}
+	return oids, nil
+}
+
+// tableField encodes "schema.name:value".
+func tableField(t pgsql.Table, value string) string {
+	schema := strings.ReplaceAll(url.QueryEscape(t.Schema), ".", "%2E") // the first dot ends the schema
+	return schema + "." + url.QueryEscape(t.Name) + ":" + value
+}
+
+func parseTableField(field string) (t pgsql.Table, value string, err error) {
+	name, value, hasValue := strings.Cut(field, ":")
+	schema, table, hasSchema := strings.Cut(name, ".")
+	if t.Schema, err = url.QueryUnescape(schema); err == nil {
+		t.Name, err = url.QueryUnescape(table)
+	}
+	if err != nil || !hasValue || !hasSchema {
+		return t, "", fmt.Errorf("malformed table entry %q", field)
+	}
+	return t, value, nil
+}

@@ -1,0 +1,84 @@
+package replconn
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/outboxd/outboxd/internal/heaplimit"
+)
+
+const (
+	bufferBytes = 256 << 10       // initial size; the buffer grows to fit a message
+	largeBytes  = 8 * bufferBytes // a larger message keeps its buffer instead of being copied
+	headerBytes = 5               // message type and length
+)
+
+// buffer splits received bytes into protocol messages without copying them.
+type buffer struct {
+	data []byte
+	r, w int // data[r:w] is received but not yet parsed
+}
+
+// adopt takes the messages that pgconn read before the connection was hijacked.
+func (b *buffer) adopt(f *pgproto3.Frontend) error {
+	for f.ReadBufferLen() > 0 {
+		m, err := f.Receive()
+		if err != nil {
+			return err
+		}
+		if b.data, err = m.Encode(b.data[:b.w]); err != nil {
+			return err
+		}
+		b.w, b.data = len(b.data), b.data[:cap(b.data)]
+	}
+	return nil
+}
+
+// next returns the next message with its header, or nil if it is incomplete. If owned is set, the
+// buffer has let go of the message's memory, so that a large row is in memory only once.
+func (b *buffer) next() (message []byte, owned bool, err error) {
+	if b.w-b.r < headerBytes {
+		return nil, false, nil
+	}
+	length := int(binary.BigEndian.Uint32(b.data[b.r+1:])) // excludes the type byte
+	if length < 4 || length > 1<<30+64 {
+		return nil, false, fmt.Errorf("read the stream: invalid message length %d", length)
+	}
+	if b.w-b.r < 1+length {
+		return nil, false, b.reserve(1 + length)
+	}
+	message = b.data[b.r : b.r+1+length]
+	b.r += len(message)
+	if owned = len(b.data) > largeBytes && b.r == b.w; owned {
+		*b = buffer{data: make([]byte, bufferBytes)}
+	}
+	return message, owned, nil
+}
+
+// reserve ensures that the current message fits if it has n bytes.
+func (b *buffer) reserve(n int) error {
+	if n <= len(b.data)-b.r {
+		return nil
+	}
+	data := b.data
+	if n > len(data) {
+		if err := heaplimit.Check(int64(n)); err != nil {
+			return err
+		}
+		data = make([]byte, n)
+	}
+	b.w = copy(data, b.data[b.r:b.w])
+	b.r, b.data = 0, data
+	return nil
+}
+
+// free moves the unparsed bytes to the front and returns the space after them.
+func (b *buffer) free() []byte {
+	if b.r > 0 {
+		b.w = copy(b.data, b.data[b.r:b.w])
+		b.r = 0
+	}
+	return b.data[b.w:]
+}

@@ -1,0 +1,205 @@
+// Package replconn implements a logical replication connection: its commands, the stream of WAL
+// messages with status updates and idle progress, and the socket tuning that makes bulk reads cheap.
+package replconn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Options say what a Conn reads.
+type Options struct {
+	Slot, Publication string
+	// Messages requests logical messages in addition to rows.
+	Messages bool
+}
+
+// Conn is a replication connection. It is not safe for concurrent use.
+type Conn struct {
+	pg   *pgconn.PgConn
+	opts Options
+}
+
+// Connect opens a replication connection.
+func Connect(ctx context.Context, c client.Client, opts Options) (*Conn, error) {
+	pg, err := c.ConnectReplication(ctx, dial)
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{pg, opts}, nil
+}
+
+// Close closes the connection. It does nothing once a Stream has taken the connection over.
+func (c *Conn) Close() { client.Close(c.pg) }
+
+// PID returns the process ID of the walsender.
+func (c *Conn) PID() uint32 { return c.pg.PID() }
+
+// Identity distinguishes a cluster and its history from others.
+type Identity struct {
+	System   string // system identifier
+	Timeline int32
+	Database string
+}
+
+// Identify runs IDENTIFY_SYSTEM.
+func (c *Conn) Identify(ctx context.Context) (Identity, error) {
+	r, err := pglogrepl.IdentifySystem(ctx, c.pg)
+	return Identity{System: r.SystemID, Timeline: r.Timeline, Database: r.DBName}, client.Wrap(err, "identify system")
+}
+
+// SwitchPoint returns the LSN at which the history of timeline current left timeline ancestor, or 0 if
+// current does not descend from it.
+func (c *Conn) SwitchPoint(ctx context.Context, current, ancestor int32) (lsn pglogrepl.LSN, err error) {
+	h, err := pglogrepl.TimelineHistory(ctx, c.pg, current)
+	if err == nil {
+		lsn, err = parseSwitchPoint(string(h.Content), ancestor)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the history of timeline %d: %w", current, err)
+	}
+	return lsn, nil
+}
+
+func parseSwitchPoint(history string, timeline int32) (pglogrepl.LSN, error) {
+	for line := range strings.Lines(history) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+		n, err := strconv.ParseInt(fields[0], 10, 32)
+		if err != nil {
+			return 0, fmt.Errorf("invalid timeline %q", fields[0])
+		}
+		if int32(n) == timeline {
+			return pglogrepl.ParseLSN(fields[1])
+		}
+	}
+	return 0, nil
+}
+
+// CreatedSlot has the start LSN of a new slot and the name of its exported snapshot, which is valid
+// until the connection's next command.
+type CreatedSlot = pglogrepl.CreateReplicationSlotResult
+
+// CreateSlot creates the configured slot. It blocks until all older transactions have ended.
+func (c *Conn) CreateSlot(ctx context.Context, failover bool) (CreatedSlot, error) {
+	slot := pgsql.Quote(c.opts.Slot)
+	if failover { // pglogrepl has no option for it
+		return pglogrepl.ParseCreateReplicationSlot(c.pg.Exec(ctx, fmt.Sprintf("CREATE_REPLICATION_SLOT %s LOGICAL pgoutput (SNAPSHOT 'export', FAILOVER true)", slot)))
+	}
+	return pglogrepl.CreateReplicationSlot(ctx, c.pg, slot, "pgoutput", pglogrepl.CreateReplicationSlotOptions{SnapshotAction: "EXPORT_SNAPSHOT"})
+}
+
+// CreateTemporarySlot is like CreateSlot, for a slot that is dropped when the connection closes.
+func (c *Conn) CreateTemporarySlot(ctx context.Context) (CreatedSlot, error) {
+	return pglogrepl.CreateReplicationSlot(ctx, c.pg, fmt.Sprintf("outboxd_new_%d", c.PID()), "pgoutput",
+		pglogrepl.CreateReplicationSlotOptions{Temporary: true, SnapshotAction: "EXPORT_SNAPSHOT"})
+}
+
+// DropSlot drops the configured slot.
+func (c *Conn) DropSlot(ctx context.Context) error {
+	return pglogrepl.DropReplicationSlot(ctx, c.pg, pgsql.Quote(c.opts.Slot), pglogrepl.DropReplicationSlotOptions{})
+}
+
+// EnableFailoverCommand returns the command that EnableFailover runs.
+func (c *Conn) EnableFailoverCommand() string {
+	return fmt.Sprintf("ALTER_REPLICATION_SLOT %s (FAILOVER true)", pgsql.Quote(c.opts.Slot))
+}
+
+// EnableFailover makes the slot a failover slot, without moving it.
+func (c *Conn) EnableFailover(ctx context.Context) error {
+	_, err := c.pg.Exec(ctx, c.EnableFailoverCommand()).ReadAll()
+	return client.Wrap(err, "make slot %q a failover slot", c.opts.Slot)
+}
+
+func (c *Conn) startReplication(ctx context.Context, from pglogrepl.LSN) error {
+	arguments := []string{"proto_version '1'", "publication_names " + pgsql.Literal(pgsql.Quote(c.opts.Publication))}
+	if c.opts.Messages {
+		arguments = append(arguments, "messages 'true'")
+	}
+	err := pglogrepl.StartReplication(ctx, c.pg, pgsql.Quote(c.opts.Slot), from,
+		pglogrepl.StartReplicationOptions{Mode: pglogrepl.LogicalReplication, PluginArgs: arguments})
+	return client.Wrap(withDetail(err), "start replication from slot %q", c.opts.Slot)
+}
+
+// SlotError returns the server's explanation of why the slot cannot be read, or nil. It confirms
+// nothing, so a readable slot does not move. The connection must not be used afterwards.
+func (c *Conn) SlotError(ctx context.Context) error {
+	var pg *pgconn.PgError
+	if errors.As(c.startReplication(ctx, 0), &pg) {
+		return withDetail(pg)
+	}
+	return nil
+}
+
+// withDetail appends a server error's DETAIL, which is where slot errors state their cause.
+func withDetail(err error) error {
+	var pg *pgconn.PgError
+	if !errors.As(err, &pg) || pg.Detail == "" {
+		return err
+	}
+	return fmt.Errorf("%w: %s", pg, pg.Detail)
+}
+
+// Scan passes each pgoutput message after from to visit, until visit returns true or a keepalive
+// shows that the server has reached end. Its status updates repeat confirmed, so the slot does not
+// move past that. The connection must not be used afterwards.
+func (c *Conn) Scan(ctx context.Context, from, end, confirmed pglogrepl.LSN, visit func(message []byte) (done bool, err error)) error {
+	if err := c.startReplication(ctx, from); err != nil {
+		return err
+	}
+	for statusDue := time.Now(); ; {
+		if !time.Now().Before(statusDue) {
+			statusDue = time.Now().Add(StatusInterval)
+			if err := pglogrepl.SendStandbyStatusUpdate(ctx, c.pg, pglogrepl.StandbyStatusUpdate{WALWritePosition: confirmed, ReplyRequested: true}); err != nil {
+				return err
+			}
+		}
+		receiveCtx, cancel := context.WithDeadline(ctx, statusDue)
+		m, err := c.pg.ReceiveMessage(receiveCtx)
+		cancel()
+		if pgconn.Timeout(err) && ctx.Err() == nil {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if e, ok := m.(*pgproto3.ErrorResponse); ok {
+			return pgconn.ErrorResponseToPgError(e)
+		}
+		data, ok := m.(*pgproto3.CopyData)
+		if !ok {
+			continue
+		}
+		switch data.Data[0] {
+		case pglogrepl.PrimaryKeepaliveMessageByteID:
+			k, err := pglogrepl.ParsePrimaryKeepaliveMessage(data.Data[1:])
+			if err != nil || k.ServerWALEnd >= end {
+				return err
+			}
+			if k.ReplyRequested {
+				statusDue = time.Now()
+			}
+		case pglogrepl.XLogDataByteID:
+			x, err := pglogrepl.ParseXLogData(data.Data[1:])
+			if err != nil {
+				return err
+			}
+			if done, err := visit(x.WALData); done || err != nil {
+				return err
+			}
+		}
+	}
+}

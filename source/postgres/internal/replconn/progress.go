@@ -1,0 +1,150 @@
+package replconn
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+)
+
+const (
+	// StatusInterval is the longest time between two status updates. It is well below the session's wal_sender_timeout.
+	StatusInterval = 4 * time.Second
+	// minReplyInterval throttles replies: a server that is shutting down requests another after each one.
+	minReplyInterval = 100 * time.Millisecond
+
+	// IdleBytes is how far the WAL may advance without outbox rows before an empty batch moves the checkpoint.
+	IdleBytes = 16 << 20
+	// idleInterval is the corresponding time limit.
+	idleInterval = 60 * time.Second
+	// idleIntervalAfterBurst replaces idleInterval after heavy writes and after the stream starts.
+	idleIntervalAfterBurst = 3 * time.Second
+)
+
+// flush delivers every batch that the decoder has ready.
+func (r *receiver) flush() error {
+	for {
+		b, lsn, ok := r.decoder.Batch()
+		if !ok {
+			return nil
+		}
+		b.CaughtUp = r.caughtUp()
+		if err := r.deliver(b, lsn); err != nil {
+			return err
+		}
+	}
+}
+
+// deliver waits for Next to take b, and keeps the session alive meanwhile.
+func (r *receiver) deliver(b source.Batch, lsn pglogrepl.LSN) error {
+	for {
+		r.statusTimer.Reset(time.Until(r.reportedAt.Add(StatusInterval)))
+		select {
+		case r.batches <- b:
+			now := time.Now()
+			r.deliveredLSN, r.deliveredAt, r.resumedAt = max(r.deliveredLSN, lsn), now, now
+			r.readLSN = max(r.readLSN, r.deliveredLSN) // the last keepalive may predate the batch
+			r.deliveredCaughtUp = b.CaughtUp
+			r.decoder.Delivered(r.deliveredLSN)
+			return nil
+		case <-r.statusTimer.C:
+		case <-r.wake:
+		case <-r.closing:
+			return r.terminate()
+		}
+		if err := r.sendStatus(); err != nil {
+			return err
+		}
+	}
+}
+
+// deliverIdleProgress delivers an empty batch if the server is waiting for a confirmation, the WAL
+// has advanced far enough, or the caught-up state has changed (I2).
+func (r *receiver) deliverIdleProgress() error {
+	if !r.decoder.Idle() {
+		return nil
+	}
+	r.decoder.Delivered(r.readLSN)
+	confirmed := pglogrepl.LSN(r.confirmed.Load())
+	switch {
+	case r.replyRequested && r.readLSN > r.urgentLSN && r.readLSN > confirmed:
+		r.urgentLSN = r.readLSN
+		return r.deliverReadLSN(true)
+	case r.idleProgressDue():
+		// A busy server would accumulate WAL until the next regular checkpoint.
+		return r.deliverReadLSN(r.readLSN >= confirmed+2*IdleBytes)
+	case r.senderIdle && r.caughtUp() != r.deliveredCaughtUp:
+		deliveredAt := r.deliveredAt
+		err := r.deliver(source.Batch{CaughtUp: !r.deliveredCaughtUp}, r.deliveredLSN)
+		r.deliveredAt = deliveredAt // this batch has no position, so it does not postpone idle progress
+		return err
+	}
+	return nil
+}
+
+func (r *receiver) deliverReadLSN(urgent bool) error {
+	return r.deliver(source.Batch{Position: r.decoder.Position(r.readLSN), CaughtUp: r.caughtUp(), Urgent: urgent}, r.readLSN)
+}
+
+func (r *receiver) caughtUp() bool {
+	return r.senderIdle && r.walEnd.reached(r.readLSN, r.deliveredCaughtUp)
+}
+
+func (r *receiver) idleProgressDue() bool {
+	now := time.Now()
+	switch {
+	case r.readLSN <= r.deliveredLSN:
+		return false
+	case r.readLSN-r.deliveredLSN >= IdleBytes:
+		r.burstAt = now
+		return true
+	case now.Sub(r.burstAt) < idleInterval:
+		// The server releases the WAL of a burst only when an LSN after its next running-transactions
+		// record is confirmed. That record follows soon.
+		return now.Sub(r.deliveredAt) >= idleIntervalAfterBurst
+	}
+	return now.Sub(r.deliveredAt) >= idleInterval
+}
+
+func (r *receiver) statusDue() bool {
+	elapsed := time.Since(r.reportedAt)
+	return pglogrepl.LSN(r.confirmed.Load()) > r.reportedLSN || r.replyRequested && elapsed >= minReplyInterval || elapsed >= StatusInterval
+}
+
+// sendStatus sends a "Standby status update" with the confirmed LSN. It requests a reply, which
+// proves that the server is alive.
+func (r *receiver) sendStatus() error {
+	lsn := r.confirmed.Load()
+	m := make([]byte, 0, 39)
+	m = append(m, 'd', 0, 0, 0, 38, 'r')
+	for range 3 { // written, flushed, applied
+		m = binary.BigEndian.AppendUint64(m, lsn)
+	}
+	m = binary.BigEndian.AppendUint64(m, uint64(time.Now().UnixMicro()-pgoutput.Epoch))
+	m = append(m, 1)
+	_ = r.conn.SetWriteDeadline(time.Now().Add(StatusInterval))
+	if _, err := r.conn.Write(m); err != nil {
+		return fmt.Errorf("send status: %w", err)
+	}
+	r.reportedLSN, r.reportedAt, r.replyRequested = pglogrepl.LSN(lsn), time.Now(), false
+	return nil
+}
+
+// terminate sends a final status update and waits for the server to close the connection, which
+// shows that it has read the update. It returns errClosed on success.
+func (r *receiver) terminate() error {
+	if err := r.sendStatus(); err != nil {
+		return err
+	}
+	_ = r.conn.SetDeadline(time.Now().Add(time.Second))
+	if _, err := r.conn.Write([]byte{'c', 0, 0, 0, 4, 'X', 0, 0, 0, 4}); err != nil { // CopyDone, Terminate
+		return fmt.Errorf("end the stream: %w", err)
+	}
+	_, _ = io.Copy(io.Discard, r.conn) // until EOF or the deadline
+	return errClosed
+}

@@ -1,0 +1,253 @@
+package replconn
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/monotime"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+)
+
+// receiver is the goroutine that owns a Stream's connection. It decodes messages, delivers batches,
+// and sends status updates even while no batch is being taken, so that backpressure never ends the
+// session.
+//
+// It tracks three LSNs, in descending order: read, delivered to the engine, and confirmed by a saved
+// checkpoint. Only the confirmed LSN is ever reported to the server (I2).
+type receiver struct {
+	*link
+	log     *zap.Logger
+	slot    string
+	decoder *pgoutput.Decoder
+	walEnd  *WALEnd
+
+	// Reading.
+	buf        buffer
+	pacer      *pacedConn // nil on a Unix socket
+	keepalives int        // received since the last read
+	sendTime   int64      // of the last WAL message, in microseconds since pgoutput.Epoch
+	resumedAt  time.Time  // when the last delivery finished; the server's silence counts from here
+
+	// Progress.
+	startLSN          pglogrepl.LSN
+	readLSN           pglogrepl.LSN // always between transactions
+	deliveredLSN      pglogrepl.LSN
+	deliveredAt       time.Time
+	urgentLSN         pglogrepl.LSN // the last one delivered because the server requested a reply
+	burstAt           time.Time     // when readLSN last advanced by IdleBytes, or the stream started
+	senderIdle        bool          // the walsender has sent everything that it has decoded
+	deliveredCaughtUp bool          // CaughtUp of the last batch
+
+	// Status updates.
+	reportedLSN    pglogrepl.LSN
+	reportedAt     time.Time
+	replyRequested bool
+	statusTimer    *time.Timer // used while a delivery blocks
+}
+
+func newReceiver(l *link, cfg StreamConfig) *receiver {
+	now, start := time.Now(), cfg.Decoder.Start
+	return &receiver{
+		link: l, log: cfg.Decoder.Logger, slot: start.Slot, decoder: pgoutput.NewDecoder(cfg.Decoder), walEnd: cfg.WALEnd,
+		buf: buffer{data: make([]byte, bufferBytes)}, pacer: pacerOf(l.conn), resumedAt: now,
+		startLSN: start.LSN, readLSN: start.LSN, deliveredLSN: start.LSN, deliveredAt: now, urgentLSN: start.LSN, burstAt: now,
+		reportedLSN: cfg.Confirmed, statusTimer: time.NewTimer(StatusInterval),
+	}
+}
+
+func (r *receiver) run() error {
+	for {
+		if err := r.processMessages(); err != nil {
+			return err
+		}
+		if err := r.deliverIdleProgress(); err != nil {
+			return err
+		}
+		if r.statusDue() {
+			if err := r.sendStatus(); err != nil {
+				return err
+			}
+		}
+		if err := r.read(); err != nil {
+			return err
+		}
+	}
+}
+
+// processMessages handles every complete message in the buffer and delivers the resulting batches.
+func (r *receiver) processMessages() error {
+	for {
+		message, owned, err := r.buf.next()
+		if err != nil {
+			return r.fail(err)
+		}
+		if message == nil {
+			return r.flush()
+		}
+		if err := r.handle(message[0], message[headerBytes:], owned); err != nil {
+			return r.fail(err)
+		}
+		if r.decoder.Full() {
+			if err := r.flush(); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// fail delivers what was committed before err, and returns the error that ends the stream.
+func (r *receiver) fail(err error) error {
+	flushErr := r.flush()
+	// After publish_via_partition_root is turned on, PostgreSQL 14 does not describe the root of a partition
+	// that it has already described in this session. A session that starts later does.
+	if flushErr == nil && errors.Is(err, pgoutput.ErrUnknownRelation) && r.deliveredLSN > r.startLSN {
+		return source.ErrReopen
+	}
+	return errors.Join(flushErr, err)
+}
+
+// handle processes one message of the frontend/backend protocol.
+func (r *receiver) handle(kind byte, body []byte, owned bool) error {
+	switch kind {
+	case 'd':
+		return r.handleCopyData(body, owned)
+	case 'E':
+		return r.handleError(body)
+	case 'N':
+		return r.handleNotice(body)
+	case 'S': // ParameterStatus
+		return nil
+	case 'c', 'C', 'Z': // CopyDone, CommandComplete, ReadyForQuery
+		return errors.New("the server ended the stream")
+	}
+	return fmt.Errorf("read the stream: unknown message type %q", kind) // I5
+}
+
+func (r *receiver) handleCopyData(b []byte, owned bool) error {
+	switch {
+	case len(b) >= 25 && b[0] == 'w': // XLogData: start LSN, end LSN, send time, data
+		r.senderIdle = false
+		r.sendTime = int64(binary.BigEndian.Uint64(b[17:]))
+		if err := r.decoder.Decode(b[25:], owned); err != nil {
+			return fmt.Errorf("decode the WAL at %s: %w", pglogrepl.LSN(binary.BigEndian.Uint64(b[1:])), err)
+		}
+		r.readLSN = max(r.readLSN, r.decoder.EmptyTxEnd())
+		return nil
+	case len(b) >= 18 && b[0] == 'k': // keepalive: end LSN, send time, reply flag
+		r.keepalives++
+		if !r.decoder.InTransaction() { // inside a transaction its LSN is not a resume point (I3)
+			r.readLSN = max(r.readLSN, pglogrepl.LSN(binary.BigEndian.Uint64(b[1:])))
+			r.senderIdle = true // the walsender sends a keepalive before it waits for more WAL
+		}
+		r.replyRequested = r.replyRequested || b[17] == 1
+		return nil
+	}
+	return errors.New("read the stream: CopyData is neither WAL data nor a keepalive")
+}
+
+func (r *receiver) handleNotice(body []byte) error {
+	var n pgproto3.NoticeResponse
+	if err := n.Decode(body); err != nil {
+		return fmt.Errorf("read a notice: %w", err)
+	}
+	// PostgreSQL 18 only warns when it skips the rows of a publication that did not exist at their LSN.
+	// Other warnings use the same code, such as the one about a disconnected standby.
+	if n.Code == "55000" && n.File == "pgoutput.c" {
+		return r.publicationMissing(fmt.Errorf("%s: %s (SQLSTATE %s)", n.Severity, n.Message, n.Code))
+	}
+	r.log.Warn("notice from the database", zap.String("severity", n.Severity), zap.String("sqlstate", n.Code), zap.String("message", n.Message))
+	return nil
+}
+
+func (r *receiver) handleError(body []byte) error {
+	var e pgproto3.ErrorResponse
+	if err := e.Decode(body); err != nil {
+		return fmt.Errorf("read the server's error: %w", err)
+	}
+	err := pgconn.ErrorResponseToPgError(&e)
+	switch e.Code {
+	case "42704": // undefined_object
+		return r.publicationMissing(err)
+	case "58P01": // undefined_file: the slot was copied to this server without its WAL
+		return fault.Position(fault.CodePositionLost, advice.StartOver(r.slot), err, "the WAL that slot %q needs has been removed", r.slot)
+	}
+	return fmt.Errorf("the server ended the stream: %w", err)
+}
+
+func (r *receiver) publicationMissing(cause error) error {
+	return fault.Position(fault.CodePublicationLost, "check first that OUTBOXD_POSTGRES_PUBLICATION is the publication that this slot was created for. If it is, "+advice.StartOver(r.slot), cause,
+		"the publication does not exist at the position of slot %q: the slot is older than the publication, or the publication was dropped", r.slot)
+}
+
+// read waits until bytes arrive, a status update is due, or Confirm or Close is called.
+func (r *receiver) read() error {
+	deadline := r.reportedAt.Add(StatusInterval)
+	if r.replyRequested {
+		deadline = r.reportedAt.Add(minReplyInterval)
+	}
+	_ = r.conn.SetReadDeadline(deadline)
+	select {
+	case <-r.closing:
+		return r.terminate()
+	case <-r.wake:
+		return nil
+	default:
+	}
+	n, err := r.readPaced(r.buf.free())
+	now := time.Now()
+	r.pacer.record(n, r.keepalives, now)
+	r.keepalives = 0
+	if n > 0 {
+		r.buf.w += n
+		r.lastReceived.Store(now)
+		r.bytes.Add(uint64(n))
+		return nil
+	}
+	var netErr net.Error
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &netErr) && netErr.Timeout():
+		return r.checkSilence()
+	case errors.Is(err, io.EOF):
+		return errors.New("read the stream: the server closed the connection")
+	}
+	return fmt.Errorf("read the stream: %w", err)
+}
+
+// readPaced reads into b after the pacer's delay. TLS returns one record per call, and the server
+// sends each message as a record, so it keeps reading while the pacer has bytes buffered.
+func (r *receiver) readPaced(b []byte) (int, error) {
+	plaintext := r.conn == net.Conn(r.pacer) // with TLS, the delay inside a transaction would apply to every message
+	r.pacer.wait(time.UnixMicro(r.sendTime+pgoutput.Epoch), plaintext && r.decoder.InTransaction())
+	n, err := r.conn.Read(b)
+	for err == nil && r.pacer.hasBuffered() && n < len(b) {
+		var more int
+		if more, err = r.conn.Read(b[n:]); more == 0 {
+			break
+		}
+		n += more
+	}
+	return n, err
+}
+
+func (r *receiver) checkSilence() error {
+	silence := time.Since(monotime.Latest(r.lastReceived.Load(), r.resumedAt))
+	if silence <= r.walEnd.silenceLimit(r.readLSN) {
+		return nil
+	}
+	next := r.walEnd.extendSilenceLimit(r.readLSN)
+	return fmt.Errorf("read the stream: the server has not responded for %s; the next attempt will wait %s", silence.Round(time.Second), next)
+}

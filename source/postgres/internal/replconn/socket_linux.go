@@ -1,0 +1,169 @@
+package replconn
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// socket is a TCP connection outside Go's netpoller, which wakes a thread for every packet even when
+// no goroutine is reading. A socket is polled only inside Read and Write, with poll(2).
+type socket struct {
+	fd            int
+	epoch         time.Time // carries the monotonic clock
+	local, remote net.Addr
+	in, out       direction
+	closed        atomic.Bool
+	use           sync.RWMutex // read-locked while a call uses the descriptors, so that Close cannot free them for reuse
+}
+
+// direction is the polling state for reads or for writes.
+type direction struct {
+	event    int16        // POLLIN or POLLOUT
+	deadline atomic.Int64 // nanoseconds after the epoch, or 0 for none
+	changed  int          // an eventfd that signals a new deadline
+}
+
+// limitReceiveWindow sets a small receive buffer. It must run before connecting, when the kernel
+// fixes the window size.
+func limitReceiveWindow(_, _ string, c syscall.RawConn) error {
+	return c.Control(func(fd uintptr) {
+		// A failure only costs speed.
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, windowBytes)
+	})
+}
+
+// detachFromNetpoller returns a socket for tcp's connection and closes tcp.
+func detachFromNetpoller(tcp *net.TCPConn) (net.Conn, error) {
+	defer func() { _ = tcp.Close() }()
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return nil, fmt.Errorf("take over the connection: %w", err)
+	}
+	s := &socket{epoch: time.Now(), local: tcp.LocalAddr(), remote: tcp.RemoteAddr(), in: direction{event: unix.POLLIN}, out: direction{event: unix.POLLOUT}}
+	var dupErr error
+	err = raw.Control(func(fd uintptr) { s.fd, dupErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
+	if err = errors.Join(err, dupErr); err != nil {
+		return nil, fmt.Errorf("take over the connection: %w", err)
+	}
+	for _, d := range []*direction{&s.in, &s.out} {
+		if d.changed, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
+			return nil, fmt.Errorf("take over the connection: %w", err) // the process is out of file descriptors
+		}
+	}
+	return s, nil
+}
+
+// Read implements net.Conn.
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.retry("read", &s.in, func() (int, error) { return unix.Read(s.fd, b) })
+	if err == nil && n == 0 && len(b) > 0 {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// Write implements net.Conn.
+func (s *socket) Write(b []byte) (done int, err error) {
+	for done < len(b) && err == nil {
+		var n int
+		n, err = s.retry("write", &s.out, func() (int, error) { return unix.Write(s.fd, b[done:]) })
+		done += n
+	}
+	return done, err
+}
+
+// retry calls do until it no longer returns EAGAIN or EINTR, polling in between.
+func (s *socket) retry(name string, d *direction, do func() (int, error)) (int, error) {
+	s.use.RLock()
+	defer s.use.RUnlock()
+	for {
+		if s.closed.Load() {
+			return 0, net.ErrClosed
+		}
+		timeout := -1 // milliseconds; none
+		if deadline := time.Duration(d.deadline.Load()); deadline != 0 {
+			now := time.Since(s.epoch)
+			if deadline <= now {
+				return 0, os.ErrDeadlineExceeded
+			}
+			timeout = int((deadline - now).Milliseconds()) + 1
+		}
+		n, err := do()
+		if errors.Is(err, unix.EAGAIN) {
+			err = d.wait(s.fd, timeout)
+		} else if err == nil {
+			return n, nil
+		}
+		if err != nil && !errors.Is(err, unix.EINTR) {
+			return 0, os.NewSyscallError(name, err)
+		}
+	}
+}
+
+// wait returns when fd is ready or closed, the deadline changes, or timeout milliseconds have passed.
+func (d *direction) wait(fd, timeout int) error {
+	// A goroutine woken by the last read is queued on this P, and the runtime is slow to take a P
+	// from a thread that blocks in a system call. Let it run first.
+	runtime.Gosched()
+	fds := []unix.PollFd{{Fd: int32(fd), Events: d.event}, {Fd: int32(d.changed), Events: unix.POLLIN}}
+	_, err := unix.Poll(fds, timeout)
+	if fds[1].Revents != 0 {
+		var count [8]byte
+		_, _ = unix.Read(d.changed, count[:])
+	}
+	return err
+}
+
+// Close implements net.Conn.
+func (s *socket) Close() error {
+	if s.closed.Swap(true) {
+		return net.ErrClosed
+	}
+	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // interrupts a blocked call
+	s.use.Lock()
+	defer s.use.Unlock()
+	return errors.Join(unix.Close(s.fd), unix.Close(s.in.changed), unix.Close(s.out.changed))
+}
+
+// LocalAddr implements net.Conn.
+func (s *socket) LocalAddr() net.Addr { return s.local }
+
+// RemoteAddr implements net.Conn.
+func (s *socket) RemoteAddr() net.Addr { return s.remote }
+
+// SetDeadline implements net.Conn.
+func (s *socket) SetDeadline(t time.Time) error {
+	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
+}
+
+// SetReadDeadline implements net.Conn.
+func (s *socket) SetReadDeadline(t time.Time) error { return s.setDeadline(&s.in, t) }
+
+// SetWriteDeadline implements net.Conn.
+func (s *socket) SetWriteDeadline(t time.Time) error { return s.setDeadline(&s.out, t) }
+
+func (s *socket) setDeadline(d *direction, t time.Time) error {
+	s.use.RLock()
+	defer s.use.RUnlock()
+	if s.closed.Load() {
+		return net.ErrClosed
+	}
+	deadline := int64(0)
+	if !t.IsZero() {
+		deadline = int64(t.Sub(s.epoch))
+	}
+	if d.deadline.Swap(deadline) != deadline {
+		_, _ = unix.Write(d.changed, []byte{1, 7: 0}) // fails only if the counter is full, which is a signal too
+	}
+	return nil
+}

@@ -1,0 +1,14 @@
+//go:build !linux
+
+package replconn
+
+import (
+	"net"
+	"syscall"
+)
+
+// Socket tuning is implemented only for Linux.
+
+func limitReceiveWindow(_, _ string, _ syscall.RawConn) error { return nil }
+
+func detachFromNetpoller(conn *net.TCPConn) (net.Conn, error) { return conn, nil }

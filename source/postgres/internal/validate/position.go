@@ -1,0 +1,236 @@
+// Package validate decides whether a server can continue from a stored position without a gap. It
+// changes nothing and does not disturb a reader of the slot.
+package validate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// Load parses a stored position. If a table was renamed both on the server and in the configuration,
+// the result has its new name.
+func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configured []pgsql.Table) (position.Position, error) {
+	pos, err := position.Parse(stored)
+	if kind := stored.Kind(); err != nil && kind != "" && kind != "pg" {
+		return pos, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source", err,
+			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
+	}
+	if err != nil {
+		return pos, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be read")
+	}
+	_, added, removed := pos.Restrict(configured)
+	if len(added) == 0 || len(removed) == 0 {
+		return pos, nil
+	}
+	candidates, err := db.FindTables(ctx, added, nil)
+	if err != nil {
+		return pos, err
+	}
+	for _, t := range candidates {
+		// A position without OIDs identifies a table by its entry in the publication.
+		entry, err := db.PublicationEntry(ctx, pos.Publication, t)
+		if err != nil {
+			return pos, err
+		}
+		i := slices.IndexFunc(removed, func(old pgsql.Table) bool {
+			return pos.FollowedOIDs()[t.OID] == old || position.ShareEntry(pos.PublicationMarks().Tables[old], entry)
+		})
+		if i >= 0 {
+			pos.Rename(t.OID, removed[i], t.Current)
+			removed = slices.Delete(removed, i, i+1)
+		}
+	}
+	return pos, nil
+}
+
+// Validator validates positions against one server.
+type Validator struct {
+	DB     *catalog.Conn
+	Repl   *replconn.Conn // unusable after a failed validation
+	WALEnd *replconn.WALEnd
+	Logger *zap.Logger
+	// Peer is set if the caller does not hold the lease. It is the application_name of the instance
+	// that may be running, and may have moved the slot past the checkpoint.
+	Peer string
+}
+
+// Position checks the cluster, its timeline history, the slot and the publication of tables. It
+// returns pos on the server's current timeline.
+func (v Validator) Position(ctx context.Context, pos position.Position, tables []pgsql.Table) (position.Position, error) {
+	id, err := v.Repl.Identify(ctx)
+	if err != nil {
+		return pos, err
+	}
+	if err := v.checkIdentity(id, pos); err != nil {
+		return pos, err
+	}
+	end, err := v.DB.FlushLSN(ctx)
+	if err != nil {
+		return pos, err
+	}
+	v.WALEnd.Observe(end)
+	slot, err := v.DB.ReadSlot(ctx)
+	if err != nil {
+		return pos, err
+	}
+	if err := v.checkHistory(ctx, id.Timeline, end, slot, pos); err != nil {
+		return pos, err
+	}
+	target := pos.LSN.String()
+	if v.Peer != "" {
+		target = CurrentCheckpoint
+		if slot != nil && slot.ActiveApp == v.Peer {
+			pos.LSN = max(pos.LSN, slot.Confirmed)
+		}
+	}
+	if err := v.checkSlot(ctx, id.Timeline, slot, pos); err != nil {
+		return pos, err
+	}
+	pos.Timeline = id.Timeline
+	validation, publication, err := Tables(ctx, v.DB, pos, tables, target)
+	if err != nil {
+		return pos, err
+	}
+	if pos.Validated == 0 {
+		if pos.OIDs != "" { // the current table may have been a shadow copy at this position
+			validation.OIDs = pos.OIDs
+		}
+		validation.Validated = pos.LSN // so that setting the same LSN twice yields the same position
+		pos.Validation = validation
+	}
+	for _, t := range publication.Filtered {
+		v.Logger.Warn("the publication has a row filter: rows that do not match it are not published", zap.String("publication", publication.Name), zap.Stringer("table", t))
+	}
+	return pos, nil
+}
+
+func (v Validator) checkIdentity(id replconn.Identity, pos position.Position) error {
+	const newConnector = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT"
+	if id.System != pos.System {
+		return fault.Position(fault.CodeForeign,
+			"point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, for a new connector, "+newConnector, nil,
+			"the checkpoint belongs to database cluster %s, but the server is %s: either the address now points to another server, or the connector's name was reused", pos.System, id.System)
+	}
+	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
+		return fault.Position(fault.CodeForeign,
+			fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or, for a new connector, %s", pos.Database, pos.Slot, newConnector), nil,
+			"the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database)
+	}
+	return nil
+}
+
+// checkHistory verifies that the WAL up to pos is part of this server's history. For a promoted
+// standby, a restored backup or a clone, that holds up to the point where its timeline branched off.
+func (v Validator) checkHistory(ctx context.Context, timeline int32, end pglogrepl.LSN, slot *catalog.Slot, pos position.Position) error {
+	startOver := advice.StartOver(v.DB.Slot)
+	if timeline == pos.Timeline {
+		if end >= pos.LSN {
+			return nil
+		}
+		return fault.Position(fault.CodeDiverged, v.divergenceFix(slot, 0), nil,
+			"the checkpoint at %s is past the end of the server's WAL at %s: the server was restored to an earlier state", pos.LSN, end)
+	}
+	if timeline < pos.Timeline {
+		return fault.Position(fault.CodeDiverged, "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead: "+startOver, nil,
+			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
+	}
+	branch, err := v.Repl.SwitchPoint(ctx, timeline, pos.Timeline)
+	switch {
+	case client.HasCode(err, "58P01"): // undefined_file
+		return fault.Position(fault.CodeDiverged, advice.CheckHost+startOver, err,
+			"the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN)
+	case err != nil:
+		return err
+	case branch == 0:
+		return fault.Position(fault.CodeDiverged, advice.CheckHost+startOver, nil,
+			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; its WAL ends at %s", timeline, pos.Timeline, pos.LSN, end)
+	case pos.LSN > branch:
+		return fault.Position(fault.CodeDiverged, v.divergenceFix(slot, branch), nil,
+			"the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s: rows that were published do not exist on this server", pos.Timeline, branch, timeline, pos.Timeline, pos.LSN)
+	}
+	return nil
+}
+
+// divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to
+// shared is in both histories, so it has been published.
+func (v Validator) divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
+	if slot == nil || slot.Invalidated || slot.Confirmed == 0 {
+		return advice.CheckHost + advice.StartOver(v.DB.Slot)
+	}
+	return fmt.Sprintf("to continue with this server: compare the table with Kafka, which keeps the published rows that the server lacks; then `outboxd checkpoint set --to %s` resumes with what it has committed since", max(shared, slot.Confirmed))
+}
+
+func (v Validator) checkSlot(ctx context.Context, timeline int32, slot *catalog.Slot, pos position.Position) error {
+	name := v.DB.Slot
+	if slot == nil {
+		detail := fmt.Sprintf("although the checkpoint at %s refers to it", pos.LSN)
+		if timeline != pos.Timeline {
+			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
+		}
+		fix := advice.CheckHost + "rows committed since the checkpoint may be missing from Kafka: list them with `outboxd verify`; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now. " +
+			"Patroni drops slots that it does not know; if it manages this server, and " + advice.Patroni(name)
+		return fault.Position(fault.CodePositionLost, fix, v.Repl.SlotError(ctx), "slot %q is gone, %s", name, detail)
+	}
+	switch err := SlotUsable(v.DB.Objects, slot, pos.Database); {
+	case fault.Is(err, fault.CodeNameTaken):
+		return fault.Config(fault.CodeNameTaken,
+			advice.CheckHost+"this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT; rows committed since the last checkpoint may be missing from Kafka: compare the table with Kafka first; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", err,
+			"the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database)
+	case err != nil:
+		return err
+	case slot.Invalidated:
+		return SlotInvalidated(name, slot, v.Repl.SlotError(ctx))
+	case slot.Confirmed > pos.LSN:
+		return fault.Position(fault.CodePositionLost,
+			advice.CheckNames+fmt.Sprintf("the rows in between are missing from Kafka unless another outboxd published them: compare the table with Kafka first; then `outboxd checkpoint set --to %s` resumes from the slot's position", slot.Confirmed), nil,
+			"slot %q was moved to %s by another client, past the checkpoint at %s: the rows in between can no longer be read from it", name, slot.Confirmed, pos.LSN)
+	}
+	return nil
+}
+
+// SlotUsable returns a fault if the slot was created for another database, plugin or decoding mode.
+func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
+	const fix = "check the database in OUTBOXD_SOURCE_URL; if it is correct, set another OUTBOXD_NAME or OUTBOXD_POSTGRES_SLOT"
+	switch {
+	case slot.Database != database:
+		return fault.Config(fault.CodeNameTaken, fix, nil, "slot %q belongs to database %q, not to %q", o.Slot, slot.Database, database)
+	case slot.Plugin != "pgoutput":
+		return fault.Config(fault.CodeNameTaken, fix, nil, "slot %q uses the plugin %q, not pgoutput", o.Slot, slot.Plugin)
+	case slot.TwoPhase:
+		return fault.Config(fault.CodeServerSetting, advice.CheckNames+"pause writes to the outbox and recreate the slot without two-phase decoding: "+advice.DropSlotSQL(o.Slot)+"; "+o.CreateSlotSQL(), nil,
+			"slot %q was created for two-phase commit: it sends rows at PREPARE TRANSACTION, although they may still be rolled back", o.Slot)
+	}
+	return nil
+}
+
+// SlotInvalidated returns the fault for an invalidated slot. cause is the server's error, or nil.
+func SlotInvalidated(name string, slot *catalog.Slot, cause error) error {
+	return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.StartOver(name), cause,
+		"slot %q was invalidated (%s), and the WAL that it needs has been removed: max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered", name, slot.Status)
+}
+
+// WithSnapshotFix replaces the fix of a lost or diverged position if it is inside the initial snapshot,
+// because the remaining rows cannot be read at any other position.
+func WithSnapshotFix(err error, slot string, pos position.Position) error {
+	switch f := fault.As(err); {
+	case f == nil || pos.Snapshot == nil:
+	case f.Code == fault.CodePositionLost:
+		return fault.Position(f.Code, advice.CheckHost+advice.RestartSnapshot(slot), f.Err, "%s", f.Found)
+	case f.Code == fault.CodeDiverged:
+		return fault.Position(f.Code, "if this is the wrong server, correct OUTBOXD_SOURCE_URL. Otherwise, "+advice.RestartSnapshot(slot), f.Err, "%s", f.Found)
+	}
+	return err
+}

@@ -1,0 +1,201 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// lateRows is a snapshot.LateRows and the columns by which it identifies the rows of each table.
+type lateRows struct {
+	rows   snapshot.LateRows
+	tables map[pgsql.Table]rowIdentity
+}
+
+type rowIdentity struct {
+	key        []string // column names; if empty, all columns are used
+	sortColumn string   // the first column of the sort order, if pastEnd is not nil
+	pastEnd    snapshot.PastEnd
+}
+
+// keyColumns returns the indexes in table of the columns that identify a row.
+func (id rowIdentity) keyColumns(table *source.Table) ([]int, error) {
+	var indexes []int
+	if len(id.key) == 0 {
+		for i := range table.Columns {
+			indexes = append(indexes, i)
+		}
+	}
+	for _, name := range id.key {
+		i := table.Column(name)
+		if i < 0 {
+			return nil, fmt.Errorf("table %s lacks key column %q", table, name)
+		}
+		indexes = append(indexes, i)
+	}
+	return indexes, nil
+}
+
+// scanLateRows reads the WAL from pos to its current end and collects the rows inserted into the
+// snapshot's remaining tables. The slot stays confirmed at confirmed.
+func scanLateRows(ctx context.Context, d dialer, db *catalog.Conn, pos position.Position, confirmed pglogrepl.LSN) (late *lateRows, err error) {
+	late = &lateRows{tables: map[pgsql.Table]rowIdentity{}}
+	for _, t := range pos.Snapshot.Tables {
+		if late.tables[tableOf(t)], err = identifyRows(ctx, db, t); err != nil {
+			return nil, err
+		}
+	}
+	end, err := markWALEnd(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	repl, err := d.connectReplication(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer repl.Close()
+	scan := lateScan{late: late, end: end, followed: pos.FollowedOIDs(), relations: map[uint32]*lateRelation{}}
+	if err := repl.Scan(ctx, pos.LSN, end, confirmed, scan.message); err != nil {
+		return nil, fmt.Errorf("look for late rows in the WAL: %w", err)
+	}
+	return late, nil
+}
+
+// markWALEnd returns an LSN after every visible commit, and makes the server flush the WAL up to it.
+func markWALEnd(ctx context.Context, db *catalog.Conn) (lsn pglogrepl.LSN, err error) {
+	var text string
+	if err = db.QueryRow(ctx, "SELECT pg_logical_emit_message(true, 'outboxd.mark', '')::text").Scan(&text); err != nil {
+		// The role may lack the privilege, or the database may be read-only.
+		err = db.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&text)
+	}
+	if err == nil {
+		lsn, err = pglogrepl.ParseLSN(text)
+	}
+	return lsn, client.Wrap(err, "read the end of the WAL")
+}
+
+func identifyRows(ctx context.Context, db *catalog.Conn, t snapshot.Table) (id rowIdentity, err error) {
+	columns, key, err := db.ColumnsAndKey(ctx, tableOf(t))
+	if err != nil {
+		return id, err
+	}
+	published, _, err := db.Describe(ctx, tableOf(t))
+	if err != nil {
+		return id, err
+	}
+	// A publication that outboxd did not create may omit a key column.
+	if !slices.ContainsFunc(key, func(c catalog.Column) bool { return published.Column(c.Name) < 0 }) {
+		for _, c := range key {
+			id.key = append(id.key, c.Name)
+		}
+	}
+	for _, c := range sortColumns(columns) {
+		if by := t.Order[0]; by == c.Expr || by == c.Name || by == pgsql.Quote(c.Name) {
+			id.sortColumn, id.pastEnd = c.Name, pastEnd(c.Type, t.Through[0])
+		}
+	}
+	return id, nil
+}
+
+// pastEnd returns nil for a type that only the server can compare.
+func pastEnd(t snapshot.ColumnType, end string) snapshot.PastEnd {
+	const layout = "2006-01-02 15:04:05.999999999"
+	switch t {
+	case snapshot.Integer:
+		return snapshot.PastInt(end)
+	case snapshot.Timestamp:
+		if withZone := snapshot.PastTime(layout+"-07", end); withZone != nil {
+			return withZone
+		}
+		return snapshot.PastTime(layout, end)
+	}
+	return nil
+}
+
+// lateScan adds the inserts in a pgoutput stream to late. It keeps values as text, as the snapshot's
+// query returns them.
+type lateScan struct {
+	late      *lateRows
+	end       pglogrepl.LSN
+	followed  position.TableOIDs
+	relations map[uint32]*lateRelation // nil for a table that is not in the snapshot
+}
+
+type lateRelation struct {
+	name       pgsql.Table
+	keyColumns []int
+	sortColumn int // -1 if pastEnd does not apply
+	pastEnd    snapshot.PastEnd
+}
+
+func (s *lateScan) message(data []byte) (done bool, err error) {
+	if len(data) == 0 {
+		return false, pgoutput.ErrTruncated
+	}
+	if kind := data[0]; kind != 'R' && kind != 'I' && kind != 'C' { // the stream validates the others later
+		return false, nil
+	}
+	m, err := pglogrepl.Parse(data)
+	if err != nil {
+		return false, err
+	}
+	switch m := m.(type) {
+	case *pglogrepl.RelationMessage:
+		s.relations[m.RelationID], err = s.relation(m)
+	case *pglogrepl.InsertMessage:
+		if r, ok := s.relations[m.RelationID]; !ok {
+			err = pgoutput.ErrUnknownRelation
+		} else if r != nil {
+			s.insert(r, m.Tuple.Columns)
+		}
+	case *pglogrepl.CommitMessage:
+		done = m.TransactionEndLSN >= s.end
+	}
+	return done, err
+}
+
+func (s *lateScan) relation(m *pglogrepl.RelationMessage) (r *lateRelation, err error) {
+	name, ok := s.followed[m.RelationID]
+	if !ok {
+		name = pgsql.Table{Schema: m.Namespace, Name: m.RelationName}
+	}
+	id, ok := s.late.tables[name]
+	if !ok {
+		return nil, nil
+	}
+	table := &source.Table{Schema: name.Schema, Name: name.Name}
+	for _, c := range m.Columns {
+		table.Columns = append(table.Columns, source.Column{Name: c.Name})
+	}
+	r = &lateRelation{name: name, sortColumn: -1, pastEnd: id.pastEnd}
+	if id.pastEnd != nil {
+		r.sortColumn = table.Column(id.sortColumn)
+	}
+	r.keyColumns, err = id.keyColumns(table)
+	return r, err
+}
+
+func (s *lateScan) insert(r *lateRelation, row []*pglogrepl.TupleDataColumn) {
+	if r.sortColumn >= 0 && row[r.sortColumn].DataType == 't' && r.pastEnd(row[r.sortColumn].Data) {
+		return
+	}
+	key := make([][]byte, len(r.keyColumns))
+	for i, c := range r.keyColumns {
+		if row[c].DataType == 't' {
+			if key[i] = row[c].Data; key[i] == nil { // an empty value is not NULL
+				key[i] = []byte{}
+			}
+		}
+	}
+	s.late.rows.Add(r.name.Schema, r.name.Name, key)
+}

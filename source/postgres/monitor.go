@@ -1,0 +1,131 @@
+package postgres
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+const (
+	monitorInterval  = 5 * time.Second
+	monitorWarnAfter = 12 // consecutive failed checks
+)
+
+// monitor is the goroutine that checks the server while a stream is open: how much WAL the slot retains,
+// whether the publication still covers the tables, and whether they have unpublished child tables.
+// The stream itself gives no sign of rows that the server leaves out.
+type monitor struct {
+	dialer   dialer
+	db       *catalog.Conn     // opened on demand
+	pos      position.Position // the stream's start, with the latest validation
+	tables   []pgsql.Table
+	children *childTableWarner
+	log      *zap.Logger
+
+	// Results.
+	retention       *retentionTracker        // grows stale while checks fail
+	validations     chan position.Validation // to the decoder; dropped while one is pending
+	publicationLost chan error
+}
+
+func newMonitor(d dialer, pos position.Position, tables []pgsql.Table, walEnd *replconn.WALEnd, children *childTableWarner, log *zap.Logger) *monitor {
+	return &monitor{
+		dialer: d, pos: pos, tables: tables, children: children, log: log,
+		retention: &retentionTracker{walEnd: walEnd}, validations: make(chan position.Validation, 1), publicationLost: make(chan error, 1),
+	}
+}
+
+// start runs the monitor and returns a function that stops it and waits for it to exit.
+func (m *monitor) start() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { m.run(ctx) })
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func (m *monitor) run(ctx context.Context) {
+	defer func() {
+		if m.db != nil {
+			m.db.Close()
+		}
+	}()
+	ticker := time.NewTicker(monitorInterval)
+	defer ticker.Stop()
+	for failures := 0; ; {
+		err := m.check(ctx)
+		if fault.Is(err, fault.CodePublicationLost) {
+			m.publicationLost <- err
+			return
+		}
+		if failures++; err == nil {
+			failures = 0
+		}
+		if failures == monitorWarnAfter && ctx.Err() == nil {
+			m.log.Warn("cannot check the slot's WAL retention or whether the publication has changed; will retry", zap.Error(err))
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (m *monitor) check(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, monitorInterval)
+	defer cancel()
+	if m.db == nil || m.db.IsClosed() {
+		if m.db, err = m.dialer.connect(ctx, nil); err != nil {
+			return err
+		}
+	}
+	if _, err := m.retention.refresh(ctx, m.db); err != nil {
+		return err
+	}
+	validation, _, err := validate.Tables(ctx, m.db, m.pos, m.tables, validate.CurrentCheckpoint)
+	if err != nil {
+		return err
+	}
+	m.pos.Validation = validation
+	select {
+	case m.validations <- validation:
+	default:
+	}
+	children, err := m.db.UnpublishedChildren(ctx, m.tables, m.children.configured)
+	m.children.warn(children)
+	return err
+}
+
+// childTableWarner logs each unpublished child table once an hour, across streams. After the first
+// start such a table does not stop the connector. Only the current monitor uses it.
+type childTableWarner struct {
+	configured []pgsql.Table
+	log        *zap.Logger
+	warnedAt   map[catalog.ChildTable]time.Time
+}
+
+func newChildTableWarner(configured []pgsql.Table, log *zap.Logger) *childTableWarner {
+	return &childTableWarner{configured: configured, log: log, warnedAt: map[catalog.ChildTable]time.Time{}}
+}
+
+func (w *childTableWarner) warn(children []catalog.ChildTable) {
+	for _, child := range children {
+		if now := time.Now(); now.Sub(w.warnedAt[child]) >= time.Hour {
+			w.warnedAt[child] = now
+			problem, _, fix := child.Explain()
+			w.log.Warn("rows that belong to an outbox table are not published", zap.String("found", problem), zap.String("fix", fix))
+		}
+	}
+}

@@ -1,0 +1,186 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pglogrepl"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+// addTables adds configured tables that the position known does not cover, without pausing the others:
+//
+//  1. The publication is altered, and the WAL is streamed for the known tables.
+//  2. A temporary slot is created. That waits for all open transactions, so every transaction that
+//     commits after the slot's LSN began with the tables in the publication. The slot also exports a
+//     snapshot at that LSN, the boundary.
+//  3. The rows in that snapshot are published alongside the stream (snapshot.Merge).
+//  4. A new session reads the WAL again from the boundary (snapshot.CatchUp). Before 15.13, 16.9 and
+//     17.5, an existing session does not reliably see a table that is added to its publication.
+//
+// The connector's slot is confirmed only up to the earlier of the two positions, so each step can be repeated.
+func (o *opener) addTables(ctx context.Context, known position.Position, added []pgsql.Table) (source.Stream, error) {
+	plan, err := o.planAddedTables(ctx, added)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.provisioner.addToPublication(ctx, added); err != nil {
+		return nil, err
+	}
+	o.snapshots.closeView()
+	wal, err := o.openWAL(ctx, known, known.LSN)
+	if err != nil {
+		return nil, err
+	}
+	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.mode)))
+	finder := boundaryFinder{plan: plan, dialer: o.dialer, snapshots: o.snapshots, log: o.log}
+	retryable := func(err error) bool { return fault.As(err) == nil || client.NoFreeWalsender(err) }
+	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, snapshot.RetryBoundary(finder.find, retryable, o.log), position.AtOrAfter, ""), nil
+}
+
+func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table) (plan startPlan, err error) {
+	plan.tables = added
+	plan.mode, err = snapshot.ChooseStart(o.cfg.New,
+		func() (string, error) { return o.db.FirstNonEmpty(ctx, added) },
+		func() (err error) {
+			if plan.orders, err = o.snapshots.chooseOrders(ctx, o.db, added); err == nil && anyPartial(plan.orders) {
+				return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or set OUTBOXD_START=now to skip the existing rows", nil,
+					"adding a table needs a repeatable row order, which a table without a primary key does not have")
+			}
+			return err
+		})
+	return plan, err
+}
+
+// boundaryFinder performs step 2 of addTables, on the merged stream's goroutine.
+type boundaryFinder struct {
+	plan      startPlan
+	dialer    dialer
+	snapshots *snapshotter
+	log       *zap.Logger
+}
+
+// find is a snapshot.Boundary.
+func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Stream, error) {
+	c, err := f.dialer.connectBoth(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	defer c.close()
+	pos, err := f.locate(ctx, c)
+	if err != nil {
+		return "", nil, err
+	}
+	f.log.Info(snapshot.MsgTablesAdded, zap.Stringers("tables", f.plan.tables), zap.Stringer("lsn", pos.LSN), zap.Bool("rows_to_publish", pos.Snapshot != nil))
+	if pos.Snapshot == nil {
+		return pos.Encode(), nil, nil
+	}
+	return pos.Encode(), snapshot.Start(f.snapshots.streamConfig(ctx, c.db, pos)), nil
+}
+
+func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Position, err error) {
+	id, err := c.repl.Identify(ctx)
+	if err != nil {
+		return pos, err
+	}
+	pub, err := c.db.ReadPublication(ctx, f.plan.tables)
+	if err != nil {
+		return pos, err
+	}
+	if pub == nil || pub.Missing(f.plan.tables) != "" {
+		return pos, fmt.Errorf("publication %q was altered while tables were being added", c.db.Publication)
+	}
+	// If a previous process was killed at this step, its walsender is still waiting.
+	_, err = c.db.Exec(ctx, `SELECT pg_terminate_backend(s.active_pid) FROM pg_replication_slots s JOIN pg_stat_activity a ON a.pid = s.active_pid
+		WHERE s.temporary AND s.slot_name LIKE 'outboxd\_new\_%' AND a.application_name = $1 AND a.pid <> $2`, f.dialer.client.Application, c.repl.PID())
+	if err != nil {
+		f.log.Debug("cannot terminate the walsender of a previous session", zap.Error(err))
+	}
+	slot, err := awaitSlot(ctx, c, f.log, func() (replconn.CreatedSlot, error) { return c.repl.CreateTemporarySlot(ctx) })
+	var lsn pglogrepl.LSN
+	if err == nil {
+		lsn, err = pglogrepl.ParseLSN(slot.ConsistentPoint)
+	}
+	if err != nil {
+		return pos, client.Wrap(err, "find the start position of the new tables")
+	}
+	if pos, err = validatedPosition(ctx, c.db, id, pub, f.plan.tables); err != nil {
+		return pos, err
+	}
+	pos.LSN = lsn
+	pos.Snapshot, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, lsn, slot.SnapshotName)
+	return pos, err
+}
+
+// resumeAddingTables continues with step 3 or 4 of addTables.
+func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
+	known, _, err := o.load(ctx, pair.Known)
+	if err != nil {
+		return nil, err
+	}
+	added, _, err := o.load(ctx, pair.New)
+	if err != nil {
+		return nil, err
+	}
+	if len(added.Tables(nil)) == 0 { // they have all been removed again
+		return o.open(ctx, known.Encode())
+	}
+	if known, err = o.claim(ctx, known); err != nil {
+		return nil, err
+	}
+	if added, err = o.claim(ctx, added); err != nil {
+		return nil, err
+	}
+	if added.Snapshot == nil && known.LSN >= added.LSN {
+		return o.catchUp(ctx, known, added)
+	}
+	confirmed := min(known.LSN, added.LSN)
+	var rows source.Stream
+	if added.Snapshot != nil {
+		if err := o.resumeSnapshot(ctx, added, confirmed); err != nil {
+			return nil, err
+		}
+		rows = snapshot.Start(o.snapshots.streamConfig(ctx, o.db, added))
+	}
+	wal, err := o.openWAL(ctx, known, confirmed)
+	if err != nil {
+		if rows != nil {
+			_ = rows.Close(ctx)
+		}
+		return nil, err
+	}
+	from := snapshot.Pair{Known: known.Encode(), New: added.Encode()}
+	boundary := func(context.Context) (source.Position, source.Stream, error) { return from.New, rows, nil }
+	return snapshot.Merge(from, wal, boundary, position.AtOrAfter, ""), nil
+}
+
+// catchUp performs step 4 of addTables.
+func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
+	knownTables := known.Tables(nil)
+	addedTables := slices.DeleteFunc(added.Tables(nil), func(t pgsql.Table) bool { return slices.Contains(knownTables, t) })
+	all := added.Including(known)
+	o.snapshots.closeView()
+	wal, err := o.openWAL(ctx, all, all.LSN)
+	if err != nil {
+		return nil, err
+	}
+	var lastTx *source.Tx
+	var beforeKnown bool // lastTx committed before known
+	delivered := func(r *source.Row) bool {
+		if r.Tx != lastTx {
+			commit, err := pglogrepl.ParseLSN(r.Tx.ID)
+			lastTx, beforeKnown = r.Tx, err == nil && commit < known.LSN
+		}
+		return beforeKnown && !slices.Contains(addedTables, pgsql.Table{Schema: r.Table.Schema, Name: r.Table.Name})
+	}
+	return snapshot.CatchUp(snapshot.Pair{Known: known.Encode(), New: all.Encode()}, wal, position.AtOrAfter, delivered), nil
+}

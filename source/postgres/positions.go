@@ -1,0 +1,232 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// DescribePosition returns the LSN of p in PostgreSQL's notation, such as 0/2D9DE80, with a note if a
+// snapshot is in progress. It returns "" if p is not a PostgreSQL position.
+func DescribePosition(p source.Position) string {
+	pair, addingTables := snapshot.ParsePair(p)
+	if addingTables {
+		p = pair.Known
+	}
+	pos, err := position.Parse(p)
+	switch {
+	case err != nil:
+		return ""
+	case addingTables:
+		return pos.LSN.String() + " (adding tables)"
+	case pos.Snapshot != nil:
+		return pos.LSN.String() + " (snapshot in progress)"
+	}
+	return pos.LSN.String()
+}
+
+// Coordinates returns the LSN from which another reader of the slot can continue: everything committed
+// before it has been published. It fails for a position that an LSN alone cannot represent.
+func Coordinates(pos source.Position) (lsn uint64, err error) {
+	p, err := position.Parse(pos)
+	if err == nil && p.Snapshot != nil {
+		err = fault.Config(fault.CodeStartChoice, "let the snapshot finish first", nil, "the initial snapshot is in progress")
+	}
+	return uint64(p.LSN), err
+}
+
+// Judge implements source.PositionValidator. It needs no lease, and accepts a position that a running
+// instance has passed.
+func (s *Source) Judge(ctx context.Context, from source.Position) error {
+	c, err := s.dialer.connectBoth(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if s.tables == nil {
+		if s.tables, err = s.resolveTables(ctx, c.db); err != nil {
+			return err
+		}
+	}
+	parts := []source.Position{from}
+	if pair, ok := snapshot.ParsePair(from); ok {
+		parts = []source.Position{pair.Known, pair.New}
+	}
+	v := s.validator(c)
+	v.Peer = s.dialer.client.Application
+	for _, part := range parts {
+		pos, err := validate.Load(ctx, c.db, part, s.tables)
+		if err != nil {
+			return err
+		}
+		pos, _, _ = pos.Restrict(s.tables)
+		if _, err = v.Position(ctx, pos, pos.Tables(s.tables)); err != nil {
+			return validate.WithSnapshotFix(err, s.cfg.Slot, pos)
+		}
+	}
+	return nil
+}
+
+// Locate converts text to a position and validates it as Open would, without reading from the slot.
+// held is the stored position, or "". The caller must hold the lease. text is one of:
+//
+//   - a position as `checkpoint show` prints it;
+//   - an LSN on this server, combined with the current state of the publication;
+//   - "slot", the slot's confirmed LSN, regardless of which client confirmed it;
+//   - "slot:LSN", the same, but an error if the slot is past LSN;
+//   - "current", the LSN of held.
+//
+// If held is inside the initial snapshot, the result keeps its remaining rows.
+func (s *Source) Locate(ctx context.Context, text string, held source.Position) (source.Position, error) {
+	if text == validate.CurrentCheckpoint {
+		return s.revalidate(ctx, held)
+	}
+	requested := text
+	if keyword, limit, _ := strings.Cut(text, ":"); keyword == "slot" {
+		lsn, err := s.confirmedLSN(ctx, limit)
+		if err != nil {
+			return "", err
+		}
+		text = lsn.String()
+	}
+	if _, ok := snapshot.ParsePair(source.Position(text)); ok {
+		return source.Position(text), s.Judge(ctx, source.Position(text))
+	}
+	if pair, ok := snapshot.ParsePair(held); ok {
+		for _, part := range []source.Position{pair.Known, pair.New} {
+			if pos, err := position.Parse(part); err == nil && pos.LSN.String() == requested { // as printed in a fix
+				return s.revalidate(ctx, held)
+			}
+		}
+		return "", fault.Config(fault.CodeStartChoice, "let that finish first; or remove the new tables from OUTBOXD_TABLES and start outboxd once", nil,
+			"new tables are being added, and that position would skip their remaining rows")
+	}
+	lsn, lsnErr := pglogrepl.ParseLSN(text)
+	pos, posErr := position.Parse(source.Position(text))
+	if lsnErr != nil && posErr != nil {
+		return "", fault.Config(fault.CodeConfig, "Use the form that outboxd checkpoint show prints, or an LSN such as 16/B374D848.", nil, "%q is not a position", text)
+	}
+	c, err := s.dialer.connectBoth(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.close()
+	if posErr != nil {
+		if pos, err = s.positionAt(ctx, c, lsn, held); err != nil {
+			return "", err
+		}
+	}
+	if pos, err = s.validator(c).Position(ctx, pos, s.tables); err != nil {
+		return "", err
+	}
+	return pos.Encode(), nil
+}
+
+// positionAt builds the position at lsn. If held has the same LSN, its table identities and snapshot carry over.
+func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, held source.Position) (pos position.Position, err error) {
+	id, err := c.repl.Identify(ctx)
+	if err != nil {
+		return pos, err
+	}
+	pub, err := c.db.ReadPublication(ctx, s.tables)
+	if err != nil {
+		return pos, err
+	}
+	pos = newPosition(id, s.cfg.Slot, pub)
+	pos.LSN = lsn
+	if old, err := validate.Load(ctx, c.db, held, s.tables); err == nil && old.System == pos.System && old.Database == pos.Database && old.LSN == lsn {
+		old, _, _ = old.Restrict(s.tables)
+		pos.OIDs, pos.InUse = old.OIDs, old.InUse
+	}
+	if old, err := position.Parse(held); err == nil && old.Snapshot != nil {
+		if old.LSN != lsn {
+			return pos, fault.Config(fault.CodeStartChoice, "let the snapshot finish first; or, to skip its remaining rows, run `outboxd checkpoint delete` first", nil,
+				"the initial snapshot is in progress and is tied to position %s", old.LSN)
+		}
+		pos.Snapshot = old.Snapshot
+	}
+	return pos, nil
+}
+
+// revalidate returns held with the tables and the publication accepted as they are now.
+func (s *Source) revalidate(ctx context.Context, held source.Position) (source.Position, error) {
+	if held == "" {
+		return "", fault.Config(fault.CodeConfig, "check OUTBOXD_NAME and OUTBOXD_CHECKPOINT", nil, "no checkpoint is stored, so there is no current position")
+	}
+	if pair, ok := snapshot.ParsePair(held); ok {
+		var err error
+		if pair.Known, err = s.revalidate(ctx, pair.Known); err == nil {
+			pair.New, err = s.revalidate(ctx, pair.New)
+		}
+		return pair.Position(), err
+	}
+	c, err := s.dialer.connectBoth(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.close()
+	pos, err := validate.Load(ctx, c.db, held, s.tables)
+	if err != nil {
+		return "", err
+	}
+	pos, _, _ = pos.Restrict(s.tables)
+	tables := pos.Tables(s.tables)
+	pub, err := c.db.ReadPublication(ctx, tables)
+	if err != nil {
+		return "", err
+	}
+	if pub != nil && pub.OID == pos.Publication {
+		pos.Marks, pos.Validation = pub.Marks.String(), position.Validation{OIDs: pos.OIDs}
+	}
+	if pos, err = s.validator(c).Position(ctx, pos, tables); err != nil {
+		return "", err
+	}
+	return pos.Encode(), nil
+}
+
+// Behind returns how many bytes of WAL the slot's confirmed position lags behind lsn, or 0 if it is past lsn.
+func (s *Source) Behind(ctx context.Context, lsn uint64) (int64, error) {
+	confirmed, err := s.confirmedLSN(ctx, "")
+	if err != nil {
+		return 0, err
+	}
+	return max(0, int64(lsn-uint64(confirmed))), nil
+}
+
+// confirmedLSN returns the slot's confirmed position. limit is "" or the last LSN that the previous
+// reader processed; a slot past that was moved or recreated without the reader's knowledge.
+func (s *Source) confirmedLSN(ctx context.Context, limit string) (pglogrepl.LSN, error) {
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return 0, err
+	}
+	defer db.Close()
+	var confirmed pglogrepl.LSN
+	var plugin string
+	var pastLimit bool
+	err = db.QueryRow(ctx, `SELECT coalesce(confirmed_flush_lsn, '0/0')::text, plugin, coalesce(confirmed_flush_lsn > nullif($2, '')::pg_lsn, false)
+		FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database()`, db.Slot, limit).Scan(&confirmed, &plugin, &pastLimit)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows) || err == nil && confirmed == 0:
+		return 0, fault.Config(fault.CodeConfig, "Set OUTBOXD_POSTGRES_SLOT to the slot to take over.", nil, "there is no slot %q with a confirmed position in this database", db.Slot)
+	case err != nil:
+		return 0, client.Wrap(err, "look up slot %q", db.Slot)
+	case plugin != "pgoutput":
+		return 0, fault.Config(fault.CodeNameTaken, "Pause writes to the outbox, let the other relay publish the remaining events, stop it, and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
+			"slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin)
+	case pastLimit:
+		return 0, fault.Position(fault.CodePositionLost, "compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again; then `outboxd checkpoint set --to slot` resumes from the slot anyway", nil,
+			"slot %q is at %s, past the last position that its reader processed (%s): it was moved or recreated, and rows committed in between may never have been published", db.Slot, confirmed, limit)
+	}
+	return confirmed, nil
+}

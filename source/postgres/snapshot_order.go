@@ -1,0 +1,107 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// chooseOrders returns the sort order of each table, verified against its current rows. It runs before
+// anything is created on the server.
+func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]snapshot.Order, error) {
+	if err := db.RequireSelect(ctx, tables); err != nil {
+		return nil, err
+	}
+	orders := make([]snapshot.Order, len(tables))
+	for i, t := range tables {
+		columns, key, err := db.ColumnsAndKey(ctx, t)
+		if err != nil {
+			return nil, err
+		}
+		info := snapshot.TableInfo{
+			Name: t.String(), Columns: sortColumns(columns), Key: sortColumns(key),
+			Aggregate: func() ([]string, bool) { return s.cfg.aggregateColumns(ctx, db, t) },
+		}
+		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, `'"`); err != nil {
+			return nil, err
+		}
+		from, err := db.PublishedRows(ctx, t, false)
+		if err != nil {
+			return nil, err
+		}
+		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {
+			return nil, err
+		}
+	}
+	return orders, nil
+}
+
+func anyPartial(orders []snapshot.Order) bool {
+	return slices.ContainsFunc(orders, func(o snapshot.Order) bool { return o.Partial })
+}
+
+func sortColumns(columns []catalog.Column) []snapshot.Column {
+	out := make([]snapshot.Column, len(columns))
+	for i, c := range columns {
+		out[i] = snapshot.Column{Name: c.Name, Expr: pgsql.Quote(c.Name)}
+		switch c.BaseType {
+		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.NumericOID:
+			out[i].Type = snapshot.Integer
+		case pgtype.DateOID:
+			out[i].Type = snapshot.Date
+		case pgtype.TimestampOID, pgtype.TimestamptzOID:
+			out[i].Type = snapshot.Timestamp
+			if !c.NotNull { // a sort key must be comparable, which NULL is not
+				out[i].Expr = fmt.Sprintf("coalesce(%s, '-infinity')", out[i].Expr)
+			}
+		}
+	}
+	return out
+}
+
+// aggregateColumns implements snapshot.TableInfo.Aggregate. On error it reports the aggregate as
+// unknown, which restricts ChooseOrder to orders that do not depend on it.
+func (c Snapshot) aggregateColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table) (columns []string, known bool) {
+	table, _, err := db.Describe(ctx, t)
+	if err != nil || c.Aggregate == nil {
+		return nil, false
+	}
+	names, known := c.Aggregate(table)
+	for _, name := range names {
+		columns = append(columns, pgsql.Quote(name))
+	}
+	return columns, known
+}
+
+// verifyOrder checks the order's assumptions against the rows in from. It also detects an invalid c.Where.
+func (c Snapshot) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table, from string, o snapshot.Order) error {
+	query, violation := "SELECT FROM "+from+snapshot.WhereClause(c.Where), ""
+	switch {
+	case o.Custom:
+		keyword := " AND"
+		if c.Where == "" {
+			keyword = " WHERE"
+		}
+		query += keyword + " (" + strings.Join(o.By, ") IS NULL OR (") + ") IS NULL"
+		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
+	case len(o.Unique) > 0:
+		unique := strings.Join(o.Unique, ", ")
+		query += " GROUP BY " + unique + " HAVING count(*) > 1"
+		violation = "it has no integer key, and some rows have the same " + unique
+	}
+	var found bool
+	if err := db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&found); err != nil {
+		return c.explain(db, t, err)
+	}
+	if found && violation != "" {
+		return snapshot.OrderError(t.String(), violation)
+	}
+	return nil
+}

@@ -1,0 +1,104 @@
+// Package postgres reads an outbox from a PostgreSQL logical replication slot.
+//
+// It uses the pgoutput plugin with protocol version 1, so the rows of a transaction arrive after its
+// commit, in commit order. An insert-only publication is created before the slot, because a slot
+// cannot use a publication that is newer than itself. A position is the end LSN of a commit, or an LSN
+// that the server reported between transactions. It is confirmed to the server only after the engine
+// has saved it.
+//
+// A Source uses up to five connections:
+//
+//   - the lease, a session that holds an advisory lock;
+//   - the replication connection;
+//   - a monitor that periodically checks the slot and the publication;
+//   - a short-lived session while a stream is being opened;
+//   - during a snapshot, the transaction that sees the tables as of the slot's creation.
+//
+// Adding tables briefly takes a second replication connection.
+package postgres
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// Source implements source.Source for PostgreSQL.
+type Source struct {
+	cfg        Config
+	log        *zap.Logger
+	dialer     dialer
+	configured []pgsql.Table // cfg.Tables
+	tables     []pgsql.Table // configured, with schemas; nil until resolved
+
+	// State that outlives a stream.
+	snapshots *snapshotter
+	walEnd    *replconn.WALEnd
+	children  *childTableWarner
+	retention *retentionTracker // used while no stream is open
+}
+
+var (
+	_ source.Source            = (*Source)(nil)
+	_ source.PositionValidator = (*Source)(nil)
+	_ source.Snapshotter       = (*Source)(nil)
+	_ source.RetentionQuerier  = (*Source)(nil)
+	_ source.Sampler           = (*Source)(nil)
+	_ source.Lister            = (*Source)(nil)
+)
+
+// New validates cfg and returns a Source. It does not connect.
+func New(cfg Config, log *zap.Logger) (*Source, error) {
+	if len(cfg.Tables) == 0 && cfg.MessagePrefix == "" {
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
+	}
+	s := &Source{cfg: cfg, log: log, walEnd: &replconn.WALEnd{}, dialer: dialer{
+		client:   client.Client{URL: cfg.URL, User: cfg.User, Password: cfg.Password, Application: "outboxd/" + cfg.Name},
+		objects:  catalog.Objects{Slot: cfg.Slot, Publication: cfg.Publication, Failover: cfg.Failover},
+		messages: cfg.MessagePrefix != "",
+	}}
+	if err := s.dialer.client.Validate(); err != nil {
+		return nil, err
+	}
+	for _, t := range cfg.Tables {
+		s.configured = append(s.configured, pgsql.Table(t))
+	}
+	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log}
+	s.children = newChildTableWarner(s.configured, log)
+	s.retention = &retentionTracker{walEnd: s.walEnd}
+	return s, nil
+}
+
+// Snapshot implements source.Snapshotter.
+func (s *Source) Snapshot() *source.Snapshot { return s.snapshots.progress.Load() }
+
+// Kept implements source.RetentionQuerier. It uses a short-lived connection.
+func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return source.Retention{}, err
+	}
+	defer db.Close()
+	return s.retention.refresh(ctx, db)
+}
+
+func (s *Source) resolveTables(ctx context.Context, db *catalog.Conn) ([]pgsql.Table, error) {
+	tables, _, err := db.ResolveTables(ctx, s.configured, s.cfg.Name)
+	return tables, err
+}
+
+func (s *Source) validator(c conns) validate.Validator {
+	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: s.walEnd, Logger: s.log}
+}
+
+func (s *Source) provisioner(db *catalog.Conn) provisioner {
+	return provisioner{db: db, tables: s.tables, autoSetup: s.cfg.AutoSetup, client: s.dialer.client, log: s.log}
+}
