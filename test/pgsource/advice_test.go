@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A mistyped setting is named, and neither check nor a start advises destroying anything.
+// The fix names the mistyped setting, and neither Check nor a start advises destroying anything.
 func TestMistypedSettings(t *testing.T) {
 	t.Parallel()
 	d, other := newDatabase(t), newDatabase(t)
@@ -44,14 +44,14 @@ func TestMistypedSettings(t *testing.T) {
 			t.Errorf("%s: %s", name, all)
 		}
 	}
-	// A mistyped checkpoint store can't be told from a first start.
-	_, err := another(t, d.config()).Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+	// A mistyped checkpoint store looks like a first start.
+	_, err := newProcess(t, d.config()).Begin(t.Context(), source.First{Mode: source.StartSnapshot})
 	if before, _, _ := strings.Cut(asFault(t, err).Fix, "drop"); !strings.Contains(before, "OUTBOXD_CHECKPOINT") {
 		t.Errorf("checkpoint: %s", before)
 	}
 }
 
-func TestConnectionRefusalsNameTheCause(t *testing.T) {
+func TestConnectionErrorsNameTheCause(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	expect := func(params, cause string) {
@@ -77,7 +77,7 @@ func TestConnectionRefusalsNameTheCause(t *testing.T) {
 	expect("", "max_wal_senders")
 }
 
-func TestPatroniIsNamed(t *testing.T) {
+func TestPatroniIsDetected(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	s := newSource(t, d.config())

@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-func TestColumnsOfTheLog(t *testing.T) {
+func TestColumnTypes(t *testing.T) {
 	t.Parallel()
 	const columns = `id bigint PRIMARY KEY, aggregate_id varchar(10) NOT NULL, payload jsonb, n numeric(10,2), m numeric NOT NULL, neg numeric(3,0),
 		ts timestamp(3) NOT NULL DEFAULT now(), tz timestamptz, plain timestamp`

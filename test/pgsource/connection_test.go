@@ -10,8 +10,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Whatever wal_sender_timeout the server has, off and very short too, and however long a transaction may
-// take, our session keeps its walsender while nobody takes the rows.
+// The walsender survives backpressure whatever the server's wal_sender_timeout and transaction_timeout are.
 func TestSenderTimeouts(t *testing.T) {
 	t.Parallel()
 	readers := map[string]*reader{}
@@ -30,11 +29,11 @@ func TestSenderTimeouts(t *testing.T) {
 		databases[timeout], readers[timeout] = d, open(t, d.config())
 		before[timeout] = pid(timeout)
 	}
-	for _, d := range databases { // more than the sockets hold, in little WAL because it compresses
+	for _, d := range databases { // overflows the socket buffers, but compresses to little WAL
 		d.Exec(t, `INSERT INTO outbox SELECT i, repeat('x', 10000), '{}' FROM generate_series(1, 3000) i`)
 	}
 	select {
-	case <-time.After(time.Duration(harness.Repetitions(12, 45)) * time.Second): // nothing happens, and that is the event
+	case <-time.After(time.Duration(harness.Repetitions(12, 45)) * time.Second): // no timeout may fire during this wait
 	case <-t.Context().Done():
 	}
 	for timeout, r := range readers {
@@ -45,7 +44,7 @@ func TestSenderTimeouts(t *testing.T) {
 	}
 }
 
-// The making of the slot waits for older transactions, for longer than other sessions may wait for a lock.
+// Slot creation waits for older transactions regardless of lock_timeout.
 func TestSlotWaitsBeyondLockTimeout(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -54,29 +53,29 @@ func TestSlotWaitsBeyondLockTimeout(t *testing.T) {
 	sourcesuite.Acquire(t, s)
 	older := d.session(t)
 	exec(t, older, `BEGIN`, insert(1))
-	made := make(chan error, 1)
+	result := make(chan error, 1)
 	go func() {
 		_, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
-		made <- err
+		result <- err
 	}()
-	harness.Eventually(t, "the slot is waited for", func() bool {
-		return len(made) > 0 || d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'walsender'
+	harness.Eventually(t, "slot creation is waiting", func() bool {
+		return len(result) > 0 || d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'walsender'
 			AND wait_event_type = 'Lock' AND clock_timestamp() - query_start > interval '1 second'`) > 0
 	})
 	exec(t, older, `ROLLBACK`)
-	if err := <-made; err != nil {
+	if err := <-result; err != nil {
 		t.Errorf("begin: %v", err)
 	}
 }
 
-// A connection that goes silent, in both directions or in one, ends the
-// stream, and another one takes the slot over from the walsender that is left behind.
+// A connection that stalls in either direction ends the stream, and the next stream takes the slot over from the stale
+// walsender.
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, server)
 	subtests := map[string]func(*testing.T){}
 	for name, direction := range map[string]faultproxy.Direction{
-		"both ways": faultproxy.Both, "the server hears nothing": faultproxy.ToServer, "the server is not heard": faultproxy.ToClient,
+		"both directions": faultproxy.Both, "to the server": faultproxy.ToServer, "from the server": faultproxy.ToClient,
 	} {
 		subtests[name] = func(t *testing.T) { sourcesuite.SilentConnection(t, backend, direction) }
 	}

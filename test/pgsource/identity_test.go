@@ -25,7 +25,7 @@ type ddlCase struct {
 	follows      string // scopes in which every event is delivered
 	stops        string // scopes in which the stream stops
 	partitioned  bool
-	stopsOn14    bool   // see attachTraces in source/postgres
+	stopsOn14    bool   // see attachTraces in source/postgres/internal/catalog
 	since        string // the first server version that has its syntax
 }
 
@@ -56,7 +56,7 @@ var ddlCases = []ddlCase{
 		ALTER TABLE app.part SET LOGGED; ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; +app.part`},
 	{name: "partition filled and attached", partitioned: true, follows: anyScope, stopsOn14: true, script: `DROP TABLE app.part; CREATE TABLE app.part` + outboxColumns + `;
 		INSERT INTO app.part VALUES (99); ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; +app.part`},
-	{name: "partition created and attached at once", partitioned: true, follows: anyScope, script: `DROP TABLE app.part; BEGIN; CREATE TABLE app.part` + outboxColumns + `;
+	{name: "partition created and attached in one transaction", partitioned: true, follows: anyScope, script: `DROP TABLE app.part; BEGIN; CREATE TABLE app.part` + outboxColumns + `;
 		ALTER TABLE app.outbox ATTACH PARTITION app.part DEFAULT; COMMIT; +app.part`},
 	{name: "partition unlogged", partitioned: true, stops: "table", script: `ALTER TABLE app.part SET UNLOGGED; +app.outbox`},
 	{name: "partition unlogged and back", partitioned: true, stops: anyScope, script: `ALTER TABLE app.part SET UNLOGGED; +app.outbox; ALTER TABLE app.part SET LOGGED`},
@@ -192,7 +192,7 @@ func TestTableIdentity(t *testing.T) {
 	}
 }
 
-// scopesFor divides the scopes that have the same outcome between the two modes, which validate the catalog alike.
+// scopesFor divides the scopes that have the same outcome between the two modes, which validate the catalog the same way.
 // Each mode gets at least one, and all of them in a long run.
 func scopesFor(mode, scopes string) []string {
 	all := strings.Fields(scopes)
@@ -249,7 +249,7 @@ func TestRenamedWhileStopped(t *testing.T) {
 			m.run(t, `+app.outbox; ALTER TABLE app.outbox RENAME TO events; +app.events; DELETE FROM app.events`)
 			c := m.config()
 			c.Tables = []postgres.TableName{{Name: "events"}}
-			m.source = another(t, c)
+			m.source = newProcess(t, c)
 			ids, err := m.read(t, func() { m.run(t, "+app.events") }, m.hasLast)
 			if err != nil {
 				t.Fatal(err)
@@ -259,7 +259,7 @@ func TestRenamedWhileStopped(t *testing.T) {
 	}
 }
 
-// What a running stream has validated reaches its positions, and so survives a restart.
+// A running stream includes its validations in its positions, so they survive a restart.
 func TestValidatedChangesAreSaved(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, server)
@@ -327,8 +327,8 @@ func TestValidationLocksNoPartition(t *testing.T) {
 	}
 }
 
-// A position loaded beside a running instance is soon before the slot's. That is no loss.
-func TestJudgeBesideRunningInstance(t *testing.T) {
+// While another instance is running, the slot soon passes a loaded position. Nothing is lost.
+func TestValidationAcceptsPositionPassedByRunningInstance(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	r := open(t, d.config())

@@ -9,8 +9,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Messages and rows of one transaction stand in the order they were written in; what
-// was rolled back is not there, whole or to a savepoint; others' messages are not ours.
+// Messages and rows of a transaction arrive in the order they were written. Messages that were rolled back or have
+// another prefix do not arrive.
 func TestMessages(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -47,26 +47,26 @@ func TestMessages(t *testing.T) {
 	r.Close()
 }
 
-// Without a table the publication is empty, and the slot needs it all the same.
-func TestMessagesAlone(t *testing.T) {
+// Without tables the slot still needs a publication, which is empty.
+func TestMessagesWithoutTables(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	c := d.config()
 	c.Tables, c.MessagePrefix = nil, "events"
 	s := newSource(t, c)
 	r := sourcesuite.Read(t, s, begin(t, s))
-	d.write(t, true, "1") // a table that is not ours
+	d.write(t, true, "1") // not a configured table
 	d.Exec(t, `SELECT pg_logical_emit_message(true, 'events', '{"id": "a"}')`)
 	r.Until(1).CaughtUp()
 	sourcesuite.Same(t, "messages", sourcesuite.IDs(r.Rows), []string{"a"})
 	r.Close()
 	if n := d.Int(t, `SELECT count(*) FROM pg_publication_tables WHERE pubname = $1`, d.slot); n != 0 {
-		t.Errorf("the publication carries %d tables", n)
+		t.Errorf("the publication has %d tables", n)
 	}
 }
 
-// A message that can't be read ends the stream with what was committed before it delivered, and with its place.
-func TestMessageThatIsNoEvent(t *testing.T) {
+// An invalid message ends the stream after everything committed before it has been delivered.
+func TestInvalidMessageEndsStream(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	c := d.config()
@@ -78,7 +78,7 @@ func TestMessageThatIsNoEvent(t *testing.T) {
 	d.write(t, true, "3")
 	err := r.UntilError()
 	if f := fault.As(err); f == nil || f.Code != fault.CodeEventRefused || f.Exit != fault.ExitRefused || strings.Contains(err.Error(), "not for you") {
-		t.Errorf("a message that is no JSON: %v", err)
+		t.Errorf("invalid JSON: %v", err)
 	}
 	sourcesuite.Same(t, "before it", sourcesuite.IDs(r.Rows), []string{"1"})
 	r.Close()

@@ -15,7 +15,7 @@ import (
 // reader is an open stream whose rows a test takes in order.
 type reader struct {
 	source.Stream
-	rows []source.Row // read and not taken
+	rows []source.Row // read but not yet taken
 	last source.Position
 }
 
@@ -47,7 +47,7 @@ func (r *reader) take(t *testing.T, n int) []source.Row {
 	return taken
 }
 
-// expect wants the next rows to have these ids, and no others to be among them.
+// expect requires the next rows to have exactly these ids.
 func (r *reader) expect(t *testing.T, ids ...string) []source.Row {
 	t.Helper()
 	rows := r.take(t, len(ids))
@@ -61,7 +61,7 @@ func (r *reader) expect(t *testing.T, ids ...string) []source.Row {
 	return rows
 }
 
-// text is a column as text; NULL and absent say so.
+// text returns a column's value, or a marker if it is NULL, absent or does not exist.
 func text(row source.Row, column string) string {
 	i := row.Table.Column(column)
 	if i < 0 {
@@ -77,7 +77,7 @@ func text(row source.Row, column string) string {
 	}
 }
 
-// session is one connection, for what belongs to one transaction.
+// session returns a dedicated connection, for statements that share a transaction.
 func (d database) session(t *testing.T) *sql.Conn {
 	t.Helper()
 	conn, err := d.SQL().Conn(t.Context())

@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// No default of the role changes what is read, and a streaming source leaves no transaction or table lock behind.
-func TestAwkwardDefaults(t *testing.T) {
+// The role's default settings do not affect what is read, and a streaming source holds no transaction or table lock.
+func TestRoleDefaultsAreOverridden(t *testing.T) {
 	t.Parallel()
 	d := table(t, `(id text PRIMARY KEY, aggregate_id text, payload jsonb, created_at timestamptz, raw bytea, f float, i interval)`)
 	d.Exec(t, `CREATE VIEW public.pg_publication AS SELECT 1`)
@@ -31,7 +31,7 @@ func TestAwkwardDefaults(t *testing.T) {
 	c := d.config()
 	c.URL += "?TimeZone=America/Lima"
 	s := newSource(t, c)
-	r := &reader{Stream: sourcesuite.Open(t, s, mustFirst(t, s))}
+	r := &reader{Stream: sourcesuite.Open(t, s, beginSnapshot(t, s))}
 	d.Exec(t, add, `b\`)
 	newest, err := s.Newest(t.Context())
 	if err != nil {
@@ -47,14 +47,14 @@ func TestAwkwardDefaults(t *testing.T) {
 			t.Errorf("the payload's type is %s", got)
 		}
 	}
-	harness.Eventually(t, "the watch has run", func() bool { return !r.Stream.(source.RetentionReporter).Retention().AskedAt.IsZero() })
+	harness.Eventually(t, "the monitor has run", func() bool { return !r.Stream.(source.RetentionReporter).Retention().AskedAt.IsZero() })
 	harness.Eventually(t, "no open transaction or table lock", func() bool {
 		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND usename = 'cdc'
 			AND (state LIKE 'idle in%' OR pid IN (SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass))`) == 0
 	})
 }
 
-// Unless it sets one, a session with a replication origin logs no commit time at first, and then always the same.
+// A session with a replication origin that sets no commit time logs none at first, and then always the same one.
 func TestCommitWithoutTime(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -76,7 +76,7 @@ func TestCommitWithoutTime(t *testing.T) {
 	exec(t, writer, `SELECT pg_replication_origin_session_reset()`, `SELECT pg_replication_origin_drop`+origin)
 }
 
-// One large row does not predict the loss of the log; a growing backlog does.
+// One large row does not cause a forecast of WAL loss, but a growing backlog does.
 func TestLogLossForecast(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -84,19 +84,19 @@ func TestLogLossForecast(t *testing.T) {
 	d.Exec(t, `ALTER TABLE outbox ALTER aggregate_id SET STORAGE EXTERNAL`)
 	r := open(t, d.config())
 	forecast := func(since time.Time) float64 {
-		var kept source.Retention
+		var retention source.Retention
 		harness.Eventually(t, "a new measurement", func() bool {
-			kept = r.Stream.(source.RetentionReporter).Retention()
-			return kept.Limit != nil && kept.AskedAt.After(since)
+			retention = r.Stream.(source.RetentionReporter).Retention()
+			return retention.Limit != nil && retention.AskedAt.After(since)
 		})
-		return kept.Limit.Seconds()
+		return retention.Limit.Seconds()
 	}
 	forecast(time.Time{})
 	d.Exec(t, `INSERT INTO outbox VALUES (1, repeat('x', 2000000))`)
 	r.expect(t, "1")
 	r.Confirm(r.last)
 	if left := forecast(time.Now()); !math.IsInf(left, 1) {
-		t.Errorf("caught up, and the log is lost in %.0f s", left)
+		t.Errorf("caught up, but WAL loss is forecast in %.0f s", left)
 	}
 	d.Exec(t, `INSERT INTO outbox VALUES (2, repeat('x', 20000000))`)
 	harness.Eventually(t, "a forecast for the backlog", func() bool { return !math.IsInf(forecast(time.Time{}), 1) })

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// table is newDatabase with a table of the test's own.
+// table creates a database whose outbox table has the given definition.
 func table(t *testing.T, definition string) database {
 	t.Helper()
 	d := emptyDatabase(t)
@@ -24,21 +24,21 @@ func table(t *testing.T, definition string) database {
 	return d
 }
 
-// keyed is the usual table.
+// keyed creates a database with a typical outbox table.
 func keyed(t *testing.T) database {
 	return table(t, `(id bigserial PRIMARY KEY, aggregate_id text NOT NULL, payload jsonb, published_at timestamptz)`)
 }
 
-// mustFirst acquires the lease and creates the first position, with a snapshot.
-func mustFirst(t *testing.T, s *postgres.Source) source.Position {
+// beginSnapshot acquires the lease and creates the first position, with a snapshot.
+func beginSnapshot(t *testing.T, s *postgres.Source) source.Position {
 	t.Helper()
 	return sourcesuite.Begin(t, s, source.StartSnapshot)
 }
 
-// another is what a new process would be: it knows nothing but the configuration.
-func another(t *testing.T, c postgres.Config) *postgres.Source {
+// newProcess returns a source that shares no state with earlier ones, like a new process.
+func newProcess(t *testing.T, c postgres.Config) *postgres.Source {
 	t.Helper()
-	c.Name = harness.Unique("another") // the first one's lease may still be held
+	c.Name = harness.Unique("another") // the previous source's lease may still be held
 	s := newSource(t, c)
 	sourcesuite.Acquire(t, s)
 	return s
@@ -49,23 +49,22 @@ func TestSnapshotThenLog(t *testing.T) {
 	sourcesuite.SnapshotThenLog(t, backend)
 }
 
-func TestSnapshotGoesOnInAnotherProcess(t *testing.T) {
+func TestSnapshotResumesInAnotherProcess(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotResumesInAnotherProcess(t, backend)
 }
 
-func TestSnapshotGoesOnInItsOwnView(t *testing.T) {
+func TestSnapshotKeepsItsView(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotKeepsItsView(t, backend, 200)
 }
 
-func TestSnapshotBordersInABatch(t *testing.T) {
+func TestSnapshotResumesInsideABatch(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotResumesInsideABatch(t, backend)
 }
 
-// Values are byte for byte what the log gives for the same row.
-func TestSnapshotPrintsAsTheLog(t *testing.T) {
+func TestSnapshotValuesMatchStream(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `DROP TABLE outbox`)
@@ -76,7 +75,7 @@ func TestSnapshotPrintsAsTheLog(t *testing.T) {
 		a text[], ai int[], e mood, dom code, net inet, x xml, r int4range, m money, bits varbit, p point, g int GENERATED ALWAYS AS (i4 / 2) STORED)`)
 	d.Exec(t, `ALTER TABLE outbox DROP COLUMN gone`)
 	d.Exec(t, `ALTER TABLE outbox OWNER TO cdc`)
-	// The role's own settings must not show.
+	// The database's default settings must have no effect.
 	d.Exec(t, `ALTER DATABASE `+d.Name+` SET datestyle = 'German, DMY'`)
 	d.Exec(t, `ALTER DATABASE `+d.Name+` SET timezone = 'Asia/Kathmandu'`)
 	d.Exec(t, `ALTER DATABASE `+d.Name+` SET bytea_output = 'escape'`)
@@ -91,57 +90,57 @@ func TestSnapshotPrintsAsTheLog(t *testing.T) {
 	}
 	insert(1)
 	s := newSource(t, d.config())
-	at := mustFirst(t, s)
+	at := beginSnapshot(t, s)
 	insert(3)
 	r := sourcesuite.Read(t, s, at).Until(4)
 	r.Close()
 	for i := range 2 {
-		there, log := r.Rows[i], r.Rows[i+2]
-		if len(there.Values) != len(log.Values) || len(there.Values) != 31 {
-			t.Fatalf("row %d: %d values, in the log %d", i, len(there.Values), len(log.Values))
+		snapshot, log := r.Rows[i], r.Rows[i+2]
+		if len(snapshot.Values) != len(log.Values) || len(snapshot.Values) != 31 {
+			t.Fatalf("row %d: %d values, in the log %d", i, len(snapshot.Values), len(log.Values))
 		}
-		for c := range there.Values {
-			a, b := there.Table.Columns[c], log.Table.Columns[c]
+		for c := range snapshot.Values {
+			a, b := snapshot.Table.Columns[c], log.Table.Columns[c]
 			if a.Name != b.Name || a.Kind != b.Kind {
 				t.Errorf("column %d is %+v, in the log %+v", c, a, b)
 			}
-			if v, w := there.Values[c], log.Values[c]; c > 0 && (v.State != w.State || string(v.Data) != string(w.Data) || (v.Data == nil) != (w.Data == nil)) {
+			if v, w := snapshot.Values[c], log.Values[c]; c > 0 && (v.State != w.State || string(v.Data) != string(w.Data) || (v.Data == nil) != (w.Data == nil)) {
 				t.Errorf("%s: %q (%d), in the log %q (%d)", a.Name, v.Data, v.State, w.Data, w.State)
 			}
 		}
 	}
 }
 
-// Several tables are read one after the other, the one a crash fell in is taken up, and a partitioned
-// one is read whole. Rows of a table's heir come once, under its own name, as in the log.
+// Tables are read in sequence, an interrupted one is resumed, and a partitioned one is read completely. The rows of an
+// inheritance child arrive once, under its own name, as in the stream.
 func TestSnapshotOfSeveralTables(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
-	d.Exec(t, `CREATE TABLE heir (PRIMARY KEY (id)) INHERITS (outbox)`)
-	d.Exec(t, `INSERT INTO heir (id, aggregate_id) VALUES (77, 'heir')`)
-	d.Exec(t, `CREATE TABLE "Parted.Box" (id bigint, at timestamptz, aggregate_id text, payload jsonb, PRIMARY KEY (at, id)) PARTITION BY RANGE (at)`)
-	d.Exec(t, `CREATE TABLE p1 PARTITION OF "Parted.Box" FOR VALUES FROM (minvalue) TO ('2026-01-01')`)
-	d.Exec(t, `CREATE TABLE p2 PARTITION OF "Parted.Box" DEFAULT`)
+	d.Exec(t, `CREATE TABLE child (PRIMARY KEY (id)) INHERITS (outbox)`)
+	d.Exec(t, `INSERT INTO child (id, aggregate_id) VALUES (77, 'child')`)
+	d.Exec(t, `CREATE TABLE "Partitioned.Box" (id bigint, at timestamptz, aggregate_id text, payload jsonb, PRIMARY KEY (at, id)) PARTITION BY RANGE (at)`)
+	d.Exec(t, `CREATE TABLE p1 PARTITION OF "Partitioned.Box" FOR VALUES FROM (minvalue) TO ('2026-01-01')`)
+	d.Exec(t, `CREATE TABLE p2 PARTITION OF "Partitioned.Box" DEFAULT`)
 	d.Exec(t, `CREATE TABLE empty (id int PRIMARY KEY, aggregate_id text, payload jsonb)`)
-	for _, name := range []string{`heir`, `"Parted.Box"`, `p1`, `p2`, `empty`} {
+	for _, name := range []string{`child`, `"Partitioned.Box"`, `p1`, `p2`, `empty`} {
 		d.Exec(t, `ALTER TABLE `+name+` OWNER TO cdc`)
 	}
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 1500)`)
-	d.Exec(t, `INSERT INTO "Parted.Box" SELECT i, '2026-01-01'::timestamptz + (i - 750) * interval '1 hour', 'p' FROM generate_series(1, 1500) i`)
+	d.Exec(t, `INSERT INTO "Partitioned.Box" SELECT i, '2026-01-01'::timestamptz + (i - 750) * interval '1 hour', 'p' FROM generate_series(1, 1500) i`)
 	c := d.config()
-	c.Tables = append(c.Tables, postgres.TableName{Name: "empty"}, postgres.TableName{Name: "Parted.Box"}, postgres.TableName{Name: "heir"})
+	c.Tables = append(c.Tables, postgres.TableName{Name: "empty"}, postgres.TableName{Name: "Partitioned.Box"}, postgres.TableName{Name: "child"})
 	s := newSource(t, c)
-	at := mustFirst(t, s)
+	at := beginSnapshot(t, s)
 	var want []string
-	for _, name := range []string{"outbox", "Parted.Box"} {
+	for _, name := range []string{"outbox", "Partitioned.Box"} {
 		for _, n := range sourcesuite.Numbers(1, 1500) {
 			want = append(want, name+" "+n)
 		}
 	}
-	want = append(want, "heir 77")
+	want = append(want, "child 77")
 	var all []string
 	for len(all) < len(want) {
-		r := sourcesuite.Read(t, another(t, c), at).Until(1) // each in a process of its own
+		r := sourcesuite.Read(t, newProcess(t, c), at).Until(1) // a new process each time
 		for _, row := range r.Rows {
 			all = append(all, row.Table.Name+" "+string(row.Values[0].Data))
 		}
@@ -149,14 +148,14 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 	}
 	sourcesuite.Same(t, "the tables", all, want)
 	d.Exec(t, `INSERT INTO empty VALUES (1, 'e')`)
-	r := sourcesuite.Read(t, another(t, c), at).Until(1)
+	r := sourcesuite.Read(t, newProcess(t, c), at).Until(1)
 	sourcesuite.Same(t, "the log", sourcesuite.IDs(r.Rows), []string{"1"})
 	r.Close()
 }
 
-// Changing a column's type writes a table anew, and an older view shows none of its rows. So a view that
-// takes the place of the slot's own has all tables stay as they are, also those whose turn comes later.
-func TestSnapshotKeepsTablesForLater(t *testing.T) {
+// A column type change rewrites the table, which then appears empty in an older view. So a replacement view locks all
+// remaining tables at the start.
+func TestResumedSnapshotLocksAllTables(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	d.Exec(t, `CREATE TABLE other (id int PRIMARY KEY, aggregate_id text, payload jsonb)`)
@@ -165,29 +164,29 @@ func TestSnapshotKeepsTablesForLater(t *testing.T) {
 	d.Exec(t, `INSERT INTO other SELECT i, 'a' FROM generate_series(1, 10) i`)
 	c := d.config()
 	c.Tables = append(c.Tables, postgres.TableName{Name: "other"})
-	at := mustFirst(t, newSource(t, c))
+	at := beginSnapshot(t, newSource(t, c))
 	d.Exec(t, `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'`)
-	r := sourcesuite.Read(t, another(t, c), at).Until(1)
+	r := sourcesuite.Read(t, newProcess(t, c), at).Until(1)
 	migration := d.session(t)
 	exec(t, migration, `SET lock_timeout = '100ms'`)
 	_, err := migration.ExecContext(t.Context(), `ALTER TABLE other ALTER id TYPE bigint`)
 	r.Until(3000).CaughtUp()
 	if len(r.Rows) != 3010 {
-		t.Errorf("%d rows of 3010; the change of the type: %v", len(r.Rows), err)
+		t.Errorf("%d rows of 3010; ALTER TABLE returned: %v", len(r.Rows), err)
 	}
 	r.Close()
 }
 
-// The same for the slot's own view, which is taken before anything can be locked: a table that was written anew
-// since then shows no rows, and is neither taken for an empty one nor for one that is read.
-func TestSlotOfARewrittenTable(t *testing.T) {
+// The slot's snapshot is taken before any table can be locked. A table rewritten since then appears empty, and must
+// count neither as empty nor as read.
+func TestBeginDetectsConcurrentRewrite(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []source.Start{source.StartSnapshot, source.StartAuto} {
 		t.Run(string(mode), func(t *testing.T) {
 			t.Parallel()
 			d := keyed(t)
-			s := another(t, d.config())
-			made := make(chan error, 1)
+			s := newProcess(t, d.config())
+			result := make(chan error, 1)
 			waits := func(what, where string, args ...any) {
 				harness.Eventually(t, what, func() bool {
 					return d.Int(t, `SELECT count(*) FROM pg_locks WHERE NOT granted AND `+where, args...) > 0
@@ -201,11 +200,11 @@ func TestSlotOfARewrittenTable(t *testing.T) {
 				}
 				return conn, xid
 			}
-			// The server waits for the transactions that are open, once more for those that are open then, and no more.
+			// Slot creation waits for the open transactions, and then once more for those that are open at that point.
 			first, xid := transaction()
 			go func() {
 				_, err := s.Begin(t.Context(), source.First{Mode: mode})
-				made <- err
+				result <- err
 			}()
 			waits("the slot waits for a transaction", `transactionid::text::bigint = $1`, xid)
 			second, xid := transaction()
@@ -217,49 +216,49 @@ func TestSlotOfARewrittenTable(t *testing.T) {
 			exec(t, second, `COMMIT`)
 			waits("the view waits for the table", `relation = 'outbox'::regclass`)
 			exec(t, migration, `COMMIT`)
-			if err := <-made; err == nil || fault.As(err) != nil {
-				t.Errorf("the view shows no rows: %v", err)
+			if err := <-result; err == nil || fault.As(err) != nil {
+				t.Errorf("Begin = %v, want a retryable error", err)
 			}
 			if n := d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot); n != 0 {
-				t.Error("the slot stays")
+				t.Error("the slot was not dropped")
 			}
 		})
 	}
 }
 
-// The order is that of the commits as far as it can be told, and refused where it can't.
+// Rows arrive in commit order if it can be determined. Otherwise the start fails.
 func TestSnapshotOrder(t *testing.T) {
 	t.Parallel()
 	aggregate := func(*source.Table) ([]string, bool) { return []string{"aggregate_id"}, true }
-	alone := func(*source.Table) ([]string, bool) { return nil, true }
+	perRow := func(*source.Table) ([]string, bool) { return nil, true }
 	unknown := func(*source.Table) ([]string, bool) { return nil, false }
 	const rows = `INSERT INTO outbox SELECT (array['d0000000-0000-0000-0000-000000000000', 'a0000000-0000-0000-0000-000000000000', 'b0000000-0000-0000-0000-000000000000'])[i]::uuid, `
-	inTime := []string{"d", "a", "b"}
-	inKey := []string{"a", "b", "d"}
+	byTime := []string{"d", "a", "b"}
+	byKey := []string{"a", "b", "d"}
 	for name, c := range map[string]struct {
 		table    string
 		insert   string
 		snapshot postgres.Snapshot
-		want     []string // nil: refused
+		want     []string // nil if an error is expected
 		code     string
 	}{
-		"uuid and a time":                                   {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() + i * interval '1 s' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"a time that may be NULL":                           {`(id uuid PRIMARY KEY, aggregate_id text, "createdAt" timestamp)`, rows + `'x', CASE WHEN i > 1 THEN now() + i * interval '1 s' END FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"two events of an aggregate at one time":            {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"events of other aggregates at one time":            {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `i, now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"uuid alone":                                        {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"uuid alone, no aggregate with two":                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"uuid alone, no aggregate with two where it counts": {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, Where: "id > 'c0000000-0000-0000-0000-000000000000' -- one"}, []string{"d"}, ""},
-		"each event alone":                                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: alone}, inKey, ""},
-		"aggregates in the payload":                         {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
-		"no key":                                            {`(id uuid, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"no key, an order given":                            {`(id uuid, aggregate_id text)`, rows + `4 - i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id::int ASC"}, []string{"b", "a", "d"}, ""},
-		"an expression given":                               {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: `(CASE WHEN left(id::text, 1) IN ('d', ',') THEN 0 ELSE 1 END), id`}, inTime, ""},
-		"NULL in the order given":                           {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"descending":                                        {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
-		"no such column in the order":                       {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "nothing"}, nil, fault.CodeConfig},
-		"a condition that is no SQL":                        {`(id bigint PRIMARY KEY, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Where: "id >"}, nil, fault.CodeConfig},
-		"a unique key is as good":                           {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
+		"uuid and a time":                               {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() + i * interval '1 s' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
+		"a time that may be NULL":                       {`(id uuid PRIMARY KEY, aggregate_id text, "createdAt" timestamp)`, rows + `'x', CASE WHEN i > 1 THEN now() + i * interval '1 s' END FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
+		"two events of an aggregate with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"events of other aggregates with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `i, now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byKey, ""},
+		"uuid only":                                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"uuid only, one row per aggregate":          {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byKey, ""},
+		"uuid only, one selected row per aggregate": {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, Where: "id > 'c0000000-0000-0000-0000-000000000000' -- one"}, []string{"d"}, ""},
+		"each event is an aggregate":                {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: perRow}, byKey, ""},
+		"aggregates in the payload":                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
+		"no key":                                    {`(id uuid, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"no key, custom order":                      {`(id uuid, aggregate_id text)`, rows + `4 - i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id::int ASC"}, []string{"b", "a", "d"}, ""},
+		"custom expression":                         {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: `(CASE WHEN left(id::text, 1) IN ('d', ',') THEN 0 ELSE 1 END), id`}, byTime, ""},
+		"NULL in the custom order":                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `nullif(i, 2) FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"descending":                                {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
+		"no such column in the order":               {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "nothing"}, nil, fault.CodeConfig},
+		"invalid condition":                         {`(id bigint PRIMARY KEY, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Where: "id >"}, nil, fault.CodeConfig},
+		"unique index as key":                       {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -274,7 +273,7 @@ func TestSnapshotOrder(t *testing.T) {
 					t.Errorf("want %s: %v", c.code, err)
 				}
 				if n := d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot); n > 0 {
-					t.Error("a slot was made, and stays")
+					t.Error("a slot was left behind")
 				}
 				return
 			}
@@ -292,17 +291,17 @@ func TestSnapshotOrder(t *testing.T) {
 	}
 }
 
-// Rows alike in the order's key are never parted by a place.
+// No position falls between rows with equal sort keys.
 func TestSnapshotTies(t *testing.T) {
 	t.Parallel()
 	d := table(t, `(id bigint, aggregate_id text, n int)`)
 	d.Exec(t, `INSERT INTO outbox SELECT i, 'a', CASE WHEN i <= 200 THEN 1 WHEN i <= 2900 THEN 2 ELSE 3 END FROM generate_series(1, 3000) i`)
 	c := d.config()
 	c.Snapshot.OrderBy = "n"
-	at := mustFirst(t, newSource(t, c))
+	at := beginSnapshot(t, newSource(t, c))
 	seen := map[string]int{}
 	for range 20 {
-		r := sourcesuite.Read(t, another(t, c), at).Until(1)
+		r := sourcesuite.Read(t, newProcess(t, c), at).Until(1)
 		for _, id := range sourcesuite.IDs(r.Rows) {
 			seen[id]++
 		}
@@ -322,45 +321,46 @@ func TestSnapshotTies(t *testing.T) {
 	}
 }
 
-func TestSnapshotOfNothing(t *testing.T) {
+func TestSnapshotOfEmptyTable(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotOfEmptyTable(t, backend)
 }
 
 // A snapshot needs the view that a new slot exports, so only the process that created the slot can repeat Begin.
-func TestSnapshotRefusesExistingSlot(t *testing.T) {
+func TestSnapshotRejectsExistingSlot(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	s := newSource(t, d.config())
-	at := mustFirst(t, s)
+	at := beginSnapshot(t, s)
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) VALUES ('a')`)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	// The place could not be saved: the same process makes it again.
+	// The position could not be saved, so the same process calls Begin again.
 	if again, err := s.Begin(ctx, source.First{Mode: source.StartSnapshot, Intended: true}); err != nil || again != at {
-		t.Errorf("made again: %s, %v", again, err)
+		t.Errorf("second Begin: %s, %v", again, err)
 	}
-	other := another(t, d.config())
+	other := newProcess(t, d.config())
 	for _, intended := range []bool{false, true} {
 		_, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot, Intended: intended})
 		if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix, "pg_drop_replication_slot") {
-			t.Errorf("a slot made beforehand: %v", err)
+			t.Errorf("existing slot: %v", err)
 		}
 	}
-	// The way out that is printed.
+	// Follow the printed fix.
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 	if at, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot}); err != nil || !strings.Contains(string(at), "snapshot=") {
 		t.Errorf("after dropping the slot: %s, %v", at, err)
 	}
 }
 
-// Setting the place to where it is, as a change of the publication asks for, leaves out nothing of the snapshot.
-func TestSnapshotOutlivesASetPlace(t *testing.T) {
+// Setting the checkpoint to its own LSN, as the fix for an altered publication says, keeps the remaining snapshot
+// rows.
+func TestSnapshotSurvivesCheckpointSet(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
 	s := newSource(t, d.config())
-	r := sourcesuite.Read(t, s, mustFirst(t, s)).Until(1000)
+	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(1000)
 	at, done := r.Close(), len(r.Rows)
 	d.Exec(t, `ALTER PUBLICATION `+d.slot+` DROP TABLE outbox`)
 	d.Exec(t, `ALTER PUBLICATION `+d.slot+` ADD TABLE outbox`)
@@ -371,10 +371,10 @@ func TestSnapshotOutlivesASetPlace(t *testing.T) {
 	}
 	set := regexp.MustCompile("checkpoint set --to ([0-9A-F/]+)").FindStringSubmatch(f.Fix)
 	if set == nil {
-		t.Fatalf("no way out: %s", f.Fix)
+		t.Fatalf("no command in the fix: %s", f.Fix)
 	}
 	if _, err := s.Locate(t.Context(), "0/1", at); !fault.Is(err, fault.CodeStartChoice) {
-		t.Errorf("another place in the middle of a snapshot: %v", err)
+		t.Errorf("another position in the middle of a snapshot: %v", err)
 	}
 	if at, err = s.Locate(t.Context(), set[1], at); err != nil {
 		t.Fatal(err)
@@ -384,14 +384,14 @@ func TestSnapshotOutlivesASetPlace(t *testing.T) {
 	r.Close()
 }
 
-// What the database lets a statement take is for others: a first look at a large table may take longer.
+// The database's statement_timeout does not apply, because the first query on a large table may exceed it.
 func TestSnapshotOutlastsStatementTimeout(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	d.Exec(t, `INSERT INTO outbox (aggregate_id) VALUES ('a')`)
 	d.Exec(t, `ALTER DATABASE `+d.Name+` SET statement_timeout = '1s'`)
 	c := d.config()
-	c.Snapshot.Where = "pg_sleep(1.5)::text IS NOT NULL" // as long as a large table takes
+	c.Snapshot.Where = "pg_sleep(1.5)::text IS NOT NULL" // simulates a large table
 	if _, err := sourcesuite.TryBegin(t, newSource(t, c), source.StartSnapshot); err != nil {
 		t.Error(err)
 	}

@@ -1,5 +1,5 @@
-// Package pgsource runs the Postgres source against real servers: the contract
-// every source must pass, and what only a server can show.
+// Package pgsource tests the Postgres source against real servers: the source contract, and behaviour
+// that depends on the server.
 package pgsource
 
 import (
@@ -24,8 +24,7 @@ func TestMain(m *testing.M) { harness.Main(m) }
 
 func atLeast(t *testing.T, version string) bool { return harness.AtLeast(t, server, version) }
 
-// database is a database of the test's own with a small outbox table, owned by
-// the role the source logs in with.
+// database is a private database with a small outbox table, owned by the source's role.
 type database struct {
 	*harness.Postgres
 	slot string

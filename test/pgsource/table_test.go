@@ -16,8 +16,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Rows of partitions are the root's, also of those that are attached later or
-// written directly; moving partitions about makes no events.
+// Rows of partitions are published as their root's, including partitions that are attached later or written to
+// directly. Attaching and detaching creates no events.
 func TestPartitions(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -32,13 +32,13 @@ func TestPartitions(t *testing.T) {
 	r := open(t, d.config())
 	a := d.session(t)
 	exec(t, a,
-		`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(8, 12) i`, // over the border
+		`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(8, 12) i`, // spans two partitions
 		`INSERT INTO outbox_1 VALUES (5, 'direct', '{}')`,
 		`CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) TO (30)`, insert(25),
 		`BEGIN`, `CREATE TABLE outbox_4 (id bigint, aggregate_id text, payload jsonb) PARTITION BY LIST (id)`,
 		`CREATE TABLE outbox_4_default PARTITION OF outbox_4 DEFAULT`,
 		`ALTER TABLE outbox ATTACH PARTITION outbox_4 FOR VALUES FROM (30) TO (40)`, `COMMIT`, insert(35), // two levels down
-		`UPDATE outbox SET id = 26 WHERE id = 11`, // to another partition: a delete and an insert, which the log doesn't tell from a new row's
+		`UPDATE outbox SET id = 26 WHERE id = 11`, // moves the row: in the WAL, a delete and an ordinary insert
 		`ALTER TABLE outbox DETACH PARTITION outbox_1`, `INSERT INTO outbox_1 VALUES (6, 'detached', '{}')`,
 		`DROP TABLE outbox_2`, insert(27))
 	var got []string
@@ -51,14 +51,14 @@ func TestPartitions(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint([]string{"8", "9", "10", "11", "12", "5", "25", "35", "26"}) {
 		t.Errorf("rows %v", got)
 	}
-	if !atLeast(t, "15") { // the server goes on publishing a detached partition until the session ends
+	if !atLeast(t, "15") { // the server keeps publishing a detached partition until the session ends
 		r.expect(t, "6")
 	}
 	r.expect(t, "27")
 }
 
-// A publication that tells rows as their partitions' would be read past: it is refused.
-func TestPublicationWithoutTheRoot(t *testing.T) {
+// Rows published under the names of partitions would be ignored.
+func TestPublicationWithoutViaRootIsRejected(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `DROP TABLE outbox`)
@@ -75,7 +75,7 @@ func TestPublicationWithoutTheRoot(t *testing.T) {
 	f := asFault(t, err)
 	repair, _, _ := strings.Cut(f.Fix, ";")
 	if f.Code != fault.CodeNameTaken || !strings.HasPrefix(repair, "ALTER PUBLICATION") {
-		t.Fatalf("begin: %v, way out: %s", err, f.Fix)
+		t.Fatalf("begin: %v, fix: %s", err, f.Fix)
 	}
 	d.Exec(t, repair)
 	d.Exec(t, `GRANT SELECT ON outbox TO cdc`)
@@ -95,10 +95,10 @@ func TestPublicationWithoutTheRoot(t *testing.T) {
 	}
 }
 
-// Names are taken literally, whatever is in them.
+// Names are taken literally, whatever characters they contain.
 func TestNames(t *testing.T) {
 	t.Parallel()
-	long := strings.Repeat("ä", 31) + "x" // 63 bytes, the most there is
+	long := strings.Repeat("ä", 31) + "x" // 63 bytes, the maximum
 	d := newDatabase(t)
 	var all []postgres.TableName
 	for i, name := range []postgres.TableName{
@@ -119,7 +119,7 @@ func TestNames(t *testing.T) {
 		d.Exec(t, fmt.Sprintf(`INSERT INTO %s VALUES (%d, 'k', '{}', 'e')`, name, i))
 		ids = append(ids, fmt.Sprint(i))
 	}
-	d.Exec(t, insert(99)) // of none of ours
+	d.Exec(t, insert(99)) // not a configured table
 	for i, row := range r.expect(t, ids...) {
 		if row.Table.Schema != all[i].Schema || row.Table.Name != all[i].Name {
 			t.Errorf("a row of %s, want %s", row.Table, all[i])
@@ -130,7 +130,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestUnloggedTableIsRefused(t *testing.T) {
+func TestUnloggedTableIsRejected(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `ALTER TABLE outbox SET UNLOGGED`)
@@ -145,8 +145,7 @@ func TestUnloggedTableIsRefused(t *testing.T) {
 	r.expect(t, "1")
 }
 
-// Each partition needs a log of its own.
-func TestPartitionsWithoutLogAreRefused(t *testing.T) {
+func TestUnloggedAndForeignPartitionsAreRejected(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `DROP TABLE outbox`)
@@ -170,13 +169,13 @@ func TestPartitionsWithoutLogAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.Exec(t, insert(1))
-	rows, _ := sourcesuite.Follow(t, another(t, d.config()), at, 1, nil)
+	rows, _ := sourcesuite.Follow(t, newProcess(t, d.config()), at, 1, nil)
 	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
 }
 
-// The log has the rows of a table that inherits from another under its own name. So a first start asks for it to be named,
-// too. One that comes while the log is read holds nothing up, and is taken in with its rows when it is named.
-func TestHeirsAreNamed(t *testing.T) {
+// The rows of an inheritance child are logged under its own name, so a first start requires it to be configured. A
+// child created later causes only a warning, and is added with its rows once it is configured.
+func TestInheritanceChildMustBeConfigured(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	c := d.config()
@@ -213,7 +212,7 @@ func TestHeirsAreNamed(t *testing.T) {
 		t.Errorf("a first start: %v", err)
 	}
 	c.Tables, c.New = append(c.Tables, postgres.TableName{Name: "outbox_2026"}), source.StartSnapshot
-	rows, _ := sourcesuite.Follow(t, another(t, c), at, 2, nil)
+	rows, _ := sourcesuite.Follow(t, newProcess(t, c), at, 2, nil)
 	sourcesuite.Same(t, "the table", rows["outbox"], sourcesuite.Numbers(1, 1))
-	sourcesuite.Same(t, "its heir", rows["outbox_2026"], sourcesuite.Numbers(2, 2))
+	sourcesuite.Same(t, "its child", rows["outbox_2026"], sourcesuite.Numbers(2, 2))
 }

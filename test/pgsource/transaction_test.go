@@ -13,11 +13,10 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// insert makes a row with that id.
+// insert returns a statement that inserts a row with the given id.
 func insert(id int) string { return fmt.Sprintf(`INSERT INTO outbox VALUES (%d, 'a', '{}')`, id) }
 
-// What a transaction did is told by its commit alone: each committed row once,
-// in the order of the commits, nothing that was taken back.
+// Each committed row arrives once, in commit order, and no row that was rolled back arrives.
 func TestTransactions(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -31,7 +30,7 @@ func TestTransactions(t *testing.T) {
 		ids        []string
 	}{
 		{"savepoints", []string{"BEGIN", insert(1), "SAVEPOINT x", insert(2), "ROLLBACK TO x", insert(3), "SAVEPOINT y", insert(4), "RELEASE y", insert(5), "COMMIT"}, []string{"1", "3", "4", "5"}},
-		{"nested savepoints, the outer one taken back", []string{"BEGIN", "SAVEPOINT x", insert(1), "SAVEPOINT y", insert(2), "RELEASE y", "ROLLBACK TO x", insert(3), "COMMIT"}, []string{"3"}},
+		{"nested savepoints, outer one rolled back", []string{"BEGIN", "SAVEPOINT x", insert(1), "SAVEPOINT y", insert(2), "RELEASE y", "ROLLBACK TO x", insert(3), "COMMIT"}, []string{"3"}},
 		{"more subtransactions than a session's cache holds", []string{`DO $$ BEGIN
 			FOR i IN 1..200 LOOP
 				BEGIN
@@ -40,7 +39,7 @@ func TestTransactions(t *testing.T) {
 				EXCEPTION WHEN raise_exception THEN NULL;
 				END;
 			END LOOP; END $$`}, odd(200)},
-		{"rows of many in one statement", []string{`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(1, 3000) i`}, sourcesuite.Numbers(1, 3000)},
+		{"many rows in one statement", []string{`INSERT INTO outbox SELECT i, 'a', '{}' FROM generate_series(1, 3000) i`}, sourcesuite.Numbers(1, 3000)},
 		{"rolled back after it was spilled to disk", []string{"BEGIN", `INSERT INTO outbox SELECT i, 'a', jsonb_build_object('f', repeat('x', 500)) FROM generate_series(1, 2000) i`, "ROLLBACK", insert(1)}, []string{"1"}},
 		{"inserted and deleted", []string{"BEGIN", insert(1), "DELETE FROM outbox WHERE id = 1", insert(2), "COMMIT"}, []string{"1", "2"}},
 		{"inserted and updated", []string{"BEGIN", insert(1), "UPDATE outbox SET aggregate_id = 'b' WHERE id = 1", insert(2), "COMMIT"}, []string{"1", "2"}},
@@ -49,9 +48,9 @@ func TestTransactions(t *testing.T) {
 		{"truncated", []string{"BEGIN", insert(1), "TRUNCATE outbox", insert(2), "COMMIT"}, []string{"1", "2"}},
 		{"a trigger's rows", []string{`CREATE FUNCTION emit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO outbox VALUES (NEW.id, 'a', '{}'); RETURN NEW; END $$`,
 			`CREATE TRIGGER emit AFTER INSERT ON other FOR EACH ROW EXECUTE FUNCTION emit()`, `INSERT INTO other VALUES (1), (2)`, `DROP TRIGGER emit ON other`}, []string{"1", "2"}},
-		{"an INSERT that finds its row", []string{`CREATE UNIQUE INDEX one ON outbox (id) WHERE id = 77`, insert(77), `INSERT INTO outbox VALUES (77, 'b', '{}') ON CONFLICT (id) WHERE id = 77 DO UPDATE SET aggregate_id = 'c'`, insert(78), `DROP INDEX one`}, []string{"77", "78"}},
+		{"ON CONFLICT DO UPDATE", []string{`CREATE UNIQUE INDEX one ON outbox (id) WHERE id = 77`, insert(77), `INSERT INTO outbox VALUES (77, 'b', '{}') ON CONFLICT (id) WHERE id = 77 DO UPDATE SET aggregate_id = 'c'`, insert(78), `DROP INDEX one`}, []string{"77", "78"}},
 		{"MERGE", []string{`MERGE INTO outbox o USING (VALUES (78), (79)) v(id) ON o.id = v.id WHEN MATCHED THEN UPDATE SET aggregate_id = 'm' WHEN NOT MATCHED THEN INSERT VALUES (v.id, 'a', '{}')`}, []string{"79"}},
-		{"tables written anew", []string{insert(1), "VACUUM FULL outbox", "CREATE INDEX i ON outbox (id)", "CLUSTER outbox USING i", "DROP INDEX i", "ALTER TABLE outbox ALTER aggregate_id TYPE varchar(50)", "ALTER TABLE outbox ALTER id TYPE numeric", insert(2), "ALTER TABLE outbox ALTER id TYPE bigint", insert(3)}, []string{"1", "2", "3"}},
+		{"table rewrites", []string{insert(1), "VACUUM FULL outbox", "CREATE INDEX i ON outbox (id)", "CLUSTER outbox USING i", "DROP INDEX i", "ALTER TABLE outbox ALTER aggregate_id TYPE varchar(50)", "ALTER TABLE outbox ALTER id TYPE numeric", insert(2), "ALTER TABLE outbox ALTER id TYPE bigint", insert(3)}, []string{"1", "2", "3"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.name == "MERGE" {
@@ -74,7 +73,7 @@ func TestTransactions(t *testing.T) {
 			t.Errorf("rows of a COPY: %+v", rows)
 		}
 	})
-	t.Run("two large ones at once, one rolled back", func(t *testing.T) {
+	t.Run("concurrent large transactions, one rolled back", func(t *testing.T) {
 		b, c := d.session(t), d.session(t)
 		exec(t, a, "BEGIN")
 		exec(t, b, "BEGIN")
@@ -101,9 +100,9 @@ func TestTransactions(t *testing.T) {
 		}
 		exec(t, a, insert(2))
 		before := r.expect(t, "10", "11", "12", "13", "14")
-		r.Confirm(r.last) // what stands behind the open one's first row in the log
+		r.Confirm(r.last) // an LSN after the open transaction's first row
 		_, lsn, _ := strings.Cut(string(r.last), "lsn=")
-		harness.Eventually(t, "the server knows", func() bool {
+		harness.Eventually(t, "the slot is confirmed", func() bool {
 			return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn >= $2::pg_lsn`, d.slot, lsn) == 1
 		})
 		exec(t, a, "COMMIT")
@@ -114,9 +113,8 @@ func TestTransactions(t *testing.T) {
 	})
 }
 
-// A publication of somebody else's and a busy session send much that was never
-// asked for.
-func TestMessagesNotAskedFor(t *testing.T) {
+// A broad publication and a busy session produce many messages that are not events.
+func TestUnrelatedMessagesAreIgnored(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `ALTER TABLE outbox REPLICA IDENTITY FULL`)
@@ -140,8 +138,8 @@ func TestMessagesNotAskedFor(t *testing.T) {
 	r.expect(t, "1", "2", "3", "4", "5")
 }
 
-// A slot made for two-phase commit sends rows before they are committed.
-func TestTwoPhaseSlotIsRefused(t *testing.T) {
+// A slot created for two-phase commit sends rows before they are committed.
+func TestTwoPhaseSlotIsRejected(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)

@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// values are SQL literals for each type that can stand in a column.
+// values lists SQL literals for each column type.
 var values = []struct {
 	typ  string
 	list []string
@@ -98,23 +98,22 @@ const types = `
 // rawTypes are the types whose values are bytes and not text.
 var rawTypes = map[string]bool{"bytea": true, "app.raw": true, "app.nested": true}
 
-// Every value is what the server's own output function writes under the
-// settings that are fixed for the reader, whatever the writer's session had.
+// Each value equals the server's output under the reader's fixed settings, whatever the writer's settings were.
 func TestValues(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	d.Exec(t, types)
-	kept := values[:0:0]
+	supported := values[:0:0]
 	for _, v := range values { // a server may be built without XML
 		var null sql.NullString
 		if err := d.SQL().QueryRow(fmt.Sprintf("SELECT (%s)::%s::text", v.list[0], v.typ)).Scan(&null); err != nil && v.typ == "xml" {
 			t.Logf("%s: %v", v.typ, err)
 			continue
 		}
-		kept = append(kept, v)
+		supported = append(supported, v)
 	}
 	var columns, prints []string
-	for i, v := range kept {
+	for i, v := range supported {
 		columns = append(columns, fmt.Sprintf("c%d %s", i, v.typ))
 		print := fmt.Sprintf("CASE WHEN num_nulls(c%d) = 1 THEN '(null)' ELSE concat(c%d) END", i, i)
 		prints = append(prints, print)
@@ -133,7 +132,7 @@ func TestValues(t *testing.T) {
 	rows := 0
 	for n := range longest() {
 		var names, literals []string
-		for i, v := range kept {
+		for i, v := range supported {
 			switch {
 			case n < len(v.list):
 				names, literals = append(names, fmt.Sprintf("c%d", i)), append(literals, fmt.Sprintf("(%s)::%s", v.list[n], v.typ))
@@ -146,19 +145,19 @@ func TestValues(t *testing.T) {
 	}
 	got := r.take(t, rows)
 
-	truth := d.session(t)
-	exec(t, truth, "SET datestyle = 'ISO'", "SET intervalstyle = 'postgres'", "SET extra_float_digits = 3", "SET bytea_output = 'hex'", "SET timezone = 'UTC'")
+	reference := d.session(t)
+	exec(t, reference, "SET datestyle = 'ISO'", "SET intervalstyle = 'postgres'", "SET extra_float_digits = 3", "SET bytea_output = 'hex'", "SET timezone = 'UTC'")
 	for n, row := range got {
-		if len(row.Values) != len(kept)+1 {
-			t.Fatalf("%d columns, want %d: a dropped one counts", len(row.Values), len(kept)+1)
+		if len(row.Values) != len(supported)+1 {
+			t.Fatalf("%d columns, want %d: the dropped column must not count", len(row.Values), len(supported)+1)
 		}
-		for i, v := range kept {
+		for i, v := range supported {
 			expression := prints[i]
 			if rawTypes[v.typ] {
 				expression = fmt.Sprintf("coalesce(c%d::bytea, '(null)')", i)
 			}
 			var want []byte
-			if err := truth.QueryRowContext(t.Context(), fmt.Sprintf("SELECT %s FROM outbox WHERE id = %d", expression, n)).Scan(&want); err != nil {
+			if err := reference.QueryRowContext(t.Context(), fmt.Sprintf("SELECT %s FROM outbox WHERE id = %d", expression, n)).Scan(&want); err != nil {
 				t.Fatalf("%s: %v", v.typ, err)
 			}
 			if have := text(row, fmt.Sprintf("c%d", i)); !bytes.Equal([]byte(have), want) {
@@ -171,7 +170,7 @@ func TestValues(t *testing.T) {
 		"app.count": source.Number, "numeric": source.Number, "boolean": source.Boolean, "timestamptz": source.Time,
 		"app.mood": source.Text, "app.email": source.Text, "jsonb[]": source.Text, "bytea[]": source.Text, "uuid": source.Text,
 	} {
-		for i, v := range kept {
+		for i, v := range supported {
 			if c := got[0].Table.Columns[i+1]; v.typ == typ && c.Kind != kind {
 				t.Errorf("%s is of kind %d, want %d", typ, c.Kind, kind)
 			}
@@ -186,8 +185,8 @@ func longest() (n int) {
 	return n + 1 // the last row is all NULL
 }
 
-// The shape changes while rows are written, between transactions and within
-// one, with the reader running and with it stopped: each row is read with the shape it was written in.
+// Each row is read with the table definition it was written under, whether that changes between or within
+// transactions, and whether the reader is running or stopped.
 func TestSchemaChanges(t *testing.T) {
 	t.Parallel()
 	for _, stopped := range []bool{false, true} {
@@ -251,8 +250,8 @@ func TestSchemaChanges(t *testing.T) {
 	}
 }
 
-// Values are UTF-8 whatever the encoding of the database, in the snapshot as in the log. One that
-// can't be is an error.
+// Values are UTF-8 in both the snapshot and the stream, whatever the database's encoding. One that cannot be converted
+// is an error.
 func TestEncodings(t *testing.T) {
 	t.Parallel()
 	for encoding, want := range map[string]string{"LATIN1": "Grüße", "SQL_ASCII": "Gr__e"} {
@@ -263,7 +262,7 @@ func TestEncodings(t *testing.T) {
 			const insert = `INSERT INTO outbox SELECT $1, CASE getdatabaseencoding() WHEN 'LATIN1' THEN concat('Gr', chr(252), chr(223), 'e') ELSE 'Gr__e' END, '{}'`
 			d.Exec(t, insert, 1)
 			s := newSource(t, d.config())
-			at := mustFirst(t, s)
+			at := beginSnapshot(t, s)
 			d.Exec(t, insert, 2)
 			r := sourcesuite.Read(t, s, at).Until(2)
 			defer r.Close()
@@ -286,8 +285,8 @@ func insertTail(id int) string {
 	return fmt.Sprintf(`INSERT INTO outbox VALUES (%d, 't', 'e', NULL)`, id)
 }
 
-// Generated columns are in the log of 18 alone, and only when the publication
-// says so: what is needed and not sent is refused at the start, with a way out.
+// Only PostgreSQL 18 sends generated columns, and only if the publication enables them. A required column that is not
+// sent fails the start with a fix.
 func TestGeneratedColumns(t *testing.T) {
 	t.Parallel()
 	needed := func(table *source.Table) error {
@@ -309,23 +308,23 @@ func TestGeneratedColumns(t *testing.T) {
 	})
 	c.Validate = needed
 	c.Name += "-needed"
-	refusedWith := func(t *testing.T, c postgres.Config, fix string) {
+	rejectedWith := func(t *testing.T, c postgres.Config, fix string) {
 		t.Helper()
 		_, err := newSource(t, c).Acquire(t.Context(), nil)
 		if err == nil || !strings.Contains(fmt.Sprint(err), `column "key" (generated)`) {
 			t.Fatalf("acquire: %v", err)
 		}
 		if f := asFault(t, err); !strings.Contains(f.Fix, fix) {
-			t.Errorf("way out: %s", f.Fix)
+			t.Errorf("fix: %s", f.Fix)
 		}
 	}
 	t.Run("needed", func(t *testing.T) {
 		if !atLeast(t, "18") {
-			refusedWith(t, c, "ordinary column")
+			rejectedWith(t, c, "ordinary column")
 			return
 		}
 		statement := "ALTER PUBLICATION " + `"` + d.slot + `"` + " SET (publish_generated_columns = stored)"
-		refusedWith(t, c, statement)
+		rejectedWith(t, c, statement)
 		d.Exec(t, "ALTER PUBLICATION "+d.slot+" OWNER TO cdc")
 		d.Exec(t, statement)
 		d.Exec(t, "TRUNCATE outbox")

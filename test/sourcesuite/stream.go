@@ -39,9 +39,9 @@ func SilentConnection(t *testing.T, backend Backend, direction faultproxy.Direct
 	r := Read(t, s, Begin(t, s, source.StartAuto))
 	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (1)")
 	Same(t, "before the stall", IDs(r.Until(1).Rows), []string{"1"})
-	at, pulse := r.Position, r.Stream.(source.LastReceivedReporter)
-	received := pulse.LastReceived()
-	harness.Eventually(t, "a heartbeat", func() bool { return pulse.LastReceived().After(received) })
+	at, reporter := r.Position, r.Stream.(source.LastReceivedReporter)
+	received := reporter.LastReceived()
+	harness.Eventually(t, "a heartbeat", func() bool { return reporter.LastReceived().After(received) })
 	proxy.Stall(direction)
 	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (2)")
 	if err := r.UntilError(); fault.As(err) != nil {
@@ -49,7 +49,7 @@ func SilentConnection(t *testing.T, backend Backend, direction faultproxy.Direct
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	_ = r.Stream.Close(ctx) // the server cannot answer
+	_ = r.Stream.Close(ctx) // the server cannot respond
 	proxy.Heal()
 	proxy.Cut() // the old connections
 	Same(t, "after the stall", IDs(Read(t, s, at).Until(1).Rows), []string{"2"})

@@ -21,32 +21,31 @@ func begin(t *testing.T, s *postgres.Source) source.Position {
 	return sourcesuite.Begin(t, s, source.StartAuto)
 }
 
-// Whatever happened to our place on the server is found out when the stream is
-// opened, with its cause, and never skipped over.
-func TestOpenJudgesTheStoredPlace(t *testing.T) {
+// Open detects anything that invalidates the stored position, names the cause, and never skips ahead.
+func TestOpenValidatesStoredPosition(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		damage func(t *testing.T, d database, at source.Position) source.Position
-		code   string
-		says   []string // of what is found, and of the way out
+		damage   func(t *testing.T, d database, at source.Position) source.Position
+		code     string
+		mentions []string // in the error or its fix
 	}{
 		"slot dropped": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			return at
 		}, fault.CodePositionLost, []string{"does not exist (SQLSTATE 42704)"}},
-		"slot made anew": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot recreated": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, d.slot)
 			return at
 		}, fault.CodePositionLost, nil},
-		"slot of another database now": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot name reused by another database": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)
 			other := harness.NewPostgres(t, d.Service())
 			other.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, d.slot)
 			return at
 		}, fault.CodeNameTaken, []string{"belongs to database", "OUTBOXD_POSTGRES_SLOT"}},
-		"slot advanced by somebody else": {func(t *testing.T, d database, at source.Position) source.Position {
+		"slot advanced by another client": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, d.slot)
 			return at
@@ -55,7 +54,7 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"publication made anew": {func(t *testing.T, d database, at source.Position) source.Position {
+		"publication recreated": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			d.write(t, true, "1")
 			d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
@@ -65,12 +64,12 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` DROP TABLE outbox`)
 			return at
 		}, fault.CodePublicationLost, nil},
-		"table taken out and put back": {func(t *testing.T, d database, at source.Position) source.Position {
+		"table removed and added again": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` DROP TABLE outbox`)
 			d.write(t, true, "1")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` ADD TABLE outbox`)
 			return at
-		}, fault.CodePublicationLost, []string{"put back", "checkpoint set --to"}},
+		}, fault.CodePublicationLost, []string{"added again", "checkpoint set --to"}},
 		"table with a row filter": {func(t *testing.T, d database, at source.Position) source.Position {
 			harness.RequireVersion(t, server, "15")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET TABLE outbox WHERE (id > 7)`)
@@ -95,7 +94,7 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 		"another timeline": {func(_ *testing.T, _ database, at source.Position) source.Position {
 			return change(at, "timeline=", "timeline=9")
 		}, fault.CodeDiverged, nil},
-		"past the log's end": {func(_ *testing.T, _ database, at source.Position) source.Position {
+		"past the end of the WAL": {func(_ *testing.T, _ database, at source.Position) source.Position {
 			return change(at, "lsn=", "lsn=FF")
 		}, fault.CodeDiverged, nil},
 	} {
@@ -117,20 +116,20 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 			if f == nil || f.Code != c.code || f.Exit != exit || f.Fix == "" {
 				t.Fatalf("open: %v", err)
 			}
-			for _, text := range c.says {
+			for _, text := range c.mentions {
 				if !strings.Contains(f.Error()+f.Fix, text) {
 					t.Errorf("%q is not in %v; %s", text, f, f.Fix)
 				}
 			}
 			if after := d.slots(t); after != before {
-				t.Errorf("slots were %s, and are %s", before, after)
+				t.Errorf("the slot changed from %s to %s", before, after)
 			}
 			d.repair(t, s, f)
 		})
 	}
 }
 
-// slots tells all that must not be made, dropped or moved behind a checkpoint's back.
+// slots describes the slot, so that a test can verify that it was not created, dropped or moved.
 func (d database) slots(t *testing.T) (text string) {
 	t.Helper()
 	if err := d.SQL().QueryRowContext(t.Context(), `SELECT coalesce(string_agg(concat_ws(' ', slot_name, database, restart_lsn, confirmed_flush_lsn), ', '), 'none')
@@ -140,19 +139,19 @@ func (d database) slots(t *testing.T) (text string) {
 	return text
 }
 
-// statement finds the SQL of a way out.
-var statement = regexp.MustCompile(`(SELECT pg_drop_replication_slot\('[^']+'\)|ALTER PUBLICATION [^;]+)`)
+// fixSQL matches the SQL statements in a fix.
+var fixSQL = regexp.MustCompile(`(SELECT pg_drop_replication_slot\('[^']+'\)|ALTER PUBLICATION [^;]+)`)
 
-// repair does what a fault says, and wants rows to come again.
+// repair follows a fault's fix and expects rows to arrive again.
 func (d database) repair(t *testing.T, s *postgres.Source, f *fault.Error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	var at source.Position
 	var err error
-	for _, sql := range statement.FindAllString(f.Fix, -1) {
+	for _, sql := range fixSQL.FindAllString(f.Fix, -1) {
 		if !strings.HasPrefix(sql, "SELECT") || d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot) > 0 {
-			harness.Eventually(t, sql, func() bool { // the walsender of the stream that was refused may hold the slot for a moment
+			harness.Eventually(t, sql, func() bool { // the rejected stream's walsender may still hold the slot
 				_, err := d.SQL().ExecContext(ctx, sql)
 				if err != nil && !strings.Contains(err.Error(), "is active for PID") {
 					t.Fatalf("%s: %v", sql, err)
@@ -172,7 +171,7 @@ func (d database) repair(t *testing.T, s *postgres.Source, f *fault.Error) {
 		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
 	case strings.Contains(f.Fix, "`outboxd checkpoint delete`") && strings.Contains(f.Fix, "OUTBOXD_START=now"):
 		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
-	default: // foreign: an address to correct, or a name
+	default: // a foreign checkpoint: the fix is a different address or name
 		return
 	}
 	if err != nil {
@@ -197,8 +196,8 @@ func (d database) repair(t *testing.T, s *postgres.Source, f *fault.Error) {
 	}
 }
 
-// A slot made before its publication never sees it: 15 to 17 refuse to decode,
-// 18 only warns and skips the rows. Neither may pass unnoticed.
+// A slot cannot use a publication that is newer than itself: PostgreSQL 15 to 17 fail to decode, and 18 skips the rows
+// with a warning. Both must be reported.
 func TestSlotOlderThanItsPublication(t *testing.T) {
 	t.Parallel()
 	t.Run("no publication yet", func(t *testing.T) {
@@ -221,7 +220,7 @@ func TestSlotOlderThanItsPublication(t *testing.T) {
 			t.Errorf("setup: %v", err)
 		}
 	})
-	t.Run("publication made later", func(t *testing.T) {
+	t.Run("publication created later", func(t *testing.T) {
 		t.Parallel()
 		d := newDatabase(t)
 		d.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, d.slot)
@@ -242,7 +241,7 @@ func TestSlotOlderThanItsPublication(t *testing.T) {
 				return
 			}
 			if err != nil || len(b.Rows) > 0 {
-				t.Fatalf("rows %d, %v: what the slot can't see was passed over", len(b.Rows), err)
+				t.Fatalf("rows %d, %v: the skipped rows went unnoticed", len(b.Rows), err)
 			}
 		}
 	})
@@ -252,8 +251,7 @@ func change(at source.Position, old, replacement string) source.Position {
 	return source.Position(strings.Replace(string(at), old, replacement, 1))
 }
 
-// A walsender that a former session left behind does not hold up its successor.
-func TestOpenEndsALeftOverWalsender(t *testing.T) {
+func TestOpenTerminatesStaleWalsender(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	s := newSource(t, d.config())
@@ -265,7 +263,7 @@ func TestOpenEndsALeftOverWalsender(t *testing.T) {
 	defer func() { _ = first.Close(context.Background()) }()
 	second, err := s.Open(t.Context(), at)
 	if err != nil {
-		t.Fatalf("the slot of our own former session: %v", err)
+		t.Fatalf("open while a previous session holds the slot: %v", err)
 	}
 	d.write(t, true, "1")
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

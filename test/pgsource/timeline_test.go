@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// readUntil takes batches until the row of that id was there, and returns the ids and the place behind it.
+// readUntil reads up to the row with the given id, and returns the ids read and the last position.
 func readUntil(t *testing.T, stream source.Stream, until string) (ids []string, at source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -30,12 +30,12 @@ func readUntil(t *testing.T, stream source.Stream, until string) (ids []string, 
 	}
 }
 
-// A server that was promoted is judged by the point where its timeline left
-// ours. A restored backup and a clone that was promoted are the same to us.
+// A position is valid on a promoted server up to the timeline switch. The same holds for a restored backup or a
+// promoted clone.
 func TestPromotedServer(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
-	standby := d.Standby(t) // before the slot: the standby has the log that the slot needs
+	standby := d.Standby(t) // created before the slot, so that it has the WAL that the slot needs
 	s := newSource(t, d.config())
 	first := begin(t, s)
 	d.CopySlot(t, standby, d.slot)
@@ -47,7 +47,7 @@ func TestPromotedServer(t *testing.T) {
 	_, common := readUntil(t, stream, "1")
 	d.write(t, true, "2")
 	d.WaitForStandby(t, standby)
-	d.DropStandbySlot(t) // an asynchronous standby that lacks the end
+	d.DropStandbySlot(t) // the standby misses the last transaction
 	d.write(t, true, "3")
 	_, past := readUntil(t, stream, "3")
 	if err := stream.Close(t.Context()); err != nil {
@@ -77,7 +77,7 @@ func TestPromotedServer(t *testing.T) {
 			t.Errorf("the former primary: %v", err)
 		}
 	})
-	t.Run("from behind it", func(t *testing.T) {
+	t.Run("from after the switch", func(t *testing.T) {
 		_, err := after.Open(t.Context(), past)
 		f := fault.As(err)
 		lsn := string(past)[strings.LastIndex(string(past), "=")+1:]
@@ -92,7 +92,7 @@ func TestPromotedServer(t *testing.T) {
 			t.Errorf("open: %v", err)
 		}
 	})
-	t.Run("slot left behind", func(t *testing.T) {
+	t.Run("slot missing after promotion", func(t *testing.T) {
 		harness.Eventually(t, "the slot is dropped", func() bool { // its walsender may take a moment to end
 			_, err := promoted.SQL().Exec(`SELECT pg_drop_replication_slot($1)`, d.slot)
 			return err == nil
@@ -106,8 +106,7 @@ func TestPromotedServer(t *testing.T) {
 	})
 }
 
-// A slot that the server gave up says so in the server's own words, when it is
-// opened and while it is read.
+// An invalidated slot ends the stream, and Open reports the server's reason.
 func TestSlotInvalidated(t *testing.T) {
 	t.Parallel()
 	reason := "exceeded the maximum reserved size"
@@ -124,7 +123,7 @@ func TestSlotInvalidated(t *testing.T) {
 	d.setting(t, "max_slot_wal_keep_size", "1MB")
 	d.write(t, true, "1")
 	_, at := readUntil(t, stream, "1")
-	harness.Eventually(t, "the slot is given up", func() bool { // nothing is confirmed
+	harness.Eventually(t, "the slot is invalidated", func() bool { // nothing is confirmed
 		d.Exec(t, `SELECT pg_logical_emit_message(false, 'x', 'x'), pg_switch_wal()`)
 		d.Exec(t, `CHECKPOINT`)
 		return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'`, d.slot) == 1
@@ -143,7 +142,7 @@ func TestSlotInvalidated(t *testing.T) {
 	d.repair(t, s, f)
 }
 
-// PostgreSQL 18 also gives up slots that nobody reads for a while.
+// PostgreSQL 18 also invalidates slots that have been idle for too long.
 func TestSlotIdleTooLong(t *testing.T) {
 	t.Parallel()
 	harness.RequireVersion(t, server, "18")
@@ -151,7 +150,7 @@ func TestSlotIdleTooLong(t *testing.T) {
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	d.setting(t, "idle_replication_slot_timeout", "1s")
-	harness.Eventually(t, "the slot is given up", func() bool {
+	harness.Eventually(t, "the slot is invalidated", func() bool {
 		d.Exec(t, `CHECKPOINT`)
 		return d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'`, d.slot) == 1
 	})
@@ -164,7 +163,7 @@ func TestSlotIdleTooLong(t *testing.T) {
 	d.repair(t, s, f)
 }
 
-// setting sets a parameter of the server for the rest of the test.
+// setting changes a server parameter until the test ends.
 func (d database) setting(t *testing.T, name, value string) {
 	t.Helper()
 	d.Exec(t, `ALTER SYSTEM SET `+name+` = '`+value+`'`)

@@ -10,17 +10,16 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// A publication that stops to carry the table while it is read, for a moment
-// too, is found out although the server says nothing of the rows it skips.
+// A publication that stops including the table, even briefly, is detected although the server skips the rows silently.
 func TestPublicationAlteredWhileReading(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, server)
 	subtests := map[string]func(*testing.T){}
 	for name, alter := range map[string][]string{
 		"dropped":                     {`DROP PUBLICATION %`},
-		"made anew":                   {`DROP PUBLICATION %`, ``, `CREATE PUBLICATION % FOR TABLE outbox WITH (publish = 'insert')`},
+		"recreated":                   {`DROP PUBLICATION %`, ``, `CREATE PUBLICATION % FOR TABLE outbox WITH (publish = 'insert')`},
 		"without the table":           {`ALTER PUBLICATION % DROP TABLE outbox`},
-		"taken out and put back":      {`ALTER PUBLICATION % DROP TABLE outbox`, ``, `ALTER PUBLICATION % ADD TABLE outbox`},
+		"removed and added again":     {`ALTER PUBLICATION % DROP TABLE outbox`, ``, `ALTER PUBLICATION % ADD TABLE outbox`},
 		"without inserts for a while": {`ALTER PUBLICATION % SET (publish = 'delete')`, ``, `ALTER PUBLICATION % SET (publish = 'insert')`},
 		"with a row filter":           {`ALTER PUBLICATION % SET TABLE outbox WHERE (id > 2)`},
 	} {
@@ -54,7 +53,7 @@ func TestPublicationAlteredWhileReading(t *testing.T) {
 			if err := stream.Close(ctx); err != nil {
 				t.Error(err)
 			}
-			// The stream may have looked in the middle of the change; this sees the whole of it.
+			// The monitor may have checked in the middle of the change. Open sees all of it.
 			if _, err = s.Open(ctx, at); !fault.Is(err, fault.CodePublicationLost) {
 				t.Fatalf("open: %v", err)
 			}

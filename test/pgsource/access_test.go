@@ -21,7 +21,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// role makes a login of the test's own and gives its URL.
+// role creates a role for the test and returns its name and URL.
 func (d database) role(t *testing.T, attributes string) (name, address string) {
 	t.Helper()
 	name = harness.Unique("role_")
@@ -34,7 +34,7 @@ func (d database) role(t *testing.T, attributes string) (name, address string) {
 	return name, u.String()
 }
 
-// start is what run does up to the first place.
+// start does what `outboxd run` does, up to the first position.
 func start(t *testing.T, s *postgres.Source) (source.Position, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -52,8 +52,8 @@ func start(t *testing.T, s *postgres.Source) (source.Position, error) {
 	return at, nil
 }
 
-// A login begins with nothing and is given what each refusal names, word by
-// word, until it can do its work: that is the least it needs. Nothing is made by it.
+// A role starts without privileges, and the fix of each error is run verbatim until it works. That yields the minimal
+// privileges. The role itself creates nothing.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -64,7 +64,7 @@ func TestLeastPrivilege(t *testing.T) {
 	_, address := d.role(t, "")
 	c := d.config()
 	c.URL, c.AutoSetup = address, false
-	var given []string
+	var applied []string
 	for range 10 {
 		s := newSource(t, c)
 		at, err := start(t, s)
@@ -77,40 +77,39 @@ func TestLeastPrivilege(t *testing.T) {
 			defer func() { _ = stream.Close(context.Background()) }()
 			d.Exec(t, `INSERT INTO shop.outbox VALUES (7, 'a', '{}')`)
 			if ids, _ := readUntil(t, stream, "7"); strings.Join(ids, " ") != "6 7" {
-				t.Errorf("%v; the slot had 6", ids)
+				t.Errorf("ids = %v, want 6 and 7", ids)
 			}
 			break
 		}
 		if f == nil || f.Exit != fault.ExitConfig {
-			t.Fatalf("after %q: %v", given, err)
+			t.Fatalf("after %q: %v", applied, err)
 		}
 		sql := strings.TrimPrefix(f.Fix, "as a superuser: ")
-		given = append(given, sql)
+		applied = append(applied, sql)
 		for one := range strings.SplitSeq(strings.TrimSuffix(sql, ";"), "; ") { // as psql would
 			d.Exec(t, one)
 		}
-		if strings.Contains(sql, "pg_create_logical") { // committed between the slot and the start: it is the slot's
+		if strings.Contains(sql, "pg_create_logical") { // committed after the slot was created, so it is in the stream
 			d.Exec(t, `INSERT INTO shop.outbox VALUES (6, 'a', '{}')`)
 		}
 	}
-	got := strings.Join(given, "\n")
+	got := strings.Join(applied, "\n")
 	for i, part := range []string{"GRANT CONNECT ON DATABASE", "REPLICATION", "GRANT USAGE ON SCHEMA", "GRANT SELECT ON", "CREATE PUBLICATION", "pg_create_logical_replication_slot"} {
 		at := strings.Index(got, part)
 		if at < 0 {
-			t.Fatalf("%q was never asked for:\n%s", part, got)
+			t.Fatalf("%q was never requested:\n%s", part, got)
 		}
-		if i > 0 && len(given) > 5 {
-			t.Errorf("one thing at a time:\n%s", got)
+		if i > 0 && len(applied) > 5 {
+			t.Errorf("too many steps:\n%s", got)
 		}
 	}
-	var who string
-	if err := d.SQL().QueryRow(`SELECT pubowner::regrole::text FROM pg_publication WHERE pubname = $1`, d.slot).Scan(&who); err != nil || who != "postgres" {
-		t.Errorf("the publication is %s's, %v", who, err)
+	var owner string
+	if err := d.SQL().QueryRow(`SELECT pubowner::regrole::text FROM pg_publication WHERE pubname = $1`, d.slot).Scan(&owner); err != nil || owner != "postgres" {
+		t.Errorf("the publication's owner is %s, %v", owner, err)
 	}
 }
 
-// Row-level security hides rows without a word from a role that may read the table: it is neither taken for an
-// empty one, nor are the rows it shows published as if they were all.
+// Row-level security hides rows silently. The table must neither count as empty nor be published in part.
 func TestRowLevelSecurity(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []source.Start{source.StartAuto, source.StartSnapshot} {
@@ -125,7 +124,7 @@ func TestRowLevelSecurity(t *testing.T) {
 			d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox WITH (publish = 'insert')`)
 			c := d.config()
 			c.URL = address
-			s := another(t, c)
+			s := newProcess(t, c)
 			_, err := s.Begin(t.Context(), source.First{Mode: mode})
 			f := fault.As(err)
 			if f == nil || f.Code != fault.CodeGrantMissing {
@@ -134,7 +133,7 @@ func TestRowLevelSecurity(t *testing.T) {
 			if found := fmt.Sprint(s.CheckFirst(t.Context(), source.First{Mode: mode})); !strings.Contains(found, f.Fix) {
 				t.Errorf("check finds %s", found)
 			}
-			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "as a superuser: "), "; where")
+			repair, _, _ := strings.Cut(strings.TrimPrefix(f.Fix, "as a superuser: "), "; without")
 			d.Exec(t, repair)
 			at, err := s.Begin(t.Context(), source.First{Mode: mode})
 			if mode == source.StartAuto {
@@ -153,8 +152,8 @@ func TestRowLevelSecurity(t *testing.T) {
 	}
 }
 
-// Rights on the columns that are read are enough, also to go on with a snapshot in another process.
-func TestSnapshotWithRightsOnColumns(t *testing.T) {
+// Privileges on the published columns suffice, also to resume a snapshot in another process.
+func TestSnapshotWithColumnPrivileges(t *testing.T) {
 	t.Parallel()
 	harness.RequireVersion(t, server, "15") // column lists
 	d := keyed(t)
@@ -164,22 +163,22 @@ func TestSnapshotWithRightsOnColumns(t *testing.T) {
 	d.Exec(t, `CREATE PUBLICATION `+d.slot+` FOR TABLE outbox (id, aggregate_id, payload) WITH (publish = 'insert')`)
 	c := d.config()
 	c.URL = address
-	at := mustFirst(t, newSource(t, c))
-	r := sourcesuite.Read(t, another(t, c), at).Until(3000)
+	at := beginSnapshot(t, newSource(t, c))
+	r := sourcesuite.Read(t, newProcess(t, c), at).Until(3000)
 	sourcesuite.Same(t, "the rows", sourcesuite.IDs(r.Rows), sourcesuite.Numbers(1, 3000))
 	r.Close()
 }
 
-// Who may replicate is found out by trying: a superuser may without the
-// attribute, as a member of RDS's role may. Where that role is, it is what is asked for.
-func TestReplicationIsJudgedByItsEffect(t *testing.T) {
+// A superuser, like a member of rds_replication, can replicate without the attribute. If that role exists, the fix
+// names it.
+func TestReplicationPrivilegeIsTestedByConnecting(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	_, address := d.role(t, "SUPERUSER NOREPLICATION")
 	c := d.config()
 	c.URL = address
 	if _, err := start(t, newSource(t, c)); err != nil {
-		t.Errorf("no attribute, and the right: %v", err)
+		t.Errorf("superuser without REPLICATION: %v", err)
 	}
 	d.Exec(t, `CREATE ROLE rds_replication`)
 	t.Cleanup(func() { _, _ = d.SQL().Exec(`DROP ROLE rds_replication`) })
@@ -191,10 +190,10 @@ func TestReplicationIsJudgedByItsEffect(t *testing.T) {
 	}
 }
 
-// Each sslmode does what it says, as in libpq; what is refused says why.
+// Each sslmode behaves as in libpq, and each failure names its cause.
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	ca, strange := harness.NewAuthority(t), harness.NewAuthority(t)
+	ca, otherCA := harness.NewAuthority(t), harness.NewAuthority(t)
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
 	d := newDatabase(t)
@@ -225,9 +224,9 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s: %v", parameters, err)
 			return
 		}
-		var is string
-		harness.Eventually(t, parameters+" gives "+found, func() bool { // the last check's sessions may still be ending
-			return d.SQL().QueryRow(`SELECT CASE WHEN bool_and(s.ssl) THEN 'TLS' ELSE 'plain' END FROM pg_stat_ssl s JOIN pg_stat_activity a USING (pid) WHERE a.usename = $1`, role).Scan(&is) == nil && is == found
+		var got string
+		harness.Eventually(t, parameters+" results in "+found, func() bool { // the last check's sessions may still be ending
+			return d.SQL().QueryRow(`SELECT CASE WHEN bool_and(s.ssl) THEN 'TLS' ELSE 'plain' END FROM pg_stat_ssl s JOIN pg_stat_activity a USING (pid) WHERE a.usename = $1`, role).Scan(&got) == nil && got == found
 		})
 	}
 	t.Run("no TLS offered", func(t *testing.T) {
@@ -244,20 +243,20 @@ func TestTLS(t *testing.T) {
 			check(t, role, address, parameters, "", want)
 		}
 		for _, mode := range []string{"require", "verify-ca", "verify-full"} {
-			check(t, role, address, "sslmode="+mode+"&sslrootcert="+strange.File, fault.CodeConfig, "unknown authority")
+			check(t, role, address, "sslmode="+mode+"&sslrootcert="+otherCA.File, fault.CodeConfig, "unknown authority")
 		}
 		check(t, role, address, "sslmode=verify-full&sslrootcert="+file("absent.pem"), fault.CodeConfig, "absent.pem")
 		ip := strings.Replace(address, "localhost", "127.0.0.1", 1)
 		c := d.config()
 		c.URL = ip + "?sslmode=verify-full&sslrootcert=" + ca.File
 		if _, err := newSource(t, c).Acquire(t.Context(), nil); !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), "127.0.0.1") {
-			t.Errorf("another name: %v", err)
+			t.Errorf("host name mismatch: %v", err)
 		}
 
 		d.PrependHBARule(t, "hostssl all "+role+" all cert")
 		ca.Issue(t, file("user.crt"), file("user.key"), role, "", time.Hour)
 		ca.Issue(t, file("locked.crt"), file("locked.key"), role, "open sesame", time.Hour)
-		ca.Issue(t, file("late.crt"), file("late.key"), role, "", -time.Hour)
+		ca.Issue(t, file("expired.crt"), file("expired.key"), role, "", -time.Hour)
 		ca.Issue(t, file("other.crt"), file("other.key"), "cdc", "", time.Hour)
 		base := "sslmode=verify-full&sslrootcert=" + ca.File
 		cert := func(name string) string {
@@ -268,7 +267,7 @@ func TestTLS(t *testing.T) {
 		check(t, role, address, cert("locked")+"&sslpassword=wrong", fault.CodeConfig, "key")
 		check(t, role, address, base, fault.CodeAccessDenied, "certificate")
 		check(t, role, address, cert("other"), fault.CodeAccessDenied, "")
-		check(t, role, address, cert("late"), fault.CodeAccessDenied, "certificate")
+		check(t, role, address, cert("expired"), fault.CodeAccessDenied, "certificate")
 	})
 	t.Run("expired", func(t *testing.T) {
 		d.EnableTLS(t, ca, "localhost", -time.Hour)
@@ -277,8 +276,7 @@ func TestTLS(t *testing.T) {
 	})
 }
 
-// A standby that stands first in the list is passed over, and so is a primary
-// that does not answer. What the URL asks for must not lead to a standby.
+// Standbys and unreachable hosts in the list are skipped, and a URL that selects a standby is rejected.
 func TestHosts(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
@@ -291,8 +289,8 @@ func TestHosts(t *testing.T) {
 		{"standby first", standby.Addr() + "," + d.Addr(), "", true},
 		{"standby first, any", standby.Addr() + "," + d.Addr(), "?target_session_attrs=any", true},
 		{"standby first, read-write", standby.Addr() + "," + d.Addr(), "?target_session_attrs=read-write", true},
-		{"dead one first", dead + "," + d.Addr(), "?target_session_attrs=primary", true},
-		{"standbys alone", dead + "," + standby.Addr(), "", false},
+		{"dead host first", dead + "," + d.Addr(), "?target_session_attrs=primary", true},
+		{"only standbys", dead + "," + standby.Addr(), "", false},
 		{"one standby", standby.Addr(), "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -312,9 +310,9 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// While the lease is held on one server, the log is read from no other one,
-// although the list has another primary and the first one can't be reached.
-func TestLogIsReadWhereTheLeaseIs(t *testing.T) {
+// While the lease is held on one host, no other is used, even if that host is unreachable and the list has another
+// primary.
+func TestStreamUsesOnlyTheLeaseHost(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t)
 	front := sourcesuite.Proxy(t, d.Addr())
@@ -325,12 +323,12 @@ func TestLogIsReadWhereTheLeaseIs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	front.Close() // the address is gone, and the lease is not known to be
+	front.Close() // the address is unreachable, but the lease has not expired yet
 	if _, err = s.Open(t.Context(), at); err == nil || !strings.Contains(err.Error(), "the lease is held on "+front.Addr()) {
 		t.Errorf("open: %v", err)
 	}
 	host, _, _ := net.SplitHostPort(d.Addr())
 	if fault.As(err) != nil {
-		t.Errorf("final on %s: %v", host, err)
+		t.Errorf("not retryable on %s: %v", host, err)
 	}
 }
