@@ -19,12 +19,12 @@ const (
 	partitions = 6
 )
 
-// startKafka runs a Kafka inside this process, with the topic of the orders
-// made, as outboxd makes none unless it is told to.
+// startKafka starts an in-process fake Kafka. It creates the order topic,
+// because outboxd does not create event topics by default.
 func startKafka() (*kfake.Cluster, error) {
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(partitions, topic))
 	if err != nil {
-		return nil, fmt.Errorf("start kafka: %w", err)
+		return nil, fmt.Errorf("start Kafka: %w", err)
 	}
 	return kafka, nil
 }
@@ -39,29 +39,29 @@ type record struct {
 	Offset    int64
 }
 
-// consumer reads the topic from its beginning and keeps all it saw.
+// consumer reads the topic from the beginning and keeps every record.
 type consumer struct {
-	client *kgo.Client
-	saw    func(r record, again bool)
+	client   *kgo.Client
+	onRecord func(r record, duplicate bool)
 
 	mu      sync.Mutex
 	records []record
 	ids     map[int64]bool
 	next    map[int32]int64 // offset after the last record of each partition
-	news    chan struct{}   // closed and made anew at each record
+	changed chan struct{}   // closed and replaced after each record
 }
 
-// newConsumer makes a consumer. saw is called for each record, by run alone.
-func newConsumer(brokers []string, saw func(r record, again bool)) (*consumer, error) {
+// newConsumer returns a consumer whose run method calls onRecord for each record.
+func newConsumer(brokers []string, onRecord func(r record, duplicate bool)) (*consumer, error) {
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
-		return nil, fmt.Errorf("make consumer: %w", err)
+		return nil, fmt.Errorf("create consumer: %w", err)
 	}
-	return &consumer{client: client, saw: saw, ids: map[int64]bool{}, next: map[int32]int64{}, news: make(chan struct{})}, nil
+	return &consumer{client: client, onRecord: onRecord, ids: map[int64]bool{}, next: map[int32]int64{}, changed: make(chan struct{})}, nil
 }
 
-// run consumes until ctx ends.
+// run consumes until ctx is done.
 func (c *consumer) run(ctx context.Context) error {
 	for {
 		fetches := c.client.PollFetches(ctx)
@@ -71,16 +71,16 @@ func (c *consumer) run(ctx context.Context) error {
 		if err := fetches.Err(); err != nil {
 			return fmt.Errorf("consume: %w", err)
 		}
-		fetches.EachRecord(func(r *kgo.Record) { c.take(parse(r)) })
+		fetches.EachRecord(func(r *kgo.Record) { c.add(parseRecord(r)) })
 	}
 }
 
-func parse(r *kgo.Record) record {
+func parseRecord(r *kgo.Record) record {
 	rec := record{Key: string(r.Key), Value: string(r.Value), Partition: r.Partition, Offset: r.Offset}
 	for _, h := range r.Headers {
 		switch h.Key {
 		case "id":
-			rec.ID, _ = strconv.ParseInt(string(h.Value), 10, 64) // 0 is judged as never committed
+			rec.ID, _ = strconv.ParseInt(string(h.Value), 10, 64) // 0 is reported as never committed
 		case "eventType":
 			rec.EventType = string(h.Value)
 		}
@@ -88,43 +88,43 @@ func parse(r *kgo.Record) record {
 	return rec
 }
 
-func (c *consumer) take(r record) {
+func (c *consumer) add(r record) {
 	c.mu.Lock()
-	again := c.ids[r.ID]
+	duplicate := c.ids[r.ID]
 	c.ids[r.ID] = true
 	c.records = append(c.records, r)
 	c.next[r.Partition] = r.Offset + 1
-	close(c.news)
-	c.news = make(chan struct{})
+	close(c.changed)
+	c.changed = make(chan struct{})
 	c.mu.Unlock()
-	c.saw(r, again)
+	c.onRecord(r, duplicate)
 }
 
-// await blocks until done says so. It is asked again after each record.
+// await blocks until done returns true. It calls done after each record, with c.mu held.
 func (c *consumer) await(ctx context.Context, done func(c *consumer) bool) error {
 	for {
 		c.mu.Lock()
-		ok, news := done(c), c.news
+		ok, changed := done(c), c.changed
 		c.mu.Unlock()
 		if ok {
 			return nil
 		}
 		select {
-		case <-news:
+		case <-changed:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// drain consumes up to the end that the topic has now and returns all records.
+// drain waits until the topic's current end offsets are reached and returns all records.
 func (c *consumer) drain(ctx context.Context) ([]record, error) {
 	ends, err := kadm.NewClient(c.client).ListEndOffsets(ctx, topic)
 	if err == nil {
 		err = ends.Error()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("list the ends of %q: %w", topic, err)
+		return nil, fmt.Errorf("list end offsets of %q: %w", topic, err)
 	}
 	err = c.await(ctx, func(c *consumer) bool {
 		all := true
@@ -139,7 +139,7 @@ func (c *consumer) drain(ctx context.Context) ([]record, error) {
 	return c.records, nil
 }
 
-// hasAll is true when each of these events was consumed. It is for await.
+// hasAll reports whether all rows have been consumed. The caller must hold c.mu.
 func (c *consumer) hasAll(rows []row) bool {
 	return !slices.ContainsFunc(rows, func(r row) bool { return !c.ids[r.ID] })
 }

@@ -1,10 +1,12 @@
-// Command demo shows outboxd at work on a bare machine: it brings a Postgres, or
-// a MySQL with DEMO_DB=mysql, a Kafka and an order service, runs the real outboxd
-// binary between them, kills it in mid stream, starts it again, and compares what
-// came out of Kafka with what the database holds. It exits 0 only if every promise was kept.
-// With -try it plays nothing and leaves all of it up, for events of the user's own.
+// Command demo runs the outboxd binary between an order service's database and
+// an in-process Kafka. It kills outboxd mid-stream, restarts it, and compares the
+// consumed records with the outbox table. It exits 0 only if every committed event
+// arrived unchanged and in order.
 //
-// The order service in the folder orders is the part to copy.
+// The database is Postgres, or MySQL with DEMO_DB=mysql. With -try, the demo only
+// starts the servers and outboxd, so that you can commit your own events.
+//
+// Package orders is the example to copy into an application.
 package main
 
 import (
@@ -19,7 +21,7 @@ import (
 	"time"
 )
 
-// options say how to run. Those that are not for users are set by asNobody.
+// options holds the command-line flags. Some exist only for asNobody to pass on.
 type options struct {
 	binary     string
 	orders     int
@@ -41,31 +43,31 @@ func main() {
 	}
 	switch db := os.Getenv("DEMO_DB"); {
 	case db == "mysql" && o.mysql == "":
-		os.Exit(onMySQL(o))
+		os.Exit(runWithMySQL(o))
 	case db != "" && db != "mysql" && db != "postgres":
-		fmt.Fprintf(os.Stderr, "DEMO_DB=%s: it is postgres or mysql\n", db)
+		fmt.Fprintf(os.Stderr, "invalid DEMO_DB %q: use postgres or mysql\n", db)
 		os.Exit(2)
 	}
-	os.Exit(start(o))
+	os.Exit(runInWorkDir(o))
 }
 
-// onMySQL starts a MySQL around the demo.
-func onMySQL(o options) int {
-	ctx, forget := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+// runWithMySQL starts a MySQL server, runs the demo on it and returns the exit code.
+func runWithMySQL(o options) int {
+	ctx, stopSignals := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	s, err := startMySQL(ctx)
-	forget()
+	stopSignals()
 	switch {
 	case errors.Is(err, errInterrupted):
 		fmt.Fprintln(os.Stderr, err)
 		return 130
 	case err != nil:
-		fmt.Fprintln(os.Stderr, "start mysql:", err)
+		fmt.Fprintln(os.Stderr, "start MySQL:", err)
 		return 1
 	}
 	o.mysql = s.addr
-	code := start(o)
+	code := runInWorkDir(o)
 	if err := s.stop(); err != nil {
-		fmt.Fprintln(os.Stderr, "stop mysql:", err)
+		fmt.Fprintln(os.Stderr, "stop MySQL:", err)
 		return 1
 	}
 	return code
@@ -77,14 +79,14 @@ func parseOptions() (options, error) {
 		binary = filepath.Join("..", "bin", "outboxd")
 	}
 	var o options
-	flag.StringVar(&o.binary, "binary", binary, "the outboxd to run")
-	flag.IntVar(&o.orders, "orders", 120, "how many orders are placed")
-	flag.StringVar(&o.sabotage, "sabotage", "", "spoil what was consumed, to see the demo fail: drop, swap, alter, repeat or invent")
-	flag.StringVar(&o.work, "work", "", "an empty folder to work in; made and removed when not given")
-	flag.StringVar(&o.cache, "cache", "", "where the Postgres archive is kept")
-	flag.StringVar(&o.repository, "repository", mavenMirror(), "the Maven repository with the Postgres archive")
-	flag.StringVar(&o.mysql, "mysql", "", "host:port of a MySQL that is there for this demo alone; DEMO_DB=mysql starts one")
-	flag.BoolVar(&o.try, "try", false, "play nothing: leave all up until Ctrl-C, for events of your own")
+	flag.StringVar(&o.binary, "binary", binary, "path of the outboxd binary")
+	flag.IntVar(&o.orders, "orders", 120, "number of orders to place")
+	flag.StringVar(&o.sabotage, "sabotage", "", "corrupt the consumed records to make the demo fail: drop, swap, alter, repeat or invent")
+	flag.StringVar(&o.work, "work", "", "empty working directory (default: a temporary one)")
+	flag.StringVar(&o.cache, "cache", "", "directory that caches the Postgres download")
+	flag.StringVar(&o.repository, "repository", mavenMirror(), "Maven repository to download Postgres from")
+	flag.StringVar(&o.mysql, "mysql", "", "host:port of a disposable MySQL server; DEMO_DB=mysql starts one")
+	flag.BoolVar(&o.try, "try", false, "place no orders; keep running until Ctrl-C so that you can commit your own events")
 	flag.Parse()
 
 	var err error
@@ -92,16 +94,16 @@ func parseOptions() (options, error) {
 		return o, err
 	}
 	if _, err := os.Stat(o.binary); err != nil {
-		return o, fmt.Errorf("find outboxd: %w (run make demo in the top folder, which builds it)", err)
+		return o, fmt.Errorf("find outboxd: %w (run make demo in the repository root to build it)", err)
 	}
 	if o.orders < 10 {
-		return o, errors.New("-orders must be 10 or more, or there is no mid stream")
+		return o, errors.New("-orders must be at least 10, so that outboxd can be killed mid-stream")
 	}
 	return o, nil
 }
 
-// start makes the folders, runs the demo in them and removes what is temporary.
-func start(o options) int {
+// runInWorkDir prepares the directories, runs the demo and returns the exit code.
+func runInWorkDir(o options) int {
 	if o.work == "" {
 		work, err := os.MkdirTemp("", "outboxd-demo-")
 		if err != nil {
@@ -117,56 +119,56 @@ func start(o options) int {
 	if o.cache == "" {
 		o.cache = userCache(o.work)
 	}
-	if err := os.Setenv("TMPDIR", o.work); err != nil { // libraries leave files there
+	if err := os.Setenv("TMPDIR", o.work); err != nil { // libraries leave temporary files
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	return show(o)
+	return runAndReport(o)
 }
 
-// show runs the demo and prints how it went.
-func show(o options) int {
+// runAndReport runs the demo, prints the result and returns the exit code.
+func runAndReport(o options) int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	go func() { // later signals are swallowed: cleaning up is under way and takes seconds
+	go func() { // later signals are ignored, so that cleanup can finish
 		for range signals {
 			cancel(errInterrupted)
 		}
 	}()
 
-	began := time.Now()
-	board := newBoard(os.Stdout, began)
+	startTime := time.Now()
+	con := newConsole(os.Stdout, startTime)
 	if o.try {
-		if err := try(ctx, o, board, os.Stdin, os.Stdout); err != nil && !errors.Is(err, errInterrupted) {
-			fmt.Fprintln(os.Stderr, board.red(err.Error()))
+		if err := try(ctx, o, con, os.Stdin, os.Stdout); err != nil && !errors.Is(err, errInterrupted) {
+			fmt.Fprintln(os.Stderr, con.red(err.Error()))
 			return 1
 		}
 		return 0
 	}
-	v, err := play(ctx, o, board)
-	board.close()
+	v, err := runScenario(ctx, o, con)
+	con.close()
 	switch {
 	case errors.Is(err, errInterrupted):
 		fmt.Fprintln(os.Stderr, err)
 		return 130
 	case err != nil:
-		fmt.Fprintln(os.Stderr, board.red("demo failed: "+err.Error()))
+		fmt.Fprintln(os.Stderr, con.red("demo failed: "+err.Error()))
 		return 1
 	}
 	fmt.Println()
-	v.print(os.Stdout, board.paint)
+	v.print(os.Stdout, con.palette)
 	fmt.Println()
 	if !v.ok() {
-		fmt.Println(board.red("FAILED"))
+		fmt.Println(con.red("FAILED"))
 		return 1
 	}
-	fmt.Printf("%s in %.0f s. The order service to copy: test/demo/orders\n", board.green("OK"), time.Since(began).Seconds())
+	fmt.Printf("%s in %.0f s. The example order service is in test/demo/orders.\n", con.green("OK"), time.Since(startTime).Seconds())
 	return 0
 }
 
-// userCache is the folder of this user in which the Postgres archive is kept.
+// userCache returns the current user's directory for the Postgres download.
 func userCache(work string) string {
 	if dir, err := os.UserCacheDir(); err == nil {
 		dir = filepath.Join(dir, "outboxd-demo")

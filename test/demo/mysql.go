@@ -14,14 +14,13 @@ import (
 	"github.com/outboxd/outboxd/test/demo/orders"
 )
 
-// mysql is the database "shop" on a MySQL server that was started before.
+// mysql is the database "shop" on a running MySQL server.
 type mysql struct {
 	addr string
 	db   *sql.DB
 }
 
-// openMySQL makes the database, its tables, and the account of outboxd with the
-// rights that it needs.
+// openMySQL creates the database, its tables, and a user with the privileges that outboxd needs.
 func openMySQL(ctx context.Context, addr string) (*mysql, error) {
 	config := driver.NewConfig()
 	config.User, config.Net, config.Addr = "root", "tcp", addr
@@ -38,7 +37,7 @@ func openMySQL(ctx context.Context, addr string) (*mysql, error) {
 		GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO outboxd;
 		GRANT SELECT ON shop.* TO outboxd`)
 	if err != nil {
-		return nil, fmt.Errorf("make database and account: %w", err)
+		return nil, fmt.Errorf("create database and user: %w", err)
 	}
 	config.DBName = "shop"
 	shop, err := driver.NewConnector(config)
@@ -47,13 +46,13 @@ func openMySQL(ctx context.Context, addr string) (*mysql, error) {
 	}
 	m := &mysql{addr: addr, db: sql.OpenDB(shop)}
 	if _, err := m.db.ExecContext(ctx, orders.MySQL.Schema); err != nil {
-		return nil, errors.Join(fmt.Errorf("make the tables: %w", err), m.stop())
+		return nil, errors.Join(fmt.Errorf("create tables: %w", err), m.stop())
 	}
 	return m, nil
 }
 
 func (m *mysql) url() string { return "mysql://outboxd:outboxd@" + m.addr + "/shop" }
-func (m *mysql) client() string {
+func (m *mysql) clientCommand() string {
 	return "mysql -uroot " + strings.Replace("-h"+m.addr, ":", " -P", 1) + " shop"
 }
 func (m *mysql) shop() *orders.Service { return orders.New(m.db, orders.MySQL) }
@@ -65,7 +64,7 @@ func (m *mysql) exec(ctx context.Context, statement string) error {
 }
 
 func (m *mysql) committed(ctx context.Context) (all []row, err error) {
-	err = m.each(ctx, `SELECT id, aggregate_id, event_type, CAST(payload AS CHAR) FROM outbox ORDER BY id`, func(rows *sql.Rows) error {
+	err = m.forEachRow(ctx, `SELECT id, aggregate_id, event_type, CAST(payload AS CHAR) FROM outbox ORDER BY id`, func(rows *sql.Rows) error {
 		var r row
 		err := rows.Scan(&r.ID, &r.AggregateID, &r.EventType, &r.Payload)
 		all = append(all, r)
@@ -74,23 +73,23 @@ func (m *mysql) committed(ctx context.Context) (all []row, err error) {
 	return all, err
 }
 
-func (m *mysql) rolledBack(ctx context.Context) (gone []int64, err error) {
+func (m *mysql) rolledBack(ctx context.Context) (ids []int64, err error) {
 	next := int64(1)
-	err = m.each(ctx, `SELECT id FROM outbox ORDER BY id`, func(rows *sql.Rows) error {
+	err = m.forEachRow(ctx, `SELECT id FROM outbox ORDER BY id`, func(rows *sql.Rows) error {
 		var id int64
 		err := rows.Scan(&id)
 		for ; next < id; next++ {
-			gone = append(gone, next)
+			ids = append(ids, next)
 		}
 		next = id + 1
 		return err
 	})
-	return gone, err
+	return ids, err
 }
 
-// sight reads the end of the log after the rows, so each of them lies before it.
-func (m *mysql) sight(ctx context.Context) (s sighting, err error) {
-	err = m.each(ctx, `SELECT id FROM outbox`, func(rows *sql.Rows) error {
+// sample reads the binlog position after the rows, so every row precedes it.
+func (m *mysql) sample(ctx context.Context) (s sample, err error) {
+	err = m.forEachRow(ctx, `SELECT id FROM outbox`, func(rows *sql.Rows) error {
 		var id int64
 		err := rows.Scan(&id)
 		s.ids = append(s.ids, id)
@@ -100,18 +99,18 @@ func (m *mysql) sight(ctx context.Context) (s sighting, err error) {
 		return s, err
 	}
 	var file, rest sql.RawBytes
-	err = m.each(ctx, `SHOW BINARY LOG STATUS`, func(rows *sql.Rows) error {
+	err = m.forEachRow(ctx, `SHOW BINARY LOG STATUS`, func(rows *sql.Rows) error {
 		var pos int64
 		if err := rows.Scan(&file, &pos, &rest, &rest, &rest); err != nil {
 			return err
 		}
-		s.place, err = logPlace(string(file), pos)
+		s.position, err = binlogPosition(string(file), pos)
 		return err
 	})
 	return s, err
 }
 
-// confirmed looks into the position that outboxd had saved: the server keeps none for its readers.
+// confirmed parses outboxd's checkpoint, because MySQL does not track the position of its readers.
 func (m *mysql) confirmed(ctx context.Context, checkpoint func(context.Context) (string, error)) (int64, error) {
 	position, err := checkpoint(ctx)
 	if err != nil {
@@ -126,26 +125,26 @@ func (m *mysql) confirmed(ctx context.Context, checkpoint func(context.Context) 
 	if err != nil {
 		return 0, fmt.Errorf("read position %q: %w", position, err)
 	}
-	return logPlace(values.Get("file"), pos)
+	return binlogPosition(values.Get("file"), pos)
 }
 
-// logPlace makes one number of a file's number and a position in it.
-func logPlace(file string, pos int64) (int64, error) {
+// binlogPosition combines a binlog file's sequence number and an offset into one comparable number.
+func binlogPosition(file string, pos int64) (int64, error) {
 	number, err := strconv.ParseInt(file[strings.LastIndexByte(file, '.')+1:], 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("binary log %q has no number: %w", file, err)
+		return 0, fmt.Errorf("binlog name %q has no sequence number: %w", file, err)
 	}
 	return number<<40 | pos, nil
 }
 
-func (m *mysql) each(ctx context.Context, query string, take func(*sql.Rows) error) error {
+func (m *mysql) forEachRow(ctx context.Context, query string, scan func(*sql.Rows) error) error {
 	rows, err := m.db.QueryContext(ctx, query)
 	if err != nil {
 		return fmt.Errorf("%s: %w", query, err)
 	}
 	defer func() { _ = rows.Close() }()
 	for rows.Next() {
-		if err := take(rows); err != nil {
+		if err := scan(rows); err != nil {
 			return fmt.Errorf("%s: %w", query, err)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/outboxd/outboxd/test/demo/orders"
 )
 
-// postgres is a Postgres of our own, in a folder of our own.
+// postgres is a Postgres server in the demo's working directory.
 type postgres struct {
 	address string
 	server  *embeddedpostgres.EmbeddedPostgres
@@ -27,11 +27,11 @@ type postgres struct {
 	db      *sql.DB
 }
 
-// startPostgres unpacks a Postgres into work, starts it and makes the tables. The
-// archive is kept in cache; repository is where it is downloaded from, empty for
-// the usual place. The log goes to a file in work.
+// startPostgres unpacks Postgres into work, starts it and creates the tables. It
+// downloads the archive from repository (Maven Central if empty) and keeps it in
+// cache. The server logs to a file in work.
 func startPostgres(ctx context.Context, work, cache, repository string) (_ *postgres, err error) {
-	forgetLibpq()
+	unsetLibpqEnv()
 	port, err := freePort()
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func startPostgres(ctx context.Context, work, cache, repository string) (_ *post
 		return p, nil
 	case <-ctx.Done():
 	}
-	// A download or unpacking can be left behind, a server that starts can't.
+	// A download can be abandoned, but a server that is starting must be stopped.
 	if _, err := os.Stat(filepath.Join(work, "postgres", "bin", "pg_ctl")); err == nil && <-started == nil {
 		return nil, errors.Join(context.Cause(ctx), p.stop())
 	}
@@ -86,13 +86,13 @@ func (p *postgres) open(ctx context.Context) (err error) {
 	}
 	p.db = stdlib.OpenDBFromPool(p.pool)
 	if _, err := p.db.ExecContext(ctx, orders.Postgres.Schema); err != nil {
-		return fmt.Errorf("make the tables: %w", err)
+		return fmt.Errorf("create tables: %w", err)
 	}
 	return nil
 }
 
 func (p *postgres) url() string           { return p.address }
-func (p *postgres) client() string        { return "psql '" + p.address + "'" }
+func (p *postgres) clientCommand() string { return "psql '" + p.address + "'" }
 func (p *postgres) shop() *orders.Service { return orders.New(p.db, orders.Postgres) }
 
 func (p *postgres) stop() error {
@@ -103,7 +103,7 @@ func (p *postgres) stop() error {
 		p.pool.Close()
 	}
 	if err := p.server.Stop(); err != nil {
-		return fmt.Errorf("stop postgres: %w", err)
+		return fmt.Errorf("stop Postgres: %w", err)
 	}
 	return nil
 }
@@ -123,26 +123,26 @@ func (p *postgres) committed(ctx context.Context) ([]row, error) {
 
 func (p *postgres) rolledBack(ctx context.Context) ([]int64, error) {
 	rows, err := p.pool.Query(ctx, `
-		SELECT given FROM outbox_id_seq, generate_series(1, last_value) AS given
-		WHERE NOT EXISTS (SELECT FROM outbox WHERE id = given)`)
+		SELECT allocated FROM outbox_id_seq, generate_series(1, last_value) AS allocated
+		WHERE NOT EXISTS (SELECT FROM outbox WHERE id = allocated)`)
 	if err != nil {
 		return nil, fmt.Errorf("read the sequence of the outbox: %w", err)
 	}
 	return pgx.CollectRows(rows, pgx.RowTo[int64])
 }
 
-// sight reads the end of the log after the rows, so each of them lies before it.
-func (p *postgres) sight(ctx context.Context) (s sighting, err error) {
+// sample reads the WAL position after the rows, so every row precedes it.
+func (p *postgres) sample(ctx context.Context) (s sample, err error) {
 	err = p.pool.QueryRow(ctx, `
 		WITH seen AS MATERIALIZED (SELECT array_agg(id) AS ids FROM outbox)
-		SELECT coalesce(ids, '{}'), (pg_current_wal_insert_lsn() - '0/0')::bigint FROM seen`).Scan(&s.ids, &s.place)
+		SELECT coalesce(ids, '{}'), (pg_current_wal_insert_lsn() - '0/0')::bigint FROM seen`).Scan(&s.ids, &s.position)
 	if err != nil {
-		return s, fmt.Errorf("read the end of the log: %w", err)
+		return s, fmt.Errorf("read the WAL position: %w", err)
 	}
 	return s, nil
 }
 
-// confirmed asks the one replication slot of this server, once its reader has left it.
+// confirmed waits until the server's only replication slot is inactive and returns its confirmed LSN.
 func (p *postgres) confirmed(ctx context.Context, _ func(context.Context) (string, error)) (int64, error) {
 	for {
 		var active bool
@@ -155,14 +155,14 @@ func (p *postgres) confirmed(ctx context.Context, _ func(context.Context) (strin
 		if !active {
 			return lsn, nil
 		}
-		if err := pause(ctx, 10*time.Millisecond); err != nil {
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// forgetLibpq drops the settings by which clients would look for another server.
-func forgetLibpq() {
+// unsetLibpqEnv removes the PG* variables, which could point clients at another server.
+func unsetLibpqEnv() {
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "PG") {
 			_ = os.Unsetenv(name)
@@ -170,7 +170,7 @@ func forgetLibpq() {
 	}
 }
 
-// freePort finds a port on which nothing listens.
+// freePort returns an unused TCP port.
 func freePort() (uint32, error) {
 	l, err := net.Listen("tcp", "localhost:0")
 	if err != nil {

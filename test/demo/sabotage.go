@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// sabotage spoils what was consumed, to show that the demo can fail.
-func sabotage(kind string, records []record, t truth) ([]record, error) {
+// sabotage corrupts the consumed records, to show that the demo detects errors.
+func sabotage(kind string, records []record, want expectation) ([]record, error) {
 	records = slices.Clone(records)
 	if kind == "" || len(records) == 0 {
 		return records, nil
 	}
 	first := &records[0]
 	switch kind {
-	case "drop": // all copies, or a repeat would stand in for it
+	case "drop": // every copy, or a duplicate would hide the loss
 		return slices.DeleteFunc(records, func(r record) bool { return r.ID == records[len(records)-1].ID }), nil
 	case "swap":
 		for i := range records {
@@ -27,9 +27,9 @@ func sabotage(kind string, records []record, t truth) ([]record, error) {
 	case "repeat":
 		records = append(records, *first)
 	case "invent":
-		ghost := *first
-		ghost.ID = t.rolledBack[0]
-		records = append(records, ghost)
+		phantom := *first
+		phantom.ID = want.rolledBack[0]
+		records = append(records, phantom)
 	default:
 		return nil, fmt.Errorf("unknown -sabotage %q", kind)
 	}

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	customers = 8                      // how many act at once
-	pace      = 180 * time.Millisecond // between two steps of one customer, on average
+	customers = 8                      // concurrent customers
+	stepDelay = 180 * time.Millisecond // mean delay between two steps of an order
 )
 
 var errDeclined = errors.New("card declined")
 
-// traffic lets the customers place n orders in all and follow each to its end.
-func traffic(ctx context.Context, shop *orders.Service, n int) error {
+// placeOrders places n orders concurrently and takes each one to delivery or cancellation.
+func placeOrders(ctx context.Context, shop *orders.Service, n int) error {
 	g, ctx := errgroup.WithContext(ctx)
 	todo := make(chan int)
 	g.Go(func() error {
@@ -37,7 +37,7 @@ func traffic(ctx context.Context, shop *orders.Service, n int) error {
 	for range customers {
 		g.Go(func() error {
 			for i := range todo {
-				if err := follow(ctx, shop, i); err != nil {
+				if err := runOrder(ctx, shop, i); err != nil {
 					return err
 				}
 			}
@@ -47,9 +47,9 @@ func traffic(ctx context.Context, shop *orders.Service, n int) error {
 	return g.Wait()
 }
 
-// follow takes the i-th order through its life. The same i always has the same
-// one: every third card is declined at first, and half of those give up.
-func follow(ctx context.Context, shop *orders.Service, i int) error {
+// runOrder runs all steps of the i-th order. The steps depend only on i: every third
+// order has its card declined at first, and half of those are canceled.
+func runOrder(ctx context.Context, shop *orders.Service, i int) error {
 	rnd := rand.New(rand.NewPCG(1, uint64(i)))
 	id, err := shop.Place(ctx, fmt.Sprintf("customer-%d", i), 500+rnd.Int64N(20_000))
 	if err != nil {
@@ -68,7 +68,7 @@ func follow(ctx context.Context, shop *orders.Service, i int) error {
 		func() error { return shop.Deliver(ctx, id) },
 	}
 	for len(steps) > 0 {
-		if err := pause(ctx, time.Duration(rnd.Int64N(int64(2*pace)))); err != nil {
+		if err := sleep(ctx, time.Duration(rnd.Int64N(int64(2*stepDelay)))); err != nil {
 			return err
 		}
 		switch err := steps[0](); {
@@ -85,7 +85,7 @@ func follow(ctx context.Context, shop *orders.Service, i int) error {
 	return nil
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil

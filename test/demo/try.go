@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// own is an event to begin with: a line that a terminal takes at once.
-const own = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'OrderPlaced', '{"total": 42}');`
+// exampleInsert is a single line, so that it can be pasted into the terminal.
+const exampleInsert = `INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'OrderPlaced', '{"total": 42}');`
 
-// try brings a database, a Kafka and outboxd for events of the user's own, and
-// leaves them up until ctx ends. Each line of in is run in the database; what Kafka gets is written to out.
-func try(ctx context.Context, o options, b *board, in io.Reader, out io.Writer) (err error) {
-	db, err := startDatabase(ctx, o, b)
+// try runs a database, Kafka and outboxd until ctx is done. It executes each line
+// of in as SQL and writes the consumed records to out.
+func try(ctx context.Context, o options, con *console, in io.Reader, out io.Writer) (err error) {
+	db, err := startDatabase(ctx, o, con)
 	if err != nil {
 		return err
 	}
@@ -28,36 +28,36 @@ func try(ctx context.Context, o options, b *board, in io.Reader, out io.Writer) 
 	}
 	defer kafka.Close()
 	consumer, err := newConsumer(kafka.ListenAddrs(), func(r record, _ bool) {
-		_, _ = fmt.Fprintf(out, "%s/%d got event %d: key %s, %s, %s\n", topic, r.Partition, r.ID, r.Key, r.EventType, r.Value)
+		_, _ = fmt.Fprintf(out, "%s/%d received event %d: key %s, %s, %s\n", topic, r.Partition, r.ID, r.Key, r.EventType, r.Value)
 	})
 	if err != nil {
 		return err
 	}
 	defer consumer.client.Close()
-	s := &stage{o: o, board: b, db: db, brokers: kafka.ListenAddrs()}
-	r, err := s.startRelay(ctx)
+	s := &scenario{opts: o, console: con, db: db, brokers: kafka.ListenAddrs()}
+	p, err := s.startOutboxd(ctx)
 	if err != nil {
 		return err
 	}
-	defer r.kill()
+	defer p.kill()
 	_, port, _ := net.SplitHostPort(s.brokers[0])
 	_, _ = fmt.Fprintf(out, `
-All is up until Ctrl-C. The page of outboxd: http://%s/
+The database, Kafka and outboxd are running. Press Ctrl-C to stop. Status page: http://%s/
 
-Paste this here to commit an event of your own, and see it come out of Kafka and on the page:
+Paste this statement here to commit an event, then watch it arrive from Kafka:
 
 %s
 
-Or with clients that you have:
+You can also connect your own clients:
 
 %s
 kafka-console-consumer.sh --bootstrap-server 127.0.0.1:%s --topic %s --from-beginning --property print.key=true --property print.headers=true
 
-`, r.addr, own, db.client(), port, topic)
+`, p.addr, exampleInsert, db.clientCommand(), port, topic)
 
-	alive, forget := r.alive(ctx)
-	defer forget()
-	go func() { // it ends with the process: nobody can take a read of a terminal back
+	alive, stopWatching := p.whileRunning(ctx)
+	defer stopWatching()
+	go func() { // runs until the process exits, because a terminal read cannot be canceled
 		for lines := bufio.NewScanner(in); lines.Scan(); {
 			if statement := strings.TrimSpace(lines.Text()); statement != "" {
 				if err := db.exec(alive, statement); err != nil {
@@ -72,6 +72,6 @@ kafka-console-consumer.sh --bootstrap-server 127.0.0.1:%s --topic %s --from-begi
 	if ctx.Err() == nil {
 		return context.Cause(alive)
 	}
-	forget()
-	return r.stop(30 * time.Second)
+	stopWatching()
+	return p.stop(30 * time.Second)
 }

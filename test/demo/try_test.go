@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// TestMain is the demo itself where the test below starts it, also as the user that the demo changes to.
+// TestMain runs the demo when the test below starts this binary, and again after the demo drops root.
 func TestMain(m *testing.M) {
 	if os.Getenv("DEMO_OF_A_TEST") != "" {
 		main()
@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m)
 }
 
-// What it prints is all that a newcomer needs to see an event of his own come out, and on the page.
-func TestTry(t *testing.T) {
+// Following the printed instructions publishes an event, which the status page then reports.
+func TestTryPublishesPastedEvent(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-try")
 	cmd.Env = append(os.Environ(), "DEMO_OF_A_TEST=yes", "OUTBOXD_TEST_BINARY="+harness.BinaryPath(t))
@@ -49,11 +49,11 @@ func TestTry(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if strings.Contains(line, "got event") {
-			if !strings.HasSuffix(line, `got event 1: key 1, OrderPlaced, {"total": 42}`) {
-				t.Error(line)
+		if strings.Contains(line, "received event") {
+			if !strings.HasSuffix(line, `received event 1: key 1, OrderPlaced, {"total": 42}`) {
+				t.Errorf("unexpected record: %s", line)
 			}
-			harness.Eventually(t, "the page tells of it", func() bool {
+			harness.Eventually(t, "the status reports the event", func() bool {
 				a, err := http.Get(page + "status")
 				if err != nil {
 					t.Fatal(err)
@@ -68,6 +68,6 @@ func TestTry(t *testing.T) {
 		}
 	}
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("demo exited with %v", err)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Dialect is what the service says differently to each database.
+// Dialect holds the SQL that differs between databases.
 type Dialect struct {
-	// Schema makes the tables orders and outbox in an empty database.
+	// Schema creates the orders and outbox tables in an empty database.
 	Schema string
 
 	numbered bool // parameters are $1, $2, … instead of ?
@@ -24,7 +24,7 @@ var postgresSchema string
 //go:embed mysql.sql
 var mysqlSchema string
 
-// The databases that the service knows; MariaDB is spoken to as MySQL is.
+// The supported databases. Use MySQL for MariaDB too.
 var (
 	Postgres = Dialect{Schema: postgresSchema, numbered: true, insert: insertReturning}
 	MySQL    = Dialect{Schema: mysqlSchema, insert: insertLast}
@@ -36,14 +36,14 @@ func insertReturning(ctx context.Context, tx *sql.Tx, statement string, args ...
 }
 
 func insertLast(ctx context.Context, tx *sql.Tx, statement string, args ...any) (int64, error) {
-	done, err := tx.ExecContext(ctx, statement, args...)
+	result, err := tx.ExecContext(ctx, statement, args...)
 	if err != nil {
 		return 0, err
 	}
-	return done.LastInsertId()
+	return result.LastInsertId()
 }
 
-// bind gives a statement's parameters, which are written as ?, their form.
+// bind rewrites the ? placeholders of a statement to the dialect's syntax.
 func (d Dialect) bind(statement string) string {
 	for n := 1; d.numbered && strings.Contains(statement, "?"); n++ {
 		statement = strings.Replace(statement, "?", "$"+strconv.Itoa(n), 1)
@@ -51,14 +51,14 @@ func (d Dialect) bind(statement string) string {
 	return statement
 }
 
-// transaction runs do in a transaction, which is committed only if do returns nil.
-func transaction(ctx context.Context, db *sql.DB, do func(tx *sql.Tx) error) error {
+// transaction runs fn in a transaction and commits it if fn returns nil.
+func transaction(ctx context.Context, db *sql.DB, fn func(tx *sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("begin: %w", err)
 	}
-	defer func() { _ = tx.Rollback() }() // of no effect after a commit
-	if err := do(tx); err != nil {
+	defer func() { _ = tx.Rollback() }() // no effect after a commit
+	if err := fn(tx); err != nil {
 		return err
 	}
 	if err := tx.Commit(); err != nil {

@@ -1,9 +1,9 @@
-// Package orders is an order service that uses the outbox pattern: every change
-// of an order and the events that tell of it are committed in one transaction.
-// Either both are there or neither is, and no broker is needed to take an order.
+// Package orders is an order service that uses the outbox pattern. Each change to
+// an order commits in the same transaction as the events that describe it, so both
+// are stored or neither is, and the service keeps working when Kafka is down.
 //
-// What makes the pattern is in change and publish; the rest is an ordinary
-// service. It runs on Postgres and on MySQL: what they want said differently is in Dialect.
+// The pattern is in the change and publish methods; the rest is an ordinary
+// service. It runs on Postgres and MySQL (see Dialect).
 package orders
 
 import (
@@ -14,8 +14,8 @@ import (
 	"strconv"
 )
 
-// AggregateType is what the events of this service are about. With outboxd's
-// defaults it is also the end of the topic's name: outbox.event.order.
+// AggregateType is the aggregate_type of this service's events. By default,
+// outboxd derives the topic from it: outbox.event.order.
 const AggregateType = "order"
 
 // The states of an order.
@@ -27,14 +27,14 @@ const (
 	Cancelled = "cancelled"
 )
 
-// Service takes orders and brings them to the customer. It is safe for concurrent use.
+// Service manages orders from placement to delivery. It is safe for concurrent use.
 type Service struct {
-	db *sql.DB
-	in Dialect
+	db      *sql.DB
+	dialect Dialect
 }
 
-// New makes a service on a database that holds the dialect's Schema.
-func New(db *sql.DB, in Dialect) *Service { return &Service{db: db, in: in} }
+// New returns a service for a database that was created with the dialect's Schema.
+func New(db *sql.DB, dialect Dialect) *Service { return &Service{db: db, dialect: dialect} }
 
 // event is one row of the outbox. Payload is written as JSON.
 type event struct {
@@ -42,11 +42,11 @@ type event struct {
 	Payload any
 }
 
-// Place takes a new order and returns its id.
+// Place creates an order and returns its id.
 func (s *Service) Place(ctx context.Context, customer string, totalCents int64) (id int64, err error) {
 	err = transaction(ctx, s.db, func(tx *sql.Tx) error {
-		insert := s.in.bind(`INSERT INTO orders (customer, total_cents, status) VALUES (?, ?, ?)`)
-		if id, err = s.in.insert(ctx, tx, insert, customer, totalCents, Placed); err != nil {
+		insert := s.dialect.bind(`INSERT INTO orders (customer, total_cents, status) VALUES (?, ?, ?)`)
+		if id, err = s.dialect.insert(ctx, tx, insert, customer, totalCents, Placed); err != nil {
 			return fmt.Errorf("insert order: %w", err)
 		}
 		return s.publish(ctx, tx, id, event{"OrderPlaced", map[string]any{
@@ -55,8 +55,8 @@ func (s *Service) Place(ctx context.Context, customer string, totalCents int64) 
 	return id, err
 }
 
-// Pay charges the customer. When charge refuses, the transaction is rolled
-// back: the order is not paid, and the events of the payment never existed.
+// Pay charges the customer. If charge fails, the transaction rolls back: the
+// order stays unpaid and its payment events are never published.
 func (s *Service) Pay(ctx context.Context, id int64, charge func(totalCents int64) error) error {
 	return s.change(ctx, id, Placed, Paid, func(tx *sql.Tx, totalCents int64) error {
 		err := s.publish(ctx, tx, id,
@@ -90,16 +90,16 @@ func (s *Service) Cancel(ctx context.Context, id int64, reason string) error {
 	})
 }
 
-// change moves an order from one state to the next and publishes its events, in
-// one transaction. It locks the order's row until the commit, so two changes
-// of one order commit in the order in which they wrote their events.
+// change updates the status of an order and inserts its events in one transaction.
+// It locks the order's row until the commit, so concurrent changes to one order
+// commit in the sequence in which they inserted their events.
 func (s *Service) change(ctx context.Context, id int64, from, to string, events func(tx *sql.Tx, totalCents int64) error) error {
 	return transaction(ctx, s.db, func(tx *sql.Tx) error {
 		var totalCents int64
-		lock := s.in.bind(`SELECT total_cents FROM orders WHERE id = ? AND status = ? FOR UPDATE`)
+		lock := s.dialect.bind(`SELECT total_cents FROM orders WHERE id = ? AND status = ? FOR UPDATE`)
 		err := tx.QueryRowContext(ctx, lock, id, from).Scan(&totalCents)
 		if err == nil {
-			_, err = tx.ExecContext(ctx, s.in.bind(`UPDATE orders SET status = ? WHERE id = ?`), to, id)
+			_, err = tx.ExecContext(ctx, s.dialect.bind(`UPDATE orders SET status = ? WHERE id = ?`), to, id)
 		}
 		if err != nil {
 			return fmt.Errorf("move order %d from %s to %s: %w", id, from, to, err)
@@ -108,11 +108,11 @@ func (s *Service) change(ctx context.Context, id int64, from, to string, events 
 	})
 }
 
-// publish writes events to the outbox in the transaction that changes the
-// order. The aggregate id becomes the record's key: the events of one order
-// share a partition and stay in commit order.
+// publish inserts events into the outbox, in the transaction that changes the
+// order. The aggregate id becomes the Kafka record key, so the events of one order
+// go to one partition, in commit order.
 func (s *Service) publish(ctx context.Context, tx *sql.Tx, orderID int64, events ...event) error {
-	insert := s.in.bind(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES (?, ?, ?, ?)`)
+	insert := s.dialect.bind(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES (?, ?, ?, ?)`)
 	for _, e := range events {
 		payload, err := json.Marshal(e.Payload)
 		if err != nil {

@@ -13,19 +13,19 @@ import (
 	"syscall"
 )
 
-// mysqlPort is where test/services/ctl starts MySQL when it is not told otherwise.
+// mysqlPort is the port that test/services/ctl uses for MySQL without a port offset.
 const mysqlPort = 20010
 
-// server is a MySQL that test/services/ctl started for this demo alone.
-type server struct {
+// mysqlServer is a disposable MySQL server managed by test/services/ctl.
+type mysqlServer struct {
 	ctl  string
 	env  []string
 	dir  string
 	addr string
 }
 
-// startMySQL fetches MySQL, if need be, and starts it with a folder and a port of its own.
-func startMySQL(ctx context.Context) (*server, error) {
+// startMySQL downloads MySQL if necessary and starts it with a new data directory on a free port.
+func startMySQL(ctx context.Context) (*mysqlServer, error) {
 	ctl, err := findCtl()
 	if err != nil {
 		return nil, err
@@ -34,27 +34,27 @@ func startMySQL(ctx context.Context) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &server{ctl: ctl, addr: fmt.Sprintf("127.0.0.1:%d", port)}
+	s := &mysqlServer{ctl: ctl, addr: fmt.Sprintf("127.0.0.1:%d", port)}
 	for _, entry := range os.Environ() {
 		name, _, _ := strings.Cut(entry, "=")
-		// Addresses of servers that are there already are for the tests.
+		// The other OUTBOXD_TEST_ variables refer to the test suite's servers.
 		if !strings.HasPrefix(name, "OUTBOXD_TEST_") || name == "OUTBOXD_TEST_CACHE" || name == "OUTBOXD_TEST_DEBIAN_MIRROR" {
 			s.env = append(s.env, entry)
 		}
 	}
 	cache, err := s.command(ctx, "cache").Output()
 	if err != nil {
-		return nil, fmt.Errorf("ask for the cache's folder: %w", err)
+		return nil, fmt.Errorf("find the cache directory: %w", err)
 	}
 	s.dir = filepath.Join(strings.TrimSpace(string(cache)), "run", "demo-"+strconv.Itoa(int(port)))
 	s.env = append(s.env,
 		"OUTBOXD_TEST_RUN="+filepath.Join(s.dir, "demo"),
 		"OUTBOXD_TEST_PORT_OFFSET="+strconv.Itoa(int(port)-mysqlPort))
-	fmt.Println("starting MySQL (a first run fetches it)")
+	fmt.Println("Starting MySQL (the first run downloads it).")
 	if err := s.run(ctx, "fetch", "mysql"); err != nil {
 		return nil, err
 	}
-	// A start takes seconds and is not cut short: a server would be left behind.
+	// Interrupting the start could leave a server running, and it takes only seconds.
 	err = s.run(context.Background(), "start", "mysql")
 	if err == nil && ctx.Err() != nil {
 		err = errInterrupted
@@ -65,13 +65,13 @@ func startMySQL(ctx context.Context) (*server, error) {
 	return s, nil
 }
 
-// stop ends the server and deletes its data. Signals wait for it.
-func (s *server) stop() error {
+// stop stops the server and deletes its data, ignoring signals from now on.
+func (s *mysqlServer) stop() error {
 	signal.Ignore(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	return errors.Join(s.run(context.Background(), "discard", "mysql"), os.RemoveAll(s.dir))
 }
 
-func (s *server) run(ctx context.Context, args ...string) error {
+func (s *mysqlServer) run(ctx context.Context, args ...string) error {
 	cmd := s.command(ctx, args...)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
@@ -83,8 +83,8 @@ func (s *server) run(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// command has a process group of its own: Ctrl-C is for the demo, which ends it in turn.
-func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
+// command returns a ctl command in its own process group, so that Ctrl-C reaches only the demo.
+func (s *mysqlServer) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, s.ctl, args...)
 	cmd.Env = s.env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -92,7 +92,7 @@ func (s *server) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// findCtl looks where make demo, and a run inside the module, have it.
+// findCtl locates test/services/ctl from the repository root, test or test/demo.
 func findCtl() (string, error) {
 	candidates := []string{os.Getenv("OUTBOXD_TEST_CTL"), "test/services/ctl", "services/ctl", "../services/ctl"}
 	for _, ctl := range candidates {
@@ -100,5 +100,5 @@ func findCtl() (string, error) {
 			return filepath.Abs(ctl)
 		}
 	}
-	return "", errors.New("find test/services/ctl, which starts MySQL: run make demo in the top folder")
+	return "", errors.New("test/services/ctl, which starts MySQL, was not found: run make demo in the repository root")
 }

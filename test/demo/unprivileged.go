@@ -13,13 +13,13 @@ import (
 	"syscall"
 )
 
-// rootCache keeps the Postgres archive when the demo is started by root. It
-// belongs to the user that runs the demo then.
+// rootCache caches the Postgres download when root starts the demo. It is owned
+// by the unprivileged user.
 const rootCache = "/var/cache/outboxd-demo"
 
-// asNobody runs the demo once more as an unprivileged user, since Postgres
-// refuses root, and returns its exit code. Both programs are copied into the
-// work folder: where they were built may be closed to that user.
+// asNobody re-executes the demo as an unprivileged user, because Postgres does not
+// run as root, and returns the exit code. It copies both binaries to the working
+// directory, because that user may not have access to the build directory.
 func asNobody(o options) int {
 	code, err := runAsNobody(o)
 	if err != nil {
@@ -35,15 +35,15 @@ func runAsNobody(o options) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	demo, relay := filepath.Join(o.work, "demo"), filepath.Join(o.work, "outboxd")
-	if err := errors.Join(copyProgram(self, demo), copyProgram(o.binary, relay), os.Chown(o.work, uid, gid)); err != nil {
+	demo, outboxd := filepath.Join(o.work, "demo"), filepath.Join(o.work, "outboxd")
+	if err := errors.Join(copyProgram(self, demo), copyProgram(o.binary, outboxd), os.Chown(o.work, uid, gid)); err != nil {
 		return 0, err
 	}
 	if o.cache == "" {
-		o.cache = cacheOf(uid, gid, o.work)
+		o.cache = cacheDirFor(uid, gid, o.work)
 	}
 	cmd := exec.Command(demo,
-		"-binary", relay, "-orders", strconv.Itoa(o.orders), "-sabotage", o.sabotage,
+		"-binary", outboxd, "-orders", strconv.Itoa(o.orders), "-sabotage", o.sabotage,
 		"-work", o.work, "-cache", o.cache, "-repository", o.repository, "-mysql", o.mysql, fmt.Sprintf("-try=%t", o.try))
 	cmd.Dir = o.work
 	cmd.Env = append(os.Environ(), "HOME="+o.work, "TMPDIR="+o.work)
@@ -68,10 +68,10 @@ func runAsNobody(o options) (int, error) {
 	if code := cmd.ProcessState.ExitCode(); code >= 0 {
 		return code, nil
 	}
-	return 1, nil // ended by a signal
+	return 1, nil // killed by a signal
 }
 
-// nobody returns the ids of the user nobody, or the usual ones.
+// nobody returns the uid and gid of the user nobody, defaulting to 65534.
 func nobody() (uid, gid int) {
 	u, err := user.Lookup("nobody")
 	if err != nil {
@@ -85,8 +85,8 @@ func nobody() (uid, gid int) {
 	return uid, gid
 }
 
-// cacheOf returns a folder that outlives the run and belongs to uid, or else one in work.
-func cacheOf(uid, gid int, work string) string {
+// cacheDirFor returns a persistent cache directory owned by uid, or a temporary one in work.
+func cacheDirFor(uid, gid int, work string) string {
 	if os.MkdirAll(filepath.Dir(rootCache), 0o755) == nil {
 		err := os.Mkdir(rootCache, 0o755)
 		if err == nil {

@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestCentralMirror(t *testing.T) {
+func TestCentralMirrorParsesMavenSettings(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name, mirrorOf, rest, want string
@@ -26,6 +26,6 @@ func TestCentralMirror(t *testing.T) {
 		})
 	}
 	if got := centralMirror([]byte("<settings")); got != "" {
-		t.Errorf("centralMirror of a torn file = %q", got)
+		t.Errorf("centralMirror(truncated file) = %q, want none", got)
 	}
 }
