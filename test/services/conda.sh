@@ -19,7 +19,7 @@ conda_create() { # PREFIX SPEC...
     RATTLER_CACHE_DIR=$CACHE/conda/rattler rattler_python "$root" "$here/conda_create.py" "$@"
 }
 
-# A machine without micromamba gets the conda project's rattler library, on a Python unpacked from Debian's packages.
+# Without micromamba, use the conda project's rattler library on a Python unpacked from Debian's packages.
 RATTLER_VERSION=0.28.0
 rattler_fetch() { # ROOT
   debian_fetch "$1" bookworm 3.11 python3.11 python3-pip && debian_programs "$1" usr/bin/python3.11 &&

@@ -1,6 +1,6 @@
-# Sourced by ctl: one worker of Kafka Connect with Debezium's connectors, from the jars on Maven Central.
+# Sourced by ctl: a Kafka Connect worker with Debezium's connectors, from the jars on Maven Central.
 
-# Another pom gets another folder.
+# The directory name includes the pom's checksum, so a changed pom is downloaded again.
 connect_folder() { echo "$CACHE/connect-$(cksum <"$here/connect/pom.xml" | cut -d' ' -f1)"; }
 
 connect_fetch() { fetch_jars "$(connect_folder)" "$here/connect/pom.xml"; }
@@ -15,7 +15,7 @@ connect_start() {
   spawn "$1" "${java[@]}" -Xmx384m "${options[@]}" org.apache.kafka.connect.cli.ConnectDistributed "$conf"
 }
 
-# The worker answers this once it has joined its group and read its topics.
+# The worker serves /connectors once it has joined its group and read its topics.
 connect_ready() {
   local line
   line=$(

@@ -1,11 +1,11 @@
-# Sourced by ctl: packages of any Debian suite, unpacked with all their libraries into a folder of their own. Programs run
-# through that folder's own loader, so its C library may be newer than the machine's. Nothing is installed, no right is needed.
+# Sourced by ctl: packages of any Debian suite, unpacked with their libraries into a private directory. Programs run through
+# that directory's dynamic loader, so its C library may be newer than the machine's. Nothing is installed, and root is not needed.
 
 # debian_fetch ROOT SUITE SERIES PACKAGE...: the first PACKAGE must be of the release series SERIES.
 # The mirror is OUTBOXD_TEST_DEBIAN_MIRROR, or the one that the machine's own apt uses.
 debian_fetch() {
   local root=$1 suite=$2 series=$3 name=$4 apt=$1/apt version deb; shift 3
-  command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$name: this machine has no apt-get and dpkg-deb; it comes from Debian's packages"
+  command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$name: apt-get and dpkg-deb are required to download it from Debian"
   debian_apt "$name" "$apt" "$suite"
   version=$(apt-cache -c "$apt/apt.conf" show --no-all-versions "$1" 2>/dev/null | sed -n 's/^Version: \([0-9]*:\)\{0,1\}//p')
   [[ $version == "$series".* ]] || fail "$name: Debian $suite offers version ${version:-none}, and the tests need $series"
@@ -21,15 +21,15 @@ debian_fetch() {
   rm -rf "$apt"
 }
 
-# debian_apt NAME FOLDER SUITE: an apt that knows SUITE alone and keeps all it writes in FOLDER. The machine's other
-# settings (proxies, logins) hold; its hooks do not, for they would touch the system.
+# debian_apt NAME DIRECTORY SUITE: configures an apt that uses only SUITE and writes only to DIRECTORY. The machine's
+# proxy and authentication settings apply. Its hooks are disabled, because they would modify the system.
 debian_apt() {
   local name=$1 apt=$2 suite=$3 uris codename mirror keyring=/usr/share/keyrings/debian-archive-keyring.gpg
   # shellcheck source=/dev/null
   codename=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
   uris=$(apt-get update --print-uris 2>/dev/null) || true
   mirror=${OUTBOXD_TEST_DEBIAN_MIRROR:-$(sed -n "s|^'\(.*\)/dists/$codename/main/.*|\1|p" <<<"$uris" | sort -u | head -n 1)}
-  [ -n "$mirror" ] || fail "$name: apt names no Debian mirror; set OUTBOXD_TEST_DEBIAN_MIRROR"
+  [ -n "$mirror" ] || fail "$name: apt has no Debian mirror configured; set OUTBOXD_TEST_DEBIAN_MIRROR"
   mkdir -p "$apt"/{lists,archives}/partial "$apt/empty"
   : >"$apt/status"
   [ -f "$keyring" ] && keyring="[signed-by=$keyring] " || keyring=
@@ -58,7 +58,7 @@ CONF
     { tail -n 5 "$apt/log" >&2; fail "$name: apt-get could not read the list of Debian $suite; on another distribution, install debian-archive-keyring and set OUTBOXD_TEST_DEBIAN_MIRROR"; }
 }
 
-# debian_programs ROOT PATH...: makes ROOT/run/PROGRAM, which starts PATH through ROOT's loader.
+# debian_programs ROOT PATH...: creates the wrapper ROOT/run/PROGRAM, which starts PATH through ROOT's loader.
 debian_programs() {
   local root=$1 path; shift
   mkdir -p "$root/run"

@@ -1,9 +1,9 @@
-# Sourced by ctl: Kafka brokers that are controllers too (KRaft), from the jars on Maven Central.
+# Sourced by ctl: Kafka in KRaft combined mode (broker and controller), from the jars on Maven Central.
 
 kafka_folder() { echo "$CACHE/kafka-$(version "$1")"; }
 
 kafka_fetch() {
-  # Kafka 3.9 brings the binding of another logger.
+  # Kafka 3.9 depends on an SLF4J binding for a different logger.
   fetch_jars "$(kafka_folder "$1")" "$here/kafka/pom.xml" -Dkafka.version="$(version "$1")" -DexcludeArtifactIds=slf4j-reload4j
 }
 
@@ -28,19 +28,19 @@ java_trust() {
   echo "-Djavax.net.ssl.trustStore=$store -Djavax.net.ssl.trustStorePassword=public"
 }
 
-# java_command NAME FOLDER: sets the array java to a JVM that starts fast and has FOLDER's jars.
+# java_command NAME DIRECTORY: sets the array java to a JVM command line tuned for fast startup, with DIRECTORY's jars.
 java_command() {
   java=("$JAVA_ROOT/usr/lib/jvm/bin/java" -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m -XX:-UsePerfData -Djava.awt.headless=true
     -Dlog4j2.configurationFile="$RUN/$1/log4j2.properties" -cp "$2/libs/*")
 }
 
-# A member of the cluster, and the secured broker, has one more listener, whose advertised address nobody
-# listens at but a proxy of the test that wants one.
+# Cluster members and the secure broker have an extra listener, PROXIED. It advertises an address
+# on which a test can start a proxy.
 kafka_settings() { # NAME
   local node=1 at voters proxied='' m
   case $1 in
   kafka3-*) node=${1#kafka3-} ;;
-  kafka39) echo auto.create.topics.enable=true ;; # for a test that none comes of a question
+  kafka39) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
   esac
   at=PLAINTEXT://127.0.0.1:$(port "$1")
   voters=1@127.0.0.1:$(controller_port "$1")
@@ -63,7 +63,7 @@ kafka_settings() { # NAME
   echo "log.dirs=$(data "$1")"
 }
 
-# kafka_certificates FOLDER: an authority, and a certificate of it for the broker. Tests make those of clients.
+# kafka_certificates DIRECTORY: creates a CA and a broker certificate. Tests create the client certificates.
 kafka_certificates() (
   [ ! -f "$1/broker.pem" ] || return 0
   PATH=$JAVA_ROOT/usr/bin:$PATH
@@ -79,7 +79,7 @@ kafka_certificates() (
 
 kafka_start() {
   local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options
-  [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not make the certificates"; return 1; }
+  [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
   case $1 in kafka3-*) heap=256m ;; esac
   cp "$here/kafka/log4j2.properties" "$dir/"
   { cat "$here/kafka/server.properties"; kafka_settings "$1"; } >"$conf"
@@ -92,11 +92,11 @@ kafka_start() {
   spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" kafka.Kafka "$conf"
 }
 
-# The line comes after the broker is registered, unfenced, and serves its listeners.
+# The broker logs this line once it is registered, unfenced and listening.
 kafka_ready() { grep -q 'Kafka Server started' "$(log "$1")" && listens "$(port "$1")"; }
 kafka_after_start() { :; }
 
-# do_move NAME: restarts a member of the cluster at its other port.
+# do_move NAME: restarts a cluster member on its other port.
 do_move() {
   [[ $1 == kafka3-* ]] || fail "ctl move: only kafka3-1, -2 and -3 have another port"
   do_stop "$1"

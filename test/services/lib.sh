@@ -1,4 +1,4 @@
-# Sourced by ctl: folders, locks, and processes known by their pid file.
+# Sourced by ctl: directories, locks and process control.
 
 fail() { echo "$*" >&2; exit 1; }
 say() { echo "$*" >&2; }
@@ -15,7 +15,7 @@ await() {
   done
 }
 
-# together COMMAND NAME...: runs COMMAND for each NAME at the same time.
+# together COMMAND NAME...: runs COMMAND for each NAME in parallel.
 together() {
   local command=$1 name p rc=0 pids=(); shift
   for name; do "$command" "$name" & pids+=($!); done
@@ -23,7 +23,7 @@ together() {
   return "$rc"
 }
 
-# --- folders ---
+# --- directories ---
 
 if [ "$UID" = 0 ]; then default_cache=/var/cache/outboxd-test; else default_cache=${XDG_CACHE_HOME:-$HOME/.cache}/outboxd-test; fi
 CACHE=$(readlink -m "${OUTBOXD_TEST_CACHE:-$default_cache}")
@@ -46,17 +46,17 @@ make_folders() { # NAME
   mkdir -p "$(data "$1")"
   chown "$SERVICE_USER" "$RUN/$1" "$(data "$1")"
   chmod 700 "$(data "$1")"
-  as_service test -x "$RUN/$1" || fail "$1: user $SERVICE_USER cannot enter $RUN/$1; set OUTBOXD_TEST_CACHE to a folder it can reach"
+  as_service test -x "$RUN/$1" || fail "$1: user $SERVICE_USER cannot access $RUN/$1; set OUTBOXD_TEST_CACHE to a directory that it can access"
 }
 
-# locked FILE COMMAND...: one at a time per FILE. COMMAND must not pass fd 9 to a process that outlives it.
+# locked FILE COMMAND...: runs COMMAND with FILE locked. COMMAND must not pass fd 9 to a process that outlives it.
 locked() {
   local file=$1; shift
   mkdir -p "${file%/*}"
   ( flock 9; "$@" ) 9>"$file"
 }
 
-# cached FOLDER COMMAND...: has COMMAND fill FOLDER, unless an earlier call completed it.
+# cached DIRECTORY COMMAND...: runs COMMAND to fill DIRECTORY, unless an earlier call completed it.
 cached() { [ -f "$1/complete" ] || locked "$1.lock" fill "$@"; }
 fill() {
   local folder=$1; shift
@@ -69,12 +69,12 @@ fill() {
 }
 
 # --- processes ---
-# A service's process is the one in its pid file whose working folder is the service's data folder, so a reused pid
-# is never taken for ours.
+# The process in a pid file belongs to a service only if its working directory is the service's data directory.
+# This protects against reused pids.
 
 pid_file() { case $1 in postgres*) echo "$(data "$1")/postmaster.pid" ;; *) echo "$RUN/$1/pid" ;; esac; }
 pid() { head -n 1 "$(pid_file "$1")" 2>/dev/null; }
-members() { # NAME: pids of all processes that work in the service's data folder
+members() { # NAME: pids of all processes whose working directory is the service's data directory
   as_service find /proc/[0-9]*/cwd -maxdepth 0 -lname "$(data "$1")" 2>/dev/null | cut -d/ -f3
 }
 running() {
@@ -82,7 +82,7 @@ running() {
   [ -d "$RUN/$1" ] && p=$(pid "$1") && [ -n "$p" ] && [ "$(as_service readlink "/proc/$p/cwd" 2>/dev/null)" = "$RUN/$1/data" ]
 }
 gone() { [ -z "$(members "$1")" ]; }
-# dead PID: all its threads have ended, so its ports and locks are free. It may stay a zombie where process 1 does not reap.
+# dead PID: all its threads have exited, so its ports and locks are free. It may remain a zombie if process 1 does not reap.
 dead() {
   local tasks=("/proc/$1/task"/*) state
   [ -e "${tasks[0]}" ] || return 0
@@ -98,7 +98,7 @@ spawn() {
   setsid "${AS_SERVICE[@]}" "$@" >>"$(log "$name")" 2>&1 </dev/null 9>&- &
   p=$!
   echo "$p" >"$(pid_file "$name")"
-  until running "$name" || dead "$p"; do sleep 0.05; done # as root, until it has changed its user
+  until running "$name" || dead "$p"; do sleep 0.05; done # under root, wait until it has switched user
   await "$name" "$(kind "$name")_ready" "$name"
 }
 
@@ -107,12 +107,12 @@ do_start() { locked "$RUN/$1.lock" start_once "$1"; }
 start_once() {
   local kind; kind=$(kind "$1")
   [ ! -f "$RUN/$1/version" ] || [ "$(<"$RUN/$1/version")" = "$(version "$1")" ] ||
-    fail "$1: its data is of version $(<"$RUN/$1/version"), not $(version "$1"); run ctl discard $1"
+    fail "$1: its data is from version $(<"$RUN/$1/version"), not $(version "$1"); run ctl discard $1"
   if running "$1"; then
     await "$1" "${kind}_ready" "$1"
   else
     gone "$1" || end_all "$1"
-    ! listens "$(port "$1")" || fail "$1: port $(port "$1") is taken by a process that is not of this checkout; stop it or set OUTBOXD_TEST_PORT_OFFSET"
+    ! listens "$(port "$1")" || fail "$1: port $(port "$1") is in use by a process outside this checkout; stop it or set OUTBOXD_TEST_PORT_OFFSET"
     make_folders "$1"
     version "$1" >"$RUN/$1/version"
     "${kind}_start" "$1" || { say "$1 did not start; the end of $(log "$1"):"; tail -n 20 "$(log "$1")" >&2; exit 1; }
@@ -146,7 +146,7 @@ signal_all() { local p; for p in $(members "$2"); do kill -s "$1" "$p" 2>/dev/nu
 do_freeze() { running "$1" || fail "freeze $1: it is not running"; kill -s STOP "$(pid "$1")"; signal_all STOP "$1"; }
 do_thaw() { signal_all CONT "$1"; }
 
-# end_all NAME: the children of a killed postmaster exit by themselves; one that is stuck is killed.
+# end_all NAME: waits for the children of a killed postmaster to exit, and kills any that are stuck.
 end_all() {
   local end=$((SECONDS + 5))
   until gone "$1"; do
@@ -161,7 +161,7 @@ do_wipe() {
   rm -rf "${RUN:?}/$1"
 }
 
-# halt NAME: the fastest way to end a service whose data is no longer needed. Postgres must remove its shared memory.
+# halt NAME: quickly stops a service whose data is no longer needed. Postgres must remove its shared memory.
 halt() {
   running "$1" || return 0
   case $1 in postgres*) do_thaw "$1"; kill -s QUIT "$(pid "$1")"; end_all "$1" ;; *) do_kill "$1" ;; esac

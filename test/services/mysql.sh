@@ -28,7 +28,7 @@ mysql_download() { # NAME
   esac
 }
 
-# mysql_command NAME: sets the array server to the command line that every start shares.
+# mysql_command NAME: sets the array server to the command line shared by initialization and startup.
 mysql_command() {
   local root share plugins program=mysqld; root=$(mysql_root "$1")
   case $1 in mariadb*) program=mariadbd ;; esac
@@ -59,17 +59,17 @@ mysql_start() { # NAME
   mysql-group?) group_configure "$1" ;;
   mariadb-galera?) galera_configure "$1" ;;
   esac
-  # A killed server's socket would stop the next one until the killed process is reaped.
+  # The socket of a killed server would block the next one until the process is reaped.
   rm -f socket socket.lock
   read -ra more <<<"${OUTBOXD_TEST_MYSQL_OPTIONS:-}"
-  # The socket's path is relative to the data folder: an absolute one may be too long.
+  # The socket path is relative to the data directory, because an absolute path may be too long.
   spawn "$1" "${server[@]}" --bind-address=127.0.0.1 --port="$(port "$1")" --socket=socket --init-file="$dir/users.sql" "${more[@]}"
 }
 
 # The nodes of a Galera cluster share one id.
 mysql_server_id() { case $1 in mariadb-galera?) echo 1 ;; *) port "$1" ;; esac; }
 
-# mysql_template NAME FOLDER: initializing takes seconds, so later servers start from a copy. Each gets its own server_uuid.
+# mysql_template NAME DIRECTORY: initializing takes seconds, so later servers start from a copy. Each gets its own server_uuid.
 mysql_template() {
   find . -mindepth 1 -delete
   "${1%%[0-9-]*}_initialize" "$1" >"$(log "$1")" 2>&1 9>&- || exit 1
@@ -78,7 +78,7 @@ mysql_template() {
 }
 
 mysql_initialize() { as_service "${server[@]}" --initialize-insecure --skip-log-bin; }
-# mariadb-install-db would start the server without its loader, so the tables come from the same files by hand.
+# mariadb-install-db would start the server without its loader, so bootstrap the system tables from the same SQL files.
 mariadb_initialize() {
   local tables; tables=$(echo "$(mysql_root "$1")"/usr/share/m*/*_system_tables.sql)
   as_service mkdir mysql
@@ -94,7 +94,7 @@ mysql_client() { # NAME OPTION...: as the administrator
   "$(mysql_root "$1")/run/${client[0]}" "${client[@]:1}" -h 127.0.0.1 -P "$(port "$1")" -u root "${@:2}"
 }
 
-# The server reads users.sql before it accepts a login.
+# The server runs users.sql before it accepts connections.
 mysql_ready() { grep -q 'ready for connections' "$(log "$1")" && mysql_client "$1" -e 'DO 0' >/dev/null 2>&1; }
 mysql_after_start() {
   case $1 in

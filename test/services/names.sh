@@ -13,9 +13,9 @@ declare -A PORTS=(
 )
 declare -A SECURE_PORTS=([SSL]=62 [MTLS]=63 [SASL_SSL]=64 [SASL_PLAINTEXT]=65)
 mapfile -t SERVICES < <(printf '%s\n' "${!PORTS[@]}" | LC_ALL=C sort)
-CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 names all of them
+CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 is an alias for all three
 
-check_name() { [ "$1" = kafka3 ] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: no service $1; there are: ${SERVICES[*]} kafka3"; }
+check_name() { [ "$1" = kafka3 ] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: unknown service $1; use one of: ${SERVICES[*]} kafka3"; }
 
 # kind NAME: the prefix of the functions that run the service.
 kind() { case $1 in kafka*) echo kafka ;; connect) echo connect ;; postgres*) echo postgres ;; *) echo mysql ;; esac; }

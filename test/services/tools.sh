@@ -1,4 +1,4 @@
-# Sourced by ctl: the programs that the tests need beside Go.
+# Sourced by ctl: the programs other than Go that the tests need.
 
 TOOLS=(gotestsum cc promtool linters)
 JAVA_ROOT=$CACHE/java-17.0.18
@@ -6,7 +6,7 @@ JAVA_ROOT=$CACHE/java-17.0.18
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
 java_fetch() { cached "$JAVA_ROOT" conda_fetch "$JAVA_ROOT" openjdk=17.0.18 maven=3.9.16 'openssl>=3.2,<4'; }
 
-# do_tool NAME: prints the path of the tool, which is fetched first if need be.
+# do_tool NAME: prints the path of a tool, downloading it first if necessary.
 do_tool() {
   local root
   case $1 in
@@ -19,7 +19,7 @@ do_tool() {
     root=$CACHE/gcc-14.3.0
     cached "$root" conda_fetch "$root" gcc=14.3.0
     echo "$root/usr/bin/gcc" ;;
-  linters) # for the scripts; prints their folder
+  linters) # for the scripts; prints the directory of both linters
     root=$CACHE/ruff-0.16.9-shellcheck-0.11.0
     cached "$root" conda_fetch "$root" ruff=0.16.9 shellcheck=0.11.0
     echo "$root/run" ;;
@@ -27,7 +27,7 @@ do_tool() {
     root=$CACHE/promtool-2.53
     cached "$root" promtool_fetch "$root"
     echo "$root/run/promtool" ;;
-  *) fail "ctl tool: no tool $1; there are: ${TOOLS[*]}" ;;
+  *) fail "ctl tool: unknown tool $1; use one of: ${TOOLS[*]}" ;;
   esac
 }
 
