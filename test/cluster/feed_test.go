@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	partitions = 12
-	batchSize  = 20
-	inFlight   = 50                    // batches without an answer, at most
-	pace       = 10 * time.Millisecond // between two batches
+	partitions    = 12
+	batchSize     = 20
+	maxInFlight   = 50 // limit on unacknowledged batches
+	batchInterval = 10 * time.Millisecond
 )
 
-// feed is a load through the sink itself: events of 97 keys, which go on until
-// finish. A sink that ends is opened anew and rewound, as the engine does.
+// feed publishes events with 97 keys directly through the sink until it is drained. Like
+// the engine, it reopens a failed sink and rewinds to the first unacknowledged batch.
 type feed struct {
 	t     *testing.T
 	cfg   kafka.Config
@@ -33,27 +33,27 @@ type feed struct {
 	stop chan struct{}
 	done chan struct{}
 
-	mu      sync.Mutex
-	batches [][]sink.Message
-	settled []bool
-	first   int           // batches before it are settled
-	moved   chan struct{} // closed and replaced when first grew
-	opened  int           // sinks that were opened
-	ended   []error       // why sinks ended
+	mu       sync.Mutex
+	batches  [][]sink.Message
+	acked    []bool
+	first    int           // index of the first unacknowledged batch
+	progress chan struct{} // closed and replaced after each acknowledgement
+	opened   int           // number of sinks opened
+	failures []error       // the errors of the sinks that failed
 }
 
-// feeding starts a load into a new topic.
-func feeding(t *testing.T, cfg kafka.Config) *feed {
+// startFeed creates a topic and starts publishing to it.
+func startFeed(t *testing.T, cfg kafka.Config) *feed {
 	t.Helper()
 	topic := harness.Unique("cluster-")
 	harness.CreateTopics(t, partitions, topic)
-	inSync(t, topic)
-	return feedingTopic(t, cfg, topic)
+	waitInSync(t, topic)
+	return startFeedTo(t, cfg, topic)
 }
 
-func feedingTopic(t *testing.T, cfg kafka.Config, topic string) *feed {
+func startFeedTo(t *testing.T, cfg kafka.Config, topic string) *feed {
 	t.Helper()
-	f := &feed{t: t, cfg: cfg, topic: topic, stop: make(chan struct{}), done: make(chan struct{}), moved: make(chan struct{})}
+	f := &feed{t: t, cfg: cfg, topic: topic, stop: make(chan struct{}), done: make(chan struct{}), progress: make(chan struct{})}
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		defer close(f.done)
@@ -63,7 +63,7 @@ func feedingTopic(t *testing.T, cfg kafka.Config, topic string) *feed {
 	return f
 }
 
-// run opens one sink after the other until everything is settled.
+// run opens sinks, one after another, until every batch is acknowledged.
 func (f *feed) run(ctx context.Context) {
 	log := zaptest.NewLogger(f.t)
 	for ctx.Err() == nil {
@@ -84,19 +84,19 @@ func (f *feed) run(ctx context.Context) {
 			return
 		}
 		f.mu.Lock()
-		f.ended = append(f.ended, err)
+		f.failures = append(f.failures, err)
 		f.mu.Unlock()
 	}
 }
 
-// session publishes through one sink. It returns nil once all is settled.
+// session publishes through one sink. It returns nil once every batch is acknowledged.
 func (f *feed) session(ctx context.Context, s sink.Sink) error {
-	failed := make(chan error, 2*inFlight)
-	room := make(chan struct{}, inFlight)
+	failed := make(chan error, 2*maxInFlight)
+	slots := make(chan struct{}, maxInFlight)
 	f.mu.Lock()
 	next := f.first
 	f.mu.Unlock()
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(batchInterval)
 	defer tick.Stop()
 	for more := true; more; next++ {
 		select {
@@ -107,7 +107,7 @@ func (f *feed) session(ctx context.Context, s sink.Sink) error {
 			return ctx.Err()
 		}
 		select {
-		case room <- struct{}{}:
+		case slots <- struct{}{}:
 		case err := <-failed:
 			return err
 		case <-ctx.Done():
@@ -123,19 +123,19 @@ func (f *feed) session(ctx context.Context, s sink.Sink) error {
 				failed <- err
 				return
 			}
-			f.settle(at)
-			<-room
+			f.ack(at)
+			<-slots
 		})
 	}
-	for { // the rest
+	for { // wait for the batches in flight
 		f.mu.Lock()
-		moved, all := f.moved, f.first == len(f.batches)
+		progress, all := f.progress, f.first == len(f.batches)
 		f.mu.Unlock()
 		if all {
 			return nil
 		}
 		select {
-		case <-moved:
+		case <-progress:
 		case err := <-failed:
 			return err
 		case <-ctx.Done():
@@ -144,7 +144,7 @@ func (f *feed) session(ctx context.Context, s sink.Sink) error {
 	}
 }
 
-// batch gives the i-th batch, which is made unless it is there already; nil when no more are to be made.
+// batch returns the i-th batch, generating it if necessary. After drain, it returns nil instead of a new batch.
 func (f *feed) batch(i int) []sink.Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -165,82 +165,82 @@ func (f *feed) batch(i int) []sink.Message {
 			Headers: []sink.Header{{Name: "id", Value: id}},
 		}
 	}
-	f.batches, f.settled = append(f.batches, batch), append(f.settled, false)
+	f.batches, f.acked = append(f.batches, batch), append(f.acked, false)
 	return batch
 }
 
-func (f *feed) settle(i int) {
+func (f *feed) ack(i int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.settled[i] = true
-	for f.first < len(f.settled) && f.settled[f.first] {
+	f.acked[i] = true
+	for f.first < len(f.acked) && f.acked[f.first] {
 		f.first++
 	}
-	close(f.moved)
-	f.moved = make(chan struct{})
+	close(f.progress)
+	f.progress = make(chan struct{})
 }
 
-// more waits until n more batches in a row are settled.
-func (f *feed) more(n int) {
+// waitAcked waits until the acknowledged prefix has grown by n batches.
+func (f *feed) waitAcked(n int) {
 	f.t.Helper()
 	f.mu.Lock()
 	want := f.first + n
 	f.mu.Unlock()
-	late := time.After(harness.Patience)
+	timeout := time.After(harness.Patience)
 	for {
 		f.mu.Lock()
-		first, moved := f.first, f.moved
+		first, progress := f.first, f.progress
 		f.mu.Unlock()
 		if first >= want {
 			return
 		}
 		select {
-		case <-moved:
-		case <-late:
-			f.t.Fatalf("%d batches are settled, want %d, and no more come", first, want)
+		case <-progress:
+		case <-timeout:
+			f.t.Fatalf("timed out with %d batches acknowledged, want %d", first, want)
 		}
 	}
 }
 
-// stalled waits until the window is full: nothing is settled any more.
-func (f *feed) stalled() {
+// waitStalled waits until the in-flight limit is reached.
+func (f *feed) waitStalled() {
 	f.t.Helper()
-	harness.Eventually(f.t, "the sink takes no more", func() bool {
+	harness.Eventually(f.t, "the in-flight limit is reached", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return len(f.batches)-f.first >= inFlight
+		return len(f.batches)-f.first >= maxInFlight
 	})
 }
 
-// sinks is how many sinks were opened, and why they ended.
-func (f *feed) sinks() (opened int, ended error) {
+// sinks returns the number of sinks opened and the errors of those that failed.
+func (f *feed) sinks() (opened int, failures error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.opened, errors.Join(f.ended...)
+	return f.opened, errors.Join(f.failures...)
 }
 
-// drain ends the load once all of it is settled.
+// drain stops generating batches and waits until all are acknowledged.
 func (f *feed) drain() {
 	f.t.Helper()
 	close(f.stop)
 	select {
 	case <-f.done:
 	case <-time.After(harness.Patience):
-		f.t.Fatal("the rest is not settled")
+		f.t.Fatal("timed out waiting for the remaining acknowledgements")
 	}
 }
 
-// end drains, and compares what was published with the topic.
-func (f *feed) end(what string) *checker.Report {
+// report drains the feed and compares the published events with the topic.
+func (f *feed) report(scenario string) *checker.Report {
 	f.t.Helper()
 	f.drain()
-	report := checker.Check(f.truth(), harness.Records(f.t, f.topic))
-	f.t.Logf("%s: %s", what, report.Summary())
+	report := checker.Check(f.published(), harness.Records(f.t, f.topic))
+	f.t.Logf("%s: %s", scenario, report.Summary())
 	return report
 }
 
-// truth is what was published, in order.
-func (f *feed) truth() (all []checker.Event) {
+// published returns the published events in order.
+func (f *feed) published() (all []checker.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i, batch := range f.batches {
@@ -254,11 +254,11 @@ func (f *feed) truth() (all []checker.Event) {
 	return all
 }
 
-// finish is end, and requires a sound report with at most that many repeats, and that one sink sufficed.
-func (f *feed) finish(what string, repeats int) {
+// finish requires complete, ordered delivery through a single sink, with at most maxDuplicates duplicates.
+func (f *feed) finish(scenario string, maxDuplicates int) {
 	f.t.Helper()
-	checker.Require(f.t, f.end(what), repeats)
-	if opened, ended := f.sinks(); opened != 1 {
-		f.t.Errorf("%d sinks were opened: %v", opened, ended)
+	checker.Require(f.t, f.report(scenario), maxDuplicates)
+	if opened, failures := f.sinks(); opened != 1 {
+		f.t.Errorf("%d sinks were opened, want 1: %v", opened, failures)
 	}
 }

@@ -1,6 +1,6 @@
-// Package cluster tests against a Kafka of three brokers: what happens when
-// some of them fail while the sink, or the real binary, publishes. Everything is
-// read back and compared; each fault prints one line.
+// Package cluster injects faults into a three-broker Kafka cluster while the sink or
+// the outboxd binary publishes. Each test reads the topics back, compares them with
+// the input, and logs a one-line summary per fault.
 package cluster
 
 import (
@@ -19,20 +19,20 @@ import (
 
 func TestMain(m *testing.M) {
 	if brokers := os.Getenv("OUTBOXD_TEST_KAFKA3"); brokers != "" {
-		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // the harness makes and reads topics there; no NUL is in it
+		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // point the harness at this cluster
 	}
 	harness.Main(m)
 }
 
-// admin asks or changes something of the cluster.
+// admin runs an admin request and fails the test on an error.
 func admin(t *testing.T, do func(ctx context.Context, c *kadm.Client) error) {
 	t.Helper()
-	if err := try(t, do); err != nil {
+	if err := tryAdmin(t, do); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func try(t *testing.T, do func(ctx context.Context, c *kadm.Client) error) error {
+func tryAdmin(t *testing.T, do func(ctx context.Context, c *kadm.Client) error) error {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
 	if err != nil {
@@ -44,12 +44,11 @@ func try(t *testing.T, do func(ctx context.Context, c *kadm.Client) error) error
 	return do(ctx, kadm.NewClient(client))
 }
 
-// describe gives what the cluster says of a topic. A broker that is down or
-// has not heard of it says nothing.
+// describe returns a topic's metadata, retrying while brokers are down or do not know the topic yet.
 func describe(t *testing.T, topic string) (detail kadm.TopicDetail) {
 	t.Helper()
 	harness.Eventually(t, "topic "+topic+" is known", func() bool {
-		return try(t, func(ctx context.Context, c *kadm.Client) error {
+		return tryAdmin(t, func(ctx context.Context, c *kadm.Client) error {
 			found, err := c.ListTopics(ctx, topic)
 			if err == nil {
 				detail, err = found[topic], found[topic].Err
@@ -60,8 +59,8 @@ func describe(t *testing.T, topic string) (detail kadm.TopicDetail) {
 	return detail
 }
 
-// inSync waits until every replica of the topic is in sync, and has a leader.
-func inSync(t *testing.T, topic string) {
+// waitInSync waits until every partition has a leader and all its replicas are in sync.
+func waitInSync(t *testing.T, topic string) {
 	t.Helper()
 	harness.Eventually(t, "all replicas in sync", func() bool {
 		for _, p := range describe(t, topic).Partitions {
@@ -73,7 +72,7 @@ func inSync(t *testing.T, topic string) {
 	})
 }
 
-// leader gives the broker that leads partition 0, by its name for ctl.
+// leader returns the ctl service name of the leader of partition 0.
 func leader(t *testing.T, topic string) string {
 	t.Helper()
 	return member(describe(t, topic).Partitions[0].Leader)
@@ -83,21 +82,21 @@ func member(id int32) string { return members[id-1] }
 
 var members = []string{"kafka3-1", "kafka3-2", "kafka3-3"}
 
-// repaired promises that all brokers run again at the end of the test.
-func repaired(t *testing.T) { harness.RestartOnCleanup(t, "kafka3") }
+// restartBrokersOnCleanup ensures that all brokers are running after the test.
+func restartBrokersOnCleanup(t *testing.T) { harness.RestartOnCleanup(t, "kafka3") }
 
-// plain are the settings of a sink that talks to the brokers themselves.
-func plain(t *testing.T) kafka.Config { return kafka.Config{Brokers: harness.Brokers(t)} }
+// directConfig returns a sink configuration that connects to the brokers without proxies.
+func directConfig(t *testing.T) kafka.Config { return kafka.Config{Brokers: harness.Brokers(t)} }
 
-// proxied puts a proxy before each broker, and gives the settings of a sink
-// that can reach them through these alone.
-func proxied(t *testing.T) (kafka.Config, []*faultproxy.Proxy) {
+// proxiedConfig starts a proxy for each broker and returns a sink configuration that
+// connects only through the proxies.
+func proxiedConfig(t *testing.T) (kafka.Config, []*faultproxy.Proxy) {
 	t.Helper()
 	var cfg kafka.Config
 	var all []*faultproxy.Proxy
 	for _, pair := range strings.Split(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA3_PROXIED"), ",") {
-		advertised, behind, _ := strings.Cut(pair, "=")
-		p, err := faultproxy.Listen(advertised, behind)
+		advertised, upstream, _ := strings.Cut(pair, "=")
+		p, err := faultproxy.Listen(advertised, upstream)
 		if err != nil {
 			t.Fatal(err)
 		}

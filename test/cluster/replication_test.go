@@ -9,7 +9,7 @@ import (
 )
 
 // The brokers default to three replicas and min.insync.replicas=2.
-func TestTopicReplication(t *testing.T) {
+func TestCreatedTopicsUseConfiguredReplicationFactor(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		t.Run(strconv.Itoa(replicas), func(t *testing.T) {
 			o := harness.NewOutbox(t, "postgres", 1)
@@ -28,7 +28,7 @@ func TestTopicReplication(t *testing.T) {
 				if got := len(describe(t, topic).Partitions[0].Replicas); got != replicas {
 					t.Fatalf("topic %s has %d replicas, want %d", topic, got, replicas)
 				}
-				harness.Eventually(t, "check warns of a single replica, and only then", func() bool {
+				harness.Eventually(t, "check warns if and only if there is one replica", func() bool {
 					return strings.Contains(o.Run(t, 0, "check"), strconv.Quote(topic)+" has one replica") == (replicas == 1)
 				})
 			}

@@ -15,70 +15,70 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A topic is deleted under load, and made again. What was acknowledged went
-// down with the old topic; all else is in the new one. Made again at once, the sink goes on
-// with what has no answer yet; a sink that gave the topic up is followed by one
-// that begins with the first batch that was not acknowledged as a whole.
-func TestTopicMadeAgain(t *testing.T) {
+// A topic is deleted and recreated under load. Acknowledged records are lost with the old topic, and
+// all others must be in the new one. If it is recreated immediately, the sink continues with its
+// unacknowledged records. If the sink fails first, the next one starts at the first batch that
+// was not fully acknowledged.
+func TestSinkSurvivesTopicRecreation(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		wait func(f *feed)
 	}{
-		{"at once", func(*feed) {}},
-		{"after a while", func(f *feed) {
+		{"immediately", func(*feed) {}},
+		{"after the sink fails", func(f *feed) {
 			harness.Eventually(t, "another sink is opened", func() bool { n, _ := f.sinks(); return n == 2 })
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := feeding(t, plain(t))
-			f.more(20)
+			f := startFeed(t, directConfig(t))
+			f.waitAcked(20)
 			harness.DeleteTopic(t, f.topic)
-			f.stalled()
-			forgotten(t, f.topic)
+			f.waitStalled()
+			waitTopicDeleted(t, f.topic)
 			c.wait(f)
 			f.mu.Lock()
-			lost := append([]bool(nil), f.settled...)
+			lost := append([]bool(nil), f.acked...)
 			if f.opened == 1 { // some records of each batch may have been acknowledged
 				lost = slices.Repeat([]bool{true}, len(lost))
 			}
 			f.mu.Unlock()
 			harness.CreateTopic(t, f.topic, partitions, nil)
-			f.more(50)
+			f.waitAcked(50)
 			f.drain()
-			var truth []checker.Event
-			for _, e := range f.truth() {
+			var want []checker.Event
+			for _, e := range f.published() {
 				if i := int(e.Seq) / batchSize; i >= len(lost) || !lost[i] {
-					truth = append(truth, e)
+					want = append(want, e)
 				}
 			}
-			// A batch that was acknowledged behind one that was not comes again, as the engine rewinds to the latter.
+			// Rewinding to the first unacknowledged batch also resends later batches that were acknowledged.
 			var records []checker.Record
 			for _, r := range harness.Records(t, f.topic) {
-				if i := number(r.Value) / batchSize; i >= len(lost) || !lost[i] {
+				if i := eventNumber(r.Value) / batchSize; i >= len(lost) || !lost[i] {
 					records = append(records, r)
 				}
 			}
-			report := checker.Check(truth, records)
-			t.Logf("topic made again %s: %s", c.name, report.Summary())
-			checker.Require(t, report, inFlight*batchSize)
+			report := checker.Check(want, records)
+			t.Logf("topic recreated %s: %s", c.name, report.Summary())
+			checker.Require(t, report, maxInFlight*batchSize)
 		})
 	}
 }
 
-// forgotten waits until no broker knows the topic, so that none takes anything for it.
-func forgotten(t *testing.T, topic string) {
+// waitTopicDeleted waits until no broker knows the topic, so that none accepts records for it.
+func waitTopicDeleted(t *testing.T, topic string) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ask := kmsg.NewPtrMetadataRequest()
-	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-	harness.Eventually(t, "all brokers have forgotten "+topic, func() bool {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	harness.Eventually(t, "all brokers have deleted "+topic, func() bool {
 		for id := range int32(len(members)) {
-			answer, err := client.Broker(int(id+1)).Request(t.Context(), ask)
-			if err != nil || answer.(*kmsg.MetadataResponse).Topics[0].ErrorCode != kerr.UnknownTopicOrPartition.Code {
+			response, err := client.Broker(int(id+1)).Request(t.Context(), request)
+			if err != nil || response.(*kmsg.MetadataResponse).Topics[0].ErrorCode != kerr.UnknownTopicOrPartition.Code {
 				return false
 			}
 		}
@@ -86,51 +86,51 @@ func forgotten(t *testing.T, topic string) {
 	})
 }
 
-// Partitions are added under load: they are used, nothing is missing or comes
-// twice, and per key what went to the old partition is before what went to the new one.
-func TestPartitionsAdded(t *testing.T) {
+// Partitions added under load are used without loss or duplicates. A key's records in its
+// old partition are all written before those in its new one.
+func TestSinkUsesAddedPartitions(t *testing.T) {
 	const added = 6
-	cfg := plain(t)
+	cfg := directConfig(t)
 	cfg.Refresh = 100 * time.Millisecond
-	f := feeding(t, cfg)
+	f := startFeed(t, cfg)
 	harness.SetTopicConfig(t, f.topic, "message.timestamp.type", "LogAppendTime")
-	f.more(20)
+	f.waitAcked(20)
 	admin(t, func(ctx context.Context, c *kadm.Client) error {
-		answers, err := c.CreatePartitions(ctx, added, f.topic)
+		responses, err := c.CreatePartitions(ctx, added, f.topic)
 		if err == nil {
-			err = answers.Error()
+			err = responses.Error()
 		}
 		return err
 	})
 	harness.Eventually(t, "a new partition is used", func() bool {
 		used := false
-		err := try(t, func(ctx context.Context, c *kadm.Client) error {
+		err := tryAdmin(t, func(ctx context.Context, c *kadm.Client) error {
 			ends, err := c.ListEndOffsets(ctx, f.topic)
 			ends.Each(func(o kadm.ListedOffset) { used = used || o.Partition >= partitions && o.Offset > 0 })
 			return err
 		})
 		return err == nil && used
 	})
-	f.more(20)
+	f.waitAcked(20)
 	f.drain()
 	records := harness.Records(t, f.topic)
-	report := checker.Check(f.truth(), records) // its idea of order and partitions is that of one number of them
-	t.Logf("partitions added: produced %d, missing %d, repeated %d", report.Committed, report.Missing.Count, report.Duplicates.Count)
+	report := checker.Check(f.published(), records) // its order and partition checks assume a fixed partition count
+	t.Logf("partitions added: produced %d, missing %d, duplicates %d", report.Committed, report.Missing.Count, report.Duplicates.Count)
 	if report.Missing.Count != 0 || report.Duplicates.Count != 0 || report.Phantom.Count != 0 {
 		t.Errorf("%s", report)
 	}
-	first := 1 << 30 // batch that was the first to use the new partitions
+	first := 1 << 30 // the first batch that used the new partitions
 	for _, r := range records {
 		if r.Partition >= partitions {
-			first = min(first, number(r.Value)/batchSize)
+			first = min(first, eventNumber(r.Value)/batchSize)
 		}
 	}
 	newest := make(map[int32]int)
-	var before, after time.Time // when the last of the old and the first of the new was taken
+	var before, after time.Time // last append with the old partition count, first with the new
 	for _, r := range records {
-		n := number(r.Value)
+		n := eventNumber(r.Value)
 		if n < newest[r.Partition] {
-			t.Errorf("partition %d: %d stands behind %d", r.Partition, n, newest[r.Partition])
+			t.Errorf("partition %d: event %d follows event %d", r.Partition, n, newest[r.Partition])
 		}
 		count := int32(partitions)
 		if n/batchSize >= first {
@@ -147,11 +147,11 @@ func TestPartitionsAdded(t *testing.T) {
 		newest[r.Partition] = n
 	}
 	if before.After(after) {
-		t.Errorf("the new count was used %s before the last event of the old one was taken", before.Sub(after))
+		t.Errorf("the new partition count was used %s before the last append with the old one", before.Sub(after))
 	}
 }
 
-func number(value []byte) (n int) {
+func eventNumber(value []byte) (n int) {
 	for _, digit := range value {
 		n = 10*n + int(digit-'0')
 	}

@@ -30,9 +30,9 @@ type connector struct {
 
 const router = "transforms.outbox."
 
-// newConnector is a connector for a database's outbox, as Debezium's documentation has it, with more options on
-// top. It is not started.
-func newConnector(t *testing.T, db harness.Database, more map[string]string) *connector {
+// newConnector configures an outbox connector as in Debezium's documentation, plus the
+// extra options. It does not start the connector.
+func newConnector(t *testing.T, db harness.Database, extra map[string]string) *connector {
 	t.Helper()
 	u, err := url.Parse(db.URL("cdc"))
 	if err != nil {
@@ -42,7 +42,7 @@ func newConnector(t *testing.T, db harness.Database, more map[string]string) *co
 	database := strings.TrimPrefix(u.Path, "/")
 	c := &connector{name: harness.Unique("debezium-"), db: db, config: map[string]string{
 		"tasks.max": "1", "database.hostname": u.Hostname(), "database.port": u.Port(), "database.user": u.User.Username(), "database.password": password,
-		"topic.prefix":  harness.Unique("shop"), // two connectors of one prefix share their metrics, and wait for each other
+		"topic.prefix":  harness.Unique("shop"), // connectors with the same prefix block each other when they register metrics
 		"snapshot.mode": "no_data", "tombstones.on.delete": "false",
 		"key.converter": stringConverter, "value.converter": stringConverter,
 		"transforms": "outbox", router + "type": "io.debezium.transforms.outbox.EventRouter",
@@ -52,7 +52,7 @@ func newConnector(t *testing.T, db harness.Database, more map[string]string) *co
 		maps.Copy(c.config, map[string]string{
 			"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "database.dbname": database, "table.include.list": "public.outbox",
 			"plugin.name": "pgoutput", "slot.name": slot, "publication.name": slot, "publication.autocreate.mode": "filtered",
-			"status.update.interval.ms": "1000", // the test servers give up a reader that is silent for long
+			"status.update.interval.ms": "1000", // the test servers have a short wal_sender_timeout
 		})
 	} else {
 		class := map[string]string{"mysql": "mysql.MySql", "mariadb": "mariadb.MariaDb"}[u.Scheme]
@@ -65,7 +65,7 @@ func newConnector(t *testing.T, db harness.Database, more map[string]string) *co
 		})
 		harness.CreateTopics(t, 1, history)
 	}
-	maps.Copy(c.config, more)
+	maps.Copy(c.config, extra)
 	return c
 }
 
@@ -74,8 +74,8 @@ const (
 	jsonConverter   = "org.apache.kafka.connect.json.JsonConverter"
 )
 
-// file writes the connector's JSON as `outboxd import-debezium` takes it.
-func (c *connector) file(t *testing.T) string {
+// writeConfig writes the connector's JSON for import-debezium and returns the path.
+func (c *connector) writeConfig(t *testing.T) string {
 	t.Helper()
 	text, err := json.Marshal(map[string]any{"name": c.name, "config": c.config})
 	if err != nil {
@@ -88,15 +88,15 @@ func (c *connector) file(t *testing.T) string {
 	return path
 }
 
-func (c *connector) ask(t *testing.T, method, path string, body any) map[string]any {
+func (c *connector) request(t *testing.T, method, path string, body any) map[string]any {
 	t.Helper()
 	return request(t, method, "/connectors/"+c.name+path, body)
 }
 
-// request speaks to the REST interface of Kafka Connect, which refuses while it is at something else.
+// request calls Kafka Connect's REST API, retrying while the worker is busy.
 func request(t *testing.T, method, path string, body any) map[string]any {
 	t.Helper()
-	var answer map[string]any
+	var result map[string]any
 	harness.Eventually(t, method+" "+path, func() bool {
 		text, err := json.Marshal(body)
 		if err != nil {
@@ -119,27 +119,28 @@ func request(t *testing.T, method, path string, body any) map[string]any {
 		case response.StatusCode >= 400:
 			t.Fatalf("%s %s: %d %s", method, path, response.StatusCode, text)
 		}
-		answer = nil
-		return len(text) == 0 || json.Unmarshal(text, &answer) == nil
+		result = nil
+		return len(text) == 0 || json.Unmarshal(text, &result) == nil
 	})
-	return answer
+	return result
 }
 
-// start makes the connector and waits until it reads the log.
+// start creates the connector and waits until it is streaming.
 func (c *connector) start(t *testing.T) {
 	t.Helper()
 	t.Cleanup(func() { c.remove(t) })
-	c.reads(t, func() { c.ask(t, http.MethodPut, "/config", c.config) })
+	c.waitStreaming(t, func() { c.request(t, http.MethodPut, "/config", c.config) })
 }
 
-// resume lets a stopped connector go on.
+// resume restarts a stopped connector and waits until it is streaming.
 func (c *connector) resume(t *testing.T) {
 	t.Helper()
-	c.reads(t, func() { c.ask(t, http.MethodPut, "/resume", nil) })
+	c.waitStreaming(t, func() { c.request(t, http.MethodPut, "/resume", nil) })
 }
 
-// reads waits for a reader of the database's log that was not there before do. A server may notice late that one is gone.
-func (c *connector) reads(t *testing.T, do func()) {
+// waitStreaming calls action and waits for a new replication session. Existing sessions
+// do not count, because the server may be slow to notice that one has disconnected.
+func (c *connector) waitStreaming(t *testing.T, action func()) {
 	t.Helper()
 	query := `SELECT coalesce(max(pid), 0) FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
 		WHERE database = current_database() AND state IN ('catchup', 'streaming') AND NOT pid = ANY (string_to_array($1, ',')::int[])`
@@ -150,67 +151,67 @@ func (c *connector) reads(t *testing.T, do func()) {
 		query += ` AND user = '` + c.config["database.user"] + `'`
 	}
 	var before string
-	harness.Eventually(t, "the readers are known", func() bool { // MySQL fails at statements that run with an emoji
+	harness.Eventually(t, "the replication sessions are listed", func() bool { // MySQL fails the query while a running statement contains an emoji
 		return c.db.SQL().QueryRowContext(t.Context(), all).Scan(&before) == nil
 	})
-	do()
-	asked := time.Now()
-	harness.Eventually(t, c.name+" reads the log", func() bool {
-		if time.Since(asked) > time.Second { // Kafka Connect has better things to do than to answer
-			c.running(t)
-			asked = time.Now()
+	action()
+	lastCheck := time.Now()
+	harness.Eventually(t, c.name+" is streaming", func() bool {
+		if time.Since(lastCheck) > time.Second { // limit the load on Kafka Connect
+			c.requireNotFailed(t)
+			lastCheck = time.Now()
 		}
 		var reader int
 		return c.db.SQL().QueryRowContext(t.Context(), query, before).Scan(&reader) == nil && reader > 0
 	})
 }
 
-// running ends the test when the connector or its task has failed.
-func (c *connector) running(t *testing.T) {
+// requireNotFailed fails the test if the connector or its task has failed.
+func (c *connector) requireNotFailed(t *testing.T) {
 	t.Helper()
-	if status := fmt.Sprint(c.ask(t, http.MethodGet, "/status", nil)); strings.Contains(status, "FAILED") {
+	if status := fmt.Sprint(c.request(t, http.MethodGet, "/status", nil)); strings.Contains(status, "FAILED") {
 		t.Fatalf("%s: %.3000s", c.name, status)
 	}
 }
 
-// stop is what an operator does before a cut-over.
+// stop stops the connector, as an operator does before a cutover.
 func (c *connector) stop(t *testing.T) {
 	t.Helper()
-	c.ask(t, http.MethodPut, "/stop", nil)
+	c.request(t, http.MethodPut, "/stop", nil)
 	harness.Eventually(t, c.name+" is stopped", func() bool {
-		status := c.ask(t, http.MethodGet, "/status", nil)
+		status := c.request(t, http.MethodGet, "/status", nil)
 		tasks, _ := status["tasks"].([]any)
 		return len(tasks) == 0 && strings.Contains(fmt.Sprint(status["connector"]), "STOPPED")
 	})
 }
 
-// offset gives the offset of a stopped connector, and a file that holds it as Debezium Server would.
+// offset returns the offset of a stopped connector, and the path of a copy in Debezium Server's file format.
 func (c *connector) offset(t *testing.T) (offset, file string) {
 	t.Helper()
-	text, err := json.Marshal(c.ask(t, http.MethodGet, "/offsets", nil))
+	text, err := json.Marshal(c.request(t, http.MethodGet, "/offsets", nil))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var answer struct {
+	var result struct {
 		Offsets []struct{ Partition, Offset json.RawMessage }
 	}
-	if err := json.Unmarshal(text, &answer); err != nil || len(answer.Offsets) != 1 {
+	if err := json.Unmarshal(text, &result); err != nil || len(result.Offsets) != 1 {
 		t.Fatalf("offsets %s: %v", text, err)
 	}
-	found := answer.Offsets[0]
+	found := result.Offsets[0]
 	file = filepath.Join(t.TempDir(), "offsets.dat")
 	out, err := exec.CommandContext(t.Context(), "java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx128m", "-cp", filepath.Join(harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT_LIBS"), "*"),
 		"../../internal/debezium/testdata/Offsets.java", file, fmt.Sprintf(`[%q,%s]`, c.name, found.Partition), string(found.Offset)).CombinedOutput()
 	if err != nil {
-		t.Fatalf("write the file of offsets: %v\n%s", err, out)
+		t.Fatalf("write the offsets file: %v\n%s", err, out)
 	}
 	return string(found.Offset), file
 }
 
 func (c *connector) remove(t *testing.T) {
 	client := http.Client{Timeout: 30 * time.Second}
-	harness.Eventually(t, c.name+" is removed", func() bool { // it refuses while it is at something else
-		request, err := http.NewRequest(http.MethodDelete, harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT")+"/connectors/"+c.name, nil) // the context of the test has ended
+	harness.Eventually(t, c.name+" is removed", func() bool { // the request fails while the worker is busy
+		request, err := http.NewRequest(http.MethodDelete, harness.RequireEnv(t, "OUTBOXD_TEST_CONNECT")+"/connectors/"+c.name, nil) // t.Context is canceled during cleanup
 		if err != nil {
 			t.Fatal(err)
 		}

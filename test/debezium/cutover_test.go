@@ -12,20 +12,20 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// application writes events of one type, which a relay publishes to one topic.
+// application writes events of one aggregate type, which Debezium or outboxd publishes to one topic.
 type application struct {
 	db    harness.Database
 	load  load.Config
 	topic string
 	tail  *harness.Tail
-	env   map[string]string // of outboxd, beside what it is told of the connector
+	env   map[string]string // outboxd's variables, in addition to the imported ones
 }
 
 func newApplication(t *testing.T, service string) *application {
 	t.Helper()
 	a := &application{db: harness.NewDatabase(t, service)}
 	a.db.CreateOutbox(t, harness.Debezium)
-	if a.db.Dialect() == load.MySQL { // Debezium prints a column of JSON in its own way
+	if a.db.Dialect() == load.MySQL { // Debezium reformats JSON columns
 		if _, err := a.db.SQL().ExecContext(t.Context(), "ALTER TABLE outbox MODIFY payload LONGTEXT"); err != nil {
 			t.Fatal(err)
 		}
@@ -40,14 +40,14 @@ func newApplication(t *testing.T, service string) *application {
 	return a
 }
 
-// more waits until n more records were published.
-func (a *application) more(t *testing.T, n int) {
+// waitRecords waits until n more records have been published.
+func (a *application) waitRecords(t *testing.T, n int) {
 	t.Helper()
 	records, _ := a.tail.Counts()
 	a.tail.WaitRecords(t, records+n)
 }
 
-// run runs a command of outboxd to its end.
+// run runs an outboxd command and checks its exit code.
 func (a *application) run(t *testing.T, want int, args ...string) *harness.Process {
 	t.Helper()
 	p := harness.Start(t, harness.Command{Args: args, Env: a.env})
@@ -57,19 +57,19 @@ func (a *application) run(t *testing.T, want int, args ...string) *harness.Proce
 	return p
 }
 
-// place gives the position that a command stores.
-func (a *application) place(t *testing.T, env string, apply []string) string {
+// importedPosition runs an import command and returns the position that it stored.
+func (a *application) importedPosition(t *testing.T, env string, apply []string) string {
 	t.Helper()
 	a.run(t, 0, apply...)
 	var shown struct{ Position string }
 	if err := json.Unmarshal([]byte(a.run(t, 0, "checkpoint", "show", "--json", "--env-file", env).Stdout()), &shown); err != nil || shown.Position == "" {
-		t.Fatalf("no place is stored: %v", err)
+		t.Fatalf("no position was stored: %v", err)
 	}
 	return shown.Position
 }
 
-// committing has the application commit until it is stopped.
-func (a *application) committing(t *testing.T) *load.Load {
+// startLoad commits events until the returned load is stopped.
+func (a *application) startLoad(t *testing.T) *load.Load {
 	t.Helper()
 	writers, err := load.Start(t.Context(), a.db.SQL(), a.load)
 	if err != nil {
@@ -79,76 +79,76 @@ func (a *application) committing(t *testing.T) *load.Load {
 	return writers
 }
 
-// judge compares what was committed with the topic: everything is there, in order, and at most window of it twice.
-func (a *application) judge(t *testing.T, what string, window int) {
+// requireDelivered checks that the topic has every committed event in order, with at most maxDuplicates duplicates.
+func (a *application) requireDelivered(t *testing.T, scenario string, maxDuplicates int) {
 	t.Helper()
-	truth := a.db.CommittedEvents(t, checker.Debezium)
-	a.tail.WaitEvents(t, len(truth))
-	report := checker.Check(truth, harness.Records(t, a.topic))
-	t.Logf("%s: %s", what, report.Summary())
-	checker.Require(t, report, window)
+	events := a.db.CommittedEvents(t, checker.Debezium)
+	a.tail.WaitEvents(t, len(events))
+	report := checker.Check(events, harness.Records(t, a.topic))
+	t.Logf("%s: %s", scenario, report.Summary())
+	checker.Require(t, report, maxDuplicates)
 }
 
-// plain are options for the headers that the checker knows.
-var plain = map[string]string{"extended.headers.enabled": "false", router + "table.fields.additional.placement": "type:header:eventType,aggregatetype:header:aggregateType"}
+// checkerOptions make the connector set the headers that package checker expects.
+var checkerOptions = map[string]string{"extended.headers.enabled": "false", router + "table.fields.additional.placement": "type:header:eventType,aggregatetype:header:aggregateType"}
 
-// A running connector is replaced by outboxd, and outboxd by the connector, while the application writes on:
-// nothing is missing, the order is kept, and what comes twice is one transaction, as was told.
-func TestCutOver(t *testing.T) {
+// outboxd replaces a running connector under load, and the connector then replaces outboxd. No event is
+// lost or reordered, and only the one transaction that the import announces is duplicated.
+func TestCutoverAndRollbackUnderLoad(t *testing.T) {
 	for _, service := range []string{"postgres", "mysql", "mysql-nogtid", "mariadb"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			a := newApplication(t, service)
-			c := newConnector(t, a.db, plain)
+			c := newConnector(t, a.db, checkerOptions)
 			c.start(t)
-			writers := a.committing(t)
-			file, env := c.file(t), filepath.Join(t.TempDir(), "outboxd.env")
+			writers := a.startLoad(t)
+			file, env := c.writeConfig(t), filepath.Join(t.TempDir(), "outboxd.env")
 			a.run(t, 0, "import-debezium", file, "--out", env)
 			apply := []string{"import-debezium", file, "--apply", "--env-file", env, "--yes"}
 			rounds := harness.Repetitions(1, 10)
 			for range rounds {
-				a.more(t, 300)
+				a.waitRecords(t, 300)
 				c.stop(t)
 				offset, stored := c.offset(t)
-				byHand, byFile := a.place(t, env, append(apply, "--offset", offset)), a.place(t, env, append(apply, "--offsets-file", stored))
-				if byTopic := a.place(t, env, apply); byHand != byTopic || byFile != byTopic {
-					t.Errorf("the place is %s by hand, %s by a file, %s by the topic", byHand, byFile, byTopic)
+				byFlag, byFile := a.importedPosition(t, env, append(apply, "--offset", offset)), a.importedPosition(t, env, append(apply, "--offsets-file", stored))
+				if byTopic := a.importedPosition(t, env, apply); byFlag != byTopic || byFile != byTopic {
+					t.Errorf("positions differ: %s from --offset, %s from --offsets-file, %s from the offsets topic", byFlag, byFile, byTopic)
 				}
-				if said := a.run(t, 0, apply...).Stdout(); !strings.Contains(said, "repeats   the last transaction that Debezium saved, committed at 20") {
-					t.Errorf("what comes again is not told: %s", said)
+				if output := a.run(t, 0, apply...).Stdout(); !strings.Contains(output, "repeats   the last transaction that Debezium saved, committed at 20") {
+					t.Errorf("the output does not announce the duplicates: %s", output)
 				}
 				p := harness.Start(t, harness.Command{Args: []string{"run", "--env-file", env}, Env: a.env})
 				p.WaitActive(t)
-				a.more(t, 300)
-				a.run(t, 2, apply...) // not beside a running instance
+				a.waitRecords(t, 300)
+				a.run(t, 2, apply...) // fails while an instance is running
 				p.Stop(t)
-				var place any
-				if err := json.Unmarshal([]byte(a.run(t, 0, "import-debezium", file, "--back", "--env-file", env).Stdout()), &place); err != nil {
+				var offsets any
+				if err := json.Unmarshal([]byte(a.run(t, 0, "import-debezium", file, "--back", "--env-file", env).Stdout()), &offsets); err != nil {
 					t.Fatal(err)
 				}
-				c.ask(t, http.MethodPatch, "/offsets", place)
+				c.request(t, http.MethodPatch, "/offsets", offsets)
 				c.resume(t)
 			}
-			a.more(t, 300)
+			a.waitRecords(t, 300)
 			if _, err := writers.Stop(); err != nil {
 				t.Fatal(err)
 			}
-			a.judge(t, "there and back "+service, rounds*load.MaxTransaction)
-			a.run(t, 0, "verify", "--env-file", env, "--id", "header:id", "--allow-repeats") // as docs/migration.md has it
+			a.requireDelivered(t, "cutover and rollback on "+service, rounds*load.MaxTransaction)
+			a.run(t, 0, "verify", "--env-file", env, "--id", "header:id", "--allow-repeats") // as in docs/debezium.md
 		})
 	}
 }
 
-// Kafka Connect is killed and does not come back: what Debezium published since its last flush of offsets comes
-// again, and nothing is missing.
-func TestCutOverFromACrash(t *testing.T) {
-	if !harness.Long() { // Kafka Connect is started anew for it
+// Kafka Connect is killed and stays down. Events that Debezium published after its last offset
+// flush are duplicated, and none is lost.
+func TestCutoverAfterConnectCrash(t *testing.T) {
+	if !harness.Long() { // restarting Kafka Connect is slow
 		return
 	}
 	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
 			a := newApplication(t, service)
-			c := newConnector(t, a.db, plain)
+			c := newConnector(t, a.db, checkerOptions)
 			c.start(t)
 			a.commit(t, 100)
 			a.tail.WaitEvents(t, 100)
@@ -156,14 +156,14 @@ func TestCutOverFromACrash(t *testing.T) {
 			c.resume(t)
 			a.commit(t, 100)
 			a.tail.WaitEvents(t, 200)
-			harness.RestartOnCleanup(t, "connect") // comes back with the connector, which is removed then
+			harness.RestartOnCleanup(t, "connect") // the worker must be running for the connector to be removed
 			harness.Ctl(t, "kill", "connect")
 			a.commit(t, 100)
-			file, env := c.file(t), filepath.Join(t.TempDir(), "outboxd.env")
+			file, env := c.writeConfig(t), filepath.Join(t.TempDir(), "outboxd.env")
 			a.run(t, 0, "import-debezium", file, "--out", env, "--apply", "--yes")
 			p := harness.Start(t, harness.Command{Args: []string{"run", "--env-file", env}, Env: a.env})
 			p.WaitActive(t)
-			a.judge(t, "after a crash "+service, 100+load.MaxTransaction)
+			a.requireDelivered(t, "cutover after a crash on "+service, 100+load.MaxTransaction)
 			p.Stop(t)
 		})
 	}

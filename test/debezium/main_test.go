@@ -1,6 +1,6 @@
-// Package debezium compares outboxd with Debezium: the same rows through the
-// real Outbox Event Router with Kafka Connect's converters, in Java, and through outboxd's transform; and the
-// real connectors on Kafka Connect beside outboxd, and in its place.
+// Package debezium compares outboxd with Debezium. It passes the same rows through
+// Debezium's Outbox Event Router (in Java, with Kafka Connect's converters) and through
+// package transform. It also runs real connectors alongside outboxd and migrates between them.
 package debezium
 
 import (
@@ -16,31 +16,31 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// question is one row for Router.java.
-type question struct {
-	Options map[string]string `json:"options"`
-	Key     string            `json:"key"`    // string, json, json-schema, bytes
-	Value   string            `json:"value"`  // the same, and binary
-	Header  string            `json:"header"` // simple, string, json, json-schema
-	Schema  string            `json:"schema"`
-	Table   string            `json:"table"`
-	At      int64             `json:"at"`    // ms
-	Again   bool              `json:"again"` // by the same router as the one before
-	Context [][2]string       `json:"context"`
-	Columns []column          `json:"columns"`
+// routerInput is one row and its configuration, as Router.java reads it.
+type routerInput struct {
+	Options    map[string]string `json:"options"`
+	Key        string            `json:"key"`    // string, json, json-schema, bytes
+	Value      string            `json:"value"`  // as Key, or binary
+	Header     string            `json:"header"` // simple, string, json, json-schema
+	Schema     string            `json:"schema"`
+	Table      string            `json:"table"`
+	CommitTime int64             `json:"at"`    // commit time in Unix milliseconds
+	Again      bool              `json:"again"` // reuse the router of the previous input
+	Context    [][2]string       `json:"context"`
+	Columns    []column          `json:"columns"`
 }
 
-// column is one column and its value, for both sides.
+// column is a column and its value, for both Debezium and outboxd.
 type column struct {
 	Name    string `json:"name"`
-	Type    string `json:"type"` // what Debezium makes of it, in Router.java's words
+	Type    string `json:"type"` // Router.java's name for the Debezium type
 	NotNull bool   `json:"notNull"`
-	Value   []byte `json:"value"` // as the server prints it; nil: NULL
-	server  string // the server's name of the type
+	Value   []byte `json:"value"` // the server's text format; nil for NULL
+	sqlType string // the SQL type name
 }
 
-// answer is what Debezium makes of a question.
-type answer struct {
+// routerOutput is the record or error that Debezium produces for a routerInput.
+type routerOutput struct {
 	Error     string   `json:"error"`
 	Topic     string   `json:"topic"`
 	Partition *int32   `json:"partition"`
@@ -55,13 +55,13 @@ type header struct {
 	Value []byte `json:"value"`
 }
 
-// ask runs Debezium on all questions, in one process. It takes a JDK: java runs the program from its source.
-func ask(t *testing.T, questions []question) []answer {
+// runRouter passes all inputs through Debezium in one JVM. It requires a JDK to run the Java source file.
+func runRouter(t *testing.T, inputs []routerInput) []routerOutput {
 	t.Helper()
 	var in, out, log bytes.Buffer
 	enc := json.NewEncoder(&in)
-	for i := range questions {
-		if err := enc.Encode(&questions[i]); err != nil {
+	for i := range inputs {
+		if err := enc.Encode(&inputs[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,18 +71,18 @@ func ask(t *testing.T, questions []question) []answer {
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%v\n%.4000s", err, log.String())
 	}
-	var answers []answer
+	var outputs []routerOutput
 	lines := bufio.NewScanner(&out)
 	lines.Buffer(nil, 1<<22)
 	for lines.Scan() {
-		var a answer
+		var a routerOutput
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil {
 			t.Fatalf("%v: %s", err, lines.Text())
 		}
-		answers = append(answers, a)
+		outputs = append(outputs, a)
 	}
-	if len(answers) != len(questions) {
-		t.Fatalf("%d answers to %d questions\n%.4000s", len(answers), len(questions), log.String())
+	if len(outputs) != len(inputs) {
+		t.Fatalf("got %d outputs for %d inputs\n%.4000s", len(outputs), len(inputs), log.String())
 	}
-	return answers
+	return outputs
 }

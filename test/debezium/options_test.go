@@ -10,9 +10,9 @@ import (
 	imports "github.com/outboxd/outboxd/internal/debezium"
 )
 
-// import-debezium knows each option that the real connectors and the router have: with all of them at their
-// defaults nothing is refused, and no other value of one makes it unknown.
-func TestEveryOptionIsKnown(t *testing.T) {
+// import-debezium recognizes every option of the real connectors and the router. It accepts all
+// their default values, and reports no option as unknown when it has another value.
+func TestImportRecognizesEveryOption(t *testing.T) {
 	t.Parallel()
 	for _, class := range []string{"postgresql.PostgresConnector", "mysql.MySqlConnector", "mariadb.MariaDbConnector"} {
 		t.Run(class, func(t *testing.T) {
@@ -21,13 +21,13 @@ func TestEveryOptionIsKnown(t *testing.T) {
 				"connector.class": "io.debezium.connector." + class, "name": "orders", "topic.prefix": "shop", "table.include.list": "shop.outbox",
 				"transforms": "outbox", router + "type": "io.debezium.transforms.outbox.EventRouter", "key.converter": stringConverter, "value.converter": stringConverter,
 			}
-			answer := request(t, http.MethodPut, "/connector-plugins/io.debezium.connector."+class+"/config/validate", config)
-			config["database.hostname"] = "db" // it would have been connected to
+			result := request(t, http.MethodPut, "/connector-plugins/io.debezium.connector."+class+"/config/validate", config)
+			config["database.hostname"] = "db" // set only now, because validation would connect to it
 			if strings.HasPrefix(class, "postgresql") {
 				config["plugin.name"] = "pgoutput"
 			}
 			others := maps.Clone(config)
-			options, _ := answer["configs"].([]any)
+			options, _ := result["configs"].([]any)
 			for _, o := range options {
 				definition, _ := o.(map[string]any)["definition"].(map[string]any)
 				name, _ := definition["name"].(string)
@@ -50,7 +50,7 @@ func TestEveryOptionIsKnown(t *testing.T) {
 				return i
 			}
 			if i := read(config); len(config) < 60 || len(i.Refused) > 0 {
-				t.Errorf("%d options at their defaults: refused %q", len(config), i.Refused)
+				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Refused)
 			}
 			for _, n := range read(others).Refused {
 				if strings.Contains(n.Reason, "not known") {

@@ -16,48 +16,48 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// deviations are all the ways in which outboxd's record may differ from
-// Debezium's, each with the reason; docs/debezium.md tells them to users.
+// deviations lists every way in which outboxd's record may differ from Debezium's.
+// docs/debezium.md describes them for users.
 var deviations = map[string]string{
-	"null payload":       "NULL without the tombstone option is a tombstone by accident with StringConverter and the text null with JsonConverter; ours is refused",
-	"null key":           "a NULL aggregate id has no key; JsonConverter makes the text null of it, one partition for all. Ours is refused, keyed by id, or has no key, as OUTBOXD_ON_NULL_KEY says",
-	"lost bytes":         "StringConverter prints the Java object of a bytes payload or header; ours is the bytes, in a header as base64",
-	"no such converter":  "BinaryDataConverter and ByteArrayConverter fail on text; ours is the text's bytes",
-	"timestamp":          "only three of the time types are taken; ours takes every one and numbers",
-	"no point in time":   "a time before 1970 has the timestamp -1, which the producer refuses; ours has the time, which the sink refuses",
-	"partition":          "only 32-bit integers are taken; ours takes every integer",
-	"negative partition": "is found by the producer, which fails; ours is refused, and named",
-	"route type":         "only strings are taken as a route; ours takes every column's text",
-	"null route":         "a NullPointerException; ours is refused, and named",
-	"empty route":        "gives the topic outbox.event. ; ours is refused",
-	"missing column":     "fails with the first event; ours at the start, with the columns there are",
-	"two headers":        "a name twice makes two headers; ours is one when it is the same column, else refused at the start",
-	"expanded":           "expanding parses, infers a schema and prints anew, or fails; ours is the text as the server prints it",
-	"schema name":        "the second aggregate type gets the schema name of the first; ours has its own",
-	"bad placement":      "a NullPointerException with the first event; ours is refused at the start",
-	"run id":             "a random id of the connector's run is in a fourth header; ours is the three that stay the same",
+	"null payload":       "without the tombstone option, NULL becomes an accidental tombstone (StringConverter) or the text null (JsonConverter); outboxd rejects the event",
+	"null key":           "a NULL aggregate id becomes no key, or the text null and thus one partition (JsonConverter); outboxd follows OUTBOXD_ON_NULL_KEY",
+	"lost bytes":         "StringConverter prints the Java object of a binary payload or header; outboxd sends the bytes, in base64 for a header",
+	"binary converter":   "BinaryDataConverter and ByteArrayConverter fail on text; outboxd sends the text's bytes",
+	"timestamp":          "Debezium accepts only three time types; outboxd accepts all of them, and numbers",
+	"time before 1970":   "a time before 1970 becomes -1, which the producer rejects; outboxd keeps the time, which the sink rejects",
+	"partition":          "Debezium accepts only 32-bit integers; outboxd accepts every integer type",
+	"negative partition": "Debezium fails in the producer; outboxd rejects the event and identifies it",
+	"route type":         "Debezium routes only by strings; outboxd uses the text of any column",
+	"null route":         "Debezium throws a NullPointerException; outboxd rejects the event and identifies it",
+	"empty route":        "Debezium uses the topic \"outbox.event.\"; outboxd rejects the event",
+	"missing column":     "Debezium fails at the first event; outboxd fails at startup and lists the columns",
+	"two headers":        "a name used twice produces two headers; outboxd sends one if the column is the same, and otherwise fails at startup",
+	"expanded":           "Debezium parses the payload, infers a schema and reformats it, or fails; outboxd sends the server's text",
+	"schema name":        "Debezium reuses the first aggregate type's schema name; outboxd names each schema after its own type",
+	"bad placement":      "Debezium throws a NullPointerException at the first event; outboxd fails at startup",
+	"run id":             "Debezium adds a fourth context header with a random run id; outboxd sends the three constant ones",
 }
 
-// parity is one row, with what Debezium and outboxd are told about it.
-type parity struct {
-	name     string
-	question question
-	// deviates names the deviation; "" means that nothing differs. Then instead is what outboxd
-	// gives: the record, or what a refusal says.
-	deviates, instead string
+// parityCase is one row and the configuration for routing it.
+type parityCase struct {
+	name  string
+	input routerInput
+	// deviation is a key of deviations, or "" if the records must be equal. For a deviation,
+	// want is a substring of outboxd's formatted record or error.
+	deviation, want string
 }
 
-const committed = 1700000000123
+const commitTime = 1700000000123
 
-// kinds are the columns' types: the server's names, and in Router.java's words.
-var kinds = map[string]string{
+// routerTypes maps SQL type names to Router.java's type names.
+var routerTypes = map[string]string{
 	"varchar": "string", "text": "string", "smallint": "int16", "integer": "int32", "bigint": "int64", "real": "float32", "double precision": "float64",
 	"boolean": "boolean", "bytea": "bytes", "jsonb": "json", "uuid": "uuid", "numeric(10,2)": "decimal:10:2", "numeric(20,0)": "decimal:20:0", "date": "date", "time without time zone": "time",
 	"timestamp(3) without time zone": "timestamp", "timestamp without time zone": "microtimestamp", "timestamp with time zone": "zoned",
 }
 
-func kindOf(server string) source.Kind {
-	switch base, _, _ := strings.Cut(server, "("); base {
+func kindOf(sqlType string) source.Kind {
+	switch base, _, _ := strings.Cut(sqlType, "("); base {
 	case "jsonb":
 		return source.JSON
 	case "bytea":
@@ -72,10 +72,10 @@ func kindOf(server string) source.Kind {
 	return source.Text
 }
 
-// col makes a column; null is NULL, and a type with ! is NOT NULL.
-func col(name, server, value string) column {
-	server, notNull := strings.CutSuffix(server, "!")
-	c := column{Name: name, Type: kinds[server], NotNull: notNull, server: server}
+// col returns a column. The value null means NULL, and a type that ends in ! is NOT NULL.
+func col(name, sqlType, value string) column {
+	sqlType, notNull := strings.CutSuffix(sqlType, "!")
+	c := column{Name: name, Type: routerTypes[sqlType], NotNull: notNull, sqlType: sqlType}
 	if value != null {
 		c.Value = []byte(value)
 	}
@@ -84,10 +84,10 @@ func col(name, server, value string) column {
 
 const null = "\x00null"
 
-// row is a question with the usual columns, which columns of the same name replace.
-func row(options string, columns ...column) question {
-	q := question{
-		Options: map[string]string{}, Key: "string", Value: "string", Header: "simple", Schema: "public", Table: "outbox", At: committed, Context: [][2]string{},
+// row returns an input with the standard outbox columns. The given columns replace or extend them.
+func row(options string, columns ...column) routerInput {
+	q := routerInput{
+		Options: map[string]string{}, Key: "string", Value: "string", Header: "simple", Schema: "public", Table: "outbox", CommitTime: commitTime, Context: [][2]string{},
 		Columns: []column{
 			col("id", "uuid!", "406c07f3-26f0-4eea-a50c-109940064b8f"), col("aggregatetype", "varchar!", "Order"), col("aggregateid", "varchar!", "1"),
 			col("type", "varchar!", "OrderCreated"), col("payload", "jsonb", `{"id": 1, "amount": 10.50}`),
@@ -107,13 +107,13 @@ func row(options string, columns ...column) question {
 	return q
 }
 
-func (q question) with(key, value, header string) question {
+func (q routerInput) with(key, value, header string) routerInput {
 	q.Key, q.Value, q.Header = key, value, header
 	return q
 }
 
-// config is outboxd's for the same.
-func (q question) config() transform.Config {
+// config returns the equivalent outboxd configuration.
+func (q routerInput) config() transform.Config {
 	formats := map[string]transform.Format{"json": transform.FormatConnectJSON, "json-schema": transform.FormatConnectJSONSchema, "simple": transform.FormatConnect}
 	option := func(name, otherwise string) string {
 		if v, ok := q.Options[name]; ok {
@@ -146,16 +146,16 @@ func (q question) config() transform.Config {
 	return c
 }
 
-// ours routes the row.
-func (q question) ours() (sink.Message, error) {
+// route passes the row through package transform.
+func (q routerInput) route() (sink.Message, error) {
 	r, err := transform.New(q.config())
 	if err != nil {
 		return sink.Message{}, err
 	}
 	table := &source.Table{Schema: q.Schema, Name: q.Table}
-	row := source.Row{Table: table, Tx: &source.Tx{ID: "0/10", CommitAt: time.UnixMilli(q.At)}}
+	row := source.Row{Table: table, Tx: &source.Tx{ID: "0/10", CommitAt: time.UnixMilli(q.CommitTime)}}
 	for _, c := range q.Columns {
-		table.Columns = append(table.Columns, source.Column{Name: c.Name, Type: c.server, Kind: kindOf(c.server), NotNull: c.NotNull})
+		table.Columns = append(table.Columns, source.Column{Name: c.Name, Type: c.sqlType, Kind: kindOf(c.sqlType), NotNull: c.NotNull})
 		v := source.Value{State: source.Null}
 		if c.Value != nil {
 			v = source.Value{State: source.Present, Data: c.Value}
@@ -172,8 +172,8 @@ func (q question) ours() (sink.Message, error) {
 	return got[0], nil
 }
 
-// print writes a record so that each difference shows; null is not empty.
-func print(topic string, pinned bool, partition int32, at int64, key, value []byte, headers []header) string {
+// formatRecord formats a record so that every difference is visible, including null versus empty.
+func formatRecord(topic string, pinned bool, partition int32, at int64, key, value []byte, headers []header) string {
 	show := func(b []byte) string {
 		if b == nil {
 			return "null"
@@ -190,7 +190,7 @@ func print(topic string, pinned bool, partition int32, at int64, key, value []by
 	return s
 }
 
-func (a answer) String() string {
+func (a routerOutput) String() string {
 	if a.Error != "" {
 		return "fails: " + a.Error
 	}
@@ -198,14 +198,14 @@ func (a answer) String() string {
 	if a.Partition != nil {
 		partition = *a.Partition
 	}
-	return print(a.Topic, a.Partition != nil, partition, a.Timestamp, a.Key, a.Value, a.Headers)
+	return formatRecord(a.Topic, a.Partition != nil, partition, a.Timestamp, a.Key, a.Value, a.Headers)
 }
 
-func printOurs(m sink.Message, err error) string {
+func formatMessage(m sink.Message, err error) string {
 	if err != nil {
-		var refused *sink.Refusal
-		if errors.As(err, &refused) {
-			return "refused: " + refused.Reason + ": " + refused.Detail
+		var rejection *sink.Refusal
+		if errors.As(err, &rejection) {
+			return "refused: " + rejection.Reason + ": " + rejection.Detail
 		}
 		return "refused: " + err.Error()
 	}
@@ -213,40 +213,39 @@ func printOurs(m sink.Message, err error) string {
 	for _, h := range m.Headers {
 		headers = append(headers, header{h.Name, h.Value})
 	}
-	return print(m.Topic, m.Pinned, m.Partition, m.Timestamp.UnixMilli(), m.Key, m.Value, headers)
+	return formatRecord(m.Topic, m.Pinned, m.Partition, m.Timestamp.UnixMilli(), m.Key, m.Value, headers)
 }
 
-// TestRecordsAreDebeziums compares every record byte for byte. What differs must
-// be a deviation that is listed, and every deviation must be seen.
-func TestRecordsAreDebeziums(t *testing.T) {
-	cases := slices.Concat(payloads(), keys(), headerCases(), envelopes(), timestamps(), partitions(), routes(), expansions(), others())
-	questions := make([]question, len(cases))
+// Records must be equal byte for byte, except for the listed deviations, each of which must occur.
+func TestRecordsMatchEventRouter(t *testing.T) {
+	cases := slices.Concat(payloadCases(), keyCases(), headerCases(), envelopeCases(), timestampCases(), partitionCases(), routeCases(), expansionCases(), otherCases())
+	inputs := make([]routerInput, len(cases))
 	for i, c := range cases {
-		questions[i] = c.question
+		inputs[i] = c.input
 	}
-	answers := ask(t, questions)
+	outputs := runRouter(t, inputs)
 	same, seen := 0, map[string]int{}
 	for i, c := range cases {
-		theirs, ours := answers[i].String(), printOurs(c.question.ours())
-		switch _, known := deviations[c.deviates]; {
-		case c.deviates == "" && theirs == ours:
+		theirs, ours := outputs[i].String(), formatMessage(c.input.route())
+		switch _, known := deviations[c.deviation]; {
+		case c.deviation == "" && theirs == ours:
 			same++
-		case c.deviates == "":
+		case c.deviation == "":
 			t.Errorf("%s\n  Debezium %s\n  outboxd  %s", c.name, theirs, ours)
 		case !known:
-			t.Errorf("%s: %q is not among the deviations", c.name, c.deviates)
+			t.Errorf("%s: unknown deviation %q", c.name, c.deviation)
 		case theirs == ours:
-			t.Errorf("%s: no deviation (%s): both %s", c.name, c.deviates, ours)
-		case !strings.Contains(ours, c.instead):
-			t.Errorf("%s (%s)\n  Debezium %s\n  outboxd  %s\n  want     …%s…", c.name, c.deviates, theirs, ours, c.instead)
+			t.Errorf("%s: want deviation %q, but both produced %s", c.name, c.deviation, ours)
+		case !strings.Contains(ours, c.want):
+			t.Errorf("%s (%s)\n  Debezium %s\n  outboxd  %s\n  want     …%s…", c.name, c.deviation, theirs, ours, c.want)
 		default:
-			seen[c.deviates]++
+			seen[c.deviation]++
 		}
 	}
 	for _, d := range slices.Sorted(maps.Keys(deviations)) {
 		if seen[d] == 0 {
-			t.Errorf("the deviation %q was not seen", d)
+			t.Errorf("no case produced deviation %q", d)
 		}
 	}
-	t.Logf("%d rows: %d the same, %d in one of %d deviations", len(cases), same, len(cases)-same, len(seen))
+	t.Logf("%d rows: %d equal, %d covered by %d deviations", len(cases), same, len(cases)-same, len(seen))
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// awkwardDefaults changes the broker's topic defaults until the test ends. No test of this package runs in parallel.
-func awkwardDefaults(t *testing.T) {
+// setUnsuitableDefaults changes the broker's topic defaults until the test ends. No test in this package is parallel.
+func setUnsuitableDefaults(t *testing.T) {
 	t.Helper()
 	probe := harness.Unique("probe-")
 	harness.CreateTopics(t, 1, probe)
@@ -43,7 +43,7 @@ func topicSettings(t *testing.T, topic string) map[string]string {
 	t.Helper()
 	settings := map[string]string{}
 	harness.Eventually(t, topic+" exists", func() bool {
-		with(t, func(ctx context.Context, client *kgo.Client) error {
+		withClient(t, func(ctx context.Context, client *kgo.Client) error {
 			found, err := kadm.NewClient(client).DescribeTopicConfigs(ctx, topic)
 			for _, resource := range found {
 				for _, c := range resource.Configs {
@@ -58,7 +58,7 @@ func topicSettings(t *testing.T, topic string) map[string]string {
 }
 
 func TestCreatedTopicsOverrideBrokerDefaults(t *testing.T) {
-	awkwardDefaults(t)
+	setUnsuitableDefaults(t)
 	for _, creator := range []string{"run", "setup", "printed commands"} {
 		t.Run(creator, func(t *testing.T) {
 			o := harness.NewOutbox(t, "postgres", 1)

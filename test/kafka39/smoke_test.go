@@ -1,4 +1,4 @@
-// Package kafka39 is a smoke test with the oldest Kafka that is supported.
+// Package kafka39 runs smoke tests against Kafka 3.9, the oldest supported version.
 package kafka39
 
 import (
@@ -11,13 +11,13 @@ import (
 
 func TestMain(m *testing.M) {
 	if brokers := os.Getenv("OUTBOXD_TEST_KAFKA39"); brokers != "" {
-		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // the harness makes and reads topics there; no NUL is in it
+		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // point the harness at this broker
 	}
 	harness.Main(m)
 }
 
-// Events and checkpoints go to Kafka 3.9, through a restart and a SIGKILL of the connector.
-func TestDelivers(t *testing.T) {
+// Events and checkpoints work on Kafka 3.9, across a restart of the connector.
+func TestDeliversAcrossRestart(t *testing.T) {
 	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
@@ -26,7 +26,7 @@ func TestDelivers(t *testing.T) {
 	p.Stop(t)
 	for _, line := range p.Lines() {
 		if strings.Contains(line.Text, "not tested") {
-			t.Errorf("3.9 is warned of: %s", line.Text)
+			t.Errorf("unexpected version warning for Kafka 3.9: %s", line.Text)
 		}
 	}
 	o.Commit(t, 500)
@@ -36,8 +36,7 @@ func TestDelivers(t *testing.T) {
 	o.Finish(t, p, "restart with Kafka 3.9", 0)
 }
 
-// A broker is killed under load and comes back.
-func TestBrokerKilled(t *testing.T) {
+func TestRecoversWhenBrokerIsKilled(t *testing.T) {
 	harness.RestartOnCleanup(t, "kafka39")
 	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})

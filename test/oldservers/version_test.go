@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-func TestOldServersAreRefused(t *testing.T) {
+func TestUnsupportedVersionsAreRejected(t *testing.T) {
 	for service, texts := range map[string][]string{
 		"postgres13": {"PostgreSQL 13", "PostgreSQL 14 or newer"},
 		"mysql57":    {"MySQL 5.7", "MySQL 8.0 or later"},
@@ -27,7 +27,7 @@ func TestOldServersAreRefused(t *testing.T) {
 				out := o.Run(t, 2, command)
 				for _, text := range texts {
 					if !strings.Contains(out, text) {
-						t.Errorf("outboxd %s does not say %q:\n%s", command, text, out)
+						t.Errorf("the output of outboxd %s lacks %q:\n%s", command, text, out)
 					}
 				}
 			}

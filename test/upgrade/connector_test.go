@@ -37,8 +37,8 @@ type connector struct {
 	released, current string
 }
 
-// each runs test in parallel for every setup.
-func each(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
+// forEachSetup runs test in parallel for every setup.
+func forEachSetup(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
 	t.Parallel()
 	for _, s := range setups {
 		t.Run(strings.Join(append([]string{s.service, string(s.mode)}, s.settings...), ","), func(t *testing.T) {
@@ -105,7 +105,7 @@ func (c *connector) startLoad() (stop func()) {
 	}
 }
 
-// waitFor waits for a condition, and fails at once if p exits, as it does when it cannot read the checkpoint.
+// waitFor waits for a condition. It fails immediately if p exits, as p does when it cannot read the checkpoint.
 func (c *connector) waitFor(p *harness.Process, what string, done func() bool) {
 	c.t.Helper()
 	harness.Eventually(c.t, what, func() bool {

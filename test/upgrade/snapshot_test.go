@@ -15,10 +15,10 @@ import (
 // Each is killed while a missing topic blocks the snapshot.
 func TestUpgradeAndRollbackDuringSnapshot(t *testing.T) {
 	const (
-		batch = 1000 // rows that a snapshot reads at once, even with a smaller buffer
+		batch = 1000 // rows per snapshot read, even with a smaller buffer
 		rows  = 2 * batch
 	)
-	each(t, []setup{
+	forEachSetup(t, []setup{
 		{service: "postgres", mode: topicCheckpoint},
 		{service: "mysql", mode: fileCheckpoint},
 		{service: "mysql-nogtid", mode: topicCheckpoint},

@@ -19,7 +19,7 @@ var streamingSetups = []setup{
 
 // A standby of the other version takes over after a clean stop, without duplicates.
 func TestRollingUpgradeAndRollback(t *testing.T) {
-	each(t, streamingSetups, func(t *testing.T, c *connector) {
+	forEachSetup(t, streamingSetups, func(t *testing.T, c *connector) {
 		c.upgradeAndRollBack(0, func(old *harness.Process, binary string) *harness.Process {
 			standby := c.start(binary)
 			c.waitFor(standby, "the standby", func() bool { return standby.Status()["role"] == "standby" })
@@ -31,7 +31,7 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 
 // The other version resumes after SIGKILL, with no more duplicates than any crash causes.
 func TestUpgradeAndRollbackAfterCrash(t *testing.T) {
-	each(t, streamingSetups, func(_ *testing.T, c *connector) {
+	forEachSetup(t, streamingSetups, func(_ *testing.T, c *connector) {
 		c.upgradeAndRollBack(2*crashDuplicates, func(old *harness.Process, binary string) *harness.Process {
 			old.Kill()
 			return c.start(binary)

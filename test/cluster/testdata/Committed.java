@@ -23,7 +23,7 @@ public class Committed {
             }
             consumer.assign(all);
             consumer.seekToBeginning(all);
-            Map<TopicPartition, Long> ends = consumer.endOffsets(all); // the last stable ones
+            Map<TopicPartition, Long> ends = consumer.endOffsets(all); // the last stable offsets
             while (ends.entrySet().stream().anyMatch(e -> consumer.position(e.getKey()) < e.getValue())) {
                 consumer.poll(Duration.ofMillis(200)).forEach(r ->
                     out.append(r.topic()).append(' ').append(r.partition()).append(' ').append(r.offset()).append('\n'));

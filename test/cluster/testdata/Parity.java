@@ -9,7 +9,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Produces a record for each key of a file, each with its length before it, to each topic: Parity BROKERS FILE TOPIC... */
+/** Produces one record to each topic for each length-prefixed key in a file: Parity BROKERS FILE TOPIC... */
 public class Parity {
     public static void main(String[] args) throws Exception {
         List<byte[]> keys = new ArrayList<>();

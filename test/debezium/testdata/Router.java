@@ -22,8 +22,8 @@ import org.apache.kafka.connect.json.JsonConverter;
 import org.apache.kafka.connect.source.SourceRecord;
 import org.apache.kafka.connect.storage.*;
 
-// Runs Debezium's Outbox Event Router and Kafka Connect's converters on what it
-// reads from its input, one JSON object a line, and answers each with one line.
+// Runs Debezium's Outbox Event Router and Kafka Connect's converters. Reads one JSON
+// object per line from standard input and writes one line of JSON for each.
 public class Router {
     static final ObjectMapper JSON = new ObjectMapper();
     static final DateTimeFormatter PRINTED = new DateTimeFormatterBuilder().appendPattern("yyyy-MM-dd HH:mm:ss")
@@ -36,19 +36,19 @@ public class Router {
         System.setOut(System.err);
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = in.readLine()) != null; ) {
-            ObjectNode answer = JSON.createObjectNode();
+            ObjectNode result = JSON.createObjectNode();
             try {
-                answer(JSON.readTree(line), answer);
+                route(JSON.readTree(line), result);
             } catch (Throwable t) {
-                answer.removeAll();
-                answer.put("error", t.getClass().getSimpleName() + ": " + t.getMessage());
+                result.removeAll();
+                result.put("error", t.getClass().getSimpleName() + ": " + t.getMessage());
             }
-            out.println(JSON.writeValueAsString(answer));
+            out.println(JSON.writeValueAsString(result));
         }
         out.flush();
     }
 
-    static void answer(JsonNode in, ObjectNode answer) throws Exception {
+    static void route(JsonNode in, ObjectNode result) throws Exception {
         Map<String, String> options = new HashMap<>();
         in.get("options").fields().forEachRemaining(e -> options.put(e.getKey(), e.getValue().asText()));
         if (!in.get("again").asBoolean()) {
@@ -57,17 +57,17 @@ public class Router {
         }
         SourceRecord r = router.apply(record(in));
         if (r == null) {
-            answer.put("dropped", true);
+            result.put("dropped", true);
             return;
         }
-        answer.put("topic", r.topic());
-        if (r.kafkaPartition() != null) answer.put("partition", r.kafkaPartition());
-        answer.put("timestamp", r.timestamp());
+        result.put("topic", r.topic());
+        if (r.kafkaPartition() != null) result.put("partition", r.kafkaPartition());
+        result.put("timestamp", r.timestamp());
         Converter key = converter(in.get("key").asText(), true), value = converter(in.get("value").asText(), false);
-        answer.put("key", key.fromConnectData(r.topic(), r.keySchema(), r.key()));
-        answer.put("value", value.fromConnectData(r.topic(), r.valueSchema(), r.value()));
+        result.put("key", key.fromConnectData(r.topic(), r.keySchema(), r.key()));
+        result.put("value", value.fromConnectData(r.topic(), r.valueSchema(), r.value()));
         HeaderConverter header = headers(in.get("header").asText());
-        ArrayNode all = answer.putArray("headers");
+        ArrayNode all = result.putArray("headers");
         for (Header h : r.headers()) {
             ObjectNode one = all.addObject();
             one.put("name", h.key());
@@ -119,7 +119,7 @@ public class Router {
         return new SourceRecord(Map.of(), Map.of(), name, null, keys, new Struct(keys).put("id", "x"), env.schema(), value, null, headers);
     }
 
-    // What Debezium's connectors make of a column's type, with their default settings.
+    // The schema that Debezium's connectors use for a column's type by default.
     static Schema type(JsonNode c) {
         String[] t = c.get("type").asText().split(":");
         SchemaBuilder b = switch (t[0]) {

@@ -12,25 +12,25 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// published is an outbox that the real binary publishes while the application commits.
-type published struct {
+// loadedConnector is an outbox with an outboxd process and a running load.
+type loadedConnector struct {
 	*harness.Outbox
-	exactly bool // once
-	p       *harness.Process
-	load    *load.Load
+	exactlyOnce bool
+	p           *harness.Process
+	load        *load.Load
 }
 
-// The brokers are down at the start, and are killed or restarted in turn; connections are cut and the databases
-// killed. Where it is to deliver exactly once outboxd is killed too. Nothing is lost or repeated, and Java's readers
-// of what is committed see what ours see.
-func TestOutboxdThroughFaults(t *testing.T) {
-	cfg, proxies := proxied(t)
+// The brokers are down at startup and are later killed and restarted in turn. Connections are cut, the
+// databases are killed, and so are the exactly-once connectors. No event is lost or duplicated, and Java's
+// read_committed consumer sees the same records as the test's.
+func TestConnectorSurvivesCombinedFaults(t *testing.T) {
+	cfg, proxies := proxiedConfig(t)
 	databases := []string{"postgres", "mysql"}
 	harness.Exclusive(t, databases...)
-	all := []*published{{Outbox: harness.NewOutbox(t, databases[0], partitions)}}
+	all := []*loadedConnector{{Outbox: harness.NewOutbox(t, databases[0], partitions)}}
 	for _, service := range databases {
 		harness.RestartOnCleanup(t, service)
-		all = append(all, &published{Outbox: harness.NewExactlyOnce(t, service, partitions), exactly: true})
+		all = append(all, &loadedConnector{Outbox: harness.NewExactlyOnce(t, service, partitions), exactlyOnce: true})
 	}
 	harness.Ctl(t, "stop", "kafka3")
 	for _, o := range all {
@@ -38,52 +38,52 @@ func TestOutboxdThroughFaults(t *testing.T) {
 		o.p = harness.Start(t, harness.Command{Env: o.Env})
 	}
 	harness.Never(t, "ready without a broker", func() bool {
-		return slices.ContainsFunc(all, func(o *published) bool { code, _ := o.p.Get("/readyz"); return code == 200 })
+		return slices.ContainsFunc(all, func(o *loadedConnector) bool { code, _ := o.p.Get("/readyz"); return code == 200 })
 	})
 	harness.Ctl(t, "start", "kafka3")
 	for _, o := range all {
 		o.p.WaitActive(t)
-		o.start(t)
+		o.startLoad(t)
 	}
-	more := func() {
+	waitForProgress := func() {
 		for _, o := range all {
 			records, _ := o.Tail.Counts()
 			o.Tail.WaitRecords(t, records+50)
 		}
 	}
-	again := func() {
+	crashExactlyOnce := func() {
 		for _, o := range all {
-			if o.exactly {
+			if o.exactlyOnce {
 				o.p.Kill()
 				o.p = harness.Start(t, harness.Command{Env: o.Env})
 			}
 		}
 	}
-	more()
+	waitForProgress()
 	for range harness.Repetitions(1, 3) {
 		victim := leader(t, all[0].Topics[0])
 		harness.Ctl(t, "kill", victim)
-		again()
-		more()
+		crashExactlyOnce()
+		waitForProgress()
 		harness.Ctl(t, "start", victim)
 		for _, proxy := range proxies {
 			proxy.Cut()
 		}
-		more()
-		again()
+		waitForProgress()
+		crashExactlyOnce()
 		for _, service := range databases {
 			harness.Ctl(t, "kill", service)
 			harness.Ctl(t, "start", service)
 		}
-		more()
-		for _, m := range members { // the coordinators are among them
+		waitForProgress()
+		for _, m := range members { // includes the transaction coordinators
 			for _, o := range all {
 				for _, topic := range o.Topics {
-					inSync(t, topic)
+					waitInSync(t, topic)
 				}
 			}
 			harness.Ctl(t, "stop", m)
-			more()
+			waitForProgress()
 			harness.Ctl(t, "start", m)
 		}
 	}
@@ -94,14 +94,14 @@ func TestOutboxdThroughFaults(t *testing.T) {
 	}
 	for _, o := range all {
 		o.Finish(t, o.p, "brokers, databases and connections failed", 0)
-		if o.exactly {
-			sameAsJava(t, o.Topics)
+		if o.exactlyOnce {
+			requireJavaReadsSame(t, o.Topics)
 		}
 	}
 }
 
-// start has the application commit until the load is stopped.
-func (o *published) start(t *testing.T) {
+// startLoad commits events until o.load is stopped.
+func (o *loadedConnector) startLoad(t *testing.T) {
 	t.Helper()
 	cfg := o.Load()
 	cfg.PerSecond, cfg.RetryOnError = 100, true
@@ -113,15 +113,15 @@ func (o *published) start(t *testing.T) {
 	o.load = l
 }
 
-// sameAsJava compares what the Java client's read_committed consumer sees.
-func sameAsJava(t *testing.T, topics []string) {
+// requireJavaReadsSame checks that Java's read_committed consumer sees the same offsets as the test's.
+func requireJavaReadsSame(t *testing.T, topics []string) {
 	t.Helper()
 	args := append([]string{
 		"-cp", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Committed.java", strings.Join(harness.Brokers(t), ","),
 	}, topics...)
 	out, err := exec.CommandContext(t.Context(), "java", args...).Output()
 	if err != nil {
-		t.Fatalf("the Java client (a JDK of 17 or later is needed): %v", err)
+		t.Fatalf("run the Java client (requires JDK 17 or later): %v", err)
 	}
 	java := strings.Split(strings.TrimSpace(string(out)), "\n")
 	var ours []string
@@ -130,8 +130,8 @@ func sameAsJava(t *testing.T, topics []string) {
 	}
 	slices.Sort(java)
 	slices.Sort(ours)
-	t.Logf("Java's read_committed consumer sees %d records, ours %d", len(java), len(ours))
+	t.Logf("read_committed records: %d with the Java client, %d with the Go client", len(java), len(ours))
 	if !slices.Equal(java, ours) {
-		t.Error("they are not the same")
+		t.Error("the Java and Go clients see different records")
 	}
 }

@@ -8,13 +8,12 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// Cut off from the database while Kafka stalls, an instance has events that it
-// would send again and again. It gives that up: another one takes over, and nothing of
-// the first comes behind what the second has sent.
-func TestGivesUpWithoutTheLease(t *testing.T) {
+// An instance loses its database connection while it is retrying against a stalled Kafka. It must stop
+// retrying, so that none of its records arrive after those of the instance that takes over.
+func TestStopsRetryingAfterLosingLease(t *testing.T) {
 	for _, service := range []string{"postgres", "mysql"} {
 		t.Run(service, func(t *testing.T) {
-			cfg, brokers := proxied(t)
+			cfg, brokers := proxiedConfig(t)
 			o := harness.NewOutbox(t, service, partitions)
 			o.Env["OUTBOXD_CHECKPOINT_MAX_EVENTS"] = "100"
 			o.Env["OUTBOXD_BUFFER_EVENTS"] = "400"
@@ -43,18 +42,18 @@ func TestGivesUpWithoutTheLease(t *testing.T) {
 			database.Refuse()
 			second.WaitActive(t)
 			o.Tail.WaitEvents(t, 500)
-			harness.Eventually(t, "the second has nothing in flight", func() bool {
+			harness.Eventually(t, "the second instance has no events in flight", func() bool {
 				n, ok := second.Metric("outboxd_in_flight_events")
 				return ok && n == 0
 			})
-			records := len(harness.Records(t, o.Topics...)) // repeats too
+			records := len(harness.Records(t, o.Topics...)) // including duplicates
 			o.Tail.WaitRecords(t, records)
 
-			for _, p := range brokers { // what was on the wire is gone with the connections
+			for _, p := range brokers { // cutting the connections discards the stalled requests
 				p.Cut()
 				p.Heal()
 			}
-			harness.Never(t, "something of the first behind the second", func() bool {
+			harness.Never(t, "the first instance publishes after the takeover", func() bool {
 				now, _ := o.Tail.Counts()
 				return now > records
 			})
@@ -64,7 +63,7 @@ func TestGivesUpWithoutTheLease(t *testing.T) {
 			o.Commit(t, 100)
 			o.Tail.WaitEvents(t, 600)
 			if now, _ := o.Tail.Counts(); now != records+100 {
-				t.Errorf("%d records came for 100 events", now-records)
+				t.Errorf("got %d records for 100 events", now-records)
 			}
 			first.Stop(t)
 			o.Finish(t, second, "cut off from the database while Kafka stalled", 100+400)

@@ -18,22 +18,22 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The Java client and our sink put each of 10,000 keys on the same partition,
-// for several numbers of partitions. It takes a JDK: java runs the program from its source.
-func TestPartitionsAreJavas(t *testing.T) {
+// The sink and the Java client assign each of 10,000 keys to the same partition, for
+// several partition counts. The test requires a JDK to run the Java source file.
+func TestPartitioningMatchesJavaClient(t *testing.T) {
 	counts := []int32{1, 3, 6, 12, 50}
-	keys := parityKeys(10_000)
+	keys := distinctKeys(10_000)
 	var java, ours []string
 	for _, n := range counts {
 		java, ours = append(java, harness.Unique("parity-java-")), append(ours, harness.Unique("parity-"))
 		harness.CreateTopics(t, n, java[len(java)-1], ours[len(ours)-1])
 	}
 	for _, topic := range append(java, ours...) {
-		inSync(t, topic)
+		waitInSync(t, topic)
 	}
-	produceByJava(t, keys, java)
+	produceWithJava(t, keys, java)
 
-	s, err := kafka.Open(t.Context(), plain(t), zaptest.NewLogger(t))
+	s, err := kafka.Open(t.Context(), directConfig(t), zaptest.NewLogger(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,24 +54,24 @@ func TestPartitionsAreJavas(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, n := range counts {
-		want, got := placesOf(t, java[i]), placesOf(t, ours[i])
+		want, got := partitionsByKey(t, java[i]), partitionsByKey(t, ours[i])
 		if len(want) != len(keys) || len(got) != len(keys) {
-			t.Errorf("%d partitions: Java wrote %d keys, we %d, want %d", n, len(want), len(got), len(keys))
+			t.Errorf("%d partitions: Java wrote %d keys and the sink %d, want %d", n, len(want), len(got), len(keys))
 		}
 		differ := 0
 		for key, at := range want {
 			if got[key] != at {
 				if differ++; differ <= 5 {
-					t.Errorf("%d partitions: key %x is on %d, Java has it on %d", n, key, got[key], at)
+					t.Errorf("%d partitions: key %x is in partition %d, Java put it in %d", n, key, got[key], at)
 				}
 			}
 		}
-		t.Logf("%d partitions: %d keys, %d on another partition than Java's", n, len(keys), differ)
+		t.Logf("%d partitions: %d keys, %d assigned differently from Java", n, len(keys), differ)
 	}
 }
 
-// parityKeys are different: ASCII, UTF-8, any bytes, and the empty one.
-func parityKeys(n int) [][]byte {
+// distinctKeys returns n keys: the empty key, ASCII, UTF-8 and arbitrary bytes.
+func distinctKeys(n int) [][]byte {
 	random := rand.New(rand.NewPCG(1, 2))
 	seen, keys := map[string]bool{"": true}, [][]byte{{}}
 	for len(keys) < n {
@@ -95,11 +95,11 @@ func parityKeys(n int) [][]byte {
 	return keys
 }
 
-func produceByJava(t *testing.T, keys [][]byte, topics []string) {
+func produceWithJava(t *testing.T, keys [][]byte, topics []string) {
 	t.Helper()
 	var file bytes.Buffer
 	for _, key := range keys {
-		_ = binary.Write(&file, binary.BigEndian, uint32(len(key))) // a Buffer takes all
+		_ = binary.Write(&file, binary.BigEndian, uint32(len(key))) // writing to a Buffer cannot fail
 		file.Write(key)
 	}
 	path := filepath.Join(t.TempDir(), "keys")
@@ -111,16 +111,16 @@ func produceByJava(t *testing.T, keys [][]byte, topics []string) {
 		strings.Join(harness.Brokers(t), ","), path,
 	}, topics...)
 	if out, err := exec.CommandContext(t.Context(), "java", args...).CombinedOutput(); err != nil {
-		t.Fatalf("the Java client (a JDK of 17 or later is needed): %v\n%s", err, out)
+		t.Fatalf("run the Java client (requires JDK 17 or later): %v\n%s", err, out)
 	}
 }
 
-// placesOf gives the partition of each key.
-func placesOf(t *testing.T, topic string) map[string]int32 {
+// partitionsByKey returns the partition of each key in a topic.
+func partitionsByKey(t *testing.T, topic string) map[string]int32 {
 	t.Helper()
-	places := make(map[string]int32)
+	byKey := make(map[string]int32)
 	for _, r := range harness.Records(t, topic) {
-		places[string(r.Key)] = r.Partition
+		byKey[string(r.Key)] = r.Partition
 	}
-	return places
+	return byKey
 }

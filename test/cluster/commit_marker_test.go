@@ -18,22 +18,23 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// alone makes a topic that only one broker has, and gives a transactional id whose coordinator is another one.
-func alone(t *testing.T, name string, settings map[string]*string) (broker, id string) {
+// createSingleReplicaTopic returns the broker that holds the new topic, and a transactional
+// id whose coordinator is a different broker.
+func createSingleReplicaTopic(t *testing.T, name string, settings map[string]*string) (broker, id string) {
 	t.Helper()
 	harness.DeleteTopicsLater(t, name)
 	admin(t, func(ctx context.Context, c *kadm.Client) error {
 		_, err := c.CreateTopic(ctx, 1, 1, settings, name)
 		return err
 	})
-	inSync(t, name)
+	waitInSync(t, name)
 	broker = leader(t, name)
-	harness.Eventually(t, "a coordinator elsewhere", func() bool {
+	harness.Eventually(t, "a coordinator on another broker", func() bool {
 		id = harness.Unique("id-")
-		return try(t, func(ctx context.Context, c *kadm.Client) error {
+		return tryAdmin(t, func(ctx context.Context, c *kadm.Client) error {
 			coordinator := c.FindTxnCoordinators(ctx, id)[id]
 			if coordinator.Err == nil && member(coordinator.NodeID) == broker {
-				return errors.New("it is the same")
+				return errors.New("the coordinator is the partition leader")
 			}
 			return coordinator.Err
 		}) == nil
@@ -41,12 +42,12 @@ func alone(t *testing.T, name string, settings map[string]*string) (broker, id s
 	return broker, id
 }
 
-// hasCommitted waits until the coordinator takes the last transaction for ended everywhere.
-func hasCommitted(t *testing.T, id string) {
+// waitCompleteCommit waits until the coordinator considers the last transaction committed.
+func waitCompleteCommit(t *testing.T, id string) {
 	t.Helper()
 	harness.Eventually(t, "the coordinator has committed", func() bool {
 		state := ""
-		err := try(t, func(ctx context.Context, c *kadm.Client) error {
+		err := tryAdmin(t, func(ctx context.Context, c *kadm.Client) error {
 			all, err := c.DescribeTransactions(ctx, id)
 			state = all[id].State
 			return err
@@ -55,29 +56,29 @@ func hasCommitted(t *testing.T, id string) {
 	})
 }
 
-// visible checks what readers of committed records see of a topic.
-func visible(t *testing.T, name string, want ...string) {
+// requireCommitted checks the values that a read_committed consumer sees in a topic.
+func requireCommitted(t *testing.T, name string, want ...string) {
 	t.Helper()
-	inSync(t, name)
+	waitInSync(t, name)
 	var seen []string
 	for _, r := range harness.RecordsAt(t, checker.Committed, name) {
 		seen = append(seen, string(r.Value))
 	}
 	if !slices.Equal(seen, want) {
-		t.Errorf("readers of what is committed see %q, want %q", seen, want)
+		t.Errorf("a read_committed consumer sees %q, want %q", seen, want)
 	}
 }
 
-// committer has a sink in transactions with its checkpoints in a topic.
-func committer(t *testing.T, id, places string) func() *kafka.Sink {
+// transactionalSinkOpener returns a function that opens a transactional sink with a checkpoint topic.
+func transactionalSinkOpener(t *testing.T, id, checkpoints string) func() *kafka.Sink {
 	t.Helper()
-	store := topic.Open(topic.Config{Conn: kafkaconn.Config{Brokers: harness.Brokers(t)}, Topic: places, Name: "name"}, zap.NewNop())
+	store := topic.Open(topic.Config{Conn: kafkaconn.Config{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: "name"}, zap.NewNop())
 	t.Cleanup(func() { _ = store.Close() })
-	cfg := plain(t)
+	cfg := directConfig(t)
 	cfg.TransactionalID, cfg.TransactionTimeout = id, harness.Patience
 	cfg.Last = func(ctx context.Context) (kafka.Last, error) {
 		header, open, err := store.Header(ctx, kafka.TransactionHeader)
-		return kafka.Last{Topic: places, Header: header, Open: open}, err
+		return kafka.Last{Topic: checkpoints, Header: header, Open: open}, err
 	}
 	return func() *kafka.Sink {
 		s, err := kafka.Open(t.Context(), cfg, zap.NewNop())
@@ -89,16 +90,16 @@ func committer(t *testing.T, id, places string) func() *kafka.Sink {
 	}
 }
 
-// The only broker that has a partition is away when a transaction with events there is committed, and the coordinator
-// leaves out its end. It is written all the same as soon as the broker is back: by the sink that committed, or by the
-// next one when that is gone.
-func TestEndIsLeftOut(t *testing.T) {
-	repaired(t)
-	events, places := harness.Unique("events-"), harness.Unique("places-")
-	harness.DeleteTopicsLater(t, places)
-	harness.CreateTopic(t, places, 1, map[string]string{"cleanup.policy": "compact"})
-	broker, id := alone(t, events, nil)
-	open := committer(t, id, places)
+// If a partition's only broker is down during a commit, the coordinator skips that partition's commit
+// marker. The marker must be written once the broker is back: by the sink that committed or, if that
+// sink was closed, by the next one.
+func TestSkippedCommitMarkerIsRewritten(t *testing.T) {
+	restartBrokersOnCleanup(t)
+	events, checkpoints := harness.Unique("events-"), harness.Unique("checkpoints-")
+	harness.DeleteTopicsLater(t, checkpoints)
+	harness.CreateTopic(t, checkpoints, 1, map[string]string{"cleanup.policy": "compact"})
+	broker, id := createSingleReplicaTopic(t, events, nil)
+	open := transactionalSinkOpener(t, id, checkpoints)
 	commit := func(ctx context.Context, s *kafka.Sink, event string) <-chan error {
 		acknowledged, committed := make(chan error, 1), make(chan error, 1)
 		s.Publish(t.Context(), []sink.Message{{Topic: events, Value: []byte(event)}}, func(err error) { acknowledged <- err })
@@ -108,10 +109,10 @@ func TestEndIsLeftOut(t *testing.T) {
 		harness.Ctl(t, "stop", broker)
 		go func() {
 			committed <- s.Commit(ctx, func() []sink.Message {
-				return []sink.Message{{Topic: places, Key: []byte("name/place"), Value: []byte("{}")}}
+				return []sink.Message{{Topic: checkpoints, Key: []byte("name/place"), Value: []byte("{}")}}
 			})
 		}()
-		hasCommitted(t, id)
+		waitCompleteCommit(t, id)
 		return committed
 	}
 	s := open()
@@ -120,27 +121,27 @@ func TestEndIsLeftOut(t *testing.T) {
 	if err := <-committed; err != nil {
 		t.Fatal(err)
 	}
-	visible(t, events, "one")
+	requireCommitted(t, events, "one")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	committed = commit(ctx, s, "two")
 	cancel()
 	if err := <-committed; err == nil {
-		t.Error("a commit whose end is not written was taken for over")
+		t.Error("Commit succeeded although a commit marker is missing")
 	}
 	_ = s.Close(t.Context())
 	harness.Ctl(t, "start", broker)
-	inSync(t, events)
+	waitInSync(t, events)
 	open()
-	visible(t, events, "one", "two")
+	requireCommitted(t, events, "one", "two")
 }
 
-// The same where the checkpoint is: it can't be read before the next sink has ended that transaction.
-func TestEndIsLeftOutAtTheCheckpoint(t *testing.T) {
-	repaired(t)
-	places := harness.Unique("places-")
+// If the checkpoint topic lacks the marker, the checkpoint is unreadable until the next sink writes it.
+func TestSkippedCommitMarkerInCheckpointTopicIsRewritten(t *testing.T) {
+	restartBrokersOnCleanup(t)
+	checkpoints := harness.Unique("checkpoints-")
 	compact := "compact"
-	broker, id := alone(t, places, map[string]*string{"cleanup.policy": &compact})
+	broker, id := createSingleReplicaTopic(t, checkpoints, map[string]*string{"cleanup.policy": &compact})
 	other, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...), kgo.TransactionalID(id))
 	if err != nil {
 		t.Fatal(err)
@@ -149,16 +150,16 @@ func TestEndIsLeftOutAtTheCheckpoint(t *testing.T) {
 	if err := other.BeginTransaction(); err != nil {
 		t.Fatal(err)
 	}
-	if err := other.ProduceSync(t.Context(), &kgo.Record{Topic: places, Key: []byte("name/place"), Value: []byte("{}")}).FirstErr(); err != nil {
+	if err := other.ProduceSync(t.Context(), &kgo.Record{Topic: checkpoints, Key: []byte("name/place"), Value: []byte("{}")}).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 	harness.Ctl(t, "stop", broker)
 	if err := other.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
 		t.Fatal(err)
 	}
-	hasCommitted(t, id)
+	waitCompleteCommit(t, id)
 	harness.Ctl(t, "start", broker)
-	inSync(t, places)
-	committer(t, id, places)()
-	visible(t, places, "{}")
+	waitInSync(t, checkpoints)
+	transactionalSinkOpener(t, id, checkpoints)()
+	requireCommitted(t, checkpoints, "{}")
 }
