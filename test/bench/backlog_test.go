@@ -22,25 +22,25 @@ const (
 	aggregates = 10_000
 )
 
-// backlog is a database with committed events that every contender publishes in its turn.
+// backlog is a set of committed events that each contender publishes in turn.
 type backlog struct {
-	work       string
+	workload   string
 	n          int
-	events     []checker.Event // what it consists of; nil: nobody looks
+	events     []checker.Event // expected events; nil skips the comparison
 	partitions int32           // of the topic
 }
 
-// BenchmarkPostgresBacklog has 500,000 events wait, ten a transaction.
+// BenchmarkPostgresBacklog publishes 500,000 events that were committed ten per transaction.
 func BenchmarkPostgresBacklog(b *testing.B) {
-	all := enterAll(b, newPostgres(b))
+	all := newContenders(b, newPostgres(b))
 	exactly := *all[0]
-	exactly.relay, exactly.by, exactly.level = outboxd{"OUTBOXD_DELIVERY": "exactly-once", "OUTBOXD_START": "now"}, once, checker.Committed // from the slot's place
+	exactly.relay, exactly.program, exactly.isolation = outboxd{"OUTBOXD_DELIVERY": "exactly-once", "OUTBOXD_START": "now"}, byExactlyOnce, checker.Committed // resumes from the slot
 	postgresBacklog(b, "postgres-backlog", 10, slices.Insert(all, 1, &exactly))
 }
 
-// BenchmarkPostgresSingleBacklog is the same with one a transaction.
+// BenchmarkPostgresSingleBacklog publishes a backlog with one event per transaction.
 func BenchmarkPostgresSingleBacklog(b *testing.B) {
-	postgresBacklog(b, "postgres-backlog-single", 1, withoutControl(enterAll(b, newPostgres(b))))
+	postgresBacklog(b, "postgres-backlog-single", 1, withoutRerun(newContenders(b, newPostgres(b))))
 }
 
 func newPostgres(b *testing.B) *harness.Postgres {
@@ -50,47 +50,47 @@ func newPostgres(b *testing.B) *harness.Postgres {
 	return db
 }
 
-func postgresBacklog(b *testing.B, work string, each int, all []*contender) {
+func postgresBacklog(b *testing.B, workloadName string, perTx int, all []*contender) {
 	b.Helper()
 	db := all[0].db.(*harness.Postgres)
-	fillPostgres(b, db, shape{n: *events, each: each})
-	ways := []int{woken, sleeping}
-	newBacklog(b, work, db).turns(b, all, func() time.Duration {
-		least := time.Duration(math.MaxInt64)
-		for _, how := range ways {
-			if took := readRaw(b, all[0], *events, how); took < least {
-				least, ways = took, []int{how} // the faster one goes on alone
+	fillPostgres(b, db, backlogShape{n: *events, perTx: perTx})
+	waitModes := []int{waitLowWater, waitSleep}
+	newBacklog(b, workloadName, db).runRounds(b, all, func() time.Duration {
+		fastest := time.Duration(math.MaxInt64)
+		for _, waitMode := range waitModes {
+			if took := readRaw(b, all[0], *events, waitMode); took < fastest {
+				fastest, waitModes = took, []int{waitMode} // later rounds use only the faster mode
 			}
 		}
-		return least
+		return fastest
 	})
 }
 
-// BenchmarkMySQLBacklog has 500,000 events wait, ten a transaction, each inserted alone.
+// BenchmarkMySQLBacklog publishes 500,000 events, ten single-row inserts per transaction.
 func BenchmarkMySQLBacklog(b *testing.B) {
 	db := harness.NewMySQL(b, "mysql")
 	db.CreateOutbox(b, harness.Debezium)
-	all := withoutControl(enterAll(b, db))
+	all := withoutRerun(newContenders(b, db))
 	db.Exec(b, "FLUSH BINARY LOGS")
 	fillMySQL(b, db, *events)
-	newBacklog(b, "mysql-backlog", db).turns(b, all, func() time.Duration { return copyLog(b, db) })
+	newBacklog(b, "mysql-backlog", db).runRounds(b, all, func() time.Duration { return copyBinlog(b, db) })
 }
 
-func newBacklog(b *testing.B, work string, db harness.Database) *backlog {
+func newBacklog(b *testing.B, workloadName string, db harness.Database) *backlog {
 	b.Helper()
-	l := &backlog{work: work, events: committed(b, db), partitions: partitions}
+	l := &backlog{workload: workloadName, events: backlogEvents(b, db), partitions: partitions}
 	l.n = len(l.events)
 	return l
 }
 
-// turns has everybody read the backlog once a round.
-func (l *backlog) turns(b *testing.B, contenders []*contender, raw func() time.Duration) {
+// runRounds measures the raw reader and every contender once per round.
+func (l *backlog) runRounds(b *testing.B, contenders []*contender, raw func() time.Duration) {
 	b.Helper()
 	for round := range *rounds {
-		record(b, round, Sample{Work: l.work, By: limit, Events: l.n, Took: raw().Seconds()})
-		if l.work == "postgres-backlog" {
+		record(b, round, Sample{Workload: l.workload, Program: byRawReader, Events: l.n, Elapsed: raw().Seconds()})
+		if l.workload == "postgres-backlog" {
 			s := produce(b, l.n)
-			s.Work = l.work
+			s.Workload = l.workload
 			record(b, round, s)
 		}
 		for _, c := range contenders {
@@ -99,20 +99,20 @@ func (l *backlog) turns(b *testing.B, contenders []*contender, raw func() time.D
 	}
 }
 
-// committed reads the backlog.
-func committed(b *testing.B, db harness.Database) []checker.Event {
+// backlogEvents returns the committed events, without the markers.
+func backlogEvents(b *testing.B, db harness.Database) []checker.Event {
 	b.Helper()
 	events := db.CommittedEvents(b, checker.Debezium)
-	return slices.DeleteFunc(events, func(e checker.Event) bool { return strings.HasSuffix(e.Topic, first) })
+	return slices.DeleteFunc(events, func(e checker.Event) bool { return strings.HasSuffix(e.Topic, markerType) })
 }
 
-// The aggregate types of the backlog, and of the event before it.
+// Aggregate types of the backlog's events and of the marker event that precedes them.
 const (
-	kind  = "order"
-	first = "first"
+	backlogType = "order"
+	markerType  = "first"
 )
 
-// uuid is a new one in SQL.
+// uuid returns an SQL expression that generates a UUID.
 func uuid(db harness.Database) string {
 	if db.Dialect() == load.MySQL {
 		return "uuid()"
@@ -120,22 +120,21 @@ func uuid(db harness.Database) string {
 	return "gen_random_uuid()"
 }
 
-func insertFirst(b *testing.B, db harness.Database) {
+func insertMarker(b *testing.B, db harness.Database) {
 	b.Helper()
-	statement := fmt.Sprintf(`INSERT INTO outbox VALUES (%s, '%s', 'one', 'created', '{"seq": 1}')`, uuid(db), first)
+	statement := fmt.Sprintf(`INSERT INTO outbox VALUES (%s, '%s', 'one', 'created', '{"seq": 1}')`, uuid(db), markerType)
 	if _, err := db.SQL().ExecContext(b.Context(), statement); err != nil {
 		b.Fatal(err)
 	}
 }
 
-// shape is what events are committed.
-type shape struct {
-	n, each    int // each: in a transaction
-	aggregates int // 0: as in every other backlog
+// backlogShape describes the events that fillPostgres commits.
+type backlogShape struct {
+	n, perTx   int
+	aggregates int // 0 selects the default
 }
 
-// fillPostgres commits events.
-func fillPostgres(b *testing.B, db *harness.Postgres, s shape) {
+func fillPostgres(b *testing.B, db *harness.Postgres, s backlogShape) {
 	b.Helper()
 	s.aggregates = cmp.Or(s.aggregates, aggregates)
 	db.Exec(b, fmt.Sprintf(`DO $$ BEGIN
@@ -145,11 +144,11 @@ func fillPostgres(b *testing.B, db *harness.Postgres, s shape) {
 				FROM generate_series(i, least(i + %[2]d, %[1]d + 1) - 1) n;
 			COMMIT;
 		END LOOP;
-		RESET synchronous_commit; -- the session may serve a writer whose delays count
-		END $$`, s.n-1, s.each, kind, s.aggregates))
+		RESET synchronous_commit; -- a latency benchmark may reuse this session
+		END $$`, s.n-1, s.perTx, backlogType, s.aggregates))
 }
 
-// fillMySQL is the same on MySQL, ten a transaction.
+// fillMySQL commits n events, ten per transaction.
 func fillMySQL(b *testing.B, db *harness.MySQL, n int) {
 	b.Helper()
 	db.Exec(b, fmt.Sprintf(`CREATE PROCEDURE fill(n INT) BEGIN
@@ -159,16 +158,16 @@ func fillMySQL(b *testing.B, db *harness.MySQL, n int) {
 			INSERT INTO outbox VALUES (uuid(), '%s', CONCAT('agg-', i %% %d), 'created', JSON_OBJECT('seq', i, 'amount', i / 4, 'fill', REPEAT('x', 250)));
 			SET i = i + 1;
 			IF i %% 10 = 0 THEN COMMIT; START TRANSACTION; END IF;
-		END WHILE; COMMIT; END`, kind, aggregates))
+		END WHILE; COMMIT; END`, backlogType, aggregates))
 	db.Exec(b, "CALL fill(?)", n)
 }
 
-// drain starts a contender and watches its topic until all events of the backlog are in it.
+// drain starts a contender and measures it until the whole backlog is in its topic.
 func (l *backlog) drain(b *testing.B, c *contender) Sample {
 	b.Helper()
 	prefix := harness.Unique("bench-") + "."
-	topic := prefix + kind
-	harness.CreateTopics(b, l.partitions, topic, prefix+first)
+	topic := prefix + backlogType
+	harness.CreateTopics(b, l.partitions, topic, prefix+markerType)
 	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...))
 	if err != nil {
 		b.Fatal(err)
@@ -176,10 +175,10 @@ func (l *backlog) drain(b *testing.B, c *contender) Sample {
 	defer client.Close()
 	admin := kadm.NewClient(client)
 
-	s := c.sample(l.work)
+	s := c.sample(l.workload)
 	s.Events = l.n
 	began := time.Now()
-	p := c.again(b, prefix)
+	p := c.restart(b, prefix)
 	var begin, last time.Time
 	var seen int64
 	var boot, cpu time.Duration
@@ -198,26 +197,26 @@ func (l *backlog) drain(b *testing.B, c *contender) Sample {
 			}
 			seen, last, cpu, idle = all, now, used, now
 		case !p.Running() || now.Sub(idle) > harness.Patience:
-			b.Fatalf("%s stands at %d of %d events:\n%s", c.by, seen, s.Events, p.Log())
+			b.Fatalf("%s stalled at %d of %d events:\n%s", c.program, seen, s.Events, p.Log())
 		}
 	}
-	s.Start, s.Took = begin.Sub(began).Seconds(), last.Sub(begin).Seconds()
-	s.Boot, s.CPU = boot.Seconds(), (cpu - boot).Seconds()
-	s.Peak = float64(p.PeakMemory(b)) / (1 << 20)
+	s.Start, s.Elapsed = begin.Sub(began).Seconds(), last.Sub(begin).Seconds()
+	s.StartCPU, s.CPU = boot.Seconds(), (cpu - boot).Seconds()
+	s.PeakRSS = float64(p.PeakMemory(b)) / (1 << 20)
 	s.Allocations, _ = p.Metric("go_memstats_mallocs_total")
-	end(b, p)
+	stop(b, p)
 	if l.events != nil {
-		s.judge(b, l.events, harness.RecordsAt(b, c.level, topic))
+		s.compare(b, l.events, harness.RecordsAt(b, c.isolation, topic))
 	}
 	return s
 }
 
-// judge compares what was committed with the records of a topic of any name.
-func (s *Sample) judge(b *testing.B, events []checker.Event, records []checker.Record) {
+// compare counts the differences between events and records, ignoring the topic name.
+func (s *Sample) compare(b *testing.B, events []checker.Event, records []checker.Record) {
 	b.Helper()
 	for i := range records {
 		records[i].Topic = events[0].Topic
 	}
 	r := checker.Check(events, records)
-	s.Missing, s.Repeated, s.Inverted = r.Missing.Count, r.Duplicates.Count, r.Inversions.Count
+	s.Missing, s.Duplicates, s.Reordered = r.Missing.Count, r.Duplicates.Count, r.Inversions.Count
 }

@@ -13,12 +13,11 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// debezium is Debezium's connector with its Outbox Event Router, alone in a
-// standalone worker of Kafka Connect. That starts a second or two earlier than one that
-// joins a group, and is the same otherwise.
+// debezium runs Debezium's connector and Outbox Event Router in a standalone Kafka Connect
+// worker, which starts a second or two faster than a distributed one and is otherwise equivalent.
 type debezium struct {
-	heap string // most of the JVM: 512m, or 2g, Connect's default
-	// lowLatency is for the shortest delay instead of the highest rate.
+	heap string // maximum JVM heap, such as 512m; Connect's default is 2g
+	// lowLatency tunes for latency instead of throughput.
 	lowLatency bool
 }
 
@@ -29,12 +28,12 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		poll, linger = "5", "0"
 	}
 	brokers := strings.Join(harness.Brokers(b), ",")
-	properties(b, dir, "worker.properties", map[string]string{
+	writeProperties(b, dir, "worker.properties", map[string]string{
 		"bootstrap.servers": brokers, "listeners": "http://" + harness.FreeAddr(b), "plugin.discovery": "service_load",
 		"key.converter": converter, "value.converter": converter, "offset.storage.file.filename": "offsets",
 		"connector.client.config.override.policy": "All",
 	})
-	properties(b, dir, "connector.properties", merged(map[string]string{
+	writeProperties(b, dir, "connector.properties", merged(map[string]string{
 		"name": "outbox", "tasks.max": "1", "topic.prefix": "bench", "snapshot.mode": "no_data", "tombstones.on.delete": "false",
 		"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
 		"transforms.outbox.table.fields.additional.placement": "type:header:eventType",
@@ -42,8 +41,8 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		"max.batch.size": "8192", "max.queue.size": "32768", "poll.interval.ms": poll,
 		"producer.override.acks": "all", "producer.override.linger.ms": linger, "producer.override.batch.size": "262144",
 		"producer.override.buffer.memory": "67108864", "producer.override.compression.type": "lz4",
-	}, source(b, db, name)))
-	properties(b, dir, "log4j2.properties", map[string]string{
+	}, connectorProperties(b, db, name)))
+	writeProperties(b, dir, "log4j2.properties", map[string]string{
 		"rootLogger.level": "WARN", "rootLogger.appenderRef.o.ref": "o",
 		"logger.c.name": "io.debezium.pipeline.ChangeEventSourceCoordinator", "logger.c.level": "INFO",
 		"appender.o.type": "Console", "appender.o.name": "o", "appender.o.target": "SYSTEM_ERR",
@@ -59,17 +58,17 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 
 const converter = "org.apache.kafka.connect.storage.StringConverter"
 
-// source are the settings of the database's connector.
-func source(b *testing.B, db harness.Database, slot string) map[string]string {
+// connectorProperties returns the database-specific connector settings.
+func connectorProperties(b *testing.B, db harness.Database, slot string) map[string]string {
 	b.Helper()
-	at, err := url.Parse(db.URL("cdc"))
+	sourceURL, err := url.Parse(db.URL("cdc"))
 	if err != nil {
 		b.Fatal(err)
 	}
-	password, _ := at.User.Password()
-	name := strings.TrimPrefix(at.Path, "/")
+	password, _ := sourceURL.User.Password()
+	name := strings.TrimPrefix(sourceURL.Path, "/")
 	s := map[string]string{
-		"database.hostname": at.Hostname(), "database.port": at.Port(), "database.user": at.User.Username(), "database.password": password,
+		"database.hostname": sourceURL.Hostname(), "database.port": sourceURL.Port(), "database.user": sourceURL.User.Username(), "database.password": password,
 	}
 	if db.Service() != "mysql" {
 		return merged(s, map[string]string{
@@ -98,8 +97,8 @@ func merged(all ...map[string]string) map[string]string {
 	return m
 }
 
-// properties makes a Java properties file.
-func properties(b *testing.B, dir, name string, settings map[string]string) {
+// writeProperties writes a Java properties file.
+func writeProperties(b *testing.B, dir, name string, settings map[string]string) {
 	b.Helper()
 	var text strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(settings)) {

@@ -1,10 +1,9 @@
-// Bench measures outboxd against Debezium and against the programs that only read the same log.
+// Bench compares outboxd with Debezium and with raw readers of the same log.
 //
-// The benchmarks of this package do the work and add a line for each run to a
-// file; this command makes docs/performance.md and its chart of that file. `make
-// bench` does both.
+// The benchmarks in this package append one sample per run to a results file. This command
+// updates the tables and the chart of docs/performance.md from that file. "make bench" does both.
 //
-//	go test -run - -bench PostgresBacklog -benchtime 1x ./bench   # one kind of work
+//	go test -run - -bench PostgresBacklog -benchtime 1x ./bench   # one workload
 //	go run ./bench ../bin/bench.jsonl ../docs
 package main
 
@@ -16,7 +15,7 @@ import (
 
 func main() {
 	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: bench RESULTS FOLDER    writes performance.md and performance.svg into the folder")
+		fmt.Fprintln(os.Stderr, "usage: bench RESULTS DIR    update performance.md and performance.svg in DIR")
 		os.Exit(2)
 	}
 	if err := write(os.Args[1], os.Args[2]); err != nil {
@@ -25,16 +24,27 @@ func main() {
 	}
 }
 
-func write(results, folder string) error {
-	samples, err := read(results)
+func write(results, dir string) error {
+	samples, err := readSamples(results)
 	if err != nil {
 		return fmt.Errorf("read results: %w", err)
 	}
 	if len(samples) == 0 {
 		return fmt.Errorf("%s holds no results: run make bench", results)
 	}
-	if err := os.WriteFile(filepath.Join(folder, "performance.md"), []byte(page(samples)), 0o644); err != nil {
+	file := filepath.Join(dir, "performance.md")
+	old, err := os.ReadFile(file)
+	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(folder, "performance.svg"), []byte(chart(samples)), 0o644)
+	page, err := updatePage(string(old), samples)
+	if err != nil {
+		return fmt.Errorf("update %s: %w", file, err)
+	}
+	if svg := chart(samples); svg != "" {
+		if err := os.WriteFile(filepath.Join(dir, "performance.svg"), []byte(svg), 0o644); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(file, []byte(page), 0o644)
 }

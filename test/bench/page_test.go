@@ -4,52 +4,84 @@ import (
 	"encoding/xml"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// backlogRounds are three rounds, the second of them on a machine that was busy.
+// backlogRounds returns three rounds; the machine was busy during the second.
 func backlogRounds() []Sample {
 	var all []Sample
 	for i, busy := range []float64{1, 3, 1.1} {
 		for _, s := range []Sample{
-			{By: limit, Took: 2 * busy},
-			{By: ours, Took: 2.5 * busy, CPU: 2 * busy, Peak: 40, Repeated: i},
-			{By: theirs, Took: 12.5 * busy, CPU: 20 * busy, Boot: 10 * busy, Peak: 800},
+			{Program: byRawReader, Elapsed: 2 * busy},
+			{Program: byOutboxd, Elapsed: 2.5 * busy, CPU: 2 * busy, PeakRSS: 40, Duplicates: i},
+			{Program: byDebezium, Elapsed: 12.5 * busy, CPU: 20 * busy, StartCPU: 10 * busy, PeakRSS: 800},
 		} {
-			s.Work, s.Round, s.Events, s.Machine, s.Server, s.Heap, s.Spent = "postgres-backlog", i+1, 500_000, "2 cores", "PostgreSQL 17", "512m", 50
+			s.Workload, s.Round, s.Events, s.Machine, s.Server, s.Heap = "postgres-backlog", i+1, 500_000, "2 cores", "PostgreSQL 17", "512m,2g"
 			all = append(all, s)
 		}
 	}
 	return all
 }
 
-func TestPage(t *testing.T) {
+func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 	t.Parallel()
-	second := Sample{Work: "postgres-backlog", By: theirs + withHeap + "2g", Spent: 600} // "make bench" has one heap only
-	text := page(append([]Sample{second}, backlogRounds()...))
+	const (
+		before = "intro\n<!-- bench:postgres-backlog -->\n"
+		after  = "<!-- /bench -->\nprose\n<!-- bench:idle -->\nearlier results\n<!-- /bench -->\n"
+	)
+	page, err := updatePage(before+"stale\n"+after, backlogRounds())
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, want := range []string{
-		"2 cores, PostgreSQL 17. Debezium's JVM had a heap of 512m, and", "it took 8 minutes", "\n## A backlog on Postgres\n",
-		"| outboxd | **182,000** (66,700 to 200,000) | **4.4** (4 to 12) | **4.4** (4 to 12) | 40 |  | 0, 3, 0 |\n",
-		"| *outboxd : Debezium* | 5 | 0.1 | 0.0667 | 0.05 |  |  |\n", // whatever the machine did
-		"| *outboxd : the limit* | 0.8 |  |  |  |  |  |\n",
+		before + "|  | events/s |",
+		"| outboxd | **182,000** (66,700–200,000) | **4.4** (4–12) | **4.4** (4–12) | 40 |  | 0, 3, 0 |\n",
+		"| *outboxd / Debezium* | 5 | 0.1 | 0.0667 | 0.05 |  |  |\n", // the busy round does not affect ratios
+		"| *outboxd / raw reader* | 0.8 |  |  |  |  |  |\n",
+		"\n`make bench WORK=PostgresBacklog` on 2 cores, PostgreSQL 17, Debezium heap 512m.\n" + after,
 	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("there is no %q in\n%s", want, text)
+		if !strings.Contains(page, want) {
+			t.Errorf("missing %q in\n%s", want, page)
 		}
 	}
-	if strings.Contains(text, "An idle server") {
-		t.Error("there is a section for work that was not done")
+	if _, err := updatePage(before+"<!-- bench:idle -->\n<!-- /bench -->\n", backlogRounds()); err == nil {
+		t.Error("updatePage accepted a table without an end marker")
 	}
 }
 
-func TestChart(t *testing.T) {
+func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	results, file := filepath.Join(dir, "results"), filepath.Join(dir, "performance.md")
+	page, err := os.ReadFile("../../docs/performance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = os.WriteFile(file, page, 0o600)
+	for _, w := range workloads {
+		err = errors.Join(err, Sample{Workload: w.name, Program: byOutboxd, Machine: "a test machine"}.appendTo(results))
+	}
+	if err = errors.Join(err, write(results, dir)); err != nil {
+		t.Fatal(err)
+	}
+	page, err = os.ReadFile(file)
+	if got := strings.Count(string(page), "a test machine"); err != nil || got != len(workloads) {
+		t.Errorf("updated %d of %d tables: %v", got, len(workloads), err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "performance.svg")); err == nil {
+		t.Error("an empty chart was written")
+	}
+}
+
+func TestChartDrawsMedians(t *testing.T) {
 	t.Parallel()
 	svg := chart(backlogRounds())
 	for _, want := range []string{`width="473"`, ">227,000<", ">182,000<", ">36,400<"} {
 		if !strings.Contains(svg, want) {
-			t.Errorf("there is no %s in\n%s", want, svg)
+			t.Errorf("missing %s in\n%s", want, svg)
 		}
 	}
 	for d := xml.NewDecoder(strings.NewReader(svg)); ; {
@@ -61,20 +93,20 @@ func TestChart(t *testing.T) {
 	}
 }
 
-func TestSamplesAreKept(t *testing.T) {
+func TestRemoveWorkloadKeepsOtherSamples(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "results")
 	for _, s := range backlogRounds() {
-		if err := s.add(file); err != nil {
+		if err := s.appendTo(file); err != nil {
 			t.Fatal(err)
 		}
 	}
-	other := Sample{Work: "idle", By: ours}
-	if err := errors.Join(other.add(file), forget(file, "idle"), forget(file+" that is not there", "idle")); err != nil {
+	other := Sample{Workload: "idle", Program: byOutboxd}
+	if err := errors.Join(other.appendTo(file), removeWorkload(file, "idle"), removeWorkload(file+".missing", "idle")); err != nil {
 		t.Fatal(err)
 	}
-	got, err := read(file)
+	got, err := readSamples(file)
 	if err != nil || len(got) != 9 || got[8] != backlogRounds()[8] {
-		t.Errorf("read %+v, %v", got, err)
+		t.Errorf("readSamples = %+v, %v; want the 9 backlog samples", got, err)
 	}
 }

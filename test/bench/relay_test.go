@@ -23,65 +23,67 @@ type relay interface {
 // contender is a relay that has a place in the log, and can be started there again and again.
 type contender struct {
 	relay
-	by     string
-	db     harness.Database
-	name   string
-	dir    string            // what it keeps, as it was at that place
-	server string            // name and version
-	level  checker.Isolation // of the records that count
+	program   string
+	db        harness.Database
+	name      string
+	dir       string            // what it keeps, as it was at that place
+	server    string            // name and version
+	isolation checker.Isolation // of the records that count
 }
 
-// enter starts a relay, has it publish one event, and keeps the place that it has reached.
-func enter(b *testing.B, db harness.Database, by string, r relay) *contender {
+// newContender starts a relay, has it publish one event, and keeps the place that it has reached.
+func newContender(b *testing.B, db harness.Database, program string, r relay) *contender {
 	b.Helper()
-	warmed.Do(func() { warm(b) })
-	c := &contender{relay: r, by: by, db: db, name: harness.Unique("bench_"), dir: b.TempDir(), server: server(b, db)}
+	warmed.Do(func() { warmBroker(b) })
+	c := &contender{relay: r, program: program, db: db, name: harness.Unique("bench_"), dir: b.TempDir(), server: serverVersion(b, db)}
 	prefix := harness.Unique("enter-") + "."
-	harness.CreateTopics(b, 1, prefix+first)
+	harness.CreateTopics(b, 1, prefix+markerType)
 	p := c.start(b, c.dir, prefix)
 	r.ready(b, p)
-	insertFirst(b, db)
-	harness.NewTail(b, prefix+first).WaitRecords(b, 1)
-	end(b, p)
+	insertMarker(b, db)
+	harness.NewTail(b, prefix+markerType).WaitRecords(b, 1)
+	stop(b, p)
 	if pg, ok := db.(*harness.Postgres); ok {
 		pg.Exec(b, "SELECT pg_copy_logical_replication_slot($1, $2)", c.name, c.name+"_kept")
 	}
 	return c
 }
 
-// enterAll has outboxd enter, and Debezium with each heap unless it is left out. The last one is outboxd
+// newContenders has outboxd enter, and Debezium with each heap unless it is left out. The last one is outboxd
 // again, at the same place: for turns, not for the same time.
-func enterAll(b *testing.B, db harness.Database) []*contender {
+func newContenders(b *testing.B, db harness.Database) []*contender {
 	b.Helper()
-	all := []*contender{enter(b, db, ours, outboxd{})}
+	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
 	for _, heap := range heaps() {
-		all = append(all, enter(b, db, theirs+heap.note, debezium{heap: heap.size}))
+		all = append(all, newContender(b, db, byDebezium+heap.suffix, debezium{heap: heap.size}))
 	}
-	return append(all, all[0].control())
+	return append(all, all[0].rerun())
 }
 
-// withoutControl leaves outboxd's second turn out.
-func withoutControl(all []*contender) []*contender { return all[:len(all)-1] }
+// withoutRerun leaves outboxd's second turn out.
+func withoutRerun(all []*contender) []*contender { return all[:len(all)-1] }
 
-// control is the same contender once more.
-func (c *contender) control() *contender {
-	again := *c
-	again.by = control
-	return &again
+// rerun is the same contender once more.
+func (c *contender) rerun() *contender {
+	clone := *c
+	clone.program = byRerun
+	return &clone
 }
 
 // sample is one of its turns.
-func (c *contender) sample(work string) Sample { return Sample{Work: work, By: c.by, Server: c.server} }
+func (c *contender) sample(workloadName string) Sample {
+	return Sample{Workload: workloadName, Program: c.program, Server: c.server}
+}
 
-// server names a database server with its version.
-func server(b *testing.B, db harness.Database) string {
+// serverVersion names a database server with its version.
+func serverVersion(b *testing.B, db harness.Database) string {
 	b.Helper()
 	name, version := "MySQL", ""
 	if db.Dialect() == load.Postgres {
 		name = "PostgreSQL"
 	}
-	ask := map[load.Dialect]string{load.Postgres: "SHOW server_version", load.MySQL: "SELECT version()"}[db.Dialect()]
-	if err := db.SQL().QueryRowContext(b.Context(), ask).Scan(&version); err != nil {
+	query := map[load.Dialect]string{load.Postgres: "SHOW server_version", load.MySQL: "SELECT version()"}[db.Dialect()]
+	if err := db.SQL().QueryRowContext(b.Context(), query).Scan(&version); err != nil {
 		b.Fatal(err)
 	}
 	version, _, _ = strings.Cut(version, "-")
@@ -93,8 +95,8 @@ func (c *contender) start(b *testing.B, dir, prefix string) *harness.Process {
 	return c.relay.start(b, c.db, c.name, dir, prefix)
 }
 
-// again starts the relay at the place that enter kept.
-func (c *contender) again(b *testing.B, prefix string) *harness.Process {
+// restart starts the relay at the place that enter kept.
+func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 	b.Helper()
 	dir := b.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(c.dir)); err != nil {
@@ -110,8 +112,8 @@ func (c *contender) again(b *testing.B, prefix string) *harness.Process {
 	return c.start(b, dir, prefix)
 }
 
-// end has a relay stop in its own time: what it keeps is complete then.
-func end(b *testing.B, p *harness.Process) {
+// stop has a relay stop in its own time: what it keeps is complete then.
+func stop(b *testing.B, p *harness.Process) {
 	b.Helper()
 	p.Signal(syscall.SIGTERM)
 	p.Wait(b)
@@ -124,13 +126,13 @@ func (o outboxd) start(b *testing.B, db harness.Database, name, dir, prefix stri
 	b.Helper()
 	source := db.URL("cdc")
 	if db.Service() == "mysql" {
-		source += "?ssl-mode=DISABLED" // as Debezium's connection
+		source += "?ssl-mode=DISABLED" // to match Debezium's connection
 	}
 	env := map[string]string{
 		"OUTBOXD_SOURCE_URL": source, "OUTBOXD_NAME": strings.ReplaceAll(name, "_", "-"), "OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(b), ","),
 		"OUTBOXD_CHECKPOINT": "file:outboxd.checkpoint", "OUTBOXD_TOPIC": prefix + "{aggregate_type}",
 	}
-	if o["OUTBOXD_DELIVERY"] != "" { // the place is in Kafka then
+	if o["OUTBOXD_DELIVERY"] != "" { // exactly-once needs a checkpoint topic
 		env["OUTBOXD_CHECKPOINT"] = "kafka:" + prefix + "checkpoints"
 		harness.DeleteTopicsLater(b, prefix+"checkpoints")
 	}

@@ -10,53 +10,49 @@ import (
 	"slices"
 )
 
-// Who did the work.
+// Program labels, as shown in the tables.
 const (
-	ours    = "outboxd"
-	control = "outboxd again" // in the same round: what the measuring itself is worth
-	once    = "outboxd, exactly once"
-	theirs  = "Debezium"
-	limit   = "the limit" // reads the same log and does nothing with it
-	// producer writes as many events to the same broker and reads no log.
-	producer = "Kafka's ProducerPerformance"
-	// withHeap follows theirs, before the size, for each heap but the first.
-	withHeap = ", heap "
+	byOutboxd      = "outboxd"
+	byRerun        = "outboxd rerun" // a second run in the same round, to show the noise
+	byExactlyOnce  = "outboxd, exactly once"
+	byDebezium     = "Debezium"
+	byRawReader    = "raw reader"          // reads the same log and discards it
+	byProducerPerf = "ProducerPerformance" // writes as many records without reading a log
+	heapSuffix     = ", heap "             // joins byDebezium and any heap size but the first
 )
 
-// Sample is what one run of one program gave. What a run does not measure is 0.
+// Sample is the result of one run of one program. Unmeasured fields are zero.
 type Sample struct {
-	Work    string `json:"work"` // see works
-	By      string `json:"by"`
-	Round   int    `json:"round"` // from 1; those of one round are compared
-	Machine string `json:"machine"`
-	Server  string `json:"server,omitempty"` // of the database
-	Heap    string `json:"heap,omitempty"`   // of Debezium
-	Events  int    `json:"events,omitempty"`
-	Before  int    `json:"before,omitempty"` // of them were in Kafka when the first was seen
+	Workload string `json:"work"` // see workloads
+	Program  string `json:"by"`
+	Round    int    `json:"round"` // starts at 1; ratios compare samples of the same round
+	Machine  string `json:"machine"`
+	Server   string `json:"server,omitempty"` // database name and version
+	Heap     string `json:"heap,omitempty"`   // Debezium's heap sizes, separated by commas
+	Events   int    `json:"events,omitempty"`
+	Before   int    `json:"before,omitempty"` // events already in Kafka when timing began
 
-	Start float64 `json:"start_s,omitempty"`     // from the process's start to its first event in Kafka
-	Boot  float64 `json:"start_cpu_s,omitempty"` // of the process until then
-	Took  float64 `json:"took_s,omitempty"`      // from there to the last event
-	CPU   float64 `json:"cpu_s,omitempty"`       // of the process in that time
-	Peak  float64 `json:"peak_mib,omitempty"`    // most memory resident
-	Now   float64 `json:"rss_mib,omitempty"`     // memory resident at the end
+	Start    float64 `json:"start_s,omitempty"`     // from process start to the first event in Kafka
+	StartCPU float64 `json:"start_cpu_s,omitempty"` // CPU time during Start
+	Elapsed  float64 `json:"took_s,omitempty"`      // from the first event to the last
+	CPU      float64 `json:"cpu_s,omitempty"`       // CPU time during Elapsed
+	PeakRSS  float64 `json:"peak_mib,omitempty"`
+	RSS      float64 `json:"rss_mib,omitempty"` // at the end of the run
 
-	Allocations float64 `json:"allocations,omitempty"` // of outboxd's process, its start included
+	Allocations float64 `json:"allocations,omitempty"` // outboxd only, including startup
 
-	P50 float64 `json:"p50_ms,omitempty"` // from the commit's return to the consumer
+	P50 float64 `json:"p50_ms,omitempty"` // latency from commit to consumer
 	P99 float64 `json:"p99_ms,omitempty"`
 	Max float64 `json:"max_ms,omitempty"`
 
-	Spent float64 `json:"spent_s"` // since the sample before: with all that prepared this one
-
-	Missing  int `json:"missing,omitempty"`
-	Repeated int `json:"repeated,omitempty"`
-	Inverted int `json:"inverted,omitempty"`
+	Missing    int `json:"missing,omitempty"`
+	Duplicates int `json:"repeated,omitempty"`
+	Reordered  int `json:"inverted,omitempty"`
 }
 
-// forget takes the samples of one kind of work out of a file, which need not be there.
-func forget(file, work string) error {
-	all, err := read(file)
+// removeWorkload deletes a workload's samples from file, if the file exists.
+func removeWorkload(file, workloadName string) error {
+	all, err := readSamples(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -67,15 +63,15 @@ func forget(file, work string) error {
 		return err
 	}
 	for _, s := range all {
-		if s.Work != work {
-			err = errors.Join(err, s.add(file))
+		if s.Workload != workloadName {
+			err = errors.Join(err, s.appendTo(file))
 		}
 	}
 	return err
 }
 
-// add appends the sample to a file of JSON lines.
-func (s Sample) add(file string) error {
+// appendTo appends the sample to a file of JSON lines.
+func (s Sample) appendTo(file string) error {
 	line, err := json.Marshal(s)
 	if err != nil {
 		return err
@@ -88,7 +84,7 @@ func (s Sample) add(file string) error {
 	return errors.Join(err, f.Close())
 }
 
-func read(file string) ([]Sample, error) {
+func readSamples(file string) ([]Sample, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
@@ -106,52 +102,52 @@ func read(file string) ([]Sample, error) {
 	return all, lines.Err()
 }
 
-// of picks the runs of one kind of work by one program.
-func of(samples []Sample, work, by string) []Sample {
-	var some []Sample
+// filterSamples returns the runs of one workload by one program.
+func filterSamples(samples []Sample, workloadName, program string) []Sample {
+	var matching []Sample
 	for _, s := range samples {
-		if s.Work == work && s.By == by {
-			some = append(some, s)
+		if s.Workload == workloadName && s.Program == program {
+			matching = append(matching, s)
 		}
 	}
-	return some
+	return matching
 }
 
-// programs are those who did a kind of work, in the order of their first turns.
-func programs(samples []Sample, work string) []string {
+// programs lists the programs that ran a workload, in order of their first run.
+func programs(samples []Sample, workloadName string) []string {
 	var names []string
 	for _, s := range samples {
-		if s.Work == work && !slices.Contains(names, s.By) {
-			names = append(names, s.By)
+		if s.Workload == workloadName && !slices.Contains(names, s.Program) {
+			names = append(names, s.Program)
 		}
 	}
 	return names
 }
 
-// figure is one number of a sample; 0: it has none.
+// figure extracts one number from a sample, or 0 if it was not measured.
 type figure func(Sample) float64
 
-func rate(s Sample) float64        { return over(float64(s.Events-s.Before), s.Took) }
-func cpu(s Sample) float64         { return over(s.CPU*1e6, float64(s.Events-s.Before)) }
-func cpuAll(s Sample) float64      { return over((s.CPU+s.Boot)*1e6, float64(s.Events)) }
-func allocations(s Sample) float64 { return over(s.Allocations, float64(s.Events)) }
-func core(s Sample) float64        { return over(100*s.CPU, s.Took) }
-func peak(s Sample) float64        { return s.Peak }
-func memory(s Sample) float64      { return s.Now }
-func started(s Sample) float64     { return s.Start }
-func p50(s Sample) float64         { return s.P50 }
-func p99(s Sample) float64         { return s.P99 }
-func most(s Sample) float64        { return s.Max }
+func rate(s Sample) float64           { return divide(float64(s.Events-s.Before), s.Elapsed) }
+func cpuPerMillion(s Sample) float64  { return divide(s.CPU*1e6, float64(s.Events-s.Before)) }
+func cpuWithStartup(s Sample) float64 { return divide((s.CPU+s.StartCPU)*1e6, float64(s.Events)) }
+func allocations(s Sample) float64    { return divide(s.Allocations, float64(s.Events)) }
+func cpuPercent(s Sample) float64     { return divide(100*s.CPU, s.Elapsed) }
+func peakRSS(s Sample) float64        { return s.PeakRSS }
+func rss(s Sample) float64            { return s.RSS }
+func startupTime(s Sample) float64    { return s.Start }
+func p50(s Sample) float64            { return s.P50 }
+func p99(s Sample) float64            { return s.P99 }
+func maxLatency(s Sample) float64     { return s.Max }
 
-func over(a, b float64) float64 {
+func divide(a, b float64) float64 {
 	if b == 0 {
 		return 0
 	}
 	return a / b
 }
 
-// spread is the median of some runs, the least and the most.
-type spread struct{ median, least, most float64 }
+// spread is the median and range of several runs.
+type spread struct{ median, low, high float64 }
 
 func spreadOf(samples []Sample, f figure) spread {
 	var all []float64
@@ -160,10 +156,10 @@ func spreadOf(samples []Sample, f figure) spread {
 			all = append(all, v)
 		}
 	}
-	return middle(all)
+	return summarize(all)
 }
 
-// ratio compares a with b round by round: what disturbs the machine for a while disturbs both.
+// ratio divides a by b round by round, which cancels out temporary load on the machine.
 func ratio(a, b []Sample, f figure) spread {
 	base := make(map[int]float64)
 	for _, s := range b {
@@ -171,14 +167,14 @@ func ratio(a, b []Sample, f figure) spread {
 	}
 	var all []float64
 	for _, s := range a {
-		if v := over(f(s), base[s.Round]); v != 0 {
+		if v := divide(f(s), base[s.Round]); v != 0 {
 			all = append(all, v)
 		}
 	}
-	return middle(all)
+	return summarize(all)
 }
 
-func middle(all []float64) spread {
+func summarize(all []float64) spread {
 	if len(all) == 0 {
 		return spread{}
 	}

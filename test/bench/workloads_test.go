@@ -8,11 +8,11 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// BenchmarkStart has one event wait for the start of the process.
+// BenchmarkStart measures the time from process start until one waiting event is in Kafka.
 func BenchmarkStart(b *testing.B) {
 	db := newPostgres(b)
-	contenders := enterAll(b, db)
-	fillPostgres(b, db, shape{n: 1, each: 1})
+	contenders := newContenders(b, db)
+	fillPostgres(b, db, backlogShape{n: 1, perTx: 1})
 	l := newBacklog(b, "start", db)
 	for round := range *rounds {
 		for _, c := range contenders {
@@ -21,23 +21,23 @@ func BenchmarkStart(b *testing.B) {
 	}
 }
 
-// BenchmarkIdle has a server on which nothing happens, and then one where another table of the database is written
-// to, in some 5,000 transactions a second, while the outbox is idle. All relays are measured at the same time.
+// BenchmarkIdle measures all relays concurrently with an idle outbox: first on an idle server,
+// then with about 5,000 transactions per second on another table.
 func BenchmarkIdle(b *testing.B) {
 	db := newPostgres(b)
 	db.Exec(b, "CREATE TABLE busy (id bigint, filler text)")
-	all := enterAll(b, db)
-	all[len(all)-1] = enter(b, db, control, outboxd{"OUTBOXD_START": "now"}) // with a slot of its own
+	all := newContenders(b, db)
+	all[len(all)-1] = newContender(b, db, byRerun, outboxd{"OUTBOXD_START": "now"}) // needs a separate slot
 	processes := make([]*harness.Process, len(all))
 	for i, c := range all {
 		prefix := harness.Unique("watch-") + "."
-		harness.CreateTopics(b, 1, prefix+first) // for what those who entered later have left behind its place
-		processes[i] = c.again(b, prefix)
+		harness.CreateTopics(b, 1, prefix+markerType) // for the markers of later contenders
+		processes[i] = c.restart(b, prefix)
 		c.ready(b, processes[i])
-		defer end(b, processes[i])
+		defer stop(b, processes[i])
 	}
-	time.Sleep(10 * time.Second) // what a start brings with it is over
-	watch := func(work string, events int, during func()) {
+	time.Sleep(10 * time.Second) // let startup work finish
+	watch := func(workloadName string, events int, during func()) {
 		for round := range *rounds {
 			used, began := make([]time.Duration, len(all)), time.Now()
 			for i, p := range processes {
@@ -46,9 +46,9 @@ func BenchmarkIdle(b *testing.B) {
 			during()
 			took := time.Since(began).Seconds()
 			for i, p := range processes {
-				s := all[i].sample(work)
-				s.Events, s.Took, s.CPU = events, took, (harness.CPU(p.PID()) - used[i]).Seconds()
-				s.Now = float64(p.Memory(b)) / (1 << 20)
+				s := all[i].sample(workloadName)
+				s.Events, s.Elapsed, s.CPU = events, took, (harness.CPU(p.PID()) - used[i]).Seconds()
+				s.RSS = float64(p.Memory(b)) / (1 << 20)
 				record(b, round, s)
 			}
 		}
@@ -67,13 +67,12 @@ func BenchmarkIdle(b *testing.B) {
 	})
 }
 
-// BenchmarkForeignMySQL has the log hold 1,000,000 rows of another table, and
-// an event after each thousand of them.
+// BenchmarkForeignMySQL reads a binlog with 1,000,000 rows of another table and one event per thousand.
 func BenchmarkForeignMySQL(b *testing.B) {
 	db := harness.NewMySQL(b, "mysql")
 	db.CreateOutbox(b, harness.Debezium)
 	db.Exec(b, "CREATE TABLE busy (id INT, filler VARCHAR(200))")
-	all := enterAll(b, db)
+	all := newContenders(b, db)
 	db.Exec(b, "FLUSH BINARY LOGS")
 	db.Exec(b, fmt.Sprintf(`CREATE PROCEDURE fill(n INT) BEGIN
 		DECLARE i INT DEFAULT 0;
@@ -83,16 +82,16 @@ func BenchmarkForeignMySQL(b *testing.B) {
 			INSERT INTO outbox VALUES (uuid(), '%s', 'one', 'created', JSON_OBJECT('seq', i));
 			COMMIT;
 			SET i = i + 1;
-		END WHILE; END`, kind))
+		END WHILE; END`, backlogType))
 	db.Exec(b, "CALL fill(1000)")
-	newBacklog(b, "foreign-mysql", db).turns(b, all, func() time.Duration { return copyLog(b, db) })
+	newBacklog(b, "foreign-mysql", db).runRounds(b, all, func() time.Duration { return copyBinlog(b, db) })
 }
 
-// BenchmarkGrowth has backlogs of other sizes, on more partitions and with more aggregates.
+// BenchmarkGrowth varies the number of events, aggregates and partitions.
 func BenchmarkGrowth(b *testing.B) {
 	for _, c := range []struct {
 		events, aggregates int
-		partitions         []int32 // one drain on each
+		partitions         []int32 // one run for each count
 	}{
 		{100_000, 10_000, []int32{6}},
 		{3_000_000, 10_000, []int32{6}},
@@ -101,13 +100,13 @@ func BenchmarkGrowth(b *testing.B) {
 		{500_000, 10_000, []int32{1, 100, 1000}},
 	} {
 		db := newPostgres(b)
-		relay := enter(b, db, ours, outboxd{})
+		relay := newContender(b, db, byOutboxd, outboxd{})
 		n := c.events * *events / 500_000
-		fillPostgres(b, db, shape{n: n, each: 10, aggregates: c.aggregates})
+		fillPostgres(b, db, backlogShape{n: n, perTx: 10, aggregates: c.aggregates})
 		for _, partitions := range c.partitions {
-			l := &backlog{work: "growth", n: n, partitions: partitions}
+			l := &backlog{workload: "growth", n: n, partitions: partitions}
 			s := l.drain(b, relay)
-			s.By = fmt.Sprintf("%s events of %s aggregates, partitions: %d", number(float64(n)), number(float64(c.aggregates)), partitions)
+			s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(n)), formatNumber(float64(c.aggregates)), partitions)
 			record(b, 0, s)
 		}
 	}

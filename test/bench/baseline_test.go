@@ -23,15 +23,15 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// How a raw reader waits. Which is faster depends on the machine.
+// How the raw reader waits for data. The faster mode depends on the machine.
 const (
-	woken    = iota // by the kernel, once 256 KiB are here (SO_RCVLOWAT)
-	sleeping        // for 4 ms before each read: the window is full then, and the server sends few large packets
+	waitLowWater = iota // until 256 KiB have arrived (SO_RCVLOWAT)
+	waitSleep           // 4 ms before each read, so that the window fills and the server sends large packets
 )
 
-// readRaw reads the n rows behind a contender's place as fast as the walsender gives them: a large
-// buffer and no decoding. It confirms nothing, so the slot stays where it is.
-func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
+// readRaw times reading the n rows after a contender's position, with a large buffer and no
+// decoding. It confirms nothing, so the slot does not advance.
+func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), harness.Patience)
 	defer cancel()
@@ -39,7 +39,7 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 	if err != nil {
 		b.Fatal(err)
 	}
-	if how == sleeping {
+	if waitMode == waitSleep {
 		config.DialFunc = (&net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
 			return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 256<<10) })
 		}}).DialContext
@@ -59,7 +59,7 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 	}
 	defer func() { _ = h.Conn.Close() }()
 	kept, seen := 0, 0
-	for h.Frontend.ReadBufferLen() > 0 { // what pgconn read ahead
+	for h.Frontend.ReadBufferLen() > 0 { // messages that pgconn has already buffered
 		m, err := h.Frontend.Receive()
 		if err != nil {
 			b.Fatal(err)
@@ -74,7 +74,7 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 	}
 	defer func() { _ = file.Close() }()
 	fd := int(file.Fd())
-	if how == woken {
+	if waitMode == waitLowWater {
 		err = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_RCVLOWAT, 256<<10)
 	}
 	if err = errors.Join(err, syscall.SetsockoptTimeval(fd, syscall.SOL_SOCKET, syscall.SO_RCVTIMEO, &syscall.Timeval{Usec: 20_000})); err != nil {
@@ -83,14 +83,14 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 	buf := make([]byte, 4<<20)
 	var began time.Time
 	for seen < n {
-		if how == sleeping {
+		if waitMode == waitSleep {
 			time.Sleep(4 * time.Millisecond)
 		}
 		got, err := syscall.Read(fd, buf[kept:])
 		if got == 0 || ctx.Err() != nil {
 			b.Fatalf("after %d rows: %v", seen, errors.Join(err, ctx.Err()))
 		}
-		got = max(got, 0) // less came than it waits for
+		got = max(got, 0) // a timeout returns -1
 		end, at := kept+got, 0
 		for end-at >= 5 {
 			length := int(binary.BigEndian.Uint32(buf[at+1:])) + 1
@@ -109,8 +109,8 @@ func readRaw(b *testing.B, c *contender, n, how int) time.Duration {
 	return time.Since(began)
 }
 
-// copyLog has the server's own mysqlbinlog copy the newest log file, which decodes nothing.
-func copyLog(b *testing.B, db *harness.MySQL) time.Duration {
+// copyBinlog times mysqlbinlog copying the newest binlog without decoding it.
+func copyBinlog(b *testing.B, db *harness.MySQL) time.Duration {
 	b.Helper()
 	host, port, _ := net.SplitHostPort(db.Addr())
 	_, file := db.LogFiles(b)
@@ -126,8 +126,8 @@ func copyLog(b *testing.B, db *harness.MySQL) time.Duration {
 
 var perSecond = regexp.MustCompile(`records sent, ([0-9.]+) records/sec`)
 
-// produce has Kafka's ProducerPerformance write n events of the backlog's size, without a database.
-// Its first records are part of the time, as ours are.
+// produce runs Kafka's ProducerPerformance with n records of the backlog's size.
+// As for the contenders, the time includes the first records.
 func produce(b *testing.B, n int) Sample {
 	b.Helper()
 	topic := harness.Unique("bench-")
@@ -154,5 +154,5 @@ func produce(b *testing.B, n int) Sample {
 		b.Fatal(err)
 	}
 	used := program.ProcessState.UserTime() + program.ProcessState.SystemTime()
-	return Sample{By: producer, Events: n, Took: float64(n) / rate, CPU: used.Seconds()}
+	return Sample{Program: byProducerPerf, Events: n, Elapsed: float64(n) / rate, CPU: used.Seconds()}
 }

@@ -12,14 +12,14 @@ import (
 
 var warmed sync.Once
 
-// warm has the broker answer small requests for a while. Its JVM compiles meanwhile what they
-// run, which would take the processors from whoever comes first, and slow down all until then.
-func warm(b *testing.B) {
+// warmBroker sends small requests until the broker's JVM has compiled their code paths.
+// Otherwise the compiler would take CPU from whichever contender runs first.
+func warmBroker(b *testing.B) {
 	b.Helper()
-	const clients, enough = 4, 30 * time.Second
+	const clients, duration = 4, 30 * time.Second
 	topic := harness.Unique("warm-")
 	harness.CreateTopics(b, partitions, topic)
-	until := time.Now().Add(enough)
+	until := time.Now().Add(duration)
 	var all sync.WaitGroup
 	for range clients {
 		client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0))
