@@ -1,10 +1,10 @@
-# A release: describe it in CHANGELOG.md, then
+# To release, update CHANGELOG.md and run:
 #
 #   git tag v1.2.3 && goreleaser release --clean --release-notes CHANGELOG.md
 #
-# The notes take the place of a list of commits. changelog.disable would leave them out as well.
+# The notes replace the generated commit list. Do not set changelog.disable, which would drop them too.
 #
-# goreleaser release --snapshot --clean does all of it but the publishing, into dist/.
+# For a dry run into dist/: goreleaser release --snapshot --clean
 version: 2
 project_name: outboxd
 before:
@@ -19,8 +19,8 @@ builds:
     ldflags: -s -w -X main.version={{ .Version }} -X main.commit={{ .ShortCommit }}
     mod_timestamp: "{{ .CommitTimestamp }}"
 archives:
-  - files: [LICENSE, README.md, CHANGELOG.md, SECURITY.md, docs/*.md, deploy/grafana/*, deploy/kubernetes/**/*, deploy/prometheus/*, deploy/systemd/*]
-sboms: # what is in each program, as CycloneDX
+  - files: [LICENSE, README.md, CHANGELOG.md, SECURITY.md, CONTRIBUTING.md, docs/*.*, docs/adr/*, deploy/grafana/*, deploy/kubernetes/**/*, deploy/prometheus/*, deploy/systemd/*]
+sboms: # a CycloneDX bill of materials for each binary
   - artifacts: binary
     cmd: go
     args: [run, "github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0", bin, -json, -output, $document, $artifact]

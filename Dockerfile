@@ -8,7 +8,7 @@ ARG VERSION=unknown COMMIT=unknown
 RUN CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT" -o /out/outboxd ./cmd/outboxd \
  && mkdir -p /out/data /out/root/tmp && chmod 1777 /out/root/tmp
 
-# Nothing but the program, the certificate authorities, and folders for the checkpoint and for temporary files.
+# Only the binary, CA certificates, and directories for a checkpoint and temporary files.
 FROM scratch
 COPY --from=build /out/root /
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -1,14 +1,14 @@
-# Postgres, Kafka and outboxd on one machine, to try it out:
+# A local trial with Postgres, Kafka and outboxd:
 #
 #   docker compose up -d --build
-#   curl -fsS --retry 60 --retry-all-errors http://127.0.0.1:8080/readyz   # rows from before the first start would ask for OUTBOXD_START
+#   curl -fsS --retry 60 --retry-all-errors http://127.0.0.1:8080/readyz   # wait: the first start needs an empty table
 #   docker compose exec postgres psql -U postgres shop -c \
 #     "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'OrderPlaced', '{\"total\": 42}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
 #   curl http://127.0.0.1:8080/status
 #
-# The passwords are for this machine alone: the published ports are bound to the loopback.
+# The passwords are for local use only. Published ports are bound to the loopback interface.
 name: outboxd
 
 services:
@@ -71,11 +71,11 @@ services:
       OUTBOXD_KAFKA_CREATE_TOPICS: "true"
       OUTBOXD_HTTP_ADDR: :8080
     ports: ["127.0.0.1:8080:8080"]
-    # No depends_on: outboxd waits for its database and its brokers by itself.
+    # No depends_on: outboxd waits for the database and the brokers.
     restart: on-failure:3
     stop_grace_period: 30s # longer than OUTBOXD_DRAIN_TIMEOUT
 
-  # docker compose --profile mysql up -d --build  brings MySQL and an outboxd of its own beside the others.
+  # To add MySQL and a second connector: docker compose --profile mysql up -d --build
   mysql:
     profiles: [mysql]
     image: mysql:9
@@ -126,7 +126,7 @@ configs:
       GRANT SELECT ON shop.outbox TO outboxd;
   outbox.sql:
     content: |
-      -- The owner of the table may make the publication; REPLICATION lets it read the log.
+      -- Owning the table lets the role create the publication; REPLICATION lets it read the WAL.
       CREATE ROLE outboxd LOGIN REPLICATION PASSWORD 'outboxd';
       GRANT CREATE ON DATABASE shop TO outboxd;
       CREATE TABLE outbox (

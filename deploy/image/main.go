@@ -1,11 +1,10 @@
-// Command image builds the container image of outboxd for amd64 and arm64, as an OCI
-// layout in a tar file, without a container engine: nothing in it but the program, the
-// certificate authorities, and folders for a checkpoint file and for temporary ones. What it
-// is set to is that of the Dockerfile.
+// Command image builds outboxd's container image for amd64 and arm64 without a container
+// engine, as an OCI layout in a tar file. The image contains only the binary, CA certificates,
+// and directories for a checkpoint and temporary files. Its configuration matches the Dockerfile.
 //
 //	go run . --source ../.. --version v1.2.3 --out outboxd.tar
 //
-// skopeo, podman and docker (load) take it from there.
+// skopeo, podman and "docker load" accept the result.
 package main
 
 import (
@@ -30,13 +29,12 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// user is nobody's on any machine, as in distroless images.
+// user is the non-root uid that distroless images use.
 const user = 65532
 
-// authorities are the files where systems keep the certificates they trust.
-var authorities = []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"}
+// caBundlePaths lists where distributions keep their CA certificates.
+var caBundlePaths = []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"}
 
-// options say what is built.
 type options struct {
 	source, version, commit, out string
 	arches                       []string
@@ -44,11 +42,11 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.source, "source", "../..", "`FOLDER` of the repository")
-	flag.StringVar(&o.version, "version", "unknown", "`VERSION` of the program")
-	flag.StringVar(&o.commit, "commit", "unknown", "`COMMIT` it is built of")
+	flag.StringVar(&o.source, "source", "../..", "repository `DIRECTORY`")
+	flag.StringVar(&o.version, "version", "unknown", "`VERSION` to embed in the binary")
+	flag.StringVar(&o.commit, "commit", "unknown", "`COMMIT` to embed in the binary")
 	flag.StringVar(&o.out, "out", "outboxd.tar", "`FILE` to write")
-	arches := flag.String("arch", "amd64,arm64", "`ARCHITECTURES`")
+	arches := flag.String("arch", "amd64,arm64", "comma-separated `ARCHITECTURES`")
 	flag.Parse()
 	o.arches = strings.Split(*arches, ",")
 	if err := build(context.Background(), o); err != nil {
@@ -57,11 +55,10 @@ func main() {
 	}
 }
 
-// build writes the image.
 func build(ctx context.Context, o options) error {
 	work, err := os.MkdirTemp("", "outboxd-image-")
 	if err != nil {
-		return fmt.Errorf("make a folder: %w", err)
+		return fmt.Errorf("create a temporary directory: %w", err)
 	}
 	defer os.RemoveAll(work) //nolint:errcheck // temporary
 	var index v1.ImageIndex = mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
@@ -70,14 +67,14 @@ func build(ctx context.Context, o options) error {
 		if err := compile(ctx, o, arch, binary); err != nil {
 			return err
 		}
-		image, err := imageOf(o, arch, binary)
+		image, err := newImage(o, arch, binary)
 		if err != nil {
-			return fmt.Errorf("make the image for %s: %w", arch, err)
+			return fmt.Errorf("build the image for %s: %w", arch, err)
 		}
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}}})
 	}
 	dir := filepath.Join(work, "layout")
-	// The layout's own index lists one image, which is the index of both: skopeo and podman refuse a choice.
+	// skopeo and podman require a single top-level entry, so nest the multi-architecture index.
 	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index})); err != nil {
 		return fmt.Errorf("write the image: %w", err)
 	}
@@ -93,7 +90,7 @@ func compile(ctx context.Context, o options, arch, binary string) error {
 	return nil
 }
 
-func imageOf(o options, arch, binary string) (v1.Image, error) {
+func newImage(o options, arch, binary string) (v1.Image, error) {
 	files, err := rootfs(binary)
 	if err != nil {
 		return nil, err
@@ -122,18 +119,18 @@ func imageOf(o options, arch, binary string) (v1.Image, error) {
 
 func must(c *v1.ConfigFile, err error) *v1.ConfigFile {
 	if err != nil {
-		panic(err) // of an image that is in memory
+		panic(err) // cannot fail for an in-memory image
 	}
 	return c
 }
 
-// rootfs is the one layer. Its times are zero, so that one source gives one image.
+// rootfs returns the image's only layer. Timestamps are zero to keep the build reproducible.
 func rootfs(binary string) ([]byte, error) {
 	program, err := os.ReadFile(binary)
 	if err != nil {
 		return nil, err
 	}
-	certificates, err := trusted()
+	certificates, err := readCABundle()
 	if err != nil {
 		return nil, err
 	}
@@ -158,16 +155,16 @@ func rootfs(binary string) ([]byte, error) {
 	return b.Bytes(), errors.Join(err, w.Close())
 }
 
-func trusted() ([]byte, error) {
-	for _, path := range authorities {
+func readCABundle() ([]byte, error) {
+	for _, path := range caBundlePaths {
 		if data, err := os.ReadFile(path); err == nil {
 			return data, nil
 		}
 	}
-	return nil, fmt.Errorf("this machine has no certificate authorities in %s", strings.Join(authorities, ", "))
+	return nil, fmt.Errorf("no CA bundle found in %s", strings.Join(caBundlePaths, ", "))
 }
 
-// pack makes a tar of the folder.
+// pack archives dir as the tar file out.
 func pack(dir, out string) (err error) {
 	f, err := os.Create(out)
 	if err != nil {

@@ -23,8 +23,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// unpacked is a tar's files by name.
-func unpacked(t *testing.T, r io.Reader) map[string]tar.Header {
+// readTar returns the entries of an archive by name, with their data in PAXRecords["content"].
+func readTar(t *testing.T, r io.Reader) map[string]tar.Header {
 	t.Helper()
 	files := map[string]tar.Header{}
 	for in := tar.NewReader(r); ; {
@@ -44,7 +44,7 @@ func unpacked(t *testing.T, r io.Reader) map[string]tar.Header {
 	}
 }
 
-func decoded[T any](t *testing.T, text string) (v T) {
+func decodeJSON[T any](t *testing.T, text string) (v T) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
 		t.Fatal(err)
@@ -52,9 +52,9 @@ func decoded[T any](t *testing.T, text string) (v T) {
 	return v
 }
 
-// The image holds the program and what it needs, and nothing else; it runs as nobody, and
-// lists one image, the index of both architectures, which is all that skopeo and podman take.
-func TestImage(t *testing.T) {
+// The image must be minimal and run as non-root. The layout must have a single top-level
+// entry, which skopeo and podman require.
+func TestImageIsMinimalAndRuns(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "outboxd.tar")
 	if err := build(t.Context(), options{source: "../..", version: "v1.2.3", commit: "abc", out: out, arches: []string{"amd64", "arm64"}}); err != nil {
 		t.Fatal(err)
@@ -64,18 +64,18 @@ func TestImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	files := unpacked(t, file)
+	files := readTar(t, file)
 	blob := func(digest v1.Hash) string { return files["blobs/sha256/"+digest.Hex].PAXRecords["content"] }
-	all := decoded[v1.IndexManifest](t, files["index.json"].PAXRecords["content"]).Manifests
+	all := decodeJSON[v1.IndexManifest](t, files["index.json"].PAXRecords["content"]).Manifests
 	if len(all) != 1 || all[0].MediaType != types.OCIImageIndex {
 		t.Fatalf("the layout lists %+v", all)
 	}
-	index := decoded[v1.IndexManifest](t, blob(all[0].Digest))
+	index := decodeJSON[v1.IndexManifest](t, blob(all[0].Digest))
 	var arches []string
 	for _, m := range index.Manifests {
 		arches = append(arches, m.Platform.Architecture)
-		manifest := decoded[v1.Manifest](t, blob(m.Digest))
-		config := decoded[v1.ConfigFile](t, blob(manifest.Config.Digest))
+		manifest := decodeJSON[v1.Manifest](t, blob(m.Digest))
+		config := decodeJSON[v1.ConfigFile](t, blob(manifest.Config.Digest))
 		c := config.Config
 		if c.User != "65532:65532" || !slices.Equal(c.Entrypoint, []string{"/outboxd"}) || !slices.Contains(c.Env, "OUTBOXD_ON_STOP=hold") ||
 			!slices.Contains(c.Env, "OUTBOXD_HTTP_ADDR=:8080") || c.Labels["org.opencontainers.image.version"] != "v1.2.3" || config.Architecture != m.Platform.Architecture {
@@ -88,17 +88,17 @@ func TestImage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		root := unpacked(t, packed)
+		root := readTar(t, packed)
 		if len(root) != 9 || root["outboxd"].Mode != 0o755 || !strings.Contains(root["etc/ssl/certs/ca-certificates.crt"].PAXRecords["content"], "BEGIN CERTIFICATE") {
-			t.Errorf("%s: the root holds %d files", m.Platform.Architecture, len(root))
+			t.Errorf("%s: unexpected root filesystem with %d entries", m.Platform.Architecture, len(root))
 		}
 		for name, h := range root {
 			if writable := h.Uid != 0 || h.Gid != 0 || h.Mode&0o022 != 0; writable != (name == "var/lib/outboxd/" || name == "tmp/") {
-				t.Errorf("%s: %s is of %d:%d with mode %o", m.Platform.Architecture, name, h.Uid, h.Gid, h.Mode)
+				t.Errorf("%s: %s is owned by %d:%d with mode %o", m.Platform.Architecture, name, h.Uid, h.Gid, h.Mode)
 			}
 		}
 		if m.Platform.Architecture == runtime.GOARCH {
-			serves(t, unpack(t, root), c.Env)
+			requireServes(t, unpack(t, root), c.Env)
 		}
 	}
 	if !slices.Equal(arches, []string{"amd64", "arm64"}) {
@@ -106,11 +106,11 @@ func TestImage(t *testing.T) {
 	}
 }
 
-// unpack makes the image's root, with its owners where this test may give files away.
+// unpack extracts the image's root. File owners are applied only when the test runs as root.
 func unpack(t *testing.T, root map[string]tar.Header) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	for _, name := range slices.Sorted(maps.Keys(root)) { // a folder before what is in it
+	for _, name := range slices.Sorted(maps.Keys(root)) { // parents sort before their children
 		h, path := root[name], filepath.Join(dir, filepath.FromSlash(name))
 		var err error
 		if h.Typeflag == tar.TypeDir {
@@ -128,10 +128,10 @@ func unpack(t *testing.T, root map[string]tar.Header) (dir string) {
 	return dir
 }
 
-// serves runs the program from the image's root. As root that is in it, as the image's user, who
-// can write its own folders and no other. That the root may be mounted read-only, as the
-// Kubernetes base does, is not tried: it takes a mount.
-func serves(t *testing.T, dir string, env []string) {
+// requireServes runs the image's binary. As root it uses a chroot and the image's user, who must
+// be able to write only to the designated directories. A read-only root is not tested because it
+// needs a mount.
+func requireServes(t *testing.T, dir string, env []string) {
 	t.Helper()
 	command := func(env []string, args ...string) *exec.Cmd {
 		c := exec.CommandContext(t.Context(), filepath.Join(dir, "outboxd"), args...)
@@ -145,21 +145,21 @@ func serves(t *testing.T, dir string, env []string) {
 	if out, err := command(env, "version").CombinedOutput(); err != nil || !strings.Contains(string(out), "v1.2.3") {
 		t.Errorf("version: %v: %s", err, out)
 	}
-	// Without settings it says what is missing, and ends with exit code 2.
+	// Without configuration it fails and names the missing variable.
 	if out, err := command(env).CombinedOutput(); err == nil || !strings.Contains(string(out), "OUTBOXD_SOURCE_URL") {
 		t.Errorf("without settings: %v: %s", err, out)
 	}
-	// The database is not there: it waits for that, and answers.
+	// With an unreachable database it keeps running and serves HTTP.
 	env = append(env, "OUTBOXD_SOURCE_URL=postgres://u@127.0.0.1:1/d", "OUTBOXD_KAFKA_BROKERS=127.0.0.1:1", "OUTBOXD_HTTP_ADDR=127.0.0.1:0")
 	if os.Geteuid() == 0 {
-		for _, folder := range []string{"/", "/etc", "/var/lib"} {
-			out, err := command(append(env, "OUTBOXD_CHECKPOINT=file:"+folder+"/place")).CombinedOutput()
+		for _, path := range []string{"/", "/etc", "/var/lib"} {
+			out, err := command(append(env, "OUTBOXD_CHECKPOINT=file:"+path+"/checkpoint")).CombinedOutput()
 			if err == nil || !strings.Contains(string(out), "permission denied") {
-				t.Errorf("it writes to %s: %v: %s", folder, err, out)
+				t.Errorf("want permission denied for a checkpoint in %s: %v: %s", path, err, out)
 			}
 		}
 	}
-	c := command(append(env, "OUTBOXD_CHECKPOINT=file:place"))
+	c := command(append(env, "OUTBOXD_CHECKPOINT=file:checkpoint"))
 	log, err := c.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func serves(t *testing.T, dir string, env []string) {
 			continue
 		}
 		for _, path := range []string{"/livez", "/"} {
-			if code, err := asked(t, "http://"+line.Address+path); code != http.StatusOK {
+			if code, err := httpStatus(t, "http://"+line.Address+path); code != http.StatusOK {
 				t.Errorf("%s: %d, %v", path, code, err)
 			}
 		}
@@ -183,11 +183,11 @@ func serves(t *testing.T, dir string, env []string) {
 		}
 	}
 	if err := c.Wait(); err != nil {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("exit after SIGTERM: %v", err)
 	}
 }
 
-func asked(t *testing.T, url string) (code int, err error) {
+func httpStatus(t *testing.T, url string) (code int, err error) {
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {
 		return 0, err

@@ -1,4 +1,5 @@
-# All connectors of this namespace, one folder each: copy orders, change its three names and its settings, and list it here.
+# One directory per connector. To add one, copy orders/, replace "orders" in both files, edit outboxd.env,
+# create the secret as its kustomization.yaml shows, and list the directory below.
 #
 #   kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -6,9 +7,9 @@ kind: Kustomization
 resources:
   - orders
   - invoices
-  - networkpolicy.yaml # one for all
-  # - podmonitor.yaml # one for all, where the Prometheus operator is installed
+  - networkpolicy.yaml # covers every connector
+  # - podmonitor.yaml # requires the Prometheus operator
 images:
   - name: outboxd
-    newName: registry.example/outboxd # yours
-    newTag: latest # a release
+    newName: registry.example/outboxd # replace with your registry
+    newTag: latest # pin a release

@@ -1,4 +1,4 @@
-# In: probes and Prometheus. Out: names, the database, Kafka. Narrow the last rule to where yours are.
+# Allows ingress from Prometheus, and egress to DNS, the database and Kafka. Restrict the last rule to your servers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

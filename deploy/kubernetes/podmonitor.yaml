@@ -1,4 +1,4 @@
-# For the Prometheus operator; add it to resources where that is installed.
+# Enable this in kustomization.yaml if you run the Prometheus operator.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

@@ -1,2 +1,2 @@
-// Package manifests judges what deploys and releases outboxd, and holds nothing but tests.
+// Package manifests tests the deployment and release configuration.
 package manifests

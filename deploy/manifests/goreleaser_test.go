@@ -7,8 +7,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A release has notes: goreleaser reads the file they are in as a part of its changelog.
-func TestReleaseNotes(t *testing.T) {
+// goreleaser ignores the release notes file if its changelog is disabled.
+func TestReleaseNotesAreEnabled(t *testing.T) {
 	document, err := os.ReadFile("../../.goreleaser.yaml")
 	if err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// cluster is what the manifests make, by name.
+// cluster holds the resources that the kustomization generates, by name.
 type cluster struct {
 	deployments map[string]apps.Deployment
 	budgets     map[string]policy.PodDisruptionBudget
@@ -31,7 +31,7 @@ type cluster struct {
 	settings    map[string]core.ConfigMap
 }
 
-// add decodes a document strictly: an unknown field is a mistake that a cluster may let pass.
+// add decodes a document strictly, because a cluster may silently ignore a mistyped field.
 func add[T any](t *testing.T, to map[string]T, name string, document []byte) {
 	t.Helper()
 	var v T
@@ -39,12 +39,12 @@ func add[T any](t *testing.T, to map[string]T, name string, document []byte) {
 		t.Fatalf("%s: %v", name, err)
 	}
 	if _, twice := to[name]; twice {
-		t.Errorf("%s is there twice", name)
+		t.Errorf("%s is defined twice", name)
 	}
 	to[name] = v
 }
 
-func built(t *testing.T) cluster {
+func kustomize(t *testing.T) cluster {
 	t.Helper()
 	all, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), "../kubernetes")
 	if err != nil {
@@ -66,13 +66,13 @@ func built(t *testing.T) cluster {
 		case "ConfigMap":
 			add(t, c.settings, r.GetName(), document)
 		default:
-			t.Errorf("%s is of a kind that no test knows", r.GetName())
+			t.Errorf("%s has an untested kind", r.GetName())
 		}
 	}
 	return c
 }
 
-// selected names the deployments whose pods a selector finds.
+// selected returns the names of the deployments whose pods match selector.
 func (c cluster) selected(t *testing.T, selector *v1.LabelSelector) (names []string) {
 	t.Helper()
 	s, err := v1.LabelSelectorAsSelector(selector)
@@ -88,9 +88,9 @@ func (c cluster) selected(t *testing.T, selector *v1.LabelSelector) (names []str
 	return names
 }
 
-// Each connector of the list has pods, settings that outboxd takes, a secret and a budget of its own.
-func TestConnectorsInKubernetes(t *testing.T) {
-	c := built(t)
+// Each connector must have valid settings and a separate deployment, secret and disruption budget.
+func TestConnectorsAreValidAndIsolated(t *testing.T) {
+	c := kustomize(t)
 	all := slices.Sorted(maps.Keys(c.deployments))
 	if len(all) != 2 || len(c.budgets) != len(all) || len(c.settings) != len(all) {
 		t.Fatalf("%d deployments, %d budgets, %d config maps", len(all), len(c.budgets), len(c.settings))
@@ -104,44 +104,44 @@ func TestConnectorsInKubernetes(t *testing.T) {
 		}
 		pod, update := d.Spec.Template.Spec, d.Spec.Strategy.RollingUpdate
 		if *d.Spec.Replicas < 2 || update.MaxUnavailable.IntValue() != 0 || update.MaxSurge.IntValue() < 1 {
-			t.Errorf("%s: no standby, or an update that stops it first", name)
+			t.Errorf("%s: want a standby and a surge-first rolling update", name)
 		}
 		if *pod.EnableServiceLinks || *pod.AutomountServiceAccountToken || !*pod.SecurityContext.RunAsNonRoot {
-			t.Errorf("%s: the pod gets more than it needs", name)
+			t.Errorf("%s: the pod has service links, a service account token or root", name)
 		}
 		secret := pod.Volumes[0].Secret.SecretName
 		if secrets[secret] {
-			t.Errorf("%s: the secret %s is another connector's", name, secret)
+			t.Errorf("%s: the secret %s is shared with another connector", name, secret)
 		}
 		secrets[secret] = true
 		container := pod.Containers[0]
 		if container.StartupProbe == nil || container.LivenessProbe == nil || container.ReadinessProbe == nil || !*container.SecurityContext.ReadOnlyRootFilesystem {
-			t.Errorf("%s: a probe is missing, or the root may be written", name)
+			t.Errorf("%s: a probe is missing, or the root filesystem is writable", name)
 		}
 		if !slices.ContainsFunc(container.VolumeMounts, func(m core.VolumeMount) bool { return m.MountPath == "/tmp" && !m.ReadOnly }) {
-			t.Errorf("%s: outboxd verify has no folder for its temporary files", name)
+			t.Errorf("%s: outboxd verify has no writable /tmp", name)
 		}
 		if !strings.HasPrefix(container.Image, "registry.example/outboxd:") {
 			t.Errorf("%s: image %s", name, container.Image)
 		}
 		grace := time.Duration(*pod.TerminationGracePeriodSeconds) * time.Second
-		settings := c.accepted(t, container)
+		settings := c.loadConfig(t, container)
 		if settings.HTTPToken == nil {
 			t.Errorf("%s: pause, resume, skip and parked have no token in the pod", name)
 		}
 		if settings.Name != strings.TrimSuffix(name, "-outboxd") || grace < settings.DrainTimeout+10*time.Second {
-			t.Errorf("%s: the connector is called %s; it drains for %v and is killed after %v", name, settings.Name, settings.DrainTimeout, grace)
+			t.Errorf("%s: connector name %s, drain timeout %v, grace period %v; want a matching name and 10s to spare", name, settings.Name, settings.DrainTimeout, grace)
 		}
 	}
 	for name, p := range c.policies {
 		if got := c.selected(t, &p.Spec.PodSelector); !slices.Equal(got, all) || len(p.Spec.PodSelector.MatchLabels) == 0 {
-			t.Errorf("the network policy %s is for the pods of %v, and maybe of others", name, got)
+			t.Errorf("network policy %s selects %v; want exactly the outboxd pods", name, got)
 		}
 	}
 }
 
-// accepted loads what a container's environment holds, as outboxd does.
-func (c cluster) accepted(t *testing.T, container core.Container) *config.Config {
+// loadConfig parses a container's environment as outboxd does.
+func (c cluster) loadConfig(t *testing.T, container core.Container) *config.Config {
 	t.Helper()
 	var env []string
 	for _, from := range container.EnvFrom {
@@ -163,12 +163,12 @@ func (c cluster) accepted(t *testing.T, container core.Container) *config.Config
 	return settings
 }
 
-// secret makes the file that stands for one of the container's, as the secret's key of that name gives it.
+// secret creates a local stand-in for a file mounted from the container's secret.
 func secret(t *testing.T, container core.Container, file string) string {
 	t.Helper()
-	folder, key := path.Split(file)
-	if folder != container.VolumeMounts[0].MountPath+"/" {
-		t.Errorf("%s is not in the folder of the secret", file)
+	dir, key := path.Split(file)
+	if dir != container.VolumeMounts[0].MountPath+"/" {
+		t.Errorf("%s is outside the secret's mount path", file)
 	}
 	at := filepath.Join(t.TempDir(), key)
 	if err := os.WriteFile(at, []byte(map[string]string{"source-url": "postgres://relay@db/shop", "http-token": "some-random-text"}[key]), 0o600); err != nil {
@@ -177,8 +177,7 @@ func secret(t *testing.T, container core.Container, file string) string {
 	return at
 }
 
-// The one PodMonitor finds the pods of all connectors, by the name of their port.
-func TestPodMonitor(t *testing.T) {
+func TestPodMonitorScrapesEveryConnector(t *testing.T) {
 	document, err := filesys.MakeFsOnDisk().ReadFile("../kubernetes/podmonitor.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -198,13 +197,13 @@ func TestPodMonitor(t *testing.T) {
 	if err := yaml.UnmarshalStrict(document, &m); err != nil {
 		t.Fatal(err)
 	}
-	c := built(t)
+	c := kustomize(t)
 	if got := c.selected(t, &m.Spec.Selector); len(got) != len(c.deployments) {
-		t.Errorf("it finds %v", got)
+		t.Errorf("selected %v, want every deployment", got)
 	}
 	for _, d := range c.deployments {
 		if port := d.Spec.Template.Spec.Containers[0].Ports[0].Name; m.Spec.Endpoints[0].Port != port {
-			t.Errorf("it asks port %s, the pod has %s", m.Spec.Endpoints[0].Port, port)
+			t.Errorf("scraped port = %s, want %s", m.Spec.Endpoints[0].Port, port)
 		}
 	}
 }

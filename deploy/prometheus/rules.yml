@@ -1,86 +1,87 @@
-# Alerts of outboxd. Each names what to read. Check a change: promtool test rules deploy/prometheus/rules_test.yml
+# Alert rules for outboxd; see docs/monitoring.md#alerts. Test changes with "make test-rules".
+# Adjust the lag and retained-log thresholds to your consumers and your disk.
 groups:
   - name: outboxd
     rules:
-      # With OUTBOXD_ON_STOP=hold, as the container image sets it. Else the process ends, and OutboxdDown comes.
+      # Needs OUTBOXD_ON_STOP=hold, the image's default. Otherwise the process exits and OutboxdDown fires.
       - alert: OutboxdStopped
         expr: outboxd_stopped == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.name }} stopped: {{ $labels.code }}"
-          description: "It is held, and someone must act. See the section {{ $labels.code }} of docs/operations.md."
+          description: "The instance is held and needs an operator. Run outboxd status, and look up {{ $labels.code }} in docs/errors.md."
       - alert: OutboxdLag
         expr: max by (name) (outboxd_lag_seconds and on (name, instance) outboxd_active == 1) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} is {{ $value | humanizeDuration }} behind"
-          description: "The page of the instance, or /status, says what blocks it."
+          description: "Run outboxd status to see what blocks it. See docs/runbooks.md#lag-is-growing."
       - alert: OutboxdNoActive
         expr: max by (name) (outboxd_active) == 0
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "nobody publishes {{ $labels.name }}"
-          description: "No instance is active: all start, wait, stand by, are paused or held, or have stopped. /status says why and since when."
+          summary: "{{ $labels.name }} has no active instance"
+          description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause."
       - alert: OutboxdTwoActive
         expr: sum by (name) (outboxd_active) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} instances of {{ $labels.name }} are active"
-          description: "They read different servers under one name, or a partition hides one from the lease. See Standby in docs/operations.md."
+          description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
       - alert: OutboxdAbsent
         expr: absent(outboxd_up)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "no outboxd is scraped"
-          description: "No instance runs, or Prometheus does not reach its /metrics."
+          summary: "no outboxd instance is being scraped"
+          description: "No instance is running, or Prometheus cannot reach /metrics."
       - alert: OutboxdDown
         expr: (count by (name) (max_over_time(outboxd_up[1d]))) unless on (name) (count by (name) (outboxd_up))
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.name }} was there within the last day and is gone"
-          description: "Its process ended or is not reached. The last line of its log carries a code. Silence this for a connector that was removed: it ends after a day."
+          summary: "{{ $labels.name }} is down"
+          description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
       - alert: OutboxdRestarts
         expr: sum by (name, reason) (increase(outboxd_restarts_total[15m])) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }} is interrupted again and again by its {{ $labels.reason }}"
-          description: "The page of the instance shows the last warnings."
+          summary: "{{ $labels.name }} keeps restarting after {{ $labels.reason }} errors"
+          description: "Read the recent warnings in the log or on the status page."
       - alert: OutboxdSaveFails
         expr: outboxd_unsaved_events > 0 and outboxd_checkpoint_age_seconds > 60
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }} can't save its checkpoint"
-          description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status: the checkpoint store fails, or an earlier event is waiting."
+          summary: "{{ $labels.name }} cannot save its checkpoint"
+          description: "The checkpoint store is failing, or an earlier event is waiting. A crash would duplicate the unsaved events, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status."
       - alert: OutboxdRetainedLog
         expr: max by (name) (outboxd_source_retained_bytes) > 5 * 1024 * 1024 * 1024
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the database keeps {{ $value | humanize1024 }}B of log for {{ $labels.name }}"
-          description: "Set the bound to what the database's disk bears. See Disk in docs/operations.md; /status names an open transaction that holds log."
+          summary: "the database retains {{ $value | humanize1024 }}B of log for {{ $labels.name }}"
+          description: "Run outboxd status to check for lag or a long transaction. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
       - alert: OutboxdTimeToLimit
         expr: min by (name) (outboxd_source_seconds_to_limit) < 4 * 3600
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "in {{ $value | humanizeDuration }} the database drops log that {{ $labels.name }} needs"
-          description: "Let it catch up, or raise the limit, before the place is lost. See Disk in docs/operations.md."
+          summary: "in {{ $value | humanizeDuration }} the database will discard log that {{ $labels.name }} needs"
+          description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
       - alert: OutboxdParked
         expr: max by (name) (outboxd_parked_events) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} events of {{ $labels.name }} are parked"
-          description: "Events that Kafka refused, and those of their aggregates behind them, wait for a decision. See Dead letters in docs/operations.md: outboxd parked list."
+          description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/runbooks.md#dead-letters."
       - alert: OutboxdCertificate
         expr: outboxd_tls_certificate_expiry_seconds < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "the certificate {{ $labels.name }} shows to Kafka runs out in {{ $value | humanizeDuration }}"
-          description: "Replace the file of OUTBOXD_KAFKA_TLS_CERT_FILE; it is read at the next connect."
+          summary: "the Kafka client certificate of {{ $labels.name }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace the file at OUTBOXD_KAFKA_TLS_CERT_FILE. No restart is needed."

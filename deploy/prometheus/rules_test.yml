@@ -2,7 +2,7 @@
 rule_files: [rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: a healthy pair alerts nobody
+  - name: a healthy pair raises no alert
     interval: 1m
     input_series:
       - {series: 'outboxd_up{name="orders",instance="a"}', values: '1x30'}
@@ -61,8 +61,8 @@ tests:
           - exp_labels: {severity: critical, name: orders, instance: a, code: position_lost}
             exp_annotations:
               summary: "orders stopped: position_lost"
-              description: "It is held, and someone must act. See the section position_lost of docs/operations.md."
-  - name: lag of the active one
+              description: "The instance is held and needs an operator. Run outboxd status, and look up position_lost in docs/errors.md."
+  - name: lag on the active instance
     interval: 1m
     input_series:
       - {series: 'outboxd_active{name="orders",instance="a"}', values: '1x10'}
@@ -77,8 +77,8 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "orders is 1m 30s behind"
-              description: "The page of the instance, or /status, says what blocks it."
-  - name: nobody active
+              description: "Run outboxd status to see what blocks it. See docs/runbooks.md#lag-is-growing."
+  - name: no active instance
     interval: 1m
     input_series:
       - {series: 'outboxd_active{name="orders",instance="a"}', values: '0x10'}
@@ -92,8 +92,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
-              summary: "nobody publishes orders"
-              description: "No instance is active: all start, wait, stand by, are paused or held, or have stopped. /status says why and since when."
+              summary: "orders has no active instance"
+              description: "Every instance is starting, waiting, on standby, paused or held. Run outboxd status for the cause."
   - name: two active
     interval: 1m
     input_series:
@@ -109,7 +109,7 @@ tests:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
               summary: "2 instances of orders are active"
-              description: "They read different servers under one name, or a partition hides one from the lease. See Standby in docs/operations.md."
+              description: "They hold leases on different servers, so events may be duplicated. Check for two primaries or a reused connector name. See docs/guarantees.md#limits."
   - name: none scraped
     interval: 1m
     input_series:
@@ -123,9 +123,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: "no outboxd is scraped"
-              description: "No instance runs, or Prometheus does not reach its /metrics."
-  - name: one connector of two gone
+              summary: "no outboxd instance is being scraped"
+              description: "No instance is running, or Prometheus cannot reach /metrics."
+  - name: one of two connectors down
     interval: 1m
     input_series:
       - {series: 'outboxd_up{name="orders",instance="a"}', values: '1x5 stale'}
@@ -139,16 +139,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
-              summary: "orders was there within the last day and is gone"
-              description: "Its process ended or is not reached. The last line of its log carries a code. Silence this for a connector that was removed: it ends after a day."
-      - eval_time: 20h # nobody came meanwhile
+              summary: "orders is down"
+              description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
+      - eval_time: 20h # still firing
         alertname: OutboxdDown
         exp_alerts:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
-              summary: "orders was there within the last day and is gone"
-              description: "Its process ended or is not reached. The last line of its log carries a code. Silence this for a connector that was removed: it ends after a day."
-  - name: interrupted again and again
+              summary: "orders is down"
+              description: "The process exited or is unreachable. Look up the code of its last log line in docs/errors.md. For a removed connector, this alert clears after a day."
+  - name: frequent restarts
     interval: 1m
     input_series:
       - {series: 'outboxd_restarts_total{name="orders",instance="a",reason="sink"}', values: '0+2x40'}
@@ -161,8 +161,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: orders, reason: sink}
             exp_annotations:
-              summary: "orders is interrupted again and again by its sink"
-              description: "The page of the instance shows the last warnings."
+              summary: "orders keeps restarting after sink errors"
+              description: "Read the recent warnings in the log or on the status page."
   - name: saving fails
     interval: 1m
     input_series:
@@ -177,9 +177,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: orders, instance: a}
             exp_annotations:
-              summary: "orders can't save its checkpoint"
-              description: "A crash now repeats what is unsaved, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status: the checkpoint store fails, or an earlier event is waiting."
-  - name: log piles up
+              summary: "orders cannot save its checkpoint"
+              description: "The checkpoint store is failing, or an earlier event is waiting. A crash would duplicate the unsaved events, and reading stops at OUTBOXD_CHECKPOINT_MAX_EVENTS. Run outboxd status."
+  - name: retained log grows
     interval: 1m
     input_series:
       - {series: 'outboxd_source_retained_bytes{name="orders",instance="a"}', values: '6442450944x20'}
@@ -192,9 +192,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
-              summary: "the database keeps 6GiB of log for orders"
-              description: "Set the bound to what the database's disk bears. See Disk in docs/operations.md; /status names an open transaction that holds log."
-  - name: the limit is near
+              summary: "the database retains 6GiB of log for orders"
+              description: "Run outboxd status to check for lag or a long transaction. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
+  - name: needed log expires soon
     interval: 1m
     input_series:
       - {series: 'outboxd_source_seconds_to_limit{name="orders",instance="a"}', values: '3600x20'}
@@ -207,8 +207,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, name: orders}
             exp_annotations:
-              summary: "in 1h 0m 0s the database drops log that orders needs"
-              description: "Let it catch up, or raise the limit, before the place is lost. See Disk in docs/operations.md."
+              summary: "in 1h 0m 0s the database will discard log that orders needs"
+              description: "Unread events will be lost unless the connector catches up or you raise the limit. See docs/postgres.md#wal-retention or docs/mysql.md#binlog-retention."
   - name: parked
     interval: 1m
     input_series:
@@ -223,7 +223,7 @@ tests:
           - exp_labels: {severity: warning, name: orders}
             exp_annotations:
               summary: "3 events of orders are parked"
-              description: "Events that Kafka refused, and those of their aggregates behind them, wait for a decision. See Dead letters in docs/operations.md: outboxd parked list."
+              description: "Rejected events and later events of their aggregates are in the dead-letter topic. Run outboxd parked list. See docs/runbooks.md#dead-letters."
   - name: certificate
     interval: 1m
     input_series:
@@ -234,5 +234,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: orders, instance: a}
             exp_annotations:
-              summary: "the certificate orders shows to Kafka runs out in 1d 0h 0m 0s"
-              description: "Replace the file of OUTBOXD_KAFKA_TLS_CERT_FILE; it is read at the next connect."
+              summary: "the Kafka client certificate of orders expires in 1d 0h 0m 0s"
+              description: "Replace the file at OUTBOXD_KAFKA_TLS_CERT_FILE. No restart is needed."

@@ -3,17 +3,17 @@ kind: Deployment
 metadata:
   name: outboxd
 spec:
-  replicas: 2 # one is active, the other stands by; a standby is ready, so a rollout finishes
+  replicas: 2 # one active and one standby; standbys report ready, so rollouts finish
   strategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
   template:
     metadata: {}
     spec:
-      # Kubernetes sets variables for every Service; one called outboxd would look like settings of ours.
+      # A Service named outboxd would otherwise inject OUTBOXD_ variables.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 40 # above OUTBOXD_DRAIN_TIMEOUT
+      terminationGracePeriodSeconds: 40 # must exceed OUTBOXD_DRAIN_TIMEOUT
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -36,10 +36,10 @@ spec:
             - {name: OUTBOXD_HTTP_ADDR, value: ":8080"}
             - {name: OUTBOXD_SOURCE_URL_FILE, value: /run/secrets/outboxd/source-url}
             - {name: OUTBOXD_HTTP_TOKEN_FILE, value: /run/secrets/outboxd/http-token} # for pause, resume, skip and parked
-            - {name: GOMEMLIMIT, value: 200MiB} # the container's limit less a fifth
+            - {name: GOMEMLIMIT, value: 200MiB} # 80% of the memory limit
           ports:
             - {name: http, containerPort: 8080}
-          # A start may wait for a database for long; it answers /livez all the while.
+          # /livez succeeds while outboxd waits for the database or Kafka.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 1
@@ -47,10 +47,10 @@ spec:
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
-            timeoutSeconds: 6 # the engine is given 5 s to answer
+            timeoutSeconds: 6 # the engine has 5 s to respond
             failureThreshold: 3
-          # The image sets OUTBOXD_ON_STOP=hold: after a lost place or a refused event the pod stays, not ready, and
-          # kubectl exec POD -- /outboxd status says what to do.
+          # The image sets OUTBOXD_ON_STOP=hold: after a lost position or a rejected event the pod keeps
+          # running but is not ready. Diagnose it with: kubectl exec POD -- /outboxd status
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
@@ -68,8 +68,8 @@ spec:
       volumes:
         - name: secrets
           secret:
-            # Each connector names its own. Its key source-url holds OUTBOXD_SOURCE_URL, http-token a random text of
-            # 16 characters or more. A changed file is read when it is needed next.
+            # Each connector overrides this name. The secret needs the keys source-url and http-token (at least
+            # 16 random characters). Changes take effect without a restart.
             secretName: outboxd
             defaultMode: 0440
         - name: tmp

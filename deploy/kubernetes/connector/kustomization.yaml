@@ -1,4 +1,4 @@
-# What all connectors have in common. Nothing here is one by itself.
+# The base that every connector extends. Do not apply it directly.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 labels:

@@ -4,5 +4,5 @@ metadata:
   name: outboxd
 spec:
   selector:
-    matchLabels: {app.kubernetes.io/name: outboxd} # and the connector's own
+    matchLabels: {app.kubernetes.io/name: outboxd} # each connector adds its instance label
   maxUnavailable: 1
