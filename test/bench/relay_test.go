@@ -11,27 +11,27 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
-// relay takes the outbox of a database to Kafka.
+// relay is a program that publishes an outbox to Kafka.
 type relay interface {
-	// start starts it in dir, where it finds what it left there, and has it write to topics of that prefix.
-	// On Postgres its slot has the name.
+	// start runs the relay with its state in dir, publishing to topics that begin with prefix.
+	// On Postgres, name is its slot.
 	start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process
-	// ready waits until it reads the log.
+	// ready waits until the relay is reading the log.
 	ready(b *testing.B, p *harness.Process)
 }
 
-// contender is a relay that has a place in the log, and can be started there again and again.
+// contender is a relay with a saved position from which it can be restarted repeatedly.
 type contender struct {
 	relay
 	program   string
 	db        harness.Database
 	name      string
-	dir       string            // what it keeps, as it was at that place
-	server    string            // name and version
-	isolation checker.Isolation // of the records that count
+	dir       string            // the relay's state at the saved position
+	server    string            // database name and version
+	isolation checker.Isolation // for reading its records
 }
 
-// newContender starts a relay, has it publish one event, and keeps the place that it has reached.
+// newContender runs a relay until it has published one event, and saves its position.
 func newContender(b *testing.B, db harness.Database, program string, r relay) *contender {
 	b.Helper()
 	warmed.Do(func() { warmBroker(b) })
@@ -49,8 +49,8 @@ func newContender(b *testing.B, db harness.Database, program string, r relay) *c
 	return c
 }
 
-// newContenders has outboxd enter, and Debezium with each heap unless it is left out. The last one is outboxd
-// again, at the same place: for turns, not for the same time.
+// newContenders returns outboxd, Debezium with each heap size, and an outboxd rerun. The rerun
+// shares the first contender's slot, so the two cannot run concurrently.
 func newContenders(b *testing.B, db harness.Database) []*contender {
 	b.Helper()
 	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
@@ -60,22 +60,20 @@ func newContenders(b *testing.B, db harness.Database) []*contender {
 	return append(all, all[0].rerun())
 }
 
-// withoutRerun leaves outboxd's second turn out.
 func withoutRerun(all []*contender) []*contender { return all[:len(all)-1] }
 
-// rerun is the same contender once more.
+// rerun returns a copy of the contender whose samples show the measurement noise.
 func (c *contender) rerun() *contender {
 	clone := *c
 	clone.program = byRerun
 	return &clone
 }
 
-// sample is one of its turns.
 func (c *contender) sample(workloadName string) Sample {
 	return Sample{Workload: workloadName, Program: c.program, Server: c.server}
 }
 
-// serverVersion names a database server with its version.
+// serverVersion returns the name and version of a database server.
 func serverVersion(b *testing.B, db harness.Database) string {
 	b.Helper()
 	name, version := "MySQL", ""
@@ -95,7 +93,7 @@ func (c *contender) start(b *testing.B, dir, prefix string) *harness.Process {
 	return c.relay.start(b, c.db, c.name, dir, prefix)
 }
 
-// restart starts the relay at the place that enter kept.
+// restart starts the relay from its saved position.
 func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 	b.Helper()
 	dir := b.TempDir()
@@ -112,14 +110,14 @@ func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 	return c.start(b, dir, prefix)
 }
 
-// stop has a relay stop in its own time: what it keeps is complete then.
+// stop shuts a relay down cleanly, so that its state is complete.
 func stop(b *testing.B, p *harness.Process) {
 	b.Helper()
 	p.Signal(syscall.SIGTERM)
 	p.Wait(b)
 }
 
-// outboxd is the binary under test with these settings beside the defaults.
+// outboxd is the binary under test, with settings that override the defaults.
 type outboxd map[string]string
 
 func (o outboxd) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
