@@ -100,7 +100,8 @@ func TestReadme(t *testing.T) {
 			harness.DeleteTopicsLater(t, topic)
 			name := path.Base(db.URL("cdc"))
 			local := strings.NewReplacer("localhost:5432/shop", db.Addr()+"/"+name, "localhost:3306/shop", db.Addr()+"/"+name,
-				"shop.outbox", name+".outbox", "localhost:9092", harness.Brokers(t)[0], "secret", "quickstart-password")
+				"shop.outbox", name+".outbox", "localhost:9092", harness.Brokers(t)[0], "secret", "quickstart-password",
+				"OUTBOXD_HTTP_ADDR=off", "OUTBOXD_HTTP_ADDR="+harness.FreeAddr(t))
 			block := func(heading, language string) string { return local.Replace(codeBlocks(t, page, heading, language)[0]) }
 
 			s.execScript(block(prepare, "sql"))
@@ -108,10 +109,16 @@ func TestReadme(t *testing.T) {
 			insert := block("Publish to Kafka", "sql")
 
 			p := s.pasteShell(block("Without Kafka", "sh"))
-			p.WaitLog(t, "active", 0)
+			p.WaitActive(t)
 			s.execScript(insert)
-			harness.Eventually(t, "the event is printed", func() bool { return strings.Contains(p.Stdout(), `"eventType":"OrderPlaced"`) })
+			harness.Eventually(t, "the event is printed", func() bool {
+				n, _ := p.Metric("outboxd_events_delivered_total")
+				return n == 1
+			})
 			p.Stop(t)
+			if !strings.Contains(p.Stdout(), `"eventType":"OrderPlaced"`) {
+				t.Errorf("stdout = %q, want the inserted event", p.Stdout())
+			}
 			if s.isPostgres() {
 				harness.Eventually(t, "the slot is released", func() bool {
 					return s.queryString("SELECT active::text FROM pg_replication_slots WHERE slot_name = 'try'") == "false"
