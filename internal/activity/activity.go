@@ -32,14 +32,14 @@ type Config struct {
 	HideKeys, ShowPayloads bool
 }
 
-// Activity is safe for concurrent use.
-type Activity struct {
+// Recorder is safe for concurrent use.
+type Recorder struct {
 	Config
 	mu     sync.Mutex
 	topics map[string]uint64
 	read   int               // events noted so far; the last is events[(read-1)%eventsKept]
 	events [eventsKept]event // in turn
-	lines  []admin.Line      // oldest first
+	lines  []admin.LogLine   // oldest first
 }
 
 // event is what is kept of a message: a copy, in memory that serves again, for every
@@ -54,10 +54,10 @@ type event struct {
 }
 
 // New makes one that has seen nothing.
-func New(c Config) *Activity { return &Activity{Config: c, topics: map[string]uint64{}} }
+func New(c Config) *Recorder { return &Recorder{Config: c, topics: map[string]uint64{}} }
 
 // Delivered counts n events delivered to a topic.
-func (a *Activity) Delivered(topic string, n int) {
+func (a *Recorder) Delivered(topic string, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, known := a.topics[topic]; !known && len(a.topics) >= topicsKept {
@@ -70,7 +70,7 @@ func (a *Activity) Delivered(topic string, n int) {
 type Route func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 
 // Watch gives route, with a look at the last messages of each batch.
-func (a *Activity) Watch(route Route) Route {
+func (a *Recorder) Watch(route Route) Route {
 	return func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 		before := len(dst)
 		out, err := route(rows, dst)
@@ -79,7 +79,7 @@ func (a *Activity) Watch(route Route) Route {
 	}
 }
 
-func (a *Activity) note(messages []sink.Message) {
+func (a *Recorder) note(messages []sink.Message) {
 	if len(messages) == 0 {
 		return
 	}
@@ -110,7 +110,7 @@ func kept(memory, b []byte) []byte {
 	return append(memory[:0], b[:min(len(b), shownMost+1)]...)
 }
 
-func (a *Activity) shown(e *event) admin.Event {
+func (a *Recorder) shown(e *event) admin.Event {
 	s := admin.Event{At: e.at, Topic: e.topic, ID: shown(e.id), Size: e.size}
 	switch {
 	case a.HideKeys:
@@ -130,8 +130,8 @@ func (a *Activity) shown(e *event) admin.Event {
 	return s
 }
 
-// Seen returns a copy, newest first.
-func (a *Activity) Seen() admin.Activity {
+// Snapshot returns a copy, newest first.
+func (a *Recorder) Snapshot() admin.Activity {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	out := admin.Activity{Lines: slices.Clone(a.lines)}
@@ -149,11 +149,11 @@ func (a *Activity) Seen() admin.Activity {
 }
 
 // Core gives core, with warnings and errors remembered.
-func (a *Activity) Core(core zapcore.Core) zapcore.Core { return &tap{core, a} }
+func (a *Recorder) Core(core zapcore.Core) zapcore.Core { return &tap{core, a} }
 
 type tap struct {
 	zapcore.Core
-	seen *Activity
+	seen *Recorder
 }
 
 // With implements zapcore.Core.
@@ -175,12 +175,12 @@ func (t *tap) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	return t.Core.Write(e, fields)
 }
 
-func (a *Activity) line(e zapcore.Entry, fields []zapcore.Field) {
+func (a *Recorder) line(e zapcore.Entry, fields []zapcore.Field) {
 	m := zapcore.NewMapObjectEncoder()
 	for _, f := range fields {
 		f.AddTo(m)
 	}
-	l := admin.Line{At: e.Time, Text: e.Message}
+	l := admin.LogLine{At: e.Time, Text: e.Message}
 	if e.LoggerName != "" {
 		l.Text = e.LoggerName + ": " + l.Text
 	}

@@ -28,7 +28,7 @@ func TestWatchKeepsTheLastEvents(t *testing.T) {
 			t.Fatalf("%v %v: the route's result was changed", out, err)
 		}
 	}
-	seen := a.Seen().Events
+	seen := a.Snapshot().Events
 	if len(seen) != eventsKept || seen[0].ID != fmt.Sprint(3*eventsKept-1) || seen[0].Size != 7 || seen[0].Key != "k" || seen[0].Payload != nil {
 		t.Errorf("%d events, newest %+v", len(seen), seen[0])
 	}
@@ -39,7 +39,7 @@ func TestWhatMayBeShown(t *testing.T) {
 	big := sink.Message{Key: []byte("kunde"), Value: []byte(strings.Repeat("é", 600)), ID: []byte{0xff}}
 	a := New(Config{HideKeys: true, ShowPayloads: true})
 	_, _ = a.Watch(route(big, sink.Message{}))(nil, nil)
-	seen := a.Seen().Events
+	seen := a.Snapshot().Events
 	if e := seen[1]; e.Key != "" || e.NoKey != "hidden" || e.ID != "\uFFFD" || *e.Payload != strings.Repeat("é", 512)+"…" {
 		t.Errorf("%+v %q", e, *e.Payload)
 	}
@@ -48,7 +48,7 @@ func TestWhatMayBeShown(t *testing.T) {
 	}
 	open := New(Config{})
 	_, _ = open.Watch(route(sink.Message{}))(nil, nil)
-	if e := open.Seen().Events[0]; e.NoKey != "no key" {
+	if e := open.Snapshot().Events[0]; e.NoKey != "no key" {
 		t.Errorf("%+v", e)
 	}
 }
@@ -62,7 +62,7 @@ func TestTopics(t *testing.T) {
 	for i := range 2 * topicsKept {
 		a.Delivered(fmt.Sprint("t", i), 1)
 	}
-	seen := a.Seen().Topics
+	seen := a.Snapshot().Topics
 	if len(seen) != topicsKept+1 || seen[0].Topic != otherTopic || seen[1].Topic != "many" || seen[1].Delivered != 10 || seen[2].Topic != "few" {
 		t.Errorf("%d topics, first %+v", len(seen), seen[:3])
 	}
@@ -78,7 +78,7 @@ func TestLines(t *testing.T) {
 	for range 2 * linesKept {
 		log.Warn("interrupted, will try again", zap.Error(errors.New("no broker")), zap.String("code", "x"), zap.String("fix", "start it"))
 	}
-	seen := a.Seen().Lines
+	seen := a.Snapshot().Lines
 	if len(seen) != linesKept || seen[0].Code != "x" || seen[0].Text != "pipeline: interrupted, will try again: no broker: start it" {
 		t.Errorf("%d lines, newest %+v", len(seen), seen)
 	}

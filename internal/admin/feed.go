@@ -9,19 +9,19 @@ import (
 )
 
 const (
-	sampleEvery = 2 * time.Second
-	samplesKept = 300 // ten minutes
-	feedEvery   = time.Second
-	feedWrite   = 10 * time.Second
-	maxViewers  = 32
+	sampleInterval   = 2 * time.Second
+	maxSamples       = 300 // ten minutes
+	feedInterval     = time.Second
+	feedWriteTimeout = 10 * time.Second
+	maxViewers       = 32
 )
 
 // Activity is what the page shows beside the status: the only part that names
 // keys, and payloads where they are allowed. Newest first.
 type Activity struct {
-	Topics []Topic `json:"topics"`
-	Events []Event `json:"events"`
-	Lines  []Line  `json:"lines"`
+	Topics []Topic   `json:"topics"`
+	Events []Event   `json:"events"`
+	Lines  []LogLine `json:"lines"`
 }
 
 // Topic counts events that were delivered.
@@ -41,8 +41,8 @@ type Event struct {
 	Payload *string   `json:"payload,omitempty"`
 }
 
-// Line is a warning or an error of the log.
-type Line struct {
+// LogLine is a warning or an error of the log.
+type LogLine struct {
 	At   time.Time `json:"at"`
 	Code string    `json:"code,omitempty"`
 	Text string    `json:"text"`
@@ -58,7 +58,7 @@ type sample struct {
 // samples remembers the last ten minutes, whether or not somebody looks.
 type samples struct {
 	mu        sync.Mutex
-	kept      []sample
+	points    []sample
 	at        time.Time
 	delivered uint64
 }
@@ -71,21 +71,21 @@ func (s *samples) add(r Report, now time.Time) {
 		rate = float64(r.EventsDelivered-s.delivered) / d
 	}
 	s.at, s.delivered = now, r.EventsDelivered
-	if len(s.kept) == samplesKept {
-		s.kept = append(s.kept[:0], s.kept[1:]...)
+	if len(s.points) == maxSamples {
+		s.points = append(s.points[:0], s.points[1:]...)
 	}
-	s.kept = append(s.kept, sample{now, r.Lag.Seconds(), rate})
+	s.points = append(s.points, sample{now, r.Lag.Seconds(), rate})
 }
 
-func (s *samples) last() []sample {
+func (s *samples) all() []sample {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]sample{}, s.kept...)
+	return append([]sample{}, s.points...)
 }
 
-// watch takes samples until ctx ends.
-func (s *Server) watch(ctx context.Context) {
-	tick := time.NewTicker(sampleEvery)
+// collectSamples takes samples until ctx ends.
+func (s *Server) collectSamples(ctx context.Context) {
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
 		s.samples.add(s.cfg.Report(), s.cfg.Now())
@@ -105,21 +105,21 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	}
 	if s.viewers.Add(1) > maxViewers {
 		s.viewers.Add(-1)
-		answer(w, http.StatusServiceUnavailable, problem{"too many viewers"})
+		writeJSON(w, http.StatusServiceUnavailable, errorResponse{"too many viewers"})
 		return
 	}
 	defer s.viewers.Add(-1)
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // a proxy must not hold it back
 	out := http.NewResponseController(w)
-	tick := time.NewTicker(feedEvery)
+	tick := time.NewTicker(feedInterval)
 	defer tick.Stop()
 	for {
-		b, err := json.Marshal(s.news())
+		b, err := json.Marshal(s.feedMessage())
 		if err != nil {
 			return
 		}
-		_ = out.SetWriteDeadline(time.Now().Add(feedWrite)) // a recorder in tests has none
+		_ = out.SetWriteDeadline(time.Now().Add(feedWriteTimeout)) // a recorder in tests has none
 		if _, err := w.Write(append(append([]byte("data: "), b...), "\n\n"...)); err != nil {
 			return
 		}
@@ -136,7 +136,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) news() any {
+func (s *Server) feedMessage() any {
 	report, now := s.cfg.Report(), s.cfg.Now()
 	a := Activity{}
 	if s.cfg.Activity != nil {
@@ -154,7 +154,7 @@ func (s *Server) news() any {
 		Samples  []sample  `json:"samples"`
 		Topics   []Topic   `json:"topics"`
 		Events   []Event   `json:"events"`
-		Lines    []Line    `json:"lines"`
-	}{now, headline, todo, status, s.cfg.Source, s.cfg.Sink, s.samples.last(),
-		append([]Topic{}, a.Topics...), append([]Event{}, a.Events...), append([]Line{}, a.Lines...)}
+		Lines    []LogLine `json:"lines"`
+	}{now, headline, todo, status, s.cfg.Source, s.cfg.Sink, s.samples.all(),
+		append([]Topic{}, a.Topics...), append([]Event{}, a.Events...), append([]LogLine{}, a.Lines...)}
 }

@@ -31,10 +31,10 @@ func pagePolicy() string {
 		hash(pageStyle), hash(pageScript))
 }
 
-// root gives the status page. Its words in braces are filled in by a plain replacement:
+// page gives the status page. Its words in braces are filled in by a plain replacement:
 // html/template calls methods by names that are not known beforehand, so a program with it keeps
 // every method of every type, and much more of it is in memory.
-func (s *Server) root(w http.ResponseWriter, r *http.Request) {
+func (s *Server) page(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/" {
 		http.NotFound(w, r)
 		return

@@ -17,12 +17,12 @@ import (
 	"go.uber.org/zap"
 )
 
-const hostile = `</script><script>alert(1)</script><img src=x onerror=alert(2)>`
+const markup = `</script><script>alert(1)</script><img src=x onerror=alert(2)>`
 
 // The policy allows exactly the style and the script that are in the page, and the page asks nobody else.
 func TestPagePolicy(t *testing.T) {
 	t.Parallel()
-	rec := ask(newServer(Report{State: active, Since: now, Name: hostile, Waits: hostile}), "GET", "127.0.0.1", "/")
+	rec := send(newServer(Report{State: active, Since: now, Name: markup, Blocker: markup}), "GET", "127.0.0.1", "/")
 	body, policy := rec.Body.String(), rec.Header().Get("Content-Security-Policy")
 	for _, tag := range []string{"style", "script"} {
 		parts := regexp.MustCompile(`(?s)<`+tag+`>(.*?)</`+tag+`>`).FindAllStringSubmatch(body, -1)
@@ -89,7 +89,7 @@ func TestFeed(t *testing.T) {
 	t.Parallel()
 	s := New(Config{
 		Report: func() Report { return Report{Name: "orders", State: active, Since: time.Now(), EventsDelivered: 7} }, Log: zap.NewNop(), Source: "postgres://a/b", Sink: "kafka k:9092",
-		Activity: func() Activity { return Activity{Events: []Event{{Topic: "order", Key: hostile}}} },
+		Activity: func() Activity { return Activity{Events: []Event{{Topic: "order", Key: markup}}} },
 	})
 	addr, err := s.Start("127.0.0.1:0")
 	if err != nil {
@@ -113,12 +113,12 @@ func TestFeed(t *testing.T) {
 		Source  string
 		Samples []sample
 		Events  []Event
-		Lines   []Line
+		Lines   []LogLine
 	}
 	if err := json.Unmarshal([]byte(strings.TrimPrefix(lines.Text(), "data: ")), &news); err != nil {
 		t.Fatal(err)
 	}
-	if news.Status.Name != "orders" || news.Source != "postgres://a/b" || news.Events[0].Key != hostile || news.Lines == nil {
+	if news.Status.Name != "orders" || news.Source != "postgres://a/b" || news.Events[0].Key != markup || news.Lines == nil {
 		t.Errorf("%+v", news)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -134,7 +134,7 @@ func TestViewersAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newServer(Report{State: active, Since: now})
 	s.viewers.Store(maxViewers)
-	if rec := ask(s, "GET", "localhost", "/events"); rec.Code != 503 || s.viewers.Load() != maxViewers {
+	if rec := send(s, "GET", "localhost", "/events"); rec.Code != 503 || s.viewers.Load() != maxViewers {
 		t.Errorf("%d with %d viewers", rec.Code, s.viewers.Load())
 	}
 }
@@ -142,10 +142,10 @@ func TestViewersAreBounded(t *testing.T) {
 func TestSamples(t *testing.T) {
 	t.Parallel()
 	var s samples
-	for i := range 2 * samplesKept {
-		s.add(Report{EventsDelivered: uint64(10 * i), Lag: time.Second}, now.Add(time.Duration(i)*sampleEvery))
+	for i := range 2 * maxSamples {
+		s.add(Report{EventsDelivered: uint64(10 * i), Lag: time.Second}, now.Add(time.Duration(i)*sampleInterval))
 	}
-	if got := s.last(); len(got) != samplesKept || got[0].Rate != 5 || got[0].Lag != 1 || !got[samplesKept-1].At.Equal(now.Add((2*samplesKept-1)*sampleEvery)) {
+	if got := s.all(); len(got) != maxSamples || got[0].Rate != 5 || got[0].Lag != 1 || !got[maxSamples-1].At.Equal(now.Add((2*maxSamples-1)*sampleInterval)) {
 		t.Errorf("%d samples, first %+v", len(got), got[0])
 	}
 }

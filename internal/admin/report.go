@@ -16,17 +16,17 @@ type Report struct {
 	Holder string // standby: who holds the lease
 	Err    error  // why the last session ended; nil once a stream is open again
 
-	Paused    *Paused   // who had it stand still; nil: nobody
-	StoppedAt *Stopped  // held: the event that it stopped at, if it is one
-	AttemptAt time.Time // held: when it makes the next attempt by itself
-	Pausing   string    // what standing still costs, as a sentence
+	Paused       *Paused        // who had it stand still; nil: nobody
+	StoppedAt    *RejectedEvent // held: the event that it stopped at, if it is one
+	RetryAt      time.Time      // held: when it makes the next attempt by itself
+	PauseWarning string         // what standing still costs, as a sentence
 
 	Read, Settled, Saved string // positions
 
-	Waits    string // what the events in flight wait for, where the sink can tell
-	WaitsFix string // what to do about it
+	Blocker    string // what the events in flight wait for, where the sink can tell
+	BlockerFix string // what to do about it
 
-	Oldest *Oldest // the event in flight that was handed to the sink first; nil: none
+	Oldest *InFlightEvent // the event in flight that was handed to the sink first; nil: none
 
 	InFlightEvents int       // read and not yet acknowledged
 	InFlightBytes  int64     // of those: key + value + headers, or what their rows hold in memory if that is more
@@ -35,19 +35,19 @@ type Report struct {
 	Lag            time.Duration
 	CaughtUp       bool
 
-	LastHeard     time.Time // last bytes from the source, heartbeats included
-	LastRead      time.Time // last batch from the source
-	TakenAt       time.Time // when the batch came that is not handed to the sink yet; zero: none
-	LastDelivered time.Time // last acknowledgement from the sink
-	LastSaved     time.Time // last save
-	SaveErr       error     // the last save failed with this; nil when saves work
-	WindowFull    bool      // as much is unsaved as may be: reading stops
+	LastReceived      time.Time // last bytes from the source, heartbeats included
+	LastRead          time.Time // last batch from the source
+	BatchPendingSince time.Time // when the batch came that is not handed to the sink yet; zero: none
+	LastDelivered     time.Time // last acknowledgement from the sink
+	LastSaved         time.Time // last save
+	SaveErr           error     // the last save failed with this; nil when saves work
+	WindowFull        bool      // as much is unsaved as may be: reading stops
 
-	RetainedBytes    int64     // of log that the database keeps for us
-	SecondsToLimit   *float64  // until the database drops log that we need; nil: it comes no nearer, or there is no limit
-	OldestOpen       string    // the oldest open transaction, which holds log; "" when there is none worth telling
-	OldestOpenSince  time.Time // when it began
-	RetentionAskedAt time.Time // when the database was asked for these; zero: it doesn't tell
+	RetainedBytes      int64     // of log that the database keeps for us
+	SecondsToLimit     *float64  // until the database drops log that we need; nil: it comes no nearer, or there is no limit
+	OldestOpen         string    // the oldest open transaction, which holds log; "" when there is none worth telling
+	OldestOpenSince    time.Time // when it began
+	RetentionCheckedAt time.Time // when the database was asked for these; zero: it doesn't tell
 
 	ParkedAggregates int      // entries of what is parked
 	ParkedEvents     int      // that wait in the dead-letter topic
@@ -74,8 +74,8 @@ type Paused struct {
 	Since  time.Time `json:"since"`
 }
 
-// Stopped is the event that the stream stopped at.
-type Stopped struct {
+// RejectedEvent is the event that the stream stopped at.
+type RejectedEvent struct {
 	Table       string `json:"table"`
 	ID          string `json:"id"`
 	Transaction string `json:"transaction"`
@@ -83,8 +83,8 @@ type Stopped struct {
 	Reason      string `json:"reason"`
 }
 
-// Oldest is an event that waits for its acknowledgement.
-type Oldest struct {
+// InFlightEvent is an event that waits for its acknowledgement.
+type InFlightEvent struct {
 	Topic     string    `json:"topic"`
 	Partition *int32    `json:"partition,omitempty"` // nil: not known yet
 	ID        string    `json:"id"`
@@ -93,7 +93,7 @@ type Oldest struct {
 	Error     string    `json:"error,omitempty"`
 }
 
-func (o *Oldest) String() string {
+func (o *InFlightEvent) String() string {
 	where := o.Topic
 	if o.Partition != nil {
 		where = fmt.Sprintf("%s/%d", o.Topic, *o.Partition)
@@ -125,8 +125,8 @@ const (
 	stopped  = "stopped"
 )
 
-// tooLong is how long nothing may happen: so it shows within a minute.
-const tooLong = 45 * time.Second
+// defaultStallLimit is how long nothing may happen: so it shows within a minute.
+const defaultStallLimit = 45 * time.Second
 
 // Limits says how long nothing may happen before an active instance no longer
 // counts as moving (I8). A zero field stands for 45 s.
@@ -136,10 +136,10 @@ type Limits struct {
 	Save   time.Duration // saves fail while events are unsaved
 }
 
-func (l Limits) orDefault() Limits {
+func (l Limits) withDefaults() Limits {
 	for _, d := range []*time.Duration{&l.Source, &l.Sink, &l.Save} {
 		if *d == 0 {
-			*d = tooLong
+			*d = defaultStallLimit
 		}
 	}
 	return l
@@ -217,8 +217,8 @@ func (l Limits) blocked(r Report, now time.Time) string {
 		}
 		if d, over := quiet(l.Sink, r.LastDelivered, begun); over {
 			reason := fmt.Sprintf("no acknowledgement from the sink for %s, %d events in flight", d, r.InFlightEvents)
-			if r.Waits != "" {
-				reason += ": " + r.Waits
+			if r.Blocker != "" {
+				reason += ": " + r.Blocker
 			}
 			if r.Oldest != nil {
 				reason += "; " + r.Oldest.String()
@@ -227,10 +227,10 @@ func (l Limits) blocked(r Report, now time.Time) string {
 		}
 		return ""
 	}
-	if d, over := quiet(l.Source, r.TakenAt); over && !r.TakenAt.IsZero() { // whatever is heard meanwhile
+	if d, over := quiet(l.Source, r.BatchPendingSince); over && !r.BatchPendingSince.IsZero() { // whatever is heard meanwhile
 		return fmt.Sprintf("what was read %s ago is not handed to the sink", d)
 	}
-	if d, over := quiet(l.Source, r.LastHeard, r.LastRead); over {
+	if d, over := quiet(l.Source, r.LastReceived, r.LastRead); over {
 		return fmt.Sprintf("nothing heard from the source for %s", d)
 	}
 	return ""
@@ -238,8 +238,8 @@ func (l Limits) blocked(r Report, now time.Time) string {
 
 // waits says what events in flight wait for, "" when the sink tells of nothing.
 func waits(r Report) string {
-	if r.Waits == "" {
+	if r.Blocker == "" {
 		return ""
 	}
-	return fmt.Sprintf("%d events wait: %s", r.InFlightEvents, r.Waits)
+	return fmt.Sprintf("%d events wait: %s", r.InFlightEvents, r.Blocker)
 }

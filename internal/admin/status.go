@@ -24,9 +24,9 @@ type Status struct {
 	Holder   string    `json:"holder,omitempty"`
 	Blocked  string    `json:"blocked,omitempty"`
 
-	Paused    *Paused   `json:"paused,omitempty"`
-	StoppedAt *Stopped  `json:"stopped_at,omitempty"`
-	AttemptAt time.Time `json:"attempt_at,omitzero"`
+	Paused    *Paused        `json:"paused,omitempty"`
+	StoppedAt *RejectedEvent `json:"stopped_at,omitempty"`
+	RetryAt   time.Time      `json:"attempt_at,omitzero"`
 	// Commands are what can be told to a connector in this state.
 	Commands []Command `json:"commands,omitempty"`
 
@@ -39,7 +39,7 @@ type Status struct {
 		Events int   `json:"events"`
 		Bytes  int64 `json:"bytes"`
 		// Oldest is told when it waits for longer than usual.
-		Oldest *Oldest `json:"oldest,omitempty"`
+		Oldest *InFlightEvent `json:"oldest,omitempty"`
 	} `json:"in_flight"`
 	UnsavedEvents int     `json:"unsaved_events"`
 	LagSeconds    float64 `json:"lag_seconds"`
@@ -71,13 +71,13 @@ type Status struct {
 
 // Command is one to run, as it is typed into a shell.
 type Command struct {
-	Run  string `json:"run"`
-	Does string `json:"does"`
+	Run         string `json:"run"`
+	Description string `json:"does"`
 }
 
 // Source is what the database keeps for the connector.
 type Source struct {
-	AskedAt           time.Time        `json:"asked_at"`
+	CheckedAt         time.Time        `json:"asked_at"`
 	RetainedBytes     int64            `json:"retained_bytes"`
 	SecondsToLimit    *float64         `json:"seconds_to_limit,omitempty"`
 	OldestTransaction *OpenTransaction `json:"oldest_transaction,omitempty"`
@@ -109,7 +109,7 @@ func newStatus(r Report, a Readiness, now time.Time) Status {
 		Ready: a.Ready, Role: a.Role, Holder: r.Holder, Blocked: a.Reason,
 		UnsavedEvents: r.UnsavedEvents, LagSeconds: r.Lag.Seconds(), CaughtUp: r.CaughtUp,
 		Error: newFailure(r.Err), Snapshot: r.Snapshot,
-		Paused: r.Paused, StoppedAt: r.StoppedAt, AttemptAt: r.AttemptAt, Commands: commands(r),
+		Paused: r.Paused, StoppedAt: r.StoppedAt, RetryAt: r.RetryAt, Commands: commands(r),
 	}
 	if r.SaveErr != nil {
 		s.SaveError = r.SaveErr.Error()
@@ -119,7 +119,7 @@ func newStatus(r Report, a Readiness, now time.Time) Status {
 	if o := r.Oldest; o != nil && now.Sub(o.Since) > unusual {
 		s.InFlight.Oldest = o
 	}
-	s.Last.Heard, s.Last.Read, s.Last.Delivered, s.Last.Saved = r.LastHeard, r.LastRead, r.LastDelivered, r.LastSaved
+	s.Last.Heard, s.Last.Read, s.Last.Delivered, s.Last.Saved = r.LastReceived, r.LastRead, r.LastDelivered, r.LastSaved
 	s.Source = newSource(r, now)
 	s.Parked.Aggregates, s.Parked.Events, s.Parked.Entries = r.ParkedAggregates, r.ParkedEvents, r.Parked
 	s.Counts.Read, s.Counts.Delivered, s.Counts.Sessions = r.EventsRead, r.EventsDelivered, r.Sessions
@@ -127,10 +127,10 @@ func newStatus(r Report, a Readiness, now time.Time) Status {
 }
 
 func newSource(r Report, now time.Time) *Source {
-	if r.RetentionAskedAt.IsZero() {
+	if r.RetentionCheckedAt.IsZero() {
 		return nil
 	}
-	s := &Source{AskedAt: r.RetentionAskedAt, RetainedBytes: r.RetainedBytes, SecondsToLimit: r.SecondsToLimit}
+	s := &Source{CheckedAt: r.RetentionCheckedAt, RetainedBytes: r.RetainedBytes, SecondsToLimit: r.SecondsToLimit}
 	if r.OldestOpen != "" {
 		s.OldestTransaction = &OpenTransaction{Name: r.OldestOpen, Since: r.OldestOpenSince, Seconds: max(0, now.Sub(r.OldestOpenSince)).Seconds()}
 	}
@@ -169,7 +169,7 @@ func commands(r Report) []Command {
 func spoken(commands []Command) string {
 	parts := make([]string, len(commands))
 	for i, c := range commands {
-		parts[i] = c.Run + " " + c.Does
+		parts[i] = c.Run + " " + c.Description
 	}
 	return strings.Join(parts, "; ") + "."
 }
@@ -183,7 +183,7 @@ func standing(head string, r Report) string {
 	if r.Err != nil {
 		text += fmt.Sprintf("; just now: %s", oneLine(r.Err))
 	}
-	return text + ". Nothing is read or published, also after a restart. " + r.Pausing + " To do: outboxd resume, when it is time."
+	return text + ". Nothing is read or published, also after a restart. " + r.PauseWarning + " To do: outboxd resume, when it is time."
 }
 
 // holding is the sentence of one that is held.
@@ -193,7 +193,7 @@ func holding(head string, r Report, now time.Time) string {
 		fix = strings.TrimRight(f.Fix, ". ") + ". "
 	}
 	return fmt.Sprintf("%s: %s. Nothing is published; it looks again by itself in %s. To do: %s%s",
-		head, oneLine(r.Err), max(0, r.AttemptAt.Sub(now)).Round(time.Second), fix, spoken(commands(r)))
+		head, oneLine(r.Err), max(0, r.RetryAt.Sub(now)).Round(time.Second), fix, spoken(commands(r)))
 }
 
 // moving is the sentence of an active one that does its work.
@@ -246,7 +246,7 @@ func sentence(r Report, a Readiness, now time.Time) string {
 		return holding(head, r, now)
 	case r.State == active && !a.Ready:
 		return fmt.Sprintf("%s but blocked: %s. %s", head, a.Reason, remedy(r))
-	case r.State == active && r.SaveErr == nil && r.Waits != "":
+	case r.State == active && r.SaveErr == nil && r.Blocker != "":
 		return fmt.Sprintf("%s, but %s. %s", head, waits(r), remedy(r))
 	case r.State == active && r.SaveErr != nil:
 		return fmt.Sprintf("%s, but the checkpoint can't be saved: %v. Mend the checkpoint store; reading stops once OUTBOXD_CHECKPOINT_MAX_EVENTS are unsaved.", head, r.SaveErr)
@@ -254,8 +254,8 @@ func sentence(r Report, a Readiness, now time.Time) string {
 		return moving(head, r)
 	case r.State == standby:
 		return fmt.Sprintf("%s: %s is the active one, this one takes over when that ends; %s", head, orElse(r.Holder, "another instance"), nothing)
-	case r.State == draining && r.Waits != "":
-		return fmt.Sprintf("%s: it stops as soon as %d events in flight are acknowledged, or when OUTBOXD_DRAIN_TIMEOUT is over, but they wait: %s. To do: %s.", head, r.InFlightEvents, r.Waits, r.WaitsFix)
+	case r.State == draining && r.Blocker != "":
+		return fmt.Sprintf("%s: it stops as soon as %d events in flight are acknowledged, or when OUTBOXD_DRAIN_TIMEOUT is over, but they wait: %s. To do: %s.", head, r.InFlightEvents, r.Blocker, r.BlockerFix)
 	case r.State == draining:
 		return fmt.Sprintf("%s: it stops as soon as %d events in flight are acknowledged; %s", head, r.InFlightEvents, nothing)
 	case r.Err == nil && r.State == stopped:
@@ -279,11 +279,11 @@ func remedy(r Report) string {
 	switch {
 	case r.SaveErr != nil && r.UnsavedEvents > 0:
 		return "Mend the checkpoint store; it goes on by itself."
-	case r.Waits != "":
-		return "To do: " + r.WaitsFix + "; it goes on by itself."
+	case r.Blocker != "":
+		return "To do: " + r.BlockerFix + "; it goes on by itself."
 	case r.InFlightEvents > 0:
 		return "See that the brokers are reachable and take writes; it goes on by itself."
-	case !r.TakenAt.IsZero():
+	case !r.BatchPendingSince.IsZero():
 		return "See the last warnings of its log for what it waits for; without one, restart it and report it."
 	}
 	return "See that the database is reachable and sends; it goes on by itself."

@@ -36,7 +36,7 @@ type Connector struct {
 	store    components.Store
 	engine   *pipeline.Engine
 	metrics  *metrics.Metrics
-	activity *activity.Activity
+	activity *activity.Recorder
 }
 
 // New builds a connector. It opens no connection.

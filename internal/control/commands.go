@@ -17,12 +17,12 @@ import (
 
 // actions are what this instance may be told.
 func actions(c *config.Config, e *pipeline.Engine, log *zap.Logger) []admin.Action {
-	s := steering{c, e, log}
-	return []admin.Action{told("pause", s.pause), told("resume", s.resume), told("skip", s.skip)}
+	s := commands{c, e, log}
+	return []admin.Action{action("pause", s.pause), action("resume", s.resume), action("skip", s.skip)}
 }
 
-// steering is what the engine can be told.
-type steering struct {
+// commands is what the engine can be told.
+type commands struct {
 	c   *config.Config
 	e   *pipeline.Engine
 	log *zap.Logger
@@ -36,12 +36,12 @@ type CommandResult struct {
 	Note     string `json:"note,omitempty"` // what to keep an eye on
 }
 
-func (s steering) now(note string) CommandResult {
+func (s commands) result(note string) CommandResult {
 	now := s.e.Status()
 	return CommandResult{s.c.Name, string(now.State), string(now.Saved), note}
 }
 
-func (s steering) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+func (s commands) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
 	before, after := string(s.e.Status().State), "paused"
 	err := s.e.Pause(ctx, call.Actor, call.Reason)
 	if err != nil && ctx.Err() != nil {
@@ -50,16 +50,16 @@ func (s steering) pause(ctx context.Context, call admin.Call, _ struct{}) (Comma
 	if err == nil || ctx.Err() != nil {
 		auditCall(s.log, call, "pause", s.c.Name, before, after)
 	}
-	return s.now(pausing(s.c)), err
+	return s.result(pauseWarning(s.c)), err
 }
 
-func (s steering) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+func (s commands) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
 	before := string(s.e.Status().State)
 	err := s.e.Resume(ctx)
 	if err == nil {
 		auditCall(s.log, call, "resume", s.c.Name, before, "resumed")
 	}
-	return s.now(""), err
+	return s.result(""), err
 }
 
 // SkipArguments are those of the action skip.
@@ -67,25 +67,25 @@ type SkipArguments struct {
 	ID string `json:"id"`
 }
 
-func (s steering) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
+func (s commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
 	at := s.e.Status().Stopped
 	err := s.e.Skip(ctx, a.ID, call.Reason)
 	if err == nil && at != nil {
 		auditCall(s.log, call, "skip", fmt.Sprintf("event %q of %s in %s", at.ID, at.Table, s.c.Name), "refused: "+at.Reason, "skip")
 	}
-	return s.now(""), err
+	return s.result(""), err
 }
 
-// pausing says what standing still costs.
-func pausing(c *config.Config) string {
+// pauseWarning says what standing still costs.
+func pauseWarning(c *config.Config) string {
 	if c.Source.MySQL() {
 		return "As long as it stands still the binary log must not be purged beyond its position: see binlog_expire_logs_seconds, and free disk."
 	}
 	return fmt.Sprintf("As long as it stands still the slot %q keeps the server's log: watch its disk, and max_slot_wal_keep_size, which gives up the slot.", c.Postgres.Slot)
 }
 
-// told makes an action whose arguments are an A. do gives what is answered, as JSON.
-func told[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
+// action makes an action whose arguments are an A. do gives what is answered, as JSON.
+func action[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
 	return admin.Action{Name: name, Do: func(ctx context.Context, c admin.Call) (any, error) {
 		var a A
 		if err := c.Arguments(&a); err != nil {
@@ -95,15 +95,15 @@ func told[A, R any](name string, do func(ctx context.Context, c admin.Call, a A)
 	}}
 }
 
-// asked is told for what changes nothing. The fields of A are strings, from the query.
-func asked[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
-	a := told(name, do)
-	a.Reads = true
+// readOnlyAction is told for what changes nothing. The fields of A are strings, from the query.
+func readOnlyAction[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
+	a := action(name, do)
+	a.ReadOnly = true
 	return a
 }
 
 // auditCall writes the audit line of an action.
-func auditCall(log *zap.Logger, c admin.Call, action, object, before, after string) {
-	log.Info("audit", zap.String("actor", c.Actor), zap.String("from", c.From), zap.String("action", action),
+func auditCall(log *zap.Logger, c admin.Call, name, object, before, after string) {
+	log.Info("audit", zap.String("actor", c.Actor), zap.String("from", c.From), zap.String("action", name),
 		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", c.Reason))
 }

@@ -61,8 +61,8 @@ type ParkedResult struct {
 	Events int    `json:"events"`
 }
 
-// shownLetters is how many events of an entry are shown.
-const shownLetters = 100
+// maxShownEvents is how many events of an entry are shown.
+const maxShownEvents = 100
 
 // parkedActions let a command steer what is parked.
 func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLetters, log *zap.Logger) []admin.Action {
@@ -70,17 +70,17 @@ func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLe
 		return nil
 	}
 	return []admin.Action{
-		asked("parked-list", func(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
+		readOnlyAction("parked-list", func(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
 			list := []ParkedEntry{}
 			for _, p := range e.Parked() {
-				list = append(list, entryOf(p))
+				list = append(list, parkedEntry(p))
 			}
 			return list, nil
 		}),
-		asked("parked-show", func(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {
+		readOnlyAction("parked-show", func(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {
 			return showParked(ctx, c, e, letters, a)
 		}),
-		told("parked-release", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
+		action("parked-release", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
 			after := "%d events sent"
 			if a.Skip != "" {
 				after += fmt.Sprintf(", event %q left out", a.Skip)
@@ -88,7 +88,7 @@ func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLe
 			n, err := e.Release(ctx, a.ID, a.Skip, auditParked(log, e, call, "parked release", a.ID, after))
 			return ParkedResult{a.ID, n}, err
 		}),
-		told("parked-drop", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
+		action("parked-drop", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
 			n, err := e.Drop(ctx, a.ID, auditParked(log, e, call, "parked drop", a.ID, "forgotten with %d events"))
 			return ParkedResult{a.ID, n}, err
 		}),
@@ -97,7 +97,7 @@ func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLe
 
 // auditParked gives what writes the audit line when it is over, which may be long after
 // whoever told it has gone. What changed nothing leaves none.
-func auditParked(log *zap.Logger, e *pipeline.Engine, call admin.Call, action, id, after string) func(int, error) {
+func auditParked(log *zap.Logger, e *pipeline.Engine, call admin.Call, name, id, after string) func(int, error) {
 	there := func() bool {
 		return slices.ContainsFunc(e.Parked(), func(p checkpoint.Parked) bool { return p.ID == id })
 	}
@@ -105,14 +105,14 @@ func auditParked(log *zap.Logger, e *pipeline.Engine, call admin.Call, action, i
 	return func(n int, err error) {
 		switch {
 		case err == nil:
-			auditCall(log, call, action, id+" of "+e.Name, "parked", fmt.Sprintf(after, n))
+			auditCall(log, call, name, id+" of "+e.Name, "parked", fmt.Sprintf(after, n))
 		case n > 0 || was && !there():
-			auditCall(log, call, action, id+" of "+e.Name, "parked", fmt.Sprintf(after+"; the rest stays parked: %v", n, err))
+			auditCall(log, call, name, id+" of "+e.Name, "parked", fmt.Sprintf(after+"; the rest stays parked: %v", n, err))
 		}
 	}
 }
 
-func entryOf(p checkpoint.Parked) ParkedEntry {
+func parkedEntry(p checkpoint.Parked) ParkedEntry {
 	return ParkedEntry{ID: p.ID, Topic: p.Topic, Table: p.Table, Event: p.Event, Reason: p.Reason, Detail: p.Detail, Since: p.Since, Events: p.Events}
 }
 
@@ -125,20 +125,20 @@ func showParked(ctx context.Context, c *config.Config, e *pipeline.Engine, lette
 		if p.ID != a.ID {
 			continue
 		}
-		found, _, err := letters.Read(ctx, &p, shownLetters)
+		found, _, err := letters.Read(ctx, &p, maxShownEvents)
 		if err != nil {
 			return ParkedDetails{}, err
 		}
-		s := ParkedDetails{ParkedEntry: entryOf(p)}
+		s := ParkedDetails{ParkedEntry: parkedEntry(p)}
 		for i := range found {
-			s.Letters = append(s.Letters, letterOf(&found[i], payload))
+			s.Letters = append(s.Letters, parkedEvent(&found[i], payload))
 		}
 		return s, nil
 	}
 	return ParkedDetails{}, fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", a.ID)
 }
 
-func letterOf(l *pipeline.Letter, payload bool) ParkedEvent {
+func parkedEvent(l *pipeline.Letter, payload bool) ParkedEvent {
 	out := ParkedEvent{ID: l.Event(), WaitsFor: l.Behind, Position: l.Position, CommitAt: l.CommitAt}
 	m := l.Message
 	if m == nil { // a row that no record could be made of
@@ -147,11 +147,11 @@ func letterOf(l *pipeline.Letter, payload bool) ParkedEvent {
 		}
 		return out
 	}
-	out.Topic, out.Key, out.Bytes, out.Headers = m.Topic, textOf(m.Key), m.Size(), map[string]string{}
+	out.Topic, out.Key, out.Bytes, out.Headers = m.Topic, textOrHex(m.Key), m.Size(), map[string]string{}
 	for _, h := range m.Headers {
 		out.Headers[h.Name] = ""
 		if payload {
-			out.Headers[h.Name] = textOf(h.Value)
+			out.Headers[h.Name] = textOrHex(h.Value)
 		}
 	}
 	switch {
@@ -164,7 +164,7 @@ func letterOf(l *pipeline.Letter, payload bool) ParkedEvent {
 	return out
 }
 
-func textOf(b []byte) string {
+func textOrHex(b []byte) string {
 	if utf8.Valid(b) {
 		return string(b)
 	}

@@ -23,7 +23,7 @@ func TestReportListsWhatIsParked(t *testing.T) {
 	}
 	s.Parked[29] = checkpoint.Parked{ID: "orders", Topic: "orders", Whole: true, Events: 2, Since: now.Add(-29 * time.Minute)}
 	r := report("n", "v", s, nil, false, now)
-	if r.ParkedAggregates != 30 || r.ParkedEvents != 60 || len(r.Parked) != shownParked || r.Parked[0].ID != "orders" || r.Parked[1].ID != "orders/secret-28" || r.Parked[1].Reason != "too_large" || r.Parked[1].Events != 2 {
+	if r.ParkedAggregates != 30 || r.ParkedEvents != 60 || len(r.Parked) != maxShownEntries || r.Parked[0].ID != "orders" || r.Parked[1].ID != "orders/secret-28" || r.Parked[1].Reason != "too_large" || r.Parked[1].Events != 2 {
 		t.Errorf("%+v", r)
 	}
 	if s.Parked[0].ID != "orders/secret-00" {

@@ -19,17 +19,17 @@ import (
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// living is a database whose server sends heartbeats, whoever reads.
-type living struct{ *sourcetest.Fake }
+// heartbeatSource is a database whose server sends heartbeats, whoever reads.
+type heartbeatSource struct{ *sourcetest.Fake }
 
-func (l living) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+func (l heartbeatSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
 	s, err := l.Fake.Open(ctx, from)
-	return heartbeats{s}, err
+	return heartbeatStream{s}, err
 }
 
-type heartbeats struct{ source.Stream }
+type heartbeatStream struct{ source.Stream }
 
-func (heartbeats) LastReceived() time.Time { return time.Now() }
+func (heartbeatStream) LastReceived() time.Time { return time.Now() }
 
 // A loop of the engine that stands still shows within a minute, though all servers live.
 func TestFrozenLoopIsNotReady(t *testing.T) {
@@ -40,7 +40,7 @@ func TestFrozenLoopIsNotReady(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				db, store, thaw := sourcetest.NewFake(), &checkpointtest.Memory{Deaf: true}, make(chan struct{})
 				engine := pipeline.New(pipeline.Config{
-					Name: "orders", Source: living{db}, Store: store, Start: source.StartNow, Log: zap.NewNop(),
+					Name: "orders", Source: heartbeatSource{db}, Store: store, Start: source.StartNow, Log: zap.NewNop(),
 					OpenSink: func(context.Context) (sink.Sink, error) { return &sinktest.Fake{}, nil },
 					Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 						if len(rows) > 0 && frozen == "the one that reads" {

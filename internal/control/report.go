@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// snapshotOf tells of a first snapshot, if the source has such a thing.
-func snapshotOf(s source.Source) *source.Snapshot {
+// snapshotProgress tells of a first snapshot, if the source has such a thing.
+func snapshotProgress(s source.Source) *source.Snapshot {
 	if s, ok := s.(source.Snapshotter); ok {
 		return s.Snapshot()
 	}
@@ -25,11 +25,11 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 		Name: name, Version: version,
 		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err,
 		Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
-		Waits: s.Waits, WaitsFix: s.WaitsFix,
+		Blocker: s.Waits, BlockerFix: s.WaitsFix,
 		InFlightEvents: s.InFlightEvents, InFlightBytes: s.InFlightBytes, UnsavedEvents: s.UnsavedEvents,
 		OldestCommit: s.OldestCommit, Lag: s.Lag(now), CaughtUp: s.CaughtUp,
-		LastHeard: s.LastRead, LastRead: s.LastRead, TakenAt: s.TakenAt, LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
-		RetainedBytes: s.Retention.Bytes, RetentionAskedAt: s.Retention.AskedAt,
+		LastReceived: s.LastRead, LastRead: s.LastRead, BatchPendingSince: s.TakenAt, LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
+		RetainedBytes: s.Retention.Bytes, RetentionCheckedAt: s.Retention.AskedAt,
 		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
 		EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
 	}
@@ -41,17 +41,17 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 		r.OldestOpen, r.OldestOpenSince = o.Name, o.Since
 	}
 	if o := s.Oldest; o != nil {
-		r.Oldest = &admin.Oldest{Topic: o.Topic, ID: o.ID, Since: o.Since, Tries: o.Tries, Error: o.Err}
+		r.Oldest = &admin.InFlightEvent{Topic: o.Topic, ID: o.ID, Since: o.Since, Tries: o.Tries, Error: o.Err}
 		if o.Partition >= 0 {
 			r.Oldest.Partition = &o.Partition
 		}
 	}
-	r.AttemptAt = s.AttemptAt
+	r.RetryAt = s.AttemptAt
 	if p := s.Paused; p != nil {
 		r.Paused = &admin.Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}
 	if w := s.Stopped; w != nil {
-		r.StoppedAt = &admin.Stopped{Table: w.Table, ID: w.ID, Transaction: w.Tx, Row: w.Row, Reason: w.Reason}
+		r.StoppedAt = &admin.RejectedEvent{Table: w.Table, ID: w.ID, Transaction: w.Tx, Row: w.Row, Reason: w.Reason}
 	}
 	if snapshot != nil {
 		r.Snapshot = &admin.Snapshot{Table: snapshot.Table, Rows: snapshot.Rows, Estimate: snapshot.Estimate, Since: snapshot.Since}
@@ -59,14 +59,14 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 	return r
 }
 
-// shownParked is how many entries the status lists.
-const shownParked = 20
+// maxShownEntries is how many entries the status lists.
+const maxShownEntries = 20
 
 // oldestParked gives the entries that wait longest, for the status.
 func oldestParked(all []checkpoint.Parked, hideKeys bool) (shown []admin.Parked) {
 	all = slices.Clone(all)
 	slices.SortStableFunc(all, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })
-	for _, p := range all[:min(len(all), shownParked)] {
+	for _, p := range all[:min(len(all), maxShownEntries)] {
 		e := admin.Parked{ID: p.ID, Topic: p.Topic, Events: p.Events, Since: p.Since, Reason: p.Reason}
 		if hideKeys && p.Key != nil {
 			e.ID = ""

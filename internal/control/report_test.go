@@ -23,15 +23,15 @@ func TestReportCarriesTheStatus(t *testing.T) {
 	s.Stopped = &checkpoint.Refused{Tx: "x", Row: 7, ID: "i", Table: "t", Reason: "too_large"}
 	s.AttemptAt, s.Oldest = now.Add(3), &sink.Unanswered{Topic: "o", Partition: 8, ID: "u", Since: now, Tries: 9, Err: "m"}
 	r := report("n", "v", s, nil, false, now)
-	if *r.Paused != (admin.Paused{By: "b", Reason: "y", Since: now}) || *r.StoppedAt != (admin.Stopped{Table: "t", ID: "i", Transaction: "x", Row: 7, Reason: "too_large"}) || !r.AttemptAt.Equal(s.AttemptAt) {
-		t.Errorf("%+v %+v %s", r.Paused, r.StoppedAt, r.AttemptAt)
+	if *r.Paused != (admin.Paused{By: "b", Reason: "y", Since: now}) || *r.StoppedAt != (admin.RejectedEvent{Table: "t", ID: "i", Transaction: "x", Row: 7, Reason: "too_large"}) || !r.RetryAt.Equal(s.AttemptAt) {
+		t.Errorf("%+v %+v %s", r.Paused, r.StoppedAt, r.RetryAt)
 	}
 	if o := r.Oldest; o.Topic != "o" || *o.Partition != 8 || o.ID != "u" || !o.Since.Equal(now) || o.Tries != 9 || o.Error != "m" {
 		t.Errorf("%+v", o)
 	}
-	if r.State != "active" || r.Lag != time.Minute || r.Read != "r" || r.Settled != "s" || r.Waits != "w" || r.WaitsFix != "f" || r.Saved != "v" || r.InFlightEvents != 1 ||
+	if r.State != "active" || r.Lag != time.Minute || r.Read != "r" || r.Settled != "s" || r.Blocker != "w" || r.BlockerFix != "f" || r.Saved != "v" || r.InFlightEvents != 1 ||
 		r.InFlightBytes != 2 || r.UnsavedEvents != 3 || r.EventsRead != 4 || r.EventsDelivered != 5 || r.Sessions != 6 ||
-		!r.TakenAt.Equal(s.TakenAt) || !r.LastDelivered.Equal(s.LastDelivered) || !r.LastSaved.Equal(s.LastSaved) || r.SaveErr == nil || r.Err == nil || r.Name != "n" || r.Version != "v" {
+		!r.BatchPendingSince.Equal(s.TakenAt) || !r.LastDelivered.Equal(s.LastDelivered) || !r.LastSaved.Equal(s.LastSaved) || r.SaveErr == nil || r.Err == nil || r.Name != "n" || r.Version != "v" {
 		t.Errorf("%+v", r)
 	}
 }

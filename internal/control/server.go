@@ -16,18 +16,18 @@ import (
 )
 
 // Serve starts HTTP, unless it is off. Calling the result ends it.
-func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, seen *activity.Activity, log *zap.Logger) (shut func(), err error) {
+func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, seen *activity.Recorder, log *zap.Logger) (shut func(), err error) {
 	if c.HTTPAddr == "" {
 		return func() {}, nil
 	}
 	log = log.Named("http")
 	s := admin.New(admin.Config{
 		Report: func() admin.Report {
-			r := report(c.Name, version, e.Status(), snapshotOf(e.Source), c.HideKeys, time.Now())
-			r.Pausing = pausing(c)
+			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
+			r.PauseWarning = pauseWarning(c)
 			return r
 		},
-		Activity: seen.Seen, Source: c.Source.Shown, Sink: sinkText(c), ViewToken: c.HTTPViewToken, ActToken: c.HTTPToken,
+		Activity: seen.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
 		Actions: append(actions(c, e, log), parkedActions(c, e, e.DeadLetters, log)...),
 		Metrics: m.Handler(), Hosts: c.HTTPHosts, Log: log,
 	})
@@ -45,8 +45,8 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 	}, nil
 }
 
-// sinkText names where events go.
-func sinkText(c *config.Config) string {
+// describeSink names where events go.
+func describeSink(c *config.Config) string {
 	if c.Sink == "kafka" {
 		return "kafka " + strings.Join(c.Kafka.Brokers, ",")
 	}

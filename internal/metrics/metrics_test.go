@@ -223,7 +223,7 @@ func TestDocs(t *testing.T) {
 			t.Errorf("%s has no label name", family.GetName())
 		}
 		if n := family.GetName(); strings.HasPrefix(n, "outboxd_") {
-			got = append(got, fmt.Sprintf("`%s` %s%s", n, strings.ToLower(family.GetType().String()), sorted(labels)))
+			got = append(got, fmt.Sprintf("`%s` %s%s", n, strings.ToLower(family.GetType().String()), sortedWords(labels)))
 		} else if !strings.HasPrefix(n, "go_") && !strings.HasPrefix(n, "process_") {
 			t.Errorf("%s is of no known family", n)
 		}
@@ -249,13 +249,13 @@ func documented(t *testing.T) map[string]bool {
 	}
 	rows := map[string]bool{}
 	for _, row := range regexp.MustCompile("(?m)^\\| (`outboxd_[a-z_]+`) \\| (\\w+) \\| ([^|]*)\\|").FindAllStringSubmatch(string(raw), -1) {
-		rows[row[1]+" "+row[2]+sorted(" "+strings.ReplaceAll(row[3], ",", ""))] = true
+		rows[row[1]+" "+row[2]+sortedWords(" "+strings.ReplaceAll(row[3], ",", ""))] = true
 	}
 	return rows
 }
 
-// sorted gives the words of s in order, each behind a space.
-func sorted(s string) string {
+// sortedWords gives the words of s in order, each behind a space.
+func sortedWords(s string) string {
 	words := strings.Fields(s)
 	slices.Sort(words)
 	return strings.Join(append([]string{""}, words...), " ")

@@ -36,8 +36,8 @@ func busy(delivered func() uint64) admin.Report {
 	return admin.Report{
 		Name: "orders", Version: "1.0.0", State: "active", Since: now.Add(-26 * time.Hour), Read: "postgres1?lsn=0/1A2B3C8", Settled: "postgres1?lsn=0/1A2B300", Saved: "my1?by=gtid&file=binlog.000042&pos=5120&gtids=x",
 		InFlightEvents: 412, InFlightBytes: 388 << 10, UnsavedEvents: 950, OldestCommit: now.Add(-70 * time.Millisecond), Lag: 70 * time.Millisecond,
-		LastHeard: now, LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
-		RetainedBytes: 18 << 20, RetentionAskedAt: now.Add(-2 * time.Second), EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
+		LastReceived: now, LastRead: now, LastDelivered: now.Add(-20 * time.Millisecond), LastSaved: now.Add(-700 * time.Millisecond),
+		RetainedBytes: 18 << 20, RetentionCheckedAt: now.Add(-2 * time.Second), EventsRead: delivered() + 412, EventsDelivered: delivered(), Sessions: 2,
 	}
 }
 
@@ -50,7 +50,7 @@ func activity() admin.Activity {
 			{At: now, Topic: "outbox.event.order", Key: hostile, ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c002", Size: 17 << 10},
 			{At: now, Topic: "outbox.event.invoice", NoKey: "no key", ID: "0190f6c2-6b1e-7cc1-b1a8-52b0a1d2c003", Size: 96},
 		},
-		Lines: slices.Repeat([]admin.Line{{At: now.Add(-26 * time.Hour), Text: "pipeline: interrupted, will try again: open sink: connect to broker: connection refused"}}, 12),
+		Lines: slices.Repeat([]admin.LogLine{{At: now.Add(-26 * time.Hour), Text: "pipeline: interrupted, will try again: open sink: connect to broker: connection refused"}}, 12),
 	}
 }
 
@@ -153,14 +153,14 @@ func TestThePageNamesCommands(t *testing.T) {
 		report     admin.Report
 		parts      []string
 	}{
-		{"held", "bad", admin.Report{State: "held", Err: refused, AttemptAt: time.Now().Add(time.Minute), StoppedAt: &admin.Stopped{Table: "outbox", ID: hostile}},
+		{"held", "bad", admin.Report{State: "held", Err: refused, RetryAt: time.Now().Add(time.Minute), StoppedAt: &admin.RejectedEvent{Table: "outbox", ID: hostile}},
 			[]string{"Held", "looks again by itself", "To do: raise max.message.bytes", "outboxd skip --id '" + strings.ReplaceAll(hostile, "'", `'\''`) + "'", "outboxd resume", "looks at once"}},
-		{"paused", "warn", admin.Report{State: "paused", Paused: &admin.Paused{By: "ann@box", Reason: hostile, Since: time.Now()}, Pausing: "Watch the disk."},
+		{"paused", "warn", admin.Report{State: "paused", Paused: &admin.Paused{By: "ann@box", Reason: hostile, Since: time.Now()}, PauseWarning: "Watch the disk."},
 			[]string{"Paused", "as ann@box told it", hostile, "Watch the disk.", "outboxd resume"}},
-		{"waits", "warn", admin.Report{State: "active", LastHeard: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Waits: "a partition takes nothing", WaitsFix: "see its brokers",
-			Oldest: &admin.Oldest{Topic: "orders", Partition: new(int32), ID: hostile, Since: time.Now().Add(-9 * time.Second), Tries: 5, Error: "NOT_ENOUGH_REPLICAS"}},
+		{"waits", "warn", admin.Report{State: "active", LastReceived: time.Now(), LastDelivered: time.Now(), InFlightEvents: 9, Blocker: "a partition takes nothing", BlockerFix: "see its brokers",
+			Oldest: &admin.InFlightEvent{Topic: "orders", Partition: new(int32), ID: hostile, Since: time.Now().Add(-9 * time.Second), Tries: 5, Error: "NOT_ENOUGH_REPLICAS"}},
 			[]string{"Longest in flight", "for orders/0", "5 tries", "NOT_ENOUGH_REPLICAS", hostile}},
-		{"parked", "warn", admin.Report{State: "active", LastHeard: time.Now(), CaughtUp: true, ParkedAggregates: 2, ParkedEvents: 9, Parked: []admin.Parked{
+		{"parked", "warn", admin.Report{State: "active", LastReceived: time.Now(), CaughtUp: true, ParkedAggregates: 2, ParkedEvents: 9, Parked: []admin.Parked{
 			{ID: "orders/" + hostile, Topic: "orders", Events: 7, Since: time.Now(), Reason: "too_large"}, {Topic: "invoices", Events: 2, Since: time.Now(), Reason: "bad_topic"},
 		}}, []string{"9 events are parked", "outboxd parked release --all", "9 events", "too_large", "orders/" + hostile, "invoices (key hidden)", "bad_topic"}},
 	} {

@@ -30,9 +30,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// answerLimit is how long the engine may take to tell its state. Its status is
+// reportTimeout is how long the engine may take to tell its state. Its status is
 // a copy under a lock, so beyond this it is stuck and the process can't help itself.
-const answerLimit = 5 * time.Second
+const reportTimeout = 5 * time.Second
 
 // Config is what a Server is made of.
 type Config struct {
@@ -44,9 +44,9 @@ type Config struct {
 	Source, Sink string
 	// ViewToken guards /, /events and /status; nil: they are open. It is asked at each request.
 	ViewToken func() (string, error)
-	// ActToken is what Actions ask for; nil: they are off. It is asked at each request.
-	ActToken func() (string, error)
-	Actions  []Action
+	// ActionToken is what Actions ask for; nil: they are off. It is asked at each request.
+	ActionToken func() (string, error)
+	Actions     []Action
 	// Metrics serves /metrics; nil: not found.
 	Metrics http.Handler
 	Limits  Limits
@@ -59,14 +59,14 @@ type Config struct {
 
 // Server serves HTTP between Start and Shutdown, which are called by one goroutine.
 type Server struct {
-	cfg     Config
-	http    http.Server
-	policy  string
-	samples samples
-	viewers atomic.Int32
-	refused atomic.Int64  // when a call without the acting token was last logged, in ns since 1970
-	quit    chan struct{} // closed when the server stops: feeds never end by themselves
-	done    chan struct{} // closed when the serving goroutine ended; nil before Start
+	cfg                 Config
+	http                http.Server
+	policy              string
+	samples             samples
+	viewers             atomic.Int32
+	lastUnauthorizedLog atomic.Int64  // when a call without the acting token was last logged, in ns since 1970
+	quit                chan struct{} // closed when the server stops: feeds never end by themselves
+	done                chan struct{} // closed when the serving goroutine ended; nil before Start
 }
 
 // New makes a Server. Nothing listens before Start.
@@ -74,7 +74,7 @@ func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	cfg.Limits = cfg.Limits.orDefault()
+	cfg.Limits = cfg.Limits.withDefaults()
 	s := &Server{cfg: cfg, policy: pagePolicy(), quit: make(chan struct{})}
 	s.http = http.Server{
 		Handler:           s.Handler(),
@@ -102,7 +102,7 @@ func (s *Server) Start(addr string) (net.Addr, error) {
 	}
 	s.done = make(chan struct{})
 	watching, end := context.WithCancel(context.Background())
-	go s.watch(watching)
+	go s.collectSamples(watching)
 	go func() {
 		defer close(s.done)
 		defer end()
@@ -130,12 +130,12 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // Handler serves what the Server does, without a listener.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/livez", timely(s.livez))
-	mux.Handle("/readyz", timely(s.readyz))
-	mux.Handle("/status", s.guarded(timely(s.status)))
-	mux.Handle("/", s.guarded(timely(s.root)))
-	mux.Handle("/events", s.guarded(http.HandlerFunc(s.feed)))
-	mux.Handle(actionPath, s.acting())
+	mux.Handle("/livez", withReportTimeout(s.livez))
+	mux.Handle("/readyz", withReportTimeout(s.readyz))
+	mux.Handle("/status", s.requireViewToken(withReportTimeout(s.status)))
+	mux.Handle("/", s.requireViewToken(withReportTimeout(s.page)))
+	mux.Handle("/events", s.requireViewToken(http.HandlerFunc(s.feed)))
+	mux.Handle(actionPath, s.actionHandler())
 	if s.cfg.Metrics != nil {
 		mux.Handle("/metrics", s.cfg.Metrics)
 	}
@@ -143,26 +143,26 @@ func (s *Server) Handler() http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
 		switch {
-		case !s.knows(r.Host):
-			answer(w, http.StatusForbidden, problem{"this Host name is not allowed: ask by IP address or as localhost"})
+		case !s.hostAllowed(r.Host):
+			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: ask by IP address or as localhost"})
 		case r.Method != http.MethodGet && r.Method != http.MethodHead && !strings.HasPrefix(r.URL.Path, actionPath):
 			w.Header().Set("Allow", "GET, HEAD")
-			answer(w, http.StatusMethodNotAllowed, problem{"only GET and HEAD"})
+			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{"only GET and HEAD"})
 		default:
 			mux.ServeHTTP(w, r)
 		}
 	})
 }
 
-// timely bounds a handler that asks the engine.
-func timely(h http.HandlerFunc) http.Handler {
-	return http.TimeoutHandler(h, answerLimit, `{"error":"the engine does not answer"}`)
+// withReportTimeout bounds a handler that asks the engine.
+func withReportTimeout(h http.HandlerFunc) http.Handler {
+	return http.TimeoutHandler(h, reportTimeout, `{"error":"the engine does not answer"}`)
 }
 
 // livez is 200 as long as the process can help itself: while it waits, while
 // it is held after a fault, but not when the engine does not even tell its state.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, struct {
+	writeJSON(w, http.StatusOK, struct {
 		Live  bool   `json:"live"`
 		State string `json:"state"`
 	}{true, s.cfg.Report().State})
@@ -173,7 +173,7 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	role := r.URL.Query().Get("role")
 	if role != "" && role != active {
-		answer(w, http.StatusBadRequest, problem{"role can only be active"})
+		writeJSON(w, http.StatusBadRequest, errorResponse{"role can only be active"})
 		return
 	}
 	a := s.cfg.Limits.Ready(s.cfg.Report(), s.cfg.Now())
@@ -184,17 +184,17 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	if !a.Ready {
 		code = http.StatusServiceUnavailable
 	}
-	answer(w, code, a)
+	writeJSON(w, code, a)
 }
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	r, now := s.cfg.Report(), s.cfg.Now()
-	answer(w, http.StatusOK, newStatus(r, s.cfg.Limits.Ready(r, now), now))
+	writeJSON(w, http.StatusOK, newStatus(r, s.cfg.Limits.Ready(r, now), now))
 }
 
-// guarded asks for the view token: as a bearer token, or as the password of
+// requireViewToken asks for the view token: as a bearer token, or as the password of
 // basic authentication, which a browser asks its user for.
-func (s *Server) guarded(h http.Handler) http.Handler {
+func (s *Server) requireViewToken(h http.Handler) http.Handler {
 	if s.cfg.ViewToken == nil {
 		return h
 	}
@@ -206,16 +206,16 @@ func (s *Server) guarded(h http.Handler) http.Handler {
 		}
 		if err != nil || want == "" || subtle.ConstantTimeCompare([]byte(got), []byte(want)) != 1 {
 			w.Header().Set("WWW-Authenticate", `Basic realm="outboxd", charset="UTF-8"`)
-			answer(w, http.StatusUnauthorized, problem{"the view token is needed: as a bearer token, or as the password to any user name"})
+			writeJSON(w, http.StatusUnauthorized, errorResponse{"the view token is needed: as a bearer token, or as the password to any user name"})
 			return
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// knows reports whether a Host header may be answered. Browsers always send
+// hostAllowed reports whether a Host header may be answered. Browsers always send
 // one, so a request without is no rebinding.
-func (s *Server) knows(hostport string) bool {
+func (s *Server) hostAllowed(hostport string) bool {
 	host := hostport
 	if h, _, err := net.SplitHostPort(hostport); err == nil {
 		host = h
@@ -228,11 +228,11 @@ func (s *Server) knows(hostport string) bool {
 		slices.ContainsFunc(s.cfg.Hosts, func(h string) bool { return strings.EqualFold(h, host) })
 }
 
-type problem struct {
+type errorResponse struct {
 	Error string `json:"error"`
 }
 
-func answer(w http.ResponseWriter, code int, body any) {
+func writeJSON(w http.ResponseWriter, code int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	enc := json.NewEncoder(w)

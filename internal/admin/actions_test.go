@@ -17,15 +17,15 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-const actToken = "canary-of-the-acting-token"
+const actionToken = "canary-of-the-acting-token"
 
 // acting is a server with three actions, and what was told to the first.
-func newActing(t *testing.T, token func() (string, error)) (*Server, *[]Call, *observer.ObservedLogs) {
+func newActionServer(t *testing.T, token func() (string, error)) (*Server, *[]Call, *observer.ObservedLogs) {
 	t.Helper()
 	core, logs := observer.New(zap.InfoLevel)
-	var told []Call
+	var calls []Call
 	return New(Config{
-		Report: func() Report { return Report{Name: "invoices", State: active, Since: now} }, Log: zap.New(core), ActToken: token,
+		Report: func() Report { return Report{Name: "invoices", State: active, Since: now} }, Log: zap.New(core), ActionToken: token,
 		ViewToken: func() (string, error) { return "the-view-token", nil },
 		Actions: []Action{
 			{Name: "pause", Do: func(_ context.Context, c Call) (any, error) {
@@ -33,10 +33,10 @@ func newActing(t *testing.T, token func() (string, error)) (*Server, *[]Call, *o
 				if err := c.Arguments(&a); err != nil {
 					return nil, err
 				}
-				told = append(told, c)
+				calls = append(calls, c)
 				return map[string]string{"id": a.ID}, nil
 			}},
-			{Name: "list", Reads: true, Do: func(_ context.Context, c Call) (any, error) {
+			{Name: "list", ReadOnly: true, Do: func(_ context.Context, c Call) (any, error) {
 				var a struct{ Topic string }
 				return a.Topic, c.Arguments(&a)
 			}},
@@ -44,16 +44,18 @@ func newActing(t *testing.T, token func() (string, error)) (*Server, *[]Call, *o
 				return nil, fault.Position(fault.CodeForeign, "Do this.", errors.New("cause"), "found that")
 			}},
 		},
-	}), &told, logs
+	}), &calls, logs
 }
 
-func given(token string) func() (string, error) { return func() (string, error) { return token, nil } }
+func staticToken(token string) func() (string, error) {
+	return func() (string, error) { return token, nil }
+}
 
-// request sends one with the right token and body unless change says otherwise.
-func request(s *Server, method, target, body string, change func(*http.Request)) *httptest.ResponseRecorder {
+// sendAction sends one with the right token and body unless change says otherwise.
+func sendAction(s *Server, method, target, body string, change func(*http.Request)) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Host = "localhost"
-	r.Header.Set("Authorization", "Bearer "+actToken)
+	r.Header.Set("Authorization", "Bearer "+actionToken)
 	r.Header.Set("Content-Type", "application/json")
 	if change != nil {
 		change(r)
@@ -84,35 +86,35 @@ func TestActions(t *testing.T) {
 		{"put", "PUT", "/actions/pause", "{}", nil, 405, "POST"},
 		{"unknown", "POST", "/actions/explode", "{}", nil, 404, "explode"},
 		{"no token", "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Del("Authorization") }, 401, "OUTBOXD_HTTP_TOKEN"},
-		{"wrong token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer "+actToken+"x"), 401, "OUTBOXD_HTTP_TOKEN"},
+		{"wrong token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer "+actionToken+"x"), 401, "OUTBOXD_HTTP_TOKEN"},
 		{"view token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer the-view-token"), 401, "view token is another"},
-		{"token as a password", "POST", "/actions/pause", "{}", func(r *http.Request) { r.SetBasicAuth("me", actToken) }, 401, "bearer"},
+		{"token as a password", "POST", "/actions/pause", "{}", func(r *http.Request) { r.SetBasicAuth("me", actionToken) }, 401, "bearer"},
 		{"token as a cookie", "POST", "/actions/pause", "{}", func(r *http.Request) {
 			r.Header.Del("Authorization")
-			r.AddCookie(&http.Cookie{Name: "token", Value: actToken})
+			r.AddCookie(&http.Cookie{Name: "token", Value: actionToken})
 		}, 401, "bearer"},
 		{"rebinding", "POST", "/actions/pause", "{}", func(r *http.Request) { r.Host = "evil.example" }, 403, "Host name"},
 		{"a form", "POST", "/actions/pause", "id=7", header("Content-Type", "application/x-www-form-urlencoded"), 415, "JSON"},
 		{"no JSON", "POST", "/actions/pause", "pause!", nil, 400, "JSON object"},
-		{"too large", "POST", "/actions/pause", `{"reason":"` + strings.Repeat("x", actionBytes) + `"}`, nil, 413, "larger"},
+		{"too large", "POST", "/actions/pause", `{"reason":"` + strings.Repeat("x", maxActionBytes) + `"}`, nil, 413, "larger"},
 		{"a foreign argument", "POST", "/actions/pause", `{"arguments":{"id":"7","all":true}}`, nil, 409, "same version"},
 		{"a fault", "POST", "/actions/fail", "{}", nil, 409, `"found": "found that: cause"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s, told, logs := newActing(t, given(actToken))
-			a := request(s, c.method, c.target, c.body, c.change)
+			s, calls, logs := newActionServer(t, staticToken(actionToken))
+			a := sendAction(s, c.method, c.target, c.body, c.change)
 			if a.Code != c.code || !strings.Contains(a.Body.String(), c.part) {
 				t.Errorf("%d %s, want %d with %q", a.Code, a.Body, c.code, c.part)
 			}
-			if (len(*told) > 0) != (c.name == "told" || c.name == "told by name") {
-				t.Errorf("told %v", *told)
+			if (len(*calls) > 0) != (c.name == "told" || c.name == "told by name") {
+				t.Errorf("told %v", *calls)
 			}
-			if c.name == "told" && ((*told)[0].Actor != "ann@box" || (*told)[0].Reason != "why" || (*told)[0].From == "") {
-				t.Errorf("told by %+v", (*told)[0])
+			if c.name == "told" && ((*calls)[0].Actor != "ann@box" || (*calls)[0].Reason != "why" || (*calls)[0].From == "") {
+				t.Errorf("told by %+v", (*calls)[0])
 			}
 			text, _ := json.Marshal(logs.All())
-			if strings.Contains(string(text)+a.Body.String(), actToken) {
+			if strings.Contains(string(text)+a.Body.String(), actionToken) {
 				t.Errorf("the token is in %s or %s", text, a.Body)
 			}
 		})
@@ -123,16 +125,16 @@ func TestActions(t *testing.T) {
 func TestActingIsOff(t *testing.T) {
 	t.Parallel()
 	for name, token := range map[string]func() (string, error){
-		"none": nil, "empty": given(""), "unreadable": func() (string, error) { return "", errors.New("gone") },
+		"none": nil, "empty": staticToken(""), "unreadable": func() (string, error) { return "", errors.New("gone") },
 	} {
-		s, told, _ := newActing(t, token)
+		s, calls, _ := newActionServer(t, token)
 		want := 401
 		if token == nil {
 			want = 403
 		}
-		for _, authorization := range []string{"", "Bearer ", "Bearer " + actToken} {
-			a := request(s, "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Set("Authorization", authorization) })
-			if a.Code != want || !strings.Contains(a.Body.String(), "OUTBOXD_HTTP_TOKEN") || len(*told) > 0 {
+		for _, authorization := range []string{"", "Bearer ", "Bearer " + actionToken} {
+			a := sendAction(s, "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Set("Authorization", authorization) })
+			if a.Code != want || !strings.Contains(a.Body.String(), "OUTBOXD_HTTP_TOKEN") || len(*calls) > 0 {
 				t.Errorf("%s with %q: %d %s", name, authorization, a.Code, a.Body)
 			}
 		}
@@ -142,9 +144,9 @@ func TestActingIsOff(t *testing.T) {
 // Whoever guesses is logged, and can't fill the log.
 func TestGuessesAreLoggedOnce(t *testing.T) {
 	t.Parallel()
-	s, _, logs := newActing(t, given(actToken))
+	s, _, logs := newActionServer(t, staticToken(actionToken))
 	for range 50 {
-		request(s, "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Set("Authorization", "Bearer guess") })
+		sendAction(s, "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Set("Authorization", "Bearer guess") })
 	}
 	if n := logs.FilterMessageSnippet("without the acting token").Len(); n != 1 {
 		t.Errorf("%d lines for 50 guesses", n)
@@ -154,7 +156,7 @@ func TestGuessesAreLoggedOnce(t *testing.T) {
 // An action may take longer than a request may be read for.
 func TestLongActionsAreNotCut(t *testing.T) {
 	t.Parallel()
-	s, _, _ := newActing(t, given(actToken))
+	s, _, _ := newActionServer(t, staticToken(actionToken))
 	s.cfg.Actions = []Action{{Name: "drain", Do: func(ctx context.Context, _ Call) (any, error) {
 		select {
 		case <-ctx.Done():
@@ -174,7 +176,7 @@ func TestLongActionsAreNotCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Header.Set("Authorization", "Bearer "+actToken)
+	r.Header.Set("Authorization", "Bearer "+actionToken)
 	r.Header.Set("Content-Type", "application/json")
 	a, err := http.DefaultClient.Do(r)
 	if err != nil {

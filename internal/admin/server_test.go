@@ -33,8 +33,8 @@ func newServer(r Report) *Server {
 	})
 }
 
-// ask sends one request and returns status and body.
-func ask(s *Server, method, host, target string) *httptest.ResponseRecorder {
+// send sends one request and returns status and body.
+func send(s *Server, method, host, target string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, nil)
 	r.Host = host
 	rec := httptest.NewRecorder()
@@ -82,7 +82,7 @@ func TestPaths(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			rec := ask(newServer(tt.report), tt.method, "127.0.0.1:8080", tt.target)
+			rec := send(newServer(tt.report), tt.method, "127.0.0.1:8080", tt.target)
 			if rec.Code != tt.code || !strings.Contains(rec.Body.String(), tt.body) {
 				t.Errorf("got %d %s, want %d with %s", rec.Code, rec.Body, tt.code, tt.body)
 			}
@@ -99,7 +99,7 @@ func TestPaths(t *testing.T) {
 func TestNoMetrics(t *testing.T) {
 	t.Parallel()
 	s := New(Config{Report: func() Report { return Report{} }, Log: zap.NewNop()})
-	if rec := ask(s, "GET", "localhost", "/metrics"); rec.Code != 404 {
+	if rec := send(s, "GET", "localhost", "/metrics"); rec.Code != 404 {
 		t.Errorf("got %d, want 404", rec.Code)
 	}
 }
@@ -130,7 +130,7 @@ func TestHosts(t *testing.T) {
 		t.Run(tt.host, func(t *testing.T) {
 			t.Parallel()
 			for _, path := range []string{"/livez", "/metrics", "/nowhere"} {
-				if rec := ask(newServer(Report{State: active}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
+				if rec := send(newServer(Report{State: active}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
 					t.Errorf("%s answers %d, want allowed %v", path, rec.Code, tt.ok)
 				}
 			}
@@ -149,7 +149,7 @@ func TestStatus(t *testing.T) {
 		LastDelivered: ago(time.Second), SaveErr: errors.New("disk full"),
 		EventsRead: 10, EventsDelivered: 9, Sessions: 2,
 	}
-	rec := ask(newServer(r), "GET", "127.0.0.1", "/status")
+	rec := send(newServer(r), "GET", "127.0.0.1", "/status")
 	body := rec.Body.String()
 	if !strings.HasPrefix(body, "{\n  \"sentence\": \"orders is waiting since ") {
 		t.Errorf("does not lead with the sentence: %.80s", body)
@@ -196,7 +196,7 @@ func TestStuckEngine(t *testing.T) {
 			free := make(chan struct{})
 			s := newServer(Report{})
 			s.cfg.Report = func() Report { <-free; return Report{} }
-			if rec := ask(s, "GET", "localhost", path); rec.Code != 503 || !strings.Contains(rec.Body.String(), "does not answer") {
+			if rec := send(s, "GET", "localhost", path); rec.Code != 503 || !strings.Contains(rec.Body.String(), "does not answer") {
 				t.Errorf("%s: got %d %s", path, rec.Code, rec.Body)
 			}
 			close(free)
@@ -274,7 +274,7 @@ func TestShutdownCuts(t *testing.T) {
 func TestLimitsOfARequest(t *testing.T) {
 	t.Parallel()
 	s := newServer(Report{State: active})
-	if s.http.ReadHeaderTimeout <= 0 || s.http.ReadTimeout <= 0 || s.http.WriteTimeout <= answerLimit || s.http.IdleTimeout <= 0 {
+	if s.http.ReadHeaderTimeout <= 0 || s.http.ReadTimeout <= 0 || s.http.WriteTimeout <= reportTimeout || s.http.IdleTimeout <= 0 {
 		t.Error("a timeout is missing")
 	}
 	addr, err := s.Start("127.0.0.1:0")
@@ -299,7 +299,7 @@ func TestLimitsOfARequest(t *testing.T) {
 func TestDefaultLimits(t *testing.T) {
 	t.Parallel()
 	got := New(Config{Limits: Limits{Sink: time.Second}, Log: zap.NewNop()}).cfg.Limits
-	if want := (Limits{tooLong, time.Second, tooLong}); got != want {
+	if want := (Limits{defaultStallLimit, time.Second, defaultStallLimit}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

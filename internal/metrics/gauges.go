@@ -56,11 +56,11 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	over := s.State == pipeline.Stopped || s.State == pipeline.Held
-	gauge(g.up, one(!over))
-	gauge(g.active, one(s.State == pipeline.Active))
-	gauge(g.paused, one(s.Paused != nil))
+	gauge(g.up, boolValue(!over))
+	gauge(g.active, boolValue(s.State == pipeline.Active))
+	gauge(g.paused, boolValue(s.Paused != nil))
 	if over && s.Err != nil {
-		gauge(g.stopped, 1, code(s.Err))
+		gauge(g.stopped, 1, errorCode(s.Err))
 	}
 	out <- prometheus.MustNewConstMetric(g.read, prometheus.CounterValue, float64(s.EventsRead))
 	gauge(g.parkedAggregates, float64(len(s.Parked)))
@@ -87,16 +87,16 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-func one(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-func code(err error) string {
+func errorCode(err error) string {
 	if f := fault.As(err); f != nil {
-		return text(f.Code)
+		return labelValue(f.Code)
 	}
 	return fault.CodeUnexpected
 }
