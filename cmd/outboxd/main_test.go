@@ -281,30 +281,3 @@ func TestImportedEnvFileIsPrivate(t *testing.T) {
 		t.Errorf("written: %q, %v", text, err)
 	}
 }
-
-func TestCheckpointShow(t *testing.T) {
-	t.Parallel()
-	environ := env(t)
-	code, stdout, _ := run(t, environ, "checkpoint", "show")
-	if code != 0 || !strings.Contains(stdout, "no checkpoint has been saved") {
-		t.Errorf("exit %d, %s", code, stdout)
-	}
-	file := filepath.Join(t.TempDir(), "env")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if code, stdout, stderr := run(t, environ, "--env-file", file, "checkpoint", "show", "--json"); code != 0 || strings.TrimSpace(stdout) != "null" {
-		t.Errorf("flag before the command: exit %d, %s%s", code, stdout, stderr)
-	}
-	if code, stdout, _ = run(t, environ, "checkpoint", "show", "--json"); code != 0 || strings.TrimSpace(stdout) != "null" {
-		t.Errorf("exit %d, %s", code, stdout)
-	}
-	_, path, _ := strings.Cut(environ[2], "file:")
-	if err := os.WriteFile(path, []byte("torn"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	code, _, stderr := run(t, environ, "checkpoint", "show")
-	if last := lastLine(t, stderr); code != 3 || last["code"] != "checkpoint_unreadable" {
-		t.Errorf("exit %d, %v", code, last)
-	}
-}

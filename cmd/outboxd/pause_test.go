@@ -13,7 +13,7 @@ import (
 
 func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {
 	t.Parallel()
-	path, name, body, code := "", "", `{"name":"orders","state":"paused","position":"p7","note":"Watch the disk."}`, http.StatusOK
+	path, name, body, code := "", "", `{"name":"orders","state":"paused","position":"`+encodedPosition+`","note":"Watch the disk."}`, http.StatusOK
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path, name = r.URL.Path, r.Header.Get(admin.NameHeader)
 		w.WriteHeader(code)
@@ -25,8 +25,8 @@ func TestPauseResumeAndSkipReachTheInstance(t *testing.T) {
 		t.Errorf("without --yes: exit %d, path %q, %s", exit, path, stderr)
 	}
 	for _, c := range []struct{ args, path, out string }{
-		{"pause --yes --reason x", "/actions/pause", "orders is paused, saved at p7\nWatch the disk.\n"},
-		{"pause --yes --json", "/actions/pause", `"position": "p7"`},
+		{"pause --yes --reason x", "/actions/pause", "orders is paused, saved at 0/1A2B3C8\nWatch the disk.\n"},
+		{"pause --yes --json", "/actions/pause", `"position": "` + encodedPosition},
 		{"resume --yes", "/actions/resume", "orders is paused"},
 		{"skip --yes --id e7", "/actions/skip", `event "e7" was skipped; the running instance is paused`},
 		{"skip --yes --id e7 --json", "/actions/skip", `"state": "paused"`},

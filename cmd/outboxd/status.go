@@ -53,7 +53,11 @@ func statusText(s *admin.Status) string {
 	var b strings.Builder
 	row := func(label string, value any) { fmt.Fprintf(&b, "%-10s %v\n", label, value) }
 	position := func(p string) string { return cmp.Or(components.DescribePosition(source.Position(p)), "none yet") }
-	fmt.Fprintf(&b, "%s\n\n", s.Sentence)
+	summary := s.Sentence
+	if s.Headline != "" { // an older instance sends only the sentence
+		summary = strings.Join(s.Lines(time.Now()), "\n")
+	}
+	fmt.Fprintf(&b, "%s\n\n", summary)
 	row("read", position(s.Positions.Read))
 	row("confirmed", position(s.Positions.Settled))
 	row("saved", position(s.Positions.Saved))

@@ -22,7 +22,7 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	addr := "OUTBOXD_HTTP_ADDR=" + strings.TrimPrefix(server.URL, "http://")
 	environ := append(env(t, addr), "OUTBOXD_HTTP_VIEW_TOKEN=view-secret")
 	code, stdout, stderr := run(t, environ, "status")
-	for _, part := range []string{"orders is active: nothing to do.\n\n", "read       p1\n", "confirmed  none yet\n", "lag        1.5s\n", "delivered  6 of 9 read\n", `the oldest is event "e7" for orders/0, 5 tries, the last met: e, since 2026-11-30T12:00:00Z`} {
+	for _, part := range []string{"orders is active: nothing to do.\n\n", "read       p1\n", "confirmed  none yet\n", "lag        1.5s\n", "delivered  6 of 9 read\n", `the oldest is event "e7" for orders/0, 5 failed attempts, last error: e, since 2026-11-30T12:00:00Z`} {
 		if code != 0 || !strings.Contains(stdout, part) {
 			t.Errorf("exit %d, %s%s lacks %q", code, stdout, stderr, part)
 		}
@@ -39,6 +39,22 @@ func TestStatusPrintsTheInstanceState(t *testing.T) {
 	}
 	if code, _, _ = run(t, env(t, "OUTBOXD_HTTP_ADDR=off"), "status"); code != 2 {
 		t.Errorf("off: exit %d", code)
+	}
+}
+
+func TestStatusPrintsReadablePositionsAndOneCommandPerLine(t *testing.T) {
+	t.Parallel()
+	body := `{"name":"orders","state":"held","sentence":"…","headline":"Publishing stopped.","todo":"Fix it.",
+		"commands":[{"run":"outboxd resume","does":"retries now"}],"positions":{"saved":"` + encodedPosition + `"}}`
+	environ := env(t, statusServer(t, body), "OUTBOXD_NAME=orders")
+	_, stdout, stderr := run(t, environ, "status")
+	for _, part := range []string{"orders is held since ", "\nPublishing stopped.\nTo do: Fix it.\n`outboxd resume` retries now.\n\n", "saved      0/1A2B3C8\n"} {
+		if !strings.Contains(stdout, part) {
+			t.Errorf("%s%s lacks %q", stdout, stderr, part)
+		}
+	}
+	if _, stdout, _ = run(t, environ, "status", "--json"); !strings.Contains(stdout, encodedPosition) {
+		t.Errorf("--json lacks the encoded position: %s", stdout)
 	}
 }
 

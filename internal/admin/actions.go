@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
@@ -20,58 +21,53 @@ import (
 
 const (
 	actionPath        = "/actions/"
-	actionTimeout     = time.Minute // of one action; a drain is part of some
-	maxActionBytes    = 64 << 10    // of a request's body
-	maxAuditTextBytes = 1000        // bytes of an actor's name and of a reason: they are kept
+	actionTimeout     = time.Minute // some actions include a drain
+	maxActionBytes    = 64 << 10    // of a request body
+	maxAuditTextBytes = 1000        // of an actor or a reason, which are stored
 
-	// NameHeader may carry the name of the connector that an action is meant for. An
-	// address leads to another one soon, by a forwarded port, and tokens are shared.
+	// NameHeader optionally names the connector that an action is intended for. With forwarded ports and shared
+	// tokens, a command can easily reach the wrong one.
 	NameHeader = "Outboxd-Name"
 
-	// refusedEvery is how often a caller without the token is logged.
 	unauthorizedLogInterval = 10 * time.Second
 )
 
-// Action is one thing the running connector can be told, or asked, at
-// /actions/NAME, by whoever has the acting token.
+// Action is an operator command, served at /actions/NAME. It requires Config.ActionToken.
 type Action struct {
 	Name string
-	// ReadOnly is for what changes nothing: it is asked for by GET, its arguments
-	// are the query's. Others are told by POST with a JSON object.
+	// ReadOnly actions use GET and take their arguments from the query. Others use POST with a JSON object.
 	ReadOnly bool
-	// Do gives what is answered as JSON. A *fault.Error is answered with its
-	// code, what was found, and what to do.
+	// Do returns the response, which is encoded as JSON. An error is sent as an ActionError.
 	Do func(ctx context.Context, c Call) (any, error)
 }
 
 // Call is one request for an action.
 type Call struct {
-	Actor  string // who calls, as the caller says
-	Reason string // why, as the caller says
-	From   string // the address that the request came from
+	Actor  string // as claimed by the caller
+	Reason string
+	From   string // the remote address
 	body   []byte
 }
 
-// Arguments fills in a struct by its JSON names; a name that is not in it is a mistake.
+// Arguments decodes the call's arguments into a struct. An unknown argument is an error.
 func (c Call) Arguments(into any) error {
 	d := json.NewDecoder(bytes.NewReader(c.body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(into); err != nil {
-		return fault.Config(fault.CodeConfig, "See outboxd help; command and instance should be of the same version.", nil, "the arguments are not those of this action: %v", err)
+		return fault.Config(fault.CodeConfig, "Use the same version of outboxd for the command and the running instance.", nil, "invalid arguments for this action: %v", err)
 	}
 	return nil
 }
 
-// ActionError is the answer of an action that was not done.
+// ActionError is the response of a failed action.
 type ActionError struct {
-	Error string `json:"error"` // the whole chain
+	Error string `json:"error"` // including all causes
 	Code  string `json:"code,omitempty"`
-	Exit  int    `json:"exit,omitempty"` // the exit code of a command that is told so
+	Exit  int    `json:"exit,omitempty"` // the exit code for the calling command
 	Found string `json:"found,omitempty"`
 	Fix   string `json:"fix,omitempty"`
 }
 
-// actionHandler serves the actions to whoever has the token.
 func (s *Server) actionHandler() http.Handler {
 	actions := map[string]Action{}
 	for _, a := range s.cfg.Actions {
@@ -81,9 +77,9 @@ func (s *Server) actionHandler() http.Handler {
 		if !s.authorizeAction(w, r) {
 			return
 		}
-		if meant, here := r.Header.Get(NameHeader), s.cfg.Report().Name; meant != "" && meant != here {
-			writeActionError(w, fault.Config(fault.CodeConfig, "Nothing was done. See where OUTBOXD_HTTP_ADDR, or the port that is forwarded, leads to, or give the command the environment of that connector.", nil,
-				"the connector %q listens here, and this is for %.64q", here, meant))
+		if intended, actual := r.Header.Get(NameHeader), s.cfg.Report().Name; intended != "" && intended != actual {
+			writeActionError(w, fault.Config(fault.CodeConfig, "Nothing was done. Check OUTBOXD_HTTP_ADDR and any port forwarding, or run the command with the environment of that connector.", nil,
+				"this is connector %q, but the command is for %.64q", actual, intended))
 			return
 		}
 		name := strings.TrimPrefix(r.URL.Path, actionPath)
@@ -94,11 +90,11 @@ func (s *Server) actionHandler() http.Handler {
 		}
 		switch {
 		case !known:
-			writeJSON(w, http.StatusNotFound, errorResponse{fmt.Sprintf("there is no action %.40q: command and instance should be of the same version", name)})
+			writeJSON(w, http.StatusNotFound, errorResponse{fmt.Sprintf("unknown action %.40q: the command and the instance should be the same version", name)})
 			return
 		case r.Method != method:
 			w.Header().Set("Allow", method)
-			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{fmt.Sprintf("the action %s is asked for by %s", name, method)})
+			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{fmt.Sprintf("action %s requires %s", name, method)})
 			return
 		}
 		c, status, err := newCall(w, r, a)
@@ -110,11 +106,11 @@ func (s *Server) actionHandler() http.Handler {
 	})
 }
 
-// authorizeAction asks for the acting token. Only a header carries it, which no other
-// site's page can make a browser send: nothing here is open to a forged request.
+// authorizeAction checks the token. It is accepted only as a bearer token, which another site cannot make a browser
+// send. That prevents cross-site request forgery.
 func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 	if s.cfg.ActionToken == nil {
-		writeJSON(w, http.StatusForbidden, errorResponse{"acting is off: set OUTBOXD_HTTP_TOKEN, or OUTBOXD_HTTP_TOKEN_FILE, at the running instance and for the command"})
+		writeJSON(w, http.StatusForbidden, errorResponse{"commands are disabled: set OUTBOXD_HTTP_TOKEN or OUTBOXD_HTTP_TOKEN_FILE for the running instance and for the command"})
 		return false
 	}
 	want, err := s.cfg.ActionToken()
@@ -123,14 +119,14 @@ func (s *Server) authorizeAction(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	}
 	if now, last := time.Now().UnixNano(), s.lastUnauthorizedLog.Load(); now-last > int64(unauthorizedLogInterval) && s.lastUnauthorizedLog.CompareAndSwap(last, now) {
-		s.cfg.Log.Warn("an action was asked for without the acting token", zap.String("from", r.RemoteAddr), zap.String("path", r.URL.Path), zap.Bool("any_token", bearer), zap.Error(err))
+		s.cfg.Log.Warn("rejected a command without a valid token", zap.String("from", r.RemoteAddr), zap.String("path", r.URL.Path), zap.Bool("any_token", bearer), zap.Error(err))
 	}
 	w.Header().Set("WWW-Authenticate", `Bearer realm="outboxd"`)
-	writeJSON(w, http.StatusUnauthorized, errorResponse{"the acting token is needed, as a bearer token: OUTBOXD_HTTP_TOKEN as the running instance has it; the view token is another"})
+	writeJSON(w, http.StatusUnauthorized, errorResponse{"the running instance's OUTBOXD_HTTP_TOKEN is required as a bearer token; the view token is not accepted"})
 	return false
 }
 
-// newCall reads what a request carries. Status is for the error.
+// newCall parses a request. status is the HTTP status to send with err.
 func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status int, err error) {
 	c.From = r.RemoteAddr
 	if a.ReadOnly {
@@ -154,12 +150,12 @@ func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status i
 		Arguments json.RawMessage `json:"arguments"`
 	}
 	if err := json.Unmarshal(body, &envelope); err != nil {
-		return c, http.StatusBadRequest, errors.New(`the body is no JSON object: {"actor": "…", "reason": "…", "arguments": {…}}`)
+		return c, http.StatusBadRequest, errors.New(`the body is not a JSON object: {"actor": "…", "reason": "…", "arguments": {…}}`)
 	}
 	if len(envelope.Actor) > maxAuditTextBytes || len(envelope.Reason) > maxAuditTextBytes {
-		return c, http.StatusBadRequest, fmt.Errorf("actor and reason may have %d bytes each", maxAuditTextBytes)
+		return c, http.StatusBadRequest, fmt.Errorf("actor and reason are limited to %d bytes each", maxAuditTextBytes)
 	}
-	c.Actor, c.Reason, c.body = orElse(envelope.Actor, "unknown"), envelope.Reason, envelope.Arguments
+	c.Actor, c.Reason, c.body = cmp.Or(envelope.Actor, "unknown"), envelope.Reason, envelope.Arguments
 	if len(c.body) == 0 {
 		c.body = []byte("{}")
 	}
@@ -167,7 +163,7 @@ func newCall(w http.ResponseWriter, r *http.Request, a Action) (c Call, status i
 }
 
 func (s *Server) runAction(w http.ResponseWriter, r *http.Request, a Action, c Call) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(actionTimeout + reportTimeout)) // a recorder in tests has none
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(actionTimeout + reportTimeout)) // unsupported by httptest.ResponseRecorder
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
 	result, err := a.Do(ctx, c)
@@ -178,15 +174,14 @@ func (s *Server) runAction(w http.ResponseWriter, r *http.Request, a Action, c C
 	writeJSON(w, http.StatusOK, result)
 }
 
-// writeActionError says why an action was not done.
 func writeActionError(w http.ResponseWriter, err error) {
-	refusal, status := ActionError{Error: err.Error()}, http.StatusInternalServerError
+	body, status := ActionError{Error: err.Error()}, http.StatusInternalServerError
 	if f := fault.As(err); f != nil {
 		status = http.StatusConflict
-		refusal = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: f.Fix}
+		body = ActionError{Error: err.Error(), Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: f.Fix}
 		if f.Err != nil {
-			refusal.Found += ": " + f.Err.Error()
+			body.Found += ": " + f.Err.Error()
 		}
 	}
-	writeJSON(w, status, refusal)
+	writeJSON(w, status, body)
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-const actionToken = "canary-of-the-acting-token"
+const actionToken = "canary-action-token"
 
-// acting is a server with three actions, and what was told to the first.
+// newActionServer returns a server with three actions, the calls of the first one, and its log.
 func newActionServer(t *testing.T, token func() (string, error)) (*Server, *[]Call, *observer.ObservedLogs) {
 	t.Helper()
 	core, logs := observer.New(zap.InfoLevel)
@@ -51,7 +51,7 @@ func staticToken(token string) func() (string, error) {
 	return func() (string, error) { return token, nil }
 }
 
-// sendAction sends one with the right token and body unless change says otherwise.
+// sendAction sends a request with a valid token and content type. change may modify it first.
 func sendAction(s *Server, method, target, body string, change func(*http.Request)) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Host = "localhost"
@@ -65,7 +65,7 @@ func sendAction(s *Server, method, target, body string, change func(*http.Reques
 	return rec
 }
 
-func TestActions(t *testing.T) {
+func TestActionRequests(t *testing.T) {
 	t.Parallel()
 	header := func(name, value string) func(*http.Request) {
 		return func(r *http.Request) { r.Header.Set(name, value) }
@@ -76,18 +76,18 @@ func TestActions(t *testing.T) {
 		code                       int
 		part                       string
 	}{
-		{"told", "POST", "/actions/pause", `{"actor":"ann@box","reason":"why","arguments":{"id":"7"}}`, nil, 200, `"id": "7"`},
-		{"asked", "GET", "/actions/list?topic=orders", "", nil, 200, `"orders"`},
-		{"told by name", "POST", "/actions/pause", `{"arguments":{"id":"7"}}`, header(NameHeader, "invoices"), 200, `"id": "7"`},
-		{"meant for another", "POST", "/actions/pause", "{}", header(NameHeader, "orders"), 409, `the connector \"invoices\" listens here, and this is for \"orders\"`},
-		{"another is asked", "GET", "/actions/list?topic=orders", "", header(NameHeader, "orders"), 409, `\"invoices\"`},
-		{"told by GET", "GET", "/actions/pause", "", nil, 405, "POST"},
-		{"asked by POST", "POST", "/actions/list", "{}", nil, 405, "GET"},
+		{"post", "POST", "/actions/pause", `{"actor":"ann@box","reason":"why","arguments":{"id":"7"}}`, nil, 200, `"id": "7"`},
+		{"get", "GET", "/actions/list?topic=orders", "", nil, 200, `"orders"`},
+		{"post with the right name", "POST", "/actions/pause", `{"arguments":{"id":"7"}}`, header(NameHeader, "invoices"), 200, `"id": "7"`},
+		{"post for another connector", "POST", "/actions/pause", "{}", header(NameHeader, "orders"), 409, `this is connector \"invoices\", but the command is for \"orders\"`},
+		{"get for another connector", "GET", "/actions/list?topic=orders", "", header(NameHeader, "orders"), 409, `\"invoices\"`},
+		{"GET instead of POST", "GET", "/actions/pause", "", nil, 405, "POST"},
+		{"POST instead of GET", "POST", "/actions/list", "{}", nil, 405, "GET"},
 		{"put", "PUT", "/actions/pause", "{}", nil, 405, "POST"},
 		{"unknown", "POST", "/actions/explode", "{}", nil, 404, "explode"},
 		{"no token", "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Del("Authorization") }, 401, "OUTBOXD_HTTP_TOKEN"},
 		{"wrong token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer "+actionToken+"x"), 401, "OUTBOXD_HTTP_TOKEN"},
-		{"view token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer the-view-token"), 401, "view token is another"},
+		{"view token", "POST", "/actions/pause", "{}", header("Authorization", "Bearer the-view-token"), 401, "view token is not accepted"},
 		{"token as a password", "POST", "/actions/pause", "{}", func(r *http.Request) { r.SetBasicAuth("me", actionToken) }, 401, "bearer"},
 		{"token as a cookie", "POST", "/actions/pause", "{}", func(r *http.Request) {
 			r.Header.Del("Authorization")
@@ -95,9 +95,9 @@ func TestActions(t *testing.T) {
 		}, 401, "bearer"},
 		{"rebinding", "POST", "/actions/pause", "{}", func(r *http.Request) { r.Host = "evil.example" }, 403, "Host name"},
 		{"a form", "POST", "/actions/pause", "id=7", header("Content-Type", "application/x-www-form-urlencoded"), 415, "JSON"},
-		{"no JSON", "POST", "/actions/pause", "pause!", nil, 400, "JSON object"},
+		{"not JSON", "POST", "/actions/pause", "pause!", nil, 400, "JSON object"},
 		{"too large", "POST", "/actions/pause", `{"reason":"` + strings.Repeat("x", maxActionBytes) + `"}`, nil, 413, "larger"},
-		{"a foreign argument", "POST", "/actions/pause", `{"arguments":{"id":"7","all":true}}`, nil, 409, "same version"},
+		{"unknown argument", "POST", "/actions/pause", `{"arguments":{"id":"7","all":true}}`, nil, 409, "same version"},
 		{"a fault", "POST", "/actions/fail", "{}", nil, 409, `"found": "found that: cause"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -107,11 +107,11 @@ func TestActions(t *testing.T) {
 			if a.Code != c.code || !strings.Contains(a.Body.String(), c.part) {
 				t.Errorf("%d %s, want %d with %q", a.Code, a.Body, c.code, c.part)
 			}
-			if (len(*calls) > 0) != (c.name == "told" || c.name == "told by name") {
-				t.Errorf("told %v", *calls)
+			if (len(*calls) > 0) != (c.name == "post" || c.name == "post with the right name") {
+				t.Errorf("calls: %v", *calls)
 			}
-			if c.name == "told" && ((*calls)[0].Actor != "ann@box" || (*calls)[0].Reason != "why" || (*calls)[0].From == "") {
-				t.Errorf("told by %+v", (*calls)[0])
+			if c.name == "post" && ((*calls)[0].Actor != "ann@box" || (*calls)[0].Reason != "why" || (*calls)[0].From == "") {
+				t.Errorf("call: %+v", (*calls)[0])
 			}
 			text, _ := json.Marshal(logs.All())
 			if strings.Contains(string(text)+a.Body.String(), actionToken) {
@@ -121,8 +121,7 @@ func TestActions(t *testing.T) {
 	}
 }
 
-// Without a token that can be read nothing acts, whatever is sent.
-func TestActingIsOff(t *testing.T) {
+func TestActionsAreDisabledWithoutAToken(t *testing.T) {
 	t.Parallel()
 	for name, token := range map[string]func() (string, error){
 		"none": nil, "empty": staticToken(""), "unreadable": func() (string, error) { return "", errors.New("gone") },
@@ -141,20 +140,18 @@ func TestActingIsOff(t *testing.T) {
 	}
 }
 
-// Whoever guesses is logged, and can't fill the log.
-func TestGuessesAreLoggedOnce(t *testing.T) {
+func TestWrongTokensDoNotFloodTheLog(t *testing.T) {
 	t.Parallel()
 	s, _, logs := newActionServer(t, staticToken(actionToken))
 	for range 50 {
 		sendAction(s, "POST", "/actions/pause", "{}", func(r *http.Request) { r.Header.Set("Authorization", "Bearer guess") })
 	}
-	if n := logs.FilterMessageSnippet("without the acting token").Len(); n != 1 {
+	if n := logs.FilterMessageSnippet("without a valid token").Len(); n != 1 {
 		t.Errorf("%d lines for 50 guesses", n)
 	}
 }
 
-// An action may take longer than a request may be read for.
-func TestLongActionsAreNotCut(t *testing.T) {
+func TestActionMayOutlastTheServerTimeouts(t *testing.T) {
 	t.Parallel()
 	s, _, _ := newActionServer(t, staticToken(actionToken))
 	s.cfg.Actions = []Action{{Name: "drain", Do: func(ctx context.Context, _ Call) (any, error) {

@@ -16,32 +16,33 @@ const (
 	maxViewers       = 32
 )
 
-// Activity is what the page shows beside the status: the only part that names
-// keys, and payloads where they are allowed. Newest first.
+// Activity is the recent history that the page shows, newest first. Unlike the status, it may contain payloads.
 type Activity struct {
 	Topics []Topic   `json:"topics"`
 	Events []Event   `json:"events"`
 	Lines  []LogLine `json:"lines"`
 }
 
-// Topic counts events that were delivered.
+// Topic counts the events delivered to a topic.
 type Topic struct {
 	Topic     string `json:"topic"`
 	Delivered uint64 `json:"delivered"`
 }
 
-// Event is one that was read not long ago.
+// Event is a recently read event.
 type Event struct {
-	At      time.Time `json:"at"`
-	Topic   string    `json:"topic"`
-	Key     string    `json:"key,omitempty"`
-	NoKey   string    `json:"no_key,omitempty"` // why none is shown
-	ID      string    `json:"id"`
-	Size    int       `json:"size"`
-	Payload *string   `json:"payload,omitempty"`
+	At       time.Time `json:"at"`
+	Topic    string    `json:"topic"`
+	Key      string    `json:"key,omitempty"`
+	NoKey    string    `json:"no_key,omitempty"` // why Key is empty
+	ID       string    `json:"id"`
+	Type     string    `json:"type,omitempty"`
+	Rejected string    `json:"rejected,omitempty"` // the reason, if it was rejected
+	Size     int       `json:"size"`
+	Payload  *string   `json:"payload,omitempty"`
 }
 
-// LogLine is a warning or an error of the log.
+// LogLine is a warning or error from the log.
 type LogLine struct {
 	At   time.Time `json:"at"`
 	Code string    `json:"code,omitempty"`
@@ -55,7 +56,7 @@ type sample struct {
 	Rate float64   `json:"rate"` // events delivered per second
 }
 
-// samples remembers the last ten minutes, whether or not somebody looks.
+// samples holds the last ten minutes, even while the page is not open.
 type samples struct {
 	mu        sync.Mutex
 	points    []sample
@@ -98,7 +99,7 @@ func (s *Server) collectSamples(ctx context.Context) {
 }
 
 // feed sends the page's content once a second, as server-sent events, until the
-// client leaves or the server stops.
+// client disconnects or the server stops.
 func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
@@ -110,7 +111,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	}
 	defer s.viewers.Add(-1)
 	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no") // a proxy must not hold it back
+	w.Header().Set("X-Accel-Buffering", "no") // disables buffering in nginx
 	out := http.NewResponseController(w)
 	tick := time.NewTicker(feedInterval)
 	defer tick.Stop()
@@ -119,7 +120,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		_ = out.SetWriteDeadline(time.Now().Add(feedWriteTimeout)) // a recorder in tests has none
+		_ = out.SetWriteDeadline(time.Now().Add(feedWriteTimeout)) // unsupported by httptest.ResponseRecorder
 		if _, err := w.Write(append(append([]byte("data: "), b...), "\n\n"...)); err != nil {
 			return
 		}
@@ -136,25 +137,26 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) feedMessage() any {
-	report, now := s.cfg.Report(), s.cfg.Now()
-	a := Activity{}
+type feedMessage struct {
+	At       time.Time `json:"at"`
+	Headline string    `json:"headline"`
+	Todo     string    `json:"todo"`
+	Status   Status    `json:"status"`
+	Source   string    `json:"source"`
+	Sink     string    `json:"sink"`
+	Samples  []sample  `json:"samples"`
+	Activity
+}
+
+func (s *Server) feedMessage() feedMessage {
+	var a Activity
 	if s.cfg.Activity != nil {
 		a = s.cfg.Activity()
 	}
-	status := newStatus(report, s.cfg.Limits.Ready(report, now), now)
-	headline, todo := status.headline(report, now)
-	return struct {
-		At       time.Time `json:"at"`
-		Headline string    `json:"headline"`
-		Todo     string    `json:"todo"`
-		Status   Status    `json:"status"`
-		Source   string    `json:"source"`
-		Sink     string    `json:"sink"`
-		Samples  []sample  `json:"samples"`
-		Topics   []Topic   `json:"topics"`
-		Events   []Event   `json:"events"`
-		Lines    []LogLine `json:"lines"`
-	}{now, headline, todo, status, s.cfg.Source, s.cfg.Sink, s.samples.all(),
-		append([]Topic{}, a.Topics...), append([]Event{}, a.Events...), append([]LogLine{}, a.Lines...)}
+	status := s.currentStatus()
+	return feedMessage{
+		At: s.cfg.Now(), Headline: status.Headline, Todo: status.Todo, Status: status, Source: s.cfg.Source, Sink: s.cfg.Sink, Samples: s.samples.all(),
+		// Empty lists must be encoded as [], not null.
+		Activity: Activity{append([]Topic{}, a.Topics...), append([]Event{}, a.Events...), append([]LogLine{}, a.Lines...)},
+	}
 }

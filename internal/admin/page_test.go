@@ -19,10 +19,9 @@ import (
 
 const markup = `</script><script>alert(1)</script><img src=x onerror=alert(2)>`
 
-// The policy allows exactly the style and the script that are in the page, and the page asks nobody else.
-func TestPagePolicy(t *testing.T) {
+func TestPolicyAllowsOnlyTheEmbeddedStyleAndScript(t *testing.T) {
 	t.Parallel()
-	rec := send(newServer(Report{State: active, Since: now, Name: markup, Blocker: markup}), "GET", "127.0.0.1", "/")
+	rec := send(newServer(Report{State: active, Since: now, Name: markup, Blocker: markup, BlockerFix: markup}), "GET", "127.0.0.1", "/")
 	body, policy := rec.Body.String(), rec.Header().Get("Content-Security-Policy")
 	for _, tag := range []string{"style", "script"} {
 		parts := regexp.MustCompile(`(?s)<`+tag+`>(.*?)</`+tag+`>`).FindAllStringSubmatch(body, -1)
@@ -39,14 +38,14 @@ func TestPagePolicy(t *testing.T) {
 	}
 	for _, bad := range []string{"<img src=x", "alert(1)</script>", " style=", " onclick=", "https://", "@import", "innerHTML", "insertAdjacentHTML"} {
 		if strings.Contains(body, bad) {
-			t.Errorf("the page holds %q", bad)
+			t.Errorf("the page contains %q", bad)
 		}
 	}
 }
 
-func TestViewToken(t *testing.T) {
+func TestViewTokenProtectsPageStatusAndFeed(t *testing.T) {
 	t.Parallel()
-	token, failure := "geheim", error(nil)
+	token, failure := "secret", error(nil)
 	s := New(Config{
 		Report: func() Report { return Report{State: active, Since: now} }, Now: func() time.Time { return now }, Log: zap.NewNop(),
 		ViewToken: func() (string, error) { return token, failure }, Metrics: http.NotFoundHandler(),
@@ -62,30 +61,29 @@ func TestViewToken(t *testing.T) {
 		return rec.Code
 	}
 	basic := func(password string) string {
-		return "Basic " + base64.StdEncoding.EncodeToString([]byte("anybody:"+password))
+		return "Basic " + base64.StdEncoding.EncodeToString([]byte("any-user:"+password))
 	}
 	for _, path := range []string{"/", "/status", "/events"} {
-		for authorization, want := range map[string]int{"": 401, "Bearer geheim": 200, "Bearer geheim2": 401, "Bearer ": 401, "geheim": 401, basic("geheim"): 200, basic(""): 401} {
+		for authorization, want := range map[string]int{"": 401, "Bearer secret": 200, "Bearer secret2": 401, "Bearer ": 401, "secret": 401, basic("secret"): 200, basic(""): 401} {
 			if got := get(path, authorization); got != want {
-				t.Errorf("%s with %q answers %d, want %d", path, authorization, got, want)
+				t.Errorf("%s with %q returned %d, want %d", path, authorization, got, want)
 			}
 		}
 	}
 	for _, path := range []string{"/livez", "/readyz"} {
 		if got := get(path, ""); got != 200 {
-			t.Errorf("%s answers %d: a probe has no token", path, got)
+			t.Errorf("%s returned %d, but probes send no token", path, got)
 		}
 	}
 	if token = ""; get("/", "Bearer ") != 401 {
 		t.Error("an empty token opens the page")
 	}
 	if failure = errors.New("gone"); get("/", "Bearer ") != 401 {
-		t.Error("a token that can't be read opens the page")
+		t.Error("an unreadable token opens the page")
 	}
 }
 
-// A feed tells at once and ends with the server; a hostile key is data in it.
-func TestFeed(t *testing.T) {
+func TestFeedStartsImmediatelyAndEndsOnShutdown(t *testing.T) {
 	t.Parallel()
 	s := New(Config{
 		Report: func() Report { return Report{Name: "orders", State: active, Since: time.Now(), EventsDelivered: 7} }, Log: zap.NewNop(), Source: "postgres://a/b", Sink: "kafka k:9092",
@@ -108,18 +106,18 @@ func TestFeed(t *testing.T) {
 	if !lines.Scan() || resp.Header.Get("Content-Type") != "text/event-stream" {
 		t.Fatalf("%v %v", lines.Err(), resp.Header)
 	}
-	var news struct {
+	var message struct {
 		Status  Status
 		Source  string
 		Samples []sample
 		Events  []Event
 		Lines   []LogLine
 	}
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(lines.Text(), "data: ")), &news); err != nil {
+	if err := json.Unmarshal([]byte(strings.TrimPrefix(lines.Text(), "data: ")), &message); err != nil {
 		t.Fatal(err)
 	}
-	if news.Status.Name != "orders" || news.Source != "postgres://a/b" || news.Events[0].Key != markup || news.Lines == nil {
-		t.Errorf("%+v", news)
+	if message.Status.Name != "orders" || message.Source != "postgres://a/b" || message.Events[0].Key != markup || message.Lines == nil {
+		t.Errorf("%+v", message)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
@@ -139,7 +137,7 @@ func TestViewersAreBounded(t *testing.T) {
 	}
 }
 
-func TestSamples(t *testing.T) {
+func TestSamplesKeepTheLastTenMinutes(t *testing.T) {
 	t.Parallel()
 	var s samples
 	for i := range 2 * maxSamples {

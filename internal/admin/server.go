@@ -1,16 +1,14 @@
-// Package admin is the HTTP server an operator, an orchestrator and Prometheus
-// ask: /livez, /readyz, /metrics, /status, and the page at /; and, with the acting
-// token, tell: /actions/. It is fed by functions, and knows neither the engine nor
-// the metrics library.
+// Package admin is the connector's HTTP server. It serves /livez, /readyz, /metrics, /status, the status page with its
+// feed at /events, and operator commands at /actions/. It gets its data through the functions in Config, and depends on
+// neither the engine nor the metrics library.
 //
-// What only reads is open to whoever reaches its address unless a view token guards page and
-// status, so it shows no secret, and a payload only when told to. What acts is off
-// without a token of its own. Every request is bounded, and one for a Host name
-// that is not known is refused: a web page in somebody's browser that points its
-// own name at this address (DNS rebinding) gets nothing.
+// The read-only routes are open to anyone who can reach the address, unless a view token protects the page and the
+// status. They therefore show no secrets, and payloads only if configured. Actions are disabled without a separate
+// token. Requests are limited in size and time, and unknown Host names are rejected to prevent DNS rebinding.
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"encoding/json"
@@ -30,46 +28,41 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// reportTimeout is how long the engine may take to tell its state. Its status is
-// a copy under a lock, so beyond this it is stuck and the process can't help itself.
+// reportTimeout limits a call of Config.Report. That only copies a struct under a lock, so a slower engine is deadlocked.
 const reportTimeout = 5 * time.Second
 
-// Config is what a Server is made of.
+// Config configures a Server. Its functions are called from any goroutine.
 type Config struct {
-	// Report tells the connector's state. It is called from any goroutine.
-	Report func() Report
-	// Activity tells what the page shows beside the report; nil: nothing.
-	Activity func() Activity
-	// Source and Sink tell what is connected; without secrets.
-	Source, Sink string
-	// ViewToken guards /, /events and /status; nil: they are open. It is asked at each request.
+	Report       func() Report
+	Activity     func() Activity // may be nil
+	Source, Sink string          // descriptions for the page, without secrets
+	// ViewToken protects /, /events and /status. It is called for each request. If nil, they are open.
 	ViewToken func() (string, error)
-	// ActionToken is what Actions ask for; nil: they are off. It is asked at each request.
+	// ActionToken protects Actions. It is called for each request. If nil, they are disabled.
 	ActionToken func() (string, error)
 	Actions     []Action
-	// Metrics serves /metrics; nil: not found.
-	Metrics http.Handler
-	Limits  Limits
-	// Hosts are names, beside IP literals and localhost, that the Host header may
-	// hold; without port, in any case.
+	Metrics     http.Handler // serves /metrics; may be nil
+	Limits      Limits
+	// Hosts are the names that a Host header may contain besides IP addresses and localhost. They have no port, and
+	// case is ignored.
 	Hosts []string
-	Now   func() time.Time // nil: time.Now
+	Now   func() time.Time // defaults to time.Now
 	Log   *zap.Logger
 }
 
-// Server serves HTTP between Start and Shutdown, which are called by one goroutine.
+// Server is an HTTP server. Start and Shutdown must not be called concurrently.
 type Server struct {
 	cfg                 Config
 	http                http.Server
 	policy              string
 	samples             samples
 	viewers             atomic.Int32
-	lastUnauthorizedLog atomic.Int64  // when a call without the acting token was last logged, in ns since 1970
-	quit                chan struct{} // closed when the server stops: feeds never end by themselves
-	done                chan struct{} // closed when the serving goroutine ended; nil before Start
+	lastUnauthorizedLog atomic.Int64  // Unix nanoseconds
+	quit                chan struct{} // closed on shutdown to end the feeds
+	done                chan struct{} // closed when the serving goroutine ends; nil before Start
 }
 
-// New makes a Server. Nothing listens before Start.
+// New returns a Server that is not yet listening.
 func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -88,33 +81,31 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Start listens on addr (host:port; port 0 takes a free one) and returns the
-// address it got. A *fault.Error says that it can't be had.
+// Start listens on addr and returns the bound address. Port 0 selects a free port. The error is a *fault.Error.
 func (s *Server) Start(addr string) (net.Addr, error) {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(context.Background(), "tcp", addr)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_ADDR to an address of this machine that is free, or to off.", err,
-			"the HTTP server can't listen on %q", addr)
+		return nil, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_ADDR to a free local address, or to off.", err,
+			"the HTTP server cannot listen on %q", addr)
 	}
 	if l, err := zap.NewStdLogAt(s.cfg.Log, zap.WarnLevel); err == nil {
 		s.http.ErrorLog = l
 	}
 	s.done = make(chan struct{})
-	watching, end := context.WithCancel(context.Background())
-	go s.collectSamples(watching)
+	sampling, stopSampling := context.WithCancel(context.Background())
+	go s.collectSamples(sampling)
 	go func() {
 		defer close(s.done)
-		defer end()
+		defer stopSampling()
 		if err := s.http.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			s.cfg.Log.Error("HTTP server ended", zap.Error(err))
+			s.cfg.Log.Error("HTTP server failed", zap.Error(err))
 		}
 	}()
 	return ln.Addr(), nil
 }
 
-// Shutdown stops listening and waits for requests under way until ctx ends;
-// then it cuts them and returns ctx's error.
+// Shutdown stops listening and waits for active requests. If ctx ends first, it closes them and returns ctx's error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	err := s.http.Shutdown(ctx)
 	if err != nil {
@@ -127,7 +118,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// Handler serves what the Server does, without a listener.
+// Handler returns the handler for all routes.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/livez", withReportTimeout(s.livez))
@@ -144,23 +135,22 @@ func (s *Server) Handler() http.Handler {
 		w.Header().Set("Cache-Control", "no-store")
 		switch {
 		case !s.hostAllowed(r.Host):
-			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: ask by IP address or as localhost"})
+			writeJSON(w, http.StatusForbidden, errorResponse{"this Host name is not allowed: use an IP address, localhost or a name in OUTBOXD_HTTP_HOSTS"})
 		case r.Method != http.MethodGet && r.Method != http.MethodHead && !strings.HasPrefix(r.URL.Path, actionPath):
 			w.Header().Set("Allow", "GET, HEAD")
-			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{"only GET and HEAD"})
+			writeJSON(w, http.StatusMethodNotAllowed, errorResponse{"only GET and HEAD are allowed"})
 		default:
 			mux.ServeHTTP(w, r)
 		}
 	})
 }
 
-// withReportTimeout bounds a handler that asks the engine.
+// withReportTimeout limits the duration of a handler that calls Config.Report.
 func withReportTimeout(h http.HandlerFunc) http.Handler {
-	return http.TimeoutHandler(h, reportTimeout, `{"error":"the engine does not answer"}`)
+	return http.TimeoutHandler(h, reportTimeout, `{"error":"the engine does not respond"}`)
 }
 
-// livez is 200 as long as the process can help itself: while it waits, while
-// it is held after a fault, but not when the engine does not even tell its state.
+// livez succeeds in every state, because a restart would not help. It fails only if Config.Report times out.
 func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, struct {
 		Live  bool   `json:"live"`
@@ -168,32 +158,32 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 	}{true, s.cfg.Report().State})
 }
 
-// readyz is 200 for an active instance that moves, for a healthy standby, and for
-// one that is paused; with ?role=active only for the first.
+// readyz succeeds if the instance is ready. With ?role=active it must also be the active one.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	role := r.URL.Query().Get("role")
 	if role != "" && role != active {
 		writeJSON(w, http.StatusBadRequest, errorResponse{"role can only be active"})
 		return
 	}
-	a := s.cfg.Limits.Ready(s.cfg.Report(), s.cfg.Now())
-	if a.Ready && role != "" && a.Role != role {
-		a.Ready, a.Reason = false, orElse(a.Reason, a.State)+", and an active instance was asked for"
+	result := s.cfg.Limits.readiness(s.cfg.Report(), s.cfg.Now())
+	if result.Ready && role != "" && result.Role != role {
+		result.Ready, result.Reason = false, cmp.Or(result.Reason, result.State)+", but the request requires an active instance"
 	}
 	code := http.StatusOK
-	if !a.Ready {
+	if !result.Ready {
 		code = http.StatusServiceUnavailable
 	}
-	writeJSON(w, code, a)
+	writeJSON(w, code, result)
 }
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
-	r, now := s.cfg.Report(), s.cfg.Now()
-	writeJSON(w, http.StatusOK, newStatus(r, s.cfg.Limits.Ready(r, now), now))
+	writeJSON(w, http.StatusOK, s.currentStatus())
 }
 
-// requireViewToken asks for the view token: as a bearer token, or as the password of
-// basic authentication, which a browser asks its user for.
+func (s *Server) currentStatus() Status { return s.cfg.Limits.status(s.cfg.Report(), s.cfg.Now()) }
+
+// requireViewToken accepts the view token as a bearer token or as a basic authentication password, for which a
+// browser can prompt.
 func (s *Server) requireViewToken(h http.Handler) http.Handler {
 	if s.cfg.ViewToken == nil {
 		return h
@@ -206,15 +196,14 @@ func (s *Server) requireViewToken(h http.Handler) http.Handler {
 		}
 		if err != nil || want == "" || subtle.ConstantTimeCompare([]byte(got), []byte(want)) != 1 {
 			w.Header().Set("WWW-Authenticate", `Basic realm="outboxd", charset="UTF-8"`)
-			writeJSON(w, http.StatusUnauthorized, errorResponse{"the view token is needed: as a bearer token, or as the password to any user name"})
+			writeJSON(w, http.StatusUnauthorized, errorResponse{"the view token is required, as a bearer token or as the password for any user name"})
 			return
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// hostAllowed reports whether a Host header may be answered. Browsers always send
-// one, so a request without is no rebinding.
+// hostAllowed reports whether a Host header is accepted. Browsers always send one, so an empty header cannot be DNS rebinding.
 func (s *Server) hostAllowed(hostport string) bool {
 	host := hostport
 	if h, _, err := net.SplitHostPort(hostport); err == nil {
@@ -238,5 +227,5 @@ func writeJSON(w http.ResponseWriter, code int, body any) {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	_ = enc.Encode(body) // the client is gone, or its write timed out
+	_ = enc.Encode(body) // fails only if the client disconnected or timed out
 }

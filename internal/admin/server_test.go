@@ -33,7 +33,6 @@ func newServer(r Report) *Server {
 	})
 }
 
-// send sends one request and returns status and body.
 func send(s *Server, method, host, target string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, nil)
 	r.Host = host
@@ -42,9 +41,9 @@ func send(s *Server, method, host, target string) *httptest.ResponseRecorder {
 	return rec
 }
 
-func TestPaths(t *testing.T) {
+func TestRoutes(t *testing.T) {
 	t.Parallel()
-	moving := Report{State: active, Since: now}
+	healthy := Report{State: active, Since: now}
 	stuck := Report{State: active, Since: ago(time.Hour)}
 	lost := Report{State: stopped, Err: fault.Position(fault.CodePositionLost, "", nil, "gone")}
 	tests := []struct {
@@ -53,31 +52,31 @@ func TestPaths(t *testing.T) {
 		method string
 		target string
 		code   int
-		body   string // part of it
+		body   string // a substring
 	}{
-		{"alive", moving, "GET", "/livez", 200, `"live": true`},
+		{"alive", healthy, "GET", "/livez", 200, `"live": true`},
 		{"alive while stuck", stuck, "GET", "/livez", 200, `"state": "active"`},
-		{"alive while held", lost, "GET", "/livez", 200, `"state": "stopped"`},
-		{"ready", moving, "GET", "/readyz", 200, `"role": "active"`},
-		{"ready, strictly", moving, "GET", "/readyz?role=active", 200, `"ready": true`},
-		{"stuck", stuck, "GET", "/readyz", 503, `"reason": "nothing heard from the source for 1h0m0s"`},
+		{"alive while stopped", lost, "GET", "/livez", 200, `"state": "stopped"`},
+		{"ready", healthy, "GET", "/readyz", 200, `"role": "active"`},
+		{"ready as active", healthy, "GET", "/readyz?role=active", 200, `"ready": true`},
+		{"stuck", stuck, "GET", "/readyz", 503, `"reason": "no data from the source for 1h0m0s"`},
 		{"standby", Report{State: standby}, "GET", "/readyz", 200, `"role": "standby"`},
-		{"standby, strictly", Report{State: standby}, "GET", "/readyz?role=active", 503, `"ready": false`},
+		{"standby as active", Report{State: standby}, "GET", "/readyz?role=active", 503, `"ready": false`},
 		{"paused", Report{State: paused, Paused: &Paused{By: "ann@box"}}, "GET", "/readyz", 200, "paused by ann@box"},
-		{"paused, strictly", Report{State: paused, Paused: &Paused{By: "ann@box"}}, "GET", "/readyz?role=active", 503, "paused by ann@box, and an active instance"},
+		{"paused as active", Report{State: paused, Paused: &Paused{By: "ann@box"}}, "GET", "/readyz?role=active", 503, "paused by ann@box, but the request requires an active instance"},
 		{"alive while paused", Report{State: paused}, "GET", "/livez", 200, `"state": "paused"`},
-		{"alive while it is held", Report{State: held, Err: lost.Err}, "GET", "/livez", 200, `"state": "held"`},
-		{"unknown role", moving, "GET", "/readyz?role=leader", 400, "role can only be active"},
-		{"held", lost, "GET", "/readyz", 503, "position_lost: gone"},
-		{"metrics", moving, "GET", "/metrics", 200, "metrics here"},
-		{"status", moving, "GET", "/status", 200, `"sentence": `},
-		{"head", moving, "HEAD", "/readyz", 200, ""},
-		{"post", moving, "POST", "/readyz", 405, "only GET and HEAD"},
-		{"delete nowhere", moving, "DELETE", "/nowhere", 405, "only GET and HEAD"},
-		{"nowhere", moving, "GET", "/nowhere", 404, ""},
-		{"page", moving, "GET", "/", 200, "<title>"},
-		{"page, head", moving, "HEAD", "/", 200, ""},
-		{"feed, head", moving, "HEAD", "/events", 200, ""},
+		{"alive while held", Report{State: held, Err: lost.Err}, "GET", "/livez", 200, `"state": "held"`},
+		{"unknown role", healthy, "GET", "/readyz?role=leader", 400, "role can only be active"},
+		{"stopped", lost, "GET", "/readyz", 503, "position_lost: gone"},
+		{"metrics", healthy, "GET", "/metrics", 200, "metrics here"},
+		{"status", healthy, "GET", "/status", 200, `"sentence": `},
+		{"head", healthy, "HEAD", "/readyz", 200, ""},
+		{"post", healthy, "POST", "/readyz", 405, "only GET and HEAD"},
+		{"delete an unknown path", healthy, "DELETE", "/nowhere", 405, "only GET and HEAD"},
+		{"unknown path", healthy, "GET", "/nowhere", 404, ""},
+		{"page", healthy, "GET", "/", 200, "<title>"},
+		{"page, head", healthy, "HEAD", "/", 200, ""},
+		{"feed, head", healthy, "HEAD", "/events", 200, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -96,7 +95,7 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-func TestNoMetrics(t *testing.T) {
+func TestMetricsAreOptional(t *testing.T) {
 	t.Parallel()
 	s := New(Config{Report: func() Report { return Report{} }, Log: zap.NewNop()})
 	if rec := send(s, "GET", "localhost", "/metrics"); rec.Code != 404 {
@@ -104,7 +103,7 @@ func TestNoMetrics(t *testing.T) {
 	}
 }
 
-func TestHosts(t *testing.T) {
+func TestUnknownHostsAreRejected(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		host string
@@ -131,20 +130,20 @@ func TestHosts(t *testing.T) {
 			t.Parallel()
 			for _, path := range []string{"/livez", "/metrics", "/nowhere"} {
 				if rec := send(newServer(Report{State: active}), "GET", tt.host, path); (rec.Code != 403) != tt.ok {
-					t.Errorf("%s answers %d, want allowed %v", path, rec.Code, tt.ok)
+					t.Errorf("%s returned %d, want allowed %v", path, rec.Code, tt.ok)
 				}
 			}
 		})
 	}
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusReflectsTheReport(t *testing.T) {
 	t.Parallel()
 	cause := errors.New("server said no")
 	r := Report{
 		Name: "orders", Version: "1.2.3", State: waiting, Since: ago(time.Minute),
-		Err:  fmt.Errorf("open: %w", fault.Config(fault.CodeGrantMissing, "GRANT it.", cause, "role lacks a right")),
-		Read: "r", Settled: "s", Saved: "v",
+		Err:            fmt.Errorf("open: %w", fault.Config(fault.CodeGrantMissing, "GRANT it.", cause, "role lacks a privilege")),
+		Positions:      Positions{"r", "s", "v", "R", "S", "V"},
 		InFlightEvents: 1, InFlightBytes: 2, UnsavedEvents: 3, Lag: 1500 * time.Millisecond,
 		LastDelivered: ago(time.Second), SaveErr: errors.New("disk full"),
 		EventsRead: 10, EventsDelivered: 9, Sessions: 2,
@@ -152,7 +151,7 @@ func TestStatus(t *testing.T) {
 	rec := send(newServer(r), "GET", "127.0.0.1", "/status")
 	body := rec.Body.String()
 	if !strings.HasPrefix(body, "{\n  \"sentence\": \"orders is waiting since ") {
-		t.Errorf("does not lead with the sentence: %.80s", body)
+		t.Errorf("does not begin with the sentence: %.80s", body)
 	}
 	dec := json.NewDecoder(strings.NewReader(body))
 	dec.DisallowUnknownFields()
@@ -161,15 +160,16 @@ func TestStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Status{
-		Sentence: got.Sentence, Name: "orders", Version: "1.2.3", State: waiting, Since: ago(time.Minute),
-		Blocked:       "waiting: open: grant_missing: role lacks a right: server said no",
+		Sentence: got.Sentence, Headline: "Publishing is interrupted: a privilege or ACL is missing.", Detail: got.Detail, Todo: "GRANT it.",
+		Name: "orders", Version: "1.2.3", State: waiting, Since: ago(time.Minute),
+		Blocked:       "waiting: open: grant_missing: role lacks a privilege: server said no",
 		UnsavedEvents: 3, LagSeconds: 1.5, SaveError: "disk full",
 	}
-	want.Positions.Read, want.Positions.Settled, want.Positions.Saved = "r", "s", "v"
+	want.Positions = r.Positions
 	want.InFlight.Events, want.InFlight.Bytes = 1, 2
 	want.Counts.Read, want.Counts.Delivered, want.Counts.Sessions = 10, 9, 2
 	want.Last.Delivered = ago(time.Second)
-	wantErr := Failure{"grant_missing", "role lacks a right", "GRANT it.", "open: grant_missing: role lacks a right: server said no"}
+	wantErr := Failure{"grant_missing", "role lacks a privilege", "GRANT it.", "open: grant_missing: role lacks a privilege: server said no"}
 	if got.Error == nil || *got.Error != wantErr {
 		t.Errorf("error %+v, want %+v", got.Error, wantErr)
 	}
@@ -177,29 +177,28 @@ func TestStatus(t *testing.T) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, want)
 	}
 	if strings.Contains(body, "0001-01-01") {
-		t.Errorf("shows a time that never was: %s", body)
+		t.Errorf("contains a zero time: %s", body)
 	}
 }
 
-func TestPlainErrorHasTextAlone(t *testing.T) {
+func TestPlainErrorHasOnlyText(t *testing.T) {
 	t.Parallel()
 	if f := newFailure(errors.New("lost connection")); *f != (Failure{Text: "lost connection"}) {
 		t.Errorf("got %+v", f)
 	}
 }
 
-// An engine that does not tell its state can't help itself.
-func TestStuckEngine(t *testing.T) {
+func TestDeadlockedEngineFailsTheProbes(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{"/livez", "/readyz", "/status"} {
 		synctest.Test(t, func(t *testing.T) {
-			free := make(chan struct{})
+			release := make(chan struct{})
 			s := newServer(Report{})
-			s.cfg.Report = func() Report { <-free; return Report{} }
-			if rec := send(s, "GET", "localhost", path); rec.Code != 503 || !strings.Contains(rec.Body.String(), "does not answer") {
+			s.cfg.Report = func() Report { <-release; return Report{} }
+			if rec := send(s, "GET", "localhost", path); rec.Code != 503 || !strings.Contains(rec.Body.String(), "does not respond") {
 				t.Errorf("%s: got %d %s", path, rec.Code, rec.Body)
 			}
-			close(free)
+			close(release)
 		})
 	}
 }
@@ -225,7 +224,7 @@ func TestStartAndShutdown(t *testing.T) {
 
 	_, err = newServer(Report{}).Start(addr.String())
 	if f := fault.As(err); f == nil || f.Code != fault.CodeConfig || !strings.Contains(f.Fix, "OUTBOXD_HTTP_ADDR") {
-		t.Errorf("a taken address: %v", err)
+		t.Errorf("address in use: %v", err)
 	}
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Error(err)
@@ -234,19 +233,18 @@ func TestStartAndShutdown(t *testing.T) {
 		t.Error("still listening")
 	}
 	if logged.Len() > 0 {
-		t.Errorf("a clean stop logs %v", logged.All())
+		t.Errorf("a clean shutdown logged %v", logged.All())
 	}
 	if err := newServer(Report{}).Shutdown(t.Context()); err != nil {
 		t.Errorf("shutdown without start: %v", err)
 	}
 }
 
-// A request that does not end is cut when the time is up.
-func TestShutdownCuts(t *testing.T) {
+func TestShutdownClosesUnfinishedRequests(t *testing.T) {
 	t.Parallel()
-	asked, free := make(chan struct{}), make(chan struct{})
+	started, release := make(chan struct{}), make(chan struct{})
 	s := newServer(Report{})
-	s.http.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(asked); <-free })
+	s.http.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(started); <-release })
 	addr, err := s.Start("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -259,19 +257,19 @@ func TestShutdownCuts(t *testing.T) {
 		}
 		ended <- err
 	}()
-	<-asked
+	<-started
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := s.Shutdown(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("shutdown gives %v", err)
+		t.Errorf("Shutdown returned %v", err)
 	}
 	if err := <-ended; err == nil {
-		t.Error("the request was answered")
+		t.Error("the request succeeded")
 	}
-	close(free)
+	close(release)
 }
 
-func TestLimitsOfARequest(t *testing.T) {
+func TestRequestsAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newServer(Report{State: active})
 	if s.http.ReadHeaderTimeout <= 0 || s.http.ReadTimeout <= 0 || s.http.WriteTimeout <= reportTimeout || s.http.IdleTimeout <= 0 {

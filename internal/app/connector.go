@@ -41,17 +41,20 @@ type Connector struct {
 
 // New builds a connector. It opens no connection.
 func New(c *config.Config, o Options) (*Connector, error) {
-	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads})
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads, TypeColumn: func(t *source.Table) string {
+		mapping, _ := router.Describe(t) // routing reports an unusable table
+		return mapping.EventType
+	}})
 	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
 	validate, err := components.TableValidator(c, logMapping(log))
 	if err != nil {
 		return nil, err
 	}
 	db, err := components.NewSource(c, c.Source.Login, validate, log)
-	if err != nil {
-		return nil, err
-	}
-	router, err := components.NewRouter(c)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ var (
 
 var (
 	hiddenFlags = map[string][]string{"outboxd config": {"markdown"}}
-	// operands must precede the flags of these commands.
+	// operands are required by these commands.
 	operands = map[string][]string{"outboxd import-debezium": {"FILE"}, "outboxd completion": {"bash"}}
 )
 

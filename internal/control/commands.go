@@ -7,84 +7,87 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// An action is what a command tells the running instance: one line in actions,
-// a func that does it and writes its audit line, and a command in cmd/outboxd
-// that calls tell with the same name and arguments.
-
-// actions are what this instance may be told.
-func actions(c *config.Config, e *pipeline.Engine, log *zap.Logger) []admin.Action {
-	s := commands{c, e, log}
-	return []admin.Action{action("pause", s.pause), action("resume", s.resume), action("skip", s.skip)}
-}
-
-// commands is what the engine can be told.
+// commands executes operator commands on the engine. To add one, write a method that logs an audit line, list it in
+// actions, and add a command in cmd/outboxd that posts the same name and arguments.
 type commands struct {
-	c   *config.Config
-	e   *pipeline.Engine
-	log *zap.Logger
+	cfg    *config.Config
+	engine *pipeline.Engine
+	log    *zap.Logger
 }
 
-// CommandResult is the answer: how the connector stands now.
+func actions(cfg *config.Config, engine *pipeline.Engine, log *zap.Logger) []admin.Action {
+	c := commands{cfg, engine, log}
+	all := []admin.Action{action("pause", c.pause), action("resume", c.resume), action("skip", c.skip)}
+	if engine.DeadLetters == nil {
+		return all
+	}
+	return append(all, readOnlyAction("parked-list", c.listParked), readOnlyAction("parked-show", c.showParked),
+		action("parked-release", c.releaseParked), action("parked-drop", c.dropParked))
+}
+
+// CommandResult is the connector's state after pause, resume or skip.
 type CommandResult struct {
-	Name     string `json:"name"`
-	State    string `json:"state"`
-	Position string `json:"position"`       // saved
-	Note     string `json:"note,omitempty"` // what to keep an eye on
+	Name         string `json:"name"`
+	State        string `json:"state"`
+	Position     string `json:"position"`       // saved, in encoded form
+	PositionText string `json:"position_text"`  // the same for people
+	Note         string `json:"note,omitempty"` // advice for the operator
 }
 
-func (s commands) result(note string) CommandResult {
-	now := s.e.Status()
-	return CommandResult{s.c.Name, string(now.State), string(now.Saved), note}
+func (c commands) result(note string) CommandResult {
+	s := c.engine.Status()
+	return CommandResult{c.cfg.Name, string(s.State), string(s.Saved), components.DescribePosition(s.Saved), note}
 }
 
-func (s commands) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
-	before, after := string(s.e.Status().State), "paused"
-	err := s.e.Pause(ctx, call.Actor, call.Reason)
+func (c commands) pause(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+	before, after := string(c.engine.Status().State), "paused"
+	err := c.engine.Pause(ctx, call.Actor, call.Reason)
 	if err != nil && ctx.Err() != nil {
-		after = "pausing" // it is done later
+		after = "pausing" // the pause completes in the background
 	}
 	if err == nil || ctx.Err() != nil {
-		auditCall(s.log, call, "pause", s.c.Name, before, after)
+		c.audit(call, "pause", c.cfg.Name, before, after)
 	}
-	return s.result(pauseWarning(s.c)), err
+	return c.result(pauseWarning(c.cfg)), err
 }
 
-func (s commands) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
-	before := string(s.e.Status().State)
-	err := s.e.Resume(ctx)
+func (c commands) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
+	before := string(c.engine.Status().State)
+	err := c.engine.Resume(ctx)
 	if err == nil {
-		auditCall(s.log, call, "resume", s.c.Name, before, "resumed")
+		c.audit(call, "resume", c.cfg.Name, before, "resumed")
 	}
-	return s.result(""), err
+	return c.result(""), err
 }
 
-// SkipArguments are those of the action skip.
+// SkipArguments are the arguments of the skip action.
 type SkipArguments struct {
 	ID string `json:"id"`
 }
 
-func (s commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
-	at := s.e.Status().Stopped
-	err := s.e.Skip(ctx, a.ID, call.Reason)
-	if err == nil && at != nil {
-		auditCall(s.log, call, "skip", fmt.Sprintf("event %q of %s in %s", at.ID, at.Table, s.c.Name), "refused: "+at.Reason, "skip")
+func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
+	event := c.engine.Status().Stopped
+	err := c.engine.Skip(ctx, a.ID, call.Reason)
+	if err == nil && event != nil {
+		c.audit(call, "skip", fmt.Sprintf("event %q of %s in %s", event.ID, event.Table, c.cfg.Name), "refused: "+event.Reason, "skip")
 	}
-	return s.result(""), err
+	return c.result(""), err
 }
 
-// pauseWarning says what standing still costs.
+// pauseWarning explains what a pause costs the database.
 func pauseWarning(c *config.Config) string {
 	if c.Source.MySQL() {
-		return "As long as it stands still the binary log must not be purged beyond its position: see binlog_expire_logs_seconds, and free disk."
+		return "During the pause, binlogs after the saved position must not be deleted: check binlog_expire_logs_seconds and free disk space."
 	}
-	return fmt.Sprintf("As long as it stands still the slot %q keeps the server's log: watch its disk, and max_slot_wal_keep_size, which gives up the slot.", c.Postgres.Slot)
+	return fmt.Sprintf("During the pause, slot %q retains WAL: watch free disk space and max_slot_wal_keep_size, beyond which the slot is invalidated.", c.Postgres.Slot)
 }
 
-// action makes an action whose arguments are an A. do gives what is answered, as JSON.
+// action returns an Action that decodes its arguments into an A.
 func action[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
 	return admin.Action{Name: name, Do: func(ctx context.Context, c admin.Call) (any, error) {
 		var a A
@@ -95,15 +98,14 @@ func action[A, R any](name string, do func(ctx context.Context, c admin.Call, a 
 	}}
 }
 
-// readOnlyAction is told for what changes nothing. The fields of A are strings, from the query.
+// readOnlyAction is like action. The arguments come from the query, so the fields of A must be strings.
 func readOnlyAction[A, R any](name string, do func(ctx context.Context, c admin.Call, a A) (R, error)) admin.Action {
 	a := action(name, do)
 	a.ReadOnly = true
 	return a
 }
 
-// auditCall writes the audit line of an action.
-func auditCall(log *zap.Logger, c admin.Call, name, object, before, after string) {
-	log.Info("audit", zap.String("actor", c.Actor), zap.String("from", c.From), zap.String("action", name),
-		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", c.Reason))
+func (c commands) audit(call admin.Call, name, object, before, after string) {
+	c.log.Info("audit", zap.String("actor", call.Actor), zap.String("from", call.From), zap.String("action", name),
+		zap.String("object", object), zap.String("before", before), zap.String("after", after), zap.String("reason", call.Reason))
 }

@@ -24,8 +24,7 @@ import (
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// Each action leaves one line that tells who, from where, what, before, after and
-// why, and none when nothing was done.
+// A successful action writes one audit line, and an action that changes nothing writes none.
 func TestActionsAreAudited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +43,7 @@ func TestActionsAreAudited(t *testing.T) {
 		synctest.Wait()
 		core, logs := observer.New(zap.InfoLevel)
 		s := admin.New(admin.Config{Report: func() admin.Report { return admin.Report{} }, ActionToken: c.HTTPToken, Actions: actions(c, e, zap.New(core)), Log: zap.NewNop()})
-		tell := func(name, arguments string) int {
+		post := func(name, arguments string) int {
 			r := httptest.NewRequest(http.MethodPost, "/actions/"+name, strings.NewReader(`{"actor":"ann@box","reason":"why","arguments":`+arguments+`}`))
 			r.Host, r.RemoteAddr = "localhost", "10.0.0.7:1"
 			r.Header.Set("Authorization", "Bearer canary-of-the-token")
@@ -56,14 +55,14 @@ func TestActionsAreAudited(t *testing.T) {
 		for _, c := range []struct {
 			name, arguments string
 			code            int
-			before, after   string // of the audit line; "": none
+			before, after   string // of the audit line; empty if there is none
 		}{
 			{"resume", "{}", 409, "", ""},
 			{"pause", "{}", 200, "active", "paused"},
 			{"pause", "{}", 409, "", ""},
 			{"resume", "{}", 200, "paused", "resumed"},
 			{"skip", `{"id":"e7"}`, 409, "", ""},
-			{"append", "", 0, "", ""}, // an event that is refused
+			{"append", "", 0, "", ""}, // commits an event that is rejected
 			{"skip", `{"id":"e8"}`, 409, "", ""},
 			{"skip", `{"id":"e7"}`, 200, "refused: null_key", "skip"},
 		} {
@@ -72,8 +71,8 @@ func TestActionsAreAudited(t *testing.T) {
 				time.Sleep(time.Second)
 				continue
 			}
-			if code := tell(c.name, c.arguments); code != c.code {
-				t.Errorf("%s %s answers %d, want %d", c.name, c.arguments, code, c.code)
+			if code := post(c.name, c.arguments); code != c.code {
+				t.Errorf("%s %s returned %d, want %d", c.name, c.arguments, code, c.code)
 			}
 			lines := logs.TakeAll()
 			if (len(lines) == 1) != (c.after != "") {

@@ -3,32 +3,28 @@ package control
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 	"unicode/utf8"
-
-	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/admin"
-	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 )
 
-// ParkedEntry is one entry of what is parked, as commands show it.
+// ParkedEntry is a group of events that wait in the dead-letter topic.
 type ParkedEntry struct {
 	ID     string    `json:"id"`
 	Topic  string    `json:"topic"`
 	Table  string    `json:"table"`
-	Event  string    `json:"event"` // that was refused
+	Event  string    `json:"event"` // id of the rejected event
 	Reason string    `json:"reason"`
 	Detail string    `json:"detail,omitempty"`
 	Since  time.Time `json:"since"`
-	Events int       `json:"events"` // that wait, at least
+	Events int       `json:"events"` // a lower bound
 }
 
-// ParkedEvent is one event that waits.
+// ParkedEvent is one event of a ParkedEntry.
 type ParkedEvent struct {
 	ID          string            `json:"id"`
 	WaitsFor    string            `json:"held_behind,omitempty"`
@@ -37,9 +33,9 @@ type ParkedEvent struct {
 	Topic       string            `json:"topic,omitempty"`
 	Key         string            `json:"key,omitempty"`
 	Bytes       int               `json:"bytes"`
-	Headers     map[string]string `json:"headers,omitempty"` // names, and with the payload values
-	Value       string            `json:"value,omitempty"`   // with the payload, where it is text …
-	ValueBase64 []byte            `json:"value_base64,omitempty"`
+	Headers     map[string]string `json:"headers,omitempty"`      // the values are empty unless payloads were requested
+	Value       string            `json:"value,omitempty"`        // the payload, if it is UTF-8
+	ValueBase64 []byte            `json:"value_base64,omitempty"` // the payload otherwise
 }
 
 // ParkedDetails is an entry with the first of its events.
@@ -48,100 +44,97 @@ type ParkedDetails struct {
 	Letters []ParkedEvent `json:"letters"`
 }
 
-// ParkedArguments name what is to be done with what is parked.
+// ParkedArguments are the arguments of the parked actions.
 type ParkedArguments struct {
 	ID      string `json:"id"`
-	Payload string `json:"payload,omitempty"` // true: show values too
-	Skip    string `json:"skip,omitempty"`    // of a release: the event to leave out
+	Payload string `json:"payload,omitempty"` // show: "true" includes payloads
+	Skip    string `json:"skip,omitempty"`    // release: the event to omit
 }
 
-// ParkedResult tells what was done with an entry.
+// ParkedResult is the number of events that were released or dropped.
 type ParkedResult struct {
 	ID     string `json:"id"`
 	Events int    `json:"events"`
 }
 
-// maxShownEvents is how many events of an entry are shown.
+// maxShownEvents limits ParkedDetails.Letters.
 const maxShownEvents = 100
 
-// parkedActions let a command steer what is parked.
-func parkedActions(c *config.Config, e *pipeline.Engine, letters pipeline.DeadLetters, log *zap.Logger) []admin.Action {
-	if letters == nil {
-		return nil
+func (c commands) listParked(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
+	entries := []ParkedEntry{}
+	for _, p := range c.engine.Parked() {
+		entries = append(entries, parkedEntry(p))
 	}
-	return []admin.Action{
-		readOnlyAction("parked-list", func(context.Context, admin.Call, struct{}) ([]ParkedEntry, error) {
-			list := []ParkedEntry{}
-			for _, p := range e.Parked() {
-				list = append(list, parkedEntry(p))
+	return entries, nil
+}
+
+func (c commands) showParked(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {
+	payload := a.Payload == "true"
+	if payload && !c.cfg.ShowPayloads {
+		return ParkedDetails{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_SHOW_PAYLOADS=true for the running instance, or read the dead-letter topic.", nil, "the running instance does not show payloads")
+	}
+	entry := c.findParked(a.ID)
+	if entry == nil {
+		return ParkedDetails{}, fault.Config(fault.CodeConfig, "Run `outboxd parked list` for the IDs.", nil, "nothing is parked as %.300q", a.ID)
+	}
+	letters, _, err := c.engine.DeadLetters.Read(ctx, entry, maxShownEvents)
+	if err != nil {
+		return ParkedDetails{}, err
+	}
+	details := ParkedDetails{ParkedEntry: parkedEntry(*entry)}
+	for i := range letters {
+		details.Letters = append(details.Letters, parkedEvent(&letters[i], payload))
+	}
+	return details, nil
+}
+
+func (c commands) releaseParked(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
+	outcome := "sent"
+	if a.Skip != "" {
+		outcome += fmt.Sprintf(", event %q skipped", a.Skip)
+	}
+	n, err := c.engine.Release(ctx, a.ID, a.Skip, c.auditParked(call, "parked release", a.ID, outcome))
+	return ParkedResult{a.ID, n}, err
+}
+
+func (c commands) dropParked(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
+	n, err := c.engine.Drop(ctx, a.ID, c.auditParked(call, "parked drop", a.ID, "dropped"))
+	return ParkedResult{a.ID, n}, err
+}
+
+// auditParked returns the completion callback of a release or drop, which may run long after the caller has
+// disconnected. It writes an audit line unless the command changed nothing.
+func (c commands) auditParked(call admin.Call, name, id, outcome string) func(int, error) {
+	existed := c.findParked(id) != nil
+	return func(n int, err error) {
+		after := fmt.Sprintf("%d events %s", n, outcome)
+		if err != nil {
+			if removed := existed && c.findParked(id) == nil; n == 0 && !removed {
+				return
 			}
-			return list, nil
-		}),
-		readOnlyAction("parked-show", func(ctx context.Context, _ admin.Call, a ParkedArguments) (ParkedDetails, error) {
-			return showParked(ctx, c, e, letters, a)
-		}),
-		action("parked-release", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
-			after := "%d events sent"
-			if a.Skip != "" {
-				after += fmt.Sprintf(", event %q left out", a.Skip)
-			}
-			n, err := e.Release(ctx, a.ID, a.Skip, auditParked(log, e, call, "parked release", a.ID, after))
-			return ParkedResult{a.ID, n}, err
-		}),
-		action("parked-drop", func(ctx context.Context, call admin.Call, a ParkedArguments) (ParkedResult, error) {
-			n, err := e.Drop(ctx, a.ID, auditParked(log, e, call, "parked drop", a.ID, "forgotten with %d events"))
-			return ParkedResult{a.ID, n}, err
-		}),
+			after += fmt.Sprintf("; the rest stays parked: %v", err)
+		}
+		c.audit(call, name, id+" of "+c.cfg.Name, "parked", after)
 	}
 }
 
-// auditParked gives what writes the audit line when it is over, which may be long after
-// whoever told it has gone. What changed nothing leaves none.
-func auditParked(log *zap.Logger, e *pipeline.Engine, call admin.Call, name, id, after string) func(int, error) {
-	there := func() bool {
-		return slices.ContainsFunc(e.Parked(), func(p checkpoint.Parked) bool { return p.ID == id })
-	}
-	was := there()
-	return func(n int, err error) {
-		switch {
-		case err == nil:
-			auditCall(log, call, name, id+" of "+e.Name, "parked", fmt.Sprintf(after, n))
-		case n > 0 || was && !there():
-			auditCall(log, call, name, id+" of "+e.Name, "parked", fmt.Sprintf(after+"; the rest stays parked: %v", n, err))
+func (c commands) findParked(id string) *checkpoint.Parked {
+	for _, p := range c.engine.Parked() {
+		if p.ID == id {
+			return &p
 		}
 	}
+	return nil
 }
 
 func parkedEntry(p checkpoint.Parked) ParkedEntry {
 	return ParkedEntry{ID: p.ID, Topic: p.Topic, Table: p.Table, Event: p.Event, Reason: p.Reason, Detail: p.Detail, Since: p.Since, Events: p.Events}
 }
 
-func showParked(ctx context.Context, c *config.Config, e *pipeline.Engine, letters pipeline.DeadLetters, a ParkedArguments) (ParkedDetails, error) {
-	payload := a.Payload == "true"
-	if payload && !c.ShowPayloads {
-		return ParkedDetails{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_HTTP_SHOW_PAYLOADS=true at the running instance, or read the dead-letter topic.", nil, "the running instance shows no payloads")
-	}
-	for _, p := range e.Parked() {
-		if p.ID != a.ID {
-			continue
-		}
-		found, _, err := letters.Read(ctx, &p, maxShownEvents)
-		if err != nil {
-			return ParkedDetails{}, err
-		}
-		s := ParkedDetails{ParkedEntry: parkedEntry(p)}
-		for i := range found {
-			s.Letters = append(s.Letters, parkedEvent(&found[i], payload))
-		}
-		return s, nil
-	}
-	return ParkedDetails{}, fault.Config(fault.CodeConfig, "See outboxd parked list.", nil, "nothing is parked as %.300q", a.ID)
-}
-
-func parkedEvent(l *pipeline.Letter, payload bool) ParkedEvent {
+func parkedEvent(l *parking.Letter, payload bool) ParkedEvent {
 	out := ParkedEvent{ID: l.Event(), WaitsFor: l.Behind, Position: l.Position, CommitAt: l.CommitAt}
 	m := l.Message
-	if m == nil { // a row that no record could be made of
+	if m == nil { // the row could not be converted to a message
 		for _, v := range l.Row.Values {
 			out.Bytes += len(v.Data)
 		}

@@ -11,8 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// The status lists what waits longest, and shows no keys where they are hidden.
-func TestReportListsWhatIsParked(t *testing.T) {
+func TestReportListsOldestParkedEntriesAndHidesKeys(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	var s pipeline.Status
@@ -27,7 +26,7 @@ func TestReportListsWhatIsParked(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	if s.Parked[0].ID != "orders/secret-00" {
-		t.Error("the status was put in another order, which is the checkpoint's")
+		t.Error("report sorted the status's slice, which the checkpoint shares")
 	}
 	hidden, err := json.Marshal(report("n", "v", s, nil, true, now).Parked)
 	if err != nil || strings.Contains(string(hidden), "secret") || !strings.Contains(string(hidden), `"id":"orders"`) {

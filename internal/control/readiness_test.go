@@ -19,11 +19,11 @@ import (
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
-// heartbeatSource is a database whose server sends heartbeats, whoever reads.
+// heartbeatSource is a source that keeps receiving heartbeats even if nothing reads it.
 type heartbeatSource struct{ *sourcetest.Fake }
 
-func (l heartbeatSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
-	s, err := l.Fake.Open(ctx, from)
+func (h heartbeatSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	s, err := h.Fake.Open(ctx, from)
 	return heartbeatStream{s}, err
 }
 
@@ -31,20 +31,20 @@ type heartbeatStream struct{ source.Stream }
 
 func (heartbeatStream) LastReceived() time.Time { return time.Now() }
 
-// A loop of the engine that stands still shows within a minute, though all servers live.
-func TestFrozenLoopIsNotReady(t *testing.T) {
+// The servers stay healthy; only a goroutine of the engine is stuck.
+func TestStuckEngineIsNotReadyWithinAMinute(t *testing.T) {
 	t.Parallel()
-	for _, frozen := range []string{"the one that reads", "the one that saves"} {
-		t.Run(frozen, func(t *testing.T) {
+	for _, stuck := range []string{"reader", "checkpointer"} {
+		t.Run(stuck, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				db, store, thaw := sourcetest.NewFake(), &checkpointtest.Memory{Deaf: true}, make(chan struct{})
+				db, store, unblock := sourcetest.NewFake(), &checkpointtest.Memory{Deaf: true}, make(chan struct{})
 				engine := pipeline.New(pipeline.Config{
 					Name: "orders", Source: heartbeatSource{db}, Store: store, Start: source.StartNow, Log: zap.NewNop(),
 					OpenSink: func(context.Context) (sink.Sink, error) { return &sinktest.Fake{}, nil },
 					Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
-						if len(rows) > 0 && frozen == "the one that reads" {
-							<-thaw
+						if len(rows) > 0 && stuck == "reader" {
+							<-unblock
 						}
 						return append(dst, make([]sink.Message, len(rows))...), nil
 					},
@@ -64,16 +64,16 @@ func TestFrozenLoopIsNotReady(t *testing.T) {
 				go func() { result <- engine.Run(context.Background(), stop) }()
 				time.Sleep(time.Hour)
 				ready("idle for an hour", http.StatusOK)
-				if frozen == "the one that saves" {
+				if stuck == "checkpointer" {
 					store.HoldSaves()
 				}
 				db.Append(time.Now(), new(int), "a")
 				time.Sleep(time.Minute)
-				ready("frozen for a minute", http.StatusServiceUnavailable)
-				close(thaw)
+				ready("stuck for a minute", http.StatusServiceUnavailable)
+				close(unblock)
 				store.ReleaseSaves()
 				synctest.Wait()
-				ready("thawed", http.StatusOK)
+				ready("recovered", http.StatusOK)
 				close(stop)
 				if err := <-result; err != nil {
 					t.Error(err)

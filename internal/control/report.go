@@ -7,11 +7,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
 
-// snapshotProgress tells of a first snapshot, if the source has such a thing.
+// snapshotProgress returns nil unless the source is taking its initial snapshot.
 func snapshotProgress(s source.Source) *source.Snapshot {
 	if s, ok := s.(source.Snapshotter); ok {
 		return s.Snapshot()
@@ -19,16 +20,20 @@ func snapshotProgress(s source.Source) *source.Snapshot {
 	return nil
 }
 
-// report is the engine's status in admin's words.
+// report converts the engine's status for the HTTP server.
 func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, hideKeys bool, now time.Time) admin.Report {
 	r := admin.Report{
 		Name: name, Version: version,
 		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err,
-		Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
+		Positions: admin.Positions{
+			Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
+			ReadText: components.DescribePosition(s.Read), SettledText: components.DescribePosition(s.Settled), SavedText: components.DescribePosition(s.Saved),
+		},
 		Blocker: s.Waits, BlockerFix: s.WaitsFix,
 		InFlightEvents: s.InFlightEvents, InFlightBytes: s.InFlightBytes, UnsavedEvents: s.UnsavedEvents,
 		OldestCommit: s.OldestCommit, Lag: s.Lag(now), CaughtUp: s.CaughtUp,
-		LastReceived: s.LastRead, LastRead: s.LastRead, BatchPendingSince: s.TakenAt, LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
+		LastReceived: s.LastRead, LastRead: s.LastRead, BatchPendingSince: s.TakenAt,
+		LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
 		RetainedBytes: s.Retention.Bytes, RetentionCheckedAt: s.Retention.AskedAt,
 		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
 		EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
@@ -59,10 +64,10 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 	return r
 }
 
-// maxShownEntries is how many entries the status lists.
+// maxShownEntries limits the parked entries in the status.
 const maxShownEntries = 20
 
-// oldestParked gives the entries that wait longest, for the status.
+// oldestParked returns the entries that have waited longest.
 func oldestParked(all []checkpoint.Parked, hideKeys bool) (shown []admin.Parked) {
 	all = slices.Clone(all)
 	slices.SortStableFunc(all, func(a, b checkpoint.Parked) int { return a.Since.Compare(b.Since) })

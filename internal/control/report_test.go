@@ -11,6 +11,15 @@ import (
 	"github.com/outboxd/outboxd/sink"
 )
 
+func TestReportDescribesPositions(t *testing.T) {
+	t.Parallel()
+	s := pipeline.Status{Read: "pg1?system=7&timeline=1&database=shop&slot=orders&publication=2&lsn=0/1A2B3C8"}
+	want := admin.Positions{Read: string(s.Read), ReadText: "0/1A2B3C8"}
+	if got := report("n", "v", s, nil, false, time.Now()).Positions; got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 func TestReportCarriesTheStatus(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -29,7 +38,7 @@ func TestReportCarriesTheStatus(t *testing.T) {
 	if o := r.Oldest; o.Topic != "o" || *o.Partition != 8 || o.ID != "u" || !o.Since.Equal(now) || o.Tries != 9 || o.Error != "m" {
 		t.Errorf("%+v", o)
 	}
-	if r.State != "active" || r.Lag != time.Minute || r.Read != "r" || r.Settled != "s" || r.Blocker != "w" || r.BlockerFix != "f" || r.Saved != "v" || r.InFlightEvents != 1 ||
+	if r.State != "active" || r.Lag != time.Minute || r.Positions.Read != "r" || r.Positions.Settled != "s" || r.Blocker != "w" || r.BlockerFix != "f" || r.Positions.Saved != "v" || r.InFlightEvents != 1 ||
 		r.InFlightBytes != 2 || r.UnsavedEvents != 3 || r.EventsRead != 4 || r.EventsDelivered != 5 || r.Sessions != 6 ||
 		!r.BatchPendingSince.Equal(s.TakenAt) || !r.LastDelivered.Equal(s.LastDelivered) || !r.LastSaved.Equal(s.LastSaved) || r.SaveErr == nil || r.Err == nil || r.Name != "n" || r.Version != "v" {
 		t.Errorf("%+v", r)

@@ -15,8 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// Serve starts HTTP, unless it is off. Calling the result ends it.
-func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, seen *activity.Recorder, log *zap.Logger) (shut func(), err error) {
+// Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
+func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metrics, recent *activity.Recorder, log *zap.Logger) (shutdown func(), err error) {
 	if c.HTTPAddr == "" {
 		return func() {}, nil
 	}
@@ -25,10 +25,16 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 		Report: func() admin.Report {
 			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
 			r.PauseWarning = pauseWarning(c)
+			if c.Sink == "kafka" {
+				r.MaxEventBytes = c.Kafka.MaxMessageBytes
+			}
+			if event := r.StoppedAt; event != nil {
+				event.Size = recent.EventSize(event.Transaction, event.Row)
+			}
 			return r
 		},
-		Activity: seen.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
-		Actions: append(actions(c, e, log), parkedActions(c, e, e.DeadLetters, log)...),
+		Activity: recent.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Actions: actions(c, e, log),
 		Metrics: m.Handler(), Hosts: c.HTTPHosts, Log: log,
 	})
 	addr, err := s.Start(c.HTTPAddr)
@@ -40,12 +46,11 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if err := s.Shutdown(ctx); err != nil {
-			log.Debug("shut down", zap.Error(err))
+			log.Debug("shutdown failed", zap.Error(err))
 		}
 	}, nil
 }
 
-// describeSink names where events go.
 func describeSink(c *config.Config) string {
 	if c.Sink == "kafka" {
 		return "kafka " + strings.Join(c.Kafka.Brokers, ",")

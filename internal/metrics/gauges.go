@@ -9,42 +9,47 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
-// gauges turns one pipeline.Status into samples at each scrape.
+// gauges converts one pipeline.Status to samples at each scrape.
 type gauges struct {
 	status  func() pipeline.Status
 	now     func() time.Time
 	started time.Time
+	all     []*prometheus.Desc
 
-	up, active, paused, stopped, read, lag, inFlight, unsaved, checkpointAge, retained, toLimit, oldestOpen, parkedAggregates, parkedEvents, received *prometheus.Desc
+	up, active, paused, stopped                 *prometheus.Desc
+	read, lag, inFlight, unsaved, checkpointAge *prometheus.Desc
+	retained, toLimit, oldestOpen, received     *prometheus.Desc
+	parkedAggregates, parkedEvents              *prometheus.Desc
 }
 
 func newGauges(status func() pipeline.Status, now func() time.Time) *gauges {
+	g := &gauges{status: status, now: now, started: now()}
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc(name, help, labels, nil)
+		d := prometheus.NewDesc(name, help, labels, nil)
+		g.all = append(g.all, d)
+		return d
 	}
-	return &gauges{
-		status: status, now: now, started: now(),
-		up:               desc("outboxd_up", "1 while the connector works or tries to, 0 once it has stopped or is held."),
-		active:           desc("outboxd_active", "1 while this instance reads and publishes."),
-		paused:           desc("outboxd_paused", "1 while the connector stands still because somebody paused it."),
-		stopped:          desc("outboxd_stopped", "1 when the connector stopped for a reason that someone must act on; not there otherwise.", "code"),
-		read:             desc("outboxd_events_read_total", "Events read from the log."),
-		lag:              desc("outboxd_lag_seconds", "Age of the oldest committed event that is not delivered; 0 when caught up with the log's end."),
-		inFlight:         desc("outboxd_in_flight_events", "Events read and not yet acknowledged."),
-		unsaved:          desc("outboxd_unsaved_events", "Events acknowledged and not yet covered by a saved checkpoint."),
-		checkpointAge:    desc("outboxd_checkpoint_age_seconds", "Time since the last save of the checkpoint, or since the start when there was none."),
-		retained:         desc("outboxd_source_retained_bytes", "Log that the database keeps for this connector; not there when it doesn't say."),
-		toLimit:          desc("outboxd_source_seconds_to_limit", "Time until the database drops log that this connector needs, at the rate of the last minutes; +Inf when it comes no nearer, not there without a limit."),
-		received:         desc("outboxd_source_received_bytes_total", "Bytes that came from the database's server as its log, other tables' included."),
-		oldestOpen:       desc("outboxd_source_oldest_transaction_seconds", "Age of the oldest open transaction, which holds log; 0 when none is older than a few seconds."),
-		parkedAggregates: desc("outboxd_parked_aggregates", "Aggregates (or topics, or single events without a key) whose events wait in the dead-letter topic."),
-		parkedEvents:     desc("outboxd_parked_events", "Events that wait in the dead-letter topic, at least."),
-	}
+	g.up = desc("outboxd_up", "1 while the connector is running or retrying, 0 when it is stopped or held.")
+	g.active = desc("outboxd_active", "1 while this instance reads and publishes.")
+	g.paused = desc("outboxd_paused", "1 while the connector is paused by an operator.")
+	g.stopped = desc("outboxd_stopped", "1 when the connector stopped with an error that needs an operator; absent otherwise.", "code")
+	g.read = desc("outboxd_events_read_total", "Events read from the log.")
+	g.lag = desc("outboxd_lag_seconds", "Age of the oldest committed event that is not delivered; 0 when caught up.")
+	g.inFlight = desc("outboxd_in_flight_events", "Events read and not yet acknowledged.")
+	g.unsaved = desc("outboxd_unsaved_events", "Events acknowledged and not yet covered by a saved checkpoint.")
+	g.checkpointAge = desc("outboxd_checkpoint_age_seconds", "Time since the checkpoint was last saved, or since the process started.")
+	g.retained = desc("outboxd_source_retained_bytes", "Size of the log that the database retains for this connector; absent if unknown.")
+	g.toLimit = desc("outboxd_source_seconds_to_limit", "Time until the database deletes log that this connector needs, at the rate of the last minutes; +Inf if the limit is not approaching, absent without a limit.")
+	g.oldestOpen = desc("outboxd_source_oldest_transaction_seconds", "Age of the oldest open transaction, which retains log; 0 if none is older than a few seconds.")
+	g.received = desc("outboxd_source_received_bytes_total", "Bytes of log received from the database, including other tables' changes.")
+	g.parkedAggregates = desc("outboxd_parked_aggregates", "Aggregates, topics or single events without a key that are parked in the dead-letter topic.")
+	g.parkedEvents = desc("outboxd_parked_events", "Events parked in the dead-letter topic; a lower bound.")
+	return g
 }
 
 // Describe implements prometheus.Collector.
 func (g *gauges) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.up, g.active, g.paused, g.stopped, g.read, g.lag, g.inFlight, g.unsaved, g.checkpointAge, g.retained, g.toLimit, g.oldestOpen, g.parkedAggregates, g.parkedEvents, g.received} {
+	for _, d := range g.all {
 		out <- d
 	}
 }
@@ -55,11 +60,11 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	over := s.State == pipeline.Stopped || s.State == pipeline.Held
-	gauge(g.up, boolValue(!over))
+	down := s.State == pipeline.Stopped || s.State == pipeline.Held
+	gauge(g.up, boolValue(!down))
 	gauge(g.active, boolValue(s.State == pipeline.Active))
 	gauge(g.paused, boolValue(s.Paused != nil))
-	if over && s.Err != nil {
+	if down && s.Err != nil {
 		gauge(g.stopped, 1, errorCode(s.Err))
 	}
 	out <- prometheus.MustNewConstMetric(g.read, prometheus.CounterValue, float64(s.EventsRead))

@@ -1,10 +1,7 @@
-// Package metrics shows the connector to Prometheus. It is the only importer of
-// the client library.
+// Package metrics exports the connector's metrics to Prometheus. No other package imports the client library.
 //
-// Counters and the histogram are fed by the engine's hooks; gauges are read
-// from its status when they are asked for, once per scrape, so that all of them
-// tell of the same moment (status.go). Every series carries the label name. What they mean
-// is told in docs/metrics.md, and a test holds the two together.
+// The engine's hooks feed the counters and histograms. The gauges are read from one engine status per scrape, so they
+// are consistent with each other. Every series has the label name. A test keeps docs/monitoring.md in step.
 package metrics
 
 import (
@@ -22,16 +19,16 @@ import (
 )
 
 const (
-	// maxTopics is how many topics are counted on their own.
+	// maxTopics limits the distinct values of the topic label.
 	maxTopics = 1000
-	// otherTopic counts the rest. No outbox topic of a default template is called so.
+	// otherTopic is the label of further topics. The default topic templates never produce it.
 	otherTopic = "other"
 )
 
 // Metrics is one connector's registry. It is safe for concurrent use.
 type Metrics struct {
 	registry     *prometheus.Registry
-	named        prometheus.Registerer // of registry; adds the label name
+	named        prometheus.Registerer // registry, adding the label name
 	now          func() time.Time
 	delivered    *deliveredCounter
 	latency      prometheus.Histogram
@@ -43,8 +40,7 @@ type Metrics struct {
 	deadLettered prometheus.Counter
 }
 
-// New makes the registry of the connector called name. status is asked once per
-// scrape; now is the clock ages are told by.
+// New returns the metrics of the named connector. It calls status once per scrape, and now to compute ages.
 func New(name, version, commit string, status func() pipeline.Status, now func() time.Time) *Metrics {
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), now: now,
@@ -56,11 +52,11 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 		},
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "outboxd_delivery_seconds",
-			Help:    "Time from the commit to the sink's acknowledgement, of the oldest event of each batch.",
+			Help:    "Time from commit to acknowledgement by the sink, for the oldest event of each batch.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300, 1800},
 		}),
-		restarts: newCounterVec("outboxd_restarts_total", "Sessions that ended with an error that mends itself.", "reason"),
-		retries:  newCounterVec("outboxd_retries_total", "Batches that the Kafka sink sends again.", "reason"),
+		restarts: newCounterVec("outboxd_restarts_total", "Sessions that ended with a temporary error.", "reason"),
+		retries:  newCounterVec("outboxd_retries_total", "Batches that the Kafka sink sent again.", "reason"),
 		sizes: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "outboxd_event_bytes",
 			Help:    "Size of the events read: key, value and headers.",
@@ -69,13 +65,13 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 		rejected: newCounterVec("outboxd_events_rejected_total", "Events that could not be published.", "reason"),
 		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "outboxd_possible_repeats_total",
-			Help: "Events sent again although the broker may have taken them and forgotten that.",
+			Help: "Events sent again that the broker may already have stored and cannot deduplicate.",
 		}),
 	}
 	m.deadLettered = prometheus.NewCounter(prometheus.CounterOpts{Name: "outboxd_events_dead_lettered_total", Help: "Events written to the dead-letter topic."})
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name:        "outboxd_build_info",
-		Help:        "Always 1; the labels tell what runs.",
+		Help:        "Always 1; the labels identify the build.",
 		ConstLabels: prometheus.Labels{"version": labelValue(version), "commit": labelValue(commit), "go_version": runtime.Version()},
 	})
 	build.Set(1)
@@ -89,7 +85,7 @@ func newCounterVec(name, help string, labels ...string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// Hooks is what the engine calls.
+// Hooks returns the callbacks for the engine.
 func (m *Metrics) Hooks() pipeline.Hooks {
 	return pipeline.Hooks{
 		Delivered:    m.delivered.add,
@@ -101,16 +97,16 @@ func (m *Metrics) Hooks() pipeline.Hooks {
 	}
 }
 
-// Certificate tells by expiry when the certificate that we show to servers runs
-// out. It is asked once per scrape; ok is false when there is none. Called once, before Handler.
+// Certificate registers the gauge for the client certificate. expiry is called once per scrape and returns false if
+// there is no certificate. Call Certificate once, before Handler.
 func (m *Metrics) Certificate(expiry func() (at time.Time, ok bool)) {
 	m.named.MustRegister(certificateGauge{
-		desc: prometheus.NewDesc("outboxd_tls_certificate_expiry_seconds", "Time until the certificate that we show to Kafka runs out, negative afterwards.", nil, nil),
+		desc: prometheus.NewDesc("outboxd_tls_certificate_expiry_seconds", "Time until the Kafka client certificate expires; negative once it has expired.", nil, nil),
 		at:   expiry, now: m.now,
 	})
 }
 
-// certificateGauge is a gauge that is not there when there is no certificate.
+// certificateGauge has no sample when there is no certificate.
 type certificateGauge struct {
 	desc *prometheus.Desc
 	at   func() (time.Time, bool)
@@ -130,16 +126,16 @@ func (c certificateGauge) Collect(out chan<- prometheus.Metric) {
 // Retried counts a batch that the sink sends again.
 func (m *Metrics) Retried(reason string) { m.retries.WithLabelValues(labelValue(reason)).Inc() }
 
-// PossibleRepeat counts n events that the sink sent again in doubt.
+// PossibleRepeat counts n events that the sink sent again and that may be duplicates.
 func (m *Metrics) PossibleRepeat(n int) { m.duplicates.Add(float64(n)) }
 
-// Handler serves the registry in the formats Prometheus asks for.
+// Handler serves the registry to Prometheus.
 func (m *Metrics) Handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 }
 
-// deliveredCounter counts by table and topic. It keeps the counters it has handed out,
-// because looking one up by its labels costs more than counting.
+// deliveredCounter counts by table and topic. It caches the counters, because a lookup by
+// labels costs more than the increment.
 type deliveredCounter struct {
 	vec *prometheus.CounterVec
 
@@ -168,5 +164,5 @@ func (d *deliveredCounter) add(table, topic string, n int) {
 	c.Add(float64(n))
 }
 
-// labelValue makes a label value of s: anything but UTF-8 would panic in the library.
+// labelValue replaces invalid UTF-8, on which the client library panics.
 func labelValue(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

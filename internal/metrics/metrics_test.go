@@ -24,7 +24,7 @@ import (
 
 var start = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
-// fixture is a registry whose status and clock a test sets.
+// fixture is a registry with a settable status and clock.
 type fixture struct {
 	*Metrics
 	status pipeline.Status
@@ -37,7 +37,7 @@ func newFixture() *fixture {
 	return f
 }
 
-// want compares the samples of the named series, given without the label name.
+// want compares the samples of the named series, written without the label name.
 func (f *fixture) want(t *testing.T, names string, samples ...string) {
 	t.Helper()
 	body := f.scrape(t)
@@ -61,12 +61,12 @@ func (f *fixture) scrape(t *testing.T) string {
 	rec := httptest.NewRecorder()
 	f.Handler().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	if rec.Code != 200 {
-		t.Fatalf("scrape answers %d: %s", rec.Code, rec.Body)
+		t.Fatalf("scrape returned %d: %s", rec.Code, rec.Body)
 	}
 	return rec.Body.String()
 }
 
-func TestState(t *testing.T) {
+func TestStateGauges(t *testing.T) {
 	t.Parallel()
 	lost := fault.Position(fault.CodePositionLost, "", nil, "gone")
 	tests := []struct {
@@ -85,7 +85,7 @@ func TestState(t *testing.T) {
 		{pipeline.Held, fmt.Errorf("open: %w", lost), 0, 0, "position_lost"},
 		{pipeline.Stopped, nil, 0, 0, ""},
 		{pipeline.Stopped, fmt.Errorf("open: %w", lost), 0, 0, "position_lost"},
-		{pipeline.Stopped, errors.New("who knows"), 0, 0, "unexpected"},
+		{pipeline.Stopped, errors.New("unknown"), 0, 0, "unexpected"},
 	}
 	for _, tt := range tests {
 		t.Run(fmt.Sprintf("%s %v", tt.state, tt.err), func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestState(t *testing.T) {
 	}
 }
 
-func TestGauges(t *testing.T) {
+func TestGaugesFollowTheStatus(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
 	names := "outboxd_lag_seconds outboxd_in_flight_events outboxd_unsaved_events outboxd_checkpoint_age_seconds outboxd_events_read_total"
@@ -116,7 +116,7 @@ func TestGauges(t *testing.T) {
 	f.want(t, names, "outboxd_checkpoint_age_seconds 2", "outboxd_events_read_total 100", "outboxd_in_flight_events 12", "outboxd_lag_seconds 9", "outboxd_unsaved_events 5")
 }
 
-func TestHooks(t *testing.T) {
+func TestHooksUpdateCounters(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
 	h := f.Hooks()
@@ -156,7 +156,7 @@ func TestTopicsAreCapped(t *testing.T) {
 		t.Errorf("other counts %v, want 1000", n)
 	}
 	if n := len(f.delivered.series); n != maxTopics+1 {
-		t.Errorf("%d counters are kept, want %d", n, maxTopics+1)
+		t.Errorf("%d counters are cached, want %d", n, maxTopics+1)
 	}
 	deliver("second", "topic-0", 3) // a known topic of another table keeps its name
 	if n := testutil.ToFloat64(f.delivered.vec.WithLabelValues("second", "topic-0")); n != 3 {
@@ -164,8 +164,7 @@ func TestTopicsAreCapped(t *testing.T) {
 	}
 }
 
-// Topics and reasons may hold any bytes; a label may not.
-func TestLabelsThatAreNotText(t *testing.T) {
+func TestInvalidUTF8InLabelsIsReplaced(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
 	f.Hooks().Delivered("t\xff", "a\xfe\xfdb", 2)
@@ -173,8 +172,7 @@ func TestLabelsThatAreNotText(t *testing.T) {
 	f.want(t, "outboxd_events_delivered_total", "outboxd_events_delivered_total{table=\"t\uFFFD\",topic=\"a\uFFFDb\"} 2")
 }
 
-// The series is there only with a certificate, and follows its file.
-func TestCertificateExpiry(t *testing.T) {
+func TestCertificateExpiryIsAbsentWithoutACertificate(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
 	var at time.Time
@@ -192,9 +190,8 @@ func TestBuildInfo(t *testing.T) {
 	}
 }
 
-// Every series carries the label name, and the docs tell of each with its
-// type and labels, and of no other.
-func TestDocs(t *testing.T) {
+// Also checks that every series has the label name.
+func TestDocsListExactlyTheServedMetrics(t *testing.T) {
 	t.Parallel()
 	f := newFixture()
 	f.status = pipeline.Status{State: pipeline.Stopped, Err: errors.New("x"), Retention: source.Retention{AskedAt: start, Limit: &source.Limit{}}}
@@ -225,25 +222,25 @@ func TestDocs(t *testing.T) {
 		if n := family.GetName(); strings.HasPrefix(n, "outboxd_") {
 			got = append(got, fmt.Sprintf("`%s` %s%s", n, strings.ToLower(family.GetType().String()), sortedWords(labels)))
 		} else if !strings.HasPrefix(n, "go_") && !strings.HasPrefix(n, "process_") {
-			t.Errorf("%s is of no known family", n)
+			t.Errorf("%s has an unknown prefix", n)
 		}
 	}
 	want := documented(t)
 	for _, g := range got {
 		if !want[g] {
-			t.Errorf("docs/metrics.md lacks %s", g)
+			t.Errorf("docs/monitoring.md lacks %s", g)
 		}
 		delete(want, g)
 	}
 	for w := range want {
-		t.Errorf("docs/metrics.md tells of %s, which is not served", w)
+		t.Errorf("docs/monitoring.md lists %s, which is not served", w)
 	}
 }
 
 // documented reads the table of series as "`name` type `label` …", labels sorted.
 func documented(t *testing.T) map[string]bool {
 	t.Helper()
-	raw, err := os.ReadFile("../../docs/metrics.md")
+	raw, err := os.ReadFile("../../docs/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,49 +251,47 @@ func documented(t *testing.T) map[string]bool {
 	return rows
 }
 
-// sortedWords gives the words of s in order, each behind a space.
+// sortedWords returns the words of s in order, each preceded by a space.
 func sortedWords(s string) string {
 	words := strings.Fields(s)
 	slices.Sort(words)
 	return strings.Join(append([]string{""}, words...), " ")
 }
 
-// Dashboard and alert rules ask for series that there are.
-func TestDashboardAndRules(t *testing.T) {
+func TestDashboardAndRulesUseExistingMetrics(t *testing.T) {
 	t.Parallel()
-	there := map[string]bool{}
+	served := map[string]bool{}
 	for row := range documented(t) {
 		name, _, _ := strings.Cut(row, " ")
-		there[strings.Trim(name, "`")] = true
+		served[strings.Trim(name, "`")] = true
 	}
 	for _, path := range []string{"../../deploy/grafana/outboxd.json", "../../deploy/prometheus/rules.yml"} {
 		raw, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		asked := regexp.MustCompile(`outboxd_[a-z_]+`).FindAllString(string(raw), -1)
-		if len(asked) < 10 {
-			t.Errorf("%s asks for %d series", path, len(asked))
+		used := regexp.MustCompile(`outboxd_[a-z_]+`).FindAllString(string(raw), -1)
+		if len(used) < 10 {
+			t.Errorf("%s uses %d series", path, len(used))
 		}
-		for _, name := range asked {
-			if !there[name] && !there[strings.TrimSuffix(name, "_bucket")] {
-				t.Errorf("%s asks for %s, which is not served", path, name)
+		for _, name := range used {
+			if !served[name] && !served[strings.TrimSuffix(name, "_bucket")] {
+				t.Errorf("%s uses %s, which is not served", path, name)
 			}
 		}
 		if strings.HasSuffix(path, ".json") && !json.Valid(raw) {
-			t.Errorf("%s is no JSON", path)
+			t.Errorf("%s is not valid JSON", path)
 		}
 	}
 }
 
-// Whoever is called by an alert finds its name in the runbook.
-func TestEachAlertIsInTheRunbook(t *testing.T) {
+func TestEachAlertIsDocumented(t *testing.T) {
 	t.Parallel()
 	rules, err := os.ReadFile("../../deploy/prometheus/rules.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	runbook, err := os.ReadFile("../../docs/operations.md")
+	docs, err := os.ReadFile("../../docs/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,8 +300,8 @@ func TestEachAlertIsInTheRunbook(t *testing.T) {
 		t.Errorf("%d alerts", len(alerts))
 	}
 	for _, alert := range alerts {
-		if !strings.Contains(string(runbook), "`"+alert[1]+"`") {
-			t.Errorf("docs/operations.md does not tell of %s", alert[1])
+		if !strings.Contains(string(docs), "`"+alert[1]+"`") {
+			t.Errorf("docs/monitoring.md does not mention %s", alert[1])
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// browser is a headless Chromium, steered through a pair of pipes.
+// browser is a headless Chromium, controlled through a pair of pipes.
 type browser struct {
 	out     *os.File
 	in      *bufio.Reader
@@ -32,21 +32,21 @@ func open(t *testing.T) *browser {
 	if path == "" {
 		t.Fatal("no browser: test/page/install-browser installs what this test needs")
 	}
-	theirIn, out, err := os.Pipe()
+	childIn, out, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	in, theirOut, err := os.Pipe()
+	in, childOut, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), path, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars",
-		"--remote-debugging-pipe", "about:blank") // its profile is its own matter, and removed by it
-	cmd.ExtraFiles = []*os.File{theirIn, theirOut}
+		"--remote-debugging-pipe", "about:blank") // Chromium removes its temporary profile itself
+	cmd.ExtraFiles = []*os.File{childIn, childOut}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	_, _ = theirIn.Close(), theirOut.Close()
+	_, _ = childIn.Close(), childOut.Close()
 	t.Cleanup(func() {
 		_, _ = fmt.Fprint(out, `{"id":0,"method":"Browser.close"}`, "\x00")
 		_ = cmd.Wait()
@@ -59,7 +59,7 @@ func open(t *testing.T) *browser {
 	return b
 }
 
-// call does one command of the DevTools protocol.
+// call executes a command of the DevTools protocol.
 func (b *browser) call(t *testing.T, method string, params map[string]any) map[string]any {
 	t.Helper()
 	b.calls++
@@ -79,49 +79,48 @@ func (b *browser) call(t *testing.T, method string, params map[string]any) map[s
 		if err != nil {
 			t.Fatalf("%s: %v", method, err)
 		}
-		var answer struct {
+		var response struct {
 			ID     int
 			Result map[string]any
 			Error  any
 		}
-		if err := json.Unmarshal(text[:len(text)-1], &answer); err != nil {
+		if err := json.Unmarshal(text[:len(text)-1], &response); err != nil {
 			t.Fatal(err)
 		}
-		if answer.ID != b.calls {
+		if response.ID != b.calls {
 			continue
 		}
-		if answer.Error != nil {
-			t.Fatalf("%s: %v", method, answer.Error)
+		if response.Error != nil {
+			t.Fatalf("%s: %v", method, response.Error)
 		}
-		return answer.Result
+		return response.Result
 	}
 }
 
-// eval gives an expression's value as text.
+// eval returns an expression's value as text.
 func (b *browser) eval(t *testing.T, expression string) string {
 	t.Helper()
 	r := b.call(t, "Runtime.evaluate", map[string]any{"expression": "String(" + expression + ")"})
 	return fmt.Sprint(r["result"].(map[string]any)["value"])
 }
 
-// size makes the window so wide, and as high as needed.
-func (b *browser) size(t *testing.T, width, height int) {
+func (b *browser) resize(t *testing.T, width, height int) {
 	t.Helper()
 	b.call(t, "Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 500})
 }
 
-// picture keeps what is seen as bin/page/NAME.png.
-func (b *browser) picture(t *testing.T, name string) {
+// screenshot saves the viewport as bin/page/NAME.png.
+func (b *browser) screenshot(t *testing.T, name string) {
 	t.Helper()
 	data, err := base64.StdEncoding.DecodeString(b.call(t, "Page.captureScreenshot", nil)["data"].(string))
 	if err != nil {
 		t.Fatal(err)
 	}
-	folder := filepath.Join("..", "..", "bin", "page")
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	dir := filepath.Join("..", "..", "bin", "page")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(folder, name+".png"), data, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, name+".png"), data, 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,0 +1,134 @@
+package admin
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// defaultStallLimit makes a stall visible within a minute.
+const defaultStallLimit = 45 * time.Second
+
+// Limits are the times without progress after which an active instance counts as stalled (I8). Zero means 45 s.
+type Limits struct {
+	Source time.Duration // no data from the source while nothing is in flight
+	Sink   time.Duration // no acknowledgement while events are in flight
+	Save   time.Duration // failing saves while events are unsaved
+}
+
+func (l Limits) withDefaults() Limits {
+	return Limits{cmp.Or(l.Source, defaultStallLimit), cmp.Or(l.Sink, defaultStallLimit), cmp.Or(l.Save, defaultStallLimit)}
+}
+
+// readiness is the response of /readyz.
+type readiness struct {
+	Ready bool   `json:"ready"`
+	Role  string `json:"role,omitempty"` // active, standby or empty
+	State string `json:"state"`
+	// Reason explains why the instance is not ready, or what a ready instance is waiting for.
+	Reason string `json:"reason,omitempty"`
+}
+
+// readiness evaluates a report. An active instance that makes progress is ready, and so is a standby. A paused
+// instance is ready too: a rollout must not wait for it, and its Kubernetes Service must still deliver `resume` to it.
+func (l Limits) readiness(r Report, now time.Time) readiness {
+	result := readiness{State: r.State}
+	switch r.State {
+	case active:
+		result.Role, result.Ready, result.Reason = active, true, blockerText(r)
+		if s := l.stall(r, now); s != nil {
+			result.Ready, result.Reason = false, s.reason
+		}
+	case standby:
+		result.Role, result.Ready = standby, true
+	case draining:
+		result.Role, result.Reason = active, "draining before it stops"
+		if r.Blocker != "" {
+			result.Reason += "; " + blockerText(r)
+		}
+	case paused:
+		result.Ready, result.Reason = true, "paused"
+		if r.Paused != nil {
+			result.Reason = "paused by " + r.Paused.By
+		}
+	case starting, waiting, held, stopped:
+		if result.Reason = r.State; r.Err != nil {
+			result.Reason = fmt.Sprintf("%s: %v", r.State, r.Err)
+		}
+	default:
+		result.Reason = fmt.Sprintf("unknown state %q", r.State)
+	}
+	return result
+}
+
+// stall describes why an active instance makes no progress.
+type stall struct {
+	cause  string // a short clause, for the headline
+	reason string // the same with durations and errors
+	fix    string
+}
+
+// stall returns nil if an active instance is making progress.
+func (l Limits) stall(r Report, now time.Time) *stall {
+	// idle returns the time since the latest of the events and the start of the state.
+	idle := func(limit time.Duration, events ...time.Time) (d time.Duration, exceeded bool) {
+		last := r.Since
+		for _, e := range events {
+			if e.After(last) {
+				last = e
+			}
+		}
+		d = now.Sub(last)
+		return d.Round(time.Second), d > limit
+	}
+	if d, exceeded := idle(l.Save, r.LastSaved); r.SaveErr != nil && r.UnsavedEvents > 0 && (exceeded || r.WindowFull) {
+		return &stall{
+			"the checkpoint cannot be saved",
+			fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", d, plural(r.UnsavedEvents, "event"), r.SaveErr),
+			"Fix the checkpoint store. " + recoveryNote,
+		}
+	}
+	if r.InFlightEvents > 0 {
+		// After an idle period the last acknowledgement is old, but the oldest event in flight is not.
+		// Its commit time is capped at the last read, because the database's clock may be ahead.
+		began := r.OldestCommit
+		if began.After(r.LastRead) {
+			began = r.LastRead
+		}
+		d, exceeded := idle(l.Sink, r.LastDelivered, began)
+		if !exceeded {
+			return nil
+		}
+		s := &stall{
+			"the sink is not acknowledging events",
+			fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", d, plural(r.InFlightEvents, "event")),
+			"Check that the brokers are reachable and accept writes. " + recoveryNote,
+		}
+		if r.Blocker != "" {
+			s.reason, s.fix = s.reason+": "+r.Blocker, sentences(r.BlockerFix, recoveryNote)
+		}
+		if r.Oldest != nil {
+			s.reason += "; " + r.Oldest.String()
+		}
+		return s
+	}
+	if d, exceeded := idle(l.Source, r.BatchPendingSince); exceeded && !r.BatchPendingSince.IsZero() { // even if heartbeats arrive
+		return &stall{
+			"a batch has not reached the sink",
+			fmt.Sprintf("a batch read %s ago has not reached the sink", d),
+			"Check the latest warnings in the log. If there are none, restart outboxd and report a bug.",
+		}
+	}
+	if d, exceeded := idle(l.Source, r.LastReceived, r.LastRead); exceeded {
+		return &stall{"the database is not sending data", fmt.Sprintf("no data from the source for %s", d), "Check that the database is reachable. " + recoveryNote}
+	}
+	return nil
+}
+
+// blockerText describes what the events in flight are waiting for, if the sink reports it.
+func blockerText(r Report) string {
+	if r.Blocker == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s waiting: %s", plural(r.InFlightEvents, "event"), r.Blocker)
+}

@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+var (
+	errLost     = fault.Position(fault.CodePositionLost, "Create a new slot.", errors.New("42704"), "slot %q is gone", "orders")
+	errRejected = fault.Refused("Raise the limit.", nil, "too large")
+)
+
+func checkHeadline(t *testing.T, headline string) {
+	t.Helper()
+	if len([]rune(headline)) > 160 || !strings.HasSuffix(headline, ".") || strings.Contains(headline, ". ") || strings.Contains(headline, "\n") {
+		t.Errorf("the headline is not one short sentence: %q", headline)
+	}
+}
+
+func TestSummaryOfEachState(t *testing.T) {
+	t.Parallel()
+	const recovers = " Publishing then continues automatically."
+	diskFull := errors.New("disk full")
+	for name, tt := range map[string]struct {
+		report Report
+		want   summary
+	}{
+		"starting": {Report{State: starting}, summary{"Starting.", "Acquiring the lease and opening the database's log.", ""}},
+		"standby": {Report{State: standby, Holder: "pid 7 on 10.0.0.1"},
+			summary{"Standing by while another instance is active.", "This instance takes over when pid 7 on 10.0.0.1 stops.", ""}},
+		"standby without a known holder": {Report{State: standby},
+			summary{"Standing by while another instance is active.", "This instance takes over when the active one stops.", ""}},
+		"caught up": {Report{State: active, CaughtUp: true, LastReceived: now}, summary{"Caught up with the database.", "", ""}},
+		"lagging": {Report{State: active, InFlightEvents: 12, Lag: 3210 * time.Millisecond, LastDelivered: now},
+			summary{"Publishing, 3.21s behind, with 12 events in flight.", "", ""}},
+		"snapshot": {Report{State: active, LastReceived: now, Snapshot: &Snapshot{Table: "public.outbox", Rows: 1000, Estimate: 3000}},
+			summary{"Publishing the initial snapshot: 1000 of about 3000 rows read.", "Reading public.outbox; the log is read afterwards.", ""}},
+		"parked": {Report{State: active, CaughtUp: true, LastReceived: now, ParkedEvents: 9},
+			summary{"Publishing, with 9 events parked.", "An event is parked if it was rejected, follows a rejected event of its aggregate, or has no topic yet. Caught up with the database.", ""}},
+		"retention limit is near": {Report{State: active, Lag: time.Hour, LastReceived: now, SecondsToLimit: new(7200.4), ParkedEvents: 9},
+			summary{"In 2h0m0s the database will delete log that outboxd still needs.", "Publishing, 1h0m0s behind, with 0 events in flight.",
+				"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing."}},
+		"silent source": {Report{State: active},
+			summary{"Publishing is stalled: the database is not sending data.", "No data from the source for 1m2s.", "Check that the database is reachable." + recovers}},
+		"stuck reader": {Report{State: active, LastReceived: now, BatchPendingSince: ago(50 * time.Second)},
+			summary{"Publishing is stalled: a batch has not reached the sink.", "A batch read 50s ago has not reached the sink.",
+				"Check the latest warnings in the log. If there are none, restart outboxd and report a bug."}},
+		"stuck sink": {Report{State: active, InFlightEvents: 5},
+			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
+				"Check that the brokers are reachable and accept writes." + recovers}},
+		"blocked briefly": {Report{State: active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: "create it"},
+			summary{"Waiting for the sink to accept 5 events.", "No topic.", "Create it." + recovers}},
+		"blocked": {Report{State: active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: "create it"},
+			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight: no topic.", "Create it." + recovers}},
+		"saves fail": {Report{State: active, LastReceived: now, SaveErr: diskFull, UnsavedEvents: 1},
+			summary{"Publishing is stalled: the checkpoint cannot be saved.", "No checkpoint saved for 1m2s, 1 event unsaved: disk full.", "Fix the checkpoint store." + recovers}},
+		"one save failed": {Report{State: active, LastReceived: now, SaveErr: diskFull, UnsavedEvents: 1, LastSaved: now},
+			summary{"Publishing, but the checkpoint cannot be saved.", "Last error: disk full. Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved.", "Fix the checkpoint store."}},
+		"draining": {Report{State: draining, InFlightEvents: 4}, summary{"Stopping, with 4 events in flight.", "", ""}},
+		"draining and blocked": {Report{State: draining, InFlightEvents: 4, Blocker: "no topic", BlockerFix: "create it"},
+			summary{"Stopping, with 4 events in flight.", "4 events waiting: no topic. The wait ends after OUTBOXD_DRAIN_TIMEOUT.", "Create it."}},
+		"retrying": {Report{State: waiting, Err: errors.New("dial:\n\trefused")},
+			summary{"Publishing is interrupted because of an error.", "dial: refused. Retrying automatically.", ""}},
+		"retrying with a fix": {Report{State: waiting, Err: fault.Config(fault.CodeAccessDenied, "Correct the password.", nil, "wrong password")},
+			summary{"Publishing is interrupted: authentication failed.", "access_denied: wrong password. Retrying automatically.", "Correct the password."}},
+		"stopped": {Report{State: stopped, Err: errLost},
+			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. There is no automatic retry.`, "Create a new slot."}},
+		"held": {Report{State: held, Err: errLost, RetryAt: now.Add(42 * time.Second)},
+			summary{"Publishing stopped: the log at the saved position is no longer available.", `position_lost: slot "orders" is gone: 42704. The next automatic retry is in 42s.`, "Create a new slot."}},
+		"paused": {Report{State: paused, Paused: &Paused{"ann@box", "a\nmigration", ago(time.Hour)}, PauseWarning: "Watch the disk."},
+			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z (a migration). Nothing is read or published, even after a restart. Watch the disk.", ""}},
+		"paused while the database is down": {Report{State: waiting, Err: errors.New("refused"), Paused: &Paused{By: "ann@box", Since: ago(time.Hour)}},
+			summary{"Publishing is paused.", "Paused by ann@box at 2026-11-30T11:00:00Z. Nothing is read or published, even after a restart. Last error: refused.", ""}},
+		"stopped on request": {Report{State: stopped}, summary{"Stopped on request.", "", ""}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			tt.report.Since = ago(62 * time.Second)
+			got := limits.summarize(tt.report, now)
+			checkHeadline(t, got.headline)
+			if got != tt.want {
+				t.Errorf("got  %q\nwant %q", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestHeadlineOfEachErrorCode(t *testing.T) {
+	t.Parallel()
+	for code := range faultCauses {
+		err := &fault.Error{Code: code, Found: strings.Repeat("A long explanation. ", 50)}
+		checkHeadline(t, limits.summarize(Report{State: held, Err: err}, now).headline)
+	}
+}
+
+func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
+	t.Parallel()
+	for want, event := range map[string]RejectedEvent{
+		"event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB":               {ID: "753", Reason: "too_large", Size: 2000257},
+		"event 753 in public.outbox is 1048577 bytes; the limit is 1048576 bytes": {ID: "753", Reason: "too_large", Size: 1<<20 + 1},
+		"event 753 in public.outbox is 600 KiB, too large for its topic":          {ID: "753", Reason: "too_large", Size: 600 << 10},
+		"event 753 in public.outbox is too large for its topic":                   {ID: "753", Reason: "too_large"},
+		"an event in public.outbox has no key":                                    {Reason: "null_key"},
+		"event 0xff00 in public.outbox was rejected":                              {ID: "\xff\x00", Reason: "custom"},
+		"event " + strings.Repeat("é ", 19) + "é… in public.outbox was rejected":  {ID: strings.Repeat("é\n", 500)},
+	} {
+		event.Table, event.Transaction = "public.outbox", "0/2D9DE80"
+		got := limits.summarize(Report{State: held, Err: errRejected, StoppedAt: &event, MaxEventBytes: 1 << 20}, now).headline
+		checkHeadline(t, got)
+		if want = "Publishing stopped: " + want + "."; got != want {
+			t.Errorf("got  %q\nwant %q", got, want)
+		}
+	}
+}
+
+func TestSentenceEndsWithTheCommands(t *testing.T) {
+	t.Parallel()
+	const resume = "`outboxd resume` retries now; changed variables need a restart."
+	for want, r := range map[string]Report{
+		"orders is active since 2026-11-30T11:58:58Z (1m2s). Caught up with the database.": {State: active, CaughtUp: true, LastReceived: now},
+		"To do: Create a new slot. " + resume:                                              {State: held, Err: errLost},
+		"retry is in 0s. To do: Raise the limit. " + resume + " `outboxd skip --id 'it'\\''s' --reason '…'` skips the event.": {
+			State: held, Err: errRejected, RetryAt: ago(time.Second), StoppedAt: &RejectedEvent{ID: "it's"}},
+		"`outboxd resume` continues publishing.": {State: paused, Paused: &Paused{}},
+		"`outboxd parked list` shows what is parked and why. `outboxd parked release --all` publishes it once the cause is fixed.": {
+			State: active, LastReceived: now, ParkedEvents: 9},
+	} {
+		r.Name, r.Since = "orders", ago(62*time.Second)
+		if got := limits.status(r, now).Sentence; !strings.HasSuffix(got, want) {
+			t.Errorf("got %s\nwant the suffix %s", got, want)
+		}
+	}
+}
