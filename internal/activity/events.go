@@ -68,9 +68,10 @@ func (r *Recorder) Rejected(row source.Row, rejected checkpoint.Refused, m *sink
 	e := r.find(row.Tx.ID, row.Index)
 	if e == nil {
 		e = r.add(&row, time.Now())
+		r.fill(e, &row, cmp.Or(m, &sink.Message{ID: []byte(rejected.ID)}))
+		e.routed = m != nil
 	}
-	r.fill(e, &row, cmp.Or(m, &sink.Message{ID: []byte(rejected.ID)}))
-	e.rejected, e.routed = cmp.Or(rejected.Reason, "skipped"), m != nil
+	e.rejected = cmp.Or(rejected.Reason, "skipped")
 }
 
 // EventSize returns the size of a listed event, or 0.
@@ -120,7 +121,7 @@ func (r *Recorder) typeColumn(t *source.Table) int {
 	if known {
 		return i
 	}
-	if i = -1; r.cfg.TypeColumn != nil {
+	if i = -1; r.cfg.TypeColumn != nil && t != nil {
 		i = t.Column(r.cfg.TypeColumn(t))
 	}
 	if len(r.typeColumns) == maxTables {

@@ -144,7 +144,7 @@ var faultCauses = map[string]string{
 
 // rejectionPredicates is keyed by the Reason constants of the router and the Kafka sink.
 var rejectionPredicates = map[string]string{
-	"too_large":        "is too large for its topic",
+	"too_large":        "is too large",
 	"null_key":         "has no key",
 	"null_payload":     "has no payload",
 	"unroutable":       "has no topic",

@@ -103,7 +103,7 @@ func TestHeadlineDescribesTheRejectedEvent(t *testing.T) {
 		"event 753 in public.outbox is 1.9 MiB; the limit is 1 MiB":               {ID: "753", Reason: "too_large", Size: 2000257},
 		"event 753 in public.outbox is 1048577 bytes; the limit is 1048576 bytes": {ID: "753", Reason: "too_large", Size: 1<<20 + 1},
 		"event 753 in public.outbox is 600 KiB, too large for its topic":          {ID: "753", Reason: "too_large", Size: 600 << 10},
-		"event 753 in public.outbox is too large for its topic":                   {ID: "753", Reason: "too_large"},
+		"event 753 in public.outbox is too large":                                 {ID: "753", Reason: "too_large"},
 		"an event in public.outbox has no key":                                    {Reason: "null_key"},
 		"event 0xff00 in public.outbox was rejected":                              {ID: "\xff\x00", Reason: "custom"},
 		"event " + strings.Repeat("é ", 19) + "é… in public.outbox was rejected":  {ID: strings.Repeat("é\n", 500)},

@@ -3,6 +3,7 @@ package control
 
 import (
 	"context"
+	"net/http"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
@@ -21,22 +23,7 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 		return func() {}, nil
 	}
 	log = log.Named("http")
-	s := admin.New(admin.Config{
-		Report: func() admin.Report {
-			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
-			r.PauseWarning = pauseWarning(c)
-			if c.Sink == "kafka" {
-				r.MaxEventBytes = c.Kafka.MaxMessageBytes
-			}
-			if event := r.StoppedAt; event != nil {
-				event.Size = recent.EventSize(event.Transaction, event.Row)
-			}
-			return r
-		},
-		Activity: recent.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
-		Actions: actions(c, e, log),
-		Metrics: m.Handler(), Hosts: c.HTTPHosts, Log: log,
-	})
+	s := admin.New(serverConfig(c, version, e, m.Handler(), recent, log))
 	addr, err := s.Start(c.HTTPAddr)
 	if err != nil {
 		return nil, err
@@ -49,6 +36,30 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 			log.Debug("shutdown failed", zap.Error(err))
 		}
 	}, nil
+}
+
+func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics http.Handler, recent *activity.Recorder, log *zap.Logger) admin.Config {
+	return admin.Config{
+		Report: func() admin.Report {
+			r := report(c.Name, version, e.Status(), snapshotProgress(e.Source), c.HideKeys, time.Now())
+			r.PauseWarning = pauseWarning(c)
+			if c.Sink == "kafka" {
+				r.MaxEventBytes = c.Kafka.MaxMessageBytes
+			}
+			if event := r.StoppedAt; event != nil {
+				event.Size = recent.EventSize(event.Transaction, event.Row)
+			}
+			return r
+		},
+		Activity: func() admin.Activity {
+			if event := e.Status().Stopped; event != nil && event.Tx != "" {
+				recent.Rejected(source.Row{Tx: &source.Tx{ID: event.Tx}, Index: event.Row}, *event, nil)
+			}
+			return recent.Snapshot()
+		},
+		Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
+	}
 }
 
 func describeSink(c *config.Config) string {
