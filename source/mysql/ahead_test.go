@@ -16,8 +16,8 @@ func TestReshapes(t *testing.T) {
 	t.Parallel()
 	table := TableName{"shop", "outbox"}
 	reshapes := func(text, schema string, table TableName) bool {
-		c, h := parseDDL(text, schema, &server{folds: true}), tableHistory{name: table}
-		return !h.apply(&c) || h.name != table
+		c, h := ParseDDL(text, schema, &Server{FoldsNames: true}), TableHistory{Name: table}
+		return !h.apply(&c) || h.Name != table
 	}
 	for text, want := range map[string]bool{
 		"ALTER TABLE outbox ADD c INT": true, "alter table `outbox` rename column a to b": true, "ALTER TABLE shop.outbox DROP c": true,
@@ -54,73 +54,73 @@ func TestAhead(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		at      uint64 // of the row
-		end     logPlace
-		log     func(l *binlog) []wire
+		end     Coordinates__b
+		log     func(l *Log) []wire
 		refused string
-		reached logPlace
+		reached Coordinates__b
 	}{
-		{name: "nothing", at: 100, end: logPlace{file, 400}, log: func(l *binlog) []wire {
-			l.pos = 100
-			return []wire{l.anonymous(), l.query("BEGIN"), l.outbox(), l.row(1), l.xid(), l.query("ANALYZE TABLE outbox")}
+		{name: "nothing", at: 100, end: Coordinates__b{file, 400}, log: func(l *Log) []wire {
+			l.Offset = 100
+			return []wire{l.AnonymousGTID(), l.query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID(), l.query("ANALYZE TABLE outbox")}
 		}},
-		{name: "an ALTER", at: 100, end: logPlace{file, 1 << 20}, refused: file, log: func(l *binlog) []wire {
-			l.pos = 100
-			return []wire{l.outbox(), l.row(1), l.xid(), l.query("ALTER TABLE outbox ADD c INT")}
+		{name: "an ALTER", at: 100, end: Coordinates__b{file, 1 << 20}, refused: file, log: func(l *Log) []wire {
+			l.Offset = 100
+			return []wire{l.OutboxMap(), l.OutboxInsert(1), l.XID(), l.query("ALTER TABLE outbox ADD c INT")}
 		}},
-		{name: "behind the end", at: 100, end: logPlace{file, 150}, log: func(l *binlog) []wire {
-			l.pos = 100
-			return []wire{l.event(eventXID, make(wire, 31)), l.query("ALTER TABLE outbox ADD c INT")}
-		}, reached: logPlace{file, 150}},
-		{name: "in the next file, compressed and with checksums", at: 100, end: logPlace{"binlog.000008", 1 << 20}, refused: "binlog.000008", log: func(l *binlog) []wire {
-			l.pos = 100
+		{name: "behind the end", at: 100, end: Coordinates__b{file, 150}, log: func(l *Log) []wire {
+			l.Offset = 100
+			return []wire{l.event(EventXID, make(wire, 31)), l.query("ALTER TABLE outbox ADD c INT")}
+		}, reached: Coordinates__b{file, 150}},
+		{name: "in the next file, compressed and with checksums", at: 100, end: Coordinates__b{"binlog.000008", 1 << 20}, refused: "binlog.000008", log: func(l *Log) []wire {
+			l.Offset = 100
 			turn := l.rotate("binlog.000008", 4)
-			l.checksum, l.pos = true, 4
-			return []wire{turn, l.artificialRotate("binlog.000008", 4), l.describe(true), l.event(eventQueryCompressed, compressedQuery("DROP TABLE outbox"))}
+			l.checksum, l.Offset = true, 4
+			return []wire{turn, l.artificialRotate("binlog.000008", 4), l.FormatDescription(true), l.event(EventQueryCompressed, compressedQuery("DROP TABLE outbox"))}
 		}},
-		{name: "before the row, beyond 4 GiB", at: 1<<32 + 400, end: logPlace{file, 1<<32 + 700}, log: func(l *binlog) []wire {
-			l.pos = 1<<32 - 200 // the server begins at the file's start
+		{name: "before the row, beyond 4 GiB", at: 1<<32 + 400, end: Coordinates__b{file, 1<<32 + 700}, log: func(l *Log) []wire {
+			l.Offset = 1<<32 - 200 // the server begins at the file's start
 			before := l.query("ALTER TABLE outbox ADD c INT")
-			l.pos = 1<<32 + 300
-			return []wire{before, l.query("ALTER TABLE outbox DROP c"), l.xid(), l.event(eventXID, make(wire, 300))}
+			l.Offset = 1<<32 + 300
+			return []wire{before, l.query("ALTER TABLE outbox DROP c"), l.XID(), l.event(EventXID, make(wire, 300))}
 		}},
-		{name: "of 16 MiB", at: 100, end: logPlace{file, 1 << 30}, refused: file, log: func(l *binlog) []wire {
-			l.pos = 100
-			return []wire{l.query("ALTER TABLE outbox ADD c INT COMMENT '" + strings.Repeat("x", 1<<24) + "'"), l.xid()}
+		{name: "of 16 MiB", at: 100, end: Coordinates__b{file, 1 << 30}, refused: file, log: func(l *Log) []wire {
+			l.Offset = 100
+			return []wire{l.query("ALTER TABLE outbox ADD c INT COMMENT '" + strings.Repeat("x", 1<<24) + "'"), l.XID()}
 		}},
-		{name: "an error", at: 100, end: logPlace{file, 1 << 30}, refused: "1236", log: func(*binlog) []wire { return nil }},
+		{name: "an error", at: 100, end: Coordinates__b{file, 1 << 30}, refused: "1236", log: func(*Log) []wire { return nil }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ours, theirs := net.Pipe()
 			defer ours.Close()
-			d := &dump{t: t, conn: theirs}
+			d := &Dump{t: t, conn: theirs}
 			go func() {
 				defer theirs.Close()
-				l := &binlog{server: 1}
+				l := &Log{ServerID: 1}
 				var all []byte
 				for _, e := range c.log(l) {
-					all = append(all, d.framed(append([]byte{0}, e...))...)
+					all = append(all, d.Packets(append([]byte{0}, e...))...)
 				}
 				last := wire{0xfe, 0, 0, 2, 0}
 				if all == nil {
-					last = wire{0xff}.le(2, 1236).str("#HY000no log")
+					last = wire{0xff}.Uint(2, 1236).Text("#HY000no log")
 				}
-				_, _ = theirs.Write(append(all, d.framed(last)...))
+				_, _ = theirs.Write(append(all, d.Packets(last)...))
 			}()
-			x := testDecoder(inFile).lookAhead(&tableHistory{name: TableName{"shop", "outbox"}, at: logPlace{file, c.at}}, c.end)
-			x.heard = func() {}
+			x := testDecoder(inFile).HistoryScanner(&TableHistory{Name: TableName{"shop", "outbox"}, At: Coordinates__b{file, c.at}}, c.end)
+			x.OnRead = func() {}
 			if c.at > 1<<32 {
-				x.at.pos = 4
+				x.At.Offset = 4
 			}
-			err := x.read(t.Context(), ours)
+			err := x.Read(t.Context(), ours)
 			if c.refused == "" && err != nil || c.refused != "" && (err == nil || !strings.Contains(err.Error(), c.refused)) {
 				t.Errorf("got %v, want %q", err, c.refused)
 			}
 			if f := fault.As(err); strings.Contains(c.refused, "binlog") && (f == nil || f.Code != fault.CodeSchemaUnknown) {
 				t.Errorf("got %v", err)
 			}
-			if c.reached != (logPlace{}) && x.at != c.reached {
-				t.Errorf("read up to %s", x.at)
+			if c.reached != (Coordinates__b{}) && x.At != c.reached {
+				t.Errorf("read up to %s", x.At)
 			}
 		})
 	}
@@ -132,15 +132,15 @@ func TestAheadEnds(t *testing.T) {
 	ours, theirs := net.Pipe() // a server that says nothing
 	defer theirs.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	x := &skimmer{end: logPlace{"binlog.000007", 1000}, heard: cancel} // heard, and then closed
+	x := &Scanner{End: Coordinates__b{"binlog.000007", 1000}, OnRead: cancel} // heard, and then closed
 	ended := make(chan error)
-	go func() { ended <- x.read(ctx, ours) }()
+	go func() { ended <- x.Read(ctx, ours) }()
 	select {
 	case err := <-ended:
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("ended with %v", err)
 		}
-	case <-time.After(silenceLimit / 2):
+	case <-time.After(ReadTimeout / 2):
 		t.Error("it waits for the server")
 	}
 }
@@ -148,23 +148,23 @@ func TestAheadEnds(t *testing.T) {
 // The log ahead is read once: what was found about it holds up to where it was read, whatever makes us ask again.
 func TestAheadOnce(t *testing.T) {
 	t.Parallel()
-	l, d := &binlog{pos: 4}, testDecoder(inFile)
-	var from []logPlace
-	d.trace = func(h tableHistory) (tableHistory, error) {
-		from, h.at = append(from, h.at), logPlace{"binlog.000001", 4000}
+	l, d := &Log{Offset: 4}, testDecoder(inFile)
+	var from []Coordinates__b
+	d.trace = func(h TableHistory) (TableHistory, error) {
+		from, h.At = append(from, h.At), Coordinates__b{"binlog.000001", 4000}
 		return h, nil
 	}
-	described := func() wire { return l.tableMap(uint64(77+len(from)), "shop", "outbox", false, outboxCols...) }
-	mustFeed(t, d, l.anonymous(), l.query("BEGIN"), described(), l.row(1), l.xid())
-	mustFeed(t, d, l.anonymous(), l.query("GRANT SELECT ON outbox TO x"), l.anonymous(), l.query("BEGIN"), described(), l.row(2), l.xid())
-	l.pos = 5000
-	mustFeed(t, d, l.anonymous(), l.query("GRANT SELECT ON outbox TO x"), l.anonymous())
-	third := l.pos
-	mustFeed(t, d, l.query("BEGIN"), described(), l.row(3), l.xid())
-	if len(from) != 3 || from[0].pos >= 200 || from[1].pos != 4000 || from[2].pos != third {
+	definitions := func() wire { return l.tableMap(uint64(77+len(from)), "shop", "outbox", false, OutboxColumns...) }
+	mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), definitions(), l.OutboxInsert(1), l.XID())
+	mustFeed(t, d, l.AnonymousGTID(), l.query("GRANT SELECT ON outbox TO x"), l.AnonymousGTID(), l.query("BEGIN"), definitions(), l.OutboxInsert(2), l.XID())
+	l.Offset = 5000
+	mustFeed(t, d, l.AnonymousGTID(), l.query("GRANT SELECT ON outbox TO x"), l.AnonymousGTID())
+	third := l.Offset
+	mustFeed(t, d, l.query("BEGIN"), definitions(), l.OutboxInsert(3), l.XID())
+	if len(from) != 3 || from[0].Offset >= 200 || from[1].Offset != 4000 || from[2].Offset != third {
 		t.Errorf("read ahead from %v", from)
 	}
-	if (logPlace{"binlog.999999", 9}).before(logPlace{"binlog.1000000", 4}) != true || (logPlace{"b.2", 1}).before(logPlace{"b.1", 2}) {
+	if (Coordinates__b{"binlog.999999", 9}).Before(Coordinates__b{"binlog.1000000", 4}) != true || (Coordinates__b{"b.2", 1}).Before(Coordinates__b{"b.1", 2}) {
 		t.Error("places are out of order")
 	}
 }

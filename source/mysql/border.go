@@ -5,21 +5,21 @@ import "github.com/outboxd/outboxd/source"
 // border is the end of a transaction within a batch. There are many and few are asked for, so
 // it holds no text.
 type border struct {
-	rows int      // of the batch, up to it
-	pos  uint64   // behind the transaction
-	last began    // the transaction
-	also *began   // a prepare that is counted with it; nil: none
-	held logPlace // as in place
+	rows int            // of the batch, up to it
+	pos  uint64         // behind the transaction
+	last began          // the transaction
+	also *began         // a prepare that is counted with it; nil: none
+	held Coordinates__b // as in place
 
 	renamed string // as in place
 }
 
 // gtids is the text of what was counted so far.
-func (d *decoder) gtids() string {
+func (d *Decoder) gtids() string {
 	switch {
-	case d.at.mariadb:
+	case d.at.MariaDB:
 		return d.maria.String()
-	case d.at.byGTID:
+	case d.at.ByGTID:
 		return d.mysql.String()
 	}
 	return ""
@@ -27,11 +27,11 @@ func (d *decoder) gtids() string {
 
 // borders gives the resume points inside a batch. It is asked when a row can't
 // be published, so it counts GTIDs anew rather than keep a set for each.
-func (d *decoder) borders() func(int) source.Position {
+func (d *Decoder) borders() func(int) source.Position {
 	ends, base, at := d.ends, d.base, d.at
-	counted := at.mariadb || at.byGTID
+	counted := at.MariaDB || at.ByGTID
 	return func(rows int) source.Position {
-		set, err := place{mariadb: at.mariadb, gtids: base}.set()
+		set, err := Position{MariaDB: at.MariaDB, GTIDs: base}.GTIDSet()
 		if err != nil {
 			return ""
 		}
@@ -49,11 +49,11 @@ func (d *decoder) borders() func(int) source.Position {
 				p.renamed = e.renamed
 				p.galera.commit = galeraCommit{} // it may be later than this transaction
 				p.follow(&e.last, e.pos)
-				p.gtids, p.last, p.heldFile, p.heldPos = "", e.last.name(), e.held.file, e.held.pos
+				p.GTIDs, p.LastGTID, p.XAFile, p.XAOffset = "", e.last.name(), e.held.File, e.held.Offset
 				if counted {
-					p.gtids = set.String()
+					p.GTIDs = set.String()
 				}
-				found = p.position()
+				found = p.Encode()
 			}
 		}
 		return found

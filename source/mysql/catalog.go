@@ -11,74 +11,74 @@ type catalog struct {
 	exists   func(TableName) (bool, error)
 	isLogged func(TableName) (bool, error)
 	// transactionEnd returns the offset after the transaction that starts at a position.
-	transactionEnd func(logPlace) (uint64, error)
+	transactionEnd func(Coordinates__b) (uint64, error)
 }
 
 // answer lets d ask what the log does not tell; heard is called as bytes come.
-func (s *Source) answer(ctx context.Context, d *decoder, heard func()) {
-	d.describe, d.table = s.describeNow, s.charsetTable
-	d.trace = func(h tableHistory) (tableHistory, error) { return s.trace(ctx, d, h, heard) }
+func (s *Source) answer(ctx context.Context, d *Decoder, onRead func()) {
+	d.describe, d.table = s.BinlogColumns, s.CharsetTable
+	d.trace = func(h TableHistory) (TableHistory, error) { return s.trace(ctx, d, h, onRead) }
 	d.catalog = &catalog{
-		exists:         func(t TableName) (bool, error) { return s.tableExists(ctx, t) },
-		isLogged:       func(t TableName) (bool, error) { return s.isLogged(ctx, t) },
-		transactionEnd: func(from logPlace) (uint64, error) { return s.transactionEnd(ctx, from, heard) },
+		exists:         func(t TableName) (bool, error) { return s.TableExists(ctx, t) },
+		isLogged:       func(t TableName) (bool, error) { return s.IsLogged(ctx, t) },
+		transactionEnd: func(from Coordinates__b) (uint64, error) { return s.TransactionEnd(ctx, from, onRead) },
 	}
 }
 
-// tableExists returns a privilege error where the server does not reveal the answer to this user.
-func (s *Source) tableExists(ctx context.Context, t TableName) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+// TableExists returns a privilege error where the server does not reveal the answer to this user.
+func (s *Source) TableExists(ctx context.Context, t TableName) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	// information_schema comes first because it does not wait for metadata locks.
-	name, err := q.value(ctx, "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
+	name, err := q.QueryValue(ctx, "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
 	if err == nil && name == "" {
-		_, err = q.query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", t))
+		_, err = q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", t))
 	}
-	if code := errorCode(err); code == 1146 || code == 1049 {
+	if code := ErrorCode(err); code == 1146 || code == 1049 {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// isLogged reports whether the table passes the server's binlog filters.
-func (s *Source) isLogged(ctx context.Context, t TableName) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+// IsLogged reports whether the table passes the server's binlog filters.
+func (s *Source) IsLogged(ctx context.Context, t TableName) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer q.close()
-	end, err := s.status(ctx, q)
-	return (end.only == "" || listed(end.only, t.Schema)) && !listed(end.never, t.Schema), err
+	defer q.Disconnect()
+	end, err := s.BinlogStatus(ctx, q)
+	return (end.doDB == "" || listsDatabase(end.doDB, t.Schema)) && !listsDatabase(end.ignoreDB, t.Schema), err
 }
 
 var errNextTransaction = errors.New("the next transaction starts")
 
-func (s *Source) transactionEnd(ctx context.Context, from logPlace, heard func()) (uint64, error) {
-	q, err := s.connect(ctx)
+func (s *Source) TransactionEnd(ctx context.Context, from Coordinates__b, onRead func()) (uint64, error) {
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = q.Close() }()
-	end := from.pos
-	x := &skimmer{at: from, end: logPlace{nextFile(from.file), 0}, heard: heard, slow: func(logPlace) {}, wants: func(byte) bool { return true }}
-	x.event = func(e event, _ logPlace) error {
-		switch e.kind {
-		case eventGTID, eventAnonymousGTID, eventTaggedGTID, eventMariaGTID:
-			if end > from.pos {
+	end := from.Offset
+	x := &Scanner{At: from, End: Coordinates__b{NextFile(from.File), 0}, OnRead: onRead, OnSlow: func(Coordinates__b) {}, Wants: func(byte) bool { return true }}
+	x.OnEvent = func(e Event, _ Coordinates__b) error {
+		switch e.Type {
+		case EventGTID, EventAnonymousGTID, EventTaggedGTID, EventMariaGTID:
+			if end > from.Offset {
 				return errNextTransaction
 			}
 		}
-		end = max(end, x.at.pos)
+		end = max(end, x.At.Offset)
 		return nil
 	}
-	if err := s.skim(ctx, q, x); err != nil && !errors.Is(err, errNextTransaction) {
+	if err := s.Scan(ctx, q, x); err != nil && !errors.Is(err, errNextTransaction) {
 		return 0, err
 	}
 	return end, nil

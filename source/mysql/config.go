@@ -77,23 +77,32 @@ const (
 type TableName struct{ Schema, Name string }
 
 // String gives the name as SQL, quoted.
-func (t TableName) String() string { return quote(t.Schema) + "." + quote(t.Name) }
+func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteName(t.Name) }
 
-func quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
 // Times of the lease and the stream. Each depends on the others (docs/architecture.md, "The lease").
 const (
-	leasePing      = 5 * time.Second
-	leaseTrust     = 10 * time.Second
-	leaseIdle      = 15 * time.Second // wait_timeout: after which the server ends a frozen holder's session
-	standbyPoll    = time.Second
-	heartbeat      = 3 * time.Second // the server's sign of life when the log stands still
-	silenceLimit   = 3 * heartbeat   // a server without one for that long is gone
-	writeTimeout   = 24 * time.Hour  // net_write_timeout of our session: a slow Kafka must not cost the dump thread
-	connectTimeout = 10 * time.Second
-	executeLimit   = 15 * time.Second // what a server has not executed by then it lacks; a commit waits 10 s for a replica, by default
-	idleInterval   = 60 * time.Second // idle progress: the longest wait …
-	idleBytes      = 16 << 20         // … and the most log
+	leasePing   = 5 * time.Second
+	leaseTrust  = 10 * time.Second
+	leaseIdle   = 15 * time.Second // wait_timeout: after which the server ends a frozen holder's session
+	standbyPoll = time.Second
+)
+
+const (
+	HeartbeatInterval = 3 * time.Second       // the server's sign of life when the log stands still
+	ReadTimeout       = 3 * HeartbeatInterval // a server without one for that long is gone
+	writeTimeout      = 24 * time.Hour        // net_write_timeout of our session: a slow Kafka must not cost the dump thread
+	ConnectTimeout    = 10 * time.Second
+)
+
+const (
+	gtidWaitTimeout = 15 * time.Second // what a server has not executed by then it lacks; a commit waits 10 s for a replica, by default
+)
+
+const (
+	idleInterval = 60 * time.Second // idle progress: the longest wait …
+	idleBytes    = 16 << 20         // … and the most log
 )
 
 // endpoint is a Config's URL taken apart.
@@ -101,18 +110,18 @@ type endpoint struct {
 	user, password string
 	addrs          []string
 	database       string
-	ssl            ssl
-	seek           *seekTimeout // shared by every dump from these addresses
+	ssl            tlsOptions
+	seek           *SeekTimeout // shared by every dump from these addresses
 }
 
-const urlForm = "mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…&ssl-ca=…&ssl-cert=…&ssl-key=…]"
+const urlSyntax = "mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…&ssl-ca=…&ssl-cert=…&ssl-key=…]"
 
 // parseURL takes the URL apart. No error repeats any part of it.
 func parseURL(text string) (endpoint, error) {
-	e := endpoint{seek: new(seekTimeout)}
+	e := endpoint{seek: new(SeekTimeout)}
 	scheme, rest, _ := strings.Cut(text, "://")
 	if scheme != "mysql" && scheme != "mariadb" {
-		return e, errors.New("is not " + urlForm)
+		return e, errors.New("is not " + urlSyntax)
 	}
 	rest, query, _ := strings.Cut(rest, "?")
 	authority, path, _ := strings.Cut(rest, "/")
@@ -177,12 +186,12 @@ func (e *endpoint) parameters(values url.Values) error {
 	return err
 }
 
-// ssl says how a connection is secured, in the mysql client's words. The files are read at each connect, so that
+// tlsOptions says how a connection is secured, in the mysql client's words. The files are read at each connect, so that
 // rotated ones are found.
-type ssl struct{ mode, ca, cert, key string }
+type tlsOptions struct{ mode, ca, cert, key string }
 
 // config is nil when there is to be no TLS.
-func (s ssl) config() (*tls.Config, error) {
+func (s tlsOptions) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.ca != "" {
 		pem, err := boundedfile.Read(s.ca, boundedfile.PEM)
@@ -240,16 +249,16 @@ type Source struct {
 	cfg      Config
 	endpoint endpoint
 	log      *zap.Logger
-	server   server // of the last session
+	server   Server // of the last session
 	held     string // address of the server that the lease was taken on; "" without one
 	lease    *lease // the last one
 	eager    bool   // somebody waits for its places, so they are told soon also where nothing of ours comes
 
-	view     *view                           // of a snapshot that is under way in this process
-	keys     map[TableName][]describedColumn // of each table, by its name in the log, while a snapshot begins
+	view     *view                            // of a snapshot that is under way in this process
+	keys     map[TableName][]ColumnDefinition // of each table, by its name in the log, while a snapshot begins
 	progress atomic.Pointer[source.Snapshot]
-	idle     *watch  // asked while no stream is open
-	handed   *handed // rows that its log is read past, for others have them; nil: none
+	idle     *monitor // asked while no stream is open
+	handed   *handed  // rows that its log is read past, for others have them; nil: none
 }
 
 var (
@@ -276,7 +285,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	e, err := parseURL(cfg.URL)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "OUTBOXD_SOURCE_URL is "+urlForm, nil, "the source URL %s", err)
+		return nil, fault.Config(fault.CodeConfig, "OUTBOXD_SOURCE_URL is "+urlSyntax, nil, "the source URL %s", err)
 	}
 	if cfg.User != "" {
 		e.user = cfg.User
@@ -290,10 +299,10 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	cfg.Tables = tables
 	if cfg.Hold == 0 {
-		cfg.Hold = holdBytes
+		cfg.Hold = defaultHold
 	}
 	if cfg.Silence == 0 {
-		cfg.Silence = silenceLimit
+		cfg.Silence = ReadTimeout
 	}
 	if cfg.ServerID == 0 {
 		cfg.ServerID = deriveServerID(cfg.Name, e)

@@ -11,7 +11,7 @@ import (
 
 // explain turns the server's refusals into faults; everything else passes and is tried again.
 func (s *Source) explain(err error) error {
-	switch errorCode(err) {
+	switch ErrorCode(err) {
 	case 1045, 1044, 1698: // access denied
 		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
 	case 1524: // MySQL 8.4 also sends it for some users that do not exist
@@ -44,8 +44,8 @@ func (s *Source) explain(err error) error {
 	return err
 }
 
-// errorCode is the server's error number, or 0.
-func errorCode(err error) uint16 {
+// ErrorCode is the server's error number, or 0.
+func ErrorCode(err error) uint16 {
 	var my *mysql.MyError
 	if errors.As(err, &my) {
 		return my.Code
@@ -55,16 +55,16 @@ func errorCode(err error) uint16 {
 
 // retriedErrorFix returns the advice that check prints for an error that run waits out, or "".
 func retriedErrorFix(err error) string {
-	switch errorCode(err) {
+	switch ErrorCode(err) {
 	case 1040:
 		return "close unused connections to the server (SHOW PROCESSLIST), or raise max_connections"
 	case 1203, 1226:
 		return "close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names"
 	}
 	switch {
-	case errors.Is(err, errNotReady):
+	case errors.Is(err, ErrNotReady):
 		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
-	case errors.Is(err, errReplica):
+	case errors.Is(err, errReadOnly):
 		return "add the primary to the hosts in OUTBOXD_SOURCE_URL, or wait for the failover to finish"
 	}
 	return ""

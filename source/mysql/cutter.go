@@ -1,49 +1,49 @@
 package mysql
 
-// cutter cuts fields; once something is short, everything after is empty.
-type cutter struct {
-	b     []byte
-	short bool
+// Reader cuts fields; once something is short, everything after is empty.
+type Reader struct {
+	Data      []byte
+	Truncated bool
 }
 
-func (c *cutter) bytes(n int) []byte {
-	if n < 0 || n > len(c.b) {
-		c.b, c.short = nil, true
+func (c *Reader) Bytes(n int) []byte {
+	if n < 0 || n > len(c.Data) {
+		c.Data, c.Truncated = nil, true
 		return nil
 	}
-	b := c.b[:n:n]
-	c.b = c.b[n:]
+	b := c.Data[:n:n]
+	c.Data = c.Data[n:]
 	return b
 }
 
-func (c *cutter) skip(n int) { c.bytes(n) }
+func (c *Reader) Skip(n int) { c.Bytes(n) }
 
-// fixed reads an n-byte little-endian number.
-func (c *cutter) fixed(n int) uint64 {
+// Uint reads an n-byte little-endian number.
+func (c *Reader) Uint(n int) uint64 {
 	var v uint64
-	for i, x := range c.bytes(n) {
+	for i, x := range c.Bytes(n) {
 		v |= uint64(x) << (8 * i)
 	}
 	return v
 }
 
-// lenenc reads a length-encoded integer of the client/server protocol.
-func (c *cutter) lenenc() uint64 {
-	switch first := c.fixed(1); first {
+// LengthEncoded reads a length-encoded integer of the client/server protocol.
+func (c *Reader) LengthEncoded() uint64 {
+	switch first := c.Uint(1); first {
 	case 0xfc:
-		return c.fixed(2)
+		return c.Uint(2)
 	case 0xfd:
-		return c.fixed(3)
+		return c.Uint(3)
 	case 0xfe:
-		return c.fixed(8)
+		return c.Uint(8)
 	default:
 		return first
 	}
 }
 
-func (c *cutter) err() error {
-	if c.short {
-		return errShort
+func (c *Reader) Err() error {
+	if c.Truncated {
+		return ErrTruncated
 	}
 	return nil
 }

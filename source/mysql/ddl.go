@@ -2,26 +2,26 @@ package mysql
 
 import "strings"
 
-// ddl is the effect of a statement on table names and columns. The server has
+// DDL is the effect of a statement on table names and columns. The server has
 // executed the statement, so the parser assumes that it is valid.
-type ddl struct {
-	moves         []move // in the order of execution
+type DDL struct {
+	moves         []Move // in the order of execution
 	ifNotExists   bool   // the CREATE may have done nothing; it is logged either way
 	droppedSchema string
 	view          TableName // created by the statement
 	viewBase      TableName // the first table it selects from
 
-	altered  []TableName // by their names before the statement
-	reshapes bool        // their columns may have changed in any way
-	modified []string    // columns that were redefined with the same name and ordinal
-	imports  bool        // they may have gained rows without row events
+	altered        []TableName // by their names before the statement
+	ChangesColumns bool        // their columns may have changed in any way
+	modified       []string    // columns that were redefined with the same name and ordinal
+	ImportsRows    bool        // they may have gained rows without row events
 }
 
-// move is a rename. It is a CREATE if from is zero, and a DROP if to is zero.
-type move struct{ from, to TableName }
+// Move is a rename. It is a CREATE if from is zero, and a DROP if to is zero.
+type Move struct{ from, to TableName }
 
 // destination returns the name of table t after the statement, or zero if it was dropped.
-func (c *ddl) destination(t TableName) TableName {
+func (c *DDL) destination(t TableName) TableName {
 	if c.droppedSchema == t.Schema {
 		return TableName{}
 	}
@@ -35,8 +35,8 @@ func (c *ddl) destination(t TableName) TableName {
 	return t
 }
 
-// fills reports whether the statement leaves a created or renamed table under the name t.
-func (c *ddl) fills(t TableName) bool {
+// Occupies reports whether the statement leaves a created or renamed table under the name t.
+func (c *DDL) Occupies(t TableName) bool {
 	filled := false
 	for _, m := range c.moves {
 		filled = m.to == t || filled && m.from != t
@@ -45,42 +45,42 @@ func (c *ddl) fills(t TableName) bool {
 }
 
 type ddlParser struct {
-	lexer
-	ddl
+	Lexer
+	DDL
 	schema string // the session's default database
-	server *server
+	server *Server
 }
 
-// parseDDL returns the effect of a statement, with names as the server's table maps spell them.
+// ParseDDL returns the effect of a statement, with names as the server's table maps spell them.
 // Temporary tables and statements other than DDL have none.
-func parseDDL(text, schema string, v *server) ddl {
-	p := ddlParser{lexer: lexer{text}, schema: schema, server: v}
-	switch verb := p.begins(); {
-	case verb.word("ALTER"):
+func ParseDDL(text, schema string, v *Server) DDL {
+	p := ddlParser{Lexer: Lexer{text}, schema: schema, server: v}
+	switch verb := p.Verb(); {
+	case verb.Is("ALTER"):
 		p.alter()
-	case verb.word("CREATE"):
+	case verb.Is("CREATE"):
 		p.create()
-	case verb.word("DROP"):
+	case verb.Is("DROP"):
 		p.drop()
-	case verb.word("RENAME") && p.accept("TABLE", "TABLES"):
+	case verb.Is("RENAME") && p.accept("TABLE", "TABLES"):
 		for more := true; more; more = p.accept(",") {
 			from := p.table()
 			p.accept("TO")
-			p.moves = append(p.moves, move{from, p.table()})
+			p.moves = append(p.moves, Move{from, p.table()})
 		}
-	case verb.one("OPTIMIZE", "REPAIR", "TRUNCATE"):
+	case verb.IsAny("OPTIMIZE", "REPAIR", "TRUNCATE"):
 		p.accept("TABLE", "TABLES")
 		for more := true; more; more = p.accept(",") {
 			p.altered = append(p.altered, p.table())
 		}
 	}
-	return p.ddl
+	return p.DDL
 }
 
 // accept consumes the next token if it is one of the keywords.
-func (l *lexer) accept(keywords ...string) bool {
+func (l *Lexer) accept(keywords ...string) bool {
 	after := *l
-	if !after.next().one(keywords...) {
+	if !after.Next().IsAny(keywords...) {
 		return false
 	}
 	*l = after
@@ -88,28 +88,28 @@ func (l *lexer) accept(keywords ...string) bool {
 }
 
 // seek consumes tokens through the first of the keywords outside parentheses, and returns it. It returns zero at the end.
-func (l *lexer) seek(keywords ...string) token {
+func (l *Lexer) seek(keywords ...string) Token {
 	for depth := 0; ; {
-		switch t := l.next(); {
-		case t == token{}, depth == 0 && t.one(keywords...):
+		switch t := l.Next(); {
+		case t == Token{}, depth == 0 && t.IsAny(keywords...):
 			return t
-		case t.word("("):
+		case t.Is("("):
 			depth++
-		case t.word(")"):
+		case t.Is(")"):
 			depth--
 		}
 	}
 }
 
-// condition consumes IF [NOT] EXISTS.
-func (l *lexer) condition() bool { return l.accept("IF") && l.seek("EXISTS") != token{} }
+// acceptIfExists consumes IF [NOT] EXISTS.
+func (l *Lexer) acceptIfExists() bool { return l.accept("IF") && l.seek("EXISTS") != Token{} }
 
 // table consumes [IF EXISTS] name [WAIT n | NOWAIT].
 func (p *ddlParser) table() TableName {
-	p.condition()
-	t := p.server.logged(p.name(p.next(), p.schema))
+	p.acceptIfExists()
+	t := p.server.BinlogName(p.TableName(p.Next(), p.schema))
 	if p.accept("WAIT") {
-		p.next()
+		p.Next()
 	}
 	p.accept("NOWAIT")
 	return t
@@ -118,19 +118,19 @@ func (p *ddlParser) table() TableName {
 func (p *ddlParser) create() {
 	replace := p.accept("OR") && p.accept("REPLACE")
 	p.accept("UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR")
-	switch what := p.next(); {
-	case what.word("TABLE"):
-		p.ifNotExists = p.condition()
+	switch what := p.Next(); {
+	case what.Is("TABLE"):
+		p.ifNotExists = p.acceptIfExists()
 		t := p.table()
 		if replace {
-			p.moves = append(p.moves, move{from: t})
+			p.moves = append(p.moves, Move{from: t})
 		}
-		p.moves = append(p.moves, move{to: t})
-	case what.word("INDEX"):
+		p.moves = append(p.moves, Move{to: t})
+	case what.Is("INDEX"):
 		p.index()
-	case what.one("DATABASE", "SCHEMA") && replace:
+	case what.IsAny("DATABASE", "SCHEMA") && replace:
 		p.dropSchema()
-	case what.word("VIEW"), what.word("ALGORITHM") && p.seek("VIEW") != token{}: // the server adds ALGORITHM when it logs a view
+	case what.Is("VIEW"), what.Is("ALGORITHM") && p.seek("VIEW") != Token{}: // the server adds ALGORITHM when it logs a view
 		p.view = p.table()
 		p.seek("FROM")
 		p.viewBase = p.table()
@@ -138,21 +138,21 @@ func (p *ddlParser) create() {
 }
 
 func (p *ddlParser) drop() {
-	switch what := p.next(); {
-	case what.one("TABLE", "TABLES"):
+	switch what := p.Next(); {
+	case what.IsAny("TABLE", "TABLES"):
 		for more := true; more; more = p.accept(",") {
-			p.moves = append(p.moves, move{from: p.table()})
+			p.moves = append(p.moves, Move{from: p.table()})
 		}
-	case what.word("INDEX"):
+	case what.Is("INDEX"):
 		p.index()
-	case what.one("DATABASE", "SCHEMA"):
+	case what.IsAny("DATABASE", "SCHEMA"):
 		p.dropSchema()
 	}
 }
 
 func (p *ddlParser) dropSchema() {
-	p.condition()
-	p.droppedSchema = p.server.logged(TableName{Schema: p.next().text}).Schema
+	p.acceptIfExists()
+	p.droppedSchema = p.server.BinlogName(TableName{Schema: p.Next().Text}).Schema
 }
 
 func (p *ddlParser) index() {
@@ -161,53 +161,53 @@ func (p *ddlParser) index() {
 }
 
 func (p *ddlParser) alter() {
-	what := p.next()
-	for what.one("ONLINE", "OFFLINE", "IGNORE") {
-		what = p.next()
+	what := p.Next()
+	for what.IsAny("ONLINE", "OFFLINE", "IGNORE") {
+		what = p.Next()
 	}
-	if !what.word("TABLE") {
+	if !what.Is("TABLE") {
 		return
 	}
 	p.altered = []TableName{p.table()}
 	for more := true; more; {
-		more = p.clause() && p.seek(",") != token{}
+		more = p.clause() && p.seek(",") != Token{}
 	}
 }
 
-// notColumns follow ADD or DROP in a clause that is not about a column. All are reserved words.
-var notColumns = []string{"INDEX", "KEY", "UNIQUE", "PRIMARY", "FOREIGN", "FULLTEXT", "SPATIAL", "CONSTRAINT", "CHECK"}
+// indexKeywords follow ADD or DROP in a clause that is not about a column. All are reserved words.
+var indexKeywords = []string{"INDEX", "KEY", "UNIQUE", "PRIMARY", "FOREIGN", "FULLTEXT", "SPATIAL", "CONSTRAINT", "CHECK"}
 
 // clause parses the start of one clause of ALTER TABLE and reports whether another can follow. Only the
 // verbs below change columns; the rest are table options, defaults, visibility and maintenance.
 func (p *ddlParser) clause() (more bool) {
-	verb := p.next()
-	p.imports = p.imports || verb.one("IMPORT", "EXCHANGE")
+	verb := p.Next()
+	p.ImportsRows = p.ImportsRows || verb.IsAny("IMPORT", "EXCHANGE")
 	switch {
 	case p.accept("PARTITION"): // always the last clause; its commas separate partition names
 		switch {
-		case p.seek("TABLE") == token{}:
-		case verb.word("EXCHANGE"):
+		case p.seek("TABLE") == Token{}:
+		case verb.Is("EXCHANGE"):
 			p.altered = append(p.altered, p.table())
-		case verb.word("CONVERT"):
-			p.moves = []move{{to: p.table()}}
+		case verb.Is("CONVERT"):
+			p.moves = []Move{{to: p.table()}}
 		}
 		return false
-	case verb.word("CONVERT") && p.accept("TABLE"):
-		p.moves, p.imports = []move{{from: p.table()}}, true
-	case verb.one("ADD", "DROP") && p.accept(notColumns...), verb.word("RENAME") && p.accept("INDEX", "KEY"):
-	case verb.word("RENAME") && !p.accept("COLUMN"):
+	case verb.Is("CONVERT") && p.accept("TABLE"):
+		p.moves, p.ImportsRows = []Move{{from: p.table()}}, true
+	case verb.IsAny("ADD", "DROP") && p.accept(indexKeywords...), verb.Is("RENAME") && p.accept("INDEX", "KEY"):
+	case verb.Is("RENAME") && !p.accept("COLUMN"):
 		p.accept("TO", "AS", "=")
-		p.moves = []move{{p.altered[0], p.table()}}
-	case verb.one("MODIFY", "CHANGE"):
+		p.moves = []Move{{p.altered[0], p.table()}}
+	case verb.IsAny("MODIFY", "CHANGE"):
 		p.accept("COLUMN")
-		p.condition()
-		column := p.next().text
-		renamed := verb.word("CHANGE") && p.next().text != column
-		rest := p.lexer
-		p.reshapes = p.reshapes || renamed || rest.accept(".") || rest.seek(",", "FIRST", "AFTER").one("FIRST", "AFTER")
+		p.acceptIfExists()
+		column := p.Next().Text
+		renamed := verb.Is("CHANGE") && p.Next().Text != column
+		rest := p.Lexer
+		p.ChangesColumns = p.ChangesColumns || renamed || rest.accept(".") || rest.seek(",", "FIRST", "AFTER").IsAny("FIRST", "AFTER")
 		p.modified = append(p.modified, strings.ToLower(column))
-	case verb.one("ADD", "DROP", "RENAME", "CONVERT", "WITH"):
-		p.reshapes = true
+	case verb.IsAny("ADD", "DROP", "RENAME", "CONVERT", "WITH"):
+		p.ChangesColumns = true
 	}
 	return true
 }

@@ -12,7 +12,7 @@ func DescribePosition(p source.Position) string {
 	if pair, joining := snapshot.PairOf(p); joining {
 		p, suffix = pair.Known, " (adding tables)"
 	}
-	at, err := parsePlace(p)
+	at, err := Parse(p)
 	if err != nil {
 		return ""
 	}
@@ -20,9 +20,9 @@ func DescribePosition(p source.Position) string {
 		suffix = " (snapshot in progress)"
 	}
 	switch {
-	case at.byGTID && at.gtids != "":
-		return at.gtids + suffix
-	case at.file != "":
+	case at.ByGTID && at.GTIDs != "":
+		return at.GTIDs + suffix
+	case at.File != "":
 		return at.id() + suffix
 	}
 	return "empty GTID set" + suffix

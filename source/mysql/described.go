@@ -10,9 +10,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// describedColumn is a column as information_schema has it, for servers that
+// ColumnDefinition is a column as information_schema has it, for servers that
 // do not write names into the log (binlog_row_metadata=MINIMAL).
-type describedColumn struct {
+type ColumnDefinition struct {
 	name, dataType, columnType, charset string
 	notNull                             bool
 	octets                              int  // longest value of a string
@@ -21,127 +21,127 @@ type describedColumn struct {
 	hash                                bool // MariaDB's hidden column for a long unique key
 }
 
-// mismatch says why a described table is not the one that the log has rows of.
-type mismatch string
+// MismatchError says why a described table is not the one that the log has rows of.
+type MismatchError string
 
-func (m mismatch) Error() string { return string(m) }
+func (m MismatchError) Error() string { return string(m) }
 
-// shapeFrom lays the described columns over the event's types. It refuses
+// resolveWith lays the described columns over the event's types. It refuses
 // wherever both don't agree: a guess would put values under wrong names.
-func (m *tableMap) shapeFrom(described []describedColumn, charset func(string) (*charset, error)) (*source.Table, []column, error) {
+func (m *TableMap) resolveWith(definitions []ColumnDefinition, charset func(string) (*Charset, error)) (*source.Table, []Column, error) {
 	columns, err := m.columns()
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(described) != len(columns) {
-		return nil, nil, mismatch(fmt.Sprintf("the log has %d columns, the table now has %d", len(columns), len(described)))
+	if len(definitions) != len(columns) {
+		return nil, nil, MismatchError(fmt.Sprintf("the log has %d columns, the table now has %d", len(columns), len(definitions)))
 	}
 	names := make([]string, len(columns))
 	for i := range columns {
-		c, d := &columns[i], described[i]
+		c, d := &columns[i], definitions[i]
 		names[i] = d.name
 		c.unsigned = strings.Contains(d.columnType, "unsigned")
-		if c.kind == typeEnum || c.kind == typeSet {
-			c.labels, c.unsure = labelsOf(d.columnType), beyondBMP(d.charset)
+		if c.Type == TypeEnum || c.Type == TypeSet {
+			c.labels, c.ambiguousLabels = parseLabels(d.columnType), beyondBMP(d.charset)
 		}
-		if !c.fits(d) {
-			return nil, nil, mismatch(fmt.Sprintf("column %d is %s in the log, and %q of type %s now", i+1, typeName(c.kind), d.name, d.columnType))
+		if !c.matches(d) {
+			return nil, nil, MismatchError(fmt.Sprintf("column %d is %s in the log, and %q of type %s now", i+1, typeName(c.Type), d.name, d.columnType))
 		}
-		c.uncover(d.dataType)
-		c.form = d.form()
-		if c.textual() {
+		c.resolveMariaDBType(d.dataType)
+		c.format = d.numberFormat()
+		if c.isText() {
 			if c.charset, err = charset(d.charset); err != nil {
 				return nil, nil, err
 			}
 		}
 	}
-	if err := m.agrees(columns, described); err != nil {
+	if err := m.checkSigns(columns, definitions); err != nil {
 		return nil, nil, err
 	}
-	return m.tableOf(names, columns), columns, nil
+	return m.SourceTable(names, columns), columns, nil
 }
 
 // withLoggedHashes adjusts the number of MariaDB's hash columns to the table map, because it changes with the
 // indexes. Columns are added only if the binlog shows DDL that can have removed them.
-func (m *tableMap) withLoggedHashes(described []describedColumn, altered bool) []describedColumn {
-	columns := slices.DeleteFunc(slices.Clone(described), func(d describedColumn) bool { return d.hash })
-	for n := 1; m.mariadb && len(columns) < len(m.types) && (altered || len(columns) < len(described)); n++ {
+func (m *TableMap) withLoggedHashes(definitions []ColumnDefinition, altered bool) []ColumnDefinition {
+	columns := slices.DeleteFunc(slices.Clone(definitions), func(d ColumnDefinition) bool { return d.hash })
+	for n := 1; m.MariaDB && len(columns) < len(m.types) && (altered || len(columns) < len(definitions)); n++ {
 		columns = append(columns, hashColumn(n))
 	}
 	return columns
 }
 
 // checkModified requires the table map to prove that redefined columns still decode as they did.
-func (m *tableMap) checkModified(t *table, modified []string, collation func(uint64) (*charset, error)) error {
+func (m *TableMap) checkModified(t *Table, modified []string, collation func(uint64) (*Charset, error)) error {
 	texts := 0
 	for i := range t.columns {
 		c, name := &t.columns[i], t.Columns[i].Name
 		if slices.Contains(modified, strings.ToLower(name)) {
-			proven := c.kind != typeEnum && c.kind != typeSet && !c.old() && (!c.numeric() || m.signedness != nil)
-			if c.textual() {
+			proven := c.Type != TypeEnum && c.Type != TypeSet && !c.isLegacyTemporal() && (!c.isNumeric() || m.signedness != nil)
+			if c.isText() {
 				id, ok := m.charsets.at(texts)
 				logged, err := collation(id)
-				proven = ok && err == nil && logged == c.charset && (!m.mariadb || c.kind != typeString)
+				proven = ok && err == nil && logged == c.charset && (!m.MariaDB || c.Type != TypeString)
 			}
 			if !proven {
-				return mismatch(fmt.Sprintf("column %q was redefined, and its sign, character set or labels may differ", name))
+				return MismatchError(fmt.Sprintf("column %q was redefined, and its sign, character set or labels may differ", name))
 			}
 		}
-		if c.textual() || c.kind == typeVector || c.kind == typeGeometry && m.mariadb {
+		if c.isText() || c.Type == TypeVector || c.Type == TypeGeometry && m.MariaDB {
 			texts++
 		}
 	}
 	return nil
 }
 
-// fits reports whether a column the log shows can be the described one.
-func (c *column) fits(d describedColumn) bool {
+// matches reports whether a column the log shows can be the described one.
+func (c *Column) matches(d ColumnDefinition) bool {
 	if strings.HasSuffix(d.columnType, " COMPRESSED*/") { // MariaDB
-		return c.kind == typeBlobCompressed || c.kind == typeVarcharCompressed
+		return c.Type == TypeBlobCompressed || c.Type == TypeVarcharCompressed
 	}
 	switch d.dataType {
 	case "char", "binary":
-		return c.kind == typeString && c.meta == d.octets
+		return c.Type == TypeString && c.meta == d.octets
 	case "uuid", "inet6", "inet4": // MariaDB
-		return c.kind == typeString
+		return c.Type == TypeString
 	case "varchar", "varbinary":
-		return (c.kind == typeVarchar || c.kind == typeVarString) && c.meta == d.octets
+		return (c.Type == TypeVarchar || c.Type == TypeVarString) && c.meta == d.octets
 	case "vector": // MariaDB logs it as VARBINARY
-		return c.kind == typeVector || c.kind == typeVarchar && c.meta == d.octets
+		return c.Type == TypeVector || c.Type == TypeVarchar && c.meta == d.octets
 	case "tinytext", "tinyblob":
-		return c.blob() && c.meta == 1
+		return c.isBlob() && c.meta == 1
 	case "text", "blob":
-		return c.blob() && c.meta == 2
+		return c.isBlob() && c.meta == 2
 	case "mediumtext", "mediumblob":
-		return c.blob() && c.meta == 3
+		return c.isBlob() && c.meta == 3
 	case "longtext", "longblob":
-		return c.blob() && c.meta == 4
+		return c.isBlob() && c.meta == 4
 	case "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon", "geomcollection", "geometrycollection":
-		return c.kind == typeGeometry
+		return c.Type == TypeGeometry
 	case "decimal":
-		return c.kind == typeNewDecimal && c.meta == d.precision && c.scale == d.scale
+		return c.Type == TypeNewDecimal && c.meta == d.precision && c.scale == d.scale
 	case "time", "datetime", "timestamp":
-		if c.old() {
-			return c.oldAs(d)
+		if c.isLegacyTemporal() {
+			return c.resolveLegacy(d)
 		}
-		return typeName(c.kind) == d.dataType && c.meta == d.fraction
+		return typeName(c.Type) == d.dataType && c.meta == d.fraction
 	case "enum":
-		return c.kind == typeEnum && (len(c.labels) > 255) == (c.meta > 1)
+		return c.Type == TypeEnum && (len(c.labels) > 255) == (c.meta > 1)
 	case "set":
-		return c.kind == typeSet && len(c.labels) <= 8*c.meta
+		return c.Type == TypeSet && len(c.labels) <= 8*c.meta
 	}
-	return typeName(c.kind) == d.dataType
+	return typeName(c.Type) == d.dataType
 }
 
-// form is how a number is shown, of which the log tells nothing. All of it is deprecated.
-type form struct {
+// numberFormat is how a number is shown, of which the log tells nothing. All of it is deprecated.
+type numberFormat struct {
 	fixed  bool // FLOAT(M,D), DOUBLE(M,D): so many digits behind the point
 	digits int
 	width  int // ZEROFILL: so many characters, zeros in front
 }
 
-func (d describedColumn) form() form {
-	var f form
+func (d ColumnDefinition) numberFormat() numberFormat {
+	var f numberFormat
 	declared, _, _ := strings.Cut(d.columnType, " ")
 	switch d.dataType {
 	case "float", "double":
@@ -166,36 +166,36 @@ func (d describedColumn) form() form {
 	return f
 }
 
-// filled puts the zeros in front of the number at dst[start:].
-func (f form) filled(dst []byte, start int) []byte {
+// zeroFill puts the zeros in front of the number at dst[start:].
+func (f numberFormat) zeroFill(dst []byte, start int) []byte {
 	if n := f.width - (len(dst) - start); n > 0 {
 		dst = slices.Insert(dst, start, bytes.Repeat([]byte{'0'}, n)...)
 	}
 	return dst
 }
 
-// formed reports whether the number's form may be one that the log does not tell: ZEROFILL makes it unsigned.
-func (c *column) formed() bool {
-	return c.kind == typeFloat || c.kind == typeDouble || c.unsigned && c.numeric()
+// mayHaveFormat reports whether the number's form may be one that the log does not tell: ZEROFILL makes it unsigned.
+func (c *Column) mayHaveFormat() bool {
+	return c.Type == TypeFloat || c.Type == TypeDouble || c.unsigned && c.isNumeric()
 }
 
-func (c *column) blob() bool {
-	switch c.kind {
-	case typeBlob, typeTinyBlob, typeMediumBlob, typeLongBlob:
+func (c *Column) isBlob() bool {
+	switch c.Type {
+	case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob:
 		return true
 	}
 	return false
 }
 
-// agrees compares the signs, which MINIMAL metadata tell too (MariaDB's default is to tell nothing).
-func (m *tableMap) agrees(columns []column, described []describedColumn) error {
+// checkSigns compares the signs, which MINIMAL metadata tell too (MariaDB's default is to tell nothing).
+func (m *TableMap) checkSigns(columns []Column, definitions []ColumnDefinition) error {
 	numbers := 0
 	for i := range columns {
-		if m.signedness == nil || !columns[i].signed() {
+		if m.signedness == nil || !columns[i].hasSignBit() {
 			continue
 		}
-		if columns[i].numeric() && m.unsigned(numbers) != columns[i].unsigned {
-			return mismatch(fmt.Sprintf("column %d has another sign in the log than %q has now", i+1, described[i].name))
+		if columns[i].isNumeric() && m.unsigned(numbers) != columns[i].unsigned {
+			return MismatchError(fmt.Sprintf("column %d has another sign in the log than %q has now", i+1, definitions[i].name))
 		}
 		numbers++
 	}
@@ -212,9 +212,9 @@ func beyondBMP(charset string) bool {
 	return false
 }
 
-// labelsOf parses a type such as enum('a','b') as information_schema prints it, in UTF-8
+// parseLabels parses a type such as enum('a','b') as information_schema prints it, in UTF-8
 // (append_unescaped in sql/sql_show.cc: quotes are doubled, four other bytes have a backslash).
-func labelsOf(columnType string) []string {
+func parseLabels(columnType string) []string {
 	var labels []string
 	var label []byte
 	quoted := false
@@ -226,7 +226,7 @@ func labelsOf(columnType string) []string {
 		case !quoted:
 		case c == '\\' && i+1 < len(columnType):
 			i++
-			label = append(label, unescaped(columnType[i]))
+			label = append(label, unescape(columnType[i]))
 		case c == '\'' && i+1 < len(columnType) && columnType[i+1] == '\'':
 			label = append(label, c)
 			i++
@@ -240,8 +240,8 @@ func labelsOf(columnType string) []string {
 	return labels
 }
 
-// unescaped is the byte that a backslash and c stand for.
-func unescaped(c byte) byte {
+// unescape is the byte that a backslash and c stand for.
+func unescape(c byte) byte {
 	switch c {
 	case '0':
 		return 0

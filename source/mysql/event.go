@@ -8,150 +8,150 @@ import (
 
 // Event types (libs/mysql/binlog/event/binlog_event.h; MariaDB: sql/log_event.h).
 const (
-	eventStartV3            = 1
-	eventQuery              = 2
-	eventStop               = 3
-	eventRotate             = 4
-	eventIntvar             = 5
-	eventLoad               = 6
-	eventSlave              = 7
-	eventCreateFile         = 8
-	eventAppendBlock        = 9
-	eventExecLoad           = 10
-	eventDeleteFile         = 11
-	eventNewLoad            = 12
-	eventRand               = 13
-	eventUserVar            = 14
-	eventFormatDescription  = 15
-	eventXID                = 16
-	eventBeginLoadQuery     = 17
-	eventExecuteLoadQuery   = 18
-	eventTableMap           = 19
-	eventWriteRowsV0        = 20
-	eventUpdateRowsV0       = 21
-	eventDeleteRowsV0       = 22
-	eventWriteRowsV1        = 23
-	eventUpdateRowsV1       = 24
-	eventDeleteRowsV1       = 25
-	eventIncident           = 26
-	eventHeartbeat          = 27
-	eventIgnorable          = 28
-	eventRowsQuery          = 29
-	eventWriteRows          = 30
-	eventUpdateRows         = 31
-	eventDeleteRows         = 32
-	eventGTID               = 33
-	eventAnonymousGTID      = 34
-	eventPreviousGTIDs      = 35
-	eventTransactionContext = 36
-	eventViewChange         = 37
-	eventXAPrepare          = 38
-	eventPartialUpdateRows  = 39
-	eventPayload            = 40
-	eventHeartbeatV2        = 41
-	eventTaggedGTID         = 42
+	EventStartV3            = 1
+	EventQuery              = 2
+	EventStop               = 3
+	EventRotate             = 4
+	EventIntvar             = 5
+	EventLoad               = 6
+	EventSlave              = 7
+	EventCreateFile         = 8
+	EventAppendBlock        = 9
+	EventExecLoad           = 10
+	EventDeleteFile         = 11
+	EventNewLoad            = 12
+	EventRand               = 13
+	EventUserVar            = 14
+	EventFormatDescription  = 15
+	EventXID                = 16
+	EventBeginLoadQuery     = 17
+	EventExecuteLoadQuery   = 18
+	EventTableMap           = 19
+	EventWriteRowsV0        = 20
+	EventUpdateRowsV0       = 21
+	EventDeleteRowsV0       = 22
+	EventWriteRowsV1        = 23
+	EventUpdateRowsV1       = 24
+	EventDeleteRowsV1       = 25
+	EventIncident           = 26
+	EventHeartbeat          = 27
+	EventIgnorable          = 28
+	EventRowsQuery          = 29
+	EventWriteRows          = 30
+	EventUpdateRows         = 31
+	EventDeleteRows         = 32
+	EventGTID               = 33
+	EventAnonymousGTID      = 34
+	EventPreviousGTIDs      = 35
+	EventTransactionContext = 36
+	EventViewChange         = 37
+	EventXAPrepare          = 38
+	EventPartialUpdateRows  = 39
+	EventPayload            = 40
+	EventHeartbeatV2        = 41
+	EventTaggedGTID         = 42
 
-	eventAnnotateRows         = 160
-	eventBinlogCheckpoint     = 161
-	eventMariaGTID            = 162
-	eventMariaGTIDList        = 163
-	eventStartEncryption      = 164
-	eventQueryCompressed      = 165
-	eventWriteRowsCompressed  = 166
-	eventUpdateRowsCompressed = 167
-	eventDeleteRowsCompressed = 168
+	EventAnnotateRows         = 160
+	EventBinlogCheckpoint     = 161
+	EventMariaGTID            = 162
+	EventMariaGTIDList        = 163
+	EventStartEncryption      = 164
+	EventQueryCompressed      = 165
+	EventWriteRowsCompressed  = 166
+	EventUpdateRowsCompressed = 167
+	EventDeleteRowsCompressed = 168
 
-	eventWriteRowsCompressedV2  = 169
-	eventUpdateRowsCompressedV2 = 170
-	eventDeleteRowsCompressedV2 = 171
-	eventPartialRowData         = 172
+	EventWriteRowsCompressedV2  = 169
+	EventUpdateRowsCompressedV2 = 170
+	EventDeleteRowsCompressedV2 = 171
+	EventPartialRowData         = 172
 )
 
 const (
-	headerBytes   = 19
-	checksumBytes = 4
+	HeaderSize   = 19
+	ChecksumSize = 4
 
-	flagArtificial = 0x20
-	flagIgnorable  = 0x80
+	FlagArtificial = 0x20
+	FlagIgnorable  = 0x80
 )
 
-// event is one event of the log without its checksum.
-type event struct {
-	kind    byte
-	flags   uint16
-	seconds uint32 // Unix time of the statement
-	server  uint32
-	size    uint32 // as it stands in the file
-	end     uint32 // offset behind it, modulo 2^32; 0: not told
-	body    []byte
-	rest    io.Reader // of a compressed transaction that is longer than a packet: what follows body; else nil
+// Event is one event of the log without its checksum.
+type Event struct {
+	Type      byte
+	flags     uint16
+	Timestamp uint32 // Unix time of the statement
+	ServerID  uint32
+	size      uint32 // as it stands in the file
+	EndOffset uint32 // offset behind it, modulo 2^32; 0: not told
+	body      []byte
+	rest      io.Reader // of a compressed transaction that is longer than a packet: what follows body; else nil
 }
 
-// header reads the headerBytes of an event.
-func header(b []byte) event {
-	return event{
-		seconds: le.Uint32(b), kind: b[4], server: le.Uint32(b[5:]), size: le.Uint32(b[9:]), end: le.Uint32(b[13:]), flags: le.Uint16(b[17:]),
+// ParseHeader reads the headerBytes of an event.
+func ParseHeader(b []byte) Event {
+	return Event{
+		Timestamp: le.Uint32(b), Type: b[4], ServerID: le.Uint32(b[5:]), size: le.Uint32(b[9:]), EndOffset: le.Uint32(b[13:]), flags: le.Uint16(b[17:]),
 	}
 }
 
-// parseEvent reads an event. checksummed says whether events carry a CRC32.
-func parseEvent(b []byte, checksummed bool) (event, error) {
-	if len(b) < headerBytes {
-		return event{}, errShort
+// ParseEvent reads an event. checksummed says whether events carry a CRC32.
+func ParseEvent(b []byte, checksummed bool) (Event, error) {
+	if len(b) < HeaderSize {
+		return Event{}, ErrTruncated
 	}
-	e := header(b)
+	e := ParseHeader(b)
 	if int(e.size) != len(b) {
-		return e, e.misfit(len(b))
+		return e, e.sizeError(len(b))
 	}
-	e.body = b[headerBytes:]
+	e.body = b[HeaderSize:]
 	switch {
-	case e.kind == eventRotate:
+	case e.Type == EventRotate:
 		// The rotate event that opens a stream comes before the description
 		// that says whether there are checksums: judge it by itself.
 		if sum, ok := checksum(b); ok && sum {
-			e.body = e.body[:len(e.body)-checksumBytes]
+			e.body = e.body[:len(e.body)-ChecksumSize]
 		}
-	case checksummed && e.kind != eventFormatDescription:
+	case checksummed && e.Type != EventFormatDescription:
 		sum, ok := checksum(b)
 		if !ok {
-			return e, errShort
+			return e, ErrTruncated
 		}
 		if !sum {
-			return e, e.damaged()
+			return e, e.checksumError()
 		}
-		e.body = e.body[:len(e.body)-checksumBytes]
+		e.body = e.body[:len(e.body)-ChecksumSize]
 	}
 	return e, nil
 }
 
-func (e event) misfit(came int) error {
-	return damageError{fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.kind, came, e.size)}
+func (e Event) sizeError(received int) error {
+	return CorruptionError{fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.Type, received, e.size)}
 }
 
-func (e event) damaged() error {
-	return damageError{fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.kind, e.end)}
+func (e Event) checksumError() error {
+	return CorruptionError{fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.Type, e.EndOffset)}
 }
 
-func checksum(b []byte) (right, there bool) {
-	n := len(b) - checksumBytes
-	if n < headerBytes {
+func checksum(b []byte) (valid, present bool) {
+	n := len(b) - ChecksumSize
+	if n < HeaderSize {
 		return false, false
 	}
 	return crc32.ChecksumIEEE(b[:n]) == le.Uint32(b[n:]), true
 }
 
-// describesChecksums reads a format description event: the byte before its own
+// ParseChecksumFlag reads a format description event: the byte before its own
 // four bytes of checksum is the algorithm, 1 for CRC32.
-func describesChecksums(body []byte) (bool, error) {
-	if len(body) < 2+50+4+1+1+checksumBytes {
-		return false, errShort
+func ParseChecksumFlag(body []byte) (bool, error) {
+	if len(body) < 2+50+4+1+1+ChecksumSize {
+		return false, ErrTruncated
 	}
-	switch algorithm := body[len(body)-checksumBytes-1]; algorithm {
+	switch algorithm := body[len(body)-ChecksumSize-1]; algorithm {
 	case 0:
 		return false, nil
 	case 1:
 		return true, nil
 	default:
-		return false, decodeError{fmt.Errorf("checksum algorithm %d is not known", algorithm)}
+		return false, DecodeError{fmt.Errorf("checksum algorithm %d is not known", algorithm)}
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 )
 
-// galeraPosition is the part of a position that other nodes of a MariaDB Galera cluster can validate.
+// Galera is the part of a position that other nodes of a MariaDB Galera cluster can validate.
 // It is zero on any other server.
 //
 // Nodes may give the same GTID to different transactions. But all nodes commit replicated transactions in
 // one order, and log a transaction's cluster-wide sequence number as its XID.
-type galeraPosition struct {
+type Galera struct {
 	cluster string // wsrep_cluster_state_uuid
 	node    string // hash of the identity of the node that was read
 	addr    string // address of that node in the source URL
@@ -26,21 +26,21 @@ type galeraCommit struct {
 	xid  uint64
 }
 
-// follow records a transaction that has ended. DDL and MyISAM writes have no XID.
-func (g *galeraPosition) follow(gtid mysql.MariadbGTID, xid uint64) {
+// RecordCommit records a transaction that has ended. DDL and MyISAM writes have no XID.
+func (g *Galera) RecordCommit(gtid mysql.MariadbGTID, xid uint64) {
 	if g.cluster != "" && xid != 0 {
 		g.commit = galeraCommit{gtid, xid}
 	}
 }
 
-// xidOf returns the number in an XID event.
-func xidOf(e event) uint64 {
-	c := cutter{b: e.body}
-	return c.fixed(8)
+// ParseXID returns the number in an XID event.
+func ParseXID(e Event) uint64 {
+	c := Reader{Data: e.body}
+	return c.Uint(8)
 }
 
-// fields returns the text to append to a position. Earlier releases ignore these fields.
-func (g galeraPosition) fields() string {
+// encode returns the text to append to a position. Earlier releases ignore these fields.
+func (g Galera) encode() string {
 	if g.cluster == "" {
 		return ""
 	}
@@ -51,8 +51,8 @@ func (g galeraPosition) fields() string {
 	return text
 }
 
-func parseGaleraPosition(q url.Values) (galeraPosition, error) {
-	g := galeraPosition{cluster: q.Get("galera"), node: q.Get("node"), addr: q.Get("addr")}
+func parseGalera(q url.Values) (Galera, error) {
+	g := Galera{cluster: q.Get("galera"), node: q.Get("node"), addr: q.Get("addr")}
 	if !q.Has("xid") {
 		return g, nil
 	}
@@ -64,6 +64,6 @@ func parseGaleraPosition(q url.Values) (galeraPosition, error) {
 	if err != nil {
 		return g, fmt.Errorf("xidgtid: %w", err)
 	}
-	g.follow(*gtid, xid)
+	g.RecordCommit(*gtid, xid)
 	return g, nil
 }

@@ -14,19 +14,19 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// gtid is what we read of a MySQL transaction's first event.
-type gtid struct {
-	uuid      uuid.UUID
-	tag       mysql.Tag
-	number    int64
-	committed uint64 // microseconds since 1970 on this server; 0: not told (before 8.0)
-	original  uint64 // where it was committed first
+// GTID is what we read of a MySQL transaction's first event.
+type GTID struct {
+	UUID                 uuid.UUID
+	tag                  mysql.Tag
+	number               int64
+	CommitMicros         uint64 // microseconds since 1970 on this server; 0: not told (before 8.0)
+	OriginalCommitMicros uint64 // where it was committed first
 }
 
-func (g gtid) String() string { return string(g.append(nil)) }
+func (g GTID) String() string { return string(g.append(nil)) }
 
-func (g gtid) append(b []byte) []byte {
-	for i, part := range [...][]byte{g.uuid[:4], g.uuid[4:6], g.uuid[6:8], g.uuid[8:10], g.uuid[10:]} {
+func (g GTID) append(b []byte) []byte {
+	for i, part := range [...][]byte{g.UUID[:4], g.UUID[4:6], g.UUID[6:8], g.UUID[8:10], g.UUID[10:]} {
 		if i > 0 {
 			b = append(b, '-')
 		}
@@ -39,8 +39,8 @@ func (g gtid) append(b []byte) []byte {
 	return strconv.AppendInt(b, g.number, 10)
 }
 
-// parseGTIDText reads one GTID as String gives it.
-func parseGTIDText(text string) (g gtid, err error) {
+// ParseGTIDText reads one GTID as String gives it.
+func ParseGTIDText(text string) (g GTID, err error) {
 	parts := strings.Split(text, ":")
 	if len(parts) == 3 {
 		g.tag, parts = mysql.NewTag(parts[1]), []string{parts[0], parts[2]}
@@ -48,7 +48,7 @@ func parseGTIDText(text string) (g gtid, err error) {
 	if len(parts) != 2 {
 		return g, fmt.Errorf("%q is no GTID", text)
 	}
-	if g.uuid, err = uuid.Parse(parts[0]); err == nil {
+	if g.UUID, err = uuid.Parse(parts[0]); err == nil {
 		g.number, err = strconv.ParseInt(parts[1], 10, 64)
 	}
 	if err != nil {
@@ -57,86 +57,86 @@ func parseGTIDText(text string) (g gtid, err error) {
 	return g, nil
 }
 
-// parseGTID reads a Gtid_event (libs/mysql/binlog/event/control_events.h). A
+// ParseGTID reads a Gtid_event (libs/mysql/binlog/event/control_events.h). A
 // bit above the commit time says that the original server's follows.
-func parseGTID(b []byte) (g gtid, err error) {
-	c := cutter{b: b}
-	c.skip(1)
-	copy(g.uuid[:], c.bytes(16))
-	g.number = int64(c.fixed(8))
-	if c.short {
-		return g, errShort
+func ParseGTID(b []byte) (g GTID, err error) {
+	c := Reader{Data: b}
+	c.Skip(1)
+	copy(g.UUID[:], c.Bytes(16))
+	g.number = int64(c.Uint(8))
+	if c.Truncated {
+		return g, ErrTruncated
 	}
 	const logicalClock = 2
-	if c.fixed(1) == logicalClock {
-		c.skip(8 + 8)
-		g.committed = c.fixed(7)
+	if c.Uint(1) == logicalClock {
+		c.Skip(8 + 8)
+		g.CommitMicros = c.Uint(7)
 		const differs = 1 << 55
-		if g.original = g.committed; g.committed&differs != 0 {
-			g.committed, g.original = g.committed&^differs, c.fixed(7)
+		if g.OriginalCommitMicros = g.CommitMicros; g.CommitMicros&differs != 0 {
+			g.CommitMicros, g.OriginalCommitMicros = g.CommitMicros&^differs, c.Uint(7)
 		}
-		if c.short { // a server that tells no time
-			g.committed, g.original = 0, 0
+		if c.Truncated { // a server that tells no time
+			g.CommitMicros, g.OriginalCommitMicros = 0, 0
 		}
 	}
 	return g, nil
 }
 
-// parseTaggedGTID reads a Gtid_tagged_event: fields with their numbers in front, in the format of
+// ParseTaggedGTID reads a Gtid_tagged_event: fields with their numbers in front, in the format of
 // mysql::serialization ("PageLibsMysqlSerialization" in the server's source documentation).
-func parseTaggedGTID(b []byte) (g gtid, err error) {
-	c := cutter{b: b}
+func ParseTaggedGTID(b []byte) (g GTID, err error) {
+	c := Reader{Data: b}
 	version := c.varint()
 	c.varint() // size
 	needed := c.varint()
 	if version != 1 && version != 0 || needed > 11 {
 		return g, fmt.Errorf("decode a tagged GTID: version %d with field %d is not known", version, needed)
 	}
-	for len(c.b) > 0 && !c.short {
+	for len(c.Data) > 0 && !c.Truncated {
 		switch field := c.varint(); field {
 		case 0:
 			c.varint() // flags
 		case 1:
-			for i := range g.uuid {
-				g.uuid[i] = byte(c.varint())
+			for i := range g.UUID {
+				g.UUID[i] = byte(c.varint())
 			}
 		case 2:
 			g.number = int64(c.varint() >> 1) // signed, never negative
 		case 3:
-			g.tag = mysql.NewTag(string(c.bytes(int(c.varint()))))
+			g.tag = mysql.NewTag(string(c.Bytes(int(c.varint()))))
 		case 4, 5:
 			c.varint() // logical clock
 		case 6:
-			g.committed = c.varint()
-			g.original = g.committed
-			if err := c.err(); err != nil {
+			g.CommitMicros = c.varint()
+			g.OriginalCommitMicros = g.CommitMicros
+			if err := c.Err(); err != nil {
 				return g, err
 			}
 			if c.varint() == 7 {
-				g.original = c.varint()
+				g.OriginalCommitMicros = c.varint()
 			}
 			return g, nil
 		default:
 			return g, fmt.Errorf("decode a tagged GTID: field %d is not known", field)
 		}
 	}
-	return g, errShort
+	return g, ErrTruncated
 }
 
 // varint reads a number whose first byte tells by its trailing ones how many bytes follow.
-func (c *cutter) varint() uint64 {
-	first := byte(c.fixed(1))
+func (c *Reader) varint() uint64 {
+	first := byte(c.Uint(1))
 	n := bits.TrailingZeros8(^first)
-	rest := c.fixed(n)
+	rest := c.Uint(n)
 	if n == 8 {
 		return rest
 	}
 	return rest<<(7-n) | uint64(first>>(n+1))
 }
 
-// modeLeft makes a fault of what the server says where its log has transactions of a kind that its gtid_mode has
+// gtidModeError makes a fault of what the server says where its log has transactions of a kind that its gtid_mode has
 // left behind; nil for all else. The error's number says only that the log can't be read.
-func modeLeft(err error) error {
+func gtidModeError(err error) error {
 	for _, left := range [...]struct{ says, mode, has string }{
 		{"Cannot replicate anonymous transaction when @@GLOBAL.GTID_MODE = ON", "ON", "without"},
 		{"Cannot replicate GTID-transaction when @@GLOBAL.GTID_MODE = OFF", "OFF", "with"},
@@ -155,11 +155,11 @@ const (
 	mariaPrepared   = 64 // of an XA transaction
 )
 
-func parseMariaGTID(e event) (g mysql.MariadbGTID, standalone, isXA bool, err error) {
-	c := cutter{b: e.body}
-	g = mysql.MariadbGTID{SequenceNumber: c.fixed(8), DomainID: uint32(c.fixed(4)), ServerID: e.server}
-	flags := c.fixed(1)
-	return g, flags&mariaStandalone != 0, flags&mariaPrepared != 0, c.err()
+func ParseMariaDBGTID(e Event) (g mysql.MariadbGTID, standalone, isXA bool, err error) {
+	c := Reader{Data: e.body}
+	g = mysql.MariadbGTID{SequenceNumber: c.Uint(8), DomainID: uint32(c.Uint(4)), ServerID: e.ServerID}
+	flags := c.Uint(1)
+	return g, flags&mariaStandalone != 0, flags&mariaPrepared != 0, c.Err()
 }
 
 var (

@@ -18,52 +18,54 @@ import (
 // beside the others (internal/snapshot, Joint): its place and its view are found as at a first start, its rows are
 // published while the log goes on for the others, and then the log is read once more from that place on.
 
-// nameOf is a table's name in a place.
-func (s *Source) nameOf(t TableName) string {
-	t = s.server.logged(t)
+// encodedName is a table's name in a place.
+func (s *Source) encodedName(t TableName) string {
+	t = s.server.BinlogName(t)
 	return url.QueryEscape(t.Schema) + "." + url.QueryEscape(t.Name)
 }
 
-// names gives those of our tables, as a place holds them.
-func (s *Source) names() string {
+// Encode gives those of our tables, as a place holds them.
+func (s *Source) Encode() string {
 	all := make([]string, len(s.cfg.Tables))
 	for i, t := range s.cfg.Tables {
-		all[i] = s.nameOf(t)
+		all[i] = s.encodedName(t)
 	}
 	return strings.Join(all, ",")
 }
 
-// noTables is what a place names when the tables that it was of are all gone; "" does not tell.
-const noTables = "-"
+// NoTables is what a place names when the tables that it was of are all gone; "" does not tell.
+const NoTables = "-"
 
-func (p place) knows(name string) bool { return slices.Contains(strings.Split(p.tables, ","), name) }
+func (p Position) HasTable(name string) bool {
+	return slices.Contains(strings.Split(p.tables, ","), name)
+}
 
 // part is the source for some of its tables.
 func (s *Source) part(ours func(name string) bool) *Source {
 	cfg := s.cfg
-	cfg.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t TableName) bool { return !ours(s.nameOf(t)) })
+	cfg.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t TableName) bool { return !ours(s.encodedName(t)) })
 	return &Source{cfg: cfg, endpoint: s.endpoint, log: s.log, server: s.server, held: s.held, lease: s.lease, eager: true}
 }
 
 // compare gives at without the tables that are not ours any more, and the source for those that it does not know; nil when there are none.
-func (s *Source) compare(at place) (place, *Source) {
+func (s *Source) compare(at Position) (Position, *Source) {
 	if at.tables == "" { // a place of an earlier version, which is that of all tables
-		at.tables = s.names()
+		at.tables = s.Encode()
 		return at, nil
 	}
-	ours := strings.Split(s.names(), ",")
+	ours := strings.Split(s.Encode(), ",")
 	var left []string
 	for name := range strings.SplitSeq(at.tables, ",") {
-		if name == noTables || slices.Contains(ours, name) {
+		if name == NoTables || slices.Contains(ours, name) {
 			left = append(left, name)
 			continue
 		}
 		s.log.Warn("OUTBOXD_TABLES does not name a table any more: what is committed to it from here on is not published, and if it comes back it is a new one",
 			zap.String("table", name), zap.String("place", at.id()))
 	}
-	fresh := s.part(func(name string) bool { return !at.knows(name) })
+	fresh := s.part(func(name string) bool { return !at.HasTable(name) })
 	if at.tables = strings.Join(left, ","); at.tables == "" {
-		at.tables = noTables
+		at.tables = NoTables
 	}
 	if len(fresh.cfg.Tables) == 0 {
 		return at, nil
@@ -72,12 +74,12 @@ func (s *Source) compare(at place) (place, *Source) {
 }
 
 // join goes on from a place, and takes in the tables that it does not know.
-func (s *Source) join(ctx context.Context, st start, fresh *Source) (source.Stream, error) {
+func (s *Source) join(ctx context.Context, st Start, fresh *Source) (source.Stream, error) {
 	if err := fresh.choose(ctx); err != nil {
 		return nil, err
 	}
 	s.dropView()
-	log, err := s.part(st.at.knows).openLog(ctx, st)
+	log, err := s.part(st.at.HasTable).openLog(ctx, st)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +89,7 @@ func (s *Source) join(ctx context.Context, st start, fresh *Source) (source.Stre
 		if err != nil {
 			return "", nil, err
 		}
-		at, err := parsePlace(from)
+		at, err := Parse(from)
 		if err != nil {
 			return "", nil, err
 		}
@@ -97,7 +99,7 @@ func (s *Source) join(ctx context.Context, st start, fresh *Source) (source.Stre
 		}
 		return from, s.startSnapshot(ctx, at, s.view, snapshot.Over{}), nil
 	}
-	return snapshot.Beside(snapshot.Pair{Known: st.at.position()}, log, snapshot.Patiently(seam, s.mayWait), notBefore, ""), nil
+	return snapshot.Beside(snapshot.Pair{Known: st.at.Encode()}, log, snapshot.Patiently(seam, s.mayWait), AtOrAfter, ""), nil
 }
 
 // mayWait reports whether new tables are taken in later, so that the others go on meanwhile.
@@ -116,11 +118,11 @@ func (s *Source) choose(ctx context.Context) error {
 	if s.cfg.New == source.StartNow {
 		return nil
 	}
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	if s.cfg.New != source.StartSnapshot {
 		s.cfg.New = source.StartAuto
 		for _, t := range s.cfg.Tables {
@@ -146,20 +148,20 @@ func (s *Source) choose(ctx context.Context) error {
 	return nil
 }
 
-// notBefore compares two places of one history.
-func notBefore(a, b source.Position) bool {
-	x, xerr := parsePlace(a)
-	y, yerr := parsePlace(b)
-	return xerr == nil && yerr == nil && x.heldFile == "" && x.covers(y)
+// AtOrAfter compares two places of one history.
+func AtOrAfter(a, b source.Position) bool {
+	x, xerr := Parse(a)
+	y, yerr := Parse(b)
+	return xerr == nil && yerr == nil && x.XAFile == "" && x.covers(y)
 }
 
 // covers reports whether all that stands before q stands before p.
-func (p place) covers(q place) bool {
-	if !p.mariadb && !p.byGTID {
-		return !(logPlace{p.file, p.pos}).before(logPlace{q.file, q.pos})
+func (p Position) covers(q Position) bool {
+	if !p.MariaDB && !p.ByGTID {
+		return !(Coordinates__b{p.File, p.Offset}).Before(Coordinates__b{q.File, q.Offset})
 	}
-	all, err := p.set()
-	some, serr := q.set()
+	all, err := p.GTIDSet()
+	some, serr := q.GTIDSet()
 	return err == nil && serr == nil && all.Contain(some)
 }
 
@@ -175,10 +177,10 @@ func (s *Source) goOnJoining(ctx context.Context, pair snapshot.Pair) (source.St
 	}
 	known.at, _ = s.compare(known.at)
 	fresh.at, _ = s.compare(fresh.at)
-	if fresh.at.tables == noTables { // they were all taken out again
-		return s.Open(ctx, known.at.position())
+	if fresh.at.tables == NoTables { // they were all taken out again
+		return s.Open(ctx, known.at.Encode())
 	}
-	if fresh.at.snapshot == nil && notBefore(pair.Known, pair.New) {
+	if fresh.at.snapshot == nil && AtOrAfter(pair.Known, pair.New) {
 		return s.catchUp(ctx, known, fresh)
 	}
 	rest, err := s.restOf(ctx, fresh)
@@ -189,48 +191,48 @@ func (s *Source) goOnJoining(ctx context.Context, pair snapshot.Pair) (source.St
 	if err != nil {
 		return nil, err
 	}
-	log, err := s.part(known.at.knows).openLog(ctx, known)
+	log, err := s.part(known.at.HasTable).openLog(ctx, known)
 	if err != nil {
 		return nil, err
 	}
 	seam := func(ctx context.Context) (source.Position, source.Stream, error) {
 		if rest == nil {
-			return fresh.at.position(), nil, nil
+			return fresh.at.Encode(), nil, nil
 		}
-		return fresh.at.position(), s.startSnapshot(ctx, fresh.at, rest, snapshot.Over{}), nil
+		return fresh.at.Encode(), s.startSnapshot(ctx, fresh.at, rest, snapshot.Over{}), nil
 	}
-	return snapshot.Beside(snapshot.Pair{Known: known.at.position(), New: fresh.at.position()}, log, seam, notBefore, end), nil
+	return snapshot.Beside(snapshot.Pair{Known: known.at.Encode(), New: fresh.at.Encode()}, log, seam, AtOrAfter, end), nil
 }
 
 // end is the log's end now. On a server that always writes, and whose clock or lag sets its events apart from our
 // clock, the stream never tells that it was reached.
 func (s *Source) end(ctx context.Context) (source.Position, error) {
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer q.close()
-	at, err := s.now(ctx, q)
-	return at.position(), err
+	defer q.Disconnect()
+	at, err := s.Current(ctx, q)
+	return at.Encode(), err
 }
 
 // catchUp reads the log for the new tables, up to where the others stand.
-func (s *Source) catchUp(ctx context.Context, known, fresh start) (source.Stream, error) {
+func (s *Source) catchUp(ctx context.Context, known, fresh Start) (source.Stream, error) {
 	s.dropView()
 	before, at := known.at, fresh.at
 	for name := range strings.SplitSeq(before.tables, ",") {
-		if name != noTables && !at.knows(name) {
+		if name != NoTables && !at.HasTable(name) {
 			fresh.at.tables += "," + name
 		}
 	}
 	fresh.at.renamed = encodeAliases(append(at.aliases(), before.aliases()...))
-	reader := s.part(fresh.at.knows)
-	reader.handed = &handed{before.counts(), func(t *source.Table) bool { return before.knows(s.nameOf(TableName{t.Schema, t.Name})) }}
+	reader := s.part(fresh.at.HasTable)
+	reader.handed = &handed{before.counts(), func(t *source.Table) bool { return before.HasTable(s.encodedName(TableName{t.Schema, t.Name})) }}
 	log, err := reader.openLog(ctx, fresh)
 	if err != nil {
 		return nil, err
 	}
-	return snapshot.Behind(snapshot.Pair{Known: before.position(), New: fresh.at.position()}, log, notBefore, nil), nil
+	return snapshot.Behind(snapshot.Pair{Known: before.Encode(), New: fresh.at.Encode()}, log, AtOrAfter, nil), nil
 }
 
 // handed tells what was handed on before: the rows of some tables in some transactions.
@@ -240,7 +242,7 @@ type handed struct {
 }
 
 // leaveOut drops rows of the transaction under way that were handed on before.
-func (d *decoder) leaveOut() {
+func (d *Decoder) leaveOut() {
 	if d.handed == nil || len(d.rows) == d.settled || !d.handed.in(&d.began) {
 		return
 	}
@@ -249,15 +251,15 @@ func (d *decoder) leaveOut() {
 }
 
 // counts tells which transactions stand before p. Without GTIDs in p their own say nothing of it.
-func (p place) counts() func(*began) bool {
-	if !p.mariadb && !p.byGTID {
-		return func(b *began) bool { return (logPlace{b.file, b.from}).before(logPlace{p.file, p.pos}) }
+func (p Position) counts() func(*began) bool {
+	if !p.MariaDB && !p.ByGTID {
+		return func(b *began) bool { return (Coordinates__b{b.file, b.from}).Before(Coordinates__b{p.File, p.Offset}) }
 	}
 	flavor := mysql.MySQLFlavor
-	if p.mariadb {
+	if p.MariaDB {
 		flavor = mysql.MariaDBFlavor
 	}
-	all, err := p.set()
+	all, err := p.GTIDSet()
 	return func(b *began) bool {
 		one, oerr := mysql.ParseGTIDSet(flavor, b.String())
 		return err == nil && oerr == nil && all.Contain(one)

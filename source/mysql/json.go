@@ -112,24 +112,24 @@ func appendJSONDouble(dst []byte, f float64) []byte {
 
 // container prints an object or array. Offsets count from b's start
 // and are wide bytes long (2 or 4).
-func (p jsonPrinter) container(dst []byte, object bool, b []byte, wide, depth int) ([]byte, error) {
-	if len(b) < 2*wide {
+func (p jsonPrinter) container(dst []byte, object bool, b []byte, width, depth int) ([]byte, error) {
+	if len(b) < 2*width {
 		return dst, errJSON
 	}
-	n, size := jsonUint(b, wide), jsonUint(b[wide:], wide)
-	keys, values := 2*wide, 2*wide
+	n, size := jsonUint(b, width), jsonUint(b[width:], width)
+	keys, values := 2*width, 2*width
 	if object {
-		values += n * (wide + 2)
+		values += n * (width + 2)
 	}
-	if n < 0 || size > len(b) || values+n*(1+wide) > size {
+	if n < 0 || size > len(b) || values+n*(1+width) > size {
 		return dst, errJSON
 	}
 	b = b[:size]
-	open, shut := byte('['), byte(']')
+	opener, closer := byte('['), byte(']')
 	if object {
-		open, shut = '{', '}'
+		opener, closer = '{', '}'
 	}
-	dst = append(dst, open)
+	dst = append(dst, opener)
 	for i := range n {
 		if i > 0 {
 			dst = append(dst, ',', ' ')
@@ -139,19 +139,19 @@ func (p jsonPrinter) container(dst []byte, object bool, b []byte, wide, depth in
 		}
 		var err error
 		if object {
-			if dst, err = appendJSONKey(dst, b, b[keys+i*(wide+2):], wide); err != nil {
+			if dst, err = appendJSONKey(dst, b, b[keys+i*(width+2):], width); err != nil {
 				return dst, err
 			}
 		}
-		if dst, err = p.entry(dst, b, b[values+i*(1+wide):], wide, depth); err != nil {
+		if dst, err = p.entry(dst, b, b[values+i*(1+width):], width, depth); err != nil {
 			return dst, err
 		}
 	}
-	return append(dst, shut), nil
+	return append(dst, closer), nil
 }
 
-func appendJSONKey(dst, b, entry []byte, wide int) ([]byte, error) {
-	at, length := jsonUint(entry, wide), int(le.Uint16(entry[wide:]))
+func appendJSONKey(dst, b, entry []byte, width int) ([]byte, error) {
+	at, length := jsonUint(entry, width), int(le.Uint16(entry[width:]))
 	if at < 0 || at+length > len(b) {
 		return dst, errJSON
 	}
@@ -159,20 +159,20 @@ func appendJSONKey(dst, b, entry []byte, wide int) ([]byte, error) {
 }
 
 // entry prints a value from its entry, where small scalars stand themselves.
-func (p jsonPrinter) entry(dst, b, entry []byte, wide, depth int) ([]byte, error) {
+func (p jsonPrinter) entry(dst, b, entry []byte, width, depth int) ([]byte, error) {
 	kind := entry[0]
-	if kind < 16 && jsonSizes[kind] > 0 && jsonSizes[kind] <= wide && kind != jsonDouble {
-		return appendJSONScalar(dst, kind, entry[1:1+wide])
+	if kind < 16 && jsonSizes[kind] > 0 && jsonSizes[kind] <= width && kind != jsonDouble {
+		return appendJSONScalar(dst, kind, entry[1:1+width])
 	}
-	at := jsonUint(entry[1:], wide)
+	at := jsonUint(entry[1:], width)
 	if at <= 0 || at >= len(b) {
 		return dst, errJSON
 	}
 	return p.value(dst, kind, b[at:], depth+1)
 }
 
-func jsonUint(b []byte, wide int) int {
-	if wide == 2 {
+func jsonUint(b []byte, width int) int {
+	if width == 2 {
 		return int(le.Uint16(b))
 	}
 	return int(le.Uint32(b))
@@ -198,7 +198,7 @@ func jsonBytes(b []byte) ([]byte, error) {
 func appendJSONString(dst, text []byte) []byte {
 	dst = append(dst, '"')
 	for {
-		n := plainBytes(text)
+		n := unescapedPrefix(text)
 		dst = append(dst, text[:n]...)
 		if n == len(text) {
 			return append(dst, '"')
@@ -224,10 +224,10 @@ func appendJSONString(dst, text []byte) []byte {
 	}
 }
 
-// plainBytes is how many bytes at text's start need no escape. It looks at eight at once: the highest bit of
+// unescapedPrefix is how many bytes at text's start need no escape. It looks at eight at once: the highest bit of
 // each byte of a word is set where a borrow shows that the byte is less than one, or than 0x20 (H. S. Warren,
 // "Hacker's Delight", 6-1). Above the first such byte it may err, so only that none is there is believed.
-func plainBytes(text []byte) int {
+func unescapedPrefix(text []byte) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	i := 0
 	for ; i+8 <= len(text); i += 8 {
@@ -257,12 +257,12 @@ func appendJSONOpaque(dst, b []byte) ([]byte, error) {
 		return dst, err
 	}
 	switch kind := b[0]; kind {
-	case typeNewDecimal:
+	case TypeNewDecimal:
 		if len(data) < 2 {
 			return dst, errJSON
 		}
 		return appendDecimal(dst, data[2:], int(data[0]), int(data[1]))
-	case typeDate, typeTime, typeDatetime, typeTimestamp:
+	case TypeDate, TypeTime, TypeDatetime, TypeTimestamp:
 		if len(data) != 8 {
 			return dst, errJSON
 		}
@@ -275,9 +275,9 @@ func appendJSONOpaque(dst, b []byte) ([]byte, error) {
 
 func appendPackedTemporal(dst []byte, kind byte, v int64) []byte {
 	switch kind {
-	case typeTime:
+	case TypeTime:
 		return appendPackedTime(dst, v)
-	case typeDate:
+	case TypeDate:
 		ymd := uint64(v) >> 24 >> 17
 		return appendDate(dst, uint32(ymd>>5/13), uint32(ymd>>5%13), uint32(ymd&31))
 	}

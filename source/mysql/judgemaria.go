@@ -14,164 +14,164 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// judgeMariaDB has no server uuid to go by. On the server that a place was
+// validateMariaDB has no server uuid to go by. On the server that a place was
 // saved on, the place in the file gives the stored GTIDs, with the stored time. On another one, which took over, the
 // stored transaction is looked for in the log, and must have been committed at about that time.
-func (s *Source) judgeMariaDB(ctx context.Context, q *session, at place) (start, error) {
-	decided := at
-	decided.heldFile, decided.heldPos = "", 0
-	known, err := s.known(ctx, q, at)
+func (s *Source) validateMariaDB(ctx context.Context, q *Session, at Position) (Start, error) {
+	withoutXA := at
+	withoutXA.XAFile, withoutXA.XAOffset = "", 0
+	known, err := s.loggedGTIDs(ctx, q, at)
 	if err == nil && known == nil {
-		q.awaitExecuted(ctx, "MASTER_GTID_WAIT", at.gtids)
-		known, err = s.known(ctx, q, at)
+		q.WaitForGTIDs(ctx, "MASTER_GTID_WAIT", at.GTIDs)
+		known, err = s.loggedGTIDs(ctx, q, at)
 	}
 	if err != nil {
-		return start{}, err
+		return Start{}, err
 	}
-	here := s.judgeFile(ctx, q, decided)
-	if here == nil {
-		here = s.sameGTIDs(ctx, q, at, known)
+	offsetErr := s.validateFile(ctx, q, withoutXA)
+	if offsetErr == nil {
+		offsetErr = s.checkGTIDsAtOffset(ctx, q, at, known)
 	}
-	if here != nil && fault.As(here) == nil {
-		return start{}, here
+	if offsetErr != nil && fault.As(offsetErr) == nil {
+		return Start{}, offsetErr
 	}
-	same, sought := here == nil, at.byGTID && at.last != "" && !at.at.IsZero()
-	if same && sought { // else the stream compares the times, and there is no other way to go on
-		if same, err = s.sameTimes(ctx, decided); err != nil {
-			return start{}, err
+	same, searchable := offsetErr == nil, at.ByGTID && at.LastGTID != "" && !at.LastCommit.IsZero()
+	if same && searchable { // else the stream compares the times, and there is no other way to go on
+		if same, err = s.timestampsMatch(ctx, withoutXA); err != nil {
+			return Start{}, err
 		}
 	}
 	switch {
 	case same:
-		return fromFile(at), s.judgeFile(ctx, q, at)
+		return StartAtOffset(at), s.validateFile(ctx, q, at)
 	case known == nil:
-		return start{}, fault.Position(fault.CodeForeign, otherServer+"; if this one was reset, or took over and lost those transactions, "+fromOldest, here,
-			"the server never logged the checkpoint's GTIDs %q: either the address now leads to another server, or this one was reset, or took over and lost some", at.gtids)
-	case !sought:
-		return start{}, here
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this one was reset, or took over and lost those transactions, "+FixFromOldest, offsetErr,
+			"the server never logged the checkpoint's GTIDs %q: either the address now leads to another server, or this one was reset, or took over and lost some", at.GTIDs)
+	case !searchable:
+		return Start{}, offsetErr
 	}
-	committed, err := s.find(ctx, q, at, known)
+	committed, err := s.findCommitTime(ctx, q, at, known)
 	if err != nil {
-		return start{}, err
+		return Start{}, err
 	}
-	if err := at.mustBe(committed); err != nil {
-		return start{}, err
+	if err := at.CheckCommitTime(committed); err != nil {
+		return Start{}, err
 	}
-	decided.gtids = strings.Join(known, ",")
-	decided.file, decided.pos, decided.from, decided.born = "", 0, 0, 0 // those of the server it was saved on; what is prepared is recalled
-	return fromGTIDs(decided), nil
+	withoutXA.GTIDs = strings.Join(known, ",")
+	withoutXA.File, withoutXA.Offset, withoutXA.LastOffset, withoutXA.FileCreated = "", 0, 0, 0 // those of the server it was saved on; what is prepared is recalled
+	return StartAtGTIDs(withoutXA), nil
 }
 
-// sameGTIDs compares the GTIDs that the server has at the stored place. They are all of ours, or those that it knows.
-func (s *Source) sameGTIDs(ctx context.Context, q *session, at place, known []string) error {
-	text, err := s.gtidsAt(ctx, q, at)
-	if err != nil && !errors.Is(err, errNoSuchPlace) {
+// checkGTIDsAtOffset compares the GTIDs that the server has at the stored place. They are all of ours, or those that it knows.
+func (s *Source) checkGTIDsAtOffset(ctx context.Context, q *Session, at Position, known []string) error {
+	text, err := s.GTIDsAt(ctx, q, at)
+	if err != nil && !errors.Is(err, ErrInvalidOffset) {
 		return err
 	}
-	found, perr := place{mariadb: true, gtids: oneLine(text)}.set()
+	found, perr := Position{MariaDB: true, GTIDs: stripNewlines(text)}.GTIDSet()
 	same := func(gtids string) bool {
-		stored, serr := place{mariadb: true, gtids: gtids}.set()
+		stored, serr := Position{MariaDB: true, GTIDs: gtids}.GTIDSet()
 		return serr == nil && found.Equal(stored)
 	}
-	if err != nil || perr != nil || !same(at.gtids) && (known == nil || !same(strings.Join(known, ","))) {
-		return fault.Position(fault.CodeForeign, otherServer+"; if this one was reset or built anew, "+fromOldest, nil,
-			"the server has GTIDs %q at %s:%d, the checkpoint %q: either the address now leads to another server, or this one was reset", oneLine(text), at.file, at.pos, at.gtids)
+	if err != nil || perr != nil || !same(at.GTIDs) && (known == nil || !same(strings.Join(known, ","))) {
+		return fault.Position(fault.CodeForeign, FixOtherServer+"; if this one was reset or built anew, "+FixFromOldest, nil,
+			"the server has GTIDs %q at %s:%d, the checkpoint %q: either the address now leads to another server, or this one was reset", stripNewlines(text), at.File, at.Offset, at.GTIDs)
 	}
 	return nil
 }
 
-// sameTimes compares what the stream will compare exactly: when the transaction before the place was committed, or else when its file was
+// timestampsMatch compares what the stream will compare exactly: when the transaction before the place was committed, or else when its file was
 // begun. A server that took over may have the same files with the same GTIDs, and has times of its own.
-func (s *Source) sameTimes(ctx context.Context, at place) (same bool, err error) {
-	from, kind, seconds := fromFile(at), byte(eventFormatDescription), at.born
-	if from.witness {
-		kind, seconds = eventMariaGTID, uint32(at.at.Unix())
+func (s *Source) timestampsMatch(ctx context.Context, at Position) (same bool, err error) {
+	from, kind, seconds := StartAtOffset(at), byte(EventFormatDescription), at.FileCreated
+	if from.VerifyLast {
+		kind, seconds = EventMariaGTID, uint32(at.LastCommit.Unix())
 	}
 	if seconds == 0 {
 		return true, nil
 	}
-	err = s.scan(ctx, logPlace{from.file, from.pos}, func(e event) error {
-		same = e.seconds == seconds
-		return errSeen
+	err = s.ScanFile(ctx, Coordinates__b{from.file, from.Offset}, func(e Event) error {
+		same = e.Timestamp == seconds
+		return ErrStopScan
 	}, kind)
-	if errorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG { // no event begins there
+	if ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG { // no event begins there
 		return false, nil
 	}
 	return same, err
 }
 
-func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "") }
+func stripNewlines(s string) string { return strings.ReplaceAll(s, "\n", "") }
 
 // origin is who numbers transactions in MariaDB.
 type origin struct{ domain, server uint32 }
 
-// known gives those of the stored GTIDs that the server's log has held; nil when it lacks one. A domain that it says nothing of
+// loggedGTIDs gives those of the stored GTIDs that the server's log has held; nil when it lacks one. A domain that it says nothing of
 // does not count: it was retired (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or nothing came in it since the log began.
-func (s *Source) known(ctx context.Context, q *session, at place) (known []string, err error) {
-	text, err := q.value(ctx, "SELECT @@global.gtid_binlog_state")
+func (s *Source) loggedGTIDs(ctx context.Context, q *Session, at Position) (known []string, err error) {
+	text, err := q.QueryValue(ctx, "SELECT @@global.gtid_binlog_state")
 	if err != nil {
 		return nil, fmt.Errorf("ask for the server's GTIDs: %w", err)
 	}
 	logged, domains := map[origin]uint64{}, map[uint32]bool{} // the state has an entry per domain and server
-	for entry := range strings.SplitSeq(oneLine(text), ",") {
+	for entry := range strings.SplitSeq(stripNewlines(text), ",") {
 		if g, err := mysql.ParseMariadbGTID(strings.TrimSpace(entry)); err == nil {
 			logged[origin{g.DomainID, g.ServerID}], domains[g.DomainID] = g.SequenceNumber, true
 		}
 	}
-	for entry := range strings.SplitSeq(at.gtids, ",") {
+	for entry := range strings.SplitSeq(at.GTIDs, ",") {
 		g, err := mysql.ParseMariadbGTID(entry)
 		switch {
 		case err != nil:
 			return nil, err
 		case logged[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber:
 			known = append(known, entry)
-		case domains[g.DomainID] || at.last == "": // without that, nothing but the GTIDs tells the server
+		case domains[g.DomainID] || at.LastGTID == "": // without that, nothing but the GTIDs tells the server
 			return nil, nil
 		}
 	}
 	return known, nil
 }
 
-// find gives the commit time of the stored transaction in this server's log; the stored one where the transaction was purged, or its domain retired. It
+// findCommitTime gives the commit time of the stored transaction in this server's log; the stored one where the transaction was purged, or its domain retired. It
 // refuses where the log does not reach back to all that stands behind the place.
-func (s *Source) find(ctx context.Context, q *session, at place, known []string) (time.Time, error) {
-	last, err := mysql.ParseMariadbGTID(at.last)
+func (s *Source) findCommitTime(ctx context.Context, q *Session, at Position, known []string) (time.Time, error) {
+	last, err := mysql.ParseMariadbGTID(at.LastGTID)
 	if err != nil {
 		return time.Time{}, err
 	}
-	logs, err := s.logs(ctx, q)
+	logs, err := s.BinlogFiles(ctx, q)
 	if err != nil {
 		return time.Time{}, err
 	}
-	if err := s.keeps(ctx, at, logs[0].name); err != nil {
+	if err := s.checkNotPurged(ctx, at, logs[0].name); err != nil {
 		return time.Time{}, err
 	}
-	file, err := s.fileWith(ctx, logs, *last)
+	file, err := s.fileContaining(ctx, logs, *last)
 	if err != nil {
 		return time.Time{}, err
 	}
-	if file == "" || !slices.Contains(known, at.last) { // it is gone, and nothing behind it: the GTIDs alone tell
-		return at.at, nil
+	if file == "" || !slices.Contains(known, at.LastGTID) { // it is gone, and nothing behind it: the GTIDs alone tell
+		return at.LastCommit, nil
 	}
-	logged := times{of: *last}
-	if err := s.scan(ctx, logPlace{file, 4}, logged.take, eventMariaGTID, eventTableMap, eventQuery, eventQueryCompressed, eventXID); err != nil {
+	logged := commitWindow{gtid: *last}
+	if err := s.ScanFile(ctx, Coordinates__b{file, 4}, logged.observe, EventMariaGTID, EventTableMap, EventQuery, EventQueryCompressed, EventXID); err != nil {
 		return time.Time{}, err
 	}
 	if logged.last.IsZero() {
-		return time.Time{}, fault.Position(fault.CodeDiverged, otherServer+"; if this one took over and lost it, "+fromOldest, nil,
-			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.last, file)
+		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this one took over and lost it, "+FixFromOldest, nil,
+			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.LastGTID, file)
 	}
-	return logged.nearest(at.at), nil
+	return logged.nearest(at.LastCommit), nil
 }
 
-// fileWith returns the file that would hold a transaction, or "" if it is older than the oldest.
-func (s *Source) fileWith(ctx context.Context, logs []binaryLog, g mysql.MariadbGTID) (file string, err error) {
+// fileContaining returns the file that would hold a transaction, or "" if it is older than the oldest.
+func (s *Source) fileContaining(ctx context.Context, logs []BinlogFile, g mysql.MariadbGTID) (file string, err error) {
 	next := sort.Search(len(logs), func(i int) bool { // the first file that starts after it
 		if err != nil {
 			return true
 		}
 		var before map[origin]uint64
-		before, err = s.logged(ctx, logs[i].name)
+		before, err = s.gtidsBefore(ctx, logs[i].name)
 		return err == nil && before[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber
 	})
 	if err != nil || next == 0 {
@@ -180,31 +180,31 @@ func (s *Source) fileWith(ctx context.Context, logs []binaryLog, g mysql.Mariadb
 	return logs[next-1].name, nil
 }
 
-// times are the earliest and the latest that a server's log has of a transaction. Servers agree on when its rows were written, not on its
+// commitWindow are the earliest and the latest that a server's log has of a transaction. Servers agree on when its rows were written, not on its
 // commit: the primary tells when the statement began that committed it, and a replica when that was done (MariaDB 11.8) or when
 // the last rows were written (10.11).
-type times struct {
-	of          mysql.MariadbGTID
+type commitWindow struct {
+	gtid        mysql.MariadbGTID
 	inside      bool // what is read is of that transaction
 	first, last time.Time
 }
 
-// take reads the log up to the transaction's end.
-func (t *times) take(e event) error {
-	if e.kind == eventMariaGTID {
-		g, _, _, err := parseMariaGTID(e)
+// observe reads the log up to the transaction's end.
+func (t *commitWindow) observe(e Event) error {
+	if e.Type == EventMariaGTID {
+		g, _, _, err := ParseMariaDBGTID(e)
 		if err != nil {
 			return err
 		}
 		if t.inside {
-			return errSeen
+			return ErrStopScan
 		}
-		t.inside = g == t.of
+		t.inside = g == t.gtid
 	}
 	if !t.inside {
 		return nil
 	}
-	at := time.Unix(int64(e.seconds), 0).UTC()
+	at := time.Unix(int64(e.Timestamp), 0).UTC()
 	if t.first.IsZero() || at.Before(t.first) {
 		t.first = at
 	}
@@ -215,7 +215,7 @@ func (t *times) take(e event) error {
 }
 
 // nearest gives the time nearest to at that the transaction may have been committed at.
-func (t *times) nearest(at time.Time) time.Time {
+func (t *commitWindow) nearest(at time.Time) time.Time {
 	const idle = time.Minute // from its last rows to its commit, where a replica does not tell
 	switch {
 	case at.Before(t.first):
@@ -226,15 +226,15 @@ func (t *times) nearest(at time.Time) time.Time {
 	return at
 }
 
-// keeps refuses a place behind which transactions were purged. Domains go on side by side, and in another order on each server: one that
+// checkNotPurged refuses a place behind which transactions were purged. Domains go on side by side, and in another order on each server: one that
 // is still to come may stand long before the last one that was read.
-func (s *Source) keeps(ctx context.Context, at place, oldest string) error {
-	purged, err := s.logged(ctx, oldest)
+func (s *Source) checkNotPurged(ctx context.Context, at Position, oldest string) error {
+	purged, err := s.gtidsBefore(ctx, oldest)
 	if err != nil {
 		return err
 	}
 	read := map[uint32]uint64{}
-	for entry := range strings.SplitSeq(at.gtids, ",") {
+	for entry := range strings.SplitSeq(at.GTIDs, ",") {
 		g, err := mysql.ParseMariadbGTID(entry)
 		if err != nil {
 			return err
@@ -243,19 +243,19 @@ func (s *Source) keeps(ctx context.Context, at place, oldest string) error {
 	}
 	for o, number := range purged {
 		if number > read[o.domain] {
-			return fault.Position(fault.CodePositionLost, checkServerFirst+fromOldest, nil,
-				"the server has purged binary logs that hold transactions behind the checkpoint: %d-%d-%d is gone, the checkpoint is %s", o.domain, o.server, number, at.gtids)
+			return fault.Position(fault.CodePositionLost, FixCheckServer+FixFromOldest, nil,
+				"the server has purged binary logs that hold transactions behind the checkpoint: %d-%d-%d is gone, the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
 		}
 	}
 	return nil
 }
 
-// logged is what stands before a file, by the list of GTIDs at its beginning
+// gtidsBefore is what stands before a file, by the list of GTIDs at its beginning
 // (Gtid_list_log_event in sql/log_event.h).
-func (s *Source) logged(ctx context.Context, file string) (map[origin]uint64, error) {
+func (s *Source) gtidsBefore(ctx context.Context, file string) (map[origin]uint64, error) {
 	var list map[origin]uint64
-	err := s.scan(ctx, logPlace{file, 4}, func(e event) error {
-		gtids, err := parseGTIDList(e)
+	err := s.ScanFile(ctx, Coordinates__b{file, 4}, func(e Event) error {
+		gtids, err := ParseGTIDList(e)
 		if err != nil {
 			return err
 		}
@@ -263,33 +263,33 @@ func (s *Source) logged(ctx context.Context, file string) (map[origin]uint64, er
 		for _, g := range gtids {
 			list[origin{g.DomainID, g.ServerID}] = g.SequenceNumber
 		}
-		return errSeen
-	}, eventMariaGTIDList)
+		return ErrStopScan
+	}, EventMariaGTIDList)
 	if err == nil && list == nil {
 		err = fmt.Errorf("read the beginning of %s: it has no list of GTIDs", file)
 	}
 	return list, err
 }
 
-// scan reads events of these kinds from a place to its file's end, over a connection of its own, or until take has seen enough (errSeen).
-func (s *Source) scan(ctx context.Context, from logPlace, take func(event) error, kinds ...byte) error {
-	_, err := s.scanTo(ctx, from, logPlace{nextFile(from.file), 4}, func(e event, _ logPlace) error { return take(e) }, kinds...)
+// ScanFile reads events of these kinds from a place to its file's end, over a connection of its own, or until take has seen enough (errSeen).
+func (s *Source) ScanFile(ctx context.Context, from Coordinates__b, handle func(Event) error, kinds ...byte) error {
+	_, err := s.ScanRange(ctx, from, Coordinates__b{NextFile(from.File), 4}, func(e Event, _ Coordinates__b) error { return handle(e) }, kinds...)
 	return err
 }
 
-// scanTo is scan up to end. It also passes take the offset read so far, and returns the offset it reached.
-func (s *Source) scanTo(ctx context.Context, from, end logPlace, take func(event, logPlace) error, kinds ...byte) (logPlace, error) {
-	q, err := s.connect(ctx)
+// ScanRange is scan up to end. It also passes take the offset read so far, and returns the offset it reached.
+func (s *Source) ScanRange(ctx context.Context, from, end Coordinates__b, handle func(Event, Coordinates__b) error, kinds ...byte) (Coordinates__b, error) {
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return from, err
 	}
 	defer func() { _ = q.Close() }()
-	x := &skimmer{at: from, end: end, event: take, heard: func() {}, slow: func(logPlace) {}}
-	x.wants = func(kind byte) bool { return slices.Contains(kinds, kind) }
-	if err := s.skim(ctx, q, x); !errors.Is(err, errSeen) {
-		return x.at, err
+	x := &Scanner{At: from, End: end, OnEvent: handle, OnRead: func() {}, OnSlow: func(Coordinates__b) {}}
+	x.Wants = func(kind byte) bool { return slices.Contains(kinds, kind) }
+	if err := s.Scan(ctx, q, x); !errors.Is(err, ErrStopScan) {
+		return x.At, err
 	}
-	return x.at, nil
+	return x.At, nil
 }
 
-var errSeen = errors.New("enough was read")
+var ErrStopScan = errors.New("enough was read")

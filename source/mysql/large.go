@@ -15,8 +15,8 @@ import (
 // One that is larger than Config.Hold is read ahead to its end, without keeping its
 // rows; when that is a commit it is read once more, and handed on in pieces as it comes.
 
-// holdBytes is Config.Hold when nothing is said.
-const holdBytes = 32 << 20
+// defaultHold is Config.Hold when nothing is said.
+const defaultHold = 32 << 20
 
 // promise is what is learned of a transaction that is read to its end.
 type promise struct {
@@ -28,11 +28,11 @@ type promise struct {
 // stretch is a part of a transaction's rows, by their ordinals.
 type stretch struct{ from, to uint32 }
 
-// errCommitted ends a read that went ahead of what can be held in memory, and found a commit.
-var errCommitted = errors.New("a transaction that is larger than memory should hold was committed")
+// ErrRewind ends a read that went ahead of what can be held in memory, and found a commit.
+var ErrRewind = errors.New("a transaction that is larger than memory should hold was committed")
 
 // weigh decides about the rows that an event has added to the transaction under way.
-func (d *decoder) weigh() {
+func (d *Decoder) weigh() {
 	switch {
 	case d.passing: // what is prepared is judged when that is known
 	case d.promise != nil: // known to be committed
@@ -46,14 +46,14 @@ func (d *decoder) weigh() {
 }
 
 // drop forgets the rows of the transaction under way.
-func (d *decoder) drop() {
+func (d *Decoder) drop() {
 	clear(d.rows[d.settled:])
 	d.rows = d.rows[:d.settled]
 	d.held = 0
 }
 
-// piece takes rows of a large transaction under way. The last one stays, so that something comes with the place behind it.
-func (d *decoder) piece() (b source.Batch, ok bool) {
+// NextChunk takes rows of a large transaction under way. The last one stays, so that something comes with the place behind it.
+func (d *Decoder) NextChunk() (b source.Batch, ok bool) {
 	if d.settled < 2 || d.settled <= batchRows && d.bytes < batchBytes {
 		return b, false
 	}
@@ -70,37 +70,37 @@ func (p *promise) takenBack(ordinal uint32) bool {
 }
 
 // takeBack notes that the rows from an ordinal on were taken back to a savepoint.
-func (d *decoder) takeBack(from uint32) {
+func (d *Decoder) takeBack(from uint32) {
 	d.dropped = slices.DeleteFunc(d.dropped, func(s stretch) bool { return s.from >= from })
 	if from < d.seen {
 		d.dropped = append(d.dropped, stretch{from, d.seen})
 	}
 }
 
-// again prepares the decoder to read once more from its place, and says how to ask for it.
-func (d *decoder) again() start {
+// Rewind prepares the decoder to read once more from its place, and says how to ask for it.
+func (d *Decoder) Rewind() Start {
 	d.promise = &promise{d.began.String(), d.seen, slices.Clone(d.dropped)}
 	d.tx, d.inside, d.ahead, d.lost, d.saves = nil, false, false, nil, d.saves[:0]
 	d.drop()
 	clear(d.tables)
 	at := d.at
-	at.gtids = d.gtids()
-	from := start{at: at, file: at.file, pos: at.pos}
+	at.GTIDs = d.gtids()
+	from := Start{at: at, file: at.File, Offset: at.Offset}
 	switch {
-	case at.byGTID && !at.mariadb, at.file == "":
-		from = fromGTIDs(at)
-	case at.pos > math.MaxUint32:
-		from.pos = 4
+	case at.ByGTID && !at.MariaDB, at.File == "":
+		from = StartAtGTIDs(at)
+	case at.Offset > math.MaxUint32:
+		from.Offset = 4
 	}
-	d.file, d.pos, d.until = at.file, at.pos, 0
-	if !from.byGTID && from.pos < at.pos {
-		d.pos, d.until, d.upto = from.pos, at.pos, at.file
+	d.file, d.pos, d.until = at.File, at.Offset, 0
+	if !from.ByGTID && from.Offset < at.Offset {
+		d.pos, d.until, d.upto = from.Offset, at.Offset, at.File
 	}
 	return from
 }
 
 // promised checks that the transaction that begins is the one to read once more.
-func (d *decoder) promised() error {
+func (d *Decoder) promised() error {
 	if d.promise != nil && d.promise.began != d.began.String() {
 		return fmt.Errorf("the log was read once more for transaction %s, and it gives %s", d.promise.began, &d.began)
 	}
@@ -109,7 +109,7 @@ func (d *decoder) promised() error {
 
 // reopen asks for the log once more.
 func (s *stream) reopen() error {
-	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), ConnectTimeout)
 	defer cancel()
 	stop := make(chan struct{})
 	defer close(stop)
@@ -121,11 +121,11 @@ func (s *stream) reopen() error {
 		}
 	}()
 	_ = s.connection().Close()
-	conn, checksummed, err := s.ask(ctx, s.dec.again())
+	conn, checksummed, err := s.ask(ctx, s.dec.Rewind())
 	if err != nil {
 		return fmt.Errorf("read a large transaction once more: %w", err)
 	}
-	s.dec.checksummed = checksummed
+	s.dec.Checksummed = checksummed
 	s.mu.Lock()
 	s.conn = conn
 	s.mu.Unlock()

@@ -11,43 +11,43 @@ import (
 
 // reread feeds a log as a server would give it: when the decoder asks for it once more, from its place. What is committed is
 // taken as a stream takes it.
-func reread(t *testing.T, d *decoder, events ...wire) (pieces []source.Batch, reads int) {
+func reread(t *testing.T, d *Decoder, events ...wire) (pieces []source.Batch, reads int) {
 	t.Helper()
-	take := func() error {
+	handle := func() error {
 		for {
-			b, ok := d.batch()
+			b, ok := d.NextBatch()
 			if !ok {
 				return nil
 			}
 			pieces = append(pieces, b)
 		}
 	}
-	d.more = take
+	d.Flush = handle
 	begun := 0 // where the transaction of the place ends
 	for reads = 1; ; reads++ {
 		err := func() error {
 			for i := begun; i < len(events); i++ {
-				at := d.position()
-				if err := d.packet(events[i]); err != nil {
+				at := d.Position()
+				if err := d.Decode(events[i]); err != nil {
 					return err
 				}
-				if d.position() != at {
+				if d.Position() != at {
 					begun = i + 1
 				}
-				if d.due() {
-					_ = take()
+				if d.BatchDue() {
+					_ = handle()
 				}
 			}
-			return take()
+			return handle()
 		}()
-		if !errors.Is(err, errCommitted) {
+		if !errors.Is(err, ErrRewind) {
 			if err != nil {
 				t.Fatal(err)
 			}
 			return pieces, reads
 		}
-		_ = take()
-		d.again()
+		_ = handle()
+		d.Rewind()
 	}
 }
 
@@ -56,36 +56,36 @@ func reread(t *testing.T, d *decoder, events ...wire) (pieces []source.Batch, re
 func TestDecodeReadsTwice(t *testing.T) {
 	t.Parallel()
 	const many = 4000
-	for name, at := range map[string]place{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
+	for name, at := range map[string]Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		for _, packed := range []bool{false, true} {
-			if packed && at.mariadb {
+			if packed && at.MariaDB {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s, compressed %v", name, packed), func(t *testing.T) {
 				t.Parallel()
-				l := &binlog{pos: 4, seconds: 1_796_042_000}
+				l := &Log{Offset: 4, Timestamp: 1_796_042_000}
 				number := uint64(10)
 				transaction := func(end string, body func() []wire) (events []wire) {
 					number++
 					switch {
-					case at.mariadb:
-						events = append(events, l.mariaGTID(0, number, 0))
-					case at.byGTID:
-						events = append(events, l.gtid(serverA, number))
+					case at.MariaDB:
+						events = append(events, l.MariaDBGTID(0, number, 0))
+					case at.ByGTID:
+						events = append(events, l.GTID(serverA, number))
 					default:
-						events = append(events, l.anonymous())
+						events = append(events, l.AnonymousGTID())
 					}
 					inner := l
 					if packed {
-						inner = &binlog{}
+						inner = &Log{}
 					}
-					all := []wire{inner.query("BEGIN"), inner.outbox()}
+					all := []wire{inner.query("BEGIN"), inner.OutboxMap()}
 					keep := l
 					l = inner
 					all = append(all, body()...)
 					l = keep
 					if end == "" {
-						all = append(all, inner.xid())
+						all = append(all, inner.XID())
 					} else {
 						all = append(all, inner.query(end))
 					}
@@ -96,7 +96,7 @@ func TestDecodeReadsTwice(t *testing.T) {
 				}
 				fill := func(from, to uint64) (events []wire) {
 					for id := from; id < to; id++ {
-						events = append(events, l.row(id))
+						events = append(events, l.OutboxInsert(id))
 					}
 					return events
 				}
@@ -155,8 +155,8 @@ func TestDecodeReadsTwice(t *testing.T) {
 				if next != 5002 {
 					t.Errorf("the last row is %d", next-1)
 				}
-				if last := pieces[len(pieces)-1]; last.Position != d.position() {
-					t.Errorf("place %s, want %s", last.Position, d.position())
+				if last := pieces[len(pieces)-1]; last.Position != d.Position() {
+					t.Errorf("place %s, want %s", last.Position, d.Position())
 				}
 			})
 		}
@@ -169,7 +169,7 @@ func TestDecodeReadsTwiceForNothing(t *testing.T) {
 	s, d := newScript(byGTID), testDecoder(byGTID)
 	d.hold = 1
 	s.begin(0)
-	s.add(s.query("BEGIN"), s.outbox(), s.query("SAVEPOINT a"), s.row(1), s.row(2), s.query("ROLLBACK TO a"), s.xid())
+	s.add(s.query("BEGIN"), s.OutboxMap(), s.query("SAVEPOINT a"), s.OutboxInsert(1), s.OutboxInsert(2), s.query("ROLLBACK TO a"), s.XID())
 	s.plain(3)
 	s.plain(4)
 	pieces, reads := reread(t, d, s.from(t, byGTID)...)
@@ -181,26 +181,26 @@ func TestDecodeReadsTwiceForNothing(t *testing.T) {
 // What is read once more must be what was read.
 func TestDecodeReadsTwiceTheSame(t *testing.T) {
 	t.Parallel()
-	for name, second := range map[string]func(l *binlog) []wire{
-		"another transaction": func(l *binlog) []wire { return []wire{l.gtid(serverA, 12), l.query("BEGIN")} },
-		"rolled back": func(l *binlog) []wire {
-			return []wire{l.gtid(serverA, 11), l.query("BEGIN"), l.outbox(), l.row(1), l.row(2), l.query("ROLLBACK")}
+	for name, second := range map[string]func(l *Log) []wire{
+		"another transaction": func(l *Log) []wire { return []wire{l.GTID(serverA, 12), l.query("BEGIN")} },
+		"rolled back": func(l *Log) []wire {
+			return []wire{l.GTID(serverA, 11), l.query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.OutboxInsert(2), l.query("ROLLBACK")}
 		},
-		"fewer rows": func(l *binlog) []wire {
-			return []wire{l.gtid(serverA, 11), l.query("BEGIN"), l.outbox(), l.row(1), l.xid()}
+		"fewer rows": func(l *Log) []wire {
+			return []wire{l.GTID(serverA, 11), l.query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID()}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := &binlog{pos: 4, seconds: uint32(time.Now().Unix())}
+			l := &Log{Offset: 4, Timestamp: uint32(time.Now().Unix())}
 			d := testDecoder(byGTID)
 			d.hold = 1
-			err := feed(d, l.gtid(serverA, 11), l.query("BEGIN"), l.outbox(), l.row(1), l.row(2), l.xid())
-			if !errors.Is(err, errCommitted) {
+			err := feed(d, l.GTID(serverA, 11), l.query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.OutboxInsert(2), l.XID())
+			if !errors.Is(err, ErrRewind) {
 				t.Fatal(err)
 			}
-			d.again()
-			if err := feed(d, second(l)...); err == nil || errors.Is(err, errCommitted) {
+			d.Rewind()
+			if err := feed(d, second(l)...); err == nil || errors.Is(err, ErrRewind) {
 				t.Errorf("passes with %v", err)
 			}
 		})

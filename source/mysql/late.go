@@ -11,20 +11,20 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// late holds the keys of rows that were committed after a snapshot's place and
+// lateRows holds the keys of rows that were committed after a snapshot's place and
 // stand before its end: those of transactions that were open when it was taken. They
 // are few where the order is that of the commits, and none but them need be known.
-type late struct {
+type lateRows struct {
 	rows     map[snapshot.Fingerprint]struct{}
 	overflow bool // there are more than lateMax
 }
 
-// lateMax bounds the memory. Only an order of the operator's own, or one of
+// maxLateRows bounds the memory. Only an order of the operator's own, or one of
 // random keys, may reach it.
-const lateMax = 1 << 20
+const maxLateRows = 1 << 20
 
-// repeats tells what may come twice because of it.
-func (l *late) repeats() string {
+// possibleDuplicates tells what may come twice because of it.
+func (l *lateRows) possibleDuplicates() string {
 	if l.overflow {
 		return fmt.Sprintf("rows that were committed since the snapshot was taken, except %d of them, and what was delivered and not saved", len(l.rows))
 	}
@@ -33,30 +33,30 @@ func (l *late) repeats() string {
 
 // lateTable says what tells one row of a table from another, and where its order ends.
 type lateTable struct {
-	name   TableName
-	key    []describedColumn
-	first  string                  // column that the order begins with; "" when it is another expression
-	beyond func(value []byte) bool // whether a value of it lies behind the snapshot's end
+	name        TableName
+	key         []ColumnDefinition
+	firstColumn string                  // column that the order begins with; "" when it is another expression
+	afterEnd    func(value []byte) bool // whether a value of it lies behind the snapshot's end
 }
 
 // readLate reads the log from a snapshot's place to end.
-func (s *Source) readLate(ctx context.Context, st start, end logPlace) (*late, error) {
-	l := &late{rows: map[snapshot.Fingerprint]struct{}{}}
+func (s *Source) readLate(ctx context.Context, st Start, end Coordinates__b) (*lateRows, error) {
+	l := &lateRows{rows: map[snapshot.Fingerprint]struct{}{}}
 	tables := map[TableName]*lateTable{}
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	for _, t := range st.at.snapshot.Tables {
 		known, err := s.lateTable(ctx, q, t)
 		if err != nil {
 			return nil, err
 		}
-		tables[s.server.logged(known.name)] = known
+		tables[s.server.BinlogName(known.name)] = known
 	}
-	st.at = st.at.reading(nil)
-	err = s.walk(ctx, st, end, func(t walked) error {
+	st.at = st.at.WithSnapshot(nil)
+	err = s.walk(ctx, st, end, func(t committedRows) error {
 		for _, r := range t.rows {
 			if known := tables[TableName{r.Table.Schema, r.Table.Name}]; known != nil {
 				if err := l.add(known, r); err != nil {
@@ -72,7 +72,7 @@ func (s *Source) readLate(ctx context.Context, st start, end logPlace) (*late, e
 	return l, nil
 }
 
-func (s *Source) lateTable(ctx context.Context, q *session, c snapshot.Table) (*lateTable, error) {
+func (s *Source) lateTable(ctx context.Context, q *Session, c snapshot.Table) (*lateTable, error) {
 	t := TableName{c.Schema, c.Name}
 	columns, key, err := s.keyed(ctx, q, t)
 	if err != nil {
@@ -80,9 +80,9 @@ func (s *Source) lateTable(ctx context.Context, q *session, c snapshot.Table) (*
 	}
 	known := &lateTable{name: t, key: key}
 	for _, column := range columns {
-		if by := c.Order[0]; by == quote(column.name) || by == column.name {
-			if known.beyond = column.beyond(c.Through[0]); known.beyond != nil {
-				known.first = column.name
+		if by := c.Order[0]; by == QuoteName(column.name) || by == column.name {
+			if known.afterEnd = column.beyond(c.Through[0]); known.afterEnd != nil {
+				known.firstColumn = column.name
 			}
 		}
 	}
@@ -90,8 +90,8 @@ func (s *Source) lateTable(ctx context.Context, q *session, c snapshot.Table) (*
 }
 
 // beyond compares with a snapshot's end what can be compared outside of the server; else nil.
-func (d describedColumn) beyond(end string) func([]byte) bool {
-	if d.integer() && d.dataType != "decimal" && !strings.Contains(d.columnType, "unsigned") {
+func (d ColumnDefinition) beyond(end string) func([]byte) bool {
+	if d.IsInteger() && d.dataType != "decimal" && !strings.Contains(d.columnType, "unsigned") {
 		last, err := strconv.ParseInt(end, 10, 64)
 		if err != nil {
 			return nil
@@ -101,7 +101,7 @@ func (d describedColumn) beyond(end string) func([]byte) bool {
 			return err == nil && n > last
 		}
 	}
-	if d.integer() && d.dataType != "decimal" {
+	if d.IsInteger() && d.dataType != "decimal" {
 		last, err := strconv.ParseUint(end, 10, 64)
 		if err != nil {
 			return nil
@@ -113,7 +113,7 @@ func (d describedColumn) beyond(end string) func([]byte) bool {
 	}
 	const layout = "2006-01-02 15:04:05.999999"
 	last, err := time.Parse(layout, strings.Trim(end, "'"))
-	if !d.time() || err != nil {
+	if !d.IsTimestamp() || err != nil {
 		return nil
 	}
 	return func(b []byte) bool {
@@ -122,13 +122,13 @@ func (d describedColumn) beyond(end string) func([]byte) bool {
 	}
 }
 
-func (l *late) add(t *lateTable, r source.Row) error {
-	if t.first != "" {
-		if i := r.Table.Column(t.first); i >= 0 && r.Values[i].State == source.Present && t.beyond(r.Values[i].Data) {
+func (l *lateRows) add(t *lateTable, r source.Row) error {
+	if t.firstColumn != "" {
+		if i := r.Table.Column(t.firstColumn); i >= 0 && r.Values[i].State == source.Present && t.afterEnd(r.Values[i].Data) {
 			return nil
 		}
 	}
-	if len(l.rows) >= lateMax {
+	if len(l.rows) >= maxLateRows {
 		l.overflow = true
 		return nil
 	}
@@ -147,7 +147,7 @@ func (l *late) add(t *lateTable, r source.Row) error {
 	return nil
 }
 
-func (l *late) has(t TableName, key [][]byte) bool {
+func (l *lateRows) has(t TableName, key [][]byte) bool {
 	_, ok := l.rows[snapshot.FingerprintOf(t.Schema, t.Name, key)]
 	return ok
 }

@@ -20,7 +20,7 @@ import (
 // connection: it watches for the server's end of it and asks every leasePing.
 // The server ends the session of a frozen holder by itself (wait_timeout).
 type lease struct {
-	session *session
+	session *Session
 	server  string       // its identity
 	galera  bool         // it is a Galera node
 	writes  atomic.Bool  // it has taken writes
@@ -42,7 +42,7 @@ func (s *Source) lockName() string {
 // standby holds nothing on the server.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	s.held, s.lease = "", nil
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -50,14 +50,14 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	defer func() {
 		if !held {
 			s.held = ""
-			q.close()
+			q.Disconnect()
 		}
 	}()
 	s.held = q.addr
 	if err := s.examine(ctx, q); err != nil {
 		return nil, err
 	}
-	if _, err := q.query(ctx, leaseSettings); err != nil {
+	if _, err := q.Query(ctx, leaseSettings); err != nil {
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
 	}
 	var seen string
@@ -86,36 +86,36 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 
 // tryLock takes the lock and returns when it was requested, or names its holder. In a multi-primary cluster each
 // instance locks its own node and then checks the others, so of two that race, at least one backs off.
-func (s *Source) tryLock(ctx context.Context, q *session) (holder string, sent time.Time, err error) {
+func (s *Source) tryLock(ctx context.Context, q *Session) (holder string, sent time.Time, err error) {
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
 	if holder = s.holderElsewhere(ctx); holder == "" {
 		sent = time.Now()
-		got, err := q.soon(ctx, "SELECT GET_LOCK(?, 0)", s.lockName())
+		got, err := q.queryPromptly(ctx, "SELECT GET_LOCK(?, 0)", s.lockName())
 		if err != nil {
 			return "", sent, err
 		}
 		if got != "1" {
-			id, err := q.soon(ctx, "SELECT IS_USED_LOCK(?)", s.lockName())
+			id, err := q.queryPromptly(ctx, "SELECT IS_USED_LOCK(?)", s.lockName())
 			return "connection " + id, sent, err
 		}
 		if holder = s.holderElsewhere(ctx); holder == "" {
 			return "", sent, ctx.Err()
 		}
 	}
-	_, err = q.soon(ctx, "SELECT RELEASE_LOCK(?)", s.lockName()) // also keeps a standby's session alive
+	_, err = q.queryPromptly(ctx, "SELECT RELEASE_LOCK(?)", s.lockName()) // also keeps a standby's session alive
 	return holder, sent, err
 }
 
-// soon is value for a server that may be gone: a host that died never answers.
-func (q *session) soon(ctx context.Context, statement string, args ...any) (string, error) {
+// queryPromptly is value for a server that may be gone: a host that died never answers.
+func (q *Session) queryPromptly(ctx context.Context, statement string, args ...any) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
 	defer cancel()
-	return q.value(ctx, statement, args...)
+	return q.QueryValue(ctx, statement, args...)
 }
 
-func newLease(q *session, server *server, sent time.Time) *lease {
+func newLease(q *Session, server *Server, sent time.Time) *lease {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &lease{session: q, server: server.identity, galera: server.cluster.galera != "", epoch: sent, done: make(chan struct{}), cancel: cancel}
+	l := &lease{session: q, server: server.identity, galera: server.cluster.GaleraUUID != "", epoch: sent, done: make(chan struct{}), cancel: cancel}
 	l.writes.Store(!server.readOnly)
 	l.ended.Go(func() {
 		defer close(l.done)
@@ -126,19 +126,19 @@ func newLease(q *session, server *server, sent time.Time) *lease {
 
 // keep returns when the lease can't be vouched for any more.
 func (l *lease) keep(ctx context.Context) {
-	defer l.session.close()
+	defer l.session.Disconnect()
 	for {
 		if !l.listen(ctx) {
 			return
 		}
 		sent := time.Now()
 		ask, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
-		readOnly, err := l.session.readOnly(ask)
+		readOnly, err := l.session.IsReadOnly(ask)
 		if err == nil && l.galera {
-			_, err = l.session.cluster(ask)
+			_, err = l.session.Cluster(ask)
 		}
 		cancel()
-		if errors.Is(err, errNotReady) {
+		if errors.Is(err, ErrNotReady) {
 			l.session.source.log.Warn("giving up the lease", zap.Error(err))
 		}
 		if err != nil {
@@ -186,7 +186,7 @@ func (s *Source) checkLease() error {
 	if s.lease == nil {
 		return nil
 	}
-	err := s.server.mustLog()
+	err := s.server.RequireLogging()
 	switch {
 	case s.server.identity != s.lease.server:
 		err = fmt.Errorf("%s leads to another server (%s) than the one the lease was taken on (%s)", s.held, s.server.identity, s.lease.server)

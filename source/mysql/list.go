@@ -20,13 +20,13 @@ const (
 )
 
 // List implements source.Lister. All tables are read in one view.
-func (s *Source) List(ctx context.Context, what source.Listing, take func([]source.Listed) error) error {
-	q, err := s.connect(ctx)
+func (s *Source) List(ctx context.Context, what source.Listing, handle func([]source.Listed) error) error {
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	s.server, err = s.ask(ctx, q)
-	q.close()
+	q.Disconnect()
 	if err != nil {
 		return err
 	}
@@ -36,14 +36,14 @@ func (s *Source) List(ctx context.Context, what source.Listing, take func([]sour
 	}
 	defer func() { _ = v.Close() }()
 	for _, t := range s.cfg.Tables {
-		if err := s.list(ctx, v.session, t, what, take); err != nil {
+		if err := s.list(ctx, v.Session, t, what, handle); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *Source) list(ctx context.Context, q *session, t TableName, what source.Listing, take func([]source.Listed) error) error {
+func (s *Source) list(ctx context.Context, q *Session, t TableName, what source.Listing, handle func([]source.Listed) error) error {
 	columns, err := describe(ctx, q, t)
 	if err != nil {
 		return err
@@ -51,17 +51,17 @@ func (s *Source) list(ctx context.Context, q *session, t TableName, what source.
 	if len(columns) == 0 {
 		return fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the account may not read it", t)
 	}
-	l := lister{table: s.server.tableOf(s.server.logged(t), columns), take: take}
+	l := lister{table: s.server.SourceTable(s.server.BinlogName(t), columns), take: handle}
 	id, made, err := what.Columns(l.table)
 	if err != nil {
 		return err
 	}
-	made = madeColumn(columns, made)
+	made = createdColumn(columns, made)
 	at := "NULL"
 	if made != "" {
-		at = fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", quote(made))
+		at = fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", QuoteName(made))
 	}
-	where, err := listedWhere(what, id, made, t)
+	where, err := listCondition(what, id, made, t)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (s *Source) list(ctx context.Context, q *session, t TableName, what source.
 		list[i] = c.selected()
 	}
 	query := fmt.Sprintf("SELECT %s, %s FROM %s%s", strings.Join(list, ", "), at, t, where)
-	err = q.textRows(ctx, query, func(_ []resultColumn, row [][]byte) error { return l.row(row) })
+	err = q.QueryRows(ctx, query, func(_ []ResultColumn, row [][]byte) error { return l.row(row) })
 	if err != nil {
 		return s.explainList(t, err)
 	}
@@ -79,8 +79,8 @@ func (s *Source) list(ctx context.Context, q *session, t TableName, what source.
 
 func (s *Source) explainList(t TableName, err error) error {
 	err = s.explain(err)
-	if code := errorCode(err); code == 1142 || code == 1143 {
-		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), cause(err), "the account may not read %s", t)
+	if code := ErrorCode(err); code == 1142 || code == 1143 {
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), ServerCause(err), "the account may not read %s", t)
 	}
 	return fmt.Errorf("read the rows of %s: %w", t, err)
 }
@@ -90,8 +90,8 @@ var (
 	hexBytes    = regexp.MustCompile(`^0x([0-9a-fA-F]{2})+$`)
 )
 
-// listedWhere is the condition on the rows. The session's time zone is UTC.
-func listedWhere(what source.Listing, id, made string, t TableName) (string, error) {
+// listCondition is the condition on the rows. The session's time zone is UTC.
+func listCondition(what source.Listing, id, made string, t TableName) (string, error) {
 	if made == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
 		return "", fault.Config(fault.CodeConfig, "leave --since and --until out; or bound the rows with --from-id and --to-id, where ids rise; or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
 			"table %s has no column that tells when a row was made", t)
@@ -102,9 +102,9 @@ func listedWhere(what source.Listing, id, made string, t TableName) (string, err
 		case value == "":
 			return
 		case !plainNumber.MatchString(value) && !hexBytes.MatchString(value):
-			value = quoteText([]byte(value))
+			value = QuoteString([]byte(value))
 		}
-		all = append(all, quote(column)+" "+operator+" "+value)
+		all = append(all, QuoteName(column)+" "+operator+" "+value)
 	}
 	text := func(t time.Time) string {
 		if t.IsZero() {
@@ -122,11 +122,11 @@ func listedWhere(what source.Listing, id, made string, t TableName) (string, err
 	return " WHERE " + strings.Join(all, " AND "), nil
 }
 
-// madeColumn is the column asked for, as far as it holds a time, or the one of the usual name; or "".
-func madeColumn(columns []describedColumn, asked string) string {
+// createdColumn is the column asked for, as far as it holds a time, or the one of the usual name; or "".
+func createdColumn(columns []ColumnDefinition, asked string) string {
 	var times []string
 	for _, c := range columns {
-		if c.time() {
+		if c.IsTimestamp() {
 			times = append(times, c.name)
 			if c.name == asked {
 				return asked
@@ -184,23 +184,23 @@ func (l *lister) flush() error {
 
 // Mark implements source.Lister. Without GTIDs it asks for a right that only a replica has, and gives none without it.
 func (s *Source) Mark(ctx context.Context) (string, error) {
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	if s.server, err = s.ask(ctx, q); err != nil {
 		return "", err
 	}
-	end, err := s.status(ctx, q)
-	if fault.Is(err, fault.CodeGrantMissing) && !s.server.mariadb && s.server.gtids {
-		end.gtids, err = q.value(ctx, "SELECT @@global.gtid_executed")
+	end, err := s.BinlogStatus(ctx, q)
+	if fault.Is(err, fault.CodeGrantMissing) && !s.server.MariaDB && s.server.GTIDMode {
+		end.GTIDs, err = q.QueryValue(ctx, "SELECT @@global.gtid_executed")
 	}
 	if err != nil {
 		return "", err
 	}
-	mark := place{mariadb: s.server.mariadb, byGTID: s.server.gtids, uuid: s.server.uuid, file: end.file, pos: end.pos, gtids: oneLine(end.gtids)}
-	return string(mark.position()), nil
+	mark := Position{MariaDB: s.server.MariaDB, ByGTID: s.server.GTIDMode, ServerUUID: s.server.UUID, File: end.file, Offset: end.Offset, GTIDs: stripNewlines(end.GTIDs)}
+	return string(mark.Encode()), nil
 }
 
 // Passed implements source.Lister.
@@ -208,21 +208,21 @@ func (s *Source) Passed(at source.Position, mark string) (bool, error) {
 	if _, joining := snapshot.PairOf(at); joining {
 		return false, nil
 	}
-	p, err := parsePlace(at)
+	p, err := Parse(at)
 	if err != nil || p.snapshot != nil {
 		return false, err
 	}
-	end, err := parsePlace(source.Position(mark))
-	if err != nil || end.mariadb != p.mariadb {
+	end, err := Parse(source.Position(mark))
+	if err != nil || end.MariaDB != p.MariaDB {
 		return false, err
 	}
-	have, _ := p.set() // parsePlace has validated both
-	want, _ := end.set()
-	if !p.mariadb && p.byGTID && end.byGTID {
+	have, _ := p.GTIDSet() // parsePlace has validated both
+	want, _ := end.GTIDSet()
+	if !p.MariaDB && p.ByGTID && end.ByGTID {
 		return have.Contain(want), nil
 	}
-	if p.mariadb && !have.Contain(want) { // after a failover the file may be the former primary's
+	if p.MariaDB && !have.Contain(want) { // after a failover the file may be the former primary's
 		return false, nil
 	}
-	return end.file != "" && !(logPlace{p.file, p.pos}).before(logPlace{end.file, end.pos}), nil
+	return end.File != "" && !(Coordinates__b{p.File, p.Offset}).Before(Coordinates__b{end.File, end.Offset}), nil
 }

@@ -25,117 +25,117 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	if _, joining := snapshot.PairOf(held); joining {
 		return "", errJoining
 	}
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	if s.server, err = s.ask(ctx, q); err != nil {
 		return "", err
 	}
-	at, err := s.locate(ctx, q, strings.TrimSpace(text))
-	if errors.Is(err, errNoPlace) {
+	at, err := s.Resolve(ctx, q, strings.TrimSpace(text))
+	if errors.Is(err, ErrUnrecognized) {
 		return "", fault.Config(fault.CodeConfig, "give it as `outboxd checkpoint show` prints it, as a set of GTIDs (MySQL with GTIDs), as FILE:OFFSET (MySQL without GTIDs, MariaDB), or as oldest", err, "%q names no place", text)
 	}
 	if err != nil {
 		return "", err
 	}
-	if now, err := parsePlace(held); err == nil && now.snapshot != nil && at.snapshot == nil {
+	if now, err := Parse(held); err == nil && now.snapshot != nil && at.snapshot == nil {
 		return "", fault.Config(fault.CodeStartChoice, "let the snapshot end first; or, to leave out its rest, run `outboxd checkpoint delete` before", nil,
 			"a first snapshot is under way, and that place is without it")
 	}
-	if _, err := s.judge(ctx, q, at); err != nil {
+	if _, err := s.Validate(ctx, q, at); err != nil {
 		return "", err
 	}
-	return at.position(), nil
+	return at.Encode(), nil
 }
 
 // errJoining refuses one place for tables that stand at two.
 var errJoining = fault.Config(fault.CodeStartChoice, "let that end first; or take the new tables out of OUTBOXD_TABLES, and start it once", nil,
 	"new tables are being taken in, and that place is without what is left of them")
 
-var errNoPlace = errors.New("no place is told in this form")
+var ErrUnrecognized = errors.New("no place is told in this form")
 
-func (s *Source) locate(ctx context.Context, q *session, text string) (place, error) {
+func (s *Source) Resolve(ctx context.Context, q *Session, text string) (Position, error) {
 	if source.Position(text).Kind() != "" {
-		at, err := parsePlace(source.Position(text))
+		at, err := Parse(source.Position(text))
 		if err != nil {
-			err = errors.Join(errNoPlace, err)
+			err = errors.Join(ErrUnrecognized, err)
 		}
 		return at, err
 	}
-	at, err := s.blank(q)
+	at, err := s.Template(q)
 	if err != nil {
 		return at, err
 	}
 	if text == oldest {
-		logs, err := s.logs(ctx, q)
+		logs, err := s.BinlogFiles(ctx, q)
 		if err != nil {
 			return at, err
 		}
-		at.file, at.pos = logs[0].name, 4
-		if at.byGTID && !at.mariadb {
-			at.gtids, err = q.value(ctx, "SELECT @@global.gtid_purged")
-			at.gtids = oneLine(at.gtids)
+		at.File, at.Offset = logs[0].name, 4
+		if at.ByGTID && !at.MariaDB {
+			at.GTIDs, err = q.QueryValue(ctx, "SELECT @@global.gtid_purged")
+			at.GTIDs = stripNewlines(at.GTIDs)
 			return at, err
 		}
-		return s.inFile(ctx, q, at)
+		return s.withGTIDs(ctx, q, at)
 	}
-	if at.byGTID && !at.mariadb {
-		at.gtids = text
-		set, err := at.set()
+	if at.ByGTID && !at.MariaDB {
+		at.GTIDs = text
+		set, err := at.GTIDSet()
 		if err != nil || set.IsEmpty() {
-			return at, errors.Join(errNoPlace, err)
+			return at, errors.Join(ErrUnrecognized, err)
 		}
-		at.gtids = set.String()
+		at.GTIDs = set.String()
 		return at, nil
 	}
 	i := strings.LastIndexByte(text, ':')
 	if i < 1 {
-		return at, errNoPlace
+		return at, ErrUnrecognized
 	}
-	at.file = text[:i]
-	if at.pos, err = strconv.ParseUint(text[i+1:], 10, 64); err != nil || at.pos < 4 {
-		return at, errors.Join(errNoPlace, err)
+	at.File = text[:i]
+	if at.Offset, err = strconv.ParseUint(text[i+1:], 10, 64); err != nil || at.Offset < 4 {
+		return at, errors.Join(ErrUnrecognized, err)
 	}
-	return s.inFile(ctx, q, at)
+	return s.withGTIDs(ctx, q, at)
 }
 
-// inFile completes a place in a file: MariaDB tells the GTIDs there.
-func (s *Source) inFile(ctx context.Context, q *session, at place) (place, error) {
-	if !at.mariadb {
+// withGTIDs completes a place in a file: MariaDB tells the GTIDs there.
+func (s *Source) withGTIDs(ctx context.Context, q *Session, at Position) (Position, error) {
+	if !at.MariaDB {
 		return at, nil
 	}
-	text, err := s.gtidsAt(ctx, q, at)
-	if errors.Is(err, errNoSuchPlace) {
-		return at, fault.Config(fault.CodeConfig, "give the end of a transaction, as SHOW BINLOG EVENTS tells it", nil, "the server has no transaction that ends at %s:%d", at.file, at.pos)
+	text, err := s.GTIDsAt(ctx, q, at)
+	if errors.Is(err, ErrInvalidOffset) {
+		return at, fault.Config(fault.CodeConfig, "give the end of a transaction, as SHOW BINLOG EVENTS tells it", nil, "the server has no transaction that ends at %s:%d", at.File, at.Offset)
 	}
 	if err != nil {
 		return at, err
 	}
-	at.gtids = oneLine(text)
-	set, err := at.set()
+	at.GTIDs = stripNewlines(text)
+	set, err := at.GTIDSet()
 	if err != nil {
 		return at, fmt.Errorf("read the server's GTIDs: %w", err)
 	}
-	at.gtids = set.String()
+	at.GTIDs = set.String()
 	return at, nil
 }
 
 // Coordinates are what every other reader of the log takes for a place: file and offset, and the set of
 // GTIDs where there is one. A place that needs more than them is refused.
 func Coordinates(pos source.Position) (file string, offset uint64, gtids string, err error) {
-	p, err := parsePlace(pos)
+	p, err := Parse(pos)
 	switch {
 	case err != nil:
 		return "", 0, "", err
 	case p.snapshot != nil:
 		err = fault.Config(fault.CodeStartChoice, "let the snapshot end first", nil, "a first snapshot is under way")
-	case p.heldFile != "":
+	case p.XAFile != "":
 		err = fault.Config(fault.CodeWrongState, "end it with XA COMMIT or XA ROLLBACK (XA RECOVER lists it), let outboxd run for a moment, and try again", nil,
-			"the rows of an XA transaction that is prepared since %s:%d are still to come, and no other reader would go back for them", p.heldFile, p.heldPos)
-	case p.file == "":
+			"the rows of an XA transaction that is prepared since %s:%d are still to come, and no other reader would go back for them", p.XAFile, p.XAOffset)
+	case p.File == "":
 		err = fault.Config(fault.CodeWrongState, "let the reader before go on from its own place: nothing was read since that was taken over", nil, "the place has no file and offset yet")
 	}
-	return p.file, p.pos, p.gtids, err
+	return p.File, p.Offset, p.GTIDs, err
 }

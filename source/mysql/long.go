@@ -9,47 +9,47 @@ import (
 	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
-// beginning is more than what stands before the rows in a rows event.
-const beginning = 4 << 10
+// PrefixSize is more than what stands before the rows in a rows event.
+const PrefixSize = 4 << 10
 
-// needs reports whether more of an event is wanted than its beginning b. A row of another table may be larger than our memory.
-func (d *decoder) needs(b []byte) bool {
-	switch header(b).kind {
-	case eventWriteRows, eventWriteRowsV1, eventWriteRowsCompressed, eventWriteRowsCompressedV2:
-		c := cutter{b: b[headerBytes:]}
-		return d.tables[c.fixed(6)] != nil
-	case eventUpdateRows, eventUpdateRowsV1, eventUpdateRowsCompressed, eventUpdateRowsCompressedV2, eventPartialUpdateRows,
-		eventDeleteRows, eventDeleteRowsV1, eventDeleteRowsCompressed, eventDeleteRowsCompressedV2, eventRowsQuery, eventAnnotateRows,
-		eventBeginLoadQuery, eventAppendBlock, eventPartialRowData:
+// NeedsBody reports whether more of an event is wanted than its beginning b. A row of another table may be larger than our memory.
+func (d *Decoder) NeedsBody(b []byte) bool {
+	switch ParseHeader(b).Type {
+	case EventWriteRows, EventWriteRowsV1, EventWriteRowsCompressed, EventWriteRowsCompressedV2:
+		c := Reader{Data: b[HeaderSize:]}
+		return d.tables[c.Uint(6)] != nil
+	case EventUpdateRows, EventUpdateRowsV1, EventUpdateRowsCompressed, EventUpdateRowsCompressedV2, EventPartialUpdateRows,
+		EventDeleteRows, EventDeleteRowsV1, EventDeleteRowsCompressed, EventDeleteRowsCompressedV2, EventRowsQuery, EventAnnotateRows,
+		EventBeginLoadQuery, EventAppendBlock, EventPartialRowData:
 		return false
 	}
 	return true
 }
 
-// long is an event of more than one packet, as far as it has come.
-type long struct {
+// largeEvent is an event of more than one packet, as far as it has come.
+type largeEvent struct {
 	wanted bool   // all of it is
 	b      []byte // all, or its beginning, behind the byte that says what a packet is
 	size   int    // that came, with that byte
 	sum    uint32 // of what is not kept
 }
 
-// roomFor refuses what is too large to be held twice: as it came, and its values as text.
-func roomFor(size int64) error {
-	if size < maxPacket {
+// CheckMemory refuses what is too large to be held twice: as it came, and its values as text.
+func CheckMemory(size int64) error {
+	if size < MaxPacketSize {
 		return nil
 	}
 	return heaplimit.Check(2 * size)
 }
 
-func (l *long) add(b []byte) {
+func (l *largeEvent) add(b []byte) {
 	l.size += len(b)
 	if l.wanted {
 		l.b = append(l.b, b...)
 		return
 	}
 	if l.b == nil {
-		l.b, b = bytes.Clone(b[:beginning]), b[1:]
+		l.b, b = bytes.Clone(b[:PrefixSize]), b[1:]
 	}
 	l.sum = crc32.Update(l.sum, crc32.IEEETable, b)
 }
@@ -57,21 +57,21 @@ func (l *long) add(b []byte) {
 // piece takes a packet of an event that is longer than one.
 func (s *stream) piece(b []byte) error {
 	l := s.long
-	if l == nil && b[0] == 0 && header(b[1:]).kind == eventPayload {
+	if l == nil && b[0] == 0 && ParseHeader(b[1:]).Type == EventPayload {
 		return s.unpack(b[1:])
 	}
 	if l == nil {
-		l = &long{wanted: b[0] != 0 || s.dec.needs(b[1:])}
+		l = &largeEvent{wanted: b[0] != 0 || s.dec.NeedsBody(b[1:])}
 		if l.wanted && b[0] == 0 {
-			size := int64(header(b[1:]).size)
-			if err := roomFor(size); err != nil {
+			size := int64(ParseHeader(b[1:]).size)
+			if err := CheckMemory(size); err != nil {
 				return err
 			}
 			l.b = make([]byte, 0, size+1)
 		}
 		s.long = l
 	}
-	if l.add(b); len(b) == maxPacket {
+	if l.add(b); len(b) == MaxPacketSize {
 		return nil
 	}
 	s.long = nil
@@ -82,21 +82,21 @@ func (s *stream) piece(b []byte) error {
 	return s.placed(s.dec.passOver(l))
 }
 
-// residue is the CRC-32 of anything with its own CRC-32 behind it.
-const residue = 0x2144df1c
+// crcResidue is the CRC-32 of anything with its own CRC-32 behind it.
+const crcResidue = 0x2144df1c
 
 // passOver acts on a long event of which the beginning is enough.
-func (d *decoder) passOver(l *long) error {
-	e := header(l.b[1:])
+func (d *Decoder) passOver(l *largeEvent) error {
+	e := ParseHeader(l.b[1:])
 	if err := d.verify(e, l.size-1, l.sum); err != nil {
 		return err
 	}
-	e.body = l.b[1+headerBytes:]
-	return d.read(e)
+	e.body = l.b[1+HeaderSize:]
+	return d.DecodeEvent(e)
 }
 
-// arriving is an event that is read while its packets come.
-type arriving struct {
+// eventStream is an event that is read while its packets come.
+type eventStream struct {
 	await func() ([]byte, error) // gives the next one
 	b     []byte                 // of the one that is here: what is not read
 	ended bool                   // it is the last one
@@ -105,7 +105,7 @@ type arriving struct {
 }
 
 // Read implements io.Reader.
-func (a *arriving) Read(p []byte) (int, error) {
+func (a *eventStream) Read(p []byte) (int, error) {
 	for len(a.b) == 0 {
 		if a.ended {
 			return 0, io.EOF
@@ -114,7 +114,7 @@ func (a *arriving) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		a.b, a.ended, a.size, a.sum = b, len(b) < maxPacket, a.size+len(b), crc32.Update(a.sum, crc32.IEEETable, b)
+		a.b, a.ended, a.size, a.sum = b, len(b) < MaxPacketSize, a.size+len(b), crc32.Update(a.sum, crc32.IEEETable, b)
 	}
 	n := copy(p, a.b)
 	a.b = a.b[n:]
@@ -124,20 +124,20 @@ func (a *arriving) Read(p []byte) (int, error) {
 // unpack acts on a compressed transaction that is longer than a packet, of which b is the first. It is never here as a
 // whole: whoever wrote it, it may be larger than our memory.
 func (s *stream) unpack(b []byte) error {
-	if err := s.dec.more(); err != nil { // what stands before it
+	if err := s.dec.Flush(); err != nil { // what stands before it
 		return err
 	}
-	s.long, s.caughtUp = &long{}, false
+	s.long, s.caughtUp = &largeEvent{}, false
 	defer func() { s.long = nil }()
-	e := header(b)
-	rest := &arriving{await: s.await, b: b[beginning:], size: len(b), sum: crc32.ChecksumIEEE(b)}
-	length := int64(e.size) - beginning
-	if s.dec.checksummed {
-		length -= checksumBytes
+	e := ParseHeader(b)
+	rest := &eventStream{await: s.await, b: b[PrefixSize:], size: len(b), sum: crc32.ChecksumIEEE(b)}
+	length := int64(e.size) - PrefixSize
+	if s.dec.Checksummed {
+		length -= ChecksumSize
 	}
-	e.body, e.rest = b[headerBytes:beginning], io.LimitReader(rest, length)
-	err := s.dec.read(e)
-	if err == nil || errors.Is(err, errCommitted) {
+	e.body, e.rest = b[HeaderSize:PrefixSize], io.LimitReader(rest, length)
+	err := s.dec.DecodeEvent(e)
+	if err == nil || errors.Is(err, ErrRewind) {
 		if _, damage := io.Copy(io.Discard, rest); damage != nil {
 			return damage
 		}
@@ -149,12 +149,12 @@ func (s *stream) unpack(b []byte) error {
 }
 
 // verify judges an event that was not kept, by its size and the CRC-32 of all its bytes.
-func (d *decoder) verify(e event, size int, sum uint32) error {
+func (d *Decoder) verify(e Event, size int, sum uint32) error {
 	switch {
 	case int(e.size) != size:
-		return e.misfit(size)
-	case d.checksummed && sum != residue:
-		return e.damaged()
+		return e.sizeError(size)
+	case d.Checksummed && sum != crcResidue:
+		return e.checksumError()
 	}
 	return nil
 }

@@ -14,21 +14,21 @@ import (
 // Types that MariaDB alone has. UUID, INET6 and INET4 are BINARY to the log,
 // with the name of their type in information_schema alone.
 
-// hidden reports whether the log may show a UUID, INET6 or INET4 as this column.
-func (c *column) hidden() bool {
-	return c.kind == typeString && c.charset != nil && c.charset.binary && (c.meta == 16 || c.meta == 4)
+// mayBeMariaDBType reports whether the log may show a UUID, INET6 or INET4 as this column.
+func (c *Column) mayBeMariaDBType() bool {
+	return c.Type == TypeString && c.charset != nil && c.charset.binary && (c.meta == 16 || c.meta == 4)
 }
 
-// uncover makes the column one of the type that information_schema tells.
-func (c *column) uncover(dataType string) {
+// resolveMariaDBType makes the column one of the type that information_schema tells.
+func (c *Column) resolveMariaDBType(dataType string) {
 	switch dataType {
 	case "uuid", "inet6", "inet4":
-		c.as = dataType
+		c.mariaDBType = dataType
 	}
 }
 
-// appendAs prints the bytes of a UUID, INET6 or INET4.
-func appendAs(dst, b []byte, dataType string) []byte {
+// appendMariaDBType prints the bytes of a UUID, INET6 or INET4.
+func appendMariaDBType(dst, b []byte, dataType string) []byte {
 	switch {
 	case dataType == "uuid" && len(b) == 16:
 		for i, n := range [...]int{4, 2, 2, 2, 6} {
@@ -59,7 +59,7 @@ func appendINET4(dst, b []byte) []byte {
 // appendINET6 leaves the first of the longest runs of zeros out, and prints the
 // end of an IPv4 address in another form (Inet6::to_string in plugin/type_inet/sql_type_inet.cc).
 func appendINET6(dst, b []byte) []byte {
-	word := func(i int) uint64 { return be(b[2*i : 2*i+2]) }
+	word := func(i int) uint64 { return bigEndian(b[2*i : 2*i+2]) }
 	gap, length := 8, 0
 	for i := 0; i < 8; i++ {
 		n := 0
@@ -92,9 +92,9 @@ func appendINET6(dst, b []byte) []byte {
 
 var errCompressed = errors.New("compressed value is damaged")
 
-// uncompressed gives the value of a COMPRESSED column. A byte tells the method
+// decompressValue gives the value of a COMPRESSED column. A byte tells the method
 // and how many bytes of length follow (compress_zlib in sql/field_comp.cc).
-func uncompressed(b []byte) ([]byte, error) {
+func decompressValue(b []byte) ([]byte, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
@@ -105,7 +105,7 @@ func uncompressed(b []byte) ([]byte, error) {
 	case method&0x80 == 0 || n == 0 || n > 4 || len(b) < 1+n:
 		return nil, errCompressed
 	}
-	size, data := be(b[1:1+n]), bytes.NewReader(b[1+n:])
+	size, data := bigEndian(b[1:1+n]), bytes.NewReader(b[1+n:])
 	r := flate.NewReader(data)
 	if method&8 == 0 {
 		var err error
@@ -120,7 +120,7 @@ func uncompressed(b []byte) ([]byte, error) {
 
 // inflate reads exactly size bytes. What is claimed is not believed before it is there.
 func inflate(out *bytes.Buffer, r io.Reader, size uint64) error {
-	if err := roomFor(int64(min(size, 1<<31))); err != nil {
+	if err := CheckMemory(int64(min(size, 1<<31))); err != nil {
 		return err
 	}
 	n, err := out.ReadFrom(io.LimitReader(r, int64(min(size, 1<<31))+1))
@@ -133,40 +133,40 @@ func inflate(out *bytes.Buffer, r io.Reader, size uint64) error {
 	return nil
 }
 
-// inflater unpacks what log_bin_compress packs, event after event. The state of the
+// Inflater unpacks what log_bin_compress packs, event after event. The state of the
 // format is some 40 KB, which costs more to make than most events to unpack.
-type inflater struct {
-	packed bytes.Reader
-	zlib   io.ReadCloser
-	out    bytes.Buffer
+type Inflater struct {
+	compressed bytes.Reader
+	zlib       io.ReadCloser
+	out        bytes.Buffer
 }
 
-// decompress unpacks the body of an event. A byte tells how many bytes of
+// Decompress unpacks the body of an event. A byte tells how many bytes of
 // length follow (binlog_buf_uncompress in sql/log_event.cc). The result holds until the next call.
-func (i *inflater) decompress(b []byte) ([]byte, error) {
+func (i *Inflater) Decompress(b []byte) ([]byte, error) {
 	if len(b) == 0 {
-		return nil, errShort
+		return nil, ErrTruncated
 	}
 	n := int(b[0] & 7)
 	if b[0]&0x70 != 0 || n == 0 || n > 4 || len(b) < 1+n {
 		return nil, errCompressed
 	}
-	i.packed.Reset(b[1+n:])
+	i.compressed.Reset(b[1+n:])
 	var err error
 	if again, ok := i.zlib.(zlib.Resetter); ok {
-		err = again.Reset(&i.packed, nil)
+		err = again.Reset(&i.compressed, nil)
 	} else {
-		i.zlib, err = zlib.NewReader(&i.packed)
+		i.zlib, err = zlib.NewReader(&i.compressed)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
-	if i.out.Cap() > keptBytes {
+	if i.out.Cap() > maxRetainedBuffer {
 		i.out = bytes.Buffer{}
 	}
 	i.out.Reset()
-	err = inflate(&i.out, i.zlib, be(b[1:1+n]))
+	err = inflate(&i.out, i.zlib, bigEndian(b[1:1+n]))
 	return i.out.Bytes(), err
 }
 
-const keptBytes = 1 << 20 // of an inflater's memory
+const maxRetainedBuffer = 1 << 20 // of an inflater's memory

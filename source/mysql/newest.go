@@ -11,11 +11,11 @@ import (
 // Newest implements source.Sampler. The newest row is the last by the primary
 // key, which its index finds without reading the table; without one it is any row.
 func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	var rows []source.Row
 	for _, t := range s.cfg.Tables {
 		row, err := newest(ctx, q, t)
@@ -29,22 +29,22 @@ func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 	return rows, nil
 }
 
-func newest(ctx context.Context, q *session, t TableName) (source.Row, error) {
-	described, err := describe(ctx, q, t)
+func newest(ctx context.Context, q *Session, t TableName) (source.Row, error) {
+	definitions, err := describe(ctx, q, t)
 	if err != nil {
 		return source.Row{}, err
 	}
 	row := source.Row{Table: &source.Table{Schema: t.Schema, Name: t.Name}, Tx: &source.Tx{ID: "0-0-0"}}
 	var columns []string
-	for _, d := range described {
+	for _, d := range definitions {
 		row.Table.Columns = append(row.Table.Columns, source.Column{Name: d.name, Type: d.columnType, Kind: d.kind(), NotNull: d.notNull})
-		column := quote(d.name)
+		column := QuoteName(d.name)
 		if d.kind() != source.Bytes {
 			column = "CAST(" + column + " AS CHAR)"
 		}
 		columns = append(columns, column)
 	}
-	key, err := q.query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
+	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
 		return source.Row{}, err
@@ -55,13 +55,13 @@ func newest(ctx context.Context, q *session, t TableName) (source.Row, error) {
 		if err != nil {
 			return source.Row{}, err
 		}
-		order = append(order, quote(name)+" DESC")
+		order = append(order, QuoteName(name)+" DESC")
 	}
-	statement := fmt.Sprintf("SELECT %s FROM %s.%s", strings.Join(columns, ", "), quote(t.Schema), quote(t.Name))
+	statement := fmt.Sprintf("SELECT %s FROM %s.%s", strings.Join(columns, ", "), QuoteName(t.Schema), QuoteName(t.Name))
 	if len(order) > 0 {
 		statement += " ORDER BY " + strings.Join(order, ", ")
 	}
-	found, err := q.query(ctx, statement+" LIMIT 1")
+	found, err := q.Query(ctx, statement+" LIMIT 1")
 	if err != nil || found.RowNumber() == 0 {
 		return source.Row{}, err
 	}

@@ -12,8 +12,8 @@ import (
 // shortest digits that give the same number back (a FLOAT: at most six), in the plain form while
 // the point stands near them and the width allows, else with an exponent. All widths hold that.
 const (
-	floatDigits = 6  // FLT_DIG
-	plainPoint  = 15 // MAX_DECPT_FOR_F_FORMAT: how far the point may stand from the first digit in the plain form
+	floatDigits      = 6  // FLT_DIG
+	maxPlainExponent = 15 // MAX_DECPT_FOR_F_FORMAT: how far the point may stand from the first digit in the plain form
 
 	floatWidth  = 12 // MySQL's CAST of a FLOAT (MAX_FLOAT_STR_LENGTH)
 	doubleWidth = 24 // MySQL's CAST of a DOUBLE (MAX_DOUBLE_STR_LENGTH)
@@ -25,7 +25,7 @@ func floatingWidth(kind byte, mariadb bool) int {
 	switch {
 	case mariadb:
 		return wideWidth
-	case kind == typeFloat:
+	case kind == TypeFloat:
 		return floatWidth
 	}
 	return doubleWidth
@@ -39,7 +39,7 @@ func appendFloat(dst []byte, f float32, width int) []byte {
 	return appendFloating(dst, float64(f), floatDigits, width)
 }
 
-func appendFloating(dst []byte, f float64, most, width int) []byte {
+func appendFloating(dst []byte, f float64, maxDigits, width int) []byte {
 	if math.Signbit(f) {
 		dst = append(dst, '-')
 		f = -f
@@ -51,8 +51,8 @@ func appendFloating(dst []byte, f float64, most, width int) []byte {
 		return append(dst, '0')
 	}
 	var buf [32]byte
-	digits, point := significant(buf[:0], f, most)
-	if plain(len(digits), point, width) {
+	digits, point := significantDigits(buf[:0], f, maxDigits)
+	if usePlainNotation(len(digits), point, width) {
 		return appendPlain(dst, digits, point)
 	}
 	dst = append(dst, digits[0])
@@ -80,10 +80,10 @@ func appendFixed(dst []byte, f float64, digits int) []byte {
 	return dst
 }
 
-// significant gives f's digits without zeros at the end, at most so many (-1: the
+// significantDigits gives f's digits without zeros at the end, at most so many (-1: the
 // fewest that tell it from its neighbours), and where the point stands, counted from the first.
-func significant(buf []byte, f float64, most int) (digits []byte, point int) {
-	text := strconv.AppendFloat(buf, f, 'e', max(most-1, -1), 64) // d.ddde±dd
+func significantDigits(buf []byte, f float64, maxDigits int) (digits []byte, point int) {
+	text := strconv.AppendFloat(buf, f, 'e', max(maxDigits-1, -1), 64) // d.ddde±dd
 	digits = text[:0]
 	for i, c := range text {
 		if c == 'e' {
@@ -112,9 +112,9 @@ func exponent(text []byte) int {
 	return n
 }
 
-// plain is my_gcvt's choice of the form without an exponent.
-func plain(digits, point, width int) bool {
-	return plainLength(digits, point) <= width && point > -plainPoint && (point <= plainPoint || digits > point)
+// usePlainNotation is my_gcvt's choice of the form without an exponent.
+func usePlainNotation(digits, point, width int) bool {
+	return plainLength(digits, point) <= width && point > -maxPlainExponent && (point <= maxPlainExponent || digits > point)
 }
 
 func plainLength(digits, point int) int {
@@ -224,9 +224,9 @@ func appendDigits(dst []byte, v uint32, n int) []byte {
 	return append(dst, buf[:n]...)
 }
 
-func le24(b []byte) uint32 { return uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16 }
+func Uint24(b []byte) uint32 { return uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16 }
 
-func be(b []byte) uint64 {
+func bigEndian(b []byte) uint64 {
 	var v uint64
 	for _, c := range b {
 		v = v<<8 | uint64(c)

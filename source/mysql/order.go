@@ -26,18 +26,18 @@ type Snapshot struct {
 	Aggregate func(*source.Table) (columns []string, known bool)
 }
 
-// order is how the rows of a table are put in a row.
-type order struct {
+// rowOrder is how the rows of a table are put in a row.
+type rowOrder struct {
 	by []string // SQL expressions, ascending; the last ones are the key, so no two rows are alike
-	// alone is a condition of the order's truth: no two rows agree in these
+	// uniqueBy is a condition of the order's truth: no two rows agree in these
 	// columns. Empty: it holds anyway, or the operator answers for it.
-	alone []string
-	given bool // by OUTBOXD_SNAPSHOT_ORDER_BY
+	uniqueBy   []string
+	configured bool // by OUTBOXD_SNAPSHOT_ORDER_BY
 	// nullable is a time of creation that may be NULL, which then counts as the earliest.
 	nullable string
 }
 
-func (d describedColumn) integer() bool {
+func (d ColumnDefinition) IsInteger() bool {
 	switch d.dataType {
 	case "tinyint", "smallint", "mediumint", "int", "bigint":
 		return true
@@ -45,50 +45,52 @@ func (d describedColumn) integer() bool {
 	return d.dataType == "decimal" && d.scale == 0
 }
 
-func (d describedColumn) time() bool { return d.dataType == "datetime" || d.dataType == "timestamp" }
+func (d ColumnDefinition) IsTimestamp() bool {
+	return d.dataType == "datetime" || d.dataType == "timestamp"
+}
 
 // expression is the column as it is ordered by: an ENUM is compared by its label and ordered by its number.
-func (d describedColumn) expression() string {
+func (d ColumnDefinition) expression() string {
 	if d.dataType == "enum" || d.dataType == "set" {
-		return quote(d.name) + " + 0"
+		return QuoteName(d.name) + " + 0"
 	}
-	return quote(d.name)
+	return QuoteName(d.name)
 }
 
 // orderOf finds the order in which the rows of t were committed, as far as
 // one aggregate is concerned: an integer key, which is given in that order;
 // else the time of creation; else none, where no aggregate has two rows.
-func (s *Source) orderOf(ctx context.Context, q *session, t TableName) (order, error) {
+func (s *Source) orderOf(ctx context.Context, q *Session, t TableName) (rowOrder, error) {
 	columns, key, err := s.keyed(ctx, q, t)
 	if err != nil {
-		return order{}, err
+		return rowOrder{}, err
 	}
-	s.keys[s.server.logged(t)] = key
+	s.keys[s.server.BinlogName(t)] = key
 	if s.cfg.Snapshot.OrderBy != "" {
 		by, err := snapshot.ParseOrderBy(s.cfg.Snapshot.OrderBy, "'\"`")
 		if err != nil {
-			return order{}, fault.Config(fault.CodeConfig, "list SQL expressions in OUTBOXD_SNAPSHOT_ORDER_BY, separated by commas; the order is ascending", nil, "OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
+			return rowOrder{}, fault.Config(fault.CodeConfig, "list SQL expressions in OUTBOXD_SNAPSHOT_ORDER_BY, separated by commas; the order is ascending", nil, "OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
 		}
-		return order{by: with(by, key), given: true}, nil
+		return rowOrder{by: appendKey(by, key), configured: true}, nil
 	}
-	if i := onlyInteger(key); i >= 0 {
-		return order{by: with([]string{key[i].expression()}, key)}, nil
+	if i := integerKeyColumn(key); i >= 0 {
+		return rowOrder{by: appendKey([]string{key[i].expression()}, key)}, nil
 	}
 	aggregate, known := s.aggregate(t, columns)
 	if known && len(aggregate) == 0 { // each event is an aggregate of its own
-		return order{by: with(nil, key)}, nil
+		return rowOrder{by: appendKey(nil, key)}, nil
 	}
-	if at := created(columns); at != nil {
-		o := order{by: with([]string{at.expression()}, key), nullable: at.name}
+	if at := creationColumn(columns); at != nil {
+		o := rowOrder{by: appendKey([]string{at.expression()}, key), nullable: at.name}
 		if known {
-			o.alone = append(slices.Clone(aggregate), at.expression())
+			o.uniqueBy = append(slices.Clone(aggregate), at.expression())
 		}
 		return o, nil
 	}
 	if !known {
-		return order{}, s.noOrder(t, "it has no integer key and no time of creation, and its aggregates are named in the payload")
+		return rowOrder{}, s.noOrder(t, "it has no integer key and no time of creation, and its aggregates are named in the payload")
 	}
-	return order{by: with(nil, key), alone: aggregate}, nil
+	return rowOrder{by: appendKey(nil, key), uniqueBy: aggregate}, nil
 }
 
 func (s *Source) noOrder(t TableName, why string) error {
@@ -97,26 +99,26 @@ func (s *Source) noOrder(t TableName, why string) error {
 		"the rows of table %s can't be published in order: %s", t, why)
 }
 
-// onlyInteger is the key's integer when nothing but times stands beside it, as in a partitioned table; else -1.
-func onlyInteger(key []describedColumn) int {
+// integerKeyColumn is the key's integer when nothing but times stands beside it, as in a partitioned table; else -1.
+func integerKeyColumn(key []ColumnDefinition) int {
 	found := -1
 	for i, c := range key {
 		switch {
-		case c.integer() && found < 0:
+		case c.IsInteger() && found < 0:
 			found = i
-		case !c.time() && c.dataType != "date":
+		case !c.IsTimestamp() && c.dataType != "date":
 			return -1
 		}
 	}
 	return found
 }
 
-// created finds the column that says when a row was made.
-func created(columns []describedColumn) *describedColumn {
-	var times []*describedColumn
+// creationColumn finds the column that says when a row was made.
+func creationColumn(columns []ColumnDefinition) *ColumnDefinition {
+	var times []*ColumnDefinition
 	var names []string
 	for i := range columns {
-		if columns[i].time() {
+		if columns[i].IsTimestamp() {
 			times, names = append(times, &columns[i]), append(names, columns[i].name)
 		}
 	}
@@ -126,8 +128,8 @@ func created(columns []describedColumn) *describedColumn {
 	return nil
 }
 
-// with appends the key, which makes the order total.
-func with(by []string, key []describedColumn) []string {
+// appendKey appends the key, which makes the order total.
+func appendKey(by []string, key []ColumnDefinition) []string {
 	by = slices.Clone(by)
 	for _, c := range key {
 		if !slices.Contains(by, c.expression()) && !slices.Contains(by, c.name) {
@@ -139,28 +141,28 @@ func with(by []string, key []describedColumn) []string {
 
 // aggregate gives the columns that name a row's aggregate; none when each row
 // is one of its own. known is false when no column does.
-func (s *Source) aggregate(t TableName, columns []describedColumn) (quoted []string, known bool) {
+func (s *Source) aggregate(t TableName, columns []ColumnDefinition) (quoted []string, known bool) {
 	if s.cfg.Snapshot.Aggregate == nil {
 		return nil, false // not to be told from here: the order must be beyond doubt then
 	}
-	names, known := s.cfg.Snapshot.Aggregate(s.server.tableOf(t, columns))
+	names, known := s.cfg.Snapshot.Aggregate(s.server.SourceTable(t, columns))
 	for _, n := range names {
-		quoted = append(quoted, quote(n))
+		quoted = append(quoted, QuoteName(n))
 	}
 	return quoted, known
 }
 
-// tableOf is the table's shape as the log shows it.
-func (v *server) tableOf(t TableName, columns []describedColumn) *source.Table {
+// SourceTable is the table's shape as the log shows it.
+func (v *Server) SourceTable(t TableName, columns []ColumnDefinition) *source.Table {
 	table := &source.Table{Schema: t.Schema, Name: t.Name}
 	for _, c := range columns {
-		table.Columns = append(table.Columns, c.logged(v.mariadb))
+		table.Columns = append(table.Columns, c.SourceColumn(v.MariaDB))
 	}
 	return table
 }
 
-// logged is the column as the log shows it.
-func (d describedColumn) logged(mariadb bool) source.Column {
+// SourceColumn is the column as the log shows it.
+func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
 	column := source.Column{Name: d.name, Type: d.dataType, Kind: d.kind(), NotNull: d.notNull}
 	switch d.dataType {
 	case "decimal":
@@ -189,7 +191,7 @@ func (d describedColumn) logged(mariadb bool) source.Column {
 }
 
 // keyed reads a table's columns and those of its key: the primary one, or one as good.
-func (s *Source) keyed(ctx context.Context, q *session, t TableName) (columns, key []describedColumn, err error) {
+func (s *Source) keyed(ctx context.Context, q *Session, t TableName) (columns, key []ColumnDefinition, err error) {
 	if columns, err = describe(ctx, q, t); err != nil {
 		return nil, nil, err
 	}
@@ -198,11 +200,11 @@ func (s *Source) keyed(ctx context.Context, q *session, t TableName) (columns, k
 		return nil, nil, err
 	}
 	for _, x := range indexes {
-		if !x.unique || !x.whole {
+		if !x.unique || !x.WholeColumns {
 			continue
 		}
 		for _, name := range x.columns {
-			if i := slices.IndexFunc(columns, func(c describedColumn) bool { return c.name == name }); i >= 0 {
+			if i := slices.IndexFunc(columns, func(c ColumnDefinition) bool { return c.name == name }); i >= 0 {
 				key = append(key, columns[i])
 			}
 		}
@@ -221,22 +223,22 @@ func (s *Source) keyed(ctx context.Context, q *session, t TableName) (columns, k
 	return columns, key, nil
 }
 
-// index is an index as far as it may serve a snapshot.
-type index struct {
-	name    string
-	columns []string
-	unique  bool // and without NULL
-	whole   bool // over whole columns, not parts of them or expressions
+// Index is an index as far as it may serve a snapshot.
+type Index struct {
+	name         string
+	columns      []string
+	unique       bool // and without NULL
+	WholeColumns bool // over whole columns, not parts of them or expressions
 }
 
 // indexesOf reads a table's indexes, the primary key first, then unique ones.
-func indexesOf(ctx context.Context, q *session, t TableName) ([]index, error) {
-	r, err := q.query(ctx, `SELECT INDEX_NAME, NON_UNIQUE, COALESCE(COLUMN_NAME, ''), SUB_PART, NULLABLE FROM information_schema.STATISTICS
+func indexesOf(ctx context.Context, q *Session, t TableName) ([]Index, error) {
+	r, err := q.Query(ctx, `SELECT INDEX_NAME, NON_UNIQUE, COALESCE(COLUMN_NAME, ''), SUB_PART, NULLABLE FROM information_schema.STATISTICS
 		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_TYPE = 'BTREE' ORDER BY INDEX_NAME <> 'PRIMARY', NON_UNIQUE, INDEX_NAME, SEQ_IN_INDEX`, t.Schema, t.Name)
 	if err != nil {
 		return nil, fmt.Errorf("read the indexes of %s: %w", t, err)
 	}
-	var all []index
+	var all []Index
 	for i := range r.RowNumber() {
 		text := func(c int) string { v, _ := r.GetString(i, c); return v }
 		part, err := r.IsNull(i, 3)
@@ -244,19 +246,19 @@ func indexesOf(ctx context.Context, q *session, t TableName) ([]index, error) {
 			return nil, fmt.Errorf("read the indexes of %s: %w", t, err)
 		}
 		if len(all) == 0 || all[len(all)-1].name != text(0) {
-			all = append(all, index{name: text(0), unique: text(1) == "0", whole: true})
+			all = append(all, Index{name: text(0), unique: text(1) == "0", WholeColumns: true})
 		}
 		x := &all[len(all)-1]
 		x.columns = append(x.columns, text(2))
-		x.whole = x.whole && part && text(2) != ""
+		x.WholeColumns = x.WholeColumns && part && text(2) != ""
 		x.unique = x.unique && text(4) != "YES"
 	}
 	return all, nil
 }
 
-// serves names the index that has the rows in the order by; "" when none has. Each
+// coveringIndex names the index that has the rows in the order by; "" when none has. Each
 // holds the primary key behind its own columns.
-func serves(indexes []index, by []string) string {
+func coveringIndex(indexes []Index, by []string) string {
 	var primary []string
 	if len(indexes) > 0 && indexes[0].name == "PRIMARY" {
 		primary = indexes[0].columns
@@ -268,12 +270,12 @@ func serves(indexes []index, by []string) string {
 				held = append(held, c)
 			}
 		}
-		if !x.whole || len(held) < len(by) {
+		if !x.WholeColumns || len(held) < len(by) {
 			continue
 		}
 		found := true
 		for i, e := range by {
-			found = found && (e == quote(held[i]) || e == held[i])
+			found = found && (e == QuoteName(held[i]) || e == held[i])
 		}
 		if found {
 			return x.name
@@ -283,11 +285,11 @@ func serves(indexes []index, by []string) string {
 }
 
 // prepareSnapshot finds the order of each table, before anything is made.
-func (s *Source) prepareSnapshot(ctx context.Context, q *session) ([]order, error) {
-	orders := make([]order, len(s.cfg.Tables))
-	s.keys = map[TableName][]describedColumn{}
+func (s *Source) prepareSnapshot(ctx context.Context, q *Session) ([]rowOrder, error) {
+	orders := make([]rowOrder, len(s.cfg.Tables))
+	s.keys = map[TableName][]ColumnDefinition{}
 	for i, t := range s.cfg.Tables {
-		engine, err := q.value(ctx, "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
+		engine, err := q.QueryValue(ctx, "SELECT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
 		if err != nil {
 			return nil, fmt.Errorf("look at table %s: %w", t, err)
 		}
@@ -308,7 +310,7 @@ func (s *Source) prepareSnapshot(ctx context.Context, q *session) ([]order, erro
 }
 
 // orderHolds finds out whether the order is one, among the rows there are.
-func (s *Source) orderHolds(ctx context.Context, q *session, t TableName, o *order) error {
+func (s *Source) orderHolds(ctx context.Context, q *Session, t TableName, o *rowOrder) error {
 	where := func(condition string) string {
 		var all []string
 		if s.cfg.Snapshot.Where != "" {
@@ -322,7 +324,7 @@ func (s *Source) orderHolds(ctx context.Context, q *session, t TableName, o *ord
 		}
 		return " WHERE " + strings.Join(all, " AND ")
 	}
-	if o.given {
+	if o.configured {
 		found, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s", t, where("(("+strings.Join(o.by, ") IS NULL OR (")+") IS NULL)")))
 		if err == nil && found {
 			err = s.noOrder(t, "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some of them")
@@ -330,32 +332,32 @@ func (s *Source) orderHolds(ctx context.Context, q *session, t TableName, o *ord
 		return err
 	}
 	if o.nullable != "" {
-		found, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s", t, where(quote(o.nullable)+" IS NULL")))
+		found, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s", t, where(QuoteName(o.nullable)+" IS NULL")))
 		if err != nil {
 			return err
 		}
 		if found { // else the plain column, which an index may serve
-			never := fmt.Sprintf("COALESCE(%s, TIMESTAMP '1000-01-01 00:00:00')", quote(o.nullable))
-			for _, list := range [][]string{o.by, o.alone} {
-				if i := slices.Index(list, quote(o.nullable)); i >= 0 {
+			never := fmt.Sprintf("COALESCE(%s, TIMESTAMP '1000-01-01 00:00:00')", QuoteName(o.nullable))
+			for _, list := range [][]string{o.by, o.uniqueBy} {
+				if i := slices.Index(list, QuoteName(o.nullable)); i >= 0 {
 					list[i] = never
 				}
 			}
 		}
 	}
-	if len(o.alone) == 0 {
+	if len(o.uniqueBy) == 0 {
 		_, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s", t, where("")))
 		return err
 	}
-	found, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s GROUP BY %s HAVING COUNT(*) > 1", t, where(""), strings.Join(o.alone, ", ")))
+	found, err := s.exists(ctx, q, t, fmt.Sprintf("SELECT 1 FROM %s%s GROUP BY %s HAVING COUNT(*) > 1", t, where(""), strings.Join(o.uniqueBy, ", ")))
 	if err == nil && found {
-		err = s.noOrder(t, fmt.Sprintf("it has no integer key, and some of its rows are alike in %s", strings.Join(o.alone, ", ")))
+		err = s.noOrder(t, fmt.Sprintf("it has no integer key, and some of its rows are alike in %s", strings.Join(o.uniqueBy, ", ")))
 	}
 	return err
 }
 
-func (s *Source) exists(ctx context.Context, q *session, t TableName, query string) (bool, error) {
-	text, err := q.value(ctx, "SELECT EXISTS ("+query+")")
+func (s *Source) exists(ctx context.Context, q *Session, t TableName, query string) (bool, error) {
+	text, err := q.QueryValue(ctx, "SELECT EXISTS ("+query+")")
 	if err != nil {
 		return false, s.explainSnapshot(t, err)
 	}
@@ -363,8 +365,8 @@ func (s *Source) exists(ctx context.Context, q *session, t TableName, query stri
 	return found != 0, err
 }
 
-// refusesSQL reports whether the server says that a statement, or a value in it, is wrong.
-func refusesSQL(err error) bool {
+// IsInvalidSQL reports whether the server says that a statement, or a value in it, is wrong.
+func IsInvalidSQL(err error) bool {
 	var my *mysql.MyError
 	if !errors.As(err, &my) || my.Code == 1146 {
 		return false
@@ -379,12 +381,12 @@ func refusesSQL(err error) bool {
 // explainSnapshot turns what the server refuses in a snapshot's query into a fault.
 func (s *Source) explainSnapshot(t TableName, err error) error {
 	err = s.explain(err)
-	code := errorCode(err)
+	code := ErrorCode(err)
 	switch {
 	case code == 1142 || code == 1143:
-		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), cause(err),
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), ServerCause(err),
 			"OUTBOXD_START=snapshot reads %s, and the account may not", t)
-	case refusesSQL(err) && (s.cfg.Snapshot.Where != "" || s.cfg.Snapshot.OrderBy != ""):
+	case IsInvalidSQL(err) && (s.cfg.Snapshot.Where != "" || s.cfg.Snapshot.OrderBy != ""):
 		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY", err,
 			"the server refuses the condition or the order of the snapshot of %s", t)
 	}

@@ -10,64 +10,64 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// unpacker unpacks compressed transactions (binlog_transaction_compression), one after the other.
-type unpacker struct {
-	zstd   *zstd.Decoder
-	reader *bufio.Reader
-	needs  func(beginning []byte) bool // whether more of a large event is wanted; nil: always
+// PayloadReader unpacks compressed transactions (binlog_transaction_compression), one after the other.
+type PayloadReader struct {
+	zstd      *zstd.Decoder
+	reader    *bufio.Reader
+	NeedsBody func(beginning []byte) bool // whether more of a large event is wanted; nil: always
 }
 
 // payload acts on the events of a compressed transaction.
-func (d *decoder) payload(e event) error {
+func (d *Decoder) payload(e Event) error {
 	if d.tx == nil {
-		return errOutside
+		return ErrOutsideTransaction
 	}
-	err := d.unpacker.each(e, func(inner event) error {
+	err := d.unpacker.ForEach(e, func(inner Event) error {
 		if err := d.event(inner); err != nil {
 			return err
 		}
-		if d.promise != nil && d.more != nil {
-			return d.more()
+		if d.promise != nil && d.Flush != nil {
+			return d.Flush()
 		}
 		return nil
 	})
-	if err != nil && e.rest == nil && errors.As(err, new(unpackError)) { // with e.rest, it may be the connection's error
-		return decodeError{err}
+	if err != nil && e.rest == nil && errors.As(err, new(PayloadError)) { // with e.rest, it may be the connection's error
+		return DecodeError{err}
 	}
 	return err
 }
 
-// unpackError is a failure to extract an event from a payload.
-type unpackError struct{ error }
+// PayloadError is a failure to extract an event from a payload.
+type PayloadError struct{ error }
 
-func (e unpackError) Unwrap() error { return e.error }
+func (e PayloadError) Unwrap() error { return e.error }
 
-// each gives the events of a payload as they come, so that a large transaction is never unpacked as a whole.
+// ForEach gives the events of a payload as they come, so that a large transaction is never unpacked as a whole.
 // Its fields are a type, a length and a value each, up to a zero type; what follows is
 // the transaction's events without checksums (Transaction_payload_event).
-func (u *unpacker) each(e event, act func(event) error) error {
-	c := cutter{b: e.body}
+func (u *PayloadReader) ForEach(e Event, handle func(Event) error) error {
+	c := Reader{Data: e.body}
 	compression := uint64(0)
 	for {
-		kind := c.lenenc()
-		if c.short {
-			return errShort
+		kind := c.LengthEncoded()
+		if c.Truncated {
+			return ErrTruncated
 		}
 		if kind == 0 {
 			break
 		}
-		field := cutter{b: c.bytes(int(c.lenenc()))}
+		field := Reader{Data: c.Bytes(int(c.LengthEncoded()))}
 		if kind == 2 {
-			compression = field.lenenc()
+			compression = field.LengthEncoded()
 		}
 	}
-	var packed io.Reader = bytes.NewReader(c.b)
+	var compressed io.Reader = bytes.NewReader(c.Data)
 	if e.rest != nil {
-		packed = io.MultiReader(packed, e.rest)
+		compressed = io.MultiReader(compressed, e.rest)
 	}
 	switch compression {
 	case 255: // none
-		return u.events(packed, act)
+		return u.events(compressed, handle)
 	case 0:
 		if u.zstd == nil {
 			var err error
@@ -75,17 +75,17 @@ func (u *unpacker) each(e event, act func(event) error) error {
 				return fmt.Errorf("decompress a transaction: %w", err)
 			}
 		}
-		if err := u.zstd.Reset(packed); err != nil {
+		if err := u.zstd.Reset(compressed); err != nil {
 			return fmt.Errorf("decompress a transaction: %w", err)
 		}
-		return u.events(u.zstd, act)
+		return u.events(u.zstd, handle)
 	}
-	return decodeError{fmt.Errorf("decompress a transaction: compression type %d is not known", compression)}
+	return DecodeError{fmt.Errorf("decompress a transaction: compression type %d is not known", compression)}
 }
 
-func (u *unpacker) events(r io.Reader, act func(event) error) error {
+func (u *PayloadReader) events(r io.Reader, handle func(Event) error) error {
 	if u.reader == nil {
-		u.reader = bufio.NewReaderSize(nil, unpackedBytes)
+		u.reader = bufio.NewReaderSize(nil, payloadBufferSize)
 	}
 	u.reader.Reset(r)
 	for {
@@ -94,60 +94,60 @@ func (u *unpacker) events(r io.Reader, act func(event) error) error {
 			return nil
 		}
 		if err != nil {
-			return unpackError{fmt.Errorf("decompress a transaction: %w", err)}
+			return PayloadError{fmt.Errorf("decompress a transaction: %w", err)}
 		}
-		if inner.kind == eventPayload {
-			return errNested
+		if inner.Type == EventPayload {
+			return ErrNestedTransaction
 		}
-		if err := act(inner); err != nil {
+		if err := handle(inner); err != nil {
 			return err
 		}
 	}
 }
 
-const unpackedBytes = 64 << 10
+const payloadBufferSize = 64 << 10
 
 // next gives an event, whose bytes hold until the next one is asked for; io.EOF: there is none.
-func (u *unpacker) next() (event, error) {
-	head, err := u.reader.Peek(headerBytes)
+func (u *PayloadReader) next() (Event, error) {
+	head, err := u.reader.Peek(HeaderSize)
 	switch {
 	case errors.Is(err, io.EOF) && len(head) > 0:
-		return event{}, errShort
+		return Event{}, ErrTruncated
 	case err != nil:
-		return event{}, err
+		return Event{}, err
 	}
 	size := int64(le.Uint32(head[9:]))
-	if size < headerBytes {
-		return event{}, errShort
+	if size < HeaderSize {
+		return Event{}, ErrTruncated
 	}
-	b, err := u.reader.Peek(int(min(size, unpackedBytes)))
+	b, err := u.reader.Peek(int(min(size, payloadBufferSize)))
 	if err != nil {
-		return event{}, cutShort(err)
+		return Event{}, eofAsTruncated(err)
 	}
-	e := header(b)
+	e := ParseHeader(b)
 	switch {
-	case size <= unpackedBytes:
+	case size <= payloadBufferSize:
 		_, err = u.reader.Discard(int(size))
-	case u.needs != nil && !u.needs(b):
-		b = bytes.Clone(b[:beginning])
+	case u.NeedsBody != nil && !u.NeedsBody(b):
+		b = bytes.Clone(b[:PrefixSize])
 		_, err = u.reader.Discard(int(size))
 	default:
 		var whole bytes.Buffer // it grows as bytes come: what is claimed is not believed
-		if err = roomFor(size); err == nil {
+		if err = CheckMemory(size); err == nil {
 			_, err = io.CopyN(&whole, u.reader, size)
 		}
 		b = whole.Bytes()
 	}
 	if err != nil {
-		return event{}, cutShort(err)
+		return Event{}, eofAsTruncated(err)
 	}
-	e.body = b[headerBytes:]
+	e.body = b[HeaderSize:]
 	return e, nil
 }
 
-func cutShort(err error) error {
+func eofAsTruncated(err error) error {
 	if errors.Is(err, io.EOF) {
-		return errShort
+		return ErrTruncated
 	}
 	return err
 }

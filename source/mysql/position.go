@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// place is what a source.Position of this package says.
+// Position is what a source.Position of this package says.
 //
 // Its text is "my1?" (MySQL) or "maria1?" (MariaDB) and query-escaped fields in
 // a fixed order; the number is the version, and an unknown one is refused. Version 2
@@ -28,69 +28,69 @@ import (
 // transaction before the place is told with the time of its commit: before anything is
 // read behind it, the server must show that very transaction. Where none stands before the place in its file,
 // the file must be as old as it was.
-type place struct {
-	mariadb bool
-	uuid    string // MySQL, in file mode: of the server file and pos belong to
-	gtids   string // canonical text; MySQL in file mode: not set
-	byGTID  bool   // GTIDs are the coordinates; else file and pos
-	file    string // binary log …
-	pos     uint64 // … and the offset behind the last transaction
+type Position struct {
+	MariaDB    bool
+	ServerUUID string // MySQL, in file mode: of the server file and pos belong to
+	GTIDs      string // canonical text; MySQL in file mode: not set
+	ByGTID     bool   // GTIDs are the coordinates; else file and pos
+	File       string // binary log …
+	Offset     uint64 // … and the offset behind the last transaction
 
-	last string    // GTID of the last transaction; "" when it has none, or none was seen
-	from uint64    // offset of its first event in file; 0: not known
-	at   time.Time // its commit, where it was committed first; zero: not known. MariaDB tells seconds, MySQL microseconds
-	born uint32    // where no transaction of the file is told: when the file was begun, Unix time; 0: not known
+	LastGTID    string    // GTID of the last transaction; "" when it has none, or none was seen
+	LastOffset  uint64    // offset of its first event in file; 0: not known
+	LastCommit  time.Time // its commit, where it was committed first; zero: not known. MariaDB tells seconds, MySQL microseconds
+	FileCreated uint32    // where no transaction of the file is told: when the file was begun, Unix time; 0: not known
 
-	galera galeraPosition
+	galera Galera
 
-	heldFile string // where the oldest prepared XA transaction with rows of ours begins; "" when there is none,
-	heldPos  uint64 // and where MySQL's GTIDs tell it
+	XAFile   string // where the oldest prepared XA transaction with rows of ours begins; "" when there is none,
+	XAOffset uint64 // and where MySQL's GTIDs tell it
 
 	tables   string           // whose rows are delivered up to here, see namesOf; "" in a place that does not tell
 	renamed  string           // other names of those tables; see encodeAliases
 	snapshot *snapshot.Cursor // what is to be read before the log; nil: nothing
 }
 
-func (p place) version() string {
+func (p Position) version() string {
 	version := "1"
 	if p.snapshot != nil {
 		version = "2"
 	}
-	if p.mariadb {
+	if p.MariaDB {
 		return "maria" + version
 	}
 	return "my" + version
 }
 
-func (p place) position() source.Position {
+func (p Position) Encode() source.Position {
 	e := url.QueryEscape
 	mode := "file"
-	if p.byGTID {
+	if p.ByGTID {
 		mode = "gtid"
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s?by=%s&file=%s&pos=%d", p.version(), mode, e(p.file), p.pos)
-	if p.uuid != "" {
-		b.WriteString("&uuid=" + e(p.uuid))
+	fmt.Fprintf(&b, "%s?by=%s&file=%s&pos=%d", p.version(), mode, e(p.File), p.Offset)
+	if p.ServerUUID != "" {
+		b.WriteString("&uuid=" + e(p.ServerUUID))
 	}
-	if !p.at.IsZero() {
-		b.WriteString("&at=" + strconv.FormatInt(p.at.UnixMicro(), 10))
+	if !p.LastCommit.IsZero() {
+		b.WriteString("&at=" + strconv.FormatInt(p.LastCommit.UnixMicro(), 10))
 	}
-	if p.from > 0 {
-		b.WriteString("&from=" + strconv.FormatUint(p.from, 10))
+	if p.LastOffset > 0 {
+		b.WriteString("&from=" + strconv.FormatUint(p.LastOffset, 10))
 	}
-	if p.born > 0 {
-		fmt.Fprintf(&b, "&born=%d", p.born)
+	if p.FileCreated > 0 {
+		fmt.Fprintf(&b, "&born=%d", p.FileCreated)
 	}
-	if p.heldFile != "" {
-		fmt.Fprintf(&b, "&held=%s&heldpos=%d", e(p.heldFile), p.heldPos)
+	if p.XAFile != "" {
+		fmt.Fprintf(&b, "&held=%s&heldpos=%d", e(p.XAFile), p.XAOffset)
 	}
-	b.WriteString(p.galera.fields())
-	if p.last != "" {
-		b.WriteString("&last=" + e(p.last))
+	b.WriteString(p.galera.encode())
+	if p.LastGTID != "" {
+		b.WriteString("&last=" + e(p.LastGTID))
 	}
-	if p.gtids != "" {
-		b.WriteString("&gtids=" + e(p.gtids))
+	if p.GTIDs != "" {
+		b.WriteString("&gtids=" + e(p.GTIDs))
 	}
 	if p.tables != "" {
 		b.WriteString("&tables=" + e(p.tables))
@@ -104,84 +104,84 @@ func (p place) position() source.Position {
 	return source.Position(b.String())
 }
 
-// reading is the same place with another cursor.
-func (p place) reading(c *snapshot.Cursor) place {
+// WithSnapshot is the same place with another cursor.
+func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
 	p.snapshot = c
 	return p
 }
 
-func parsePlace(pos source.Position) (place, error) {
+func Parse(pos source.Position) (Position, error) {
 	version, rest, ok := strings.Cut(string(pos), "?")
-	p := place{mariadb: strings.HasPrefix(version, "maria")}
+	p := Position{MariaDB: strings.HasPrefix(version, "maria")}
 	q, err := url.ParseQuery(rest)
 	if err != nil {
-		return place{}, fmt.Errorf("parse position: %w", err)
+		return Position{}, fmt.Errorf("parse position: %w", err)
 	}
 	if strings.HasSuffix(version, "2") {
 		if p.snapshot, err = snapshot.Parse(q.Get("snapshot")); err != nil {
-			return place{}, fmt.Errorf("parse position: %w", err)
+			return Position{}, fmt.Errorf("parse position: %w", err)
 		}
 	}
 	if !ok || version != p.version() {
-		return place{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
+		return Position{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
 	}
-	p.file, p.uuid, p.gtids, p.last, p.tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
+	p.File, p.ServerUUID, p.GTIDs, p.LastGTID, p.tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
 	if p.renamed = q.Get("renamed"); p.renamed != encodeAliases(p.aliases()) {
-		return place{}, fmt.Errorf("parse position: renamed: malformed list %q", p.renamed)
+		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.renamed)
 	}
-	if p.pos, err = strconv.ParseUint(q.Get("pos"), 10, 64); err != nil {
-		return place{}, fmt.Errorf("parse position: pos: %w", err)
+	if p.Offset, err = strconv.ParseUint(q.Get("pos"), 10, 64); err != nil {
+		return Position{}, fmt.Errorf("parse position: pos: %w", err)
 	}
 	if at := q.Get("at"); at != "" {
 		us, err := strconv.ParseInt(at, 10, 64)
 		if err != nil {
-			return place{}, fmt.Errorf("parse position: at: %w", err)
+			return Position{}, fmt.Errorf("parse position: at: %w", err)
 		}
-		p.at = time.UnixMicro(us).UTC()
+		p.LastCommit = time.UnixMicro(us).UTC()
 	}
 	if from := q.Get("from"); from != "" {
-		if p.from, err = strconv.ParseUint(from, 10, 64); err != nil {
-			return place{}, fmt.Errorf("parse position: from: %w", err)
+		if p.LastOffset, err = strconv.ParseUint(from, 10, 64); err != nil {
+			return Position{}, fmt.Errorf("parse position: from: %w", err)
 		}
 	}
 	if born := q.Get("born"); born != "" {
 		seconds, err := strconv.ParseUint(born, 10, 32)
 		if err != nil {
-			return place{}, fmt.Errorf("parse position: born: %w", err)
+			return Position{}, fmt.Errorf("parse position: born: %w", err)
 		}
-		p.born = uint32(seconds)
+		p.FileCreated = uint32(seconds)
 	}
-	if p.heldFile = q.Get("held"); p.heldFile != "" {
-		if p.heldPos, err = strconv.ParseUint(q.Get("heldpos"), 10, 64); err != nil {
-			return place{}, fmt.Errorf("parse position: heldpos: %w", err)
+	if p.XAFile = q.Get("held"); p.XAFile != "" {
+		if p.XAOffset, err = strconv.ParseUint(q.Get("heldpos"), 10, 64); err != nil {
+			return Position{}, fmt.Errorf("parse position: heldpos: %w", err)
 		}
 	}
-	if p.galera, err = parseGaleraPosition(q); err != nil {
-		return place{}, fmt.Errorf("parse position: %w", err)
+	if p.galera, err = parseGalera(q); err != nil {
+		return Position{}, fmt.Errorf("parse position: %w", err)
 	}
 	switch q.Get("by") {
 	case "gtid":
-		p.byGTID = true
+		p.ByGTID = true
 	case "file":
 	default:
-		return place{}, fmt.Errorf("parse position: by: neither gtid nor file")
+		return Position{}, fmt.Errorf("parse position: by: neither gtid nor file")
 	}
-	if !p.byGTID && (p.file == "" || (!p.mariadb && p.uuid == "")) {
-		return place{}, fmt.Errorf("parse position: a field is missing")
+	if !p.ByGTID && (p.File == "" || (!p.MariaDB && p.ServerUUID == "")) {
+		return Position{}, fmt.Errorf("parse position: a field is missing")
 	}
-	if _, err := p.set(); err != nil {
-		return place{}, fmt.Errorf("parse position: gtids: %w", err)
+	if _, err := p.GTIDSet(); err != nil {
+		return Position{}, fmt.Errorf("parse position: gtids: %w", err)
 	}
-	if _, err := (place{mariadb: p.mariadb, gtids: p.last}).set(); err != nil {
-		return place{}, fmt.Errorf("parse position: last: %w", err)
+	if _, err := (Position{MariaDB: p.MariaDB, GTIDs: p.LastGTID}).GTIDSet(); err != nil {
+		return Position{}, fmt.Errorf("parse position: last: %w", err)
 	}
 	return p, nil
 }
 
-func (p place) set() (mysql.GTIDSet, error) {
+func (p Position) GTIDSet() (mysql.GTIDSet, error) {
 	flavor := mysql.MySQLFlavor
-	if p.mariadb {
+	if p.MariaDB {
 		flavor = mysql.MariaDBFlavor
 	}
-	return mysql.ParseGTIDSet(flavor, p.gtids)
+	return mysql.ParseGTIDSet(flavor, p.GTIDs)
 }

@@ -53,18 +53,18 @@ func TestAppendDecimal(t *testing.T) {
 
 func TestAppendJSON(t *testing.T) {
 	t.Parallel()
-	opaque := func(kind int, data wire) wire { return append(wire{jsonOpaque}.u8(kind).u8(len(data)), data...) }
+	opaque := func(kind int, data wire) wire { return append(wire{jsonOpaque}.Byte(kind).Byte(len(data)), data...) }
 	for want, doc := range map[string]wire{
-		`null`: {}, `true`: {jsonLiteral, 1}, `-2`: wire{jsonInt16}.le(2, 0xfffe), `65535`: wire{jsonUint16}.le(2, 0xffff), `18446744073709551615`: wire{jsonUint64}.le(8, math.MaxUint64),
-		`1.0`: wire{jsonDouble}.le(8, math.Float64bits(1)), `1e20`: wire{jsonDouble}.le(8, math.Float64bits(1e20)), `"a\"\\\b\f\n\r\t\u0001/é"`: wire{jsonString}.u8(12).str("a\"\\\b\f\n\r\t\x01/é"),
+		`null`: {}, `true`: {jsonLiteral, 1}, `-2`: wire{jsonInt16}.Uint(2, 0xfffe), `65535`: wire{jsonUint16}.Uint(2, 0xffff), `18446744073709551615`: wire{jsonUint64}.Uint(8, math.MaxUint64),
+		`1.0`: wire{jsonDouble}.Uint(8, math.Float64bits(1)), `1e20`: wire{jsonDouble}.Uint(8, math.Float64bits(1e20)), `"a\"\\\b\f\n\r\t\u0001/é"`: wire{jsonString}.Byte(12).Text("a\"\\\b\f\n\r\t\x01/é"),
 		`[]`: {jsonSmallArray, 0, 0, 4, 0}, `{}`: {jsonLargeObject, 0, 0, 0, 0, 8, 0, 0, 0}, `{"a": -7}`: smallJSON(-7),
-		`[null, -1]`:                   wire{jsonLargeArray}.le(4, 2).le(4, 18).u8(jsonLiteral).le(4, 0).u8(jsonInt32).le(4, 0xffffffff),
-		`[70000]`:                      wire{jsonSmallArray}.le(2, 1).le(2, 11).u8(jsonInt32).le(2, 7).le(4, 70000),
-		`1.10`:                         opaque(typeNewDecimal, wire{10, 2, 0x80, 0, 0, 1, 10}),
-		`"base64:type15:AP8="`:         opaque(typeVarchar, wire{0, 0xff}),
-		`"-838:59:59.000000"`:          opaque(typeTime, wire{}.le(8, math.MaxUint64-(838<<12|59<<6|59)<<24+1)),
-		`"2026-11-30 12:34:56.123456"`: opaque(typeDatetime, wire{}.le(8, (2026*13+11)<<46|30<<41|12<<36|34<<30|56<<24|123456)),
-		`"2026-11-30"`:                 opaque(typeDate, wire{}.le(8, (2026*13+11)<<46|30<<41)),
+		`[null, -1]`:                   wire{jsonLargeArray}.Uint(4, 2).Uint(4, 18).Byte(jsonLiteral).Uint(4, 0).Byte(jsonInt32).Uint(4, 0xffffffff),
+		`[70000]`:                      wire{jsonSmallArray}.Uint(2, 1).Uint(2, 11).Byte(jsonInt32).Uint(2, 7).Uint(4, 70000),
+		`1.10`:                         opaque(TypeNewDecimal, wire{10, 2, 0x80, 0, 0, 1, 10}),
+		`"base64:type15:AP8="`:         opaque(TypeVarchar, wire{0, 0xff}),
+		`"-838:59:59.000000"`:          opaque(TypeTime, wire{}.Uint(8, math.MaxUint64-(838<<12|59<<6|59)<<24+1)),
+		`"2026-11-30 12:34:56.123456"`: opaque(TypeDatetime, wire{}.Uint(8, (2026*13+11)<<46|30<<41|12<<36|34<<30|56<<24|123456)),
+		`"2026-11-30"`:                 opaque(TypeDate, wire{}.Uint(8, (2026*13+11)<<46|30<<41)),
 	} {
 		got, err := appendJSON(nil, doc)
 		if err != nil || string(got) != want {
@@ -73,14 +73,14 @@ func TestAppendJSON(t *testing.T) {
 	}
 	deep := wire{jsonSmallArray, 0, 0, 4, 0}
 	for range jsonMaxDepth + 1 {
-		deep = append(wire{jsonSmallArray}.le(2, 1).le(2, uint64(len(deep)-1+7)).u8(int(deep[0])).le(2, 7), deep[1:]...)
+		deep = append(wire{jsonSmallArray}.Uint(2, 1).Uint(2, uint64(len(deep)-1+7)).Byte(int(deep[0])).Uint(2, 7), deep[1:]...)
 	}
 	if _, err := appendJSON(nil, deep); err == nil {
 		t.Error("a document deeper than the server allows")
 	}
 	tangled := wire{jsonSmallArray, 0, 0, 4, 0} // 2^60 arrays, of two that are the same each
 	for range 60 {
-		tangled = append(wire{jsonSmallArray}.le(2, 2).le(2, uint64(len(tangled)-1+10)).u8(jsonSmallArray).le(2, 10).u8(jsonSmallArray).le(2, 10), tangled[1:]...)
+		tangled = append(wire{jsonSmallArray}.Uint(2, 2).Uint(2, uint64(len(tangled)-1+10)).Byte(jsonSmallArray).Uint(2, 10).Byte(jsonSmallArray).Uint(2, 10), tangled[1:]...)
 	}
 	if _, err := appendJSON(nil, tangled); err == nil {
 		t.Error("a document that holds the same over and over")
@@ -89,22 +89,22 @@ func TestAppendJSON(t *testing.T) {
 
 func TestCharsetForms(t *testing.T) {
 	t.Parallel()
-	table := runes{0xb0: '°', 0x8140: '丂', 0x8130: 'x'}
+	table := CharsetTable{0xb0: '°', 0x8140: '丂', 0x8130: 'x'}
 	for _, c := range []struct{ name, in, want string }{
 		{"latin1", "caf\xe9 \x80\x81\x9f", "café €\u0081Ÿ"}, {"utf16", "\x00a\xd8\x3d\xde\x00", "a😀"}, {"utf16le", "a\x00\x3d\xd8\x00\xde", "a😀"},
 		{"utf32", "\x00\x01\xf6\x00", "😀"}, {"utf16", "a", "!"}, {"utf16", "\xd8\x3d", "!"}, {"utf16", "\xd8\x3d\x00a", "!"}, {"utf32", "\x00", "!"},
 		{"tabled", "a\xb0\x81\x40", "a°丂"}, {"tabled", "\x90\x30\x81\x30", "\U00010000"}, {"tabled", "\xe3\x32\x9a\x35", "\U0010ffff"}, {"tabled", "a\x00\x81\x40\x00", "a\x00丂\x00"}, {"tabled", "\x81", "!"}, {"tabled", "\xff\xff\xff\xff\xff", "!"},
 	} {
-		set, ok := charsetNamed(c.name)
+		set, ok := BuiltinCharset(c.name)
 		if !ok {
-			set = table.charset(c.name)
+			set = table.Charset(c.name)
 		}
-		got, err := set.append(nil, []byte(c.in))
+		got, err := set.AppendUTF8(nil, []byte(c.in))
 		if (err != nil) != (c.want == "!") || err == nil && string(got) != c.want {
 			t.Errorf("%s of %x: %q (%v), want %q", c.name, c.in, got, err, c.want)
 		}
 	}
-	if list := codes([]span{{0x81, 0x82}, {0x40, 0x41}}); string(list) != "\x81\x40\x81\x41\x82\x40\x82\x41" {
+	if list := enumerate([]byteRange{{0x81, 0x82}, {0x40, 0x41}}); string(list) != "\x81\x40\x81\x41\x82\x40\x82\x41" {
 		t.Errorf("codes %x", list)
 	}
 }
@@ -112,15 +112,15 @@ func TestCharsetForms(t *testing.T) {
 func TestUncompressed(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("ab", 300)
-	for want, in := range map[string]wire{"": {}, "abc": wire{0}.str("abc"), long: deflated([]byte(long))} {
-		if got, err := uncompressed(in); err != nil || string(got) != want {
+	for want, in := range map[string]wire{"": {}, "abc": wire{0}.Text("abc"), long: Deflate([]byte(long))} {
+		if got, err := decompressValue(in); err != nil || string(got) != want {
 			t.Errorf("%x: %q (%v)", in, got, err)
 		}
 	}
-	lie := deflated([]byte(long))
+	lie := Deflate([]byte(long))
 	lie[2]++
-	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, lie, deflated([]byte(long))[:20]} {
-		if got, err := uncompressed(in); err == nil {
+	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, lie, Deflate([]byte(long))[:20]} {
+		if got, err := decompressValue(in); err == nil {
 			t.Errorf("%x passes as %q", in, got)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 // probe runs the checks that a stream makes on its first events: that the position is a transaction
 // boundary, and that the server was not reset since. It uses its own dump and decodes no rows.
-func (s *Source) probe(ctx context.Context, from start) error {
-	if from.byGTID && !from.witness {
+func (s *Source) probe(ctx context.Context, from Start) error {
+	if from.ByGTID && !from.VerifyLast {
 		return nil
 	}
 	noTables := s.part(func(string) bool { return false })
@@ -22,8 +22,8 @@ func (s *Source) probe(ctx context.Context, from start) error {
 	}
 	noTables.answer(ctx, dec, func() {})
 	dec.recall = noTables.recall(ctx, func() {})
-	from.beside = true
-	conn, checksummed, err := s.open(ctx, from)
+	from.Auxiliary = true
+	conn, checksummed, err := s.OpenDump(ctx, from)
 	if fault.Is(err, fault.CodeGrantMissing) {
 		return nil // verify may run with SELECT alone; check and run report the privilege themselves
 	}
@@ -33,7 +33,7 @@ func (s *Source) probe(ctx context.Context, from start) error {
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	st := newStream(conn, dec, nil, nil)
-	st.silence, dec.checksummed, dec.more = s.cfg.Silence, checksummed, nil
+	st.silence, dec.Checksummed, dec.Flush = s.cfg.Silence, checksummed, nil
 	for err == nil && (dec.began.kind == 0 || dec.await || dec.mismatch != nil) {
 		var packet []byte
 		if packet, err = st.await(); err == nil {

@@ -23,11 +23,11 @@ func TestProviders(t *testing.T) {
 		{"Cloud SQL", "8.4.5-google", "/usr/", "--database-flags=binlog_row_image=FULL", "--enable-bin-log"},
 		{"Azure", "8.0.42-azure", "/usr/", "--name binlog_row_image --value FULL", "Flexible Server"},
 	} {
-		v := server{provider: providerOf(c.version, c.basedir), mariadb: strings.Contains(c.version, "MariaDB")}
-		if text := v.set("binlog_row_image", "FULL"); !strings.Contains(text, c.set) {
+		v := Server{provider: detectProvider(c.version, c.basedir), MariaDB: strings.Contains(c.version, "MariaDB")}
+		if text := v.SetVariable("binlog_row_image", "FULL"); !strings.Contains(text, c.set) {
 			t.Errorf("%s: %s", c.name, text)
 		}
-		if text := v.turnOnLog(); !strings.Contains(text, c.log) {
+		if text := v.enableBinlogFix(); !strings.Contains(text, c.log) {
 			t.Errorf("%s: %s", c.name, text)
 		}
 	}
@@ -61,9 +61,9 @@ func TestRetention(t *testing.T) {
 		want     preflight.Status
 	}{
 		{selfManaged, "0", preflight.OK}, {selfManaged, "3600", preflight.Warn}, {selfManaged, "2592000", preflight.OK}, {selfManaged, "", preflight.Warn},
-		{cloudSQL, "3600", preflight.Warn}, {azure, "0", preflight.Warn}, {azure, "604800", preflight.OK},
+		{providerCloudSQL, "3600", preflight.Warn}, {providerAzure, "0", preflight.Warn}, {providerAzure, "604800", preflight.OK},
 	} {
-		v := server{provider: c.provider}
+		v := Server{provider: c.provider}
 		if status, found, fix := v.retention(c.seconds, nil); status != c.want || found == "" || (status == preflight.Warn) != (fix != nil) {
 			t.Errorf("%s, %q: %s %s %q", c.provider, c.seconds, status, found, fix)
 		}

@@ -11,7 +11,7 @@ import (
 // Of what stands in a file, what was prepared last and not decided is found at its first event, compressed or not.
 func TestLookForPrepared(t *testing.T) {
 	t.Parallel()
-	for name, kind := range map[string]place{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
+	for name, kind := range map[string]Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
 		s.plain(1)
 		s.prepare('a', 2)
@@ -24,22 +24,22 @@ func TestLookForPrepared(t *testing.T) {
 		s.prepare('d', 6)
 		want := map[byte]uint64{'c': s.groups[len(s.groups)-4].from, 'd': s.groups[len(s.groups)-1].from}
 		s.begin(mariaPrepared)
-		s.add(s.query("XA START "+xaName('e')), s.prepares('e', 1))
-		if !kind.mariadb {
+		s.add(s.query("XA START "+XAName('e')), s.XAPrepare('e', 1))
+		if !kind.MariaDB {
 			s.begin(0)
 			want['f'] = s.groups[len(s.groups)-1].from
-			s.add(s.payload(0, (&binlog{}).query("XA START "+xaName('f')), (&binlog{}).row(7), (&binlog{}).prepares('f', 0)))
+			s.add(s.payload(0, (&Log{}).query("XA START "+XAName('f')), (&Log{}).OutboxInsert(7), (&Log{}).XAPrepare('f', 0)))
 			s.begin(0)
-			s.add(s.payload(0, (&binlog{}).query("BEGIN"), (&binlog{}).row(8), (&binlog{}).xid()))
+			s.add(s.payload(0, (&Log{}).query("BEGIN"), (&Log{}).OutboxInsert(8), (&Log{}).XID()))
 		}
-		x, found := lookForPrepared(logPlace{"binlog.000001", s.pos})
+		x, found := PreparedScanner(Coordinates__b{"binlog.000001", s.Offset})
 		for _, g := range s.groups {
 			for _, b := range g.events {
-				e, err := parseEvent(b, false)
-				if err == nil && x.wants(e.kind) {
-					err = x.take(e)
+				e, err := ParseEvent(b, false)
+				if err == nil && x.Wants(e.Type) {
+					err = x.Handle(e)
 				} else {
-					x.at.pos = reckon(x.at.pos, e)
+					x.At.Offset = NextOffset(x.At.Offset, e)
 				}
 				if err != nil {
 					t.Fatal(err)
@@ -50,7 +50,7 @@ func TestLookForPrepared(t *testing.T) {
 			t.Errorf("%s: found %v", name, found)
 		}
 		for xid, from := range want {
-			if at := found[strings.ToLower(xaName(xid))]; at.pos != from {
+			if at := found[strings.ToLower(XAName(xid))]; at.Offset != from {
 				t.Errorf("%s: %c is found at %s, and begins at %d", name, xid, at, from)
 			}
 		}
@@ -61,19 +61,19 @@ func TestLookForPrepared(t *testing.T) {
 // can tell of its rows any more, that is a loss, with a way on.
 func TestDecodeRecalls(t *testing.T) {
 	t.Parallel()
-	for name, kind := range map[string]place{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
+	for name, kind := range map[string]Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
 		s.begin(mariaPrepared)
-		s.add(s.query("XA END "+xaName('a')), s.prepares('a', 0)) // of others
+		s.add(s.query("XA END "+XAName('a')), s.XAPrepare('a', 0)) // of others
 		s.decide('a', "COMMIT")
 		s.prepare('b', 1)
 		s.decide('b', "COMMIT")
 		s.decide('c', "ROLLBACK")
 		d := testDecoder(kind)
 		var asked []string
-		d.recall = func(id string, _ logPlace) (*prepared, error) {
+		d.recall = func(id string, _ Coordinates__b) (*PreparedXA, error) {
 			asked = append(asked, id)
-			return nil, errGone
+			return nil, ErrPrepareNotFound
 		}
 		mustFeed(t, d, s.from(t, kind)...)
 		if got, _ := ids(t, d); !slices.Equal(got, []string{"1"}) || asked != nil {
@@ -85,7 +85,7 @@ func TestDecodeRecalls(t *testing.T) {
 		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix, "checkpoint set --to") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if !slices.Equal(asked, []string{strings.ToLower(xaName('d'))}) {
+		if !slices.Equal(asked, []string{strings.ToLower(XAName('d'))}) {
 			t.Errorf("%s: asked for %v", name, asked)
 		}
 	}

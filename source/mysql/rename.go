@@ -19,14 +19,14 @@ import (
 //
 // Aliases are part of the position, so they survive a restart.
 
-// alias is another name under which the binlog has rows of a configured table.
-type alias struct {
+// Alias is another name under which the binlog has rows of a configured table.
+type Alias struct {
 	name, configured TableName
 	written          bool
 }
 
 // encodeAliases returns "configured:name[:w]" for each alias, separated by commas.
-func encodeAliases(aliases []alias) string {
+func encodeAliases(aliases []Alias) string {
 	entries := make([]string, len(aliases))
 	for i, a := range aliases {
 		entries[i] = encodeName(a.configured) + ":" + encodeName(a.name)
@@ -53,20 +53,20 @@ func decodeName(text string) TableName {
 }
 
 // aliases returns the well-formed aliases of the position, oldest first.
-func (p place) aliases() []alias {
-	var aliases []alias
+func (p Position) aliases() []Alias {
+	var aliases []Alias
 	for entry := range strings.SplitSeq(p.renamed, ",") {
 		configured, name, _ := strings.Cut(entry, ":")
 		name, written := strings.CutSuffix(name, ":w")
-		if a := (alias{decodeName(name), decodeName(configured), written}); a.name.Name != "" && a.configured.Name != "" {
+		if a := (Alias{decodeName(name), decodeName(configured), written}); a.name.Name != "" && a.configured.Name != "" {
 			aliases = append(aliases, a)
 		}
 	}
 	return aliases
 }
 
-// anyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
-func (p place) anyTables() place {
+// ForAnyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
+func (p Position) ForAnyTables() Position {
 	p.tables = ""
 	return p
 }
@@ -81,11 +81,11 @@ func (o *outbox) configured() TableName {
 	return o.TableName
 }
 
-func (d *decoder) follows(t TableName) bool {
+func (d *Decoder) follows(t TableName) bool {
 	return slices.ContainsFunc(d.outboxes, func(o outbox) bool { return o.TableName == t })
 }
 
-func (d *decoder) restoreAliases() {
+func (d *Decoder) restoreAliases() {
 	for _, a := range d.at.aliases() {
 		if d.follows(a.configured) && !d.follows(a.name) {
 			d.outboxes = append(d.outboxes, outbox{TableName: a.name, aliasOf: a.configured, written: a.written})
@@ -96,18 +96,18 @@ func (d *decoder) restoreAliases() {
 }
 
 // recordAliases prepares the aliases for the position after the current transaction.
-func (d *decoder) recordAliases() {
-	var aliases []alias
+func (d *Decoder) recordAliases() {
+	var aliases []Alias
 	for _, o := range d.outboxes {
 		if o.isAlias() {
-			aliases = append(aliases, alias{o.TableName, o.aliasOf, o.written})
+			aliases = append(aliases, Alias{o.TableName, o.aliasOf, o.written})
 		}
 	}
 	d.renamed = encodeAliases(aliases)
 }
 
 // markWritten records that the application inserts events into o, if it is an alias.
-func (d *decoder) markWritten(o *outbox) {
+func (d *Decoder) markWritten(o *outbox) {
 	if o.isAlias() && !o.written {
 		o.written = true
 		d.recordAliases()
@@ -115,14 +115,14 @@ func (d *decoder) markWritten(o *outbox) {
 }
 
 // applyDDL updates the outbox tables' names and cached columns.
-func (d *decoder) applyDDL(c *ddl) error {
+func (d *Decoder) applyDDL(c *DDL) error {
 	for i := range d.outboxes {
 		if o := &d.outboxes[i]; slices.Contains(c.altered, o.TableName) {
 			o.history.altered = true
-			if c.reshapes || c.modified != nil {
-				o.known, o.history = nil, tableHistory{altered: true}
+			if c.ChangesColumns || c.modified != nil {
+				o.known, o.history = nil, TableHistory{altered: true}
 			}
-			if c.imports && !d.passing {
+			if c.ImportsRows && !d.passing {
 				d.log.Warn("a partition or tablespace was moved into an outbox table; any rows it contained are not published", zap.Stringer("table", o.TableName),
 					zap.String("file", d.file), zap.Uint64("position", d.pos), zap.String("fix", "if it was not empty, run `outboxd verify` and insert the missing events again"))
 			}
@@ -139,11 +139,11 @@ func (d *decoder) applyDDL(c *ddl) error {
 	return nil
 }
 
-func (d *decoder) applyMoves(c *ddl) error {
+func (d *Decoder) applyMoves(c *DDL) error {
 	var moved []outbox
 	for i := range d.outboxes {
 		o := &d.outboxes[i]
-		to, filled := c.destination(o.TableName), c.fills(o.TableName)
+		to, filled := c.destination(o.TableName), c.Occupies(o.TableName)
 		if to == o.TableName && (!filled || c.ifNotExists) {
 			continue
 		}
@@ -151,12 +151,12 @@ func (d *decoder) applyMoves(c *ddl) error {
 			d.renames[to] = o.configured()
 		}
 		if !filled && to != (TableName{}) {
-			moved = append(moved, outbox{TableName: to, aliasOf: o.configured(), known: o.known, history: tableHistory{altered: true}})
+			moved = append(moved, outbox{TableName: to, aliasOf: o.configured(), known: o.known, history: TableHistory{altered: true}})
 		}
-		*o = outbox{TableName: o.TableName, aliasOf: o.aliasOf, written: o.written && filled && to != o.aliasOf, history: tableHistory{altered: true}}
+		*o = outbox{TableName: o.TableName, aliasOf: o.aliasOf, written: o.written && filled && to != o.aliasOf, history: TableHistory{altered: true}}
 	}
 	d.outboxes = slices.DeleteFunc(d.outboxes, func(o outbox) bool {
-		ends := o.isAlias() && !o.written && c.fills(o.aliasOf)
+		ends := o.isAlias() && !o.written && c.Occupies(o.aliasOf)
 		if ends && c.destination(o.TableName) == o.TableName {
 			d.log.Warn("a table has the configured name again; inserts under the other name are no longer published", zap.Stringer("table", o.aliasOf),
 				zap.Stringer("other_name", o.TableName), zap.String("fix", "if the application writes events to both, list both in OUTBOXD_TABLES"))
@@ -168,20 +168,20 @@ func (d *decoder) applyMoves(c *ddl) error {
 		if !d.follows(o.TableName) {
 			d.outboxes = append(d.outboxes, o)
 			d.log.Warn("an outbox table was renamed; its rows are still published", zap.Stringer("table", o.aliasOf), zap.Stringer("new_name", o.TableName),
-				zap.String("fix", "if the rename is permanent, before the next restart "+useNewName(d.connector)))
+				zap.String("fix", "if the rename is permanent, before the next restart "+FixUseNewName(d.connector)))
 		}
 	}
 	d.recordAliases()
 	return d.checkLogged(moved)
 }
 
-// useNewName is the fix for a renamed table. The default connector name, and with it the checkpoint, depends on the table name.
-func useNewName(connector string) string {
+// FixUseNewName is the fix for a renamed table. The default connector name, and with it the checkpoint, depends on the table name.
+func FixUseNewName(connector string) string {
 	return "grant SELECT on that table, put its name in OUTBOXD_TABLES and set OUTBOXD_NAME=" + connector + " to keep the checkpoint"
 }
 
 // checkLogged stops at a rename into a database that the server filters out of the binlog.
-func (d *decoder) checkLogged(moved []outbox) error {
+func (d *Decoder) checkLogged(moved []outbox) error {
 	for _, o := range moved {
 		if o.Schema == o.aliasOf.Schema || d.catalog == nil {
 			continue
@@ -200,7 +200,7 @@ func (d *decoder) checkLogged(moved []outbox) error {
 
 // replacedByView handles a view that takes an outbox table's name. Inserts through it are logged for its base table,
 // so the stream continues only if that table is followed.
-func (d *decoder) replacedByView(view, base TableName) error {
+func (d *Decoder) replacedByView(view, base TableName) error {
 	for i := range d.outboxes {
 		o := &d.outboxes[i]
 		o.written = o.written || o.isAlias() && o.TableName == base
@@ -209,6 +209,6 @@ func (d *decoder) replacedByView(view, base TableName) error {
 		d.recordAliases()
 		return nil
 	}
-	return fault.Position(fault.CodeTableUnusable, "Nothing is lost. Find the view's base table, "+useNewName(d.connector)+". Then run "+setTo(string(d.behind().anyTables().position())), nil,
+	return fault.Position(fault.CodeTableUnusable, "Nothing is lost. Find the view's base table, "+FixUseNewName(d.connector)+". Then run "+SetCommand(string(d.afterTransaction().ForAnyTables().Encode())), nil,
 		"%s was replaced by a view at %s:%d, and the binlog has inserts only under the name of the base table", view, d.file, d.pos)
 }

@@ -12,28 +12,28 @@ import (
 )
 
 // rowsOf reads a rows event's header; nil when it is of another table.
-func (d *decoder) rowsOf(e event) (*table, cutter, error) {
-	c := cutter{b: e.body}
-	t := d.tables[c.fixed(6)]
-	if t == nil || c.short {
-		return nil, c, c.err()
+func (d *Decoder) rowsOf(e Event) (*Table, Reader, error) {
+	c := Reader{Data: e.body}
+	t := d.tables[c.Uint(6)]
+	if t == nil || c.Truncated {
+		return nil, c, c.Err()
 	}
-	c.skip(2)
-	switch e.kind {
-	case eventWriteRows, eventUpdateRows, eventPartialUpdateRows, eventWriteRowsCompressedV2, eventUpdateRowsCompressedV2:
-		extra := int(c.fixed(2))
-		c.skip(extra - 2)
+	c.Skip(2)
+	switch e.Type {
+	case EventWriteRows, EventUpdateRows, EventPartialUpdateRows, EventWriteRowsCompressedV2, EventUpdateRowsCompressedV2:
+		extra := int(c.Uint(2))
+		c.Skip(extra - 2)
 	}
-	return t, c, c.err()
+	return t, c, c.Err()
 }
 
-func (d *decoder) insert(e event) error {
+func (d *Decoder) insert(e Event) error {
 	t, c, err := d.rowsOf(e)
 	if t == nil || err != nil {
 		return err
 	}
 	if d.tx == nil {
-		return errOutside
+		return ErrOutsideTransaction
 	}
 	if !d.collects() {
 		return nil
@@ -50,13 +50,13 @@ func (d *decoder) insert(e event) error {
 		d.text = d.began.append(d.text[:0])
 		d.tx.ID, d.spare = d.ids.Text(d.text), nil
 	}
-	n := int(c.lenenc())
+	n := int(c.LengthEncoded())
 	if n != len(t.columns) {
-		return decodeError{fmt.Errorf("table %s has %d columns, its rows %d", t, len(t.columns), n)}
+		return DecodeError{fmt.Errorf("table %s has %d columns, its rows %d", t, len(t.columns), n)}
 	}
-	present := c.bytes((n + 7) / 8)
-	if c.short {
-		return errShort
+	present := c.Bytes((n + 7) / 8)
+	if c.Truncated {
+		return ErrTruncated
 	}
 	here := 0
 	for i := range t.columns {
@@ -67,17 +67,17 @@ func (d *decoder) insert(e event) error {
 	if here == 0 { // nothing tells where such a row ends, or that it is there
 		return d.stopInside(fault.Refused("Set binlog_row_image=FULL and insert the event again.", nil, "a row of %s at %s:%d was logged without any column", t, d.file, d.pos))
 	}
-	if e.kind == eventWriteRowsCompressed || e.kind == eventWriteRowsCompressedV2 {
-		if c.b, err = d.inflater.decompress(c.b); err != nil {
-			return decodeError{fmt.Errorf("decompress rows of %s: %w", t, err)}
+	if e.Type == EventWriteRowsCompressed || e.Type == EventWriteRowsCompressedV2 {
+		if c.Data, err = d.inflater.Decompress(c.Data); err != nil {
+			return DecodeError{fmt.Errorf("decompress rows of %s: %w", t, err)}
 		}
 	}
 	const rowBytes, valueBytes = 72, 32 // beside the text
-	for len(c.b) > 0 {
+	for len(c.Data) > 0 {
 		before := d.bytes
 		values, err := d.row(t, present, here, &c)
 		if err != nil {
-			return decodeError{fmt.Errorf("table %s: %w", t, err)}
+			return DecodeError{fmt.Errorf("table %s: %w", t, err)}
 		}
 		d.seen++
 		if d.promise != nil && d.promise.takenBack(d.seen-1) {
@@ -94,10 +94,10 @@ func (d *decoder) insert(e event) error {
 func has(bits []byte, i int) bool { return bits[i/8]&(1<<(i%8)) != 0 }
 
 // row reads one row image: a bit for each of the columns that are here, set when it is NULL, then the values.
-func (d *decoder) row(t *table, present []byte, here int, c *cutter) ([]source.Value, error) {
-	nulls := c.bytes((here + 7) / 8)
-	if c.short {
-		return nil, errShort
+func (d *Decoder) row(t *Table, present []byte, here int, c *Reader) ([]source.Value, error) {
+	nulls := c.Bytes((here + 7) / 8)
+	if c.Truncated {
+		return nil, ErrTruncated
 	}
 	values := d.take(len(t.columns))
 	bit := 0
@@ -112,26 +112,26 @@ func (d *decoder) row(t *table, present []byte, here int, c *cutter) ([]source.V
 			values[i] = source.Value{State: source.Null}
 			continue
 		}
-		data, n, err := d.print(&t.columns[i], c.b)
-		if errors.Is(err, errLabel) {
-			return nil, d.stopInside(fault.As(schemaUnknown(TableName{t.Schema, t.Name}, fmt.Sprintf("column %q: %s", t.Columns[i].Name, err))))
+		data, n, err := d.print(&t.columns[i], c.Data)
+		if errors.Is(err, ErrAmbiguousLabel) {
+			return nil, d.stopInside(fault.As(SchemaUnknownError(TableName{t.Schema, t.Name}, fmt.Sprintf("column %q: %s", t.Columns[i].Name, err))))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("column %q: %w", t.Columns[i].Name, err)
 		}
-		c.skip(n)
+		c.Skip(n)
 		values[i] = source.Value{Data: data, State: source.Present}
 	}
 	return values, nil
 }
 
 // print puts a value's text into the arena.
-func (d *decoder) print(col *column, b []byte) (text []byte, n int, err error) {
+func (d *Decoder) print(col *Column, b []byte) (text []byte, n int, err error) {
 	if cap(d.arena)-len(d.arena) < arenaBytes/8 {
 		d.arena = make([]byte, 0, arenaBytes)
 	}
 	start := len(d.arena)
-	out, n, err := col.take(d.arena[start:], b)
+	out, n, err := col.AppendValue(d.arena[start:], b)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -142,7 +142,7 @@ func (d *decoder) print(col *column, b []byte) (text []byte, n int, err error) {
 	return out[:len(out):len(out)], n, nil
 }
 
-func (d *decoder) take(n int) []source.Value {
+func (d *Decoder) take(n int) []source.Value {
 	if len(d.values) < n {
 		d.values = make([]source.Value, max(valueSlab, n))
 	}
@@ -152,7 +152,7 @@ func (d *decoder) take(n int) []source.Value {
 }
 
 // update counts an UPDATE on our table; it is never an event.
-func (d *decoder) update(e event) error {
+func (d *Decoder) update(e Event) error {
 	t, _, err := d.rowsOf(e)
 	if t == nil || d.passing || err != nil {
 		return err

@@ -62,19 +62,19 @@ import (
 // (after a crash) is told from the log by late.go.
 
 // firstView takes a view and finds its place.
-func (s *Source) firstView(ctx context.Context, q *session) (*view, error) {
-	if s.server.mariadb {
+func (s *Source) firstView(ctx context.Context, q *Session) (*view, error) {
+	if s.server.MariaDB {
 		return s.firstViewMariaDB(ctx, q)
 	}
-	ordered, err := q.value(ctx, "SELECT @@global.binlog_order_commits")
+	ordered, err := q.QueryValue(ctx, "SELECT @@global.binlog_order_commits")
 	if err != nil {
 		return nil, fmt.Errorf("ask for binlog_order_commits: %w", err)
 	}
-	at, err := s.now(ctx, q) // E, or P0
+	at, err := s.Current(ctx, q) // E, or P0
 	if err != nil {
 		return nil, err
 	}
-	if !at.byGTID {
+	if !at.ByGTID {
 		if ordered != "1" {
 			return nil, fault.Config(fault.CodeServerSetting, "SET GLOBAL binlog_order_commits = ON; -- or turn gtid_mode ON; or OUTBOXD_START=now leaves the rows that are there", nil,
 				"binlog_order_commits is OFF, and without GTIDs nothing tells then which rows are in a snapshot and which are in the log alone")
@@ -87,33 +87,33 @@ func (s *Source) firstView(ctx context.Context, q *session) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	end, err := s.status(ctx, q) // P
+	end, err := s.BinlogStatus(ctx, q) // P
 	if err == nil {
-		v.place, err = s.visible(ctx, v, at, logPlace{end.file, end.pos}, ordered == "1")
+		v.at, err = s.visible(ctx, v, at, Coordinates__b{end.file, end.Offset}, ordered == "1")
 	}
 	if err != nil {
-		v.close()
+		v.Disconnect()
 		return nil, err
 	}
 	return v, nil
 }
 
-func (s *Source) firstViewMariaDB(ctx context.Context, q *session) (*view, error) {
+func (s *Source) firstViewMariaDB(ctx context.Context, q *Session) (*view, error) {
 	v, err := s.newView(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if v.place, err = s.placeOf(ctx, q, v); err != nil {
-		v.close()
+	if v.at, err = s.placeOf(ctx, q, v); err != nil {
+		v.Disconnect()
 		return nil, err
 	}
 	return v, nil
 }
 
 // placeOf asks MariaDB where the log stood when the view was taken.
-func (s *Source) placeOf(ctx context.Context, q *session, v *view) (place, error) {
-	at := place{mariadb: true, byGTID: s.cfg.Place != PlaceFile, tables: s.names(), galera: s.galeraNode(q)}
-	r, err := v.query(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
+func (s *Source) placeOf(ctx context.Context, q *Session, v *view) (Position, error) {
+	at := Position{MariaDB: true, ByGTID: s.cfg.Place != PlaceFile, tables: s.Encode(), galera: s.galeraNode(q)}
+	r, err := v.Query(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
 	if err != nil {
 		return at, fmt.Errorf("ask for the snapshot's place: %w", err)
 	}
@@ -122,45 +122,45 @@ func (s *Source) placeOf(ctx context.Context, q *session, v *view) (place, error
 		value, _ := r.GetString(i, 1)
 		switch strings.ToLower(name) {
 		case "binlog_snapshot_file":
-			at.file = value
+			at.File = value
 		case "binlog_snapshot_position":
-			if at.pos, err = strconv.ParseUint(value, 10, 64); err != nil {
+			if at.Offset, err = strconv.ParseUint(value, 10, 64); err != nil {
 				return at, fmt.Errorf("ask for the snapshot's place: %w", err)
 			}
 		}
 	}
-	if at.file == "" || at.pos == 0 {
+	if at.File == "" || at.Offset == 0 {
 		return at, errors.New("ask for the snapshot's place: the server tells none")
 	}
-	text, err := s.gtidsAt(ctx, q, at)
+	text, err := s.GTIDsAt(ctx, q, at)
 	if err != nil {
 		return at, err
 	}
-	at.gtids = oneLine(text)
-	set, err := at.set()
+	at.GTIDs = stripNewlines(text)
+	set, err := at.GTIDSet()
 	if err != nil {
 		return at, fmt.Errorf("read the server's GTIDs: %w", err)
 	}
-	at.gtids = set.String()
+	at.GTIDs = set.String()
 	return at, nil
 }
 
 // visible moves a place over the transactions with rows of ours that the view has, of those before end.
-func (s *Source) visible(ctx context.Context, v *view, from place, end logPlace, ordered bool) (place, error) {
+func (s *Source) visible(ctx context.Context, v *view, from Position, end Coordinates__b, ordered bool) (Position, error) {
 	at := from
-	if from.byGTID { // a transaction that is not in E may stand anywhere before where the log ended then
-		from.file, from.pos = "", 0
+	if from.ByGTID { // a transaction that is not in E may stand anywhere before where the log ended then
+		from.File, from.Offset = "", 0
 	}
-	set, err := from.set()
+	set, err := from.GTIDSet()
 	if err != nil {
 		return at, err
 	}
 	seen, left := 0, 0
-	st := start{at: from, byGTID: from.byGTID, gtids: from.gtids, file: from.file, pos: from.pos}
+	st := Start{at: from, ByGTID: from.ByGTID, GTIDs: from.GTIDs, file: from.File, Offset: from.Offset}
 	found := false
-	err = s.walk(ctx, st, end, func(t walked) (err error) {
+	err = s.walk(ctx, st, end, func(t committedRows) (err error) {
 		if !found {
-			if found, err = s.has(ctx, v.session, t.rows); err != nil {
+			if found, err = s.has(ctx, v.Session, t.rows); err != nil {
 				return err
 			}
 		}
@@ -183,14 +183,14 @@ func (s *Source) visible(ctx context.Context, v *view, from place, end logPlace,
 		return at, fmt.Errorf("look for the snapshot's place in the log: %w", err)
 	}
 	if !ordered {
-		at.gtids = set.String()
+		at.GTIDs = set.String()
 	}
-	s.log.Debug("the place of the snapshot is found", zap.String("position", string(at.position())), zap.Int("transactions_in_view", seen), zap.Int("transactions_left_to_the_log", left))
+	s.log.Debug("the place of the snapshot is found", zap.String("position", string(at.Encode())), zap.Int("transactions_in_view", seen), zap.Int("transactions_left_to_the_log", left))
 	return at, nil
 }
 
 // has reports whether a view has any of a transaction's rows.
-func (s *Source) has(ctx context.Context, q *session, rows []source.Row) (bool, error) {
+func (s *Source) has(ctx context.Context, q *Session, rows []source.Row) (bool, error) {
 	const most = 500
 	for len(rows) > 0 {
 		table, n := rows[0].Table, 1
@@ -201,7 +201,7 @@ func (s *Source) has(ctx context.Context, q *session, rows []source.Row) (bool, 
 		if err != nil {
 			return false, err
 		}
-		text, err := q.value(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s WHERE %s)", TableName{table.Schema, table.Name}, condition))
+		text, err := q.QueryValue(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s WHERE %s)", TableName{table.Schema, table.Name}, condition))
 		if err != nil {
 			return false, fmt.Errorf("look for rows of the log in the snapshot: %w", err)
 		}
@@ -224,7 +224,7 @@ func (s *Source) anyOf(rows []source.Row) (string, error) {
 			if n < 0 || r.Values[n].State != source.Present {
 				return "", fmt.Errorf("a row of %s in the log lacks column %q of its key", r.Table, c.name)
 			}
-			one[j] = quote(c.name) + " = " + c.literal(r.Values[n].Data)
+			one[j] = QuoteName(c.name) + " = " + c.literal(r.Values[n].Data)
 		}
 		all[i] = "(" + strings.Join(one, " AND ") + ")"
 	}
@@ -232,22 +232,22 @@ func (s *Source) anyOf(rows []source.Row) (string, error) {
 }
 
 // literal writes a value of the log for a comparison with the column.
-func (d describedColumn) literal(v []byte) string {
+func (d ColumnDefinition) literal(v []byte) string {
 	switch d.kind() {
 	case source.Number:
 		return string(v)
 	case source.Bytes:
 		return fmt.Sprintf("x'%x'", v)
 	}
-	return quoteText(v)
+	return QuoteString(v)
 }
 
 // settled waits until what stands before at in the log is visible, without GTIDs.
-func (s *Source) settled(ctx context.Context, q *session, at place) error {
+func (s *Source) settled(ctx context.Context, q *Session, at Position) error {
 	from := at
-	from.pos = 4
+	from.Offset = 4
 	var last []source.Row
-	err := s.walk(ctx, start{at: from, file: from.file, pos: from.pos}, logPlace{at.file, at.pos}, func(t walked) error {
+	err := s.walk(ctx, Start{at: from, file: from.File, Offset: from.Offset}, Coordinates__b{at.File, at.Offset}, func(t committedRows) error {
 		last = t.rows[len(t.rows)-1:]
 		return nil
 	})
@@ -265,11 +265,11 @@ func (s *Source) settled(ctx context.Context, q *session, at place) error {
 		return err
 	}
 	// Not with gaps: they would hold up inserts.
-	if _, err := q.query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+	if _, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
 		return fmt.Errorf("wait for the last row before the snapshot: %w", err)
 	}
 	t := last[0].Table
-	_, err = q.query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s LOCK IN SHARE MODE", TableName{t.Schema, t.Name}, condition))
+	_, err = q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s LOCK IN SHARE MODE", TableName{t.Schema, t.Name}, condition))
 	if err != nil {
 		return fmt.Errorf("wait for the last row before the snapshot to be committed: %w", err)
 	}

@@ -8,27 +8,27 @@ import (
 // maxSeekTimeout is the longest wait for a server that is seeking a GTID.
 const maxSeekTimeout = time.Hour
 
-// seekTimeout is the read timeout of a MariaDB dump that starts at a GTID. The server reads the file from its
+// SeekTimeout is the read timeout of a MariaDB dump that starts at a GTID. The server reads the file from its
 // start, sends no heartbeats until it reaches the end of the binlog, and starts over on each connection.
 // So the timeout doubles whenever it expires. It is safe for concurrent use; nil never extends a timeout.
-type seekTimeout struct{ extended atomic.Int64 }
+type SeekTimeout struct{ extended atomic.Int64 }
 
-// seeking returns the timeout for a dump, or nil if the server does not seek silently.
-func (s *Source) seeking(from start) *seekTimeout {
-	if from.byGTID && from.at.mariadb {
+// SeekTimeout returns the timeout for a dump, or nil if the server does not seek silently.
+func (s *Source) SeekTimeout(from Start) *SeekTimeout {
+	if from.ByGTID && from.at.MariaDB {
 		return s.endpoint.seek
 	}
 	return nil
 }
 
-func (t *seekTimeout) extend(base time.Duration) time.Duration {
+func (t *SeekTimeout) extend(base time.Duration) time.Duration {
 	if t == nil {
 		return base
 	}
 	return max(base, time.Duration(t.extended.Load()))
 }
 
-func (t *seekTimeout) expired(after time.Duration) {
+func (t *SeekTimeout) expired(after time.Duration) {
 	if t != nil {
 		t.extended.Store(int64(min(2*after, maxSeekTimeout)))
 	}

@@ -10,7 +10,7 @@ import (
 func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var seek seekTimeout
+		var seek SeekTimeout
 		for i, c := range []struct {
 			heartbeat bool
 			factor    int
@@ -20,13 +20,13 @@ func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 			s.seek = &seek
 			s.start()
 			if c.heartbeat {
-				(&dump{t: t, conn: theirs}).heartbeat()
+				(&Dump{t: t, conn: theirs}).heartbeat()
 			}
 			start := time.Now()
 			for err := error(nil); err == nil; {
 				_, err = s.Next(t.Context())
 			}
-			if got, want := time.Since(start), time.Duration(c.factor)*silenceLimit; got != want {
+			if got, want := time.Since(start), time.Duration(c.factor)*ReadTimeout; got != want {
 				t.Errorf("attempt %d timed out after %s, want %s", i, got, want)
 			}
 		}
@@ -38,19 +38,19 @@ func TestSkimOverSlowConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
-		d := &dump{binlog: binlog{pos: 4}, t: t, conn: theirs}
-		packet := d.framed(append([]byte{0}, d.xid()...))
+		d := &Dump{Log: Log{Offset: 4}, t: t, conn: theirs}
+		packet := d.Packets(append([]byte{0}, d.XID()...))
 		go func() {
 			for i := range packet {
-				time.Sleep(silenceLimit / 2)
-				d.raw(packet[i : i+1])
+				time.Sleep(ReadTimeout / 2)
+				d.Write(packet[i : i+1])
 			}
 		}()
-		x := &skimmer{
-			at: logPlace{"binlog.000001", 4}, end: logPlace{"binlog.000001", d.pos},
-			wants: func(byte) bool { return false }, heard: func() {}, slow: func(logPlace) {},
+		x := &Scanner{
+			At: Coordinates__b{"binlog.000001", 4}, End: Coordinates__b{"binlog.000001", d.Offset},
+			Wants: func(byte) bool { return false }, OnRead: func() {}, OnSlow: func(Coordinates__b) {},
 		}
-		if err := x.read(t.Context(), ours); err != nil {
+		if err := x.Read(t.Context(), ours); err != nil {
 			t.Error(err)
 		}
 	})

@@ -34,21 +34,20 @@ var sessionSettings = "SET " + strings.Join([]string{
 	" /*M! , skip_replication = 0 */" // or the server omits marked transactions from our dump
 
 // Additional settings of the lease's session and of a snapshot's.
-var (
-	leaseSettings    = fmt.Sprintf("SET wait_timeout = %d", int(leaseIdle.Seconds()))
-	snapshotSettings = fmt.Sprintf("SET wait_timeout = 31536000, max_sort_length = %d", sortLength)
-)
+var leaseSettings = fmt.Sprintf("SET wait_timeout = %d", int(leaseIdle.Seconds()))
+
+var snapshotSettings = fmt.Sprintf("SET wait_timeout = 31536000, max_sort_length = %d", MaxSortLength)
 
 // configure makes a new session independent of the server's defaults.
-func (q *session) configure(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+func (q *Session) configure(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
-	_, err := q.query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+	_, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
 	if err == nil && q.IsInTransaction() { // init_connect opened one, perhaps for an audit row
-		_, err = q.query(ctx, "COMMIT AND NO CHAIN NO RELEASE")
+		_, err = q.Query(ctx, "COMMIT AND NO CHAIN NO RELEASE")
 	}
 	if err == nil {
-		_, err = q.query(ctx, sessionSettings)
+		_, err = q.Query(ctx, sessionSettings)
 	}
 	return err
 }

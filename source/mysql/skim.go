@@ -10,68 +10,68 @@ import (
 	"time"
 )
 
-// logPlace is a place in the log of one server.
-type logPlace struct {
-	file string
-	pos  uint64
+// Coordinates__b is a place in the log of one server.
+type Coordinates__b struct {
+	File   string
+	Offset uint64
 }
 
-func (p logPlace) String() string { return fmt.Sprintf("%s:%d", p.file, p.pos) }
+func (p Coordinates__b) String() string { return fmt.Sprintf("%s:%d", p.File, p.Offset) }
 
-// before compares places by the number at the end of the file's name.
-func (p logPlace) before(o logPlace) bool {
+// Before compares places by the number at the end of the file's name.
+func (p Coordinates__b) Before(o Coordinates__b) bool {
 	switch {
-	case p.file == o.file:
-		return p.pos < o.pos
-	case len(p.file) != len(o.file):
-		return len(p.file) < len(o.file)
+	case p.File == o.File:
+		return p.Offset < o.Offset
+	case len(p.File) != len(o.File):
+		return len(p.File) < len(o.File)
 	}
-	return p.file < o.file
+	return p.File < o.File
 }
 
-// skimmer reads a stretch of the log beside the stream. Of most events only the header is looked at.
-type skimmer struct {
-	at, end     logPlace // how far it is read, and where to stop
+// Scanner reads a stretch of the log beside the stream. Of most events only the header is looked at.
+type Scanner struct {
+	At, End     Coordinates__b // how far it is read, and where to stop
 	checksummed bool
-	wants       func(kind byte) bool // events to be read
-	// event gets those, and from where each begins. Of one that is longer than a packet (16 MiB) it gets the first.
-	event func(e event, from logPlace) error
-	heard func()            // called as bytes come
-	slow  func(at logPlace) // called once when it takes long
-	body  []byte
+	Wants       func(kind byte) bool // events to be read
+	// OnEvent gets those, and from where each begins. Of one that is longer than a packet (16 MiB) it gets the first.
+	OnEvent func(e Event, from Coordinates__b) error
+	OnRead  func()                  // called as bytes come
+	OnSlow  func(at Coordinates__b) // called once when it takes long
+	body    []byte
 }
 
-// skim reads from x.at to x.end.
-func (s *Source) skim(ctx context.Context, q *session, x *skimmer) (err error) {
-	if x.at.pos > math.MaxUint32 { // the command has room for less
-		x.at.pos = 4
+// Scan reads from x.at to x.end.
+func (s *Source) Scan(ctx context.Context, q *Session, x *Scanner) (err error) {
+	if x.At.Offset > math.MaxUint32 { // the command has room for less
+		x.At.Offset = 4
 	}
-	from := start{at: place{mariadb: s.server.mariadb}, file: x.at.file, pos: x.at.pos, beside: true}
-	if x.checksummed, err = s.dump(ctx, q, from); err != nil {
-		return fmt.Errorf("read the log from %s: %w", x.at, err)
+	from := Start{at: Position{MariaDB: s.server.MariaDB}, file: x.At.File, Offset: x.At.Offset, Auxiliary: true}
+	if x.checksummed, err = s.startDump(ctx, q, from); err != nil {
+		return fmt.Errorf("read the log from %s: %w", x.At, err)
 	}
 	conn := q.Conn.Conn.Conn
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	if err = x.read(ctx, conn); !breaksOff(err) {
+	if err = x.Read(ctx, conn); !IsTruncatedBinlog(err) {
 		return err
 	}
-	x.at = logPlace{nextFile(x.at.file), 4}
-	if q, err = s.connect(ctx); err != nil {
+	x.At = Coordinates__b{NextFile(x.At.File), 4}
+	if q, err = s.Connect(ctx); err != nil {
 		return err
 	}
 	defer func() { _ = q.Close() }()
-	return s.skim(ctx, q, x)
+	return s.Scan(ctx, q, x)
 }
 
-func (x *skimmer) read(ctx context.Context, conn net.Conn) error {
-	began, told, continues := time.Now(), false, false
+func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
+	started, reported, continues := time.Now(), false, false
 	r := bufio.NewReaderSize(readerFunc(func(b []byte) (int, error) { // each read has its own deadline
-		x.heard()
-		if !told && time.Since(began) > 10*time.Second {
-			told = true
-			x.slow(x.at)
+		x.OnRead()
+		if !reported && time.Since(started) > 10*time.Second {
+			reported = true
+			x.OnSlow(x.At)
 		}
-		if err := conn.SetReadDeadline(time.Now().Add(silenceLimit)); err != nil {
+		if err := conn.SetReadDeadline(time.Now().Add(ReadTimeout)); err != nil {
 			return 0, err
 		}
 		if ctx.Err() != nil { // it ended before: the deadline that ended it is undone
@@ -79,14 +79,14 @@ func (x *skimmer) read(ctx context.Context, conn net.Conn) error {
 		}
 		return conn.Read(b)
 	}), bufferBytes)
-	for x.at.before(x.end) {
+	for x.At.Before(x.End) {
 		head, err := r.Peek(4)
 		length := 0
 		if err == nil {
-			length = int(le24(head))
+			length = int(Uint24(head))
 			_, _ = r.Discard(4)
 			var ended bool
-			if ended, err = x.packet(r, length, continues); ended {
+			if ended, err = x.readPacket(r, length, continues); ended {
 				return err
 			}
 		}
@@ -94,9 +94,9 @@ func (x *skimmer) read(ctx context.Context, conn net.Conn) error {
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			return fmt.Errorf("read the log, at %s: %w", x.at, err)
+			return fmt.Errorf("read the log, at %s: %w", x.At, err)
 		}
-		continues = length == maxPacket
+		continues = length == MaxPacketSize
 	}
 	return nil
 }
@@ -105,13 +105,13 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// packet takes one packet of that length.
-func (x *skimmer) packet(r *bufio.Reader, length int, continues bool) (ended bool, err error) {
+// readPacket takes one packet of that length.
+func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended bool, err error) {
 	if continues || length == 0 {
 		_, err := r.Discard(length)
 		return false, err
 	}
-	b, err := r.Peek(min(length, 1+headerBytes))
+	b, err := r.Peek(min(length, 1+HeaderSize))
 	if err != nil {
 		return false, err
 	}
@@ -123,13 +123,13 @@ func (x *skimmer) packet(r *bufio.Reader, length int, continues bool) (ended boo
 		if _, err := io.ReadFull(r, text); err != nil {
 			return false, err
 		}
-		return true, fmt.Errorf("read the log, at %s: %w", x.at, errorPacket(text))
-	case len(b) < 1+headerBytes:
-		return false, errShort
+		return true, fmt.Errorf("read the log, at %s: %w", x.At, ParseErrorPacket(text))
+	case len(b) < 1+HeaderSize:
+		return false, ErrTruncated
 	}
-	e := header(b[1:])
-	if e.kind != eventRotate && e.kind != eventFormatDescription && !x.wants(e.kind) {
-		x.at.pos = reckon(x.at.pos, e)
+	e := ParseHeader(b[1:])
+	if e.Type != EventRotate && e.Type != EventFormatDescription && !x.Wants(e.Type) {
+		x.At.Offset = NextOffset(x.At.Offset, e)
 		_, err := r.Discard(length)
 		return false, err
 	}
@@ -137,33 +137,33 @@ func (x *skimmer) packet(r *bufio.Reader, length int, continues bool) (ended boo
 	if _, err := io.ReadFull(r, x.body); err != nil {
 		return false, err
 	}
-	if length == maxPacket {
-		e.body = x.body[1+headerBytes:]
-		err = x.take(e)
+	if length == MaxPacketSize {
+		e.body = x.body[1+HeaderSize:]
+		err = x.Handle(e)
 		return err != nil, err
 	}
-	if e, err = parseEvent(x.body[1:], x.checksummed); err == nil {
-		err = x.take(e)
+	if e, err = ParseEvent(x.body[1:], x.checksummed); err == nil {
+		err = x.Handle(e)
 	}
 	return err != nil, err
 }
 
-func (x *skimmer) take(e event) (err error) {
-	switch e.kind {
-	case eventRotate:
+func (x *Scanner) Handle(e Event) (err error) {
+	switch e.Type {
+	case EventRotate:
 		if len(e.body) < 8 {
-			return errShort
+			return ErrTruncated
 		}
-		if file := string(e.body[8:]); file != x.at.file || e.flags&flagArtificial == 0 {
-			x.at = logPlace{file, le.Uint64(e.body)}
+		if file := string(e.body[8:]); file != x.At.File || e.flags&FlagArtificial == 0 {
+			x.At = Coordinates__b{file, le.Uint64(e.body)}
 		}
 		return nil
-	case eventFormatDescription:
-		if x.checksummed, err = describesChecksums(e.body); err != nil || !x.wants(e.kind) {
+	case EventFormatDescription:
+		if x.checksummed, err = ParseChecksumFlag(e.body); err != nil || !x.Wants(e.Type) {
 			return err
 		}
 	}
-	from := x.at
-	x.at.pos = reckon(x.at.pos, e)
-	return x.event(e, from)
+	from := x.At
+	x.At.Offset = NextOffset(x.At.Offset, e)
+	return x.OnEvent(e, from)
 }

@@ -25,7 +25,7 @@ type snapshotStream struct {
 	source        *Source
 	log           *zap.Logger
 	view          *view
-	at            place
+	at            Position
 
 	out     chan source.Batch
 	closing chan struct{}
@@ -34,7 +34,7 @@ type snapshotStream struct {
 	err     error         // why; nil when the snapshot is read; readable once ended is closed
 	over    bool          // Next goes to the log; belongs to Next's caller
 	turn    bool          // it does not: there are new tables to take in
-	heard   atomic.Int64  // Unix nanoseconds
+	onRead  atomic.Int64  // Unix nanoseconds
 
 	// The rest belongs to the goroutine.
 	began  time.Time
@@ -46,14 +46,14 @@ type snapshotStream struct {
 const chunkRows = 5000
 
 // startSnapshot reads what at's cursor leaves from v, then follows log.
-func (s *Source) startSnapshot(ctx context.Context, at place, v *view, log source.Stream) *snapshotStream {
+func (s *Source) startSnapshot(ctx context.Context, at Position, v *view, log source.Stream) *snapshotStream {
 	now := time.Now()
 	x := &snapshotStream{
 		Stream: log, source: s, log: s.log, view: v, at: at,
 		out: make(chan source.Batch), closing: make(chan struct{}), ended: make(chan struct{}), began: now, toldAt: now,
 	}
-	x.heard.Store(now.UnixNano())
-	done, left := at.snapshot.Done, s.estimate(ctx, v.session, at.snapshot)
+	x.onRead.Store(now.UnixNano())
+	done, left := at.snapshot.Done, s.estimate(ctx, v.Session, at.snapshot)
 	first := at.snapshot.Tables[0]
 	s.progress.Store(&source.Snapshot{Table: TableName{first.Schema, first.Name}.String(), Rows: done, Estimate: done + left, Since: now})
 	s.log.Info("publishing the rows that are there", zap.Time("as_of", at.snapshot.At), zap.Bool("exact", v.late == nil),
@@ -88,11 +88,11 @@ func (x *snapshotStream) Next(ctx context.Context) (source.Batch, error) {
 
 // LastReceived implements source.LastReceivedReporter.
 func (x *snapshotStream) LastReceived() time.Time {
-	heard := time.Unix(0, x.heard.Load())
-	if p, ok := x.Stream.(source.LastReceivedReporter); ok && p.LastReceived().After(heard) {
+	onRead := time.Unix(0, x.onRead.Load())
+	if p, ok := x.Stream.(source.LastReceivedReporter); ok && p.LastReceived().After(onRead) {
 		return p.LastReceived()
 	}
-	return heard
+	return onRead
 }
 
 // ReceivedBytes implements source.ByteCounter: of the log, for what a chunk took nobody counts.
@@ -140,9 +140,9 @@ func (x *snapshotStream) waits(ctx context.Context, limit time.Duration) bool {
 func (x *snapshotStream) interrupt(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if q, err := x.source.connect(ctx); err == nil {
-		_, _ = q.query(ctx, fmt.Sprintf("KILL QUERY %d", x.view.GetConnectionID()))
-		q.close()
+	if q, err := x.source.Connect(ctx); err == nil {
+		_, _ = q.Query(ctx, fmt.Sprintf("KILL QUERY %d", x.view.GetConnectionID()))
+		q.Disconnect()
 	}
 }
 
@@ -162,7 +162,7 @@ func (x *snapshotStream) run() error {
 }
 
 // table reads what is left of the first table and gives the cursor behind it.
-func (x *snapshotStream) table(at place) (*snapshot.Cursor, error) {
+func (x *snapshotStream) table(at Position) (*snapshot.Cursor, error) {
 	r, err := x.reader(at)
 	if err != nil {
 		return nil, err
@@ -207,21 +207,21 @@ type tableReader struct {
 	key    []int  // columns that tell a row
 }
 
-func (x *snapshotStream) reader(at place) (*tableReader, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+func (x *snapshotStream) reader(at Position) (*tableReader, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), ConnectTimeout)
 	defer cancel()
 	left := at.snapshot.Tables[0]
 	r := &tableReader{stream: x, name: TableName{left.Schema, left.Name}, left: left, where: at.snapshot.Where}
-	columns, key, err := x.source.keyed(ctx, x.view.session, r.name)
+	columns, key, err := x.source.keyed(ctx, x.view.Session, r.name)
 	if err != nil {
 		return nil, err
 	}
-	indexes, err := indexesOf(ctx, x.view.session, r.name)
+	indexes, err := indexesOf(ctx, x.view.Session, r.name)
 	if err != nil {
 		return nil, err
 	}
-	r.Cursor, r.Table, r.TxID = at.snapshot, x.source.server.tableOf(x.source.server.logged(r.name), columns), at.id()+"/snapshot"
-	r.Position = func(c *snapshot.Cursor) source.Position { return at.reading(c).position() }
+	r.Cursor, r.Table, r.TxID = at.snapshot, x.source.server.SourceTable(x.source.server.BinlogName(r.name), columns), at.id()+"/snapshot"
+	r.Position = func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() }
 	for _, c := range key {
 		r.key = append(r.key, r.Table.Column(c.name))
 	}
@@ -232,33 +232,33 @@ func (x *snapshotStream) reader(at place) (*tableReader, error) {
 	}
 	r.query = fmt.Sprintf("SELECT %s FROM %s", strings.Join(append(list, by...), ", "), r.name)
 	r.tail = " ORDER BY " + strings.Join(by, ", ")
-	if name := serves(indexes, left.Order); name != "" {
+	if name := coveringIndex(indexes, left.Order); name != "" {
 		r.limit = true
-		r.query += fmt.Sprintf(" FORCE INDEX (%s)", quote(name))
+		r.query += fmt.Sprintf(" FORCE INDEX (%s)", QuoteName(name))
 		r.tail += fmt.Sprintf(" LIMIT %d", chunkRows)
 	}
 	return r, nil
 }
 
 // id tells the place in the id of a transaction.
-func (p place) id() string { return fmt.Sprintf("%s:%d", p.file, p.pos) }
+func (p Position) id() string { return fmt.Sprintf("%s:%d", p.File, p.Offset) }
 
 // selected is the column as it is asked for: a FLOAT or DOUBLE prints other digits in a result than as text.
-func (d describedColumn) selected() string {
+func (d ColumnDefinition) selected() string {
 	if d.dataType == "float" || d.dataType == "double" {
-		return "CAST(" + quote(d.name) + " AS CHAR)"
+		return "CAST(" + QuoteName(d.name) + " AS CHAR)"
 	}
-	return quote(d.name)
+	return QuoteName(d.name)
 }
 
 // chunk reads one statement's rows and hands batches over as they fill. It returns chunkRows when there may be more.
 func (r *tableReader) chunk() (n int, err error) {
 	x := r.stream
-	query := r.query + " WHERE " + rowsLeft(r.left, r.where) + r.tail
+	query := r.query + " WHERE " + remainingRows(r.left, r.where) + r.tail
 	width := len(r.Table.Columns)
-	err = x.view.textRows(context.Background(), query, func(columns []resultColumn, row [][]byte) error {
+	err = x.view.QueryRows(context.Background(), query, func(columns []ResultColumn, row [][]byte) error {
 		n++
-		x.heard.Store(time.Now().UnixNano())
+		x.onRead.Store(time.Now().UnixNano())
 		key, err := x.source.literals(r.name, r.left.Order, columns[width:], row[width:])
 		if err != nil {
 			return err

@@ -18,9 +18,9 @@ import (
 // view is a session that sees the tables as they were at one moment. It
 // outlives a stream, for nobody can make it again.
 type view struct {
-	*session
-	place place // what is not in the view is in the log behind it …
-	late  *late // … or was left to the log: rows that a later view has in addition; nil: none
+	*Session
+	at   Position  // what is not in the view is in the log behind it …
+	late *lateRows // … or was left to the log: rows that a later view has in addition; nil: none
 }
 
 // snapshotLog is how often a running snapshot tells how far it is.
@@ -29,25 +29,25 @@ const snapshotLog = 10 * time.Second
 // newView takes a view. Its session reads rows as the log prints them, and no limit of
 // the server ends it while Kafka stands still.
 func (s *Source) newView(ctx context.Context) (*view, error) {
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.server.requireSame(ctx, q); err != nil {
-		q.close()
+		q.Disconnect()
 		return nil, fmt.Errorf("take a snapshot: %w", err)
 	}
 	for _, statement := range []string{snapshotSettings, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"} {
-		if _, err := q.query(ctx, statement); err != nil {
-			q.close()
+		if _, err := q.Query(ctx, statement); err != nil {
+			q.Disconnect()
 			return nil, fmt.Errorf("take a snapshot: %w", err)
 		}
 	}
-	return &view{session: q}, nil
+	return &view{Session: q}, nil
 }
 
 // beginSnapshot takes the view and gives the first place, with what there is to read.
-func (s *Source) beginSnapshot(ctx context.Context, q *session) (source.Position, error) {
+func (s *Source) beginSnapshot(ctx context.Context, q *Session) (source.Position, error) {
 	orders, err := s.prepareSnapshot(ctx, q)
 	if err != nil {
 		return "", err
@@ -56,19 +56,19 @@ func (s *Source) beginSnapshot(ctx context.Context, q *session) (source.Position
 	if err != nil {
 		return "", err
 	}
-	at := v.place
-	if at.snapshot, err = s.survey(ctx, v.session, orders); err != nil || at.snapshot == nil {
-		v.close()
-		return at.position(), err
+	at := v.at
+	if at.snapshot, err = s.survey(ctx, v.Session, orders); err != nil || at.snapshot == nil {
+		v.Disconnect()
+		return at.Encode(), err
 	}
 	s.view = v
-	return at.position(), nil
+	return at.Encode(), nil
 }
 
 // survey notes what there is to read; nil when there is nothing. What it has looked at stays as
 // it is until the view ends: TRUNCATE and ALTER TABLE wait for that.
-func (s *Source) survey(ctx context.Context, q *session, orders []order) (*snapshot.Cursor, error) {
-	now, err := q.value(ctx, "SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)")
+func (s *Source) survey(ctx context.Context, q *Session, orders []rowOrder) (*snapshot.Cursor, error) {
+	now, err := q.QueryValue(ctx, "SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)")
 	if err != nil {
 		return nil, fmt.Errorf("ask the time: %w", err)
 	}
@@ -88,7 +88,7 @@ func (s *Source) survey(ctx context.Context, q *session, orders []order) (*snaps
 		}
 		query += fmt.Sprintf(" ORDER BY %s DESC LIMIT 1", strings.Join(by, " DESC, "))
 		var through []string
-		err := q.textRows(ctx, query, func(columns []resultColumn, row [][]byte) (err error) {
+		err := q.QueryRows(ctx, query, func(columns []ResultColumn, row [][]byte) (err error) {
 			through, err = s.literals(t, orders[i].by, columns, row)
 			return err
 		})
@@ -109,7 +109,7 @@ func (s *Source) survey(ctx context.Context, q *session, orders []order) (*snaps
 }
 
 // literals writes the values of an order's expressions in a row.
-func (s *Source) literals(t TableName, by []string, columns []resultColumn, row [][]byte) ([]string, error) {
+func (s *Source) literals(t TableName, by []string, columns []ResultColumn, row [][]byte) ([]string, error) {
 	values := make([]string, len(row))
 	for i, v := range row {
 		if v == nil {
@@ -132,13 +132,13 @@ func (s *Source) dropView() {
 }
 
 // takeView gives the view of this snapshot that this process still has, or nil.
-func (s *Source) takeView(ctx context.Context, at place) *view {
+func (s *Source) takeView(ctx context.Context, at Position) *view {
 	if s.view == nil {
 		return nil
 	}
-	usable := s.view.addr == s.held && s.view.place.position() == at.reading(nil).position()
+	usable := s.view.addr == s.held && s.view.at.Encode() == at.WithSnapshot(nil).Encode()
 	if usable {
-		open, err := s.view.value(ctx, "SELECT 1")
+		open, err := s.view.QueryValue(ctx, "SELECT 1")
 		usable = err == nil && open == "1"
 	}
 	if !usable {
@@ -148,7 +148,7 @@ func (s *Source) takeView(ctx context.Context, at place) *view {
 }
 
 // restOf gives the view to read the rest of a snapshot from, or nil when the place is in the log alone.
-func (s *Source) restOf(ctx context.Context, st start) (*view, error) {
+func (s *Source) restOf(ctx context.Context, st Start) (*view, error) {
 	if st.at.snapshot == nil {
 		s.dropView()
 		return nil, nil
@@ -165,7 +165,7 @@ func (s *Source) restOf(ctx context.Context, st start) (*view, error) {
 //     it is left to the log. The log is read once for the keys of these rows.
 //
 // The log's end is asked for when the view is there: what the view has is in the log by then. So nothing is missing, and nothing comes twice but what was delivered and not saved.
-func (s *Source) resume(ctx context.Context, st start) (*view, error) {
+func (s *Source) resume(ctx context.Context, st Start) (*view, error) {
 	at := st.at
 	for _, t := range at.snapshot.Tables {
 		if name := (TableName{t.Schema, t.Name}); !slices.Contains(s.cfg.Tables, name) {
@@ -183,46 +183,46 @@ func (s *Source) resume(ctx context.Context, st start) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	end, err := s.status(ctx, later.session)
+	end, err := s.BinlogStatus(ctx, later.Session)
 	if err == nil {
-		later.late, err = s.readLate(ctx, st, logPlace{end.file, end.pos})
+		later.late, err = s.readLate(ctx, st, Coordinates__b{end.file, end.Offset})
 	}
 	if err != nil {
-		later.close()
+		later.Disconnect()
 		return nil, err
 	}
-	later.place = at.reading(nil)
+	later.at = at.WithSnapshot(nil)
 	s.log.Warn("the snapshot's own view is gone: going on with a later one",
 		zap.Int("rows_left_to_the_log", len(later.late.rows)), zap.Bool("all_of_them_known", !later.late.overflow),
-		zap.String("may_come_twice", later.late.repeats()))
+		zap.String("may_come_twice", later.late.possibleDuplicates()))
 	s.view = later
 	return later, nil
 }
 
-// inSnapshot gives a place that is lost in the middle of the first snapshot its way out: no other
+// withSnapshotFix gives a place that is lost in the middle of the first snapshot its way out: no other
 // place goes with what is left to read.
-func inSnapshot(from source.Position, err error) error {
+func withSnapshotFix(from source.Position, err error) error {
 	const begin = "the first snapshot was not done: run `outboxd checkpoint delete`, and start with OUTBOXD_START=snapshot, which begins it anew; what was published comes again"
 	f := fault.As(err)
-	at, perr := parsePlace(from)
+	at, perr := Parse(from)
 	switch {
 	case f == nil || perr != nil || at.snapshot == nil:
 		return err
 	case errors.As(err, new(*source.SkippableError)): // skipping it would skip the rest of the snapshot too
 		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: begin}
 	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, checkServerFirst+begin, f.Err, "%s", f.Found)
+		return fault.Position(f.Code, FixCheckServer+begin, f.Err, "%s", f.Found)
 	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:
-		return fault.Position(f.Code, otherServer+"; if this one was reset, built anew, or took over and lost transactions: "+begin, f.Err, "%s", f.Found)
+		return fault.Position(f.Code, FixOtherServer+"; if this one was reset, built anew, or took over and lost transactions: "+begin, f.Err, "%s", f.Found)
 	}
 	return err
 }
 
 // estimate asks the server how many rows are left: of all tables, as it believes, without those that were read.
-func (s *Source) estimate(ctx context.Context, q *session, c *snapshot.Cursor) int64 {
+func (s *Source) estimate(ctx context.Context, q *Session, c *snapshot.Cursor) int64 {
 	var rows int64
 	for i, t := range c.Tables {
-		text, err := q.value(ctx, "SELECT TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
+		text, err := q.QueryValue(ctx, "SELECT TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
 		if err != nil {
 			return 0
 		}

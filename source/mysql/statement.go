@@ -4,80 +4,80 @@ import (
 	"strings"
 )
 
-// lexer cuts a statement into tokens. Comments are passed over; what stands in
+// Lexer cuts a statement into tokens. Comments are passed over; what stands in
 // one that the server executes (/*!50000 … */, /*M! … */) is read.
-type lexer struct{ rest string }
+type Lexer struct{ Rest string }
 
-// token is a word or sign, or a name or text without its quotes.
-type token struct {
-	text   string
+// Token is a word or sign, or a name or text without its quotes.
+type Token struct {
+	Text   string
 	quoted bool
 }
 
-// word reports whether the token is that keyword.
-func (t token) word(keyword string) bool { return !t.quoted && strings.EqualFold(t.text, keyword) }
+// Is reports whether the token is that keyword.
+func (t Token) Is(keyword string) bool { return !t.quoted && strings.EqualFold(t.Text, keyword) }
 
-// one reports whether the token is one of the keywords.
-func (t token) one(keywords ...string) bool {
+// IsAny reports whether the token is one of the keywords.
+func (t Token) IsAny(keywords ...string) bool {
 	for _, k := range keywords {
-		if t.word(k) {
+		if t.Is(k) {
 			return true
 		}
 	}
 	return false
 }
 
-// next gives the next token; an empty one that is not quoted is the end.
-func (l *lexer) next() token {
-	l.space()
-	if l.rest == "" {
-		return token{}
+// Next gives the next token; an empty one that is not quoted is the end.
+func (l *Lexer) Next() Token {
+	l.skipSpace()
+	if l.Rest == "" {
+		return Token{}
 	}
-	c := l.rest[0]
+	c := l.Rest[0]
 	if c == '`' || c == '\'' || c == '"' {
-		return token{l.quoted(c), true}
+		return Token{l.readQuoted(c), true}
 	}
 	n := 0
-	for n < len(l.rest) && nameByte(l.rest[n]) {
+	for n < len(l.Rest) && isNameByte(l.Rest[n]) {
 		n++
 	}
-	return token{l.cut(max(n, 1)), false}
+	return Token{l.consume(max(n, 1)), false}
 }
 
-func (l *lexer) cut(n int) string {
-	s := l.rest[:n]
-	l.rest = l.rest[n:]
+func (l *Lexer) consume(n int) string {
+	s := l.Rest[:n]
+	l.Rest = l.Rest[n:]
 	return s
 }
 
-func nameByte(c byte) bool {
+func isNameByte(c byte) bool {
 	return c == '_' || c == '$' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// space passes over what stands between tokens.
-func (l *lexer) space() {
-	for l.rest != "" {
-		switch s := l.rest; {
+// skipSpace passes over what stands between tokens.
+func (l *Lexer) skipSpace() {
+	for l.Rest != "" {
+		switch s := l.Rest; {
 		case strings.IndexByte(" \t\n\r\f\v", s[0]) >= 0:
-			l.rest = s[1:]
+			l.Rest = s[1:]
 		case strings.HasPrefix(s, "/*!"), strings.HasPrefix(s, "/*M!"):
-			l.rest = strings.TrimLeft(s[strings.IndexByte(s, '!')+1:], "0123456789")
+			l.Rest = strings.TrimLeft(s[strings.IndexByte(s, '!')+1:], "0123456789")
 		case strings.HasPrefix(s, "*/"):
-			l.rest = s[2:]
+			l.Rest = s[2:]
 		case strings.HasPrefix(s, "/*"):
-			_, l.rest, _ = strings.Cut(s[2:], "*/")
+			_, l.Rest, _ = strings.Cut(s[2:], "*/")
 		case strings.HasPrefix(s, "-- "), strings.HasPrefix(s, "--\n"), strings.HasPrefix(s, "--\t"), s[0] == '#':
-			_, l.rest, _ = strings.Cut(s, "\n")
+			_, l.Rest, _ = strings.Cut(s, "\n")
 		default:
 			return
 		}
 	}
 }
 
-// quoted reads a quoted name or text. Two quotes are one; a backslash escapes, but not in a name.
-func (l *lexer) quoted(quote byte) string {
+// readQuoted reads a quoted name or text. Two quotes are one; a backslash escapes, but not in a name.
+func (l *Lexer) readQuoted(quote byte) string {
 	var b strings.Builder
-	s := l.rest[1:]
+	s := l.Rest[1:]
 	for i := 0; i < len(s); i++ {
 		switch {
 		case s[i] == '\\' && quote != '`' && i+1 < len(s):
@@ -85,43 +85,43 @@ func (l *lexer) quoted(quote byte) string {
 		case s[i] == quote && i+1 < len(s) && s[i+1] == quote:
 			i++
 		case s[i] == quote:
-			l.rest = s[i+1:]
+			l.Rest = s[i+1:]
 			return b.String()
 		}
 		b.WriteByte(s[i])
 	}
-	l.rest = ""
+	l.Rest = ""
 	return b.String()
 }
 
-// name reads [schema.]table. t is its first token.
-func (l *lexer) name(t token, schema string) TableName {
+// TableName reads [schema.]table. t is its first token.
+func (l *Lexer) TableName(t Token, schema string) TableName {
 	after := *l
-	if !after.next().word(".") {
-		return TableName{schema, t.text}
+	if !after.Next().Is(".") {
+		return TableName{schema, t.Text}
 	}
-	name := after.next()
+	name := after.Next()
 	*l = after
-	return TableName{t.text, name.text}
+	return TableName{t.Text, name.Text}
 }
 
-// begins reads the statement's first word, past what MariaDB allows before it:
+// Verb reads the statement's first word, past what MariaDB allows before it:
 // SET STATEMENT variable=value, … FOR, and ANALYZE [FORMAT=JSON].
-func (l *lexer) begins() token {
-	t := l.next()
+func (l *Lexer) Verb() Token {
+	t := l.Next()
 	for {
 		after := *l
 		switch {
-		case t.word("SET") && after.next().word("STATEMENT"):
-			for t = after.next(); !t.word("FOR") && t != (token{}); {
-				t = after.next()
+		case t.Is("SET") && after.Next().Is("STATEMENT"):
+			for t = after.Next(); !t.Is("FOR") && t != (Token{}); {
+				t = after.Next()
 			}
-			t = after.next()
-		case t.one("ANALYZE", "EXPLAIN"):
-			if t = after.next(); t.word("FORMAT") {
-				after.next()
-				after.next()
-				t = after.next()
+			t = after.Next()
+		case t.IsAny("ANALYZE", "EXPLAIN"):
+			if t = after.Next(); t.Is("FORMAT") {
+				after.Next()
+				after.Next()
+				t = after.Next()
 			}
 		default:
 			return t
@@ -130,58 +130,58 @@ func (l *lexer) begins() token {
 	}
 }
 
-// inserts gives the table that a statement puts rows into: INSERT, REPLACE, LOAD, and CREATE TABLE … SELECT.
-func inserts(text, schema string) (TableName, bool) {
-	l := &lexer{text}
-	switch t := l.begins(); {
-	case t.one("INSERT", "REPLACE"):
-		for t = l.next(); t.one("LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"); {
-			t = l.next()
+// InsertTarget gives the table that a statement puts rows into: INSERT, REPLACE, LOAD, and CREATE TABLE … SELECT.
+func InsertTarget(text, schema string) (TableName, bool) {
+	l := &Lexer{text}
+	switch t := l.Verb(); {
+	case t.IsAny("INSERT", "REPLACE"):
+		for t = l.Next(); t.IsAny("LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"); {
+			t = l.Next()
 		}
-		return l.name(t, schema), true
-	case t.word("LOAD"):
-		for ; t != (token{}); t = l.next() {
-			if t.word("INTO") && l.next().word("TABLE") {
-				return l.name(l.next(), schema), true
+		return l.TableName(t, schema), true
+	case t.Is("LOAD"):
+		for ; t != (Token{}); t = l.Next() {
+			if t.Is("INTO") && l.Next().Is("TABLE") {
+				return l.TableName(l.Next(), schema), true
 			}
 		}
-	case t.word("CREATE"):
-		return l.createdFrom(schema)
+	case t.Is("CREATE"):
+		return l.createSelectTarget(schema)
 	}
 	return TableName{}, false
 }
 
-// changes gives the table that a statement inserts into, updates or deletes
+// DMLTarget gives the table that a statement inserts into, updates or deletes
 // from, where it names one alone at its beginning.
-func changes(text, schema string) (TableName, bool) {
-	l := &lexer{text}
-	t := l.begins()
-	if !t.one("UPDATE", "DELETE") {
-		return inserts(text, schema)
+func DMLTarget(text, schema string) (TableName, bool) {
+	l := &Lexer{text}
+	t := l.Verb()
+	if !t.IsAny("UPDATE", "DELETE") {
+		return InsertTarget(text, schema)
 	}
-	for t = l.next(); t.one("LOW_PRIORITY", "QUICK", "IGNORE", "FROM"); {
-		t = l.next()
+	for t = l.Next(); t.IsAny("LOW_PRIORITY", "QUICK", "IGNORE", "FROM"); {
+		t = l.Next()
 	}
-	name := l.name(t, schema)
-	after := l.next()
-	return name, name.Name != "" && !after.one(",", ".", "FROM", "JOIN", "USING")
+	name := l.TableName(t, schema)
+	after := l.Next()
+	return name, name.Name != "" && !after.IsAny(",", ".", "FROM", "JOIN", "USING")
 }
 
-// createdFrom reads CREATE TABLE name … SELECT. Where rows are logged, its text is without the SELECT.
-func (l *lexer) createdFrom(schema string) (TableName, bool) {
-	t := l.next()
-	for t.one("OR", "REPLACE", "TEMPORARY") {
-		t = l.next()
+// createSelectTarget reads CREATE TABLE name … SELECT. Where rows are logged, its text is without the SELECT.
+func (l *Lexer) createSelectTarget(schema string) (TableName, bool) {
+	t := l.Next()
+	for t.IsAny("OR", "REPLACE", "TEMPORARY") {
+		t = l.Next()
 	}
-	if !t.word("TABLE") {
+	if !t.Is("TABLE") {
 		return TableName{}, false
 	}
-	for t = l.next(); t.one("IF", "NOT", "EXISTS"); {
-		t = l.next()
+	for t = l.Next(); t.IsAny("IF", "NOT", "EXISTS"); {
+		t = l.Next()
 	}
-	name := l.name(t, schema)
-	for ; t != (token{}); t = l.next() {
-		if t.word("SELECT") {
+	name := l.TableName(t, schema)
+	for ; t != (Token{}); t = l.Next() {
+		if t.Is("SELECT") {
 			return name, true
 		}
 	}

@@ -44,7 +44,7 @@ func TestInserts(t *testing.T) {
 		"INSERT":                                                                           "shop.",
 		"LOAD INDEX INTO CACHE outbox":                                                     "",
 	} {
-		into, ok := inserts(text, "shop")
+		into, ok := InsertTarget(text, "shop")
 		if got := into.Schema + "." + into.Name; ok != (want != "") || ok && got != want {
 			t.Errorf("%s: %q (%t), want %q", text, got, ok, want)
 		}
@@ -54,32 +54,32 @@ func TestInserts(t *testing.T) {
 // An insert on an outbox that was logged as text is refused; every other statement passes (A26).
 func TestDecodeStatements(t *testing.T) {
 	t.Parallel()
-	load := func(l *binlog, text string) wire {
+	load := func(l *Log, text string) wire {
 		body := queryBody("shop", text)
-		return l.event(eventExecuteLoadQuery, append(append(body[:13:13], make(wire, 13)...), body[13:]...))
+		return l.event(EventExecuteLoadQuery, append(append(body[:13:13], make(wire, 13)...), body[13:]...))
 	}
 	for name, c := range map[string]struct {
-		event   func(l *binlog) wire
+		event   func(l *Log) wire
 		refused bool
 	}{
-		"insert":         {func(l *binlog) wire { return l.query("INSERT INTO outbox VALUES (1)") }, true},
-		"insert, folded": {func(l *binlog) wire { return l.query("insert into SHOP.OutBox values (1)") }, true},
-		"load data":      {func(l *binlog) wire { return load(l, "LOAD DATA INFILE 'x' INTO TABLE `outbox`") }, true},
-		"compressed": {func(l *binlog) wire {
-			return l.event(eventQueryCompressed, compressedQuery("INSERT INTO outbox VALUES (1)"))
+		"insert":         {func(l *Log) wire { return l.query("INSERT INTO outbox VALUES (1)") }, true},
+		"insert, folded": {func(l *Log) wire { return l.query("insert into SHOP.OutBox values (1)") }, true},
+		"load data":      {func(l *Log) wire { return load(l, "LOAD DATA INFILE 'x' INTO TABLE `outbox`") }, true},
+		"compressed": {func(l *Log) wire {
+			return l.event(EventQueryCompressed, compressedQuery("INSERT INTO outbox VALUES (1)"))
 		}, true},
-		"of another schema":  {func(l *binlog) wire { return l.query("INSERT INTO archive.outbox VALUES (1)") }, false},
-		"of another table":   {func(l *binlog) wire { return l.query("INSERT INTO outbox_archive SELECT * FROM outbox") }, false},
-		"load another table": {func(l *binlog) wire { return load(l, "LOAD DATA INFILE 'outbox' INTO TABLE orders") }, false},
-		"update":             {func(l *binlog) wire { return l.query("UPDATE outbox SET status = 'INSERT INTO outbox'") }, false},
-		"delete":             {func(l *binlog) wire { return l.query("DELETE FROM outbox") }, false},
-		"truncate":           {func(l *binlog) wire { return l.query("TRUNCATE outbox") }, false},
+		"of another schema":  {func(l *Log) wire { return l.query("INSERT INTO archive.outbox VALUES (1)") }, false},
+		"of another table":   {func(l *Log) wire { return l.query("INSERT INTO outbox_archive SELECT * FROM outbox") }, false},
+		"load another table": {func(l *Log) wire { return load(l, "LOAD DATA INFILE 'outbox' INTO TABLE orders") }, false},
+		"update":             {func(l *Log) wire { return l.query("UPDATE outbox SET status = 'INSERT INTO outbox'") }, false},
+		"delete":             {func(l *Log) wire { return l.query("DELETE FROM outbox") }, false},
+		"truncate":           {func(l *Log) wire { return l.query("TRUNCATE outbox") }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, d := &binlog{pos: 4}, testDecoder(inFile)
-			mustFeed(t, d, l.anonymous(), l.query("BEGIN"), c.event(l), l.query("ROLLBACK")) // nothing is lost
-			mustFeed(t, d, l.anonymous(), l.query("BEGIN"))
+			l, d := &Log{Offset: 4}, testDecoder(inFile)
+			mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), c.event(l), l.query("ROLLBACK")) // nothing is lost
+			mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"))
 			err := feed(d, c.event(l), l.query("COMMIT"))
 			if f := fault.As(err); c.refused && (f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused) || !c.refused && err != nil {
 				t.Errorf("got %v", err)
@@ -92,23 +92,23 @@ func TestDecodeStatements(t *testing.T) {
 func TestDecodeWarnsOfText(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
-	l, d := &binlog{pos: 4}, testDecoder(inFile)
+	l, d := &Log{Offset: 4}, testDecoder(inFile)
 	d.log = zap.New(core)
-	mustFeed(t, d, l.anonymous(), l.query("CREATE TABLE x (i INT)"), l.anonymous(), l.query("BEGIN"), l.query("SAVEPOINT a"), l.query("COMMIT"))
+	mustFeed(t, d, l.AnonymousGTID(), l.query("CREATE TABLE x (i INT)"), l.AnonymousGTID(), l.query("BEGIN"), l.query("SAVEPOINT a"), l.query("COMMIT"))
 	if logs.Len() > 0 {
 		t.Errorf("logged %+v", logs.All())
 	}
-	mustFeed(t, d, l.anonymous(), l.query("BEGIN"), l.query("CREATE TEMPORARY TABLE x (i INT)"), l.query("DROP TEMPORARY TABLE x"), l.query("# Dummy"), l.query("COMMIT"))
+	mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), l.query("CREATE TEMPORARY TABLE x (i INT)"), l.query("DROP TEMPORARY TABLE x"), l.query("# Dummy"), l.query("COMMIT"))
 	if logs.Len() > 0 {
 		t.Errorf("logged %+v", logs.All())
 	}
-	mustFeed(t, d, l.anonymous(), l.query("BEGIN"), l.query("SELECT `shop`.`place`(1)"), l.query("COMMIT"))
+	mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), l.query("SELECT `shop`.`place`(1)"), l.query("COMMIT"))
 	if all := logs.TakeAll(); len(all) != 1 || all[0].ContextMap()["statement"] != "SELECT" {
 		t.Errorf("logged %+v", all)
 	}
 	d.textWarnedAt = time.Time{}
 	for range 10 {
-		mustFeed(t, d, l.anonymous(), l.query("BEGIN"), l.query("UPDATE orders SET x = 1"), l.query("COMMIT"))
+		mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), l.query("UPDATE orders SET x = 1"), l.query("COMMIT"))
 	}
 	if logs.Len() != 1 {
 		t.Fatalf("logged %+v", logs.All())
@@ -122,7 +122,7 @@ func TestDecodeWarnsOfText(t *testing.T) {
 // A statement is written in the character set of its session, and names are told in UTF-8.
 func TestDecodeStatementsOfAnyCharset(t *testing.T) {
 	t.Parallel()
-	status := wire{}.u8(0).le(4, 0).u8(1).le(8, 0).u8(6).u8(3).str("std").u8(3).le(4, 1).u8(4)
+	status := wire{}.Byte(0).Uint(4, 0).Byte(1).Uint(8, 0).Byte(6).Byte(3).Text("std").Byte(3).Uint(4, 1).Byte(4)
 	for _, c := range []struct {
 		name      string
 		collation uint64
@@ -130,17 +130,17 @@ func TestDecodeStatementsOfAnyCharset(t *testing.T) {
 		refused   bool
 	}{
 		{"latin1", latin1Collation, "INSERT INTO bestell\xfcng VALUES (1)", true},
-		{"UTF-8", utf8Collation, "INSERT INTO bestellüng VALUES (1)", true},
+		{"UTF-8", UTF8Collation, "INSERT INTO bestellüng VALUES (1)", true},
 		{"another table", latin1Collation, "INSERT INTO bestell\xf6ng VALUES (1)", false},
 		{"one that is not known", 240, "INSERT INTO bestell\xf6ng VALUES (1)", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			l, d := &binlog{pos: 4}, testDecoder(inFile)
+			l, d := &Log{Offset: 4}, testDecoder(inFile)
 			d.outboxes[0].Name = "bestellüng"
-			told := slices.Concat(status, wire{}.le(2, c.collation).le(2, 0).le(2, 0))
-			body := append(wire{}.le(4, 7).le(4, 0).u8(4).le(2, 0).le(2, uint64(len(told))), told...).str("shop").u8(0).str(c.text)
-			err := feed(d, l.anonymous(), l.query("BEGIN"), l.event(eventQuery, body), l.query("COMMIT"))
+			told := slices.Concat(status, wire{}.Uint(2, c.collation).Uint(2, 0).Uint(2, 0))
+			body := append(wire{}.Uint(4, 7).Uint(4, 0).Byte(4).Uint(2, 0).Uint(2, uint64(len(told))), told...).Text("shop").Byte(0).Text(c.text)
+			err := feed(d, l.AnonymousGTID(), l.query("BEGIN"), l.event(EventQuery, body), l.query("COMMIT"))
 			if f := fault.As(err); c.refused && (f == nil || f.Code != fault.CodeStatementLogged) || !c.refused && err != nil {
 				t.Errorf("got %v", err)
 			}
@@ -159,9 +159,9 @@ func TestDecodeWarnsOfTruncate(t *testing.T) {
 		t.Run(text, func(t *testing.T) {
 			t.Parallel()
 			core, logs := observer.New(zap.WarnLevel)
-			l, d := &binlog{pos: 4}, testDecoder(inFile)
+			l, d := &Log{Offset: 4}, testDecoder(inFile)
 			d.log = zap.New(core)
-			mustFeed(t, d, l.anonymous(), l.query(text))
+			mustFeed(t, d, l.AnonymousGTID(), l.query(text))
 			lines := logs.FilterMessageSnippet("truncated").All()
 			if len(lines) != 0 != ours {
 				t.Fatalf("logged %+v", lines)
@@ -181,7 +181,7 @@ func TestChanges(t *testing.T) {
 		"DELETE QUICK FROM orders WHERE x = 1": {"shop", "orders"}, "INSERT INTO a.b VALUES (1)": {"a", "b"},
 		"UPDATE a, b SET x = 1": {}, "DELETE a FROM a JOIN b": {}, "DELETE FROM a USING b": {}, "WITH c AS (SELECT 1) UPDATE a SET x = 1": {}, "UPDATE": {},
 	} {
-		got, ok := changes(text, "shop")
+		got, ok := DMLTarget(text, "shop")
 		if ok != (want != TableName{}) || ok && got != want {
 			t.Errorf("%s: %v, %t", text, got, ok)
 		}
@@ -193,9 +193,9 @@ func FuzzStatement(f *testing.F) {
 	f.Add("SET STATEMENT x=1 FOR LOAD DATA INTO TABLE")
 	f.Add("/*!50000 CREATE OR REPLACE TABLE x SELECT */ --")
 	f.Fuzz(func(t *testing.T, text string) {
-		inserts(text, "shop") // must end, and not panic
-		changes(text, "shop")
-		parseDDL(text, "shop", &server{})
+		InsertTarget(text, "shop") // must end, and not panic
+		DMLTarget(text, "shop")
+		ParseDDL(text, "shop", &Server{})
 	})
 }
 
@@ -203,13 +203,13 @@ func FuzzStatement(f *testing.F) {
 func TestStatementWarningIgnoresHeartbeats(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
-	l, d := &binlog{pos: 4}, testDecoder(inFile)
+	l, d := &Log{Offset: 4}, testDecoder(inFile)
 	d.log = zap.New(core)
 	for _, text := range []string{
 		"INSERT INTO mysql.rds_heartbeat2(id, value) values (1,2) ON DUPLICATE KEY UPDATE value = 2",
 		"UPDATE percona.heartbeat SET ts = 1", "UPDATE percona.heartbeat SET ts = 2", "UPDATE orders SET x = 1",
 	} {
-		mustFeed(t, d, l.anonymous(), l.query("BEGIN"), l.query(text), l.query("COMMIT"))
+		mustFeed(t, d, l.AnonymousGTID(), l.query("BEGIN"), l.query(text), l.query("COMMIT"))
 	}
 	var tables []string
 	for _, line := range logs.All() {

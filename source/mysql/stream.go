@@ -19,8 +19,8 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// register tells the server that a replica is here (COM_REGISTER_SLAVE).
-func (q *session) register(serverID uint32, user string) error {
+// Register tells the server that a replica is here (COM_REGISTER_SLAVE).
+func (q *Session) Register(serverID uint32, user string) error {
 	const host = "outboxd"
 	b := make([]byte, 4, 64) // room for the packet header
 	b = append(b, mysql.COM_REGISTER_SLAVE)
@@ -29,7 +29,7 @@ func (q *session) register(serverID uint32, user string) error {
 	b = append(append(b, byte(min(len(user), 255))), user[:min(len(user), 255)]...)
 	b = append(b, 0)                            // no password: it would be shown to everybody
 	b = append(b, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0) // port, rank, source id
-	_ = q.SetDeadline(time.Now().Add(connectTimeout))
+	_ = q.SetDeadline(time.Now().Add(ConnectTimeout))
 	defer func() { _ = q.SetDeadline(time.Time{}) }()
 	q.ResetSequence()
 	if err := q.WritePacket(b); err != nil {
@@ -58,36 +58,36 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 }
 
 // validate checks one position, including what a stream would only notice at its first events.
-func (s *Source) validate(ctx context.Context, from source.Position) (start, error) {
+func (s *Source) validate(ctx context.Context, from source.Position) (Start, error) {
 	st, err := s.accept(ctx, from)
 	if err == nil {
 		err = s.probe(ctx, st)
 	}
-	return st, inSnapshot(from, err)
+	return st, withSnapshotFix(from, err)
 }
 
 // accept reads a position that was saved, and judges it over a session of its own.
-func (s *Source) accept(ctx context.Context, from source.Position) (start, error) {
-	at, err := parsePlace(from)
+func (s *Source) accept(ctx context.Context, from source.Position) (Start, error) {
+	at, err := Parse(from)
 	if kind := from.Kind(); err != nil && kind != "" && kind != "my" && kind != "maria" {
-		return start{}, fault.Position(fault.CodeForeign, "give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT, or go back to the old source", err,
+		return Start{}, fault.Position(fault.CodeForeign, "give the new connector another OUTBOXD_NAME and its own OUTBOXD_CHECKPOINT, or go back to the old source", err,
 			"the checkpoint is of another kind of database (%s), the source is MySQL or MariaDB", kind)
 	}
 	if err != nil {
-		return start{}, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the version this checkpoint was written by, or see `outboxd checkpoint show`", err, "the stored position can't be read")
+		return Start{}, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the version this checkpoint was written by, or see `outboxd checkpoint show`", err, "the stored position can't be read")
 	}
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
-		return start{}, err
+		return Start{}, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	if s.server, err = s.ask(ctx, q); err != nil {
-		return start{}, err
+		return Start{}, err
 	}
 	if err := s.checkLease(); err != nil {
-		return start{}, err
+		return Start{}, err
 	}
-	return s.judge(ctx, q, at)
+	return s.Validate(ctx, q, at)
 }
 
 // Open implements source.Source. The place is judged on a session of its own;
@@ -98,7 +98,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	st, err := s.accept(ctx, from)
 	if err != nil {
-		return nil, inSnapshot(from, err)
+		return nil, withSnapshotFix(from, err)
 	}
 	if st.at, err = s.adoptRenames(ctx, st); err != nil {
 		return nil, err
@@ -109,13 +109,13 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	rest, err := s.restOf(ctx, st)
 	if err != nil {
-		return nil, inSnapshot(from, err)
+		return nil, withSnapshotFix(from, err)
 	}
 	at := st.at
-	st.at = at.reading(nil)
+	st.at = at.WithSnapshot(nil)
 	known := s
 	if fresh != nil {
-		known = s.part(at.knows)
+		known = s.part(at.HasTable)
 	}
 	log, err := known.openLog(ctx, st)
 	if err != nil || rest == nil {
@@ -127,21 +127,21 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 }
 
 // openLog streams the log from where it is to begin.
-func (s *Source) openLog(ctx context.Context, at start) (source.Stream, error) {
+func (s *Source) openLog(ctx context.Context, at Start) (source.Stream, error) {
 	dec, err := newDecoder(s, at, s.log)
 	if err != nil {
 		return nil, err
 	}
-	conn, checksummed, err := s.open(ctx, at)
+	conn, checksummed, err := s.OpenDump(ctx, at)
 	if err != nil {
 		return nil, err
 	}
-	dec.checksummed = checksummed
+	dec.Checksummed = checksummed
 	reading, stop := context.WithCancel(context.Background())
-	st := newStream(conn, dec, s.open, stop)
-	st.silence, st.seek = s.cfg.Silence, s.seeking(at)
-	s.answer(reading, dec, st.heard)
-	dec.recall = s.recall(reading, st.heard)
+	st := newStream(conn, dec, s.OpenDump, stop)
+	st.silence, st.seek = s.cfg.Silence, s.SeekTimeout(at)
+	s.answer(reading, dec, st.onRead)
+	dec.recall = s.recall(reading, st.onRead)
 	st.vouched = s.vouched()
 	st.watch = s.startWatch(reading)
 	if s.eager {
@@ -151,49 +151,49 @@ func (s *Source) openLog(ctx context.Context, at start) (source.Stream, error) {
 	return st, nil
 }
 
-// open connects, and asks for the log on that connection.
-func (s *Source) open(ctx context.Context, from start) (conn net.Conn, checksummed bool, err error) {
-	q, err := s.connect(ctx)
+// OpenDump connects, and asks for the log on that connection.
+func (s *Source) OpenDump(ctx context.Context, from Start) (conn net.Conn, checksummed bool, err error) {
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, false, err
 	}
-	if checksummed, err = s.dump(ctx, q, from); err != nil {
+	if checksummed, err = s.startDump(ctx, q, from); err != nil {
 		_ = q.Close()
 		return nil, false, err
 	}
 	return q.Conn.Conn.Conn, checksummed, nil
 }
 
-// dump sets up the session and asks for the log. It reports whether events come with checksums
+// startDump sets up the session and asks for the log. It reports whether events come with checksums
 // until the log says something else.
-func (s *Source) dump(ctx context.Context, q *session, from start) (checksummed bool, err error) {
+func (s *Source) startDump(ctx context.Context, q *Session, from Start) (checksummed bool, err error) {
 	if err := s.server.requireSame(ctx, q); err != nil {
 		return false, fmt.Errorf("set up the dump: %w", err)
 	}
-	algorithm, err := q.value(ctx, "SELECT @@global.binlog_checksum")
+	algorithm, err := q.QueryValue(ctx, "SELECT @@global.binlog_checksum")
 	if err != nil {
 		return false, fmt.Errorf("set up the dump: %w", err)
 	}
 	id := uuid.NewString()
 	statements := []string{
 		"SET @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum",
-		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", heartbeat.Nanoseconds()),
+		fmt.Sprintf("SET @source_heartbeat_period = %d, @master_heartbeat_period = %[1]d", HeartbeatInterval.Nanoseconds()),
 		fmt.Sprintf("SET @replica_uuid = '%s', @slave_uuid = '%[1]s'", id),
 	}
-	if from.at.mariadb {
+	if from.at.MariaDB {
 		statements = append(statements, "SET @mariadb_slave_capability = 4")
-		if from.byGTID {
-			statements = append(statements, fmt.Sprintf("SET @slave_connect_state = '%s', @slave_gtid_strict_mode = 1", from.gtids))
+		if from.ByGTID {
+			statements = append(statements, fmt.Sprintf("SET @slave_connect_state = '%s', @slave_gtid_strict_mode = 1", from.GTIDs))
 		}
 	}
 	for _, statement := range statements {
-		if _, err := q.query(ctx, statement); err != nil {
+		if _, err := q.Query(ctx, statement); err != nil {
 			return false, fmt.Errorf("set up the dump: %w", err)
 		}
 	}
 	serverID := from.serverID(s.cfg.ServerID)
-	if err := q.register(serverID, s.endpoint.user); err != nil {
-		return false, s.server.missingGrant(err, "REPLICATION SLAVE")
+	if err := q.Register(serverID, s.endpoint.user); err != nil {
+		return false, s.server.privilegeError(err, "REPLICATION SLAVE")
 	}
 	command, err := dumpCommand(from, serverID)
 	if err != nil {
@@ -207,10 +207,10 @@ func (s *Source) dump(ctx context.Context, q *session, from start) (checksummed 
 }
 
 // dumpCommand is COM_BINLOG_DUMP, or COM_BINLOG_DUMP_GTID on MySQL.
-func dumpCommand(from start, serverID uint32) ([]byte, error) {
+func dumpCommand(from Start, serverID uint32) ([]byte, error) {
 	b := make([]byte, 4, 128)
-	if from.byGTID && !from.at.mariadb {
-		parsed, err := place{gtids: from.gtids}.set()
+	if from.ByGTID && !from.at.MariaDB {
+		parsed, err := Position{GTIDs: from.GTIDs}.GTIDSet()
 		if err != nil {
 			return nil, err
 		}
@@ -222,8 +222,8 @@ func dumpCommand(from start, serverID uint32) ([]byte, error) {
 		b = le.AppendUint32(b, uint32(len(set)))
 		return append(b, set...), nil
 	}
-	file, pos := from.file, from.pos
-	if from.byGTID { // MariaDB starts at @slave_connect_state
+	file, pos := from.file, from.Offset
+	if from.ByGTID { // MariaDB starts at @slave_connect_state
 		file, pos = "", 4
 	}
 	b = append(b, mysql.COM_BINLOG_DUMP)
@@ -233,15 +233,15 @@ func dumpCommand(from start, serverID uint32) ([]byte, error) {
 	return append(b, file...), nil
 }
 
-// charsetTable asks for the table of a character set while the log is read.
-func (s *Source) charsetTable(name string) (runes, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+// CharsetTable asks for the table of a character set while the log is read.
+func (s *Source) CharsetTable(name string) (CharsetTable, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), ConnectTimeout)
 	defer cancel()
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	return q.charsetTable(ctx, name)
 }
 
@@ -249,14 +249,14 @@ func (s *Source) charsetTable(name string) (runes, error) {
 // frames packets itself in a buffer of its own. The server needs no word from
 // us: while nobody takes a batch we don't read, and its dump thread waits.
 type stream struct {
-	ask     func(context.Context, start) (net.Conn, bool, error) // for the log, once more
+	ask     func(context.Context, Start) (net.Conn, bool, error) // for the log, once more
 	vouched func() bool                                          // whether we are the only active reader
 	mu      sync.Mutex                                           // guards conn against Close
 	conn    net.Conn
-	dec     *decoder
+	dec     *Decoder
 	buf     []byte // buf[r:w] is read and not parsed
 	r, w    int
-	long    *long // an event of more than one packet, so far
+	long    *largeEvent // an event of more than one packet, so far
 
 	out      chan source.Batch
 	received atomic.Int64  // when bytes last came, Unix nanoseconds
@@ -264,7 +264,7 @@ type stream struct {
 	closing  chan struct{}
 	shut     sync.Once
 	stop     context.CancelFunc // of what reads beside the stream
-	watch    *watch             // of what the server keeps; nil: nobody asks
+	watch    *monitor           // of what the server keeps; nil: nobody asks
 	ended    chan struct{}      // closed when the goroutine is gone
 	err      error              // why; readable once ended is closed
 
@@ -274,18 +274,18 @@ type stream struct {
 	handedBytes  uint64
 	step         time.Duration // idle progress: the longest wait
 	silence      time.Duration // after which the server is gone
-	seek         *seekTimeout  // extends silence while the server may be seeking a GTID
+	seek         *SeekTimeout  // extends silence while the server may be seeking a GTID
 }
 
 const bufferBytes = 256 << 10
 
-func newStream(conn net.Conn, dec *decoder, ask func(context.Context, start) (net.Conn, bool, error), stop context.CancelFunc) *stream {
+func newStream(conn net.Conn, dec *Decoder, ask func(context.Context, Start) (net.Conn, bool, error), stop context.CancelFunc) *stream {
 	s := &stream{
 		ask: ask, conn: conn, dec: dec, buf: make([]byte, bufferBytes), out: make(chan source.Batch),
-		closing: make(chan struct{}), ended: make(chan struct{}), stop: stop, handedAt: time.Now(), step: idleInterval, silence: silenceLimit,
+		closing: make(chan struct{}), ended: make(chan struct{}), stop: stop, handedAt: time.Now(), step: idleInterval, silence: ReadTimeout,
 	}
-	s.heard()
-	dec.more = s.flush
+	s.onRead()
+	dec.Flush = s.flush
 	return s
 }
 
@@ -301,7 +301,7 @@ func (s *stream) start() {
 	}()
 }
 
-func (s *stream) heard() { s.received.Store(time.Now().UnixNano()) }
+func (s *stream) onRead() { s.received.Store(time.Now().UnixNano()) }
 
 var errClosed = errors.New("stream closed")
 
@@ -354,7 +354,7 @@ func (s *stream) Close(ctx context.Context) error {
 func (s *stream) run() error {
 	for {
 		err := s.parse()
-		if errors.Is(err, errCommitted) && !errors.Is(err, errClosed) {
+		if errors.Is(err, ErrRewind) && !errors.Is(err, errClosed) {
 			err = s.reopen()
 		}
 		if err != nil {
@@ -369,8 +369,8 @@ func (s *stream) run() error {
 	}
 }
 
-// maxPacket is the largest packet; one of that size goes on in the next.
-const maxPacket = 1<<24 - 1
+// MaxPacketSize is the largest packet; one of that size goes on in the next.
+const MaxPacketSize = 1<<24 - 1
 
 // parse takes every complete packet in the buffer and hands batches over.
 func (s *stream) parse() error {
@@ -378,7 +378,7 @@ func (s *stream) parse() error {
 		if err := s.take(b); err != nil {
 			return errors.Join(s.flush(), err) // what was committed before it is not held up
 		}
-		if s.dec.due() {
+		if s.dec.BatchDue() {
 			if err := s.flush(); err != nil {
 				return err
 			}
@@ -396,7 +396,7 @@ func (s *stream) cut() []byte {
 	if s.w-s.r < 4 {
 		return nil
 	}
-	end := 4 + int(le24(s.buf[s.r:]))
+	end := 4 + int(Uint24(s.buf[s.r:]))
 	if s.w-s.r < end {
 		s.grow(end)
 		return nil
@@ -420,7 +420,7 @@ func (s *stream) await() ([]byte, error) {
 
 // take acts on a packet.
 func (s *stream) take(b []byte) error {
-	if len(b) == maxPacket || s.long != nil {
+	if len(b) == MaxPacketSize || s.long != nil {
 		return s.piece(b)
 	}
 	return s.packet(b)
@@ -449,16 +449,16 @@ func (s *stream) grow(n int) {
 func (s *stream) packet(b []byte) error {
 	switch {
 	case len(b) == 0:
-		return errShort
+		return ErrTruncated
 	case b[0] == 0:
 		if len(b) > 5 {
 			kind := b[5]
-			s.caughtUp = kind == eventHeartbeat || kind == eventHeartbeatV2 || (s.caughtUp && kind == eventRotate)
-			if kind == eventHeartbeat {
+			s.caughtUp = kind == EventHeartbeat || kind == EventHeartbeatV2 || (s.caughtUp && kind == EventRotate)
+			if kind == EventHeartbeat {
 				s.endSeek()
 			}
 		}
-		return s.placed(s.dec.packet(b[1:]))
+		return s.placed(s.dec.Decode(b[1:]))
 	case b[0] == 0xff && len(b) >= 3:
 		return s.serverError(b)
 	case b[0] == 0xfe:
@@ -474,32 +474,32 @@ func (s *stream) placed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return s.dec.unproved(fmt.Errorf("read the log behind %s:%d: %w", s.dec.at.file, s.dec.at.pos, err))
+	return s.dec.Classify(fmt.Errorf("read the log behind %s:%d: %w", s.dec.at.File, s.dec.at.Offset, err))
 }
 
 func (s *stream) serverError(b []byte) error {
-	err := fmt.Errorf("read the log: the server ended the dump: %w", errorPacket(b))
-	switch code, left := errorCode(err), modeLeft(err); {
-	case s.dec.at.mariadb && breaksOff(err):
-		return brokenOff(s.dec.file, err)
+	err := fmt.Errorf("read the log: the server ended the dump: %w", ParseErrorPacket(b))
+	switch code, left := ErrorCode(err), gtidModeError(err); {
+	case s.dec.at.MariaDB && IsTruncatedBinlog(err):
+		return truncatedBinlogError(s.dec.file, err)
 	case left != nil:
 		return left
 	case code == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG:
-		return s.dec.unproved(err)
-	case code == errSlaveSame && s.vouched != nil && s.vouched(): // else it is our own successor
+		return s.dec.Classify(err)
+	case code == errSameServerID && s.vouched != nil && s.vouched(): // else it is our own successor
 		return fault.Config(fault.CodeServerID, "give one of them another id: OUTBOXD_MYSQL_SERVER_ID here, server_id there; that of a connector is made from its OUTBOXD_NAME and its source", err,
 			"another replica with our server id has connected, and the server lets one of them read")
 	}
 	return err
 }
 
-// errSlaveSame is ER_SLAVE_SAME_ID of MariaDB. MySQL tells replicas apart by a uuid, and ours is a new one each time.
-const errSlaveSame = 4052
+// errSameServerID is ER_SLAVE_SAME_ID of MariaDB. MySQL tells replicas apart by a uuid, and ours is a new one each time.
+const errSameServerID = 4052
 
-// errorPacket reads an error packet: code, then a state behind '#', then the text.
-func errorPacket(b []byte) error {
+// ParseErrorPacket reads an error packet: code, then a state behind '#', then the text.
+func ParseErrorPacket(b []byte) error {
 	if len(b) < 3 {
-		return errShort
+		return ErrTruncated
 	}
 	text := b[3:]
 	if len(text) >= 6 && text[0] == '#' {
@@ -510,7 +510,7 @@ func errorPacket(b []byte) error {
 
 func (s *stream) flush() error {
 	for {
-		b, ok := s.dec.batch()
+		b, ok := s.dec.NextBatch()
 		if !ok {
 			return nil
 		}
@@ -537,7 +537,7 @@ func (s *stream) hand(b source.Batch) error {
 // progress hands over a batch without rows: the log moved on, or its end was reached (I2).
 func (s *stream) progress() error {
 	now := time.Now()
-	s.dec.warnOfPrepared(now)
+	s.dec.warnOfUndecidedXA(now)
 	if err := s.dec.checkPresence(now); err != nil {
 		return err
 	}
@@ -547,7 +547,7 @@ func (s *stream) progress() error {
 	caughtUp := s.caughtUp && s.dec.tx == nil
 	if s.dec.moved && (s.dec.logBytes-s.handedBytes >= idleBytes || time.Since(s.handedAt) >= s.step) {
 		s.dec.moved = false
-		return s.hand(source.Batch{Position: s.dec.position(), CaughtUp: caughtUp})
+		return s.hand(source.Batch{Position: s.dec.Position(), CaughtUp: caughtUp})
 	}
 	if caughtUp && !s.toldCaughtUp {
 		return s.hand(source.Batch{CaughtUp: true})
@@ -572,7 +572,7 @@ func (s *stream) read() error {
 	n, err := s.conn.Read(s.buf[s.w:])
 	if n > 0 {
 		s.w += n
-		s.heard()
+		s.onRead()
 		s.bytes.Add(uint64(n))
 		return nil
 	}

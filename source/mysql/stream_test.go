@@ -13,59 +13,11 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// dump is a scripted server at the other end of a pipe, in a synctest bubble.
-type dump struct {
-	binlog
-	t    *testing.T
-	conn net.Conn
-	seq  byte
-}
-
-func startDump(t *testing.T) (*dump, *stream) {
+func startDump(t *testing.T) (*Dump, *stream) {
 	ours, theirs := net.Pipe()
 	s := newStream(ours, testDecoder(byGTID), nil, func() {})
 	s.start()
-	return &dump{binlog{pos: 4, seconds: 1_796_042_000}, t, theirs, 0}, s
-}
-
-// framed is a packet's bytes: pieces of 2^24-1 while there is that much, then the rest, which may be empty.
-func (d *dump) framed(b []byte) []byte {
-	var all []byte
-	for {
-		n := min(len(b), maxPacket)
-		all = append(append(all, byte(n), byte(n>>8), byte(n>>16), d.seq), b[:n]...)
-		d.seq++
-		b = b[n:]
-		if n < maxPacket {
-			return all
-		}
-	}
-}
-
-func (d *dump) raw(b []byte) {
-	if _, err := d.conn.Write(b); err != nil {
-		d.t.Errorf("send: %v", err)
-	}
-}
-
-func (d *dump) send(events ...wire) {
-	for _, e := range events {
-		d.raw(d.framed(append([]byte{0}, e...)))
-	}
-}
-
-func (d *dump) heartbeat() {
-	d.send(d.binlog.framed(eventHeartbeat, 0, d.pos, wire{}.str("binlog.000001")))
-}
-
-func (d *dump) foreign(n uint64) { d.send(d.gtid(serverB, n), d.query("BEGIN"), d.xid()) }
-
-func (d *dump) rows(n uint64, ids ...uint64) {
-	d.send(d.gtid(serverA, n), d.query("BEGIN"), d.outbox())
-	for _, id := range ids {
-		d.send(d.row(id))
-	}
-	d.send(d.xid())
+	return &Dump{Log: Log{Offset: 4, Timestamp: 1_796_042_000}, t: t, conn: theirs}, s
 }
 
 // next takes a batch; none within the time is nil.
@@ -85,11 +37,11 @@ func next(t *testing.T, s *stream, wait time.Duration) *source.Batch {
 
 func gtids(t *testing.T, p source.Position) string {
 	t.Helper()
-	at, err := parsePlace(p)
+	at, err := Parse(p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return at.gtids
+	return at.GTIDs
 }
 
 func closed(t *testing.T, s *stream) {
@@ -103,7 +55,7 @@ func TestStreamHandsOverTransactions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, s := startDump(t)
-		go d.rows(11, 1, 2)
+		go d.SendRows(11, 1, 2)
 		b := next(t, s, time.Second)
 		if b == nil || len(b.Rows) != 2 || gtids(t, b.Position) != serverA.String()+":1-11" || b.CaughtUp {
 			t.Fatalf("batch %+v", b)
@@ -129,13 +81,13 @@ func TestStreamKnowsTheEndOfABusyLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, s := startDump(t)
-		d.seconds = uint32(time.Now().Add(-time.Minute).Unix())
-		go d.rows(11, 1)
+		d.Timestamp = uint32(time.Now().Add(-time.Minute).Unix())
+		go d.SendRows(11, 1)
 		if b := next(t, s, time.Second); b == nil || b.CaughtUp {
 			t.Errorf("a minute behind: %+v", b)
 		}
-		d.seconds = uint32(time.Now().Unix())
-		go d.rows(12, 2)
+		d.Timestamp = uint32(time.Now().Unix())
+		go d.SendRows(12, 2)
 		if b := next(t, s, time.Second); b == nil || !b.CaughtUp {
 			t.Errorf("at the end: %+v", b)
 		}
@@ -150,15 +102,15 @@ func TestStreamSilence(t *testing.T) {
 		d, s := startDump(t)
 		go func() {
 			for range 20 {
-				time.Sleep(heartbeat)
+				time.Sleep(HeartbeatInterval)
 				d.heartbeat()
 			}
 		}()
-		next(t, s, heartbeat+time.Second) // caught up
-		if b := next(t, s, 15*heartbeat); b != nil {
+		next(t, s, HeartbeatInterval+time.Second) // caught up
+		if b := next(t, s, 15*HeartbeatInterval); b != nil {
 			t.Errorf("batch %+v", b)
 		}
-		if quiet := time.Since(s.LastReceived()); quiet > heartbeat {
+		if quiet := time.Since(s.LastReceived()); quiet > HeartbeatInterval {
 			t.Errorf("last heard %v ago", quiet)
 		}
 		if _, err := s.Next(t.Context()); err == nil {
@@ -177,7 +129,7 @@ func TestStreamBackPressure(t *testing.T) {
 		go func() {
 			defer close(done)
 			for n := range uint64(20) {
-				d.rows(11+n, n+1)
+				d.SendRows(11+n, n+1)
 				sent++
 			}
 		}()
@@ -214,7 +166,7 @@ func TestStreamIdleProgress(t *testing.T) {
 			defer close(ended)
 			for {
 				select {
-				case <-time.After(heartbeat):
+				case <-time.After(HeartbeatInterval):
 					d.heartbeat()
 				case f := <-asked:
 					f()
@@ -224,7 +176,7 @@ func TestStreamIdleProgress(t *testing.T) {
 			}
 		}()
 		next(t, s, 10*time.Second) // caught up
-		asked <- func() { d.foreign(1) }
+		asked <- func() { d.SendUnrelated(1) }
 		if b := next(t, s, 40*time.Second); b != nil && b.Position != "" {
 			t.Errorf("progress too early: %+v", b)
 		}
@@ -232,13 +184,13 @@ func TestStreamIdleProgress(t *testing.T) {
 			t.Errorf("no progress after a minute: %+v", b)
 		}
 		big := insertBody(5, 1, make(wire, idleBytes+1))
-		asked <- func() { d.send(d.gtid(serverB, 2), d.query("BEGIN"), d.event(eventWriteRows, big)) }
+		asked <- func() { d.send(d.GTID(serverB, 2), d.query("BEGIN"), d.event(EventWriteRows, big)) }
 		for until := time.Now().Add(idleInterval / 2); time.Now().Before(until); {
 			if b := next(t, s, time.Second); b != nil && b.Position != "" {
 				t.Fatalf("progress inside a transaction: %+v", b)
 			}
 		}
-		asked <- func() { d.send(d.xid()) }
+		asked <- func() { d.send(d.XID()) }
 		if b := next(t, s, time.Second); b == nil || gtids(t, b.Position) != serverA.String()+":1-10,"+serverB.String()+":1-2" {
 			t.Errorf("no progress after 16 MiB: %+v", b)
 		}
@@ -259,8 +211,8 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 			var rest []byte
 			for n := range uint64(2 * idleBytes / each) {
 				var all []byte
-				for _, e := range []wire{d.gtid(serverB, n+1), d.query("BEGIN"), d.event(eventWriteRows, insertBody(5, 1, make(wire, each))), d.xid()} {
-					all = append(all, d.framed(append([]byte{0}, e...))...)
+				for _, e := range []wire{d.GTID(serverB, n+1), d.query("BEGIN"), d.event(EventWriteRows, insertBody(5, 1, make(wire, each))), d.XID()} {
+					all = append(all, d.Packets(append([]byte{0}, e...))...)
 				}
 				if _, err := d.conn.Write(append(rest, all[:each/2]...)); err != nil {
 					return // closed
@@ -283,23 +235,23 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 func TestStreamJoinsPackets(t *testing.T) {
 	t.Parallel()
 	for name, payload := range map[string]int{
-		"one byte less": maxPacket - 1, "exactly one": maxPacket, "one byte more": maxPacket + 1, "two and a bit": 2*maxPacket + 7, "exactly two": 2 * maxPacket,
+		"one byte less": MaxPacketSize - 1, "exactly one": MaxPacketSize, "one byte more": MaxPacketSize + 1, "two and a bit": 2*MaxPacketSize + 7, "exactly two": 2 * MaxPacketSize,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, s := startDump(t)
 				// The whole packet, with its first byte, is of that size.
 				row := insertBody(77, 4, outboxRow(1, "k", smallJSON(1), "ab"))
-				fill := payload - 1 - headerBytes - len(row) - 1 - 4 // less what the wrapping takes
+				fill := payload - 1 - HeaderSize - len(row) - 1 - 4 // less what the wrapping takes
 				doc := append(wire{jsonString}, jsonLength(fill)...)
 				fill -= len(doc) - len(smallJSON(1)) - 1 - 4
 				doc = append(append(wire{jsonString}, jsonLength(fill)...), bytes.Repeat([]byte{'x'}, fill)...)
 				body := insertBody(77, 4, outboxRow(1, "k", doc, "ab"))
 				var all []byte
-				for _, e := range []wire{d.gtid(serverA, 11), d.query("BEGIN"), d.outbox(), d.event(eventWriteRows, body), d.row(2), d.xid()} {
-					all = append(all, d.framed(append([]byte{0}, e...))...)
+				for _, e := range []wire{d.GTID(serverA, 11), d.query("BEGIN"), d.OutboxMap(), d.event(EventWriteRows, body), d.OutboxInsert(2), d.XID()} {
+					all = append(all, d.Packets(append([]byte{0}, e...))...)
 				}
-				if got := 1 + headerBytes + len(body); got != payload {
+				if got := 1 + HeaderSize + len(body); got != payload {
 					t.Fatalf("the packet has %d bytes, not %d", got, payload)
 				}
 				go func() {
@@ -308,7 +260,7 @@ func TestStreamJoinsPackets(t *testing.T) {
 						if len(all) < 300 {
 							n = 1
 						}
-						d.raw(all[:n])
+						d.Write(all[:n])
 						all = all[n:]
 					}
 				}()
@@ -331,25 +283,25 @@ func TestStreamJoinsPackets(t *testing.T) {
 
 // jsonLength is a length in groups of seven bits, four of them.
 func jsonLength(n int) wire {
-	return wire{}.u8(n&0x7f | 0x80).u8(n>>7&0x7f | 0x80).u8(n>>14&0x7f | 0x80).u8(n >> 21)
+	return wire{}.Byte(n&0x7f | 0x80).Byte(n>>7&0x7f | 0x80).Byte(n>>14&0x7f | 0x80).Byte(n >> 21)
 }
 
 func TestStreamEnds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		script func(*dump)
+		script func(*Dump)
 		code   uint16 // of the server's error
 	}{
-		"server closes":       {func(d *dump) { _ = d.conn.Close() }, 0},
-		"in mid packet":       {func(d *dump) { d.raw([]byte{40, 0, 0, 0, 0, 1}); _ = d.conn.Close() }, 0},
-		"server ends dump":    {func(d *dump) { d.raw(d.framed([]byte{0xfe, 0, 0, 0, 0})) }, 0},
-		"server's error":      {func(d *dump) { d.raw(d.framed(wire{0xff}.le(2, 1236).str("#HY000purged"))) }, 1236},
-		"error without state": {func(d *dump) { d.raw(d.framed(wire{0xff}.le(2, 1158).str("x"))) }, 1158},
-		"unreadable event":    {func(d *dump) { d.send(d.event(99, nil)) }, 0},
-		"packet of nothing":   {func(d *dump) { d.raw(d.framed(nil)) }, 0},
-		"packet of nonsense":  {func(d *dump) { d.raw(d.framed([]byte{7})) }, 0},
-		"event of nothing":    {func(d *dump) { d.send(nil) }, 0},
-		"server falls silent": {func(*dump) {}, 0},
+		"server closes":       {func(d *Dump) { _ = d.conn.Close() }, 0},
+		"in mid packet":       {func(d *Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}); _ = d.conn.Close() }, 0},
+		"server ends dump":    {func(d *Dump) { d.Write(d.Packets([]byte{0xfe, 0, 0, 0, 0})) }, 0},
+		"server's error":      {func(d *Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1236).Text("#HY000purged"))) }, 1236},
+		"error without state": {func(d *Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1158).Text("x"))) }, 1158},
+		"unreadable event":    {func(d *Dump) { d.send(d.event(99, nil)) }, 0},
+		"packet of nothing":   {func(d *Dump) { d.Write(d.Packets(nil)) }, 0},
+		"packet of nonsense":  {func(d *Dump) { d.Write(d.Packets([]byte{7})) }, 0},
+		"event of nothing":    {func(d *Dump) { d.send(nil) }, 0},
+		"server falls silent": {func(*Dump) {}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -360,7 +312,7 @@ func TestStreamEnds(t *testing.T) {
 				if err == nil {
 					t.Fatal("the stream goes on")
 				}
-				if got := errorCode(err); got != c.code {
+				if got := ErrorCode(err); got != c.code {
 					t.Errorf("ended with %v", err)
 				}
 				_ = d.conn.Close()
@@ -372,10 +324,10 @@ func TestStreamEnds(t *testing.T) {
 // Close ends a stream whatever it is doing.
 func TestStreamClose(t *testing.T) {
 	t.Parallel()
-	for name, script := range map[string]func(*dump){
-		"while it waits for the server": func(*dump) {},
-		"while it waits for a reader":   func(d *dump) { d.rows(11, 1) },
-		"inside a packet":               func(d *dump) { d.raw([]byte{40, 0, 0, 0, 0, 1}) },
+	for name, script := range map[string]func(*Dump){
+		"while it waits for the server": func(*Dump) {},
+		"while it waits for a reader":   func(d *Dump) { d.SendRows(11, 1) },
+		"inside a packet":               func(d *Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -45,22 +45,22 @@ func fraction(b []byte, digits int) uint32 {
 	case 1:
 		return uint32(b[0]) * 10000
 	case 2:
-		return uint32(be(b[:2])) * 100
+		return uint32(bigEndian(b[:2])) * 100
 	case 3:
-		return uint32(be(b[:3]))
+		return uint32(bigEndian(b[:3]))
 	}
 	return 0
 }
 
 // appendDatetime2 prints DATETIME(digits) from its 5 + (digits+1)/2 bytes.
 func appendDatetime2(dst, b []byte, digits int) []byte {
-	packed := be(b[:5]) - 0x8000000000
+	packed := bigEndian(b[:5]) - 0x8000000000
 	return appendPackedDatetime(dst, packed, fraction(b[5:], digits), digits)
 }
 
 // appendTimestamp2 prints TIMESTAMP(digits) in UTC from its 4 + (digits+1)/2 bytes.
 func appendTimestamp2(dst, b []byte, digits int) []byte {
-	return appendTimestamp(dst, int64(be(b[:4])), fraction(b[4:], digits), digits)
+	return appendTimestamp(dst, int64(bigEndian(b[:4])), fraction(b[4:], digits), digits)
 }
 
 func appendTimestamp(dst []byte, seconds int64, us uint32, digits int) []byte {
@@ -68,15 +68,15 @@ func appendTimestamp(dst []byte, seconds int64, us uint32, digits int) []byte {
 		return appendPackedDatetime(dst, 0, 0, digits) // the zero value, not 1970
 	}
 	days, rest := seconds/86400, uint32(seconds%86400)
-	year, month, day := civil(days)
+	year, month, day := civilDate(days)
 	dst = append(appendDate(dst, year, month, day), ' ')
 	dst = appendClock(dst, rest/3600, rest/60%60, rest%60)
 	return appendFraction(dst, us, digits)
 }
 
-// civil turns days since 1970-01-01 into a date (H. Hinnant, "chrono-Compatible
+// civilDate turns days since 1970-01-01 into a date (H. Hinnant, "chrono-Compatible
 // Low-Level Date Algorithms", civil_from_days, for days >= 0).
-func civil(days int64) (year, month, day uint32) {
+func civilDate(days int64) (year, month, day uint32) {
 	z := days + 719468
 	era := z / 146097
 	doe := z - era*146097
@@ -99,7 +99,7 @@ func civil(days int64) (year, month, day uint32) {
 // one big-endian number around an offset, so that it sorts by its bytes.
 func appendTime2(dst, b []byte, digits int) []byte {
 	n := (digits + 1) / 2
-	v := int64(be(b[:3+n])) - 0x800000<<(8*n)
+	v := int64(bigEndian(b[:3+n])) - 0x800000<<(8*n)
 	if v < 0 {
 		v = -v
 		dst = append(dst, '-')
@@ -126,6 +126,6 @@ func appendPackedTime(dst []byte, v int64) []byte {
 
 // appendDate3 prints DATE from its three bytes: day in 5 bits, month in 4, year.
 func appendDate3(dst, b []byte) []byte {
-	v := le24(b)
+	v := Uint24(b)
 	return appendDate(dst, v>>9, v>>5&15, v&31)
 }

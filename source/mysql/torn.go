@@ -15,7 +15,7 @@ import (
 // comes up. MariaDB goes on in another file, and gives what is there to whoever reads the log.
 
 // torn closes a transaction that ends with its file: the server took it back when it came up. Its GTID, if it has one, is given to another.
-func (d *decoder) torn() error {
+func (d *Decoder) torn() error {
 	if d.promise != nil {
 		return fmt.Errorf("transaction %s was read once more and ends with its file", d.promise.began)
 	}
@@ -26,18 +26,18 @@ func (d *decoder) torn() error {
 	return nil
 }
 
-// breaksOff reports whether the server says that a file ends inside an event. The error's number says only that the log can't be read.
-func breaksOff(err error) bool {
-	return errorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG && strings.Contains(err.Error(), "truncated in the middle of event")
+// IsTruncatedBinlog reports whether the server says that a file ends inside an event. The error's number says only that the log can't be read.
+func IsTruncatedBinlog(err error) bool {
+	return ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG && strings.Contains(err.Error(), "truncated in the middle of event")
 }
 
-func brokenOff(file string, err error) error {
-	return fault.Position(fault.CodePositionLost, "rows that were committed right before may be in the table and not in the log: compare first; then "+setTo(nextFile(file)+":4")+" goes on in the next file", err,
+func truncatedBinlogError(file string, err error) error {
+	return fault.Position(fault.CodePositionLost, "rows that were committed right before may be in the table and not in the log: compare first; then "+SetCommand(NextFile(file)+":4")+" goes on in the next file", err,
 		"binary log %s ends in the middle of an event: the server crashed while it wrote it", file)
 }
 
-// nextFile names the file that follows: the server counts them.
-func nextFile(file string) string {
+// NextFile names the file that follows: the server counts them.
+func NextFile(file string) string {
 	i := strings.LastIndexByte(file, '.') + 1
 	n, _ := strconv.Atoi(file[i:])
 	return fmt.Sprintf("%s%0*d", file[:i], len(file)-i, n+1)

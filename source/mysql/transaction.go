@@ -18,22 +18,22 @@ import (
 
 // errNested and errOutside are logs that no server writes; the latter is also what stands behind a place inside a transaction.
 var (
-	errNested  = errors.New("a transaction begins inside another")
-	errOutside = errors.New("a row or an end outside of a transaction")
+	ErrNestedTransaction  = errors.New("a transaction begins inside another")
+	ErrOutsideTransaction = errors.New("a row or an end outside of a transaction")
 )
 
 // begin opens a transaction. Its GTID counts when it ends (I3).
-func (d *decoder) begin(e event) error {
+func (d *Decoder) begin(e Event) error {
 	if d.tx != nil {
-		return errNested
+		return ErrNestedTransaction
 	}
-	if (e.kind == eventMariaGTID) != d.at.mariadb {
-		return decodeError{fmt.Errorf("event type %d is of another kind of server", e.kind)}
+	if (e.Type == EventMariaGTID) != d.at.MariaDB {
+		return DecodeError{fmt.Errorf("event type %d is of another kind of server", e.Type)}
 	}
 	d.open(e)
 	if err := d.identify(e); err != nil {
 		d.tx = nil // without its GTID there is no position after it
-		return decodeError{err}
+		return DecodeError{err}
 	}
 	if err := d.pass(); err != nil || d.passing {
 		return err
@@ -42,30 +42,30 @@ func (d *decoder) begin(e event) error {
 }
 
 // identify reads what tells a transaction from others.
-func (d *decoder) identify(e event) error {
-	switch e.kind {
-	case eventMariaGTID:
+func (d *Decoder) identify(e Event) error {
+	switch e.Type {
+	case EventMariaGTID:
 		return d.beginMariaDB(e)
-	case eventTaggedGTID:
-		g, err := parseTaggedGTID(e.body)
+	case EventTaggedGTID:
+		g, err := ParseTaggedGTID(e.body)
 		if err != nil {
 			return err
 		}
 		d.beginMySQL(g)
-	case eventGTID:
-		g, err := parseGTID(e.body)
+	case EventGTID:
+		g, err := ParseGTID(e.body)
 		if err != nil {
 			return err
 		}
 		d.beginMySQL(g)
-	case eventAnonymousGTID:
-		g, err := parseGTID(e.body)
+	case EventAnonymousGTID:
+		g, err := ParseGTID(e.body)
 		if err != nil {
 			return err
 		}
 		d.commitTime(g)
-		if d.at.byGTID {
-			return fault.Config(fault.CodeServerSetting, "turn gtid_mode back ON; where it is to stay off, "+anew, nil,
+		if d.at.ByGTID {
+			return fault.Config(fault.CodeServerSetting, "turn gtid_mode back ON; where it is to stay off, "+FixRestartNow, nil,
 				"a transaction without a GTID at %s:%d: gtid_mode is not ON any more, and the checkpoint is in GTIDs", d.file, d.pos)
 		}
 	}
@@ -75,7 +75,7 @@ func (d *decoder) identify(e event) error {
 // began is what tells a transaction from others. Most are of other tables, so its text is not made before it is asked for.
 type began struct {
 	kind  byte // of the event: which of these tells it
-	mysql gtid
+	mysql GTID
 	maria mysql.MariadbGTID
 	file  string
 	pos   uint64 // behind the first event …
@@ -102,7 +102,7 @@ func (b *began) name() string {
 
 // counted reports whether the transaction has a GTID.
 func (b *began) counted() bool {
-	return b.kind == eventGTID || b.kind == eventTaggedGTID || b.kind == eventMariaGTID
+	return b.kind == EventGTID || b.kind == EventTaggedGTID || b.kind == EventMariaGTID
 }
 
 // String is the transaction's GTID, or the place of its first event.
@@ -110,9 +110,9 @@ func (b *began) String() string { return string(b.append(nil)) }
 
 func (b *began) append(to []byte) []byte {
 	switch b.kind {
-	case eventGTID, eventTaggedGTID:
+	case EventGTID, EventTaggedGTID:
 		return b.mysql.append(to)
-	case eventMariaGTID:
+	case EventMariaGTID:
 		to = append(strconv.AppendUint(to, uint64(b.maria.DomainID), 10), '-')
 		to = append(strconv.AppendUint(to, uint64(b.maria.ServerID), 10), '-')
 		return strconv.AppendUint(to, b.maria.SequenceNumber, 10)
@@ -121,7 +121,7 @@ func (b *began) append(to []byte) []byte {
 }
 
 // open begins a transaction.
-func (d *decoder) open(e event) {
+func (d *Decoder) open(e Event) {
 	if d.spare == nil {
 		if len(d.slab) == 0 {
 			d.slab = make([]source.Tx, txSlab)
@@ -129,41 +129,41 @@ func (d *decoder) open(e event) {
 		d.spare, d.slab = &d.slab[0], d.slab[1:]
 	}
 	d.tx = d.spare
-	d.tx.CommitAt, d.began = time.Unix(int64(e.seconds), 0).UTC(), began{kind: e.kind, file: d.file, pos: d.pos, from: d.pos - uint64(e.size)}
+	d.tx.CommitAt, d.began = time.Unix(int64(e.Timestamp), 0).UTC(), began{kind: e.Type, file: d.file, pos: d.pos, from: d.pos - uint64(e.size)}
 	d.inside, d.index, d.passing, d.mapped = false, 0, false, nil
 	d.seen, d.held, d.ahead, d.dropped = 0, 0, false, d.dropped[:0]
 }
 
 // follow moves the place to pos, where b ended; its GTID is counted elsewhere.
-func (p *place) follow(b *began, pos uint64) {
-	p.file, p.pos, p.from, p.at, p.last, p.born = b.file, pos, b.from, b.committed(), "", 0
-	p.galera.follow(b.maria, b.xid)
+func (p *Position) follow(b *began, pos uint64) {
+	p.File, p.Offset, p.LastOffset, p.LastCommit, p.LastGTID, p.FileCreated = b.file, pos, b.from, b.committed(), "", 0
+	p.galera.RecordCommit(b.maria, b.xid)
 }
 
-func (d *decoder) beginMySQL(g gtid) {
+func (d *Decoder) beginMySQL(g GTID) {
 	d.began.mysql = g
 	d.commitTime(g)
 }
 
 // pass decides whether the transaction that begins was handed on before. The
 // first one that was, if it was asked for, shows that the server is the one that the place is of.
-func (d *decoder) pass() error {
+func (d *Decoder) pass() error {
 	if d.until > 0 {
 		d.passing = d.file != d.upto || d.began.from < d.until
 		if !d.passing {
 			d.until = 0
 		}
 	}
-	if d.promise != nil && slices.ContainsFunc(d.prepared, func(p *prepared) bool { return p.began.String() == d.began.String() }) {
+	if d.promise != nil && slices.ContainsFunc(d.prepared, func(p *PreparedXA) bool { return p.began.String() == d.began.String() }) {
 		d.passing = true // its rows are here
 		return nil
 	}
-	if p, g := &d.passed, &d.began.mysql; p.number > 0 && p.number == g.number && p.uuid == g.uuid && p.tag == g.tag {
+	if p, g := &d.passed, &d.began.mysql; p.number > 0 && p.number == g.number && p.UUID == g.UUID && p.tag == g.tag {
 		d.passing, p.number = true, 0
 	}
-	if d.await && d.passing && (d.until == 0 || d.file == d.upto && d.began.from == d.at.from) {
+	if d.await && d.passing && (d.until == 0 || d.file == d.upto && d.began.from == d.at.LastOffset) {
 		d.await = false
-		if d.mismatch = d.at.mustBe(d.began.committed()); d.until > 0 {
+		if d.mismatch = d.at.CheckCommitTime(d.began.committed()); d.until > 0 {
 			return d.mismatch // by file and offset, this must be the same server
 		}
 	}
@@ -171,26 +171,26 @@ func (d *decoder) pass() error {
 }
 
 // skipped closes a transaction that was handed on before.
-func (d *decoder) skipped() error {
+func (d *Decoder) skipped() error {
 	if d.mismatch != nil {
 		return d.mismatch
 	}
 	d.drop()
 	d.tx, d.inside, d.passing, d.collect, d.lost, d.saves = nil, false, false, false, nil, d.saves[:0]
 	if d.until > 0 && d.file == d.upto && d.pos > d.until {
-		return fault.Position(fault.CodeDiverged, fromOldest, nil, "the checkpoint's place %s:%d is inside a transaction that ends at %d: the server was reset or built anew", d.file, d.until, d.pos)
+		return fault.Position(fault.CodeDiverged, FixFromOldest, nil, "the checkpoint's place %s:%d is inside a transaction that ends at %d: the server was reset or built anew", d.file, d.until, d.pos)
 	}
 	return nil
 }
 
 // count adds a transaction to the GTIDs.
-func (d *decoder) count(b *began) {
+func (d *Decoder) count(b *began) {
 	switch b.kind {
-	case eventGTID, eventTaggedGTID:
-		if g := b.mysql; d.at.byGTID && !follows((*d.mysql)[g.uuid][g.tag], g.number) {
-			d.mysql.AddGTIDWithTag(g.uuid, g.tag, g.number)
+	case EventGTID, EventTaggedGTID:
+		if g := b.mysql; d.at.ByGTID && !follows((*d.mysql)[g.UUID][g.tag], g.number) {
+			d.mysql.AddGTIDWithTag(g.UUID, g.tag, g.number)
 		}
-	case eventMariaGTID: // one place per domain; the library's AddSet would warn of a sequence that goes back
+	case EventMariaGTID: // one place per domain; the library's AddSet would warn of a sequence that goes back
 		last := d.maria.Sets[b.maria.DomainID] // after a failover, which the server has judged already
 		if last == nil {
 			last = &mysql.MariadbGTID{}
@@ -211,25 +211,25 @@ func follows(intervals mysql.IntervalSlice, number int64) bool {
 	return true
 }
 
-func (d *decoder) commitTime(g gtid) {
-	d.began.at = g.original
-	if g.committed > 0 {
-		d.tx.CommitAt = time.UnixMicro(int64(g.committed)).UTC()
+func (d *Decoder) commitTime(g GTID) {
+	d.began.at = g.OriginalCommitMicros
+	if g.CommitMicros > 0 {
+		d.tx.CommitAt = time.UnixMicro(int64(g.CommitMicros)).UTC()
 	}
 }
 
-func (d *decoder) beginMariaDB(e event) error {
-	g, standalone, isXA, err := parseMariaGTID(e)
+func (d *Decoder) beginMariaDB(e Event) error {
+	g, standalone, isXA, err := ParseMariaDBGTID(e)
 	if err != nil {
 		return err
 	}
-	d.began.maria, d.began.at, d.inside, d.collect = g, uint64(e.seconds)*1e6, !standalone, isXA
+	d.began.maria, d.began.at, d.inside, d.collect = g, uint64(e.Timestamp)*1e6, !standalone, isXA
 	return nil
 }
 
 // query acts on a statement: transaction control, DDL, or DML that was logged as text.
-func (d *decoder) query(e event) error {
-	s, err := statementOf(e, &d.inflater)
+func (d *Decoder) query(e Event) error {
+	s, err := ParseStatement(e, &d.inflater)
 	if err != nil {
 		return err
 	}
@@ -252,29 +252,29 @@ func (d *decoder) query(e event) error {
 	return d.statement(text, string(s.schema))
 }
 
-func (d *decoder) statement(text, schema string) error {
-	l := lexer{text}
-	switch t := l.begins(); {
-	case t.word("ROLLBACK"):
-		if name, ok := l.savepoint(); ok {
+func (d *Decoder) statement(text, schema string) error {
+	l := Lexer{text}
+	switch t := l.Verb(); {
+	case t.Is("ROLLBACK"):
+		if name, ok := l.Savepoint(); ok {
 			return d.rollbackTo(name)
 		}
 		return d.end(false)
-	case t.word("SAVEPOINT"):
-		d.saves = append(d.saves, savepoint{l.next().text, len(d.rows), d.index, d.seen})
+	case t.Is("SAVEPOINT"):
+		d.saves = append(d.saves, savepoint{l.Next().Text, len(d.rows), d.index, d.seen})
 		return nil
-	case t.word("XA"):
+	case t.Is("XA"):
 		return d.xa(&l)
-	case t.word("TRUNCATE"):
+	case t.Is("TRUNCATE"):
 		if !d.passing {
 			d.truncated(&l, schema)
 		}
-	case t.one("INSERT", "REPLACE", "LOAD", "CREATE") && !d.passing && d.renames == nil:
+	case t.IsAny("INSERT", "REPLACE", "LOAD", "CREATE") && !d.passing && d.renames == nil:
 		if lost := d.insertsAsText(text, schema); lost != nil {
 			d.lost = lost
 		}
 	}
-	change := parseDDL(text, schema, d.server)
+	change := ParseDDL(text, schema, d.server)
 	if err := d.applyDDL(&change); err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (d *decoder) statement(text, schema string) error {
 		return d.end(true) // a statement that is a transaction of its own: DDL
 	}
 	if d.tx == nil {
-		return errOutside
+		return ErrOutsideTransaction
 	}
 	if !d.passing {
 		d.warnOfText(text, schema)
@@ -292,12 +292,12 @@ func (d *decoder) statement(text, schema string) error {
 
 // truncated warns of TRUNCATE [TABLE] name, behind its first word, for a table
 // of ours: it is no event, but AUTO_INCREMENT begins anew.
-func (d *decoder) truncated(l *lexer, schema string) {
-	t := l.next()
-	if t.word("TABLE") {
-		t = l.next()
+func (d *Decoder) truncated(l *Lexer, schema string) {
+	t := l.Next()
+	if t.Is("TABLE") {
+		t = l.Next()
 	}
-	if table, ours := d.ours(l.name(t, schema)); ours {
+	if table, ours := d.ours(l.TableName(t, schema)); ours {
 		d.log.Warn("an outbox table was truncated; event ids may repeat from here on", zap.Stringer("table", table),
 			zap.String("file", d.file), zap.Uint64("position", d.pos),
 			zap.String("fix", "where consumers know a repeat by the event id, use DELETE, which keeps AUTO_INCREMENT"))
@@ -305,9 +305,9 @@ func (d *decoder) truncated(l *lexer, schema string) {
 }
 
 // refuse ends the stream in front of the transaction under way. The command that gets past it completes f.Fix.
-func (d *decoder) refuse(f fault.Error) error {
-	behind := d.behind().position()
-	way := setTo(string(behind))
+func (d *Decoder) refuse(f fault.Error) error {
+	behind := d.afterTransaction().Encode()
+	way := SetCommand(string(behind))
 	if p := (*source.SkippableError)(nil); errors.As(f.Err, &p) {
 		passable := *p
 		passable.Behind = behind
@@ -318,7 +318,7 @@ func (d *decoder) refuse(f fault.Error) error {
 }
 
 // ours gives the outbox table of that name, however a statement writes it.
-func (d *decoder) ours(name TableName) (TableName, bool) {
+func (d *Decoder) ours(name TableName) (TableName, bool) {
 	for _, t := range d.outboxes {
 		if strings.EqualFold(t.Name, name.Name) && strings.EqualFold(t.Schema, name.Schema) {
 			return t.TableName, true
@@ -329,8 +329,8 @@ func (d *decoder) ours(name TableName) (TableName, bool) {
 
 // insertsAsText refuses rows of ours that were logged as text (binlog_format set
 // by one session): they are not in the log (I5). The refusal waits for the commit.
-func (d *decoder) insertsAsText(text, schema string) *fault.Error {
-	into, ok := inserts(text, schema)
+func (d *Decoder) insertsAsText(text, schema string) *fault.Error {
+	into, ok := InsertTarget(text, schema)
 	if !ok {
 		return nil
 	}
@@ -348,13 +348,13 @@ func (d *decoder) insertsAsText(text, schema string) *fault.Error {
 
 // warnOfText tells of a change that was logged as text: what it puts into an outbox by a trigger, a function or a view is not in the log, and
 // a SELECT that calls a function is logged too. Which views lead to an outbox our account may not see. schema is the session's own.
-func (d *decoder) warnOfText(text, schema string) {
-	l := lexer{text}
-	verb := l.begins()
-	if verb == (token{}) || verb.one("CREATE", "ALTER", "DROP") { // of a temporary table
+func (d *Decoder) warnOfText(text, schema string) {
+	l := Lexer{text}
+	verb := l.Verb()
+	if verb == (Token{}) || verb.IsAny("CREATE", "ALTER", "DROP") { // of a temporary table
 		return
 	}
-	table, named := changes(text, schema)
+	table, named := DMLTarget(text, schema)
 	if named && table.Schema == "mysql" { // such as the heartbeat of RDS; system tables cannot have triggers
 		return
 	}
@@ -366,7 +366,7 @@ func (d *decoder) warnOfText(text, schema string) {
 		return
 	}
 	d.textWarned = append(d.textWarned, TableName{strings.Clone(table.Schema), strings.Clone(table.Name)})
-	fields := []zap.Field{zap.String("statement", strings.ToUpper(verb.text)), zap.String("database", schema)}
+	fields := []zap.Field{zap.String("statement", strings.ToUpper(verb.Text)), zap.String("database", schema)}
 	if named {
 		fields = append(fields, zap.Stringer("table", table))
 	}
@@ -375,22 +375,22 @@ func (d *decoder) warnOfText(text, schema string) {
 		zap.String("fix", "find the session that sets binlog_format=STATEMENT or MIXED and let it use ROW, as the server does; compare the outbox with Kafka if a trigger, function or view of it leads there"))...)
 }
 
-// savepoint reads what stands behind ROLLBACK: [WORK] TO [SAVEPOINT] name.
-func (l *lexer) savepoint() (name string, ok bool) {
-	t := l.next()
-	if t.word("WORK") {
-		t = l.next()
+// Savepoint reads what stands behind ROLLBACK: [WORK] TO [SAVEPOINT] name.
+func (l *Lexer) Savepoint() (name string, ok bool) {
+	t := l.Next()
+	if t.Is("WORK") {
+		t = l.Next()
 	}
-	if !t.word("TO") {
+	if !t.Is("TO") {
 		return "", false
 	}
-	if t = l.next(); t.word("SAVEPOINT") {
-		t = l.next()
+	if t = l.Next(); t.Is("SAVEPOINT") {
+		t = l.Next()
 	}
-	return t.text, true
+	return t.Text, true
 }
 
-func (d *decoder) rollbackTo(name string) error {
+func (d *Decoder) rollbackTo(name string) error {
 	for i := len(d.saves) - 1; i >= 0; i-- {
 		if strings.EqualFold(d.saves[i].name, name) {
 			if d.promise != nil {
@@ -406,15 +406,15 @@ func (d *decoder) rollbackTo(name string) error {
 		}
 	}
 	if d.seen > 0 {
-		return decodeError{fmt.Errorf("a rollback to the savepoint %q, which the log does not hold", name)}
+		return DecodeError{fmt.Errorf("a rollback to the savepoint %q, which the log does not hold", name)}
 	}
 	return nil
 }
 
 // end closes the transaction: only here does the place move (I3).
-func (d *decoder) end(commit bool) error {
+func (d *Decoder) end(commit bool) error {
 	if d.tx == nil {
-		return errOutside
+		return ErrOutsideTransaction
 	}
 	if d.passing {
 		return d.skipped()
@@ -424,7 +424,7 @@ func (d *decoder) end(commit bool) error {
 	}
 	switch {
 	case commit && d.ahead:
-		return errCommitted
+		return ErrRewind
 	case d.promise != nil:
 		if !commit || d.seen != d.promise.rows {
 			return fmt.Errorf("transaction %s was read once more and has %d rows instead of %d", d.promise.began, d.seen, d.promise.rows)
@@ -446,7 +446,7 @@ func (d *decoder) end(commit bool) error {
 	d.last, d.at.renamed = d.began, d.renamed
 	d.reading()
 	if d.settled > 0 && !d.split {
-		d.ends = append(d.ends, border{d.settled, d.pos, d.last, d.also, logPlace{d.at.heldFile, d.at.heldPos}, d.renamed})
+		d.ends = append(d.ends, border{d.settled, d.pos, d.last, d.also, Coordinates__b{d.at.XAFile, d.at.XAOffset}, d.renamed})
 	}
 	d.tx, d.inside, d.lost, d.also, d.collect, d.saves, d.moved = nil, false, nil, nil, false, d.saves[:0], true
 	return nil

@@ -13,68 +13,68 @@ import (
 
 // Column types of a table map event (include/field_types.h).
 const (
-	typeTiny              = 1
-	typeShort             = 2
-	typeLong              = 3
-	typeFloat             = 4
-	typeDouble            = 5
-	typeNull              = 6
-	typeTimestamp         = 7
-	typeLongLong          = 8
-	typeInt24             = 9
-	typeDate              = 10
-	typeTime              = 11
-	typeDatetime          = 12
-	typeYear              = 13
-	typeNewDate           = 14
-	typeVarchar           = 15
-	typeBit               = 16
-	typeTimestamp2        = 17
-	typeDatetime2         = 18
-	typeTime2             = 19
-	typeBlobCompressed    = 140 // MariaDB
-	typeVarcharCompressed = 141 // MariaDB
-	typeVector            = 242
-	typeJSON              = 245
-	typeNewDecimal        = 246
-	typeEnum              = 247
-	typeSet               = 248
-	typeTinyBlob          = 249
-	typeMediumBlob        = 250
-	typeLongBlob          = 251
-	typeBlob              = 252
-	typeVarString         = 253
-	typeString            = 254
-	typeGeometry          = 255
+	TypeTiny              = 1
+	TypeShort             = 2
+	TypeLong              = 3
+	TypeFloat             = 4
+	TypeDouble            = 5
+	TypeNull              = 6
+	TypeTimestamp         = 7
+	TypeLongLong          = 8
+	TypeInt24             = 9
+	TypeDate              = 10
+	TypeTime              = 11
+	TypeDatetime          = 12
+	TypeYear              = 13
+	TypeNewDate           = 14
+	TypeVarchar           = 15
+	TypeBit               = 16
+	TypeTimestamp2        = 17
+	TypeDatetime2         = 18
+	TypeTime2             = 19
+	TypeBlobCompressed    = 140 // MariaDB
+	TypeVarcharCompressed = 141 // MariaDB
+	TypeVector            = 242
+	TypeJSON              = 245
+	TypeNewDecimal        = 246
+	TypeEnum              = 247
+	TypeSet               = 248
+	TypeTinyBlob          = 249
+	TypeMediumBlob        = 250
+	TypeLongBlob          = 251
+	TypeBlob              = 252
+	TypeVarString         = 253
+	TypeString            = 254
+	TypeGeometry          = 255
 )
 
-var errShort = errors.New("event is cut short")
+var ErrTruncated = errors.New("event is cut short")
 
-// column is what is needed to print one column's value.
-type column struct {
-	kind     byte // ENUM and SET already told from STRING
-	meta     int  // length, precision or fraction, as the type has it
-	scale    int  // of a DECIMAL
-	width    int  // characters the server gives a FLOAT or DOUBLE
-	unsigned bool
-	notNull  bool
-	charset  *charset // of text; nil: not text
-	labels   []string // of ENUM and SET
-	unsure   bool     // a '?' in a label may stand for another character
-	form     form     // of a number
-	as       string   // MariaDB: uuid, inet6 or inet4, which the log shows as BINARY
+// Column is what is needed to print one column's value.
+type Column struct {
+	Type            byte // ENUM and SET already told from STRING
+	meta            int  // length, precision or fraction, as the type has it
+	scale           int  // of a DECIMAL
+	width           int  // characters the server gives a FLOAT or DOUBLE
+	unsigned        bool
+	notNull         bool
+	charset         *Charset     // of text; nil: not text
+	labels          []string     // of ENUM and SET
+	ambiguousLabels bool         // a '?' in a label may stand for another character
+	format          numberFormat // of a number
+	mariaDBType     string       // MariaDB: uuid, inet6 or inet4, which the log shows as BINARY
 }
 
 // sourceKind is what the column's bytes will be.
-func (c *column) sourceKind() source.Kind {
-	switch c.kind {
-	case typeTiny, typeShort, typeInt24, typeLong, typeLongLong, typeFloat, typeDouble, typeNewDecimal, typeYear:
+func (c *Column) sourceKind() source.Kind {
+	switch c.Type {
+	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal, TypeYear:
 		return source.Number
-	case typeJSON:
+	case TypeJSON:
 		return source.JSON
-	case typeDate, typeNewDate, typeTime2, typeDatetime2, typeTimestamp2, typeTime, typeDatetime, typeTimestamp:
+	case TypeDate, TypeNewDate, TypeTime2, TypeDatetime2, TypeTimestamp2, TypeTime, TypeDatetime, TypeTimestamp:
 		return source.Time
-	case typeBit, typeGeometry, typeVector:
+	case TypeBit, TypeGeometry, TypeVector:
 		return source.Bytes
 	}
 	if c.charset != nil && c.charset.binary {
@@ -83,128 +83,128 @@ func (c *column) sourceKind() source.Kind {
 	return source.Text
 }
 
-// take prints the value at b's start onto dst and returns how long it was.
-func (c *column) take(dst, b []byte) (out []byte, n int, err error) {
-	n, data, err := c.cut(b)
+// AppendValue prints the value at b's start onto dst and returns how long it was.
+func (c *Column) AppendValue(dst, b []byte) (out []byte, n int, err error) {
+	n, data, err := c.split(b)
 	if err != nil {
 		return dst, 0, err
 	}
-	out, err = c.print(dst, data)
+	out, err = c.appendText(dst, data)
 	return out, n, err
 }
 
-// cut finds the value's bytes without its length prefix.
-func (c *column) cut(b []byte) (n int, data []byte, err error) {
+// split finds the value's bytes without its length prefix.
+func (c *Column) split(b []byte) (n int, data []byte, err error) {
 	prefix, size := 0, 0
-	switch c.kind {
-	case typeTiny, typeYear:
+	switch c.Type {
+	case TypeTiny, TypeYear:
 		size = 1
-	case typeShort:
+	case TypeShort:
 		size = 2
-	case typeInt24, typeDate, typeNewDate:
+	case TypeInt24, TypeDate, TypeNewDate:
 		size = 3
-	case typeLong, typeFloat:
+	case TypeLong, TypeFloat:
 		size = 4
-	case typeLongLong, typeDouble:
+	case TypeLongLong, TypeDouble:
 		size = 8
-	case typeNewDecimal:
+	case TypeNewDecimal:
 		size = decimalSize(c.meta, c.scale)
-	case typeBit, typeEnum, typeSet:
+	case TypeBit, TypeEnum, TypeSet:
 		size = c.meta
-	case typeTime, typeDatetime, typeTimestamp:
-		size = oldSizes[c.kind][c.meta]
-	case typeTimestamp2:
+	case TypeTime, TypeDatetime, TypeTimestamp:
+		size = legacySizes[c.Type][c.meta]
+	case TypeTimestamp2:
 		size = 4 + (c.meta+1)/2
-	case typeDatetime2:
+	case TypeDatetime2:
 		size = 5 + (c.meta+1)/2
-	case typeTime2:
+	case TypeTime2:
 		size = 3 + (c.meta+1)/2
-	case typeVarchar, typeVarString, typeString, typeVarcharCompressed:
+	case TypeVarchar, TypeVarString, TypeString, TypeVarcharCompressed:
 		prefix = 1
 		if c.meta > 255 {
 			prefix = 2
 		}
-	case typeBlob, typeTinyBlob, typeMediumBlob, typeLongBlob, typeBlobCompressed, typeJSON, typeGeometry, typeVector:
+	case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob, TypeBlobCompressed, TypeJSON, TypeGeometry, TypeVector:
 		prefix = c.meta
 	default:
-		return 0, nil, fmt.Errorf("column type %d is not supported", c.kind)
+		return 0, nil, fmt.Errorf("column type %d is not supported", c.Type)
 	}
 	if prefix > 0 {
 		if prefix > 4 || len(b) < prefix {
-			return 0, nil, errShort
+			return 0, nil, ErrTruncated
 		}
 		for i := range prefix {
 			size |= int(b[i]) << (8 * i)
 		}
 	}
 	if len(b) < prefix+size {
-		return 0, nil, errShort
+		return 0, nil, ErrTruncated
 	}
 	return prefix + size, b[prefix : prefix+size], nil
 }
 
-// print gives the server's own text, or raw bytes for what is no text.
-func (c *column) print(dst, b []byte) (out []byte, err error) {
-	switch c.kind {
-	case typeTiny, typeShort, typeInt24, typeLong, typeLongLong, typeFloat, typeDouble, typeNewDecimal:
+// appendText gives the server's own text, or raw bytes for what is no text.
+func (c *Column) appendText(dst, b []byte) (out []byte, err error) {
+	switch c.Type {
+	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal:
 		start := len(dst)
-		out, err = c.printNumber(dst, b)
-		return c.form.filled(out, start), err
-	case typeYear:
+		out, err = c.appendNumber(dst, b)
+		return c.format.zeroFill(out, start), err
+	case TypeYear:
 		if b[0] == 0 {
 			return append(dst, "0000"...), nil
 		}
 		return strconv.AppendInt(dst, 1900+int64(b[0]), 10), nil
-	case typeDate, typeNewDate:
+	case TypeDate, TypeNewDate:
 		return appendDate3(dst, b), nil
-	case typeTime2:
+	case TypeTime2:
 		return appendTime2(dst, b, c.meta), nil
-	case typeDatetime2:
+	case TypeDatetime2:
 		return appendDatetime2(dst, b, c.meta), nil
-	case typeTime, typeDatetime, typeTimestamp:
-		return c.printOld(dst, b), nil
-	case typeTimestamp2:
+	case TypeTime, TypeDatetime, TypeTimestamp:
+		return c.appendLegacy(dst, b), nil
+	case TypeTimestamp2:
 		return appendTimestamp2(dst, b, c.meta), nil
-	case typeJSON:
+	case TypeJSON:
 		return appendJSON(dst, b)
-	case typeEnum:
-		return c.printEnum(dst, b)
-	case typeSet:
-		return c.printSet(dst, b)
-	case typeString:
-		return c.printFixed(dst, b)
-	case typeBlobCompressed, typeVarcharCompressed:
-		if b, err = uncompressed(b); err != nil {
+	case TypeEnum:
+		return c.appendEnum(dst, b)
+	case TypeSet:
+		return c.appendSet(dst, b)
+	case TypeString:
+		return c.appendChar(dst, b)
+	case TypeBlobCompressed, TypeVarcharCompressed:
+		if b, err = decompressValue(b); err != nil {
 			return dst, err
 		}
 	}
 	if c.charset == nil {
 		return append(dst, b...), nil
 	}
-	return c.charset.append(dst, b)
+	return c.charset.AppendUTF8(dst, b)
 }
 
-func (c *column) printNumber(dst, b []byte) ([]byte, error) {
-	switch c.kind {
-	case typeFloat:
+func (c *Column) appendNumber(dst, b []byte) ([]byte, error) {
+	switch c.Type {
+	case TypeFloat:
 		f := math.Float32frombits(le.Uint32(b))
-		if c.form.fixed {
-			return appendFixed(dst, float64(f), c.form.digits), nil
+		if c.format.fixed {
+			return appendFixed(dst, float64(f), c.format.digits), nil
 		}
 		return appendFloat(dst, f, c.width), nil
-	case typeDouble:
+	case TypeDouble:
 		f := math.Float64frombits(le.Uint64(b))
-		if c.form.fixed {
-			return appendFixed(dst, f, c.form.digits), nil
+		if c.format.fixed {
+			return appendFixed(dst, f, c.format.digits), nil
 		}
 		return appendDouble(dst, f, c.width), nil
-	case typeNewDecimal:
+	case TypeNewDecimal:
 		return appendDecimal(dst, b, c.meta, c.scale)
 	}
-	return c.printInteger(dst, b), nil
+	return c.appendInteger(dst, b), nil
 }
 
-func (c *column) printInteger(dst, b []byte) []byte {
+func (c *Column) appendInteger(dst, b []byte) []byte {
 	var v uint64
 	for i, x := range b {
 		v |= uint64(x) << (8 * i)
@@ -216,16 +216,16 @@ func (c *column) printInteger(dst, b []byte) []byte {
 	return strconv.AppendInt(dst, int64(v<<shift)>>shift, 10)
 }
 
-// printFixed prints CHAR and BINARY. The log drops trailing zero bytes of a
+// appendChar prints CHAR and BINARY. The log drops trailing zero bytes of a
 // BINARY column; they are part of the value.
-func (c *column) printFixed(dst, b []byte) ([]byte, error) {
+func (c *Column) appendChar(dst, b []byte) ([]byte, error) {
 	if !c.charset.binary {
-		return c.charset.append(dst, b)
+		return c.charset.AppendUTF8(dst, b)
 	}
-	if c.as != "" {
+	if c.mariaDBType != "" {
 		var whole [16]byte
 		copy(whole[:], b)
-		return appendAs(dst, whole[:min(c.meta, len(whole))], c.as), nil
+		return appendMariaDBType(dst, whole[:min(c.meta, len(whole))], c.mariaDBType), nil
 	}
 	dst = append(dst, b...)
 	for range c.meta - len(b) {
@@ -234,7 +234,7 @@ func (c *column) printFixed(dst, b []byte) ([]byte, error) {
 	return dst, nil
 }
 
-func (c *column) printEnum(dst, b []byte) ([]byte, error) {
+func (c *Column) appendEnum(dst, b []byte) ([]byte, error) {
 	i := int(b[0])
 	if len(b) > 1 {
 		i = int(le.Uint16(b))
@@ -242,24 +242,24 @@ func (c *column) printEnum(dst, b []byte) ([]byte, error) {
 	if i == 0 { // the error value: an empty string
 		return dst, nil
 	}
-	return c.printLabel(dst, i)
+	return c.appendLabel(dst, i)
 }
 
-var errLabel = errors.New("a label may hold characters that information_schema shows as '?'")
+var ErrAmbiguousLabel = errors.New("a label may hold characters that information_schema shows as '?'")
 
-// printLabel prints the i-th label, from 1.
-func (c *column) printLabel(dst []byte, i int) ([]byte, error) {
+// appendLabel prints the i-th label, from 1.
+func (c *Column) appendLabel(dst []byte, i int) ([]byte, error) {
 	if i > len(c.labels) {
 		return dst, fmt.Errorf("label %d of %d", i, len(c.labels))
 	}
 	label := c.labels[i-1]
-	if c.unsure && strings.IndexByte(label, '?') >= 0 {
-		return dst, errLabel
+	if c.ambiguousLabels && strings.IndexByte(label, '?') >= 0 {
+		return dst, ErrAmbiguousLabel
 	}
 	return append(dst, label...), nil
 }
 
-func (c *column) printSet(dst, b []byte) ([]byte, error) {
+func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
 	var set uint64
 	for i, x := range b {
 		set |= uint64(x) << (8 * i)
@@ -270,7 +270,7 @@ func (c *column) printSet(dst, b []byte) ([]byte, error) {
 			dst = append(dst, ',')
 		}
 		var err error
-		if dst, err = c.printLabel(dst, bits.TrailingZeros64(set)+1); err != nil {
+		if dst, err = c.appendLabel(dst, bits.TrailingZeros64(set)+1); err != nil {
 			return dst, err
 		}
 	}

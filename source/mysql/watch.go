@@ -13,13 +13,13 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// watchInterval is how often the server is asked whether it is still the one, and what it keeps.
-const watchInterval = 30 * time.Second
+// monitorInterval is how often the server is asked whether it is still the one, and what it keeps.
+const monitorInterval = 30 * time.Second
 
-// watch asks now and then how much log stands behind the confirmed place, and for how long
+// monitor asks now and then how much log stands behind the confirmed place, and for how long
 // the server keeps it, over a session that it ends each time. So it also sees when the address leads
 // to another server: after a planned switch the old one may stay up, with our connections to it.
-type watch struct {
+type monitor struct {
 	source    *Source
 	confirmed atomic.Pointer[source.Position]
 	begun     chan struct{} // closed by the first place that is confirmed
@@ -28,9 +28,9 @@ type watch struct {
 	ended     sync.WaitGroup
 }
 
-func (s *Source) startWatch(ctx context.Context) *watch {
+func (s *Source) startWatch(ctx context.Context) *monitor {
 	own := &Source{cfg: s.cfg, endpoint: s.endpoint, log: s.log, server: s.server, held: s.held, lease: s.lease} // a later Acquire looks at the server anew
-	w := &watch{source: own, begun: make(chan struct{})}
+	w := &monitor{source: own, begun: make(chan struct{})}
 	w.ended.Go(func() { w.run(ctx) })
 	return w
 }
@@ -38,14 +38,14 @@ func (s *Source) startWatch(ctx context.Context) *watch {
 // Kept implements source.RetentionQuerier.
 func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retention, error) {
 	if s.idle == nil {
-		s.idle = &watch{source: s}
+		s.idle = &monitor{source: s}
 	}
 	s.idle.confirmed.Store(&from)
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return source.Retention{}, err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	r, err := s.idle.ask(ctx, q)
 	if err != nil {
 		return source.Retention{}, err
@@ -54,20 +54,20 @@ func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retenti
 	return r, nil
 }
 
-func (w *watch) confirm(pos source.Position) {
+func (w *monitor) confirm(pos source.Position) {
 	w.confirmed.Store(&pos)
 	w.once.Do(func() { close(w.begun) })
 }
 
-func (w *watch) retention() source.Retention {
+func (w *monitor) retention() source.Retention {
 	if r := w.last.Load(); r != nil {
 		return *r
 	}
 	return source.Retention{}
 }
 
-func (w *watch) run(ctx context.Context) {
-	again := time.NewTicker(watchInterval)
+func (w *monitor) run(ctx context.Context) {
+	again := time.NewTicker(monitorInterval)
 	defer again.Stop()
 	for begun := w.begun; ; {
 		select {
@@ -77,7 +77,7 @@ func (w *watch) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		ask, cancel := context.WithTimeout(ctx, connectTimeout)
+		ask, cancel := context.WithTimeout(ctx, ConnectTimeout)
 		err := w.look(ask)
 		cancel()
 		if err != nil {
@@ -87,13 +87,13 @@ func (w *watch) run(ctx context.Context) {
 }
 
 // look asks over a new connection, and ends the lease when that leads elsewhere.
-func (w *watch) look(ctx context.Context) error {
+func (w *monitor) look(ctx context.Context) error {
 	s := w.source
-	q, err := s.connect(ctx)
+	q, err := s.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	defer q.close()
+	defer q.Disconnect()
 	if err := s.server.identify(ctx, q); err != nil {
 		return err
 	}
@@ -116,12 +116,12 @@ func (w *watch) look(ctx context.Context) error {
 	return err
 }
 
-func (w *watch) ask(ctx context.Context, q *session) (source.Retention, error) {
-	at, err := parsePlace(*w.confirmed.Load())
+func (w *monitor) ask(ctx context.Context, q *Session) (source.Retention, error) {
+	at, err := Parse(*w.confirmed.Load())
 	if err != nil {
 		return source.Retention{}, err
 	}
-	logs, err := q.query(ctx, "SHOW BINARY LOGS")
+	logs, err := q.Query(ctx, "SHOW BINARY LOGS")
 	if err != nil {
 		return source.Retention{}, fmt.Errorf("ask for the binary logs: %w", err)
 	}
@@ -139,18 +139,18 @@ func (w *watch) ask(ctx context.Context, q *session) (source.Retention, error) {
 		newest = file
 		if behind {
 			r.Bytes += size
-		} else if file == at.file {
-			behind, r.Bytes = true, max(0, size-int64(at.pos))
+		} else if file == at.File {
+			behind, r.Bytes = true, max(0, size-int64(at.Offset))
 		}
 	}
 	if !behind {
-		return r, fmt.Errorf("binary log %q is not among those of the server", at.file)
+		return r, fmt.Errorf("binary log %q is not among those of the server", at.File)
 	}
-	expire, err := q.value(ctx, "SELECT @@global.binlog_expire_logs_seconds")
+	expire, err := q.QueryValue(ctx, "SELECT @@global.binlog_expire_logs_seconds")
 	if err != nil {
 		return r, fmt.Errorf("ask how long the log is kept: %w", err)
 	}
-	if seconds, _ := strconv.ParseInt(expire, 10, 64); seconds > 0 && w.source.server.provider != rds {
+	if seconds, _ := strconv.ParseInt(expire, 10, 64); seconds > 0 && w.source.server.provider != providerRDS {
 		r.Limit = w.limit(r.AskedAt, at, newest, seconds)
 	}
 	return r, nil
@@ -158,12 +158,12 @@ func (w *watch) ask(ctx context.Context, q *session) (source.Retention, error) {
 
 // limit tells when the file of the place may be purged: so long after its last transaction,
 // which is not before ours. The newest file is never purged.
-func (w *watch) limit(now time.Time, at place, newest string, kept int64) *source.Limit {
+func (w *monitor) limit(now time.Time, at Position, newest string, kept int64) *source.Limit {
 	l := &source.Limit{Left: kept}
-	if at.file == newest || at.at.IsZero() {
+	if at.File == newest || at.LastCommit.IsZero() {
 		return l
 	}
-	l.Left -= int64(now.Sub(at.at).Seconds())
+	l.Left -= int64(now.Sub(at.LastCommit).Seconds())
 	if before := w.last.Load(); before != nil && before.Limit != nil {
 		l.Shrink = float64(before.Limit.Left-l.Left) / now.Sub(before.AskedAt).Seconds()
 	}

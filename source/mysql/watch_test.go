@@ -13,11 +13,11 @@ func TestLimitOfTheLog(t *testing.T) {
 	t.Parallel()
 	const day = 86400
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
-	at := func(file string, age time.Duration) place { return place{file: file, at: now.Add(-age)} }
+	at := func(file string, age time.Duration) Position { return Position{File: file, LastCommit: now.Add(-age)} }
 	for _, c := range []struct {
 		name    string
 		before  int64 // what was left a minute ago; 0: nobody asked
-		place   place
+		place   Position
 		left    int64
 		seconds float64 // -1: for ever
 	}{
@@ -28,7 +28,7 @@ func TestLimitOfTheLog(t *testing.T) {
 		{"catching up", day - 7200, at("b.1", time.Hour), day - 3600, -1},
 		{"over", 60, at("b.1", day*time.Second), 0, 0},
 	} {
-		w := &watch{}
+		w := &monitor{}
 		if c.before != 0 {
 			w.last.Store(&source.Retention{AskedAt: now.Add(-time.Minute), Limit: &source.Limit{Left: c.before}})
 		}

@@ -17,8 +17,8 @@ import (
 // that is saved, so the server sends it again. Elsewhere the place also tells where the oldest
 // prepare begins: the log is read from there, and what was handed on since is passed over.
 
-// prepared is an XA transaction with rows of ours that is not decided.
-type prepared struct {
+// PreparedXA is an XA transaction with rows of ours that is not decided.
+type PreparedXA struct {
 	id    string // as the log tells it: X'…',X'…',1
 	began began  // by its prepare
 	rows  []source.Row
@@ -26,37 +26,37 @@ type prepared struct {
 	read  time.Time // when we read it
 }
 
-// xaID is the name of a transaction in an XA PREPARE event, as statements in the log write it.
-func xaID(c *cutter) string {
-	format, global, branch := uint32(c.fixed(4)), int(c.fixed(4)), int(c.fixed(4))
-	return fmt.Sprintf("x'%x',x'%x',%d", c.bytes(global), c.bytes(branch), format)
+// ParseXAID is the name of a transaction in an XA PREPARE event, as statements in the log write it.
+func ParseXAID(c *Reader) string {
+	format, global, branch := uint32(c.Uint(4)), int(c.Uint(4)), int(c.Uint(4))
+	return fmt.Sprintf("x'%x',x'%x',%d", c.Bytes(global), c.Bytes(branch), format)
 }
 
 // xa reads a statement from behind the word XA.
-func (d *decoder) xa(l *lexer) error {
-	switch t := l.next(); {
-	case t.one("START", "BEGIN"):
+func (d *Decoder) xa(l *Lexer) error {
+	switch t := l.Next(); {
+	case t.IsAny("START", "BEGIN"):
 		d.inside, d.collect = true, true
 		return nil
-	case t.word("END"):
+	case t.Is("END"):
 		return nil
-	case t.one("COMMIT", "ROLLBACK"):
-		return d.decided(strings.ToLower(strings.TrimSpace(l.rest)), t.word("COMMIT"))
+	case t.IsAny("COMMIT", "ROLLBACK"):
+		return d.decided(strings.ToLower(strings.TrimSpace(l.Rest)), t.Is("COMMIT"))
 	}
 	return d.end(true)
 }
 
 // collects reports whether rows are taken, though the group is passed over: it may be decided later.
-func (d *decoder) collects() bool { return !d.passing || d.collect && d.promise == nil }
+func (d *Decoder) collects() bool { return !d.passing || d.collect && d.promise == nil }
 
 // prepares ends the group of a transaction that is decided later; in one phase it is a commit
 // (XA_prepare_event in libs/mysql/binlog/event/control_events.h).
-func (d *decoder) prepares(e event) error {
-	c := cutter{b: e.body}
-	onePhase := c.fixed(1) != 0
-	id := xaID(&c)
-	if c.short && !onePhase {
-		return errShort
+func (d *Decoder) prepares(e Event) error {
+	c := Reader{Data: e.body}
+	onePhase := c.Uint(1) != 0
+	id := ParseXAID(&c)
+	if c.Truncated && !onePhase {
+		return ErrTruncated
 	}
 	if onePhase {
 		return d.end(true)
@@ -65,20 +65,20 @@ func (d *decoder) prepares(e event) error {
 		d.others[id] = struct{}{}
 		return d.end(true)
 	}
-	p := &prepared{id: id, began: d.began, rows: slices.Clone(d.rows[d.settled:]), bytes: d.held, read: time.Now()}
+	p := &PreparedXA{id: id, began: d.began, rows: slices.Clone(d.rows[d.settled:]), bytes: d.held, read: time.Now()}
 	held := p.bytes
 	for _, other := range d.prepared {
 		held += other.bytes
 	}
 	if d.ahead || held > d.hold {
 		return fault.Refused("decide the XA transactions that are prepared (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in plain transactions; "+
-			"to leave the outbox rows of this one out for good: "+setTo(string(d.behind().position())), nil,
+			"to leave the outbox rows of this one out for good: "+SetCommand(string(d.afterTransaction().Encode())), nil,
 			"%d prepared XA transactions, the last one %s at %s:%d, hold more outbox rows than OUTBOXD_BUFFER_BYTES", len(d.prepared)+1, id, d.file, d.pos)
 	}
 	d.forgetPrepared(id)
 	d.prepared = append(d.prepared, p)
 	d.drop()
-	if d.at.byGTID && !d.at.mariadb && !d.passing { // its GTID is counted when it is decided
+	if d.at.ByGTID && !d.at.MariaDB && !d.passing { // its GTID is counted when it is decided
 		d.tx, d.inside, d.collect, d.saves, d.moved = nil, false, false, d.saves[:0], true
 		return nil
 	}
@@ -86,9 +86,9 @@ func (d *decoder) prepares(e event) error {
 }
 
 // decided ends what was prepared.
-func (d *decoder) decided(id string, commit bool) error {
+func (d *Decoder) decided(id string, commit bool) error {
 	if d.tx == nil {
-		return errOutside
+		return ErrOutsideTransaction
 	}
 	p := d.forgetPrepared(id)
 	_, other := d.others[id]
@@ -114,15 +114,15 @@ func (d *decoder) decided(id string, commit bool) error {
 			}
 		}
 	}
-	if d.at.byGTID && !d.at.mariadb {
+	if d.at.ByGTID && !d.at.MariaDB {
 		d.also = &p.began
 	}
 	return d.end(true)
 }
 
 // forgetPrepared takes a transaction off the list; nil when it isn't there.
-func (d *decoder) forgetPrepared(id string) *prepared {
-	i := slices.IndexFunc(d.prepared, func(p *prepared) bool { return p.id == id })
+func (d *Decoder) forgetPrepared(id string) *PreparedXA {
+	i := slices.IndexFunc(d.prepared, func(p *PreparedXA) bool { return p.id == id })
 	if i < 0 {
 		return nil
 	}
@@ -132,33 +132,33 @@ func (d *decoder) forgetPrepared(id string) *prepared {
 }
 
 // reading notes in the place where the oldest transaction begins that is not decided.
-func (d *decoder) reading() {
-	d.at.heldFile, d.at.heldPos = "", 0
-	if len(d.prepared) > 0 && (d.at.mariadb || !d.at.byGTID) {
-		d.at.heldFile, d.at.heldPos = d.prepared[0].began.file, d.prepared[0].began.from
+func (d *Decoder) reading() {
+	d.at.XAFile, d.at.XAOffset = "", 0
+	if len(d.prepared) > 0 && (d.at.MariaDB || !d.at.ByGTID) {
+		d.at.XAFile, d.at.XAOffset = d.prepared[0].began.file, d.prepared[0].began.from
 	}
 }
 
-// behind is the place behind the transaction under way, as if it had ended without rows.
-func (d *decoder) behind() place {
+// afterTransaction is the place behind the transaction under way, as if it had ended without rows.
+func (d *Decoder) afterTransaction() Position {
 	p := d.at
-	p.file, p.pos, p.from, p.last, p.at, p.born = d.file, d.pos, 0, "", time.Time{}, 0
-	p.gtids, p.renamed = d.gtids(), d.renamed
+	p.File, p.Offset, p.LastOffset, p.LastGTID, p.LastCommit, p.FileCreated = d.file, d.pos, 0, "", time.Time{}, 0
+	p.GTIDs, p.renamed = d.gtids(), d.renamed
 	switch {
 	case d.tx == nil, !d.began.counted():
-	case p.mariadb:
-		set, err := p.set()
+	case p.MariaDB:
+		set, err := p.GTIDSet()
 		if err == nil && set.Update(d.began.String()) == nil {
-			p.gtids = set.String()
+			p.GTIDs = set.String()
 		}
-	case p.byGTID:
-		p.gtids = union(p.gtids, d.began.String())
+	case p.ByGTID:
+		p.GTIDs = UnionGTIDs(p.GTIDs, d.began.String())
 	}
 	return p
 }
 
-// warnOfPrepared tells of a transaction that nobody decides: the log must be kept from its prepare on.
-func (d *decoder) warnOfPrepared(now time.Time) {
+// warnOfUndecidedXA tells of a transaction that nobody decides: the log must be kept from its prepare on.
+func (d *Decoder) warnOfUndecidedXA(now time.Time) {
 	if len(d.prepared) == 0 {
 		return
 	}

@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -13,8 +12,8 @@ import (
 
 // script writes transactions of one kind of server, each from the offset it began at.
 type script struct {
-	*binlog
-	kind   place
+	*Log
+	kind   Position
 	number uint64
 	groups []group
 }
@@ -25,20 +24,20 @@ type group struct {
 	events []wire
 }
 
-func newScript(kind place) *script {
-	return &script{binlog: &binlog{pos: 4, seconds: 1_796_042_000}, kind: kind, number: 10}
+func newScript(kind Position) *script {
+	return &script{Log: &Log{Offset: 4, Timestamp: 1_796_042_000}, kind: kind, number: 10}
 }
 
 func (s *script) begin(flags int) {
 	s.number++
-	s.groups = append(s.groups, group{number: s.number, from: s.pos})
+	s.groups = append(s.groups, group{number: s.number, from: s.Offset})
 	switch {
-	case s.kind.mariadb:
-		s.add(s.mariaGTID(0, s.number, flags))
-	case s.kind.byGTID:
-		s.add(s.gtid(serverA, s.number))
+	case s.kind.MariaDB:
+		s.add(s.MariaDBGTID(0, s.number, flags))
+	case s.kind.ByGTID:
+		s.add(s.GTID(serverA, s.number))
 	default:
-		s.add(s.anonymous())
+		s.add(s.AnonymousGTID())
 	}
 }
 
@@ -49,49 +48,38 @@ func (s *script) add(events ...wire) {
 
 func (s *script) plain(id uint64) {
 	s.begin(0)
-	s.add(s.query("BEGIN"), s.outbox(), s.row(id), s.xid())
-}
-
-// xaFormat is the format of the scripts' XA transactions. It is an unsigned number, and some coordinators use all of its four bytes.
-const xaFormat = 3284271494
-
-// xaName is the name of an XA transaction as statements have it.
-func xaName(xid byte) string { return fmt.Sprintf("X'%x',X'',%d", xid, uint32(xaFormat)) }
-
-// prepares is the event that ends the group of an XA transaction; in one phase it is a commit.
-func (l *binlog) prepares(xid byte, onePhase int) wire {
-	return l.event(eventXAPrepare, wire{}.u8(onePhase).le(4, xaFormat).le(4, 1).le(4, 0).u8(int(xid)))
+	s.add(s.query("BEGIN"), s.OutboxMap(), s.OutboxInsert(id), s.XID())
 }
 
 func (s *script) prepare(xid byte, ids ...uint64) {
 	s.begin(mariaPrepared)
-	if !s.kind.mariadb { // which tells it by a flag
-		s.add(s.query("XA START " + xaName(xid)))
+	if !s.kind.MariaDB { // which tells it by a flag
+		s.add(s.query("XA START " + XAName(xid)))
 	}
-	s.add(s.outbox())
+	s.add(s.OutboxMap())
 	for _, id := range ids {
-		s.add(s.row(id))
+		s.add(s.OutboxInsert(id))
 	}
-	s.add(s.query("XA END "+xaName(xid)), s.prepares(xid, 0))
+	s.add(s.query("XA END "+XAName(xid)), s.XAPrepare(xid, 0))
 }
 
 func (s *script) decide(xid byte, verb string) {
 	s.begin(128)
-	s.add(s.query("XA " + verb + " " + xaName(xid)))
+	s.add(s.query("XA " + verb + " " + XAName(xid)))
 }
 
 // from gives the events that a server sends from a place on, or from the log's beginning.
-func (s *script) from(t *testing.T, at place) (events []wire) {
+func (s *script) from(t *testing.T, at Position) (events []wire) {
 	t.Helper()
-	st := fromFile(at)
+	st := StartAtOffset(at)
 	for _, g := range s.groups {
-		set, err := at.set()
+		set, err := at.GTIDSet()
 		if err != nil {
 			t.Fatal(err)
 		}
-		sent := g.from >= st.pos
-		if at.byGTID && !at.mariadb {
-			one, _ := place{gtids: gtid{uuid: serverA, number: int64(g.number)}.String()}.set()
+		sent := g.from >= st.Offset
+		if at.ByGTID && !at.MariaDB {
+			one, _ := Position{GTIDs: GTID{UUID: serverA, number: int64(g.number)}.String()}.GTIDSet()
 			sent = !set.Contain(one)
 		}
 		if sent {
@@ -104,7 +92,7 @@ func (s *script) from(t *testing.T, at place) (events []wire) {
 // Rows of a prepared XA transaction come when it is committed and as it is committed, whoever reads the log by then.
 func TestDecodeXA(t *testing.T) {
 	t.Parallel()
-	for name, kind := range map[string]place{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
+	for name, kind := range map[string]Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newScript(kind)
@@ -129,8 +117,8 @@ func TestDecodeXA(t *testing.T) {
 			s.decide('a', "COMMIT")
 			decided := decoderFrom(t, resume(at))
 			mustFeed(t, decided, s.from(t, at)...)
-			if _, behind := ids(t, decided); kind.mariadb {
-				equal(t, "GTIDs behind the decision", behind.gtids, "0-0-21")
+			if _, behind := ids(t, decided); kind.MariaDB {
+				equal(t, "GTIDs behind the decision", behind.GTIDs, "0-0-21")
 			}
 			s.plain(9)
 			before := at
@@ -138,11 +126,11 @@ func TestDecodeXA(t *testing.T) {
 			mustFeed(t, resumed, s.from(t, before)...)
 			got, at = ids(t, resumed)
 			equal(t, "rows of a third one", got, "8", "20", "21", "9")
-			if at.heldFile != "" {
+			if at.XAFile != "" {
 				t.Errorf("nothing is prepared any more, and the place is %+v", at)
 			}
-			if kind.byGTID && !kind.mariadb {
-				equal(t, "GTIDs", at.gtids, serverA.String()+":1-22")
+			if kind.ByGTID && !kind.MariaDB {
+				equal(t, "GTIDs", at.GTIDs, serverA.String()+":1-22")
 			}
 			last := decoderFrom(t, resume(at))
 			s.plain(99)
@@ -153,20 +141,20 @@ func TestDecodeXA(t *testing.T) {
 	}
 }
 
-func resume(at place) start {
-	if at.byGTID && !at.mariadb {
-		return fromGTIDs(at)
+func resume(at Position) Start {
+	if at.ByGTID && !at.MariaDB {
+		return StartAtGTIDs(at)
 	}
-	st := fromFile(at)
-	st.witness = at.from > 0
+	st := StartAtOffset(at)
+	st.VerifyLast = at.LastOffset > 0
 	return st
 }
 
 // ids gives the ids of the rows that are committed, and the place behind them.
-func ids(t *testing.T, d *decoder) (got []string, at place) {
+func ids(t *testing.T, d *Decoder) (got []string, at Position) {
 	t.Helper()
 	for {
-		b, ok := d.batch()
+		b, ok := d.NextBatch()
 		if !ok {
 			return got, at
 		}
@@ -176,13 +164,13 @@ func ids(t *testing.T, d *decoder) (got []string, at place) {
 				continue
 			}
 			if p := b.At(i + 1); p != "" {
-				if _, err := parsePlace(p); err != nil {
+				if _, err := Parse(p); err != nil {
 					t.Errorf("border %q: %v", p, err)
 				}
 			}
 		}
 		var err error
-		if at, err = parsePlace(b.Position); err != nil {
+		if at, err = Parse(b.Position); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -198,11 +186,11 @@ func TestDecodeXABorders(t *testing.T) {
 	s.plain(3)
 	d := testDecoder(byGTID)
 	mustFeed(t, d, s.from(t, byGTID)...)
-	b, _ := d.batch()
+	b, _ := d.NextBatch()
 	for n, want := range map[int]string{1: ":1-10:12", 2: ":1-13", 3: ":1-14"} {
-		at, err := parsePlace(b.At(n))
-		if err != nil || at.gtids != serverA.String()+want {
-			t.Errorf("behind %d rows: %s, %v", n, at.gtids, err)
+		at, err := Parse(b.At(n))
+		if err != nil || at.GTIDs != serverA.String()+want {
+			t.Errorf("behind %d rows: %s, %v", n, at.GTIDs, err)
 		}
 	}
 }
@@ -210,7 +198,7 @@ func TestDecodeXABorders(t *testing.T) {
 // What is prepared and not decided is held within bounds, and told.
 func TestDecodeXABounds(t *testing.T) {
 	t.Parallel()
-	for name, kind := range map[string]place{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
+	for name, kind := range map[string]Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
 		s.prepare('a', 1)
 		s.plain(2)
@@ -218,19 +206,19 @@ func TestDecodeXABounds(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
 		d.log, d.hold = zap.New(core), 1000
 		mustFeed(t, d, s.from(t, kind)...)
-		d.warnOfPrepared(time.Now())
-		d.warnOfPrepared(time.Now().Add(2 * time.Minute))
-		d.warnOfPrepared(time.Now().Add(2*time.Minute + time.Second))
+		d.warnOfUndecidedXA(time.Now())
+		d.warnOfUndecidedXA(time.Now().Add(2 * time.Minute))
+		d.warnOfUndecidedXA(time.Now().Add(2*time.Minute + time.Second))
 		if logs.Len() != 1 {
 			t.Errorf("%s: %d warnings", name, logs.Len())
 		}
-		at, _ := parsePlace(d.position())
+		at, _ := Parse(d.Position())
 		for i := range byte(10) {
 			s.prepare('b'+i, uint64(i))
 		}
 		var err error
 		for _, e := range s.from(t, at) {
-			if err = d.packet(e); err != nil {
+			if err = d.Decode(e); err != nil {
 				break
 			}
 		}
