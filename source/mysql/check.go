@@ -3,66 +3,51 @@ package mysql
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Check tries what a run needs without changing anything or taking the lease;
-// it is safe beside a running instance.
+// Check runs the preflight checks. It changes nothing and takes no lease, so it is safe beside a running instance.
 func (s *Source) Check(ctx context.Context) []preflight.Result {
 	var all preflight.Results
 	add := func(id, found string, err error) bool {
 		ok := all.Add(id, found, err)
-		if fix := retriedErrorFix(err); fix != "" && len(all[len(all)-1].Fix) == 0 {
+		if fix := client.RetriedErrorFix(err); fix != "" && len(all[len(all)-1].Fix) == 0 {
 			all[len(all)-1].Fix = []string{fix}
 		}
 		return ok
 	}
-	q, err := s.Connect(ctx)
-	if !add("mysql.reachable", "connected and logged in", err) {
+	q, err := s.client.Connect(ctx)
+	if !add("mysql.reachable", "connected and authenticated", err) {
 		return all
 	}
 	defer q.Disconnect()
-	if !add("mysql.binlog", "rows are logged", s.examineServer(ctx, q)) || !add("mysql.tables", "they exist and fit", s.examineTables(ctx, q)) ||
-		!add("mysql.replication", "the account may replicate", s.CheckReplication(ctx)) {
+	if !add("mysql.binlog", "the binlog is on and in row format", q.CheckServer(ctx)) ||
+		!add("mysql.tables", "the outbox tables exist and are usable", s.checker().requireTables(ctx, q)) ||
+		!add("mysql.replication", "the user has the replication privileges", s.client.CheckReplication(ctx, s.tables.Names)) {
 		return all
 	}
-	r := preflight.Result{Status: preflight.OK, ID: "mysql.row_metadata", Found: "the log names its columns"}
-	if s.server.RowMetadata != "FULL" {
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("binlog_row_metadata is %q: after a change of an outbox table, rows written before it can't be read", s.server.RowMetadata)
-		r.Fix = []string{s.server.SetVariable("binlog_row_metadata", "FULL")}
-	}
-	all = append(all, r)
-	r = preflight.Result{Status: preflight.OK, ID: "mysql.row_image", Found: "the log holds all columns of a row"}
-	if !s.server.LogsFullRows() {
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("binlog_row_image is %q: a column that an INSERT does not name is not in the log", s.server.RowImage)
-		r.Fix = []string{s.server.SetVariable("binlog_row_image", "FULL")}
-	}
-	all = append(all, r)
-	r = preflight.Result{Status: preflight.OK, ID: "mysql.replica", Found: "the log holds all that the server writes"}
-	if s.server.SkipsReplicated {
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("the server is a replica, and what it applies is not in its log (%s is off): only what is written here is published", s.server.LogUpdatesVariable())
-		r.Fix = []string{"name the primary in OUTBOXD_SOURCE_URL", s.server.LogUpdatesVariable() + " = ON in this server's configuration, and a restart"}
-	}
-	all = append(all, r)
-	r = preflight.Result{Status: preflight.OK, ID: "mysql.gtid", Found: "GTIDs are on"}
-	if !s.server.GTIDMode {
-		r.Status, r.Found = preflight.Warn, "gtid_mode is not ON: the place is file and position, which no other server knows after a failover"
-		r.Fix = gtidSteps(&s.server)
-	}
-	all = append(all, r, s.checkRetention(ctx, q), s.checkSync(ctx, q))
-	return append(all, s.checkCluster()...)
+	return slices.Concat(all, checkSettings(q.Server()), []preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)}, checkCluster(q.Server(), len(s.client.Addrs())))
 }
 
-// CheckFirst tries what a first start decides by, as safely.
+// CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.
 func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight.Result {
 	var all preflight.Results
 	const id = "mysql.first_start"
-	q, err := s.Connect(ctx)
+	q, err := s.client.Connect(ctx)
 	if err == nil {
 		defer q.Disconnect()
-		_, err = s.Template(q)
+		_, err = s.locator.Template(q)
 	}
 	switch {
 	case err != nil:
@@ -70,29 +55,119 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	case first.Mode == source.StartResume:
 		all.Add(id, "", nothingToResumeError())
 	case first.Mode == source.StartAuto:
-		all.Add(id, "the tables are empty, so there is nothing to choose", s.mustBeEmpty(ctx, q, ""))
+		all.Add(id, "the tables are empty, so OUTBOXD_START need not be set", s.checker().requireEmpty(ctx, q, ""))
 	}
 	return all
 }
 
-// gtidSteps are the statements that turn GTIDs on while the server runs.
-func gtidSteps(v *Server) []string {
-	steps := []string{v.SetVariable("enforce_gtid_consistency", "ON")}
-	for _, mode := range []string{"OFF_PERMISSIVE", "ON_PERMISSIVE"} {
-		steps = append(steps, v.SetVariable("gtid_mode", mode))
-	}
-	return append(steps, "wait until no transaction without a GTID is left, on the replicas too (SHOW STATUS LIKE 'Ongoing_anonymous_transaction_count' is 0)", v.SetVariable("gtid_mode", "ON"))
-}
-
-// Statements is the SQL that Setup runs: none, the log is there already.
+// Statements returns the SQL that Setup runs, which is none.
 func (s *Source) Statements() []string { return nil }
 
-// Setup makes nothing: the binary log needs no preparation.
+// Setup only checks the server, because reading the binlog needs no database objects.
 func (s *Source) Setup(ctx context.Context) (bool, error) {
-	q, err := s.Connect(ctx)
+	q, err := s.client.Connect(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer q.Disconnect()
-	return false, s.examine(ctx, q)
+	return false, s.checker().requireAll(ctx, q)
+}
+
+// checker verifies the requirements without which outboxd does not start.
+type checker struct {
+	client    *client.Client
+	tables    []sqltext.TableName
+	connector string
+	validate  func(*source.Table) error
+}
+
+func (s *Source) checker() checker {
+	return checker{s.client, s.tables.Names, s.cfg.Name, s.cfg.Validate}
+}
+
+func (c checker) requireAll(ctx context.Context, q *client.Session) error {
+	if err := q.CheckServer(ctx); err != nil {
+		return err
+	}
+	if err := c.requireTables(ctx, q); err != nil {
+		return err
+	}
+	return c.client.CheckReplication(ctx, c.tables)
+}
+
+func (c checker) requireTables(ctx context.Context, q *client.Session) error {
+	for _, t := range c.tables {
+		if err := c.requireTable(ctx, q, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c checker) requireTable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	err := q.TouchTable(ctx, t)
+	switch code := client.ErrorCode(err); {
+	case client.IsMissingTable(err):
+		return fault.Config(fault.CodeTableMissing, "If the table was renamed, "+position.FixUseNewName(c.connector)+"; unread events are then published from the binlog. "+
+			"Otherwise create the table, or correct OUTBOXD_TABLES", err, "table %s does not exist", t)
+	case code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_DBACCESS_DENIED_ERROR:
+		return selectDeniedError(q, t, err, ", or its name is mistyped in OUTBOXD_TABLES or OUTBOXD_SOURCE_URL")
+	case err != nil:
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	}
+	switch kind, err := q.TableProperty(ctx, t, "TABLE_TYPE"); {
+	case err != nil:
+		return fmt.Errorf("inspect table %s: %w", t, err)
+	case strings.HasSuffix(kind, "VIEW"):
+		return fault.Config(fault.CodeTableUnusable, "Find the view's base table, "+position.FixUseNewName(c.connector), nil, "%s is a view, and the binlog has rows only for its base table", t)
+	case kind == "SYSTEM VERSIONED":
+		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("ALTER TABLE %s DROP SYSTEM VERSIONING", t), nil,
+			"%s is system-versioned, so each update is also logged as an insert. Check OUTBOXD_TABLES first: dropping versioning deletes the table's history", t)
+	case c.validate == nil:
+		return nil
+	}
+	columns, err := q.Columns(ctx, t)
+	if err != nil {
+		return err
+	}
+	if err = c.validate(declaredTable(t, columns)); err != nil && fault.As(err) == nil {
+		return fault.Config(fault.CodeTableUnusable, "check the OUTBOXD_COLUMN_… variables", err, "the columns of %s do not match the configuration", t)
+	}
+	return err
+}
+
+// declaredTable describes a table with its column types as they were declared.
+func declaredTable(t sqltext.TableName, columns []binlog.ColumnDefinition) *source.Table {
+	table := &source.Table{Schema: t.Schema, Name: t.Name}
+	for _, c := range columns {
+		table.Columns = append(table.Columns, source.Column{Name: c.Name, Type: c.ColumnType, Kind: c.Kind(), NotNull: c.NotNull})
+	}
+	return table
+}
+
+// selectDeniedError reports a missing SELECT privilege. detail completes the message.
+func selectDeniedError(q *client.Session, t sqltext.TableName, err error, detail string) error {
+	return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, q.Server().QuotedAccount()), client.ServerCause(err),
+		"the user has no SELECT privilege on %s%s", t, detail)
+}
+
+// requireEmpty fails if a table has rows. locking is appended to the query.
+func (c checker) requireEmpty(ctx context.Context, q *client.Session, locking string) error {
+	for _, t := range c.tables {
+		r, err := q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 1%s", t, locking))
+		if err != nil {
+			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)
+		}
+		if r.RowNumber() > 0 {
+			return fault.Config(fault.CodeStartChoice, position.FixCheckName+"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them",
+				nil, "table %s already has rows, and this is the first start", t)
+		}
+	}
+	return nil
+}
+
+func nothingToResumeError() error {
+	return fault.Position(fault.CodePositionLost, position.FixCheckName+"if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, "+
+		"or compare the table with Kafka and use OUTBOXD_START=now, which skips everything committed in the meantime", nil,
+		"OUTBOXD_START is resume, but there is no checkpoint")
 }

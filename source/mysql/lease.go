@@ -1,225 +1,189 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"math/rand/v2"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// lease is a session that holds a user lock (GET_LOCK). One goroutine owns its
-// connection: it watches for the server's end of it and asks every leasePing.
-// The server ends the session of a frozen holder by itself (wait_timeout).
-type lease struct {
-	session *Session
-	server  string       // its identity
-	galera  bool         // it is a Galera node
-	writes  atomic.Bool  // it has taken writes
-	trust   atomic.Int64 // when the last answered question was sent, on the clock of epoch
-	epoch   time.Time    // carries the monotonic clock
-	done    chan struct{}
-	cancel  context.CancelFunc
-	ended   sync.WaitGroup
+// heldLease is a user lock (GET_LOCK) on one server.
+type heldLease struct {
+	*lease.Lease
+	lock *lockSession
 }
 
-// lockName is server-wide, so it names the database as well; 64 characters at most.
-func (s *Source) lockName() string {
-	h := fnv.New32a()
-	h.Write([]byte(s.endpoint.database))
-	return fmt.Sprintf("outboxd:%s:%08x", s.cfg.Name, h.Sum32())
+// lockSession implements lease.Session.
+type lockSession struct {
+	session *client.Session
+	log     *zap.Logger
+	name    string // of the lock
+
+	// Only TryLock uses these.
+	client    *client.Client
+	onStandby func()
+
+	identity    string // of the server
+	galera      bool
+	wasWritable atomic.Bool
 }
 
-// Acquire implements source.Source. It polls with a timeout of 0, so that a
-// standby holds nothing on the server.
-func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
-	s.held, s.lease = "", nil
-	q, err := s.Connect(ctx)
+// acquireLease waits for the connector's lock on q, which it owns from then on. onStandby is called after each failed attempt.
+func acquireLease(ctx context.Context, c *client.Client, q *client.Session, connector string, log *zap.Logger, onStandby func(), waiting func(holder string)) (*heldLease, error) {
+	if _, err := q.Query(ctx, fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))); err != nil {
+		q.Disconnect()
+		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
+	}
+	// Lock names are server-wide, so this one includes the database. They are limited to 64 characters.
+	database := fnv.New32a()
+	database.Write([]byte(c.Database()))
+	lock := &lockSession{
+		session: q, log: log, name: fmt.Sprintf("outboxd:%s:%08x", connector, database.Sum32()), client: c, onStandby: onStandby,
+		identity: c.Server.Identity, galera: c.Server.Cluster.GaleraUUID != "",
+	}
+	lock.wasWritable.Store(!c.Server.ReadOnly)
+	l, err := lease.Acquire(ctx, lock, waiting)
 	if err != nil {
 		return nil, err
 	}
-	held := false
-	defer func() {
-		if !held {
-			s.held = ""
-			q.Disconnect()
-		}
-	}()
-	s.held = q.addr
-	if err := s.examine(ctx, q); err != nil {
-		return nil, err
-	}
-	if _, err := q.Query(ctx, leaseSettings); err != nil {
-		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
-	}
-	var seen string
-	for {
-		holder, sent, err := s.tryLock(ctx, q)
-		if err != nil {
-			return nil, fmt.Errorf("try the lease: %w", err)
-		}
-		if holder == "" {
-			held = true
-			s.held, s.lease = q.addr, newLease(q, &s.server, sent)
-			return s.lease, nil
-		}
-		s.dropView()
-		if holder != seen && waiting != nil {
-			seen = holder
-			waiting(holder)
-		}
-		select {
-		case <-time.After(standbyPoll - rand.N(standbyPoll/4)): // instances that backed off together must not collide again
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
+	return &heldLease{l, lock}, nil
 }
 
-// tryLock takes the lock and returns when it was requested, or names its holder. In a multi-primary cluster each
+func (l *lockSession) TryLock(ctx context.Context) (holder string, sent time.Time, err error) {
+	if holder, sent, err = l.tryLock(ctx); err != nil {
+		return "", sent, fmt.Errorf("try the lease: %w", err)
+	}
+	if holder != "" {
+		l.onStandby()
+	}
+	return holder, sent, nil
+}
+
+// tryLock never waits on the server, so a standby holds nothing there. In a multi-primary cluster each
 // instance locks its own node and then checks the others, so of two that race, at least one backs off.
-func (s *Source) tryLock(ctx context.Context, q *Session) (holder string, sent time.Time, err error) {
+func (l *lockSession) tryLock(ctx context.Context) (holder string, sent time.Time, err error) {
 	// A standby must not lock its node even briefly: the active instance would see that and step down.
-	if holder = s.holderElsewhere(ctx); holder == "" {
+	if holder = holderElsewhere(ctx, l.client, l.name); holder == "" {
 		sent = time.Now()
-		got, err := q.queryPromptly(ctx, "SELECT GET_LOCK(?, 0)", s.lockName())
+		granted, err := l.query(ctx, "SELECT GET_LOCK(?, 0)")
 		if err != nil {
 			return "", sent, err
 		}
-		if got != "1" {
-			id, err := q.queryPromptly(ctx, "SELECT IS_USED_LOCK(?)", s.lockName())
+		if granted != "1" {
+			id, err := l.query(ctx, "SELECT IS_USED_LOCK(?)")
 			return "connection " + id, sent, err
 		}
-		if holder = s.holderElsewhere(ctx); holder == "" {
+		if holder = holderElsewhere(ctx, l.client, l.name); holder == "" {
 			return "", sent, ctx.Err()
 		}
 	}
-	_, err = q.queryPromptly(ctx, "SELECT RELEASE_LOCK(?)", s.lockName()) // also keeps a standby's session alive
+	_, err = l.query(ctx, "SELECT RELEASE_LOCK(?)") // also keeps a standby's session alive
 	return holder, sent, err
 }
 
-// queryPromptly is value for a server that may be gone: a host that died never answers.
-func (q *Session) queryPromptly(ctx context.Context, statement string, args ...any) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
+func (l *lockSession) query(ctx context.Context, statement string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, lease.QueryTimeout)
 	defer cancel()
-	return q.QueryValue(ctx, statement, args...)
+	return l.session.QueryValue(ctx, statement, l.name)
 }
 
-func newLease(q *Session, server *Server, sent time.Time) *lease {
-	ctx, cancel := context.WithCancel(context.Background())
-	l := &lease{session: q, server: server.identity, galera: server.cluster.GaleraUUID != "", epoch: sent, done: make(chan struct{}), cancel: cancel}
-	l.writes.Store(!server.readOnly)
-	l.ended.Go(func() {
-		defer close(l.done)
-		l.keep(ctx)
-	})
-	return l
-}
-
-// keep returns when the lease can't be vouched for any more.
-func (l *lease) keep(ctx context.Context) {
-	defer l.session.Disconnect()
-	for {
-		if !l.listen(ctx) {
-			return
-		}
-		sent := time.Now()
-		ask, cancel := context.WithTimeout(ctx, leaseTrust-leasePing)
-		readOnly, err := l.session.IsReadOnly(ask)
-		if err == nil && l.galera {
-			_, err = l.session.Cluster(ask)
-		}
-		cancel()
-		if errors.Is(err, ErrNotReady) {
-			l.session.source.log.Warn("giving up the lease", zap.Error(err))
-		}
-		if err != nil {
-			return
-		}
-		if l.demoted(readOnly) {
-			l.session.source.log.Warn("giving up the lease", zap.Error(errDemoted))
-			return
-		}
-		l.trust.Store(int64(sent.Sub(l.epoch)))
-	}
-}
-
-// listen waits for the next question. A server that has something to say
-// between questions says goodbye, so any byte, and any end, is the end.
-func (l *lease) listen(ctx context.Context) bool {
-	conn := l.session.Conn.Conn.Conn
-	_ = conn.SetReadDeadline(time.Now().Add(leasePing))
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
-	defer stop()
+// Idle treats any input as the end of the session, because a server sends something unrequested only when it disconnects.
+func (l *lockSession) Idle(ctx context.Context, d time.Duration) bool {
+	conn := l.session.NetConn()
+	_ = conn.SetReadDeadline(time.Now().Add(d))
+	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })()
 	_, err := conn.Read(make([]byte, 1))
-	var timeout net.Error
-	return ctx.Err() == nil && errors.As(err, &timeout) && timeout.Timeout()
+	return ctx.Err() == nil && isTimeout(err)
 }
 
-// vouched gives what tells whether the lease that is held now still holds.
-func (s *Source) vouched() func() bool {
-	l := s.lease
-	return func() bool { return l != nil && l.Valid() }
-}
-
-// errDemoted says that the lease is to be taken on another server.
-var errDemoted = errors.New("the server took writes and is read_only now: it is no primary any more")
-
-// demoted reports whether the server has become read-only while the lease was held. One that always was is a replica by decision.
-func (l *lease) demoted(readOnly bool) bool {
-	if !readOnly {
-		l.writes.Store(true)
+func (l *lockSession) Heartbeat(ctx context.Context) error {
+	readOnly, err := l.session.IsReadOnly(ctx)
+	if err == nil && l.galera {
+		_, err = l.session.Cluster(ctx)
 	}
-	return readOnly && l.writes.Load()
-}
-
-// checkLease ends the lease when the address it was taken at leads to another server now, or that one is no primary any more.
-func (s *Source) checkLease() error {
-	if s.lease == nil {
-		return nil
-	}
-	err := s.server.RequireLogging()
-	switch {
-	case s.server.identity != s.lease.server:
-		err = fmt.Errorf("%s leads to another server (%s) than the one the lease was taken on (%s)", s.held, s.server.identity, s.lease.server)
-	case s.lease.demoted(s.server.readOnly):
+	if err == nil && l.demoted(readOnly) {
 		err = errDemoted
 	}
-	if err != nil {
-		s.lease.cancel()
+	if errors.Is(err, client.ErrNotReady) || errors.Is(err, errDemoted) {
+		l.log.Warn("giving up the lease", zap.Error(err))
 	}
 	return err
 }
 
-// Done implements source.Lease.
-func (l *lease) Done() <-chan struct{} { return l.done }
+func (l *lockSession) Close() { l.session.Disconnect() }
 
-// Valid compares on the monotonic clock, from the sending of the last answered
-// question: a process that wakes from a freeze may find an old answer waiting.
-func (l *lease) Valid() bool {
-	select {
-	case <-l.done:
-		return false
-	default:
-		return time.Since(l.epoch)-time.Duration(l.trust.Load()) < leaseTrust
+var errDemoted = errors.New("the server has become read_only, so it is no longer the primary")
+
+// demoted reports whether the server has become read-only. One that always was is a replica that the operator chose.
+func (l *lockSession) demoted(readOnly bool) bool {
+	if !readOnly {
+		l.wasWritable.Store(true)
 	}
+	return readOnly && l.wasWritable.Load()
 }
 
-// Release implements source.Lease.
-func (l *lease) Release(ctx context.Context) error {
-	l.cancel()
-	select {
-	case <-l.done:
+// verify ends the lease if its address now leads to another server, or if that server is no longer the primary.
+// c.Server must be current. l may be nil.
+func (l *heldLease) verify(c *client.Client) error {
+	if l == nil {
 		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("release lease: %w", context.Cause(ctx))
 	}
+	err := c.Server.RequireLogging()
+	switch {
+	case c.Server.Identity != l.lock.identity:
+		err = fmt.Errorf("%s now leads to another server (%s) than the one that holds the lease (%s)", c.Pinned, c.Server.Identity, l.lock.identity)
+	case l.lock.demoted(c.Server.ReadOnly):
+		err = errDemoted
+	}
+	if err != nil {
+		l.Cancel()
+	}
+	return err
+}
+
+// peerTimeout bounds the wait for another node. It stays well below lease.Validity.
+const peerTimeout = 3 * time.Second
+
+// holderElsewhere names a connection that holds the lock on another host of the URL, or returns "".
+// A node that does not respond counts as free, or a dead one would prevent failover; the monitor checks again later.
+func holderElsewhere(ctx context.Context, c *client.Client, lock string) string {
+	if !c.Server.Cluster.MultiPrimary {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	holders := make([]string, len(c.Addrs()))
+	var queries sync.WaitGroup
+	for i, addr := range c.Addrs() {
+		if addr != c.Pinned {
+			queries.Go(func() { holders[i] = holderAt(ctx, c, addr, lock) })
+		}
+	}
+	queries.Wait()
+	return cmp.Or(holders...)
+}
+
+func holderAt(ctx context.Context, c *client.Client, addr, lock string) string {
+	q, err := c.ConnectTo(ctx, addr)
+	if err != nil {
+		return ""
+	}
+	defer q.Disconnect()
+	if identity, err := q.QueryIdentity(ctx); err != nil || identity == c.Server.Identity {
+		return ""
+	}
+	id, err := q.QueryValue(ctx, "SELECT IS_USED_LOCK(?)", lock)
+	if err != nil || id == "" {
+		return ""
+	}
+	return "connection " + id + " on " + addr
 }

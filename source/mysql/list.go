@@ -1,228 +1,169 @@
 package mysql
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// What is handed over at once.
-const (
-	listRows  = 1000
-	listBytes = 1 << 20
-)
-
-// List implements source.Lister. All tables are read in one view.
-func (s *Source) List(ctx context.Context, what source.Listing, handle func([]source.Listed) error) error {
-	q, err := s.Connect(ctx)
+// List implements source.Lister. All tables are read in one consistent snapshot.
+func (s *Source) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return err
 	}
-	s.server, err = s.ask(ctx, q)
 	q.Disconnect()
-	if err != nil {
-		return err
-	}
-	v, err := s.newView(ctx)
+	v, err := openView(ctx, s.client)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = v.Close() }()
-	for _, t := range s.cfg.Tables {
-		if err := s.list(ctx, v.Session, t, what, handle); err != nil {
+	for _, t := range s.tables.Names {
+		if err := listTable(ctx, v.Session, t, what, emit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *Source) list(ctx context.Context, q *Session, t TableName, what source.Listing, handle func([]source.Listed) error) error {
-	columns, err := describe(ctx, q, t)
+func listTable(ctx context.Context, q *client.Session, t sqltext.TableName, what source.Listing, emit func([]source.Listed) error) error {
+	columns, err := q.Columns(ctx, t)
 	if err != nil {
 		return err
 	}
 	if len(columns) == 0 {
-		return fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the account may not read it", t)
+		return fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the user has no SELECT privilege on it", t)
 	}
-	l := lister{table: s.server.SourceTable(s.server.BinlogName(t), columns), take: handle}
-	id, made, err := what.Columns(l.table)
+	buffer := snapshot.ListBuffer{Table: q.Server().SourceTable(q.Server().BinlogName(t), columns), Emit: emit}
+	id, created, err := what.Columns(buffer.Table)
 	if err != nil {
 		return err
 	}
-	made = createdColumn(columns, made)
-	at := "NULL"
-	if made != "" {
-		at = fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", QuoteName(made))
+	var timestamps []string
+	for _, c := range columns {
+		if c.IsTimestamp() {
+			timestamps = append(timestamps, c.Name)
+		}
 	}
-	where, err := listCondition(what, id, made, t)
-	if err != nil {
-		return err
+	micros := "NULL"
+	if created = snapshot.CreationColumn(timestamps, created); created != "" {
+		micros = fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", sqltext.QuoteName(created))
+	} else if !what.Since.IsZero() || !what.Until.IsZero() {
+		return fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+			"table %s has no creation time column", t)
 	}
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		list[i] = c.selected()
+	query := fmt.Sprintf("SELECT %s, %s FROM %s%s", selectList(columns), micros, t, listCondition(what, id, created))
+	err = q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
+		createdAt, err := buffer.ParseMicros(row[len(columns)])
+		if err != nil {
+			return err
+		}
+		return buffer.Add(row[:len(columns)], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: createdAt}}, Made: createdAt})
+	})
+	switch {
+	case client.IsSelectDenied(err):
+		return selectDeniedError(q, t, err, "")
+	case err != nil:
+		return fmt.Errorf("read the rows of %s: %w", t, client.Explain(err))
 	}
-	query := fmt.Sprintf("SELECT %s, %s FROM %s%s", strings.Join(list, ", "), at, t, where)
-	err = q.QueryRows(ctx, query, func(_ []ResultColumn, row [][]byte) error { return l.row(row) })
-	if err != nil {
-		return s.explainList(t, err)
-	}
-	return l.flush()
+	return buffer.Flush()
 }
 
-func (s *Source) explainList(t TableName, err error) error {
-	err = s.explain(err)
-	if code := ErrorCode(err); code == 1142 || code == 1143 {
-		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT SELECT ON %s TO %s", t, s.server.quotedAccount()), ServerCause(err), "the account may not read %s", t)
-	}
-	return fmt.Errorf("read the rows of %s: %w", t, err)
-}
+var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
 
-var (
-	plainNumber = regexp.MustCompile(`^-?[0-9]+$`)
-	hexBytes    = regexp.MustCompile(`^0x([0-9a-fA-F]{2})+$`)
-)
-
-// listCondition is the condition on the rows. The session's time zone is UTC.
-func listCondition(what source.Listing, id, made string, t TableName) (string, error) {
-	if made == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
-		return "", fault.Config(fault.CodeConfig, "leave --since and --until out; or bound the rows with --from-id and --to-id, where ids rise; or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
-			"table %s has no column that tells when a row was made", t)
-	}
+// listCondition returns the WHERE clause for a listing, or "". The session's time zone is UTC.
+func listCondition(what source.Listing, id, created string) string {
 	var all []string
 	bound := func(column, operator, value string) {
-		switch {
-		case value == "":
+		if value == "" {
 			return
-		case !plainNumber.MatchString(value) && !hexBytes.MatchString(value):
-			value = QuoteString([]byte(value))
 		}
-		all = append(all, QuoteName(column)+" "+operator+" "+value)
+		if !unquotedLiteral.MatchString(value) {
+			value = sqltext.QuoteString([]byte(value))
+		}
+		all = append(all, sqltext.QuoteName(column)+" "+operator+" "+value)
 	}
-	text := func(t time.Time) string {
+	format := func(t time.Time) string {
 		if t.IsZero() {
 			return ""
 		}
-		return t.UTC().Format("2006-01-02 15:04:05.999999")
+		return t.UTC().Format(timestampLayout)
 	}
-	bound(made, ">=", text(what.Since))
-	bound(made, "<", text(what.Until))
+	bound(created, ">=", format(what.Since))
+	bound(created, "<", format(what.Until))
 	bound(id, ">=", what.FromID)
 	bound(id, "<=", what.ToID)
 	if len(all) == 0 {
-		return "", nil
+		return ""
 	}
-	return " WHERE " + strings.Join(all, " AND "), nil
+	return " WHERE " + strings.Join(all, " AND ")
 }
 
-// createdColumn is the column asked for, as far as it holds a time, or the one of the usual name; or "".
-func createdColumn(columns []ColumnDefinition, asked string) string {
-	var times []string
-	for _, c := range columns {
-		if c.IsTimestamp() {
-			times = append(times, c.name)
-			if c.name == asked {
-				return asked
-			}
-		}
-	}
-	if i := snapshot.Creation(times); i >= 0 {
-		return times[i]
-	}
-	return ""
-}
-
-// lister makes rows of one table's result.
-type lister struct {
-	table *source.Table
-	take  func([]source.Listed) error
-	rows  []source.Listed
-	bytes int
-}
-
-func (l *lister) row(columns [][]byte) error {
-	n := len(l.table.Columns)
-	values := make([]source.Value, n)
-	for i, v := range columns[:n] {
-		if v == nil {
-			values[i].State = source.Null
-			continue
-		}
-		l.bytes += len(v)
-		values[i] = source.Value{Data: append(make([]byte, 0, len(v)), v...), State: source.Present}
-	}
-	tx := &source.Tx{}
-	if at := columns[n]; at != nil {
-		us, err := strconv.ParseInt(string(at), 10, 64)
-		if err != nil {
-			return fmt.Errorf("table %s: read a row's time: %w", l.table, err)
-		}
-		tx.CommitAt = time.UnixMicro(us).UTC()
-	}
-	l.rows = append(l.rows, source.Listed{Row: source.Row{Table: l.table, Tx: tx, Values: values}, Made: tx.CommitAt})
-	if len(l.rows) < listRows && l.bytes < listBytes {
-		return nil
-	}
-	return l.flush()
-}
-
-func (l *lister) flush() error {
-	rows := l.rows
-	l.rows, l.bytes = nil, 0
-	if len(rows) == 0 {
-		return nil
-	}
-	return l.take(rows)
-}
-
-// Mark implements source.Lister. Without GTIDs it asks for a right that only a replica has, and gives none without it.
-func (s *Source) Mark(ctx context.Context) (string, error) {
-	q, err := s.Connect(ctx)
+// Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.
+// Without a primary key it is any row.
+func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
+	q, err := s.client.Connect(ctx)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer q.Disconnect()
-	if s.server, err = s.ask(ctx, q); err != nil {
-		return "", err
+	var rows []source.Row
+	for _, t := range s.tables.Names {
+		row, err := newestRow(ctx, q, t)
+		if err != nil {
+			return rows, fmt.Errorf("read the newest row of %s: %w", t, err)
+		}
+		if row.Values != nil {
+			rows = append(rows, row)
+		}
 	}
-	end, err := s.BinlogStatus(ctx, q)
-	if fault.Is(err, fault.CodeGrantMissing) && !s.server.MariaDB && s.server.GTIDMode {
-		end.GTIDs, err = q.QueryValue(ctx, "SELECT @@global.gtid_executed")
-	}
-	if err != nil {
-		return "", err
-	}
-	mark := Position{MariaDB: s.server.MariaDB, ByGTID: s.server.GTIDMode, ServerUUID: s.server.UUID, File: end.file, Offset: end.Offset, GTIDs: stripNewlines(end.GTIDs)}
-	return string(mark.Encode()), nil
+	return rows, nil
 }
 
-// Passed implements source.Lister.
-func (s *Source) Passed(at source.Position, mark string) (bool, error) {
-	if _, joining := snapshot.PairOf(at); joining {
-		return false, nil
+// newestRow returns a row without values if the table is empty.
+func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (source.Row, error) {
+	columns, err := q.Columns(ctx, t)
+	if err != nil {
+		return source.Row{}, err
 	}
-	p, err := Parse(at)
-	if err != nil || p.snapshot != nil {
-		return false, err
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		if list[i] = sqltext.QuoteName(c.Name); c.Kind() != source.Bytes {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
 	}
-	end, err := Parse(source.Position(mark))
-	if err != nil || end.MariaDB != p.MariaDB {
-		return false, err
+	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
+		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
+	if err != nil {
+		return source.Row{}, err
 	}
-	have, _ := p.GTIDSet() // parsePlace has validated both
-	want, _ := end.GTIDSet()
-	if !p.MariaDB && p.ByGTID && end.ByGTID {
-		return have.Contain(want), nil
+	query, separator := fmt.Sprintf("SELECT %s FROM %s", strings.Join(list, ", "), t), " ORDER BY "
+	for i := range key.RowNumber() {
+		name, err := key.GetString(i, 0)
+		if err != nil {
+			return source.Row{}, err
+		}
+		query, separator = query+separator+sqltext.QuoteName(name)+" DESC", ", "
 	}
-	if p.MariaDB && !have.Contain(want) { // after a failover the file may be the former primary's
-		return false, nil
-	}
-	return end.File != "" && !(Coordinates__b{p.File, p.Offset}).Before(Coordinates__b{end.File, end.Offset}), nil
+	row := source.Row{Table: declaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
+	err = q.QueryRows(ctx, query+" LIMIT 1", func(_ []client.ResultColumn, values [][]byte) error {
+		for _, v := range values {
+			value := source.Value{State: source.Present, Data: bytes.Clone(v)}
+			if v == nil {
+				value.State = source.Null
+			}
+			row.Values = append(row.Values, value)
+		}
+		return nil
+	})
+	return row, client.Explain(err)
 }

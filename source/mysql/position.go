@@ -1,187 +1,140 @@
 package mysql
 
 import (
-	"fmt"
-	"net/url"
-	"strconv"
+	"context"
+	"errors"
 	"strings"
-	"time"
 
-	"github.com/go-mysql-org/go-mysql/mysql"
-
-	"github.com/outboxd/outboxd/internal/snapshot"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// Position is what a source.Position of this package says.
-//
-// Its text is "my1?" (MySQL) or "maria1?" (MariaDB) and query-escaped fields in
-// a fixed order; the number is the version, and an unknown one is refused. Version 2
-// is a place within a first snapshot: who would overlook its cursor would leave out
-// the rest of the rows.
-//
-// MySQL has GTIDs with a server's uuid in them, or the uuid beside file and
-// position. MariaDB's GTIDs name no server (unrelated ones share 0-1-n), so
-// file and position stand beside them.
-//
-// Names and numbers come again after a server was reset or built anew. So the last
-// transaction before the place is told with the time of its commit: before anything is
-// read behind it, the server must show that very transaction. Where none stands before the place in its file,
-// the file must be as old as it was.
-type Position struct {
-	MariaDB    bool
-	ServerUUID string // MySQL, in file mode: of the server file and pos belong to
-	GTIDs      string // canonical text; MySQL in file mode: not set
-	ByGTID     bool   // GTIDs are the coordinates; else file and pos
-	File       string // binary log …
-	Offset     uint64 // … and the offset behind the last transaction
-
-	LastGTID    string    // GTID of the last transaction; "" when it has none, or none was seen
-	LastOffset  uint64    // offset of its first event in file; 0: not known
-	LastCommit  time.Time // its commit, where it was committed first; zero: not known. MariaDB tells seconds, MySQL microseconds
-	FileCreated uint32    // where no transaction of the file is told: when the file was begun, Unix time; 0: not known
-
-	galera Galera
-
-	XAFile   string // where the oldest prepared XA transaction with rows of ours begins; "" when there is none,
-	XAOffset uint64 // and where MySQL's GTIDs tell it
-
-	tables   string           // whose rows are delivered up to here, see namesOf; "" in a place that does not tell
-	renamed  string           // other names of those tables; see encodeAliases
-	snapshot *snapshot.Cursor // what is to be read before the log; nil: nothing
-}
-
-func (p Position) version() string {
-	version := "1"
-	if p.snapshot != nil {
-		version = "2"
+// Locate returns the position that text names: a position as printed by `outboxd checkpoint show`, a GTID set (MySQL),
+// FILE:OFFSET (MySQL without GTIDs, MariaDB), or "oldest". It validates the position as Open would. stored is the
+// current checkpoint. The lease must be held.
+func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
+	if _, adding := snapshot.ParsePair(source.Position(text)); adding {
+		return source.Position(text), s.Judge(ctx, source.Position(text))
 	}
-	if p.MariaDB {
-		return "maria" + version
+	if _, adding := snapshot.ParsePair(stored); adding {
+		return "", fault.Config(fault.CodeStartChoice, "wait until they are added, or remove the new tables from OUTBOXD_TABLES and start outboxd once", nil,
+			"new tables are being added, and that position would skip their remaining rows")
 	}
-	return "my" + version
-}
-
-func (p Position) Encode() source.Position {
-	e := url.QueryEscape
-	mode := "file"
-	if p.ByGTID {
-		mode = "gtid"
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s?by=%s&file=%s&pos=%d", p.version(), mode, e(p.File), p.Offset)
-	if p.ServerUUID != "" {
-		b.WriteString("&uuid=" + e(p.ServerUUID))
-	}
-	if !p.LastCommit.IsZero() {
-		b.WriteString("&at=" + strconv.FormatInt(p.LastCommit.UnixMicro(), 10))
-	}
-	if p.LastOffset > 0 {
-		b.WriteString("&from=" + strconv.FormatUint(p.LastOffset, 10))
-	}
-	if p.FileCreated > 0 {
-		fmt.Fprintf(&b, "&born=%d", p.FileCreated)
-	}
-	if p.XAFile != "" {
-		fmt.Fprintf(&b, "&held=%s&heldpos=%d", e(p.XAFile), p.XAOffset)
-	}
-	b.WriteString(p.galera.encode())
-	if p.LastGTID != "" {
-		b.WriteString("&last=" + e(p.LastGTID))
-	}
-	if p.GTIDs != "" {
-		b.WriteString("&gtids=" + e(p.GTIDs))
-	}
-	if p.tables != "" {
-		b.WriteString("&tables=" + e(p.tables))
-	}
-	if p.renamed != "" {
-		b.WriteString("&renamed=" + e(p.renamed))
-	}
-	if p.snapshot != nil {
-		b.WriteString("&snapshot=" + e(p.snapshot.Text()))
-	}
-	return source.Position(b.String())
-}
-
-// WithSnapshot is the same place with another cursor.
-func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
-	p.snapshot = c
-	return p
-}
-
-func Parse(pos source.Position) (Position, error) {
-	version, rest, ok := strings.Cut(string(pos), "?")
-	p := Position{MariaDB: strings.HasPrefix(version, "maria")}
-	q, err := url.ParseQuery(rest)
+	q, err := s.client.Refresh(ctx)
 	if err != nil {
-		return Position{}, fmt.Errorf("parse position: %w", err)
+		return "", err
 	}
-	if strings.HasSuffix(version, "2") {
-		if p.snapshot, err = snapshot.Parse(q.Get("snapshot")); err != nil {
-			return Position{}, fmt.Errorf("parse position: %w", err)
-		}
+	defer q.Disconnect()
+	at, err := s.locator.Resolve(ctx, q, strings.TrimSpace(text))
+	if errors.Is(err, position.ErrUnrecognized) {
+		return "", fault.Config(fault.CodeConfig, "use a position as printed by `outboxd checkpoint show`, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), or oldest", err, "%q is not a position", text)
 	}
-	if !ok || version != p.version() {
-		return Position{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
+	if err != nil {
+		return "", err
 	}
-	p.File, p.ServerUUID, p.GTIDs, p.LastGTID, p.tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
-	if p.renamed = q.Get("renamed"); p.renamed != encodeAliases(p.aliases()) {
-		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.renamed)
+	if current, err := position.Parse(stored); err == nil && current.Snapshot != nil && at.Snapshot == nil {
+		return "", fault.Config(fault.CodeStartChoice, "wait for the snapshot to finish, or run `outboxd checkpoint delete` first to skip its remaining rows", nil,
+			"the initial snapshot is in progress, and that position would skip its remaining rows")
 	}
-	if p.Offset, err = strconv.ParseUint(q.Get("pos"), 10, 64); err != nil {
-		return Position{}, fmt.Errorf("parse position: pos: %w", err)
+	if _, err := (position.Validator{Client: s.client}).Validate(ctx, q, at); err != nil {
+		return "", err
 	}
-	if at := q.Get("at"); at != "" {
-		us, err := strconv.ParseInt(at, 10, 64)
-		if err != nil {
-			return Position{}, fmt.Errorf("parse position: at: %w", err)
-		}
-		p.LastCommit = time.UnixMicro(us).UTC()
-	}
-	if from := q.Get("from"); from != "" {
-		if p.LastOffset, err = strconv.ParseUint(from, 10, 64); err != nil {
-			return Position{}, fmt.Errorf("parse position: from: %w", err)
-		}
-	}
-	if born := q.Get("born"); born != "" {
-		seconds, err := strconv.ParseUint(born, 10, 32)
-		if err != nil {
-			return Position{}, fmt.Errorf("parse position: born: %w", err)
-		}
-		p.FileCreated = uint32(seconds)
-	}
-	if p.XAFile = q.Get("held"); p.XAFile != "" {
-		if p.XAOffset, err = strconv.ParseUint(q.Get("heldpos"), 10, 64); err != nil {
-			return Position{}, fmt.Errorf("parse position: heldpos: %w", err)
-		}
-	}
-	if p.galera, err = parseGalera(q); err != nil {
-		return Position{}, fmt.Errorf("parse position: %w", err)
-	}
-	switch q.Get("by") {
-	case "gtid":
-		p.ByGTID = true
-	case "file":
-	default:
-		return Position{}, fmt.Errorf("parse position: by: neither gtid nor file")
-	}
-	if !p.ByGTID && (p.File == "" || (!p.MariaDB && p.ServerUUID == "")) {
-		return Position{}, fmt.Errorf("parse position: a field is missing")
-	}
-	if _, err := p.GTIDSet(); err != nil {
-		return Position{}, fmt.Errorf("parse position: gtids: %w", err)
-	}
-	if _, err := (Position{MariaDB: p.MariaDB, GTIDs: p.LastGTID}).GTIDSet(); err != nil {
-		return Position{}, fmt.Errorf("parse position: last: %w", err)
-	}
-	return p, nil
+	return at.Encode(), nil
 }
 
-func (p Position) GTIDSet() (mysql.GTIDSet, error) {
-	flavor := mysql.MySQLFlavor
-	if p.MariaDB {
-		flavor = mysql.MariaDBFlavor
+// Coordinates converts a position for another binlog reader: file, offset and, if present, GTIDs.
+// It fails for a position that those cannot express.
+func Coordinates(pos source.Position) (file string, offset uint64, gtids string, err error) {
+	p, err := position.Parse(pos)
+	switch {
+	case err != nil:
+		return "", 0, "", err
+	case p.Snapshot != nil:
+		err = fault.Config(fault.CodeStartChoice, "wait for the snapshot to finish", nil, "the initial snapshot is in progress")
+	case p.XAFile != "":
+		err = fault.Config(fault.CodeWrongState, "run XA COMMIT or XA ROLLBACK for it (XA RECOVER lists it), let outboxd run briefly, and try again", nil,
+			"the XA transaction prepared at %s:%d has unpublished outbox rows, which another reader would skip", p.XAFile, p.XAOffset)
+	case p.File == "":
+		err = fault.Config(fault.CodeWrongState, "resume the previous reader from its own position: nothing has been read since that was imported", nil, "the position has no file and offset yet")
 	}
-	return mysql.ParseGTIDSet(flavor, p.GTIDs)
+	return p.File, p.Offset, p.GTIDs, err
+}
+
+// DescribePosition returns p as a DBA reads it: a GTID set, a MariaDB GTID position, or file:offset.
+// It returns "" if p is not a MySQL or MariaDB position.
+func DescribePosition(p source.Position) string {
+	suffix := ""
+	if pair, adding := snapshot.ParsePair(p); adding {
+		p, suffix = pair.Known, " (adding tables)"
+	}
+	at, err := position.Parse(p)
+	if err != nil {
+		return ""
+	}
+	if at.Snapshot != nil {
+		suffix = " (snapshot in progress)"
+	}
+	switch {
+	case at.ByGTID && at.GTIDs != "":
+		return at.GTIDs + suffix
+	case at.File != "":
+		return at.Coordinates().String() + suffix
+	}
+	return "empty GTID set" + suffix
+}
+
+// Mark implements source.Lister. Without GTIDs it needs a replication privilege, and fails if the user lacks it.
+func (s *Source) Mark(ctx context.Context) (string, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	server := q.Server()
+	end, err := q.BinlogStatus(ctx)
+	if fault.Is(err, fault.CodeGrantMissing) && !server.MariaDB && server.GTIDMode {
+		end.GTIDs, err = q.QueryGTIDs(ctx, "@@global.gtid_executed")
+	}
+	if err != nil {
+		return "", err
+	}
+	mark := position.Position{MariaDB: server.MariaDB, ByGTID: server.GTIDMode, ServerUUID: server.UUID, File: end.File, Offset: end.Offset, GTIDs: end.GTIDs}
+	return string(mark.Encode()), nil
+}
+
+// Passed implements source.Lister.
+func (s *Source) Passed(at source.Position, mark string) (bool, error) {
+	if _, adding := snapshot.ParsePair(at); adding {
+		return false, nil
+	}
+	p, err := position.Parse(at)
+	if err != nil || p.Snapshot != nil {
+		return false, err
+	}
+	end, err := position.Parse(source.Position(mark))
+	if err != nil || end.MariaDB != p.MariaDB {
+		return false, err
+	}
+	have, _ := p.GTIDSet() // Parse has validated both
+	want, _ := end.GTIDSet()
+	if p.UsesMySQLGTIDs() && end.ByGTID {
+		return have.Contain(want), nil
+	}
+	if p.MariaDB && !have.Contain(want) { // after a failover the file may be the former primary's
+		return false, nil
+	}
+	return end.File != "" && !p.Coordinates().Before(end.Coordinates()), nil
+}
+
+// currentPosition returns the position at the end of the binlog.
+func currentPosition(ctx context.Context, c *client.Client, l position.Locator) (position.Position, error) {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return position.Position{}, err
+	}
+	defer q.Disconnect()
+	return l.Current(ctx, q)
 }

@@ -5,59 +5,108 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// view is a session that sees the tables as they were at one moment. It
-// outlives a stream, for nobody can make it again.
-type view struct {
-	*Session
-	at   Position  // what is not in the view is in the log behind it …
-	late *lateRows // … or was left to the log: rows that a later view has in addition; nil: none
+// snapshotter takes and resumes snapshots. Package snapshot drives the reading; the SQL is here.
+type snapshotter struct {
+	cfg     Snapshot
+	log     *zap.Logger
+	client  *client.Client
+	tables  []sqltext.TableName
+	locator position.Locator
+	reader  binlogReader
+
+	view     *view // of the snapshot in progress, if this process has one
+	progress snapshot.Progress
 }
 
-// snapshotLog is how often a running snapshot tells how far it is.
-const snapshotLog = 10 * time.Second
+// view is a session with a consistent snapshot. It outlives streams, because it cannot be recreated.
+type view struct {
+	*client.Session
+	at   position.Position  // every transaction that is not in the view comes after it
+	late *snapshot.LateRows // if the view is newer than at, the rows to leave to the binlog
+}
 
-// newView takes a view. Its session reads rows as the log prints them, and no limit of
-// the server ends it while Kafka stands still.
-func (s *Source) newView(ctx context.Context) (*view, error) {
-	q, err := s.Connect(ctx)
+// openView starts a consistent snapshot in a session that the server does not time out while Kafka is stalled.
+func openView(ctx context.Context, c *client.Client) (*view, error) {
+	q, err := c.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.server.requireSame(ctx, q); err != nil {
-		q.Disconnect()
-		return nil, fmt.Errorf("take a snapshot: %w", err)
+	err = c.Server.RequireSame(ctx, q)
+	if err == nil {
+		_, err = q.Query(ctx, fmt.Sprintf("SET wait_timeout = 31536000, max_sort_length = %d", client.MaxSortLength))
 	}
-	for _, statement := range []string{snapshotSettings, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"} {
-		if _, err := q.Query(ctx, statement); err != nil {
-			q.Disconnect()
-			return nil, fmt.Errorf("take a snapshot: %w", err)
-		}
+	if err == nil {
+		_, err = q.Query(ctx, "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+	}
+	if err != nil {
+		q.Disconnect()
+		return nil, fmt.Errorf("start a snapshot: %w", err)
 	}
 	return &view{Session: q}, nil
 }
 
-// beginSnapshot takes the view and gives the first place, with what there is to read.
-func (s *Source) beginSnapshot(ctx context.Context, q *Session) (source.Position, error) {
-	orders, err := s.prepareSnapshot(ctx, q)
+// closeView closes the view, if any. A standby must not keep one, because it prevents the server from purging old row versions.
+func (s *snapshotter) closeView() {
+	if s.view != nil {
+		_ = s.view.Close()
+		s.view = nil
+	}
+}
+
+// chooseStart decides how the snapshotter's tables start when they are added to a running connector.
+func (s *snapshotter) chooseStart(ctx context.Context, configured source.Start) (source.Start, error) {
+	if configured == source.StartNow {
+		return configured, nil
+	}
+	q, err := s.client.Connect(ctx)
 	if err != nil {
 		return "", err
 	}
-	v, err := s.firstView(ctx, q)
+	defer q.Disconnect()
+	firstNonEmpty := func() (string, error) {
+		for _, t := range s.tables {
+			if found, err := s.exists(ctx, q, t, ""); err != nil || found {
+				return t.String(), err
+			}
+		}
+		return "", nil
+	}
+	return snapshot.ChooseStart(configured, firstNonEmpty, func() error {
+		_, err := s.plan(ctx, q)
+		return err
+	})
+}
+
+// begin opens a view and returns its position, with a cursor if the tables have rows.
+func (s *snapshotter) begin(ctx context.Context, q *client.Session) (source.Position, error) {
+	plans, err := s.plan(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	finder := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
+	for _, p := range plans {
+		finder.keys[q.Server().BinlogName(p.name)] = p.key
+	}
+	v, err := finder.openView(ctx, q)
 	if err != nil {
 		return "", err
 	}
 	at := v.at
-	if at.snapshot, err = s.survey(ctx, v.Session, orders); err != nil || at.snapshot == nil {
+	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err != nil || at.Snapshot == nil {
 		v.Disconnect()
 		return at.Encode(), err
 	}
@@ -65,41 +114,32 @@ func (s *Source) beginSnapshot(ctx context.Context, q *Session) (source.Position
 	return at.Encode(), nil
 }
 
-// survey notes what there is to read; nil when there is nothing. What it has looked at stays as
-// it is until the view ends: TRUNCATE and ALTER TABLE wait for that.
-func (s *Source) survey(ctx context.Context, q *Session, orders []rowOrder) (*snapshot.Cursor, error) {
-	now, err := q.QueryValue(ctx, "SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)")
+// newCursor records the last sort key of each table in the view. It returns nil if they are all empty.
+// Reading a table locks its metadata, so TRUNCATE and ALTER TABLE then wait until the view ends.
+func (s *snapshotter) newCursor(ctx context.Context, view *client.Session, plans []tablePlan) (*snapshot.Cursor, error) {
+	var millis int64
+	now, err := view.QueryValue(ctx, "SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)")
+	if err == nil {
+		_, err = fmt.Sscan(now, &millis)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("ask the time: %w", err)
+		return nil, fmt.Errorf("query the server's time: %w", err)
 	}
-	var ms int64
-	if _, err := fmt.Sscan(now, &ms); err != nil {
-		return nil, fmt.Errorf("ask the time: %w", err)
-	}
-	c := &snapshot.Cursor{At: time.UnixMilli(ms).UTC(), Where: s.cfg.Snapshot.Where}
-	for i, t := range s.cfg.Tables {
-		if err := s.orderHolds(ctx, q, t, &orders[i]); err != nil {
+	c := &snapshot.Cursor{At: time.UnixMilli(millis).UTC(), Where: s.cfg.Where}
+	for _, p := range plans {
+		if err := s.verifyOrder(ctx, view, p); err != nil {
 			return nil, err
 		}
-		by := snapshot.Parenthesized(orders[i].by)
-		query := fmt.Sprintf("SELECT %s FROM %s", strings.Join(by, ", "), t)
-		if c.Where != "" {
-			query += " WHERE (" + c.Where + "\n)"
-		}
-		query += fmt.Sprintf(" ORDER BY %s DESC LIMIT 1", strings.Join(by, " DESC, "))
 		var through []string
-		err := q.QueryRows(ctx, query, func(columns []ResultColumn, row [][]byte) (err error) {
-			through, err = s.literals(t, orders[i].by, columns, row)
+		err := view.QueryRows(ctx, snapshot.LastKeyQuery(p.name.String(), c.Where, p.order.By), func(columns []client.ResultColumn, row [][]byte) (err error) {
+			through, err = sortKey(p.name, p.order.By, columns, row)
 			return err
 		})
-		if fault.As(err) != nil {
-			return nil, err
-		}
 		if err != nil {
-			return nil, s.explainSnapshot(t, err)
+			return nil, s.queryError(view, p.name, err)
 		}
 		if through != nil {
-			c.Tables = append(c.Tables, snapshot.Table{Schema: t.Schema, Name: t.Name, Order: orders[i].by, Through: through})
+			c.Tables = append(c.Tables, snapshot.Table{Schema: p.name.Schema, Name: p.name.Name, Order: p.order.By, Through: through})
 		}
 	}
 	if len(c.Tables) == 0 {
@@ -108,134 +148,106 @@ func (s *Source) survey(ctx context.Context, q *Session, orders []rowOrder) (*sn
 	return c, nil
 }
 
-// literals writes the values of an order's expressions in a row.
-func (s *Source) literals(t TableName, by []string, columns []ResultColumn, row [][]byte) ([]string, error) {
-	values := make([]string, len(row))
-	for i, v := range row {
-		if v == nil {
-			return nil, s.noOrder(t, fmt.Sprintf("%s is NULL in some of them", by[i]))
-		}
-		var err error
-		if values[i], err = columns[i].literal(v); err != nil {
-			return nil, s.noOrder(t, fmt.Sprintf("%s: %s", by[i], err))
-		}
-	}
-	return values, nil
-}
-
-// dropView lets go of a view that is over, or that a standby must not hold: it keeps the server from purging old rows.
-func (s *Source) dropView() {
-	if s.view != nil {
-		_ = s.view.Close()
-		s.view = nil
-	}
-}
-
-// takeView gives the view of this snapshot that this process still has, or nil.
-func (s *Source) takeView(ctx context.Context, at Position) *view {
-	if s.view == nil {
-		return nil
-	}
-	usable := s.view.addr == s.held && s.view.at.Encode() == at.WithSnapshot(nil).Encode()
-	if usable {
-		open, err := s.view.QueryValue(ctx, "SELECT 1")
-		usable = err == nil && open == "1"
-	}
-	if !usable {
-		s.dropView()
-	}
-	return s.view
-}
-
-// restOf gives the view to read the rest of a snapshot from, or nil when the place is in the log alone.
-func (s *Source) restOf(ctx context.Context, st Start) (*view, error) {
-	if st.at.snapshot == nil {
-		s.dropView()
+// viewFor returns a view from which to read the rest of the start position's snapshot, or nil if it has none.
+// If this process does not have the original view, it opens a newer one; see snapshot.LateRows.
+func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view, error) {
+	cursor := start.At.Snapshot
+	if cursor == nil {
+		s.closeView()
 		return nil, nil
 	}
-	return s.resume(ctx, st)
-}
-
-// resume finds a view to read the rest of a snapshot from. Without the place's own, which ended
-// with the process that took it, a later one serves:
-//
-//   - a row that was committed before the place is in both, unless it
-//     was deleted since;
-//   - a row that was committed after it is in the log from that place on, so
-//     it is left to the log. The log is read once for the keys of these rows.
-//
-// The log's end is asked for when the view is there: what the view has is in the log by then. So nothing is missing, and nothing comes twice but what was delivered and not saved.
-func (s *Source) resume(ctx context.Context, st Start) (*view, error) {
-	at := st.at
-	for _, t := range at.snapshot.Tables {
-		if name := (TableName{t.Schema, t.Name}); !slices.Contains(s.cfg.Tables, name) {
-			return nil, fault.Config(fault.CodeConfig, fmt.Sprintf("put %s back into OUTBOXD_TABLES until the snapshot is done", name), nil,
-				"the first snapshot is under way and includes table %s, which OUTBOXD_TABLES does not name any more", name)
+	start.At.Snapshot = nil
+	err := cursor.CheckConfig(s.cfg.Where, func(t snapshot.Table) (string, bool) {
+		return cursorName(t).String(), slices.Contains(s.tables, cursorName(t))
+	}, s.log)
+	if err != nil {
+		return nil, err
+	}
+	if v := s.view; v != nil && v.Addr == s.client.Pinned && v.at.Encode() == start.At.Encode() {
+		if alive, err := v.QueryValue(ctx, "SELECT 1"); err == nil && alive == "1" {
+			return v, nil
 		}
 	}
-	if at.snapshot.Where != s.cfg.Snapshot.Where {
-		s.log.Warn("the snapshot goes on with the condition it began with", zap.String("where", at.snapshot.Where))
-	}
-	if v := s.takeView(ctx, at); v != nil {
-		return v, nil
-	}
-	later, err := s.newView(ctx)
+	s.closeView()
+	v, err := openView(ctx, s.client)
 	if err != nil {
 		return nil, err
 	}
-	end, err := s.BinlogStatus(ctx, later.Session)
+	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
 	if err == nil {
-		later.late, err = s.readLate(ctx, st, Coordinates__b{end.file, end.Offset})
+		v.late, err = findLateRows(ctx, s.reader, cursor, start, end.Coordinates)
 	}
 	if err != nil {
-		later.Disconnect()
+		v.Disconnect()
 		return nil, err
 	}
-	later.at = at.WithSnapshot(nil)
-	s.log.Warn("the snapshot's own view is gone: going on with a later one",
-		zap.Int("rows_left_to_the_log", len(later.late.rows)), zap.Bool("all_of_them_known", !later.late.overflow),
-		zap.String("may_come_twice", later.late.possibleDuplicates()))
-	s.view = later
-	return later, nil
+	v.late.LogResume(s.log, cursor)
+	v.at, s.view = start.At, v
+	return v, nil
 }
 
-// withSnapshotFix gives a place that is lost in the middle of the first snapshot its way out: no other
-// place goes with what is left to read.
-func withSnapshotFix(from source.Position, err error) error {
-	const begin = "the first snapshot was not done: run `outboxd checkpoint delete`, and start with OUTBOXD_START=snapshot, which begins it anew; what was published comes again"
-	f := fault.As(err)
-	at, perr := Parse(from)
-	switch {
-	case f == nil || perr != nil || at.snapshot == nil:
-		return err
-	case errors.As(err, new(*source.SkippableError)): // skipping it would skip the rest of the snapshot too
-		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: begin}
-	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, FixCheckServer+begin, f.Err, "%s", f.Found)
-	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:
-		return fault.Position(f.Code, FixOtherServer+"; if this one was reset, built anew, or took over and lost transactions: "+begin, f.Err, "%s", f.Found)
-	}
-	return err
+// stream reads the rest of at's snapshot from v. See snapshot.Config for log and reopen.
+func (s *snapshotter) stream(ctx context.Context, at position.Position, v *view, log source.Stream, reopen bool) source.Stream {
+	return snapshot.Start(snapshot.Config{
+		Reader: viewReader{view: v.Session, client: s.client, queryError: s.queryError},
+		Cursor: at.Snapshot, Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
+		TxID: at.Coordinates().String() + "/snapshot", Late: v.late, Estimate: estimateRows(ctx, v.Session, at.Snapshot),
+		Progress: &s.progress, Logger: s.log, Log: log, Reopen: reopen,
+	})
 }
 
-// estimate asks the server how many rows are left: of all tables, as it believes, without those that were read.
-func (s *Source) estimate(ctx context.Context, q *Session, c *snapshot.Cursor) int64 {
-	var rows int64
+// estimateRows returns the number of unread rows according to the server's statistics.
+func estimateRows(ctx context.Context, q *client.Session, c *snapshot.Cursor) (rows int64) {
 	for i, t := range c.Tables {
-		text, err := q.QueryValue(ctx, "SELECT TABLE_ROWS FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?", t.Schema, t.Name)
+		text, err := q.TableProperty(ctx, cursorName(t), "TABLE_ROWS")
 		if err != nil {
 			return 0
 		}
-		var n int64
-		if _, err := fmt.Sscan(text, &n); err == nil {
-			rows += n
-		}
-		if i == 0 && t.After != nil {
+		n, _ := strconv.ParseInt(text, 10, 64)
+		if rows += n; i == 0 && t.After != nil {
 			rows = max(0, rows-c.Done)
 		}
 	}
 	return rows
 }
 
-// Snapshot implements source.Snapshotter.
-func (s *Source) Snapshot() *source.Snapshot { return s.progress.Load() }
+// queryError explains a failed snapshot query.
+func (s *snapshotter) queryError(q *client.Session, t sqltext.TableName, err error) error {
+	switch {
+	case client.IsSelectDenied(err):
+		return selectDeniedError(q, t, err, ", which OUTBOXD_START=snapshot needs")
+	case client.IsInvalidSQL(err) && (s.cfg.Where != "" || s.cfg.OrderBy != ""):
+		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_WHERE or OUTBOXD_SNAPSHOT_ORDER_BY", err,
+			"the server rejects the condition or the order for the snapshot of %s", t)
+	case fault.As(err) != nil:
+		return err
+	}
+	return fmt.Errorf("read the rows of %s: %w", t, client.Explain(err))
+}
+
+// withSnapshotFix replaces the fix of an invalid position that has an unfinished snapshot. No other position matches
+// the remaining rows, so the snapshot must start over.
+func withSnapshotFix(from source.Position, err error) error {
+	const restart = "the initial snapshot is unfinished: run `outboxd checkpoint delete` and start with OUTBOXD_START=snapshot, which starts it over and publishes duplicates"
+	f := fault.As(err)
+	at, parseErr := position.Parse(from)
+	switch {
+	case f == nil || parseErr != nil || at.Snapshot == nil:
+		return err
+	case errors.As(err, new(*source.SkippableError)): // skipping it would skip the rest of the snapshot too
+		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: restart}
+	case f.Code == fault.CodePositionLost:
+		return fault.Position(f.Code, position.FixCheckServer+restart, f.Err, "%s", f.Found)
+	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:
+		return fault.Position(f.Code, position.FixOtherServer+"; if this server was reset or rebuilt, or lost transactions in a failover, "+restart, f.Err, "%s", f.Found)
+	}
+	return err
+}
+
+func cursorName(t snapshot.Table) sqltext.TableName {
+	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
+}
+
+func nameOf(t *source.Table) sqltext.TableName {
+	return sqltext.TableName{Schema: t.Schema, Name: t.Name}
+}

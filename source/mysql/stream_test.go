@@ -3,21 +3,49 @@ package mysql
 import (
 	"bytes"
 	"context"
+	"math/rand/v2"
 	"net"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-func startDump(t *testing.T) (*Dump, *stream) {
+type wire = binlogtest.Bytes
+
+// testStream streams the outbox table of binlogtest from conn.
+func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums bool) *stream {
+	dec, err := txn.NewDecoder(txn.Config{
+		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, BufferLimit: 1 << 30, Logger: zap.NewNop(),
+		Server: client.Server{Collations: map[uint64]string{binlogtest.UTF8Collation: "utf8mb4", binlogtest.BinaryCollation: "binary"}},
+	}, position.StartExactly(byGTID))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dec.Checksummed = checksums
+	dec.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, nil }
+	d := newDump(dec, client.ReadTimeout)
+	d.conn, d.seek = conn, seek
+	ctx, cancel := context.WithCancel(t.Context())
+	return startStream(ctx, cancel, &producer{dump: d, idleInterval: idleInterval}, nil)
+}
+
+func startDump(t *testing.T, checksums bool) (*binlogtest.Dump, *stream) {
 	ours, theirs := net.Pipe()
-	s := newStream(ours, testDecoder(byGTID), nil, func() {})
-	s.start()
-	return &Dump{Log: Log{Offset: 4, Timestamp: 1_796_042_000}, t: t, conn: theirs}, s
+	s := testStream(t, ours, nil, checksums)
+	return &binlogtest.Dump{Log: binlogtest.Log{Offset: 4, Timestamp: 1_796_042_000, Checksum: checksums}, T: t, Conn: theirs}, s
 }
 
 // next takes a batch; none within the time is nil.
@@ -37,7 +65,7 @@ func next(t *testing.T, s *stream, wait time.Duration) *source.Batch {
 
 func gtids(t *testing.T, p source.Position) string {
 	t.Helper()
-	at, err := Parse(p)
+	at, err := position.Parse(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,17 +82,17 @@ func closed(t *testing.T, s *stream) {
 func TestStreamHandsOverTransactions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		go d.SendRows(11, 1, 2)
 		b := next(t, s, time.Second)
-		if b == nil || len(b.Rows) != 2 || gtids(t, b.Position) != serverA.String()+":1-11" || b.CaughtUp {
+		if b == nil || len(b.Rows) != 2 || gtids(t, b.Position) != binlogtest.ServerA.String()+":1-11" || b.CaughtUp {
 			t.Fatalf("batch %+v", b)
 		}
-		d.heartbeat()
+		d.Heartbeat()
 		if b := next(t, s, time.Second); b == nil || !b.CaughtUp || b.Position != "" || len(b.Rows) > 0 {
 			t.Errorf("the end of the log is not told: %+v", b)
 		}
-		d.heartbeat()
+		d.Heartbeat()
 		if b := next(t, s, time.Second); b != nil {
 			t.Errorf("it is told again: %+v", b)
 		}
@@ -80,7 +108,7 @@ func TestStreamHandsOverTransactions(t *testing.T) {
 func TestStreamKnowsTheEndOfABusyLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		d.Timestamp = uint32(time.Now().Add(-time.Minute).Unix())
 		go d.SendRows(11, 1)
 		if b := next(t, s, time.Second); b == nil || b.CaughtUp {
@@ -99,18 +127,18 @@ func TestStreamKnowsTheEndOfABusyLog(t *testing.T) {
 func TestStreamSilence(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		go func() {
 			for range 20 {
-				time.Sleep(HeartbeatInterval)
-				d.heartbeat()
+				time.Sleep(client.HeartbeatInterval)
+				d.Heartbeat()
 			}
 		}()
-		next(t, s, HeartbeatInterval+time.Second) // caught up
-		if b := next(t, s, 15*HeartbeatInterval); b != nil {
+		next(t, s, client.HeartbeatInterval+time.Second) // caught up
+		if b := next(t, s, 15*client.HeartbeatInterval); b != nil {
 			t.Errorf("batch %+v", b)
 		}
-		if quiet := time.Since(s.LastReceived()); quiet > HeartbeatInterval {
+		if quiet := time.Since(s.LastReceived()); quiet > client.HeartbeatInterval {
 			t.Errorf("last heard %v ago", quiet)
 		}
 		if _, err := s.Next(t.Context()); err == nil {
@@ -123,7 +151,7 @@ func TestStreamSilence(t *testing.T) {
 func TestStreamBackPressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		sent := 0
 		done := make(chan struct{})
 		go func() {
@@ -158,7 +186,7 @@ func TestStreamBackPressure(t *testing.T) {
 func TestStreamIdleProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		stop := make(chan struct{})
 		ended := make(chan struct{})
 		asked := make(chan func())
@@ -166,8 +194,8 @@ func TestStreamIdleProgress(t *testing.T) {
 			defer close(ended)
 			for {
 				select {
-				case <-time.After(HeartbeatInterval):
-					d.heartbeat()
+				case <-time.After(client.HeartbeatInterval):
+					d.Heartbeat()
 				case f := <-asked:
 					f()
 				case <-stop:
@@ -180,18 +208,18 @@ func TestStreamIdleProgress(t *testing.T) {
 		if b := next(t, s, 40*time.Second); b != nil && b.Position != "" {
 			t.Errorf("progress too early: %+v", b)
 		}
-		if b := next(t, s, 30*time.Second); b == nil || gtids(t, b.Position) != serverA.String()+":1-10,"+serverB.String()+":1" {
+		if b := next(t, s, 30*time.Second); b == nil || gtids(t, b.Position) != binlogtest.ServerA.String()+":1-10,"+binlogtest.ServerB.String()+":1" {
 			t.Errorf("no progress after a minute: %+v", b)
 		}
-		big := insertBody(5, 1, make(wire, idleBytes+1))
-		asked <- func() { d.send(d.GTID(serverB, 2), d.query("BEGIN"), d.event(EventWriteRows, big)) }
+		big := binlogtest.InsertBody(5, 1, make(wire, idleBytes+1))
+		asked <- func() { d.Send(d.GTID(binlogtest.ServerB, 2), d.Query("BEGIN"), d.Event(binlog.EventWriteRows, big)) }
 		for until := time.Now().Add(idleInterval / 2); time.Now().Before(until); {
 			if b := next(t, s, time.Second); b != nil && b.Position != "" {
 				t.Fatalf("progress inside a transaction: %+v", b)
 			}
 		}
-		asked <- func() { d.send(d.XID()) }
-		if b := next(t, s, time.Second); b == nil || gtids(t, b.Position) != serverA.String()+":1-10,"+serverB.String()+":1-2" {
+		asked <- func() { d.Send(d.XID()) }
+		if b := next(t, s, time.Second); b == nil || gtids(t, b.Position) != binlogtest.ServerA.String()+":1-10,"+binlogtest.ServerB.String()+":1-2" {
 			t.Errorf("no progress after 16 MiB: %+v", b)
 		}
 		close(stop)
@@ -204,17 +232,17 @@ func TestStreamIdleProgress(t *testing.T) {
 func TestStreamIdleProgressUnderLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, s := startDump(t)
+		d, s := startDump(t, false)
 		defer closed(t, s)
 		const each = 1 << 20
 		go func() {
 			var rest []byte
 			for n := range uint64(2 * idleBytes / each) {
 				var all []byte
-				for _, e := range []wire{d.GTID(serverB, n+1), d.query("BEGIN"), d.event(EventWriteRows, insertBody(5, 1, make(wire, each))), d.XID()} {
+				for _, e := range []wire{d.GTID(binlogtest.ServerB, n+1), d.Query("BEGIN"), d.Event(binlog.EventWriteRows, binlogtest.InsertBody(5, 1, make(wire, each))), d.XID()} {
 					all = append(all, d.Packets(append([]byte{0}, e...))...)
 				}
-				if _, err := d.conn.Write(append(rest, all[:each/2]...)); err != nil {
+				if _, err := d.Conn.Write(append(rest, all[:each/2]...)); err != nil {
 					return // closed
 				}
 				rest = all[each/2:]
@@ -224,7 +252,7 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 		if b == nil || b.Position == "" {
 			t.Fatalf("no progress after %d MiB: %+v", 2*idleBytes>>20, b)
 		}
-		_, number, _ := strings.Cut(gtids(t, b.Position), serverB.String()+":1-")
+		_, number, _ := strings.Cut(gtids(t, b.Position), binlogtest.ServerB.String()+":1-")
 		if n, err := strconv.Atoi(number); err != nil || n < idleBytes/each-1 || n > idleBytes/each+1 {
 			t.Errorf("the place is behind transaction %s", number)
 		}
@@ -235,23 +263,23 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 func TestStreamJoinsPackets(t *testing.T) {
 	t.Parallel()
 	for name, payload := range map[string]int{
-		"one byte less": MaxPacketSize - 1, "exactly one": MaxPacketSize, "one byte more": MaxPacketSize + 1, "two and a bit": 2*MaxPacketSize + 7, "exactly two": 2 * MaxPacketSize,
+		"one byte less": binlog.MaxPacketSize - 1, "exactly one": binlog.MaxPacketSize, "one byte more": binlog.MaxPacketSize + 1, "two and a bit": 2*binlog.MaxPacketSize + 7, "exactly two": 2 * binlog.MaxPacketSize,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				d, s := startDump(t)
+				d, s := startDump(t, false)
 				// The whole packet, with its first byte, is of that size.
-				row := insertBody(77, 4, outboxRow(1, "k", smallJSON(1), "ab"))
-				fill := payload - 1 - HeaderSize - len(row) - 1 - 4 // less what the wrapping takes
-				doc := append(wire{jsonString}, jsonLength(fill)...)
-				fill -= len(doc) - len(smallJSON(1)) - 1 - 4
-				doc = append(append(wire{jsonString}, jsonLength(fill)...), bytes.Repeat([]byte{'x'}, fill)...)
-				body := insertBody(77, 4, outboxRow(1, "k", doc, "ab"))
+				row := binlogtest.InsertBody(77, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab"))
+				fill := payload - 1 - binlog.HeaderSize - len(row) - 1 - 4 // less what the wrapping takes
+				doc := append(wire{binlogtest.JSONString}, jsonLength(fill)...)
+				fill -= len(doc) - len(binlogtest.SmallJSON(1)) - 1 - 4
+				doc = append(append(wire{binlogtest.JSONString}, jsonLength(fill)...), bytes.Repeat([]byte{'x'}, fill)...)
+				body := binlogtest.InsertBody(77, 4, binlogtest.OutboxRow(1, "k", doc, "ab"))
 				var all []byte
-				for _, e := range []wire{d.GTID(serverA, 11), d.query("BEGIN"), d.OutboxMap(), d.event(EventWriteRows, body), d.OutboxInsert(2), d.XID()} {
+				for _, e := range []wire{d.GTID(binlogtest.ServerA, 11), d.Query("BEGIN"), d.OutboxMap(), d.Event(binlog.EventWriteRows, body), d.OutboxInsert(2), d.XID()} {
 					all = append(all, d.Packets(append([]byte{0}, e...))...)
 				}
-				if got := 1 + HeaderSize + len(body); got != payload {
+				if got := 1 + binlog.HeaderSize + len(body); got != payload {
 					t.Fatalf("the packet has %d bytes, not %d", got, payload)
 				}
 				go func() {
@@ -289,33 +317,33 @@ func jsonLength(n int) wire {
 func TestStreamEnds(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		script func(*Dump)
+		script func(*binlogtest.Dump)
 		code   uint16 // of the server's error
 	}{
-		"server closes":       {func(d *Dump) { _ = d.conn.Close() }, 0},
-		"in mid packet":       {func(d *Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}); _ = d.conn.Close() }, 0},
-		"server ends dump":    {func(d *Dump) { d.Write(d.Packets([]byte{0xfe, 0, 0, 0, 0})) }, 0},
-		"server's error":      {func(d *Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1236).Text("#HY000purged"))) }, 1236},
-		"error without state": {func(d *Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1158).Text("x"))) }, 1158},
-		"unreadable event":    {func(d *Dump) { d.send(d.event(99, nil)) }, 0},
-		"packet of nothing":   {func(d *Dump) { d.Write(d.Packets(nil)) }, 0},
-		"packet of nonsense":  {func(d *Dump) { d.Write(d.Packets([]byte{7})) }, 0},
-		"event of nothing":    {func(d *Dump) { d.send(nil) }, 0},
-		"server falls silent": {func(*Dump) {}, 0},
+		"server closes":       {func(d *binlogtest.Dump) { _ = d.Conn.Close() }, 0},
+		"in mid packet":       {func(d *binlogtest.Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}); _ = d.Conn.Close() }, 0},
+		"server ends dump":    {func(d *binlogtest.Dump) { d.Write(d.Packets([]byte{0xfe, 0, 0, 0, 0})) }, 0},
+		"server's error":      {func(d *binlogtest.Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1236).Text("#HY000purged"))) }, 1236},
+		"error without state": {func(d *binlogtest.Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1158).Text("x"))) }, 1158},
+		"unreadable event":    {func(d *binlogtest.Dump) { d.Send(d.Event(99, nil)) }, 0},
+		"packet of nothing":   {func(d *binlogtest.Dump) { d.Write(d.Packets(nil)) }, 0},
+		"packet of nonsense":  {func(d *binlogtest.Dump) { d.Write(d.Packets([]byte{7})) }, 0},
+		"event of nothing":    {func(d *binlogtest.Dump) { d.Send(nil) }, 0},
+		"server falls silent": {func(*binlogtest.Dump) {}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d, s := startDump(t)
+				d, s := startDump(t, false)
 				go c.script(d)
 				_, err := s.Next(t.Context())
 				if err == nil {
 					t.Fatal("the stream goes on")
 				}
-				if got := ErrorCode(err); got != c.code {
+				if got := client.ErrorCode(err); got != c.code {
 					t.Errorf("ended with %v", err)
 				}
-				_ = d.conn.Close()
+				_ = d.Conn.Close()
 			})
 		})
 	}
@@ -324,15 +352,15 @@ func TestStreamEnds(t *testing.T) {
 // Close ends a stream whatever it is doing.
 func TestStreamClose(t *testing.T) {
 	t.Parallel()
-	for name, script := range map[string]func(*Dump){
-		"while it waits for the server": func(*Dump) {},
-		"while it waits for a reader":   func(d *Dump) { d.SendRows(11, 1) },
-		"inside a packet":               func(d *Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}) },
+	for name, script := range map[string]func(*binlogtest.Dump){
+		"while it waits for the server": func(*binlogtest.Dump) {},
+		"while it waits for a reader":   func(d *binlogtest.Dump) { d.SendRows(11, 1) },
+		"inside a packet":               func(d *binlogtest.Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d, s := startDump(t)
+				d, s := startDump(t, false)
 				script(d)
 				synctest.Wait()
 				start := time.Now()
@@ -340,9 +368,100 @@ func TestStreamClose(t *testing.T) {
 				if took := time.Since(start); took > 0 {
 					t.Errorf("it took %v", took)
 				}
-				if _, err := d.conn.Write([]byte{0}); err == nil {
+				if _, err := d.Conn.Write([]byte{0}); err == nil {
 					t.Error("the connection is open")
 				}
+			})
+		})
+	}
+}
+
+func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var seek client.SeekTimeout
+		for i, c := range []struct {
+			heartbeat bool
+			factor    int
+		}{{false, 1}, {false, 2}, {false, 4}, {true, 1}, {false, 1}} {
+			ours, theirs := net.Pipe()
+			s := testStream(t, ours, &seek, false)
+			if c.heartbeat {
+				(&binlogtest.Dump{T: t, Conn: theirs}).Heartbeat()
+			}
+			start := time.Now()
+			for err := error(nil); err == nil; {
+				_, err = s.Next(t.Context())
+			}
+			if got, want := time.Since(start), time.Duration(c.factor)*client.ReadTimeout; got != want {
+				t.Errorf("attempt %d timed out after %s, want %s", i, got, want)
+			}
+		}
+	})
+}
+
+// packed is a compressed transaction with rows of others and one of ours.
+func packed(d *binlogtest.Dump, compression int, others wire) wire {
+	l := &binlogtest.Log{}
+	return d.Payload(compression, l.Query("BEGIN"), l.Event(binlog.EventWriteRows, others), l.OutboxMap(), l.OutboxInsert(1), l.XID())
+}
+
+// A row of another table, of whatever size, passes without being kept, also out of a compressed transaction. What was logged with it
+// is read, and a damage in it is seen.
+func TestStreamPassesOverLongRows(t *testing.T) { // alone: it measures
+	const size, most = 3 * binlog.MaxPacketSize, 2 * binlog.MaxPacketSize // the buffer grows to a packet
+	random := make(wire, size)                                            // nothing makes it smaller
+	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
+	others := binlogtest.InsertBody(5, 1, random)
+	for name, c := range map[string]struct {
+		events  func(d *binlogtest.Dump) []wire
+		damaged bool
+	}{
+		"an insert": {func(d *binlogtest.Dump) []wire {
+			return []wire{d.Query("BEGIN"), d.Event(binlog.EventWriteRows, others), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
+		}, false},
+		"its text": {func(d *binlogtest.Dump) []wire {
+			return []wire{d.Query("BEGIN"), d.Event(binlog.EventRowsQuery, others), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
+		}, false},
+		"a delete from ours": {func(d *binlogtest.Dump) []wire {
+			return []wire{d.Query("BEGIN"), d.OutboxMap(), d.Event(binlog.EventDeleteRows, binlogtest.InsertBody(77, 1, random)), d.OutboxInsert(1), d.XID()}
+		}, false},
+		"compressed": {func(d *binlogtest.Dump) []wire { return []wire{packed(d, 0, others)} }, false},
+		"compressed, of whole packets": {func(d *binlogtest.Dump) []wire {
+			e := packed(d, 255, others[:2*binlog.MaxPacketSize])
+			d.Offset -= uint64(len(e))
+			return []wire{packed(d, 255, others[:2*binlog.MaxPacketSize+3*binlog.MaxPacketSize-len(e)-1])}
+		}, false},
+		"a damaged one, compressed": {func(d *binlogtest.Dump) []wire {
+			e := packed(d, 255, others)
+			e[size/2] ^= 1
+			return []wire{e}
+		}, true},
+		"a damaged one": {func(d *binlogtest.Dump) []wire {
+			e := d.Event(binlog.EventWriteRows, others)
+			e[size/2] ^= 1
+			return []wire{d.Query("BEGIN"), e, d.OutboxMap(), d.OutboxInsert(1), d.XID()}
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d, s := startDump(t, true)
+				var all []byte
+				for _, e := range append([]wire{d.GTID(binlogtest.ServerA, 11)}, c.events(d)...) {
+					all = append(all, d.Packets(append([]byte{0}, e...))...)
+				}
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				go func() { _, _ = d.Conn.Write(all) }()
+				b, err := s.Next(t.Context())
+				runtime.ReadMemStats(&after)
+				if c.damaged != (err != nil) || err == nil && len(b.Rows) != 1 {
+					t.Errorf("batch %+v, %v", b, err)
+				}
+				if took := after.TotalAlloc - before.TotalAlloc; took > most {
+					t.Errorf("%d MiB of others' rows took %d MiB", size>>20, took>>20)
+				}
+				closed(t, s)
 			})
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/outboxd/outboxd/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
@@ -51,7 +50,7 @@ func TestCatchUp(t *testing.T) {
 				config.Tables = append(config.Tables, mysql.TableName{Name: "more"})
 				s := newSource(t, config)
 				fresh := with(t, before, "tables", strings.Replace(field(t, before, "tables"), "outbox", "more", 1))
-				got, _ := sourcesuite.Follow(t, s, snapshot.Pair{Known: known, New: fresh}.Position(), 5, nil)
+				got, _ := sourcesuite.Follow(t, s, sourcesuite.PairPosition(known, fresh), 5, nil)
 				equal(t, got["outbox"], "3", "3")
 				equal(t, got["more"], "1", "2", "3")
 			})

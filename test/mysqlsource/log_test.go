@@ -474,7 +474,7 @@ func TestFunctionLoggedAsText(t *testing.T) {
 				d.write(t, true, "2")
 				got, _ := rows(t, st, 1)
 				equal(t, sourcesuite.IDs(got), "2")
-				if all := logs.FilterMessageSnippet("logged as text").All(); len(all) != 1 || all[0].ContextMap()["database"] != d.name || !strings.Contains(all[0].Message, name) {
+				if all := logs.FilterMessageSnippet("logged as a statement").All(); len(all) != 1 || all[0].ContextMap()["database"] != d.name || !strings.Contains(all[0].Message, name) {
 					t.Errorf("logged %+v", logs.All())
 				}
 			})

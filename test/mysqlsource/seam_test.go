@@ -171,7 +171,7 @@ func TestSnapshotSeam(t *testing.T) {
 				at = one.Close() // the process ends here
 				rest := sourcesuite.Read(t, another(t, cfg), at)
 				a.end(t)
-				for _, l := range logs.FilterMessage("the place of the snapshot is found").All() {
+				for _, l := range logs.FilterMessage("found the snapshot's position").All() {
 					m := l.ContextMap()
 					seen, left = seen+int(m["transactions_in_view"].(int64)), left+int(m["transactions_left_to_the_log"].(int64))
 				}

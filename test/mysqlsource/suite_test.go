@@ -81,7 +81,7 @@ func exclusive(t *testing.T, server string) {
 	admin.reset(t)
 }
 
-const patience = harness.Patience
+var patience = harness.Patience
 
 // database is a database of the test's own.
 type database struct {

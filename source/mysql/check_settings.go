@@ -1,0 +1,117 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+)
+
+// The checks in this file only warn: outboxd runs with these settings, but with weaker guarantees.
+
+// warnIf returns a warning with found and fix if the condition holds, and otherwise a pass that says ok.
+func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Result {
+	if condition {
+		return preflight.Result{Status: preflight.Warn, ID: id, Found: found, Fix: fix}
+	}
+	return preflight.Result{Status: preflight.OK, ID: id, Found: ok}
+}
+
+func checkSettings(v *client.Server) []preflight.Result {
+	return []preflight.Result{
+		warnIf(v.RowMetadata != "FULL", "mysql.row_metadata", "the binlog includes column names",
+			fmt.Sprintf("binlog_row_metadata is %q: after an outbox table is altered, unread rows written before the change cannot be decoded", v.RowMetadata),
+			v.SetVariable("binlog_row_metadata", "FULL")),
+		warnIf(!v.LogsFullRows(), "mysql.row_image", "the binlog includes all columns of a row",
+			fmt.Sprintf("binlog_row_image is %q: columns that an INSERT does not name are missing from the binlog", v.RowImage),
+			v.SetVariable("binlog_row_image", "FULL")),
+		warnIf(v.SkipsReplicated, "mysql.replica", "the binlog includes all writes on this server",
+			fmt.Sprintf("the server is a replica and does not log replicated changes (%s is off): only local writes are published", v.LogUpdatesVariable()),
+			"point OUTBOXD_SOURCE_URL at the primary", "or set "+v.LogUpdatesVariable()+" = ON in this server's configuration and restart it"),
+		warnIf(!v.GTIDMode, "mysql.gtid", "GTIDs are on",
+			"gtid_mode is not ON: the checkpoint is a file and offset, which is invalid on another server after a failover",
+			v.SetVariable("enforce_gtid_consistency", "ON"), v.SetVariable("gtid_mode", "OFF_PERMISSIVE"), v.SetVariable("gtid_mode", "ON_PERMISSIVE"),
+			"wait until no transaction without a GTID remains, on the replicas too (SHOW STATUS LIKE 'Ongoing_anonymous_transaction_count' is 0)",
+			v.SetVariable("gtid_mode", "ON")),
+	}
+}
+
+// checkSync reports whether the binlog survives a crash of the host.
+func checkSync(ctx context.Context, q *client.Session) preflight.Result {
+	value, err := q.QueryValue(ctx, "SELECT @@global.sync_binlog")
+	return warnIf(err == nil && value != "1" && q.Server().Provider != client.ProviderRDS, "mysql.sync_binlog", "each commit is on disk before it is published",
+		fmt.Sprintf("sync_binlog is %s: a crash of the host can lose rows whose events were already published", value), q.Server().SetVariable("sync_binlog", "1"))
+}
+
+// minRetention lets outboxd be down overnight.
+const minRetention = 24 * time.Hour
+
+// checkRetention reports how long the server keeps its binlog.
+func checkRetention(ctx context.Context, q *client.Session) preflight.Result {
+	r := preflight.Result{ID: "mysql.binlog_retention"}
+	if q.Server().Provider == client.ProviderRDS { // which ignores binlog_expire_logs_seconds
+		r.Status, r.Found, r.Fix = rdsRetention(q.QueryValue(ctx, "SELECT value FROM mysql.rds_configuration WHERE name = 'binlog retention hours'"))
+		return r
+	}
+	seconds, err := q.QueryValue(ctx, "SELECT @@global.binlog_expire_logs_seconds")
+	r.Status, r.Found, r.Fix = serverRetention(q.Server(), seconds, err)
+	return r
+}
+
+// serverRetention evaluates binlog_expire_logs_seconds.
+func serverRetention(v *client.Server, text string, err error) (status preflight.Status, found string, fix []string) {
+	seconds, parseErr := strconv.ParseInt(text, 10, 64)
+	retention := time.Duration(seconds) * time.Second
+	longer := []string{v.SetVariable("binlog_expire_logs_seconds", strconv.Itoa(7*86400))}
+	switch {
+	case err != nil || parseErr != nil:
+		return preflight.Warn, "the binlog retention could not be determined", []string{"SHOW VARIABLES LIKE '%expire_logs%'"}
+	case seconds == 0 && v.Provider == client.ProviderAzure:
+		return preflight.Warn, "binlog_expire_logs_seconds is 0, so Azure purges the binlog as soon as it has no reader", longer
+	case seconds == 0:
+		return preflight.OK, "the server keeps its binlog until it is purged manually", nil
+	case retention < minRetention:
+		return preflight.Warn, fmt.Sprintf("the server keeps its binlog for %s: events that it purges while outboxd is stopped are lost", retention), longer
+	}
+	return preflight.OK, fmt.Sprintf("the server keeps its binlog for %s", retention), nil
+}
+
+// rdsRetention evaluates "binlog retention hours", which is "" if unset.
+func rdsRetention(hours string, err error) (status preflight.Status, found string, fix []string) {
+	call := []string{"CALL mysql.rds_set_configuration('binlog retention hours', 168);"}
+	n, parseErr := strconv.Atoi(hours)
+	switch {
+	case err != nil:
+		return preflight.Warn, "this user cannot read the binlog retention of RDS, and binlog_expire_logs_seconds does not apply there", append([]string{"CALL mysql.rds_show_configuration;"}, call...)
+	case parseErr != nil:
+		return preflight.Warn, "\"binlog retention hours\" is not set, so RDS purges the binlog as soon as it can", call
+	case time.Duration(n)*time.Hour < minRetention:
+		return preflight.Warn, fmt.Sprintf("RDS keeps the binlog for %d hours: events that it purges while outboxd is stopped are lost", n), call
+	}
+	return preflight.OK, fmt.Sprintf("RDS keeps the binlog for %d hours", n), nil
+}
+
+// checkCluster reports whether standbys and failover work in a multi-primary cluster. hosts is the number in the URL.
+func checkCluster(v *client.Server, hosts int) []preflight.Result {
+	c := v.Cluster
+	if !c.MultiPrimary {
+		return nil
+	}
+	results := []preflight.Result{warnIf(hosts < cmp.Or(c.Size, 2), "mysql.cluster_hosts", fmt.Sprintf("the lease is checked on all %d hosts of the URL", hosts),
+		"the source URL omits nodes of a multi-primary cluster: two instances on different nodes could both publish",
+		"list every node in OUTBOXD_SOURCE_URL (mysql://user@node1,node2,node3/database), or run only one instance")}
+	if !v.MariaDB {
+		return results
+	}
+	domain := "1000"
+	if c.LocalDomain == domain {
+		domain = "1001"
+	}
+	return append(results, warnIf(!c.SharedGTIDs, "mysql.galera_gtid", "this node uses cluster-wide GTIDs",
+		"wsrep_gtid_mode is OFF or wsrep_gtid_domain_id equals gtid_domain_id: if the nodes' GTIDs drift apart, outboxd stops instead of failing over",
+		"on every node, while nothing writes:", v.SetVariable("wsrep_gtid_domain_id", domain), v.SetVariable("wsrep_gtid_mode", "ON")))
+}

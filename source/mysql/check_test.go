@@ -1,0 +1,47 @@
+package mysql
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+)
+
+func TestRDSRetention(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hours string
+		err   error
+		want  preflight.Status
+	}{
+		"not set":        {"", nil, preflight.Warn},
+		"not to be seen": {"", errors.New("denied"), preflight.Warn},
+		"short":          {"12", nil, preflight.Warn},
+		"long":           {"168", nil, preflight.OK},
+	} {
+		status, found, fix := rdsRetention(c.hours, c.err)
+		if status != c.want || found == "" || (status == preflight.Warn) != strings.Contains(strings.Join(fix, " "), "CALL mysql.rds_set_configuration('binlog retention hours', 168)") {
+			t.Errorf("%s: %s %s %q", name, status, found, fix)
+		}
+	}
+}
+
+// How long a log is kept is judged by what the setting means where the server runs.
+func TestRetention(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		provider client.Provider
+		seconds  string
+		want     preflight.Status
+	}{
+		{client.ProviderSelfManaged, "0", preflight.OK}, {client.ProviderSelfManaged, "3600", preflight.Warn}, {client.ProviderSelfManaged, "2592000", preflight.OK}, {client.ProviderSelfManaged, "", preflight.Warn},
+		{client.ProviderCloudSQL, "3600", preflight.Warn}, {client.ProviderAzure, "0", preflight.Warn}, {client.ProviderAzure, "604800", preflight.OK},
+	} {
+		v := client.Server{Provider: c.provider}
+		if status, found, fix := serverRetention(&v, c.seconds, nil); status != c.want || found == "" || (status == preflight.Warn) != (fix != nil) {
+			t.Errorf("%s, %q: %s %s %q", c.provider, c.seconds, status, found, fix)
+		}
+	}
+}

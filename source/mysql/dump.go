@@ -1,0 +1,260 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/internal/monotime"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+const bufferBytes = 256 << 10
+
+var (
+	errClosed    = errors.New("stream closed")
+	errDumpEnded = errors.New("read the binlog: the server ended the dump")
+)
+
+// dump reads packets from a replication connection and feeds their events to a decoder. One goroutine owns it.
+// The protocol has no acknowledgements: while that goroutine does not read, the server's dump thread waits.
+type dump struct {
+	conn  net.Conn
+	dec   *txn.Decoder
+	buf   []byte // buf[r:w] is received but not parsed
+	r, w  int
+	large *largeEvent // the multi-packet event being received, or nil
+
+	timeout    time.Duration       // for each read
+	seek       *client.SeekTimeout // extends timeout while the server may be seeking a GTID
+	mariaDB    bool
+	holdsLease func() bool // may be nil
+	caughtUp   bool        // the server had nothing more to send at its last heartbeat
+
+	// Other goroutines may read these.
+	lastReceived *monotime.Atomic
+	received     atomic.Uint64 // bytes
+}
+
+func newDump(dec *txn.Decoder, timeout time.Duration) *dump {
+	return &dump{dec: dec, buf: make([]byte, bufferBytes), timeout: timeout, lastReceived: monotime.New(time.Now())}
+}
+
+// open requests the binlog on a new connection. The caller closes d.conn.
+func (d *dump) open(ctx context.Context, c *client.Client, from client.DumpRequest) error {
+	conn, checksummed, err := c.OpenDump(ctx, from)
+	if err != nil {
+		return err
+	}
+	d.conn, d.dec.Checksummed, d.mariaDB = conn, checksummed, c.Server.MariaDB
+	d.r, d.w, d.large = 0, 0, nil
+	return nil
+}
+
+// closeWith closes the connection when ctx ends or the returned function is called.
+func (d *dump) closeWith(ctx context.Context) (closeNow func()) {
+	conn := d.conn
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	return func() {
+		stop()
+		_ = conn.Close()
+	}
+}
+
+// touch records that the server is responding.
+func (d *dump) touch() { d.lastReceived.Store(time.Now()) }
+
+// readUntil decodes events until done returns true or an auxiliary dump ends, and then closes the connection.
+func (d *dump) readUntil(ctx context.Context, done func(txn.Progress) bool) error {
+	defer d.closeWith(ctx)()
+	for !done(d.dec.Progress()) {
+		packet, err := d.awaitPacket()
+		if err == nil {
+			err = d.handle(packet)
+		}
+		if err == nil {
+			err = d.flush()
+		}
+		switch {
+		case errors.Is(err, errDumpEnded):
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *dump) flush() error {
+	if d.dec.Flush == nil {
+		return nil
+	}
+	return d.dec.Flush()
+}
+
+// nextPacket returns the next packet, or nil if it is not completely buffered. It is valid until the next fill.
+func (d *dump) nextPacket() []byte {
+	if d.w-d.r < 4 {
+		return nil
+	}
+	end := 4 + int(binlog.Uint24(d.buf[d.r:]))
+	if d.w-d.r < end {
+		d.grow(end)
+		return nil
+	}
+	b := d.buf[d.r+4 : d.r+end]
+	d.r += end
+	return b
+}
+
+// awaitPacket is nextPacket that reads from the connection as needed.
+func (d *dump) awaitPacket() ([]byte, error) {
+	for {
+		if b := d.nextPacket(); b != nil {
+			return b, nil
+		}
+		if err := d.fill(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// grow ensures that a packet of n bytes fits in the buffer.
+func (d *dump) grow(n int) {
+	if n <= len(d.buf)-d.r {
+		return
+	}
+	b := d.buf
+	if n > len(b) {
+		b = make([]byte, n)
+	}
+	d.w = copy(b, d.buf[d.r:d.w])
+	d.r, d.buf = 0, b
+}
+
+// fill waits for more bytes.
+func (d *dump) fill() error {
+	if d.r == d.w {
+		d.r, d.w = 0, 0
+		if len(d.buf) > 8*bufferBytes && d.large == nil {
+			d.buf = make([]byte, bufferBytes)
+		}
+	}
+	if len(d.buf)-d.w < bufferBytes/8 {
+		d.w = copy(d.buf, d.buf[d.r:d.w])
+		d.r = 0
+	}
+	timeout := d.seek.Extend(d.timeout)
+	_ = d.conn.SetReadDeadline(time.Now().Add(timeout))
+	switch n, err := d.conn.Read(d.buf[d.w:]); {
+	case n > 0:
+		d.w += n
+		d.touch()
+		d.received.Add(uint64(n))
+	case isTimeout(err):
+		d.seek.Expired(timeout)
+		return fmt.Errorf("read the binlog: the server sent nothing for %s, not even a heartbeat", timeout)
+	case errors.Is(err, io.EOF):
+		return errors.New("read the binlog: the server closed the connection")
+	case err != nil:
+		return fmt.Errorf("read the binlog: %w", err)
+	}
+	return nil
+}
+
+func isTimeout(err error) bool {
+	var netErr net.Error
+	return errors.As(err, &netErr) && netErr.Timeout()
+}
+
+// endSeek restores the normal timeout once the dump has reached the end of the binlog.
+func (d *dump) endSeek() {
+	d.seek.Reset()
+	d.seek = nil
+}
+
+func (d *dump) handle(packet []byte) error {
+	if len(packet) == binlog.MaxPacketSize || d.large != nil {
+		return d.handlePart(packet)
+	}
+	return d.handleMessage(packet)
+}
+
+// handleMessage handles a complete message. Its first byte says whether it is an event, an error or the end.
+func (d *dump) handleMessage(b []byte) error {
+	switch {
+	case len(b) == 0:
+		return binlog.ErrTruncated
+	case b[0] == 0:
+		if len(b) > 5 {
+			eventType := b[5]
+			d.caughtUp = eventType == binlog.EventHeartbeat || eventType == binlog.EventHeartbeatV2 || d.caughtUp && eventType == binlog.EventRotate
+			if eventType == binlog.EventHeartbeat {
+				d.endSeek()
+			}
+		}
+		return d.decodeError(d.dec.Decode(b[1:]))
+	case b[0] == 0xff && len(b) >= 3:
+		return d.serverError(fmt.Errorf("read the binlog: the server ended the dump: %w", client.ParseErrorPacket(b)))
+	case b[0] == 0xfe:
+		return errDumpEnded
+	}
+	return fmt.Errorf("read the binlog: unknown packet type %d", b[0])
+}
+
+// decodeError adds the position to a decoder's error and classifies it.
+func (d *dump) decodeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return d.dec.Classify(fmt.Errorf("read the binlog after %s: %w", d.dec.Progress().Committed, err))
+}
+
+// errSameServerID is MariaDB's ER_SLAVE_SAME_ID. MySQL distinguishes replicas by a UUID, which is new for each dump.
+const errSameServerID = 4052
+
+// serverError converts the errors that a retry cannot fix into faults.
+func (d *dump) serverError(err error) error {
+	switch code, modeErr := client.ErrorCode(err), gtidModeError(err); {
+	case d.mariaDB && client.IsTruncatedBinlog(err): // MySQL repairs such a file during recovery
+		file := d.dec.Progress().Read.File
+		return fault.Position(fault.CodePositionLost, "Rows committed just before the crash may be missing from the binlog: run `outboxd verify` first. Then continue in the next file with "+
+			position.SetCommand(binlog.FileStart(binlog.NextFile(file)).String()), err, "binlog %s ends in the middle of an event: the server crashed while writing it", file)
+	case modeErr != nil:
+		return modeErr
+	case code == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG:
+		return d.dec.Classify(err)
+	case code == errSameServerID && d.holdsLease != nil && d.holdsLease(): // otherwise it is the instance that took over
+		return fault.Config(fault.CodeServerID, "change one of the IDs: OUTBOXD_MYSQL_SERVER_ID here, or server_id on the replica; by default outboxd derives its ID from OUTBOXD_NAME and the source URL", err,
+			"another replica has connected with the same server ID, and the server allows only one of them")
+	}
+	return err
+}
+
+// gtidModeError returns a fault if the server refuses to send transactions that do not match its current gtid_mode,
+// and otherwise nil. Only the message identifies this error.
+func gtidModeError(err error) error {
+	for _, c := range [...]struct{ message, mode, preposition string }{
+		{"Cannot replicate anonymous transaction when @@GLOBAL.GTID_MODE = ON", "ON", "without"},
+		{"Cannot replicate GTID-transaction when @@GLOBAL.GTID_MODE = OFF", "OFF", "with"},
+	} {
+		if strings.Contains(err.Error(), c.message) {
+			return fault.Config(fault.CodeServerSetting, fmt.Sprintf("SET GLOBAL gtid_mode = %s_PERMISSIVE until outboxd has published an event committed after that change; then set it to %[1]s again", c.mode), err,
+				"the binlog has transactions %s GTIDs at the checkpoint, and the server does not send them while gtid_mode is %s", c.preposition, c.mode)
+		}
+	}
+	return nil
+}

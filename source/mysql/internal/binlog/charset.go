@@ -1,0 +1,201 @@
+package binlog
+
+import (
+	"errors"
+	"fmt"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// Charset turns a column's bytes into UTF-8.
+type Charset struct {
+	name       string
+	binary     bool // raw bytes
+	AppendUTF8 func(dst, b []byte) ([]byte, error)
+}
+
+var errMalformedText = errors.New("text is not well-formed")
+
+// BuiltinCharset knows the character sets that need no table.
+func BuiltinCharset(name string) (*Charset, bool) {
+	c := &Charset{name: name}
+	switch name {
+	case "binary":
+		c.binary, c.AppendUTF8 = true, appendBytes
+	case "utf8mb4", "utf8mb3", "utf8", "ascii":
+		c.AppendUTF8 = appendBytes
+	case "latin1":
+		c.AppendUTF8 = appendLatin1
+	case "utf16", "ucs2":
+		c.AppendUTF8 = func(dst, b []byte) ([]byte, error) { return appendUTF16(dst, b, 0) }
+	case "utf16le":
+		c.AppendUTF8 = func(dst, b []byte) ([]byte, error) { return appendUTF16(dst, b, 1) }
+	case "utf32":
+		c.AppendUTF8 = appendUTF32
+	default:
+		return nil, false
+	}
+	return c, true
+}
+
+func appendBytes(dst, b []byte) ([]byte, error) { return append(dst, b...), nil }
+
+// appendLatin1 knows that the server's latin1 is Windows-1252, with the five bytes
+// that this leaves open standing for the control characters of the same number.
+func appendLatin1(dst, b []byte) ([]byte, error) {
+	for _, c := range b {
+		switch {
+		case c < 0x80:
+			dst = append(dst, c)
+		case c < 0xa0:
+			dst = utf8.AppendRune(dst, windows1252[c-0x80])
+		default:
+			dst = utf8.AppendRune(dst, rune(c))
+		}
+	}
+	return dst, nil
+}
+
+// windows1252 are the characters 0x80 to 0x9f.
+var windows1252 = [...]rune{
+	'€', 0x81, '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', 0x8d, 'Ž', 0x8f,
+	0x90, '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', 0x9d, 'ž', 'Ÿ',
+}
+
+// appendUTF16 takes the low byte of each unit first (low 1) or last (low 0).
+func appendUTF16(dst, b []byte, low int) ([]byte, error) {
+	if len(b)%2 != 0 {
+		return dst, errMalformedText
+	}
+	for ; len(b) > 0; b = b[2:] {
+		r := rune(b[low])<<8 | rune(b[1-low])
+		if utf16.IsSurrogate(r) {
+			if len(b) < 4 {
+				return dst, errMalformedText
+			}
+			b = b[2:]
+			if r = utf16.DecodeRune(r, rune(b[low])<<8|rune(b[1-low])); r == utf8.RuneError {
+				return dst, errMalformedText
+			}
+		}
+		dst = utf8.AppendRune(dst, r)
+	}
+	return dst, nil
+}
+
+func appendUTF32(dst, b []byte) ([]byte, error) {
+	if len(b)%4 != 0 {
+		return dst, errMalformedText
+	}
+	for ; len(b) > 0; b = b[4:] {
+		dst = utf8.AppendRune(dst, rune(bigEndian(b[:4])))
+	}
+	return dst, nil
+}
+
+// byteRange is a range of values of one byte.
+type byteRange struct{ first, last byte }
+
+var (
+	singleByte = [][]byteRange{{{0x80, 0xff}}} // one byte, the lower half is ASCII
+	shiftJIS   = [][]byteRange{{{0xa1, 0xdf}}, {{0x81, 0x9f}, {0x40, 0x7e}}, {{0x81, 0x9f}, {0x80, 0xfc}}, {{0xe0, 0xfc}, {0x40, 0x7e}}, {{0xe0, 0xfc}, {0x80, 0xfc}}}
+	euc        = [][]byteRange{{{0xa1, 0xfe}, {0xa1, 0xfe}}, {{0x8e, 0x8e}, {0xa1, 0xdf}}, {{0x8f, 0x8f}, {0xa1, 0xfe}, {0xa1, 0xfe}}}
+	gbPair     = [][]byteRange{{{0x81, 0xfe}, {0x40, 0x7e}}, {{0x81, 0xfe}, {0x80, 0xfe}}}
+)
+
+// charsetRanges are the character sets whose table the server is asked for, with
+// the forms of their characters beside ASCII (ishead and istail in strings/ctype-*.cc). A table of ours
+// would differ from the server's in what vendors and standards see differently.
+var charsetRanges = map[string][][]byteRange{
+	"latin2": singleByte, "latin5": singleByte, "latin7": singleByte, "greek": singleByte, "hebrew": singleByte, "cp850": singleByte, "cp852": singleByte, "cp866": singleByte,
+	"cp1250": singleByte, "cp1251": singleByte, "cp1256": singleByte, "cp1257": singleByte, "koi8r": singleByte, "koi8u": singleByte, "macroman": singleByte, "macce": singleByte,
+	"armscii8": singleByte, "dec8": singleByte, "geostd8": singleByte, "hp8": singleByte, "keybcs2": singleByte, "tis620": singleByte,
+	"swe7": {{{0x00, 0x7f}}},
+	"sjis": shiftJIS, "cp932": shiftJIS, "ujis": euc, "eucjpms": euc,
+	"euckr": {{{0x81, 0xfe}, {0x41, 0x5a}}, {{0x81, 0xfe}, {0x61, 0x7a}}, {{0x81, 0xfe}, {0x81, 0xfe}}},
+	"big5":  {{{0xa1, 0xf9}, {0x40, 0x7e}}, {{0xa1, 0xf9}, {0xa1, 0xfe}}},
+	"gbk":   gbPair, "gb2312": {{{0xa1, 0xf7}, {0xa1, 0xfe}}},
+	"gb18030": append([][]byteRange{{{0x81, 0x84}, {0x30, 0x39}, {0x81, 0xfe}, {0x30, 0x39}}}, gbPair...),
+}
+
+// enumerate lists the characters of one form, one after the other.
+func enumerate(form []byteRange) []byte {
+	list := [][]byte{nil}
+	for _, s := range form {
+		var longer [][]byte
+		for _, code := range list {
+			for b := int(s.first); b <= int(s.last); b++ {
+				longer = append(longer, append(code[:len(code):len(code)], byte(b)))
+			}
+		}
+		list = longer
+	}
+	var all []byte
+	for _, code := range list {
+		all = append(all, code...)
+	}
+	return all
+}
+
+// CharsetTable is a character set's table: its codes as big-endian numbers.
+type CharsetTable map[uint32]rune
+
+// Charset makes a character set of the table.
+func (t CharsetTable) Charset(name string) *Charset {
+	return &Charset{name: name, AppendUTF8: func(dst, b []byte) ([]byte, error) {
+		for len(b) > 0 {
+			r, n := t.decodeRune(b)
+			if n == 0 {
+				return dst, errMalformedText
+			}
+			dst, b = utf8.AppendRune(dst, r), b[n:]
+		}
+		return dst, nil
+	}}
+}
+
+// decodeRune is the first character in b and its length; 0 when there is none.
+func (t CharsetTable) decodeRune(b []byte) (rune, int) {
+	var code uint32
+	maxLen := 4
+	if b[0] == 0 { // with more bytes it would be taken for the code that follows it
+		maxLen = 1
+	}
+	for i, c := range b[:min(maxLen, len(b))] {
+		code = code<<8 | uint32(c)
+		if r, ok := t[code]; ok {
+			return r, i + 1
+		}
+	}
+	switch {
+	case b[0] < 0x80:
+		return rune(b[0]), 1
+	case len(b) >= 4 && code >= 0x90308130 && code <= 0xe3329a35: // GB18030 beyond the BMP is linear
+		linear := ((int(b[0]-0x90)*10+int(b[1]-0x30))*126+int(b[2]-0x81))*10 + int(b[3]-0x30)
+		return rune(0x10000 + linear), 4
+	}
+	return 0, 0
+}
+
+// NeedsCharsetTable reports whether LoadCharsetTable supports a character set.
+func NeedsCharsetTable(name string) bool { return charsetRanges[name] != nil }
+
+// LoadCharsetTable builds the table of a character set. convert returns the server's UTF-8 text for a run of codes.
+func LoadCharsetTable(name string, convert func(codes []byte) (string, error)) (CharsetTable, error) {
+	table := CharsetTable{}
+	for _, form := range charsetRanges[name] {
+		codes := enumerate(form)
+		text, err := convert(codes)
+		if err != nil {
+			return nil, fmt.Errorf("load character set %s: %w", name, err)
+		}
+		if n := utf8.RuneCountInString(text); n*len(form) != len(codes) {
+			return nil, fmt.Errorf("load character set %s: the server returned %d characters, want %d", name, n, len(codes)/len(form))
+		}
+		for _, r := range text {
+			table[uint32(bigEndian(codes[:len(form)]))] = r
+			codes = codes[len(form):]
+		}
+	}
+	return table, nil
+}

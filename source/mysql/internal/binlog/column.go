@@ -1,0 +1,276 @@
+package binlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Column types of a table map event (include/field_types.h).
+const (
+	TypeTiny              = 1
+	TypeShort             = 2
+	TypeLong              = 3
+	TypeFloat             = 4
+	TypeDouble            = 5
+	TypeNull              = 6
+	TypeTimestamp         = 7
+	TypeLongLong          = 8
+	TypeInt24             = 9
+	TypeDate              = 10
+	TypeTime              = 11
+	TypeDatetime          = 12
+	TypeYear              = 13
+	TypeNewDate           = 14
+	TypeVarchar           = 15
+	TypeBit               = 16
+	TypeTimestamp2        = 17
+	TypeDatetime2         = 18
+	TypeTime2             = 19
+	TypeBlobCompressed    = 140 // MariaDB
+	TypeVarcharCompressed = 141 // MariaDB
+	TypeVector            = 242
+	TypeJSON              = 245
+	TypeNewDecimal        = 246
+	TypeEnum              = 247
+	TypeSet               = 248
+	TypeTinyBlob          = 249
+	TypeMediumBlob        = 250
+	TypeLongBlob          = 251
+	TypeBlob              = 252
+	TypeVarString         = 253
+	TypeString            = 254
+	TypeGeometry          = 255
+)
+
+// Column is what is needed to print one column's value.
+type Column struct {
+	Type            byte // ENUM and SET already told from STRING
+	meta            int  // length, precision or fraction, as the type has it
+	scale           int  // of a DECIMAL
+	width           int  // characters the server gives a FLOAT or DOUBLE
+	unsigned        bool
+	notNull         bool
+	charset         *Charset     // of text; nil: not text
+	labels          []string     // of ENUM and SET
+	ambiguousLabels bool         // a '?' in a label may stand for another character
+	format          numberFormat // of a number
+	mariaDBType     string       // MariaDB: uuid, inet6 or inet4, which the log shows as BINARY
+}
+
+// sourceKind is what the column's bytes will be.
+func (c *Column) sourceKind() source.Kind {
+	switch c.Type {
+	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal, TypeYear:
+		return source.Number
+	case TypeJSON:
+		return source.JSON
+	case TypeDate, TypeNewDate, TypeTime2, TypeDatetime2, TypeTimestamp2, TypeTime, TypeDatetime, TypeTimestamp:
+		return source.Time
+	case TypeBit, TypeGeometry, TypeVector:
+		return source.Bytes
+	}
+	if c.charset != nil && c.charset.binary {
+		return source.Bytes
+	}
+	return source.Text
+}
+
+// AppendValue prints the value at b's start onto dst and returns how long it was.
+func (c *Column) AppendValue(dst, b []byte) (out []byte, n int, err error) {
+	n, data, err := c.split(b)
+	if err != nil {
+		return dst, 0, err
+	}
+	out, err = c.appendText(dst, data)
+	return out, n, err
+}
+
+// split finds the value's bytes without its length prefix.
+func (c *Column) split(b []byte) (n int, data []byte, err error) {
+	prefix, size := 0, 0
+	switch c.Type {
+	case TypeTiny, TypeYear:
+		size = 1
+	case TypeShort:
+		size = 2
+	case TypeInt24, TypeDate, TypeNewDate:
+		size = 3
+	case TypeLong, TypeFloat:
+		size = 4
+	case TypeLongLong, TypeDouble:
+		size = 8
+	case TypeNewDecimal:
+		size = decimalSize(c.meta, c.scale)
+	case TypeBit, TypeEnum, TypeSet:
+		size = c.meta
+	case TypeTime, TypeDatetime, TypeTimestamp:
+		size = legacySizes[c.Type][c.meta]
+	case TypeTimestamp2:
+		size = 4 + (c.meta+1)/2
+	case TypeDatetime2:
+		size = 5 + (c.meta+1)/2
+	case TypeTime2:
+		size = 3 + (c.meta+1)/2
+	case TypeVarchar, TypeVarString, TypeString, TypeVarcharCompressed:
+		prefix = 1
+		if c.meta > 255 {
+			prefix = 2
+		}
+	case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob, TypeBlobCompressed, TypeJSON, TypeGeometry, TypeVector:
+		prefix = c.meta
+	default:
+		return 0, nil, fmt.Errorf("column type %d is not supported", c.Type)
+	}
+	if prefix > 0 {
+		if prefix > 4 || len(b) < prefix {
+			return 0, nil, ErrTruncated
+		}
+		for i := range prefix {
+			size |= int(b[i]) << (8 * i)
+		}
+	}
+	if len(b) < prefix+size {
+		return 0, nil, ErrTruncated
+	}
+	return prefix + size, b[prefix : prefix+size], nil
+}
+
+// appendText gives the server's own text, or raw bytes for what is no text.
+func (c *Column) appendText(dst, b []byte) (out []byte, err error) {
+	switch c.Type {
+	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal:
+		start := len(dst)
+		out, err = c.appendNumber(dst, b)
+		return c.format.zeroFill(out, start), err
+	case TypeYear:
+		if b[0] == 0 {
+			return append(dst, "0000"...), nil
+		}
+		return strconv.AppendInt(dst, 1900+int64(b[0]), 10), nil
+	case TypeDate, TypeNewDate:
+		return appendDate3(dst, b), nil
+	case TypeTime2:
+		return appendTime2(dst, b, c.meta), nil
+	case TypeDatetime2:
+		return appendDatetime2(dst, b, c.meta), nil
+	case TypeTime, TypeDatetime, TypeTimestamp:
+		return c.appendLegacy(dst, b), nil
+	case TypeTimestamp2:
+		return appendTimestamp2(dst, b, c.meta), nil
+	case TypeJSON:
+		return appendJSON(dst, b)
+	case TypeEnum:
+		return c.appendEnum(dst, b)
+	case TypeSet:
+		return c.appendSet(dst, b)
+	case TypeString:
+		return c.appendChar(dst, b)
+	case TypeBlobCompressed, TypeVarcharCompressed:
+		if b, err = decompressValue(b); err != nil {
+			return dst, err
+		}
+	}
+	if c.charset == nil {
+		return append(dst, b...), nil
+	}
+	return c.charset.AppendUTF8(dst, b)
+}
+
+func (c *Column) appendNumber(dst, b []byte) ([]byte, error) {
+	switch c.Type {
+	case TypeFloat:
+		f := math.Float32frombits(le.Uint32(b))
+		if c.format.fixed {
+			return appendFixed(dst, float64(f), c.format.digits), nil
+		}
+		return appendFloat(dst, f, c.width), nil
+	case TypeDouble:
+		f := math.Float64frombits(le.Uint64(b))
+		if c.format.fixed {
+			return appendFixed(dst, f, c.format.digits), nil
+		}
+		return appendDouble(dst, f, c.width), nil
+	case TypeNewDecimal:
+		return appendDecimal(dst, b, c.meta, c.scale)
+	}
+	return c.appendInteger(dst, b), nil
+}
+
+func (c *Column) appendInteger(dst, b []byte) []byte {
+	var v uint64
+	for i, x := range b {
+		v |= uint64(x) << (8 * i)
+	}
+	if c.unsigned {
+		return strconv.AppendUint(dst, v, 10)
+	}
+	shift := 64 - 8*len(b)
+	return strconv.AppendInt(dst, int64(v<<shift)>>shift, 10)
+}
+
+// appendChar prints CHAR and BINARY. The log drops trailing zero bytes of a
+// BINARY column; they are part of the value.
+func (c *Column) appendChar(dst, b []byte) ([]byte, error) {
+	if !c.charset.binary {
+		return c.charset.AppendUTF8(dst, b)
+	}
+	if c.mariaDBType != "" {
+		var whole [16]byte
+		copy(whole[:], b)
+		return appendMariaDBType(dst, whole[:min(c.meta, len(whole))], c.mariaDBType), nil
+	}
+	dst = append(dst, b...)
+	for range c.meta - len(b) {
+		dst = append(dst, 0)
+	}
+	return dst, nil
+}
+
+func (c *Column) appendEnum(dst, b []byte) ([]byte, error) {
+	i := int(b[0])
+	if len(b) > 1 {
+		i = int(le.Uint16(b))
+	}
+	if i == 0 { // the error value: an empty string
+		return dst, nil
+	}
+	return c.appendLabel(dst, i)
+}
+
+var ErrAmbiguousLabel = errors.New("a label may hold characters that information_schema shows as '?'")
+
+// appendLabel prints the i-th label, from 1.
+func (c *Column) appendLabel(dst []byte, i int) ([]byte, error) {
+	if i > len(c.labels) {
+		return dst, fmt.Errorf("label %d of %d", i, len(c.labels))
+	}
+	label := c.labels[i-1]
+	if c.ambiguousLabels && strings.IndexByte(label, '?') >= 0 {
+		return dst, ErrAmbiguousLabel
+	}
+	return append(dst, label...), nil
+}
+
+func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
+	var set uint64
+	for i, x := range b {
+		set |= uint64(x) << (8 * i)
+	}
+	start := len(dst)
+	for ; set != 0; set &= set - 1 {
+		if len(dst) > start { // so an empty first label has no comma, as on the server
+			dst = append(dst, ',')
+		}
+		var err error
+		if dst, err = c.appendLabel(dst, bits.TrailingZeros64(set)+1); err != nil {
+			return dst, err
+		}
+	}
+	return dst, nil
+}

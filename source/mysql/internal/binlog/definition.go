@@ -1,0 +1,225 @@
+package binlog
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// ColumnDefinition is a column as information_schema has it, for servers that
+// do not write names into the log (binlog_row_metadata=MINIMAL).
+type ColumnDefinition struct {
+	Name, DataType, ColumnType, Charset string
+	NotNull                             bool
+	Octets                              int  // longest value of a string
+	Precision, Scale                    int  // of a DECIMAL
+	Fraction                            int  // digits of a time's seconds
+	hash                                bool // MariaDB's hidden column for a long unique key
+}
+
+// matches reports whether a column the log shows can be the described one.
+func (c *Column) matches(d ColumnDefinition) bool {
+	if strings.HasSuffix(d.ColumnType, " COMPRESSED*/") { // MariaDB
+		return c.Type == TypeBlobCompressed || c.Type == TypeVarcharCompressed
+	}
+	switch d.DataType {
+	case "char", "binary":
+		return c.Type == TypeString && c.meta == d.Octets
+	case "uuid", "inet6", "inet4": // MariaDB
+		return c.Type == TypeString
+	case "varchar", "varbinary":
+		return (c.Type == TypeVarchar || c.Type == TypeVarString) && c.meta == d.Octets
+	case "vector": // MariaDB logs it as VARBINARY
+		return c.Type == TypeVector || c.Type == TypeVarchar && c.meta == d.Octets
+	case "tinytext", "tinyblob":
+		return c.isBlob() && c.meta == 1
+	case "text", "blob":
+		return c.isBlob() && c.meta == 2
+	case "mediumtext", "mediumblob":
+		return c.isBlob() && c.meta == 3
+	case "longtext", "longblob":
+		return c.isBlob() && c.meta == 4
+	case "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon", "geomcollection", "geometrycollection":
+		return c.Type == TypeGeometry
+	case "decimal":
+		return c.Type == TypeNewDecimal && c.meta == d.Precision && c.scale == d.Scale
+	case "time", "datetime", "timestamp":
+		if c.isLegacyTemporal() {
+			return c.resolveLegacy(d)
+		}
+		return typeName(c.Type) == d.DataType && c.meta == d.Fraction
+	case "enum":
+		return c.Type == TypeEnum && (len(c.labels) > 255) == (c.meta > 1)
+	case "set":
+		return c.Type == TypeSet && len(c.labels) <= 8*c.meta
+	}
+	return typeName(c.Type) == d.DataType
+}
+
+// numberFormat is how a number is shown, of which the log tells nothing. All of it is deprecated.
+type numberFormat struct {
+	fixed  bool // FLOAT(M,D), DOUBLE(M,D): so many digits behind the point
+	digits int
+	width  int // ZEROFILL: so many characters, zeros in front
+}
+
+func (d ColumnDefinition) numberFormat() numberFormat {
+	var f numberFormat
+	declared, _, _ := strings.Cut(d.ColumnType, " ")
+	switch d.DataType {
+	case "float", "double":
+		if strings.Contains(declared, ",") {
+			f.fixed, f.digits = true, d.Scale
+		}
+	}
+	if !strings.HasSuffix(d.ColumnType, " zerofill") {
+		return f
+	}
+	f.width = d.Precision
+	switch d.DataType {
+	case "decimal":
+		if d.Scale > 0 {
+			f.width++ // the point
+		}
+	case "float", "double":
+	default: // int(6)
+		_, width, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
+		f.width, _ = strconv.Atoi(width)
+	}
+	return f
+}
+
+// zeroFill puts the zeros in front of the number at dst[start:].
+func (f numberFormat) zeroFill(dst []byte, start int) []byte {
+	if n := f.width - (len(dst) - start); n > 0 {
+		dst = slices.Insert(dst, start, bytes.Repeat([]byte{'0'}, n)...)
+	}
+	return dst
+}
+
+// mayHaveFormat reports whether the number's form may be one that the log does not tell: ZEROFILL makes it unsigned.
+func (c *Column) mayHaveFormat() bool {
+	return c.Type == TypeFloat || c.Type == TypeDouble || c.unsigned && c.isNumeric()
+}
+
+func (c *Column) isBlob() bool {
+	switch c.Type {
+	case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob:
+		return true
+	}
+	return false
+}
+
+// beyondBMP reports whether a label of that character set can hold characters
+// that information_schema, which speaks utf8mb3, shows as '?'.
+func beyondBMP(charset string) bool {
+	switch charset {
+	case "utf8mb4", "utf16", "utf16le", "utf32", "gb18030":
+		return true
+	}
+	return false
+}
+
+// parseLabels parses a type such as enum('a','b') as information_schema prints it, in UTF-8
+// (append_unescaped in sql/sql_show.cc: quotes are doubled, four other bytes have a backslash).
+func parseLabels(columnType string) []string {
+	var labels []string
+	var label []byte
+	quoted := false
+	for i := 0; i < len(columnType); i++ {
+		c := columnType[i]
+		switch {
+		case !quoted && c == '\'':
+			quoted, label = true, nil
+		case !quoted:
+		case c == '\\' && i+1 < len(columnType):
+			i++
+			label = append(label, unescape(columnType[i]))
+		case c == '\'' && i+1 < len(columnType) && columnType[i+1] == '\'':
+			label = append(label, c)
+			i++
+		case c == '\'':
+			quoted = false
+			labels = append(labels, string(label))
+		default:
+			label = append(label, c)
+		}
+	}
+	return labels
+}
+
+// unescape is the byte that a backslash and c stand for.
+func unescape(c byte) byte {
+	switch c {
+	case '0':
+		return 0
+	case 'n':
+		return '\n'
+	case 'r':
+		return '\r'
+	}
+	return c
+}
+
+func HashColumn(n int) ColumnDefinition {
+	return ColumnDefinition{Name: fmt.Sprintf("DB_ROW_HASH_%d", n), DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary", hash: true}
+}
+
+func (d ColumnDefinition) Kind() source.Kind {
+	switch d.DataType {
+	case "json":
+		return source.JSON
+	case "tinyint", "smallint", "mediumint", "int", "bigint", "float", "double", "decimal", "year":
+		return source.Number
+	case "date", "time", "datetime", "timestamp":
+		return source.Time
+	case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob", "bit", "geometry", "vector":
+		return source.Bytes
+	}
+	return source.Text
+}
+
+// SourceColumn is the column as the log shows it.
+func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
+	column := source.Column{Name: d.Name, Type: d.DataType, Kind: d.Kind(), NotNull: d.NotNull}
+	switch d.DataType {
+	case "decimal":
+		column.Type += fmt.Sprintf("(%d,%d)", d.Precision, d.Scale)
+	case "time", "datetime", "timestamp":
+		if d.Fraction > 0 {
+			column.Type += fmt.Sprintf("(%d)", d.Fraction)
+		}
+	case "binary":
+		column.Type = "char"
+	case "varbinary":
+		column.Type = "varchar"
+	case "tinytext", "text", "mediumtext", "longtext", "tinyblob", "mediumblob", "longblob":
+		column.Type = "blob"
+	case "point", "linestring", "polygon", "multipoint", "multilinestring", "multipolygon", "geomcollection", "geometrycollection":
+		column.Type, column.Kind = "geometry", source.Bytes
+	case "vector":
+		if mariadb {
+			column.Type = "varchar"
+		}
+	}
+	if strings.Contains(d.ColumnType, "unsigned") {
+		column.Type += " unsigned"
+	}
+	return column
+}
+
+func (d ColumnDefinition) IsInteger() bool {
+	switch d.DataType {
+	case "tinyint", "smallint", "mediumint", "int", "bigint":
+		return true
+	}
+	return d.DataType == "decimal" && d.Scale == 0
+}
+
+func (d ColumnDefinition) IsTimestamp() bool {
+	return d.DataType == "datetime" || d.DataType == "timestamp"
+}

@@ -1,0 +1,45 @@
+package binlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+var ErrTruncated = errors.New("event is cut short")
+
+var ErrUnknown = errors.New("is not known")
+
+// errNested and errOutside are logs that no server writes; the latter is also what stands behind a place inside a transaction.
+var (
+	ErrNestedTransaction  = errors.New("a transaction begins inside another")
+	ErrOutsideTransaction = errors.New("a row or an end outside of a transaction")
+)
+
+// decodeError marks an error that depends only on the binlog's bytes, so a retry cannot help.
+type decodeError struct{ error }
+
+func (e decodeError) Unwrap() error { return e.error }
+
+// corruptionError marks an event with a wrong size or checksum. The damage may have happened in transit.
+type corruptionError struct{ error }
+
+func UnknownEventError(e Event) error {
+	switch e.Type {
+	case EventStartV3, EventLoad, EventSlave, EventCreateFile, EventExecLoad, EventNewLoad:
+		return decodeError{fmt.Errorf("event type %d is from before MySQL 5.0.3 and is not supported", e.Type)}
+	}
+	return fmt.Errorf("event type %d %w", e.Type, ErrUnknown)
+}
+
+// Undecodable marks err as depending only on the binlog's bytes.
+func Undecodable(err error) error { return decodeError{err} }
+
+// IsUndecodable reports whether decoding the same bytes again would fail with err again.
+func IsUndecodable(err error) bool {
+	return errors.As(err, new(decodeError)) ||
+		slices.ContainsFunc([]error{ErrTruncated, ErrNestedTransaction, ErrOutsideTransaction, ErrUnknown}, func(e error) bool { return errors.Is(err, e) })
+}
+
+// IsCorrupt reports whether err is a wrong event size or checksum.
+func IsCorrupt(err error) bool { return errors.As(err, new(corruptionError)) }

@@ -1,0 +1,200 @@
+package binlog
+
+import (
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/outboxd/outboxd/internal/heaplimit"
+)
+
+// Event types (libs/mysql/binlog/event/binlog_event.h; MariaDB: sql/log_event.h).
+const (
+	EventStartV3            = 1
+	EventQuery              = 2
+	EventStop               = 3
+	EventRotate             = 4
+	EventIntvar             = 5
+	EventLoad               = 6
+	EventSlave              = 7
+	EventCreateFile         = 8
+	EventAppendBlock        = 9
+	EventExecLoad           = 10
+	EventDeleteFile         = 11
+	EventNewLoad            = 12
+	EventRand               = 13
+	EventUserVar            = 14
+	EventFormatDescription  = 15
+	EventXID                = 16
+	EventBeginLoadQuery     = 17
+	EventExecuteLoadQuery   = 18
+	EventTableMap           = 19
+	EventWriteRowsV0        = 20
+	EventUpdateRowsV0       = 21
+	EventDeleteRowsV0       = 22
+	EventWriteRowsV1        = 23
+	EventUpdateRowsV1       = 24
+	EventDeleteRowsV1       = 25
+	EventIncident           = 26
+	EventHeartbeat          = 27
+	EventIgnorable          = 28
+	EventRowsQuery          = 29
+	EventWriteRows          = 30
+	EventUpdateRows         = 31
+	EventDeleteRows         = 32
+	EventGTID               = 33
+	EventAnonymousGTID      = 34
+	EventPreviousGTIDs      = 35
+	EventTransactionContext = 36
+	EventViewChange         = 37
+	EventXAPrepare          = 38
+	EventPartialUpdateRows  = 39
+	EventPayload            = 40
+	EventHeartbeatV2        = 41
+	EventTaggedGTID         = 42
+
+	EventAnnotateRows         = 160
+	EventBinlogCheckpoint     = 161
+	EventMariaGTID            = 162
+	EventMariaGTIDList        = 163
+	EventStartEncryption      = 164
+	EventQueryCompressed      = 165
+	EventWriteRowsCompressed  = 166
+	EventUpdateRowsCompressed = 167
+	EventDeleteRowsCompressed = 168
+
+	EventWriteRowsCompressedV2  = 169
+	EventUpdateRowsCompressedV2 = 170
+	EventDeleteRowsCompressedV2 = 171
+	EventPartialRowData         = 172
+)
+
+const (
+	HeaderSize   = 19
+	ChecksumSize = 4
+
+	FlagArtificial = 0x20
+	FlagIgnorable  = 0x80
+)
+
+// Event is one event of the log without its checksum.
+type Event struct {
+	Type      byte
+	Flags     uint16
+	Timestamp uint32 // Unix time of the statement
+	ServerID  uint32
+	Size      uint32 // as it stands in the file
+	EndOffset uint32 // offset behind it, modulo 2^32; 0: not told
+	Body      []byte
+	Rest      io.Reader // of a compressed transaction that is longer than a packet: what follows body; else nil
+}
+
+// ParseHeader reads the headerBytes of an event.
+func ParseHeader(b []byte) Event {
+	return Event{
+		Timestamp: le.Uint32(b), Type: b[4], ServerID: le.Uint32(b[5:]), Size: le.Uint32(b[9:]), EndOffset: le.Uint32(b[13:]), Flags: le.Uint16(b[17:]),
+	}
+}
+
+// ParseEvent reads an event. checksummed says whether events carry a CRC32.
+func ParseEvent(b []byte, checksummed bool) (Event, error) {
+	if len(b) < HeaderSize {
+		return Event{}, ErrTruncated
+	}
+	e := ParseHeader(b)
+	if int(e.Size) != len(b) {
+		return e, e.sizeError(len(b))
+	}
+	e.Body = b[HeaderSize:]
+	switch {
+	case e.Type == EventRotate:
+		// The rotate event that opens a stream comes before the description
+		// that says whether there are checksums: judge it by itself.
+		if sum, ok := checksum(b); ok && sum {
+			e.Body = e.Body[:len(e.Body)-ChecksumSize]
+		}
+	case checksummed && e.Type != EventFormatDescription:
+		sum, ok := checksum(b)
+		if !ok {
+			return e, ErrTruncated
+		}
+		if !sum {
+			return e, e.checksumError()
+		}
+		e.Body = e.Body[:len(e.Body)-ChecksumSize]
+	}
+	return e, nil
+}
+
+func (e Event) sizeError(received int) error {
+	return corruptionError{fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.Type, received, e.Size)}
+}
+
+func (e Event) checksumError() error {
+	return corruptionError{fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.Type, e.EndOffset)}
+}
+
+func checksum(b []byte) (valid, present bool) {
+	n := len(b) - ChecksumSize
+	if n < HeaderSize {
+		return false, false
+	}
+	return crc32.ChecksumIEEE(b[:n]) == le.Uint32(b[n:]), true
+}
+
+// ParseChecksumFlag reads a format description event: the byte before its own
+// four bytes of checksum is the algorithm, 1 for CRC32.
+func ParseChecksumFlag(body []byte) (bool, error) {
+	if len(body) < 2+50+4+1+1+ChecksumSize {
+		return false, ErrTruncated
+	}
+	switch algorithm := body[len(body)-ChecksumSize-1]; algorithm {
+	case 0:
+		return false, nil
+	case 1:
+		return true, nil
+	default:
+		return false, decodeError{fmt.Errorf("checksum algorithm %d is not known", algorithm)}
+	}
+}
+
+// MaxPacketSize is the largest packet; one of that size goes on in the next.
+const MaxPacketSize = 1<<24 - 1
+
+// PrefixSize is more than what stands before the rows in a rows event.
+const PrefixSize = 4 << 10
+
+// crcResidue is the CRC-32 of anything with its own CRC-32 behind it.
+const crcResidue = 0x2144df1c
+
+// CheckMemory refuses what is too large to be held twice: as it came, and its values as text.
+func CheckMemory(size int64) error {
+	if size < MaxPacketSize {
+		return nil
+	}
+	return heaplimit.Check(2 * size)
+}
+
+// Verify checks an event that was streamed rather than buffered, given the number of bytes received and their CRC-32.
+func (e Event) Verify(received int, crc uint32, checksummed bool) error {
+	switch {
+	case int(e.Size) != received:
+		return e.sizeError(received)
+	case checksummed && crc != crcResidue:
+		return e.checksumError()
+	}
+	return nil
+}
+
+// ParseRotate returns the coordinates that a rotate event points to.
+func ParseRotate(e Event) (Coordinates, error) {
+	if len(e.Body) < 8 {
+		return Coordinates{}, ErrTruncated
+	}
+	return Coordinates{string(e.Body[8:]), le.Uint64(e.Body)}, nil
+}
+
+// IsGTID reports whether events of this type start a transaction.
+func IsGTID(eventType byte) bool {
+	return eventType == EventGTID || eventType == EventAnonymousGTID || eventType == EventTaggedGTID || eventType == EventMariaGTID
+}

@@ -1,0 +1,85 @@
+package binlog
+
+import (
+	"encoding/hex"
+	"strconv"
+)
+
+// Types that MariaDB alone has. UUID, INET6 and INET4 are BINARY to the log,
+// with the name of their type in information_schema alone.
+
+// mayBeMariaDBType reports whether the log may show a UUID, INET6 or INET4 as this column.
+func (c *Column) mayBeMariaDBType() bool {
+	return c.Type == TypeString && c.charset != nil && c.charset.binary && (c.meta == 16 || c.meta == 4)
+}
+
+// resolveMariaDBType makes the column one of the type that information_schema tells.
+func (c *Column) resolveMariaDBType(dataType string) {
+	switch dataType {
+	case "uuid", "inet6", "inet4":
+		c.mariaDBType = dataType
+	}
+}
+
+// appendMariaDBType prints the bytes of a UUID, INET6 or INET4.
+func appendMariaDBType(dst, b []byte, dataType string) []byte {
+	switch {
+	case dataType == "uuid" && len(b) == 16:
+		for i, n := range [...]int{4, 2, 2, 2, 6} {
+			if i > 0 {
+				dst = append(dst, '-')
+			}
+			dst, b = hex.AppendEncode(dst, b[:n]), b[n:]
+		}
+		return dst
+	case dataType == "inet6" && len(b) == 16:
+		return appendINET6(dst, b)
+	case dataType == "inet4" && len(b) == 4:
+		return appendINET4(dst, b)
+	}
+	return append(dst, b...)
+}
+
+func appendINET4(dst, b []byte) []byte {
+	for i, c := range b {
+		if i > 0 {
+			dst = append(dst, '.')
+		}
+		dst = strconv.AppendUint(dst, uint64(c), 10)
+	}
+	return dst
+}
+
+// appendINET6 leaves the first of the longest runs of zeros out, and prints the
+// end of an IPv4 address in another form (Inet6::to_string in plugin/type_inet/sql_type_inet.cc).
+func appendINET6(dst, b []byte) []byte {
+	word := func(i int) uint64 { return bigEndian(b[2*i : 2*i+2]) }
+	gap, length := 8, 0
+	for i := 0; i < 8; i++ {
+		n := 0
+		for i+n < 8 && word(i+n) == 0 {
+			n++
+		}
+		if n > length {
+			gap, length = i, n
+		}
+		i += n
+	}
+	for i := 0; i < 8; i++ {
+		switch {
+		case i == gap:
+			dst = append(dst, ':', ':')
+			i += length - 1
+			continue
+		case i == 6 && gap == 0 && (length == 6 || length == 5 && word(5) == 0xffff):
+			if length == 5 {
+				dst = append(dst, ':')
+			}
+			return appendINET4(dst, b[12:])
+		case i > 0 && i != gap+length:
+			dst = append(dst, ':')
+		}
+		dst = strconv.AppendUint(dst, word(i), 16)
+	}
+	return dst
+}

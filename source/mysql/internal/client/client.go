@@ -1,0 +1,174 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/client"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+const (
+	HeartbeatInterval = 3 * time.Second       // the server's sign of life when the log stands still
+	ReadTimeout       = 3 * HeartbeatInterval // a server without one for that long is gone
+	writeTimeout      = 24 * time.Hour        // net_write_timeout of our session: a slow Kafka must not cost the dump thread
+	ConnectTimeout    = 10 * time.Second
+)
+
+// Config describes how to reach a server.
+type Config struct {
+	URL      string
+	User     string                 // overrides the URL's user if not empty
+	Password func() (string, error) // called for each connection; may be nil
+	Name     string                 // of the connector
+	ServerID uint32                 // 0 derives one from Name and URL
+}
+
+// Client opens sessions on the servers of one URL. Its exported fields are not synchronized, so a goroutine
+// that changes them needs its own Clone.
+type Client struct {
+	// Server is the result of the last Refresh.
+	Server Server
+	// Pinned is the address on which the lease is held, or "". While it is set, every session uses it.
+	Pinned string
+
+	endpoint endpoint
+	password func() (string, error)
+	serverID uint32
+	log      *zap.Logger
+}
+
+// New validates cfg without connecting.
+func New(cfg Config, log *zap.Logger) (*Client, error) {
+	e, err := parseURL(cfg.URL)
+	if err != nil {
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to "+urlSyntax, nil, "the source URL %s", err)
+	}
+	e.user = cmp.Or(cfg.User, e.user)
+	return &Client{endpoint: e, password: cfg.Password, serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)), log: log}, nil
+}
+
+// Clone returns a copy whose Server and Pinned change independently of c's.
+func (c *Client) Clone() *Client {
+	clone := *c
+	return &clone
+}
+
+// Database returns the URL's database.
+func (c *Client) Database() string { return c.endpoint.database }
+
+// Addrs returns the URL's addresses.
+func (c *Client) Addrs() []string { return c.endpoint.addrs }
+
+// Refresh connects and updates c.Server from the new session.
+func (c *Client) Refresh(ctx context.Context) (*Session, error) {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.refresh(ctx); err != nil {
+		q.Disconnect()
+		return nil, err
+	}
+	return q, nil
+}
+
+// Connect logs in: while the lease is held at the address it was taken at, else at the first one that will do.
+func (c *Client) Connect(ctx context.Context) (*Session, error) {
+	if c.Pinned != "" {
+		return c.ConnectTo(ctx, c.Pinned)
+	}
+	var errs []error
+	for _, addr := range c.endpoint.addrs {
+		q, err := c.ConnectTo(ctx, addr)
+		if err == nil && len(c.endpoint.addrs) > 1 {
+			if err = q.requireWritable(ctx); err != nil {
+				q.Disconnect()
+				err = fmt.Errorf("connect to %s: %w", addr, err)
+			}
+		}
+		if err == nil {
+			return q, nil
+		}
+		errs = append(errs, err)
+	}
+	return nil, errors.Join(errs...)
+}
+
+func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
+	conn, err := c.dial(ctx, addr)
+	if err != nil {
+		return nil, Explain(fmt.Errorf("connect to %s: %w", addr, err))
+	}
+	q := &Session{Conn: conn, client: c, Addr: addr}
+	if err := q.configure(ctx); err != nil {
+		_ = q.Close()
+		return nil, fmt.Errorf("set up the session on %s: %w", addr, err)
+	}
+	return q, nil
+}
+
+func (c *Client) dial(ctx context.Context, addr string) (*client.Conn, error) {
+	tlsConfig, err := c.endpoint.ssl.config()
+	if err != nil {
+		return nil, fmt.Errorf("read the source's certificates: %w", err)
+	}
+	conn, err := c.dialWith(ctx, addr, tlsConfig)
+	if c.endpoint.ssl.mode == "PREFERRED" && lacksTLS(err) {
+		return c.dialWith(ctx, addr, nil)
+	}
+	return conn, err
+}
+
+// lacksTLS reports whether the server offers no TLS. The library has no error value for this.
+func lacksTLS(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "does not support TLS")
+}
+
+func (c *Client) dialWith(ctx context.Context, addr string, tlsConfig *tls.Config) (*client.Conn, error) {
+	password := c.endpoint.password
+	if c.password != nil {
+		rotated, err := c.password()
+		if err != nil {
+			return nil, fmt.Errorf("read the source password: %w", err)
+		}
+		if rotated != "" {
+			password = rotated
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	defer cancel()
+	var raw net.Conn
+	stop := func() bool { return true }
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		var err error
+		raw, err = (&net.Dialer{}).DialContext(ctx, network, address)
+		if err == nil { // the library's login knows no context
+			stop = context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
+		}
+		return raw, err
+	}
+	conn, err := client.ConnectWithDialer(ctx, "", addr, c.endpoint.user, password, "", dial, func(conn *client.Conn) error {
+		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // the library's own is one that MariaDB lacks
+			return err
+		}
+		if tlsConfig != nil {
+			tlsConfig.ServerName, _, _ = net.SplitHostPort(addr)
+			conn.SetTLSConfig(tlsConfig)
+		}
+		return nil
+	})
+	if !stop() && err == nil {
+		_ = conn.Close()
+		return nil, context.Cause(ctx)
+	}
+	return conn, err
+}

@@ -1,0 +1,108 @@
+package client
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+)
+
+// read_only is a number, and from MariaDB 12.0.1 on a word.
+func TestReadOnly(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]bool{"0": false, "OFF": false, "1": true, "ON": true, "NO_LOCK": true, "NO_LOCK_NO_ADMIN": true} {
+		if got := isReadOnly(value); got != want {
+			t.Errorf("%s: %t", value, got)
+		}
+	}
+}
+
+// MySQL 8.4 sends this error for a user with mysql_native_password, which it disables, and for some users that do not exist.
+func TestUnloadedAuthenticationPluginIsNotRetried(t *testing.T) {
+	t.Parallel()
+	err := Explain(mysql.NewError(1524, "Plugin 'mysql_native_password' is not loaded"))
+	if !fault.Is(err, fault.CodeAccessDenied) {
+		t.Errorf("got %v, want %s", err, fault.CodeAccessDenied)
+	}
+}
+
+func TestOldServerIsRefused(t *testing.T) {
+	t.Parallel()
+	for version, minimum := range map[string]string{
+		"5.6.51": "MySQL 8.0", "5.7.44-log": "MySQL 8.0", "8.0.33": "", "9.6.0": "",
+		"5.5.68-MariaDB": "MariaDB 10.5", "10.4.34-MariaDB-log": "MariaDB 10.5", "10.5.29-MariaDB": "", "10.11.13-MariaDB-log": "", "11.4.2-MariaDB": "",
+	} {
+		v := Server{version: version, MariaDB: strings.Contains(version, "MariaDB")}
+		err := v.requireSupported()
+		if minimum == "" && err != nil || minimum != "" && (!fault.Is(err, fault.CodeServerSetting) || !strings.Contains(err.Error(), "needs "+minimum)) {
+			t.Errorf("%s: %v", version, err)
+		}
+	}
+}
+
+// A way out is told in the words of who runs the server.
+func TestProviders(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, version, basedir string
+		set, log               string // parts of the words
+	}{
+		{"MySQL", "9.7.4", "/usr/", "SET PERSIST binlog_row_image = 'FULL'", "--log-bin"},
+		{"MariaDB", "11.8.9-MariaDB-log", "/usr", "SET GLOBAL binlog_row_image = 'FULL'; -- and binlog_row_image = FULL under [mysqld]", "--log-bin"},
+		{"RDS", "8.0.42", "/rdsdbbin/mysql-8.0.42.R1/", "DB parameter group", "backup retention period"},
+		{"RDS for MariaDB", "10.11.13-MariaDB-log", "/rdsdbbin/mariadb-10.11.13.R1/", "DB parameter group", "backup retention period"},
+		{"Aurora", "8.0.39", "/rdsdbbin/oscar-8.0.mysql_aurora.3.08.2/", "DB cluster parameter group", "DB cluster parameter group"},
+		{"Cloud SQL", "8.4.5-google", "/usr/", "--database-flags=binlog_row_image=FULL", "--enable-bin-log"},
+		{"Azure", "8.0.42-azure", "/usr/", "--name binlog_row_image --value FULL", "Flexible Server"},
+	} {
+		v := Server{Provider: detectProvider(c.version, c.basedir), MariaDB: strings.Contains(c.version, "MariaDB")}
+		if text := v.SetVariable("binlog_row_image", "FULL"); !strings.Contains(text, c.set) {
+			t.Errorf("%s: %s", c.name, text)
+		}
+		if text := v.enableBinlogFix(); !strings.Contains(text, c.log) {
+			t.Errorf("%s: %s", c.name, text)
+		}
+	}
+}
+
+// A value is written so that a comparison takes it for what it is.
+func TestLiterals(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name   string
+		column ResultColumn
+		value  string
+		want   string // empty: refused
+	}{
+		{"a number", ResultColumn{kind: binlog.TypeLongLong, charset: binaryCharset}, "18446744073709551615", "18446744073709551615"},
+		{"text", ResultColumn{kind: binlog.TypeVarString, charset: 45}, "it's\\ \x00ü", `'it\'s\\ \0ü'`},
+		{"bytes", ResultColumn{kind: binlog.TypeString, charset: binaryCharset}, "\x00\xff'", "x'00ff27'"},
+		{"JSON", ResultColumn{kind: binlog.TypeJSON, charset: binaryCharset}, `{"a": 1}`, `CAST('{"a": 1}' AS JSON)`},
+		{"a time", ResultColumn{kind: resultDatetime, charset: binaryCharset}, "0000-00-00 00:00:00", "'0000-00-00 00:00:00'"},
+		{"an ENUM", ResultColumn{kind: binlog.TypeString, charset: 45, flags: flagEnum}, "a", ""},
+		{"a FLOAT", ResultColumn{kind: binlog.TypeFloat, charset: binaryCharset}, "0.1", ""},
+		{"bits", ResultColumn{kind: binlog.TypeBit, charset: binaryCharset}, "\x01", ""},
+		{"long text", ResultColumn{kind: binlog.TypeBlob, charset: 45}, string(make([]byte, maxSortableBytes+1)), ""},
+	} {
+		got, err := c.column.Literal([]byte(c.value))
+		if got != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%s: %s, %v", c.name, got, err)
+		}
+	}
+}
+
+// MariaDB waits with a dump until an older one with its server id has ended, which may be the one that needs it.
+func TestDumpsBesideHaveTheirOwnServerIDs(t *testing.T) {
+	t.Parallel()
+	const ours = 7
+	if id := (DumpRequest{}).serverID(ours); id != ours {
+		t.Errorf("the stream has the id %d", id)
+	}
+	beside := DumpRequest{Auxiliary: true}
+	if a, b := beside.serverID(ours), beside.serverID(ours); a == b || a == ours || b == ours {
+		t.Errorf("ours is %d, and those beside have %d and %d", ours, a, b)
+	}
+}

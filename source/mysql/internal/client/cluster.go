@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Cluster describes a server's membership in a Galera cluster or a multi-primary Group Replication group.
+// Every node of those accepts writes and has its own GET_LOCK, so one node's lock is not enough for the lease.
+type Cluster struct {
+	MultiPrimary bool
+	GaleraUUID   string // wsrep_cluster_state_uuid; "" outside Galera
+	Size         int    // number of Galera nodes
+	SharedGTIDs  bool   // MariaDB Galera: replicated transactions have a GTID domain of their own
+	LocalDomain  string // gtid_domain_id
+}
+
+// ErrNotReady ends when the node rejoins.
+var ErrNotReady = errors.New("the Galera node is not receiving the cluster's transactions (wsrep_ready is OFF)")
+
+// Cluster returns errNotReady for a Galera node that is cut off from the others.
+func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
+	v, err := q.showGlobal(ctx, "VARIABLES", "wsrep_on", "wsrep_provider", "wsrep_gtid_mode", "wsrep_gtid_domain_id", "gtid_domain_id", "group_replication_single_primary_mode")
+	if err != nil || v["wsrep_on"] == "OFF" || v["wsrep_provider"] == "" || strings.EqualFold(v["wsrep_provider"], "none") {
+		return Cluster{MultiPrimary: v["group_replication_single_primary_mode"] == "OFF"}, err
+	}
+	status, err := q.showGlobal(ctx, "STATUS", "wsrep_ready", "wsrep_cluster_state_uuid", "wsrep_cluster_size")
+	if err == nil && status["wsrep_ready"] != "ON" {
+		err = ErrNotReady
+	}
+	size, _ := strconv.Atoi(status["wsrep_cluster_size"])
+	return Cluster{
+		MultiPrimary: true, GaleraUUID: status["wsrep_cluster_state_uuid"], Size: size, LocalDomain: v["gtid_domain_id"],
+		SharedGTIDs: v["wsrep_gtid_mode"] == "ON" && v["wsrep_gtid_domain_id"] != v["gtid_domain_id"],
+	}, err
+}
+
+// showGlobal returns those of the named VARIABLES or STATUS values that the server has.
+func (q *Session) showGlobal(ctx context.Context, kind string, names ...string) (map[string]string, error) {
+	r, err := q.Query(ctx, fmt.Sprintf("SHOW GLOBAL %s WHERE Variable_name IN ('%s')", kind, strings.Join(names, "', '")))
+	if err != nil {
+		return nil, fmt.Errorf("query the cluster state: %w", err)
+	}
+	values := make(map[string]string, len(names))
+	for i := range r.RowNumber() {
+		name, _ := r.GetString(i, 0)
+		values[strings.ToLower(name)], _ = r.GetString(i, 1)
+	}
+	return values, nil
+}

@@ -1,0 +1,130 @@
+package client
+
+import (
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"strings"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// explain turns the server's refusals into faults; everything else passes and is tried again.
+func Explain(err error) error {
+	switch ErrorCode(err) {
+	case 1045, 1044, 1698: // access denied
+		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
+	case 1524: // MySQL 8.4 also sends it for some users that do not exist
+		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)", err,
+			"the user does not exist, or its authentication plugin is disabled")
+	case 1130:
+		return fault.Config(fault.CodeAccessDenied, "check the host in OUTBOXD_SOURCE_URL; if it is right, create the user for the address that the message names", err, "no user of this server may connect from this host")
+	case 1129:
+		return fault.Config(fault.CodeAccessDenied, "run `mysqladmin flush-hosts` as an administrator", err, "the server has blocked this host (max_connect_errors)")
+	case 3118, 4151: // MySQL, MariaDB
+		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, unlock the account", err, "the account is locked")
+	case 1820, 1862:
+		return fault.Config(fault.CodeAccessDenied, "set a new password on the server and in OUTBOXD_SOURCE_PASSWORD", err, "the user's password has expired")
+	case 3159:
+		return fault.Config(fault.CodeAccessDenied, "set ssl-mode=REQUIRED in OUTBOXD_SOURCE_URL", err, "the server requires TLS")
+	case 1184:
+		return fault.Config(fault.CodeServerSetting, "grant this user what the statements in init_connect need, or correct them; the server's error log has the cause", err, "the server's init_connect failed")
+	case 1142, 1143, 1227:
+		return fault.Config(fault.CodeGrantMissing, "grant what the message names to the account outboxd logs in with", err, "a right is missing")
+	case 1049:
+		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", err, "the database does not exist")
+	}
+	var certificate *tls.CertificateVerificationError
+	switch {
+	case errors.As(err, &certificate):
+		return fault.Config(fault.CodeConfig, "give ssl-ca the certificate that signed the server's, and the URL a name that is in it; ssl-mode=VERIFY_CA does not compare the name, REQUIRED verifies nothing", err, "the server's certificate is not accepted")
+	case lacksTLS(err):
+		return fault.Config(fault.CodeConfig, "turn TLS on in the server; or ssl-mode=PREFERRED, which goes without it where there is none", err, "the server offers no TLS, and ssl-mode asks for it")
+	}
+	return err
+}
+
+// ErrorCode is the server's error number, or 0.
+func ErrorCode(err error) uint16 {
+	var my *mysql.MyError
+	if errors.As(err, &my) {
+		return my.Code
+	}
+	return 0
+}
+
+// retriedErrorFix returns the advice that check prints for an error that run waits out, or "".
+func RetriedErrorFix(err error) string {
+	switch ErrorCode(err) {
+	case 1040:
+		return "close unused connections to the server (SHOW PROCESSLIST), or raise max_connections"
+	case 1203, 1226:
+		return "close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names"
+	}
+	switch {
+	case errors.Is(err, ErrNotReady):
+		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
+	case errors.Is(err, errReadOnly):
+		return "add the primary to the hosts in OUTBOXD_SOURCE_URL, or wait for the failover to finish"
+	}
+	return ""
+}
+
+// ServerCause is the server's own error below a fault that says the same in general.
+func ServerCause(err error) error {
+	if f := fault.As(err); f != nil && f.Err != nil {
+		return f.Err
+	}
+	return err
+}
+
+// IsInvalidSQL reports whether the server says that a statement, or a value in it, is wrong.
+func IsInvalidSQL(err error) bool {
+	var my *mysql.MyError
+	if !errors.As(err, &my) || my.Code == 1146 {
+		return false
+	}
+	switch my.Code {
+	case 1111, 1267, 1292, 1366, 1411, 1525, 1582, 1583, 3141, 3143, 4038: // of the state HY000, or may be: functions, collations, values, JSON
+		return true
+	}
+	return strings.HasPrefix(my.State, "42") || strings.HasPrefix(my.State, "22")
+}
+
+// ParseErrorPacket reads an error packet: code, then a state behind '#', then the text.
+func ParseErrorPacket(b []byte) error {
+	if len(b) < 3 {
+		return binlog.ErrTruncated
+	}
+	text := b[3:]
+	if len(text) >= 6 && text[0] == '#' {
+		text = text[6:]
+	}
+	return mysql.NewError(binary.LittleEndian.Uint16(b[1:]), string(text))
+}
+
+// IsTruncatedBinlog reports whether the server says that a file ends inside an event. The error's number says only that the log can't be read.
+func IsTruncatedBinlog(err error) bool {
+	return ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG && strings.Contains(err.Error(), "truncated in the middle of event")
+}
+
+func SchemaUnknownError(t sqltext.TableName, why string) error {
+	return fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
+		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s", t, why)
+}
+
+// IsMissingTable reports whether err says that a table or its database does not exist.
+func IsMissingTable(err error) bool {
+	code := ErrorCode(err)
+	return code == mysql.ER_NO_SUCH_TABLE || code == mysql.ER_BAD_DB_ERROR
+}
+
+// IsSelectDenied reports whether err says that the user may not read a table or column.
+func IsSelectDenied(err error) bool {
+	code := ErrorCode(err)
+	return code == mysql.ER_TABLEACCESS_DENIED_ERROR || code == mysql.ER_COLUMNACCESS_DENIED_ERROR
+}

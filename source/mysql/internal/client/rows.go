@@ -1,0 +1,156 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Types and flags of a result's column that the log does not have, or has otherwise (include/field_types.h, include/mysql_com.h).
+const (
+	resultTimestamp = 7
+	resultTime      = 11
+	resultDatetime  = 12
+	flagEnum        = 256
+	flagSet         = 2048
+	binaryCharset   = 63
+)
+
+// ResultColumn is what a result says of a column.
+type ResultColumn struct {
+	charset uint16
+	kind    byte
+	flags   uint16
+}
+
+// QueryRows runs a query and gives each row as it comes, in the text protocol:
+// nil is NULL. The library makes numbers of what is text, which loses digits. A row's bytes are
+// good until take returns. When take fails, the rest is read and thrown away, so
+// that the session stays usable; the error is take's.
+func (q *Session) QueryRows(ctx context.Context, query string, handle func(columns []ResultColumn, row [][]byte) error) error {
+	stop := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) })
+	err := q.readRows(query, handle)
+	if !stop() && err != nil {
+		return context.Cause(ctx)
+	}
+	_ = q.SetDeadline(time.Time{})
+	return err
+}
+
+func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) error) error {
+	b := make([]byte, 4, len(query)+8)
+	b = append(b, mysql.COM_QUERY)
+	if strings.Contains(q.CapabilityString(), "CLIENT_QUERY_ATTRIBUTES") {
+		b = append(b, 0, 1) // none, in one set
+	}
+	q.ResetSequence()
+	if err := q.WritePacket(append(b, query...)); err != nil {
+		return fmt.Errorf("send a query: %w", err)
+	}
+	columns, buf, err := q.readColumns()
+	if err != nil {
+		return err
+	}
+	row := make([][]byte, len(columns))
+	var failed error
+	for {
+		if buf, err = q.ReadPacketReuseMem(buf[:0]); err != nil {
+			return fmt.Errorf("read a row: %w", err)
+		}
+		switch {
+		case len(buf) == 0:
+			return binlog.ErrTruncated
+		case buf[0] == 0xff:
+			return q.HandleErrorPacket(buf)
+		case buf[0] == 0xfe && len(buf) < binlog.MaxPacketSize:
+			return failed
+		case failed != nil:
+			continue
+		}
+		c := binlog.Reader{Data: buf}
+		for i := range row {
+			row[i] = c.NullableString()
+		}
+		if c.Truncated || len(c.Data) > 0 {
+			return binlog.ErrTruncated
+		}
+		failed = handle(columns, row)
+	}
+}
+
+// readColumns reads what comes before the rows. buf may be used again.
+func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) {
+	if buf, err = q.ReadPacket(); err != nil {
+		return nil, nil, fmt.Errorf("read the head of a result: %w", err)
+	}
+	switch {
+	case len(buf) == 0:
+		return nil, nil, binlog.ErrTruncated
+	case buf[0] == 0xff:
+		return nil, nil, q.HandleErrorPacket(buf)
+	case buf[0] == 0:
+		return nil, nil, errors.New("read the head of a result: there is none")
+	}
+	c := binlog.Reader{Data: buf}
+	columns = make([]ResultColumn, c.LengthEncoded())
+	for i := range columns {
+		if buf, err = q.ReadPacketReuseMem(buf[:0]); err != nil {
+			return nil, nil, fmt.Errorf("read the head of a result: %w", err)
+		}
+		c := binlog.Reader{Data: buf}
+		for range 6 { // catalog, schema, table and column, with their aliases
+			c.NullableString()
+		}
+		c.LengthEncoded() // how much follows
+		columns[i].charset = uint16(c.Uint(2))
+		c.Skip(4)
+		columns[i].kind, columns[i].flags = byte(c.Uint(1)), uint16(c.Uint(2))
+		if c.Truncated {
+			return nil, nil, binlog.ErrTruncated
+		}
+	}
+	if !strings.Contains(q.CapabilityString(), "CLIENT_DEPRECATE_EOF") {
+		buf, err = q.ReadPacketReuseMem(buf[:0])
+	}
+	return columns, buf, err
+}
+
+// literal writes a value of a result for a comparison with the expression it came from, so
+// that nothing is rounded on the way: a number compared with a string is taken as a double.
+func (c ResultColumn) Literal(v []byte) (string, error) {
+	switch c.kind {
+	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear, binlog.TypeNewDecimal, 0, binlog.TypeDouble:
+		return string(v), nil
+	case binlog.TypeJSON:
+		return "CAST(" + sqltext.QuoteString(v) + " AS JSON)", nil
+	case binlog.TypeDate, resultDatetime, resultTimestamp, resultTime:
+		return sqltext.QuoteString(v), nil
+	case binlog.TypeVarchar, binlog.TypeVarString, binlog.TypeString, binlog.TypeTinyBlob, binlog.TypeMediumBlob, binlog.TypeLongBlob, binlog.TypeBlob:
+		switch {
+		case c.flags&(flagEnum|flagSet) != 0:
+			return "", errors.New("it is an ENUM or SET, which is ordered by its number and compared by its label: add 0 to it")
+		case len(v) > maxSortableBytes:
+			return "", fmt.Errorf("a value is longer than the %d bytes that the server surely sorts by", maxSortableBytes)
+		case c.charset == binaryCharset:
+			return fmt.Sprintf("x'%x'", v), nil
+		}
+		return sqltext.QuoteString(v), nil
+	case binlog.TypeFloat:
+		return "", errors.New("it is a FLOAT, whose text is not its value: cast it to DECIMAL")
+	}
+	return "", fmt.Errorf("values of its type (%d) can't be written for a comparison", c.kind)
+}
+
+// sortLength is max_sort_length of a snapshot's session: a sort looks at no more bytes of a
+// string's weights, which are at most eight times the string.
+const (
+	MaxSortLength    = 8 << 10
+	maxSortableBytes = MaxSortLength / 8
+)

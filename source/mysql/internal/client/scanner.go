@@ -1,0 +1,193 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+)
+
+// Scanner reads a stretch of the log beside the stream. Of most events only the header is looked at.
+type Scanner struct {
+	At, End     binlog.Coordinates // how far it is read, and where to stop
+	checksummed bool
+	Wants       func(kind byte) bool // events to be read
+	// OnEvent gets those, and from where each begins. Of one that is longer than a packet (16 MiB) it gets the first.
+	OnEvent func(e binlog.Event, from binlog.Coordinates) error
+	OnRead  func()                      // called as bytes come
+	OnSlow  func(at binlog.Coordinates) // called once when it takes long
+	body    []byte
+}
+
+// Scan runs x on a new connection.
+func (c *Client) Scan(ctx context.Context, x *Scanner) error {
+	q, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = q.Close() }()
+	return q.Scan(ctx, x)
+}
+
+// Scan runs x from x.At to x.End. Afterwards the session can only be closed.
+func (q *Session) Scan(ctx context.Context, x *Scanner) (err error) {
+	if x.At.Offset > math.MaxUint32 { // the dump command has a 32-bit offset
+		x.At.Offset = binlog.FirstOffset
+	}
+	if x.checksummed, err = q.startDump(ctx, DumpRequest{File: x.At.File, Offset: x.At.Offset, Auxiliary: true}); err != nil {
+		return fmt.Errorf("read the binlog from %s: %w", x.At, err)
+	}
+	conn := q.NetConn()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+	if err = x.Read(ctx, conn); !IsTruncatedBinlog(err) {
+		return err
+	}
+	x.At = binlog.FileStart(binlog.NextFile(x.At.File))
+	return q.client.Scan(ctx, x)
+}
+
+func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
+	started, reported, continues := time.Now(), false, false
+	r := bufio.NewReaderSize(readerFunc(func(b []byte) (int, error) { // each read has its own deadline
+		if x.OnRead != nil {
+			x.OnRead()
+		}
+		if x.OnSlow != nil && !reported && time.Since(started) > 10*time.Second {
+			reported = true
+			x.OnSlow(x.At)
+		}
+		if err := conn.SetReadDeadline(time.Now().Add(ReadTimeout)); err != nil {
+			return 0, err
+		}
+		if ctx.Err() != nil { // it ended before: the deadline that ended it is undone
+			return 0, context.Cause(ctx)
+		}
+		return conn.Read(b)
+	}), 256<<10)
+	for x.At.Before(x.End) {
+		head, err := r.Peek(4)
+		length := 0
+		if err == nil {
+			length = int(binlog.Uint24(head))
+			_, _ = r.Discard(4)
+			var ended bool
+			if ended, err = x.readPacket(r, length, continues); ended {
+				return err
+			}
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("read the log, at %s: %w", x.At, err)
+		}
+		continues = length == binlog.MaxPacketSize
+	}
+	return nil
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// readPacket takes one packet of that length.
+func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended bool, err error) {
+	if continues || length == 0 {
+		_, err := r.Discard(length)
+		return false, err
+	}
+	b, err := r.Peek(min(length, 1+binlog.HeaderSize))
+	if err != nil {
+		return false, err
+	}
+	switch {
+	case b[0] == 0xfe:
+		return true, nil
+	case b[0] != 0:
+		text := make([]byte, length)
+		if _, err := io.ReadFull(r, text); err != nil {
+			return false, err
+		}
+		return true, fmt.Errorf("read the log, at %s: %w", x.At, ParseErrorPacket(text))
+	case len(b) < 1+binlog.HeaderSize:
+		return false, binlog.ErrTruncated
+	}
+	e := binlog.ParseHeader(b[1:])
+	if e.Type != binlog.EventRotate && e.Type != binlog.EventFormatDescription && !x.Wants(e.Type) {
+		x.At.Offset = binlog.NextOffset(x.At.Offset, e)
+		_, err := r.Discard(length)
+		return false, err
+	}
+	x.body = append(x.body[:0], make([]byte, length)...)
+	if _, err := io.ReadFull(r, x.body); err != nil {
+		return false, err
+	}
+	if length == binlog.MaxPacketSize {
+		e.Body = x.body[1+binlog.HeaderSize:]
+		err = x.Handle(e)
+		return err != nil, err
+	}
+	if e, err = binlog.ParseEvent(x.body[1:], x.checksummed); err == nil {
+		err = x.Handle(e)
+	}
+	return err != nil, err
+}
+
+func (x *Scanner) Handle(e binlog.Event) (err error) {
+	switch e.Type {
+	case binlog.EventRotate:
+		to, err := binlog.ParseRotate(e)
+		if err == nil && (to.File != x.At.File || e.Flags&binlog.FlagArtificial == 0) {
+			x.At = to
+		}
+		return err
+	case binlog.EventFormatDescription:
+		if x.checksummed, err = binlog.ParseChecksumFlag(e.Body); err != nil || !x.Wants(e.Type) {
+			return err
+		}
+	}
+	from := x.At
+	x.At.Offset = binlog.NextOffset(x.At.Offset, e)
+	return x.OnEvent(e, from)
+}
+
+// ScanFile passes handle the events of the given types from start to the end of its file, or until handle returns ErrStopScan.
+func (c *Client) ScanFile(ctx context.Context, start binlog.Coordinates, handle func(binlog.Event, binlog.Coordinates) error, types ...byte) error {
+	_, err := c.scanRange(ctx, start, binlog.FileStart(binlog.NextFile(start.File)), handle, types...)
+	return err
+}
+
+// scanRange is ScanFile up to end. It returns the coordinates it reached.
+func (c *Client) scanRange(ctx context.Context, start, end binlog.Coordinates, handle func(binlog.Event, binlog.Coordinates) error, types ...byte) (binlog.Coordinates, error) {
+	x := &Scanner{At: start, End: end, OnEvent: handle, Wants: func(t byte) bool { return slices.Contains(types, t) }}
+	if err := c.Scan(ctx, x); !errors.Is(err, ErrStopScan) {
+		return x.At, err
+	}
+	return x.At, nil
+}
+
+var ErrStopScan = errors.New("enough was read")
+
+// TransactionEnd returns the offset after the transaction that begins at start. onRead may be nil.
+func (c *Client) TransactionEnd(ctx context.Context, start binlog.Coordinates, onRead func()) (uint64, error) {
+	end := start.Offset
+	x := &Scanner{At: start, End: binlog.Coordinates{File: binlog.NextFile(start.File)}, OnRead: onRead, Wants: func(byte) bool { return true }}
+	x.OnEvent = func(e binlog.Event, _ binlog.Coordinates) error {
+		if binlog.IsGTID(e.Type) && end > start.Offset {
+			return ErrStopScan
+		}
+		end = max(end, x.At.Offset)
+		return nil
+	}
+	if err := c.Scan(ctx, x); err != nil && !errors.Is(err, ErrStopScan) {
+		return 0, err
+	}
+	return end, nil
+}

@@ -1,0 +1,268 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Server is what we need to know of the server we are connected to.
+type Server struct {
+	account         string // we are logged in as, user@host
+	MariaDB         bool
+	version         string
+	UUID            string // MySQL only
+	ID              string // server_id
+	Identity        string // tells the server from another at the same address
+	ReadOnly        bool   // it takes no writes but those of its primary …
+	SkipsReplicated bool   // … which its log leaves out
+	GTIDMode        bool   // GTIDs are on
+	RowMetadata     string // binlog_row_metadata
+	RowImage        string // binlog_row_image
+	Provider        Provider
+	Cluster         Cluster
+	FoldsNames      bool              // names are kept in lower case
+	Collations      map[uint64]string // character set of each
+}
+
+// ask reads the server's settings and refuses one that can't serve.
+func (q *Session) queryServer(ctx context.Context) (Server, error) {
+	r, err := q.Query(ctx, "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, @@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir")
+	if err != nil {
+		return Server{}, fmt.Errorf("ask the server's settings: %w", err)
+	}
+	text := func(i int) string { v, _ := r.GetString(0, i); return v }
+	v := Server{version: text(0), account: text(5), ID: text(6), MariaDB: strings.Contains(text(0), "MariaDB")}
+	v.FoldsNames, v.RowImage, v.Provider = text(4) != "0", text(3), detectProvider(text(0), text(7))
+	if err := v.requireSupported(); err != nil {
+		return v, err
+	}
+	if v.Cluster, err = q.Cluster(ctx); err != nil {
+		return v, err
+	}
+	if text(1) != "1" {
+		return v, fault.Config(fault.CodeServerSetting, v.enableBinlogFix(), nil, "the binary log is off (log_bin)")
+	}
+	if format := text(2); format != "ROW" {
+		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
+			"binlog_format is %q, rows are logged only with \"ROW\"; applications must reconnect after it is changed", format)
+	}
+	if !v.LogsFullRows() {
+		q.client.log.Warn("binlog_row_image is not FULL: a column an INSERT does not name may be absent from the log", zap.String("binlog_row_image", v.RowImage),
+			zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
+	}
+	if v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata"); err != nil && ErrorCode(err) != 1193 {
+		return v, fmt.Errorf("ask the server's settings: %w", err)
+	}
+	if err := v.Identify(ctx, q); err != nil {
+		return v, err
+	}
+	if v.GTIDMode = v.MariaDB; !v.MariaDB {
+		mode, err := q.QueryValue(ctx, "SELECT @@gtid_mode")
+		if err != nil {
+			return v, fmt.Errorf("ask the server's settings: %w", err)
+		}
+		v.UUID, v.GTIDMode = v.Identity, mode == "ON"
+	}
+	v.Collations, err = v.queryCollations(ctx, q)
+	return v, err
+}
+
+// LogsFullRows reports whether an inserted row is logged with all its columns. FULL_NODUP saves on updates alone.
+func (v *Server) LogsFullRows() bool { return v.RowImage == "FULL" || v.RowImage == "FULL_NODUP" }
+
+// BinlogName returns a table's name as the binlog spells it.
+func (v *Server) BinlogName(t sqltext.TableName) sqltext.TableName { return t.Fold(v.FoldsNames) }
+
+// identify asks which server this is, and what it is among those that follow one another.
+func (v *Server) Identify(ctx context.Context, q *Session) error {
+	r, err := q.Query(ctx, "SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates")
+	if err != nil {
+		return fmt.Errorf("ask the server's identity: %w", err)
+	}
+	text := func(i int) string { v, _ := r.GetString(0, i); return v }
+	v.Identity, v.ReadOnly, v.SkipsReplicated = text(0), isReadOnly(text(1)), false
+	if text(2) != "1" {
+		v.SkipsReplicated, err = v.isReplica(ctx, q)
+	}
+	return err
+}
+
+func (v *Server) identitySQL() string {
+	if v.MariaDB {
+		return "CONCAT_WS(' ', @@server_id, @@hostname, @@port, @@datadir)"
+	}
+	return "@@server_uuid"
+}
+
+// requireSame fails if q is connected to another server, where positions validated on this one may mean something else.
+func (v *Server) RequireSame(ctx context.Context, q *Session) error {
+	identity, err := q.QueryIdentity(ctx)
+	if err == nil && identity != v.Identity {
+		err = fmt.Errorf("connections to %s reach different servers (%s, then %s); if it is a load balancer, list the servers in OUTBOXD_SOURCE_URL instead", q.Addr, v.Identity, identity)
+	}
+	return err
+}
+
+// isReplica reports whether the server is a replica.
+func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
+	query := "SHOW REPLICA STATUS"
+	if v.MariaDB { // which wants one more right for that
+		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
+	}
+	r, err := q.Query(ctx, query)
+	if ErrorCode(err) == 1064 { // MySQL before 8.0.22
+		r, err = q.Query(ctx, "SHOW SLAVE STATUS")
+	}
+	if err != nil {
+		return false, v.privilegeError(fmt.Errorf("ask whether the server is a replica: %w", err), v.monitorPrivilege())
+	}
+	return r.RowNumber() > 0, nil
+}
+
+// RequireLogging refuses a server that writes only what its log leaves out.
+func (v *Server) RequireLogging() error {
+	if !v.ReadOnly || !v.SkipsReplicated {
+		return nil
+	}
+	return fault.Config(fault.CodeServerSetting, "name the primary in OUTBOXD_SOURCE_URL; or turn on "+v.LogUpdatesVariable()+" in this server's configuration, and restart it", nil,
+		"the server is a replica, and what it applies is not in its log (%s is off)", v.LogUpdatesVariable())
+}
+
+func (v *Server) LogUpdatesVariable() string {
+	if v.MariaDB {
+		return "log_slave_updates"
+	}
+	return "log_replica_updates"
+}
+
+// queryCollations reads which character set each collation number stands for.
+func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]string, error) {
+	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
+	if err != nil { // MySQL, and MariaDB before 10.10, have the numbers elsewhere
+		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID IS NOT NULL")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the collations: %w", err)
+	}
+	m := make(map[uint64]string, r.RowNumber())
+	for i := range r.RowNumber() {
+		text, _ := r.GetString(i, 0)
+		name, _ := r.GetString(i, 1)
+		id, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			continue
+		}
+		m[id] = name
+	}
+	return m, nil
+}
+
+// requireSupported refuses a server that is too old. MariaDB 10.5 is the first with binlog_row_metadata,
+// the BINLOG MONITOR privilege, and prepared XA transactions in the binlog.
+func (v *Server) requireSupported() error {
+	var major, minor int
+	n, _ := fmt.Sscanf(v.version, "%d.%d", &major, &minor)
+	switch {
+	case n < 2: // a vendor's own format
+		return nil
+	case v.MariaDB && (major < 10 || major == 10 && minor < 5):
+		return fault.Config(fault.CodeServerSetting, "upgrade the server to MariaDB 10.11 or later", nil,
+			"the server is MariaDB %d.%d; outboxd needs MariaDB 10.5 or later, and is tested with 10.11 or later", major, minor)
+	case !v.MariaDB && major < 8:
+		return fault.Config(fault.CodeServerSetting, "upgrade the server to MySQL 8.0 or later", nil,
+			"the server is MySQL %s; outboxd needs MySQL 8.0 or later", v.version)
+	}
+	return nil
+}
+
+// requireConnections refuses a per-user connection limit that one instance alone would exceed.
+func (v *Server) requireConnections(ctx context.Context, q *Session) error {
+	text, err := q.QueryValue(ctx, "SELECT @@max_user_connections")
+	if err != nil {
+		return fmt.Errorf("query the user's connection limit: %w", err)
+	}
+	need := 2 // the lease and the binlog
+	if v.MariaDB || v.RowMetadata != "FULL" {
+		need++ // to validate the position or look up columns
+	}
+	if limit, _ := strconv.Atoi(text); limit > 0 && limit < need {
+		return fault.Config(fault.CodeServerSetting, fmt.Sprintf("ALTER USER %s WITH MAX_USER_CONNECTIONS 20", v.QuotedAccount()), nil,
+			"max_user_connections is %d for this user; outboxd needs at least %d, and more for snapshots and standbys", limit, need)
+	}
+	return nil
+}
+
+// quotedAccount is the account as GRANT takes it.
+func (v *Server) QuotedAccount() string {
+	user, host := v.account, "%"
+	if i := strings.LastIndexByte(v.account, '@'); i >= 0 {
+		user, host = v.account[:i], v.account[i+1:]
+	}
+	q := func(s string) string {
+		if strings.Contains(s, `\`) { // in a string its meaning depends on sql_mode
+			return sqltext.QuoteName(s)
+		}
+		return "'" + strings.ReplaceAll(s, "'", "''") + "'"
+	}
+	return q(user) + "@" + q(host)
+}
+
+func (v *Server) monitorPrivilege() string {
+	if v.MariaDB {
+		return "BINLOG MONITOR"
+	}
+	return "REPLICATION CLIENT"
+}
+
+func (v *Server) privilegeError(err error, privilege string) error {
+	if code := ErrorCode(err); code == 1227 || code == 1045 || code == 1142 {
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount()), ServerCause(err), "the account lacks %s", privilege)
+	}
+	return err
+}
+
+// SourceTable is the table's shape as the log shows it.
+func (v *Server) SourceTable(t sqltext.TableName, columns []binlog.ColumnDefinition) *source.Table {
+	table := &source.Table{Schema: t.Schema, Name: t.Name}
+	for _, c := range columns {
+		table.Columns = append(table.Columns, c.SourceColumn(v.MariaDB))
+	}
+	return table
+}
+
+func (q *Session) refresh(ctx context.Context) error {
+	v, err := q.queryServer(ctx)
+	if err == nil {
+		q.client.Server = v
+	}
+	return err
+}
+
+// CheckServer updates the client's Server and verifies that outboxd can stream from it.
+func (q *Session) CheckServer(ctx context.Context) error {
+	if err := q.refresh(ctx); err != nil {
+		return err
+	}
+	v := &q.client.Server
+	if v.ID == strconv.FormatUint(uint64(q.client.serverID), 10) {
+		return fault.Config(fault.CodeServerID, "set OUTBOXD_MYSQL_SERVER_ID to a number that no server or replica uses", nil, "the server's server_id, %s, is the same as outboxd's", v.ID)
+	}
+	if err := v.requireConnections(ctx, q); err != nil {
+		return err
+	}
+	return v.RequireLogging()
+}
+
+// QueryIdentity returns the Server.Identity of the server that q has reached.
+func (q *Session) QueryIdentity(ctx context.Context) (string, error) {
+	return q.QueryValue(ctx, "SELECT "+q.client.Server.identitySQL())
+}

@@ -1,0 +1,128 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/client"
+	"github.com/go-mysql-org/go-mysql/mysql"
+)
+
+// Session is a connection for SQL. One goroutine uses it.
+type Session struct {
+	*client.Conn
+	client *Client
+	Addr   string // where it is connected to
+}
+
+// sessionSettings override the global variables and init_connect in every session. Only MariaDB executes
+// a /*M! comment, and only MySQL one with a version from 50700 to 99999.
+var sessionSettings = "SET " + strings.Join([]string{
+	// Results have the same text as binlog rows, and our literals mean what they say.
+	"NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+	"sql_mode = 0", // '' would be NULL under EMPTY_STRING_IS_NULL
+	"time_zone = '+00:00'",
+	"timestamp = DEFAULT",
+	"sql_auto_is_null = 0",
+	"lc_messages = 'en_US'", // some errors differ only in their text
+
+	// An idle session holds no metadata lock. DDL would wait for it, and the application's inserts for the DDL.
+	"autocommit = 1",
+	"completion_type = 'NO_CHAIN'",
+
+	// Results are complete, however long they take.
+	"sql_select_limit = 18446744073709551615",
+	"max_join_size = 18446744073709551615",
+	"sql_big_selects = 1",
+	"wait_timeout = 28800",
+	fmt.Sprintf("net_write_timeout = %d", int(writeTimeout.Seconds())),
+}, ", ") +
+	" /*!50708 , max_execution_time = 0 */" +
+	" /*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */" +
+	" /*!80030 , show_gipk_in_create_table_and_information_schema = ON */" + // binlog rows include a generated primary key
+	" /*M! , skip_replication = 0 */" // or the server omits marked transactions from our dump
+
+// configure makes a new session independent of the server's defaults.
+func (q *Session) configure(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	defer cancel()
+	_, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+	if err == nil && q.IsInTransaction() { // init_connect opened one, perhaps for an audit row
+		_, err = q.Query(ctx, "COMMIT AND NO CHAIN NO RELEASE")
+	}
+	if err == nil {
+		_, err = q.Query(ctx, sessionSettings)
+	}
+	return err
+}
+
+// Query runs one statement; it ends with ctx.
+func (q *Session) Query(ctx context.Context, statement string, args ...any) (*mysql.Result, error) {
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = q.SetDeadline(deadline)
+	}
+	stop := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) })
+	r, err := q.Execute(statement, args...)
+	if !stop() && err != nil {
+		return nil, context.Cause(ctx)
+	}
+	_ = q.SetDeadline(time.Time{})
+	if err != nil {
+		return nil, Explain(err)
+	}
+	return r, nil
+}
+
+// QueryValue gives the first column of the first row; "" when there is none or NULL.
+func (q *Session) QueryValue(ctx context.Context, statement string, args ...any) (string, error) {
+	r, err := q.Query(ctx, statement, args...)
+	if err != nil {
+		return "", err
+	}
+	if r.RowNumber() == 0 {
+		return "", nil
+	}
+	return r.GetString(0, 0)
+}
+
+func (q *Session) Disconnect() {
+	if q.Quit() != nil { // it leaves a connection open that it can't write to
+		_ = q.Close()
+	}
+}
+
+// requireWritable passes a replica of a list of hosts over: two instances with leases on two servers would both be active.
+func (q *Session) requireWritable(ctx context.Context) error {
+	readOnly, err := q.IsReadOnly(ctx)
+	if err == nil && readOnly {
+		err = errReadOnly
+	}
+	if err == nil {
+		_, err = q.Cluster(ctx)
+	}
+	return err
+}
+
+func (q *Session) IsReadOnly(ctx context.Context) (bool, error) {
+	v, err := q.QueryValue(ctx, "SELECT @@global.read_only")
+	if err != nil {
+		return false, fmt.Errorf("ask whether the server takes writes: %w", err)
+	}
+	return isReadOnly(v), nil
+}
+
+// isReadOnly reads @@read_only: 0 or 1, and from MariaDB 12.0.1 on OFF, ON or a stricter form of ON.
+func isReadOnly(value string) bool { return value != "0" && value != "OFF" }
+
+// errReadOnly passes when somebody promotes the server.
+var errReadOnly = errors.New("the server is read_only, and one of several hosts that takes writes is looked for")
+
+// NetConn returns the underlying connection, for reading without the library.
+func (q *Session) NetConn() net.Conn { return q.Conn.Conn.Conn }
+
+// Server returns the Server of the client that opened the session.
+func (q *Session) Server() *Server { return &q.client.Server }

@@ -1,0 +1,66 @@
+package position
+
+import (
+	"fmt"
+	"net/url"
+	"strconv"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+)
+
+// Galera is the part of a position that other nodes of a MariaDB Galera cluster can validate.
+// It is zero on any other server.
+//
+// Nodes may give the same GTID to different transactions. But all nodes commit replicated transactions in
+// one order, and log a transaction's cluster-wide sequence number as its XID.
+type Galera struct {
+	cluster string // wsrep_cluster_state_uuid
+	node    string // hash of the identity of the node that was read
+	addr    string // address of that node in the source URL
+	commit  galeraCommit
+}
+
+// galeraCommit is the last transaction with an XID event at or before a position; zero if unknown.
+type galeraCommit struct {
+	gtid mysql.MariadbGTID
+	xid  uint64
+}
+
+// RecordCommit records a transaction that has ended. DDL and MyISAM writes have no XID.
+func (g *Galera) RecordCommit(gtid mysql.MariadbGTID, xid uint64) {
+	if g.cluster != "" && xid != 0 {
+		g.commit = galeraCommit{gtid, xid}
+	}
+}
+
+// encode returns the text to append to a position. Earlier releases ignore these fields.
+func (g Galera) encode() string {
+	if g.cluster == "" {
+		return ""
+	}
+	text := fmt.Sprintf("&galera=%s&node=%s&addr=%s", url.QueryEscape(g.cluster), url.QueryEscape(g.node), url.QueryEscape(g.addr))
+	if c := g.commit; c.xid != 0 {
+		text += fmt.Sprintf("&xid=%d&xidgtid=%d-%d-%d", c.xid, c.gtid.DomainID, c.gtid.ServerID, c.gtid.SequenceNumber)
+	}
+	return text
+}
+
+func parseGalera(q url.Values) (Galera, error) {
+	g := Galera{cluster: q.Get("galera"), node: q.Get("node"), addr: q.Get("addr")}
+	if !q.Has("xid") {
+		return g, nil
+	}
+	xid, err := strconv.ParseUint(q.Get("xid"), 10, 64)
+	if err != nil {
+		return g, fmt.Errorf("xid: %w", err)
+	}
+	gtid, err := mysql.ParseMariadbGTID(q.Get("xidgtid"))
+	if err != nil {
+		return g, fmt.Errorf("xidgtid: %w", err)
+	}
+	g.RecordCommit(*gtid, xid)
+	return g, nil
+}
+
+// ForgetCommit clears the last commit, for a position that may precede it.
+func (g *Galera) ForgetCommit() { g.commit = galeraCommit{} }

@@ -1,0 +1,132 @@
+package position
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// NoTables is Position.Tables when all of a position's tables were removed. An empty list would mean any tables.
+const NoTables = "-"
+
+// HasTable reports whether the position lists a table, given as by TableSet.EncodedName.
+func (p Position) HasTable(name string) bool {
+	return slices.Contains(strings.Split(p.Tables, ","), name)
+}
+
+// ForAnyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
+func (p Position) ForAnyTables() Position {
+	p.Tables = ""
+	return p
+}
+
+// WithTablesOf returns p with the tables and aliases of other added.
+func (p Position) WithTablesOf(other Position) Position {
+	for name := range strings.SplitSeq(other.Tables, ",") {
+		if name != NoTables && !p.HasTable(name) {
+			p.Tables += "," + name
+		}
+	}
+	p.Renamed = EncodeAliases(append(p.Aliases(), other.Aliases()...))
+	return p
+}
+
+func (p Position) withoutTables(remove func(name string) bool) Position {
+	p.Tables = cmp.Or(strings.Join(slices.DeleteFunc(strings.Split(p.Tables, ","), remove), ","), NoTables)
+	return p
+}
+
+// TableSet is a list of configured tables. It compares them with the tables that a position lists.
+type TableSet struct {
+	Names  []sqltext.TableName
+	Server *client.Server // decides whether names are folded to lower case
+}
+
+// EncodedName returns a table's name as it appears in Position.Tables.
+func (s TableSet) EncodedName(t sqltext.TableName) string {
+	t = s.Server.BinlogName(t)
+	return url.QueryEscape(t.Schema) + "." + url.QueryEscape(t.Name)
+}
+
+// Encode returns the set as Position.Tables.
+func (s TableSet) Encode() string {
+	all := make([]string, len(s.Names))
+	for i, t := range s.Names {
+		all[i] = s.EncodedName(t)
+	}
+	return strings.Join(all, ",")
+}
+
+func (s TableSet) contains(name string) bool { return Position{Tables: s.Encode()}.HasTable(name) }
+
+// Partition returns the tables that at lists, and the others.
+func (s TableSet) Partition(at Position) (listed, unlisted []sqltext.TableName) {
+	for _, t := range s.Names {
+		if at.HasTable(s.EncodedName(t)) {
+			listed = append(listed, t)
+		} else {
+			unlisted = append(unlisted, t)
+		}
+	}
+	return listed, unlisted
+}
+
+// Prune returns at without the tables that are no longer configured, and their encoded names.
+// A position without a table list applies to all configured tables.
+func (s TableSet) Prune(at Position) (pruned Position, removed []string) {
+	if at.Tables == "" {
+		at.Tables = s.Encode()
+	}
+	for name := range strings.SplitSeq(at.Tables, ",") {
+		if name != NoTables && !s.contains(name) {
+			removed = append(removed, name)
+		}
+	}
+	return at.withoutTables(func(name string) bool { return slices.Contains(removed, name) }), removed
+}
+
+// Diff returns the tables that were added to and removed from the configuration since at, as the binlog spells them.
+func (s TableSet) Diff(at Position) (added, removed []sqltext.TableName) {
+	at, names := s.Prune(at)
+	for _, name := range names {
+		removed = append(removed, decodeName(name))
+	}
+	_, added = s.Partition(at)
+	for i, t := range added {
+		added[i] = s.Server.BinlogName(t)
+	}
+	return added, removed
+}
+
+// Adopt returns a position in which table t continues where old left off.
+func (s TableSet) Adopt(at Position, old, t sqltext.TableName) Position {
+	at.Tables += "," + s.EncodedName(t)
+	if s.contains(s.EncodedName(old)) {
+		return at
+	}
+	aliases := at.Aliases()
+	own := slices.IndexFunc(aliases, func(a Alias) bool { return a.Name == t })
+	var kept []Alias
+	if own < 0 { // the rename is still unread
+		kept = append(kept, Alias{Name: old, Configured: t, Written: true})
+	}
+	for i, a := range aliases {
+		switch {
+		case a.Configured != old:
+			kept = append(kept, a)
+		case i > own, i < own && a.Written:
+			kept = append(kept, Alias{a.Name, t, a.Written})
+		}
+	}
+	at.Renamed = EncodeAliases(kept)
+	return s.Without(at, old)
+}
+
+// Without returns at without table t.
+func (s TableSet) Without(at Position, t sqltext.TableName) Position {
+	return at.withoutTables(func(name string) bool { return name == s.EncodedName(t) })
+}

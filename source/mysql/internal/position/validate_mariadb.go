@@ -1,0 +1,272 @@
+package position
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+)
+
+// validateMariaDB has no server uuid to go by. On the server that a place was
+// saved on, the place in the file gives the stored GTIDs, with the stored time. On another one, which took over, the
+// stored transaction is looked for in the log, and must have been committed at about that time.
+func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Position) (Start, error) {
+	withoutXA := at
+	withoutXA.XAFile, withoutXA.XAOffset = "", 0
+	known, err := v.loggedGTIDs(ctx, q, at)
+	if err == nil && known == nil {
+		q.WaitForGTIDs(ctx, at.GTIDs)
+		known, err = v.loggedGTIDs(ctx, q, at)
+	}
+	if err != nil {
+		return Start{}, err
+	}
+	offsetErr := v.validateFile(ctx, q, withoutXA)
+	if offsetErr == nil {
+		offsetErr = v.checkGTIDsAtOffset(ctx, q, at, known)
+	}
+	if offsetErr != nil && fault.As(offsetErr) == nil {
+		return Start{}, offsetErr
+	}
+	same, searchable := offsetErr == nil, at.ByGTID && at.LastGTID != "" && !at.LastCommit.IsZero()
+	if same && searchable { // else the stream compares the times, and there is no other way to go on
+		if same, err = v.timestampsMatch(ctx, withoutXA); err != nil {
+			return Start{}, err
+		}
+	}
+	switch {
+	case same:
+		return StartAtOffset(at), v.validateFile(ctx, q, at)
+	case known == nil:
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this one was reset, or took over and lost those transactions, "+FixFromOldest, offsetErr,
+			"the server never logged the checkpoint's GTIDs %q: either the address now leads to another server, or this one was reset, or took over and lost some", at.GTIDs)
+	case !searchable:
+		return Start{}, offsetErr
+	}
+	committed, err := v.findCommitTime(ctx, q, at, known)
+	if err != nil {
+		return Start{}, err
+	}
+	if err := at.CheckCommitTime(committed); err != nil {
+		return Start{}, err
+	}
+	withoutXA.GTIDs = strings.Join(known, ",")
+	withoutXA.File, withoutXA.Offset, withoutXA.LastOffset, withoutXA.FileCreated = "", 0, 0, 0 // those of the server it was saved on; what is prepared is recalled
+	return StartAtGTIDs(withoutXA), nil
+}
+
+// checkGTIDsAtOffset compares the GTIDs that the server has at the stored place. They are all of ours, or those that it knows.
+func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at Position, known []string) error {
+	text, err := q.GTIDsAt(ctx, at.Coordinates())
+	if err != nil && !errors.Is(err, client.ErrInvalidOffset) {
+		return err
+	}
+	found, perr := Position{MariaDB: true, GTIDs: text}.GTIDSet()
+	same := func(gtids string) bool {
+		stored, serr := Position{MariaDB: true, GTIDs: gtids}.GTIDSet()
+		return serr == nil && found.Equal(stored)
+	}
+	if err != nil || perr != nil || !same(at.GTIDs) && (known == nil || !same(strings.Join(known, ","))) {
+		return fault.Position(fault.CodeForeign, FixIfReset, nil,
+			"the server has GTIDs %q at %s:%d, the checkpoint %q: either the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
+	}
+	return nil
+}
+
+// timestampsMatch compares what the stream will compare exactly: when the transaction before the place was committed, or else when its file was
+// begun. A server that took over may have the same files with the same GTIDs, and has times of its own.
+func (v Validator) timestampsMatch(ctx context.Context, at Position) (same bool, err error) {
+	from, kind, seconds := StartAtOffset(at), byte(binlog.EventFormatDescription), at.FileCreated
+	if from.VerifyLast {
+		kind, seconds = binlog.EventMariaGTID, uint32(at.LastCommit.Unix())
+	}
+	if seconds == 0 {
+		return true, nil
+	}
+	err = v.Client.ScanFile(ctx, binlog.Coordinates{File: from.File, Offset: from.Offset}, func(e binlog.Event, _ binlog.Coordinates) error {
+		same = e.Timestamp == seconds
+		return client.ErrStopScan
+	}, kind)
+	if client.ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG { // no event begins there
+		return false, nil
+	}
+	return same, err
+}
+
+// origin is who numbers transactions in MariaDB.
+type origin struct{ domain, server uint32 }
+
+// loggedGTIDs gives those of the stored GTIDs that the server's log has held; nil when it lacks one. A domain that it says nothing of
+// does not count: it was retired (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or nothing came in it since the log began.
+func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Position) (known []string, err error) {
+	text, err := q.QueryGTIDs(ctx, "@@global.gtid_binlog_state")
+	if err != nil {
+		return nil, fmt.Errorf("ask for the server's GTIDs: %w", err)
+	}
+	logged, domains := map[origin]uint64{}, map[uint32]bool{} // the state has an entry per domain and server
+	for entry := range strings.SplitSeq(text, ",") {
+		if g, err := mysql.ParseMariadbGTID(strings.TrimSpace(entry)); err == nil {
+			logged[origin{g.DomainID, g.ServerID}], domains[g.DomainID] = g.SequenceNumber, true
+		}
+	}
+	for entry := range strings.SplitSeq(at.GTIDs, ",") {
+		g, err := mysql.ParseMariadbGTID(entry)
+		switch {
+		case err != nil:
+			return nil, err
+		case logged[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber:
+			known = append(known, entry)
+		case domains[g.DomainID] || at.LastGTID == "": // without that, nothing but the GTIDs tells the server
+			return nil, nil
+		}
+	}
+	return known, nil
+}
+
+// findCommitTime gives the commit time of the stored transaction in this server's log; the stored one where the transaction was purged, or its domain retired. It
+// refuses where the log does not reach back to all that stands behind the place.
+func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Position, known []string) (time.Time, error) {
+	last, err := mysql.ParseMariadbGTID(at.LastGTID)
+	if err != nil {
+		return time.Time{}, err
+	}
+	logs, err := q.BinlogFiles(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if err := v.checkNotPurged(ctx, at, logs[0].Name); err != nil {
+		return time.Time{}, err
+	}
+	file, err := v.fileContaining(ctx, logs, *last)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if file == "" || !slices.Contains(known, at.LastGTID) { // it is gone, and nothing behind it: the GTIDs alone tell
+		return at.LastCommit, nil
+	}
+	logged := commitWindow{gtid: *last}
+	if err := v.Client.ScanFile(ctx, binlog.FileStart(file), logged.observe, binlog.EventMariaGTID, binlog.EventTableMap, binlog.EventQuery, binlog.EventQueryCompressed, binlog.EventXID); err != nil {
+		return time.Time{}, err
+	}
+	if logged.last.IsZero() {
+		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this one took over and lost it, "+FixFromOldest, nil,
+			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.LastGTID, file)
+	}
+	return logged.nearest(at.LastCommit), nil
+}
+
+// fileContaining returns the file that would hold a transaction, or "" if it is older than the oldest.
+func (v Validator) fileContaining(ctx context.Context, logs []client.BinlogFile, g mysql.MariadbGTID) (file string, err error) {
+	next := sort.Search(len(logs), func(i int) bool { // the first file that starts after it
+		if err != nil {
+			return true
+		}
+		var before map[origin]uint64
+		before, err = v.gtidsBefore(ctx, logs[i].Name)
+		return err == nil && before[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber
+	})
+	if err != nil || next == 0 {
+		return "", err
+	}
+	return logs[next-1].Name, nil
+}
+
+// commitWindow are the earliest and the latest that a server's log has of a transaction. Servers agree on when its rows were written, not on its
+// commit: the primary tells when the statement began that committed it, and a replica when that was done (MariaDB 11.8) or when
+// the last rows were written (10.11).
+type commitWindow struct {
+	gtid        mysql.MariadbGTID
+	inside      bool // what is read is of that transaction
+	first, last time.Time
+}
+
+// observe reads the log up to the transaction's end.
+func (t *commitWindow) observe(e binlog.Event, _ binlog.Coordinates) error {
+	if e.Type == binlog.EventMariaGTID {
+		g, _, _, err := binlog.ParseMariaDBGTID(e)
+		if err != nil {
+			return err
+		}
+		if t.inside {
+			return client.ErrStopScan
+		}
+		t.inside = g == t.gtid
+	}
+	if !t.inside {
+		return nil
+	}
+	at := time.Unix(int64(e.Timestamp), 0).UTC()
+	if t.first.IsZero() || at.Before(t.first) {
+		t.first = at
+	}
+	if at.After(t.last) {
+		t.last = at
+	}
+	return nil
+}
+
+// nearest gives the time nearest to at that the transaction may have been committed at.
+func (t *commitWindow) nearest(at time.Time) time.Time {
+	const idle = time.Minute // from its last rows to its commit, where a replica does not tell
+	switch {
+	case at.Before(t.first):
+		return t.first
+	case at.After(t.last.Add(idle)):
+		return t.last
+	}
+	return at
+}
+
+// checkNotPurged refuses a place behind which transactions were purged. Domains go on side by side, and in another order on each server: one that
+// is still to come may stand long before the last one that was read.
+func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest string) error {
+	purged, err := v.gtidsBefore(ctx, oldest)
+	if err != nil {
+		return err
+	}
+	read := map[uint32]uint64{}
+	for entry := range strings.SplitSeq(at.GTIDs, ",") {
+		g, err := mysql.ParseMariadbGTID(entry)
+		if err != nil {
+			return err
+		}
+		read[g.DomainID] = g.SequenceNumber
+	}
+	for o, number := range purged {
+		if number > read[o.domain] {
+			return fault.Position(fault.CodePositionLost, FixCheckServer+FixFromOldest, nil,
+				"the server has purged binary logs that hold transactions behind the checkpoint: %d-%d-%d is gone, the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
+		}
+	}
+	return nil
+}
+
+// gtidsBefore is what stands before a file, by the list of GTIDs at its beginning
+// (Gtid_list_log_event in sql/log_event.h).
+func (v Validator) gtidsBefore(ctx context.Context, file string) (map[origin]uint64, error) {
+	var list map[origin]uint64
+	err := v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
+		gtids, err := binlog.ParseGTIDList(e)
+		if err != nil {
+			return err
+		}
+		list = map[origin]uint64{}
+		for _, g := range gtids {
+			list[origin{g.DomainID, g.ServerID}] = g.SequenceNumber
+		}
+		return client.ErrStopScan
+	}, binlog.EventMariaGTIDList)
+	if err == nil && list == nil {
+		err = fmt.Errorf("read the beginning of %s: it has no list of GTIDs", file)
+	}
+	return list, err
+}

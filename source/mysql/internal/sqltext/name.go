@@ -1,0 +1,38 @@
+package sqltext
+
+import "strings"
+
+// TableName names a table literally.
+type TableName struct{ Schema, Name string }
+
+// String gives the name as SQL, quoted.
+func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteName(t.Name) }
+
+func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+// QuoteString writes text as the server reads it in a session without NO_BACKSLASH_ESCAPES.
+func QuoteString(v []byte) string {
+	var b strings.Builder
+	b.WriteByte('\'')
+	for _, c := range v {
+		switch c {
+		case 0:
+			b.WriteString(`\0`)
+		case '\'', '\\':
+			b.WriteByte('\\')
+			b.WriteByte(c)
+		default:
+			b.WriteByte(c)
+		}
+	}
+	b.WriteByte('\'')
+	return b.String()
+}
+
+// Fold returns t in lower case if fold is set. Servers with lower_case_table_names log names that way.
+func (t TableName) Fold(fold bool) TableName {
+	if fold {
+		return TableName{strings.ToLower(t.Schema), strings.ToLower(t.Name)}
+	}
+	return t
+}

@@ -1,0 +1,333 @@
+// Package txn assembles binlog events into committed transactions and batches of outbox rows. It does no I/O: the
+// caller feeds it events and supplies a Lookup for what the binlog omits.
+//
+// A Decoder dispatches each event to five parts, each of which owns its state:
+//
+//   - cursor: how far the binlog has been read, and the position after the last transaction
+//   - tableCache: the outbox tables, their columns and their renames
+//   - transaction: the open transaction, its savepoints and its size
+//   - xaTracker: XA transactions that are prepared but not decided
+//   - batchBuilder: decoded rows, and the transaction boundaries between them
+//
+// The binlog also contains transactions that end in ROLLBACK, so rows are released only after their commit,
+// and the position moves only at the end of a transaction (I3). Events of other tables allocate nothing.
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Config configures a Decoder.
+type Config struct {
+	Tables    []sqltext.TableName
+	Server    client.Server
+	Connector string // OUTBOXD_NAME, for error messages
+	OnUpdate  source.OnUpdate
+	// BufferLimit is how many bytes of one transaction's rows are buffered before its commit. See ErrRewind.
+	BufferLimit int
+	// Delivered, if not nil, identifies rows to omit.
+	Delivered *Delivered
+	// RenamesOnly makes the decoder ignore rows and collect Renames.
+	RenamesOnly bool
+	Logger      *zap.Logger
+}
+
+// Lookup queries the server for what the binlog omits.
+type Lookup struct {
+	// Columns returns a table's current columns. It fails if the table was rebuilt after written, unless that is zero.
+	Columns func(t sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error)
+	// History extends a table's history to the end of the binlog.
+	History func(TableHistory) (TableHistory, error)
+	Charset func(name string) (binlog.CharsetTable, error)
+
+	// The checks that need one of the following are skipped if it is nil.
+
+	TableExists func(sqltext.TableName) (bool, error)
+	IsLogged    func(sqltext.TableName) (bool, error)
+	// TransactionEnd returns the offset after the transaction that begins at start.
+	TransactionEnd func(start binlog.Coordinates) (uint64, error)
+	// FindPrepared returns an XA transaction that was prepared before the decoder's start, or nil if it has no outbox rows.
+	FindPrepared func(id string, decided binlog.Coordinates) (*PreparedXA, error)
+}
+
+// Decoder turns events into rows and positions. It is not safe for concurrent use.
+type Decoder struct {
+	Lookup Lookup
+	// Checksummed says whether events end in a CRC-32. Each format description event updates it.
+	Checksummed bool
+	// Flush, if not nil, takes the available batches while a large compressed transaction is being decoded.
+	Flush func() error
+
+	log      *zap.Logger
+	onUpdate source.OnUpdate
+
+	cursor cursor
+	tables tableCache
+	tx     transaction
+	xa     xaTracker
+	batch  batchBuilder
+
+	warnings warnings
+	payloads binlog.PayloadReader
+	inflater binlog.Inflater
+}
+
+// NewDecoder returns a decoder for the dump that from requests.
+func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
+	d := &Decoder{log: cfg.Logger, onUpdate: cfg.OnUpdate}
+	var err error
+	if d.cursor, err = newCursor(from); err != nil {
+		return nil, err
+	}
+	if cfg.RenamesOnly && from.ByGTID { // the position's file may be another server's
+		d.cursor.read.File = ""
+	}
+	d.tables = newTableCache(cfg, &d.Lookup, from.At.Aliases())
+	d.cursor.at.Renamed = d.tables.aliases
+	d.tx.limit, d.batch.delivered, d.xa.unrelated = cfg.BufferLimit, cfg.Delivered, map[string]struct{}{}
+	d.payloads.NeedsBody = d.NeedsBody
+	return d, nil
+}
+
+// Decode processes one event as it came from the server. It does not retain b. Pass its error to Classify.
+func (d *Decoder) Decode(b []byte) error {
+	e, err := binlog.ParseEvent(b, d.Checksummed)
+	if err != nil {
+		return err
+	}
+	return d.DecodeEvent(e)
+}
+
+// DecodeEvent is Decode for an event that is already parsed.
+func (d *Decoder) DecodeEvent(e binlog.Event) error {
+	if err := d.cursor.advance(e); err != nil {
+		return err
+	}
+	return d.dispatch(e)
+}
+
+// dispatch handles an event of the binlog or of a compressed transaction.
+func (d *Decoder) dispatch(e binlog.Event) error {
+	switch e.Type {
+	case binlog.EventTableMap:
+		return d.tableMap(e)
+	case binlog.EventWriteRows, binlog.EventWriteRowsV1, binlog.EventWriteRowsCompressed, binlog.EventWriteRowsCompressedV2:
+		return d.insert(e)
+	case binlog.EventUpdateRows, binlog.EventUpdateRowsV1, binlog.EventUpdateRowsCompressed, binlog.EventUpdateRowsCompressedV2, binlog.EventPartialUpdateRows:
+		return d.update(e)
+	case binlog.EventViewChange: // each Group Replication member logs it with its own commit time
+		d.cursor.mismatch = nil
+		return nil
+	case binlog.EventXID:
+		d.tx.header.xid = binlog.ParseXID(e)
+		return d.end(true)
+	case binlog.EventQuery, binlog.EventQueryCompressed, binlog.EventExecuteLoadQuery:
+		return d.query(e)
+	case binlog.EventGTID, binlog.EventAnonymousGTID, binlog.EventTaggedGTID, binlog.EventMariaGTID:
+		return d.begin(e)
+	case binlog.EventPayload:
+		return d.payload(e)
+	case binlog.EventRotate:
+		return d.cursor.rotate(e, d.tx.isOpen())
+	case binlog.EventFormatDescription:
+		return d.startFile(e)
+	case binlog.EventIncident:
+		return d.incident()
+	case binlog.EventPartialRowData, binlog.EventWriteRowsV0, binlog.EventUpdateRowsV0:
+		d.unsupportedRows(e)
+		return nil
+	case binlog.EventXAPrepare:
+		return d.xaPrepare(e)
+	case binlog.EventDeleteRows, binlog.EventDeleteRowsV0, binlog.EventDeleteRowsV1, binlog.EventDeleteRowsCompressed, binlog.EventDeleteRowsCompressedV2,
+		binlog.EventHeartbeat, binlog.EventHeartbeatV2, binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList, binlog.EventBinlogCheckpoint,
+		binlog.EventAnnotateRows, binlog.EventRowsQuery, binlog.EventIntvar, binlog.EventRand, binlog.EventUserVar, binlog.EventStop,
+		binlog.EventStartEncryption, binlog.EventTransactionContext, binlog.EventBeginLoadQuery, binlog.EventAppendBlock,
+		binlog.EventDeleteFile, binlog.EventIgnorable:
+		return nil
+	}
+	if e.Flags&binlog.FlagIgnorable != 0 {
+		return nil
+	}
+	return binlog.UnknownEventError(e) // I5
+}
+
+// NeedsBody reports whether an event is needed beyond its prefix. A row of another table may not fit in memory.
+func (d *Decoder) NeedsBody(prefix []byte) bool {
+	switch binlog.ParseHeader(prefix).Type {
+	case binlog.EventWriteRows, binlog.EventWriteRowsV1, binlog.EventWriteRowsCompressed, binlog.EventWriteRowsCompressedV2:
+		r := binlog.Reader{Data: prefix[binlog.HeaderSize:]}
+		return d.tables.byID[r.Uint(6)] != nil
+	case binlog.EventUpdateRows, binlog.EventUpdateRowsV1, binlog.EventUpdateRowsCompressed, binlog.EventUpdateRowsCompressedV2, binlog.EventPartialUpdateRows,
+		binlog.EventDeleteRows, binlog.EventDeleteRowsV1, binlog.EventDeleteRowsCompressed, binlog.EventDeleteRowsCompressedV2,
+		binlog.EventRowsQuery, binlog.EventAnnotateRows, binlog.EventBeginLoadQuery, binlog.EventAppendBlock, binlog.EventPartialRowData:
+		return false
+	}
+	return true
+}
+
+// startFile handles the format description event that begins each file.
+func (d *Decoder) startFile(e binlog.Event) (err error) {
+	clear(d.tables.byID) // table IDs are reused after a server restart
+	if d.Checksummed, err = binlog.ParseChecksumFlag(e.Body); err != nil {
+		return err
+	}
+	if d.tx.isOpen() {
+		return d.abandonTorn()
+	}
+	return d.cursor.checkFileCreated(e.Timestamp)
+}
+
+// payload dispatches the events of a compressed transaction.
+func (d *Decoder) payload(e binlog.Event) error {
+	if !d.tx.isOpen() {
+		return binlog.ErrOutsideTransaction
+	}
+	err := d.payloads.ForEach(e, func(inner binlog.Event) error {
+		if err := d.dispatch(inner); err != nil {
+			return err
+		}
+		if d.tx.reread != nil && d.Flush != nil {
+			return d.Flush()
+		}
+		return nil
+	})
+	if err != nil && e.Rest == nil && errors.As(err, new(binlog.PayloadError)) { // with e.Rest, it may be the connection's error
+		return binlog.Undecodable(err)
+	}
+	return err
+}
+
+// begin opens a transaction at its GTID event.
+func (d *Decoder) begin(e binlog.Event) error {
+	c, tx := &d.cursor, &d.tx
+	if tx.isOpen() {
+		return binlog.ErrNestedTransaction
+	}
+	if (e.Type == binlog.EventMariaGTID) != c.at.MariaDB {
+		return binlog.Undecodable(fmt.Errorf("event type %d belongs to another kind of server", e.Type))
+	}
+	tx.open(e, c.read)
+	err := tx.parseGTID(e)
+	if err == nil && e.Type == binlog.EventAnonymousGTID && c.at.ByGTID {
+		err = fault.Config(fault.CodeServerSetting, position.FixGTIDModeOff, nil,
+			"the transaction at %s has no GTID: gtid_mode is no longer ON, but the checkpoint uses GTIDs", c.read)
+	}
+	if err != nil {
+		tx.close() // without its GTID there is no position after it
+		return binlog.Undecodable(err)
+	}
+	tx.skipping = c.precedesStart(&tx.header)
+	if tx.reread != nil && d.xa.holds(&tx.header) {
+		tx.skipping = true // the server resends a prepare whose rows are already buffered
+		return nil
+	}
+	if tx.skipping, err = c.checkRepeated(&tx.header, tx.skipping); err != nil || tx.skipping {
+		return err
+	}
+	return tx.checkReread()
+}
+
+// end closes the open transaction. Apart from a rotation, nothing else moves the position (I3).
+func (d *Decoder) end(commit bool) error {
+	c, tx, b := &d.cursor, &d.tx, &d.batch
+	switch {
+	case !tx.isOpen():
+		return binlog.ErrOutsideTransaction
+	case tx.skipping:
+		d.dropPending()
+		return d.endSkipped()
+	case commit && tx.failure != nil:
+		return d.stopAtCommit(*tx.failure)
+	case commit && tx.overflowed:
+		return ErrRewind
+	case tx.reread != nil:
+		if !commit || tx.rowsSeen != tx.reread.rows {
+			return fmt.Errorf("transaction %s has %d rows on the second read, and had %d on the first", tx.reread.id, tx.rowsSeen, tx.reread.rows)
+		}
+		tx.reread = nil
+	case !commit:
+		d.dropPending()
+	}
+	b.omitDelivered(&tx.header)
+	if b.committed == 0 && len(b.rows) > 0 {
+		b.start(c.gtids())
+	}
+	b.committed = len(b.rows)
+	c.commit(&tx.header, tx.prepare, d.tables.aliases, d.xa.oldest())
+	if b.committed > 0 && !b.split {
+		b.boundaries = append(b.boundaries, boundary{b.committed, c.read.Offset, tx.header, tx.prepare, binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset}, d.tables.aliases})
+	}
+	tx.close()
+	return nil
+}
+
+// endSkipped closes a transaction that precedes the start position.
+func (d *Decoder) endSkipped() error {
+	if d.cursor.mismatch != nil {
+		return d.cursor.mismatch
+	}
+	d.tx.close()
+	return d.cursor.checkNotPastStart()
+}
+
+// abandonTorn discards a transaction that its file ends in. The server crashed while writing it and rolled it back
+// during recovery, and its GTID is reused. MySQL truncates such a file; MariaDB sends the partial transaction.
+func (d *Decoder) abandonTorn() error {
+	if d.tx.reread != nil {
+		return fmt.Errorf("transaction %s is cut off by the end of its file on the second read", d.tx.reread.id)
+	}
+	d.log.Warn("a binlog file ends inside a transaction, which the server rolled back after a crash; unless sync_binlog is 1, rows committed just before it may be missing from the binlog",
+		zap.String("file", d.tx.header.start.File), zap.Uint64("position", d.tx.header.start.Offset), zap.String("fix", "run `outboxd verify` to compare the table with Kafka"))
+	d.dropPending()
+	d.tx.close()
+	return nil
+}
+
+// dropPending discards the rows of the open transaction.
+func (d *Decoder) dropPending() {
+	d.batch.dropPending()
+	d.tx.buffered = 0
+}
+
+// Position returns the position after the last complete transaction.
+func (d *Decoder) Position() source.Position { return d.cursor.position().Encode() }
+
+// Progress describes how far a Decoder has read.
+type Progress struct {
+	Read           binlog.Coordinates // after the last event
+	Committed      binlog.Coordinates // after the last complete transaction
+	Bytes          uint64             // of all events so far
+	Timestamp      uint32             // of the last event, in Unix seconds
+	InTransaction  bool
+	HasTransaction bool // at least one transaction has ended
+	// StartVerified means that the first transaction has begun, and the start position has passed every check.
+	StartVerified bool
+}
+
+// Progress returns the decoder's progress.
+func (d *Decoder) Progress() Progress {
+	c := &d.cursor
+	return Progress{
+		Read: c.read, Committed: c.at.Coordinates(), Bytes: c.bytesRead, Timestamp: c.timestamp,
+		InTransaction: d.tx.isOpen(), HasTransaction: c.last.eventType != 0,
+		StartVerified: d.tx.header.eventType != 0 && !c.verifyLast && c.mismatch == nil,
+	}
+}
+
+// RunPeriodicChecks warns about undecided XA transactions and detects tables that disappeared without a logged
+// statement. It limits its own rate, so it can be called whenever the input pauses.
+func (d *Decoder) RunPeriodicChecks(now time.Time) error {
+	d.xa.warnIfUndecided(now, d.log)
+	return d.tables.checkPresence(now, &d.cursor)
+}

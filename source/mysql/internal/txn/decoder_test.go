@@ -1,0 +1,803 @@
+package txn
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+var (
+	inFile  = position.Position{ServerUUID: binlogtest.ServerA.String(), File: "binlog.000001", Offset: 4}
+	byGTID  = position.Position{ByGTID: true, GTIDs: binlogtest.ServerA.String() + ":1-10", File: "binlog.000001", Offset: 4}
+	mariadb = position.Position{MariaDB: true, ByGTID: true, GTIDs: "0-1-10", File: "binlog.000001", Offset: 4}
+)
+
+type (
+	wire = binlogtest.Bytes
+	col  = binlogtest.Column
+)
+
+func testConfig(at position.Position) Config {
+	collations := map[uint64]string{binlogtest.UTF8Collation: "utf8mb4", binlogtest.BinaryCollation: "binary", binlogtest.Latin1Collation: "latin1"}
+	return Config{
+		Tables: []sqltext.TableName{{Schema: "shop", Name: "outbox"}}, Server: client.Server{MariaDB: at.MariaDB, Collations: collations},
+		BufferLimit: 1 << 30, Logger: zap.NewNop(),
+	}
+}
+
+func newTestDecoder(cfg Config, from position.Start) *Decoder {
+	d, err := NewDecoder(cfg, from)
+	if err != nil {
+		panic(err)
+	}
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return outboxDescribed(), nil }
+	d.Lookup.History = func(h TableHistory) (TableHistory, error) { return h, nil }
+	return d
+}
+
+func decoderFrom(from position.Start) *Decoder { return newTestDecoder(testConfig(from.At), from) }
+
+func testDecoder(at position.Position) *Decoder { return decoderFrom(position.StartExactly(at)) }
+
+// outboxDescribed is what information_schema has of outboxCols.
+func outboxDescribed() []binlog.ColumnDefinition {
+	return []binlog.ColumnDefinition{
+		{Name: "id", DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary"},
+		{Name: "k", DataType: "varchar", ColumnType: "varchar(255)", Charset: "utf8mb4", Octets: 1020},
+		{Name: "payload", DataType: "json", ColumnType: "json", Charset: "binary"},
+		{Name: "raw", DataType: "binary", ColumnType: "binary(4)", Charset: "binary", Octets: 4},
+	}
+}
+
+func feed(d *Decoder, events ...wire) error {
+	for _, e := range events {
+		if err := d.Decode(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func mustFeed(t *testing.T, d *Decoder, events ...wire) {
+	t.Helper()
+	if err := feed(d, events...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// take gives all committed rows as "id@transaction" and the place behind them.
+func take(t *testing.T, d *Decoder) (rows []string, at position.Position) {
+	t.Helper()
+	for {
+		b, ok := d.NextBatch()
+		if !ok {
+			return rows, at
+		}
+		for _, r := range b.Rows {
+			rows = append(rows, string(r.Values[0].Data)+"@"+r.Tx.ID)
+		}
+		if b.Position != "" {
+			var err error
+			if at, err = position.Parse(b.Position); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func equal(t *testing.T, what string, got any, want ...string) {
+	t.Helper()
+	list, ok := got.([]string)
+	if !ok {
+		list = []string{got.(string)}
+	}
+	if strings.Join(list, " ") != strings.Join(want, " ") {
+		t.Errorf("%s: %q, want %q", what, list, want)
+	}
+}
+
+func TestDecodeTransaction(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4, Checksum: true, Timestamp: 1_796_042_000}
+	d := testDecoder(byGTID)
+	mustFeed(t, d, l.FormatDescription(true), l.Event(binlog.EventPreviousGTIDs, nil),
+		l.GTID(binlogtest.ServerB, 7), l.Query("BEGIN"),
+		l.TableMap(5, "shop", "orders", true, col{Name: "x", Type: 99}), l.OutboxMap(), // a foreign type
+		l.Insert(5, 1, wire{0xff}), l.Insert(77, 4,
+			binlogtest.OutboxRow(1<<64-1, "kéy", binlogtest.SmallJSON(-5), "ab"),
+			wire{0xfe}.Uint(8, 2)))
+	if b, ok := d.NextBatch(); ok {
+		t.Fatalf("rows %+v before the commit", b)
+	}
+	if d.Position() != byGTID.Encode() {
+		t.Errorf("place %s inside a transaction", d.Position())
+	}
+	mustFeed(t, d, l.XID())
+	b, ok := d.NextBatch()
+	if !ok || len(b.Rows) != 2 {
+		t.Fatalf("batch %+v", b)
+	}
+	at, err := position.Parse(b.Position)
+	if err != nil || at.GTIDs != binlogtest.ServerA.String()+":1-10,"+binlogtest.ServerB.String()+":7" || at.Offset != l.Offset {
+		t.Errorf("position %q, %v", b.Position, err)
+	}
+	first, second := b.Rows[0], b.Rows[1]
+	if !first.Tx.CommitAt.Equal(time.UnixMicro(binlogtest.CommitMicros)) || first.Tx.ID != binlogtest.ServerB.String()+":7" || first.Index != 0 || second.Index != 1 || first.Tx != second.Tx {
+		t.Errorf("rows %+v, %+v", first, second)
+	}
+	for i, want := range []string{"18446744073709551615", "kéy", `{"a": -5}`, "ab\x00\x00"} {
+		if v := first.Values[i]; string(v.Data) != want || v.State != source.Present {
+			t.Errorf("column %d is %q (%d), want %q", i, v.Data, v.State, want)
+		}
+	}
+	for i := 1; i < 4; i++ {
+		if second.Values[i].State != source.Null {
+			t.Errorf("column %d of the second row: %+v", i, second.Values[i])
+		}
+	}
+	if _, ok := d.NextBatch(); ok || !d.Idle() {
+		t.Error("something is left")
+	}
+}
+
+func TestDecodeCountsGTIDs(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	d := testDecoder(byGTID)
+	mustFeed(t, d,
+		l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.XID(), // of other tables
+		l.TaggedGTID(binlogtest.ServerA, "Trade_1", 1), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID(),
+		l.GTID(binlogtest.ServerA, 13), l.Query("CREATE TABLE x (i INT)"), // DDL is a transaction of its own
+		l.GTID(binlogtest.ServerB, 1<<40), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(2), l.Query("COMMIT"),
+		l.GTID(binlogtest.ServerB, 2), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(3), l.Query("ROLLBACK"),
+		l.GTID(binlogtest.ServerB, 3), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(4)) // goes on
+	rows, at := take(t, d)
+	equal(t, "rows", rows, "1@"+binlogtest.ServerA.String()+":trade_1:1", "2@"+binlogtest.ServerB.String()+":1099511627776")
+	equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-11:13:trade_1:1,"+binlogtest.ServerB.String()+":2:1099511627776")
+}
+
+func TestDecodeSavepoints(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	d := testDecoder(inFile)
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.Query("SAVEPOINT `a`"), l.OutboxInsert(2), l.Query("SAVEPOINT `b c`"), l.OutboxInsert(3),
+		l.Query("ROLLBACK TO `b c`"), l.OutboxInsert(4), l.Query("rollback work to savepoint A"), l.OutboxInsert(5), l.Query("ROLLBACK TO `a`"), l.OutboxInsert(6), l.XID())
+	b, _ := d.NextBatch()
+	var ids []string
+	for i, r := range b.Rows {
+		ids = append(ids, string(r.Values[0].Data))
+		if r.Index != uint32(i) {
+			t.Errorf("row %d has index %d", i, r.Index)
+		}
+	}
+	equal(t, "rows", ids, "1", "6")
+	if err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxInsert(7), l.Query("ROLLBACK TO `nowhere`")); err == nil {
+		t.Error("a rollback to somewhere that is not in the log, with rows at stake")
+	}
+}
+
+func TestDecodeMariaDB(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4, ServerID: 1, Timestamp: 1_796_042_000}
+	d := testDecoder(mariadb)
+	mustFeed(t, d, l.MariaDBGTID(0, 11, binlogtest.MariaDBStandalone), l.Query("CREATE TABLE x (i INT)"),
+		l.MariaDBGTID(5, 1, 2|4), l.OutboxMap())
+	l.OmitOffsets = true // inside a transaction no place is told
+	mustFeed(t, d, l.OutboxInsert(1), l.Event(binlog.EventWriteRowsCompressed, compressedRows(binlogtest.OutboxRow(2, "k", binlogtest.SmallJSON(1), "ab"))))
+	l.OmitOffsets = false
+	mustFeed(t, d, l.XID(), l.MariaDBGTID(0, 12, 0), l.Query("UPDATE mytable SET x = 1"), l.Query("COMMIT"),
+		l.MariaDBGTID(0, 13, binlogtest.MariaDBStandalone), l.Event(binlog.EventQueryCompressed, compressedQuery("DROP TABLE x")))
+	rows, at := take(t, d)
+	equal(t, "rows", rows, "1@5-1-1", "2@5-1-1")
+	equal(t, "GTIDs", at.GTIDs, "0-1-13,5-1-1")
+	if at.Offset != l.Offset || !at.LastCommit.Equal(time.Unix(1_796_042_000, 0)) {
+		t.Errorf("place %+v, the log ends at %d", at, l.Offset)
+	}
+}
+
+func compressedRows(rows wire) wire {
+	return append(wire{}.Uint(6, 77).Uint(2, 1).LengthEncoded(4).Byte(0xff), binlogtest.Deflate(rows)...)
+}
+
+func compressedQuery(text string) wire {
+	body := binlogtest.QueryBody("shop", "")
+	return append(body, binlogtest.Deflate([]byte(text))...)
+}
+
+func TestDecodeCompressedTransaction(t *testing.T) {
+	t.Parallel()
+	for name, compression := range map[string]int{"zstd": 0, "none": 255} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, inner := &binlogtest.Log{Offset: 4, Checksum: true}, &binlogtest.Log{}
+			d := testDecoder(byGTID)
+			d.Checksummed = true
+			packed := l.Payload // the events inside have no checksum whatever the file says
+			mustFeed(t, d, l.GTID(binlogtest.ServerA, 11), packed(compression, inner.Query("BEGIN"), inner.TableMap(5, "shop", "orders", true, col{Name: "x", Type: 99}),
+				inner.Insert(5, 1, wire{0xff}), inner.OutboxMap(), inner.OutboxInsert(1), inner.OutboxInsert(2), inner.XID()),
+				l.GTID(binlogtest.ServerA, 12), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(3), l.XID())
+			rows, at := take(t, d)
+			id := "@" + binlogtest.ServerA.String()
+			equal(t, "rows", rows, "1"+id+":11", "2"+id+":11", "3"+id+":12")
+			equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-12")
+			if at.Offset != l.Offset {
+				t.Errorf("place %d, the log ends at %d", at.Offset, l.Offset)
+			}
+		})
+	}
+	l := &binlogtest.Log{Offset: 4}
+	for name, e := range map[string]wire{
+		"a payload in a payload": l.Payload(255, (&binlogtest.Log{}).Payload(255)),
+		"events cut short":       l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:25]),
+		"a header cut short":     l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:7]),
+		"a size of nothing":      l.Payload(255, make(wire, 40)),
+		"an unknown compression": l.Payload(7),
+		"no zstd":                append(l.Payload(0, l.XID())[:len(l.Payload(0, l.XID()))-9], "123456789"...),
+	} {
+		if err := feed(testDecoder(inFile), l.AnonymousGTID(), e); err == nil {
+			t.Errorf("%s passes", name)
+		}
+	}
+}
+
+func TestDecodeChecksums(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4, Checksum: true}
+	wrong := func(e wire) wire { e[len(e)-1] ^= 1; return e }
+	d := testDecoder(inFile)
+	d.Checksummed = true
+	mustFeed(t, d, l.ArtificialRotate("binlog.000001", 4), l.FormatDescription(true), l.AnonymousGTID(), l.Query("BEGIN"), l.XID())
+	if err := feed(d, wrong(l.AnonymousGTID())); err == nil || !strings.Contains(err.Error(), "checksum") {
+		t.Errorf("a wrong checksum: %v", err)
+	}
+	// Switched off in mid stream: the next file says so.
+	mustFeed(t, d, l.Rotate("binlog.000002", 4))
+	l.Offset = 4
+	mustFeed(t, d, l.FormatDescription(false))
+	l.Checksum = false
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.XID(), l.Rotate("binlog.000003", 4))
+	if d.cursor.at.File != "binlog.000003" || d.cursor.at.Offset != 4 {
+		t.Errorf("place %+v", d.cursor.at)
+	}
+	mustFeed(t, d, l.ArtificialRotate("binlog.000003", 4), l.FormatDescription(true))
+	if !d.Checksummed {
+		t.Error("on again is not seen")
+	}
+}
+
+func TestDecodeRotation(t *testing.T) {
+	t.Parallel()
+	for name, at := range map[string]position.Position{"file": inFile, "gtid": byGTID, "mariadb": mariadb} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			at.Offset = 5000
+			l := &binlogtest.Log{Offset: 5000, ServerID: 1}
+			d := testDecoder(at)
+			begin := func(n uint64) wire {
+				switch {
+				case at.MariaDB:
+					return l.MariaDBGTID(0, n, 0)
+				case at.ByGTID:
+					return l.GTID(binlogtest.ServerA, n)
+				}
+				return l.AnonymousGTID()
+			}
+			start := uint64(5000)
+			if at.ByGTID && !at.MariaDB {
+				start = 4 // the server looks for the place itself
+			}
+			mustFeed(t, d, l.ArtificialRotate("binlog.000001", start), l.RawEvent(binlog.EventFormatDescription, 0, 126, l.FormatDescription(false)[binlog.HeaderSize:]))
+			l.Offset = 5000
+			if d.cursor.at.Offset != 5000 || d.cursor.moved {
+				t.Errorf("the start of a dump moved the place to %+v", d.cursor.at)
+			}
+			mustFeed(t, d, begin(11), l.Query("BEGIN"), l.XID())
+			if d.cursor.at.Offset != l.Offset || d.cursor.at.File != "binlog.000001" {
+				t.Errorf("place %+v, the log ends at %d", d.cursor.at, l.Offset)
+			}
+			mustFeed(t, d, l.Rotate("binlog.000002", 4), l.ArtificialRotate("binlog.000002", 4))
+			if d.cursor.at.File != "binlog.000002" || d.cursor.at.Offset != 4 || !d.cursor.moved {
+				t.Errorf("place %+v after a rotation", d.cursor.at)
+			}
+			// A crashed server's file has no rotation at its end: the place stays good until something follows.
+			mustFeed(t, d, l.ArtificialRotate("binlog.000003", 4))
+			if d.cursor.at.File != "binlog.000002" {
+				t.Errorf("place %+v moved without a transaction", d.cursor.at)
+			}
+			l.Offset = 4
+			mustFeed(t, d, l.FormatDescription(false), begin(12), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID())
+			if d.cursor.at.File != "binlog.000003" || d.cursor.at.Offset != l.Offset {
+				t.Errorf("place %+v, the log ends at %d", d.cursor.at, l.Offset)
+			}
+		})
+	}
+}
+
+// A server that died while it wrote a transaction leaves its beginning in the log, and goes on in another file: as if it was rolled
+// back. MariaDB gives its GTID to the next one.
+func TestDecodeTornTransaction(t *testing.T) {
+	t.Parallel()
+	for name, at := range map[string]position.Position{"file": inFile, "gtid": byGTID, "mariadb": mariadb} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(at)
+			begin := func() []wire {
+				switch {
+				case at.MariaDB:
+					return []wire{l.MariaDBGTID(0, 11, 0), l.OutboxMap()}
+				case at.ByGTID:
+					return []wire{l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.OutboxMap()}
+				}
+				return []wire{l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap()}
+			}
+			mustFeed(t, d, append(begin(), l.OutboxInsert(1), l.ArtificialRotate("binlog.000002", 4))...)
+			l.Offset = 4
+			mustFeed(t, d, l.FormatDescription(false))
+			if rows, _ := take(t, d); len(rows) > 0 || d.Position() != at.Encode() {
+				t.Errorf("rows %v, place %s", rows, d.Position())
+			}
+			mustFeed(t, d, append(begin(), l.OutboxInsert(2), l.XID())...)
+			rows, behind := take(t, d)
+			if len(rows) != 1 || rows[0][0] != '2' || behind.File != "binlog.000002" || behind.Offset != l.Offset {
+				t.Errorf("rows %v, place %+v", rows, behind)
+			}
+		})
+	}
+}
+
+// Another server's file of the same name, at an earlier place, is no wrap.
+func TestDecodeOtherServersFile(t *testing.T) {
+	t.Parallel()
+	at := byGTID
+	at.Offset = 1 << 20
+	d, l := testDecoder(at), &binlogtest.Log{Offset: 4}
+	mustFeed(t, d, l.ArtificialRotate("binlog.000001", 4), l.GTID(binlogtest.ServerB, 1), l.Query("BEGIN"), l.XID())
+	if d.cursor.at.Offset != l.Offset {
+		t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+	}
+}
+
+func TestDecodeBeyond4GiB(t *testing.T) {
+	t.Parallel()
+	for _, blind := range []bool{false, true} {
+		l := &binlogtest.Log{Offset: 1<<32 - 300, ServerID: 1}
+		at := mariadb
+		at.Offset = l.Offset
+		d := testDecoder(at)
+		mustFeed(t, d, l.MariaDBGTID(0, 11, 0), l.OutboxMap())
+		l.OmitOffsets = blind
+		for range 10 {
+			mustFeed(t, d, l.OutboxInsert(1))
+		}
+		l.OmitOffsets = false
+		mustFeed(t, d, l.XID())
+		if d.cursor.at.Offset != l.Offset || l.Offset < 1<<32 {
+			t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+		}
+	}
+}
+
+// The start of a dump gives no place beyond 4 GiB; more than that may stand between two places that are told.
+func TestDecodeFarPlaces(t *testing.T) {
+	t.Parallel()
+	at, l := mariadb, &binlogtest.Log{Offset: 1<<32 + 5000, ServerID: 1}
+	at.Offset = l.Offset
+	d := testDecoder(at)
+	mustFeed(t, d, l.ArtificialRotate("binlog.000001", 4), l.MariaDBGTID(0, 11, 0), l.OutboxMap(), l.OutboxInsert(1))
+	for range 5 {
+		_ = d.cursor.advance(binlog.Event{Type: binlog.EventWriteRows, Size: 1 << 31})
+	}
+	l.Offset += 5 << 31
+	mustFeed(t, d, l.XID())
+	if d.cursor.at.Offset != l.Offset {
+		t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+	}
+}
+
+// In file mode the first event must begin at the place; nothing else would tell, without checksums.
+func TestDecodeProvesThePlace(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		pos    uint64
+		events func(l *binlogtest.Log) []wire
+		right  bool
+	}{
+		"at the place":    {5000, func(l *binlogtest.Log) []wire { return []wire{l.AnonymousGTID()} }, true},
+		"inside an event": {4980, func(l *binlogtest.Log) []wire { return []wire{l.AnonymousGTID()} }, false},
+		"at a file's end": {5000, func(l *binlogtest.Log) []wire {
+			return []wire{l.ArtificialRotate("binlog.000002", 4), l.AnonymousGTID()}
+		}, true},
+		"at a file's start": {4, func(l *binlogtest.Log) []wire { return []wire{l.FormatDescription(false), l.AnonymousGTID()} }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			at, l := inFile, &binlogtest.Log{Offset: 5000}
+			at.Offset = c.pos
+			d := testDecoder(at)
+			err := feed(d, append([]wire{l.ArtificialRotate("binlog.000001", at.Offset), l.RawEvent(binlog.EventFormatDescription, 0, 0, l.FormatDescription(false)[binlog.HeaderSize:])}, c.events(&binlogtest.Log{Offset: 5000})...)...)
+			if (err == nil) != c.right {
+				t.Errorf("got %v", err)
+			}
+			if f := fault.As(d.Classify(binlog.ErrTruncated)); f == nil || (f.Code == fault.CodeDiverged) == c.right {
+				t.Errorf("a later error is %v", f)
+			}
+		})
+	}
+}
+
+// A place between two events of one transaction is none, however it came about.
+func TestDecodePlaceInATransaction(t *testing.T) {
+	t.Parallel()
+	for name, events := range map[string]func(l *binlogtest.Log) []wire{
+		"a table's rows": func(l *binlogtest.Log) []wire {
+			return []wire{l.TableMap(77, "shop", "outbox", false, binlogtest.OutboxColumns...)}
+		},
+		"the commit":  func(l *binlogtest.Log) []wire { return []wire{l.XID()} },
+		"a statement": func(l *binlogtest.Log) []wire { return []wire{l.Query("DROP TABLE orders")} },
+		"what is packed": func(l *binlogtest.Log) []wire {
+			return []wire{l.Payload(0, (&binlogtest.Log{}).Query("BEGIN"), (&binlogtest.Log{}).XID())}
+		},
+		"an XA statement": func(l *binlogtest.Log) []wire { return []wire{l.Query("XA COMMIT X'78',X'',1")} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			at, l := inFile, &binlogtest.Log{Offset: 5000}
+			at.Offset = l.Offset
+			d := testDecoder(at)
+			d.Lookup.FindPrepared = func(string, binlog.Coordinates) (*PreparedXA, error) { return nil, ErrPrepareNotFound }
+			d.Lookup.History = func(h TableHistory) (TableHistory, error) { return h, ErrPrepareNotFound }
+			err := d.Classify(feed(d, append([]wire{l.ArtificialRotate(at.File, at.Offset)}, events(l)...)...))
+			if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition {
+				t.Errorf("read with %v", err)
+			}
+		})
+	}
+}
+
+// An id stands for what the last description says, and a description for itself alone.
+func TestDecodeTableIDs(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	other := append([]col{}, binlogtest.OutboxColumns...)
+	other[1].Name = "other"
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.TableMap(77, "shop", "orders", true, binlogtest.OutboxColumns...), l.OutboxInsert(2),
+		l.TableMap(77, "shop", "outbox", true, other...), l.OutboxInsert(3), l.XID())
+	b, _ := d.NextBatch()
+	if len(b.Rows) != 2 || b.Rows[0].Table.Columns[1].Name != "k" || b.Rows[1].Table.Columns[1].Name != "other" {
+		t.Errorf("rows %+v", b.Rows)
+	}
+	mustFeed(t, d, l.FormatDescription(false), l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxInsert(4), l.XID()) // another run of the server
+	if rows, _ := take(t, d); len(rows) > 0 {
+		t.Errorf("rows %v of an id that was of another run", rows)
+	}
+}
+
+func TestDecodeUnknownEvents(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	if err := feed(testDecoder(inFile), l.Event(99, wire{1, 2})); err == nil || !strings.Contains(err.Error(), "99") {
+		t.Errorf("an unknown event: %v", err)
+	}
+	if err := feed(testDecoder(inFile), l.RawEvent(99, binlog.FlagIgnorable, 100, wire{1, 2})); err != nil {
+		t.Errorf("an ignorable one: %v", err)
+	}
+	d := testDecoder(inFile)
+	for _, kind := range []byte{
+		binlog.EventDeleteRows, binlog.EventDeleteRowsV1, binlog.EventHeartbeat, binlog.EventHeartbeatV2, binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList, binlog.EventBinlogCheckpoint,
+		binlog.EventAnnotateRows, binlog.EventRowsQuery, binlog.EventIntvar, binlog.EventRand, binlog.EventUserVar, binlog.EventStop, binlog.EventTransactionContext, binlog.EventViewChange, binlog.EventBeginLoadQuery,
+	} {
+		if err := feed(d, l.Event(kind, nil)); err != nil {
+			t.Errorf("event %d: %v", kind, err)
+		}
+	}
+	if f := fault.As(feed(d, l.Event(binlog.EventIncident, wire{}.Uint(2, 1)))); f == nil || f.Code != fault.CodePositionLost {
+		t.Errorf("an incident: %v", f)
+	}
+}
+
+func TestDecodeNoGTIDAnyMore(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	if f := fault.As(feed(testDecoder(byGTID), l.AnonymousGTID())); f == nil || f.Code != fault.CodeServerSetting || f.Fix == "" {
+		t.Errorf("gtid_mode was turned off: %v", f)
+	}
+}
+
+func TestDecodeXAOfOthers(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	d := testDecoder(byGTID)
+	mustFeed(t, d, l.GTID(binlogtest.ServerA, 11), l.Query("XA START "+binlogtest.XAName('x')), l.TableMap(5, "shop", "orders", true), l.Query("XA END "+binlogtest.XAName('x')), l.XAPrepare('x', 0),
+		l.GTID(binlogtest.ServerA, 12), l.Query("XA COMMIT "+binlogtest.XAName('x')), l.GTID(binlogtest.ServerA, 13), l.Query("XA ROLLBACK "+binlogtest.XAName('y')),
+		l.GTID(binlogtest.ServerA, 14), l.Query("XA START "+binlogtest.XAName('x')), l.OutboxMap(), l.OutboxInsert(1), l.Query("XA END "+binlogtest.XAName('x')), l.XAPrepare('x', 1))
+	rows, at := take(t, d)
+	equal(t, "rows", rows, "1@"+binlogtest.ServerA.String()+":14")
+	equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-14")
+}
+
+func TestDecodeUpdates(t *testing.T) {
+	t.Parallel()
+	marked := append([]col{{Name: "status", Type: binlog.TypeTiny}}, binlogtest.OutboxColumns...)
+	for name, c := range map[string]struct {
+		policy  source.OnUpdate
+		columns []col
+		end     string
+		code    string
+	}{
+		"of a table with marks":      {"", marked, "COMMIT", ""},
+		"of a plain table":           {"", binlogtest.OutboxColumns, "COMMIT", ""},
+		"when they stop":             {source.UpdateStop, marked, "COMMIT", fault.CodeEventRefused},
+		"when they stop, taken back": {source.UpdateStop, marked, "ROLLBACK", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+			d.onUpdate = c.policy
+			err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(9, "shop", "outbox", true, c.columns...), l.Event(binlog.EventUpdateRows, binlogtest.InsertBody(9, len(c.columns))),
+				l.Event(binlog.EventPartialUpdateRows, binlogtest.InsertBody(9, len(c.columns))), l.Query(c.end))
+			if f := fault.As(err); (f == nil) != (c.code == "") || f != nil && f.Code != c.code || f == nil && err != nil {
+				t.Errorf("updates %s: %v", name, err)
+			} else if f != nil {
+				equal(t, "fix", f.Fix, "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
+"To skip its transaction and any outbox rows in it, run "+d.afterTransaction().SetCommand())
+			}
+			if rows, _ := take(t, d); len(rows) > 0 {
+				t.Errorf("rows %v", rows)
+			}
+		})
+	}
+}
+
+func TestDecodeRefuses(t *testing.T) {
+	t.Parallel()
+	l := &binlogtest.Log{Offset: 4}
+	begin, outbox := []wire{l.AnonymousGTID(), l.Query("BEGIN")}, l.OutboxMap()
+	for name, c := range map[string]struct {
+		events []wire
+		want   string
+	}{
+		"a row outside":             {[]wire{outbox, l.OutboxInsert(1)}, "outside of a transaction"},
+		"a begin inside":            {append(begin, l.AnonymousGTID()), "inside another"},
+		"a commit outside":          {[]wire{l.XID()}, "outside of a transaction"},
+		"a rollback outside":        {[]wire{l.Query("ROLLBACK")}, "outside of a transaction"},
+		"another number of columns": {append(begin, outbox, l.Insert(77, 3, wire{0})), "4 columns"},
+		"a size that is not true":   {[]wire{append(l.XID(), 1)}, "its header says"},
+		"a row cut short":           {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab")[:14])), "cut short"},
+		"damaged JSON":              {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", wire{0, 1}, "ab"))), "damaged"},
+		"an unknown collation":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeVarchar, Meta: wire{1, 0}, Collation: 240})), "collation 240"},
+		"an unknown type":           {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: 99}), l.Insert(77, 1, wire{0xfe, 1})), "type 99"},
+		"a label that is not there": {append(begin, l.TableMap(77, "shop", "outbox", true, enumCol), l.Insert(77, 1, wire{0xfe, 3})), "label 3 of 2"},
+		"seven digits of seconds":   {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeTime2, Meta: wire{7}})), "not known"},
+		"five bytes of length":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeJSON, Meta: wire{5}})), "not known"},
+		"nine bytes of bits":        {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeBit, Meta: wire{1, 8}})), "not known"},
+		"three bytes of label":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeString, Meta: wire{binlog.TypeEnum, 3}, Labels: []string{"a"}})), "not known"},
+		"a scale beyond precision":  {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeNewDecimal, Meta: wire{5, 6}})), "not known"},
+		"fewer names than columns":  {append(begin, l.Event(binlog.EventTableMap, append(wire{}.Uint(6, 77).Uint(2, 1).Name("shop").Name("outbox").LengthEncoded(2).Byte(binlog.TypeLong).Byte(binlog.TypeLong).LengthEncoded(0).Byte(0).Byte(4).LengthEncoded(3).LengthEncoded(2), "id"...))), "1 names"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if err := feed(testDecoder(inFile), c.events...); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+		})
+	}
+}
+
+var enumCol = col{Name: "id", Type: binlog.TypeString, Meta: wire{binlog.TypeEnum, 1}, Collation: binlogtest.Latin1Collation, Labels: []string{"caf\xe9", "\x80"}}
+
+func TestDecodeLabels(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", true, enumCol), l.Insert(77, 1, wire{0xfe, 1}, wire{0xfe, 2}, wire{0xfe, 0}), l.XID())
+	b, _ := d.NextBatch()
+	for i, want := range []string{"café", "€", ""} {
+		if got := string(b.Rows[i].Values[0].Data); got != want {
+			t.Errorf("label %q, want %q", got, want)
+		}
+	}
+}
+
+// A column the log does not carry is not NULL (binlog_row_image=MINIMAL).
+// Events of a compressed transaction may be larger than what is unpacked at once, and are never cut short unnoticed.
+func TestDecodeCompressedLargeRow(t *testing.T) {
+	t.Parallel()
+	const payloadBuffer = 64 << 10 // as in binlog.PayloadReader
+	for _, size := range []int{10, payloadBuffer - 100, payloadBuffer, 3 * payloadBuffer} {
+		text := strings.Repeat("x", size)
+		document := append(wire{binlogtest.JSONString, byte(size) | 0x80, byte(size>>7) | 0x80, byte(size >> 14)}, text...)
+		l, inner, d := &binlogtest.Log{Offset: 4}, &binlogtest.Log{}, testDecoder(inFile)
+		events := []wire{inner.Query("BEGIN"), inner.OutboxMap(), inner.Insert(77, 4, binlogtest.OutboxRow(1, "k", document, "ab")), inner.OutboxInsert(2), inner.XID()}
+		mustFeed(t, d, l.AnonymousGTID(), l.Payload(0, events...))
+		b, _ := d.NextBatch()
+		if len(b.Rows) != 2 || string(b.Rows[0].Values[2].Data) != `"`+text+`"` || string(b.Rows[1].Values[0].Data) != "2" {
+			t.Errorf("%d bytes: %d rows", size, len(b.Rows))
+		}
+		for _, cut := range []int{1, 18, 19, 20, size} {
+			d, whole := testDecoder(inFile), inner.Insert(77, 4, binlogtest.OutboxRow(1, "k", document, "ab"))
+			if err := feed(d, l.AnonymousGTID(), l.Payload(255, inner.Query("BEGIN"), inner.OutboxMap(), whole[:len(whole)-cut])); !errors.Is(err, binlog.ErrTruncated) {
+				t.Errorf("%d bytes without the last %d: %v", size, cut, err)
+			}
+		}
+	}
+}
+
+// The lists of signs and of character sets have a place for some columns that need none.
+func TestDecodeListsOfMetadata(t *testing.T) {
+	t.Parallel()
+	year := col{Name: "y", Type: binlog.TypeYear, Unsigned: true}
+	number, text := col{Name: "n", Type: binlog.TypeLong}, col{Name: "t", Type: binlog.TypeVarchar, Meta: wire{}.Uint(2, 40), Collation: binlogtest.Latin1Collation}
+	for _, c := range []struct {
+		name    string
+		at      position.Position
+		columns []col
+		row     wire
+		want    string
+	}{
+		{"a YEAR before a number", byGTID, []col{year, number}, wire{0}.Byte(126).Uint(4, 0xffffffff), "2026 -1"},
+		{"a VECTOR before text", byGTID, []col{{Name: "v", Type: binlog.TypeVector, Meta: wire{4}, Collation: binlogtest.BinaryCollation}, text}, wire{0}.Uint(4, 1).Text("v").Byte(1).Text("\xe9"), "v é"},
+		{"a GEOMETRY before text", byGTID, []col{{Name: "g", Type: binlog.TypeGeometry, Meta: wire{4}}, text}, wire{0}.Uint(4, 1).Text("g").Byte(1).Text("\xe9"), "g é"},
+		{"a GEOMETRY before text, MariaDB", mariadb, []col{{Name: "g", Type: binlog.TypeGeometry, Meta: wire{4}, Collation: binlogtest.BinaryCollation}, text}, wire{0}.Uint(4, 1).Text("g").Byte(1).Text("\xe9"), "g é"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(c.at)
+			begin := []wire{l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN")}
+			if c.at.MariaDB {
+				begin = []wire{l.MariaDBGTID(0, 11, 0)}
+			}
+			mustFeed(t, d, append(begin, l.TableMap(77, "shop", "outbox", true, c.columns...), l.Insert(77, len(c.columns), c.row), l.XID())...)
+			b, ok := d.NextBatch()
+			if !ok {
+				t.Fatal("no row")
+			}
+			if v := b.Rows[0].Values; string(v[0].Data)+" "+string(v[1].Data) != c.want {
+				t.Errorf("%q %q, want %q", v[0].Data, v[1].Data, c.want)
+			}
+		})
+	}
+}
+
+// What the log does not tell of a number comes from the table, while it is there and of that type.
+func TestDecodeForms(t *testing.T) {
+	t.Parallel()
+	columns := []col{{Name: "z", Type: binlog.TypeLong, Unsigned: true}, {Name: "f", Type: binlog.TypeFloat, Meta: wire{4}}}
+	row := wire{0}.Uint(4, 42).Uint(4, uint64(math.Float32bits(1.5)))
+	formed := []binlog.ColumnDefinition{{Name: "f", DataType: "float", ColumnType: "float(7,3)", Precision: 7, Scale: 3}, {Name: "z", DataType: "int", ColumnType: "int(6) unsigned zerofill", Precision: 10}}
+	for _, c := range []struct {
+		name      string
+		described []binlog.ColumnDefinition
+		err       error
+		want      string
+	}{
+		{"told", formed, nil, "000042 1.500"},
+		{"another type now", []binlog.ColumnDefinition{{Name: "z", DataType: "bigint", ColumnType: "bigint(20) unsigned zerofill"}, formed[0]}, nil, "42 1.500"},
+		{"renamed", formed[:1], nil, "42 1.500"},
+		{"gone", nil, client.SchemaUnknownError(sqltext.TableName{Schema: "shop", Name: "outbox"}, "it is gone"), "42 1.5"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(byGTID)
+			d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return c.described, c.err }
+			mustFeed(t, d, l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", true, columns...), l.Insert(77, 2, row), l.XID())
+			b, _ := d.NextBatch()
+			if v := b.Rows[0].Values; string(v[0].Data)+" "+string(v[1].Data) != c.want {
+				t.Errorf("%q %q, want %q", v[0].Data, v[1].Data, c.want)
+			}
+		})
+	}
+	l, d, lost := &binlogtest.Log{Offset: 4}, testDecoder(byGTID), errors.New("connection lost")
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, lost }
+	if err := feed(d, l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", true, columns...)); !errors.Is(err, lost) {
+		t.Errorf("no answer: %v", err)
+	}
+}
+
+func TestDecodeAbsentColumns(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	body := append(wire{}.Uint(6, 77).Uint(2, 1).Uint(2, 2).LengthEncoded(4).Byte(0x05), wire{0x02}.Uint(8, 9)...) // id and payload are there, payload is NULL
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Event(binlog.EventWriteRows, body), l.XID())
+	b, _ := d.NextBatch()
+	for i, want := range []source.State{source.Present, source.Absent, source.Null, source.Absent} {
+		if got := b.Rows[0].Values[i].State; got != want {
+			t.Errorf("column %d: state %d, want %d", i, got, want)
+		}
+	}
+}
+
+// Names in lower case are what such a server logs, however they are given.
+func TestDecodeFoldsNames(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(inFile)
+	cfg.Tables, cfg.Server.FoldsNames = []sqltext.TableName{{Schema: "Shop", Name: "OutBox"}}, true
+	d := newTestDecoder(cfg, position.StartExactly(inFile))
+	l := &binlogtest.Log{Offset: 4}
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID())
+	if rows, _ := take(t, d); len(rows) != 1 {
+		t.Errorf("rows %v", rows)
+	}
+}
+
+// What stands before a large transaction has a position of its own: a piece
+// holds rows of one transaction alone.
+func TestDecodeSmallBeforeLarge(t *testing.T) {
+	t.Parallel()
+	for _, by := range []position.Position{inFile, byGTID} {
+		l, d := &binlogtest.Log{Offset: 4}, testDecoder(by)
+		size := []int{3, 4, 2*batchRows + 7}
+		for i, rows := range size {
+			if by.ByGTID {
+				mustFeed(t, d, l.GTID(binlogtest.ServerA, uint64(i+11)))
+			} else {
+				mustFeed(t, d, l.AnonymousGTID())
+			}
+			mustFeed(t, d, l.Query("BEGIN"), l.OutboxMap())
+			for n := range rows {
+				mustFeed(t, d, l.OutboxInsert(uint64(n)))
+			}
+			mustFeed(t, d, l.XID())
+		}
+		var rows []int
+		var places []source.Position
+		for {
+			b, ok := d.NextBatch()
+			if !ok {
+				break
+			}
+			rows, places = append(rows, len(b.Rows)), append(places, b.Position)
+			if first, last := b.Rows[0].Tx, b.Rows[len(b.Rows)-1].Tx; b.Position == "" && first != last {
+				t.Errorf("a piece holds rows of %s and %s", first.ID, last.ID)
+			}
+		}
+		if want := []int{7, batchRows, batchRows + 7}; !slices.Equal(rows, want) {
+			t.Fatalf("batches of %v, want %v", rows, want)
+		}
+		if places[0] == "" || places[1] != "" || places[2] == "" || places[0] == places[2] {
+			t.Errorf("places %q", places)
+		}
+	}
+}
+
+// A transaction of more rows than a batch has its position at its end alone.
+func TestDecodeLargeTransaction(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())
+	const n = 5*batchRows + 7
+	for i := range uint64(n) {
+		mustFeed(t, d, l.OutboxInsert(i))
+	}
+	mustFeed(t, d, l.XID())
+	next := uint32(0)
+	for {
+		b, ok := d.NextBatch()
+		if !ok {
+			break
+		}
+		for _, r := range b.Rows {
+			if r.Index != next {
+				t.Fatalf("row %d has index %d", next, r.Index)
+			}
+			next++
+		}
+		if (b.Position != "") != (next == n) {
+			t.Errorf("position %q after %d rows", b.Position, next)
+		}
+	}
+	if next != n || !d.Idle() {
+		t.Errorf("%d rows", next)
+	}
+}

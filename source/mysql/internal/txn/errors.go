@@ -1,0 +1,122 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// Classify decides what a failure to read or decode the binlog means. At the first event or transaction it means a
+// wrong position. Later it stops the stream if a retry cannot help. Any other error is returned as is, to be retried.
+func (d *Decoder) Classify(err error) error {
+	switch {
+	case fault.As(err) != nil:
+		return err
+	case !d.cursor.aligned, d.tx.header.eventType == 0 && errors.Is(err, binlog.ErrOutsideTransaction):
+		return fault.Position(fault.CodeDiverged, "if the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS; otherwise "+position.FixFromOldest, err,
+			"the binlog cannot be read from the checkpoint, %s: it is inside an event or a transaction, the binlog is damaged, or the server was reset", d.cursor.at.Coordinates())
+	case d.isPermanent(err):
+		return d.stopInside(fault.Refused("Nothing has been skipped. If the binlog is damaged, read from another server of the replication group; "+
+			"if it is intact, upgrade outboxd or report this error.", err, "the binlog cannot be decoded near %s", d.cursor.read))
+	}
+	return err
+}
+
+// isPermanent reports whether reading the same event again would fail in the same way.
+func (d *Decoder) isPermanent(err error) bool {
+	if binlog.IsCorrupt(err) && d.Lookup.TransactionEnd != nil {
+		from := d.cursor.read
+		if d.tx.isOpen() {
+			from.Offset = d.tx.header.start.Offset
+		}
+		_, err := d.Lookup.TransactionEnd(from) // a second read, on another connection
+		return binlog.IsCorrupt(err)
+	}
+	return binlog.IsUndecodable(err)
+}
+
+// afterTransaction returns the position after the last event, as if the open transaction had ended there without rows.
+func (d *Decoder) afterTransaction() position.Position {
+	c := &d.cursor
+	p := c.at
+	p.File, p.Offset, p.LastOffset, p.LastGTID, p.LastCommit, p.FileCreated = c.read.File, c.read.Offset, 0, "", time.Time{}, 0
+	p.GTIDs, p.Renamed = c.gtids(), d.tables.aliases
+	if d.tx.isOpen() && d.tx.header.hasGTID() && p.HasGTIDs() {
+		if set, err := p.GTIDSet(); err == nil && set.Update(d.tx.header.String()) == nil {
+			p.GTIDs = set.String()
+		}
+	}
+	return p
+}
+
+// stopAtCommit stops the stream at the end of a transaction that cannot be delivered. It completes f.Fix with the
+// command that skips the transaction.
+func (d *Decoder) stopAtCommit(f fault.Error) error {
+	after := d.afterTransaction()
+	command := after.SetCommand()
+	if cause := (*source.SkippableError)(nil); errors.As(f.Err, &cause) {
+		skippable := *cause
+		skippable.Behind = after.Encode()
+		f.Err, command = &skippable, fmt.Sprintf("`%s`, or %s", cmdline.SkipCommand(cause.ID), command)
+	}
+	f.Fix += command
+	return &f
+}
+
+// stopInside stops the stream before the open transaction has been read to its end, and adds
+// the command that skips the transaction to the fix.
+func (d *Decoder) stopInside(f *fault.Error) error {
+	stop, after := *f, d.afterTransaction()
+	stop.Fix += " To continue without this transaction and any outbox rows in it, run "
+	known := d.tx.isOpen() && d.Lookup.TransactionEnd != nil
+	if known {
+		end, err := d.Lookup.TransactionEnd(d.tx.header.start)
+		after.Offset, known = max(end, after.Offset), err == nil || after.UsesMySQLGTIDs()
+	}
+	if known {
+		stop.Fix += after.SetCommand()
+	} else {
+		stop.Fix += "`outboxd checkpoint set` with the position of its end, which mysqlbinlog shows"
+	}
+	return &stop
+}
+
+// incident stops at the server's note that changes are missing from the binlog.
+func (d *Decoder) incident() error {
+	c, tx := &d.cursor, &d.tx
+	beforeStart := !tx.isOpen() && c.skipUntil.Offset > 0 && !c.skipUntil.Before(c.read)
+	if tx.skipping || beforeStart || d.tables.renames != nil {
+		if tx.isOpen() && !tx.explicit {
+			return d.end(true)
+		}
+		return nil
+	}
+	f := fault.Position(fault.CodePositionLost, "Outbox rows may be among them: find them with `outboxd verify` and insert them again.", nil,
+		"the server reports at %s that changes are missing from its binlog", c.read)
+	if tx.isOpen() {
+		return d.stopInside(f)
+	}
+	f.Fix += " Then continue with " + d.afterTransaction().SetCommand()
+	return f
+}
+
+// unsupportedRows handles row events that are not decoded. They matter only in a transaction that touches an outbox table.
+func (d *Decoder) unsupportedRows(e binlog.Event) {
+	t := d.tx.lastOutbox
+	if t == nil {
+		return
+	}
+	what, fix := "uses the row format of MySQL 5.1 prereleases", "Upgrade the server that wrote it."
+	if e.Type == binlog.EventPartialRowData {
+		what, fix = "has a row event that MariaDB split into fragments", "Raise binlog_row_event_fragment_threshold above the largest row."
+	}
+	d.tx.failure = fault.Refused(fix+" Insert this transaction's events again, then continue with ",
+		&source.SkippableError{ID: d.tx.header.body().String(), Table: t.Table.String(), Reason: "unsupported_event"},
+		"a transaction that writes to %s %s, which outboxd cannot decode", t.Table, what)
+}

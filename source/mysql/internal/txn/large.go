@@ -1,0 +1,62 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// ErrRewind means that a transaction larger than Config.BufferLimit has committed.
+//
+// A transaction in the binlog may end in ROLLBACK, so its rows cannot be released early. One that exceeds the limit is
+// read to its end without keeping any rows. If it commits, the caller calls Rewind and feeds it again, and the decoder
+// then releases its rows in chunks as they arrive.
+var ErrRewind = errors.New("a transaction larger than the buffer limit has committed and must be read again")
+
+// reread is what the first read of a large transaction found.
+type reread struct {
+	id         string
+	rows       uint32 // including those in rolledBack
+	rolledBack []rowRange
+}
+
+// rowRange is a half-open range of row ordinals within a transaction.
+type rowRange struct{ from, to uint32 }
+
+func (r *reread) isRolledBack(ordinal uint32) bool {
+	return slices.ContainsFunc(r.rolledBack, func(s rowRange) bool { return s.from <= ordinal && ordinal < s.to })
+}
+
+// Rewind prepares the decoder to read the large transaction again, and returns the dump to request.
+func (d *Decoder) Rewind() position.Start {
+	tx := &d.tx
+	tx.reread = &reread{tx.header.String(), tx.rowsSeen, slices.Clone(tx.rolledBack)}
+	tx.close()
+	d.dropPending()
+	clear(d.tables.byID)
+	return d.cursor.rewind()
+}
+
+// checkReread verifies that the first transaction after a rewind is the one that caused it.
+func (t *transaction) checkReread() error {
+	if t.reread != nil && t.reread.id != t.header.String() {
+		return fmt.Errorf("expected transaction %s on the second read, got %s", t.reread.id, &t.header)
+	}
+	return nil
+}
+
+// enforceLimit releases or discards the pending rows of a large transaction. It runs after each rows event.
+func (d *Decoder) enforceLimit() {
+	switch tx, b := &d.tx, &d.batch; {
+	case tx.skipping: // an XA prepare; xaPrepare checks its size
+	case tx.reread != nil:
+		b.omitDelivered(&tx.header)
+		b.committed = len(b.rows)
+		b.split = b.committed > 0
+	case tx.overflowed || tx.buffered > tx.limit && len(b.pending()) > 1: // a single row may exceed the limit
+		tx.overflowed = true
+		d.dropPending()
+	}
+}

@@ -1,0 +1,279 @@
+package txn
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// tableCache tracks the outbox tables: their current names, their binlog table IDs and their columns.
+type tableCache struct {
+	log       *zap.Logger
+	server    client.Server
+	connector string
+	lookup    *Lookup
+	charsets  charsetCache
+
+	outboxes []outbox
+	byID     map[uint64]*table // outbox tables only
+
+	aliases string                                  // Position.Renamed, including the open transaction's changes
+	renames map[sqltext.TableName]sqltext.TableName // new name to configured name; nil unless Config.RenamesOnly
+
+	checkedAt       time.Time          // of the last checkPresence
+	checkedPosition *position.Position // at that time
+}
+
+// outbox is a table name whose rows are published.
+type outbox struct {
+	sqltext.TableName                   // as the binlog spells it
+	table             *table            // from its last table map; nil if it must be resolved again
+	aliasOf           sqltext.TableName // the configured name if this is an alias; see rename.go
+	written           bool              // the alias has received rows
+	history           TableHistory      // as far as the binlog was scanned ahead
+	presence          presence
+}
+
+// table is a resolved table map.
+type table struct {
+	binlog.Layout
+	rawMap     []byte       // the table map after its ID and name, to recognize an identical one
+	id         uint64       // the table ID for which the catalog was queried; 0 if the binlog names the columns
+	unreadable *fault.Error // why the columns are unknown; only an insert needs them
+}
+
+func newTableCache(cfg Config, lookup *Lookup, aliases []position.Alias) tableCache {
+	c := tableCache{
+		log: cfg.Logger, server: cfg.Server, connector: cfg.Connector, lookup: lookup, byID: map[uint64]*table{},
+		charsets: charsetCache{collations: cfg.Server.Collations, lookup: lookup, byName: map[string]*binlog.Charset{}},
+	}
+	if cfg.RenamesOnly {
+		c.renames = map[sqltext.TableName]sqltext.TableName{}
+	}
+	for _, t := range cfg.Tables {
+		c.outboxes = append(c.outboxes, outbox{TableName: c.server.BinlogName(t)})
+	}
+	for _, a := range aliases {
+		if c.contains(a.Configured) && !c.contains(a.Name) {
+			c.outboxes = append(c.outboxes, outbox{TableName: a.Name, aliasOf: a.Configured, written: a.Written})
+		}
+	}
+	c.encodeAliases()
+	return c
+}
+
+// find returns the outbox that a table map names, or nil.
+func (c *tableCache) find(schema, name []byte) *outbox {
+	for i := range c.outboxes {
+		if o := &c.outboxes[i]; o.Name == string(name) && o.Schema == string(schema) {
+			return o
+		}
+	}
+	return nil
+}
+
+// findFold returns the outbox that a statement names, ignoring case.
+func (c *tableCache) findFold(name sqltext.TableName) (sqltext.TableName, bool) {
+	for _, o := range c.outboxes {
+		if strings.EqualFold(o.Name, name.Name) && strings.EqualFold(o.Schema, name.Schema) {
+			return o.TableName, true
+		}
+	}
+	return sqltext.TableName{}, false
+}
+
+func (c *tableCache) contains(t sqltext.TableName) bool {
+	return slices.ContainsFunc(c.outboxes, func(o outbox) bool { return o.TableName == t })
+}
+
+// resolve sets o.table from table map e, which is in the transaction at txStart. same means that o.table came from an identical map.
+func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool, txStart binlog.Coordinates) error {
+	m, err := binlog.ParseTableMap(e.Body)
+	if err != nil {
+		return fmt.Errorf("table %s: %w", o.TableName, err)
+	}
+	m.MariaDB, m.Schema, m.Table = c.server.MariaDB, o.configured().Schema, o.configured().Name
+	// MariaDB has no event offsets inside a transaction, so a history starts where the transaction does.
+	if !txStart.Before(o.history.At) {
+		o.history = TableHistory{At: txStart, Name: o.TableName, altered: o.history.altered}
+	}
+	t := &table{}
+	if m.Names == nil {
+		t, err = c.fromCatalog(o, m, time.Unix(int64(e.Timestamp), 0))
+	} else if t.Layout, err = m.Resolve(c.charsets.ofCollation); err == nil {
+		err = c.complete(o, t.Layout)
+	}
+	switch {
+	case !fault.Is(err, fault.CodeSchemaUnknown):
+	case same && o.table.unreadable == nil: // the catalog reflects a later change, so the known columns still apply
+		t, err = o.table, nil
+	default:
+		t, err = c.fromTemplate(o, m, fault.As(err))
+	}
+	if err != nil {
+		return err
+	}
+	if t.rawMap = bytes.Clone(rawMap); t.id != 0 {
+		t.id = m.ID
+	}
+	o.table = t
+	return nil
+}
+
+// fromCatalog resolves a table map without column names by the table's current definition.
+func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Time) (*table, error) {
+	definitions, err := c.currentColumns(o, written)
+	if err != nil {
+		return nil, err
+	}
+	layout, err := m.ResolveWith(definitions, o.history.altered, c.charsets.named)
+	if err == nil {
+		err = m.CheckModified(layout, o.history.modified, c.charsets.ofCollation)
+	}
+	if errors.As(err, new(binlog.MismatchError)) {
+		return nil, client.SchemaUnknownError(o.history.Name, "it has changed since: "+err.Error())
+	}
+	return &table{Layout: layout, id: m.ID}, err
+}
+
+// currentColumns reads the table's columns under the name it has now, and verifies that no logged statement has changed them.
+func (c *tableCache) currentColumns(o *outbox, written time.Time) ([]binlog.ColumnDefinition, error) {
+	for {
+		before := o.history
+		if before.altered {
+			written = time.Time{}
+		}
+		definitions, failed := c.columnsOf(o, before.Name, written)
+		if failed != nil && !fault.Is(failed, fault.CodeSchemaUnknown) {
+			return nil, failed
+		}
+		after, err := c.lookup.History(before)
+		if err != nil {
+			return nil, err
+		}
+		o.history = after
+		if after.renames == before.renames && (failed == nil || after.altered == before.altered) {
+			return definitions, failed
+		}
+	}
+}
+
+// columnsOf reads the columns of o under one of its names. Table privileges do not follow a rename.
+func (c *tableCache) columnsOf(o *outbox, name sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
+	definitions, err := c.lookup.Columns(name, written)
+	if name != o.configured() && fault.Is(err, fault.CodeGrantMissing) {
+		return nil, client.SchemaUnknownError(name, "it is the renamed outbox table, and the user has no SELECT privilege on it")
+	}
+	return definitions, err
+}
+
+// complete adds what even binlog_row_metadata=FULL omits. Number formats are optional, so a dropped table is an error only for types.
+func (c *tableCache) complete(o *outbox, layout binlog.Layout) error {
+	types, formats := layout.NeedsDefinitions()
+	if !types && !formats {
+		return nil
+	}
+	definitions, err := c.columnsOf(o, o.TableName, time.Time{})
+	if fault.Is(err, fault.CodeSchemaUnknown) && o.isAlias() {
+		definitions, err = c.lookup.Columns(o.aliasOf, time.Time{})
+	}
+	if fault.Is(err, fault.CodeSchemaUnknown) {
+		if !types {
+			return nil
+		}
+		definitions, err = c.currentColumns(o, time.Time{})
+	}
+	if err != nil {
+		return err
+	}
+	if err := layout.Complete(definitions); err != nil {
+		return client.SchemaUnknownError(o.TableName, err.Error())
+	}
+	return nil
+}
+
+// fromTemplate is the last resort when the definition that unread rows were written with is gone: the operator can
+// supply it as an empty template table. The template's name is derived from cause, so it does not apply to a later
+// change. Without a matching template the result is an unreadable table, whose error is cause with instructions.
+func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause *fault.Error) (*table, error) {
+	name := sqltext.TableName{Schema: m.Schema, Name: fmt.Sprintf("outboxd_columns_%08x", m.Fingerprint(cause.Found))}
+	step := fmt.Sprintf("Create an empty template: CREATE TABLE %s LIKE %s; GRANT SELECT ON %[1]s TO %[3]s; If the columns have changed, alter", name, o.configured(), c.server.QuotedAccount())
+	definitions, err := c.lookup.Columns(name, time.Time{})
+	if err == nil {
+		layout, err := m.ResolveWith(definitions, false, c.charsets.named)
+		if !errors.As(err, new(binlog.MismatchError)) {
+			return &table{Layout: layout, id: m.ID}, err
+		}
+		step = fmt.Sprintf("The template %s does not match: %v. Alter", name, err)
+	} else if fault.As(err) == nil {
+		return nil, err
+	}
+	f := *cause
+	f.Fix = "Nothing is lost. " + step + " the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. " +
+		"Restart outboxd, and drop the template when it has caught up. " + f.Fix
+	return &table{Layout: binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}, id: m.ID, unreadable: &f}, nil
+}
+
+// charsetCache resolves character sets, loading conversion tables from the server on first use.
+type charsetCache struct {
+	collations map[uint64]string
+	lookup     *Lookup
+	byName     map[string]*binlog.Charset
+}
+
+func (c *charsetCache) named(name string) (*binlog.Charset, error) {
+	if charset := c.byName[name]; charset != nil {
+		return charset, nil
+	}
+	charset, ok := binlog.BuiltinCharset(name)
+	if !ok {
+		if !binlog.NeedsCharsetTable(name) {
+			return nil, fmt.Errorf("character set %q %w", name, binlog.ErrUnknown)
+		}
+		codes, err := c.lookup.Charset(name)
+		if err != nil {
+			return nil, err
+		}
+		charset = codes.Charset(name)
+	}
+	c.byName[name] = charset
+	return charset, nil
+}
+
+func (c *charsetCache) ofCollation(id uint64) (*binlog.Charset, error) {
+	name, ok := c.collations[id]
+	if !ok {
+		return nil, fmt.Errorf("collation %d %w", id, binlog.ErrUnknown)
+	}
+	return c.named(name)
+}
+
+// statementText converts a statement to UTF-8, the encoding of table names. It stops at bytes that are not valid text,
+// such as binary data in an INSERT.
+func (c *charsetCache) statementText(s binlog.Statement) (string, error) {
+	id := s.ClientCollation()
+	if id == 0 || !slices.ContainsFunc(s.Text, func(b byte) bool { return b >= 0x80 }) {
+		return string(s.Text), nil
+	}
+	charset, err := c.ofCollation(id)
+	switch {
+	case errors.Is(err, binlog.ErrUnknown): // an unrelated statement must not stop the stream
+		return string(s.Text), nil
+	case err != nil:
+		return "", err
+	}
+	text, _ := charset.AppendUTF8(nil, s.Text)
+	return string(text), nil
+}

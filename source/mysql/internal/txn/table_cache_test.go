@@ -1,0 +1,160 @@
+package txn
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// With MINIMAL metadata the names come from the table as it is now: laid over
+// the log's columns where both agree, refused where they don't (A31).
+func TestDescribedTable(t *testing.T) {
+	t.Parallel()
+	varied := func(change func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition) []binlog.ColumnDefinition {
+		return change(outboxDescribed())
+	}
+	for name, c := range map[string]struct {
+		columns []binlog.ColumnDefinition
+		refused string
+	}{
+		"as it was":          {outboxDescribed(), ""},
+		"renamed":            {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Name = "aggregate_id"; return c }), ""},
+		"a column more":      {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return append(c, c[0]) }), "4 columns"},
+		"a column less":      {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return c[:3] }), "now has 3"},
+		"reordered":          {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1], c[2] = c[2], c[1]; return c }), "column 2 is varchar"},
+		"a longer string":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Octets = 1024; return c }), "column 2"},
+		"another sign":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[0].ColumnType = "bigint"; return c }), "another sign"},
+		"a longer binary":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[3].Octets = 16; return c }), "column 4"},
+		"another type":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[2].DataType = "longtext"; return c }), "column 3"},
+		"an unknown charset": {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Charset = "klingon"; return c }), "klingon"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+			d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return c.columns, nil }
+			err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", false, binlogtest.OutboxColumns...), l.OutboxInsert(1), l.XID())
+			if c.refused == "" {
+				b, ok := d.NextBatch()
+				if err != nil || !ok || b.Rows[0].Table.Columns[1].Name != c.columns[1].Name || string(b.Rows[0].Values[3].Data) != "ab\x00\x00" {
+					t.Errorf("batch %+v, %v", b, err)
+				}
+				return
+			}
+			if err == nil || !strings.Contains(err.Error(), c.refused) {
+				t.Errorf("got %v, want %q", err, c.refused)
+			}
+			if f := fault.As(err); (f == nil || f.Code != fault.CodeSchemaUnknown) != (name == "an unknown charset") {
+				t.Errorf("got %v", err)
+			}
+		})
+	}
+}
+
+// What was learned is dropped at a statement that may change the table, though the log's description stays the same, and at another id, for the
+// statement may be kept out of the log. An answer that can't be true of the row is of a later change.
+func TestDescribedAnew(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	asked, name, refused := 0, "k", error(nil)
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) {
+		asked++
+		c := outboxDescribed()
+		c[1].Name = name
+		return c, refused
+	}
+	row := func(id uint64, wantName string, wantAsked int) {
+		t.Helper()
+		mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(id, "shop", "outbox", false, binlogtest.OutboxColumns...), l.Insert(id, 4, binlogtest.OutboxRow(id, "k", binlogtest.SmallJSON(1), "ab")), l.XID())
+		b, _ := d.NextBatch()
+		if got := b.Rows[0].Table.Columns[1].Name; got != wantName || asked != wantAsked {
+			t.Errorf("column %q, asked %d times; want %q, %d", got, asked, wantName, wantAsked)
+		}
+	}
+	row(1, "k", 1)
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("ALTER TABLE orders ADD x INT"))
+	row(1, "k", 1)
+	name = "renamed"
+	row(1, "k", 1)
+	mustFeed(t, d, l.AnonymousGTID(), l.Query("alter table `outbox` rename column k to renamed"))
+	row(1, "renamed", 2)
+	name = "unlogged"
+	row(2, "unlogged", 3)
+	name, refused = "later", client.SchemaUnknownError(sqltext.TableName{Schema: "shop", Name: "outbox"}, "it was made or rebuilt after the row")
+	row(3, "unlogged", 4)
+	row(3, "unlogged", 4)
+	refused = errors.New("connection lost")
+	if err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(4, "shop", "outbox", false, binlogtest.OutboxColumns...)); !errors.Is(err, refused) {
+		t.Errorf("no answer: %v", err)
+	}
+}
+
+// binlog_row_metadata is changed while the log is read: the table is asked only where the log has no names.
+func TestDescribedWhereNotNamed(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	asked := 0
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) {
+		asked++
+		c := outboxDescribed()
+		c[1].Name = "described"
+		return c, nil
+	}
+	named := func(full bool) wire { // without a sign that is shown with zeros, which the table would be asked for
+		columns := slices.Clone(binlogtest.OutboxColumns)
+		columns[0].Unsigned = !full
+		return l.TableMap(77, "shop", "outbox", full, columns...)
+	}
+	var names []string
+	for i, full := range []bool{true, false, false, true, false} {
+		mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), named(full), l.OutboxInsert(uint64(i)), l.XID())
+		b, _ := d.NextBatch()
+		names = append(names, b.Rows[0].Table.Columns[1].Name)
+	}
+	equal(t, "names", names, "k", "described", "described", "k", "described")
+	if asked != 2 {
+		t.Errorf("the table was asked %d times", asked)
+	}
+}
+
+// No answer is no answer: the place stays, and the next try asks again (A34).
+func TestDescribedLater(t *testing.T) {
+	t.Parallel()
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	lost := errors.New("connection lost")
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, lost }
+	err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", false, binlogtest.OutboxColumns...))
+	if !errors.Is(err, lost) || fault.As(err) != nil || d.cursor.at.Offset != 4 {
+		t.Errorf("%v at %d", err, d.cursor.at.Offset)
+	}
+}
+
+func TestUncoverTypes(t *testing.T) {
+	t.Parallel()
+	columns := []col{{Name: "u", Type: binlog.TypeString, Meta: wire{binlog.TypeString, 16}, Collation: binlogtest.BinaryCollation}, {Name: "b", Type: binlog.TypeString, Meta: wire{binlog.TypeString, 16}, Collation: binlogtest.BinaryCollation}}
+	row := append(append(wire{0xfc}.Byte(16), binlogtest.ServerA[:]...).Byte(16), binlogtest.ServerA[:]...)
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(mariadb)
+	d.Lookup.Columns = func(_ sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
+		if !written.IsZero() {
+			t.Error("the log has told the names: the table's age does not matter")
+		}
+		return []binlog.ColumnDefinition{{Name: "b", DataType: "binary"}, {Name: "u", DataType: "uuid"}}, nil
+	}
+	mustFeed(t, d, l.MariaDBGTID(0, 11, 0), l.TableMap(77, "shop", "outbox", true, columns...), l.Insert(77, 2, row), l.XID())
+	b, _ := d.NextBatch()
+	if u, raw := b.Rows[0].Values[0], b.Rows[0].Values[1]; string(u.Data) != binlogtest.ServerA.String() || string(raw.Data) != string(binlogtest.ServerA[:]) || b.Rows[0].Table.Columns[0].Type != "uuid" {
+		t.Errorf("uuid %q, binary %q", u.Data, raw.Data)
+	}
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, nil }
+	d.tables.outboxes[0].table = nil
+	if f := fault.As(feed(d, l.MariaDBGTID(0, 12, 0), l.TableMap(78, "shop", "outbox", true, columns...), l.Insert(78, 2, row))); f == nil || f.Code != fault.CodeSchemaUnknown {
+		t.Errorf("a column that is gone: %v", f)
+	}
+}

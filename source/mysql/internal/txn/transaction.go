@@ -1,0 +1,194 @@
+package txn
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/texts"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// header identifies a transaction. Most transactions have no outbox rows, so its text is built only on demand.
+type header struct {
+	eventType    byte // of its first event; selects mysql, maria or neither
+	mysql        binlog.GTID
+	maria        mysql.MariadbGTID
+	start        binlog.Coordinates // of its first event
+	bodyOffset   uint64             // after its first event
+	commitMicros uint64             // on the server that first committed it, since the Unix epoch; 0 if unknown
+	xid          uint64             // of its XID event; 0 if it has none
+}
+
+func (h *header) hasGTID() bool {
+	return h.eventType == binlog.EventGTID || h.eventType == binlog.EventTaggedGTID || h.eventType == binlog.EventMariaGTID
+}
+
+// gtid returns the transaction's GTID, or "".
+func (h *header) gtid() string {
+	if !h.hasGTID() {
+		return ""
+	}
+	return h.String()
+}
+
+func (h *header) body() binlog.Coordinates {
+	return binlog.Coordinates{File: h.start.File, Offset: h.bodyOffset}
+}
+
+// String returns the transaction's ID: its GTID, or the coordinates after its first event.
+func (h *header) String() string { return string(h.appendID(nil)) }
+
+func (h *header) appendID(dst []byte) []byte {
+	switch h.eventType {
+	case binlog.EventGTID, binlog.EventTaggedGTID:
+		return h.mysql.Append(dst)
+	case binlog.EventMariaGTID:
+		dst = append(strconv.AppendUint(dst, uint64(h.maria.DomainID), 10), '-')
+		dst = append(strconv.AppendUint(dst, uint64(h.maria.ServerID), 10), '-')
+		return strconv.AppendUint(dst, h.maria.SequenceNumber, 10)
+	}
+	return strconv.AppendUint(append(append(dst, h.start.File...), ':'), h.bodyOffset, 10)
+}
+
+// commitTime returns the time of the original commit, or zero if the binlog lacks it.
+func (h *header) commitTime() time.Time {
+	if h.commitMicros == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(int64(h.commitMicros)).UTC()
+}
+
+// moveAfter moves p to end, the offset at which the transaction ends. It clears LastGTID and leaves GTIDs to the caller.
+func (h *header) moveAfter(p *position.Position, end uint64) {
+	p.File, p.Offset, p.LastOffset, p.LastCommit, p.LastGTID, p.FileCreated = h.start.File, end, h.start.Offset, h.commitTime(), "", 0
+	p.Galera.RecordCommit(h.maria, h.xid)
+}
+
+// transaction is the state of the open transaction. Its rows are the pending rows of the batchBuilder.
+type transaction struct {
+	meta    *source.Tx // shared by its rows, and without an ID until the first one; nil between transactions
+	header  header
+	prepare *header // the XA prepare that this transaction decides, if its GTID has not been counted yet
+
+	explicit   bool         // it runs from BEGIN to COMMIT, rather than being a single statement
+	skipping   bool         // it was already delivered
+	isXA       bool         // it is the prepare phase of an XA transaction
+	lastOutbox *table       // the last outbox table it mapped, or nil
+	failure    *fault.Error // why it cannot be delivered if it commits
+
+	nextIndex  uint32 // Row.Index of its next row
+	rowsSeen   uint32 // including rows that were rolled back to a savepoint
+	savepoints []savepoint
+	rolledBack []rowRange
+
+	limit      int     // of buffered
+	buffered   int     // bytes of its pending rows
+	overflowed bool    // it exceeded limit, so its rows are discarded while looking for its end
+	reread     *reread // not nil from a rewind until the end of the transaction that caused it
+
+	unused *source.Tx // the next meta; no row refers to it
+	slab   []source.Tx
+	ids    texts.Slab
+	idBuf  []byte
+}
+
+// txSlabSize is how many source.Tx are allocated at once.
+const txSlabSize = 32
+
+type savepoint struct {
+	name                string
+	pending             int
+	nextIndex, rowsSeen uint32
+}
+
+func (t *transaction) isOpen() bool { return t.meta != nil }
+
+// open starts a transaction whose first event, e, ends at the given coordinates.
+func (t *transaction) open(e binlog.Event, after binlog.Coordinates) {
+	if t.unused == nil {
+		if len(t.slab) == 0 {
+			t.slab = make([]source.Tx, txSlabSize)
+		}
+		t.unused, t.slab = &t.slab[0], t.slab[1:]
+	}
+	t.meta = t.unused
+	t.meta.CommitAt = time.Unix(int64(e.Timestamp), 0).UTC()
+	t.header = header{eventType: e.Type, start: binlog.Coordinates{File: after.File, Offset: after.Offset - uint64(e.Size)}, bodyOffset: after.Offset}
+	t.explicit, t.skipping, t.overflowed, t.lastOutbox = false, false, false, nil
+	t.nextIndex, t.rowsSeen, t.buffered, t.rolledBack = 0, 0, 0, t.rolledBack[:0]
+}
+
+func (t *transaction) close() {
+	t.meta, t.prepare, t.failure, t.savepoints = nil, nil, nil, t.savepoints[:0]
+	t.explicit, t.skipping, t.isXA, t.overflowed = false, false, false, false
+}
+
+// parseGTID reads the transaction's first event, which is one of the GTID events.
+func (t *transaction) parseGTID(e binlog.Event) (err error) {
+	h := &t.header
+	if e.Type == binlog.EventMariaGTID {
+		var standalone bool
+		h.maria, standalone, t.isXA, err = binlog.ParseMariaDBGTID(e)
+		h.commitMicros, t.explicit = uint64(e.Timestamp)*1e6, !standalone
+		return err
+	}
+	var g binlog.GTID
+	if e.Type == binlog.EventTaggedGTID {
+		g, err = binlog.ParseTaggedGTID(e.Body)
+	} else {
+		g, err = binlog.ParseGTID(e.Body)
+	}
+	if e.Type != binlog.EventAnonymousGTID {
+		h.mysql = g
+	}
+	if h.commitMicros = g.OriginalCommitMicros; g.CommitMicros > 0 {
+		t.meta.CommitAt = time.UnixMicro(int64(g.CommitMicros)).UTC()
+	}
+	return err
+}
+
+// assignID gives meta its ID before the first row refers to it.
+func (t *transaction) assignID() {
+	t.idBuf = t.header.appendID(t.idBuf[:0])
+	t.meta.ID, t.unused = t.ids.Text(t.idBuf), nil
+}
+
+// wantsRows reports whether rows must be decoded. Those of a skipped XA prepare must, because it may commit later.
+func (t *transaction) wantsRows() bool { return !t.skipping || t.isXA && t.reread == nil }
+
+func (t *transaction) setSavepoint(name string, b *batchBuilder) {
+	t.savepoints = append(t.savepoints, savepoint{name, len(b.pending()), t.nextIndex, t.rowsSeen})
+}
+
+// rollbackTo discards the rows after a savepoint.
+func (t *transaction) rollbackTo(name string, b *batchBuilder) error {
+	for i, s := range slices.Backward(t.savepoints) {
+		if !strings.EqualFold(s.name, name) {
+			continue
+		}
+		if t.reread != nil {
+			return nil // the first read found these rows, so they were never added
+		}
+		t.rolledBack = slices.DeleteFunc(t.rolledBack, func(r rowRange) bool { return r.from >= s.rowsSeen })
+		if s.rowsSeen < t.rowsSeen {
+			t.rolledBack = append(t.rolledBack, rowRange{s.rowsSeen, t.rowsSeen})
+		}
+		if !t.overflowed {
+			b.rows = b.rows[:b.committed+s.pending]
+		}
+		t.nextIndex, t.savepoints = s.nextIndex, t.savepoints[:i+1]
+		return nil
+	}
+	if t.rowsSeen > 0 {
+		return binlog.Undecodable(fmt.Errorf("rollback to savepoint %q, which is not in the binlog", name))
+	}
+	return nil
+}

@@ -1,0 +1,243 @@
+package txn
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// xaTracker holds XA transactions between their two appearances in the binlog: the prepare, which has the rows, and
+// the decision, which may come much later or never.
+//
+// A restart must read an undecided prepare again. With MySQL's GTIDs, its GTID stays out of the position's set, so the
+// server resends it. Otherwise the position records where the oldest prepare begins; reading resumes there and skips
+// the transactions that were already delivered.
+type xaTracker struct {
+	prepared  []*PreparedXA       // with outbox rows, in binlog order
+	unrelated map[string]struct{} // IDs of those without
+	warnedAt  time.Time
+}
+
+// PreparedXA is an undecided XA transaction with outbox rows.
+type PreparedXA struct {
+	id     string // as statements spell it, in lower case: x'…',x'…',1
+	header header // of the prepare
+	rows   []source.Row
+	bytes  int
+	readAt time.Time
+}
+
+// remove returns and forgets a prepared transaction, or returns nil.
+func (x *xaTracker) remove(id string) *PreparedXA {
+	i := slices.IndexFunc(x.prepared, func(p *PreparedXA) bool { return p.id == id })
+	if i < 0 {
+		return nil
+	}
+	p := x.prepared[i]
+	x.prepared = slices.Delete(x.prepared, i, i+1)
+	return p
+}
+
+func (x *xaTracker) holds(h *header) bool {
+	return slices.ContainsFunc(x.prepared, func(p *PreparedXA) bool { return p.header.String() == h.String() })
+}
+
+func (x *xaTracker) bytes() (n int) {
+	for _, p := range x.prepared {
+		n += p.bytes
+	}
+	return n
+}
+
+// oldest returns where the oldest prepared transaction begins, or zero.
+func (x *xaTracker) oldest() binlog.Coordinates {
+	if len(x.prepared) == 0 {
+		return binlog.Coordinates{}
+	}
+	return x.prepared[0].header.start
+}
+
+// warnIfUndecided reports a transaction that stays undecided, because the server must keep the binlog from its prepare on.
+func (x *xaTracker) warnIfUndecided(now time.Time, log *zap.Logger) {
+	if len(x.prepared) == 0 {
+		return
+	}
+	oldest := x.prepared[0]
+	if now.Sub(oldest.readAt) < warningInterval || now.Sub(x.warnedAt) < warningInterval {
+		return
+	}
+	x.warnedAt = now
+	log.Warn("an XA transaction with outbox rows is prepared but not decided; its rows are held back, and a restart rereads the binlog from its prepare",
+		zap.String("xid", oldest.id), zap.String("file", oldest.header.start.File), zap.Uint64("position", oldest.header.start.Offset), zap.Int("prepared", len(x.prepared)),
+		zap.Duration("for", now.Sub(oldest.readAt).Round(time.Second)),
+		zap.String("fix", "check its coordinator, and run XA COMMIT or XA ROLLBACK (XA RECOVER lists it) before the server purges that file"))
+}
+
+// TakePrepared returns and forgets a prepared XA transaction. It returns nil if that has no outbox rows.
+func (d *Decoder) TakePrepared(id string) *PreparedXA { return d.xa.remove(id) }
+
+// xaStatement handles the rest of a statement that starts with XA.
+func (d *Decoder) xaStatement(l *sqltext.Lexer) error {
+	switch verb := l.Next(); {
+	case verb.IsAny("START", "BEGIN"):
+		d.tx.explicit, d.tx.isXA = true, true
+		return nil
+	case verb.Is("END"):
+		return nil
+	case verb.IsAny("COMMIT", "ROLLBACK"):
+		return d.xaDecide(strings.ToLower(strings.TrimSpace(l.Rest)), verb.Is("COMMIT"))
+	}
+	return d.end(true)
+}
+
+// xaPrepare handles the event that ends the first phase. For XA COMMIT … ONE PHASE it is an ordinary commit.
+func (d *Decoder) xaPrepare(e binlog.Event) error {
+	tx := &d.tx
+	id, onePhase, err := binlog.ParseXAPrepare(e)
+	switch {
+	case onePhase:
+		return d.end(true)
+	case err != nil:
+		return err
+	case tx.rowsSeen == 0 || !tx.wantsRows() || tx.failure != nil:
+		d.xa.unrelated[id] = struct{}{}
+		return d.end(true)
+	case tx.overflowed || tx.buffered+d.xa.bytes() > tx.limit:
+		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. "+
+			"To skip the outbox rows of this one permanently, run "+d.afterTransaction().SetCommand(), nil,
+			"the outbox rows of %d prepared XA transactions exceed OUTBOXD_BUFFER_BYTES; the last is %s at %s", len(d.xa.prepared)+1, id, d.cursor.read)
+	}
+	d.xa.remove(id)
+	d.xa.prepared = append(d.xa.prepared, &PreparedXA{id: id, header: tx.header, rows: slices.Clone(d.batch.pending()), bytes: tx.buffered, readAt: time.Now()})
+	d.dropPending()
+	if d.cursor.at.UsesMySQLGTIDs() && !tx.skipping { // its GTID is counted with the decision
+		tx.close()
+		d.cursor.moved = true
+		return nil
+	}
+	return d.end(true)
+}
+
+// xaDecide handles XA COMMIT and XA ROLLBACK. Committed rows get the ID and time of the decision.
+func (d *Decoder) xaDecide(id string, commit bool) (err error) {
+	tx := &d.tx
+	if !tx.isOpen() {
+		return binlog.ErrOutsideTransaction
+	}
+	p := d.xa.remove(id)
+	_, unrelated := d.xa.unrelated[id]
+	delete(d.xa.unrelated, id)
+	if p == nil && !unrelated && commit && !tx.skipping && d.Lookup.FindPrepared != nil {
+		if p, err = d.findPrepared(id); err != nil {
+			return err
+		}
+	}
+	if p == nil || tx.skipping {
+		return d.end(true)
+	}
+	if commit {
+		txID := tx.header.String()
+		for _, r := range p.rows {
+			r.Tx.ID, r.Tx.CommitAt = txID, tx.meta.CommitAt
+			d.batch.bytes += int(r.Size)
+		}
+		d.batch.rows = append(d.batch.rows, p.rows...)
+	}
+	if d.cursor.at.UsesMySQLGTIDs() {
+		tx.prepare = &p.header
+	}
+	return d.end(true)
+}
+
+// ErrPrepareNotFound is the error of Lookup.FindPrepared if no remaining binlog file has the prepare.
+var ErrPrepareNotFound = errors.New("the prepare is no longer in the binlog")
+
+// findPrepared looks up a prepare that the decoder never read. It may precede the first position or, on MariaDB, a failover.
+func (d *Decoder) findPrepared(id string) (*PreparedXA, error) {
+	p, err := d.Lookup.FindPrepared(id, binlog.Coordinates{File: d.cursor.read.File, Offset: d.tx.header.start.Offset})
+	switch f := fault.As(err); {
+	case errors.Is(err, ErrPrepareNotFound):
+		return nil, fault.Position(fault.CodePositionLost, "Its outbox rows, if any, cannot be read: compare the table with Kafka and publish them manually. Then continue with "+d.afterTransaction().SetCommand(), nil,
+			"XA transaction %s was committed at %s, but its prepare has been purged from the binlog", id, d.cursor.read)
+	case f != nil && f.Code == fault.CodeEventRefused && f.Err == nil:
+		return nil, fault.Refused("Raise OUTBOXD_BUFFER_BYTES. To skip its outbox rows permanently, run "+d.afterTransaction().SetCommand(), nil,
+			"the outbox rows of XA transaction %s, committed at %s, exceed OUTBOXD_BUFFER_BYTES", id, d.cursor.read)
+	}
+	return p, err
+}
+
+// PreparedScanner returns a scanner for a file from its start to end. The scanner fills undecided with the IDs and
+// start coordinates of the XA transactions that are prepared in that range and not decided in it.
+func PreparedScanner(end binlog.Coordinates) (x *client.Scanner, undecided map[string]binlog.Coordinates) {
+	s := &preparedScan{undecided: map[string]binlog.Coordinates{}}
+	s.payloads.NeedsBody = func(prefix []byte) bool { return binlog.ParseHeader(prefix).Type == binlog.EventQuery }
+	wants := func(t byte) bool {
+		return binlog.IsGTID(t) || isQuery(t) || t == binlog.EventXAPrepare || t == binlog.EventPayload
+	}
+	return &client.Scanner{At: binlog.FileStart(end.File), End: end, Wants: wants, OnEvent: s.onEvent}, s.undecided
+}
+
+type preparedScan struct {
+	undecided map[string]binlog.Coordinates
+	txStart   binlog.Coordinates
+	inflater  binlog.Inflater
+	payloads  binlog.PayloadReader
+}
+
+var errNotXA = errors.New("not an XA transaction")
+
+func (s *preparedScan) onEvent(e binlog.Event, start binlog.Coordinates) (err error) {
+	switch {
+	case binlog.IsGTID(e.Type):
+		s.txStart = start
+	case e.Type == binlog.EventPayload:
+		if err = s.payloads.ForEach(e, s.record); e.Size > binlog.MaxPacketSize { // the scanner passes only the first packet
+			return nil
+		}
+	default:
+		err = s.record(e)
+	}
+	if errors.Is(err, errNotXA) {
+		return nil
+	}
+	return err
+}
+
+// record applies an XA event or statement. It returns errNotXA for other statements, to skip the rest of their payload.
+func (s *preparedScan) record(e binlog.Event) error {
+	if e.Type == binlog.EventXAPrepare {
+		if id, onePhase, _ := binlog.ParseXAPrepare(e); onePhase {
+			delete(s.undecided, id)
+		} else {
+			s.undecided[id] = s.txStart
+		}
+	}
+	if !isQuery(e.Type) {
+		return nil
+	}
+	statement, err := binlog.ParseStatement(e, &s.inflater)
+	if err != nil {
+		return err
+	}
+	const maxLength = 512 // an XA ID has at most 128 bytes, logged in hex
+	rest, ok := strings.CutPrefix(string(statement.Text[:min(len(statement.Text), maxLength)]), "XA ")
+	if !ok {
+		return errNotXA
+	}
+	switch verb, id, _ := strings.Cut(strings.ToLower(rest), " "); verb {
+	case "start": // all that is visible of a large compressed transaction
+		s.undecided[strings.TrimSpace(id)] = s.txStart
+	case "commit", "rollback":
+		delete(s.undecided, strings.TrimSpace(id))
+	}
+	return nil
+}

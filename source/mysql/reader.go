@@ -1,0 +1,256 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+// binlogReader connects decoders to the server. It opens the stream, and the auxiliary dumps that read a range of the
+// binlog beside it.
+type binlogReader struct {
+	client  *client.Client
+	log     *zap.Logger
+	silence time.Duration
+	decoder txn.Config // without Server
+}
+
+func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
+	r.decoder.Tables = tables
+	return r
+}
+
+// auxiliary returns a reader that leaves warnings and OUTBOXD_ON_UPDATE to the stream.
+func (r binlogReader) auxiliary() binlogReader {
+	r.decoder.Logger, r.decoder.OnUpdate, r.decoder.Delivered = zap.NewNop(), source.UpdateIgnore, nil
+	return r
+}
+
+// newDump returns an unopened dump whose decoder queries the server until ctx ends. onRead, if not nil, is called
+// while those queries receive data.
+func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead func()) (*dump, error) {
+	r.decoder.Server = r.client.Server
+	dec, err := txn.NewDecoder(r.decoder, from)
+	if err != nil {
+		return nil, err
+	}
+	d, catalog := newDump(dec, r.silence), r.client.Catalog()
+	d.seek = r.client.SeekTimeout(from.DumpRequest)
+	dec.Lookup.Charset = func(name string) (binlog.CharsetTable, error) { return catalog.CharsetTable(ctx, name) }
+	if r.decoder.RenamesOnly {
+		return d, nil
+	}
+	if onRead == nil {
+		onRead = d.touch
+	}
+	finder := &prepareFinder{reader: r, onRead: onRead, undecided: map[string]binlog.Coordinates{}}
+	dec.Lookup.Columns = func(t sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
+		return catalog.BinlogColumns(ctx, t, written)
+	}
+	dec.Lookup.History = func(h txn.TableHistory) (txn.TableHistory, error) { return r.extendHistory(ctx, dec, h, onRead) }
+	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
+	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
+	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) { return r.client.TransactionEnd(ctx, start, onRead) }
+	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
+		return finder.find(ctx, id, decided)
+	}
+	return d, nil
+}
+
+type streamOptions struct {
+	lease     *heldLease
+	eager     bool           // report positions promptly even without rows, because adding tables waits for them
+	delivered *txn.Delivered // rows to omit, or nil
+}
+
+// openStream streams the binlog from a validated start. ctx limits only the opening.
+func (r binlogReader) openStream(ctx context.Context, from position.Start, o streamOptions) (source.Stream, error) {
+	r.client, r.decoder.Delivered = r.client.Clone(), o.delivered
+	streamCtx, cancel := context.WithCancel(context.Background())
+	d, err := r.newDump(streamCtx, from, nil)
+	if err == nil {
+		err = d.open(ctx, r.client, from.DumpRequest)
+	}
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	if o.lease != nil {
+		d.holdsLease = o.lease.Valid
+	}
+	p := &producer{client: r.client, dump: d, idleInterval: idleInterval}
+	if o.eager {
+		p.idleInterval = time.Second
+	}
+	return startStream(streamCtx, cancel, p, &monitor{client: r.client.Clone(), lease: o.lease, log: r.log, firstConfirm: make(chan struct{})}), nil
+}
+
+// probe runs the checks that a stream makes on its first events: that the position is a transaction
+// boundary, and that the server was not reset since. It decodes no rows.
+func (r binlogReader) probe(ctx context.Context, from position.Start) error {
+	if from.ByGTID && !from.VerifyLast {
+		return nil
+	}
+	d, err := r.auxiliary().forTables(nil).newDump(ctx, from, nil)
+	if err != nil {
+		return err
+	}
+	from.Auxiliary = true
+	if err := d.open(ctx, r.client, from.DumpRequest); fault.Is(err, fault.CodeGrantMissing) {
+		return nil // verify may run with SELECT alone; check and run report the privilege themselves
+	} else if err != nil {
+		return err
+	}
+	return d.readUntil(ctx, func(p txn.Progress) bool { return p.StartVerified })
+}
+
+// readRange feeds d from a start to the end of the transaction that reaches end, or to the end of the binlog if that comes first.
+func (r binlogReader) readRange(ctx context.Context, d *dump, from position.Start, end binlog.Coordinates) error {
+	from.Auxiliary = true
+	d.seek = r.client.SeekTimeout(from.DumpRequest)
+	if err := d.open(ctx, r.client, from.DumpRequest); err != nil {
+		return err
+	}
+	return d.readUntil(ctx, func(p txn.Progress) bool { return !p.InTransaction && !p.Read.Before(end) })
+}
+
+// forEachTransaction passes visit the outbox rows of each committed transaction in a range, with the position after it.
+// A large transaction comes in several calls, of which only the last has a position.
+func (r binlogReader) forEachTransaction(ctx context.Context, from position.Start, end binlog.Coordinates, visit func([]source.Row, source.Position) error) error {
+	d, err := r.auxiliary().newDump(ctx, from, nil)
+	if err != nil {
+		return err
+	}
+	d.dec.Flush = func() error {
+		for b, ok := d.dec.NextBatch(); ok; b, ok = d.dec.NextBatch() {
+			if err := visit(b.Rows, b.Position); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for {
+		if err := r.readRange(ctx, d, from, end); !errors.Is(err, txn.ErrRewind) {
+			return err
+		}
+		from = d.dec.Rewind()
+	}
+}
+
+// findRenames maps each name that the reader's tables receive in a range of the binlog to their original name.
+func (r binlogReader) findRenames(ctx context.Context, from position.Start, end binlog.Coordinates) (map[sqltext.TableName]sqltext.TableName, error) {
+	r.decoder.RenamesOnly = true
+	d, err := r.auxiliary().newDump(ctx, from, nil)
+	if err == nil {
+		err = r.readRange(ctx, d, from, end)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("search the binlog for renamed tables: %w", err)
+	}
+	return d.dec.Renames(), nil
+}
+
+// extendHistory extends h to the end of the binlog, and fails at a statement that may have changed the columns. A definition
+// that was read before the call cannot stem from a later statement, because the server logs DDL before others see it.
+func (r binlogReader) extendHistory(ctx context.Context, dec *txn.Decoder, h txn.TableHistory, onRead func()) (txn.TableHistory, error) {
+	q, err := r.client.Connect(ctx)
+	if err != nil {
+		return h, err
+	}
+	defer func() { _ = q.Close() }()
+	end, err := q.BinlogStatus(ctx)
+	if err != nil {
+		return h, err
+	}
+	from := h
+	x := dec.HistoryScanner(&h, end.Coordinates)
+	x.OnRead, x.OnSlow = onRead, func(at binlog.Coordinates) {
+		r.log.Info("the binlog has no column names; scanning it to the end for changes to the table", zap.Stringer("table", from.Name),
+			zap.Stringer("from", from.At), zap.Stringer("at", at), zap.Stringer("end", x.End), zap.String("fix", "set binlog_row_metadata=FULL"))
+	}
+	if err := q.Scan(ctx, x); err != nil {
+		return h, err
+	}
+	h.At = x.At
+	return h, nil
+}
+
+// prepareFinder reads XA transactions that were prepared before a decoder's start. The server never logs a decision
+// without a prepare, so it searches backward from the decision, one file at a time.
+type prepareFinder struct {
+	reader    binlogReader
+	onRead    func()
+	undecided map[string]binlog.Coordinates // start of each transaction that a scanned file leaves undecided
+	oldest    string                        // the oldest file scanned so far
+}
+
+// find implements txn.Lookup.FindPrepared.
+func (f *prepareFinder) find(ctx context.Context, id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
+	at, ok := f.undecided[id]
+	if !ok {
+		if err := f.search(ctx, id, decided); err != nil {
+			return nil, err
+		}
+		at = f.undecided[id]
+	}
+	f.onRead()
+	defer f.onRead()
+	from := position.StartAtOffset(position.Position{MariaDB: f.reader.client.Server.MariaDB, File: at.File, Offset: at.Offset})
+	d, err := f.reader.auxiliary().newDump(ctx, from, f.onRead)
+	if err != nil {
+		return nil, err
+	}
+	d.dec.Lookup.FindPrepared = nil
+	if err := f.reader.readRange(ctx, d, from, binlog.Coordinates{File: at.File, Offset: at.Offset + 1}); err != nil {
+		return nil, fmt.Errorf("read the prepare of an XA transaction: %w", err)
+	}
+	return d.dec.TakePrepared(id), nil
+}
+
+// search scans older files until id is in f.undecided.
+func (f *prepareFinder) search(ctx context.Context, id string, decided binlog.Coordinates) error {
+	q, err := f.reader.client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	files, err := q.BinlogFiles(ctx)
+	q.Disconnect()
+	if err != nil {
+		return err
+	}
+	for _, file := range slices.Backward(files) {
+		if start := (binlog.Coordinates{File: file.Name}); decided.Before(start) || f.oldest != "" && !start.Before(binlog.Coordinates{File: f.oldest}) {
+			continue
+		}
+		end := binlog.Coordinates{File: file.Name, Offset: file.Size}
+		if file.Name == decided.File {
+			end = decided
+		}
+		x, found := txn.PreparedScanner(end)
+		x.OnRead, x.OnSlow = f.onRead, func(at binlog.Coordinates) {
+			f.reader.log.Info("an XA transaction that was prepared before the start position has committed; searching for its rows", zap.Stringer("at", at), zap.Stringer("end", end))
+		}
+		if err := f.reader.client.Scan(ctx, x); err != nil {
+			return fmt.Errorf("search for the prepare of an XA transaction: %w", err)
+		}
+		maps.Copy(found, f.undecided) // an ID can be reused, and the later file wins
+		f.undecided, f.oldest = found, file.Name
+		if _, ok := found[id]; ok {
+			return nil
+		}
+	}
+	return txn.ErrPrepareNotFound
+}

@@ -1,0 +1,78 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+)
+
+// renameResolver recognizes renamed tables that OUTBOXD_TABLES now lists under their new names. Treating those as one
+// removed and one added table would skip their unread events.
+type renameResolver struct {
+	locator position.Locator
+	reader  binlogReader
+	log     *zap.Logger
+}
+
+func (s *Source) renames() renameResolver { return renameResolver{s.locator, s.reader, s.log} }
+
+// adopt returns the start position, adjusted for such tables.
+func (r renameResolver) adopt(ctx context.Context, start position.Start) (position.Position, error) {
+	at, tables := start.At, r.locator.Tables
+	added, _ := tables.Diff(at)
+	for _, a := range at.Aliases() {
+		if slices.Contains(added, a.Name) {
+			at = tables.Adopt(at, a.Configured, a.Name)
+		}
+	}
+	if added, removed := tables.Diff(at); len(added) > 0 && len(removed) > 0 { // the rename may still be unread
+		end, err := currentPosition(ctx, r.reader.client, r.locator)
+		if err != nil {
+			return at, err
+		}
+		renames, err := r.reader.forTables(removed).findRenames(ctx, start, end.Coordinates())
+		if err != nil {
+			return at, err
+		}
+		for _, t := range added {
+			if old, ok := renames[t]; ok {
+				at = tables.Adopt(at, old, t)
+			}
+		}
+	}
+	if at.Tables != start.At.Tables {
+		if at.Snapshot != nil {
+			return at, fault.Config(fault.CodeStartChoice, "Nothing is lost. Restore the table's old name, in the database and in OUTBOXD_TABLES, until the snapshot is complete", nil,
+				"an outbox table was renamed during the initial snapshot of %s", start.At.Tables)
+		}
+		r.log.Info("OUTBOXD_TABLES lists a renamed table; continuing from its checkpoint", zap.String("before", start.At.Tables), zap.String("now", at.Tables))
+	}
+	return at, r.checkReplaced(ctx, at)
+}
+
+// checkReplaced refuses to replace a table that no longer exists with one that the binlog does not connect to it.
+func (r renameResolver) checkReplaced(ctx context.Context, at position.Position) error {
+	tables := r.locator.Tables
+	added, removed := tables.Diff(at)
+	if len(added) == 0 || at.Snapshot != nil {
+		return nil
+	}
+	for _, old := range removed {
+		exists, err := r.reader.client.Catalog().TableExists(ctx, old)
+		if err != nil && fault.As(err) == nil {
+			return err
+		}
+		if !exists {
+			fix := fmt.Sprintf("Nothing is lost yet. To publish the events of both tables from the checkpoint on, run %s. To leave them out and start %s as a new table, run %s",
+				tables.Adopt(at, old, added[0]).SetCommand(), added[0], tables.Without(at, old).SetCommand())
+			return fault.Config(fault.CodeStartChoice, fix, nil,
+				"OUTBOXD_TABLES lists %s instead of %s, which is gone, and the binlog shows no rename: events written to either since %s would be skipped", added[0], old, at.Coordinates())
+		}
+	}
+	return nil
+}

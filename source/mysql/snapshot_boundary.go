@@ -1,0 +1,230 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// boundaryFinder opens a view together with its binlog position, such that each transaction with outbox rows is either
+// in the view or after the position. It locks no tables and needs no privileges beyond those for streaming.
+//
+// MariaDB provides both at once. START TRANSACTION WITH CONSISTENT SNAPSHOT waits for the commit in progress
+// (LOCK_commit_ordered) and records the binlog's end (binlog_snapshot_file, binlog_snapshot_position). Commits become
+// visible in binlog order under that lock, so the view contains exactly the transactions before that position.
+//
+// MySQL reports no position for a view. A transaction T passes three points in this order: it is written to the binlog
+// (L), it becomes visible to new views (V), and its GTID counts as executed (X). The finder takes, in this order:
+//
+//	E  gtid_executed
+//	S  the view
+//	P  the end of the binlog, as file and offset
+//
+// If T is in E, then X(T) < E < S, so V(T) < S: T is in the view, and a dump that starts from E omits it. If T is in
+// the view, then V(T) < S < P, so L(T) < P: T precedes P in the binlog. That leaves the transactions that precede P and
+// are not in E. They may be in the view (V < S < X) or not (L < P, S < V), and only the view itself can show which. So
+// these few are read from the binlog before anything is published, the view is queried for their rows, and those that
+// it contains are added to E. Then:
+//
+//   - T is in E: in the view, not in the stream.
+//   - T is not in E and precedes P: not in the view, in the stream.
+//   - T follows P: not in the view, in the stream.
+//
+// The view may also lack T's rows because they were deleted again, which looks the same as T not being visible yet.
+// With binlog_order_commits (the default), V follows the order of L, so the view is a prefix of the binlog: it contains
+// everything before the last transaction found in it. A later T is left to the stream, which is safe because its rows
+// existed when E was read and the view has no later event of its aggregates. With binlog_order_commits=OFF, each T is
+// classified by its own rows. One whose rows were all deleted between E and S is published, at worst after a later
+// event of its aggregate.
+//
+// Without GTIDs there is no E. The finder reads the binlog's end P0 instead, and waits until everything before it is
+// visible. Since V follows L, it is enough that the last transaction with outbox rows before P0 is visible. Only the
+// current file needs to be searched, because the server rotates only when all commits in older files are visible
+// (m_atomic_prep_xids). If a plain read does not show that transaction's last row, a locking read of just that row waits
+// for the commit and releases the lock at once. From there on, P0 serves as E.
+type boundaryFinder struct {
+	locator position.Locator
+	reader  binlogReader
+	log     *zap.Logger
+	keys    map[sqltext.TableName][]binlog.ColumnDefinition // by the name in the binlog
+}
+
+func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (v *view, err error) {
+	var executed position.Position // E, or P0
+	var ordered bool
+	mariaDB := q.Server().MariaDB
+	if !mariaDB {
+		if executed, ordered, err = f.lowerBound(ctx, q); err != nil {
+			return nil, err
+		}
+	}
+	if v, err = openView(ctx, f.reader.client); err != nil {
+		return nil, err
+	}
+	if mariaDB {
+		v.at, err = f.locator.OfMariaDBSnapshot(ctx, q, v.Session)
+	} else {
+		v.at, err = f.advanceOverVisible(ctx, q, v.Session, executed, ordered)
+	}
+	if err != nil {
+		v.Disconnect()
+		return nil, err
+	}
+	return v, nil
+}
+
+// lowerBound returns a position before which everything is visible, and whether commits become visible in binlog order.
+func (f boundaryFinder) lowerBound(ctx context.Context, q *client.Session) (at position.Position, ordered bool, err error) {
+	setting, err := q.QueryValue(ctx, "SELECT @@global.binlog_order_commits")
+	if err != nil {
+		return at, false, fmt.Errorf("query binlog_order_commits: %w", err)
+	}
+	ordered = setting == "1"
+	switch at, err = f.locator.Current(ctx, q); {
+	case err != nil || at.ByGTID:
+	case !ordered:
+		err = fault.Config(fault.CodeServerSetting, "SET GLOBAL binlog_order_commits = ON; -- or set gtid_mode to ON, or set OUTBOXD_START=now to skip the existing rows", nil,
+			"binlog_order_commits is OFF and GTIDs are not in use, so a snapshot cannot be matched to a binlog position")
+	default:
+		err = f.awaitVisible(ctx, q, at)
+	}
+	return at, ordered, err
+}
+
+// advanceOverVisible moves from over the transactions with outbox rows that the view contains.
+func (f boundaryFinder) advanceOverVisible(ctx context.Context, q, view *client.Session, from position.Position, ordered bool) (position.Position, error) {
+	at := from
+	end, err := q.BinlogStatus(ctx) // P
+	if err != nil {
+		return at, err
+	}
+	if from.ByGTID { // a transaction that is not in E may be anywhere before the offset that was read with E
+		from.File, from.Offset = "", 0
+	}
+	set, err := from.GTIDSet()
+	if err != nil {
+		return at, err
+	}
+	inView, notInView, found := 0, 0, false
+	err = f.reader.forEachTransaction(ctx, position.StartExactly(from), end.Coordinates, func(rows []source.Row, after source.Position) (err error) {
+		if !found {
+			found, err = f.containsAny(ctx, view, rows)
+		}
+		switch {
+		case err != nil || after == "":
+			return err
+		case !found:
+			notInView++
+			return nil
+		}
+		found = false
+		inView++
+		if !ordered {
+			return set.Update(rows[0].Tx.ID)
+		}
+		at, err = position.Parse(after)
+		return err
+	})
+	if err != nil {
+		return at, fmt.Errorf("find the snapshot's position in the binlog: %w", err)
+	}
+	if !ordered {
+		at.GTIDs = set.String()
+	}
+	f.log.Debug("found the snapshot's position", zap.String("position", string(at.Encode())), zap.Int("transactions_in_view", inView), zap.Int("transactions_left_to_the_log", notInView))
+	return at, nil
+}
+
+// containsAny reports whether q sees any of the rows.
+func (f boundaryFinder) containsAny(ctx context.Context, q *client.Session, rows []source.Row) (bool, error) {
+	const rowsPerQuery = 500
+	for len(rows) > 0 {
+		n := 1
+		for n < len(rows) && n < rowsPerQuery && rows[n].Table == rows[0].Table {
+			n++
+		}
+		query, err := f.selectRows(rows[:n])
+		if err != nil {
+			return false, err
+		}
+		found, err := q.QueryValue(ctx, "SELECT EXISTS ("+query+")")
+		if err != nil {
+			return false, fmt.Errorf("look up binlog rows in the snapshot: %w", err)
+		}
+		if found == "1" {
+			return true, nil
+		}
+		rows = rows[n:]
+	}
+	return false, nil
+}
+
+// selectRows returns a query that finds rows of one table by their keys.
+func (f boundaryFinder) selectRows(rows []source.Row) (string, error) {
+	table := nameOf(rows[0].Table)
+	columns := f.keys[table]
+	anyRow := make([]string, len(rows))
+	for i, row := range rows {
+		key, err := keyOf(row, columns)
+		if err != nil {
+			return "", err
+		}
+		equal := make([]string, len(columns))
+		for j, c := range columns {
+			equal[j] = sqltext.QuoteName(c.Name) + " = " + literal(c, key[j])
+		}
+		anyRow[i] = "(" + strings.Join(equal, " AND ") + ")"
+	}
+	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s", table, strings.Join(anyRow, " OR ")), nil
+}
+
+// literal converts a decoded value to an SQL literal.
+func literal(c binlog.ColumnDefinition, value []byte) string {
+	switch c.Kind() {
+	case source.Number:
+		return string(value)
+	case source.Bytes:
+		return fmt.Sprintf("x'%x'", value)
+	}
+	return sqltext.QuoteString(value)
+}
+
+// awaitVisible waits until everything before at is visible. It is needed only without GTIDs.
+func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at position.Position) error {
+	fileStart := at
+	fileStart.Offset = binlog.FirstOffset
+	var last []source.Row
+	err := f.reader.forEachTransaction(ctx, position.StartExactly(fileStart), at.Coordinates(), func(rows []source.Row, _ source.Position) error {
+		last = rows[len(rows)-1:]
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("find the last row before the snapshot in the binlog: %w", err)
+	}
+	if last == nil {
+		return nil
+	}
+	if found, err := f.containsAny(ctx, q, last); err != nil || found {
+		return err
+	}
+	query, err := f.selectRows(last)
+	if err != nil {
+		return err
+	}
+	// READ COMMITTED takes no gap locks, which would block inserts.
+	for _, statement := range []string{"SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED", query + " LOCK IN SHARE MODE"} {
+		if _, err := q.Query(ctx, statement); err != nil {
+			return fmt.Errorf("wait for the last row before the snapshot to commit: %w", err)
+		}
+	}
+	return nil
+}

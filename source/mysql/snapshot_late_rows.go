@@ -1,0 +1,98 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// lateTable says how to recognize a table's late rows in the binlog.
+type lateTable struct {
+	name       sqltext.TableName
+	key        []binlog.ColumnDefinition
+	sortColumn string           // the first sort expression, if pastEnd is not nil
+	pastEnd    snapshot.PastEnd // nil if only the server can compare that expression
+}
+
+// findLateRows collects the keys of the rows that were committed between a snapshot's position and end.
+func findLateRows(ctx context.Context, r binlogReader, cursor *snapshot.Cursor, start position.Start, end binlog.Coordinates) (*snapshot.LateRows, error) {
+	q, err := r.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	tables := map[sqltext.TableName]*lateTable{}
+	for _, t := range cursor.Tables {
+		schema, err := loadSchema(ctx, q, cursorName(t))
+		if err != nil {
+			return nil, err
+		}
+		table := &lateTable{name: cursorName(t), key: schema.key}
+		for _, c := range schema.columns {
+			if isColumn(t.Order[0], c.Name) {
+				table.sortColumn, table.pastEnd = c.Name, pastEnd(c, t.Through[0])
+			}
+		}
+		tables[q.Server().BinlogName(table.name)] = table
+	}
+	late := new(snapshot.LateRows)
+	err = r.forEachTransaction(ctx, start, end, func(rows []source.Row, _ source.Position) error {
+		for _, row := range rows {
+			if t := tables[nameOf(row.Table)]; t != nil && !t.isPastEnd(row) {
+				key, err := keyOf(row, t.key)
+				if err != nil {
+					return err
+				}
+				late.Add(t.name.Schema, t.name.Name, key)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("search the binlog for rows committed during the snapshot: %w", err)
+	}
+	return late, nil
+}
+
+func (t *lateTable) isPastEnd(row source.Row) bool {
+	if t.pastEnd == nil {
+		return false
+	}
+	i := row.Table.Column(t.sortColumn)
+	return i >= 0 && row.Values[i].State == source.Present && t.pastEnd(row.Values[i].Data)
+}
+
+func pastEnd(c binlog.ColumnDefinition, end string) snapshot.PastEnd {
+	switch {
+	case c.IsTimestamp():
+		return snapshot.PastTime(timestampLayout, strings.Trim(end, "'"))
+	case !c.IsInteger() || c.DataType == "decimal":
+		return nil
+	case strings.Contains(c.ColumnType, "unsigned"):
+		return snapshot.PastUint(end)
+	}
+	return snapshot.PastInt(end)
+}
+
+const timestampLayout = "2006-01-02 15:04:05.999999"
+
+// keyOf returns the values of a binlog row's key columns. None is nil.
+func keyOf(row source.Row, columns []binlog.ColumnDefinition) ([][]byte, error) {
+	key := make([][]byte, len(columns))
+	for i, c := range columns {
+		n := row.Table.Column(c.Name)
+		if n < 0 || row.Values[n].State != source.Present {
+			return nil, fmt.Errorf("a row of %s in the binlog lacks key column %q", row.Table, c.Name)
+		}
+		if key[i] = row.Values[n].Data; key[i] == nil {
+			key[i] = []byte{}
+		}
+	}
+	return key, nil
+}

@@ -1,0 +1,187 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// tablePlan says how one table is snapshotted.
+type tablePlan struct {
+	name  sqltext.TableName
+	key   []binlog.ColumnDefinition
+	order snapshot.Order
+}
+
+// plan chooses and verifies the sort order of each table, before a view is opened.
+func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan, error) {
+	plans := make([]tablePlan, len(s.tables))
+	for i, t := range s.tables {
+		engine, err := q.TableProperty(ctx, t, "ENGINE")
+		if err != nil {
+			return nil, fmt.Errorf("inspect table %s: %w", t, err)
+		}
+		if engine != "InnoDB" {
+			return nil, fault.Config(fault.CodeTableUnusable, fmt.Sprintf("run ALTER TABLE %s ENGINE = InnoDB, or set OUTBOXD_START=now to skip the existing rows", t), nil,
+				"table %s uses the %s engine, which has no consistent snapshots", t, engine)
+		}
+		schema, err := loadSchema(ctx, q, t)
+		if err != nil {
+			return nil, err
+		}
+		info := snapshot.TableInfo{Name: t.String(), Columns: sortColumns(schema.columns), Key: sortColumns(schema.key), Aggregate: func() (quoted []string, known bool) {
+			if s.cfg.Aggregate == nil {
+				return nil, false
+			}
+			names, known := s.cfg.Aggregate(q.Server().SourceTable(t, schema.columns))
+			for _, name := range names {
+				quoted = append(quoted, sqltext.QuoteName(name))
+			}
+			return quoted, known
+		}}
+		plans[i] = tablePlan{name: t, key: schema.key}
+		if plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, "'\"`"); err != nil {
+			return nil, err
+		}
+		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
+			return nil, err
+		}
+	}
+	return plans, nil
+}
+
+func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
+	columns := make([]snapshot.Column, len(definitions))
+	for i, d := range definitions {
+		c := snapshot.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name)}
+		switch {
+		case d.IsInteger():
+			c.Type = snapshot.Integer
+		case d.IsTimestamp():
+			c.Type = snapshot.Timestamp
+		case d.DataType == "date":
+			c.Type = snapshot.Date
+		case d.DataType == "enum" || d.DataType == "set": // compared by label but sorted by number
+			c.Expr += " + 0"
+		}
+		columns[i] = c
+	}
+	return columns
+}
+
+// verifyOrder checks that the order is unambiguous for the rows that q sees. If the creation time is NULL in some of
+// them, it changes the order's expressions in place to sort those first.
+func (s *snapshotter) verifyOrder(ctx context.Context, q *client.Session, p tablePlan) error {
+	o, filter := p.order, snapshot.WhereClause(s.cfg.Where)
+	where := " WHERE "
+	if filter != "" {
+		where = filter + " AND "
+	}
+	if o.Custom {
+		found, err := s.exists(ctx, q, p.name, where+"(("+strings.Join(o.By, ") IS NULL OR (")+") IS NULL)")
+		if err == nil && found {
+			err = snapshot.OrderError(p.name.String(), "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some of them")
+		}
+		return err
+	}
+	if o.CreationColumn != "" {
+		column := sqltext.QuoteName(o.CreationColumn)
+		found, err := s.exists(ctx, q, p.name, where+column+" IS NULL")
+		if err != nil {
+			return err
+		}
+		for _, list := range [][]string{o.By, o.Unique} {
+			if i := slices.Index(list, column); found && i >= 0 { // only if needed, because it prevents the use of an index
+				list[i] = fmt.Sprintf("COALESCE(%s, TIMESTAMP '1000-01-01 00:00:00')", column)
+			}
+		}
+	}
+	if len(o.Unique) == 0 {
+		_, err := s.exists(ctx, q, p.name, filter) // validates the condition
+		return err
+	}
+	unique := strings.Join(o.Unique, ", ")
+	found, err := s.exists(ctx, q, p.name, filter+" GROUP BY "+unique+" HAVING COUNT(*) > 1")
+	if err == nil && found {
+		err = snapshot.OrderError(p.name.String(), "it has no integer key, and some of its rows are equal in "+unique)
+	}
+	return err
+}
+
+// exists reports whether selecting from t with the given clauses returns a row.
+func (s *snapshotter) exists(ctx context.Context, q *client.Session, t sqltext.TableName, clauses string) (bool, error) {
+	text, err := q.QueryValue(ctx, fmt.Sprintf("SELECT EXISTS (SELECT 1 FROM %s%s)", t, clauses))
+	if err != nil {
+		return false, s.queryError(q, t, err)
+	}
+	found, err := strconv.Atoi(text)
+	return found != 0, err
+}
+
+// tableSchema is what a snapshot needs to know about a table.
+type tableSchema struct {
+	columns []binlog.ColumnDefinition
+	key     []binlog.ColumnDefinition // the primary key or an equivalent unique index
+	indexes []client.Index
+}
+
+func loadSchema(ctx context.Context, q *client.Session, t sqltext.TableName) (s tableSchema, err error) {
+	if s.columns, err = q.Columns(ctx, t); err != nil {
+		return s, err
+	}
+	if s.indexes, err = q.Indexes(ctx, t); err != nil {
+		return s, err
+	}
+	if i := slices.IndexFunc(s.indexes, func(x client.Index) bool { return x.Unique && x.WholeColumns }); i >= 0 {
+		for _, name := range s.indexes[i].Columns {
+			if j := slices.IndexFunc(s.columns, func(c binlog.ColumnDefinition) bool { return c.Name == name }); j >= 0 {
+				s.key = append(s.key, s.columns[j])
+			}
+		}
+	}
+	if len(s.key) == 0 {
+		return s, fault.Config(fault.CodeSnapshotOrder, fmt.Sprintf("add one (ALTER TABLE %s ADD PRIMARY KEY …), or set OUTBOXD_START=now to skip the existing rows", t), nil,
+			"table %s has no primary key or NOT NULL unique key, which a snapshot needs to resume and to match its rows with the binlog", t)
+	}
+	for _, c := range s.key {
+		switch c.DataType {
+		case "float", "double", "bit":
+			return s, snapshot.OrderError(t.String(), fmt.Sprintf("key column %q is a %s, which cannot be compared as text", c.Name, strings.ToUpper(c.DataType)))
+		}
+	}
+	return s, nil
+}
+
+// indexFor returns the name of an index that is sorted by the given expressions, or "".
+// InnoDB appends the primary key to every index.
+func (s tableSchema) indexFor(orderBy []string) string {
+	var primary []string
+	if len(s.indexes) > 0 && s.indexes[0].Name == "PRIMARY" {
+		primary = s.indexes[0].Columns
+	}
+	for _, x := range s.indexes {
+		columns := slices.Clone(x.Columns)
+		for _, c := range primary {
+			if !slices.Contains(columns, c) {
+				columns = append(columns, c)
+			}
+		}
+		if x.WholeColumns && len(columns) >= len(orderBy) && slices.EqualFunc(orderBy, columns[:len(orderBy)], isColumn) {
+			return x.Name
+		}
+	}
+	return ""
+}
+
+// isColumn reports whether an SQL expression is just the named column.
+func isColumn(expression, name string) bool {
+	return expression == name || expression == sqltext.QuoteName(name)
+}

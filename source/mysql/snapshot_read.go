@@ -1,0 +1,139 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// chunkRows is the LIMIT of each query if an index provides the order. Otherwise one query sorts and returns all rows.
+const chunkRows = 5000
+
+// viewReader implements snapshot.Reader.
+type viewReader struct {
+	view       *client.Session
+	client     *client.Client
+	queryError func(*client.Session, sqltext.TableName, error) error
+}
+
+func (r viewReader) TableName(t snapshot.Table) string { return cursorName(t).String() }
+
+func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where string, w *snapshot.Writer) error {
+	name := cursorName(t)
+	schemaCtx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
+	schema, err := loadSchema(schemaCtx, r.view, name)
+	cancel()
+	if err != nil {
+		return err
+	}
+	table := r.client.Server.SourceTable(r.client.Server.BinlogName(name), schema.columns)
+	var key []int
+	for _, c := range schema.key {
+		key = append(key, table.Column(c.Name))
+	}
+	w.Begin(table, key, nil)
+
+	orderBy := strings.Join(snapshot.Parenthesize(t.Order), ", ")
+	head, tail := fmt.Sprintf("SELECT %s, %s FROM %s", selectList(schema.columns), orderBy, name), " ORDER BY "+orderBy
+	index := schema.indexFor(t.Order)
+	if index != "" {
+		head += fmt.Sprintf(" FORCE INDEX (%s)", sqltext.QuoteName(index))
+		tail += fmt.Sprintf(" LIMIT %d", chunkRows)
+	}
+	for width := len(table.Columns); ; {
+		rows := 0
+		err := r.view.QueryRows(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
+			rows++
+			if t.After, err = sortKey(name, t.Order, columns[width:], row[width:]); err != nil {
+				return err
+			}
+			return w.Add(row[:width], t.After)
+		})
+		switch {
+		case w.Closed(): // the statement may have been killed
+			return errors.Join(snapshot.ErrClosed, err)
+		case err != nil:
+			return r.queryError(r.view, name, err)
+		case index == "" || rows < chunkRows:
+			return nil
+		}
+	}
+}
+
+// Interrupt lets a chunk finish and kills a longer statement, both of which preserve the view. If that fails it closes the view.
+func (r viewReader) Interrupt(ctx context.Context, wait func(time.Duration) bool) {
+	if wait(300 * time.Millisecond) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if q, err := r.client.Connect(ctx); err == nil {
+		_, _ = q.Query(ctx, fmt.Sprintf("KILL QUERY %d", r.view.GetConnectionID()))
+		q.Disconnect()
+	}
+	if !wait(time.Second) {
+		_ = r.view.Close()
+	}
+}
+
+func (r viewReader) Finish() { _ = r.view.Close() }
+
+// selectList selects the columns with the same text as the binlog decoder produces. FLOAT and DOUBLE need a cast for that.
+func selectList(columns []binlog.ColumnDefinition) string {
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		if list[i] = sqltext.QuoteName(c.Name); c.DataType == "float" || c.DataType == "double" {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
+	}
+	return strings.Join(list, ", ")
+}
+
+// sortKey converts the values of a row's sort expressions to SQL literals.
+func sortKey(t sqltext.TableName, orderBy []string, columns []client.ResultColumn, row [][]byte) ([]string, error) {
+	literals := make([]string, len(row))
+	for i, v := range row {
+		if v == nil {
+			return nil, snapshot.OrderError(t.String(), orderBy[i]+" is NULL in some of them")
+		}
+		var err error
+		if literals[i], err = columns[i].Literal(v); err != nil {
+			return nil, snapshot.OrderError(t.String(), fmt.Sprintf("%s: %s", orderBy[i], err))
+		}
+	}
+	return literals, nil
+}
+
+// remainingRows returns the condition that selects a table's unread rows. Row constructors would be shorter, but the
+// server uses no index for them.
+func remainingRows(t snapshot.Table, where string) string {
+	by := snapshot.Parenthesize(t.Order)
+	condition := keysetBound(by, t.Through, " < ", " <= ")
+	if t.After != nil {
+		condition += " AND " + keysetBound(by, t.After, " > ", " > ")
+	}
+	if where != "" {
+		condition += " AND (" + where + "\n)" // it may end in a line comment
+	}
+	return condition
+}
+
+// keysetBound compares expressions with values lexicographically, using lastOp for the last pair and op for the others.
+func keysetBound(by, values []string, op, lastOp string) string {
+	n := len(by) - 1
+	text := by[n] + lastOp + values[n]
+	for i := n - 1; i >= 0; i-- {
+		text = by[i] + op + values[i] + " OR (" + by[i] + " = " + values[i] + " AND (" + text + "))"
+	}
+	if n == 0 {
+		return text
+	}
+	return by[0] + strings.TrimRight(op, " ") + "= " + values[0] + " AND (" + text + ")" // redundant, but usable as an index range
+}

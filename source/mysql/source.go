@@ -1,0 +1,206 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+// Source implements source.Source. It only coordinates: the work is done by its parts, which share one client.
+type Source struct {
+	cfg       Config
+	log       *zap.Logger
+	client    *client.Client
+	tables    position.TableSet
+	locator   position.Locator
+	reader    binlogReader
+	snapshots *snapshotter
+
+	lease     *heldLease       // the most recent one, or nil
+	retention retentionTracker // used while no stream is open
+}
+
+var (
+	_ source.Source            = (*Source)(nil)
+	_ source.PositionValidator = (*Source)(nil)
+	_ source.Snapshotter       = (*Source)(nil)
+	_ source.RetentionQuerier  = (*Source)(nil)
+	_ source.Sampler           = (*Source)(nil)
+	_ source.Lister            = (*Source)(nil)
+)
+
+// New validates cfg without connecting.
+func New(cfg Config, log *zap.Logger) (*Source, error) {
+	if len(cfg.Tables) == 0 {
+		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
+	}
+	c, err := client.New(client.Config{URL: cfg.URL, User: cfg.User, Password: cfg.Password, Name: cfg.Name, ServerID: cfg.ServerID}, log)
+	if err != nil {
+		return nil, err
+	}
+	tables := make([]sqltext.TableName, len(cfg.Tables))
+	for i, t := range cfg.Tables {
+		tables[i] = sqltext.TableName{Schema: cmp.Or(t.Schema, c.Database()), Name: t.Name}
+	}
+	return newSource(cfg, c, tables, log), nil
+}
+
+func newSource(cfg Config, c *client.Client, tables []sqltext.TableName, log *zap.Logger) *Source {
+	s := &Source{cfg: cfg, log: log, client: c, tables: position.TableSet{Names: tables, Server: &c.Server}}
+	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
+	s.reader = binlogReader{client: c, log: log, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
+		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
+	}}
+	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader}
+	return s
+}
+
+// Acquire implements source.Source.
+func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	s.client.Pinned, s.lease = "", nil
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.client.Pinned = q.Addr
+	if err = s.checker().requireAll(ctx, q); err != nil {
+		q.Disconnect()
+	} else {
+		s.lease, err = acquireLease(ctx, s.client, q, s.cfg.Name, s.log, s.snapshots.closeView, waiting)
+	}
+	if err != nil {
+		s.client.Pinned = ""
+		return nil, err
+	}
+	return s.lease, nil
+}
+
+// Begin implements source.Source. The server stores nothing about its readers, so source.StartResume always fails.
+func (s *Source) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	if first.Mode == source.StartResume {
+		return "", nothingToResumeError()
+	}
+	s.snapshots.closeView()
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	if first.Mode == source.StartSnapshot {
+		return s.snapshots.begin(ctx, q)
+	}
+	at, err := s.locator.Current(ctx, q)
+	if err == nil && first.Mode == source.StartAuto {
+		// A locking read waits for rows that are already in the binlog but not yet visible.
+		err = s.checker().requireEmpty(ctx, q, " LOCK IN SHARE MODE")
+	}
+	if err != nil {
+		return "", err
+	}
+	return at.Encode(), nil
+}
+
+// Open implements source.Source.
+func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	if pair, adding := snapshot.ParsePair(from); adding {
+		return s.adder().resume(ctx, pair)
+	}
+	start, err := s.validate(ctx, from)
+	if err != nil {
+		return nil, withSnapshotFix(from, err)
+	}
+	if start.At, err = s.renames().adopt(ctx, start); err != nil {
+		return nil, err
+	}
+	start.At = s.pruneTables(start.At)
+	known, added := s.tables.Partition(start.At)
+	if len(added) > 0 && start.At.Snapshot == nil {
+		return s.adder().start(ctx, start, added)
+	}
+	view, err := s.snapshots.viewFor(ctx, start)
+	if err != nil {
+		return nil, withSnapshotFix(from, err)
+	}
+	at := start.At
+	start.At.Snapshot = nil
+	log, err := s.reader.forTables(known).openStream(ctx, start, streamOptions{lease: s.lease, eager: len(added) > 0})
+	if err != nil || view == nil {
+		return log, err
+	}
+	return s.snapshots.stream(ctx, at, view, log, len(added) > 0), nil
+}
+
+// Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
+func (s *Source) Judge(ctx context.Context, from source.Position) error {
+	check := func(p source.Position) (position.Start, error) {
+		start, err := s.validate(ctx, p)
+		if err == nil {
+			err = s.reader.probe(ctx, start)
+		}
+		return start, withSnapshotFix(p, err)
+	}
+	if pair, adding := snapshot.ParsePair(from); adding {
+		_, err := check(pair.Known)
+		if err == nil {
+			_, err = check(pair.New)
+		}
+		return err
+	}
+	start, err := check(from)
+	if err == nil {
+		_, err = s.renames().adopt(ctx, start)
+	}
+	return err
+}
+
+// validate parses a stored position and checks it against the server.
+func (s *Source) validate(ctx context.Context, from source.Position) (position.Start, error) {
+	at, err := position.Parse(from)
+	if kind := from.Kind(); err != nil && kind != "" && kind != "my" && kind != "maria" {
+		return position.Start{}, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source", err,
+			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
+	}
+	if err != nil {
+		return position.Start{}, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be parsed")
+	}
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return position.Start{}, err
+	}
+	defer q.Disconnect()
+	if err := s.lease.verify(s.client); err != nil {
+		return position.Start{}, err
+	}
+	return position.Validator{Client: s.client}.Validate(ctx, q, at)
+}
+
+// pruneTables returns at without the tables that are no longer configured, and warns about them.
+func (s *Source) pruneTables(at position.Position) position.Position {
+	at, removed := s.tables.Prune(at)
+	for _, name := range removed {
+		s.log.Warn(snapshot.MsgTableRemoved, zap.String("table", name), zap.Stringer("place", at.Coordinates()))
+	}
+	return at
+}
+
+// Snapshot implements source.Snapshotter.
+func (s *Source) Snapshot() *source.Snapshot { return s.snapshots.progress.Load() }
+
+// Kept implements source.RetentionQuerier.
+func (s *Source) Kept(ctx context.Context, from source.Position) (source.Retention, error) {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return source.Retention{}, err
+	}
+	defer q.Disconnect()
+	return s.retention.update(ctx, q, from)
+}
