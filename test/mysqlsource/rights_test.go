@@ -113,7 +113,7 @@ func TestClientCertificate(t *testing.T) {
 	data := d.session(t).value(t, "SELECT @@datadir")
 	l := d.login(t, "REQUIRE X509")
 	_, err := newSource(t, l.config(d, true, "ssl-mode=REQUIRED")).Acquire(t.Context(), nil)
-	l.mustBeRefused(t, err, "refuses the login", fault.CodeAccessDenied)
+	l.mustBeRefused(t, err, "authentication failed", fault.CodeAccessDenied)
 	for _, mode := range []string{"REQUIRED", "VERIFY_CA"} {
 		c := l.config(d, true, fmt.Sprintf("ssl-mode=%s&ssl-ca=%[2]sca.pem&ssl-cert=%[2]sclient-cert.pem&ssl-key=%[2]sclient-key.pem", mode, data))
 		c.Name = harness.Unique("certified-")

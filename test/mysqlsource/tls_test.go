@@ -91,8 +91,8 @@ func TestTLS(t *testing.T) {
 	}{
 		{"no TLS", "mysql", "ssl-mode=DISABLED", "", "", ""},
 		{"no TLS", "mariadb", "ssl-mode=DISABLED", "", "", ""},
-		{"no TLS where the account needs it", "mysql", "ssl-mode=DISABLED", tlsAlone, "refuses the login", fault.CodeAccessDenied},
-		{"no TLS where the account needs it", "mariadb", "ssl-mode=DISABLED", tlsAlone, "refuses the login", fault.CodeAccessDenied},
+		{"no TLS where the account needs it", "mysql", "ssl-mode=DISABLED", tlsAlone, "authentication failed", fault.CodeAccessDenied},
+		{"no TLS where the account needs it", "mariadb", "ssl-mode=DISABLED", tlsAlone, "authentication failed", fault.CodeAccessDenied},
 		{"by default", "mysql", "", tlsAlone, "", ""},
 		{"by default", "mariadb", "", tlsAlone, "", ""},
 		{"preferred", "mysql", "ssl-mode=PREFERRED", tlsAlone, "", ""},
@@ -166,7 +166,7 @@ func TestWrongPassword(t *testing.T) {
 		for _, mode := range []string{"DISABLED", "PREFERRED"} {
 			for _, inURL := range []bool{true, false} {
 				_, err := newSource(t, wrong.config(d, inURL, "ssl-mode="+mode)).Acquire(t.Context(), nil)
-				wrong.mustBeRefused(t, err, "refuses the login", fault.CodeAccessDenied)
+				wrong.mustBeRefused(t, err, "authentication failed", fault.CodeAccessDenied)
 			}
 		}
 	})

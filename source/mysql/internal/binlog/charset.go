@@ -7,16 +7,16 @@ import (
 	"unicode/utf8"
 )
 
-// Charset turns a column's bytes into UTF-8.
+// Charset converts text in one character set to UTF-8.
 type Charset struct {
 	name       string
-	binary     bool // raw bytes
+	binary     bool // the bytes are not text and are copied unchanged
 	AppendUTF8 func(dst, b []byte) ([]byte, error)
 }
 
-var errMalformedText = errors.New("text is not well-formed")
+var errMalformedText = errors.New("malformed text")
 
-// BuiltinCharset knows the character sets that need no table.
+// BuiltinCharset returns a character set that needs no conversion table.
 func BuiltinCharset(name string) (*Charset, bool) {
 	c := &Charset{name: name}
 	switch name {
@@ -40,8 +40,8 @@ func BuiltinCharset(name string) (*Charset, bool) {
 
 func appendBytes(dst, b []byte) ([]byte, error) { return append(dst, b...), nil }
 
-// appendLatin1 knows that the server's latin1 is Windows-1252, with the five bytes
-// that this leaves open standing for the control characters of the same number.
+// appendLatin1 converts the server's latin1, which is Windows-1252 with the five undefined bytes mapped to the control
+// characters of the same value.
 func appendLatin1(dst, b []byte) ([]byte, error) {
 	for _, c := range b {
 		switch {
@@ -56,13 +56,13 @@ func appendLatin1(dst, b []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// windows1252 are the characters 0x80 to 0x9f.
+// windows1252 maps the bytes 0x80 to 0x9f.
 var windows1252 = [...]rune{
 	'€', 0x81, '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', 0x8d, 'Ž', 0x8f,
 	0x90, '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', 0x9d, 'ž', 'Ÿ',
 }
 
-// appendUTF16 takes the low byte of each unit first (low 1) or last (low 0).
+// appendUTF16 converts UTF-16. low is 1 for little-endian and 0 for big-endian.
 func appendUTF16(dst, b []byte, low int) ([]byte, error) {
 	if len(b)%2 != 0 {
 		return dst, errMalformedText
@@ -93,19 +93,19 @@ func appendUTF32(dst, b []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// byteRange is a range of values of one byte.
+// byteRange is an inclusive range of values for one byte of a character.
 type byteRange struct{ first, last byte }
 
 var (
-	singleByte = [][]byteRange{{{0x80, 0xff}}} // one byte, the lower half is ASCII
+	singleByte = [][]byteRange{{{0x80, 0xff}}} // the lower half is ASCII
 	shiftJIS   = [][]byteRange{{{0xa1, 0xdf}}, {{0x81, 0x9f}, {0x40, 0x7e}}, {{0x81, 0x9f}, {0x80, 0xfc}}, {{0xe0, 0xfc}, {0x40, 0x7e}}, {{0xe0, 0xfc}, {0x80, 0xfc}}}
 	euc        = [][]byteRange{{{0xa1, 0xfe}, {0xa1, 0xfe}}, {{0x8e, 0x8e}, {0xa1, 0xdf}}, {{0x8f, 0x8f}, {0xa1, 0xfe}, {0xa1, 0xfe}}}
 	gbPair     = [][]byteRange{{{0x81, 0xfe}, {0x40, 0x7e}}, {{0x81, 0xfe}, {0x80, 0xfe}}}
 )
 
-// charsetRanges are the character sets whose table the server is asked for, with
-// the forms of their characters beside ASCII (ishead and istail in strings/ctype-*.cc). A table of ours
-// would differ from the server's in what vendors and standards see differently.
+// charsetRanges lists the character sets that are converted by a table loaded from the server, with the byte patterns
+// of their non-ASCII characters (ishead and istail in strings/ctype-*.cc). A built-in table would differ from the
+// server's wherever vendors and standards disagree.
 var charsetRanges = map[string][][]byteRange{
 	"latin2": singleByte, "latin5": singleByte, "latin7": singleByte, "greek": singleByte, "hebrew": singleByte, "cp850": singleByte, "cp852": singleByte, "cp866": singleByte,
 	"cp1250": singleByte, "cp1251": singleByte, "cp1256": singleByte, "cp1257": singleByte, "koi8r": singleByte, "koi8u": singleByte, "macroman": singleByte, "macce": singleByte,
@@ -118,7 +118,7 @@ var charsetRanges = map[string][][]byteRange{
 	"gb18030": append([][]byteRange{{{0x81, 0x84}, {0x30, 0x39}, {0x81, 0xfe}, {0x30, 0x39}}}, gbPair...),
 }
 
-// enumerate lists the characters of one form, one after the other.
+// enumerate returns all codes that match a pattern, concatenated.
 func enumerate(form []byteRange) []byte {
 	list := [][]byte{nil}
 	for _, s := range form {
@@ -137,10 +137,10 @@ func enumerate(form []byteRange) []byte {
 	return all
 }
 
-// CharsetTable is a character set's table: its codes as big-endian numbers.
+// CharsetTable maps a character set's codes, as big-endian numbers, to runes.
 type CharsetTable map[uint32]rune
 
-// Charset makes a character set of the table.
+// Charset returns a Charset that converts with the table.
 func (t CharsetTable) Charset(name string) *Charset {
 	return &Charset{name: name, AppendUTF8: func(dst, b []byte) ([]byte, error) {
 		for len(b) > 0 {
@@ -154,11 +154,11 @@ func (t CharsetTable) Charset(name string) *Charset {
 	}}
 }
 
-// decodeRune is the first character in b and its length; 0 when there is none.
+// decodeRune returns the first character in b and its length, which is 0 if it is invalid.
 func (t CharsetTable) decodeRune(b []byte) (rune, int) {
 	var code uint32
 	maxLen := 4
-	if b[0] == 0 { // with more bytes it would be taken for the code that follows it
+	if b[0] == 0 { // a leading zero would not change the number, so it would match the next character
 		maxLen = 1
 	}
 	for i, c := range b[:min(maxLen, len(b))] {

@@ -48,22 +48,22 @@ const (
 	TypeGeometry          = 255
 )
 
-// Column is what is needed to print one column's value.
+// Column holds what is needed to decode one column's values.
 type Column struct {
-	Type            byte // ENUM and SET already told from STRING
-	meta            int  // length, precision or fraction, as the type has it
+	Type            byte // ENUM and SET are already distinguished from STRING
+	meta            int  // length, precision or fractional digits, depending on the type
 	scale           int  // of a DECIMAL
-	width           int  // characters the server gives a FLOAT or DOUBLE
+	width           int  // maximum length of a FLOAT's or DOUBLE's text
 	unsigned        bool
 	notNull         bool
-	charset         *Charset     // of text; nil: not text
-	labels          []string     // of ENUM and SET
-	ambiguousLabels bool         // a '?' in a label may stand for another character
-	format          numberFormat // of a number
-	mariaDBType     string       // MariaDB: uuid, inet6 or inet4, which the log shows as BINARY
+	charset         *Charset // nil unless the column is a string
+	labels          []string // of ENUM and SET
+	ambiguousLabels bool     // a '?' in a label may replace another character
+	format          numberFormat
+	mariaDBType     string // uuid, inet6 or inet4, which MariaDB logs as BINARY
 }
 
-// sourceKind is what the column's bytes will be.
+// sourceKind returns the kind of the decoded values.
 func (c *Column) sourceKind() source.Kind {
 	switch c.Type {
 	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal, TypeYear:
@@ -81,7 +81,7 @@ func (c *Column) sourceKind() source.Kind {
 	return source.Text
 }
 
-// AppendValue prints the value at b's start onto dst and returns how long it was.
+// AppendValue appends the text of the value at the start of b to dst. n is the value's encoded length.
 func (c *Column) AppendValue(dst, b []byte) (out []byte, n int, err error) {
 	n, data, err := c.split(b)
 	if err != nil {
@@ -91,7 +91,7 @@ func (c *Column) AppendValue(dst, b []byte) (out []byte, n int, err error) {
 	return out, n, err
 }
 
-// split finds the value's bytes without its length prefix.
+// split returns the value's encoded length, and its bytes without the length prefix.
 func (c *Column) split(b []byte) (n int, data []byte, err error) {
 	prefix, size := 0, 0
 	switch c.Type {
@@ -141,7 +141,7 @@ func (c *Column) split(b []byte) (n int, data []byte, err error) {
 	return prefix + size, b[prefix : prefix+size], nil
 }
 
-// appendText gives the server's own text, or raw bytes for what is no text.
+// appendText appends the text that the server would print, or the raw bytes of a binary value.
 func (c *Column) appendText(dst, b []byte) (out []byte, err error) {
 	switch c.Type {
 	case TypeTiny, TypeShort, TypeInt24, TypeLong, TypeLongLong, TypeFloat, TypeDouble, TypeNewDecimal:
@@ -214,8 +214,7 @@ func (c *Column) appendInteger(dst, b []byte) []byte {
 	return strconv.AppendInt(dst, int64(v<<shift)>>shift, 10)
 }
 
-// appendChar prints CHAR and BINARY. The log drops trailing zero bytes of a
-// BINARY column; they are part of the value.
+// appendChar decodes CHAR and BINARY. The binlog omits the trailing zero bytes of a BINARY value, so they are restored.
 func (c *Column) appendChar(dst, b []byte) ([]byte, error) {
 	if !c.charset.binary {
 		return c.charset.AppendUTF8(dst, b)
@@ -237,18 +236,19 @@ func (c *Column) appendEnum(dst, b []byte) ([]byte, error) {
 	if len(b) > 1 {
 		i = int(le.Uint16(b))
 	}
-	if i == 0 { // the error value: an empty string
+	if i == 0 { // the error value, which is the empty string
 		return dst, nil
 	}
 	return c.appendLabel(dst, i)
 }
 
-var ErrAmbiguousLabel = errors.New("a label may hold characters that information_schema shows as '?'")
+// ErrAmbiguousLabel means that an ENUM or SET label from information_schema may differ from the real one.
+var ErrAmbiguousLabel = errors.New("a label may contain characters that information_schema shows as '?'")
 
-// appendLabel prints the i-th label, from 1.
+// appendLabel appends label i, counting from 1.
 func (c *Column) appendLabel(dst []byte, i int) ([]byte, error) {
 	if i > len(c.labels) {
-		return dst, fmt.Errorf("label %d of %d", i, len(c.labels))
+		return dst, fmt.Errorf("label %d of %d does not exist", i, len(c.labels))
 	}
 	label := c.labels[i-1]
 	if c.ambiguousLabels && strings.IndexByte(label, '?') >= 0 {
@@ -264,7 +264,7 @@ func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
 	}
 	start := len(dst)
 	for ; set != 0; set &= set - 1 {
-		if len(dst) > start { // so an empty first label has no comma, as on the server
+		if len(dst) > start { // an empty first label gets no comma, as on the server
 			dst = append(dst, ',')
 		}
 		var err error

@@ -11,8 +11,8 @@ import (
 
 var errCompressed = errors.New("compressed value is damaged")
 
-// decompressValue gives the value of a COMPRESSED column. A byte tells the method
-// and how many bytes of length follow (compress_zlib in sql/field_comp.cc).
+// decompressValue decodes the value of a COMPRESSED column. Its first byte holds the method and the size of the length
+// field (compress_zlib in sql/field_comp.cc).
 func decompressValue(b []byte) ([]byte, error) {
 	if len(b) == 0 {
 		return nil, nil
@@ -37,7 +37,7 @@ func decompressValue(b []byte) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// inflate reads exactly size bytes. What is claimed is not believed before it is there.
+// inflate reads exactly size bytes. It allocates as data arrives, because size may be corrupt.
 func inflate(out *bytes.Buffer, r io.Reader, size uint64) error {
 	if err := CheckMemory(int64(min(size, 1<<31))); err != nil {
 		return err
@@ -52,16 +52,16 @@ func inflate(out *bytes.Buffer, r io.Reader, size uint64) error {
 	return nil
 }
 
-// Inflater unpacks what log_bin_compress packs, event after event. The state of the
-// format is some 40 KB, which costs more to make than most events to unpack.
+// Inflater decompresses the events that MariaDB compresses with log_bin_compress. It reuses the zlib state, whose 40 KB
+// cost more to allocate than most events do to decompress. The zero value is ready to use.
 type Inflater struct {
 	compressed bytes.Reader
 	zlib       io.ReadCloser
 	out        bytes.Buffer
 }
 
-// Decompress unpacks the body of an event. A byte tells how many bytes of
-// length follow (binlog_buf_uncompress in sql/log_event.cc). The result holds until the next call.
+// Decompress decompresses an event body, whose first byte holds the size of the length field (binlog_buf_uncompress in
+// sql/log_event.cc). The result is valid until the next call.
 func (i *Inflater) Decompress(b []byte) ([]byte, error) {
 	if len(b) == 0 {
 		return nil, ErrTruncated
@@ -88,4 +88,4 @@ func (i *Inflater) Decompress(b []byte) ([]byte, error) {
 	return i.out.Bytes(), err
 }
 
-const maxRetainedBuffer = 1 << 20 // of an inflater's memory
+const maxRetainedBuffer = 1 << 20 // an Inflater frees a larger one

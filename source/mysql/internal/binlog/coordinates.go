@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Coordinates is a place in the log of one server.
+// Coordinates are a file and offset in one server's binlog.
 type Coordinates struct {
 	File   string
 	Offset uint64
@@ -14,7 +14,7 @@ type Coordinates struct {
 
 func (p Coordinates) String() string { return fmt.Sprintf("%s:%d", p.File, p.Offset) }
 
-// Before compares places by the number at the end of the file's name.
+// Before reports whether p precedes o. Files are ordered by the sequence number that ends their name.
 func (p Coordinates) Before(o Coordinates) bool {
 	switch {
 	case p.File == o.File:
@@ -25,7 +25,9 @@ func (p Coordinates) Before(o Coordinates) bool {
 	return p.File < o.File
 }
 
-// NextOffset is the place behind an event that comes when the log is read up to pos.
+// NextOffset returns the offset after e, given the offset before it. Events carry their end offset modulo 2^32, and
+// some carry none. Events that describe the file or the connection do not count, because a dump from a GTID resends
+// them from the start of the file.
 func NextOffset(pos uint64, e Event) uint64 {
 	switch e.Type {
 	case EventRotate, EventFormatDescription, EventPreviousGTIDs, EventMariaGTIDList, EventBinlogCheckpoint, EventStartEncryption,
@@ -45,7 +47,7 @@ func NextOffset(pos uint64, e Event) uint64 {
 	return end
 }
 
-// NextFile names the file that follows: the server counts them.
+// NextFile returns the name of the file that follows file.
 func NextFile(file string) string {
 	i := strings.LastIndexByte(file, '.') + 1
 	n, _ := strconv.Atoi(file[i:])

@@ -10,18 +10,18 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// ColumnDefinition is a column as information_schema has it, for servers that
-// do not write names into the log (binlog_row_metadata=MINIMAL).
+// ColumnDefinition is a row of information_schema.COLUMNS. It supplies what the binlog omits, above all the names under
+// binlog_row_metadata=MINIMAL.
 type ColumnDefinition struct {
 	Name, DataType, ColumnType, Charset string
 	NotNull                             bool
-	Octets                              int  // longest value of a string
+	Octets                              int  // maximum length of a string
 	Precision, Scale                    int  // of a DECIMAL
-	Fraction                            int  // digits of a time's seconds
+	Fraction                            int  // fractional digits of a time
 	hash                                bool // MariaDB's hidden column for a long unique key
 }
 
-// matches reports whether a column the log shows can be the described one.
+// matches reports whether the logged column is compatible with a definition.
 func (c *Column) matches(d ColumnDefinition) bool {
 	if strings.HasSuffix(d.ColumnType, " COMPRESSED*/") { // MariaDB
 		return c.Type == TypeBlobCompressed || c.Type == TypeVarcharCompressed
@@ -60,11 +60,11 @@ func (c *Column) matches(d ColumnDefinition) bool {
 	return typeName(c.Type) == d.DataType
 }
 
-// numberFormat is how a number is shown, of which the log tells nothing. All of it is deprecated.
+// numberFormat holds the deprecated display attributes of a number, which the binlog never includes.
 type numberFormat struct {
-	fixed  bool // FLOAT(M,D), DOUBLE(M,D): so many digits behind the point
+	fixed  bool // FLOAT(M,D) or DOUBLE(M,D): exactly digits after the decimal point
 	digits int
-	width  int // ZEROFILL: so many characters, zeros in front
+	width  int // ZEROFILL: pad with leading zeros to this length
 }
 
 func (d ColumnDefinition) numberFormat() numberFormat {
@@ -83,17 +83,17 @@ func (d ColumnDefinition) numberFormat() numberFormat {
 	switch d.DataType {
 	case "decimal":
 		if d.Scale > 0 {
-			f.width++ // the point
+			f.width++ // the decimal point
 		}
 	case "float", "double":
-	default: // int(6)
+	default: // such as int(6)
 		_, width, _ := strings.Cut(strings.TrimSuffix(declared, ")"), "(")
 		f.width, _ = strconv.Atoi(width)
 	}
 	return f
 }
 
-// zeroFill puts the zeros in front of the number at dst[start:].
+// zeroFill pads the number at dst[start:].
 func (f numberFormat) zeroFill(dst []byte, start int) []byte {
 	if n := f.width - (len(dst) - start); n > 0 {
 		dst = slices.Insert(dst, start, bytes.Repeat([]byte{'0'}, n)...)
@@ -101,7 +101,7 @@ func (f numberFormat) zeroFill(dst []byte, start int) []byte {
 	return dst
 }
 
-// mayHaveFormat reports whether the number's form may be one that the log does not tell: ZEROFILL makes it unsigned.
+// mayHaveFormat reports whether the column can have a numberFormat. ZEROFILL implies UNSIGNED.
 func (c *Column) mayHaveFormat() bool {
 	return c.Type == TypeFloat || c.Type == TypeDouble || c.unsigned && c.isNumeric()
 }
@@ -114,8 +114,7 @@ func (c *Column) isBlob() bool {
 	return false
 }
 
-// beyondBMP reports whether a label of that character set can hold characters
-// that information_schema, which speaks utf8mb3, shows as '?'.
+// beyondBMP reports whether a character set has characters that information_schema, which uses utf8mb3, shows as '?'.
 func beyondBMP(charset string) bool {
 	switch charset {
 	case "utf8mb4", "utf16", "utf16le", "utf32", "gb18030":
@@ -124,8 +123,8 @@ func beyondBMP(charset string) bool {
 	return false
 }
 
-// parseLabels parses a type such as enum('a','b') as information_schema prints it, in UTF-8
-// (append_unescaped in sql/sql_show.cc: quotes are doubled, four other bytes have a backslash).
+// parseLabels parses a type such as enum('a','b') as information_schema prints it, in UTF-8. Quotes are doubled, and
+// four other bytes are escaped with a backslash (append_unescaped in sql/sql_show.cc).
 func parseLabels(columnType string) []string {
 	var labels []string
 	var label []byte
@@ -152,7 +151,7 @@ func parseLabels(columnType string) []string {
 	return labels
 }
 
-// unescape is the byte that a backslash and c stand for.
+// unescape returns the byte that a backslash followed by c represents.
 func unescape(c byte) byte {
 	switch c {
 	case '0':
@@ -165,10 +164,12 @@ func unescape(c byte) byte {
 	return c
 }
 
+// HashColumn returns the definition of MariaDB's nth hidden hash column.
 func HashColumn(n int) ColumnDefinition {
 	return ColumnDefinition{Name: fmt.Sprintf("DB_ROW_HASH_%d", n), DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary", hash: true}
 }
 
+// Kind returns the kind of the column's values.
 func (d ColumnDefinition) Kind() source.Kind {
 	switch d.DataType {
 	case "json":
@@ -183,7 +184,7 @@ func (d ColumnDefinition) Kind() source.Kind {
 	return source.Text
 }
 
-// SourceColumn is the column as the log shows it.
+// SourceColumn describes the column in the same way as a table map would.
 func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
 	column := source.Column{Name: d.Name, Type: d.DataType, Kind: d.Kind(), NotNull: d.NotNull}
 	switch d.DataType {
@@ -212,6 +213,7 @@ func (d ColumnDefinition) SourceColumn(mariadb bool) source.Column {
 	return column
 }
 
+// IsInteger reports whether the column holds only whole numbers.
 func (d ColumnDefinition) IsInteger() bool {
 	switch d.DataType {
 	case "tinyint", "smallint", "mediumint", "int", "bigint":
@@ -220,6 +222,7 @@ func (d ColumnDefinition) IsInteger() bool {
 	return d.DataType == "decimal" && d.Scale == 0
 }
 
+// IsTimestamp reports whether the column is a DATETIME or TIMESTAMP.
 func (d ColumnDefinition) IsTimestamp() bool {
 	return d.DataType == "datetime" || d.DataType == "timestamp"
 }

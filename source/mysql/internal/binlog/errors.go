@@ -6,14 +6,16 @@ import (
 	"slices"
 )
 
-var ErrTruncated = errors.New("event is cut short")
+// ErrTruncated means that an event or packet is shorter than its contents require.
+var ErrTruncated = errors.New("event is truncated")
 
-var ErrUnknown = errors.New("is not known")
+// ErrUnknown is wrapped by errors about unknown event types, collations and character sets.
+var ErrUnknown = errors.New("is unknown")
 
-// errNested and errOutside are logs that no server writes; the latter is also what stands behind a place inside a transaction.
+// No server writes a binlog with these errors. ErrOutsideTransaction also results from starting inside a transaction.
 var (
 	ErrNestedTransaction  = errors.New("a transaction begins inside another")
-	ErrOutsideTransaction = errors.New("a row or an end outside of a transaction")
+	ErrOutsideTransaction = errors.New("a row or commit outside of a transaction")
 )
 
 // decodeError marks an error that depends only on the binlog's bytes, so a retry cannot help.
@@ -24,6 +26,7 @@ func (e decodeError) Unwrap() error { return e.error }
 // corruptionError marks an event with a wrong size or checksum. The damage may have happened in transit.
 type corruptionError struct{ error }
 
+// UnknownEventError returns the error for an event that the decoder does not handle.
 func UnknownEventError(e Event) error {
 	switch e.Type {
 	case EventStartV3, EventLoad, EventSlave, EventCreateFile, EventExecLoad, EventNewLoad:

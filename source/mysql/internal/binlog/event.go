@@ -69,6 +69,7 @@ const (
 	EventPartialRowData         = 172
 )
 
+// Sizes and flags of an event.
 const (
 	HeaderSize   = 19
 	ChecksumSize = 4
@@ -77,26 +78,26 @@ const (
 	FlagIgnorable  = 0x80
 )
 
-// Event is one event of the log without its checksum.
+// Event is a binlog event without its checksum.
 type Event struct {
 	Type      byte
 	Flags     uint16
 	Timestamp uint32 // Unix time of the statement
 	ServerID  uint32
-	Size      uint32 // as it stands in the file
-	EndOffset uint32 // offset behind it, modulo 2^32; 0: not told
+	Size      uint32 // in the file, including the checksum
+	EndOffset uint32 // modulo 2^32; 0 if omitted
 	Body      []byte
-	Rest      io.Reader // of a compressed transaction that is longer than a packet: what follows body; else nil
+	Rest      io.Reader // for a compressed transaction that spans several packets, what follows Body; otherwise nil
 }
 
-// ParseHeader reads the headerBytes of an event.
+// ParseHeader parses the first HeaderSize bytes of an event.
 func ParseHeader(b []byte) Event {
 	return Event{
 		Timestamp: le.Uint32(b), Type: b[4], ServerID: le.Uint32(b[5:]), Size: le.Uint32(b[9:]), EndOffset: le.Uint32(b[13:]), Flags: le.Uint16(b[17:]),
 	}
 }
 
-// ParseEvent reads an event. checksummed says whether events carry a CRC32.
+// ParseEvent parses a complete event. If checksummed is set, it verifies and removes the CRC-32.
 func ParseEvent(b []byte, checksummed bool) (Event, error) {
 	if len(b) < HeaderSize {
 		return Event{}, ErrTruncated
@@ -108,8 +109,7 @@ func ParseEvent(b []byte, checksummed bool) (Event, error) {
 	e.Body = b[HeaderSize:]
 	switch {
 	case e.Type == EventRotate:
-		// The rotate event that opens a stream comes before the description
-		// that says whether there are checksums: judge it by itself.
+		// The rotate event that starts a dump precedes the format description, so whether it has a checksum must be inferred.
 		if sum, ok := checksum(b); ok && sum {
 			e.Body = e.Body[:len(e.Body)-ChecksumSize]
 		}
@@ -127,11 +127,11 @@ func ParseEvent(b []byte, checksummed bool) (Event, error) {
 }
 
 func (e Event) sizeError(received int) error {
-	return corruptionError{fmt.Errorf("event of type %d: %d bytes came, its header says %d", e.Type, received, e.Size)}
+	return corruptionError{fmt.Errorf("event of type %d: received %d bytes, but its header says %d", e.Type, received, e.Size)}
 }
 
 func (e Event) checksumError() error {
-	return corruptionError{fmt.Errorf("event of type %d at %d: its checksum is wrong: the log is damaged, or the place is inside an event", e.Type, e.EndOffset)}
+	return corruptionError{fmt.Errorf("event of type %d at %d has a wrong checksum: the binlog is damaged, or the position is inside an event", e.Type, e.EndOffset)}
 }
 
 func checksum(b []byte) (valid, present bool) {
@@ -142,8 +142,8 @@ func checksum(b []byte) (valid, present bool) {
 	return crc32.ChecksumIEEE(b[:n]) == le.Uint32(b[n:]), true
 }
 
-// ParseChecksumFlag reads a format description event: the byte before its own
-// four bytes of checksum is the algorithm, 1 for CRC32.
+// ParseChecksumFlag reports whether a format description event announces checksums. The byte before its own checksum is
+// the algorithm, 1 for CRC-32.
 func ParseChecksumFlag(body []byte) (bool, error) {
 	if len(body) < 2+50+4+1+1+ChecksumSize {
 		return false, ErrTruncated
@@ -154,20 +154,20 @@ func ParseChecksumFlag(body []byte) (bool, error) {
 	case 1:
 		return true, nil
 	default:
-		return false, decodeError{fmt.Errorf("checksum algorithm %d is not known", algorithm)}
+		return false, decodeError{fmt.Errorf("checksum algorithm %d is unknown", algorithm)}
 	}
 }
 
-// MaxPacketSize is the largest packet; one of that size goes on in the next.
+// MaxPacketSize is the size of the largest protocol packet. A packet of this size continues in the next one.
 const MaxPacketSize = 1<<24 - 1
 
-// PrefixSize is more than what stands before the rows in a rows event.
+// PrefixSize exceeds the length of everything that precedes the rows in a rows event.
 const PrefixSize = 4 << 10
 
-// crcResidue is the CRC-32 of anything with its own CRC-32 behind it.
+// crcResidue is the CRC-32 of any data followed by its own CRC-32.
 const crcResidue = 0x2144df1c
 
-// CheckMemory refuses what is too large to be held twice: as it came, and its values as text.
+// CheckMemory fails if data of this size does not fit in memory twice: as received, and as decoded text.
 func CheckMemory(size int64) error {
 	if size < MaxPacketSize {
 		return nil

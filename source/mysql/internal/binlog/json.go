@@ -8,9 +8,8 @@ import (
 	"strconv"
 )
 
-// JSON's binary form is that of sql-common/json_binary.h; the text is what the
-// server prints for CAST(column AS CHAR) (Json_wrapper::to_string): keys in
-// stored order, ", " and ": " between tokens, numbers exact.
+// The binary format is defined in sql-common/json_binary.h. The text matches what the server prints for CAST(column AS
+// CHAR) (Json_wrapper::to_string): keys in stored order, ", " and ": " as separators, and exact numbers.
 
 const (
 	jsonSmallObject = 0x00
@@ -33,16 +32,16 @@ const (
 
 var errJSON = errors.New("decode JSON: the document is damaged")
 
-// appendJSON prints a JSON column's value.
+// appendJSON appends the text of a JSON column's value.
 func appendJSON(dst, doc []byte) ([]byte, error) {
-	if len(doc) == 0 { // an empty value is what the server stores for a NULL forced into NOT NULL
+	if len(doc) == 0 { // the server stores this for a NULL forced into a NOT NULL column
 		return append(dst, "null"...), nil
 	}
 	return jsonPrinter{len(dst) + 8*len(doc) + 64}.value(dst, doc[0], doc[1:], 0)
 }
 
-// jsonPrinter prints one document. Offsets of a damaged one may lead to the same bytes over and over, so
-// the length of the text is limited by the document's: no byte of it becomes more than six.
+// jsonPrinter prints one document. The offsets in a damaged one can point to the same bytes repeatedly, so the output
+// is limited relative to the input: no valid byte expands to more than six.
 type jsonPrinter struct{ limit int }
 
 func (p jsonPrinter) value(dst []byte, kind byte, b []byte, depth int) ([]byte, error) {
@@ -93,12 +92,12 @@ func appendJSONScalar(dst []byte, kind byte, b []byte) ([]byte, error) {
 	return appendJSONDouble(dst, math.Float64frombits(le.Uint64(b))), nil
 }
 
-// jsonSizes is the size of each scalar; 0: not a scalar.
+// jsonSizes holds the size of each fixed-size scalar, and 0 for other types.
 var jsonSizes = [16]int{jsonLiteral: 1, jsonInt16: 2, jsonUint16: 2, jsonInt32: 4, jsonUint32: 4, jsonInt64: 8, jsonUint64: 8, jsonDouble: 8}
 
 var jsonLiterals = [...]string{"null", "true", "false"}
 
-// appendJSONDouble marks a whole number as a double, as the server does.
+// appendJSONDouble appends ".0" to a whole number, as the server does.
 func appendJSONDouble(dst []byte, f float64) []byte {
 	start := len(dst)
 	dst = appendDouble(dst, f, wideWidth)
@@ -110,8 +109,7 @@ func appendJSONDouble(dst []byte, f float64) []byte {
 	return append(dst, ".0"...)
 }
 
-// container prints an object or array. Offsets count from b's start
-// and are wide bytes long (2 or 4).
+// container prints an object or array. Its offsets are relative to b and have the given width, 2 or 4 bytes.
 func (p jsonPrinter) container(dst []byte, object bool, b []byte, width, depth int) ([]byte, error) {
 	if len(b) < 2*width {
 		return dst, errJSON
@@ -158,7 +156,7 @@ func appendJSONKey(dst, b, entry []byte, width int) ([]byte, error) {
 	return append(appendJSONString(dst, b[at:at+length]), ':', ' '), nil
 }
 
-// entry prints a value from its entry, where small scalars stand themselves.
+// entry prints the value of a value entry, which holds a small scalar inline and otherwise an offset.
 func (p jsonPrinter) entry(dst, b, entry []byte, width, depth int) ([]byte, error) {
 	kind := entry[0]
 	if kind < 16 && jsonSizes[kind] > 0 && jsonSizes[kind] <= width && kind != jsonDouble {
@@ -178,7 +176,7 @@ func jsonUint(b []byte, width int) int {
 	return int(le.Uint32(b))
 }
 
-// jsonBytes cuts a string or opaque value: its length in groups of 7 bits, then the bytes.
+// jsonBytes returns the content of a string or opaque value, which follows its length in groups of 7 bits.
 func jsonBytes(b []byte) ([]byte, error) {
 	length := 0
 	for i := range min(5, len(b)) {
@@ -193,8 +191,7 @@ func jsonBytes(b []byte) ([]byte, error) {
 	return nil, errJSON
 }
 
-// appendJSONString quotes text as the server does: it leaves all but quotes,
-// backslashes and control characters as they are.
+// appendJSONString quotes text as the server does, escaping only quotes, backslashes and control characters.
 func appendJSONString(dst, text []byte) []byte {
 	dst = append(dst, '"')
 	for {
@@ -224,9 +221,9 @@ func appendJSONString(dst, text []byte) []byte {
 	}
 }
 
-// unescapedPrefix is how many bytes at text's start need no escape. It looks at eight at once: the highest bit of
-// each byte of a word is set where a borrow shows that the byte is less than one, or than 0x20 (H. S. Warren,
-// "Hacker's Delight", 6-1). Above the first such byte it may err, so only that none is there is believed.
+// unescapedPrefix returns the number of leading bytes that need no escaping. It tests eight bytes at a time: a borrow
+// sets the high bit of each byte that is zero after the XOR, or less than 0x20 (H. S. Warren, "Hacker's Delight", 6-1).
+// That test can misreport bytes after the first match, so it is used only to skip words without any.
 func unescapedPrefix(text []byte) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	i := 0
@@ -247,7 +244,7 @@ func unescapedPrefix(text []byte) int {
 
 const hexDigits = "0123456789abcdef"
 
-// appendJSONOpaque prints a value of an SQL type without a JSON counterpart.
+// appendJSONOpaque prints a value of an SQL type that has no JSON counterpart.
 func appendJSONOpaque(dst, b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return dst, errJSON

@@ -23,7 +23,7 @@ func (m *TableMap) layout(names []string, columns []Column) Layout {
 	return Layout{t, columns, m.MariaDB}
 }
 
-// Resolve makes the table from the event's own metadata (binlog_row_metadata=FULL).
+// Resolve returns the layout from the table map's own metadata (binlog_row_metadata=FULL).
 func (m *TableMap) Resolve(collation func(uint64) (*Charset, error)) (Layout, error) {
 	columns, err := m.columns()
 	if err != nil {
@@ -48,7 +48,7 @@ func (m *TableMap) Resolve(collation func(uint64) (*Charset, error)) (Layout, er
 				return Layout{}, err
 			}
 			texts++
-		case c.Type == TypeVector, c.Type == TypeGeometry && m.MariaDB: // no text, and in the list of character sets all the same
+		case c.Type == TypeVector, c.Type == TypeGeometry && m.MariaDB: // not text, but listed among the character sets
 			texts++
 		case c.Type == TypeEnum || c.Type == TypeSet:
 			lists, ordinal := m.enums, &enums
@@ -85,13 +85,13 @@ func decodeLabels(c *Charset, labels [][]byte) ([]string, error) {
 	return out, nil
 }
 
-// MismatchError says why a described table is not the one that the log has rows of.
+// MismatchError explains why column definitions do not match a table map.
 type MismatchError string
 
 func (m MismatchError) Error() string { return string(m) }
 
-// resolveWith lays the described columns over the event's types. It refuses
-// wherever both don't agree: a guess would put values under wrong names.
+// ResolveWith returns the layout from the table map's types and the given definitions. It fails on any mismatch,
+// because a guess could publish values under the wrong names. altered means that the binlog shows DDL on the table.
 func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, charset func(string) (*Charset, error)) (Layout, error) {
 	definitions = m.withLoggedHashes(definitions, altered)
 	columns, err := m.columns()
@@ -99,7 +99,7 @@ func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, cha
 		return Layout{}, err
 	}
 	if len(definitions) != len(columns) {
-		return Layout{}, MismatchError(fmt.Sprintf("the log has %d columns, the table now has %d", len(columns), len(definitions)))
+		return Layout{}, MismatchError(fmt.Sprintf("the binlog has %d columns, the table now has %d", len(columns), len(definitions)))
 	}
 	names := make([]string, len(columns))
 	for i := range columns {
@@ -110,7 +110,7 @@ func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, cha
 			c.labels, c.ambiguousLabels = parseLabels(d.ColumnType), beyondBMP(d.Charset)
 		}
 		if !c.matches(d) {
-			return Layout{}, MismatchError(fmt.Sprintf("column %d is %s in the log, and %q of type %s now", i+1, typeName(c.Type), d.Name, d.ColumnType))
+			return Layout{}, MismatchError(fmt.Sprintf("column %d is %s in the binlog, but is now %q of type %s", i+1, typeName(c.Type), d.Name, d.ColumnType))
 		}
 		c.resolveMariaDBType(d.DataType)
 		c.format = d.numberFormat()
@@ -136,7 +136,7 @@ func (m *TableMap) withLoggedHashes(definitions []ColumnDefinition, altered bool
 	return columns
 }
 
-// checkSigns compares the signs, which MINIMAL metadata tell too (MariaDB's default is to tell nothing).
+// checkSigns compares signedness, which MINIMAL metadata includes. MariaDB logs no metadata by default.
 func (m *TableMap) checkSigns(columns []Column, definitions []ColumnDefinition) error {
 	numbers := 0
 	for i := range columns {
@@ -144,14 +144,14 @@ func (m *TableMap) checkSigns(columns []Column, definitions []ColumnDefinition) 
 			continue
 		}
 		if columns[i].isNumeric() && m.unsigned(numbers) != columns[i].unsigned {
-			return MismatchError(fmt.Sprintf("column %d has another sign in the log than %q has now", i+1, definitions[i].Name))
+			return MismatchError(fmt.Sprintf("column %d differs in signedness between the binlog and %q", i+1, definitions[i].Name))
 		}
 		numbers++
 	}
 	return nil
 }
 
-// checkModified requires the table map to prove that redefined columns still decode as they did.
+// CheckModified requires the table map to prove that redefined columns still decode as they did.
 func (m *TableMap) CheckModified(t Layout, modified []string, collation func(uint64) (*Charset, error)) error {
 	texts := 0
 	for i := range t.Columns {

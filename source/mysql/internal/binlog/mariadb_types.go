@@ -5,15 +5,14 @@ import (
 	"strconv"
 )
 
-// Types that MariaDB alone has. UUID, INET6 and INET4 are BINARY to the log,
-// with the name of their type in information_schema alone.
+// MariaDB logs UUID, INET6 and INET4 columns as BINARY. Only information_schema has their real type.
 
-// mayBeMariaDBType reports whether the log may show a UUID, INET6 or INET4 as this column.
+// mayBeMariaDBType reports whether the column could be a UUID, INET6 or INET4.
 func (c *Column) mayBeMariaDBType() bool {
 	return c.Type == TypeString && c.charset != nil && c.charset.binary && (c.meta == 16 || c.meta == 4)
 }
 
-// resolveMariaDBType makes the column one of the type that information_schema tells.
+// resolveMariaDBType applies the column's DATA_TYPE from information_schema.
 func (c *Column) resolveMariaDBType(dataType string) {
 	switch dataType {
 	case "uuid", "inet6", "inet4":
@@ -21,7 +20,7 @@ func (c *Column) resolveMariaDBType(dataType string) {
 	}
 }
 
-// appendMariaDBType prints the bytes of a UUID, INET6 or INET4.
+// appendMariaDBType appends the text of a UUID, INET6 or INET4.
 func appendMariaDBType(dst, b []byte, dataType string) []byte {
 	switch {
 	case dataType == "uuid" && len(b) == 16:
@@ -50,8 +49,8 @@ func appendINET4(dst, b []byte) []byte {
 	return dst
 }
 
-// appendINET6 leaves the first of the longest runs of zeros out, and prints the
-// end of an IPv4 address in another form (Inet6::to_string in plugin/type_inet/sql_type_inet.cc).
+// appendINET6 compresses the first longest run of zeros, and prints an embedded IPv4 address in dotted form
+// (Inet6::to_string in plugin/type_inet/sql_type_inet.cc).
 func appendINET6(dst, b []byte) []byte {
 	word := func(i int) uint64 { return bigEndian(b[2*i : 2*i+2]) }
 	gap, length := 8, 0

@@ -7,19 +7,19 @@ import (
 	"strconv"
 )
 
-// The server prints floating-point numbers with my_gcvt (strings/dtoa.cc): the
-// shortest digits that give the same number back (a FLOAT: at most six), in the plain form while
-// the point stands near them and the width allows, else with an exponent. All widths hold that.
+// The server prints floating-point numbers with my_gcvt (strings/dtoa.cc). It uses the shortest digits that round-trip,
+// at most six for a FLOAT. It uses plain notation if the decimal point is near those digits and the result fits the
+// width, and otherwise an exponent, which fits every width.
 const (
 	floatDigits      = 6  // FLT_DIG
-	maxPlainExponent = 15 // MAX_DECPT_FOR_F_FORMAT: how far the point may stand from the first digit in the plain form
+	maxPlainExponent = 15 // MAX_DECPT_FOR_F_FORMAT: the largest distance from the first digit to the point
 
 	floatWidth  = 12 // MySQL's CAST of a FLOAT (MAX_FLOAT_STR_LENGTH)
 	doubleWidth = 24 // MySQL's CAST of a DOUBLE (MAX_DOUBLE_STR_LENGTH)
-	wideWidth   = 34 // room for any plain form: JSON (MY_GCVT_MAX_FIELD_WIDTH), and all of MariaDB
+	wideWidth   = 34 // fits any plain notation: JSON (MY_GCVT_MAX_FIELD_WIDTH), and everything in MariaDB
 )
 
-// floatingWidth is how many characters a server gives a FLOAT's or DOUBLE's text.
+// floatingWidth returns the maximum length of a FLOAT's or DOUBLE's text.
 func floatingWidth(kind byte, mariadb bool) int {
 	switch {
 	case mariadb:
@@ -30,10 +30,10 @@ func floatingWidth(kind byte, mariadb bool) int {
 	return doubleWidth
 }
 
-// appendDouble prints f as the server prints a DOUBLE in so many characters.
+// appendDouble formats f as the server formats a DOUBLE within width characters.
 func appendDouble(dst []byte, f float64, width int) []byte { return appendFloating(dst, f, -1, width) }
 
-// appendFloat prints f as the server prints a FLOAT: at most six digits.
+// appendFloat formats f as the server formats a FLOAT, with at most six digits.
 func appendFloat(dst []byte, f float32, width int) []byte {
 	return appendFloating(dst, float64(f), floatDigits, width)
 }
@@ -61,8 +61,8 @@ func appendFloating(dst []byte, f float64, maxDigits, width int) []byte {
 	return strconv.AppendInt(append(dst, 'e'), int64(point-1), 10)
 }
 
-// appendFixed prints f with so many digits behind the point, as my_fcvt does: none of them is one that
-// tells nothing of f, zeros take their place.
+// appendFixed formats f with a fixed number of fractional digits. Like my_fcvt, it prints zeros instead of digits
+// beyond f's precision.
 func appendFixed(dst []byte, f float64, digits int) []byte {
 	start := len(dst)
 	dst = strconv.AppendFloat(dst, f, 'f', -1, 64)
@@ -79,8 +79,8 @@ func appendFixed(dst []byte, f float64, digits int) []byte {
 	return dst
 }
 
-// significantDigits gives f's digits without zeros at the end, at most so many (-1: the
-// fewest that tell it from its neighbours), and where the point stands, counted from the first.
+// significantDigits returns at most maxDigits digits of f without trailing zeros, or the shortest that round-trip if
+// maxDigits is -1. point is the position of the decimal point relative to the first digit.
 func significantDigits(buf []byte, f float64, maxDigits int) (digits []byte, point int) {
 	text := strconv.AppendFloat(buf, f, 'e', max(maxDigits-1, -1), 64) // d.ddde±dd
 	digits = text[:0]
@@ -99,7 +99,7 @@ func significantDigits(buf []byte, f float64, maxDigits int) (digits []byte, poi
 	return digits, point
 }
 
-// exponent reads ±dd.
+// exponent parses ±dd.
 func exponent(text []byte) int {
 	n := 0
 	for _, c := range text[1:] {
@@ -111,7 +111,7 @@ func exponent(text []byte) int {
 	return n
 }
 
-// usePlainNotation is my_gcvt's choice of the form without an exponent.
+// usePlainNotation reports whether my_gcvt would omit the exponent.
 func usePlainNotation(digits, point, width int) bool {
 	return plainLength(digits, point) <= width && point > -maxPlainExponent && (point <= maxPlainExponent || digits > point)
 }
@@ -145,18 +145,17 @@ func appendPlain(dst, digits []byte, point int) []byte {
 	return append(append(dst, '.'), digits[point:]...)
 }
 
-// decimalBytes is how many bytes hold 0 to 9 decimal digits.
+// decimalBytes is the number of bytes that hold 0 to 9 decimal digits.
 var decimalBytes = [...]int{0, 1, 1, 2, 2, 3, 3, 4, 4, 4}
 
-// decimalSize is the length of a DECIMAL(precision, scale) (strings/decimal.cc, decimal_bin_size).
+// decimalSize returns the encoded length of a DECIMAL(precision, scale) (decimal_bin_size in strings/decimal.cc).
 func decimalSize(precision, scale int) int {
 	whole := precision - scale
 	return whole/9*4 + decimalBytes[whole%9] + scale/9*4 + decimalBytes[scale%9]
 }
 
-// appendDecimal prints a DECIMAL from its binary form (decimal2bin): groups of
-// nine digits, big-endian; the first bit is the sign, inverted; a negative number has
-// all bits inverted.
+// appendDecimal formats a DECIMAL from its binary form (decimal2bin): big-endian groups of nine digits. The first bit
+// is the inverted sign, and all bits of a negative number are inverted.
 func appendDecimal(dst, data []byte, precision, scale int) ([]byte, error) {
 	if precision <= 0 || scale < 0 || scale > precision || len(data) < decimalSize(precision, scale) {
 		return dst, fmt.Errorf("decode DECIMAL(%d,%d): %d bytes", precision, scale, len(data))
@@ -198,7 +197,7 @@ func appendDecimal(dst, data []byte, precision, scale int) ([]byte, error) {
 	return dst, nil
 }
 
-// trimZeros drops leading zeros from dst[start:], and leaves one digit.
+// trimZeros removes leading zeros from dst[start:], keeping at least one digit.
 func trimZeros(dst []byte, start int) []byte {
 	i := start
 	for i < len(dst)-1 && dst[i] == '0' {
@@ -213,7 +212,7 @@ func trimZeros(dst []byte, start int) []byte {
 	return append(dst[:start], dst[i:]...)
 }
 
-// appendDigits prints v with n digits, zeros in front.
+// appendDigits appends v, padded with zeros to n digits.
 func appendDigits(dst []byte, v uint32, n int) []byte {
 	var buf [10]byte
 	for i := n - 1; i >= 0; i-- {

@@ -10,11 +10,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// PayloadReader unpacks compressed transactions (binlog_transaction_compression), one after the other.
+// PayloadReader decompresses transactions (binlog_transaction_compression), reusing its buffers. The zero value is
+// ready to use.
 type PayloadReader struct {
 	zstd      *zstd.Decoder
 	reader    *bufio.Reader
-	NeedsBody func(beginning []byte) bool // whether more of a large event is wanted; nil: always
+	NeedsBody func(prefix []byte) bool // whether a large event is needed beyond its prefix; nil means always
 }
 
 // PayloadError is a failure to extract an event from a payload.
@@ -22,54 +23,54 @@ type PayloadError struct{ error }
 
 func (e PayloadError) Unwrap() error { return e.error }
 
-// ForEach gives the events of a payload as they come, so that a large transaction is never unpacked as a whole.
-// Its fields are a type, a length and a value each, up to a zero type; what follows is
-// the transaction's events without checksums (Transaction_payload_event).
-func (u *PayloadReader) ForEach(e Event, handle func(Event) error) error {
-	c := Reader{Data: e.Body}
+// ForEach passes handle the events of a Transaction_payload_event one by one, so a large transaction is never
+// decompressed as a whole. The body has type-length-value fields up to a zero type, followed by the events without
+// checksums.
+func (p *PayloadReader) ForEach(e Event, handle func(Event) error) error {
+	r := Reader{Data: e.Body}
 	compression := uint64(0)
 	for {
-		kind := c.LengthEncoded()
-		if c.Truncated {
+		kind := r.LengthEncoded()
+		if r.Truncated {
 			return ErrTruncated
 		}
 		if kind == 0 {
 			break
 		}
-		field := Reader{Data: c.Bytes(int(c.LengthEncoded()))}
+		field := Reader{Data: r.Bytes(int(r.LengthEncoded()))}
 		if kind == 2 {
 			compression = field.LengthEncoded()
 		}
 	}
-	var compressed io.Reader = bytes.NewReader(c.Data)
+	var compressed io.Reader = bytes.NewReader(r.Data)
 	if e.Rest != nil {
 		compressed = io.MultiReader(compressed, e.Rest)
 	}
 	switch compression {
 	case 255: // none
-		return u.events(compressed, handle)
+		return p.events(compressed, handle)
 	case 0:
-		if u.zstd == nil {
+		if p.zstd == nil {
 			var err error
-			if u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)); err != nil {
+			if p.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)); err != nil {
 				return fmt.Errorf("decompress a transaction: %w", err)
 			}
 		}
-		if err := u.zstd.Reset(compressed); err != nil {
+		if err := p.zstd.Reset(compressed); err != nil {
 			return fmt.Errorf("decompress a transaction: %w", err)
 		}
-		return u.events(u.zstd, handle)
+		return p.events(p.zstd, handle)
 	}
-	return decodeError{fmt.Errorf("decompress a transaction: compression type %d is not known", compression)}
+	return decodeError{fmt.Errorf("decompress a transaction: compression type %d is unknown", compression)}
 }
 
-func (u *PayloadReader) events(r io.Reader, handle func(Event) error) error {
-	if u.reader == nil {
-		u.reader = bufio.NewReaderSize(nil, payloadBufferSize)
+func (p *PayloadReader) events(r io.Reader, handle func(Event) error) error {
+	if p.reader == nil {
+		p.reader = bufio.NewReaderSize(nil, payloadBufferSize)
 	}
-	u.reader.Reset(r)
+	p.reader.Reset(r)
 	for {
-		inner, err := u.next()
+		inner, err := p.next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -87,9 +88,9 @@ func (u *PayloadReader) events(r io.Reader, handle func(Event) error) error {
 
 const payloadBufferSize = 64 << 10
 
-// next gives an event, whose bytes hold until the next one is asked for; io.EOF: there is none.
-func (u *PayloadReader) next() (Event, error) {
-	head, err := u.reader.Peek(HeaderSize)
+// next returns the next event, which is valid until the next call, or io.EOF.
+func (p *PayloadReader) next() (Event, error) {
+	head, err := p.reader.Peek(HeaderSize)
 	switch {
 	case errors.Is(err, io.EOF) && len(head) > 0:
 		return Event{}, ErrTruncated
@@ -100,21 +101,21 @@ func (u *PayloadReader) next() (Event, error) {
 	if size < HeaderSize {
 		return Event{}, ErrTruncated
 	}
-	b, err := u.reader.Peek(int(min(size, payloadBufferSize)))
+	b, err := p.reader.Peek(int(min(size, payloadBufferSize)))
 	if err != nil {
 		return Event{}, eofAsTruncated(err)
 	}
 	e := ParseHeader(b)
 	switch {
 	case size <= payloadBufferSize:
-		_, err = u.reader.Discard(int(size))
-	case u.NeedsBody != nil && !u.NeedsBody(b):
+		_, err = p.reader.Discard(int(size))
+	case p.NeedsBody != nil && !p.NeedsBody(b):
 		b = bytes.Clone(b[:PrefixSize])
-		_, err = u.reader.Discard(int(size))
+		_, err = p.reader.Discard(int(size))
 	default:
-		var whole bytes.Buffer // it grows as bytes come: what is claimed is not believed
+		var whole bytes.Buffer // grows as data arrives, because size may be corrupt
 		if err = CheckMemory(size); err == nil {
-			_, err = io.CopyN(&whole, u.reader, size)
+			_, err = io.CopyN(&whole, p.reader, size)
 		}
 		b = whole.Bytes()
 	}

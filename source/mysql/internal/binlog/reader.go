@@ -5,78 +5,84 @@ import (
 	"math/bits"
 )
 
-// Reader cuts fields; once something is short, everything after is empty.
+// Reader consumes fields from a byte slice. After a read past the end, Truncated is set and all reads return zero
+// values.
 type Reader struct {
 	Data      []byte
 	Truncated bool
 }
 
-func (c *Reader) Bytes(n int) []byte {
-	if n < 0 || n > len(c.Data) {
-		c.Data, c.Truncated = nil, true
+// Bytes consumes n bytes without copying them.
+func (r *Reader) Bytes(n int) []byte {
+	if n < 0 || n > len(r.Data) {
+		r.Data, r.Truncated = nil, true
 		return nil
 	}
-	b := c.Data[:n:n]
-	c.Data = c.Data[n:]
+	b := r.Data[:n:n]
+	r.Data = r.Data[n:]
 	return b
 }
 
-func (c *Reader) Skip(n int) { c.Bytes(n) }
+// Skip discards n bytes.
+func (r *Reader) Skip(n int) { r.Bytes(n) }
 
 // Uint reads an n-byte little-endian number.
-func (c *Reader) Uint(n int) uint64 {
+func (r *Reader) Uint(n int) uint64 {
 	var v uint64
-	for i, x := range c.Bytes(n) {
+	for i, x := range r.Bytes(n) {
 		v |= uint64(x) << (8 * i)
 	}
 	return v
 }
 
 // LengthEncoded reads a length-encoded integer of the client/server protocol.
-func (c *Reader) LengthEncoded() uint64 {
-	switch first := c.Uint(1); first {
+func (r *Reader) LengthEncoded() uint64 {
+	switch first := r.Uint(1); first {
 	case 0xfc:
-		return c.Uint(2)
+		return r.Uint(2)
 	case 0xfd:
-		return c.Uint(3)
+		return r.Uint(3)
 	case 0xfe:
-		return c.Uint(8)
+		return r.Uint(8)
 	default:
 		return first
 	}
 }
 
-func (c *Reader) Err() error {
-	if c.Truncated {
+// Err returns ErrTruncated if a read went past the end.
+func (r *Reader) Err() error {
+	if r.Truncated {
 		return ErrTruncated
 	}
 	return nil
 }
 
-// varint reads a number whose first byte tells by its trailing ones how many bytes follow.
-func (c *Reader) varint() uint64 {
-	first := byte(c.Uint(1))
+// varint reads an integer in the mysql::serialization format: the number of trailing one bits in its first byte is the
+// number of bytes that follow.
+func (r *Reader) varint() uint64 {
+	first := byte(r.Uint(1))
 	n := bits.TrailingZeros8(^first)
-	rest := c.Uint(n)
+	rest := r.Uint(n)
 	if n == 8 {
 		return rest
 	}
 	return rest<<(7-n) | uint64(first>>(n+1))
 }
 
-// NullableString reads a length-encoded string; nil is NULL.
-func (c *Reader) NullableString() []byte {
-	if len(c.Data) > 0 && c.Data[0] == 0xfb {
-		c.Skip(1)
+// NullableString reads a length-encoded string. It returns nil for NULL.
+func (r *Reader) NullableString() []byte {
+	if len(r.Data) > 0 && r.Data[0] == 0xfb {
+		r.Skip(1)
 		return nil
 	}
-	b := c.Bytes(int(c.LengthEncoded()))
-	if b == nil && !c.Truncated {
+	b := r.Bytes(int(r.LengthEncoded()))
+	if b == nil && !r.Truncated {
 		b = []byte{}
 	}
 	return b
 }
 
+// Uint24 decodes a 3-byte little-endian integer.
 func Uint24(b []byte) uint32 { return uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16 }
 
 func bigEndian(b []byte) uint64 {

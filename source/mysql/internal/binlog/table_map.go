@@ -8,28 +8,28 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// TableMap is a TABLE_MAP event ("Rows_log_event / Table_map_log_event" in
-// libs/mysql/binlog/event/rows_event.h), with the optional metadata the server was told to write.
+// TableMap is a Table_map_log_event (libs/mysql/binlog/event/rows_event.h) with its optional metadata. Names is nil
+// unless binlog_row_metadata is FULL. The caller sets MariaDB.
 type TableMap struct {
 	ID            uint64
 	Schema, Table string
 	types         []byte
 	meta          []byte
-	signedness    []byte // bit per numeric column, first column first; nil: not told
+	signedness    []byte // one bit per numeric column, most significant first; nil if omitted
 	charsets      collations
 	enumCharsets  collations
-	nullable      []byte // bits of the columns that may be NULL
+	nullable      []byte // one bit per column
 	Names         []string
 	enums, sets   [][][]byte
 	MariaDB       bool
 }
 
-// collations are those of the columns with text, in either of the two forms.
+// collations holds the collation IDs of the string columns, either as a default with overrides or as a full list.
 type collations struct {
 	present   bool
-	fallback  uint64         // default
-	overrides map[int]uint64 // by ordinal among the columns with text
-	all       []uint64       // one each
+	fallback  uint64
+	overrides map[int]uint64 // by ordinal among the string columns
+	all       []uint64
 }
 
 func (c collations) at(ordinal int) (uint64, bool) {
@@ -48,40 +48,41 @@ func (c collations) at(ordinal int) (uint64, bool) {
 	return c.fallback, true
 }
 
-// ParseTableName reads only what tells one table from another.
+// ParseTableName parses only the start of a table map, without allocating.
 func ParseTableName(b []byte) (id uint64, schema, table []byte, rest Reader, err error) {
-	c := Reader{Data: b}
-	id = c.Uint(6)
-	c.Skip(2)
-	schema = c.Bytes(int(c.Uint(1)))
-	c.Skip(1)
-	table = c.Bytes(int(c.Uint(1)))
-	c.Skip(1)
-	return id, schema, table, c, c.Err()
+	r := Reader{Data: b}
+	id = r.Uint(6)
+	r.Skip(2)
+	schema = r.Bytes(int(r.Uint(1)))
+	r.Skip(1)
+	table = r.Bytes(int(r.Uint(1)))
+	r.Skip(1)
+	return id, schema, table, r, r.Err()
 }
 
+// ParseTableMap parses the body of a table map event. It does not retain b.
 func ParseTableMap(b []byte) (*TableMap, error) {
-	id, schema, table, c, err := ParseTableName(b)
+	id, schema, table, r, err := ParseTableName(b)
 	if err != nil {
 		return nil, err
 	}
 	m := &TableMap{ID: id, Schema: string(schema), Table: string(table)}
-	n := int(c.LengthEncoded())
-	m.types = bytes.Clone(c.Bytes(n))
-	m.meta = bytes.Clone(c.Bytes(int(c.LengthEncoded())))
-	m.nullable = bytes.Clone(c.Bytes((n + 7) / 8))
-	for len(c.Data) > 0 && !c.Truncated {
-		kind := c.Uint(1)
-		field := Reader{Data: c.Bytes(int(c.LengthEncoded()))}
+	n := int(r.LengthEncoded())
+	m.types = bytes.Clone(r.Bytes(n))
+	m.meta = bytes.Clone(r.Bytes(int(r.LengthEncoded())))
+	m.nullable = bytes.Clone(r.Bytes((n + 7) / 8))
+	for len(r.Data) > 0 && !r.Truncated {
+		kind := r.Uint(1)
+		field := Reader{Data: r.Bytes(int(r.LengthEncoded()))}
 		m.readOptional(byte(kind), &field)
 		if field.Truncated {
 			return nil, ErrTruncated
 		}
 	}
-	return m, c.Err()
+	return m, r.Err()
 }
 
-// readOptional takes one field of the optional metadata; unknown ones are passed over.
+// readOptional reads one field of the optional metadata, and ignores unknown ones.
 func (m *TableMap) readOptional(kind byte, f *Reader) {
 	switch kind {
 	case 1:
@@ -105,42 +106,42 @@ func (m *TableMap) readOptional(kind byte, f *Reader) {
 	}
 }
 
-func (c *Reader) defaultCollations() collations {
-	l := collations{present: true, fallback: c.LengthEncoded(), overrides: map[int]uint64{}}
-	for len(c.Data) > 0 && !c.Truncated {
-		i := int(c.LengthEncoded())
-		l.overrides[i] = c.LengthEncoded()
+func (r *Reader) defaultCollations() collations {
+	l := collations{present: true, fallback: r.LengthEncoded(), overrides: map[int]uint64{}}
+	for len(r.Data) > 0 && !r.Truncated {
+		i := int(r.LengthEncoded())
+		l.overrides[i] = r.LengthEncoded()
 	}
 	return l
 }
 
-func (c *Reader) collationList() collations {
+func (r *Reader) collationList() collations {
 	l := collations{present: true, all: []uint64{}}
-	for len(c.Data) > 0 && !c.Truncated {
-		l.all = append(l.all, c.LengthEncoded())
+	for len(r.Data) > 0 && !r.Truncated {
+		l.all = append(l.all, r.LengthEncoded())
 	}
 	return l
 }
 
-func (c *Reader) labelLists() [][][]byte {
+func (r *Reader) labelLists() [][][]byte {
 	var lists [][][]byte
-	for len(c.Data) > 0 && !c.Truncated {
-		n := int(c.LengthEncoded())
+	for len(r.Data) > 0 && !r.Truncated {
+		n := int(r.LengthEncoded())
 		var labels [][]byte
 		for range n {
-			if c.Truncated {
+			if r.Truncated {
 				break
 			}
-			labels = append(labels, bytes.Clone(c.Bytes(int(c.LengthEncoded()))))
+			labels = append(labels, bytes.Clone(r.Bytes(int(r.LengthEncoded()))))
 		}
 		lists = append(lists, labels)
 	}
 	return lists
 }
 
-// columns reads types and their metadata; signs, character sets and labels follow.
+// columns returns the columns with their types and type metadata, but without signedness, character sets or labels.
 func (m *TableMap) columns() ([]Column, error) {
-	c := Reader{Data: m.meta}
+	r := Reader{Data: m.meta}
 	columns := make([]Column, len(m.types))
 	for i, t := range m.types {
 		col := &columns[i]
@@ -148,32 +149,32 @@ func (m *TableMap) columns() ([]Column, error) {
 		col.notNull = i/8 < len(m.nullable) && m.nullable[i/8]&(1<<(i%8)) == 0
 		switch t {
 		case TypeFloat, TypeDouble:
-			c.Skip(1) // its size
+			r.Skip(1) // the size, which the type implies
 			col.width = floatingWidth(t, m.MariaDB)
 		case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob, TypeJSON, TypeGeometry, TypeVector,
 			TypeTimestamp2, TypeDatetime2, TypeTime2, TypeBlobCompressed:
-			col.meta = int(c.Uint(1))
+			col.meta = int(r.Uint(1))
 		case TypeVarchar, TypeVarString, TypeVarcharCompressed:
-			col.meta = int(c.Uint(2))
+			col.meta = int(r.Uint(2))
 		case TypeBit:
-			bits := c.Uint(1)
-			col.meta = int(c.Uint(1))
+			bits := r.Uint(1)
+			col.meta = int(r.Uint(1))
 			if bits > 0 {
 				col.meta++
 			}
 		case TypeNewDecimal:
-			col.meta, col.scale = int(c.Uint(1)), int(c.Uint(1))
+			col.meta, col.scale = int(r.Uint(1)), int(r.Uint(1))
 		case TypeString, TypeEnum, TypeSet:
-			col.Type, col.meta = stringType(byte(c.Uint(1)), int(c.Uint(1)))
+			col.Type, col.meta = stringType(byte(r.Uint(1)), int(r.Uint(1)))
 		}
-		if !c.Truncated && !col.validMeta() {
-			return nil, decodeError{fmt.Errorf("column %d is of type %d with %d as its length or precision, which is not known", i+1, col.Type, col.meta)}
+		if !r.Truncated && !col.validMeta() {
+			return nil, decodeError{fmt.Errorf("column %d of type %d has an invalid length or precision, %d", i+1, col.Type, col.meta)}
 		}
 	}
-	return columns, c.Err()
+	return columns, r.Err()
 }
 
-// validMeta reports whether the metadata is one that its type can have.
+// validMeta reports whether the metadata is valid for the column's type.
 func (c *Column) validMeta() bool {
 	switch c.Type {
 	case TypeTimestamp2, TypeDatetime2, TypeTime2:
@@ -190,8 +191,8 @@ func (c *Column) validMeta() bool {
 	return true
 }
 
-// stringType takes the real type and length of CHAR, BINARY, ENUM and SET
-// apart (Field_string::do_save_field_metadata hides two bits of the length in the type).
+// stringType decodes the real type and length of CHAR, BINARY, ENUM and SET. Field_string::do_save_field_metadata
+// stores two bits of the length in the type byte.
 func stringType(t byte, length int) (byte, int) {
 	if t&0x30 != 0x30 {
 		return t | 0x30, length | int(t&0x30^0x30)<<4
@@ -207,7 +208,7 @@ func (c *Column) isNumeric() bool {
 	return false
 }
 
-// hasSignBit reports whether the column has a bit in the list of signs. A YEAR has one, and it means nothing.
+// hasSignBit reports whether the column has a bit in the signedness bitmap. YEAR has one, although it is meaningless.
 func (c *Column) hasSignBit() bool { return c.isNumeric() || c.Type == TypeYear }
 
 func (c *Column) isText() bool {
@@ -218,7 +219,7 @@ func (c *Column) isText() bool {
 	return false
 }
 
-// unsigned reports it of the n-th numeric column.
+// unsigned returns bit n of the signedness bitmap.
 func (m *TableMap) unsigned(n int) bool {
 	return n/8 < len(m.signedness) && m.signedness[n/8]&(0x80>>(n%8)) != 0
 }
@@ -230,7 +231,7 @@ func (c *Column) sourceColumn(name string) source.Column {
 	return source.Column{Name: name, Type: c.typeString(), Kind: c.sourceKind(), NotNull: c.notNull}
 }
 
-// typeString is the type as far as a value's form depends on it.
+// typeString returns the type with the attributes that affect the text of its values.
 func (c *Column) typeString() string {
 	text := typeName(c.Type)
 	switch {

@@ -1,9 +1,9 @@
 package binlog
 
-// Dates and times as the server prints them. The packed forms are those of
-// sql-common/my_time.cc (my_datetime_packed_from_binary and its like).
+// Dates and times are formatted as the server prints them. The packed formats are defined in sql-common/my_time.cc
+// (my_datetime_packed_from_binary and related functions).
 
-// appendFraction prints n digits (0 to 6) of microseconds.
+// appendFraction appends the first n digits (0 to 6) of a microsecond count.
 func appendFraction(dst []byte, us uint32, n int) []byte {
 	if n == 0 {
 		return dst
@@ -30,7 +30,7 @@ func appendClock(dst []byte, hour, minute, second uint32) []byte {
 	return appendDigits(dst, second, 2)
 }
 
-// appendPackedDatetime prints year*13+month, day, hour, minute and second packed into bits, as DATETIME stores them.
+// appendPackedDatetime formats the bit fields of a DATETIME: year*13+month, day, hour, minute and second.
 func appendPackedDatetime(dst []byte, packed uint64, us uint32, digits int) []byte {
 	ymd, hms := packed>>17, packed&(1<<17-1)
 	ym := ymd >> 5
@@ -39,7 +39,7 @@ func appendPackedDatetime(dst []byte, packed uint64, us uint32, digits int) []by
 	return appendFraction(dst, us, digits)
 }
 
-// fraction reads the (digits+1)/2 bytes behind a temporal value.
+// fraction returns the microseconds in the (digits+1)/2 bytes that end a temporal value.
 func fraction(b []byte, digits int) uint32 {
 	switch n := (digits + 1) / 2; n {
 	case 1:
@@ -74,8 +74,8 @@ func appendTimestamp(dst []byte, seconds int64, us uint32, digits int) []byte {
 	return appendFraction(dst, us, digits)
 }
 
-// civilDate turns days since 1970-01-01 into a date (H. Hinnant, "chrono-Compatible
-// Low-Level Date Algorithms", civil_from_days, for days >= 0).
+// civilDate converts days since 1970-01-01 to a date (H. Hinnant, "chrono-Compatible Low-Level Date Algorithms",
+// civil_from_days, for days >= 0).
 func civilDate(days int64) (year, month, day uint32) {
 	z := days + 719468
 	era := z / 146097
@@ -95,8 +95,8 @@ func civilDate(days int64) (year, month, day uint32) {
 	return uint32(y), uint32(m), uint32(d)
 }
 
-// appendTime2 prints TIME(digits) from its 3 + (digits+1)/2 bytes: the whole is
-// one big-endian number around an offset, so that it sorts by its bytes.
+// appendTime2 prints TIME(digits) from its 3 + (digits+1)/2 bytes, which form one big-endian number with a bias, so
+// that values sort bytewise.
 func appendTime2(dst, b []byte, digits int) []byte {
 	n := (digits + 1) / 2
 	v := int64(bigEndian(b[:3+n])) - 0x800000<<(8*n)
@@ -124,7 +124,7 @@ func appendPackedTime(dst []byte, v int64) []byte {
 	return appendFraction(dst, uint32(v&(1<<24-1)), 6)
 }
 
-// appendDate3 prints DATE from its three bytes: day in 5 bits, month in 4, year.
+// appendDate3 prints DATE from its three bytes: 5 bits of day, 4 bits of month, then the year.
 func appendDate3(dst, b []byte) []byte {
 	v := Uint24(b)
 	return appendDate(dst, v>>9, v>>5&15, v&31)

@@ -2,19 +2,18 @@ package binlog
 
 import "strings"
 
-// MariaDB's dates and times of before 10.1, which tables keep that were made then, or with
-// mysql56_temporal_format=OFF. The log tells their type and not how many digits of a second they have,
-// so that even their length is known from information_schema alone (Field_time, Field_datetime, Field_timestamp
-// and their *_hires in sql/field.cc).
+// Tables created before MariaDB 10.1, or with mysql56_temporal_format=OFF, use older temporal formats (Field_time,
+// Field_datetime, Field_timestamp and their *_hires variants in sql/field.cc). The binlog omits their number of
+// fractional digits, so even the length of a value must come from information_schema.
 
-const legacyMarker = "/* mariadb-5.3 */" // as information_schema marks them
+const legacyMarker = "/* mariadb-5.3 */" // the suffix of COLUMN_TYPE
 
-// isLegacyTemporal reports whether the column is of one of these types.
+// isLegacyTemporal reports whether the column has one of these formats.
 func (c *Column) isLegacyTemporal() bool {
 	return c.Type == TypeTime || c.Type == TypeDatetime || c.Type == TypeTimestamp
 }
 
-// resolveLegacy takes the number of digits from the column as it is described now.
+// resolveLegacy takes the number of fractional digits from d. It reports whether d matches the column.
 func (c *Column) resolveLegacy(d ColumnDefinition) bool {
 	if typeNames[c.Type] != d.DataType || !strings.HasSuffix(d.ColumnType, legacyMarker) || d.Fraction > 6 {
 		return false
@@ -23,7 +22,7 @@ func (c *Column) resolveLegacy(d ColumnDefinition) bool {
 	return true
 }
 
-// legacySizes are the bytes of each type by its digits.
+// legacySizes holds the encoded length of each type, indexed by fractional digits.
 var legacySizes = map[byte][7]int{
 	TypeTime:      {3, 4, 4, 5, 5, 5, 6},
 	TypeDatetime:  {8, 6, 6, 7, 7, 7, 8},
@@ -53,14 +52,14 @@ func (c *Column) appendLegacy(dst, b []byte) []byte {
 }
 
 func (c *Column) appendLegacyTime(dst, b []byte) []byte {
-	if c.meta == 0 { // hhmmss as a number of 24 bits with a sign
+	if c.meta == 0 { // hhmmss as a signed 24-bit number
 		n := int32(Uint24(b)<<8) >> 8
 		if n < 0 {
 			dst, n = append(dst, '-'), -n
 		}
 		return appendClock(dst, uint32(n/10000), uint32(n/100%100), uint32(n%100))
 	}
-	const zero = (838*3600 + 59*60 + 59 + 1) * 1e6 // so that it sorts by its bytes
+	const zero = (838*3600 + 59*60 + 59 + 1) * 1e6 // the bias that makes values sort bytewise
 	us := (int64(bigEndian(b)) - zero/int64(c.micros(1))) * int64(c.micros(1))
 	if us < 0 {
 		dst, us = append(dst, '-'), -us
@@ -70,7 +69,7 @@ func (c *Column) appendLegacyTime(dst, b []byte) []byte {
 	return appendFraction(dst, uint32(us%1e6), c.meta)
 }
 
-// micros turns a number of the column's smallest parts of a second into microseconds.
+// micros converts a count of the column's smallest units to microseconds.
 func (c *Column) micros(n uint64) uint32 {
 	for range 6 - c.meta {
 		n *= 10

@@ -1,3 +1,6 @@
+// Package binlogtest encodes binlog events for tests, following the servers' sources (libs/mysql/binlog/event, and
+// sql/log_event.h in MariaDB). It shares no code or constants with package binlog, so that it checks them
+// independently.
 package binlogtest
 
 import (
@@ -14,8 +17,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/klauspost/compress/zstd"
 )
-
-// Events as the server's source documents them (libs/mysql/binlog/event, sql/log_event.h of MariaDB).
 
 const (
 	checksumBytes          = 4
@@ -58,18 +59,24 @@ const (
 	MariaDBPrepared   = 64
 )
 
+// Bytes builds a message by appending fields.
 type Bytes []byte
 
+// Byte appends one byte.
 func (w Bytes) Byte(v int) Bytes { return append(w, byte(v)) }
 
+// Uint appends an n-byte little-endian integer.
 func (w Bytes) Uint(n int, v uint64) Bytes {
 	return append(w, binary.LittleEndian.AppendUint64(nil, v)[:n]...)
 }
 
+// Text appends s.
 func (w Bytes) Text(s string) Bytes { return append(w, s...) }
 
+// Name appends s with a length byte and a terminating zero.
 func (w Bytes) Name(s string) Bytes { return w.Byte(len(s)).Text(s).Byte(0) }
 
+// LengthEncoded appends a length-encoded integer.
 func (w Bytes) LengthEncoded(n int) Bytes {
 	switch {
 	case n < 251:
@@ -82,7 +89,7 @@ func (w Bytes) LengthEncoded(n int) Bytes {
 	return w.Byte(0xfe).Uint(8, uint64(n))
 }
 
-// varint is mysql::serialization's: the first byte's trailing ones tell how many follow.
+// varint appends an integer in the mysql::serialization format.
 func (w Bytes) varint(v uint64) Bytes {
 	n := max(0, (bits.Len64(v)-1)/7)
 	if n >= 8 {
@@ -91,15 +98,16 @@ func (w Bytes) varint(v uint64) Bytes {
 	return w.Uint(n+1, v<<(n+1)|(1<<n-1))
 }
 
-// Log writes events behind one another, as a file holds them.
+// Log encodes consecutive events of a binlog file.
 type Log struct {
 	Offset      uint64
 	Checksum    bool
 	Timestamp   uint32
 	ServerID    uint32
-	OmitOffsets bool // MariaDB: no place is told
+	OmitOffsets bool // as MariaDB does inside a transaction
 }
 
+// Event returns an event and advances Offset past it.
 func (l *Log) Event(kind byte, body Bytes) Bytes {
 	size := headerBytes + len(body)
 	if l.Checksum {
@@ -113,6 +121,7 @@ func (l *Log) Event(kind byte, body Bytes) Bytes {
 	return l.RawEvent(kind, 0, end, body)
 }
 
+// RawEvent returns an event with the given flags and end offset, without advancing Offset.
 func (l *Log) RawEvent(kind byte, flags int, end uint64, body Bytes) Bytes {
 	size := headerBytes + len(body)
 	if l.Checksum {
@@ -126,15 +135,17 @@ func (l *Log) RawEvent(kind byte, flags int, end uint64, body Bytes) Bytes {
 	return w
 }
 
+// Rotate returns the event that ends a file.
 func (l *Log) Rotate(file string, pos uint64) Bytes {
 	return l.Event(eventRotate, Bytes{}.Uint(8, pos).Text(file))
 }
 
+// ArtificialRotate returns the event with which the server announces the file that it sends next.
 func (l *Log) ArtificialRotate(file string, pos uint64) Bytes {
 	return l.RawEvent(eventRotate, flagArtificial, 0, Bytes{}.Uint(8, pos).Text(file))
 }
 
-// FormatDescription says whether checksums follow; it has one of its own in any case.
+// FormatDescription returns the event that says whether checksums follow. It always has one itself.
 func (l *Log) FormatDescription(checksums bool) Bytes {
 	body := Bytes{}.Uint(2, 4).Text("8.4.0").Text(strings.Repeat("\x00", 45)).Uint(4, 0).Byte(headerBytes).Text(strings.Repeat("\x38", 40))
 	if checksums {
@@ -149,13 +160,16 @@ func (l *Log) FormatDescription(checksums bool) Bytes {
 	return e
 }
 
+// UUIDs of two servers.
 var (
 	ServerA = uuid.MustParse("aaaaaaaa-0000-1111-2222-333333333333")
 	ServerB = uuid.MustParse("bbbbbbbb-0000-1111-2222-333333333333")
 )
 
+// CommitMicros is the commit time in every MySQL GTID event.
 const CommitMicros = 1_796_042_096_123_456 // 2026-11-30 12:34:56.123456
 
+// GTID returns a MySQL GTID event.
 func (l *Log) GTID(id uuid.UUID, number uint64) Bytes {
 	return l.Event(eventGTID, gtidBody(id, number))
 }
@@ -164,6 +178,7 @@ func gtidBody(id uuid.UUID, number uint64) Bytes {
 	return append(Bytes{1}, id[:]...).Uint(8, number).Byte(2).Uint(8, 0).Uint(8, 1).Uint(7, CommitMicros|1<<55).Uint(7, 1).LengthEncoded(300).Uint(4, 80400)
 }
 
+// TaggedGTID returns a MySQL GTID event with a tag.
 func (l *Log) TaggedGTID(id uuid.UUID, tag string, number uint64) Bytes {
 	return l.Event(eventTaggedGTID, taggedBody(id, tag, number))
 }
@@ -179,18 +194,23 @@ func taggedBody(id uuid.UUID, tag string, number uint64) Bytes {
 	return append(w, fields...)
 }
 
+// AnonymousGTID returns the event that starts a transaction when GTIDs are off.
 func (l *Log) AnonymousGTID() Bytes { return l.Event(eventAnonymousGTID, gtidBody(uuid.UUID{}, 0)) }
 
+// MariaDBGTID returns a MariaDB GTID event.
 func (l *Log) MariaDBGTID(domain, number uint64, flags int) Bytes {
 	return l.Event(eventMariaGTID, Bytes{}.Uint(8, number).Uint(4, domain).Byte(flags).Uint(6, 0))
 }
 
+// QueryBody returns the body of a statement event.
 func QueryBody(schema, text string) Bytes {
 	return Bytes{}.Uint(4, 7).Uint(4, 0).Byte(len(schema)).Uint(2, 0).Uint(2, 3).Text("xyz").Text(schema).Byte(0).Text(text)
 }
 
+// Query returns a statement event in the database "shop".
 func (l *Log) Query(text string) Bytes { return l.Event(eventQuery, QueryBody("shop", text)) }
 
+// XID returns a commit event.
 func (l *Log) XID() Bytes { return l.Event(eventXID, Bytes{}.Uint(8, 99)) }
 
 // Column is a column of a table map.
@@ -200,15 +220,17 @@ type Column struct {
 	Meta      Bytes
 	Unsigned  bool
 	Collation int      // of a string
-	Labels    []string // of ENUM (SET is not built here)
+	Labels    []string // of an ENUM; SET is not supported
 }
 
+// Collation IDs.
 const (
 	UTF8Collation   = 45
 	BinaryCollation = 63
 	Latin1Collation = 8
 )
 
+// OutboxColumns are the columns of the table in OutboxMap.
 var OutboxColumns = []Column{
 	{Name: "id", Type: typeLongLong, Unsigned: true},
 	{Name: "k", Type: typeVarchar, Meta: Bytes{}.Uint(2, 1020), Collation: UTF8Collation},
@@ -216,11 +238,12 @@ var OutboxColumns = []Column{
 	{Name: "raw", Type: typeString, Meta: Bytes{typeString, 4}, Collation: BinaryCollation},
 }
 
-// tableMap describes a table; with full it names the columns.
+// TableMap returns a table map event. It includes column names if full is set.
 func (l *Log) TableMap(id uint64, schema, name string, full bool, cols ...Column) Bytes {
 	return l.Event(eventTableMap, TableMapBody(id, schema, name, full, cols...))
 }
 
+// TableMapBody returns the body of a table map event.
 func TableMapBody(id uint64, schema, name string, full bool, cols ...Column) Bytes {
 	w := Bytes{}.Uint(6, id).Uint(2, 1).Name(schema).Name(name).LengthEncoded(len(cols))
 	var meta, signs, charsets, names, enums, enumCharsets Bytes
@@ -255,14 +278,15 @@ func TableMapBody(id uint64, schema, name string, full bool, cols ...Column) Byt
 			w = append(w.Byte(kind).LengthEncoded(len(field)), field...)
 		}
 	}
-	return append(w.Byte(200).LengthEncoded(3), "???"...) // a kind that is not known
+	return append(w.Byte(200).LengthEncoded(3), "???"...) // an unknown metadata field
 }
 
-// insert is a WRITE_ROWS event, version 2 with extra data.
+// Insert returns a version 2 WRITE_ROWS event with extra data.
 func (l *Log) Insert(id uint64, columns int, rows ...Bytes) Bytes {
 	return l.Event(eventWriteRows, InsertBody(id, columns, rows...))
 }
 
+// InsertBody returns the body of a rows event.
 func InsertBody(id uint64, columns int, rows ...Bytes) Bytes {
 	w := Bytes{}.Uint(6, id).Uint(2, 1).Uint(2, 5).Text("abc").LengthEncoded(columns)
 	for range (columns + 7) / 8 {
@@ -274,17 +298,17 @@ func InsertBody(id uint64, columns int, rows ...Bytes) Bytes {
 	return w
 }
 
-// outboxRow is a row of outboxCols; raw without the zeros at its end.
+// OutboxRow encodes a row of OutboxColumns. raw must not have trailing zeros.
 func OutboxRow(id uint64, key string, payload Bytes, raw string) Bytes {
 	return append(Bytes{0xf0}.Uint(8, id).Uint(2, uint64(len(key))).Text(key).Uint(4, uint64(len(payload))), payload...).Byte(len(raw)).Text(raw)
 }
 
-// smallJSON is {"a": n}.
+// SmallJSON encodes {"a": n}.
 func SmallJSON(n int16) Bytes {
 	return Bytes{JSONSmallObject}.Uint(2, 1).Uint(2, 12).Uint(2, 11).Uint(2, 1).Byte(jsonInt16).Uint(2, uint64(uint16(n))).Text("a")
 }
 
-// payloadEvent packs events, which have no checksums, into one.
+// Payload returns a compressed transaction of events, which must not have checksums.
 func (l *Log) Payload(compression int, events ...Bytes) Bytes {
 	all := bytes.Join(asBytes(events), nil)
 	packed := all
@@ -307,7 +331,7 @@ func asBytes(w []Bytes) [][]byte {
 	return b
 }
 
-// Deflate is MariaDB's compressed form.
+// Deflate compresses b as MariaDB does.
 func Deflate(b []byte) Bytes {
 	var z bytes.Buffer
 	w := zlib.NewWriter(&z)
@@ -316,13 +340,15 @@ func Deflate(b []byte) Bytes {
 	return append(Bytes{0x82}.Byte(len(b)>>8).Byte(len(b)&0xff), z.Bytes()...)
 }
 
+// OutboxMap returns the table map of shop.outbox, with table ID 77.
 func (l *Log) OutboxMap() Bytes { return l.TableMap(77, "shop", "outbox", true, OutboxColumns...) }
 
+// OutboxInsert returns an insert of one row into that table.
 func (l *Log) OutboxInsert(id uint64) Bytes {
 	return l.Insert(77, len(OutboxColumns), OutboxRow(id, "k", SmallJSON(1), "ab"))
 }
 
-// Dump is a scripted server at the other end of a pipe, in a synctest bubble.
+// Dump is the server's end of a replication connection.
 type Dump struct {
 	Log
 	T    *testing.T
@@ -330,7 +356,7 @@ type Dump struct {
 	seq  byte
 }
 
-// Packets is a packet's bytes: pieces of 2^24-1 while there is that much, then the rest, which may be empty.
+// Packets splits a message into packets. The last one is shorter than the maximum, and may be empty.
 func (d *Dump) Packets(b []byte) []byte {
 	var all []byte
 	for {
@@ -344,24 +370,29 @@ func (d *Dump) Packets(b []byte) []byte {
 	}
 }
 
+// Write sends raw bytes.
 func (d *Dump) Write(b []byte) {
 	if _, err := d.Conn.Write(b); err != nil {
 		d.T.Errorf("send: %v", err)
 	}
 }
 
+// Send sends events.
 func (d *Dump) Send(events ...Bytes) {
 	for _, e := range events {
 		d.Write(d.Packets(append([]byte{0}, e...)))
 	}
 }
 
+// Heartbeat sends a heartbeat event.
 func (d *Dump) Heartbeat() {
 	d.Send(d.Log.RawEvent(eventHeartbeat, 0, d.Offset, Bytes{}.Text("binlog.000001")))
 }
 
+// SendUnrelated sends transaction n of ServerB, which has no outbox rows.
 func (d *Dump) SendUnrelated(n uint64) { d.Send(d.GTID(ServerB, n), d.Query("BEGIN"), d.XID()) }
 
+// SendRows sends transaction n of ServerA with the given outbox rows.
 func (d *Dump) SendRows(n uint64, ids ...uint64) {
 	d.Send(d.GTID(ServerA, n), d.Query("BEGIN"), d.OutboxMap())
 	for _, id := range ids {
@@ -370,13 +401,13 @@ func (d *Dump) SendRows(n uint64, ids ...uint64) {
 	d.Send(d.XID())
 }
 
-// xaFormat is the format of the scripts' XA transactions. It is an unsigned number, and some coordinators use all of its four bytes.
+// xaFormat is the format ID of the XA transactions. It is unsigned, and some coordinators use all four bytes.
 const xaFormat = 3284271494
 
-// XAName is the name of an XA transaction as statements have it.
+// XAName returns an XA transaction's ID as statements spell it.
 func XAName(xid byte) string { return fmt.Sprintf("X'%x',X'',%d", xid, uint32(xaFormat)) }
 
-// XAPrepare is the event that ends the group of an XA transaction; in one phase it is a commit.
+// XAPrepare returns the event that ends the first phase of an XA transaction, or commits it if onePhase is 1.
 func (l *Log) XAPrepare(xid byte, onePhase int) Bytes {
 	return l.Event(eventXAPrepare, Bytes{}.Byte(onePhase).Uint(4, xaFormat).Uint(4, 1).Uint(4, 0).Byte(int(xid)))
 }

@@ -1,3 +1,6 @@
+// Package client connects to MySQL and MariaDB. A Client parses the source URL and opens Sessions, whose settings do
+// not depend on the server's defaults. Sessions query the server's configuration, its catalog and its binlog status,
+// and start binlog dumps. Errors that a retry cannot fix are returned as faults.
 package client
 
 import (
@@ -16,10 +19,11 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
+// Timeouts of sessions and dumps.
 const (
-	HeartbeatInterval = 3 * time.Second       // the server's sign of life when the log stands still
-	ReadTimeout       = 3 * HeartbeatInterval // a server without one for that long is gone
-	writeTimeout      = 24 * time.Hour        // net_write_timeout of our session: a slow Kafka must not cost the dump thread
+	HeartbeatInterval = 3 * time.Second       // how often the server sends a heartbeat while the binlog is idle
+	ReadTimeout       = 3 * HeartbeatInterval // a server that is silent for this long is considered dead
+	writeTimeout      = 24 * time.Hour        // net_write_timeout: a slow Kafka must not make the server end the dump
 	ConnectTimeout    = 10 * time.Second
 )
 
@@ -81,7 +85,7 @@ func (c *Client) Refresh(ctx context.Context) (*Session, error) {
 	return q, nil
 }
 
-// Connect logs in: while the lease is held at the address it was taken at, else at the first one that will do.
+// Connect opens a session on the pinned address, or otherwise on the first address that is usable.
 func (c *Client) Connect(ctx context.Context) (*Session, error) {
 	if c.Pinned != "" {
 		return c.ConnectTo(ctx, c.Pinned)
@@ -103,6 +107,7 @@ func (c *Client) Connect(ctx context.Context) (*Session, error) {
 	return nil, errors.Join(errs...)
 }
 
+// ConnectTo opens a session on one address.
 func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
 	conn, err := c.dial(ctx, addr)
 	if err != nil {
@@ -151,13 +156,13 @@ func (c *Client) dialWith(ctx context.Context, addr string, tlsConfig *tls.Confi
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		var err error
 		raw, err = (&net.Dialer{}).DialContext(ctx, network, address)
-		if err == nil { // the library's login knows no context
+		if err == nil { // the library's handshake takes no context
 			stop = context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 		}
 		return raw, err
 	}
 	conn, err := client.ConnectWithDialer(ctx, "", addr, c.endpoint.user, password, "", dial, func(conn *client.Conn) error {
-		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // the library's own is one that MariaDB lacks
+		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default
 			return err
 		}
 		if tlsConfig != nil {

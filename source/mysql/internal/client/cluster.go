@@ -14,14 +14,14 @@ type Cluster struct {
 	MultiPrimary bool
 	GaleraUUID   string // wsrep_cluster_state_uuid; "" outside Galera
 	Size         int    // number of Galera nodes
-	SharedGTIDs  bool   // MariaDB Galera: replicated transactions have a GTID domain of their own
+	SharedGTIDs  bool   // MariaDB Galera: replicated transactions have a separate GTID domain
 	LocalDomain  string // gtid_domain_id
 }
 
-// ErrNotReady ends when the node rejoins.
+// ErrNotReady means that a Galera node is cut off from its cluster. It is retried until the node rejoins.
 var ErrNotReady = errors.New("the Galera node is not receiving the cluster's transactions (wsrep_ready is OFF)")
 
-// Cluster returns errNotReady for a Galera node that is cut off from the others.
+// Cluster queries the server's cluster membership. It returns ErrNotReady for a node that is cut off.
 func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
 	v, err := q.showGlobal(ctx, "VARIABLES", "wsrep_on", "wsrep_provider", "wsrep_gtid_mode", "wsrep_gtid_domain_id", "gtid_domain_id", "group_replication_single_primary_mode")
 	if err != nil || v["wsrep_on"] == "OFF" || v["wsrep_provider"] == "" || strings.EqualFold(v["wsrep_provider"], "none") {

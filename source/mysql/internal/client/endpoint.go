@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
-// endpoint is a Config's URL taken apart.
+// endpoint is a parsed source URL.
 type endpoint struct {
 	user, password string
 	addrs          []string
@@ -24,7 +24,7 @@ type endpoint struct {
 
 const urlSyntax = "mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…&ssl-ca=…&ssl-cert=…&ssl-key=…]"
 
-// parseURL takes the URL apart. No error repeats any part of it.
+// parseURL parses a source URL. Its errors never quote the URL, which may contain a password.
 func parseURL(text string) (endpoint, error) {
 	e := endpoint{seek: new(SeekTimeout)}
 	scheme, rest, _ := strings.Cut(text, "://")
@@ -45,7 +45,7 @@ func parseURL(text string) (endpoint, error) {
 	}
 	var err error
 	if e.database, err = url.PathUnescape(path); err != nil || e.database == "" {
-		return e, errors.New("names no database")
+		return e, errors.New("has no database")
 	}
 	for host := range strings.SplitSeq(authority, ",") {
 		if host == "" {
@@ -78,13 +78,13 @@ func (e *endpoint) parameters(values url.Values) error {
 		case "socket":
 			e.addrs = []string{value}
 		default:
-			return fmt.Errorf("has the parameter %q, which is not known", name)
+			return fmt.Errorf("has an unknown parameter, %q", name)
 		}
 	}
 	if len(e.addrs) == 0 {
-		return errors.New("names no host")
+		return errors.New("has no host")
 	}
-	if e.ssl.mode == "" { // as the mysql client: who names an authority wants the server verified
+	if e.ssl.mode == "" { // as in the mysql client, ssl-ca implies verification
 		e.ssl.mode = "PREFERRED"
 		if e.ssl.ca != "" {
 			e.ssl.mode = "VERIFY_CA"
@@ -94,11 +94,10 @@ func (e *endpoint) parameters(values url.Values) error {
 	return err
 }
 
-// tlsOptions says how a connection is secured, in the mysql client's words. The files are read at each connect, so that
-// rotated ones are found.
+// tlsOptions are the URL's TLS parameters. The files are read for each connection, so that rotated ones take effect.
 type tlsOptions struct{ mode, ca, cert, key string }
 
-// config is nil when there is to be no TLS.
+// config returns nil if TLS is disabled.
 func (s tlsOptions) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.ca != "" {
@@ -108,7 +107,7 @@ func (s tlsOptions) config() (*tls.Config, error) {
 		}
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, errors.New("ssl-ca holds no certificate")
+			return nil, errors.New("ssl-ca contains no certificate")
 		}
 	}
 	if s.cert != "" || s.key != "" {
@@ -140,7 +139,7 @@ func (s tlsOptions) config() (*tls.Config, error) {
 
 func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
 	if len(s.PeerCertificates) == 0 {
-		return errors.New("the server shows no certificate")
+		return errors.New("the server presented no certificate")
 	}
 	others := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
@@ -152,7 +151,7 @@ func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
 	return nil
 }
 
-// deriveServerID gives an id in the upper half, where replicas set by hand seldom are.
+// deriveServerID returns an ID in the upper half of the range, which manually configured replicas rarely use.
 func deriveServerID(name string, e endpoint) uint32 {
 	h := fnv.New32a()
 	fmt.Fprintf(h, "%s %s %s", name, strings.Join(e.addrs, ","), e.database)

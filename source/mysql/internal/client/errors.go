@@ -13,11 +13,12 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// explain turns the server's refusals into faults; everything else passes and is tried again.
+// Explain converts the connection and privilege errors that a retry cannot fix into faults. It returns other errors
+// unchanged.
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case 1045, 1044, 1698: // access denied
-		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, and that the account may connect from this host (and without TLS, if it does)", err, "the database refuses the login")
+		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD, that the user may connect from this host, and whether it requires TLS", err, "authentication failed")
 	case 1524: // MySQL 8.4 also sends it for some users that do not exist
 		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)", err,
 			"the user does not exist, or its authentication plugin is disabled")
@@ -34,21 +35,21 @@ func Explain(err error) error {
 	case 1184:
 		return fault.Config(fault.CodeServerSetting, "grant this user what the statements in init_connect need, or correct them; the server's error log has the cause", err, "the server's init_connect failed")
 	case 1142, 1143, 1227:
-		return fault.Config(fault.CodeGrantMissing, "grant what the message names to the account outboxd logs in with", err, "a right is missing")
+		return fault.Config(fault.CodeGrantMissing, "grant the privilege that the message names to outboxd's user", err, "a privilege is missing")
 	case 1049:
 		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", err, "the database does not exist")
 	}
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &certificate):
-		return fault.Config(fault.CodeConfig, "give ssl-ca the certificate that signed the server's, and the URL a name that is in it; ssl-mode=VERIFY_CA does not compare the name, REQUIRED verifies nothing", err, "the server's certificate is not accepted")
+		return fault.Config(fault.CodeConfig, "set ssl-ca to the CA that signed the server's certificate, and use a host name that the certificate lists; ssl-mode=VERIFY_CA skips the name check, and REQUIRED skips verification", err, "the server's certificate could not be verified")
 	case lacksTLS(err):
-		return fault.Config(fault.CodeConfig, "turn TLS on in the server; or ssl-mode=PREFERRED, which goes without it where there is none", err, "the server offers no TLS, and ssl-mode asks for it")
+		return fault.Config(fault.CodeConfig, "enable TLS on the server, or set ssl-mode=PREFERRED to allow unencrypted connections", err, "ssl-mode requires TLS, but the server does not offer it")
 	}
 	return err
 }
 
-// ErrorCode is the server's error number, or 0.
+// ErrorCode returns the server's error number in err, or 0.
 func ErrorCode(err error) uint16 {
 	var my *mysql.MyError
 	if errors.As(err, &my) {
@@ -57,7 +58,7 @@ func ErrorCode(err error) uint16 {
 	return 0
 }
 
-// retriedErrorFix returns the advice that check prints for an error that run waits out, or "".
+// RetriedErrorFix returns the advice that `outboxd check` prints for an error that `outboxd run` retries, or "".
 func RetriedErrorFix(err error) string {
 	switch ErrorCode(err) {
 	case 1040:
@@ -74,7 +75,7 @@ func RetriedErrorFix(err error) string {
 	return ""
 }
 
-// ServerCause is the server's own error below a fault that says the same in general.
+// ServerCause returns the error that Explain wrapped, for a caller that has a more specific fault.
 func ServerCause(err error) error {
 	if f := fault.As(err); f != nil && f.Err != nil {
 		return f.Err
@@ -82,20 +83,20 @@ func ServerCause(err error) error {
 	return err
 }
 
-// IsInvalidSQL reports whether the server says that a statement, or a value in it, is wrong.
+// IsInvalidSQL reports whether the server rejected a statement or a value in it.
 func IsInvalidSQL(err error) bool {
 	var my *mysql.MyError
 	if !errors.As(err, &my) || my.Code == 1146 {
 		return false
 	}
 	switch my.Code {
-	case 1111, 1267, 1292, 1366, 1411, 1525, 1582, 1583, 3141, 3143, 4038: // of the state HY000, or may be: functions, collations, values, JSON
+	case 1111, 1267, 1292, 1366, 1411, 1525, 1582, 1583, 3141, 3143, 4038: // functions, collations, values and JSON; their SQLSTATE may be HY000
 		return true
 	}
 	return strings.HasPrefix(my.State, "42") || strings.HasPrefix(my.State, "22")
 }
 
-// ParseErrorPacket reads an error packet: code, then a state behind '#', then the text.
+// ParseErrorPacket parses an error packet: the code, optionally '#' and the SQLSTATE, and the message.
 func ParseErrorPacket(b []byte) error {
 	if len(b) < 3 {
 		return binlog.ErrTruncated
@@ -107,11 +108,13 @@ func ParseErrorPacket(b []byte) error {
 	return mysql.NewError(binary.LittleEndian.Uint16(b[1:]), string(text))
 }
 
-// IsTruncatedBinlog reports whether the server says that a file ends inside an event. The error's number says only that the log can't be read.
+// IsTruncatedBinlog reports whether the server says that a file ends inside an event. Only the message identifies this
+// error.
 func IsTruncatedBinlog(err error) bool {
 	return ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG && strings.Contains(err.Error(), "truncated in the middle of event")
 }
 
+// SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason.
 func SchemaUnknownError(t sqltext.TableName, why string) error {
 	return fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
 		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s", t, why)

@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// provider is who runs the server, which decides in what words a setting is changed.
+// Provider is the service that hosts the server. It determines how settings are changed.
 type Provider string
 
+// The recognized providers.
 const (
 	ProviderSelfManaged Provider = ""
 	ProviderRDS         Provider = "Amazon RDS or Aurora"
@@ -28,7 +29,7 @@ func detectProvider(version, basedir string) Provider {
 	return ProviderSelfManaged
 }
 
-// SetVariable tells how a setting of the server is changed for good.
+// SetVariable returns instructions for changing a server variable permanently.
 func (v *Server) SetVariable(name, value string) string {
 	switch {
 	case v.Provider == ProviderRDS:
@@ -48,7 +49,7 @@ func (v *Server) SetVariable(name, value string) string {
 	return fmt.Sprintf("SET PERSIST %s = %s;", name, quoted)
 }
 
-// enableBinlogFix tells how a server that writes no binary log is made to.
+// enableBinlogFix returns instructions for enabling the binlog.
 func (v *Server) enableBinlogFix() string {
 	switch v.Provider {
 	case ProviderRDS:
@@ -56,7 +57,7 @@ func (v *Server) enableBinlogFix() string {
 	case ProviderCloudSQL:
 		return "gcloud sql instances patch INSTANCE --enable-bin-log"
 	case ProviderAzure:
-		return "read from a Flexible Server, which always has one"
+		return "use a Flexible Server, on which the binlog is always enabled"
 	}
 	return "start the server with --log-bin"
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Types and flags of a result's column that the log does not have, or has otherwise (include/field_types.h, include/mysql_com.h).
+// Column types and flags of result sets (include/field_types.h, include/mysql_com.h).
 const (
 	resultTimestamp = 7
 	resultTime      = 11
@@ -23,17 +23,16 @@ const (
 	binaryCharset   = 63
 )
 
-// ResultColumn is what a result says of a column.
+// ResultColumn describes a column of a result set.
 type ResultColumn struct {
 	charset uint16
 	kind    byte
 	flags   uint16
 }
 
-// QueryRows runs a query and gives each row as it comes, in the text protocol:
-// nil is NULL. The library makes numbers of what is text, which loses digits. A row's bytes are
-// good until take returns. When take fails, the rest is read and thrown away, so
-// that the session stays usable; the error is take's.
+// QueryRows runs a query and streams its rows to handle as text, with nil for NULL. It bypasses the library, which
+// parses numbers and loses digits. A row is valid until handle returns. If handle fails, the remaining rows are
+// discarded so that the session stays usable, and its error is returned.
 func (q *Session) QueryRows(ctx context.Context, query string, handle func(columns []ResultColumn, row [][]byte) error) error {
 	stop := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) })
 	err := q.readRows(query, handle)
@@ -48,7 +47,7 @@ func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) e
 	b := make([]byte, 4, len(query)+8)
 	b = append(b, mysql.COM_QUERY)
 	if strings.Contains(q.CapabilityString(), "CLIENT_QUERY_ATTRIBUTES") {
-		b = append(b, 0, 1) // none, in one set
+		b = append(b, 0, 1) // no parameters, in one parameter set
 	}
 	q.ResetSequence()
 	if err := q.WritePacket(append(b, query...)); err != nil {
@@ -85,10 +84,10 @@ func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) e
 	}
 }
 
-// readColumns reads what comes before the rows. buf may be used again.
+// readColumns reads the header of a result set. It also returns its buffer for reuse.
 func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) {
 	if buf, err = q.ReadPacket(); err != nil {
-		return nil, nil, fmt.Errorf("read the head of a result: %w", err)
+		return nil, nil, fmt.Errorf("read a result header: %w", err)
 	}
 	switch {
 	case len(buf) == 0:
@@ -96,19 +95,19 @@ func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) 
 	case buf[0] == 0xff:
 		return nil, nil, q.HandleErrorPacket(buf)
 	case buf[0] == 0:
-		return nil, nil, errors.New("read the head of a result: there is none")
+		return nil, nil, errors.New("read a result header: the statement returned no result set")
 	}
 	c := binlog.Reader{Data: buf}
 	columns = make([]ResultColumn, c.LengthEncoded())
 	for i := range columns {
 		if buf, err = q.ReadPacketReuseMem(buf[:0]); err != nil {
-			return nil, nil, fmt.Errorf("read the head of a result: %w", err)
+			return nil, nil, fmt.Errorf("read a result header: %w", err)
 		}
 		c := binlog.Reader{Data: buf}
 		for range 6 { // catalog, schema, table and column, with their aliases
 			c.NullableString()
 		}
-		c.LengthEncoded() // how much follows
+		c.LengthEncoded() // length of the fixed fields
 		columns[i].charset = uint16(c.Uint(2))
 		c.Skip(4)
 		columns[i].kind, columns[i].flags = byte(c.Uint(1)), uint16(c.Uint(2))
@@ -122,8 +121,8 @@ func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) 
 	return columns, buf, err
 }
 
-// literal writes a value of a result for a comparison with the expression it came from, so
-// that nothing is rounded on the way: a number compared with a string is taken as a double.
+// Literal converts a value of the column to an SQL literal that compares exactly. Numbers stay unquoted, because the
+// server compares a number with a string as doubles.
 func (c ResultColumn) Literal(v []byte) (string, error) {
 	switch c.kind {
 	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear, binlog.TypeNewDecimal, 0, binlog.TypeDouble:
@@ -135,21 +134,21 @@ func (c ResultColumn) Literal(v []byte) (string, error) {
 	case binlog.TypeVarchar, binlog.TypeVarString, binlog.TypeString, binlog.TypeTinyBlob, binlog.TypeMediumBlob, binlog.TypeLongBlob, binlog.TypeBlob:
 		switch {
 		case c.flags&(flagEnum|flagSet) != 0:
-			return "", errors.New("it is an ENUM or SET, which is ordered by its number and compared by its label: add 0 to it")
+			return "", errors.New("it is an ENUM or SET, which is sorted by number but compared by label: append + 0 to the expression")
 		case len(v) > maxSortableBytes:
-			return "", fmt.Errorf("a value is longer than the %d bytes that the server surely sorts by", maxSortableBytes)
+			return "", fmt.Errorf("a value is longer than the %d bytes that the server is guaranteed to sort by", maxSortableBytes)
 		case c.charset == binaryCharset:
 			return fmt.Sprintf("x'%x'", v), nil
 		}
 		return sqltext.QuoteString(v), nil
 	case binlog.TypeFloat:
-		return "", errors.New("it is a FLOAT, whose text is not its value: cast it to DECIMAL")
+		return "", errors.New("it is a FLOAT, whose text is rounded: cast it to DECIMAL")
 	}
-	return "", fmt.Errorf("values of its type (%d) can't be written for a comparison", c.kind)
+	return "", fmt.Errorf("values of type %d cannot be used as a sort key", c.kind)
 }
 
-// sortLength is max_sort_length of a snapshot's session: a sort looks at no more bytes of a
-// string's weights, which are at most eight times the string.
+// MaxSortLength is the max_sort_length of a snapshot's session. A sort compares only that many bytes of a string's
+// collation weights, which are at most eight times as long as the string.
 const (
 	MaxSortLength    = 8 << 10
 	maxSortableBytes = MaxSortLength / 8

@@ -14,15 +14,15 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// Scanner reads a stretch of the log beside the stream. Of most events only the header is looked at.
+// Scanner reads a range of the binlog in an auxiliary dump, skipping unwanted events after their header.
 type Scanner struct {
-	At, End     binlog.Coordinates // how far it is read, and where to stop
+	At, End     binlog.Coordinates // the current coordinates, and where to stop
 	checksummed bool
-	Wants       func(kind byte) bool // events to be read
-	// OnEvent gets those, and from where each begins. Of one that is longer than a packet (16 MiB) it gets the first.
+	Wants       func(eventType byte) bool // selects the event types to read
+	// OnEvent receives those events and their start. An event larger than 16 MiB is cut to its first packet.
 	OnEvent func(e binlog.Event, from binlog.Coordinates) error
-	OnRead  func()                      // called as bytes come
-	OnSlow  func(at binlog.Coordinates) // called once when it takes long
+	OnRead  func()                      // if not nil, called before each read
+	OnSlow  func(at binlog.Coordinates) // if not nil, called once if the scan takes more than 10 s
 	body    []byte
 }
 
@@ -53,6 +53,7 @@ func (q *Session) Scan(ctx context.Context, x *Scanner) (err error) {
 	return q.client.Scan(ctx, x)
 }
 
+// Read runs the scanner on a connection whose dump has started.
 func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
 	started, reported, continues := time.Now(), false, false
 	r := bufio.NewReaderSize(readerFunc(func(b []byte) (int, error) { // each read has its own deadline
@@ -66,7 +67,7 @@ func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
 		if err := conn.SetReadDeadline(time.Now().Add(ReadTimeout)); err != nil {
 			return 0, err
 		}
-		if ctx.Err() != nil { // it ended before: the deadline that ended it is undone
+		if ctx.Err() != nil { // the deadline above has overwritten the one that cancellation set
 			return 0, context.Cause(ctx)
 		}
 		return conn.Read(b)
@@ -86,7 +87,7 @@ func (x *Scanner) Read(ctx context.Context, conn net.Conn) error {
 			return context.Cause(ctx)
 		}
 		if err != nil {
-			return fmt.Errorf("read the log, at %s: %w", x.At, err)
+			return fmt.Errorf("read the binlog at %s: %w", x.At, err)
 		}
 		continues = length == binlog.MaxPacketSize
 	}
@@ -97,7 +98,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// readPacket takes one packet of that length.
+// readPacket consumes one packet. continues means that it is the continuation of a large event.
 func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended bool, err error) {
 	if continues || length == 0 {
 		_, err := r.Discard(length)
@@ -115,7 +116,7 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 		if _, err := io.ReadFull(r, text); err != nil {
 			return false, err
 		}
-		return true, fmt.Errorf("read the log, at %s: %w", x.At, ParseErrorPacket(text))
+		return true, fmt.Errorf("read the binlog at %s: %w", x.At, ParseErrorPacket(text))
 	case len(b) < 1+binlog.HeaderSize:
 		return false, binlog.ErrTruncated
 	}
@@ -140,6 +141,7 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 	return err != nil, err
 }
 
+// Handle advances the scanner over one event that it has read in full.
 func (x *Scanner) Handle(e binlog.Event) (err error) {
 	switch e.Type {
 	case binlog.EventRotate:
@@ -173,7 +175,8 @@ func (c *Client) scanRange(ctx context.Context, start, end binlog.Coordinates, h
 	return x.At, nil
 }
 
-var ErrStopScan = errors.New("enough was read")
+// ErrStopScan is returned by an event handler to end a scan successfully.
+var ErrStopScan = errors.New("stop the scan")
 
 // TransactionEnd returns the offset after the transaction that begins at start. onRead may be nil.
 func (c *Client) TransactionEnd(ctx context.Context, start binlog.Coordinates, onRead func()) (uint64, error) {

@@ -14,30 +14,30 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Server is what we need to know of the server we are connected to.
+// Server describes a server's identity and configuration.
 type Server struct {
-	account         string // we are logged in as, user@host
+	account         string // user@host of the session
 	MariaDB         bool
 	version         string
 	UUID            string // MySQL only
 	ID              string // server_id
-	Identity        string // tells the server from another at the same address
-	ReadOnly        bool   // it takes no writes but those of its primary …
-	SkipsReplicated bool   // … which its log leaves out
-	GTIDMode        bool   // GTIDs are on
+	Identity        string // distinguishes servers behind the same address
+	ReadOnly        bool   // read_only
+	SkipsReplicated bool   // it is a replica that does not log replicated changes
+	GTIDMode        bool   // gtid_mode is ON, or the server is MariaDB
 	RowMetadata     string // binlog_row_metadata
 	RowImage        string // binlog_row_image
 	Provider        Provider
 	Cluster         Cluster
-	FoldsNames      bool              // names are kept in lower case
-	Collations      map[uint64]string // character set of each
+	FoldsNames      bool              // lower_case_table_names
+	Collations      map[uint64]string // the character set of each collation ID
 }
 
-// ask reads the server's settings and refuses one that can't serve.
+// queryServer reads the server's settings and fails if outboxd cannot use it.
 func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	r, err := q.Query(ctx, "SELECT @@version, @@log_bin, @@binlog_format, @@binlog_row_image, @@lower_case_table_names, CURRENT_USER(), @@server_id, @@basedir")
 	if err != nil {
-		return Server{}, fmt.Errorf("ask the server's settings: %w", err)
+		return Server{}, fmt.Errorf("query the server's settings: %w", err)
 	}
 	text := func(i int) string { v, _ := r.GetString(0, i); return v }
 	v := Server{version: text(0), account: text(5), ID: text(6), MariaDB: strings.Contains(text(0), "MariaDB")}
@@ -53,14 +53,14 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	}
 	if format := text(2); format != "ROW" {
 		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
-			"binlog_format is %q, rows are logged only with \"ROW\"; applications must reconnect after it is changed", format)
+			"binlog_format is %q, but outboxd needs \"ROW\"; applications must reconnect after it is changed", format)
 	}
 	if !v.LogsFullRows() {
-		q.client.log.Warn("binlog_row_image is not FULL: a column an INSERT does not name may be absent from the log", zap.String("binlog_row_image", v.RowImage),
+		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog", zap.String("binlog_row_image", v.RowImage),
 			zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
 	if v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata"); err != nil && ErrorCode(err) != 1193 {
-		return v, fmt.Errorf("ask the server's settings: %w", err)
+		return v, fmt.Errorf("query the server's settings: %w", err)
 	}
 	if err := v.Identify(ctx, q); err != nil {
 		return v, err
@@ -68,7 +68,7 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	if v.GTIDMode = v.MariaDB; !v.MariaDB {
 		mode, err := q.QueryValue(ctx, "SELECT @@gtid_mode")
 		if err != nil {
-			return v, fmt.Errorf("ask the server's settings: %w", err)
+			return v, fmt.Errorf("query the server's settings: %w", err)
 		}
 		v.UUID, v.GTIDMode = v.Identity, mode == "ON"
 	}
@@ -76,17 +76,17 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	return v, err
 }
 
-// LogsFullRows reports whether an inserted row is logged with all its columns. FULL_NODUP saves on updates alone.
+// LogsFullRows reports whether inserted rows are logged with all their columns. FULL_NODUP affects only updates.
 func (v *Server) LogsFullRows() bool { return v.RowImage == "FULL" || v.RowImage == "FULL_NODUP" }
 
 // BinlogName returns a table's name as the binlog spells it.
 func (v *Server) BinlogName(t sqltext.TableName) sqltext.TableName { return t.Fold(v.FoldsNames) }
 
-// identify asks which server this is, and what it is among those that follow one another.
+// Identify updates the server's identity and replication role from q.
 func (v *Server) Identify(ctx context.Context, q *Session) error {
 	r, err := q.Query(ctx, "SELECT "+v.identitySQL()+", @@global.read_only, @@global.log_slave_updates")
 	if err != nil {
-		return fmt.Errorf("ask the server's identity: %w", err)
+		return fmt.Errorf("query the server's identity: %w", err)
 	}
 	text := func(i int) string { v, _ := r.GetString(0, i); return v }
 	v.Identity, v.ReadOnly, v.SkipsReplicated = text(0), isReadOnly(text(1)), false
@@ -103,7 +103,7 @@ func (v *Server) identitySQL() string {
 	return "@@server_uuid"
 }
 
-// requireSame fails if q is connected to another server, where positions validated on this one may mean something else.
+// RequireSame fails if q is connected to another server, where positions validated on this one may mean something else.
 func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 	identity, err := q.QueryIdentity(ctx)
 	if err == nil && identity != v.Identity {
@@ -112,10 +112,9 @@ func (v *Server) RequireSame(ctx context.Context, q *Session) error {
 	return err
 }
 
-// isReplica reports whether the server is a replica.
 func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 	query := "SHOW REPLICA STATUS"
-	if v.MariaDB { // which wants one more right for that
+	if v.MariaDB { // SHOW REPLICA STATUS would need another privilege
 		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
 	}
 	r, err := q.Query(ctx, query)
@@ -123,20 +122,21 @@ func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 		r, err = q.Query(ctx, "SHOW SLAVE STATUS")
 	}
 	if err != nil {
-		return false, v.privilegeError(fmt.Errorf("ask whether the server is a replica: %w", err), v.monitorPrivilege())
+		return false, v.privilegeError(fmt.Errorf("query the replica status: %w", err), v.monitorPrivilege())
 	}
 	return r.RowNumber() > 0, nil
 }
 
-// RequireLogging refuses a server that writes only what its log leaves out.
+// RequireLogging fails for a read-only replica that does not log replicated changes, and so has no events.
 func (v *Server) RequireLogging() error {
 	if !v.ReadOnly || !v.SkipsReplicated {
 		return nil
 	}
-	return fault.Config(fault.CodeServerSetting, "name the primary in OUTBOXD_SOURCE_URL; or turn on "+v.LogUpdatesVariable()+" in this server's configuration, and restart it", nil,
-		"the server is a replica, and what it applies is not in its log (%s is off)", v.LogUpdatesVariable())
+	return fault.Config(fault.CodeServerSetting, "point OUTBOXD_SOURCE_URL at the primary, or enable "+v.LogUpdatesVariable()+" in this server's configuration and restart it", nil,
+		"the server is a replica and does not log replicated changes (%s is off)", v.LogUpdatesVariable())
 }
 
+// LogUpdatesVariable returns the name of the variable that makes a replica log replicated changes.
 func (v *Server) LogUpdatesVariable() string {
 	if v.MariaDB {
 		return "log_slave_updates"
@@ -144,10 +144,10 @@ func (v *Server) LogUpdatesVariable() string {
 	return "log_replica_updates"
 }
 
-// queryCollations reads which character set each collation number stands for.
+// queryCollations returns the character set of each collation ID.
 func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]string, error) {
 	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
-	if err != nil { // MySQL, and MariaDB before 10.10, have the numbers elsewhere
+	if err != nil { // MySQL, and MariaDB before 10.10, have the IDs in another table
 		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID IS NOT NULL")
 	}
 	if err != nil {
@@ -201,7 +201,7 @@ func (v *Server) requireConnections(ctx context.Context, q *Session) error {
 	return nil
 }
 
-// quotedAccount is the account as GRANT takes it.
+// QuotedAccount returns the session's account in GRANT syntax.
 func (v *Server) QuotedAccount() string {
 	user, host := v.account, "%"
 	if i := strings.LastIndexByte(v.account, '@'); i >= 0 {
@@ -225,12 +225,12 @@ func (v *Server) monitorPrivilege() string {
 
 func (v *Server) privilegeError(err error, privilege string) error {
 	if code := ErrorCode(err); code == 1227 || code == 1045 || code == 1142 {
-		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount()), ServerCause(err), "the account lacks %s", privilege)
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT %s ON *.* TO %s", privilege, v.QuotedAccount()), ServerCause(err), "the user lacks the %s privilege", privilege)
 	}
 	return err
 }
 
-// SourceTable is the table's shape as the log shows it.
+// SourceTable describes a table in the same way as its table map would.
 func (v *Server) SourceTable(t sqltext.TableName, columns []binlog.ColumnDefinition) *source.Table {
 	table := &source.Table{Schema: t.Schema, Name: t.Name}
 	for _, c := range columns {

@@ -12,17 +12,17 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 )
 
-// Session is a connection for SQL. One goroutine uses it.
+// Session is a connection for SQL statements. It is not safe for concurrent use.
 type Session struct {
 	*client.Conn
 	client *Client
-	Addr   string // where it is connected to
+	Addr   string
 }
 
 // sessionSettings override the global variables and init_connect in every session. Only MariaDB executes
 // a /*M! comment, and only MySQL one with a version from 50700 to 99999.
 var sessionSettings = "SET " + strings.Join([]string{
-	// Results have the same text as binlog rows, and our literals mean what they say.
+	// Results have the same text as binlog rows, and literals are parsed the same way on every server.
 	"NAMES utf8mb4 COLLATE utf8mb4_general_ci",
 	"sql_mode = 0", // '' would be NULL under EMPTY_STRING_IS_NULL
 	"time_zone = '+00:00'",
@@ -44,7 +44,7 @@ var sessionSettings = "SET " + strings.Join([]string{
 	" /*!50708 , max_execution_time = 0 */" +
 	" /*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */" +
 	" /*!80030 , show_gipk_in_create_table_and_information_schema = ON */" + // binlog rows include a generated primary key
-	" /*M! , skip_replication = 0 */" // or the server omits marked transactions from our dump
+	" /*M! , skip_replication = 0 */" // or the server omits marked transactions from the dump
 
 // configure makes a new session independent of the server's defaults.
 func (q *Session) configure(ctx context.Context) error {
@@ -60,7 +60,7 @@ func (q *Session) configure(ctx context.Context) error {
 	return err
 }
 
-// Query runs one statement; it ends with ctx.
+// Query runs one statement. Canceling ctx interrupts it and leaves the session unusable.
 func (q *Session) Query(ctx context.Context, statement string, args ...any) (*mysql.Result, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = q.SetDeadline(deadline)
@@ -77,7 +77,7 @@ func (q *Session) Query(ctx context.Context, statement string, args ...any) (*my
 	return r, nil
 }
 
-// QueryValue gives the first column of the first row; "" when there is none or NULL.
+// QueryValue returns the first column of the first row, or "" if there is no row or it is NULL.
 func (q *Session) QueryValue(ctx context.Context, statement string, args ...any) (string, error) {
 	r, err := q.Query(ctx, statement, args...)
 	if err != nil {
@@ -89,13 +89,14 @@ func (q *Session) QueryValue(ctx context.Context, statement string, args ...any)
 	return r.GetString(0, 0)
 }
 
+// Disconnect ends the session cleanly, so that the server does not count it as aborted.
 func (q *Session) Disconnect() {
-	if q.Quit() != nil { // it leaves a connection open that it can't write to
+	if q.Quit() != nil { // Quit leaves the connection open if it cannot write
 		_ = q.Close()
 	}
 }
 
-// requireWritable passes a replica of a list of hosts over: two instances with leases on two servers would both be active.
+// requireWritable rejects a replica in a list of hosts. Otherwise two instances could hold leases on different servers.
 func (q *Session) requireWritable(ctx context.Context) error {
 	readOnly, err := q.IsReadOnly(ctx)
 	if err == nil && readOnly {
@@ -107,19 +108,20 @@ func (q *Session) requireWritable(ctx context.Context) error {
 	return err
 }
 
+// IsReadOnly queries read_only.
 func (q *Session) IsReadOnly(ctx context.Context) (bool, error) {
 	v, err := q.QueryValue(ctx, "SELECT @@global.read_only")
 	if err != nil {
-		return false, fmt.Errorf("ask whether the server takes writes: %w", err)
+		return false, fmt.Errorf("query read_only: %w", err)
 	}
 	return isReadOnly(v), nil
 }
 
-// isReadOnly reads @@read_only: 0 or 1, and from MariaDB 12.0.1 on OFF, ON or a stricter form of ON.
+// isReadOnly parses @@read_only: 0 or 1, or since MariaDB 12.0.1 OFF, ON or a stricter form of ON.
 func isReadOnly(value string) bool { return value != "0" && value != "OFF" }
 
-// errReadOnly passes when somebody promotes the server.
-var errReadOnly = errors.New("the server is read_only, and one of several hosts that takes writes is looked for")
+// errReadOnly is retried, because the server may be promoted.
+var errReadOnly = errors.New("the server is read_only, and with several hosts in the URL only a writable one is used")
 
 // NetConn returns the underlying connection, for reading without the library.
 func (q *Session) NetConn() net.Conn { return q.Conn.Conn.Conn }

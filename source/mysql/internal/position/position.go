@@ -1,3 +1,5 @@
+// Package position defines binlog positions and their stored format, creates them on a server (Locator), and validates
+// that a server can resume from one without a gap (Validator). Only those two types do I/O.
 package position
 
 import (
@@ -14,42 +16,40 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// Position is what a source.Position of this package says.
+// Position is the decoded form of a source.Position.
 //
-// Its text is "my1?" (MySQL) or "maria1?" (MariaDB) and query-escaped fields in
-// a fixed order; the number is the version, and an unknown one is refused. Version 2
-// is a place within a first snapshot: who would overlook its cursor would leave out
-// the rest of the rows.
+// The text is "my1?" (MySQL) or "maria1?" (MariaDB), followed by query-escaped fields in a fixed order. The digit is
+// the version, and an unknown one is rejected. Version 2 adds a snapshot cursor, which an older reader must not ignore
+// because it would skip the remaining rows.
 //
-// MySQL has GTIDs with a server's uuid in them, or the uuid beside file and
-// position. MariaDB's GTIDs name no server (unrelated ones share 0-1-n), so
-// file and position stand beside them.
+// A MySQL position identifies its server by the UUIDs in its GTIDs, or by ServerUUID in file mode. MariaDB's GTIDs do
+// not identify a server (unrelated ones share 0-1-n), so the file and offset are validated along with them.
 //
-// Names and numbers come again after a server was reset or built anew. So the last
-// transaction before the place is told with the time of its commit: before anything is
-// read behind it, the server must show that very transaction. Where none stands before the place in its file,
-// the file must be as old as it was.
+// A server that was reset or rebuilt reuses file names, offsets and GTIDs. So a position also records the last
+// transaction and its commit time, and the server must show that same transaction before anything after it is read. If
+// no transaction precedes the position in its file, the file's creation time is compared instead.
 type Position struct {
 	MariaDB    bool
-	ServerUUID string // MySQL, in file mode: of the server file and pos belong to
-	GTIDs      string // canonical text; MySQL in file mode: not set
-	ByGTID     bool   // GTIDs are the coordinates; else file and pos
-	File       string // binary log …
-	Offset     uint64 // … and the offset behind the last transaction
+	ServerUUID string // MySQL in file mode: the server that File and Offset belong to
+	GTIDs      string // canonical text; empty for MySQL in file mode
+	ByGTID     bool   // resume by GTIDs rather than by File and Offset
+	File       string
+	Offset     uint64 // after the last transaction
 
-	LastGTID    string    // GTID of the last transaction; "" when it has none, or none was seen
-	LastOffset  uint64    // offset of its first event in file; 0: not known
-	LastCommit  time.Time // its commit, where it was committed first; zero: not known. MariaDB tells seconds, MySQL microseconds
-	FileCreated uint32    // where no transaction of the file is told: when the file was begun, Unix time; 0: not known
+	LastGTID    string    // of the last transaction; "" if it has none or none was seen
+	LastOffset  uint64    // of its first event in File; 0 if unknown
+	LastCommit  time.Time // its original commit time, in seconds on MariaDB and microseconds on MySQL; zero if unknown
+	FileCreated uint32    // Unix time at which File was created, if LastOffset is 0; 0 if unknown
 
 	Galera Galera
 
-	XAFile   string // where the oldest prepared XA transaction with rows of ours begins; "" when there is none,
-	XAOffset uint64 // and where MySQL's GTIDs tell it
+	// The start of the oldest undecided XA transaction with outbox rows. Empty if there is none, or with MySQL's GTIDs.
+	XAFile   string
+	XAOffset uint64
 
-	Tables   string           // whose rows are delivered up to here, see namesOf; "" in a place that does not tell
-	Renamed  string           // other names of those tables; see encodeAliases
-	Snapshot *snapshot.Cursor // what is to be read before the log; nil: nothing
+	Tables   string           // whose rows are delivered up to here (TableSet.Encode); "" means any tables
+	Renamed  string           // other names of those tables (EncodeAliases)
+	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
 }
 
 func (p Position) version() string {
@@ -63,6 +63,7 @@ func (p Position) version() string {
 	return "my" + version
 }
 
+// Encode returns the position's text, which is a stored format.
 func (p Position) Encode() source.Position {
 	e := url.QueryEscape
 	mode := "file"
@@ -105,12 +106,13 @@ func (p Position) Encode() source.Position {
 	return source.Position(b.String())
 }
 
-// WithSnapshot is the same place with another cursor.
+// WithSnapshot returns p with another snapshot cursor.
 func (p Position) WithSnapshot(c *snapshot.Cursor) Position {
 	p.Snapshot = c
 	return p
 }
 
+// Parse decodes the result of Encode.
 func Parse(pos source.Position) (Position, error) {
 	version, rest, ok := strings.Cut(string(pos), "?")
 	p := Position{MariaDB: strings.HasPrefix(version, "maria")}
@@ -179,6 +181,7 @@ func Parse(pos source.Position) (Position, error) {
 	return p, nil
 }
 
+// GTIDSet parses p.GTIDs.
 func (p Position) GTIDSet() (mysql.GTIDSet, error) {
 	flavor := mysql.MySQLFlavor
 	if p.MariaDB {
@@ -209,14 +212,14 @@ func (p Position) withCanonicalGTIDs(gtids string) (Position, error) {
 	return p, nil
 }
 
-// AtOrAfter compares two places of one history.
+// AtOrAfter reports whether a is at or after b. Both must belong to the same history.
 func AtOrAfter(a, b source.Position) bool {
 	x, xerr := Parse(a)
 	y, yerr := Parse(b)
 	return xerr == nil && yerr == nil && x.XAFile == "" && x.covers(y)
 }
 
-// covers reports whether all that stands before q stands before p.
+// covers reports whether every transaction before q is also before p.
 func (p Position) covers(q Position) bool {
 	if !p.HasGTIDs() {
 		return !p.Coordinates().Before(q.Coordinates())
@@ -226,8 +229,8 @@ func (p Position) covers(q Position) bool {
 	return err == nil && serr == nil && all.Contain(some)
 }
 
-// UnionGTIDs of two sets of MySQL that a server has given or taken.
-func UnionGTIDs(a, b string) string {
+// unionGTIDs returns the union of two MySQL GTID sets, or a if either is malformed.
+func unionGTIDs(a, b string) string {
 	set, err := mysql.ParseMysqlGTIDSet(a)
 	if err != nil || set.Update(b) != nil {
 		return a

@@ -16,9 +16,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-// validateMariaDB has no server uuid to go by. On the server that a place was
-// saved on, the place in the file gives the stored GTIDs, with the stored time. On another one, which took over, the
-// stored transaction is looked for in the log, and must have been committed at about that time.
+// validateMariaDB validates a position without a server UUID. On the server that saved it, the offset has the stored
+// GTIDs and time. After a failover, the last transaction is searched for by its GTID, and must have committed at about
+// the stored time.
 func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Position) (Start, error) {
 	withoutXA := at
 	withoutXA.XAFile, withoutXA.XAOffset = "", 0
@@ -38,7 +38,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 		return Start{}, offsetErr
 	}
 	same, searchable := offsetErr == nil, at.ByGTID && at.LastGTID != "" && !at.LastCommit.IsZero()
-	if same && searchable { // else the stream compares the times, and there is no other way to go on
+	if same && searchable { // otherwise there is no alternative, and the stream compares the times
 		if same, err = v.timestampsMatch(ctx, withoutXA); err != nil {
 			return Start{}, err
 		}
@@ -47,8 +47,8 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case same:
 		return StartAtOffset(at), v.validateFile(ctx, q, at)
 	case known == nil:
-		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this one was reset, or took over and lost those transactions, "+FixFromOldest, offsetErr,
-			"the server never logged the checkpoint's GTIDs %q: either the address now leads to another server, or this one was reset, or took over and lost some", at.GTIDs)
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this server was reset, or lost those transactions in a failover, "+FixFromOldest, offsetErr,
+			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, or this one was reset or lost transactions in a failover", at.GTIDs)
 	case !searchable:
 		return Start{}, offsetErr
 	}
@@ -60,11 +60,12 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 		return Start{}, err
 	}
 	withoutXA.GTIDs = strings.Join(known, ",")
-	withoutXA.File, withoutXA.Offset, withoutXA.LastOffset, withoutXA.FileCreated = "", 0, 0, 0 // those of the server it was saved on; what is prepared is recalled
+	withoutXA.File, withoutXA.Offset, withoutXA.LastOffset, withoutXA.FileCreated = "", 0, 0, 0 // they are the old server's; XA prepares are searched for on demand
 	return StartAtGTIDs(withoutXA), nil
 }
 
-// checkGTIDsAtOffset compares the GTIDs that the server has at the stored place. They are all of ours, or those that it knows.
+// checkGTIDsAtOffset requires the server's GTIDs at the position's offset to equal the stored ones, or the known subset
+// of them.
 func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at Position, known []string) error {
 	text, err := q.GTIDsAt(ctx, at.Coordinates())
 	if err != nil && !errors.Is(err, client.ErrInvalidOffset) {
@@ -77,13 +78,13 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 	}
 	if err != nil || perr != nil || !same(at.GTIDs) && (known == nil || !same(strings.Join(known, ","))) {
 		return fault.Position(fault.CodeForeign, FixIfReset, nil,
-			"the server has GTIDs %q at %s:%d, the checkpoint %q: either the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
+			"the server has GTIDs %q at %s:%d, but the checkpoint has %q: the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
 	}
 	return nil
 }
 
-// timestampsMatch compares what the stream will compare exactly: when the transaction before the place was committed, or else when its file was
-// begun. A server that took over may have the same files with the same GTIDs, and has times of its own.
+// timestampsMatch makes the exact comparison that the stream would: of the last transaction's commit time, or else of
+// the file's creation time. A promoted replica can have the same files and GTIDs, but different times.
 func (v Validator) timestampsMatch(ctx context.Context, at Position) (same bool, err error) {
 	from, kind, seconds := StartAtOffset(at), byte(binlog.EventFormatDescription), at.FileCreated
 	if from.VerifyLast {
@@ -102,15 +103,16 @@ func (v Validator) timestampsMatch(ctx context.Context, at Position) (same bool,
 	return same, err
 }
 
-// origin is who numbers transactions in MariaDB.
+// origin identifies a sequence of MariaDB GTIDs.
 type origin struct{ domain, server uint32 }
 
-// loggedGTIDs gives those of the stored GTIDs that the server's log has held; nil when it lacks one. A domain that it says nothing of
-// does not count: it was retired (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or nothing came in it since the log began.
+// loggedGTIDs returns the stored GTIDs that the server has logged, or nil if it lacks one. A domain that the server
+// does not list is ignored: it was deleted (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or has been idle since the binlog
+// began.
 func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Position) (known []string, err error) {
 	text, err := q.QueryGTIDs(ctx, "@@global.gtid_binlog_state")
 	if err != nil {
-		return nil, fmt.Errorf("ask for the server's GTIDs: %w", err)
+		return nil, fmt.Errorf("query the server's GTIDs: %w", err)
 	}
 	logged, domains := map[origin]uint64{}, map[uint32]bool{} // the state has an entry per domain and server
 	for entry := range strings.SplitSeq(text, ",") {
@@ -125,15 +127,15 @@ func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Positi
 			return nil, err
 		case logged[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber:
 			known = append(known, entry)
-		case domains[g.DomainID] || at.LastGTID == "": // without that, nothing but the GTIDs tells the server
+		case domains[g.DomainID] || at.LastGTID == "": // without a last transaction, only the GTIDs identify the server
 			return nil, nil
 		}
 	}
 	return known, nil
 }
 
-// findCommitTime gives the commit time of the stored transaction in this server's log; the stored one where the transaction was purged, or its domain retired. It
-// refuses where the log does not reach back to all that stands behind the place.
+// findCommitTime returns the commit time of the position's last transaction in this server's binlog, or the stored time
+// if that transaction was purged or its domain deleted. It fails if transactions after the position were purged.
 func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Position, known []string) (time.Time, error) {
 	last, err := mysql.ParseMariadbGTID(at.LastGTID)
 	if err != nil {
@@ -150,7 +152,7 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 	if err != nil {
 		return time.Time{}, err
 	}
-	if file == "" || !slices.Contains(known, at.LastGTID) { // it is gone, and nothing behind it: the GTIDs alone tell
+	if file == "" || !slices.Contains(known, at.LastGTID) { // it is gone but nothing after it is, so the GTIDs must suffice
 		return at.LastCommit, nil
 	}
 	logged := commitWindow{gtid: *last}
@@ -158,8 +160,8 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return time.Time{}, err
 	}
 	if logged.last.IsZero() {
-		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this one took over and lost it, "+FixFromOldest, nil,
-			"the last transaction before the checkpoint (%s) is not in %s, where this server's log would have it", at.LastGTID, file)
+		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this server lost it in a failover, "+FixFromOldest, nil,
+			"the last transaction before the checkpoint (%s) is missing from %s, which should contain it", at.LastGTID, file)
 	}
 	return logged.nearest(at.LastCommit), nil
 }
@@ -180,16 +182,16 @@ func (v Validator) fileContaining(ctx context.Context, logs []client.BinlogFile,
 	return logs[next-1].Name, nil
 }
 
-// commitWindow are the earliest and the latest that a server's log has of a transaction. Servers agree on when its rows were written, not on its
-// commit: the primary tells when the statement began that committed it, and a replica when that was done (MariaDB 11.8) or when
-// the last rows were written (10.11).
+// commitWindow is the range of event timestamps within one transaction. Servers agree on when its rows were written,
+// but not on its commit time. The primary logs the start of the committing statement. A replica logs its end (MariaDB
+// 11.8) or the time of the last rows (10.11).
 type commitWindow struct {
 	gtid        mysql.MariadbGTID
-	inside      bool // what is read is of that transaction
+	inside      bool // the current event belongs to that transaction
 	first, last time.Time
 }
 
-// observe reads the log up to the transaction's end.
+// observe extends the window, and stops the scan after the transaction.
 func (t *commitWindow) observe(e binlog.Event, _ binlog.Coordinates) error {
 	if e.Type == binlog.EventMariaGTID {
 		g, _, _, err := binlog.ParseMariaDBGTID(e)
@@ -214,9 +216,9 @@ func (t *commitWindow) observe(e binlog.Event, _ binlog.Coordinates) error {
 	return nil
 }
 
-// nearest gives the time nearest to at that the transaction may have been committed at.
+// nearest returns the possible commit time that is closest to at.
 func (t *commitWindow) nearest(at time.Time) time.Time {
-	const idle = time.Minute // from its last rows to its commit, where a replica does not tell
+	const idle = time.Minute // allowed between the last rows and the commit, which a replica may not log
 	switch {
 	case at.Before(t.first):
 		return t.first
@@ -226,8 +228,8 @@ func (t *commitWindow) nearest(at time.Time) time.Time {
 	return at
 }
 
-// checkNotPurged refuses a place behind which transactions were purged. Domains go on side by side, and in another order on each server: one that
-// is still to come may stand long before the last one that was read.
+// checkNotPurged fails if a transaction after the position was purged. Domains interleave differently on each server,
+// so an unread transaction can be logged long before the last one that was read.
 func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest string) error {
 	purged, err := v.gtidsBefore(ctx, oldest)
 	if err != nil {
@@ -244,14 +246,13 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 	for o, number := range purged {
 		if number > read[o.domain] {
 			return fault.Position(fault.CodePositionLost, FixCheckServer+FixFromOldest, nil,
-				"the server has purged binary logs that hold transactions behind the checkpoint: %d-%d-%d is gone, the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
+				"MariaDB purged binlogs that outboxd had not read yet: transaction %d-%d-%d is gone, and the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
 		}
 	}
 	return nil
 }
 
-// gtidsBefore is what stands before a file, by the list of GTIDs at its beginning
-// (Gtid_list_log_event in sql/log_event.h).
+// gtidsBefore returns the GTID state at the start of a file (Gtid_list_log_event in sql/log_event.h).
 func (v Validator) gtidsBefore(ctx context.Context, file string) (map[origin]uint64, error) {
 	var list map[origin]uint64
 	err := v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
@@ -266,7 +267,7 @@ func (v Validator) gtidsBefore(ctx context.Context, file string) (map[origin]uin
 		return client.ErrStopScan
 	}, binlog.EventMariaGTIDList)
 	if err == nil && list == nil {
-		err = fmt.Errorf("read the beginning of %s: it has no list of GTIDs", file)
+		err = fmt.Errorf("read the start of %s: it has no GTID list", file)
 	}
 	return list, err
 }

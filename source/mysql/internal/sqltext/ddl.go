@@ -20,12 +20,12 @@ type DDL struct {
 // Move is a rename. It is a CREATE if from is zero, and a DROP if to is zero.
 type Move struct{ from, to TableName }
 
-// destination returns the name of table t after the statement, or zero if it was dropped.
-func (c *DDL) Destination(t TableName) TableName {
-	if c.DroppedSchema == t.Schema {
+// Destination returns the name of table t after the statement, or zero if it was dropped.
+func (d *DDL) Destination(t TableName) TableName {
+	if d.DroppedSchema == t.Schema {
 		return TableName{}
 	}
-	for _, m := range c.Moves {
+	for _, m := range d.Moves {
 		if m.from == t {
 			if t = m.to; t == (TableName{}) {
 				break
@@ -36,9 +36,9 @@ func (c *DDL) Destination(t TableName) TableName {
 }
 
 // Occupies reports whether the statement leaves a created or renamed table under the name t.
-func (c *DDL) Occupies(t TableName) bool {
+func (d *DDL) Occupies(t TableName) bool {
 	filled := false
-	for _, m := range c.Moves {
+	for _, m := range d.Moves {
 		filled = m.to == t || filled && m.from != t
 	}
 	return filled

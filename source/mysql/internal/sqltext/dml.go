@@ -1,6 +1,6 @@
 package sqltext
 
-// InsertTarget gives the table that a statement puts rows into: INSERT, REPLACE, LOAD, and CREATE TABLE … SELECT.
+// InsertTarget returns the table that an INSERT, REPLACE, LOAD or CREATE TABLE … SELECT inserts into.
 func InsertTarget(text, schema string) (TableName, bool) {
 	l := &Lexer{text}
 	switch t := l.Verb(); {
@@ -21,8 +21,7 @@ func InsertTarget(text, schema string) (TableName, bool) {
 	return TableName{}, false
 }
 
-// DMLTarget gives the table that a statement inserts into, updates or deletes
-// from, where it names one alone at its beginning.
+// DMLTarget returns the table that a statement inserts into, updates or deletes from, if it starts with a single one.
 func DMLTarget(text, schema string) (TableName, bool) {
 	l := &Lexer{text}
 	t := l.Verb()
@@ -37,7 +36,8 @@ func DMLTarget(text, schema string) (TableName, bool) {
 	return name, name.Name != "" && !after.IsAny(",", ".", "FROM", "JOIN", "USING")
 }
 
-// createSelectTarget reads CREATE TABLE name … SELECT. Where rows are logged, its text is without the SELECT.
+// createSelectTarget parses the rest of CREATE TABLE name … SELECT. In row format the server logs it without the
+// SELECT.
 func (l *Lexer) createSelectTarget(schema string) (TableName, bool) {
 	t := l.Next()
 	for t.IsAny("OR", "REPLACE", "TEMPORARY") {

@@ -2,17 +2,17 @@ package sqltext
 
 import "strings"
 
-// Lexer cuts a statement into tokens. Comments are passed over; what stands in
-// one that the server executes (/*!50000 … */, /*M! … */) is read.
+// Lexer splits a statement into tokens. It skips comments, except those that the server executes (/*!50000 … */, /*M! …
+// */).
 type Lexer struct{ Rest string }
 
-// Token is a word or sign, or a name or text without its quotes.
+// Token is a word, a punctuation character, or a quoted name or string without its quotes.
 type Token struct {
 	Text   string
 	quoted bool
 }
 
-// Is reports whether the token is that keyword.
+// Is reports whether the token is the keyword, ignoring case.
 func (t Token) Is(keyword string) bool { return !t.quoted && strings.EqualFold(t.Text, keyword) }
 
 // IsAny reports whether the token is one of the keywords.
@@ -25,7 +25,7 @@ func (t Token) IsAny(keywords ...string) bool {
 	return false
 }
 
-// Next gives the next token; an empty one that is not quoted is the end.
+// Next consumes a token. It returns the zero Token at the end.
 func (l *Lexer) Next() Token {
 	l.skipSpace()
 	if l.Rest == "" {
@@ -52,7 +52,7 @@ func isNameByte(c byte) bool {
 	return c == '_' || c == '$' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// skipSpace passes over what stands between tokens.
+// skipSpace consumes white space and comments.
 func (l *Lexer) skipSpace() {
 	for l.Rest != "" {
 		switch s := l.Rest; {
@@ -72,7 +72,8 @@ func (l *Lexer) skipSpace() {
 	}
 }
 
-// readQuoted reads a quoted name or text. Two quotes are one; a backslash escapes, but not in a name.
+// readQuoted consumes a quoted name or string. A doubled quote is a literal one, and a backslash escapes except within
+// backticks.
 func (l *Lexer) readQuoted(quote byte) string {
 	var b strings.Builder
 	s := l.Rest[1:]
@@ -92,7 +93,7 @@ func (l *Lexer) readQuoted(quote byte) string {
 	return b.String()
 }
 
-// TableName reads [schema.]table. t is its first token.
+// TableName consumes the rest of [schema.]table, whose first token is t.
 func (l *Lexer) TableName(t Token, schema string) TableName {
 	after := *l
 	if !after.Next().Is(".") {
@@ -103,8 +104,8 @@ func (l *Lexer) TableName(t Token, schema string) TableName {
 	return TableName{t.Text, name.Text}
 }
 
-// Verb reads the statement's first word, past what MariaDB allows before it:
-// SET STATEMENT variable=value, … FOR, and ANALYZE [FORMAT=JSON].
+// Verb consumes the statement's first keyword, after the prefixes that MariaDB allows: SET STATEMENT variable=value, …
+// FOR, and ANALYZE [FORMAT=JSON].
 func (l *Lexer) Verb() Token {
 	t := l.Next()
 	for {
@@ -155,7 +156,7 @@ func (l *Lexer) seek(keywords ...string) Token {
 // acceptIfExists consumes IF [NOT] EXISTS.
 func (l *Lexer) acceptIfExists() bool { return l.accept("IF") && l.seek("EXISTS") != Token{} }
 
-// Savepoint reads what stands behind ROLLBACK: [WORK] TO [SAVEPOINT] name.
+// Savepoint consumes what may follow ROLLBACK: [WORK] TO [SAVEPOINT] name.
 func (l *Lexer) Savepoint() (name string, ok bool) {
 	t := l.Next()
 	if t.Is("WORK") {

@@ -1,16 +1,19 @@
+// Package sqltext quotes SQL names and strings, and parses logged statements just far enough to find the tables they
+// affect.
 package sqltext
 
 import "strings"
 
-// TableName names a table literally.
+// TableName is an unquoted table name.
 type TableName struct{ Schema, Name string }
 
-// String gives the name as SQL, quoted.
+// String returns the name quoted for SQL.
 func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteName(t.Name) }
 
+// QuoteName quotes an identifier.
 func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
-// QuoteString writes text as the server reads it in a session without NO_BACKSLASH_ESCAPES.
+// QuoteString returns a string literal for a session without NO_BACKSLASH_ESCAPES.
 func QuoteString(v []byte) string {
 	var b strings.Builder
 	b.WriteByte('\'')

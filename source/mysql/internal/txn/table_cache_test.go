@@ -31,7 +31,7 @@ func TestDescribedTable(t *testing.T) {
 		"a column less":      {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return c[:3] }), "now has 3"},
 		"reordered":          {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1], c[2] = c[2], c[1]; return c }), "column 2 is varchar"},
 		"a longer string":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Octets = 1024; return c }), "column 2"},
-		"another sign":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[0].ColumnType = "bigint"; return c }), "another sign"},
+		"another sign":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[0].ColumnType = "bigint"; return c }), "signedness"},
 		"a longer binary":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[3].Octets = 16; return c }), "column 4"},
 		"another type":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[2].DataType = "longtext"; return c }), "column 3"},
 		"an unknown charset": {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Charset = "klingon"; return c }), "klingon"},
