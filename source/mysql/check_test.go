@@ -9,17 +9,17 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
 
-func TestRDSRetention(t *testing.T) {
+func TestWarnsOfShortRDSRetention(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		hours string
 		err   error
 		want  preflight.Status
 	}{
-		"not set":        {"", nil, preflight.Warn},
-		"not to be seen": {"", errors.New("denied"), preflight.Warn},
-		"short":          {"12", nil, preflight.Warn},
-		"long":           {"168", nil, preflight.OK},
+		"not set":    {"", nil, preflight.Warn},
+		"unreadable": {"", errors.New("denied"), preflight.Warn},
+		"short":      {"12", nil, preflight.Warn},
+		"long":       {"168", nil, preflight.OK},
 	} {
 		status, found, fix := rdsRetention(c.hours, c.err)
 		if status != c.want || found == "" || (status == preflight.Warn) != strings.Contains(strings.Join(fix, " "), "CALL mysql.rds_set_configuration('binlog retention hours', 168)") {
@@ -28,8 +28,8 @@ func TestRDSRetention(t *testing.T) {
 	}
 }
 
-// How long a log is kept is judged by what the setting means where the server runs.
-func TestRetention(t *testing.T) {
+// The meaning of binlog_expire_logs_seconds depends on the provider.
+func TestWarnsOfShortRetention(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		provider client.Provider

@@ -8,9 +8,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The log is kept for a day. Who stands still loses his place a day after his last
-// transaction, once another file is written; who follows never does.
-func TestLimitOfTheLog(t *testing.T) {
+// With one day of retention, a stalled reader's position expires a day after its last transaction, once the binlog has
+// rotated. A reader that keeps up never loses it.
+func TestEstimatesTimeUntilPurge(t *testing.T) {
 	t.Parallel()
 	const day = 86400
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -19,23 +19,23 @@ func TestLimitOfTheLog(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name    string
-		before  int64 // what was left a minute ago; 0: nobody asked
-		place   position.Position
+		before  int64 // seconds left a minute ago; 0 if not measured
+		saved   position.Position
 		left    int64
-		seconds float64 // -1: for ever
+		seconds float64 // until the position expires; -1 for never
 	}{
 		{"in the newest file", 0, at("b.2", 2*day*time.Second), day, -1},
-		{"asked once", 0, at("b.1", time.Hour), day - 3600, -1},
-		{"standing still", day - 3540, at("b.1", time.Hour), day - 3600, day - 3600},
-		{"half as fast as the log", day - 3570, at("b.1", time.Hour), day - 3600, 2 * (day - 3600)},
+		{"first measurement", 0, at("b.1", time.Hour), day - 3600, -1},
+		{"stalled", day - 3540, at("b.1", time.Hour), day - 3600, day - 3600},
+		{"half as fast as the writer", day - 3570, at("b.1", time.Hour), day - 3600, 2 * (day - 3600)},
 		{"catching up", day - 7200, at("b.1", time.Hour), day - 3600, -1},
-		{"over", 60, at("b.1", day*time.Second), 0, 0},
+		{"expired", 60, at("b.1", day*time.Second), 0, 0},
 	} {
 		w := &retentionTracker{}
 		if c.before != 0 {
 			w.last.Store(&source.Retention{AskedAt: now.Add(-time.Minute), Limit: &source.Limit{Left: c.before}})
 		}
-		l := w.limit(now, c.place, "b.2", day)
+		l := w.limit(now, c.saved, "b.2", day)
 		if got := l.Seconds(); l.Left != c.left || got != c.seconds && !(c.seconds < 0 && got > 1e300) {
 			t.Errorf("%s: %+v, %v s", c.name, l, got)
 		}

@@ -17,7 +17,7 @@ var (
 	mariadb = position.Position{MariaDB: true, ByGTID: true, GTIDs: "0-1-10", File: "binlog.000001", Offset: 4}
 )
 
-// Who reads the log after us gets file, offset and GTIDs, or is told why they are not enough.
+// Coordinates returns the file, offset and GTIDs, or explains why another reader cannot use them.
 func TestCoordinates(t *testing.T) {
 	t.Parallel()
 	at := position.Position{ByGTID: true, GTIDs: "ac636c28-fa21-11f1-b8b6-02fc00000001:1-9", File: "binlog.000002", Offset: 194}

@@ -6,7 +6,7 @@ import (
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 )
 
-func TestRowsLeft(t *testing.T) {
+func TestRemainingRowsCondition(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
@@ -15,7 +15,7 @@ func TestRowsLeft(t *testing.T) {
 		want  string
 	}{
 		{"from the start", snapshot.Table{Order: []string{"`id`"}, Through: []string{"9"}}, "", "(`id`) <= 9"},
-		{"behind a row", snapshot.Table{Order: []string{"`id`"}, After: []string{"5"}, Through: []string{"9"}}, "a = 1 -- one",
+		{"after a row", snapshot.Table{Order: []string{"`id`"}, After: []string{"5"}, Through: []string{"9"}}, "a = 1 -- one",
 			"(`id`) <= 9 AND (`id`) > 5 AND (a = 1 -- one\n)"},
 		{"by three", snapshot.Table{Order: []string{"a", "b", "c"}, After: []string{"1", "2", "3"}, Through: []string{"7", "8", "9"}}, "",
 			"(a) <= 7 AND ((a) < 7 OR ((a) = 7 AND ((b) < 8 OR ((b) = 8 AND ((c) <= 9))))) AND " +

@@ -43,12 +43,12 @@ func testStream(t *testing.T, conn net.Conn, seek *client.SeekTimeout, checksums
 }
 
 func startDump(t *testing.T, checksums bool) (*binlogtest.Dump, *stream) {
-	ours, theirs := net.Pipe()
-	s := testStream(t, ours, nil, checksums)
-	return &binlogtest.Dump{Log: binlogtest.Log{Offset: 4, Timestamp: 1_796_042_000, Checksum: checksums}, T: t, Conn: theirs}, s
+	local, remote := net.Pipe()
+	s := testStream(t, local, nil, checksums)
+	return &binlogtest.Dump{Log: binlogtest.Log{Offset: 4, Timestamp: 1_796_042_000, Checksum: checksums}, T: t, Conn: remote}, s
 }
 
-// next takes a batch; none within the time is nil.
+// next returns the next batch, or nil if none arrives in time.
 func next(t *testing.T, s *stream, wait time.Duration) *source.Batch {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
@@ -79,7 +79,7 @@ func closed(t *testing.T, s *stream) {
 	}
 }
 
-func TestStreamHandsOverTransactions(t *testing.T) {
+func TestStreamDeliversTransactions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, s := startDump(t, false)
@@ -90,41 +90,39 @@ func TestStreamHandsOverTransactions(t *testing.T) {
 		}
 		d.Heartbeat()
 		if b := next(t, s, time.Second); b == nil || !b.CaughtUp || b.Position != "" || len(b.Rows) > 0 {
-			t.Errorf("the end of the log is not told: %+v", b)
+			t.Errorf("the end of the binlog was not reported: %+v", b)
 		}
 		d.Heartbeat()
 		if b := next(t, s, time.Second); b != nil {
-			t.Errorf("it is told again: %+v", b)
+			t.Errorf("the end of the binlog was reported twice: %+v", b)
 		}
 		closed(t, s)
 		if _, err := s.Next(t.Context()); err == nil {
-			t.Error("a batch from a closed stream")
+			t.Error("a closed stream returned a batch")
 		}
 	})
 }
 
-// A server that always writes something sends no heartbeat; an event of this
-// very moment tells the end as well.
-func TestStreamKnowsTheEndOfABusyLog(t *testing.T) {
+// A busy server sends no heartbeats, so a current event also marks the end of the binlog.
+func TestStreamCatchesUpWithoutHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, s := startDump(t, false)
 		d.Timestamp = uint32(time.Now().Add(-time.Minute).Unix())
 		go d.SendRows(11, 1)
 		if b := next(t, s, time.Second); b == nil || b.CaughtUp {
-			t.Errorf("a minute behind: %+v", b)
+			t.Errorf("a minute-old event: got %+v, want a batch that is not caught up", b)
 		}
 		d.Timestamp = uint32(time.Now().Unix())
 		go d.SendRows(12, 2)
 		if b := next(t, s, time.Second); b == nil || !b.CaughtUp {
-			t.Errorf("at the end: %+v", b)
+			t.Errorf("a current event: got %+v, want a batch that is caught up", b)
 		}
 		closed(t, s)
 	})
 }
 
-// Heartbeats are life; without them a server is gone.
-func TestStreamSilence(t *testing.T) {
+func TestStreamFailsWithoutHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, s := startDump(t, false)
@@ -139,15 +137,15 @@ func TestStreamSilence(t *testing.T) {
 			t.Errorf("batch %+v", b)
 		}
 		if quiet := time.Since(s.LastReceived()); quiet > client.HeartbeatInterval {
-			t.Errorf("last heard %v ago", quiet)
+			t.Errorf("last received %v ago", quiet)
 		}
 		if _, err := s.Next(t.Context()); err == nil {
-			t.Error("a server that fell silent is listened to for ever")
+			t.Error("the stream did not fail after the heartbeats stopped")
 		}
 	})
 }
 
-// Nobody takes the batch: nothing is read on, and the silence is ours.
+// While no batch is taken, the stream stops reading and does not time out.
 func TestStreamBackPressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -164,13 +162,13 @@ func TestStreamBackPressure(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		if sent > 5 {
-			t.Errorf("%d transactions were read and nobody took one", sent)
+			t.Errorf("%d transactions were read although no batch was taken", sent)
 		}
 		for n := range 20 {
 			for {
 				b := next(t, s, time.Second)
 				if b == nil {
-					t.Fatalf("nothing after %d rows", n)
+					t.Fatalf("no batch after %d rows", n)
 				}
 				if len(b.Rows) > 0 {
 					break
@@ -189,14 +187,14 @@ func TestStreamIdleProgress(t *testing.T) {
 		d, s := startDump(t, false)
 		stop := make(chan struct{})
 		ended := make(chan struct{})
-		asked := make(chan func())
-		go func() { // one writer: the script between the heartbeats
+		script := make(chan func())
+		go func() { // a single writer, which runs the script between heartbeats
 			defer close(ended)
 			for {
 				select {
 				case <-time.After(client.HeartbeatInterval):
 					d.Heartbeat()
-				case f := <-asked:
+				case f := <-script:
 					f()
 				case <-stop:
 					return
@@ -204,7 +202,7 @@ func TestStreamIdleProgress(t *testing.T) {
 			}
 		}()
 		next(t, s, 10*time.Second) // caught up
-		asked <- func() { d.SendUnrelated(1) }
+		script <- func() { d.SendUnrelated(1) }
 		if b := next(t, s, 40*time.Second); b != nil && b.Position != "" {
 			t.Errorf("progress too early: %+v", b)
 		}
@@ -212,13 +210,13 @@ func TestStreamIdleProgress(t *testing.T) {
 			t.Errorf("no progress after a minute: %+v", b)
 		}
 		big := binlogtest.InsertBody(5, 1, make(wire, idleBytes+1))
-		asked <- func() { d.Send(d.GTID(binlogtest.ServerB, 2), d.Query("BEGIN"), d.Event(binlog.EventWriteRows, big)) }
+		script <- func() { d.Send(d.GTID(binlogtest.ServerB, 2), d.Query("BEGIN"), d.Event(binlog.EventWriteRows, big)) }
 		for until := time.Now().Add(idleInterval / 2); time.Now().Before(until); {
 			if b := next(t, s, time.Second); b != nil && b.Position != "" {
 				t.Fatalf("progress inside a transaction: %+v", b)
 			}
 		}
-		asked <- func() { d.Send(d.XID()) }
+		script <- func() { d.Send(d.XID()) }
 		if b := next(t, s, time.Second); b == nil || gtids(t, b.Position) != binlogtest.ServerA.String()+":1-10,"+binlogtest.ServerB.String()+":1-2" {
 			t.Errorf("no progress after 16 MiB: %+v", b)
 		}
@@ -228,7 +226,7 @@ func TestStreamIdleProgress(t *testing.T) {
 	})
 }
 
-// A reader that is behind finds a transaction of others under way whenever it looks up. The place moves all the same, to where the last one ended.
+// A lagging reader always has an unrelated transaction open. The position still advances to the last complete one.
 func TestStreamIdleProgressUnderLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -254,12 +252,12 @@ func TestStreamIdleProgressUnderLoad(t *testing.T) {
 		}
 		_, number, _ := strings.Cut(gtids(t, b.Position), binlogtest.ServerB.String()+":1-")
 		if n, err := strconv.Atoi(number); err != nil || n < idleBytes/each-1 || n > idleBytes/each+1 {
-			t.Errorf("the place is behind transaction %s", number)
+			t.Errorf("the position is after transaction %s", number)
 		}
 	})
 }
 
-// Packets come in any pieces, and an event of 2^24-1 bytes and more in several packets (A29).
+// Packets arrive in arbitrary fragments, and an event of 2^24-1 bytes or more spans several packets.
 func TestStreamJoinsPackets(t *testing.T) {
 	t.Parallel()
 	for name, payload := range map[string]int{
@@ -268,9 +266,9 @@ func TestStreamJoinsPackets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, s := startDump(t, false)
-				// The whole packet, with its first byte, is of that size.
+				// Make the message, including its type byte, exactly that size.
 				row := binlogtest.InsertBody(77, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab"))
-				fill := payload - 1 - binlog.HeaderSize - len(row) - 1 - 4 // less what the wrapping takes
+				fill := payload - 1 - binlog.HeaderSize - len(row) - 1 - 4 // minus the framing
 				doc := append(wire{binlogtest.JSONString}, jsonLength(fill)...)
 				fill -= len(doc) - len(binlogtest.SmallJSON(1)) - 1 - 4
 				doc = append(append(wire{binlogtest.JSONString}, jsonLength(fill)...), bytes.Repeat([]byte{'x'}, fill)...)
@@ -296,7 +294,7 @@ func TestStreamJoinsPackets(t *testing.T) {
 				for len(got) < 2 {
 					b := next(t, s, time.Minute)
 					if b == nil {
-						t.Fatal("nothing came")
+						t.Fatal("no batch arrived")
 					}
 					got = append(got, b.Rows...)
 				}
@@ -309,26 +307,26 @@ func TestStreamJoinsPackets(t *testing.T) {
 	}
 }
 
-// jsonLength is a length in groups of seven bits, four of them.
+// jsonLength encodes a length as four groups of seven bits.
 func jsonLength(n int) wire {
 	return wire{}.Byte(n&0x7f | 0x80).Byte(n>>7&0x7f | 0x80).Byte(n>>14&0x7f | 0x80).Byte(n >> 21)
 }
 
-func TestStreamEnds(t *testing.T) {
+func TestStreamFailsOnBadInput(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		script func(*binlogtest.Dump)
 		code   uint16 // of the server's error
 	}{
 		"server closes":       {func(d *binlogtest.Dump) { _ = d.Conn.Close() }, 0},
-		"in mid packet":       {func(d *binlogtest.Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}); _ = d.Conn.Close() }, 0},
+		"inside a packet":     {func(d *binlogtest.Dump) { d.Write([]byte{40, 0, 0, 0, 0, 1}); _ = d.Conn.Close() }, 0},
 		"server ends dump":    {func(d *binlogtest.Dump) { d.Write(d.Packets([]byte{0xfe, 0, 0, 0, 0})) }, 0},
 		"server's error":      {func(d *binlogtest.Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1236).Text("#HY000purged"))) }, 1236},
 		"error without state": {func(d *binlogtest.Dump) { d.Write(d.Packets(wire{0xff}.Uint(2, 1158).Text("x"))) }, 1158},
 		"unreadable event":    {func(d *binlogtest.Dump) { d.Send(d.Event(99, nil)) }, 0},
-		"packet of nothing":   {func(d *binlogtest.Dump) { d.Write(d.Packets(nil)) }, 0},
-		"packet of nonsense":  {func(d *binlogtest.Dump) { d.Write(d.Packets([]byte{7})) }, 0},
-		"event of nothing":    {func(d *binlogtest.Dump) { d.Send(nil) }, 0},
+		"empty packet":        {func(d *binlogtest.Dump) { d.Write(d.Packets(nil)) }, 0},
+		"unknown packet type": {func(d *binlogtest.Dump) { d.Write(d.Packets([]byte{7})) }, 0},
+		"empty event":         {func(d *binlogtest.Dump) { d.Send(nil) }, 0},
 		"server falls silent": {func(*binlogtest.Dump) {}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -338,10 +336,10 @@ func TestStreamEnds(t *testing.T) {
 				go c.script(d)
 				_, err := s.Next(t.Context())
 				if err == nil {
-					t.Fatal("the stream goes on")
+					t.Fatal("the stream did not fail")
 				}
 				if got := client.ErrorCode(err); got != c.code {
-					t.Errorf("ended with %v", err)
+					t.Errorf("got %v", err)
 				}
 				_ = d.Conn.Close()
 			})
@@ -349,8 +347,7 @@ func TestStreamEnds(t *testing.T) {
 	}
 }
 
-// Close ends a stream whatever it is doing.
-func TestStreamClose(t *testing.T) {
+func TestCloseInterruptsStream(t *testing.T) {
 	t.Parallel()
 	for name, script := range map[string]func(*binlogtest.Dump){
 		"while it waits for the server": func(*binlogtest.Dump) {},
@@ -366,10 +363,10 @@ func TestStreamClose(t *testing.T) {
 				start := time.Now()
 				closed(t, s)
 				if took := time.Since(start); took > 0 {
-					t.Errorf("it took %v", took)
+					t.Errorf("Close took %v", took)
 				}
 				if _, err := d.Conn.Write([]byte{0}); err == nil {
-					t.Error("the connection is open")
+					t.Error("the connection is still open")
 				}
 			})
 		})
@@ -384,10 +381,10 @@ func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 			heartbeat bool
 			factor    int
 		}{{false, 1}, {false, 2}, {false, 4}, {true, 1}, {false, 1}} {
-			ours, theirs := net.Pipe()
-			s := testStream(t, ours, &seek, false)
+			local, remote := net.Pipe()
+			s := testStream(t, local, &seek, false)
 			if c.heartbeat {
-				(&binlogtest.Dump{T: t, Conn: theirs}).Heartbeat()
+				(&binlogtest.Dump{T: t, Conn: remote}).Heartbeat()
 			}
 			start := time.Now()
 			for err := error(nil); err == nil; {
@@ -400,45 +397,45 @@ func TestSeekTimeoutGrowsUntilAHeartbeat(t *testing.T) {
 	})
 }
 
-// packed is a compressed transaction with rows of others and one of ours.
-func packed(d *binlogtest.Dump, compression int, others wire) wire {
+// packed returns a compressed transaction with unrelated rows and one outbox row.
+func packed(d *binlogtest.Dump, compression int, unrelated wire) wire {
 	l := &binlogtest.Log{}
-	return d.Payload(compression, l.Query("BEGIN"), l.Event(binlog.EventWriteRows, others), l.OutboxMap(), l.OutboxInsert(1), l.XID())
+	return d.Payload(compression, l.Query("BEGIN"), l.Event(binlog.EventWriteRows, unrelated), l.OutboxMap(), l.OutboxInsert(1), l.XID())
 }
 
-// A row of another table, of whatever size, passes without being kept, also out of a compressed transaction. What was logged with it
-// is read, and a damage in it is seen.
-func TestStreamPassesOverLongRows(t *testing.T) { // alone: it measures
-	const size, most = 3 * binlog.MaxPacketSize, 2 * binlog.MaxPacketSize // the buffer grows to a packet
-	random := make(wire, size)                                            // nothing makes it smaller
+// A row of another table is not buffered, whatever its size, even in a compressed transaction. The outbox rows logged
+// with it are still read, and corruption in it is still detected.
+func TestStreamSkipsLargeUnrelatedRows(t *testing.T) { // not parallel, because it measures allocations
+	const size, limit = 3 * binlog.MaxPacketSize, 2 * binlog.MaxPacketSize // the buffer grows to a packet
+	random := make(wire, size)                                             // incompressible
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
-	others := binlogtest.InsertBody(5, 1, random)
+	unrelated := binlogtest.InsertBody(5, 1, random)
 	for name, c := range map[string]struct {
 		events  func(d *binlogtest.Dump) []wire
 		damaged bool
 	}{
 		"an insert": {func(d *binlogtest.Dump) []wire {
-			return []wire{d.Query("BEGIN"), d.Event(binlog.EventWriteRows, others), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
+			return []wire{d.Query("BEGIN"), d.Event(binlog.EventWriteRows, unrelated), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
 		}, false},
-		"its text": {func(d *binlogtest.Dump) []wire {
-			return []wire{d.Query("BEGIN"), d.Event(binlog.EventRowsQuery, others), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
+		"its statement text": {func(d *binlogtest.Dump) []wire {
+			return []wire{d.Query("BEGIN"), d.Event(binlog.EventRowsQuery, unrelated), d.OutboxMap(), d.OutboxInsert(1), d.XID()}
 		}, false},
-		"a delete from ours": {func(d *binlogtest.Dump) []wire {
+		"a delete from the outbox": {func(d *binlogtest.Dump) []wire {
 			return []wire{d.Query("BEGIN"), d.OutboxMap(), d.Event(binlog.EventDeleteRows, binlogtest.InsertBody(77, 1, random)), d.OutboxInsert(1), d.XID()}
 		}, false},
-		"compressed": {func(d *binlogtest.Dump) []wire { return []wire{packed(d, 0, others)} }, false},
+		"compressed": {func(d *binlogtest.Dump) []wire { return []wire{packed(d, 0, unrelated)} }, false},
 		"compressed, of whole packets": {func(d *binlogtest.Dump) []wire {
-			e := packed(d, 255, others[:2*binlog.MaxPacketSize])
+			e := packed(d, 255, unrelated[:2*binlog.MaxPacketSize])
 			d.Offset -= uint64(len(e))
-			return []wire{packed(d, 255, others[:2*binlog.MaxPacketSize+3*binlog.MaxPacketSize-len(e)-1])}
+			return []wire{packed(d, 255, unrelated[:2*binlog.MaxPacketSize+3*binlog.MaxPacketSize-len(e)-1])}
 		}, false},
-		"a damaged one, compressed": {func(d *binlogtest.Dump) []wire {
-			e := packed(d, 255, others)
+		"corrupt and compressed": {func(d *binlogtest.Dump) []wire {
+			e := packed(d, 255, unrelated)
 			e[size/2] ^= 1
 			return []wire{e}
 		}, true},
-		"a damaged one": {func(d *binlogtest.Dump) []wire {
-			e := d.Event(binlog.EventWriteRows, others)
+		"corrupt": {func(d *binlogtest.Dump) []wire {
+			e := d.Event(binlog.EventWriteRows, unrelated)
 			e[size/2] ^= 1
 			return []wire{d.Query("BEGIN"), e, d.OutboxMap(), d.OutboxInsert(1), d.XID()}
 		}, true},
@@ -458,8 +455,8 @@ func TestStreamPassesOverLongRows(t *testing.T) { // alone: it measures
 				if c.damaged != (err != nil) || err == nil && len(b.Rows) != 1 {
 					t.Errorf("batch %+v, %v", b, err)
 				}
-				if took := after.TotalAlloc - before.TotalAlloc; took > most {
-					t.Errorf("%d MiB of others' rows took %d MiB", size>>20, took>>20)
+				if took := after.TotalAlloc - before.TotalAlloc; took > limit {
+					t.Errorf("%d MiB of unrelated rows allocated %d MiB", size>>20, took>>20)
 				}
 				closed(t, s)
 			})

@@ -123,7 +123,7 @@ func TestGaleraOneActiveInstance(t *testing.T) {
 	c.oneActive(a, b)
 }
 
-// An instance can't see a lease on a node that its URL omits, so it does not take over from that node.
+// An instance cannot see a lease on a node that its URL omits, so it does not take over from that node.
 func TestGaleraNodeMissingFromURL(t *testing.T) {
 	c, a, b, third := galera(t)
 	p := c.active(hosts(a))

@@ -16,15 +16,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// BenchmarkRead compares the CPU time of this process per row, from the socket on,
-// with that of go-mysql's reader: the same server, the same log, by turns. The metric "ratio" says how
-// many of ours one of theirs is worth.
+// BenchmarkRead compares this process's CPU time per row with that of go-mysql's reader, alternating between the two on
+// the same server and binlog. The "ratio" metric is go-mysql's time divided by outboxd's.
 //
-//   - decoded: rows of the outbox with 300 bytes of JSON.
-//   - skipped: rows of another table; theirs reads no more than their header either (RowsEventDecodeFunc).
-//   - compressed: as decoded, in transactions that the server compressed (binlog_transaction_compression).
+//   - decoded: outbox rows with 300 bytes of JSON.
+//   - skipped: rows of another table; go-mysql also reads only their header (RowsEventDecodeFunc).
+//   - compressed: the same rows, in transactions that the server compressed (binlog_transaction_compression).
 //
-// Each row is an INSERT of its own, ten a transaction:
+// Each row is a separate INSERT, ten per transaction:
 //
 //	go test -run - -bench Read -benchtime 3x ./mysqlsource
 func BenchmarkRead(b *testing.B) {
@@ -34,7 +33,7 @@ func BenchmarkRead(b *testing.B) {
 			d := newDatabase(b, "mysql", "CREATE TABLE outbox (id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, aggregate_type VARCHAR(255), aggregate_id VARCHAR(255), payload JSON)")
 			d.exec(b, "CREATE TABLE orders LIKE outbox")
 			c := d.config()
-			c.URL += "?ssl-mode=DISABLED" // as theirs
+			c.URL += "?ssl-mode=DISABLED" // like go-mysql's reader
 			s := newSource(b, c)
 			at := begin(b, s)
 			into := "outbox"
@@ -49,7 +48,7 @@ func BenchmarkRead(b *testing.B) {
 			d.exec(b, "INSERT INTO outbox VALUES (1000000, 'the end', '', '{}')")
 			var took [2]time.Duration
 			for b.Loop() {
-				for i, read := range []func(*testing.B, database, *sourceAt, string) int{readOurs, readTheirs} {
+				for i, read := range []func(*testing.B, database, *sourceAt, string) int{readWithSource, readWithGoMySQL} {
 					began := cpu()
 					n := read(b, d, &sourceAt{s, at}, name)
 					took[i] += cpu() - began
@@ -86,7 +85,7 @@ type sourceAt struct {
 	at     source.Position
 }
 
-func readOurs(b *testing.B, _ database, s *sourceAt, _ string) (n int) {
+func readWithSource(b *testing.B, _ database, s *sourceAt, _ string) (n int) {
 	st, err := s.source.Open(b.Context(), s.at)
 	if err != nil {
 		b.Fatal(err)
@@ -104,7 +103,7 @@ func readOurs(b *testing.B, _ database, s *sourceAt, _ string) (n int) {
 	}
 }
 
-func readTheirs(b *testing.B, d database, s *sourceAt, name string) (n int) {
+func readWithGoMySQL(b *testing.B, d database, s *sourceAt, name string) (n int) {
 	host, text, _ := net.SplitHostPort(d.addr)
 	port, _ := strconv.Atoi(text)
 	ended := make(chan struct{})
@@ -149,7 +148,7 @@ func readTheirs(b *testing.B, d database, s *sourceAt, name string) (n int) {
 	select {
 	case <-ended:
 	case <-time.After(patience):
-		b.Fatalf("the end was not read after %d rows", n)
+		b.Fatalf("the last row did not arrive after %d rows", n)
 	}
 	return n
 }
@@ -158,7 +157,7 @@ type handler func(*replication.BinlogEvent)
 
 func (h handler) HandleEvent(e *replication.BinlogEvent) error { h(e); return nil }
 
-// cpu is the processor time of this process so far, the collector's too.
+// cpu returns the CPU time that this process has used, including garbage collection.
 func cpu() time.Duration {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // cannot fail for SELF

@@ -7,7 +7,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-func TestColumnsOfTheLog(t *testing.T) {
+func TestColumnTypesMatchBinlog(t *testing.T) {
 	t.Parallel()
 	const columns = `id BIGINT UNSIGNED PRIMARY KEY, aggregate_id VARCHAR(10) NOT NULL, payload TEXT, n DECIMAL(10,2), i INT NOT NULL,
 		u SMALLINT UNSIGNED, d3 DATETIME(3) NOT NULL, ts TIMESTAMP(6) NULL, dt DATETIME, c CHAR(3) NOT NULL, b BINARY(2)`

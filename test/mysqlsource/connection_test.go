@@ -15,12 +15,12 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// A connection that goes silent without an end is noticed by three heartbeats that did not come.
+// A connection that goes silent without closing is detected after three missed heartbeats.
 func TestSilentConnection(t *testing.T) {
 	t.Parallel()
 	subtests := map[string]func(*testing.T){}
 	for _, server := range flavors {
-		for name, direction := range map[string]faultproxy.Direction{"both ways": faultproxy.Both, "the server is not heard": faultproxy.ToClient} {
+		for name, direction := range map[string]faultproxy.Direction{"both directions": faultproxy.Both, "server to client": faultproxy.ToClient} {
 			subtests[server+"/"+name] = func(t *testing.T) {
 				sourcesuite.SilentConnection(t, backend(server, func(c *mysql.Config) { c.Silence = 0 }), direction)
 			}
@@ -29,7 +29,7 @@ func TestSilentConnection(t *testing.T) {
 	sourcesuite.Concurrently(t, len(subtests), subtests)
 }
 
-// A reader that takes nothing for longer than the server's net_write_timeout keeps its dump thread.
+// The dump thread survives a reader that pauses for longer than the server's net_write_timeout.
 func TestSlowReaderKeepsTheDump(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -40,7 +40,7 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 		w.exec(t, "SET GLOBAL net_write_timeout = 1")
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
-		const n, size = 40, 1 << 20 // more than the sockets hold
+		const n, size = 40, 1 << 20 // more than the socket buffers hold
 		for i := range n {
 			w.exec(t, "INSERT INTO outbox VALUES (?, REPEAT('x', ?))", i, size)
 		}
@@ -50,7 +50,7 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 		thread := dumps()
 		pause := time.Duration(harness.Repetitions(5, 30)) * time.Second
 		select {
-		case <-time.After(pause): // nothing happens, and that is the event
+		case <-time.After(pause): // the pause is the test
 		case <-t.Context().Done():
 		}
 		if now := dumps(); now != thread || thread == "" {
@@ -62,12 +62,11 @@ func TestSlowReaderKeepsTheDump(t *testing.T) {
 	})
 }
 
-// Two readers with one server id: MariaDB lets the newer one read, and the older one says why it stops. MySQL
-// tells them apart by something else.
-func TestServerIDTaken(t *testing.T) {
+// Of two readers with one server ID, MariaDB keeps the newer, and the older reports why it stopped. MySQL keeps both.
+func TestDuplicateServerID(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		c := d.config()
 		c.ServerID = 1<<31 + uint32(time.Now().UnixNano())>>1
 		other := c
@@ -87,18 +86,17 @@ func TestServerIDTaken(t *testing.T) {
 			equal(t, sourcesuite.IDs(got), "2")
 			return
 		}
-		_, err := fails(t, first)
+		_, err := readUntilError(t, first)
 		if f := fault.As(err); f == nil || f.Code != fault.CodeServerID || f.Exit != fault.ExitConfig || f.Fix == "" {
 			t.Errorf("ended with %v", err)
 		}
 	})
 }
 
-// The server's own id is refused at once.
-func TestServerIDOfTheServer(t *testing.T) {
+func TestRejectsTheServersOwnID(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		c := d.config()
 		if _, err := fmt.Sscan(d.session(t).value(t, "SELECT @@server_id"), &c.ServerID); err != nil {
 			t.Fatal(err)
@@ -110,11 +108,11 @@ func TestServerIDOfTheServer(t *testing.T) {
 	})
 }
 
-// A list of hosts is searched for one that takes writes; while the lease is held no other one is read.
-func TestHosts(t *testing.T) {
+// The source picks a writable host from a list, and reads from no other while it holds the lease.
+func TestUsesOneWritableHost(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		proxy := sourcesuite.Proxy(t, d.addr)
 		c := d.config()
 		c.URL = fmt.Sprintf("mysql://cdc:cdc-pw@%s,%s,%s/%s", harness.FreeAddr(t), proxy.Addr(), d.addr, d.name)
@@ -123,7 +121,7 @@ func TestHosts(t *testing.T) {
 		w.exec(t, "SET GLOBAL read_only = ON")
 		s := newSource(t, c)
 		if _, err := s.Acquire(t.Context(), nil); err == nil || fault.As(err) != nil {
-			t.Errorf("a lease on servers that are read-only: %v", err)
+			t.Errorf("Acquire on read-only servers: got %v, want a retryable error", err)
 		}
 		w.exec(t, "SET GLOBAL read_only = OFF")
 		at := begin(t, s)
@@ -131,11 +129,11 @@ func TestHosts(t *testing.T) {
 		d.write(t, true, "1")
 		_, at = rows(t, st, 1)
 		proxy.Close()
-		if _, err := fails(t, st); err == nil {
-			t.Error("it reads on")
+		if _, err := readUntilError(t, st); err == nil {
+			t.Error("the stream did not fail")
 		}
 		if _, err := s.Open(t.Context(), at); err == nil || fault.As(err) != nil {
-			t.Errorf("opened elsewhere than the lease: %v", err)
+			t.Errorf("Open while the lease's host is down: got %v, want a retryable error", err)
 		}
 		sourcesuite.Acquire(t, s)
 		st = sourcesuite.Open(t, s, at)
@@ -145,14 +143,14 @@ func TestHosts(t *testing.T) {
 	})
 }
 
-// After a planned switch the former primary stays up as a replica, with our connections to it. Whoever reads there
-// gives up the lease: another one may have that of the new primary.
-func TestPlannedSwitch(t *testing.T) {
+// After a planned switchover the former primary stays up as a replica, with the existing connections. An instance that
+// reads from it gives up the lease, because another may hold the lease on the new primary.
+func TestLeaseEndsAfterSwitchover(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s, standby := newSource(t, d.config()), newSource(t, d.config())
-		lease, at := leased(t, s)
+		lease, at := acquireAndBegin(t, s)
 		st := sourcesuite.Open(t, s, at)
 		waits, next := make(chan string, 1), make(chan source.Lease, 1)
 		go func() {
@@ -166,14 +164,14 @@ func TestPlannedSwitch(t *testing.T) {
 		w := d.session(t)
 		t.Cleanup(func() { _, _ = d.db.Exec("SET GLOBAL read_only = OFF") })
 		w.exec(t, "SET GLOBAL read_only = ON")
-		ends(t, lease)
+		waitLeaseEnd(t, lease)
 		_ = st.Close(t.Context())
-		lease = <-next // it waited for that of the primary
+		lease = <-next // it started waiting while the server was the primary
 		if _, err := standby.Open(t.Context(), at); err == nil || fault.As(err) != nil {
-			t.Errorf("the standby reads the former primary: %v", err)
+			t.Errorf("Open on the former primary: got %v, want a retryable error", err)
 		}
-		ends(t, lease)
-		sourcesuite.Acquire(t, s) // with one address a replica will do
+		waitLeaseEnd(t, lease)
+		sourcesuite.Acquire(t, s) // with a single address, a replica is accepted
 		st = sourcesuite.Open(t, s, at)
 		d.write(t, true, "1")
 		got, _ := rows(t, st, 1)
@@ -181,48 +179,48 @@ func TestPlannedSwitch(t *testing.T) {
 	})
 }
 
-// The same where the address is switched, and the former primary is not even told.
-func TestAddressSwitched(t *testing.T) {
+// The lease also ends if the address is switched to another server and the former primary stays writable.
+func TestLeaseEndsWhenAddressChanges(t *testing.T) {
 	t.Parallel()
 	other := map[string]string{"mysql": "mysql-nogtid", "mariadb": "mariadb-defaults"}
-	eachAtOnce(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+	eachImmediately(t, flavors, func(t *testing.T, server string) {
+		d := newDatabase(t, server, smallTable)
 		proxy := sourcesuite.Proxy(t, d.addr)
 		c := d.config()
 		c.URL = strings.Replace(c.URL, d.addr, proxy.Addr(), 1)
 		s := newSource(t, c)
-		lease, at := leased(t, s)
+		lease, at := acquireAndBegin(t, s)
 		st := sourcesuite.Open(t, s, at)
-		proxy.Target(newDatabase(t, other[server], small).addr)
+		proxy.Target(newDatabase(t, other[server], smallTable).addr)
 		if server == "mariadb" { // the first confirmation triggers the check; the other case waits for the periodic one
 			st.Confirm(at)
 		}
-		ends(t, lease)
+		waitLeaseEnd(t, lease)
 	})
 }
 
-// A replica that keeps what it applies out of its log has no events. One that is written to as well has those.
-func TestReplicaWithoutLog(t *testing.T) {
+// A read-only replica that does not log replicated changes has no events. A writable one has only its own.
+func TestRejectsReplicaWithoutLogUpdates(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		harness.Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--skip-log-slave-updates")
 		primary := harness.NewMySQL(t, server)
-		primary.Exec(t, small)
+		primary.Exec(t, smallTable)
 		replica := primary.Standby(t)
 		primary.WaitForStandby(t, replica)
 		s := newSource(t, mysql.Config{URL: replica.URL("cdc"), Name: replica.Name, Tables: []mysql.TableName{{Name: "outbox"}}})
-		if server == "mysql" { // it takes a right to ask
+		if server == "mysql" { // querying the replica status needs a privilege
 			replica.Exec(t, "REVOKE REPLICATION CLIENT ON *.* FROM "+replica.Name)
 			_, err := s.Acquire(t.Context(), nil)
 			f := fault.As(err)
 			if f == nil || f.Code != fault.CodeGrantMissing {
-				t.Fatalf("without the right to ask: %v", err)
+				t.Fatalf("without REPLICATION CLIENT: %v", err)
 			}
 			replica.Exec(t, f.Fix)
 		}
 		_, err := s.Acquire(t.Context(), nil)
 		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || f.Exit != fault.ExitConfig || !hasFix(s.Check(t.Context()), f.Fix) {
-			t.Errorf("a lease on it: %v", err)
+			t.Errorf("Acquire on the replica: %v", err)
 		}
 		replica.Exec(t, "SET GLOBAL read_only = OFF")
 		sourcesuite.Acquire(t, s)
@@ -233,13 +231,13 @@ func TestReplicaWithoutLog(t *testing.T) {
 		harness.Ctl(t, "stop", replica.Service())
 		harness.Ctl(t, "start", replica.Service())
 		if r := resultOf(t, s, "mysql.replica"); r.Status != preflight.OK {
-			t.Errorf("check after that: %+v", r)
+			t.Errorf("check after the fix: %+v", r)
 		}
 	})
 }
 
-// leased takes the lease and makes the first place.
-func leased(t *testing.T, s *mysql.Source) (source.Lease, source.Position) {
+// acquireAndBegin acquires the lease and creates the first position.
+func acquireAndBegin(t *testing.T, s *mysql.Source) (source.Lease, source.Position) {
 	t.Helper()
 	lease := sourcesuite.Acquire(t, s)
 	at, err := s.Begin(t.Context(), source.First{Mode: source.StartAuto})
@@ -249,12 +247,12 @@ func leased(t *testing.T, s *mysql.Source) (source.Lease, source.Position) {
 	return lease, at
 }
 
-func ends(t *testing.T, lease source.Lease) {
+func waitLeaseEnd(t *testing.T, lease source.Lease) {
 	t.Helper()
 	select {
 	case <-lease.Done():
-	case <-time.After(2 * patience): // the address is looked at twice a minute
-		t.Fatal("the lease is held on")
+	case <-time.After(2 * patience): // the address is checked twice a minute
+		t.Fatal("the lease did not end")
 	}
 }
 

@@ -99,7 +99,7 @@ func TestConfiguredNameFollowsRename(t *testing.T) {
 
 func TestTableReplacedWithoutRename(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	at := begin(t, newSource(t, d.config()))
 	d.emit(t, "outbox", 1)
 	d.exec(t, "CREATE TABLE events LIKE outbox")
@@ -114,13 +114,13 @@ func TestTableReplacedWithoutRename(t *testing.T) {
 
 func TestUnloggedRename(t *testing.T) {
 	t.Parallel()
-	eachAtOnce(t, withoutMetadata, func(t *testing.T, server string) {
-		d, st := opened(t, server, small)
+	eachImmediately(t, withoutMetadata, func(t *testing.T, server string) {
+		d, st := openDatabase(t, server, smallTable)
 		d.emit(t, "outbox", 1)
 		rows(t, st, 1)
 		d.session(t, "SET SESSION sql_log_bin = 0").exec(t, "RENAME TABLE outbox TO events")
 		d.emit(t, "events", 2)
-		_, err := fails(t, st)
+		_, err := readUntilError(t, st)
 		s := d.sourceFor(t, "events")
 		expectIDs(t, s, printedPosition(t, s, err, 0), "2")
 	})
@@ -130,24 +130,24 @@ func TestTableReplacedByView(t *testing.T) {
 	t.Parallel()
 	each(t, withoutMetadata, func(t *testing.T, server string) {
 		for _, remove := range []string{"DROP TABLE outbox", "RENAME TABLE outbox TO retired"} {
-			d, st := opened(t, server, small)
+			d, st := openDatabase(t, server, smallTable)
 			d.exec(t, "CREATE TABLE events LIKE outbox")
 			d.exec(t, remove)
 			d.exec(t, "CREATE VIEW outbox AS SELECT * FROM events")
 			d.emit(t, "outbox", 1)
-			_, err := fails(t, st)
+			_, err := readUntilError(t, st)
 			s := d.sourceFor(t, "events")
 			expectIDs(t, s, printedPosition(t, s, err, 0), "1")
 		}
 	})
 }
 
-// Both ways out of schema_unknown work for a user who may read only the outbox.
+// Both fixes for schema_unknown work for a user who may read only the outbox.
 func TestSchemaUnknownRecovery(t *testing.T) {
 	t.Parallel()
 	each(t, withoutMetadata, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
-		user := d.login(t, "")
+		d := newDatabase(t, server, smallTable)
+		user := d.newAccount(t, "")
 		d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+user.name)
 		d.exec(t, "GRANT SELECT ON outbox TO "+user.name)
 		s := newSource(t, user.config(d, true, "ssl-mode=DISABLED"))
@@ -192,7 +192,7 @@ func TestAmbiguousColumnChangeStops(t *testing.T) {
 // MariaDB reports the change time of the .frm file as CREATE_TIME, and Kubernetes changes file modes when it mounts a volume.
 func TestDefinitionFileModeChanged(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, "mariadb-defaults", small)
+	d := newDatabase(t, "mariadb-defaults", smallTable)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	d.emit(t, "outbox", 1)
@@ -207,7 +207,7 @@ func TestDefinitionFileModeChanged(t *testing.T) {
 func TestStatementLoggedLoadIntoOtherTable(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb-defaults")
-	d, st := opened(t, "mariadb-defaults", small)
+	d, st := openDatabase(t, "mariadb-defaults", smallTable)
 	d.exec(t, "CREATE TABLE imported (line TEXT)")
 	driver.RegisterReaderHandler(d.name, func() io.Reader { return strings.NewReader(strings.Repeat(strings.Repeat("x", 299)+"\n", 1000)) })
 	defer driver.DeregisterReaderHandler(d.name)
@@ -221,7 +221,7 @@ func TestStatementLoggedLoadIntoOtherTable(t *testing.T) {
 func TestIncidentRecovery(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		d.exec(t, "CREATE TABLE large (body LONGTEXT) ENGINE=MyISAM")
 		s := newSource(t, d.config())
 		at := begin(t, s)

@@ -127,7 +127,7 @@ func (c ddlCase) run(t *testing.T, server string) {
 		saved = d.expectUntilStep(t, "restarted", st, i+1, want)
 		_ = st.Close(t.Context())
 	}
-	if c.destroys && !named(server) {
+	if c.destroys && !logsColumnNames(server) {
 		d.runPrintedSQL(t, streamStops(t, stopped, first, fault.CodeSchemaUnknown))
 	}
 	d.expectUntilStep(t, "stopped", sourcesuite.Open(t, stopped, first), len(steps), all)

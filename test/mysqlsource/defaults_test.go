@@ -73,7 +73,7 @@ func readEveryWay(t *testing.T, d database, w session) {
 			t.Fatalf("check: %+v", r)
 		}
 	}
-	r := sourcesuite.Read(t, s, mustFirst(t, s)).Until(2)
+	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(2)
 	insert()
 	equal(t, sourcesuite.IDs(r.Until(3).Rows), "1", "2", "3")
 	if at := r.Rows[0].Tx.CommitAt; at.Year() == 1970 {

@@ -15,12 +15,12 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Transactions of many servers, with gaps, in any order, and errant ones: each is an event once, whoever numbered it,
-// and a gap that is filled later is read.
+// Transactions from many servers, out of order and with gaps, are each delivered once. A gap that is filled later is
+// read.
 func TestGTIDsOfManyServers(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	st := sourcesuite.Open(t, s, at)
@@ -41,16 +41,16 @@ func TestGTIDsOfManyServers(t *testing.T) {
 			insert(fmt.Sprintf("%s:%d", server, number))
 		}
 	}
-	tagged := w.value(t, "SELECT UUID()") // without tags, one more server
+	tagged := w.value(t, "SELECT UUID()") // without tag support, just one more server
 	if harness.AtLeast(t, "mysql", "8.3") {
 		tagged = servers[3] + ":tag"
 	}
 	insert(tagged + ":4")
-	got, behind := rows(t, st, n)
+	got, after := rows(t, st, n)
 	if len(got) != n {
 		t.Errorf("%d rows of %d", len(got), n)
 	}
-	set := field(t, behind, "gtids")
+	set := field(t, after, "gtids")
 	for i, server := range servers {
 		want := server + ":5:7:9"
 		if i == 3 && harness.AtLeast(t, "mysql", "8.3") {
@@ -64,7 +64,7 @@ func TestGTIDsOfManyServers(t *testing.T) {
 	n = 1000
 	insert(servers[7] + ":6")
 	insert(tagged + ":3")
-	got, last := rows(t, sourcesuite.Open(t, s, behind), 2)
+	got, last := rows(t, sourcesuite.Open(t, s, after), 2)
 	equal(t, sourcesuite.IDs(got), "1000", "1001")
 	n = 2000
 	insert(servers[0] + ":1")
@@ -76,16 +76,16 @@ func TestGTIDsOfManyServers(t *testing.T) {
 	}
 }
 
-// A commit that waits for a replica's acknowledgement is in the log, and read, before its GTID counts as executed. A place
-// behind it is good all the same.
-func TestPlaceIsExecutedLater(t *testing.T) {
+// A commit that waits for a replica's acknowledgement is logged and read before its GTID counts as executed. A position
+// after it is still valid.
+func TestWaitsForPositionToBeExecuted(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	s := newSource(t, d.config())
 	at, w := begin(t, s), d.session(t)
 	gtid := w.value(t, "SELECT UUID()") + ":1"
-	st := awaited(t, s, with(t, at, "gtids", field(t, at, "gtids")+","+gtid), d.db, func() {
+	st := openWhileWaiting(t, s, withField(t, at, "gtids", field(t, at, "gtids")+","+gtid), d.db, func() {
 		w.exec(t, "SET gtid_next = '"+gtid+"'")
 		w.exec(t, "INSERT INTO outbox VALUES (1, 'a', '{}')")
 		w.exec(t, "SET gtid_next = AUTOMATIC")
@@ -95,8 +95,8 @@ func TestPlaceIsExecutedLater(t *testing.T) {
 	equal(t, sourcesuite.IDs(got), "2")
 }
 
-// awaited opens a stream at a place behind a transaction that the server executes only once it is asked to wait for it.
-func awaited(t *testing.T, s source.Source, at source.Position, db *sql.DB, execute func()) source.Stream {
+// openWhileWaiting opens a stream after a transaction that the server executes only once the source is waiting for it.
+func openWhileWaiting(t *testing.T, s source.Source, at source.Position, db *sql.DB, execute func()) source.Stream {
 	t.Helper()
 	opened := make(chan source.Stream, 1)
 	go func() {
@@ -106,7 +106,7 @@ func awaited(t *testing.T, s source.Source, at source.Position, db *sql.DB, exec
 		}
 		opened <- st
 	}()
-	harness.Eventually(t, "the server is asked to wait", func() bool {
+	harness.Eventually(t, "the source waits for the GTIDs", func() bool {
 		waits := false
 		err := db.QueryRowContext(t.Context(), "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'DO %GTID%'").Scan(&waits)
 		return err == nil && waits
@@ -120,18 +120,18 @@ func awaited(t *testing.T, s source.Source, at source.Position, db *sql.DB, exec
 	return st
 }
 
-// gtid_mode goes from OFF to ON and back, step by step, under load, with a restart at each step. A place stays
-// what it is: by file it goes on through all of it.
-func TestGTIDModeSteps(t *testing.T) {
+// gtid_mode goes from OFF to ON and back in steps, with writes and a restart at each. A file position stays valid
+// throughout.
+func TestFilePositionSurvivesGTIDModeChanges(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql-nogtid")
-	d := newDatabase(t, "mysql-nogtid", small)
+	d := newDatabase(t, "mysql-nogtid", smallTable)
 	w := d.session(t)
-	down := d.gtidsDown(t)
+	down := d.gtidOffSteps(t)
 	s := newSource(t, d.config())
 	found := func() preflight.Result { return resultOf(t, s, "mysql.gtid") }
 	var up []string
-	for _, line := range found().Fix { // the way up is as check prints it
+	for _, line := range found().Fix { // use the steps that check prints
 		if step := statement.FindString(line); step != "" {
 			up = append(up, step)
 		}
@@ -156,25 +156,25 @@ func TestGTIDModeSteps(t *testing.T) {
 		if err := st.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if step == up[len(up)-1] { // a connector that begins now takes GTIDs
+		if step == up[len(up)-1] { // a connector that starts now uses GTIDs
 			if r := found(); r.Status != preflight.OK {
 				t.Errorf("after %q: %+v", up, r)
 			}
 			fresh := d.config()
 			fresh.Name = harness.Unique("fresh-")
-			fresh.Place = mysql.PlaceGTID
+			fresh.Place = mysql.PositionGTID
 			other := newSource(t, fresh)
 			sourcesuite.Acquire(t, other)
 			first, err := other.Begin(t.Context(), source.First{Mode: source.StartNow})
 			if err != nil || field(t, first, "by") != "gtid" {
-				t.Errorf("first place %s, %v", first, err)
+				t.Errorf("first position %s, %v", first, err)
 			}
 		}
 	}
 }
 
-// gtidsDown are the steps that turn GTIDs off, which are taken at the end of the test.
-func (d database) gtidsDown(t *testing.T) []string {
+// gtidOffSteps returns the steps that turn GTIDs off, and runs them when the test ends.
+func (d database) gtidOffSteps(t *testing.T) []string {
 	down := []string{"SET GLOBAL gtid_mode = ON_PERMISSIVE", "SET GLOBAL gtid_mode = OFF_PERMISSIVE", "SET GLOBAL gtid_mode = OFF"}
 	t.Cleanup(func() {
 		for _, step := range append(down, "SET GLOBAL enforce_gtid_consistency = OFF", "RESET PERSIST gtid_mode", "RESET PERSIST enforce_gtid_consistency") {
@@ -184,14 +184,14 @@ func (d database) gtidsDown(t *testing.T) []string {
 	return down
 }
 
-// A server sends no transaction of the kind that its gtid_mode has left behind: the place is good, and outboxd goes on
-// there in the mode between.
-func TestGTIDModeTurnedWhileStopped(t *testing.T) {
+// The server does not send transactions that do not match its current gtid_mode. The position is still valid, and
+// outboxd resumes from it in the permissive mode.
+func TestGTIDModeChangedWhileStopped(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql-nogtid")
-	d := newDatabase(t, "mysql-nogtid", small)
+	d := newDatabase(t, "mysql-nogtid", smallTable)
 	w := d.session(t)
-	down := d.gtidsDown(t)
+	down := d.gtidOffSteps(t)
 	s := newSource(t, d.config())
 	st := sourcesuite.Open(t, s, begin(t, s))
 	d.write(t, true, "1")
@@ -207,7 +207,7 @@ func TestGTIDModeTurnedWhileStopped(t *testing.T) {
 		for _, step := range c.steps {
 			w.exec(t, step)
 		}
-		_, err := fails(t, sourcesuite.Open(t, s, at))
+		_, err := readUntilError(t, sourcesuite.Open(t, s, at))
 		if f := fault.As(err); f == nil || f.Code != fault.CodeServerSetting || !strings.Contains(f.Fix, "SET GLOBAL gtid_mode = "+c.back+" ") {
 			t.Fatalf("after %q: %v", c.steps, err)
 		}
@@ -224,10 +224,9 @@ func TestGTIDModeTurnedWhileStopped(t *testing.T) {
 	}
 }
 
-// A place in GTIDs needs a server that has them on, and says so.
-func TestGTIDPlaceWithoutGTIDs(t *testing.T) {
+func TestGTIDPositionRequiresGTIDMode(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, "mysql-nogtid", small)
+	d := newDatabase(t, "mysql-nogtid", smallTable)
 	s := newSource(t, d.config())
 	sourcesuite.Acquire(t, s)
 	at := source.Position("my1?by=gtid&file=binlog.000001&pos=4")
@@ -237,11 +236,11 @@ func TestGTIDPlaceWithoutGTIDs(t *testing.T) {
 	}
 }
 
-// What one session leaves out of the log is absent, never NULL; what it wrote is there.
+// A column that a session's row image omits is absent, never NULL.
 func TestRowImages(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d, st := opened(t, server, `CREATE TABLE outbox (id INT PRIMARY KEY, kind VARCHAR(20) DEFAULT 'made', payload TEXT, more BLOB)`)
+		d, st := openDatabase(t, server, `CREATE TABLE outbox (id INT PRIMARY KEY, kind VARCHAR(20) DEFAULT 'made', payload TEXT, more BLOB)`)
 		images := []string{"MINIMAL", "NOBLOB", "FULL"}
 		if server == "mariadb" && harness.AtLeast(t, server, "11.4") {
 			images = append(images, "FULL_NODUP")
@@ -262,10 +261,10 @@ func TestRowImages(t *testing.T) {
 			for _, v := range [][]source.Value{some, least} {
 				switch v[1].State {
 				case source.Null:
-					t.Errorf("%s: a default that is not in the log is NULL", image)
+					t.Errorf("%s: an unlogged default was decoded as NULL", image)
 				case source.Present:
 					if string(v[1].Data) != "made" {
-						t.Errorf("%s: the default came as %q", image, v[1].Data)
+						t.Errorf("%s: the default was decoded as %q", image, v[1].Data)
 					}
 				}
 			}
@@ -280,7 +279,7 @@ func TestRowImages(t *testing.T) {
 func TestOpenWithGTIDsInProgress(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	s := newSource(t, d.config())
 	at := begin(t, s)
 	w := d.session(t)

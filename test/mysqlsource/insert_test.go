@@ -10,9 +10,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// An inserted row is an event, whatever statement inserts it; a row that is updated instead is none. A REPLACE over a row
-// is what the server makes of it: an update where the row's last unique key is the one that stood in the way,
-// else a delete and an insert.
+// Every inserted row is an event, whichever statement inserts it, and an updated row is not. The server logs a REPLACE
+// of an existing row as an update if the conflict is on the last unique key, and otherwise as a delete and an insert.
 func TestInsertsOfEveryKind(t *testing.T) {
 	t.Parallel()
 	mysql.RegisterReaderHandler("some rows", func() io.Reader { return strings.NewReader("20\t20\tloaded\n21\t21\tloaded\n") })
@@ -40,7 +39,7 @@ func TestInsertsOfEveryKind(t *testing.T) {
 		{"INSERT INTO outbox VALUES (1, 1, 'after it')", "1"},
 	}
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d, st := opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(40))")
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(40))")
 		w := d.session(t)
 		w.setGlobal(t, "local_infile", "ON")
 		var want []string
@@ -51,7 +50,7 @@ func TestInsertsOfEveryKind(t *testing.T) {
 		got, _ := rows(t, st, len(want))
 		equal(t, sourcesuite.IDs(got), want...)
 
-		d, st = opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, v VARCHAR(40))")
+		d, st = openDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, v VARCHAR(40))")
 		for _, statement := range []string{"INSERT INTO outbox VALUES (1, 'x')", "REPLACE INTO outbox VALUES (1, 'y')", "REPLACE INTO outbox VALUES (2, 'y')"} {
 			d.exec(t, statement)
 		}

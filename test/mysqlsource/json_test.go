@@ -13,9 +13,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Documents of every kind are what the server prints of them: key order,
-// separators, escapes, numbers and values of SQL types.
-func TestJSONProperty(t *testing.T) {
+// Random documents decode to the text that the server prints: key order, separators, escapes, numbers and SQL types.
+func TestRandomJSONMatchesServer(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, "mysql", "CREATE TABLE outbox (id INT PRIMARY KEY, payload JSON)")
 	s := newSource(t, d.config())
@@ -43,10 +42,10 @@ func TestJSONProperty(t *testing.T) {
 	}
 }
 
-// generator makes SQL expressions that give JSON documents.
+// generator produces SQL expressions for random values.
 type generator struct{ *rand.Rand }
 
-// document is a whole value: at times one of more than 64 KiB, which has a form of its own.
+// document returns a JSON document. Some exceed 64 KiB and so use the large format.
 func (g *generator) document() string {
 	if g.IntN(60) == 0 {
 		return g.large()
@@ -104,7 +103,7 @@ func (g *generator) scalar() string {
 	return g.text(g.IntN(3))
 }
 
-// double is of any magnitude, as text and as a number of few or all digits.
+// double returns a number of any magnitude, with few or many digits.
 func (g *generator) double() string {
 	f := math.Float64frombits(g.Uint64())
 	switch g.IntN(4) {
@@ -143,7 +142,7 @@ func (g *generator) decimal() string {
 	return fmt.Sprintf("CAST(%s AS DECIMAL(%d,%d))", b.String(), max(whole+scale, 1), scale)
 }
 
-// sqlType is a value that JSON has no type for.
+// sqlType returns a value of a type that JSON lacks.
 func (g *generator) sqlType() string {
 	clock := fmt.Sprintf("%02d:%02d:%02d.%06d", g.IntN(24), g.IntN(60), g.IntN(60), g.IntN(1000000)*g.IntN(2))
 	date := fmt.Sprintf("%04d-%02d-%02d", 1+g.IntN(9999), 1+g.IntN(12), 1+g.IntN(28))
@@ -176,7 +175,8 @@ func (g *generator) bytes() string {
 	return "x'" + hex.EncodeToString(b) + "'"
 }
 
-// text is a string literal: of letters and digits (a key), of all that needs an escape, or of any character. Some are long.
+// text returns a string literal of mostly key characters (kind 0), ASCII with control characters (1), or any characters
+// (2).
 func (g *generator) text(kind int) string {
 	n := g.IntN(12)
 	if g.IntN(20) == 0 {

@@ -25,30 +25,30 @@ func (d database) afterRow(t *testing.T, s *mysql.Source, from source.Position, 
 func TestPositionAfterOversizedEvent(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb")
-	d := keyed(t, "mariadb", 0)
+	d := newKeyedDatabase(t, "mariadb", 0)
 	w := d.session(t, "ALTER TABLE outbox DROP published_at", "CREATE TABLE documents (n INT, body LONGBLOB)")
 	w.setGlobal(t, "max_allowed_packet", "16777216")
 	w.exec(t, "FLUSH BINARY LOGS")
 	w.exec(t, "INSERT INTO documents VALUES (1, REPEAT('x', 9 << 20))")
 	w.exec(t, "UPDATE documents SET n = 2")
 	config := d.config()
-	config.Place = mysql.PlaceFile
+	config.Place = mysql.PositionFile
 	s := newSource(t, config)
-	at := mustFirst(t, s)
+	at := beginSnapshot(t, s)
 	equal(t, []string{field(t, at, "gtids")}, w.value(t, "SELECT @@gtid_binlog_pos"))
 	d.afterRow(t, s, d.afterRow(t, s, at, "1"), "2")
-	_ = d.refused(t, s, moved(t, at, 20), fault.CodeForeign)
+	_ = d.requireRejected(t, s, addToOffset(t, at, 20), fault.CodeForeign)
 }
 
 // MariaDB sends no heartbeats while it skips to a GTID.
 func TestSlowGTIDSeek(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb")
-	d := newDatabase(t, "mariadb", small)
+	d := newDatabase(t, "mariadb", smallTable)
 	d.exec(t, "FLUSH BINARY LOGS")
 	config := d.config()
 	s := newSource(t, config)
-	at := with(t, d.afterRow(t, s, begin(t, s), "1"), "file", "binlog.777777") // as saved on another server
+	at := withField(t, d.afterRow(t, s, begin(t, s), "1"), "file", "binlog.777777") // as saved on another server
 	d.write(t, true, "2")
 
 	config.Silence = time.Nanosecond // shorter than any seek
@@ -72,7 +72,7 @@ func TestSlowGTIDSeek(t *testing.T) {
 // A load balancer can route the binlog connection to another server than the one that validated the position.
 func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 	t.Parallel()
-	d, other := newDatabase(t, "mysql-nogtid", small), newDatabase(t, "mysql", small)
+	d, other := newDatabase(t, "mysql-nogtid", smallTable), newDatabase(t, "mysql", smallTable)
 	at := begin(t, newSource(t, d.config()))
 	proxy := sourcesuite.Proxy(t, d.addr)
 	config := d.config()
@@ -94,8 +94,8 @@ func TestBinlogConnectionReachesAnotherServer(t *testing.T) {
 
 func TestPassedMark(t *testing.T) {
 	t.Parallel()
-	for server, mode := range map[string]mysql.PlaceMode{"mysql": mysql.PlaceFile, "mariadb": mysql.PlaceAuto} {
-		d := newDatabase(t, server, small)
+	for server, mode := range map[string]mysql.PositionMode{"mysql": mysql.PositionFile, "mariadb": mysql.PositionAuto} {
+		d := newDatabase(t, server, smallTable)
 		config := d.config()
 		config.Place = mode
 		s := newSource(t, config)
@@ -106,8 +106,8 @@ func TestPassedMark(t *testing.T) {
 			t.Fatal(err)
 		}
 		cases := map[source.Position]bool{before: false, d.afterRow(t, s, at, "2"): true}
-		if mode == mysql.PlaceAuto { // as saved on the former primary, which had more files
-			cases[with(t, before, "file", "binlog.777777")] = false
+		if mode == mysql.PositionAuto { // as saved on the former primary, which had more files
+			cases[withField(t, before, "file", "binlog.777777")] = false
 		}
 		for position, want := range cases {
 			if got, err := s.Passed(position, mark); err != nil || got != want {

@@ -10,11 +10,11 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// What stands behind the confirmed place is told, and when the server may purge it.
-func TestRetainedLog(t *testing.T) {
+// The stream reports how much binlog follows the confirmed position, and when the server may purge it.
+func TestReportsRetention(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
 		retainer := st.(source.RetentionReporter)
@@ -28,17 +28,17 @@ func TestRetainedLog(t *testing.T) {
 			t.Errorf("before anything is confirmed: %+v", r)
 		}
 		st.Confirm(at)
-		harness.Eventually(t, "the server is asked", func() bool { return !retainer.Retention().AskedAt.IsZero() })
+		harness.Eventually(t, "retention is measured", func() bool { return !retainer.Retention().AskedAt.IsZero() })
 		r := retainer.Retention()
 		if r.Bytes < 3000000 {
-			t.Errorf("%d bytes are behind the place", r.Bytes)
+			t.Errorf("only %d bytes follow the position", r.Bytes)
 		}
 		kept := w.value(t, "SELECT @@global.binlog_expire_logs_seconds")
 		switch {
 		case kept == "0" && r.Limit != nil:
-			t.Errorf("a limit of a log that is kept for ever: %+v", r.Limit)
+			t.Errorf("got a limit although the binlog never expires: %+v", r.Limit)
 		case kept != "0" && (r.Limit == nil || r.Limit.Left <= 0 || !math.IsInf(r.Limit.Seconds(), 1)):
-			t.Errorf("the log is kept for %s s: %+v", kept, r.Limit)
+			t.Errorf("the binlog expires after %s s, but the limit is %+v", kept, r.Limit)
 		}
 		closed := make(chan error, 1)
 		go func() { closed <- st.Close(t.Context()) }()
@@ -48,7 +48,7 @@ func TestRetainedLog(t *testing.T) {
 				t.Error(err)
 			}
 		case <-time.After(patience):
-			t.Error("who asks outlives the stream")
+			t.Error("Close did not stop the monitor")
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// hidden are columns that a client does not name, before and between those it does. On MySQL a
-// generated invisible key stands before all of them.
+// hidden has invisible and generated columns before and between the ordinary ones. MySQL also adds a generated
+// invisible primary key in front.
 var hidden = map[string]string{
 	"mysql": `CREATE TABLE outbox (hidden TIMESTAMP(3) NULL DEFAULT '2026-01-02 03:04:05.678' INVISIBLE,
 		kept VARCHAR(40) GENERATED ALWAYS AS (CONCAT('s-', id)) STORED, made INT GENERATED ALWAYS AS (id * 2) VIRTUAL,
@@ -24,8 +24,7 @@ var hidden = map[string]string{
 		made2 VARCHAR(300) GENERATED ALWAYS AS (UPPER(JSON_VALUE(payload, '$.k'))) VIRTUAL INVISIBLE, id INT, late BINARY(4) INVISIBLE DEFAULT x'0100', payload JSON)`,
 }
 
-// Columns that are invisible or generated shift nothing (A20).
-func TestHiddenColumns(t *testing.T) {
+func TestHiddenColumnsKeepValuesAligned(t *testing.T) {
 	t.Parallel()
 	each(t, allServers, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE unused (id INT)")
@@ -34,7 +33,7 @@ func TestHiddenColumns(t *testing.T) {
 			create.exec(t, "SET SESSION sql_generate_invisible_primary_key = ON")
 		}
 		create.exec(t, hidden[flavor(server)])
-		if flavor(server) == "mysql" { // hidden columns of their own kind
+		if flavor(server) == "mysql" { // functional indexes add hidden columns too
 			create.exec(t, "ALTER TABLE outbox ADD INDEX ((id + 1)), ADD INDEX ((CAST(payload->'$.list' AS UNSIGNED ARRAY)))")
 		}
 		s := newSource(t, d.config())
@@ -58,11 +57,11 @@ func TestHiddenColumns(t *testing.T) {
 	})
 }
 
-// MariaDB adds a column, which the log alone has, for each unique key that is too long for an index.
-func TestUniqueText(t *testing.T) {
+// MariaDB adds a column, visible only in the binlog, for each unique key that is too long for an index.
+func TestLongUniqueKeyColumns(t *testing.T) {
 	t.Parallel()
 	each(t, mariaDBs, func(t *testing.T, server string) {
-		d, st := opened(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, dedup TEXT UNIQUE, source VARCHAR(4000) NOT NULL, payload TEXT, UNIQUE (source, id))")
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, dedup TEXT UNIQUE, source VARCHAR(4000) NOT NULL, payload TEXT, UNIQUE (source, id))")
 		d.exec(t, "INSERT INTO outbox VALUES (1, 'a', 'b', 'p1'), (2, NULL, 'b', 'p2')")
 		got, _ := rows(t, st, 2)
 		for i, want := range []string{"p1", "p2"} {
@@ -73,8 +72,7 @@ func TestUniqueText(t *testing.T) {
 	})
 }
 
-// A label that information_schema can't show is refused where it alone tells
-// the labels; where the log has them it is printed.
+// A label that information_schema cannot show is decoded if the binlog has the labels, and otherwise stops the stream.
 func TestLabelBeyondTheBMP(t *testing.T) {
 	t.Parallel()
 	each(t, allServers, func(t *testing.T, server string) {
@@ -92,21 +90,21 @@ func TestLabelBeyondTheBMP(t *testing.T) {
 			}
 			return
 		}
-		read, err := fails(t, st)
+		read, err := readUntilError(t, st)
 		if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || !strings.Contains(f.Found, `"e"`) {
 			t.Errorf("%d rows, %v", len(read), err)
 		}
 	})
 }
 
-// named reports whether the server's log names the columns.
-func named(server string) bool { return server == "mysql" || server == "mariadb" }
+// logsColumnNames reports whether the server logs column names.
+func logsColumnNames(server string) bool { return server == "mysql" || server == "mariadb" }
 
-// The table changes while it is read: each row has the names it was written with (A14, A31, A38).
+// Each row has the column names that it was written with.
 func TestSchemaChangesWhileRead(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {
-		d, st := opened(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, a VARCHAR(20), b VARCHAR(20))")
 		next := func(want map[string]string) {
 			t.Helper()
 			got, _ := rows(t, st, 1)
@@ -122,7 +120,7 @@ func TestSchemaChangesWhileRead(t *testing.T) {
 		}
 		d.exec(t, "INSERT INTO outbox (id, a, b) VALUES (1, 'a1', 'b1')")
 		next(map[string]string{"a": "a1", "b": "b1"})
-		d.exec(t, "ALTER TABLE outbox RENAME COLUMN a TO c, RENAME COLUMN b TO a") // the log's types stay the same
+		d.exec(t, "ALTER TABLE outbox RENAME COLUMN a TO c, RENAME COLUMN b TO a") // the logged types stay the same
 		d.exec(t, "INSERT INTO outbox (id, a, c) VALUES (2, 'a2', 'c2')")
 		next(map[string]string{"a": "a2", "c": "c2"})
 		d.exec(t, "ALTER TABLE outbox MODIFY c VARCHAR(20) AFTER a")
@@ -134,31 +132,31 @@ func TestSchemaChangesWhileRead(t *testing.T) {
 		d.exec(t, "ALTER TABLE outbox DROP COLUMN first, ADD d DECIMAL(10,2)")
 		d.exec(t, "INSERT INTO outbox (id, a, c, d) VALUES (5, 'a5', 'c5', 5.5)")
 		next(map[string]string{"a": "a5", "c": "c5", "d": "5.50"})
-		d.session(t, "SET SESSION sql_log_bin = 0").exec(t, "ALTER TABLE outbox RENAME COLUMN a TO c, RENAME COLUMN c TO a") // the log says nothing of it
+		d.session(t, "SET SESSION sql_log_bin = 0").exec(t, "ALTER TABLE outbox RENAME COLUMN a TO c, RENAME COLUMN c TO a") // not logged
 		d.exec(t, "INSERT INTO outbox (id, a, c, d) VALUES (55, 'a55', 'c55', 5.5)")
 		next(map[string]string{"a": "a55", "c": "c55", "d": "5.50"})
-		d.exec(t, "FLUSH TABLES outbox") // the table gets another id
+		d.exec(t, "FLUSH TABLES outbox") // changes the table ID
 		d.exec(t, "INSERT INTO outbox (id, a, c, d) VALUES (56, 'a56', 'c56', 5.5)")
 		next(map[string]string{"a": "a56", "c": "c56", "d": "5.50"})
 		d.exec(t, "CREATE TABLE ghost LIKE outbox")
 		d.exec(t, "ALTER TABLE ghost RENAME COLUMN a TO x, RENAME COLUMN c TO a")
-		d.exec(t, "RENAME TABLE outbox TO old, ghost TO outbox") // as gh-ost and pt-osc end
+		d.exec(t, "RENAME TABLE outbox TO old, ghost TO outbox") // the final step of gh-ost and pt-osc
 		d.exec(t, "INSERT INTO outbox (id, a, x, d) VALUES (6, 'a6', 'x6', 6)")
 		next(map[string]string{"a": "a6", "x": "x6", "d": "6.00"})
 		d.exec(t, "ALTER TABLE outbox DROP x, DROP d, ADD e ENUM('OrderCreated')")
 		d.exec(t, "INSERT INTO outbox (id, a, e) VALUES (7, 'a7', 'OrderCreated')")
 		next(map[string]string{"a": "a7", "e": "OrderCreated"})
-		d.exec(t, "ALTER TABLE outbox MODIFY e ENUM('OrderCreated', 'OrderPaid')") // the log shows the number alone (A14)
+		d.exec(t, "ALTER TABLE outbox MODIFY e ENUM('OrderCreated', 'OrderPaid')") // the row has only the label's number
 		d.exec(t, "INSERT INTO outbox (id, a, e) VALUES (8, 'a8', 'OrderPaid')")
 		next(map[string]string{"a": "a8", "e": "OrderPaid"})
 	})
 }
 
-// A column is added at any place, in place or by a copy, between statements of thousands of rows (A38).
+// A column is added at any ordinal, instantly or by copying, between large inserts.
 func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {
-		d, st := opened(t, server, "CREATE TABLE outbox (id INT, a INT UNSIGNED, b VARCHAR(20))")
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, a INT UNSIGNED, b VARCHAR(20))")
 		n := harness.Repetitions(500, 10000)
 		insert := func(columns, values string) {
 			t.Helper()
@@ -175,10 +173,10 @@ func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 		}
 		columns, values := "id, a, b", "1, 4294967295, 'bb'"
 		insert(columns, values)
-		for i, place := range []string{"FIRST", "AFTER a", ""} {
+		for i, ordinal := range []string{"FIRST", "AFTER a", ""} {
 			for _, algorithm := range []string{"COPY", "INSTANT"} {
 				name := fmt.Sprintf("added_%d_%s", i, algorithm)
-				d.exec(t, fmt.Sprintf("ALTER TABLE outbox ADD %s INT UNSIGNED %s, ALGORITHM=%s", name, place, algorithm))
+				d.exec(t, fmt.Sprintf("ALTER TABLE outbox ADD %s INT UNSIGNED %s, ALGORITHM=%s", name, ordinal, algorithm))
 				columns, values = columns+", "+name, values+fmt.Sprintf(", %d", 4294967290+i)
 				insert(columns, values)
 			}
@@ -186,8 +184,8 @@ func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	})
 }
 
-// The table was changed while nobody read: the right names where the log has
-// them, else a stop with the reason, never values under the wrong names.
+// If the table changed while outboxd was stopped, rows have the right names or the stream stops. Values never appear
+// under the wrong names.
 func TestSchemaChangedWhileStopped(t *testing.T) {
 	t.Parallel()
 	changes := map[string]string{
@@ -198,8 +196,8 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		"renamed":   "ALTER TABLE outbox RENAME COLUMN a TO c, RENAME COLUMN b TO a",
 		"truncated": "TRUNCATE outbox",
 		"analyzed":  "ANALYZE TABLE outbox",
-		"kept":      "CREATE TABLE IF NOT EXISTS outbox (id INT)",  // as a service does that boots
-		"swapped":   "RENAME TABLE outbox TO old, ghost TO outbox", // as gh-ost and pt-osc end
+		"kept":      "CREATE TABLE IF NOT EXISTS outbox (id INT)",  // as a service runs on startup
+		"swapped":   "RENAME TABLE outbox TO old, ghost TO outbox", // the final step of gh-ost and pt-osc
 		"gone":      "DROP TABLE outbox",
 	}
 	type stopped struct {
@@ -215,7 +213,7 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 			s := newSource(t, d.config())
 			all[name] = stopped{database: d, source: s, at: begin(t, s)}
 		}
-		all["gone"].exec(t, "DO SLEEP(1.1)") // a table's age is told in seconds
+		all["gone"].exec(t, "DO SLEEP(1.1)") // CREATE_TIME has a resolution of one second
 		for _, d := range all {
 			d.exec(t, "INSERT INTO outbox (id, a, b) VALUES (1, 'a1', 'b1')")
 		}
@@ -223,14 +221,14 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				d.exec(t, changes[name])
 				st := sourcesuite.Open(t, d.source, d.at)
-				if named(server) || slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
+				if logsColumnNames(server) || slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
 					got, _ := rows(t, st, 1)
 					if v := got[0].Values[got[0].Table.Column("a")].Data; string(v) != "a1" {
 						t.Errorf("a is %q", v)
 					}
 					return
 				}
-				read, err := fails(t, st)
+				read, err := readUntilError(t, st)
 				if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeSchemaUnknown || f.Fix == "" {
 					t.Errorf("%d rows, %v", len(read), err)
 				}
@@ -239,31 +237,32 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 	})
 }
 
-// The account loses its right while the columns are needed: it is no changed table, and nothing is left out (A34).
-func TestColumnsNotShown(t *testing.T) {
+// Losing SELECT while the columns are needed is reported as a missing privilege, not a schema change, and skips
+// nothing.
+func TestRevokedSelectStopsWithoutLoss(t *testing.T) {
 	t.Parallel()
 	each(t, withoutMetadata, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
-		l := d.login(t, "")
+		d := newDatabase(t, server, smallTable)
+		l := d.newAccount(t, "")
 		s := newSource(t, l.config(d, true, "ssl-mode=DISABLED"))
 		at := begin(t, s)
 		st := sourcesuite.Open(t, s, at)
 		d.write(t, true, "1")
-		_, behind := rows(t, st, 1)
+		_, after := rows(t, st, 1)
 		d.exec(t, "ALTER TABLE outbox ADD c INT")
 		d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+l.name)
 		d.exec(t, "INSERT INTO outbox VALUES (2, 'a', '{}', 2)")
-		read, err := fails(t, st)
+		read, err := readUntilError(t, st)
 		if f := fault.As(err); len(read) > 0 || f == nil || f.Code != fault.CodeGrantMissing {
 			t.Errorf("%d rows, %v", len(read), err)
 		}
 		d.exec(t, "GRANT SELECT ON "+d.name+".* TO "+l.name)
-		got, _ := rows(t, sourcesuite.Open(t, s, behind), 1)
+		got, _ := rows(t, sourcesuite.Open(t, s, after), 1)
 		equal(t, sourcesuite.IDs(got), "2")
 	})
 }
 
-// A server whose own character set is another one still tells names as they are.
+// Column names and labels are correct whatever the server's default character set.
 func TestServerOfAnotherCharset(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb-defaults")

@@ -7,12 +7,12 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// A commit that waits for a replica's acknowledgement is in the log, and published, and not executed yet. A stream that is
-// opened behind it goes on, however long that lasts.
+// A commit that waits for a replica's acknowledgement is logged and published, but not yet executed. A stream can be
+// opened after it, however long the wait.
 func TestOpenedWhileACommitWaits(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	admin := d.session(t)
 	admin.exec(t, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
 	committed := make(chan error, 1)
@@ -32,7 +32,7 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 		committed <- err
 	}()
 	_, at = rows(t, sourcesuite.Open(t, s, at), 1)
-	next := sourcesuite.Open(t, s, at) // as after a restart, or when Kafka was away
+	next := sourcesuite.Open(t, s, at) // as after a restart or a Kafka outage
 	select {
 	case err := <-committed:
 		t.Fatalf("the commit did not wait: %v", err)
@@ -44,6 +44,6 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 	}
 	d.write(t, true, "2")
 	if got, _ := rows(t, next, 1); fmt.Sprint(sourcesuite.IDs(got)) != "[2]" {
-		t.Errorf("behind it come %v", sourcesuite.IDs(got))
+		t.Errorf("got rows %v, want [2]", sourcesuite.IDs(got))
 	}
 }

@@ -13,16 +13,16 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// keyed is the usual table, with 1 to n in it.
-func keyed(t *testing.T, server string, n int) database {
+// newKeyedDatabase returns a database whose outbox has a primary key and rows 1 to n.
+func newKeyedDatabase(t *testing.T, server string, n int) database {
 	t.Helper()
 	d := newDatabase(t, server, `CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id VARCHAR(40) NOT NULL, payload JSON, published_at DATETIME NULL)`)
 	sourcesuite.Fill(t, d.db, `INSERT INTO outbox (id, aggregate_id, payload) VALUES `, n, func(i int) string { return fmt.Sprintf(`(%d, %d, '{"n": %d}')`, i, i%7, i) })
 	return d
 }
 
-// letGo ends what a source still sees of its tables when the test is over, so that they can be dropped.
-func letGo(t *testing.T, s *mysql.Source) {
+// closeViewOnCleanup closes the source's view when the test ends, so that its tables can be dropped.
+func closeViewOnCleanup(t *testing.T, s *mysql.Source) {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
@@ -32,31 +32,31 @@ func letGo(t *testing.T, s *mysql.Source) {
 	})
 }
 
-// mustFirst acquires the lease and creates the first position, with a snapshot.
-func mustFirst(t *testing.T, s *mysql.Source) source.Position {
+// beginSnapshot acquires the lease and creates the first position, with a snapshot.
+func beginSnapshot(t *testing.T, s *mysql.Source) source.Position {
 	t.Helper()
-	letGo(t, s)
+	closeViewOnCleanup(t, s)
 	return sourcesuite.Begin(t, s, source.StartSnapshot)
 }
 
-// another is what a new process would be: it knows nothing but the configuration.
-func another(t *testing.T, c mysql.Config) *mysql.Source {
+// newProcessSource returns a source as a new process would have it, with nothing but the configuration.
+func newProcessSource(t *testing.T, c mysql.Config) *mysql.Source {
 	t.Helper()
 	c.Name = harness.Unique("another") // the first one's lease may still be held
 	s := newSource(t, c)
 	sourcesuite.Acquire(t, s)
-	letGo(t, s)
+	closeViewOnCleanup(t, s)
 	return s
 }
 
-func TestSnapshotThenLog(t *testing.T) {
+func TestSnapshotThenBinlog(t *testing.T) {
 	t.Parallel()
 	each(t, positionKinds, func(t *testing.T, server string) {
 		sourcesuite.SnapshotThenLog(t, backend(server, nil))
 	})
 }
 
-func TestSnapshotGoesOnInAnotherProcess(t *testing.T) {
+func TestSnapshotResumesInAnotherProcess(t *testing.T) {
 	t.Parallel()
 	each(t, positionKinds, func(t *testing.T, server string) {
 		// The transaction with the late rows is larger than Hold.
@@ -64,8 +64,9 @@ func TestSnapshotGoesOnInAnotherProcess(t *testing.T) {
 	})
 }
 
-// Without an index for the order, one statement sorts all rows. Its result is larger than the sockets hold, so Close has to interrupt it.
-func TestSnapshotGoesOnInItsOwnView(t *testing.T) {
+// Without an index for the order, one statement sorts all rows. Its result exceeds the socket buffers, so Close has to
+// interrupt it.
+func TestSnapshotResumesInOriginalView(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		t.Run("chunks", func(t *testing.T) { sourcesuite.SnapshotKeepsItsView(t, backend(server, nil), 200) })
@@ -75,35 +76,33 @@ func TestSnapshotGoesOnInItsOwnView(t *testing.T) {
 	})
 }
 
-func TestSnapshotBordersInABatch(t *testing.T) {
+func TestSnapshotResumesInsideBatch(t *testing.T) {
 	t.Parallel()
 	sourcesuite.SnapshotResumesInsideABatch(t, backend("mariadb-defaults", nil))
 }
 
-// Values are byte for byte what the log gives for the same row: each type the
-// servers have, with each of the values that TestValues compares with what they print.
-func TestSnapshotPrintsAsTheLog(t *testing.T) {
+// A snapshot produces the same bytes as the binlog for every type and sample value.
+func TestSnapshotValuesMatchBinlog(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		for i, group := range inTables(t, specimens(), server) {
-			t.Run(fmt.Sprint("table ", i), func(t *testing.T) { bothWays(t, server, group) })
+		for i, group := range inTables(t, samples(), server) {
+			t.Run(fmt.Sprint("table ", i), func(t *testing.T) { compareSnapshotWithBinlog(t, server, group) })
 		}
 	})
 }
 
-// bothWays writes each specimen's values, one to a row, before the snapshot and again
-// behind it, under other keys.
-func bothWays(t *testing.T, server string, group []specimen) {
+// compareSnapshotWithBinlog writes each sample's values, one per row, before the snapshot and again after it under other keys.
+func compareSnapshotWithBinlog(t *testing.T, server string, group []sample) {
 	var columns []string
-	most := 0
+	limit := 0
 	for i, s := range group {
 		columns = append(columns, fmt.Sprintf("c%d %s", i, s.column))
-		most = max(most, len(s.values))
+		limit = max(limit, len(s.values))
 	}
 	d := newDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
 	w := d.session(t, "SET SESSION sql_mode = '', time_zone = '+03:00'")
 	insert := func(from int) {
-		for row := range most + 1 { // the last one is NULL everywhere
+		for row := range limit + 1 { // the last row is all NULL
 			names, values := []string{"id"}, []string{fmt.Sprint(from + row)}
 			for i, s := range group {
 				if row < len(s.values) {
@@ -115,9 +114,9 @@ func bothWays(t *testing.T, server string, group []specimen) {
 	}
 	insert(0)
 	s := newSource(t, d.config())
-	at := mustFirst(t, s)
-	insert(most + 1)
-	r := sourcesuite.Read(t, s, at).Until(2 * (most + 1))
+	at := beginSnapshot(t, s)
+	insert(limit + 1)
+	r := sourcesuite.Read(t, s, at).Until(2 * (limit + 1))
 	r.Close()
 	compareRows(t, r.Rows, func(c int) string {
 		if c == 0 {
@@ -127,28 +126,28 @@ func bothWays(t *testing.T, server string, group []specimen) {
 	})
 }
 
-// compareRows compares the first half of the rows, of the snapshot, with the second, of the log.
+// compareRows compares the first half of the rows, from the snapshot, with the second half, from the binlog.
 func compareRows(t *testing.T, rows []source.Row, definition func(column int) string) {
 	t.Helper()
 	half := len(rows) / 2
-	there, log := rows[0].Table, rows[half].Table
-	if fmt.Sprint(there) != fmt.Sprint(log) || len(there.Columns) != len(log.Columns) {
-		t.Fatalf("table %s with %d columns, in the log %s with %d", there, len(there.Columns), log, len(log.Columns))
+	snapshot, log := rows[0].Table, rows[half].Table
+	if fmt.Sprint(snapshot) != fmt.Sprint(log) || len(snapshot.Columns) != len(log.Columns) {
+		t.Fatalf("table %s has %d columns, but in the binlog %s has %d", snapshot, len(snapshot.Columns), log, len(log.Columns))
 	}
-	for c := range there.Columns {
-		if a, b := there.Columns[c], log.Columns[c]; a != b {
-			t.Errorf("%.80s: column %+v, in the log %+v", definition(c), a, b)
+	for c := range snapshot.Columns {
+		if a, b := snapshot.Columns[c], log.Columns[c]; a != b {
+			t.Errorf("%.80s: column %+v, in the binlog %+v", definition(c), a, b)
 		}
 		for i := range half {
 			v, w := rows[i].Values[c], rows[i+half].Values[c]
 			if c > 0 && (v.State != w.State || string(v.Data) != string(w.Data)) {
-				t.Errorf("%.80s, row %d: %.100q (%d), in the log %.100q (%d)", definition(c), i, v.Data, v.State, w.Data, w.State)
+				t.Errorf("%.80s, row %d: %.100q (%d), in the binlog %.100q (%d)", definition(c), i, v.Data, v.State, w.Data, w.State)
 			}
 		}
 	}
 }
 
-// The order is that of the commits as far as it can be told, and refused where it can't.
+// The snapshot follows the commit order if that can be determined, and otherwise does not start.
 func TestSnapshotOrder(t *testing.T) {
 	t.Parallel()
 	aggregate := func(*source.Table) ([]string, bool) { return []string{"aggregate_id"}, true }
@@ -172,36 +171,36 @@ func TestSnapshotOrder(t *testing.T) {
 		table    string
 		insert   string
 		snapshot mysql.Snapshot
-		want     []string // nil: refused
+		want     []string // nil if an error is expected
 		code     string
 	}{
-		"uuid and a time":    {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"and an index on it": {uuid + `, created_at TIMESTAMP NULL, KEY (created_at))`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
+		"uuid and a time":          {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
+		"uuid and an indexed time": {uuid + `, created_at TIMESTAMP NULL, KEY (created_at))`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
 		"a time that may be NULL": {uuid + `, createdAt DATETIME(6))`, uuids(func(i int) string {
 			return fmt.Sprintf("'x', NULLIF('2026-11-30 12:00:0%d', '2026-11-30 12:00:01')", i)
 		}), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
-		"two events of an aggregate at one time":            {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(int) string { return "'x', '2026-11-30'" }), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"events of other aggregates at one time":            {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(i int) string { return fmt.Sprintf("'%d', '2026-11-30'", i) }), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"uuid alone":                                        {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"uuid alone, no aggregate with two":                 {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
-		"uuid alone, no aggregate with two where it counts": {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate, Where: "id > 'c' -- one"}, []string{"d"}, ""},
-		"each event alone":                                  {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: alone}, inKey, ""},
-		"aggregates in the payload":                         {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
-		"no key":                                            {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
-		"no key, an order given":                            {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"a key that may be NULL":                            {`(id CHAR(36) UNIQUE, aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"an expression given":                               {uuid + `)`, uuids(one), mysql.Snapshot{OrderBy: "CASE WHEN LEFT(id, 1) IN ('d', ',') THEN 0 ELSE 1 END, id ASC"}, inTime, ""},
-		"text as numbers":                                   {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("'%d'", i*5) }), mysql.Snapshot{OrderBy: "CAST(aggregate_id AS UNSIGNED)"}, inTime, ""},
-		"a member of the payload":                           {uuid + `, payload JSON)`, uuids(func(i int) string { return fmt.Sprintf(`'x', '{"n": %d}'`, i*5) }), mysql.Snapshot{OrderBy: "JSON_EXTRACT(payload, '$.n') + 0"}, inTime, ""},
-		"an ENUM by its number":                             {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e + 0"}, inTime, ""},
-		"an ENUM by its label":                              {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e"}, nil, fault.CodeSnapshotOrder},
-		"NULL in the order given":                           {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("NULLIF(%d, 2)", i) }), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
-		"descending":                                        {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
-		"no such column in the order":                       {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "nothing"}, nil, fault.CodeConfig},
-		"a condition that is no SQL":                        {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: alone, Where: "id >"}, nil, fault.CodeConfig},
-		"a condition with a value that is none":             {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate, Where: "created_at > TIMESTAMP 'yesterday'"}, nil, fault.CodeConfig},
-		"a unique key is as good":                           {`(id BIGINT NOT NULL UNIQUE, aggregate_id VARCHAR(40))`, `INSERT INTO outbox VALUES (3, 'x'), (1, 'x'), (2, 'x')`, mysql.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
-		"an engine without snapshots":                       {`(id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40)) ENGINE = MyISAM`, `INSERT INTO outbox VALUES (3, 'x')`, mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeTableUnusable},
+		"two events of an aggregate at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(int) string { return "'x', '2026-11-30'" }), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"events of other aggregates at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(i int) string { return fmt.Sprintf("'%d', '2026-11-30'", i) }), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
+		"only a uuid":                                 {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"only a uuid, one row per aggregate":          {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
+		"only a uuid, one matching row per aggregate": {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate, Where: "id > 'c' -- one"}, []string{"d"}, ""},
+		"each row is its own aggregate":               {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: alone}, inKey, ""},
+		"aggregates in the payload":                   {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: unknown}, nil, fault.CodeSnapshotOrder},
+		"no key":                                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
+		"no key, a custom order":                      {`(id CHAR(36), aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"a key that may be NULL":                      {`(id CHAR(36) UNIQUE, aggregate_id VARCHAR(40))`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"a custom expression":                         {uuid + `)`, uuids(one), mysql.Snapshot{OrderBy: "CASE WHEN LEFT(id, 1) IN ('d', ',') THEN 0 ELSE 1 END, id ASC"}, inTime, ""},
+		"text as numbers":                             {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("'%d'", i*5) }), mysql.Snapshot{OrderBy: "CAST(aggregate_id AS UNSIGNED)"}, inTime, ""},
+		"a member of the payload":                     {uuid + `, payload JSON)`, uuids(func(i int) string { return fmt.Sprintf(`'x', '{"n": %d}'`, i*5) }), mysql.Snapshot{OrderBy: "JSON_EXTRACT(payload, '$.n') + 0"}, inTime, ""},
+		"an ENUM by its number":                       {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e + 0"}, inTime, ""},
+		"an ENUM by its label":                        {uuid + `, e ENUM('z', 'y', 'x'))`, uuids(func(i int) string { return fmt.Sprintf("'x', %d", i) }), mysql.Snapshot{OrderBy: "e"}, nil, fault.CodeSnapshotOrder},
+		"NULL in the custom order":                    {uuid + `)`, uuids(func(i int) string { return fmt.Sprintf("NULLIF(%d, 2)", i) }), mysql.Snapshot{OrderBy: "aggregate_id"}, nil, fault.CodeSnapshotOrder},
+		"descending":                                  {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
+		"no such column in the order":                 {uuid + `)`, uuids(each), mysql.Snapshot{OrderBy: "nothing"}, nil, fault.CodeConfig},
+		"a malformed condition":                       {uuid + `)`, uuids(each), mysql.Snapshot{Aggregate: alone, Where: "id >"}, nil, fault.CodeConfig},
+		"a condition with an invalid value":           {uuid + `, created_at DATETIME NOT NULL)`, uuids(at("x")), mysql.Snapshot{Aggregate: aggregate, Where: "created_at > TIMESTAMP 'yesterday'"}, nil, fault.CodeConfig},
+		"a unique key instead of a primary key":       {`(id BIGINT NOT NULL UNIQUE, aggregate_id VARCHAR(40))`, `INSERT INTO outbox VALUES (3, 'x'), (1, 'x'), (2, 'x')`, mysql.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
+		"an engine without snapshots":                 {`(id BIGINT PRIMARY KEY, aggregate_id VARCHAR(40)) ENGINE = MyISAM`, `INSERT INTO outbox VALUES (3, 'x')`, mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeTableUnusable},
 	} {
 		for _, server := range flavors {
 			t.Run(server+"/"+name, func(t *testing.T) {
@@ -212,7 +211,7 @@ func TestSnapshotOrder(t *testing.T) {
 				cfg.Snapshot = c.snapshot
 				cfg.URL += "?ssl-mode=DISABLED" // handshakes would be most of the test's work
 				s := newSource(t, cfg)
-				letGo(t, s)
+				closeViewOnCleanup(t, s)
 				at, err := sourcesuite.TryBegin(t, s, source.StartSnapshot)
 				if c.want == nil {
 					if f := fault.As(err); f == nil || f.Code != c.code || f.Exit != fault.ExitConfig || f.Fix == "" {
@@ -224,7 +223,7 @@ func TestSnapshotOrder(t *testing.T) {
 					t.Fatal(err)
 				}
 				r := sourcesuite.Read(t, s, at).Until(1)
-				// Row by row, as if each were the end of a chunk.
+				// Check the order, then resume after each row as if it ended a chunk.
 				got := sourcesuite.IDs(r.Rows)
 				for i := range got {
 					got[i] = got[i][:1]
@@ -233,18 +232,18 @@ func TestSnapshotOrder(t *testing.T) {
 				r.Close()
 				b := sourcesuite.Read(t, s, at).Next()
 				for n := 1; n < len(c.want); n++ {
-					rest := sourcesuite.IDs(sourcesuite.Read(t, another(t, cfg), b.At(n)).Until(len(c.want) - n).Rows)
+					rest := sourcesuite.IDs(sourcesuite.Read(t, newProcessSource(t, cfg), b.At(n)).Until(len(c.want) - n).Rows)
 					for i := range rest {
 						rest[i] = rest[i][:1]
 					}
-					sourcesuite.Same(t, fmt.Sprintf("behind %d", n), rest, c.want[n:])
+					sourcesuite.Same(t, fmt.Sprintf("after %d rows", n), rest, c.want[n:])
 				}
 			})
 		}
 	}
 }
 
-func TestSnapshotOfNothing(t *testing.T) {
+func TestSnapshotOfEmptyTable(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
 		sourcesuite.SnapshotOfEmptyTable(t, backend(server, nil))

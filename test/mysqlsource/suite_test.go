@@ -1,5 +1,5 @@
-// Package mysqlsource runs the MySQL source against real servers: the contract
-// every source must pass, and what only a server can show.
+// Package mysqlsource tests the MySQL source against real servers: the contract of every source, and the behavior that
+// only a server can show.
 package mysqlsource
 
 import (
@@ -46,9 +46,9 @@ func each(t *testing.T, servers []string, test func(t *testing.T, server string)
 	}
 }
 
-// eachAtOnce is each for tests that wait long for one of the source's timers. They start without queueing
-// behind the other parallel subtests, where they would prolong the run.
-func eachAtOnce(t *testing.T, servers []string, test func(t *testing.T, server string)) {
+// eachImmediately is each for tests that wait long for one of the source's timers. They start immediately instead of
+// queueing after the other parallel subtests, which would prolong the run.
+func eachImmediately(t *testing.T, servers []string, test func(t *testing.T, server string)) {
 	subtests := map[string]func(*testing.T){}
 	for _, server := range servers {
 		subtests[server] = func(t *testing.T) { test(t, server) }
@@ -69,8 +69,8 @@ var exclusiveInUse = map[string]chan struct{}{
 	"mysql": make(chan struct{}, 3), "mysql-nogtid": make(chan struct{}, 1), "mariadb": make(chan struct{}, 3), "mariadb-defaults": make(chan struct{}, 1),
 }
 
-// exclusive gives the test a server of its own with an empty binlog, so that nothing an earlier test logged can affect it.
-// The test's subtests must not call t.Parallel, or they could wait for their turn behind tests that wait for this server.
+// exclusive reserves a server with an empty binlog for the test, so that nothing an earlier test logged can affect it.
+// The test's subtests must not call t.Parallel, or they could be queued after tests that are waiting for this server.
 func exclusive(t *testing.T, server string) {
 	t.Helper()
 	exclusiveInUse[server] <- struct{}{}
@@ -83,7 +83,7 @@ func exclusive(t *testing.T, server string) {
 
 var patience = harness.Patience
 
-// database is a database of the test's own.
+// database is a database that belongs to one test.
 type database struct {
 	server string // the service it is on
 	name   string
@@ -117,7 +117,7 @@ func newDatabase(t testing.TB, server, table string) database {
 	return d
 }
 
-// connect makes d.db anew.
+// connect replaces d.db with a new pool.
 func (d *database) connect(t testing.TB) {
 	t.Helper()
 	db, err := sql.Open("mysql", d.admin+"@tcp("+d.addr+")/"+d.name)
@@ -139,7 +139,7 @@ func (d database) config() mysql.Config {
 	return mysql.Config{
 		URL: fmt.Sprintf("mysql://cdc:cdc-pw@%s/%s", d.addr, d.name), Name: strings.ReplaceAll(d.name, "_", "-"),
 		Tables:  []mysql.TableName{{Name: "outbox"}},
-		Silence: patience, // outboxd opens another stream, and a test does not
+		Silence: patience, // outboxd would reopen a stream that times out, but a test does not
 	}
 }
 
@@ -158,7 +158,7 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for some := range slices.Chunk(ids, 100) { // a statement each would take seconds of a large transaction
+	for some := range slices.Chunk(ids, 100) { // one statement per row would take seconds in a large transaction
 		if _, err := tx.Exec(`INSERT INTO outbox VALUES (` + strings.Join(some, `, 'a', '{"n": 1}'), (`) + `, 'a', '{"n": 1}')`); err != nil {
 			t.Fatal(err)
 		}
@@ -172,14 +172,14 @@ func (d database) write(t *testing.T, commit bool, ids ...string) {
 	}
 }
 
-const small = `CREATE TABLE outbox (id BIGINT, aggregate_id VARCHAR(255), payload JSON)`
+const smallTable = `CREATE TABLE outbox (id BIGINT, aggregate_id VARCHAR(255), payload JSON)`
 
 func TestContract(t *testing.T) {
 	t.Parallel()
 	each(t, positionKinds, func(t *testing.T, server string) {
 		sourcetest.Run(t, func(t *testing.T) sourcetest.Subject {
 			t.Parallel()
-			d := newDatabase(t, server, small)
+			d := newDatabase(t, server, smallTable)
 			return sourcetest.Subject{
 				New:      func(t *testing.T) source.Source { return newSource(t, d.config()) },
 				Commit:   func(t *testing.T, ids ...string) { d.write(t, true, ids...) },
@@ -208,7 +208,7 @@ func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
 			}
 			s := newSource(t, c)
 			if o.Addr == "" { // a proxy may be stalled by then
-				letGo(t, s)
+				closeViewOnCleanup(t, s)
 			}
 			return s
 		}}

@@ -14,24 +14,24 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// An outbox row of an XA transaction is an event when it is committed, however it gets there and whoever reads the log by
-// then: a reader that starts at a place from before the decision reads the prepare again, and repeats nothing else.
+// An outbox row of an XA transaction is delivered when it commits. A reader that resumes before the decision reads the
+// prepare again, and delivers no duplicates.
 func TestXA(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server string
-		place  mysql.PlaceMode
+		mode   mysql.PositionMode
 	}{
-		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto},
-		{"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
+		{"mysql", mysql.PositionAuto}, {"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto},
+		{"mariadb", mysql.PositionAuto}, {"mariadb", mysql.PositionFile},
 	} {
-		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+		t.Run(c.server+"/"+string(c.mode), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)
-			d := newDatabase(t, c.server, small)
+			d := newDatabase(t, c.server, smallTable)
 			d.exec(t, "CREATE TABLE orders (id INT)")
 			config := d.config()
-			config.Place = c.place
+			config.Place = c.mode
 			s := newSource(t, config)
 			st := sourcesuite.Open(t, s, begin(t, s))
 			w := d.session(t)
@@ -72,7 +72,7 @@ func TestXA(t *testing.T) {
 			d.write(t, true, "10")
 			got, at := rows(t, st, 2)
 			equal(t, sourcesuite.IDs(got), "8", "10")
-			reader := func(at source.Position) source.Stream { // another one: MariaDB lets one of each id read
+			reader := func(at source.Position) source.Stream { // with another name, because MariaDB allows one reader per server ID
 				config.Name = harness.Unique("reader-")
 				return sourcesuite.Open(t, newSource(t, config), at)
 			}
@@ -83,10 +83,10 @@ func TestXA(t *testing.T) {
 			got, at = rows(t, again, 3)
 			equal(t, sourcesuite.IDs(got), "11", "9", "12")
 			d.commit(t, "g")
-			got, behind := rows(t, again, 1)
+			got, after := rows(t, again, 1)
 			equal(t, sourcesuite.IDs(got), "7")
 			d.write(t, true, "13")
-			got, _ = rows(t, reader(behind), 1)
+			got, _ = rows(t, reader(after), 1)
 			equal(t, sourcesuite.IDs(got), "13")
 			got, at = rows(t, reader(at), 2)
 			equal(t, sourcesuite.IDs(got), "7", "13")
@@ -99,7 +99,8 @@ func TestXA(t *testing.T) {
 	}
 }
 
-// xid is the name of an XA transaction. Its format is an unsigned number of four bytes; MariaDB takes only the lower half.
+// xid returns an XA transaction's ID. Its format is a 32-bit unsigned number, of which MariaDB accepts only the lower
+// half.
 func (d database) xid(id string) string {
 	format := "3284271494"
 	if strings.HasPrefix(d.server, "mariadb") {
@@ -108,7 +109,7 @@ func (d database) xid(id string) string {
 	return "'" + d.name + "-" + id + "', 'it''s', " + format
 }
 
-// prepare leaves a prepared XA transaction to others.
+// prepare prepares an XA transaction and disconnects.
 func (d database) prepare(t *testing.T, id, insert string, settings ...string) {
 	t.Helper()
 	w := d.session(t, settings...)
@@ -117,10 +118,10 @@ func (d database) prepare(t *testing.T, id, insert string, settings ...string) {
 	w.exec(t, "XA END "+d.xid(id))
 	w.exec(t, "XA PREPARE "+d.xid(id))
 	_ = w.Raw(func(any) error { return driver.ErrBadConn })
-	t.Cleanup(func() { _, _ = d.db.Exec("XA ROLLBACK " + d.xid(id)) }) // else it holds its table's lock for ever
+	t.Cleanup(func() { _, _ = d.db.Exec("XA ROLLBACK " + d.xid(id)) }) // or it would hold its table lock forever
 }
 
-// commit decides an XA transaction that another session has prepared, once that one has let go of it.
+// commit commits an XA transaction once the session that prepared it has disconnected.
 func (d database) commit(t *testing.T, id string) {
 	t.Helper()
 	w := d.session(t)
@@ -130,16 +131,17 @@ func (d database) commit(t *testing.T, id string) {
 	})
 }
 
-// What was prepared before the first place and is committed behind it is read at its prepare, in whatever file that stands.
+// A transaction prepared before the first position and committed after it is read from its prepare, in whichever file
+// that is.
 func TestXAPreparedBeforeTheStart(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server string
-		place  mysql.PlaceMode
+		mode   mysql.PositionMode
 	}{
-		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb", mysql.PlaceAuto},
+		{"mysql", mysql.PositionAuto}, {"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto}, {"mariadb", mysql.PositionAuto},
 	} {
-		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+		t.Run(c.server+"/"+string(c.mode), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)
 			d := newDatabase(t, c.server, "CREATE TABLE outbox (id BIGINT PRIMARY KEY, aggregate_id VARCHAR(255), payload JSON)")
@@ -155,7 +157,7 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 			d.prepare(t, "d", "INSERT INTO outbox (id) VALUES (4)")
 			d.prepare(t, "e", "INSERT INTO outbox (id) VALUES (5)", compressed...)
 			config := d.config()
-			config.Place = c.place
+			config.Place = c.mode
 			s := newSource(t, config)
 			sourcesuite.Acquire(t, s)
 			at, err := s.Begin(t.Context(), source.First{Mode: source.StartNow})
@@ -168,13 +170,13 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 				d.commit(t, id)
 			}
 			d.write(t, true, "7")
-			got, behind := rows(t, st, 4)
+			got, after := rows(t, st, 4)
 			equal(t, sourcesuite.IDs(got), "6", "4", "2", "7")
 			d.commit(t, "a")
 			got, _ = rows(t, st, 1)
 			equal(t, sourcesuite.IDs(got), "1")
 			config.Name = harness.Unique("reader-")
-			next := sourcesuite.Open(t, newSource(t, config), behind)
+			next := sourcesuite.Open(t, newSource(t, config), after)
 			d.commit(t, "e")
 			d.write(t, true, "8")
 			got, _ = rows(t, next, 3)
@@ -183,18 +185,19 @@ func TestXAPreparedBeforeTheStart(t *testing.T) {
 	}
 }
 
-// What is prepared while a first snapshot is taken is in the log alone, once, also when another process goes on with it.
+// A transaction that is prepared while the snapshot starts is delivered once, from the binlog, even if another process
+// resumes the snapshot.
 func TestXAInASnapshot(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		for _, other := range []bool{false, true} {
-			d := keyed(t, server, 2)
+			d := newKeyedDatabase(t, server, 2)
 			d.prepare(t, "a", "INSERT INTO outbox (aggregate_id) VALUES ('xa')")
 			s := newSource(t, d.config())
-			at := mustFirst(t, s)
+			at := beginSnapshot(t, s)
 			d.commit(t, "a")
 			if other {
-				s = another(t, d.config())
+				s = newProcessSource(t, d.config())
 			}
 			d.exec(t, "INSERT INTO outbox (aggregate_id) VALUES ('y')")
 			r := sourcesuite.Read(t, s, at).Until(4).CaughtUp()
@@ -203,30 +206,30 @@ func TestXAInASnapshot(t *testing.T) {
 	})
 }
 
-// Rows that were logged as a statement can be passed over by the command that the refusal prints, and nothing else is.
-func TestStatementIsPassedOver(t *testing.T) {
+// The command that the error prints skips a statement-logged insert, and nothing else.
+func TestSkipsStatementFormatInsert(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET SESSION binlog_format = 'STATEMENT'")
 		d.write(t, true, "1")
 		w.exec(t, "INSERT INTO outbox VALUES (2, 'a', '{}')")
 		d.write(t, true, "3")
-		read, err := fails(t, st)
+		read, err := readUntilError(t, st)
 		f := fault.As(err)
 		if f == nil || f.Code != fault.CodeStatementLogged {
 			t.Fatalf("ended with %v", err)
 		}
 		equal(t, sourcesuite.IDs(read), "1")
-		way := regexp.MustCompile("`outboxd checkpoint set --to '([^`]+)'`").FindStringSubmatch(f.Fix)
-		if way == nil {
-			t.Fatalf("no way out in %s", f.Fix)
+		command := regexp.MustCompile("`outboxd checkpoint set --to '([^`]+)'`").FindStringSubmatch(f.Fix)
+		if command == nil {
+			t.Fatalf("no command in %s", f.Fix)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
-		at, err := s.Locate(ctx, way[1], "")
+		at, err := s.Locate(ctx, command[1], "")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestDescribedFits(t *testing.T) {
+func TestColumnMatchesDefinition(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		column Column
@@ -37,7 +37,7 @@ func TestDescribedFits(t *testing.T) {
 	}
 }
 
-func TestLabelsOf(t *testing.T) {
+func TestParseLabels(t *testing.T) {
 	t.Parallel()
 	got := parseLabels(`enum('a','it''s','','b,c','x\\y','\n\r\0','"','日')`)
 	equal(t, "labels", strings.Join(got, "|"), "a|it's||b,c|x\\y|\n\r\x00|\"|日")

@@ -15,13 +15,13 @@ func TestParseGTIDText(t *testing.T) {
 	}
 	for _, text := range []string{"", "x", binlogtest.ServerA.String(), binlogtest.ServerA.String() + ":x", "x:1", binlogtest.ServerA.String() + ":t:1:2"} {
 		if _, err := ParseGTIDText(text); err == nil {
-			t.Errorf("%q passes", text)
+			t.Errorf("%q was accepted", text)
 		}
 	}
 }
 
-// A GTID event grew with the versions: 5.6 told the number alone, 5.7 a logical clock, 8.0 the times of its commit here and,
-// if that is another, where it was committed first.
+// MySQL 5.6 logs only the GTID, 5.7 adds a logical clock, and 8.0 adds the commit time and, if it differs, the original
+// one.
 func TestParseGTIDOfOlderServers(t *testing.T) {
 	t.Parallel()
 	bare := append(wire{1}, binlogtest.ServerA[:]...).Uint(8, 7)

@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
 
-// What the servers print was read from them (test/mysqlsource compares with theirs); here it is for runs without one.
+// The expected values were taken from real servers. test/mysqlsource compares with running ones.
 
 func TestAppendFloating(t *testing.T) {
 	t.Parallel()
@@ -48,7 +48,7 @@ func TestAppendDecimal(t *testing.T) {
 			t.Errorf("DECIMAL(%d,%d): %s (%v), want %s", c.precision, c.scale, got, err, c.want)
 		}
 		if _, err := appendDecimal(nil, c.data[:len(c.data)-1], c.precision, c.scale); err == nil {
-			t.Errorf("DECIMAL(%d,%d) cut short passes", c.precision, c.scale)
+			t.Errorf("a truncated DECIMAL(%d,%d) was accepted", c.precision, c.scale)
 		}
 	}
 }
@@ -78,18 +78,18 @@ func TestAppendJSON(t *testing.T) {
 		deep = append(wire{jsonSmallArray}.Uint(2, 1).Uint(2, uint64(len(deep)-1+7)).Byte(int(deep[0])).Uint(2, 7), deep[1:]...)
 	}
 	if _, err := appendJSON(nil, deep); err == nil {
-		t.Error("a document deeper than the server allows")
+		t.Error("a document deeper than the server allows was accepted")
 	}
-	tangled := wire{jsonSmallArray, 0, 0, 4, 0} // 2^60 arrays, of two that are the same each
+	tangled := wire{jsonSmallArray, 0, 0, 4, 0} // 2^60 arrays: both elements of each point to the same bytes
 	for range 60 {
 		tangled = append(wire{jsonSmallArray}.Uint(2, 2).Uint(2, uint64(len(tangled)-1+10)).Byte(jsonSmallArray).Uint(2, 10).Byte(jsonSmallArray).Uint(2, 10), tangled[1:]...)
 	}
 	if _, err := appendJSON(nil, tangled); err == nil {
-		t.Error("a document that holds the same over and over")
+		t.Error("a document with exponentially shared elements was accepted")
 	}
 }
 
-func TestCharsetForms(t *testing.T) {
+func TestCharsetsConvertToUTF8(t *testing.T) {
 	t.Parallel()
 	table := CharsetTable{0xb0: '°', 0x8140: '丂', 0x8130: 'x'}
 	for _, c := range []struct{ name, in, want string }{
@@ -111,7 +111,7 @@ func TestCharsetForms(t *testing.T) {
 	}
 }
 
-func TestUncompressed(t *testing.T) {
+func TestDecompressValue(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("ab", 300)
 	for want, in := range map[string]wire{"": {}, "abc": wire{0}.Text("abc"), long: binlogtest.Deflate([]byte(long))} {
@@ -119,11 +119,11 @@ func TestUncompressed(t *testing.T) {
 			t.Errorf("%x: %q (%v)", in, got, err)
 		}
 	}
-	lie := binlogtest.Deflate([]byte(long))
-	lie[2]++
-	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, lie, binlogtest.Deflate([]byte(long))[:20]} {
+	wrongSize := binlogtest.Deflate([]byte(long))
+	wrongSize[2]++
+	for _, in := range []wire{{0x82}, {0x80}, {0x87, 1, 1, 1, 1, 1, 1, 1}, {0x01, 5}, wrongSize, binlogtest.Deflate([]byte(long))[:20]} {
 		if got, err := decompressValue(in); err == nil {
-			t.Errorf("%x passes as %q", in, got)
+			t.Errorf("%x was accepted as %q", in, got)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func FuzzJSON(f *testing.F) {
 	f.Add([]byte{jsonLargeArray, 1, 0, 0, 0, 13, 0, 0, 0, jsonString, 13, 0, 0, 0})
 	f.Add([]byte{jsonOpaque, TypeNewDecimal, 4, 2, 1, 0x81, 0x0a})
 	f.Add([]byte{jsonOpaque, TypeTime, 8, 0, 0, 0, 0, 0, 0, 0, 0x80})
-	// Each of two entries leads to the array they stand in.
+	// Both entries point back to their own array.
 	f.Add([]byte{jsonSmallArray, 2, 0, 10, 0, jsonSmallArray, 4, 0, jsonSmallArray, 4, 0})
 	f.Fuzz(func(t *testing.T, doc []byte) {
 		out, err := appendJSON(nil, doc)

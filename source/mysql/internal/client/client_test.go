@@ -10,8 +10,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
 
-// read_only is a number, and from MariaDB 12.0.1 on a word.
-func TestReadOnly(t *testing.T) {
+// read_only is a number, and since MariaDB 12.0.1 a word.
+func TestParsesReadOnly(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]bool{"0": false, "OFF": false, "1": true, "ON": true, "NO_LOCK": true, "NO_LOCK_NO_ADMIN": true} {
 		if got := isReadOnly(value); got != want {
@@ -43,12 +43,11 @@ func TestOldServerIsRefused(t *testing.T) {
 	}
 }
 
-// A way out is told in the words of who runs the server.
-func TestProviders(t *testing.T) {
+func TestFixesMatchProvider(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, version, basedir string
-		set, log               string // parts of the words
+		set, log               string // substrings of the fixes
 	}{
 		{"MySQL", "9.7.4", "/usr/", "SET PERSIST binlog_row_image = 'FULL'", "--log-bin"},
 		{"MariaDB", "11.8.9-MariaDB-log", "/usr", "SET GLOBAL binlog_row_image = 'FULL'; -- and binlog_row_image = FULL under [mysqld]", "--log-bin"},
@@ -68,14 +67,13 @@ func TestProviders(t *testing.T) {
 	}
 }
 
-// A value is written so that a comparison takes it for what it is.
-func TestLiterals(t *testing.T) {
+func TestSortKeyLiterals(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
 		column ResultColumn
 		value  string
-		want   string // empty: refused
+		want   string // empty if an error is expected
 	}{
 		{"a number", ResultColumn{kind: binlog.TypeLongLong, charset: binaryCharset}, "18446744073709551615", "18446744073709551615"},
 		{"text", ResultColumn{kind: binlog.TypeVarString, charset: 45}, "it's\\ \x00ü", `'it\'s\\ \0ü'`},
@@ -94,15 +92,15 @@ func TestLiterals(t *testing.T) {
 	}
 }
 
-// MariaDB waits with a dump until an older one with its server id has ended, which may be the one that needs it.
-func TestDumpsBesideHaveTheirOwnServerIDs(t *testing.T) {
+// MariaDB blocks a dump until an older one with the same server ID has ended, and that one may be waiting for it.
+func TestAuxiliaryDumpsUseDistinctServerIDs(t *testing.T) {
 	t.Parallel()
-	const ours = 7
-	if id := (DumpRequest{}).serverID(ours); id != ours {
-		t.Errorf("the stream has the id %d", id)
+	const configured = 7
+	if id := (DumpRequest{}).serverID(configured); id != configured {
+		t.Errorf("the stream has server ID %d", id)
 	}
-	beside := DumpRequest{Auxiliary: true}
-	if a, b := beside.serverID(ours), beside.serverID(ours); a == b || a == ours || b == ours {
-		t.Errorf("ours is %d, and those beside have %d and %d", ours, a, b)
+	auxiliary := DumpRequest{Auxiliary: true}
+	if a, b := auxiliary.serverID(configured), auxiliary.serverID(configured); a == b || a == configured || b == configured {
+		t.Errorf("the stream has server ID %d, and auxiliary dumps have %d and %d", configured, a, b)
 	}
 }

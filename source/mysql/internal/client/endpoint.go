@@ -141,11 +141,11 @@ func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
 	if len(s.PeerCertificates) == 0 {
 		return errors.New("the server presented no certificate")
 	}
-	others := x509.NewCertPool()
+	unrelated := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
-		others.AddCert(c)
+		unrelated.AddCert(c)
 	}
-	if _, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: others}); err != nil {
+	if _, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: unrelated}); err != nil {
 		return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
 	}
 	return nil

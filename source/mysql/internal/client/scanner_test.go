@@ -12,31 +12,30 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
 
-// Whoever closes the stream meanwhile is not held up.
-func TestAheadEnds(t *testing.T) {
+func TestScanStopsWhenCanceled(t *testing.T) {
 	t.Parallel()
-	ours, theirs := net.Pipe() // a server that says nothing
-	defer theirs.Close()
+	local, remote := net.Pipe() // a silent server
+	defer remote.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	x := &Scanner{End: binlog.Coordinates{File: "binlog.000007", Offset: 1000}, OnRead: cancel} // heard, and then closed
+	x := &Scanner{End: binlog.Coordinates{File: "binlog.000007", Offset: 1000}, OnRead: cancel} // canceled just before the read
 	ended := make(chan error)
-	go func() { ended <- x.Read(ctx, ours) }()
+	go func() { ended <- x.Read(ctx, local) }()
 	select {
 	case err := <-ended:
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v", err)
 		}
 	case <-time.After(ReadTimeout / 2):
-		t.Error("it waits for the server")
+		t.Error("the canceled scan is still waiting for the server")
 	}
 }
 
 // A scan times out on silence only, however long an event takes to arrive.
-func TestSkimOverSlowConnection(t *testing.T) {
+func TestScanToleratesSlowConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ours, theirs := net.Pipe()
-		d := &binlogtest.Dump{Log: binlogtest.Log{Offset: 4}, T: t, Conn: theirs}
+		local, remote := net.Pipe()
+		d := &binlogtest.Dump{Log: binlogtest.Log{Offset: 4}, T: t, Conn: remote}
 		packet := d.Packets(append([]byte{0}, d.XID()...))
 		go func() {
 			for i := range packet {
@@ -48,7 +47,7 @@ func TestSkimOverSlowConnection(t *testing.T) {
 			At: binlog.Coordinates{File: "binlog.000001", Offset: 4}, End: binlog.Coordinates{File: "binlog.000001", Offset: d.Offset},
 			Wants: func(byte) bool { return false }, OnRead: func() {}, OnSlow: func(binlog.Coordinates) {},
 		}
-		if err := x.Read(t.Context(), ours); err != nil {
+		if err := x.Read(t.Context(), local); err != nil {
 			t.Error(err)
 		}
 	})

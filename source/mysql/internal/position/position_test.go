@@ -14,7 +14,7 @@ var (
 	mariadb = Position{MariaDB: true, ByGTID: true, GTIDs: "0-1-10", File: "binlog.000001", Offset: 4}
 )
 
-func TestPlaceRoundTrip(t *testing.T) {
+func TestPositionRoundTrip(t *testing.T) {
 	t.Parallel()
 	tagged := byGTID
 	tagged.GTIDs = binlogtest.ServerA.String() + ":1-10:tag:5-7," + binlogtest.ServerB.String() + ":3"
@@ -35,7 +35,7 @@ func TestPlaceRoundTrip(t *testing.T) {
 	}
 }
 
-func TestPlaceRefuses(t *testing.T) {
+func TestParseRejectsMalformedPositions(t *testing.T) {
 	t.Parallel()
 	for _, p := range []source.Position{
 		"", "x", "my1", "my2?by=file&file=f&pos=4&uuid=u", "pg1?by=file", "my1?by=file&file=f&uuid=u", "my1?by=file&file=f&pos=-1&uuid=u", "my1?by=file&file=f&pos=4",
@@ -44,7 +44,7 @@ func TestPlaceRefuses(t *testing.T) {
 		"my1?by=file&file=f&pos=4&uuid=u&born=-1", "my1?%zz",
 	} {
 		if got, err := Parse(p); err == nil {
-			t.Errorf("%q passes as %+v", p, got)
+			t.Errorf("%q was accepted as %+v", p, got)
 		}
 	}
 }

@@ -28,9 +28,9 @@ func TestOwnedGTIDs(t *testing.T) {
 	}
 }
 
-// An insert in one second and its commit 5 s later, as the primary and replicas log it, is one transaction. One of that name from
-// another time is another.
-func TestTimesOfATransaction(t *testing.T) {
+// A transaction that commits 5 s after its insert matches however the primary or a replica logged it. One with the same
+// GTID from another time does not.
+func TestCommitWindowMatchesReplicas(t *testing.T) {
 	t.Parallel()
 	const written, committed = 1_796_042_000, 1_796_042_005
 	for name, gtid := range map[string]uint32{"primary, and a replica of 11.8": committed, "replica of 10.11": written} {
@@ -56,12 +56,12 @@ func TestTimesOfATransaction(t *testing.T) {
 			}
 		}
 		if !errors.Is(err, client.ErrStopScan) {
-			t.Errorf("%s: ended with %v", name, err)
+			t.Errorf("%s: got %v", name, err)
 		}
 		for at, same := range map[int64]bool{written - 1: false, written: true, committed - 1: true, committed: true, committed + 100: false} {
 			stored := time.Unix(at, 0).UTC()
 			if got := (Position{LastCommit: stored}).CheckCommitTime(found.nearest(stored)) == nil; got != same {
-				t.Errorf("%s: %d s behind its rows is the same transaction: %v", name, at-written, got)
+				t.Errorf("%s: a commit %d s after the rows matches: %v", name, at-written, got)
 			}
 		}
 	}

@@ -2,7 +2,7 @@ package sqltext
 
 import "testing"
 
-func TestInserts(t *testing.T) {
+func TestInsertTarget(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"INSERT INTO outbox VALUES (1)":                                                    "shop.outbox",
@@ -41,8 +41,8 @@ func TestInserts(t *testing.T) {
 	}
 }
 
-// The table of a change that was logged as text is named where it is certain.
-func TestChanges(t *testing.T) {
+// The target is reported only if it is unambiguous.
+func TestDMLTarget(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]TableName{
 		"UPDATE orders SET x = 1": {"shop", "orders"}, "update low_priority ignore `a`.`b` AS c SET x = 1": {"a", "b"},
@@ -61,7 +61,7 @@ func FuzzStatement(f *testing.F) {
 	f.Add("SET STATEMENT x=1 FOR LOAD DATA INTO TABLE")
 	f.Add("/*!50000 CREATE OR REPLACE TABLE x SELECT */ --")
 	f.Fuzz(func(t *testing.T, text string) {
-		InsertTarget(text, "shop") // must end, and not panic
+		InsertTarget(text, "shop") // must terminate without panicking
 		DMLTarget(text, "shop")
 		ParseDDL(text, "shop", false)
 	})

@@ -9,10 +9,11 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The log is read from one transaction before the place, which must be the one that was saved, and is not handed on again.
-func TestDecodeWitness(t *testing.T) {
+// The dump repeats the last transaction before the position. It must be the one that was saved, and is not delivered
+// again.
+func TestVerifiesLastTransaction(t *testing.T) {
 	t.Parallel()
-	committed := time.UnixMicro(1).UTC() // as gtidBody has it: where it was committed first
+	committed := time.UnixMicro(1).UTC() // the original commit time in binlogtest's GTID events
 	first := func(l *binlogtest.Log, begin wire) []wire {
 		return []wire{begin, l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID()}
 	}
@@ -21,7 +22,7 @@ func TestDecodeWitness(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name  string
-		place position.Position // of the server; the test fills in the rest
+		saved position.Position // the kind of position; the test fills in the rest
 		begin func(l *binlogtest.Log, n uint64) wire
 		at    time.Time
 	}{
@@ -30,11 +31,11 @@ func TestDecodeWitness(t *testing.T) {
 		{"file with GTIDs", inFile, func(l *binlogtest.Log, n uint64) wire { return l.GTID(binlogtest.ServerA, n) }, committed},
 		{"MariaDB", mariadb, func(l *binlogtest.Log, n uint64) wire { return l.MariaDBGTID(0, n, 0) }, time.Unix(1_796_042_000, 0).UTC()},
 	} {
-		for name, off := range map[string]time.Duration{"": 0, ", of another time": time.Second} {
+		for name, off := range map[string]time.Duration{"": 0, ", different commit time": time.Second} {
 			t.Run(c.name+name, func(t *testing.T) {
 				t.Parallel()
 				l := &binlogtest.Log{Offset: 1000, Checksum: true, Timestamp: 1_796_042_000}
-				at := c.place
+				at := c.saved
 				at.LastOffset, at.LastCommit = l.Offset, c.at.Add(off)
 				events := first(l, c.begin(l, 10))
 				at.Offset = l.Offset
@@ -48,7 +49,7 @@ func TestDecodeWitness(t *testing.T) {
 				err := feed(d, append([]wire{l.ArtificialRotate(at.File, from.Offset), (&binlogtest.Log{}).FormatDescription(true)}, events...)...)
 				if off != 0 {
 					if !fault.Is(err, fault.CodeDiverged) {
-						t.Errorf("passes with %v", err)
+						t.Errorf("got %v, want diverged", err)
 					}
 					return
 				}
@@ -56,24 +57,24 @@ func TestDecodeWitness(t *testing.T) {
 					t.Fatal(err)
 				}
 				if got := d.Position(); got != at.Encode() {
-					t.Errorf("place %s, want %s", got, at.Encode())
+					t.Errorf("position %s, want %s", got, at.Encode())
 				}
 				mustFeed(t, d, next(l, c.begin(l, 11))...)
 				b, _ := d.NextBatch()
 				if len(b.Rows) != 1 || string(b.Rows[0].Values[0].Data) != "2" {
 					t.Errorf("rows %+v", b.Rows)
 				}
-				place, err := position.Parse(b.Position)
-				if err != nil || !place.LastCommit.Equal(c.at) || place.LastOffset != at.Offset {
-					t.Errorf("place %+v, %v", place, err)
+				saved, err := position.Parse(b.Position)
+				if err != nil || !saved.LastCommit.Equal(c.at) || saved.LastOffset != at.Offset {
+					t.Errorf("position %+v, %v", saved, err)
 				}
 			})
 		}
 	}
 }
 
-// Right behind a rotation no transaction tells the server. The age of the file does.
-func TestDecodeFileBegun(t *testing.T) {
+// Right after a rotation no transaction identifies the server, so the file's creation time does.
+func TestVerifiesFileCreationTime(t *testing.T) {
 	t.Parallel()
 	for name, at := range map[string]position.Position{"file": inFile, "MariaDB": mariadb, "GTIDs": byGTID} {
 		t.Run(name, func(t *testing.T) {
@@ -82,29 +83,29 @@ func TestDecodeFileBegun(t *testing.T) {
 			d, l := testDecoder(at), &binlogtest.Log{Offset: 5000, Timestamp: 1_796_042_000}
 			mustFeed(t, d, l.ArtificialRotate(at.File, at.Offset), (&binlogtest.Log{Timestamp: 1}).FormatDescription(false))
 			if d.cursor.moved != (name != "GTIDs") {
-				t.Errorf("a first place is completed: %t", d.cursor.moved)
+				t.Errorf("moved after the first format description: %t", d.cursor.moved)
 			}
 			mustFeed(t, d, l.Rotate("binlog.000002", 4), l.ArtificialRotate("binlog.000002", 4), l.FormatDescription(false))
 			saved, err := position.Parse(d.Position())
 			if err != nil || saved.File != "binlog.000002" || saved.Offset != 4 || (saved.FileCreated == l.Timestamp) != (name != "GTIDs") {
-				t.Fatalf("place %+v, %v", saved, err)
+				t.Fatalf("position %+v, %v", saved, err)
 			}
-			again := func(begun uint32) error {
-				l.Timestamp = begun
+			again := func(start uint32) error {
+				l.Timestamp = start
 				return feed(decoderFrom(position.StartExactly(saved)), l.ArtificialRotate(saved.File, 4), l.FormatDescription(false))
 			}
 			if err := again(l.Timestamp); err != nil {
 				t.Error(err)
 			}
 			if err := again(l.Timestamp + 1); (name != "GTIDs") != fault.Is(err, fault.CodeDiverged) {
-				t.Errorf("a file of another age passes with %v", err)
+				t.Errorf("a file with another creation time: got %v", err)
 			}
 		})
 	}
 }
 
-// A server can't be asked for a place beyond 4 GiB: what stands before it in the file is passed over.
-func TestDecodePlaceBeyond4GiB(t *testing.T) {
+// A dump cannot start beyond 4 GiB, so the decoder skips from the start of the file.
+func TestResumesBeyond4GiB(t *testing.T) {
 	t.Parallel()
 	l := &binlogtest.Log{Offset: 4, Checksum: true, Timestamp: 1_796_042_000}
 	begin := []wire{l.ArtificialRotate(inFile.File, 4), l.FormatDescription(true)}
@@ -118,14 +119,14 @@ func TestDecodePlaceBeyond4GiB(t *testing.T) {
 	at.Offset = l.Offset
 	transaction(3)
 	if at.Offset < 1<<32 {
-		t.Fatalf("the place is at %d", at.Offset)
+		t.Fatalf("the position is at %d", at.Offset)
 	}
 	for name, c := range map[string]struct {
 		pos  uint64
 		want []string
 		code string
 	}{
-		"a border":             {at.Offset, []string{"3"}, ""},
+		"at a boundary":        {at.Offset, []string{"3"}, ""},
 		"inside a transaction": {at.Offset - 40, nil, fault.CodeDiverged},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -43,7 +43,7 @@ func newTestDecoder(cfg Config, from position.Start) *Decoder {
 	if err != nil {
 		panic(err)
 	}
-	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return outboxDescribed(), nil }
+	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return outboxDefinitions(), nil }
 	d.Lookup.History = func(h TableHistory) (TableHistory, error) { return h, nil }
 	return d
 }
@@ -52,8 +52,8 @@ func decoderFrom(from position.Start) *Decoder { return newTestDecoder(testConfi
 
 func testDecoder(at position.Position) *Decoder { return decoderFrom(position.StartExactly(at)) }
 
-// outboxDescribed is what information_schema has of outboxCols.
-func outboxDescribed() []binlog.ColumnDefinition {
+// outboxDefinitions returns the information_schema rows for binlogtest.OutboxColumns.
+func outboxDefinitions() []binlog.ColumnDefinition {
 	return []binlog.ColumnDefinition{
 		{Name: "id", DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary"},
 		{Name: "k", DataType: "varchar", ColumnType: "varchar(255)", Charset: "utf8mb4", Octets: 1020},
@@ -78,7 +78,7 @@ func mustFeed(t *testing.T, d *Decoder, events ...wire) {
 	}
 }
 
-// take gives all committed rows as "id@transaction" and the place behind them.
+// take returns all committed rows as "id@transaction", and the position after them.
 func take(t *testing.T, d *Decoder) (rows []string, at position.Position) {
 	t.Helper()
 	for {
@@ -115,7 +115,7 @@ func TestDecodeTransaction(t *testing.T) {
 	d := testDecoder(byGTID)
 	mustFeed(t, d, l.FormatDescription(true), l.Event(binlog.EventPreviousGTIDs, nil),
 		l.GTID(binlogtest.ServerB, 7), l.Query("BEGIN"),
-		l.TableMap(5, "shop", "orders", true, col{Name: "x", Type: 99}), l.OutboxMap(), // a foreign type
+		l.TableMap(5, "shop", "orders", true, col{Name: "x", Type: 99}), l.OutboxMap(), // an unknown type in another table
 		l.Insert(5, 1, wire{0xff}), l.Insert(77, 4,
 			binlogtest.OutboxRow(1<<64-1, "kéy", binlogtest.SmallJSON(-5), "ab"),
 			wire{0xfe}.Uint(8, 2)))
@@ -123,7 +123,7 @@ func TestDecodeTransaction(t *testing.T) {
 		t.Fatalf("rows %+v before the commit", b)
 	}
 	if d.Position() != byGTID.Encode() {
-		t.Errorf("place %s inside a transaction", d.Position())
+		t.Errorf("position %s inside a transaction", d.Position())
 	}
 	mustFeed(t, d, l.XID())
 	b, ok := d.NextBatch()
@@ -149,7 +149,7 @@ func TestDecodeTransaction(t *testing.T) {
 		}
 	}
 	if _, ok := d.NextBatch(); ok || !d.Idle() {
-		t.Error("something is left")
+		t.Error("rows remain after the batch")
 	}
 }
 
@@ -160,10 +160,10 @@ func TestDecodeCountsGTIDs(t *testing.T) {
 	mustFeed(t, d,
 		l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.XID(), // of other tables
 		l.TaggedGTID(binlogtest.ServerA, "Trade_1", 1), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID(),
-		l.GTID(binlogtest.ServerA, 13), l.Query("CREATE TABLE x (i INT)"), // DDL is a transaction of its own
+		l.GTID(binlogtest.ServerA, 13), l.Query("CREATE TABLE x (i INT)"), // DDL is a transaction by itself
 		l.GTID(binlogtest.ServerB, 1<<40), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(2), l.Query("COMMIT"),
 		l.GTID(binlogtest.ServerB, 2), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(3), l.Query("ROLLBACK"),
-		l.GTID(binlogtest.ServerB, 3), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(4)) // goes on
+		l.GTID(binlogtest.ServerB, 3), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(4)) // still open
 	rows, at := take(t, d)
 	equal(t, "rows", rows, "1@"+binlogtest.ServerA.String()+":trade_1:1", "2@"+binlogtest.ServerB.String()+":1099511627776")
 	equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-11:13:trade_1:1,"+binlogtest.ServerB.String()+":2:1099511627776")
@@ -185,7 +185,7 @@ func TestDecodeSavepoints(t *testing.T) {
 	}
 	equal(t, "rows", ids, "1", "6")
 	if err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxInsert(7), l.Query("ROLLBACK TO `nowhere`")); err == nil {
-		t.Error("a rollback to somewhere that is not in the log, with rows at stake")
+		t.Error("a rollback to an unknown savepoint was accepted although rows were pending")
 	}
 }
 
@@ -195,7 +195,7 @@ func TestDecodeMariaDB(t *testing.T) {
 	d := testDecoder(mariadb)
 	mustFeed(t, d, l.MariaDBGTID(0, 11, binlogtest.MariaDBStandalone), l.Query("CREATE TABLE x (i INT)"),
 		l.MariaDBGTID(5, 1, 2|4), l.OutboxMap())
-	l.OmitOffsets = true // inside a transaction no place is told
+	l.OmitOffsets = true // as inside a transaction
 	mustFeed(t, d, l.OutboxInsert(1), l.Event(binlog.EventWriteRowsCompressed, compressedRows(binlogtest.OutboxRow(2, "k", binlogtest.SmallJSON(1), "ab"))))
 	l.OmitOffsets = false
 	mustFeed(t, d, l.XID(), l.MariaDBGTID(0, 12, 0), l.Query("UPDATE mytable SET x = 1"), l.Query("COMMIT"),
@@ -204,7 +204,7 @@ func TestDecodeMariaDB(t *testing.T) {
 	equal(t, "rows", rows, "1@5-1-1", "2@5-1-1")
 	equal(t, "GTIDs", at.GTIDs, "0-1-13,5-1-1")
 	if at.Offset != l.Offset || !at.LastCommit.Equal(time.Unix(1_796_042_000, 0)) {
-		t.Errorf("place %+v, the log ends at %d", at, l.Offset)
+		t.Errorf("position %+v, the binlog ends at %d", at, l.Offset)
 	}
 }
 
@@ -225,7 +225,7 @@ func TestDecodeCompressedTransaction(t *testing.T) {
 			l, inner := &binlogtest.Log{Offset: 4, Checksum: true}, &binlogtest.Log{}
 			d := testDecoder(byGTID)
 			d.Checksummed = true
-			packed := l.Payload // the events inside have no checksum whatever the file says
+			packed := l.Payload // the inner events never have checksums
 			mustFeed(t, d, l.GTID(binlogtest.ServerA, 11), packed(compression, inner.Query("BEGIN"), inner.TableMap(5, "shop", "orders", true, col{Name: "x", Type: 99}),
 				inner.Insert(5, 1, wire{0xff}), inner.OutboxMap(), inner.OutboxInsert(1), inner.OutboxInsert(2), inner.XID()),
 				l.GTID(binlogtest.ServerA, 12), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(3), l.XID())
@@ -234,21 +234,21 @@ func TestDecodeCompressedTransaction(t *testing.T) {
 			equal(t, "rows", rows, "1"+id+":11", "2"+id+":11", "3"+id+":12")
 			equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-12")
 			if at.Offset != l.Offset {
-				t.Errorf("place %d, the log ends at %d", at.Offset, l.Offset)
+				t.Errorf("position %d, the binlog ends at %d", at.Offset, l.Offset)
 			}
 		})
 	}
 	l := &binlogtest.Log{Offset: 4}
 	for name, e := range map[string]wire{
 		"a payload in a payload": l.Payload(255, (&binlogtest.Log{}).Payload(255)),
-		"events cut short":       l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:25]),
-		"a header cut short":     l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:7]),
-		"a size of nothing":      l.Payload(255, make(wire, 40)),
+		"a truncated event":      l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:25]),
+		"a truncated header":     l.Payload(255, (&binlogtest.Log{}).Query("BEGIN")[:7]),
+		"a zero size":            l.Payload(255, make(wire, 40)),
 		"an unknown compression": l.Payload(7),
 		"no zstd":                append(l.Payload(0, l.XID())[:len(l.Payload(0, l.XID()))-9], "123456789"...),
 	} {
 		if err := feed(testDecoder(inFile), l.AnonymousGTID(), e); err == nil {
-			t.Errorf("%s passes", name)
+			t.Errorf("%s was accepted", name)
 		}
 	}
 }
@@ -263,18 +263,18 @@ func TestDecodeChecksums(t *testing.T) {
 	if err := feed(d, wrong(l.AnonymousGTID())); err == nil || !strings.Contains(err.Error(), "checksum") {
 		t.Errorf("a wrong checksum: %v", err)
 	}
-	// Switched off in mid stream: the next file says so.
+	// Checksums are disabled in mid-stream, as announced by the next file.
 	mustFeed(t, d, l.Rotate("binlog.000002", 4))
 	l.Offset = 4
 	mustFeed(t, d, l.FormatDescription(false))
 	l.Checksum = false
 	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.XID(), l.Rotate("binlog.000003", 4))
 	if d.cursor.at.File != "binlog.000003" || d.cursor.at.Offset != 4 {
-		t.Errorf("place %+v", d.cursor.at)
+		t.Errorf("position %+v", d.cursor.at)
 	}
 	mustFeed(t, d, l.ArtificialRotate("binlog.000003", 4), l.FormatDescription(true))
 	if !d.Checksummed {
-		t.Error("on again is not seen")
+		t.Error("re-enabled checksums were not detected")
 	}
 }
 
@@ -297,37 +297,37 @@ func TestDecodeRotation(t *testing.T) {
 			}
 			start := uint64(5000)
 			if at.ByGTID && !at.MariaDB {
-				start = 4 // the server looks for the place itself
+				start = 4 // the server finds the offset itself
 			}
 			mustFeed(t, d, l.ArtificialRotate("binlog.000001", start), l.RawEvent(binlog.EventFormatDescription, 0, 126, l.FormatDescription(false)[binlog.HeaderSize:]))
 			l.Offset = 5000
 			if d.cursor.at.Offset != 5000 || d.cursor.moved {
-				t.Errorf("the start of a dump moved the place to %+v", d.cursor.at)
+				t.Errorf("the start of a dump moved the position to %+v", d.cursor.at)
 			}
 			mustFeed(t, d, begin(11), l.Query("BEGIN"), l.XID())
 			if d.cursor.at.Offset != l.Offset || d.cursor.at.File != "binlog.000001" {
-				t.Errorf("place %+v, the log ends at %d", d.cursor.at, l.Offset)
+				t.Errorf("position %+v, the binlog ends at %d", d.cursor.at, l.Offset)
 			}
 			mustFeed(t, d, l.Rotate("binlog.000002", 4), l.ArtificialRotate("binlog.000002", 4))
 			if d.cursor.at.File != "binlog.000002" || d.cursor.at.Offset != 4 || !d.cursor.moved {
-				t.Errorf("place %+v after a rotation", d.cursor.at)
+				t.Errorf("position %+v after a rotation", d.cursor.at)
 			}
-			// A crashed server's file has no rotation at its end: the place stays good until something follows.
+			// After a crash a file does not end in a rotate event. The position stays valid until a transaction follows.
 			mustFeed(t, d, l.ArtificialRotate("binlog.000003", 4))
 			if d.cursor.at.File != "binlog.000002" {
-				t.Errorf("place %+v moved without a transaction", d.cursor.at)
+				t.Errorf("position %+v moved without a transaction", d.cursor.at)
 			}
 			l.Offset = 4
 			mustFeed(t, d, l.FormatDescription(false), begin(12), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID())
 			if d.cursor.at.File != "binlog.000003" || d.cursor.at.Offset != l.Offset {
-				t.Errorf("place %+v, the log ends at %d", d.cursor.at, l.Offset)
+				t.Errorf("position %+v, the binlog ends at %d", d.cursor.at, l.Offset)
 			}
 		})
 	}
 }
 
-// A server that died while it wrote a transaction leaves its beginning in the log, and goes on in another file: as if it was rolled
-// back. MariaDB gives its GTID to the next one.
+// A server that crashes while writing a transaction leaves its beginning in the binlog and continues in a new file.
+// That is equivalent to a rollback, and MariaDB reuses the GTID.
 func TestDecodeTornTransaction(t *testing.T) {
 	t.Parallel()
 	for name, at := range map[string]position.Position{"file": inFile, "gtid": byGTID, "mariadb": mariadb} {
@@ -347,51 +347,51 @@ func TestDecodeTornTransaction(t *testing.T) {
 			l.Offset = 4
 			mustFeed(t, d, l.FormatDescription(false))
 			if rows, _ := take(t, d); len(rows) > 0 || d.Position() != at.Encode() {
-				t.Errorf("rows %v, place %s", rows, d.Position())
+				t.Errorf("rows %v, position %s", rows, d.Position())
 			}
 			mustFeed(t, d, append(begin(), l.OutboxInsert(2), l.XID())...)
-			rows, behind := take(t, d)
-			if len(rows) != 1 || rows[0][0] != '2' || behind.File != "binlog.000002" || behind.Offset != l.Offset {
-				t.Errorf("rows %v, place %+v", rows, behind)
+			rows, after := take(t, d)
+			if len(rows) != 1 || rows[0][0] != '2' || after.File != "binlog.000002" || after.Offset != l.Offset {
+				t.Errorf("rows %v, position %+v", rows, after)
 			}
 		})
 	}
 }
 
-// Another server's file of the same name, at an earlier place, is no wrap.
-func TestDecodeOtherServersFile(t *testing.T) {
+// A lower offset in another server's file of the same name is not a 32-bit wraparound.
+func TestOffsetRestartsOnAnotherServer(t *testing.T) {
 	t.Parallel()
 	at := byGTID
 	at.Offset = 1 << 20
 	d, l := testDecoder(at), &binlogtest.Log{Offset: 4}
 	mustFeed(t, d, l.ArtificialRotate("binlog.000001", 4), l.GTID(binlogtest.ServerB, 1), l.Query("BEGIN"), l.XID())
 	if d.cursor.at.Offset != l.Offset {
-		t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+		t.Errorf("position %d, the binlog ends at %d", d.cursor.at.Offset, l.Offset)
 	}
 }
 
-func TestDecodeBeyond4GiB(t *testing.T) {
+func TestOffsetCrosses4GiB(t *testing.T) {
 	t.Parallel()
-	for _, blind := range []bool{false, true} {
+	for _, omitOffsets := range []bool{false, true} {
 		l := &binlogtest.Log{Offset: 1<<32 - 300, ServerID: 1}
 		at := mariadb
 		at.Offset = l.Offset
 		d := testDecoder(at)
 		mustFeed(t, d, l.MariaDBGTID(0, 11, 0), l.OutboxMap())
-		l.OmitOffsets = blind
+		l.OmitOffsets = omitOffsets
 		for range 10 {
 			mustFeed(t, d, l.OutboxInsert(1))
 		}
 		l.OmitOffsets = false
 		mustFeed(t, d, l.XID())
 		if d.cursor.at.Offset != l.Offset || l.Offset < 1<<32 {
-			t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+			t.Errorf("position %d, the binlog ends at %d", d.cursor.at.Offset, l.Offset)
 		}
 	}
 }
 
-// The start of a dump gives no place beyond 4 GiB; more than that may stand between two places that are told.
-func TestDecodeFarPlaces(t *testing.T) {
+// A dump starts with an offset below 4 GiB, and more than 4 GiB may lie between two events that carry offsets.
+func TestOffsetCrossesMultiplesOf4GiB(t *testing.T) {
 	t.Parallel()
 	at, l := mariadb, &binlogtest.Log{Offset: 1<<32 + 5000, ServerID: 1}
 	at.Offset = l.Offset
@@ -403,19 +403,19 @@ func TestDecodeFarPlaces(t *testing.T) {
 	l.Offset += 5 << 31
 	mustFeed(t, d, l.XID())
 	if d.cursor.at.Offset != l.Offset {
-		t.Errorf("place %d, the log ends at %d", d.cursor.at.Offset, l.Offset)
+		t.Errorf("position %d, the binlog ends at %d", d.cursor.at.Offset, l.Offset)
 	}
 }
 
-// In file mode the first event must begin at the place; nothing else would tell, without checksums.
-func TestDecodeProvesThePlace(t *testing.T) {
+// In file mode the first event must begin at the position. Without checksums nothing else would detect a wrong offset.
+func TestRejectsOffsetInsideEvent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		pos    uint64
-		events func(l *binlogtest.Log) []wire
-		right  bool
+		pos     uint64
+		events  func(l *binlogtest.Log) []wire
+		aligned bool
 	}{
-		"at the place":    {5000, func(l *binlogtest.Log) []wire { return []wire{l.AnonymousGTID()} }, true},
+		"at the position": {5000, func(l *binlogtest.Log) []wire { return []wire{l.AnonymousGTID()} }, true},
 		"inside an event": {4980, func(l *binlogtest.Log) []wire { return []wire{l.AnonymousGTID()} }, false},
 		"at a file's end": {5000, func(l *binlogtest.Log) []wire {
 			return []wire{l.ArtificialRotate("binlog.000002", 4), l.AnonymousGTID()}
@@ -428,18 +428,17 @@ func TestDecodeProvesThePlace(t *testing.T) {
 			at.Offset = c.pos
 			d := testDecoder(at)
 			err := feed(d, append([]wire{l.ArtificialRotate("binlog.000001", at.Offset), l.RawEvent(binlog.EventFormatDescription, 0, 0, l.FormatDescription(false)[binlog.HeaderSize:])}, c.events(&binlogtest.Log{Offset: 5000})...)...)
-			if (err == nil) != c.right {
+			if (err == nil) != c.aligned {
 				t.Errorf("got %v", err)
 			}
-			if f := fault.As(d.Classify(binlog.ErrTruncated)); f == nil || (f.Code == fault.CodeDiverged) == c.right {
-				t.Errorf("a later error is %v", f)
+			if f := fault.As(d.Classify(binlog.ErrTruncated)); f == nil || (f.Code == fault.CodeDiverged) == c.aligned {
+				t.Errorf("a later error was classified as %v", f)
 			}
 		})
 	}
 }
 
-// A place between two events of one transaction is none, however it came about.
-func TestDecodePlaceInATransaction(t *testing.T) {
+func TestRejectsOffsetInsideTransaction(t *testing.T) {
 	t.Parallel()
 	for name, events := range map[string]func(l *binlogtest.Log) []wire{
 		"a table's rows": func(l *binlogtest.Log) []wire {
@@ -447,7 +446,7 @@ func TestDecodePlaceInATransaction(t *testing.T) {
 		},
 		"the commit":  func(l *binlogtest.Log) []wire { return []wire{l.XID()} },
 		"a statement": func(l *binlogtest.Log) []wire { return []wire{l.Query("DROP TABLE orders")} },
-		"what is packed": func(l *binlogtest.Log) []wire {
+		"a compressed transaction": func(l *binlogtest.Log) []wire {
 			return []wire{l.Payload(0, (&binlogtest.Log{}).Query("BEGIN"), (&binlogtest.Log{}).XID())}
 		},
 		"an XA statement": func(l *binlogtest.Log) []wire { return []wire{l.Query("XA COMMIT X'78',X'',1")} },
@@ -461,13 +460,13 @@ func TestDecodePlaceInATransaction(t *testing.T) {
 			d.Lookup.History = func(h TableHistory) (TableHistory, error) { return h, ErrPrepareNotFound }
 			err := d.Classify(feed(d, append([]wire{l.ArtificialRotate(at.File, at.Offset)}, events(l)...)...))
 			if f := fault.As(err); f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition {
-				t.Errorf("read with %v", err)
+				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// An id stands for what the last description says, and a description for itself alone.
+// A table ID refers to its latest table map, and rows keep the columns they were decoded with.
 func TestDecodeTableIDs(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
@@ -479,9 +478,9 @@ func TestDecodeTableIDs(t *testing.T) {
 	if len(b.Rows) != 2 || b.Rows[0].Table.Columns[1].Name != "k" || b.Rows[1].Table.Columns[1].Name != "other" {
 		t.Errorf("rows %+v", b.Rows)
 	}
-	mustFeed(t, d, l.FormatDescription(false), l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxInsert(4), l.XID()) // another run of the server
+	mustFeed(t, d, l.FormatDescription(false), l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxInsert(4), l.XID()) // after a server restart
 	if rows, _ := take(t, d); len(rows) > 0 {
-		t.Errorf("rows %v of an id that was of another run", rows)
+		t.Errorf("rows %v were decoded with a table ID from before the restart", rows)
 	}
 }
 
@@ -508,7 +507,7 @@ func TestDecodeUnknownEvents(t *testing.T) {
 	}
 }
 
-func TestDecodeNoGTIDAnyMore(t *testing.T) {
+func TestStopsWhenGTIDsAreTurnedOff(t *testing.T) {
 	t.Parallel()
 	l := &binlogtest.Log{Offset: 4}
 	if f := fault.As(feed(testDecoder(byGTID), l.AnonymousGTID())); f == nil || f.Code != fault.CodeServerSetting || f.Fix == "" {
@@ -516,7 +515,7 @@ func TestDecodeNoGTIDAnyMore(t *testing.T) {
 	}
 }
 
-func TestDecodeXAOfOthers(t *testing.T) {
+func TestCountsUnrelatedXATransactions(t *testing.T) {
 	t.Parallel()
 	l := &binlogtest.Log{Offset: 4}
 	d := testDecoder(byGTID)
@@ -537,10 +536,10 @@ func TestDecodeUpdates(t *testing.T) {
 		end     string
 		code    string
 	}{
-		"of a table with marks":      {"", marked, "COMMIT", ""},
-		"of a plain table":           {"", binlogtest.OutboxColumns, "COMMIT", ""},
-		"when they stop":             {source.UpdateStop, marked, "COMMIT", fault.CodeEventRefused},
-		"when they stop, taken back": {source.UpdateStop, marked, "ROLLBACK", ""},
+		"table with a status column": {"", marked, "COMMIT", ""},
+		"plain table":                {"", binlogtest.OutboxColumns, "COMMIT", ""},
+		"stop":                       {source.UpdateStop, marked, "COMMIT", fault.CodeEventRefused},
+		"stop, rolled back":          {source.UpdateStop, marked, "ROLLBACK", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -552,7 +551,7 @@ func TestDecodeUpdates(t *testing.T) {
 				t.Errorf("updates %s: %v", name, err)
 			} else if f != nil {
 				equal(t, "fix", f.Fix, "Updates are never published. If this one is intended, set OUTBOXD_ON_UPDATE to ignore or warn. "+
-"To skip its transaction and any outbox rows in it, run "+d.afterTransaction().SetCommand())
+					"To skip its transaction and any outbox rows in it, run "+d.afterTransaction().SetCommand())
 			}
 			if rows, _ := take(t, d); len(rows) > 0 {
 				t.Errorf("rows %v", rows)
@@ -561,7 +560,7 @@ func TestDecodeUpdates(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestRejectsMalformedEvents(t *testing.T) {
 	t.Parallel()
 	l := &binlogtest.Log{Offset: 4}
 	begin, outbox := []wire{l.AnonymousGTID(), l.Query("BEGIN")}, l.OutboxMap()
@@ -569,23 +568,23 @@ func TestDecodeRefuses(t *testing.T) {
 		events []wire
 		want   string
 	}{
-		"a row outside":             {[]wire{outbox, l.OutboxInsert(1)}, "outside of a transaction"},
-		"a begin inside":            {append(begin, l.AnonymousGTID()), "inside another"},
-		"a commit outside":          {[]wire{l.XID()}, "outside of a transaction"},
-		"a rollback outside":        {[]wire{l.Query("ROLLBACK")}, "outside of a transaction"},
-		"another number of columns": {append(begin, outbox, l.Insert(77, 3, wire{0})), "4 columns"},
-		"a size that is not true":   {[]wire{append(l.XID(), 1)}, "its header says"},
-		"a row cut short":           {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab")[:14])), "truncated"},
-		"damaged JSON":              {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", wire{0, 1}, "ab"))), "damaged"},
-		"an unknown collation":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeVarchar, Meta: wire{1, 0}, Collation: 240})), "collation 240"},
-		"an unknown type":           {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: 99}), l.Insert(77, 1, wire{0xfe, 1})), "type 99"},
-		"a label that is not there": {append(begin, l.TableMap(77, "shop", "outbox", true, enumCol), l.Insert(77, 1, wire{0xfe, 3})), "label 3 of 2"},
-		"seven digits of seconds":   {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeTime2, Meta: wire{7}})), "invalid length"},
-		"five bytes of length":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeJSON, Meta: wire{5}})), "invalid length"},
-		"nine bytes of bits":        {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeBit, Meta: wire{1, 8}})), "invalid length"},
-		"three bytes of label":      {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeString, Meta: wire{binlog.TypeEnum, 3}, Labels: []string{"a"}})), "invalid length"},
-		"a scale beyond precision":  {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeNewDecimal, Meta: wire{5, 6}})), "invalid length"},
-		"fewer names than columns":  {append(begin, l.Event(binlog.EventTableMap, append(wire{}.Uint(6, 77).Uint(2, 1).Name("shop").Name("outbox").LengthEncoded(2).Byte(binlog.TypeLong).Byte(binlog.TypeLong).LengthEncoded(0).Byte(0).Byte(4).LengthEncoded(3).LengthEncoded(2), "id"...))), "1 names"},
+		"a row outside":            {[]wire{outbox, l.OutboxInsert(1)}, "outside of a transaction"},
+		"a begin inside":           {append(begin, l.AnonymousGTID()), "inside another"},
+		"a commit outside":         {[]wire{l.XID()}, "outside of a transaction"},
+		"a rollback outside":       {[]wire{l.Query("ROLLBACK")}, "outside of a transaction"},
+		"wrong number of columns":  {append(begin, outbox, l.Insert(77, 3, wire{0})), "4 columns"},
+		"wrong size":               {[]wire{append(l.XID(), 1)}, "its header says"},
+		"a truncated row":          {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab")[:14])), "truncated"},
+		"damaged JSON":             {append(begin, outbox, l.Insert(77, 4, binlogtest.OutboxRow(1, "k", wire{0, 1}, "ab"))), "damaged"},
+		"an unknown collation":     {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeVarchar, Meta: wire{1, 0}, Collation: 240})), "collation 240"},
+		"an unknown type":          {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: 99}), l.Insert(77, 1, wire{0xfe, 1})), "type 99"},
+		"a missing label":          {append(begin, l.TableMap(77, "shop", "outbox", true, enumCol), l.Insert(77, 1, wire{0xfe, 3})), "label 3 of 2"},
+		"seven digits of seconds":  {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeTime2, Meta: wire{7}})), "invalid length"},
+		"five bytes of length":     {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeJSON, Meta: wire{5}})), "invalid length"},
+		"nine bytes of bits":       {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeBit, Meta: wire{1, 8}})), "invalid length"},
+		"three bytes of label":     {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeString, Meta: wire{binlog.TypeEnum, 3}, Labels: []string{"a"}})), "invalid length"},
+		"a scale beyond precision": {append(begin, l.TableMap(77, "shop", "outbox", true, col{Name: "id", Type: binlog.TypeNewDecimal, Meta: wire{5, 6}})), "invalid length"},
+		"fewer names than columns": {append(begin, l.Event(binlog.EventTableMap, append(wire{}.Uint(6, 77).Uint(2, 1).Name("shop").Name("outbox").LengthEncoded(2).Byte(binlog.TypeLong).Byte(binlog.TypeLong).LengthEncoded(0).Byte(0).Byte(4).LengthEncoded(3).LengthEncoded(2), "id"...))), "1 names"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -610,8 +609,7 @@ func TestDecodeLabels(t *testing.T) {
 	}
 }
 
-// A column the log does not carry is not NULL (binlog_row_image=MINIMAL).
-// Events of a compressed transaction may be larger than what is unpacked at once, and are never cut short unnoticed.
+// Events in a compressed transaction may exceed the decompression buffer, and their truncation is always detected.
 func TestDecodeCompressedLargeRow(t *testing.T) {
 	t.Parallel()
 	const payloadBuffer = 64 << 10 // as in binlog.PayloadReader
@@ -634,8 +632,8 @@ func TestDecodeCompressedLargeRow(t *testing.T) {
 	}
 }
 
-// The lists of signs and of character sets have a place for some columns that need none.
-func TestDecodeListsOfMetadata(t *testing.T) {
+// The signedness and character set lists have entries for some columns that do not need one.
+func TestMetadataListsStayAligned(t *testing.T) {
 	t.Parallel()
 	year := col{Name: "y", Type: binlog.TypeYear, Unsigned: true}
 	number, text := col{Name: "n", Type: binlog.TypeLong}, col{Name: "t", Type: binlog.TypeVarchar, Meta: wire{}.Uint(2, 40), Collation: binlogtest.Latin1Collation}
@@ -670,27 +668,27 @@ func TestDecodeListsOfMetadata(t *testing.T) {
 	}
 }
 
-// What the log does not tell of a number comes from the table, while it is there and of that type.
-func TestDecodeForms(t *testing.T) {
+// Number formats come from the catalog, as long as the column exists there with the same type.
+func TestAppliesNumberFormats(t *testing.T) {
 	t.Parallel()
 	columns := []col{{Name: "z", Type: binlog.TypeLong, Unsigned: true}, {Name: "f", Type: binlog.TypeFloat, Meta: wire{4}}}
 	row := wire{0}.Uint(4, 42).Uint(4, uint64(math.Float32bits(1.5)))
-	formed := []binlog.ColumnDefinition{{Name: "f", DataType: "float", ColumnType: "float(7,3)", Precision: 7, Scale: 3}, {Name: "z", DataType: "int", ColumnType: "int(6) unsigned zerofill", Precision: 10}}
+	formatted := []binlog.ColumnDefinition{{Name: "f", DataType: "float", ColumnType: "float(7,3)", Precision: 7, Scale: 3}, {Name: "z", DataType: "int", ColumnType: "int(6) unsigned zerofill", Precision: 10}}
 	for _, c := range []struct {
-		name      string
-		described []binlog.ColumnDefinition
-		err       error
-		want      string
+		name        string
+		definitions []binlog.ColumnDefinition
+		err         error
+		want        string
 	}{
-		{"told", formed, nil, "000042 1.500"},
-		{"another type now", []binlog.ColumnDefinition{{Name: "z", DataType: "bigint", ColumnType: "bigint(20) unsigned zerofill"}, formed[0]}, nil, "42 1.500"},
-		{"renamed", formed[:1], nil, "42 1.500"},
+		{"in the catalog", formatted, nil, "000042 1.500"},
+		{"another type now", []binlog.ColumnDefinition{{Name: "z", DataType: "bigint", ColumnType: "bigint(20) unsigned zerofill"}, formatted[0]}, nil, "42 1.500"},
+		{"renamed", formatted[:1], nil, "42 1.500"},
 		{"gone", nil, client.SchemaUnknownError(sqltext.TableName{Schema: "shop", Name: "outbox"}, "it is gone"), "42 1.5"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			l, d := &binlogtest.Log{Offset: 4}, testDecoder(byGTID)
-			d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return c.described, c.err }
+			d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return c.definitions, c.err }
 			mustFeed(t, d, l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", true, columns...), l.Insert(77, 2, row), l.XID())
 			b, _ := d.NextBatch()
 			if v := b.Rows[0].Values; string(v[0].Data)+" "+string(v[1].Data) != c.want {
@@ -701,14 +699,15 @@ func TestDecodeForms(t *testing.T) {
 	l, d, lost := &binlogtest.Log{Offset: 4}, testDecoder(byGTID), errors.New("connection lost")
 	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, lost }
 	if err := feed(d, l.GTID(binlogtest.ServerA, 11), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", true, columns...)); !errors.Is(err, lost) {
-		t.Errorf("no answer: %v", err)
+		t.Errorf("got %v, want the lookup's error", err)
 	}
 }
 
+// A column that the binlog omits (binlog_row_image=MINIMAL) is not NULL.
 func TestDecodeAbsentColumns(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
-	body := append(wire{}.Uint(6, 77).Uint(2, 1).Uint(2, 2).LengthEncoded(4).Byte(0x05), wire{0x02}.Uint(8, 9)...) // id and payload are there, payload is NULL
+	body := append(wire{}.Uint(6, 77).Uint(2, 1).Uint(2, 2).LengthEncoded(4).Byte(0x05), wire{0x02}.Uint(8, 9)...) // only id and payload are logged, and payload is NULL
 	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Event(binlog.EventWriteRows, body), l.XID())
 	b, _ := d.NextBatch()
 	for i, want := range []source.State{source.Present, source.Absent, source.Null, source.Absent} {
@@ -718,7 +717,7 @@ func TestDecodeAbsentColumns(t *testing.T) {
 	}
 }
 
-// Names in lower case are what such a server logs, however they are given.
+// With lower_case_table_names the server logs names in lower case, however they are configured.
 func TestDecodeFoldsNames(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(inFile)
@@ -731,9 +730,8 @@ func TestDecodeFoldsNames(t *testing.T) {
 	}
 }
 
-// What stands before a large transaction has a position of its own: a piece
-// holds rows of one transaction alone.
-func TestDecodeSmallBeforeLarge(t *testing.T) {
+// The transactions before a large one get their own batch and position, so a chunk has rows of only one transaction.
+func TestLargeTransactionStartsNewBatch(t *testing.T) {
 	t.Parallel()
 	for _, by := range []position.Position{inFile, byGTID} {
 		l, d := &binlogtest.Log{Offset: 4}, testDecoder(by)
@@ -751,28 +749,27 @@ func TestDecodeSmallBeforeLarge(t *testing.T) {
 			mustFeed(t, d, l.XID())
 		}
 		var rows []int
-		var places []source.Position
+		var positions []source.Position
 		for {
 			b, ok := d.NextBatch()
 			if !ok {
 				break
 			}
-			rows, places = append(rows, len(b.Rows)), append(places, b.Position)
+			rows, positions = append(rows, len(b.Rows)), append(positions, b.Position)
 			if first, last := b.Rows[0].Tx, b.Rows[len(b.Rows)-1].Tx; b.Position == "" && first != last {
-				t.Errorf("a piece holds rows of %s and %s", first.ID, last.ID)
+				t.Errorf("a chunk has rows of %s and %s", first.ID, last.ID)
 			}
 		}
 		if want := []int{7, batchRows, batchRows + 7}; !slices.Equal(rows, want) {
 			t.Fatalf("batches of %v, want %v", rows, want)
 		}
-		if places[0] == "" || places[1] != "" || places[2] == "" || places[0] == places[2] {
-			t.Errorf("places %q", places)
+		if positions[0] == "" || positions[1] != "" || positions[2] == "" || positions[0] == positions[2] {
+			t.Errorf("positions %q", positions)
 		}
 	}
 }
 
-// A transaction of more rows than a batch has its position at its end alone.
-func TestDecodeLargeTransaction(t *testing.T) {
+func TestOnlyLastChunkHasPosition(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 	mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap())

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// samples is a log with an event of every kind that is read.
+// samples returns an event of every type that is decoded.
 func samples(l *binlogtest.Log) []wire {
 	inner := &binlogtest.Log{}
 	return []wire{
@@ -27,8 +27,8 @@ func samples(l *binlogtest.Log) []wire {
 	}
 }
 
-// prepared is a decoder in front of an event: inside a transaction with the outbox described, or outside.
-func preparedDecoder(at position.Position, inside bool) *Decoder {
+// primedDecoder returns a decoder that knows the outbox table, inside or after a transaction.
+func primedDecoder(at position.Position, inside bool) *Decoder {
 	d, l := testDecoder(at), &binlogtest.Log{Offset: 4, ServerID: 1}
 	d.Lookup.Charset = func(string) (binlog.CharsetTable, error) { return binlog.CharsetTable{}, nil }
 	begin := l.AnonymousGTID
@@ -48,25 +48,25 @@ func preparedDecoder(at position.Position, inside bool) *Decoder {
 	return d
 }
 
-var places = []position.Position{inFile, byGTID, mariadb}
+var positionKinds = []position.Position{inFile, byGTID, mariadb}
 
-// Whatever is cut short is an error or means nothing: it never panics, and never gives a row that is not whole.
-func TestDecodeCutShort(t *testing.T) {
+// A truncated event is an error or has no effect. It never causes a panic or a partial row.
+func TestTruncatedEventsYieldNoPartialRows(t *testing.T) {
 	t.Parallel()
-	for _, at := range places {
+	for _, at := range positionKinds {
 		for i, whole := range samples(&binlogtest.Log{Offset: 4, ServerID: 1}) {
 			for n := binlog.HeaderSize; n < len(whole); n++ {
 				e := bytes.Clone(whole[:n])
-				binary.LittleEndian.PutUint32(e[9:], uint32(n)) // as if it were all
+				binary.LittleEndian.PutUint32(e[9:], uint32(n)) // make the header agree
 				for _, inside := range []bool{true, false} {
-					d := preparedDecoder(at, inside)
+					d := primedDecoder(at, inside)
 					d.Checksummed = false
 					if err := d.Decode(e); err != nil {
 						continue
 					}
 					for _, r := range d.batch.rows {
 						if len(r.Values) != len(binlogtest.OutboxColumns) || r.Values[0].State != source.Present || len(r.Values[3].Data) != 4 {
-							t.Errorf("event %d cut to %d bytes gives %+v", i, n, r.Values)
+							t.Errorf("event %d truncated to %d bytes produced %+v", i, n, r.Values)
 						}
 					}
 				}
@@ -80,14 +80,14 @@ func FuzzEvent(f *testing.F) {
 		f.Add(uint8(0), []byte(e[binlog.HeaderSize:]), e[4])
 	}
 	f.Fuzz(func(_ *testing.T, which uint8, body []byte, kind byte) {
-		d := preparedDecoder(places[int(which)%len(places)], which&4 != 0)
+		d := primedDecoder(positionKinds[int(which)%len(positionKinds)], which&4 != 0)
 		l := &binlogtest.Log{Offset: 1000, ServerID: 1}
 		_ = d.Decode(l.Event(kind, body)) // must not panic
 		d.NextBatch()
 	})
 }
 
-// FuzzTableMap describes a table and reads a row of it, whatever it is.
+// FuzzTableMap decodes an arbitrary table map and a row of that table.
 func FuzzTableMap(f *testing.F) {
 	f.Add([]byte(binlogtest.TableMapBody(77, "shop", "outbox", true, binlogtest.OutboxColumns...)), []byte(binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab")))
 	f.Add([]byte(binlogtest.TableMapBody(77, "shop", "outbox", true, enumCol)), []byte{0xfe, 1})
@@ -100,8 +100,8 @@ func FuzzTableMap(f *testing.F) {
 		col{Name: "c", Type: binlog.TypeDatetime2, Meta: wire{3}}, col{Name: "c", Type: binlog.TypeTimestamp2, Meta: wire{1}}, col{Name: "c", Type: binlog.TypeBlobCompressed, Meta: wire{2}, Collation: binlogtest.Latin1Collation})
 	f.Add([]byte(binlogtest.TableMapBody(77, "shop", "outbox", true, every...)), bytes.Repeat([]byte{0}, 200))
 	f.Fuzz(func(_ *testing.T, description, row []byte) {
-		for _, at := range places {
-			d := preparedDecoder(at, true)
+		for _, at := range positionKinds {
+			d := primedDecoder(at, true)
 			l := &binlogtest.Log{Offset: 1000, ServerID: 1}
 			if err := d.Decode(l.Event(binlog.EventTableMap, description)); err == nil { // must not panic
 				if t := d.tables.byID[77]; t != nil {

@@ -11,11 +11,10 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Only what may give a table other columns is one, in whatever form it is written.
-func TestReshapes(t *testing.T) {
+func TestHistoryDetectsColumnChanges(t *testing.T) {
 	t.Parallel()
 	table := sqltext.TableName{Schema: "shop", Name: "outbox"}
-	reshapes := func(text, schema string, table sqltext.TableName) bool {
+	changesColumns := func(text, schema string, table sqltext.TableName) bool {
 		c, h := sqltext.ParseDDL(text, schema, true), TableHistory{Name: table}
 		return !h.apply(&c) || h.Name != table
 	}
@@ -29,7 +28,7 @@ func TestReshapes(t *testing.T) {
 		"ALTER TABLE other.outbox ADD c INT": false, "RENAME TABLE other.outbox TO other.outbox2": false, "ALTER TABLE outbox2 ADD c INT": false,
 		"CREATE TEMPORARY TABLE outbox (id INT)": false, "DROP TEMPORARY TABLE outbox": false, "TRUNCATE TABLE outbox": false, "ANALYZE TABLE outbox": false,
 		"CREATE INDEX i ON outbox (id)": false, "DROP INDEX i ON outbox": false, "CREATE VIEW v AS SELECT * FROM outbox": false,
-		"CREATE TABLE IF NOT EXISTS outbox (id INT)": false, "create table /*!32312 if not exists*/ `outbox` (`id` int)": false, // as a service does that boots
+		"CREATE TABLE IF NOT EXISTS outbox (id INT)": false, "create table /*!32312 if not exists*/ `outbox` (`id` int)": false, // as a service runs on startup
 		"DROP DATABASE shop": true, "drop schema if exists `Shop`": true, "CREATE DATABASE shop": false, "ALTER DATABASE shop CHARACTER SET utf8mb4": false,
 		"ALTER TABLE outbox ADD INDEX (a, b), ADD c INT": true, "ALTER TABLE outbox ADD `index` INT": true, "ALTER TABLE outbox ADD (c INT, d INT)": true,
 		"ALTER TABLE outbox ENGINE=InnoDB, CHANGE a b INT": true, "ALTER TABLE outbox MODIFY a DECIMAL(4,2) FIRST": true, "ALTER TABLE outbox WAIT 3 DROP c": true,
@@ -38,17 +37,17 @@ func TestReshapes(t *testing.T) {
 		"ALTER TABLE outbox DROP PARTITION p, modify": false, "CREATE TABLE x LIKE outbox": false, "ALTER TABLE x ADD outbox INT": false, "ALTER TABLE outbox": false,
 		"GRANT SELECT ON outbox TO x": false, "INSERT INTO outbox VALUES (1)": false, "DROP DATABASE other": false, "": false, "BEGIN": false,
 	} {
-		if got := reshapes(text, "shop", table); got != want {
+		if got := changesColumns(text, "shop", table); got != want {
 			t.Errorf("%q: %v", text, got)
 		}
 	}
-	if !reshapes("ALTER TABLE outbox ADD c INT", "Shop", table) || reshapes("ALTER TABLE outbox ADD c INT", "other", table) {
-		t.Error("the session's database does not count")
+	if !changesColumns("ALTER TABLE outbox ADD c INT", "Shop", table) || changesColumns("ALTER TABLE outbox ADD c INT", "other", table) {
+		t.Error("the session's default database was ignored")
 	}
 }
 
-// The log is read ahead to its end as it was, or to where the server ends it, over files and checksums.
-func TestAhead(t *testing.T) {
+// The scan stops at the given end or when the server ends the dump, across rotations and checksum changes.
+func TestHistoryScannerStopsAtColumnChange(t *testing.T) {
 	t.Parallel()
 	const file = "binlog.000007"
 	for _, c := range []struct {
@@ -56,46 +55,46 @@ func TestAhead(t *testing.T) {
 		at      uint64 // of the row
 		end     binlog.Coordinates
 		log     func(l *binlogtest.Log) []wire
-		refused string
+		wantErr string
 		reached binlog.Coordinates
 	}{
 		{name: "nothing", at: 100, end: binlog.Coordinates{File: file, Offset: 400}, log: func(l *binlogtest.Log) []wire {
 			l.Offset = 100
 			return []wire{l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID(), l.Query("ANALYZE TABLE outbox")}
 		}},
-		{name: "an ALTER", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 20}, refused: file, log: func(l *binlogtest.Log) []wire {
+		{name: "an ALTER", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 20}, wantErr: file, log: func(l *binlogtest.Log) []wire {
 			l.Offset = 100
 			return []wire{l.OutboxMap(), l.OutboxInsert(1), l.XID(), l.Query("ALTER TABLE outbox ADD c INT")}
 		}},
-		{name: "behind the end", at: 100, end: binlog.Coordinates{File: file, Offset: 150}, log: func(l *binlogtest.Log) []wire {
+		{name: "after the end", at: 100, end: binlog.Coordinates{File: file, Offset: 150}, log: func(l *binlogtest.Log) []wire {
 			l.Offset = 100
 			return []wire{l.Event(binlog.EventXID, make(wire, 31)), l.Query("ALTER TABLE outbox ADD c INT")}
 		}, reached: binlog.Coordinates{File: file, Offset: 150}},
-		{name: "in the next file, compressed and with checksums", at: 100, end: binlog.Coordinates{File: "binlog.000008", Offset: 1 << 20}, refused: "binlog.000008", log: func(l *binlogtest.Log) []wire {
+		{name: "in the next file, compressed and with checksums", at: 100, end: binlog.Coordinates{File: "binlog.000008", Offset: 1 << 20}, wantErr: "binlog.000008", log: func(l *binlogtest.Log) []wire {
 			l.Offset = 100
-			turn := l.Rotate("binlog.000008", 4)
+			rotation := l.Rotate("binlog.000008", 4)
 			l.Checksum, l.Offset = true, 4
-			return []wire{turn, l.ArtificialRotate("binlog.000008", 4), l.FormatDescription(true), l.Event(binlog.EventQueryCompressed, compressedQuery("DROP TABLE outbox"))}
+			return []wire{rotation, l.ArtificialRotate("binlog.000008", 4), l.FormatDescription(true), l.Event(binlog.EventQueryCompressed, compressedQuery("DROP TABLE outbox"))}
 		}},
 		{name: "before the row, beyond 4 GiB", at: 1<<32 + 400, end: binlog.Coordinates{File: file, Offset: 1<<32 + 700}, log: func(l *binlogtest.Log) []wire {
-			l.Offset = 1<<32 - 200 // the server begins at the file's start
+			l.Offset = 1<<32 - 200 // the dump starts at the beginning of the file
 			before := l.Query("ALTER TABLE outbox ADD c INT")
 			l.Offset = 1<<32 + 300
 			return []wire{before, l.Query("ALTER TABLE outbox DROP c"), l.XID(), l.Event(binlog.EventXID, make(wire, 300))}
 		}},
-		{name: "of 16 MiB", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 30}, refused: file, log: func(l *binlogtest.Log) []wire {
+		{name: "of 16 MiB", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 30}, wantErr: file, log: func(l *binlogtest.Log) []wire {
 			l.Offset = 100
 			return []wire{l.Query("ALTER TABLE outbox ADD c INT COMMENT '" + strings.Repeat("x", 1<<24) + "'"), l.XID()}
 		}},
-		{name: "an error", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 30}, refused: "1236", log: func(*binlogtest.Log) []wire { return nil }},
+		{name: "an error", at: 100, end: binlog.Coordinates{File: file, Offset: 1 << 30}, wantErr: "1236", log: func(*binlogtest.Log) []wire { return nil }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			ours, theirs := net.Pipe()
-			defer ours.Close()
-			d := &binlogtest.Dump{T: t, Conn: theirs}
+			local, remote := net.Pipe()
+			defer local.Close()
+			d := &binlogtest.Dump{T: t, Conn: remote}
 			go func() {
-				defer theirs.Close()
+				defer remote.Close()
 				l := &binlogtest.Log{ServerID: 1}
 				var all []byte
 				for _, e := range c.log(l) {
@@ -105,17 +104,17 @@ func TestAhead(t *testing.T) {
 				if all == nil {
 					last = wire{0xff}.Uint(2, 1236).Text("#HY000no log")
 				}
-				_, _ = theirs.Write(append(all, d.Packets(last)...))
+				_, _ = remote.Write(append(all, d.Packets(last)...))
 			}()
 			x := testDecoder(inFile).HistoryScanner(&TableHistory{Name: sqltext.TableName{Schema: "shop", Name: "outbox"}, At: binlog.Coordinates{File: file, Offset: c.at}}, c.end)
 			if c.at > 1<<32 {
 				x.At.Offset = 4
 			}
-			err := x.Read(t.Context(), ours)
-			if c.refused == "" && err != nil || c.refused != "" && (err == nil || !strings.Contains(err.Error(), c.refused)) {
-				t.Errorf("got %v, want %q", err, c.refused)
+			err := x.Read(t.Context(), local)
+			if c.wantErr == "" && err != nil || c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+				t.Errorf("got %v, want %q", err, c.wantErr)
 			}
-			if f := fault.As(err); strings.Contains(c.refused, "binlog") && (f == nil || f.Code != fault.CodeSchemaUnknown) {
+			if f := fault.As(err); strings.Contains(c.wantErr, "binlog") && (f == nil || f.Code != fault.CodeSchemaUnknown) {
 				t.Errorf("got %v", err)
 			}
 			if c.reached != (binlog.Coordinates{}) && x.At != c.reached {
@@ -125,8 +124,8 @@ func TestAhead(t *testing.T) {
 	}
 }
 
-// The log ahead is read once: what was found about it holds up to where it was read, whatever makes us ask again.
-func TestAheadOnce(t *testing.T) {
+// A later lookup continues the scan where the previous one ended.
+func TestHistoryIsScannedOnce(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 	var from []binlog.Coordinates
@@ -144,9 +143,9 @@ func TestAheadOnce(t *testing.T) {
 	third := l.Offset
 	mustFeed(t, d, l.Query("BEGIN"), definitions(), l.OutboxInsert(3), l.XID())
 	if len(from) != 3 || from[0].Offset >= 200 || from[1].Offset != 4000 || from[2].Offset != third {
-		t.Errorf("read ahead from %v", from)
+		t.Errorf("scanned from %v", from)
 	}
 	if (binlog.Coordinates{File: "binlog.999999", Offset: 9}).Before(binlog.Coordinates{File: "binlog.1000000", Offset: 4}) != true || (binlog.Coordinates{File: "b.2", Offset: 1}).Before(binlog.Coordinates{File: "b.1", Offset: 2}) {
-		t.Error("places are out of order")
+		t.Error("coordinates compare in the wrong order")
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// feedWithRewinds feeds a log as a server would give it: when the decoder asks for it once more, from its place. What is committed is
-// taken as a stream takes it.
-func feedWithRewinds(t *testing.T, d *Decoder, events ...wire) (pieces []source.Batch, reads int) {
+// feedWithRewinds feeds events as a server would, restarting at the decoder's position after each rewind. It takes
+// batches as a stream does.
+func feedWithRewinds(t *testing.T, d *Decoder, events ...wire) (batches []source.Batch, reads int) {
 	t.Helper()
 	handle := func() error {
 		for {
@@ -21,20 +21,20 @@ func feedWithRewinds(t *testing.T, d *Decoder, events ...wire) (pieces []source.
 			if !ok {
 				return nil
 			}
-			pieces = append(pieces, b)
+			batches = append(batches, b)
 		}
 	}
 	d.Flush = handle
-	begun := 0 // where the transaction of the place ends
+	start := 0 // index of the first event after the position
 	for reads = 1; ; reads++ {
 		err := func() error {
-			for i := begun; i < len(events); i++ {
+			for i := start; i < len(events); i++ {
 				at := d.Position()
 				if err := d.Decode(events[i]); err != nil {
 					return err
 				}
 				if d.Position() != at {
-					begun = i + 1
+					start = i + 1
 				}
 				if d.BatchDue() {
 					_ = handle()
@@ -46,15 +46,15 @@ func feedWithRewinds(t *testing.T, d *Decoder, events ...wire) (pieces []source.
 			if err != nil {
 				t.Fatal(err)
 			}
-			return pieces, reads
+			return batches, reads
 		}
 		_ = handle()
 		d.Rewind()
 	}
 }
 
-// A transaction that memory should not hold is read to its end, and then once more: what was taken back to a
-// savepoint, and one that is rolled back, is never handed on, in no piece. Its rows have the ordinals they would have.
+// A transaction above the buffer limit is read twice. Rows that were rolled back, entirely or to a savepoint, never
+// appear in a chunk, and the remaining rows have the same indexes as without chunking.
 func TestDecodeReadsTwice(t *testing.T) {
 	t.Parallel()
 	const many = 4000
@@ -120,15 +120,15 @@ func TestDecodeReadsTwice(t *testing.T) {
 
 				d := testDecoder(at)
 				d.tx.limit = 100_000
-				pieces, reads := feedWithRewinds(t, d, events...)
+				batches, reads := feedWithRewinds(t, d, events...)
 				if reads != 2 {
-					t.Errorf("the log was read %d times", reads)
+					t.Errorf("the binlog was read %d times", reads)
 				}
 				next, index := uint64(1), uint32(0)
 				var tx *source.Tx
-				for i, b := range pieces {
+				for i, b := range batches {
 					if len(b.Rows) > maxBatchRows {
-						t.Errorf("piece %d has %d rows", i, len(b.Rows))
+						t.Errorf("batch %d has %d rows", i, len(b.Rows))
 					}
 					for _, r := range b.Rows {
 						if r.Tx != tx {
@@ -141,32 +141,32 @@ func TestDecodeReadsTwice(t *testing.T) {
 							next = 5000
 						}
 						if string(r.Values[0].Data) != fmt.Sprint(next) || r.Index != index {
-							t.Fatalf("row %s with ordinal %d, want %d and %d", r.Values[0].Data, r.Index, next, index)
+							t.Fatalf("row %s with index %d, want %d and %d", r.Values[0].Data, r.Index, next, index)
 						}
 						next++
 						index++
 					}
 					inside := next > 10 && next < 20+many
 					if whole := b.Position != ""; whole == inside {
-						t.Errorf("piece %d up to row %d has the position %q", i, next-1, b.Position)
+						t.Errorf("batch %d, up to row %d, has position %q", i, next-1, b.Position)
 					}
 					if b.At == nil && b.Rows[0].Tx != tx {
-						t.Errorf("piece %d up to row %d is of several transactions and tells no place between them", i, next-1)
+						t.Errorf("batch %d, up to row %d, has several transactions but no positions between them", i, next-1)
 					}
 				}
 				if next != 5002 {
 					t.Errorf("the last row is %d", next-1)
 				}
-				if last := pieces[len(pieces)-1]; last.Position != d.Position() {
-					t.Errorf("place %s, want %s", last.Position, d.Position())
+				if last := batches[len(batches)-1]; last.Position != d.Position() {
+					t.Errorf("position %s, want %s", last.Position, d.Position())
 				}
 			})
 		}
 	}
 }
 
-// Nothing is left of a transaction that was read twice: what follows it comes as it would behind any other.
-func TestDecodeReadsTwiceForNothing(t *testing.T) {
+// If all rows of a reread transaction were rolled back, the following transactions are batched normally.
+func TestDecodeReadsTwiceWithAllRowsRolledBack(t *testing.T) {
 	t.Parallel()
 	s, d := newScript(byGTID), testDecoder(byGTID)
 	d.tx.limit = 1
@@ -174,14 +174,13 @@ func TestDecodeReadsTwiceForNothing(t *testing.T) {
 	s.add(s.Query("BEGIN"), s.OutboxMap(), s.Query("SAVEPOINT a"), s.OutboxInsert(1), s.OutboxInsert(2), s.Query("ROLLBACK TO a"), s.XID())
 	s.plain(3)
 	s.plain(4)
-	pieces, reads := feedWithRewinds(t, d, s.from(t, byGTID)...)
-	if reads != 2 || len(pieces) != 1 || len(pieces[0].Rows) != 2 || pieces[0].At == nil || pieces[0].At(1) == "" {
-		t.Errorf("%d reads, pieces %+v", reads, pieces)
+	batches, reads := feedWithRewinds(t, d, s.from(t, byGTID)...)
+	if reads != 2 || len(batches) != 1 || len(batches[0].Rows) != 2 || batches[0].At == nil || batches[0].At(1) == "" {
+		t.Errorf("%d reads, pieces %+v", reads, batches)
 	}
 }
 
-// What is read once more must be what was read.
-func TestDecodeReadsTwiceTheSame(t *testing.T) {
+func TestDecodeReadsTwiceAndDetectsDifferences(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]func(l *binlogtest.Log) []wire{
 		"another transaction": func(l *binlogtest.Log) []wire { return []wire{l.GTID(binlogtest.ServerA, 12), l.Query("BEGIN")} },
@@ -203,7 +202,7 @@ func TestDecodeReadsTwiceTheSame(t *testing.T) {
 			}
 			d.Rewind()
 			if err := feed(d, second(l)...); err == nil || errors.Is(err, ErrRewind) {
-				t.Errorf("passes with %v", err)
+				t.Errorf("got %v, want a mismatch error", err)
 			}
 		})
 	}

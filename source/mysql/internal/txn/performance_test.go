@@ -9,7 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// The budget of the hot path: no allocation per row, a few per batch and per transaction with rows of ours.
+// The hot path allocates nothing per row, and little per batch and per transaction with outbox rows.
 func TestDecodeAllocations(t *testing.T) {
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(byGTID)
 	payload := wire{binlogtest.JSONSmallObject}.Uint(2, 2).Uint(2, 25+9+9).Uint(2, 18).Uint(2, 1).Uint(2, 19).Uint(2, 6).Byte(binlogtest.JSONDouble).Uint(2, 25).Byte(binlogtest.JSONString).Uint(2, 33).Text("aamount").Uint(8, 0x4025000000000000).Byte(9).Text("two words")
@@ -21,7 +21,7 @@ func TestDecodeAllocations(t *testing.T) {
 		begins[i] = l.GTID(binlogtest.ServerA, uint64(11+i))
 	}
 	next := 0
-	for transactions, most := range map[int]float64{1: 0.1, 50: 0.1, rows / 2: 0.12} {
+	for transactions, limit := range map[int]float64{1: 0.1, 50: 0.1, rows / 2: 0.12} {
 		if allocs := testing.AllocsPerRun(runs, func() {
 			for range transactions {
 				_ = feed(d, begins[next], query)
@@ -34,16 +34,15 @@ func TestDecodeAllocations(t *testing.T) {
 			if b, ok := d.NextBatch(); !ok || len(b.Rows) != rows {
 				t.Fatal("no batch")
 			}
-		}); allocs/rows > most {
+		}); allocs/rows > limit {
 			t.Errorf("%.0f allocations for %d rows in %d transactions", allocs, rows, transactions)
 		}
 	}
 }
 
-// What the servers compress is unpacked with the means that are there from the
-// event or transaction before: without them it is 13 and 27 allocations. The race
-// detector has pools drop some of what they are given.
-func TestUnpackAllocations(t *testing.T) {
+// Decompression reuses its state; without that these cases need 13 and 27 allocations. The limits leave slack because
+// the race detector makes pools drop items.
+func TestDecompressionAllocations(t *testing.T) {
 	l, inner := &binlogtest.Log{Offset: 4}, &binlogtest.Log{}
 	packed := []wire{l.MariaDBGTID(0, 11, 0), l.OutboxMap(), l.Event(binlog.EventWriteRowsCompressed, compressedRows(binlogtest.OutboxRow(2, "k", binlogtest.SmallJSON(1), "ab"))), l.XID()}
 	transaction := []wire{l.GTID(binlogtest.ServerA, 11), l.Payload(0, inner.Query("BEGIN"), inner.OutboxMap(), inner.OutboxInsert(1), inner.OutboxInsert(2), inner.OutboxMap(), inner.OutboxInsert(3), inner.XID())}
@@ -69,7 +68,7 @@ func TestUnpackAllocations(t *testing.T) {
 	}
 }
 
-// Transactions of other tables cost no allocation, however many events they have; a tag costs its text.
+// Transactions of other tables allocate nothing, however many events they have, except for the text of a GTID tag.
 func TestSkipAllocations(t *testing.T) {
 	l := &binlogtest.Log{Offset: 4}
 	foreign := []wire{l.TableMap(5, "shop", "orders", true, binlogtest.OutboxColumns...), l.Insert(5, 4, binlogtest.OutboxRow(1, "k", binlogtest.SmallJSON(1), "ab")),
@@ -92,7 +91,7 @@ func TestSkipAllocations(t *testing.T) {
 			for i := range log {
 				log[i] = append(c.begin(uint64(11+i)), foreign...)
 			}
-			mustFeed(t, d, log[0]...) // the first one of its server and tag is a new entry
+			mustFeed(t, d, log[0]...) // the first of a server and tag adds an entry to the set
 			next := 1
 			if allocs := testing.AllocsPerRun(transactions, func() {
 				_ = feed(d, log[next]...)

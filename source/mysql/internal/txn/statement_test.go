@@ -14,8 +14,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 )
 
-// An insert on an outbox that was logged as text is refused; every other statement passes (A26).
-func TestDecodeStatements(t *testing.T) {
+// An insert into an outbox table that was logged as a statement stops the stream. Other statements do not.
+func TestStatementFormatInsertStops(t *testing.T) {
 	t.Parallel()
 	load := func(l *binlogtest.Log, text string) wire {
 		body := binlogtest.QueryBody("shop", text)
@@ -23,7 +23,7 @@ func TestDecodeStatements(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		event   func(l *binlogtest.Log) wire
-		refused bool
+		wantErr bool
 	}{
 		"insert":         {func(l *binlogtest.Log) wire { return l.Query("INSERT INTO outbox VALUES (1)") }, true},
 		"insert, folded": {func(l *binlogtest.Log) wire { return l.Query("insert into SHOP.OutBox values (1)") }, true},
@@ -44,15 +44,16 @@ func TestDecodeStatements(t *testing.T) {
 			mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), c.event(l), l.Query("ROLLBACK")) // nothing is lost
 			mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"))
 			err := feed(d, c.event(l), l.Query("COMMIT"))
-			if f := fault.As(err); c.refused && (f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused) || !c.refused && err != nil {
+			if f := fault.As(err); c.wantErr && (f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused) || !c.wantErr && err != nil {
 				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// Changes that were logged as text are told, since the rows of their triggers, functions and views are lost; at most once a minute.
-func TestDecodeWarnsOfText(t *testing.T) {
+// Changes logged as statements cause a warning, at most once a minute, because rows written through triggers, functions
+// or views are lost.
+func TestWarnsOfStatementFormat(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
@@ -82,7 +83,7 @@ func TestDecodeWarnsOfText(t *testing.T) {
 	}
 }
 
-// A statement is written in the character set of its session, and names are told in UTF-8.
+// A statement is in its session's character set, but table names are in UTF-8.
 func TestDecodeStatementsOfAnyCharset(t *testing.T) {
 	t.Parallel()
 	status := wire{}.Byte(0).Uint(4, 0).Byte(1).Uint(8, 0).Byte(6).Byte(3).Text("std").Byte(3).Uint(4, 1).Byte(4)
@@ -90,31 +91,31 @@ func TestDecodeStatementsOfAnyCharset(t *testing.T) {
 		name      string
 		collation uint64
 		text      string
-		refused   bool
+		wantErr   bool
 	}{
 		{"latin1", binlogtest.Latin1Collation, "INSERT INTO bestell\xfcng VALUES (1)", true},
 		{"UTF-8", binlogtest.UTF8Collation, "INSERT INTO bestellüng VALUES (1)", true},
 		{"another table", binlogtest.Latin1Collation, "INSERT INTO bestell\xf6ng VALUES (1)", false},
-		{"one that is not known", 240, "INSERT INTO bestell\xf6ng VALUES (1)", false},
+		{"unknown collation", 240, "INSERT INTO bestell\xf6ng VALUES (1)", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 			d.tables.outboxes[0].Name = "bestellüng"
-			told := slices.Concat(status, wire{}.Uint(2, c.collation).Uint(2, 0).Uint(2, 0))
-			body := append(wire{}.Uint(4, 7).Uint(4, 0).Byte(4).Uint(2, 0).Uint(2, uint64(len(told))), told...).Text("shop").Byte(0).Text(c.text)
+			logged := slices.Concat(status, wire{}.Uint(2, c.collation).Uint(2, 0).Uint(2, 0))
+			body := append(wire{}.Uint(4, 7).Uint(4, 0).Byte(4).Uint(2, 0).Uint(2, uint64(len(logged))), logged...).Text("shop").Byte(0).Text(c.text)
 			err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.Event(binlog.EventQuery, body), l.Query("COMMIT"))
-			if f := fault.As(err); c.refused && (f == nil || f.Code != fault.CodeStatementLogged) || !c.refused && err != nil {
+			if f := fault.As(err); c.wantErr && (f == nil || f.Code != fault.CodeStatementLogged) || !c.wantErr && err != nil {
 				t.Errorf("got %v", err)
 			}
 		})
 	}
 }
 
-// TRUNCATE of an outbox table is no event, but ids may come again.
+// Truncating an outbox table publishes nothing, but event IDs may be reused.
 func TestDecodeWarnsOfTruncate(t *testing.T) {
 	t.Parallel()
-	for text, ours := range map[string]bool{
+	for text, isOutbox := range map[string]bool{
 		"TRUNCATE outbox": true, "truncate table OutBox": true, "TRUNCATE TABLE `shop`.`outbox`": true, "/* x */ TRUNCATE shop.outbox": true,
 		"SET STATEMENT lock_wait_timeout=1 FOR TRUNCATE outbox": true,
 		"TRUNCATE TABLE orders":                                 false, "TRUNCATE archive.outbox": false, "TRUNCATE": false, "DELETE FROM outbox": false,
@@ -126,10 +127,10 @@ func TestDecodeWarnsOfTruncate(t *testing.T) {
 			d.log = zap.New(core)
 			mustFeed(t, d, l.AnonymousGTID(), l.Query(text))
 			lines := logs.FilterMessageSnippet("truncated").All()
-			if len(lines) != 0 != ours {
+			if len(lines) != 0 != isOutbox {
 				t.Fatalf("logged %+v", lines)
 			}
-			if ours && (lines[0].ContextMap()["table"] != "`shop`.`outbox`" || lines[0].ContextMap()["fix"] == "") {
+			if isOutbox && (lines[0].ContextMap()["table"] != "`shop`.`outbox`" || lines[0].ContextMap()["fix"] == "") {
 				t.Errorf("logged %v", lines[0].ContextMap())
 			}
 		})

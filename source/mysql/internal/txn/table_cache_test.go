@@ -14,21 +14,20 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// With MINIMAL metadata the names come from the table as it is now: laid over
-// the log's columns where both agree, refused where they don't (A31).
-func TestDescribedTable(t *testing.T) {
+// With MINIMAL metadata the names come from the table's current definition, which must match the logged types.
+func TestCatalogColumnsMustMatchTableMap(t *testing.T) {
 	t.Parallel()
 	varied := func(change func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition) []binlog.ColumnDefinition {
-		return change(outboxDescribed())
+		return change(outboxDefinitions())
 	}
 	for name, c := range map[string]struct {
 		columns []binlog.ColumnDefinition
-		refused string
+		wantErr string
 	}{
-		"as it was":          {outboxDescribed(), ""},
+		"unchanged":          {outboxDefinitions(), ""},
 		"renamed":            {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Name = "aggregate_id"; return c }), ""},
-		"a column more":      {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return append(c, c[0]) }), "4 columns"},
-		"a column less":      {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return c[:3] }), "now has 3"},
+		"one more column":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return append(c, c[0]) }), "4 columns"},
+		"one column fewer":   {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { return c[:3] }), "now has 3"},
 		"reordered":          {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1], c[2] = c[2], c[1]; return c }), "column 2 is varchar"},
 		"a longer string":    {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[1].Octets = 1024; return c }), "column 2"},
 		"another sign":       {varied(func(c []binlog.ColumnDefinition) []binlog.ColumnDefinition { c[0].ColumnType = "bigint"; return c }), "signedness"},
@@ -41,15 +40,15 @@ func TestDescribedTable(t *testing.T) {
 			l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 			d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return c.columns, nil }
 			err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", false, binlogtest.OutboxColumns...), l.OutboxInsert(1), l.XID())
-			if c.refused == "" {
+			if c.wantErr == "" {
 				b, ok := d.NextBatch()
 				if err != nil || !ok || b.Rows[0].Table.Columns[1].Name != c.columns[1].Name || string(b.Rows[0].Values[3].Data) != "ab\x00\x00" {
 					t.Errorf("batch %+v, %v", b, err)
 				}
 				return
 			}
-			if err == nil || !strings.Contains(err.Error(), c.refused) {
-				t.Errorf("got %v, want %q", err, c.refused)
+			if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+				t.Errorf("got %v, want %q", err, c.wantErr)
 			}
 			if f := fault.As(err); (f == nil || f.Code != fault.CodeSchemaUnknown) != (name == "an unknown charset") {
 				t.Errorf("got %v", err)
@@ -58,24 +57,25 @@ func TestDescribedTable(t *testing.T) {
 	}
 }
 
-// What was learned is dropped at a statement that may change the table, though the log's description stays the same, and at another id, for the
-// statement may be kept out of the log. An answer that can't be true of the row is of a later change.
-func TestDescribedAnew(t *testing.T) {
+// Columns are looked up again after a statement that may have changed the table, even if its table map is the same, and
+// after its table ID changes, because the statement may be unlogged. A definition that cannot apply to the row belongs
+// to a later change.
+func TestColumnsAreLookedUpAfterChanges(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
-	asked, name, refused := 0, "k", error(nil)
+	lookups, name, lookupErr := 0, "k", error(nil)
 	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) {
-		asked++
-		c := outboxDescribed()
+		lookups++
+		c := outboxDefinitions()
 		c[1].Name = name
-		return c, refused
+		return c, lookupErr
 	}
 	row := func(id uint64, wantName string, wantAsked int) {
 		t.Helper()
 		mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(id, "shop", "outbox", false, binlogtest.OutboxColumns...), l.Insert(id, 4, binlogtest.OutboxRow(id, "k", binlogtest.SmallJSON(1), "ab")), l.XID())
 		b, _ := d.NextBatch()
-		if got := b.Rows[0].Table.Columns[1].Name; got != wantName || asked != wantAsked {
-			t.Errorf("column %q, asked %d times; want %q, %d", got, asked, wantName, wantAsked)
+		if got := b.Rows[0].Table.Columns[1].Name; got != wantName || lookups != wantAsked {
+			t.Errorf("column %q after %d lookups; want %q after %d", got, lookups, wantName, wantAsked)
 		}
 	}
 	row(1, "k", 1)
@@ -87,27 +87,27 @@ func TestDescribedAnew(t *testing.T) {
 	row(1, "renamed", 2)
 	name = "unlogged"
 	row(2, "unlogged", 3)
-	name, refused = "later", client.SchemaUnknownError(sqltext.TableName{Schema: "shop", Name: "outbox"}, "it was made or rebuilt after the row")
+	name, lookupErr = "later", client.SchemaUnknownError(sqltext.TableName{Schema: "shop", Name: "outbox"}, "it was rebuilt after the row")
 	row(3, "unlogged", 4)
 	row(3, "unlogged", 4)
-	refused = errors.New("connection lost")
-	if err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(4, "shop", "outbox", false, binlogtest.OutboxColumns...)); !errors.Is(err, refused) {
-		t.Errorf("no answer: %v", err)
+	lookupErr = errors.New("connection lost")
+	if err := feed(d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(4, "shop", "outbox", false, binlogtest.OutboxColumns...)); !errors.Is(err, lookupErr) {
+		t.Errorf("got %v, want the lookup's error", err)
 	}
 }
 
-// binlog_row_metadata is changed while the log is read: the table is asked only where the log has no names.
-func TestDescribedWhereNotNamed(t *testing.T) {
+// binlog_row_metadata can change in mid-stream. The catalog is queried only for table maps without names.
+func TestCatalogIsUsedOnlyWithoutNames(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
-	asked := 0
+	lookups := 0
 	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) {
-		asked++
-		c := outboxDescribed()
+		lookups++
+		c := outboxDefinitions()
 		c[1].Name = "described"
 		return c, nil
 	}
-	named := func(full bool) wire { // without a sign that is shown with zeros, which the table would be asked for
+	named := func(full bool) wire { // signed, so that no ZEROFILL lookup is needed
 		columns := slices.Clone(binlogtest.OutboxColumns)
 		columns[0].Unsigned = !full
 		return l.TableMap(77, "shop", "outbox", full, columns...)
@@ -119,13 +119,13 @@ func TestDescribedWhereNotNamed(t *testing.T) {
 		names = append(names, b.Rows[0].Table.Columns[1].Name)
 	}
 	equal(t, "names", names, "k", "described", "described", "k", "described")
-	if asked != 2 {
-		t.Errorf("the table was asked %d times", asked)
+	if lookups != 2 {
+		t.Errorf("the catalog was queried %d times", lookups)
 	}
 }
 
-// No answer is no answer: the place stays, and the next try asks again (A34).
-func TestDescribedLater(t *testing.T) {
+// A failed lookup is not a fault: the position stays, and a retry queries again.
+func TestFailedLookupIsRetried(t *testing.T) {
 	t.Parallel()
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
 	lost := errors.New("connection lost")
@@ -136,14 +136,14 @@ func TestDescribedLater(t *testing.T) {
 	}
 }
 
-func TestUncoverTypes(t *testing.T) {
+func TestResolvesMariaDBTypes(t *testing.T) {
 	t.Parallel()
 	columns := []col{{Name: "u", Type: binlog.TypeString, Meta: wire{binlog.TypeString, 16}, Collation: binlogtest.BinaryCollation}, {Name: "b", Type: binlog.TypeString, Meta: wire{binlog.TypeString, 16}, Collation: binlogtest.BinaryCollation}}
 	row := append(append(wire{0xfc}.Byte(16), binlogtest.ServerA[:]...).Byte(16), binlogtest.ServerA[:]...)
 	l, d := &binlogtest.Log{Offset: 4}, testDecoder(mariadb)
 	d.Lookup.Columns = func(_ sqltext.TableName, written time.Time) ([]binlog.ColumnDefinition, error) {
 		if !written.IsZero() {
-			t.Error("the log has told the names: the table's age does not matter")
+			t.Error("the table's creation time was checked although the binlog has the names")
 		}
 		return []binlog.ColumnDefinition{{Name: "b", DataType: "binary"}, {Name: "u", DataType: "uuid"}}, nil
 	}
@@ -155,6 +155,6 @@ func TestUncoverTypes(t *testing.T) {
 	d.Lookup.Columns = func(sqltext.TableName, time.Time) ([]binlog.ColumnDefinition, error) { return nil, nil }
 	d.tables.outboxes[0].table = nil
 	if f := fault.As(feed(d, l.MariaDBGTID(0, 12, 0), l.TableMap(78, "shop", "outbox", true, columns...), l.Insert(78, 2, row))); f == nil || f.Code != fault.CodeSchemaUnknown {
-		t.Errorf("a column that is gone: %v", f)
+		t.Errorf("a dropped column: %v", f)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// script writes transactions of one kind of server, each from the offset it began at.
+// script builds transactions for one kind of position, and records where each starts.
 type script struct {
 	*binlogtest.Log
 	kind   position.Position
@@ -58,7 +58,7 @@ func (s *script) plain(id uint64) {
 
 func (s *script) prepare(xid byte, ids ...uint64) {
 	s.begin(binlogtest.MariaDBPrepared)
-	if !s.kind.MariaDB { // which tells it by a flag
+	if !s.kind.MariaDB { // MariaDB sets a flag in the GTID event instead
 		s.add(s.Query("XA START " + binlogtest.XAName(xid)))
 	}
 	s.add(s.OutboxMap())
@@ -73,7 +73,7 @@ func (s *script) decide(xid byte, verb string) {
 	s.add(s.Query("XA " + verb + " " + binlogtest.XAName(xid)))
 }
 
-// from gives the events that a server sends from a place on, or from the log's beginning.
+// from returns the events that a server would send when resuming at a position.
 func (s *script) from(t *testing.T, at position.Position) (events []wire) {
 	t.Helper()
 	st := position.StartAtOffset(at)
@@ -94,7 +94,7 @@ func (s *script) from(t *testing.T, at position.Position) (events []wire) {
 	return events
 }
 
-// Rows of a prepared XA transaction come when it is committed and as it is committed, whoever reads the log by then.
+// The rows of a prepared XA transaction are delivered at its commit, even by a reader that started after the prepare.
 func TestDecodeXA(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]position.Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
@@ -122,17 +122,17 @@ func TestDecodeXA(t *testing.T) {
 			s.decide('a', "COMMIT")
 			decided := decoderFrom(resume(at))
 			mustFeed(t, decided, s.from(t, at)...)
-			if _, behind := ids(t, decided); kind.MariaDB {
-				equal(t, "GTIDs behind the decision", behind.GTIDs, "0-0-21")
+			if _, after := ids(t, decided); kind.MariaDB {
+				equal(t, "GTIDs after the decision", after.GTIDs, "0-0-21")
 			}
 			s.plain(9)
 			before := at
 			resumed = decoderFrom(resume(before))
 			mustFeed(t, resumed, s.from(t, before)...)
 			got, at = ids(t, resumed)
-			equal(t, "rows of a third one", got, "8", "20", "21", "9")
+			equal(t, "rows of a third reader", got, "8", "20", "21", "9")
 			if at.XAFile != "" {
-				t.Errorf("nothing is prepared any more, and the place is %+v", at)
+				t.Errorf("the position still has an XA offset: %+v", at)
 			}
 			if kind.ByGTID && !kind.MariaDB {
 				equal(t, "GTIDs", at.GTIDs, binlogtest.ServerA.String()+":1-22")
@@ -141,7 +141,7 @@ func TestDecodeXA(t *testing.T) {
 			s.plain(99)
 			mustFeed(t, last, s.from(t, at)...)
 			got, _ = ids(t, last)
-			equal(t, "rows behind the end", got, "99")
+			equal(t, "rows after the last position", got, "99")
 		})
 	}
 }
@@ -155,7 +155,7 @@ func resume(at position.Position) position.Start {
 	return st
 }
 
-// ids gives the ids of the rows that are committed, and the place behind them.
+// ids returns the IDs of the committed rows, and the position after them.
 func ids(t *testing.T, d *Decoder) (got []string, at position.Position) {
 	t.Helper()
 	for {
@@ -170,7 +170,7 @@ func ids(t *testing.T, d *Decoder) (got []string, at position.Position) {
 			}
 			if p := b.At(i + 1); p != "" {
 				if _, err := position.Parse(p); err != nil {
-					t.Errorf("border %q: %v", p, err)
+					t.Errorf("position inside the batch %q: %v", p, err)
 				}
 			}
 		}
@@ -181,8 +181,8 @@ func ids(t *testing.T, d *Decoder) (got []string, at position.Position) {
 	}
 }
 
-// A border inside a batch counts what a border at its end counts.
-func TestDecodeXABorders(t *testing.T) {
+// A position inside a batch counts the same GTIDs as one at its end.
+func TestXAPositionsWithinBatch(t *testing.T) {
 	t.Parallel()
 	s := newScript(byGTID)
 	s.prepare('a', 1)
@@ -195,13 +195,13 @@ func TestDecodeXABorders(t *testing.T) {
 	for n, want := range map[int]string{1: ":1-10:12", 2: ":1-13", 3: ":1-14"} {
 		at, err := position.Parse(b.At(n))
 		if err != nil || at.GTIDs != binlogtest.ServerA.String()+want {
-			t.Errorf("behind %d rows: %s, %v", n, at.GTIDs, err)
+			t.Errorf("after %d rows: %s, %v", n, at.GTIDs, err)
 		}
 	}
 }
 
-// What is prepared and not decided is held within bounds, and told.
-func TestDecodeXABounds(t *testing.T) {
+// Undecided transactions cause a warning, and their rows count against the buffer limit.
+func TestUndecidedXAWarnsAndIsLimited(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]position.Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
@@ -229,13 +229,14 @@ func TestDecodeXABounds(t *testing.T) {
 		}
 		f := fault.As(err)
 		if f == nil || f.Code != fault.CodeEventRefused {
-			t.Fatalf("%s: goes on with %v", name, err)
+			t.Fatalf("%s: got %v, want event_refused", name, err)
 		}
 	}
 }
 
-// Of what stands in a file, what was prepared last and not decided is found at its first event, compressed or not.
-func TestLookForPrepared(t *testing.T) {
+// The scan finds the first event of each transaction that is prepared and undecided at the end of a file, compressed or
+// not.
+func TestPreparedScannerFindsUndecided(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]position.Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
@@ -277,33 +278,33 @@ func TestLookForPrepared(t *testing.T) {
 		}
 		for xid, from := range want {
 			if at := found[strings.ToLower(binlogtest.XAName(xid))]; at.Offset != from {
-				t.Errorf("%s: %c is found at %s, and begins at %d", name, xid, at, from)
+				t.Errorf("%s: found %c at %s, want offset %d", name, xid, at, from)
 			}
 		}
 	}
 }
 
-// What was prepared before the log was read is asked for once it is committed, and never for what was read. Where nothing
-// can tell of its rows any more, that is a loss, with a way on.
-func TestDecodeRecalls(t *testing.T) {
+// A prepare is looked up only if it precedes the start and has committed. If it was purged, the stream stops and prints
+// how to continue.
+func TestLooksUpEarlierPrepares(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]position.Position{"GTIDs": byGTID, "file": inFile, "MariaDB": mariadb} {
 		s := newScript(kind)
 		s.begin(binlogtest.MariaDBPrepared)
-		s.add(s.Query("XA END "+binlogtest.XAName('a')), s.XAPrepare('a', 0)) // of others
+		s.add(s.Query("XA END "+binlogtest.XAName('a')), s.XAPrepare('a', 0)) // without outbox rows
 		s.decide('a', "COMMIT")
 		s.prepare('b', 1)
 		s.decide('b', "COMMIT")
 		s.decide('c', "ROLLBACK")
 		d := testDecoder(kind)
-		var asked []string
+		var lookups []string
 		d.Lookup.FindPrepared = func(id string, _ binlog.Coordinates) (*PreparedXA, error) {
-			asked = append(asked, id)
+			lookups = append(lookups, id)
 			return nil, ErrPrepareNotFound
 		}
 		mustFeed(t, d, s.from(t, kind)...)
-		if got, _ := ids(t, d); !slices.Equal(got, []string{"1"}) || asked != nil {
-			t.Errorf("%s: rows %v, asked for %v", name, got, asked)
+		if got, _ := ids(t, d); !slices.Equal(got, []string{"1"}) || lookups != nil {
+			t.Errorf("%s: rows %v, looked up %v", name, got, lookups)
 		}
 		before := len(s.groups)
 		s.decide('d', "COMMIT")
@@ -311,8 +312,8 @@ func TestDecodeRecalls(t *testing.T) {
 		if f := fault.As(err); f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Fix, "checkpoint set --to") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if !slices.Equal(asked, []string{strings.ToLower(binlogtest.XAName('d'))}) {
-			t.Errorf("%s: asked for %v", name, asked)
+		if !slices.Equal(lookups, []string{strings.ToLower(binlogtest.XAName('d'))}) {
+			t.Errorf("%s: looked up %v", name, lookups)
 		}
 	}
 }

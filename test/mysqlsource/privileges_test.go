@@ -21,13 +21,13 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// An account that has nothing is told right by right what it lacks, with the statement that gives it. Those are enough
-// to check, to start and to read, and they are the least.
+// A user without privileges gets one error per missing privilege, each with the GRANT that fixes it. Those grants are
+// both sufficient and necessary to check, start and read.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
-		l := d.login(t, "")
+		d := newDatabase(t, server, smallTable)
+		l := d.newAccount(t, "")
 		w := d.session(t, "SET SESSION sql_log_bin = 0")
 		w.exec(t, "REVOKE ALL PRIVILEGES, GRANT OPTION FROM '"+l.name+"'@'%'")
 		if flavor(server) == "mysql" {
@@ -50,7 +50,7 @@ func TestLeastPrivilege(t *testing.T) {
 			}
 			granted = append(granted, f.Fix)
 			if len(granted) > 5 {
-				t.Fatalf("there is no end: %q", granted)
+				t.Fatalf("too many grants: %q", granted)
 			}
 			w.exec(t, f.Fix)
 		}
@@ -73,18 +73,18 @@ func TestLeastPrivilege(t *testing.T) {
 		}
 		st := sourcesuite.Open(t, s, at)
 		d.write(t, true, "1")
-		got, behind := rows(t, st, 1)
+		got, after := rows(t, st, 1)
 		equal(t, sourcesuite.IDs(got), "1")
-		for _, text := range []string{string(behind), "oldest"} {
+		for _, text := range []string{string(after), "oldest"} {
 			if _, err := s.Locate(t.Context(), text, ""); err != nil {
 				t.Errorf("set to %s: %v", text, err)
 			}
 		}
-		_ = sourcesuite.Open(t, s, behind)
+		_ = sourcesuite.Open(t, s, after)
 	})
 }
 
-// resultOf is one line of what check finds.
+// resultOf returns one result of Check.
 func resultOf(t *testing.T, s *mysql.Source, id string) preflight.Result {
 	t.Helper()
 	for _, r := range s.Check(t.Context()) {
@@ -106,14 +106,13 @@ func hasFix(results []preflight.Result, fix string) bool {
 	return false
 }
 
-// Client certificates, for accounts that need one.
 func TestClientCertificate(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	data := d.session(t).value(t, "SELECT @@datadir")
-	l := d.login(t, "REQUIRE X509")
+	l := d.newAccount(t, "REQUIRE X509")
 	_, err := newSource(t, l.config(d, true, "ssl-mode=REQUIRED")).Acquire(t.Context(), nil)
-	l.mustBeRefused(t, err, "authentication failed", fault.CodeAccessDenied)
+	l.requireFailure(t, err, "authentication failed", fault.CodeAccessDenied)
 	for _, mode := range []string{"REQUIRED", "VERIFY_CA"} {
 		c := l.config(d, true, fmt.Sprintf("ssl-mode=%s&ssl-ca=%[2]sca.pem&ssl-cert=%[2]sclient-cert.pem&ssl-key=%[2]sclient-key.pem", mode, data))
 		c.Name = harness.Unique("certified-")
@@ -124,7 +123,7 @@ func TestClientCertificate(t *testing.T) {
 		equal(t, sourcesuite.IDs(got), "1")
 		d.exec(t, "DELETE FROM outbox")
 	}
-	// The files are read at each connect: one that is half written is waited for, and a new one serves.
+	// The files are read for each connection: a half-written one is retried, and a replacement takes effect.
 	own := t.TempDir() + "/"
 	write := func(name string, keep float64) {
 		text, err := os.ReadFile(data + name)
@@ -160,8 +159,8 @@ func TestClientCertificate(t *testing.T) {
 
 var statement = regexp.MustCompile(`SET (PERSIST|GLOBAL) \w+ = ('\w+'|\d+)`)
 
-// A setting of the server that is no good is named with the statement that mends it, which works.
-func TestSettingsAreMended(t *testing.T) {
+// Each unsuitable server setting is reported with a statement that fixes it.
+func TestPrintedFixesCorrectSettings(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for _, c := range []struct{ variable, value, id string }{
@@ -169,7 +168,7 @@ func TestSettingsAreMended(t *testing.T) {
 			{"sync_binlog", "0", "mysql.sync_binlog"}, {"binlog_expire_logs_seconds", "3600", "mysql.binlog_retention"},
 		} {
 			t.Run(c.variable, func(t *testing.T) {
-				d := newDatabase(t, server, small)
+				d := newDatabase(t, server, smallTable)
 				w := d.session(t)
 				before := w.value(t, "SELECT @@global."+c.variable)
 				t.Cleanup(func() {
@@ -186,21 +185,21 @@ func TestSettingsAreMended(t *testing.T) {
 				if r.Status == preflight.OK || len(r.Fix) == 0 {
 					t.Fatalf("%s is %s: %+v", c.variable, c.value, r)
 				}
-				mend := r.Fix[0]
-				w.exec(t, mend)
+				fix := r.Fix[0]
+				w.exec(t, fix)
 				if r := found(); r.Status != preflight.OK {
-					t.Errorf("after %s: %+v", mend, r)
+					t.Errorf("after %s: %+v", fix, r)
 				}
 			})
 		}
 	})
 }
 
-// The server's certificate is that of another name, or fits; each mode says what it looks at.
+// Only VERIFY_IDENTITY checks the name in the server's certificate.
 func TestServerCertificate(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	w := d.session(t)
 	data := w.value(t, "SELECT @@datadir")
 	const reload = "ALTER INSTANCE RELOAD TLS"
@@ -214,9 +213,9 @@ func TestServerCertificate(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	for _, c := range []struct {
 		name, host string
-		refused    map[string]string // by mode; the others get in
+		wantErr    map[string]string // the expected error for each mode; other modes connect
 	}{
-		{"fits", "127.0.0.1", nil},
+		{"matching name", "127.0.0.1", nil},
 		{"another name", "db.example", map[string]string{"VERIFY_IDENTITY": "x509"}},
 	} {
 		cert, key := filepath.Join(data, harness.Unique("cert-")+".pem"), filepath.Join(data, harness.Unique("key-")+".pem")
@@ -241,20 +240,20 @@ func TestServerCertificate(t *testing.T) {
 		w.exec(t, reload)
 		for _, mode := range []string{"REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY"} {
 			t.Run(c.name+"/"+mode, func(t *testing.T) {
-				l := d.login(t, tlsAlone)
+				l := d.newAccount(t, requireTLS)
 				config := l.config(d, true, "ssl-mode="+mode+"&ssl-ca="+url.QueryEscape(ca.File))
 				if mode == "REQUIRED" {
 					config = l.config(d, true, "ssl-mode="+mode)
 				}
 				config.Name = harness.Unique("verify-")
 				s := newSource(t, config)
-				why, refused := c.refused[mode]
+				why, refused := c.wantErr[mode]
 				if !refused {
 					sourcesuite.Acquire(t, s)
 					return
 				}
 				_, err := s.Acquire(t.Context(), nil)
-				l.mustBeRefused(t, err, why, fault.CodeConfig)
+				l.requireFailure(t, err, why, fault.CodeConfig)
 			})
 		}
 	}

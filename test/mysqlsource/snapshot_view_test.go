@@ -11,12 +11,12 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// Several tables are read one after the other, the one a crash fell in is taken up, and an empty one is
-// followed from the start. At the seam the rows of each are where they belong.
+// Tables are read one after another, a new process resumes within the current one, and an empty table is streamed from
+// the start. Rows inserted after the snapshot come from the binlog.
 func TestSnapshotOfSeveralTables(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d := keyed(t, server, 1500)
+		d := newKeyedDatabase(t, server, 1500)
 		d.exec(t, "CREATE TABLE `Parted.Box` (id BIGINT, at DATETIME NOT NULL, aggregate_id VARCHAR(40), payload JSON, PRIMARY KEY (at, id)) "+
 			"PARTITION BY RANGE COLUMNS (at) (PARTITION p1 VALUES LESS THAN ('2026-01-01'), PARTITION p2 VALUES LESS THAN (MAXVALUE))")
 		d.exec(t, `CREATE TABLE blank (id INT PRIMARY KEY, aggregate_id VARCHAR(40), payload JSON)`)
@@ -26,13 +26,13 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 		c := d.config()
 		c.Tables = append(c.Tables, mysql.TableName{Name: "blank"}, mysql.TableName{Name: "Parted.Box"})
 		s := newSource(t, c)
-		at := mustFirst(t, s)
+		at := beginSnapshot(t, s)
 		d.exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (-1, 'late')`)
 		d.exec(t, "INSERT INTO `Parted.Box` VALUES (-1, '2025-12-01', 'late', NULL)")
 		name := func(r source.Row) string { return r.Table.Name + " " + string(r.Values[0].Data) }
 		var all []string
 		for len(all) < 3000 {
-			r := sourcesuite.Read(t, another(t, c), at).Until(1) // each in a process of its own
+			r := sourcesuite.Read(t, newProcessSource(t, c), at).Until(1) // each in a new process
 			for _, row := range r.Rows {
 				all = append(all, name(row))
 			}
@@ -45,7 +45,7 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 			}
 		}
 		d.exec(t, `INSERT INTO blank VALUES (1, 'e', NULL)`)
-		r := sourcesuite.Read(t, another(t, c), at).Until(3003 - len(all))
+		r := sourcesuite.Read(t, newProcessSource(t, c), at).Until(3003 - len(all))
 		for _, row := range r.Rows {
 			all = append(all, name(row))
 		}
@@ -54,19 +54,19 @@ func TestSnapshotOfSeveralTables(t *testing.T) {
 	})
 }
 
-// A Kafka that stands still for longer than the server lets sessions idle costs the snapshot nothing.
+// A Kafka stall longer than the server's wait_timeout does not end the snapshot.
 func TestSnapshotOutlastsWaitTimeout(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := keyed(t, server, 12_000)
+		d := newKeyedDatabase(t, server, 12_000)
 		root, idler := d.session(t), d.session(t)
 		idle := idler.value(t, "SELECT CONNECTION_ID()")
 		s := newSource(t, d.config())
 		root.setGlobal(t, "wait_timeout", "3")
-		at := mustFirst(t, s)
-		r := sourcesuite.Read(t, s, at).Until(3000) // the rest of the chunk is on its way, so the session has nothing to do
+		at := beginSnapshot(t, s)
+		r := sourcesuite.Read(t, s, at).Until(3000) // the rest of the chunk has been sent, so the session is idle
 		idler.exec(t, "SET SESSION wait_timeout = 3")
-		harness.Eventually(t, "another session is ended for idling", func() bool {
+		harness.Eventually(t, "the server ends another idle session", func() bool {
 			return root.count(t, "SELECT COUNT(*) FROM information_schema.processlist WHERE id = "+idle) == 0
 		})
 		r.Until(12_000).CaughtUp()
@@ -75,12 +75,12 @@ func TestSnapshotOutlastsWaitTimeout(t *testing.T) {
 	})
 }
 
-// An account with the least rights. The snapshot's session is ended in the middle: the stream ends, and the next one goes on behind
-// what was read with a later view, in the same process. What was deleted meanwhile is gone, nothing comes twice.
+// If the snapshot's session is killed, the stream fails, and the next one resumes with a newer view, even with minimal
+// privileges. Rows deleted in the meantime are gone, and there are no duplicates.
 func TestSnapshotSessionKilled(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d := keyed(t, server, 12_000)
+		d := newKeyedDatabase(t, server, 12_000)
 		w := d.session(t)
 		for _, statement := range []string{"CREATE USER %[1]s IDENTIFIED BY 'its-own'", "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO %[1]s", "GRANT SELECT ON %[1]s.outbox TO %[1]s"} {
 			w.exec(t, fmt.Sprintf(statement, d.name))
@@ -89,12 +89,12 @@ func TestSnapshotSessionKilled(t *testing.T) {
 		c := d.config()
 		c.User, c.Password = d.name, func() (string, error) { return "its-own", nil }
 		s := newSource(t, c)
-		r := sourcesuite.Read(t, s, mustFirst(t, s)).Until(1000)
+		r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(1000)
 		d.exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (-1, 'late')`)
 		d.exec(t, `DELETE FROM outbox WHERE id = 11900`)
 		var open [][]*string
-		harness.Eventually(t, "the snapshot's transaction alone is open", func() bool { // a look at the columns is one for a moment
-			w.exec(t, "DO SLEEP(0.1 + RAND() / 5)") // the server refreshes innodb_trx only if nobody has read it for 0.1 s
+		harness.Eventually(t, "only the snapshot's transaction is open", func() bool { // a catalog query briefly opens one too
+			w.exec(t, "DO SLEEP(0.1 + RAND() / 5)") // the server refreshes innodb_trx only if it has not been read for 0.1 s
 			open = w.table(t, "SELECT p.id FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.user = ?", d.name)
 			return len(open) == 1
 		})

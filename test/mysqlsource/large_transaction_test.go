@@ -8,13 +8,13 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// A transaction that is larger than memory should hold comes in pieces once it is known to be committed; no piece
-// of one that is rolled back is ever seen.
+// A transaction above the buffer limit is delivered in chunks once it has committed. No row of a rolled-back one is
+// delivered.
 func TestTransactionsLargerThanMemory(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
 		for _, packed := range []int{0, 1} {
-			d := newDatabase(t, server, small)
+			d := newDatabase(t, server, smallTable)
 			c := d.config()
 			c.Hold = 256 << 10
 			s := newSource(t, c)
@@ -42,7 +42,7 @@ func TestTransactionsLargerThanMemory(t *testing.T) {
 				}
 			}
 			d.write(t, true, "-1")
-			if server != "mysql" { // with GTIDs it refuses such a transaction
+			if server != "mysql" { // MySQL with GTIDs rejects such a transaction
 				for _, statement := range []string{"BEGIN", "INSERT INTO notes VALUES (1)"} {
 					w.exec(t, statement)
 				}
@@ -54,7 +54,7 @@ func TestTransactionsLargerThanMemory(t *testing.T) {
 			insert(1500)
 			w.exec(t, "SAVEPOINT a")
 			if server != "mysql" {
-				w.exec(t, "INSERT INTO notes VALUES (2)") // so that what is taken back is in the log
+				w.exec(t, "INSERT INTO notes VALUES (2)") // makes the server log the rolled-back rows
 			}
 			insert(1000)
 			w.exec(t, "ROLLBACK TO a")
@@ -66,7 +66,7 @@ func TestTransactionsLargerThanMemory(t *testing.T) {
 				got, at := rows(t, st, n+2)
 				for i, r := range got[1 : n+1] {
 					if string(r.Values[0].Data) != fmt.Sprint(i) || r.Index != uint32(i) {
-						t.Fatalf("row %d is %s with ordinal %d", i, r.Values[0].Data, r.Index)
+						t.Fatalf("row %d is %s with index %d", i, r.Values[0].Data, r.Index)
 					}
 				}
 				equal(t, sourcesuite.IDs(append(got[:1:1], got[n+1:]...)), "-1", "-2")

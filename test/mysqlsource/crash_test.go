@@ -11,19 +11,20 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// A crash may leave the beginning of a transaction at the end of a file. The server has taken it back when it comes up, and so do we. MySQL cuts
-// the end off. MariaDB gives what is there, and an error where that ends inside an event: then the way out leads to the next file.
+// A crash may leave a partial transaction at the end of a file. The server rolls it back, and so does the source. MySQL
+// truncates the file. MariaDB sends the partial transaction, or an error if it ends inside an event; the fix then
+// continues in the next file.
 func TestTornTransaction(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"mysql-nogtid", "mariadb"} {
 		for name, more := range map[string]int64{"between events": 0, "inside an event": 7} {
 			if !harness.Long() && server != "mariadb" {
-				continue // each takes a restart
+				continue // each case needs a restart
 			}
 			t.Run(server+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				exclusive(t, server)
-				d := newDatabase(t, server, small)
+				d := newDatabase(t, server, smallTable)
 				s := newSource(t, d.config())
 				st := sourcesuite.Open(t, s, begin(t, s))
 				d.write(t, true, "1")
@@ -47,7 +48,7 @@ func TestTornTransaction(t *testing.T) {
 				sourcesuite.Acquire(t, s)
 				d.write(t, true, "4")
 				if more > 0 && flavor(server) == "mariadb" {
-					equal(t, sourcesuite.IDs(d.repair(t, s, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
+					equal(t, sourcesuite.IDs(d.applyFix(t, s, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
 					return
 				}
 				got, _ := rows(t, sourcesuite.Open(t, s, at), 1)

@@ -20,9 +20,8 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// application commits transactions of one to three events from several
-// sessions at once, each event numbered within its aggregate under a lock, as applications do. Some
-// roll back; some rows are deleted again in their own transaction, as relays of Debezium's kind ask for.
+// application commits small transactions from several sessions at once, numbering each event within its aggregate under
+// a lock. Some roll back, and some rows are deleted in the transaction that inserted them, as Debezium recommends.
 type application struct {
 	d         database
 	stop      context.CancelFunc
@@ -32,11 +31,11 @@ type application struct {
 }
 
 const (
-	seamTable  = `CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id INT NOT NULL, seq INT NOT NULL, payload JSON)`
-	aggregates = 24
+	sequencedTable = `CREATE TABLE outbox (id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_id INT NOT NULL, seq INT NOT NULL, payload JSON)`
+	aggregates     = 24
 )
 
-func (d database) applies(t *testing.T, sessions int) *application {
+func (d database) startApplication(t *testing.T, sessions int) *application {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	a := &application{d: d, stop: stop}
@@ -78,7 +77,7 @@ func (a *application) commit() error {
 	if err := execs(tx, `INSERT INTO outbox (aggregate_id, seq, payload) VALUES `+strings.Join(rows, ", ")); err != nil {
 		return err
 	}
-	if rand.IntN(10) == 0 { // never to be missed, and no reason to count
+	if rand.IntN(10) == 0 { // such a row is not counted
 		if err := execs(tx, fmt.Sprintf(`INSERT INTO outbox (aggregate_id, seq) VALUES (%d, -1)`, aggregate), `DELETE FROM outbox WHERE seq = -1 AND id = LAST_INSERT_ID()`); err != nil {
 			return err
 		}
@@ -102,8 +101,8 @@ func execs(tx *sql.Tx, statements ...string) error {
 	return nil
 }
 
-// reaches waits until n transactions are committed.
-func (a *application) reaches(t *testing.T, n int64) {
+// waitCommits waits until n transactions are committed.
+func (a *application) waitCommits(t *testing.T, n int64) {
 	t.Helper()
 	harness.Eventually(t, fmt.Sprintf("%d transactions", n), func() bool { return a.committed.Load() >= n || a.failed.Load() != nil })
 }
@@ -117,31 +116,30 @@ func (a *application) end(t *testing.T) {
 	}
 }
 
-// Under the load of many sessions, snapshot and log together give each
-// committed event once, and the events of an aggregate in order: at the first start, and
-// when another process goes on in the middle. Commits are held up between the
-// log and the engine, which widens the gap that the seam has to bridge.
-func TestSnapshotSeam(t *testing.T) {
+// Under concurrent load, the snapshot and the binlog together deliver each committed event once and in order within its
+// aggregate, even if another process resumes in the middle. A delay between logging and visibility widens the gap that
+// the snapshot boundary must handle.
+func TestSnapshotBoundaryUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server  string
-		place   mysql.PlaceMode
+		mode    mysql.PositionMode
 		setting string
 		value   int
 		usual   int
 	}{
-		{"mysql", mysql.PlaceAuto, "binlog_group_commit_sync_delay", 0, 0},
-		{"mysql", mysql.PlaceAuto, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mysql", mysql.PlaceAuto, "binlog_order_commits", 0, 1},
-		{"mysql", mysql.PlaceFile, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mysql-nogtid", mysql.PlaceAuto, "binlog_group_commit_sync_delay", 20_000, 0},
-		{"mariadb", mysql.PlaceAuto, "binlog_commit_wait_count", 0, 0},
-		{"mariadb", mysql.PlaceFile, "binlog_commit_wait_count", 0, 0},
+		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 0, 0},
+		{"mysql", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0},
+		{"mysql", mysql.PositionAuto, "binlog_order_commits", 0, 1},
+		{"mysql", mysql.PositionFile, "binlog_group_commit_sync_delay", 20_000, 0},
+		{"mysql-nogtid", mysql.PositionAuto, "binlog_group_commit_sync_delay", 20_000, 0},
+		{"mariadb", mysql.PositionAuto, "binlog_commit_wait_count", 0, 0},
+		{"mariadb", mysql.PositionFile, "binlog_commit_wait_count", 0, 0},
 	} {
-		t.Run(fmt.Sprintf("%s/%s/%s=%d", c.server, c.place, c.setting, c.value), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s/%s/%s=%d", c.server, c.mode, c.setting, c.value), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)
-			d := newDatabase(t, c.server, seamTable)
+			d := newDatabase(t, c.server, sequencedTable)
 			d.exec(t, `CREATE TABLE aggregates (id INT PRIMARY KEY, seq INT NOT NULL)`)
 			sourcesuite.Fill(t, d.db, `INSERT INTO aggregates VALUES `, aggregates, func(i int) string { return fmt.Sprintf("(%d, 0)", i-1) })
 			d.exec(t, fmt.Sprintf("SET GLOBAL %s = %d", c.setting, c.value))
@@ -151,25 +149,25 @@ func TestSnapshotSeam(t *testing.T) {
 				}
 			})
 			seen, left := 0, 0
-			round := func(t *testing.T) { // what it opens ends with it
+			round := func(t *testing.T) { // a subtest, so that its cleanups run after each round
 				d.exec(t, "DELETE FROM outbox")
 				d.exec(t, "UPDATE aggregates SET seq = 0")
 				core, logs := observer.New(zap.DebugLevel)
 				cfg := d.config()
-				cfg.Place = c.place
-				cfg.Name = harness.Unique("seam-")
+				cfg.Place = c.mode
+				cfg.Name = harness.Unique("boundary-")
 				s, err := mysql.New(cfg, zap.New(core))
 				if err != nil {
 					t.Fatal(err)
 				}
-				a := d.applies(t, 12)
-				a.reaches(t, 30+rand.Int64N(50))
-				at := mustFirst(t, s)
-				a.reaches(t, a.committed.Load()+30)
+				a := d.startApplication(t, 12)
+				a.waitCommits(t, 30+rand.Int64N(50))
+				at := beginSnapshot(t, s)
+				a.waitCommits(t, a.committed.Load()+30)
 				one := sourcesuite.Read(t, s, at)
 				one.Next()
 				at = one.Close() // the process ends here
-				rest := sourcesuite.Read(t, another(t, cfg), at)
+				rest := sourcesuite.Read(t, newProcessSource(t, cfg), at)
 				a.end(t)
 				for _, l := range logs.FilterMessage("found the snapshot's position").All() {
 					m := l.ContextMap()
@@ -181,13 +179,13 @@ func TestSnapshotSeam(t *testing.T) {
 				}
 				rest.CaughtUp()
 				rest.Rows = append(one.Rows, rest.Rows...)
-				judgeSeam(t, d, rest)
+				requireEachEventOnce(t, d, rest)
 				rest.Close()
 			}
 			for n := range harness.Repetitions(1, 60) {
 				t.Run(strconv.Itoa(n), round)
 			}
-			t.Logf("between what was executed and the log's end: %d transactions in the view, %d not", seen, left)
+			t.Logf("between gtid_executed and the end of the binlog: %d transactions in the view, %d not", seen, left)
 		})
 	}
 }
@@ -200,7 +198,7 @@ func (s session) count(t *testing.T, query string) (n int) {
 	return n
 }
 
-// events counts the rows that stay.
+// events counts the rows that are not deleted again.
 func events(r *sourcesuite.Reader) (n int) {
 	for _, row := range r.Rows {
 		if string(row.Values[2].Data) != "-1" {
@@ -210,7 +208,7 @@ func events(r *sourcesuite.Reader) (n int) {
 	return n
 }
 
-func judgeSeam(t *testing.T, d database, r *sourcesuite.Reader) {
+func requireEachEventOnce(t *testing.T, d database, r *sourcesuite.Reader) {
 	t.Helper()
 	got := map[string][]string{}
 	for _, row := range r.Rows {

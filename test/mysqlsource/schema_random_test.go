@@ -18,15 +18,15 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// Columns of one type are renamed, exchanged, moved, added, dropped, and the table is exchanged for another, at random,
-// while rows are written and read; at times the writer waits for the reader. Each value tells its column's name: it never comes under
-// another one. Where the log has the names nothing stops; where it has not, a stop says why.
-func TestReshapedAtRandom(t *testing.T) {
+// Columns of one type are randomly renamed, swapped, moved, added and dropped, and the table is swapped for another,
+// while rows are written and read. Each value starts with its column's name, and must never appear under another. If
+// the binlog has column names the stream never stops; otherwise it may stop with schema_unknown.
+func TestRandomSchemaChanges(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
-		r := &reshaper{Rand: rand.New(rand.NewPCG(seed, 0)), columns: []string{"a", "b", "c"}}
+		r := &schemaChanger{Rand: rand.New(rand.NewPCG(seed, 0)), columns: []string{"a", "b", "c"}}
 		d := newDatabase(t, server, r.create("outbox"))
 		s := newSource(t, d.config())
 		at := begin(t, s)
@@ -49,10 +49,10 @@ func TestReshapedAtRandom(t *testing.T) {
 		}()
 		read, stops := 0, 0
 		for done := false; !done; {
-			n, err := reshaped(t, s, at, r, w, written)
+			n, err := readWhileChanging(t, s, at, r, w, written)
 			read += n
 			done = err == nil
-			if f := fault.As(err); err != nil && (named(server) || f == nil || f.Code != fault.CodeSchemaUnknown) {
+			if f := fault.As(err); err != nil && (logsColumnNames(server) || f == nil || f.Code != fault.CodeSchemaUnknown) {
 				t.Fatalf("after %d rows: %v", read, err)
 			}
 			if !done {
@@ -64,14 +64,14 @@ func TestReshapedAtRandom(t *testing.T) {
 			}
 		}
 		t.Logf("%d rows, %d stops", read, stops)
-		if named(server) && read != r.id {
+		if logsColumnNames(server) && read != r.id {
 			t.Errorf("%d rows of %d", read, r.id)
 		}
 	})
 }
 
-// reshaped reads until all is written and a row behind it has come.
-func reshaped(t *testing.T, s *mysql.Source, at source.Position, r *reshaper, w session, written <-chan struct{}) (read int, err error) {
+// readWhileChanging reads until the writer has finished and a final row has arrived.
+func readWhileChanging(t *testing.T, s *mysql.Source, at source.Position, r *schemaChanger, w session, written <-chan struct{}) (read int, err error) {
 	t.Helper()
 	st, err := s.Open(t.Context(), at)
 	if err != nil {
@@ -115,8 +115,8 @@ func reshaped(t *testing.T, s *mysql.Source, at source.Position, r *reshaper, w 
 	}
 }
 
-// reshaper knows the table's columns as they are.
-type reshaper struct {
+// schemaChanger tracks the table's current columns.
+type schemaChanger struct {
 	*rand.Rand
 	columns []string
 	id      int          // of the last row
@@ -124,19 +124,19 @@ type reshaper struct {
 	stops   atomic.Int64 // of the reader
 }
 
-// await waits until the last row is read, or the reader stopped more often than before
-// the row was written: then it may begin behind it.
-func (r *reshaper) await(t *testing.T, before int64) {
+// await waits until the last row is read, or until the reader has stopped again, after which it may restart past that
+// row.
+func (r *schemaChanger) await(t *testing.T, before int64) {
 	for r.seen.Load() < int64(r.id) && r.stops.Load() == before && t.Context().Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-func (r *reshaper) create(name string) string {
+func (r *schemaChanger) create(name string) string {
 	return "CREATE TABLE " + name + " (id INT, " + strings.Join(r.columns, " VARCHAR(20), ") + " VARCHAR(20))"
 }
 
-func (r *reshaper) insert() string {
+func (r *schemaChanger) insert() string {
 	r.id++
 	values := make([]string, len(r.columns))
 	for i, c := range r.columns {
@@ -145,8 +145,8 @@ func (r *reshaper) insert() string {
 	return fmt.Sprintf("INSERT INTO outbox (id, %s) VALUES (%d, %s)", strings.Join(r.columns, ", "), r.id, strings.Join(values, ", "))
 }
 
-// change makes statements that change the table.
-func (r *reshaper) change() []string {
+// change returns statements that alter the table.
+func (r *schemaChanger) change() []string {
 	n := r.IntN(len(r.columns))
 	other := (n + 1) % len(r.columns)
 	unused := func() string {
@@ -183,7 +183,7 @@ func (r *reshaper) change() []string {
 		c := r.columns[n]
 		r.columns = slices.Delete(r.columns, n, n+1)
 		return []string{"ALTER TABLE outbox DROP " + c}
-	case 5, 6: // as gh-ost and pt-osc do it; rows are written between making the other table and exchanging it
+	case 5, 6: // like gh-ost and pt-osc, with a row written between creating the new table and the swap
 		before := r.insert()
 		r.Shuffle(len(r.columns), func(i, j int) { r.columns[i], r.columns[j] = r.columns[j], r.columns[i] })
 		return []string{r.create("_outbox_gho"), before, "RENAME TABLE outbox TO _outbox_del, _outbox_gho TO outbox", "DROP TABLE _outbox_del"}

@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// rows reads n rows and the place behind them.
+// rows reads n rows and returns them with the position after them.
 func rows(t *testing.T, s source.Stream, n int) ([]source.Row, source.Position) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -26,15 +26,15 @@ func rows(t *testing.T, s source.Stream, n int) ([]source.Row, source.Position) 
 	}
 }
 
-// fails reads until the stream ends and gives its error.
-func fails(t *testing.T, s source.Stream) (read []source.Row, err error) {
+// readUntilError reads until the stream fails, and returns its error.
+func readUntilError(t *testing.T, s source.Stream) (read []source.Row, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	for {
 		b, err := s.Next(ctx)
 		if ctx.Err() != nil {
-			t.Fatalf("the stream goes on after %d rows", len(read))
+			t.Fatalf("the stream did not fail after %d rows", len(read))
 		}
 		if err != nil {
 			return read, err
@@ -43,7 +43,7 @@ func fails(t *testing.T, s source.Stream) (read []source.Row, err error) {
 	}
 }
 
-// session is a connection of the test's own, for settings of one session.
+// session is a dedicated connection, for session variables.
 type session struct{ *sql.Conn }
 
 func (d database) session(t testing.TB, settings ...string) session {
@@ -68,7 +68,7 @@ func (s session) exec(t testing.TB, statement string, args ...any) {
 	}
 }
 
-// value is the text of a query's one field.
+// value returns the single value of a query as text.
 func (s session) value(t *testing.T, query string, args ...any) string {
 	t.Helper()
 	var v sql.NullString

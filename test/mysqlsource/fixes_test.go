@@ -27,9 +27,9 @@ func wantNamedFirst(t *testing.T, err error, setting string) {
 
 func TestMistypedSettingIsNamedFirst(t *testing.T) {
 	t.Parallel()
-	d := keyed(t, "mariadb-defaults", 1)
+	d := newKeyedDatabase(t, "mariadb-defaults", 1)
 	s := newSource(t, d.config())
-	for _, mode := range []source.Start{source.StartAuto, source.StartResume} { // under a mistyped name there is no checkpoint
+	for _, mode := range []source.Start{source.StartAuto, source.StartResume} { // a mistyped name has no checkpoint
 		_, err := s.Begin(t.Context(), source.First{Mode: mode})
 		wantNamedFirst(t, err, "OUTBOXD_NAME")
 	}
@@ -37,13 +37,13 @@ func TestMistypedSettingIsNamedFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, at := range []source.Position{now, mustFirst(t, s)} { // another server has other files
-		wantNamedFirst(t, s.Judge(t.Context(), with(t, at, "file", "binlog.777777")), "OUTBOXD_SOURCE_URL")
-		wantNamedFirst(t, s.Judge(t.Context(), moved(t, at, 1<<30)), "OUTBOXD_SOURCE_URL")
+	for _, at := range []source.Position{now, beginSnapshot(t, s)} { // another server has other files
+		wantNamedFirst(t, s.Judge(t.Context(), withField(t, at, "file", "binlog.777777")), "OUTBOXD_SOURCE_URL")
+		wantNamedFirst(t, s.Judge(t.Context(), addToOffset(t, at, 1<<30)), "OUTBOXD_SOURCE_URL")
 	}
 }
 
-// A refusal that waiting can't fix exits with its cause, and check prints the same fix.
+// A connection error that a retry cannot fix exits with its cause, and check prints the same fix.
 func TestPermanentConnectionErrors(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -51,8 +51,8 @@ func TestPermanentConnectionErrors(t *testing.T) {
 			"ACCOUNT LOCK": "unlock", "PASSWORD EXPIRE": "new password", "WITH MAX_USER_CONNECTIONS 1": "MAX_USER_CONNECTIONS", "": "init_connect",
 		} {
 			t.Run(want, func(t *testing.T) {
-				d := newDatabase(t, server, small)
-				s := newSource(t, d.login(t, option).config(d, true, ""))
+				d := newDatabase(t, server, smallTable)
+				s := newSource(t, d.newAccount(t, option).config(d, true, ""))
 				w := d.session(t, "SET sql_log_bin = 0")
 				if option == "" {
 					w.setGlobal(t, "init_connect", "'DELETE FROM missing.audit'")
@@ -76,7 +76,7 @@ func TestPermanentConnectionErrors(t *testing.T) {
 func TestTooManyConnections(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		for range 10 {
 			d.session(t)
 		}

@@ -31,8 +31,8 @@ func field(t testing.TB, at source.Position, name string) string {
 	return q.Get(name)
 }
 
-// with changes one field of a position's text.
-func with(t *testing.T, at source.Position, name, value string) source.Position {
+// withField changes one field of a position's text.
+func withField(t *testing.T, at source.Position, name, value string) source.Position {
 	t.Helper()
 	old := name + "=" + url.QueryEscape(field(t, at, name))
 	if !strings.Contains(string(at), old) {
@@ -41,22 +41,22 @@ func with(t *testing.T, at source.Position, name, value string) source.Position 
 	return source.Position(strings.Replace(string(at), old, name+"="+url.QueryEscape(value), 1))
 }
 
-// plus adds to one field of a position's text.
-func plus(t *testing.T, at source.Position, name string, n int) source.Position {
+// addToField adds to one field of a position's text.
+func addToField(t *testing.T, at source.Position, name string, n int) source.Position {
 	t.Helper()
 	old, err := strconv.Atoi(field(t, at, name))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return with(t, at, name, strconv.Itoa(old+n))
+	return withField(t, at, name, strconv.Itoa(old+n))
 }
 
-func moved(t *testing.T, at source.Position, bytes int) source.Position {
+func addToOffset(t *testing.T, at source.Position, bytes int) source.Position {
 	t.Helper()
-	return plus(t, at, "pos", bytes)
+	return addToField(t, at, "pos", bytes)
 }
 
-// damage is what happens to a place, or to what it names.
+// damage invalidates a position, or the binlog that it refers to.
 type damage struct {
 	name string
 	do   func(t *testing.T, d database, at source.Position) source.Position
@@ -72,23 +72,23 @@ var (
 		}
 		return "my1?by=gtid&file=binlog.000001&pos=4&gtids=" + otherServer + "%3A1"
 	}, fault.CodeForeign}
-	fileGone = damage{"a file that is not there", func(t *testing.T, _ database, at source.Position) source.Position {
-		return with(t, at, "file", "binlog.777777")
+	fileGone = damage{"a missing file", func(t *testing.T, _ database, at source.Position) source.Position {
+		return withField(t, at, "file", "binlog.777777")
 	}, fault.CodePositionLost}
 	pastTheEnd = damage{"past the file's end", func(t *testing.T, _ database, at source.Position) source.Position {
-		return moved(t, at, 1<<30)
+		return addToOffset(t, at, 1<<30)
 	}, fault.CodeDiverged}
 	beyond4GiB = damage{"beyond 4 GiB", func(t *testing.T, _ database, at source.Position) source.Position {
-		return moved(t, at, 1<<32)
+		return addToOffset(t, at, 1<<32)
 	}, fault.CodeDiverged}
 	inAnEvent = damage{"inside an event", func(t *testing.T, d database, at source.Position) source.Position {
 		d.write(t, true, "1")
-		return moved(t, at, 20)
+		return addToOffset(t, at, 20)
 	}, fault.CodeDiverged}
 	inATransaction = damage{"inside a transaction", func(t *testing.T, d database, at source.Position) source.Position {
 		d.write(t, true, "1")
 		w, pos := d.session(t), field(t, at, "pos")
-		for _, log := range w.table(t, "SHOW BINARY LOGS") { // a test beside this one may have begun another file
+		for _, log := range w.table(t, "SHOW BINARY LOGS") { // a concurrent test may have rotated the binlog
 			file := *log[0]
 			if file < field(t, at, "file") {
 				continue
@@ -99,61 +99,60 @@ var (
 			if i < 0 {
 				continue
 			}
-			if at = with(t, with(t, at, "file", file), "pos", *events[i][1]); strings.HasPrefix(string(at), "maria") { // its server tells GTIDs there too
-				at = with(t, at, "gtids", w.value(t, "SELECT BINLOG_GTID_POS(?, ?)", file, *events[i][1]))
+			if at = withField(t, withField(t, at, "file", file), "pos", *events[i][1]); strings.HasPrefix(string(at), "maria") { // the GTIDs must match that offset
+				at = withField(t, at, "gtids", w.value(t, "SELECT BINLOG_GTID_POS(?, ?)", file, *events[i][1]))
 			}
 			return at
 		}
-		t.Fatal("the row is not in the log")
+		t.Fatal("the row is not in the binlog")
 		return ""
 	}, fault.CodeDiverged}
 	otherGTIDs = damage{"GTIDs the server lacks", func(t *testing.T, _ database, at source.Position) source.Position {
-		return with(t, at, "gtids", strings.TrimPrefix(field(t, at, "gtids")+","+otherServer+":1-5", ","))
+		return withField(t, at, "gtids", strings.TrimPrefix(field(t, at, "gtids")+","+otherServer+":1-5", ","))
 	}, fault.CodeDiverged}
-	laterGTIDs = damage{"GTIDs of the server's future", func(t *testing.T, d database, at source.Position) source.Position {
+	laterGTIDs = damage{"GTIDs that the server has not reached", func(t *testing.T, d database, at source.Position) source.Position {
 		uuid := d.session(t).value(t, "SELECT @@server_uuid")
-		return with(t, at, "gtids", uuid+":1-1000000000")
+		return withField(t, at, "gtids", uuid+":1-1000000000")
 	}, fault.CodeDiverged}
-	otherUUID = damage{"another server of that address", func(t *testing.T, _ database, at source.Position) source.Position {
-		return with(t, at, "uuid", otherServer)
+	otherUUID = damage{"another server at the same address", func(t *testing.T, _ database, at source.Position) source.Position {
+		return withField(t, at, "uuid", otherServer)
 	}, fault.CodeForeign}
-	otherDomain = damage{"other GTIDs at the place", func(t *testing.T, _ database, at source.Position) source.Position {
-		return with(t, at, "gtids", field(t, at, "gtids")+",7-7-7")
+	otherDomain = damage{"other GTIDs at the offset", func(t *testing.T, _ database, at source.Position) source.Position {
+		return withField(t, at, "gtids", field(t, at, "gtids")+",7-7-7")
 	}, fault.CodeForeign}
-	earlierGTIDs = damage{"an earlier GTID at the place", func(t *testing.T, _ database, at source.Position) source.Position {
-		return with(t, at, "gtids", "0-1-1")
+	earlierGTIDs = damage{"an earlier GTID at the offset", func(t *testing.T, _ database, at source.Position) source.Position {
+		return withField(t, at, "gtids", "0-1-1")
 	}, fault.CodeForeign}
 	mariaInEvent = damage{"inside an event", inAnEvent.do, fault.CodeForeign}
 )
 
-// Whatever happened to our place is found out when the stream is opened or at its first event, with its
-// cause, and never skipped over. Purged logs are further down.
-func TestOpenJudgesTheStoredPlace(t *testing.T) {
+// An invalid position is detected by Open or at the first event, reported with its cause, and never skipped.
+func TestRejectsInvalidPositions(t *testing.T) {
 	t.Parallel()
 	file := []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, inAnEvent, inATransaction, otherUUID}
 	for _, c := range []struct {
 		server  string
-		place   mysql.PlaceMode
+		mode    mysql.PositionMode
 		damages []damage
 	}{
-		{"mysql", mysql.PlaceAuto, []damage{otherKind, otherGTIDs, laterGTIDs}},
-		{"mysql", mysql.PlaceFile, file},
-		{"mysql-nogtid", mysql.PlaceAuto, file},
-		{"mariadb", mysql.PlaceAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
-		{"mariadb", mysql.PlaceFile, []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, mariaInEvent}},
+		{"mysql", mysql.PositionAuto, []damage{otherKind, otherGTIDs, laterGTIDs}},
+		{"mysql", mysql.PositionFile, file},
+		{"mysql-nogtid", mysql.PositionAuto, file},
+		{"mariadb", mysql.PositionAuto, []damage{otherKind, fileGone, pastTheEnd, mariaInEvent, inATransaction, otherDomain, earlierGTIDs}},
+		{"mariadb", mysql.PositionFile, []damage{otherKind, fileGone, pastTheEnd, beyond4GiB, mariaInEvent}},
 	} {
-		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+		t.Run(c.server+"/"+string(c.mode), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server) // some fixes read the whole binlog
 			subtests := map[string]func(*testing.T){}
 			for _, damage := range c.damages {
 				subtests[damage.name] = func(t *testing.T) {
-					d := newDatabase(t, c.server, small)
+					d := newDatabase(t, c.server, smallTable)
 					config := d.config()
-					config.Place = c.place
+					config.Place = c.mode
 					s := newSource(t, config)
-					f := d.refused(t, s, damage.do(t, d, begin(t, s)), damage.code)
-					d.repair(t, s, f)
+					f := d.requireRejected(t, s, damage.do(t, d, begin(t, s)), damage.code)
+					d.applyFix(t, s, f)
 				}
 			}
 			sourcesuite.Concurrently(t, len(subtests), subtests)
@@ -161,9 +160,9 @@ func TestOpenJudgesTheStoredPlace(t *testing.T) {
 	}
 }
 
-// refused requires both Judge and a stream to reject a position. They run at the same time
+// requireRejected requires both Judge and a stream to reject a position. They run at the same time
 // because each gives the server 15 s to execute missing GTIDs.
-func (d database) refused(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
+func (d database) requireRejected(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
 	other := newSource(t, d.config())
 	var wg sync.WaitGroup
@@ -183,8 +182,8 @@ func streamStops(t *testing.T, s source.Source, at source.Position, code string)
 	if err == nil {
 		defer func() { _ = stream.Close(context.Background()) }()
 		var read []source.Row
-		if read, err = fails(t, stream); len(read) > 0 {
-			t.Errorf("%d rows from a place that can't be read from", len(read))
+		if read, err = readUntilError(t, stream); len(read) > 0 {
+			t.Errorf("read %d rows from an invalid position", len(read))
 		}
 	}
 	f := fault.As(err)
@@ -194,8 +193,8 @@ func streamStops(t *testing.T, s source.Source, at source.Position, code string)
 	return f
 }
 
-// repair does what a fault says, and wants rows to come again.
-func (d database) repair(t *testing.T, s *mysql.Source, f *fault.Error) []source.Row {
+// applyFix follows a fault's fix and requires the stream to deliver rows again.
+func (d database) applyFix(t *testing.T, s *mysql.Source, f *fault.Error) []source.Row {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -206,7 +205,7 @@ func (d database) repair(t *testing.T, s *mysql.Source, f *fault.Error) []source
 		at, err = s.Locate(ctx, set[1], "")
 	case strings.Contains(f.Fix, "`outboxd checkpoint delete`") && strings.Contains(f.Fix, "OUTBOXD_START=now"):
 		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
-	default: // an address to correct, or a name
+	default: // the fix is to correct an address or a name
 		return nil
 	}
 	if err != nil {
@@ -230,23 +229,23 @@ func (d database) repair(t *testing.T, s *mysql.Source, f *fault.Error) []source
 	return read
 }
 
-// A server that was reset, or built anew, gives the same names to other transactions: the same GTIDs, the
-// same offsets in the same files. That is seen by the time of the last one's commit.
-func TestResetServer(t *testing.T) {
+// A server that was reset or rebuilt reuses GTIDs, file names and offsets. The last transaction's commit time reveals
+// it.
+func TestDetectsResetServer(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server string
-		place  mysql.PlaceMode
+		mode   mysql.PositionMode
 	}{
-		{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto},
-		{"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
+		{"mysql", mysql.PositionAuto}, {"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto},
+		{"mariadb", mysql.PositionAuto}, {"mariadb", mysql.PositionFile},
 	} {
-		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+		t.Run(c.server+"/"+string(c.mode), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)
-			d := newDatabase(t, c.server, small)
+			d := newDatabase(t, c.server, smallTable)
 			config := d.config()
-			config.Place = c.place
+			config.Place = c.mode
 			s := newSource(t, config)
 			d.reset(t)
 			at := begin(t, s)
@@ -254,7 +253,7 @@ func TestResetServer(t *testing.T) {
 			d.write(t, true, "1")
 			_, at = rows(t, st, 1)
 			_ = st.Close(t.Context())
-			st = sourcesuite.Open(t, s, at) // the transaction before the place is the one it was
+			st = sourcesuite.Open(t, s, at) // the last transaction is still the same
 			d.write(t, true, "2")
 			got, at := rows(t, st, 1)
 			equal(t, sourcesuite.IDs(got), "2")
@@ -267,27 +266,27 @@ func TestResetServer(t *testing.T) {
 			for _, id := range []string{"3", "4", "5"} {
 				d.write(t, true, id)
 			}
-			f := d.refused(t, s, at, fault.CodeDiverged)
-			equal(t, sourcesuite.IDs(d.repair(t, s, f)), "3", "4", "5", "4711")
+			f := d.requireRejected(t, s, at, fault.CodeDiverged)
+			equal(t, sourcesuite.IDs(d.applyFix(t, s, f)), "3", "4", "5", "4711")
 		})
 	}
 }
 
-// The same with a place right behind a rotation, where no transaction tells the server: the file is of another age.
-func TestResetServerBehindARotation(t *testing.T) {
+// Right after a rotation no transaction identifies the server, so the file's creation time reveals the reset.
+func TestDetectsResetServerAfterRotation(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server string
-		place  mysql.PlaceMode
+		mode   mysql.PositionMode
 	}{
-		{"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile},
+		{"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto}, {"mariadb", mysql.PositionAuto}, {"mariadb", mysql.PositionFile},
 	} {
-		t.Run(c.server+"/"+string(c.place), func(t *testing.T) {
+		t.Run(c.server+"/"+string(c.mode), func(t *testing.T) {
 			t.Parallel()
 			exclusive(t, c.server)
-			d := newDatabase(t, c.server, small)
+			d := newDatabase(t, c.server, smallTable)
 			config := d.config()
-			config.Place = c.place
+			config.Place = c.mode
 			s := newSource(t, config)
 			sourcesuite.Acquire(t, s)
 			d.reset(t)
@@ -302,7 +301,7 @@ func TestResetServerBehindARotation(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// As it is saved within a minute: the file's first event, behind four bytes, begins with its time.
+			// A running connector would save this within a minute. The file's first event, at offset 4, starts with its timestamp.
 			at += source.Position(fmt.Sprintf("&born=%d", binary.LittleEndian.Uint32(log[4:])))
 			st := sourcesuite.Open(t, s, at)
 			d.write(t, true, "2")
@@ -315,8 +314,8 @@ func TestResetServerBehindARotation(t *testing.T) {
 			d.reset(t)
 			d.write(t, true, "3")
 			d.exec(t, "FLUSH BINARY LOGS")
-			f := d.refused(t, s, at, fault.CodeDiverged)
-			equal(t, sourcesuite.IDs(d.repair(t, s, f)), "3", "4711")
+			f := d.requireRejected(t, s, at, fault.CodeDiverged)
+			equal(t, sourcesuite.IDs(d.applyFix(t, s, f)), "3", "4711")
 		})
 	}
 }
@@ -358,49 +357,48 @@ func (d database) purgeTo(t *testing.T, file string) {
 	})
 }
 
-// A log that no longer holds what stands behind our place is a loss. Where it
-// holds it all, another file does no harm.
-func TestPurgedLog(t *testing.T) {
+// Purging binlog files after the position is reported as a loss. Purging earlier files is harmless.
+func TestDetectsPurgedBinlog(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		at := begin(t, s)
 		d.write(t, true, "1")
 		st := sourcesuite.Open(t, s, at)
-		_, behind := rows(t, st, 1)
-		if err := st.Close(t.Context()); err != nil { // the server keeps what somebody reads
+		_, after := rows(t, st, 1)
+		if err := st.Close(t.Context()); err != nil { // the server does not purge a file that is being read
 			t.Fatal(err)
 		}
 		d.exec(t, "FLUSH BINARY LOGS")
 		w := d.session(t)
 		logs := w.table(t, "SHOW BINARY LOGS")
 		newest := *logs[len(logs)-1][0]
-		next := sourcesuite.Open(t, s, behind)
+		next := sourcesuite.Open(t, s, after)
 		d.write(t, true, "2")
-		got, place := rows(t, next, 1)
+		got, saved := rows(t, next, 1)
 		equal(t, sourcesuite.IDs(got), "2")
-		if file := field(t, place, "file"); file != newest {
-			t.Errorf("place in %s, the log is in %s", file, newest)
+		if file := field(t, saved, "file"); file != newest {
+			t.Errorf("the position is in %s, want %s", file, newest)
 		}
 		if err := next.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		d.purgeTo(t, newest)
-		got = d.repair(t, s, d.refused(t, s, at, fault.CodePositionLost))
+		got = d.applyFix(t, s, d.requireRejected(t, s, at, fault.CodePositionLost))
 		equal(t, sourcesuite.IDs(got), "2", "4711")
 		d.write(t, true, "3")
-		got, _ = rows(t, sourcesuite.Open(t, s, place), 2)
+		got, _ = rows(t, sourcesuite.Open(t, s, saved), 2)
 		equal(t, sourcesuite.IDs(got), "4711", "3")
 	})
 }
 
-// A MariaDB that took over has the domains in another order: what one of them has behind the place may stand before the transaction of the
-// place, and be purged.
-func TestPurgedDomain(t *testing.T) {
+// A promoted MariaDB replica interleaves domains differently, so an unread transaction of one domain may precede the
+// position's last transaction, and be purged.
+func TestDetectsPurgedDomain(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mariadb")
-	d := newDatabase(t, "mariadb", small)
+	d := newDatabase(t, "mariadb", smallTable)
 	s := newSource(t, d.config())
 	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t, "SET SESSION gtid_domain_id = 5")
@@ -412,8 +410,8 @@ func TestPurgedDomain(t *testing.T) {
 	d.write(t, true, "3")
 	_, at := rows(t, st, 3)
 	_ = st.Close(t.Context())
-	at = with(t, at, "gtids", strings.Replace(field(t, at, "gtids"), second, first, 1)) // as if the second had not come yet,
-	at = with(t, at, "file", "binlog.777777")                                           // on another server
+	at = withField(t, at, "gtids", strings.Replace(field(t, at, "gtids"), second, first, 1)) // as if the second had not been read yet,
+	at = withField(t, at, "file", "binlog.777777")                                           // on another server
 	st = sourcesuite.Open(t, s, at)
 	got, _ := rows(t, st, 1)
 	equal(t, sourcesuite.IDs(got), "2")
@@ -421,7 +419,7 @@ func TestPurgedDomain(t *testing.T) {
 	logs := w.table(t, "SHOW BINARY LOGS")
 	newest := *logs[len(logs)-1][0]
 	d.purgeTo(t, newest)
-	equal(t, sourcesuite.IDs(d.repair(t, s, d.refused(t, s, at, fault.CodePositionLost))), "3", "4711")
+	equal(t, sourcesuite.IDs(d.applyFix(t, s, d.requireRejected(t, s, at, fault.CodePositionLost))), "3", "4711")
 }
 
 func equal(t *testing.T, got []string, want ...string) {

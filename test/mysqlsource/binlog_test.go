@@ -22,20 +22,20 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// opened is a database with a stream at its log's end.
-func opened(t *testing.T, server, table string) (database, source.Stream) {
+// openDatabase returns a new database and a stream at the end of the binlog.
+func openDatabase(t *testing.T, server, table string) (database, source.Stream) {
 	t.Helper()
 	d := newDatabase(t, server, table)
 	s := newSource(t, d.config())
 	return d, sourcesuite.Open(t, s, begin(t, s))
 }
 
-// Transactions of others are counted: one interval for each server's, and the place behind them is one to go on from,
-// also when the log has gone to another file.
-func TestForeignTransactions(t *testing.T) {
+// Transactions of other tables are counted, so each server's GTIDs stay one interval and the position is valid across a
+// rotation.
+func TestCountsUnrelatedTransactions(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
 		st := sourcesuite.Open(t, s, first)
@@ -52,7 +52,7 @@ func TestForeignTransactions(t *testing.T) {
 		for set := range strings.SplitSeq(field(t, at, "gtids"), ",") {
 			intervals := 0
 			for _, part := range strings.Split(set, ":")[1:] {
-				if intervals++; part[0] > '9' { // a tag, with intervals of its own
+				if intervals++; part[0] > '9' { // a tag starts new intervals
 					intervals = 0
 				}
 				if intervals > 1 {
@@ -68,17 +68,17 @@ func TestForeignTransactions(t *testing.T) {
 	})
 }
 
-// A place that only foreign transactions moved is saved in time, and good.
+// A position that only other tables have advanced is reported, and is valid.
 func TestIdleProgress(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
 		st := sourcesuite.Open(t, s, first)
 		w := d.session(t)
 		w.exec(t, "CREATE TABLE bulk (b LONGBLOB)")
-		w.exec(t, "INSERT INTO bulk VALUES (REPEAT('x', 17000000))") // more than 16 MiB of log
+		w.exec(t, "INSERT INTO bulk VALUES (REPEAT('x', 17000000))") // more than 16 MiB of binlog
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
 		for {
@@ -100,12 +100,12 @@ func TestIdleProgress(t *testing.T) {
 	})
 }
 
-// MySQL since 8.3: a transaction's GTID may have a tag.
+// Since MySQL 8.3 a GTID may have a tag.
 func TestTaggedGTIDs(t *testing.T) {
 	t.Parallel()
 	harness.RequireVersion(t, "mysql", "8.3")
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	s := newSource(t, d.config())
 	st := sourcesuite.Open(t, s, begin(t, s))
 	w := d.session(t)
@@ -130,7 +130,7 @@ func TestTaggedGTIDs(t *testing.T) {
 	equal(t, sourcesuite.IDs(got), "4")
 }
 
-// compress turns the servers' compression of the log on and off.
+// compress turns binlog compression on or off.
 func compress(t *testing.T, w session, server string, on int) {
 	t.Helper()
 	if flavor(server) == "mysql" {
@@ -140,11 +140,10 @@ func compress(t *testing.T, w session, server string, on int) {
 	w.exec(t, "SET GLOBAL log_bin_compress = ?", on)
 }
 
-// Compressed transactions are read like others, many tables in one and of any size (A27).
 func TestCompressedTransactions(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		first := begin(t, s)
 		st := sourcesuite.Open(t, s, first)
@@ -183,17 +182,17 @@ func TestCompressedTransactions(t *testing.T) {
 	})
 }
 
-// Each place stands between two transactions, as the server lists them, also behind a compressed one (C04, C28).
-func TestPlacesAreBorders(t *testing.T) {
+// Every position is a transaction boundary in SHOW BINLOG EVENTS, even after a compressed transaction.
+func TestPositionsAreTransactionBoundaries(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		at := begin(t, s)
 		st := sourcesuite.Open(t, s, at)
 		w := d.session(t)
 		file, from := field(t, at, "file"), field(t, at, "pos")
-		var places []string
+		var offsets []string
 		for n := range 10 {
 			if flavor(server) == "mysql" {
 				compress(t, w, server, n%2)
@@ -203,36 +202,36 @@ func TestPlacesAreBorders(t *testing.T) {
 			w.exec(t, "INSERT INTO outbox VALUES (3, 'a', '{}')")
 			w.exec(t, "COMMIT")
 			_, at = rows(t, st, 3)
-			places = append(places, field(t, at, "pos"))
+			offsets = append(offsets, field(t, at, "pos"))
 		}
-		borders := map[string]bool{}
+		boundaries := map[string]bool{}
 		end := ""
 		for _, e := range w.table(t, "SHOW BINLOG EVENTS IN '"+file+"' FROM "+from) { // Log_name, Pos, Event_type, Server_id, End_log_pos, Info
 			if strings.Contains(strings.ToLower(*e[2]), "gtid") {
-				borders[*e[1]] = true
+				boundaries[*e[1]] = true
 			}
 			end = *e[4]
 		}
-		borders[end] = true
-		for i, pos := range places {
-			if !borders[pos] || i > 0 && pos == places[i-1] {
-				t.Errorf("the place behind transaction %d is %s:%s, and none ends there", i, file, pos)
+		boundaries[end] = true
+		for i, pos := range offsets {
+			if !boundaries[pos] || i > 0 && pos == offsets[i-1] {
+				t.Errorf("the position after transaction %d is %s:%s, where no transaction ends", i, file, pos)
 			}
 		}
 	})
 }
 
-// What was rolled back is never published, though a table without transactions makes the server log it.
+// Rolled-back rows are never published, even though a non-transactional table makes the server log them.
 func TestRollbackOfMixedEngines(t *testing.T) {
 	t.Parallel()
-	// MySQL with GTIDs refuses such a transaction.
+	// MySQL with GTIDs rejects such a transaction.
 	eachExclusive(t, []string{"mysql-nogtid", "mariadb"}, func(t *testing.T, server string) {
-		d, st := opened(t, server, small)
+		d, st := openDatabase(t, server, smallTable)
 		w := d.session(t, "CREATE TABLE notes (id INT) ENGINE = MyISAM")
 		for _, statement := range []string{
 			"BEGIN", "INSERT INTO outbox VALUES (1, 'a', '{}')", "INSERT INTO notes VALUES (1)", "ROLLBACK",
 			"BEGIN", "INSERT INTO notes VALUES (2)", "INSERT INTO outbox VALUES (2, 'a', '{}')", "INSERT INTO notes VALUES (2)", "ROLLBACK",
-			// An unsafe statement is logged as rows, and a temporary table takes them to MariaDB's log, with their ROLLBACK.
+			// An unsafe statement is logged as rows, and a temporary table makes MariaDB log them along with their ROLLBACK.
 			"SET SESSION binlog_format = 'MIXED'", "BEGIN", "INSERT INTO outbox VALUES (UUID_SHORT() % 1000, UUID(), '{}')", "CREATE TEMPORARY TABLE tmp (id INT)", "ROLLBACK",
 			"DROP TEMPORARY TABLE tmp", "SET SESSION binlog_format = 'ROW'",
 			"BEGIN", "INSERT INTO outbox VALUES (3, 'a', '{}')", "SAVEPOINT `a b`", "INSERT INTO outbox VALUES (4, 'a', '{}')", "INSERT INTO notes VALUES (3)",
@@ -245,11 +244,10 @@ func TestRollbackOfMixedEngines(t *testing.T) {
 	})
 }
 
-// A row of more than one packet (A29).
 func TestLargeRows(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
-		d, st := opened(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
+		d, st := openDatabase(t, server, "CREATE TABLE outbox (id INT, payload LONGBLOB)")
 		const edge = 1<<24 - 1
 		var sizes []int
 		for n := edge - 100; n < edge; n += 7 {
@@ -265,17 +263,17 @@ func TestLargeRows(t *testing.T) {
 			got, _ := rows(t, st, 1)
 			want := append(append([]byte("start"), bytes.Repeat([]byte{'x'}, n-8)...), "end"...)
 			if sha256.Sum256(got[0].Values[1].Data) != sha256.Sum256(want) {
-				t.Errorf("a row of %d bytes came as %d others", n, len(got[0].Values[1].Data))
+				t.Errorf("a row of %d bytes was decoded differently, as %d bytes", n, len(got[0].Values[1].Data))
 			}
 		}
 	})
 }
 
-// A compressed transaction of more than one packet: what is random stays as large as it is.
+// Random data is incompressible, so the transaction spans several packets.
 func TestLargeCompressedTransaction(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d, st := opened(t, "mysql", small)
+	d, st := openDatabase(t, "mysql", smallTable)
 	w := d.session(t, "CREATE TABLE images (image LONGBLOB)", "SET SESSION binlog_transaction_compression = ON", "BEGIN")
 	image := make([]byte, 20<<20)
 	_, _ = rand.Read(image)
@@ -288,8 +286,8 @@ func TestLargeCompressedTransaction(t *testing.T) {
 	equal(t, sourcesuite.IDs(got), "1", "2", "3")
 }
 
-// A worker that marks rows as done makes neither events nor a flood in our log.
-func TestStatusUpdates(t *testing.T) {
+// A worker that marks rows as processed causes neither events nor log lines.
+func TestStatusUpdatesAreIgnored(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, `CREATE TABLE outbox(id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, event_type VARCHAR(255) NOT NULL, payload JSON NOT NULL,
@@ -303,7 +301,7 @@ func TestStatusUpdates(t *testing.T) {
 		st := sourcesuite.Open(t, s, begin(t, s))
 		logs.TakeAll()
 		var w session
-		if flavor(server) == "mysql" { // an update may be logged as a part of a document (A24)
+		if flavor(server) == "mysql" { // an update may be logged as a partial JSON document
 			w = d.session(t, "SET SESSION binlog_row_value_options = PARTIAL_JSON")
 		} else {
 			w = d.session(t)
@@ -328,11 +326,11 @@ func TestStatusUpdates(t *testing.T) {
 	})
 }
 
-// Updates of a table without marks are told once, not once each.
-func TestUpdatesAreToldOnce(t *testing.T) {
+// Updates of a table without a status column cause one warning, not one each.
+func TestUpdatesWarnOnce(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
-	d := newDatabase(t, "mysql", small)
+	d := newDatabase(t, "mysql", smallTable)
 	core, logs := observer.New(zap.WarnLevel)
 	s, err := mysql.New(d.config(), zap.New(core))
 	if err != nil {
@@ -349,11 +347,11 @@ func TestUpdatesAreToldOnce(t *testing.T) {
 	}
 }
 
-// The commit's time is the server's: with microseconds where it logs them.
+// The commit time is the server's, with microseconds if it logs them.
 func TestCommitTime(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		d, st := opened(t, server, small)
+		d, st := openDatabase(t, server, smallTable)
 		w := d.session(t, "SET SESSION time_zone = '+09:00'")
 		now := func() time.Time {
 			at, err := time.Parse("2006-01-02 15:04:05.000000", w.value(t, "SELECT CAST(UTC_TIMESTAMP(6) AS CHAR)"))
@@ -372,7 +370,7 @@ func TestCommitTime(t *testing.T) {
 			after := now()
 			got, _ := rows(t, st, 1)
 			at := got[0].Tx.CommitAt
-			if flavor(server) == "mariadb" { // seconds, and of the statement's start
+			if flavor(server) == "mariadb" { // whole seconds, from the start of the statement
 				before = began.Truncate(time.Second)
 			} else if at.Nanosecond() != 0 {
 				exact++
@@ -387,8 +385,8 @@ func TestCommitTime(t *testing.T) {
 	})
 }
 
-// Rows of ours that one session logs as text are not in the log: the stream stops (A26).
-func TestStatementLogged(t *testing.T) {
+// Outbox rows that a session logs as a statement are not in the binlog, so the stream stops.
+func TestStatementFormatInsertStops(t *testing.T) {
 	t.Parallel()
 	driver.RegisterReaderHandler("rows", func() io.Reader { return strings.NewReader("7\ta\t{}\n") })
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
@@ -401,7 +399,7 @@ func TestStatementLogged(t *testing.T) {
 			"load":       "LOAD DATA LOCAL INFILE 'Reader::rows' INTO TABLE outbox",
 			"load other": "LOAD DATA LOCAL INFILE 'Reader::rows' INTO TABLE archive",
 		}
-		if server != "mysql" { // with GTIDs it refuses such a transaction
+		if server != "mysql" { // MySQL with GTIDs rejects such a transaction
 			statements["undone"] = "BEGIN; INSERT INTO outbox VALUES (7, 'a', '{}'); CREATE TEMPORARY TABLE tmp (id INT); ROLLBACK"
 		}
 		if flavor(server) == "mariadb" {
@@ -409,7 +407,7 @@ func TestStatementLogged(t *testing.T) {
 		}
 		for name, statement := range statements {
 			t.Run(name, func(t *testing.T) {
-				d, st := opened(t, server, small)
+				d, st := openDatabase(t, server, smallTable)
 				w := d.session(t, "CREATE TABLE archive LIKE outbox", "SET SESSION binlog_format = 'STATEMENT'")
 				w.setGlobal(t, "local_infile", "ON")
 				d.write(t, true, "1")
@@ -422,19 +420,19 @@ func TestStatementLogged(t *testing.T) {
 					equal(t, sourcesuite.IDs(got), "1", "2")
 					return
 				}
-				read, err := fails(t, st)
+				read, err := readUntilError(t, st)
 				if f := fault.As(err); f == nil || f.Code != fault.CodeStatementLogged || f.Exit != fault.ExitRefused || f.Fix == "" {
 					t.Errorf("ended with %v", err)
 				}
 				if len(read) > 1 {
-					t.Errorf("rows %v behind the statement", sourcesuite.IDs(read))
+					t.Errorf("rows %v were read after the statement", sourcesuite.IDs(read))
 				}
 			})
 		}
 	})
 }
 
-// A statement is written in the character set of its session, and so is the name of our table (A26, A35).
+// A statement, including the table name in it, is in its session's character set.
 func TestStatementOfAnotherCharset(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
@@ -445,15 +443,16 @@ func TestStatementOfAnotherCharset(t *testing.T) {
 		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t, "SET NAMES latin1", "SET SESSION binlog_format = 'STATEMENT'")
 		w.exec(t, "INSERT INTO bestell\xfcng VALUES (1)")
-		_, err := fails(t, st)
+		_, err := readUntilError(t, st)
 		if f := fault.As(err); f == nil || f.Code != fault.CodeStatementLogged {
 			t.Errorf("ended with %v", err)
 		}
 	})
 }
 
-// What a function or a view puts into the outbox is lost where the statement is logged as text. That is told, whatever statement it is.
-func TestFunctionLoggedAsText(t *testing.T) {
+// Rows that a function or view writes to the outbox are lost if the statement is logged as text. Any such statement
+// causes a warning.
+func TestStatementFormatSideEffectsWarn(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, flavors, func(t *testing.T, server string) {
 		for name, statements := range map[string][]string{
@@ -461,7 +460,7 @@ func TestFunctionLoggedAsText(t *testing.T) {
 			"view":     {"CREATE VIEW events AS SELECT * FROM outbox", "INSERT INTO events VALUES (1, 'a', '{}')"},
 		} {
 			t.Run(name, func(t *testing.T) {
-				d := newDatabase(t, server, small)
+				d := newDatabase(t, server, smallTable)
 				core, logs := observer.New(zap.WarnLevel)
 				s, err := mysql.New(d.config(), zap.New(core))
 				if err != nil {
@@ -482,11 +481,11 @@ func TestFunctionLoggedAsText(t *testing.T) {
 	})
 }
 
-// A foreign table of any type never stops the stream, nor any statement on it (A22, A40).
-func TestForeignTables(t *testing.T) {
+// No type or statement on another table stops the stream.
+func TestUnrelatedTablesNeverStopTheStream(t *testing.T) {
 	t.Parallel()
 	each(t, allServers, func(t *testing.T, server string) {
-		d, st := opened(t, server, small)
+		d, st := openDatabase(t, server, smallTable)
 		w := d.session(t)
 		statements := []string{
 			"CREATE TABLE places (g GEOMETRY, p POINT, j JSON, b BIT(7), y YEAR, e ENUM('x') CHARACTER SET utf16)",
@@ -495,7 +494,7 @@ func TestForeignTables(t *testing.T) {
 			"CREATE TABLE empty_copy AS SELECT * FROM copied WHERE FALSE",
 			"TRUNCATE copied", "ALTER TABLE copied ADD outbox INT", "CREATE VIEW v AS SELECT * FROM copied", "DROP VIEW v",
 			"CREATE TRIGGER tr AFTER INSERT ON copied FOR EACH ROW INSERT INTO outbox VALUES (NEW.id, 'trigger', '{}')",
-			"INSERT INTO copied (id, v) VALUES (2, 'x')", // the trigger's row is one of ours
+			"INSERT INTO copied (id, v) VALUES (2, 'x')", // the trigger writes an outbox row
 			"CREATE PROCEDURE pr() INSERT INTO outbox VALUES (3, 'procedure', '{}')", "CALL pr()",
 			"CREATE TEMPORARY TABLE tmp (id INT)", "INSERT INTO tmp VALUES (1)", "DROP TEMPORARY TABLE tmp",
 			"ANALYZE TABLE copied", "OPTIMIZE TABLE copied", "CREATE USER " + d.name, "DROP USER " + d.name,
@@ -509,7 +508,7 @@ func TestForeignTables(t *testing.T) {
 				"CREATE TABLE packed (t TEXT COMPRESSED, u UUID, i INET6)", "INSERT INTO packed VALUES (REPEAT('x', 200), UUID(), '::')")
 		}
 		d.write(t, true, "1")
-		got, _ := rows(t, st, 1) // before a column of another table is called outbox: who is behind, and has no names, stops there
+		got, _ := rows(t, st, 1)
 		equal(t, sourcesuite.IDs(got), "1")
 		for _, statement := range statements {
 			w.exec(t, statement)
@@ -518,13 +517,12 @@ func TestForeignTables(t *testing.T) {
 		got, at := rows(t, st, 3)
 		equal(t, sourcesuite.IDs(got), "2", "3", "4")
 		if at == "" {
-			t.Error("no place")
+			t.Error("no position")
 		}
 	})
 }
 
-// Names are taken literally, whatever stands in them (A35).
-func TestOddNames(t *testing.T) {
+func TestUnusualNames(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"out box", "some-table.qa", "order`s", "注文", "Outbox"} {
 		t.Run(name, func(t *testing.T) {
@@ -547,15 +545,15 @@ func TestOddNames(t *testing.T) {
 	}
 }
 
-// A view has no rows in the log, and a system-versioned table has more than were inserted.
-func TestTablesThatAreRefused(t *testing.T) {
+// A view has no rows in the binlog, and a system-versioned table has more than were inserted.
+func TestRejectsViewsAndVersionedTables(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
-		unfit := []string{"CREATE VIEW outbox AS SELECT * FROM events"}
+		unusable := []string{"CREATE VIEW outbox AS SELECT * FROM events"}
 		if flavor(server) == "mariadb" {
-			unfit = append(unfit, "CREATE TABLE outbox (id INT) WITH SYSTEM VERSIONING")
+			unusable = append(unusable, "CREATE TABLE outbox (id INT) WITH SYSTEM VERSIONING")
 		}
-		for _, statement := range unfit {
+		for _, statement := range unusable {
 			d := newDatabase(t, server, "CREATE TABLE events (id INT)")
 			d.exec(t, statement)
 			_, err := newSource(t, d.config()).Acquire(t.Context(), nil)
@@ -566,11 +564,11 @@ func TestTablesThatAreRefused(t *testing.T) {
 	})
 }
 
-// Checksums that are switched off and on while the log is read, and while nobody reads it.
+// Checksums can be switched off and on, whether or not a stream is open.
 func TestChecksumsSwitched(t *testing.T) {
 	t.Parallel()
 	eachExclusive(t, positionKinds, func(t *testing.T, server string) {
-		d := newDatabase(t, server, small)
+		d := newDatabase(t, server, smallTable)
 		s := newSource(t, d.config())
 		st := sourcesuite.Open(t, s, begin(t, s))
 		w := d.session(t)

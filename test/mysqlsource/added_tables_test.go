@@ -9,21 +9,21 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-// The log is read once more for a new table, and what was handed on of the others is passed over, whatever
-// form their place has, in transactions of any size.
-func TestCatchUp(t *testing.T) {
+// The binlog is read again for an added table, skipping the delivered rows of the others, for every kind of position
+// and transaction size.
+func TestAddedTableCatchesUp(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		server string
-		place  mysql.PlaceMode
-	}{{"mysql", mysql.PlaceAuto}, {"mysql", mysql.PlaceFile}, {"mysql-nogtid", mysql.PlaceAuto}, {"mariadb", mysql.PlaceFile}} {
+		mode   mysql.PositionMode
+	}{{"mysql", mysql.PositionAuto}, {"mysql", mysql.PositionFile}, {"mysql-nogtid", mysql.PositionAuto}, {"mariadb", mysql.PositionFile}} {
 		for _, hold := range []int64{0, 1} {
-			t.Run(fmt.Sprintf("%s/%s/%d", c.server, c.place, hold), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s/%s/%d", c.server, c.mode, hold), func(t *testing.T) {
 				t.Parallel()
-				d := newDatabase(t, c.server, small)
+				d := newDatabase(t, c.server, smallTable)
 				d.exec(t, "CREATE TABLE more LIKE outbox")
 				config := d.config()
-				config.Place, config.Hold = c.place, hold
+				config.Place, config.Hold = c.mode, hold
 				first := newSource(t, config)
 				before := begin(t, first)
 				write := func(n int) {
@@ -49,7 +49,7 @@ func TestCatchUp(t *testing.T) {
 
 				config.Tables = append(config.Tables, mysql.TableName{Name: "more"})
 				s := newSource(t, config)
-				fresh := with(t, before, "tables", strings.Replace(field(t, before, "tables"), "outbox", "more", 1))
+				fresh := withField(t, before, "tables", strings.Replace(field(t, before, "tables"), "outbox", "more", 1))
 				got, _ := sourcesuite.Follow(t, s, sourcesuite.PairPosition(known, fresh), 5, nil)
 				equal(t, got["outbox"], "3", "3")
 				equal(t, got["more"], "1", "2", "3")
