@@ -42,7 +42,7 @@ func ChooseStart(configured source.Start, firstNonEmpty func() (string, error), 
 			"table %s is new in OUTBOXD_TABLES and already has rows", table)
 	}
 	if err = prepare(); fault.As(err) != nil {
-		return source.StartAuto, nil
+		return source.StartAuto, nil //nolint:nilerr // the fault says that there is no usable order
 	}
 	return source.StartSnapshot, err
 }

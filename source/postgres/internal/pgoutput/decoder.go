@@ -244,8 +244,7 @@ func (d *Decoder) insert(r *reader, owned bool) error {
 		return fmt.Errorf("table %s has %d columns, but its row has %d", rel.table, len(rel.table.Columns), n)
 	}
 	values := d.batch.newValues(n)
-	tuple := reader{d.batch.retain(r.rest, owned), r.truncated}
-	if err := decodeTuple(&tuple, rel.table, values); err != nil {
+	if err := decodeTuple(reader{d.batch.retain(r.rest, owned), r.truncated}, rel.table, values); err != nil {
 		return fmt.Errorf("table %s: %w", rel.table, err)
 	}
 	d.addRow(rel.table, values, len(r.rest))
@@ -257,8 +256,9 @@ func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
 	d.nextIndex++
 }
 
-// decodeTuple fills values with slices of r's buffer.
-func decodeTuple(r *reader, table *source.Table, values []source.Value) error {
+// decodeTuple fills values with slices of r's buffer. r is passed by value so that advancing it needs
+// no write barrier.
+func decodeTuple(r reader, table *source.Table, values []source.Value) error {
 	for i := range values {
 		switch format := r.byte(); format {
 		case 'n':
