@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
 func TestStandbyRejectsCommands(t *testing.T) {
@@ -142,5 +144,25 @@ func TestStopFailsPendingOperations(t *testing.T) {
 		if got := r.savedEntries(); got != "t#2:1 t/bad:1" {
 			t.Errorf("parked %q", got)
 		}
+	})
+}
+
+// A paused engine still reports Paused while it closes the sink, so it accepts the command.
+func TestCommandAcceptedDuringShutdownFailsWhenRunReturns(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.wrapSink = func(s sink.Sink) sink.Sink { return slowClosingSink{s.(*sinktest.Fake)} }
+		r.start()
+		if err := r.pause(); err != nil {
+			t.Fatal(err)
+		}
+		close(r.stop)
+		synctest.Wait()
+		start := time.Now()
+		if err := r.resume(); !fault.Is(err, fault.CodeWrongState) || time.Since(start) > shutdownTimeout {
+			t.Errorf("after %s: %v", time.Since(start), err)
+		}
+		_ = r.wait()
 	})
 }

@@ -54,9 +54,9 @@ func (s *supervisor) run(ctx, running context.Context) error {
 	s.startedAt = time.Now()
 	s.status.update(func(status *Status) { status.CaughtUpAt = s.startedAt })
 	err := s.loop(ctx, running)
-	s.commands.complete(controlCommands, wrongState(err, "Start outboxd again.", "outboxd stopped before the command finished"))
 	err = errors.Join(err, s.closeSinkAndLease())
-	s.states.enter(Stopped, err)
+	s.states.enter(Stopped, err) // no command is accepted after this
+	s.commands.complete(controlCommands, wrongState(err, "Start outboxd again.", "outboxd stopped before the command finished"))
 	return err
 }
 
