@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 
@@ -206,12 +207,12 @@ func (q *commandQueue) startOperation() *command {
 }
 
 // endOperation records the result of running cmd. An unfinished operation stays first in the queue.
-func (q *commandQueue) endOperation(cmd *command, events int, err error, finished bool) {
+func (q *commandQueue) endOperation(cmd *command, events int, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	cmd.running = false
 	cmd.events += events
-	if finished {
+	if !errors.Is(err, parking.ErrUnfinished) {
 		q.finishLocked(cmd, err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/retry"
 )
 
 // Engine runs one connector. Run may be called once; the other methods may be called from any
@@ -34,6 +35,9 @@ func New(c Config) *Engine {
 		cfg: &e.Config, source: sourceCapabilitiesOf(c.Source), status: e.status, commands: e.commands, parker: e.parker,
 		states:      &stateMachine{status: e.status, commands: e.commands, log: c.Log, drainTimeout: c.DrainTimeout},
 		checkpoints: &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked},
+		rejections:  rejectionHistory{},
+		retryDelay:  retry.NewBackoff(minRetryDelay, maxRetryDelay),
+		heldDelay:   retry.NewBackoff(minHeldDelay, maxHeldDelay),
 	}
 	return e
 }

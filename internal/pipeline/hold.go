@@ -61,8 +61,9 @@ func (s *supervisor) releaseResources() {
 	s.loaded = false
 }
 
-// waitWhileHeld waits for delay, until ctx ends, or until a release or drop needs a session.
-func (s *supervisor) waitWhileHeld(ctx context.Context, delay time.Duration) {
+// waitWhileHeld waits for the next retry, until ctx ends, or until a release or drop needs a session.
+func (s *supervisor) waitWhileHeld(ctx context.Context) {
+	delay := s.heldDelay.Next()
 	s.status.update(func(status *Status) { status.AttemptAt = time.Now().Add(delay) })
 	ctx, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()

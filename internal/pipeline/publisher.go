@@ -47,17 +47,26 @@ func (p *publisher) bind(ctx context.Context) {
 	}
 }
 
-// track waits for buffer space and registers b with the tracker. It returns a nil ticket if b has
-// nothing to publish.
-func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
+// publish waits for buffer space and sends b. It does not wait for the acknowledgement.
+func (p *publisher) publish(ctx context.Context, b *batch) error {
 	rows, messages := b.Rows, b.messages
 	if len(rows) == 0 {
 		if b.Position == "" {
-			return nil, nil
+			return nil
 		}
 		// The partially delivered transaction may still come after this position.
-		return nil, p.tracker.add(ctx, &ticket{cursor: cursor{pos: b.Position}, urgent: b.Urgent, keepsPartial: p.partial.pending()})
+		return p.tracker.add(ctx, &ticket{pos: b.Position, urgent: b.Urgent, keepsPartial: p.partial.pending()})
 	}
+	t, err := p.track(ctx, b)
+	if err != nil {
+		return err
+	}
+	return p.dispatch(p.send, t, messages, func(err error) { p.settle(t, rows, messages, err) })
+}
+
+// track waits for buffer space and registers b, which has at least one row, with the tracker.
+func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
+	rows, messages := b.Rows, b.messages
 	last := len(rows) - 1
 	t := p.newTicket(&rows[last], messages[last].ID, b.Position)
 	t.rows, t.messages, t.urgent, t.oldestCommit = len(rows), messages, b.Urgent, rows[0].Tx.CommitAt
@@ -78,17 +87,10 @@ func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
 	return t, nil
 }
 
-// trackRow registers a row that is skipped, or for which dead-letter records are published instead.
-func (p *publisher) trackRow(ctx context.Context, single singleRow, id []byte, records []sink.Message) (*ticket, error) {
-	t := p.newTicket(single.row, id, single.pos)
-	t.bytes = totalSize(records)
-	return t, p.tracker.add(ctx, t)
-}
-
 // newTicket returns a ticket for one row. id, which may be nil, lets a later session verify that
 // it resumes after the same row.
 func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *ticket {
-	t := &ticket{cursor: cursor{pos: pos}, rows: 1, oldestCommit: row.Tx.CommitAt, newestCommit: row.Tx.CommitAt, keepsPartial: row.Tx.Loose}
+	t := &ticket{pos: pos, rows: 1, oldestCommit: row.Tx.CommitAt, newestCommit: row.Tx.CommitAt, keepsPartial: row.Tx.Loose}
 	switch {
 	case t.keepsPartial: // snapshot rows do not affect the log's current transaction
 		t.partial = p.partial.delivered
@@ -101,24 +103,15 @@ func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *
 	return t
 }
 
-// publish sends b, for which track returned t, without waiting for the acknowledgement.
-func (p *publisher) publish(t *ticket, b *batch) error {
-	if t == nil {
-		return nil
-	}
-	rows, messages := b.Rows, b.messages
-	return p.dispatch(p.send, t, messages, func(err error) { p.settle(t, rows, messages, err) })
-}
-
 // publishAlone sends one event while nothing else is in flight and waits for the result, so that
 // a rejection leaves no other event in doubt. It returns the rejection if the sink survived it.
 // Any other failure ends the session.
-func (p *publisher) publishAlone(ctx context.Context, single singleRow) (rejection, err error) {
+func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejection, err error) {
 	if err := p.tracker.waitIdle(ctx); err != nil {
 		return nil, err
 	}
-	rows, messages := []source.Row{*single.row}, []sink.Message{*single.message}
-	t, err := p.track(ctx, &batch{Batch: source.Batch{Rows: rows, Position: single.pos}, messages: messages})
+	rows, messages := []source.Row{*ex.row}, []sink.Message{*ex.message}
+	t, err := p.track(ctx, &batch{Batch: source.Batch{Rows: rows, Position: ex.pos}, messages: messages})
 	if err != nil {
 		return nil, err
 	}
@@ -194,16 +187,18 @@ func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
 	if r.Alone {
 		send = p.sendAlone
 	}
-	var rejected error
+	var rejected atomic.Pointer[error] // the session may end before the callback runs
 	err := p.dispatch(send, t, r.Messages, func(err error) {
-		switch refusal := asRefusal(err); {
-		case refusal != nil && refusal.GoesOn:
-			rejected = err
-			p.tracker.withdraw(t)
+		if refusal := asRefusal(err); refusal != nil {
+			rejected.Store(&err)
+			if refusal.GoesOn {
+				p.tracker.withdraw(t)
+			} else {
+				p.tracker.settle(t, rejectedLate(err))
+			}
 			return
-		case refusal != nil:
-			rejected, err = err, rejectedLate(err)
-		case err == nil:
+		}
+		if err == nil {
 			r.Acknowledged()
 			p.tracker.markDirty()
 			if r.Events > 0 {
@@ -215,8 +210,8 @@ func (p *publisher) Replay(ctx context.Context, r parking.Replay) error {
 	if err == nil {
 		err = p.tracker.waitIdle(ctx)
 	}
-	if (err == nil || errors.Is(err, errSessionEnded)) && rejected != nil { // after other errors the callback may not have run
-		return rejected
+	if cause := rejected.Load(); cause != nil && (err == nil || errors.Is(err, errSessionEnded)) {
+		return *cause
 	}
 	return err
 }

@@ -16,7 +16,6 @@ type reader struct {
 	stream     source.Stream
 	route      routeFunc
 	partial    *partialTx
-	validator  validator
 	rejections *rejectionHandler
 	publisher  *publisher
 	commands   *commandQueue
@@ -44,8 +43,8 @@ func (r *reader) run(ctx, publishing context.Context) error {
 	}
 }
 
-// forward is the path of one batch: read, route, validate, track, publish. next interrupts only
-// the wait for the batch.
+// forward is the path of one batch: read, route, validate, publish. next interrupts only the wait
+// for the batch.
 func (r *reader) forward(ctx, next context.Context) error {
 	b, err := r.read(ctx, next)
 	if err != nil {
@@ -54,16 +53,12 @@ func (r *reader) forward(ctx, next context.Context) error {
 	b.route(r.route)
 	// I5: a row that needs special handling is dealt with before any later row is sent.
 	// handle removes that row and all earlier ones from b.
-	for ex := r.validator.firstException(&b); ex != nil; ex = r.validator.firstException(&b) {
+	for ex := r.rejections.firstException(&b); ex != nil; ex = r.rejections.firstException(&b) {
 		if err := r.rejections.handle(ctx, &b, ex); err != nil {
 			return err
 		}
 	}
-	t, err := r.publisher.track(ctx, &b)
-	if err != nil {
-		return err
-	}
-	if err := r.publisher.publish(t, &b); err != nil {
+	if err := r.publisher.publish(ctx, &b); err != nil {
 		return err
 	}
 	r.status.batchPublished(b.Position, b.CaughtUp)
@@ -92,11 +87,11 @@ func (r *reader) runOperations(ctx context.Context) {
 		if cmd == nil {
 			return
 		}
-		r.status.suspendReading()
+		r.status.setReadingSuspended(true)
 		n, err := cmd.operation(ctx, r.publisher)
-		r.status.resumeReading()
+		r.status.setReadingSuspended(false)
 		if errors.Is(err, parking.ErrUnfinished) {
-			r.commands.endOperation(cmd, n, nil, false)
+			r.commands.endOperation(cmd, n, err)
 			return
 		}
 		// The cause of ctx may itself be a fault, but one that is unrelated to this operation.
@@ -104,6 +99,6 @@ func (r *reader) runOperations(ctx context.Context) {
 		if err != nil && (canceled || errors.Is(err, errSessionEnded) || errors.Is(err, errLeaseLost)) {
 			err = wrongState(nil, "See outboxd status and the log, then try again.", "the command was interrupted; unsent events stay parked")
 		}
-		r.commands.endOperation(cmd, n, err, true)
+		r.commands.endOperation(cmd, n, err)
 	}
 }

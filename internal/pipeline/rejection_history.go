@@ -37,22 +37,20 @@ func (r *rejection) matches(row *source.Row, m *sink.Message, routeErr error) bo
 
 // rejectionHistory holds rejections for the life of the process, because a position may be read
 // more than once. The supervisor writes it between sessions and the reader reads it during one.
-type rejectionHistory struct {
-	byTx map[string]map[uint32]*rejection // by transaction ID and row index
-}
+type rejectionHistory map[string]map[uint32]*rejection // by transaction ID and row index
 
 // add records r unless it is nil.
-func (h *rejectionHistory) add(r *rejection) {
+func (h rejectionHistory) add(r *rejection) {
 	if r == nil {
 		return
 	}
-	if h.byTx == nil || len(h.byTx) >= maxRejectedTransactions {
-		h.byTx = map[string]map[uint32]*rejection{}
+	if len(h) >= maxRejectedTransactions {
+		clear(h)
 	}
-	if h.byTx[r.Tx] == nil {
-		h.byTx[r.Tx] = map[uint32]*rejection{}
+	if h[r.Tx] == nil {
+		h[r.Tx] = map[uint32]*rejection{}
 	}
-	h.byTx[r.Tx][r.Row] = r
+	h[r.Tx][r.Row] = r
 }
 
 // identify describes a row in the form that checkpoints store. m and refusal may be nil.

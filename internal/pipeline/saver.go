@@ -34,7 +34,7 @@ type saver struct {
 
 	lastAttempt time.Time
 	failing     bool
-	disabled    bool  // the lease is lost
+	leaseLost   bool  // nothing more may be sent or saved (I9)
 	commitErr   error // a commit failed with an unknown outcome, which ends the session
 }
 
@@ -46,7 +46,7 @@ type saveResult struct {
 
 // ready reports whether there is something to save and a save may start.
 func (s *saver) ready(p progress) bool {
-	return p.dirty && s.result == nil && !s.disabled && s.commitErr == nil
+	return p.dirty && s.result == nil && !s.leaseLost && s.commitErr == nil
 }
 
 // dueAt returns when p should be saved.
@@ -131,7 +131,7 @@ func (s *saver) handleResult(r saveResult) {
 
 // reportFailure reports a save that failed or is overdue.
 func (s *saver) reportFailure(err error) {
-	if !s.failing && !s.disabled {
+	if !s.failing && !s.leaseLost {
 		s.cfg.Log.Error("cannot save the checkpoint; reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS is reached", zap.Error(err))
 	}
 	s.failing = true
@@ -140,7 +140,7 @@ func (s *saver) reportFailure(err error) {
 
 // disable cancels the running save and prevents further ones, because the lease is lost (I9).
 func (s *saver) disable() {
-	s.disabled = true
+	s.leaseLost = true
 	if s.cancel != nil {
 		s.cancel()
 	}

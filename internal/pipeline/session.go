@@ -48,7 +48,6 @@ type session struct {
 	err        error            // first reason for ending
 	held       bool             // the engine is held for an event that the session has not passed yet
 	readerDone bool             // readerResult was received
-	leaseLost  bool             // nothing more may be sent or saved
 	deadline   <-chan time.Time // fires when the batches in flight are abandoned
 
 	// Results for the supervisor.
@@ -72,9 +71,9 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
 		reader: &reader{
 			stream: stream.Stream, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
-			validator: validator{sink: s.sink, parked: s.checkpoints.parked, history: &s.rejections},
 			rejections: &rejectionHandler{
-				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked, skipped: &s.checkpoints.skipped, previousStop: s.stoppedAt,
+				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked,
+				history: s.rejections, skipped: &s.checkpoints.skipped, previousStop: s.stoppedAt,
 			},
 		},
 	}
@@ -172,7 +171,7 @@ func (s *session) drained(p progress, stopping bool) bool {
 	if !s.readerDone || s.saver.result != nil {
 		return false
 	}
-	return p.sinkFailed() || s.leaseLost || s.saver.commitErr != nil || p.open == 0 && (!p.dirty || !stopping)
+	return p.sinkFailed() || s.saver.leaseLost || s.saver.commitErr != nil || p.open == 0 && (!p.dirty || !stopping)
 }
 
 // fail records the first reason for ending and stops the reader.
@@ -195,7 +194,6 @@ func (s *session) failSink(err error) {
 func (s *session) loseLease() {
 	s.fail(inLease.wrap(errLeaseLost))
 	s.saver.disable()
-	s.leaseLost = true
 	s.limitWait()
 }
 
@@ -211,9 +209,9 @@ func (s *session) finish(ctx, attempt context.Context) error {
 	deadline, exactlyOnce := time.Now().Add(finishTimeout), s.sink.committer != nil
 	s.stopReading(errSessionEnded)
 	switch p := s.tracker.progress(); {
-	case s.leaseLost && s.readerDone && !exactlyOnce && !p.sinkFailed():
+	case s.saver.leaseLost && s.readerDone && !exactlyOnce && !p.sinkFailed():
 		s.sinkSuspended = true
-	case s.leaseLost, p.open > 0, p.err != nil, !s.readerDone, s.saver.commitErr != nil:
+	case s.saver.leaseLost, p.open > 0, p.err != nil, !s.readerDone, s.saver.commitErr != nil:
 		s.closeSink(ctx)
 	}
 	s.saver.flush(ctx, deadline, s.sinkClosed)

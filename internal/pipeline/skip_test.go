@@ -313,7 +313,7 @@ func TestSkipPolicyOmitsEveryRejectedEvent(t *testing.T) {
 				if r.savedPosition() != "fake:4" && !once {
 					t.Errorf("saved %q", r.savedPosition())
 				}
-				for _, rows := range r.engine.supervisor.rejections.byTx {
+				for _, rows := range r.engine.supervisor.rejections {
 					for _, w := range rows {
 						if refusal := asRefusal(w.err); refusal == nil || refusal.Message != nil {
 							t.Errorf("the rejection of event %s retains its batch", w.ID)

@@ -194,7 +194,7 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 	}
 	s.checkpoints.adopt(c)
 	// A rejection seen by this process has the cause, so only a skip decision replaces it.
-	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections.byTx[event.Tx][event.Row] == nil) {
+	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections[event.Tx][event.Row] == nil) {
 		s.rejections.add(&rejection{Refused: *event})
 	}
 	return nil

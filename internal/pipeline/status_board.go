@@ -81,20 +81,15 @@ func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 	})
 }
 
-// suspendReading stops the clock of source silence while the reader runs an operation. The stream
-// may be blocked by back-pressure meanwhile, and then receives nothing.
-func (b *statusBoard) suspendReading() {
-	b.update(func(s *Status) {
-		b.fillLastRead(s)
-		b.readSuspendedAt = time.Now()
-	})
-}
-
-// resumeReading restarts the clock where suspendReading stopped it.
-func (b *statusBoard) resumeReading() {
+// setReadingSuspended marks the start or the end of a release or drop. That time does not age
+// LastRead, because back-pressure may keep the stream from receiving anything meanwhile.
+func (b *statusBoard) setReadingSuspended(suspended bool) {
 	b.update(func(s *Status) {
 		b.fillLastRead(s)
 		b.readSuspendedAt = time.Time{}
+		if suspended {
+			b.readSuspendedAt = time.Now()
+		}
 	})
 }
 

@@ -41,6 +41,9 @@ type supervisor struct {
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
 
+	retryDelay, heldDelay retry.Backoff
+	lastLogged            string // text of the last transient error
+
 	startedAt          time.Time
 	standby            bool // another instance holds the lease
 	streamOpened       bool // at least once in this process
@@ -60,16 +63,9 @@ func (s *supervisor) run(ctx, running context.Context) error {
 	return err
 }
 
-// retryState is what the loop remembers from one attempt to the next.
-type retryState struct {
-	transient, held retry.Backoff
-	lastLogged      string
-}
-
 func (s *supervisor) loop(ctx, running context.Context) error {
-	retries := retryState{transient: retry.NewBackoff(minRetryDelay, maxRetryDelay), held: retry.NewBackoff(minHeldDelay, maxHeldDelay)}
 	for running.Err() == nil {
-		if exit, err := s.attempt(ctx, running, &retries); exit {
+		if exit, err := s.attempt(ctx, running); exit {
 			return err
 		}
 	}
@@ -78,16 +74,16 @@ func (s *supervisor) loop(ctx, running context.Context) error {
 
 // attempt runs one session and the wait that follows it; a control command interrupts either.
 // This is the only place that decides whether to retry, hold or exit.
-func (s *supervisor) attempt(ctx, running context.Context, retries *retryState) (exit bool, _ error) {
+func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) {
 	attempt, cancel := s.commands.interruptOnControl(running)
 	defer cancel(nil)
 	progressed, err := s.runSession(ctx, attempt)
 	if progressed {
-		retries.transient.Reset()
+		s.retryDelay.Reset()
 	}
 	held := s.status.heldBy() != nil
 	if !held {
-		retries.held.Reset()
+		s.heldDelay.Reset()
 	}
 	switch f := fault.As(err); {
 	case running.Err() != nil:
@@ -101,7 +97,7 @@ func (s *supervisor) attempt(ctx, running context.Context, retries *retryState) 
 	case errors.Is(err, source.ErrReopen):
 	case s.shouldHold(f, held):
 		s.hold(err)
-		s.waitWhileHeld(attempt, retries.held.Next())
+		s.waitWhileHeld(attempt)
 	case s.isFatal(f):
 		return true, err
 	case held && errors.Is(err, errRejectedLate): // the next session handles the event
@@ -109,10 +105,10 @@ func (s *supervisor) attempt(ctx, running context.Context, retries *retryState) 
 		s.cfg.Log.Debug("retry failed while held", zap.Error(err))
 		s.releaseResources()
 		s.failResume(err)
-		s.waitWhileHeld(attempt, retries.held.Next())
+		s.waitWhileHeld(attempt)
 	default:
-		s.reportTransient(err, progressed, retries)
-		if err := s.waitToRetry(attempt, retries.transient.Next(), err); err != nil {
+		s.reportTransient(err, progressed)
+		if err := s.waitToRetry(attempt, err); err != nil {
 			return true, err
 		}
 	}
@@ -127,9 +123,9 @@ func (s *supervisor) isFatal(f *fault.Error) bool {
 }
 
 // reportTransient enters Waiting and logs err, unless it repeats the previous error.
-func (s *supervisor) reportTransient(err error, progressed bool, retries *retryState) {
-	if text := err.Error(); text != retries.lastLogged {
-		retries.lastLogged = text
+func (s *supervisor) reportTransient(err error, progressed bool) {
+	if text := err.Error(); text != s.lastLogged {
+		s.lastLogged = text
 		fields := []zap.Field{zap.Error(err)}
 		if f := fault.As(err); f != nil {
 			fields = append(fields, zap.String("code", f.Code), zap.String("fix", f.Fix))
@@ -137,7 +133,7 @@ func (s *supervisor) reportTransient(err error, progressed bool, retries *retryS
 		s.cfg.Log.Warn("interrupted, will try again", fields...)
 	}
 	if progressed {
-		retries.lastLogged = ""
+		s.lastLogged = ""
 	}
 	s.states.enter(Waiting, err)
 	s.failResume(err)
@@ -148,8 +144,9 @@ func (s *supervisor) failResume(cause error) {
 	s.commands.complete(cmdResume, wrongState(cause, "outboxd keeps retrying. See outboxd status.", "the retry failed"))
 }
 
-// waitToRetry waits for delay or until ctx ends. It fails if the wait would exceed StartTimeout.
-func (s *supervisor) waitToRetry(ctx context.Context, delay time.Duration, cause error) error {
+// waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.
+func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
+	delay := s.retryDelay.Next()
 	if limit := s.cfg.StartTimeout; !s.startupComplete && limit > 0 && time.Since(s.startedAt)+delay > limit {
 		return &fault.Error{
 			Code: fault.CodeStartTimeout, Exit: fault.ExitFailure, Err: cause,

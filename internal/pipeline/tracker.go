@@ -22,10 +22,11 @@ func (c cursor) insideTx() bool { return c.partial != checkpoint.Done{} }
 
 // ticket represents one batch from Publish until it settles, that is, until it is acknowledged.
 type ticket struct {
-	cursor            // the end of the batch; pos is zero inside a transaction
-	keepsPartial bool // it has no rows from the log, so pos does not complete a partial transaction
-	replay       bool // it holds released dead letters and does not move the cursor
-	urgent       bool // the server is waiting for the confirmation of pos
+	pos          source.Position // after the batch; zero inside a transaction
+	partial      checkpoint.Done // inside a transaction: its rows up to the end of the batch
+	keepsPartial bool            // it has no rows from the log, so pos does not complete a partial transaction
+	replay       bool            // it holds released dead letters and does not move the cursor
+	urgent       bool            // the server is waiting for the confirmation of pos
 	settled      bool
 	rows         int
 	bytes        int64

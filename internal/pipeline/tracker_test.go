@@ -94,39 +94,39 @@ func TestTrackerEnforcesLimits(t *testing.T) {
 
 	t.Run("rows", func(t *testing.T) {
 		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
-		first := &ticket{rows: 8, cursor: cursor{pos: "1"}}
+		first := &ticket{rows: 8, pos: "1"}
 		_ = k.add(ctx, first)
-		if !full(k, &ticket{rows: 3, cursor: cursor{pos: "2"}}) {
+		if !full(k, &ticket{rows: 3, pos: "2"}) {
 			t.Error("11 rows in flight with a limit of 10")
 		}
 		k.settle(first, nil)
-		if full(k, &ticket{rows: 3, cursor: cursor{pos: "2"}}) {
+		if full(k, &ticket{rows: 3, pos: "2"}) {
 			t.Error("blocked although everything is settled")
 		}
 	})
 	t.Run("bytes", func(t *testing.T) {
 		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
-		_ = k.add(ctx, &ticket{rows: 1, bytes: 900, cursor: cursor{pos: "1"}})
-		if !full(k, &ticket{rows: 1, bytes: 200, cursor: cursor{pos: "2"}}) {
+		_ = k.add(ctx, &ticket{rows: 1, bytes: 900, pos: "1"})
+		if !full(k, &ticket{rows: 1, bytes: 200, pos: "2"}) {
 			t.Error("1100 bytes in flight with a limit of 1000")
 		}
 	})
 	t.Run("oversized event is admitted alone", func(t *testing.T) {
 		k := newTracker(limits{events: 10, bytes: 1000, unsaved: 100}, cursor{pos: "0"})
-		if full(k, &ticket{rows: 1, bytes: 5000, cursor: cursor{pos: "1"}}) {
+		if full(k, &ticket{rows: 1, bytes: 5000, pos: "1"}) {
 			t.Error("an oversized event is never admitted")
 		}
 	})
 	t.Run("delivered and not saved", func(t *testing.T) {
 		k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 5}, cursor{pos: "0"})
-		first := &ticket{rows: 5, cursor: cursor{pos: "1"}}
+		first := &ticket{rows: 5, pos: "1"}
 		_ = k.add(ctx, first)
 		k.settle(first, nil)
-		if !full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
+		if !full(k, &ticket{rows: 1, pos: "2"}) {
 			t.Error("admitted a ticket although the window is full")
 		}
 		k.markSaved(k.progress())
-		if full(k, &ticket{rows: 1, cursor: cursor{pos: "2"}}) {
+		if full(k, &ticket{rows: 1, pos: "2"}) {
 			t.Error("blocked although everything is saved")
 		}
 	})
@@ -142,8 +142,8 @@ func TestTrackerEnforcesLimits(t *testing.T) {
 	})
 	t.Run("empty batches need no room", func(t *testing.T) {
 		k := newTracker(limits{events: 1, bytes: 1, unsaved: 1}, cursor{pos: "0"})
-		_ = k.add(ctx, &ticket{rows: 1, bytes: 1, cursor: cursor{pos: "1"}})
-		if full(k, &ticket{cursor: cursor{pos: "2"}}) {
+		_ = k.add(ctx, &ticket{rows: 1, bytes: 1, pos: "1"})
+		if full(k, &ticket{pos: "2"}) {
 			t.Error("idle progress waits for room")
 		}
 	})
@@ -153,7 +153,7 @@ func TestTrackerEnforcesLimits(t *testing.T) {
 func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 	t.Parallel()
 	k := newTracker(limits{events: 1000, bytes: 1 << 20, unsaved: 10}, cursor{pos: "0"})
-	waits := &ticket{cursor: cursor{pos: "1"}, rows: 1}
+	waits := &ticket{pos: "1", rows: 1}
 	add := func(x *ticket) bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that add does not wait
@@ -164,7 +164,7 @@ func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 	}
 	passed := 0
 	for range 20 {
-		x := &ticket{cursor: cursor{pos: "2"}, rows: 1}
+		x := &ticket{pos: "2", rows: 1}
 		if !add(x) {
 			break
 		}
@@ -176,7 +176,7 @@ func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 	}
 	k.settle(waits, nil)
 	k.markSaved(k.progress())
-	if !add(&ticket{cursor: cursor{pos: "3"}, rows: 1}) {
+	if !add(&ticket{pos: "3", rows: 1}) {
 		t.Error("blocked after everything was settled and saved")
 	}
 }
@@ -184,7 +184,7 @@ func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 func TestTrackerReportsOutOfOrderRowsAsUnsaved(t *testing.T) {
 	t.Parallel()
 	k := newTracker(limits{events: 1000, bytes: 1000, unsaved: 1000}, cursor{pos: "p0"})
-	waiting, delivered := &ticket{cursor: cursor{pos: "p1"}, rows: 1}, &ticket{cursor: cursor{pos: "p2"}, rows: 120}
+	waiting, delivered := &ticket{pos: "p1", rows: 1}, &ticket{pos: "p2", rows: 120}
 	for _, next := range []*ticket{waiting, delivered} {
 		if err := k.add(t.Context(), next); err != nil {
 			t.Fatal(err)

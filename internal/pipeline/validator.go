@@ -3,26 +3,27 @@ package pipeline
 import (
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
 )
 
-// exception is a row that cannot be published together with its neighbors. If err and blockedBy
-// are nil and it is not to be skipped, it may be rejected and must be sent on its own.
+// exception is a row that cannot be published together with its neighbors. It is rejected, is to
+// be skipped, or must join a parked entry. Otherwise it might be rejected, and is sent on its own.
 type exception struct {
 	index     int            // in the batch
 	err       error          // why it is rejected
 	blockedBy *parking.Entry // the parked entry that it must join
 	previous  *rejection     // its record in the rejectionHistory, or nil
-}
 
-// validator finds the exceptions in a batch. It looks at every event and allocates only for exceptions.
-type validator struct {
-	sink    *sinkHandle
-	parked  *parking.Registry
-	history *rejectionHistory
+	// Set by rejectionHandler.handle.
+	row     *source.Row
+	message *sink.Message   // nil if the row is unroutable
+	known   *sink.Message   // message, or as much of it as the router could determine; may be nil
+	pos     source.Position // after the row; "" inside a transaction
 }
 
 // firstException returns the first exception in b, or nil if all of b can be published.
-func (v *validator) firstException(b *batch) *exception {
+// It is on the hot path and allocates only for an exception.
+func (h *rejectionHandler) firstException(b *batch) *exception {
 	var rejected map[uint32]*rejection // in the current transaction
 	for i := 0; i < len(b.Rows) && i <= len(b.messages); i++ {
 		row := &b.Rows[i]
@@ -31,9 +32,9 @@ func (v *validator) firstException(b *batch) *exception {
 			m = &b.messages[i]
 		}
 		var previous *rejection
-		if len(v.history.byTx) > 0 {
+		if len(h.history) > 0 {
 			if i == 0 || row.Tx != b.Rows[i-1].Tx {
-				rejected = v.history.byTx[row.Tx.ID]
+				rejected = h.history[row.Tx.ID]
 			}
 			if r := rejected[row.Index]; r != nil && r.matches(row, m, b.routeErr) {
 				previous = r
@@ -47,18 +48,16 @@ func (v *validator) firstException(b *batch) *exception {
 			return &exception{index: i, previous: previous, err: b.routeErr}
 		}
 		// This precedes the checks for a rejection, so that an aggregate is parked in only one entry.
-		if entry := v.parked.Blocking(m); entry != nil {
+		if entry := h.parked.Blocking(m); entry != nil {
 			return &exception{index: i, previous: previous, blockedBy: entry}
 		}
 		if previous != nil && previous.err != nil {
 			return &exception{index: i, previous: previous, err: previous.err}
 		}
-		if v.sink.validator != nil {
-			if refusal := v.sink.validator.Judge(m); refusal != nil {
-				return &exception{index: i, previous: previous, err: refusal}
-			}
+		if refusal := h.publisher.Validate(m); refusal != nil {
+			return &exception{index: i, previous: previous, err: refusal}
 		}
-		if previous != nil || v.sink.isolator != nil && v.sink.isolator.Isolate(m) {
+		if previous != nil || h.publisher.Isolate(m) {
 			return &exception{index: i, previous: previous}
 		}
 	}

@@ -105,10 +105,6 @@ func (r *Registry) Blocking(m *sink.Message) *Entry {
 	if len(r.byTopic) == 0 {
 		return nil
 	}
-	return r.blocking(m)
-}
-
-func (r *Registry) blocking(m *sink.Message) *Entry {
 	if topic := r.byTopic[m.Topic]; topic != nil && topic.whole != nil {
 		return topic.whole
 	}

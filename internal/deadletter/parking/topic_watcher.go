@@ -41,7 +41,7 @@ func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, subm
 	if topics == nil || p.cfg.Log == nil {
 		return
 	}
-	w := topicWatcher{parker: p, topics: topics, submit: submit, endSession: endSession, logger: p.cfg.Logger, readErrors: map[string]string{}}
+	w := topicWatcher{parker: p, topics: topics, submit: submit, endSession: endSession, readErrors: map[string]string{}}
 	for retry.Sleep(ctx, topicPollInterval) == nil {
 		for _, auto := range p.autoReleases.awaitingPolicy() { // possibly from an earlier session
 			if w.applyPolicy(ctx, auto.entry, fault.As(auto.err)) {
@@ -68,7 +68,6 @@ type topicWatcher struct {
 	topics     sink.TopicChecker
 	submit     SubmitFunc
 	endSession context.CancelCauseFunc
-	logger     *zap.Logger
 	readErrors map[string]string // last logged error, by entry ID
 }
 
@@ -87,7 +86,7 @@ func (w *topicWatcher) check(ctx context.Context, entry checkpoint.Parked) {
 	if _, _, err := w.parker.cfg.Log.Read(ctx, &entry, 1); err != nil {
 		if ctx.Err() == nil && w.readErrors[entry.ID] != err.Error() {
 			w.readErrors[entry.ID] = err.Error()
-			w.logger.Warn("topic now exists, but its parked events cannot be read; retrying", zap.String("entry", entry.ID), zap.Error(err))
+			w.parker.cfg.Logger.Warn("topic now exists, but its parked events cannot be read; retrying", zap.String("entry", entry.ID), zap.Error(err))
 		}
 		return
 	}
@@ -127,7 +126,7 @@ func (w *topicWatcher) drop(ctx context.Context, entry checkpoint.Parked, cause 
 		for range n - 1 { // the first was counted when it was parked
 			w.parker.cfg.OnRejected(entry.Reason)
 		}
-		w.logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
+		w.parker.cfg.Logger.Warn("skipped parked events because OUTBOXD_ON_REJECT is skip; they remain in the dead-letter topic",
 			zap.String("entry", entry.ID), zap.Int("events", n), zap.NamedError("why", cause.Err))
 	})
 	return err == nil
@@ -138,14 +137,14 @@ func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) 
 	fields := []zap.Field{zap.String("entry", entry.ID), zap.Int("events", n), zap.Error(err)}
 	switch f := fault.As(err); {
 	case err == nil:
-		w.logger.Info("topic now exists; released its parked events", fields...)
+		w.parker.cfg.Logger.Info("topic now exists; released its parked events", fields...)
 	case f == nil || f.Code == fault.CodeWrongState:
-		w.logger.Info("topic now exists; the release of its parked events will be retried", fields...)
+		w.parker.cfg.Logger.Info("topic now exists; the release of its parked events will be retried", fields...)
 		return
 	case n == 0 && !slices.ContainsFunc(w.parker.registry.Entries(), func(e checkpoint.Parked) bool { return e.ID == entry.ID }):
 		return // an operator released it first
 	default:
-		w.logger.Warn("topic now exists, but some of its events could not be published and stay parked", append(fields, zap.String("fix", f.Fix))...)
+		w.parker.cfg.Logger.Warn("topic now exists, but some of its events could not be published and stay parked", append(fields, zap.String("fix", f.Fix))...)
 	}
 	w.parker.autoReleases.put(autoRelease{entry: entry, at: time.Now(), events: n, err: err, awaitsPolicy: fault.Is(err, fault.CodeEventRefused)})
 }
