@@ -24,8 +24,8 @@ const (
 )
 
 // checkpointer builds and stores checkpoints, and remembers what is settled and what is saved
-// across sessions. It belongs to the supervisor's goroutine. A save in the background may call
-// write, build and commit, during which last does not change.
+// across sessions. It belongs to the supervisor's goroutine. A background save may call write,
+// build and commit; the last field does not change while it runs.
 type checkpointer struct {
 	name         string
 	store        checkpoint.Store
@@ -82,7 +82,8 @@ func (k *checkpointer) discardUnfinishedParking() {
 	}
 }
 
-// durableParked returns the entries for a checkpoint that is not committed together with its events.
+// durableParked returns the parked entries whose letters are durable. With exactly-once delivery
+// those are the committed ones.
 func (k *checkpointer) durableParked() []checkpoint.Parked {
 	if k.transactions != nil {
 		return k.last.Parked
@@ -100,8 +101,9 @@ func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.C
 	}
 }
 
-// rejectedAfter returns the rejected event of the last checkpoint if it is still ahead of at:
-// either the position is unchanged, or only idle progress moved it before a partial transaction.
+// rejectedAfter returns the rejected event of the last checkpoint if it still comes after at. That
+// is so if the position is unchanged, or if it advanced without reaching the event's partially
+// delivered transaction.
 func (k *checkpointer) rejectedAfter(at cursor) *checkpoint.Refused {
 	event := k.last.Refused
 	if event == nil || at.pos == k.last.Position || event.Behind == "" && at.insideTx() && at.partial == k.last.Done {

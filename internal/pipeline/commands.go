@@ -35,7 +35,7 @@ type command struct {
 	// Guarded by commandQueue.mu.
 	started      bool // the reader has run it, in this session or an earlier one
 	running      bool // the reader is running it now
-	outlivedHold bool // one retry of a held engine has ended without running it
+	outlivedHold bool // the engine entered Held once while this was queued; the next time, it fails
 	events       int
 	err          error
 	done         chan struct{} // closed when events and err are final
@@ -109,7 +109,7 @@ func (q *commandQueue) enqueue(cmd *command) error {
 }
 
 // checkControl returns an error unless cmd is valid in the current state. previous is the pending
-// control command, if any. Only a resume may replace one, and only a pause.
+// control command, if any. It can be replaced only if it is a pause and cmd is a resume.
 func checkControl(cmd, previous *command, s *Status) error {
 	switch {
 	case s.State == Stopped, s.State == Standby, s.State == Draining && previous == nil:
@@ -130,7 +130,7 @@ func checkControl(cmd, previous *command, s *Status) error {
 	return nil
 }
 
-// checkOperation returns an error in the states that no reader will follow.
+// checkOperation returns an error if the state rules out a session that could run an operation.
 func checkOperation(s *Status) error {
 	if s.State == Standby || s.State == Draining || s.State == Paused || s.State == Stopped {
 		return notActive(s)

@@ -50,7 +50,8 @@ func (s *supervisor) execute(ctx context.Context, cmd *command) error {
 // skip saves c with the decision to skip the event that the engine stopped at.
 func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkpoint) error {
 	event := s.stoppedAt
-	// Behind is valid only for the position it was saved with, so it must come from the checkpoint.
+	// Behind, the position after an unreadable log record, is valid only together with the position
+	// it was saved with, so it must come from the checkpoint.
 	if stored := s.checkpoints.last.Refused; stored != nil || event != nil && event.Behind != "" {
 		event = stored
 	}

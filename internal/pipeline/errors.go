@@ -20,7 +20,7 @@ var (
 	errRejectedLate = errors.New("an event was rejected after it was sent")
 )
 
-// component is where an error came from. It is the reason label of outboxd_restarts_total.
+// component names the part of the engine that an error came from. It is the reason label of outboxd_restarts_total.
 type component string
 
 const (

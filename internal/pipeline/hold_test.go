@@ -130,7 +130,8 @@ func TestResumeRetriesHeldEngineImmediately(t *testing.T) {
 	})
 }
 
-// It resumes from a position that is set, or performs a first start if the checkpoint is deleted.
+// A held engine resumes from a position that an operator sets, or performs a first start if the checkpoint is
+// deleted.
 func TestHoldsForLostPositionUntilCheckpointChanges(t *testing.T) {
 	for _, repair := range []string{"set", "deleted"} {
 		t.Run(repair, func(t *testing.T) {
@@ -199,7 +200,7 @@ func TestDeletingCheckpointClearsParkedEntries(t *testing.T) {
 	})
 }
 
-// It becomes a standby, and is no longer held when it takes over again.
+// The held engine becomes a standby, and is no longer held when it takes over again.
 func TestHeldEngineYieldsToAnotherInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -74,7 +74,7 @@ func TestAbandonsBatchesDeliveredByAnotherInstance(t *testing.T) {
 	}
 }
 
-// I9: they are sent under the next lease only if no other instance was active.
+// I9: batches waiting in the sink are sent under the next lease only if no other instance was active.
 func TestUnsentBatchesWaitForTheLease(t *testing.T) {
 	t.Parallel()
 	for _, active := range []bool{false, true} {

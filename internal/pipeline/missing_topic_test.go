@@ -56,7 +56,7 @@ func twoTopics(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 	return dst, err
 }
 
-// It does so only once. After a second rejection the release is left to the operator.
+// An entry is released automatically only once. After a second rejection the release is left to the operator.
 func TestReleasesAutomaticallyWhenTopicIsCreated(t *testing.T) {
 	t.Parallel()
 	for name, reason := range map[string]string{"accepted": "", "rejected again": "not_authorized"} {
@@ -111,7 +111,7 @@ func TestReleasesAutomaticallyWhenTopicIsCreated(t *testing.T) {
 	}
 }
 
-// Until then other topics flow under every policy.
+// Until the wait for the missing topic times out, other topics flow under every policy.
 func TestPolicyAppliesWhenTopicStaysMissing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

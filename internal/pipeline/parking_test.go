@@ -141,7 +141,7 @@ func TestStopsWithoutLossWhenParkingFails(t *testing.T) {
 	})
 }
 
-// Such an entry would make every later checkpoint fail.
+// An entry with an oversized key would make every later checkpoint fail.
 func TestStopsAtKeyTooLargeToPark(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {
 		r.rejectByKey(func(_ int, key string) *sink.Refusal {
@@ -161,8 +161,8 @@ func TestStopsAtKeyTooLargeToPark(t *testing.T) {
 	})
 }
 
-// This holds over twenty restarts, both for a rejected event and for one that waits for another. The event
-// can then be skipped.
+// The test restarts twenty times, at a rejected event and at one that waits for another. The event can then
+// be skipped.
 func TestRejectedDeadLetterAddsAtMostOneDuplicate(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {
 		r.source.Together = 10
@@ -413,7 +413,7 @@ func TestPreviouslyRejectedEventJoinsParkedAggregate(t *testing.T) {
 	})
 }
 
-// Later events would otherwise overtake the parked ones.
+// Without a dead-letter log, later events would overtake the parked ones.
 func TestParkedEntriesRequireDeadLetterLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -91,8 +91,8 @@ func TestIdleProgressKeepsPartialTransaction(t *testing.T) {
 	})
 }
 
-// The server must not retain the log for that transaction. With exactly-once delivery, setting the saved
-// position again clears the fault.
+// The server must not retain the log for a transaction whose table is no longer read. With exactly-once
+// delivery, setting the saved position again clears the fault.
 func TestPositionPassesPartialTransactionOfRemovedTable(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
 		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Done: checkpoint.Done{Tx: "1", Rows: 2, ID: "public.other#2"}, SavedAt: time.Now()})

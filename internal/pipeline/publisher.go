@@ -104,7 +104,7 @@ func (p *publisher) newTicket(row *source.Row, id []byte, pos source.Position) *
 }
 
 // publishAlone sends one event while nothing else is in flight and waits for the result, so that
-// a rejection leaves no other event in doubt. It returns the rejection if the sink survived it.
+// a rejection leaves no other event in doubt. It returns the rejection if the sink remains usable.
 // Any other failure ends the session.
 func (p *publisher) publishAlone(ctx context.Context, ex *exception) (rejection, err error) {
 	if err := p.tracker.waitIdle(ctx); err != nil {
@@ -156,9 +156,10 @@ func (p *publisher) settle(t *ticket, rows []source.Row, messages []sink.Message
 	p.tracker.settle(t, err)
 }
 
-// recordRejection turns a refusal into errRejectedLate and, if it names one of messages, stores
-// describe's result in lateRejection. Other errors are returned unchanged. The sink fails all of
-// its batches with the same error, so lateRejection is final only once the sink is closed.
+// recordRejection turns a refusal of a specific message into errRejectedLate, and returns other
+// errors unchanged. If that message is one of messages, it stores describe's result in lateRejection.
+// The sink fails all of its batches with the same error, so lateRejection is final only once the
+// sink is closed.
 func (p *publisher) recordRejection(messages []sink.Message, err error, describe func(i int, cause error) *rejection) error {
 	refusal := asRefusal(err)
 	if refusal == nil || refusal.Message == nil {

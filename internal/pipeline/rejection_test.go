@@ -49,7 +49,7 @@ func TestStopsAtRejectedRow(t *testing.T) {
 	}
 }
 
-// They share a batch with the rejected row, and twenty restarts do not duplicate them.
+// Complete transactions that share a batch with the rejected row are not duplicated by twenty restarts.
 func TestSavesCompleteTransactionsBeforeRejectedRow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestSavesCompleteTransactionsBeforeRejectedRow(t *testing.T) {
 	})
 }
 
-// This includes the earlier events of the same transaction.
+// The limit also applies to the earlier events of the rejected event's transaction.
 func TestRestartsAtRejectedEventAddAtMostOneDuplicate(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{"bad", "unroutable"} {

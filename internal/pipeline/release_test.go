@@ -39,7 +39,7 @@ func TestStillRejectedEventStaysParked(t *testing.T) {
 	})
 }
 
-// The failed releases before it cause no duplicates.
+// Releases that fail before the event is skipped cause no duplicates.
 func TestReleaseSkipsNamedEvent(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {
 		large := map[string]bool{"1": true, "4": true}
@@ -241,7 +241,7 @@ func (r *rig) expectOrdered(n, other int, allowDuplicates bool) {
 	}
 }
 
-// It neither waits for the interval nor leaves a transaction open.
+// A release neither waits for the checkpoint interval nor leaves a transaction open.
 func TestReleaseIgnoresLongCheckpointInterval(t *testing.T) {
 	inBothModesWithParking(t, func(t *testing.T, r *rig) {
 		r.checkpointInterval = 10 * time.Minute

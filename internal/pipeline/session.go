@@ -224,8 +224,9 @@ func (s *session) finish(ctx, attempt context.Context) error {
 	p := s.tracker.progress()
 	undelivered := p.open > 0 || p.err != nil || exactlyOnce && p.dirty
 	if undelivered && fault.As(s.err) != nil && componentOf(s.err) == inSource {
-		// The fault's fix would move the position past everything read so far. Make it transient:
-		// the next session delivers the missing events and then hits the fault again.
+		// An operator who follows the fault's advice would move the position past everything read so
+		// far. Report a transient error instead: the next session delivers the missing events and
+		// then hits the fault again.
 		s.err = inSink.wrap(fmt.Errorf("cannot read further in the log (%s), and some earlier events are not delivered yet: %w", s.err.Error(), cmp.Or(p.err, s.saver.commitErr, errLeaseLost)))
 	}
 	if attempt.Err() != nil && fault.As(s.err) == nil && (p.dirty || p.err != nil) {

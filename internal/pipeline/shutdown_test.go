@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
-// Its unsaved events are the active instance's responsibility.
+// A standby's unsaved events are the active instance's responsibility.
 func TestStandbyStopsCleanly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -46,7 +46,7 @@ func TestStopDuringStartupIsClean(t *testing.T) {
 	})
 }
 
-// The stop is clean only if that save succeeds.
+// A stop between sessions is clean only if the settled position can be saved.
 func TestStopBetweenSessionsSavesSettledPosition(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

@@ -275,7 +275,7 @@ func TestRepeatedSkipDoesNotMoveThePosition(t *testing.T) {
 	})
 }
 
-// This covers events that are unroutable and events that the broker rejects.
+// The policy applies both to unroutable events and to events that the broker rejects.
 func TestSkipPolicyOmitsEveryRejectedEvent(t *testing.T) {
 	t.Parallel()
 	for _, once := range []bool{false, true} {

@@ -28,7 +28,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		}
 	}
 	s.sink.Guard(s.lease.Valid)
-	// I2, I4: Open reveals the position to the server, so it must be saved first.
+	// I2, I4: Open confirms the position to the server, so it must be saved first.
 	if err := s.checkpoints.saveSettled(attempt, s.lease); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (s *supervisor) discardLease(ctx context.Context) {
 	defer cancel()
 	_ = s.lease.Release(releasing) // on failure the server expires it
 	s.lease, s.loaded = nil, false
-	if s.cfg.Transactions != nil && s.sink != nil { // each lease needs its own fencing
+	if s.cfg.Transactions != nil && s.sink != nil { // the next lease needs a new sink, which fences other producers
 		s.abandonSink(ctx)
 	}
 }
@@ -189,11 +189,12 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 			"%d entries are parked, but this sink has no dead-letter topic; later events would overtake them", len(c.Parked))
 	}
 	s.cfg.Log.Info("resuming from the checkpoint", zap.String("position", string(c.Position)), zap.Time("saved_at", c.SavedAt))
-	if s.leftover != nil { // another instance took over these batches, even if this start fails later
+	if s.leftover != nil { // another instance took over its batches; drop them now, because this start may still fail
 		s.abandonSink(ctx)
 	}
 	s.checkpoints.adopt(c)
-	// A rejection seen by this process has the cause, so only a skip decision replaces it.
+	// The checkpoint does not store why an event was rejected. If this process already knows the
+	// event, keep its record unless the checkpoint says to skip it.
 	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections[event.Tx][event.Row] == nil) {
 		s.rejections.add(&rejection{Refused: *event})
 	}
@@ -201,7 +202,7 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 }
 
 // firstStart obtains and saves the initial position. The intent is saved before anything is
-// created on the server (I6); intentSaved says that an earlier attempt already did so.
+// created on the server (I6); intentSaved means that an earlier attempt already did so.
 func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	cfg := s.cfg
 	if s.expectFirstStart {

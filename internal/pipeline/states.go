@@ -24,7 +24,7 @@ const (
 )
 
 // stateMachine performs state transitions: it updates the status, logs the transition, and
-// completes the commands that it decides. Only the supervisor's goroutine uses it.
+// completes the commands that were waiting for it. Only the supervisor's goroutine uses it.
 type stateMachine struct {
 	status       *statusBoard
 	commands     *commandQueue

@@ -33,7 +33,7 @@ type Status struct {
 	UnsavedEvents  int       // acknowledged but not covered by a save
 	OldestCommit   time.Time // commit time of the oldest event in flight; zero if there is none
 
-	LastRead      time.Time // last batch or heartbeat from the source, plus any time since spent on a release or drop
+	LastRead      time.Time // last batch or heartbeat from the source, moved forward by the time spent in a release or drop
 	TakenAt       time.Time // arrival of the batch that has not reached the sink yet; zero if there is none
 	LastDelivered time.Time // last acknowledgement from the sink
 	LastSaved     time.Time

@@ -154,7 +154,7 @@ func (b *statusBoard) fillFromStream(s *Status) {
 // fillLastRead advances s.LastRead by the current suspension, and to the stream's last heartbeat.
 // b.mu is held.
 func (b *statusBoard) fillLastRead(s *Status) {
-	// I8: an operation that waits for a failing save is stalled, and must not look alive.
+	// I8: an operation that waits for a failing save is stalled, so LastRead keeps aging.
 	if !b.readSuspendedAt.IsZero() && s.SaveErr == nil {
 		s.LastRead = s.LastRead.Add(time.Since(b.readSuspendedAt))
 	}

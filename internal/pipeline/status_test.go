@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/sink/sinktest"
 )
 
-// The caller of Run logs the start and the end.
+// The start and the end of a run are logged by the caller of Run, not by the engine.
 func TestEachTransitionIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestEachTransitionIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// The sink reports it if it can. Otherwise it is the first event handed to the sink.
+// The sink reports the oldest event if it can. Otherwise the status names the first one handed to the sink.
 func TestStatusNamesOldestEventInFlight(t *testing.T) {
 	t.Parallel()
 	for _, reports := range []bool{false, true} {
@@ -190,7 +190,7 @@ func TestRetentionIsPolledBetweenSessions(t *testing.T) {
 	}
 }
 
-// The active instance reports it instead.
+// Only the active instance reports the backlog.
 func TestStandbyReportsNoBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

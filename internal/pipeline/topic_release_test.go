@@ -123,7 +123,7 @@ func TestTopicAndAggregateReleaseInEitherOrder(t *testing.T) {
 	}
 }
 
-// This covers both the released aggregates and those that stay parked.
+// Order is preserved both for the released aggregates and for those that stay parked.
 func TestInterruptedTopicReleasePreservesOrder(t *testing.T) {
 	key := func(id int) string { return fmt.Sprintf("k%d", id%7) }
 	for name, interrupt := range map[string]func(r *rig, s *sinktest.Fake){

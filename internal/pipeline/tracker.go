@@ -24,7 +24,7 @@ func (c cursor) insideTx() bool { return c.partial != checkpoint.Done{} }
 type ticket struct {
 	pos          source.Position // after the batch; zero inside a transaction
 	partial      checkpoint.Done // inside a transaction: its rows up to the end of the batch
-	keepsPartial bool            // it has no rows from the log, so pos does not complete a partial transaction
+	keepsPartial bool            // it is empty or holds snapshot rows, so pos does not complete a partial transaction
 	replay       bool            // it holds released dead letters and does not move the cursor
 	urgent       bool            // the server is waiting for the confirmation of pos
 	settled      bool
@@ -67,7 +67,7 @@ type tracker struct {
 	outOfOrder int // after a ticket that has not settled
 
 	settled, saved               cursor
-	parkingVersion, savedVersion int       // changes to the parked entries, and how many of them are saved
+	parkingVersion, savedVersion int       // count the changes to the parked entries: all, and those saved
 	urgent                       bool      // save without waiting for the interval
 	newestCommit                 time.Time // of the last row of the prefix
 	oldestUncommitted            time.Time // exactly-once: database commit time of the oldest row not committed in Kafka
@@ -269,7 +269,7 @@ func (k *tracker) markSaved(p progress) {
 	if k.savable > 0 {
 		k.oldestUncommitted, k.uncommittedSince = k.newestCommit, time.Now()
 	}
-	if k.settled.pos == p.pos || p.urgent { // otherwise the request is for a later position
+	if k.settled.pos == p.pos || p.urgent { // otherwise the urgent request is for a position after p
 		k.urgent = false
 	}
 	k.mu.Unlock()

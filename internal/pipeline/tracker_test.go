@@ -149,7 +149,7 @@ func TestTrackerEnforcesLimits(t *testing.T) {
 	})
 }
 
-// They count as unsaved, because a crash would duplicate them.
+// Rows that settle out of order count as unsaved, because a crash would duplicate them.
 func TestTrackerLimitsRowsSettledOutOfOrder(t *testing.T) {
 	t.Parallel()
 	k := newTracker(limits{events: 1000, bytes: 1 << 20, unsaved: 10}, cursor{pos: "0"})

@@ -171,7 +171,8 @@ func (p *Parker) Drop(id string) Operation {
 		if e == nil {
 			return 0, notParked(id)
 		}
-		// A store can record the removal only of an entry that it is known to hold.
+		// A store may write only the difference from its last successful save. If the save that added
+		// the entry is in doubt, its removal would not be written.
 		if err := pub.WaitSaved(ctx); err != nil {
 			return 0, err
 		}

@@ -31,7 +31,7 @@ func (e *Entry) single() bool { return !e.Whole && e.Key == nil }
 // add counts an acknowledged letter. end is the offset after it, or 0 if that is unknown.
 func (e *Entry) add(end int64) {
 	if end > 0 {
-		end = max(end, e.Last) // an offset in a mistyped topic must not hide the earlier events
+		end = max(end, e.Last) // if OUTBOXD_DEAD_LETTER_TOPIC was changed, a lower offset there must not hide the earlier letters
 	}
 	e.durable, e.Last = true, end
 	e.Events++
@@ -46,7 +46,7 @@ func (e *Entry) consume(n int, next int64) {
 //
 // Entries are added and removed by the publishing goroutine during a session and by the
 // supervisor between sessions, so the publishing goroutine reads the maps without locking.
-// Entries may be called from any goroutine.
+// The Entries method may be called from any goroutine.
 type Registry struct {
 	mu          sync.Mutex
 	byTopic     map[string]*topicEntries

@@ -57,8 +57,9 @@ func (p *Parker) WatchTopics(ctx context.Context, topics sink.TopicChecker, subm
 	}
 }
 
-// awaitsTopic reports whether e is released automatically when its topic is created. An Early
-// entry was parked under exactly-once delivery, even if the mode has changed since.
+// awaitsTopic reports whether e is released automatically when its topic is created. That applies
+// under exactly-once delivery. Only that mode sets Early, so such an entry still qualifies after
+// the mode has changed.
 func (p *Parker) awaitsTopic(e *checkpoint.Parked) bool {
 	return (p.cfg.ExactlyOnce || e.Early) && e.Whole && e.Reason == sink.ReasonUnknownTopic
 }
@@ -101,7 +102,7 @@ func (w *topicWatcher) applyPolicy(ctx context.Context, entry checkpoint.Parked,
 		return true
 	case cfg.Policy == Skip:
 		return w.drop(ctx, entry, cause)
-	case cfg.Hold: // leaving the entry parked has the effect of a hold, without blocking other topics
+	case cfg.Hold: // keep the entry parked: like a hold, that waits for an operator, but other topics keep flowing
 		return true
 	}
 	stop := *cause
