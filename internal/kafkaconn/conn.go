@@ -1,102 +1,227 @@
-// Package kafkaconn is how outboxd reaches Kafka: the settings of sarama that
-// have to do with connections and metadata, shared by everything that talks to
-// brokers.
-//
-// TLS and SASL are done here, by the dialer, and sarama sees a connection that is
-// open and logged in. So files and secrets are read anew for each connection and
-// each login, an error tells what was wrong, and a login that the broker lets run
-// out is made again on the same connection.
 package kafkaconn
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"sync"
 	"time"
-
-	"github.com/IBM/sarama"
-	"github.com/rcrowley/go-metrics"
-
-	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// ClientID is the name brokers see, in their logs, quotas and metrics.
-const ClientID = "outboxd"
+// A link that nothing went over for stillTime may be dead without anybody's
+// word: a NAT or firewall has forgotten it. The first request after that must be
+// answered, in part, within soon, and a login that is due before it must be made within soon;
+// else the connection counts as dead, and with it all that were still for as long. A broker that
+// is merely slow loses a connection once, for the next one has no such limit, and knows what is sent again.
+const (
+	stillTime = 10 * time.Second
+	soon      = 2 * time.Second
+)
 
-// dialTimeout is for all that comes before a connection can be used.
-const dialTimeout = 10 * time.Second
+// loginTime is how long a login may take that is made again, and the answers before it.
+const loginTime = 30 * time.Second
 
-// Config is a connection.Config with the methods that use it.
-type Config connection.Config
+// conn is a connection as sarama has it: each Write is a request, to which one
+// answer comes.
+type conn struct {
+	net.Conn
+	dialer  *dialer
+	address string
+	stop    func() bool   // lets go of life when closed before its end
+	renewal time.Time     // when the login is to be made anew; zero: never. Only Write has to do with it
+	drained chan struct{} // size 1: no answer is awaited any more
 
-// Base gives sarama's settings for connections that live no longer than life:
-// when it ends every connection is closed, no new one is made, and nobody waits
-// between tries any more. That alone ends a client whose brokers are down; its own
-// Close would wait for them.
-func (c Config) Base(life context.Context) *sarama.Config {
-	s := sarama.NewConfig()
-	s.ClientID = ClientID
-	s.MetricRegistry = unmeasured{metrics.NewRegistry()}
-	s.Version = sarama.MaxVersion // each request is negotiated down to what the broker has
-	s.Net.Proxy.Enable = true     // it is no proxy, but every connection is made by it
-	s.Net.Proxy.Dialer = c.dialer(life, nil)
-	s.Metadata.Full = false // asks for the topics in use, needs no right on others
-	s.Metadata.AllowAutoTopicCreation = false
-	s.Metadata.Retry.BackoffFunc = Backoff(life, 100*time.Millisecond)
-	return s
+	mu      sync.Mutex
+	waiting int         // answers that are awaited
+	answers int         // that came whole
+	frame   frame       // the answer that is being read
+	last    time.Time   // when bytes last went or came
+	watch   *time.Timer // closes a connection that turns out to be dead
+	dead    bool        // it did
 }
 
-// Hush changes the settings that Base gave for life: once quiet is closed no
-// connection of theirs sends any more, and none sends records while may, which is asked right
-// before, says no. Answers to what was sent still arrive: a write then
-// fails only when no answer is awaited on its connection, or life has ended, for sarama
-// hangs up after one that failed.
-func (c Config) Hush(life context.Context, s *sarama.Config, quiet <-chan struct{}, may func() bool) {
-	d := c.dialer(life, quiet)
-	d.may = may
-	s.Net.Proxy.Dialer = d
+func (c *conn) Write(b []byte) (int, error) {
+	if c.dialer.hushed(b) {
+		c.listen()
+		return 0, net.ErrClosed
+	}
+	if !c.renewal.IsZero() && !time.Now().Before(c.renewal) {
+		if err := c.renew(); err != nil {
+			_ = c.Conn.Close()
+			return 0, fmt.Errorf("log in again: %w", err)
+		}
+	}
+	c.mu.Lock()
+	if c.waiting <= 0 && time.Since(c.last) >= stillTime && c.watch == nil {
+		c.watch = time.AfterFunc(soon, c.bury)
+	}
+	c.waiting++
+	c.last = time.Now()
+	c.mu.Unlock()
+	return c.Conn.Write(b)
 }
 
-// Validate names the setting that is wrong, as a *fault.Error.
-func (c Config) Validate() error {
-	const variable = "OUTBOXD_KAFKA_BROKERS"
-	if len(c.Brokers) == 0 {
-		return fault.Config(fault.CodeConfig, "Set "+variable+" to host:port[,host:port].", nil, "%s is empty", variable)
+// hushed reports whether a request must not be sent. A process that was frozen between the
+// decision to send records and this wakes up here, when another may have sent them long ago.
+func (d *dialer) hushed(request []byte) bool {
+	select {
+	case <-d.quiet:
+		return true
+	default:
 	}
-	for _, address := range c.Brokers {
-		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
-			return fault.Config(fault.CodeConfig, "Write each broker as host:port.", nil, "%s: %q is no host:port", variable, address)
-		}
-	}
-	return nil
+	return d.may != nil && len(request) >= 6 && binary.BigEndian.Uint16(request[4:]) == produce && !d.may()
 }
 
-// Backoff is a constant pause for sarama that is over when life is.
-func Backoff(life context.Context, pause time.Duration) func(retries, maxRetries int) time.Duration {
-	return func(int, int) time.Duration {
-		if life.Err() != nil {
-			return 0
+// listen waits until no answer is awaited, or life ends.
+func (c *conn) listen() {
+	for {
+		c.mu.Lock()
+		waiting := c.waiting
+		c.mu.Unlock()
+		if waiting <= 0 {
+			return
 		}
-		return pause
+		select {
+		case <-c.drained:
+		case <-c.dialer.life.Done():
+			return
+		}
 	}
 }
 
-// Reach returns an open connection to the first broker that answers, and
-// otherwise what each of them did.
-func (c Config) Reach(s *sarama.Config) (*sarama.Broker, error) {
-	var all []error
-	for _, address := range c.Brokers {
-		b := sarama.NewBroker(address)
-		if err := b.Open(s); err != nil {
-			return nil, fmt.Errorf("connect to broker %s: %w", address, err)
-		}
-		up, err := b.Connected()
-		if up {
-			return b, nil
-		}
-		all = append(all, fmt.Errorf("connect to broker %s: %w", address, err))
+// bury closes a connection whose first request after a pause got no answer.
+func (c *conn) bury() {
+	c.mu.Lock()
+	c.dead = c.watch != nil
+	dead := c.dead
+	c.mu.Unlock()
+	if dead {
+		c.dialer.suspect() // before anybody hears of it and tries one of them
+		_ = c.Conn.Close()
 	}
-	return nil, errors.Join(all...)
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.mu.Lock()
+	if n > 0 {
+		c.last = time.Now()
+		if c.watch != nil && !c.dead {
+			c.watch.Stop()
+			c.watch = nil
+		}
+		whole := c.frame.take(b[:n])
+		c.answers += whole
+		c.waiting -= whole
+	}
+	if err != nil {
+		c.waiting = 0 // no other answer comes
+	}
+	if c.waiting <= 0 {
+		wake(c.drained)
+	}
+	dead, answers := c.dead, c.answers
+	c.mu.Unlock()
+	if answers > 2 {
+		c.dialer.proven.Store(true)
+	}
+	switch {
+	case err == nil || c.dialer.life.Err() != nil:
+	case dead:
+		err = fmt.Errorf("no answer within %v on a connection that was still for longer than %v: something between has dropped it: %w", soon, stillTime, err)
+	case answers <= 2: // what a broker has against us it shows at the first requests
+		ctx, cancel := context.WithTimeout(c.dialer.life, dialTimeout)
+		defer cancel()
+		err = c.dialer.explain(ctx, "tcp", c.address, err)
+	}
+	return n, err
+}
+
+// renew makes the login again, as KIP-368 has it, between two requests: when
+// nothing is on the wire.
+func (c *conn) renew() error {
+	ctx, cancel := context.WithTimeout(c.dialer.life, loginTime)
+	defer cancel()
+	for {
+		c.mu.Lock()
+		waiting := c.waiting
+		c.mu.Unlock()
+		if waiting <= 0 {
+			break
+		}
+		select {
+		case <-c.drained:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %d answers: %w", waiting, os.ErrDeadlineExceeded)
+		}
+	}
+	most := loginTime
+	if c.idle() >= stillTime {
+		most = soon
+	}
+	end, err := c.dialer.login(ctx, c.Conn, c.address, most)
+	if err != nil {
+		if most == soon && errors.Is(err, os.ErrDeadlineExceeded) {
+			c.dialer.suspect()
+		}
+		return err
+	}
+	c.renewal = end
+	return c.SetDeadline(time.Now().Add(loginTime)) // sarama sets it before it reads
+}
+
+// idle is for how long nothing went or came.
+func (c *conn) idle() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.last)
+}
+
+func (c *conn) Close() error {
+	c.stop()
+	c.dialer.forget(c)
+	c.mu.Lock()
+	if c.watch != nil {
+		c.watch.Stop()
+	}
+	c.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// frame follows a stream of answers, each with its size before it.
+type frame struct {
+	size [4]byte
+	have int // of size
+	left int // of the answer
+}
+
+// take counts the answers that end in b.
+func (f *frame) take(b []byte) (whole int) {
+	for len(b) > 0 {
+		if f.have < len(f.size) {
+			n := copy(f.size[f.have:], b)
+			f.have, b = f.have+n, b[n:]
+			if f.have < len(f.size) {
+				return whole
+			}
+			f.left = int(binary.BigEndian.Uint32(f.size[:]))
+		}
+		n := min(f.left, len(b))
+		f.left, b = f.left-n, b[n:]
+		if f.left == 0 {
+			f.have = 0
+			whole++
+		}
+	}
+	return whole
+}
+
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }
