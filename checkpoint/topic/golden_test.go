@@ -25,12 +25,12 @@ func TestFormOfVersion1(t *testing.T) {
 		var saved []byte
 		add := func(key, value []byte) { saved = slices.Concat(saved, key, []byte(" "), value, []byte("\n")) }
 		for _, c := range samples {
-			add(encode(place, c))
+			add(encode(kindCheckpoint, c))
 			for i := range c.Parked {
 				add(encodeParked(c, &c.Parked[i]))
 			}
 		}
-		add(encode(birth, marker))
+		add(encode(kindMarker, marker))
 		checkpointtest.Golden(t, fixture, saved)
 	}
 }

@@ -16,48 +16,44 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// load reads what the topic holds of us.
-func (s *Store) load(t *session) (checkpoint.Checkpoint, error) {
-	s.loaded, s.seen, s.born, s.end, s.place, s.parked = false, t.topic, incarnation{}, 0, nil, nil
-	if !t.topic.exists {
+// load reads this connector's checkpoint and resets the store's view of the topic.
+func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
+	s.loaded, s.loadedFrom, s.initialized, s.end, s.stored, s.parked = false, ses.topic, topicID{}, 0, nil, nil
+	if !ses.topic.exists {
 		s.loaded = true
 		return checkpoint.Checkpoint{}, checkpoint.ErrNone
 	}
-	found, err := s.look(t)
+	found, err := s.findNewest(ses)
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
-	c, entries, err := s.judge(found)
+	c, entries, err := s.interpret(found)
 	if err == nil {
-		err = s.unpark(t, &c, entries)
+		err = s.loadParked(ses, &c, entries)
 	}
 	switch {
 	case err == nil:
-		s.loaded, s.born, s.place = true, t.topic, &c // no place was ever saved without a birth
+		s.loaded, s.initialized, s.stored = true, ses.topic, &c // a checkpoint is never saved without the marker
 	case errors.Is(err, checkpoint.ErrNone):
 		s.loaded = true
 	}
 	return c, err
 }
 
-// look finds our newest records, or that there are none.
-func (s *Store) look(t *session) (*scan, error) {
-	end, err := t.offset(sarama.OffsetNewest) // once: what is saved while we read is not ours to know
+// findNewest finds this connector's newest checkpoint record and initialization marker, if any.
+func (s *Store) findNewest(ses *session) (*scan, error) {
+	start, end, err := ses.bounds() // records saved after this are ignored
 	if err != nil {
 		return nil, err
 	}
 	s.end = end
-	start, err := t.offset(sarama.OffsetOldest)
-	if err != nil {
+	checkpointKey := key(s.cfg.Name, kindCheckpoint)
+	all := newScan(ses.fetcher(end), checkpointKey, key(s.cfg.Name, kindMarker))
+	if err := all.backwards(start, end, checkpointKey); err != nil {
 		return nil, err
 	}
-	ours := key(s.cfg.Name, place)
-	all := newScan(t.fetch(end), ours, key(s.cfg.Name, birth))
-	if err := all.backwards(start, end, ours); err != nil {
-		return nil, err
-	}
-	if !all.has(ours) {
-		if err := s.doubt(t, all, end); err != nil {
+	if !all.has(checkpointKey) {
+		if err := s.confirmAbsent(ses, all, end); err != nil {
 			return nil, err
 		}
 	}
@@ -66,24 +62,20 @@ func (s *Store) look(t *session) (*scan, error) {
 	return all, nil
 }
 
-// Header gives a header of the record that was written last for our checkpoint, whatever became of the transaction it is
-// in, and whether that is open. It is nil where there is none.
+// Header returns a header of the newest checkpoint record, whether its transaction was committed,
+// aborted or is still open, and reports whether it is open. The value is nil if there is no such header.
 func (s *Store) Header(ctx context.Context, name string) (value []byte, open bool, err error) {
-	err = s.with(ctx, func(t *session) error {
-		if !t.topic.exists {
+	err = s.withSession(ctx, func(ses *session) error {
+		if !ses.topic.exists {
 			return nil
 		}
-		end, err := t.offset(sarama.OffsetNewest)
+		start, end, err := ses.bounds()
 		if err != nil {
 			return err
 		}
-		start, err := t.offset(sarama.OffsetOldest)
-		if err != nil {
-			return err
-		}
-		ours := key(s.cfg.Name, place)
-		all := newScan(t.fetch(end), ours)
-		err = all.backwards(start, end, ours)
+		checkpointKey := key(s.cfg.Name, kindCheckpoint)
+		all := newScan(ses.fetcher(end), checkpointKey)
+		err = all.backwards(start, end, checkpointKey)
 		if open = errors.Is(err, checkpoint.ErrOpen); err != nil && !open || all.last == nil {
 			return err
 		}
@@ -97,26 +89,25 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 	return value, open, err
 }
 
-// doubt looks for reasons why nothing of ours was seen other than that nothing
-// is there.
-func (s *Store) doubt(t *session, all *scan, end int64) error {
-	if all.blank {
-		first, err := t.offset(0)
+// confirmAbsent rules out the two ways in which a scan can miss a checkpoint that exists.
+func (s *Store) confirmAbsent(ses *session, all *scan, end int64) error {
+	if all.sawEmpty {
+		first, err := ses.offset(0)
 		if err != nil {
 			return err
 		}
 		if first >= 0 && first < all.lowest {
-			return fmt.Errorf("the broker has a record at offset %d and did not give it", first)
+			return fmt.Errorf("the broker has a record at offset %d but did not return it", first)
 		}
 	}
-	// Another instance saved while we read: compaction may have removed what
-	// we were about to come to, and what replaced it is behind the end.
-	now, err := t.offset(sarama.OffsetNewest)
+	// If another instance saved during the scan, compaction may have removed the
+	// old record before the scan reached it. The new one is after end.
+	now, err := ses.offset(sarama.OffsetNewest)
 	if err != nil || now == end {
 		return err
 	}
-	late := newScan(t.fetch(now), key(s.cfg.Name, place), key(s.cfg.Name, birth))
-	if err := late.window(end, now); err != nil {
+	late := newScan(ses.fetcher(now), key(s.cfg.Name, kindCheckpoint), key(s.cfg.Name, kindMarker))
+	if err := late.readWindow(end, now); err != nil {
 		return err
 	}
 	for k, v := range late.newest {
@@ -127,14 +118,13 @@ func (s *Store) doubt(t *session, all *scan, end int64) error {
 	return nil
 }
 
-// parkedRecords gives our parked records by key. Nothing tells where they stand, so
-// the whole log is read for them.
-func (s *Store) parkedRecords(t *session) (map[string][]byte, error) {
-	start, err := t.offset(sarama.OffsetOldest)
+// parkedRecords returns this connector's parked records by key. They can be anywhere, so it reads the whole log.
+func (s *Store) parkedRecords(ses *session) (map[string][]byte, error) {
+	start, err := ses.offset(sarama.OffsetOldest)
 	if err != nil {
 		return nil, err
 	}
-	all := newScan(t.fetch(s.end))
+	all := newScan(ses.fetcher(s.end))
 	all.prefix = key(s.cfg.Name, parkedKind(""))
 	if err := all.backwards(start, s.end, ""); err != nil {
 		return nil, err
@@ -148,25 +138,25 @@ func (s *Store) parkedRecords(t *session) (map[string][]byte, error) {
 	return found, nil
 }
 
-// unpark adds to c the entries that belong to it.
-func (s *Store) unpark(t *session, c *checkpoint.Checkpoint, entries int) error {
+// loadParked loads the parked entries of c and checks their number.
+func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) error {
 	if entries == 0 {
 		return nil
 	}
-	found, damaged, err := s.entries(t)
+	found, damaged, err := s.readParked(ses)
 	if err = cmp.Or(err, damaged); err != nil {
 		return err
 	}
 	c.Parked = found
 	if n := len(c.Parked); n != entries {
-		return s.unreadable(parked, fmt.Errorf("%d entries are parked, the topic holds %d: events would overtake those that wait", entries, n))
+		return s.unreadableFault(kindParked, fmt.Errorf("%d entries are parked, but the topic holds %d; continuing could publish events out of order", entries, n))
 	}
 	return nil
 }
 
-// entries reads what is parked. damaged is why one of them can't be read back, which is left out.
-func (s *Store) entries(t *session) (all []checkpoint.Parked, damaged, err error) {
-	found, err := s.parkedRecords(t)
+// readParked reads the parked entries. It omits unreadable ones and returns the error for one of them as damaged.
+func (s *Store) readParked(ses *session) (all []checkpoint.Parked, damaged, err error) {
+	found, err := s.parkedRecords(ses)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -175,7 +165,7 @@ func (s *Store) entries(t *session) (all []checkpoint.Parked, damaged, err error
 		kind := strings.TrimPrefix(k, key(s.cfg.Name, ""))
 		v, err := decode(kind, value)
 		if err != nil {
-			damaged = s.unreadable(kind, err)
+			damaged = s.unreadableFault(kind, err)
 			id := strings.TrimPrefix(kind, parkedKind(""))
 			s.parked[id] = checkpoint.Parked{ID: id} // the next save removes it
 			continue
@@ -187,23 +177,23 @@ func (s *Store) entries(t *session) (all []checkpoint.Parked, damaged, err error
 	return all, damaged, nil
 }
 
-// judge tells what was found, and how many parked entries belong to it.
-func (s *Store) judge(found *scan) (c checkpoint.Checkpoint, entries int, err error) {
-	if k := key(s.cfg.Name, place); found.has(k) {
-		return s.decode(place, *found.newest[k])
+// interpret returns the checkpoint that a scan found, and the number of its parked entries.
+func (s *Store) interpret(found *scan) (c checkpoint.Checkpoint, entries int, err error) {
+	if k := key(s.cfg.Name, kindCheckpoint); found.has(k) {
+		return s.decode(kindCheckpoint, *found.newest[k])
 	}
-	k := key(s.cfg.Name, birth)
+	k := key(s.cfg.Name, kindMarker)
 	if !found.has(k) {
 		return c, 0, checkpoint.ErrNone
 	}
-	born, _, err := s.decode(birth, *found.newest[k])
+	marker, _, err := s.decode(kindMarker, *found.newest[k])
 	if err != nil {
 		return c, 0, err
 	}
 	return c, 0, fault.Position(fault.CodePositionLost,
-		"Find out what removed the record. "+recoverCheckpoint,
-		nil, "the checkpoint of connector %q is gone from topic %q, although the connector was born at %s",
-		s.cfg.Name, s.cfg.Topic, born.SavedAt.Format(time.RFC3339))
+		"Find out what deleted the record. "+recoverCheckpoint,
+		nil, "the checkpoint of connector %q is gone from topic %q, although the connector was initialized at %s",
+		s.cfg.Name, s.cfg.Topic, marker.SavedAt.Format(time.RFC3339))
 }
 
 func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, entries int, err error) {
@@ -213,9 +203,9 @@ func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, entr
 	}
 	switch {
 	case err != nil:
-		return checkpoint.Checkpoint{}, 0, s.unreadable(kind, err)
+		return checkpoint.Checkpoint{}, 0, s.unreadableFault(kind, err)
 	case c.Name != s.cfg.Name:
-		return checkpoint.Checkpoint{}, 0, s.foreign(c.Name)
+		return checkpoint.Checkpoint{}, 0, s.foreignFault(c.Name)
 	}
 	return c, v.Entries, nil
 }
@@ -224,14 +214,14 @@ const recoverCheckpoint = "To resume from the oldest position that the database 
 	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB). " +
 	"As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."
 
-func (s *Store) unreadable(kind string, cause error) error {
+func (s *Store) unreadableFault(kind string, cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,
 		"If a newer version of outboxd saved it, run that version: nothing is lost. Otherwise the record is damaged. "+recoverCheckpoint,
-		cause, "record %q of topic %q can't be read back", key(s.cfg.Name, kind), s.cfg.Topic)
+		cause, "cannot read record %q of topic %q", key(s.cfg.Name, kind), s.cfg.Topic)
 }
 
-func (s *Store) foreign(name string) error {
+func (s *Store) foreignFault(name string) error {
 	return fault.Position(fault.CodeForeign,
-		"Name another topic in "+variable+", or set OUTBOXD_NAME to the name the checkpoint was saved under.",
-		nil, "checkpoint topic %q: the checkpoint is for connector %q, this one is %q", s.cfg.Topic, name, s.cfg.Name)
+		"Set "+variable+" to another topic, or set OUTBOXD_NAME to the name the checkpoint was saved under.",
+		nil, "checkpoint topic %q: the checkpoint is for connector %q, not %q", s.cfg.Topic, name, s.cfg.Name)
 }

@@ -8,98 +8,94 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/retry"
 )
 
-// producer writes batches in an order that holds whatever happens to single
-// requests. When a request got no answer, its batch may be in the log, or get
-// there later: a broker works off what is in its buffers even when the
-// connection is gone. Then
+// producer is an idempotent producer that keeps saves in order when requests fail. A batch without a
+// response may be in the log or may still arrive, because a broker processes buffered requests
+// even after the connection has closed. The history
 //
-//	save A -> no answer;  save B -> durable;  A arrives
+//	save A -> no response;  save B -> durable;  A arrives
 //
-// would leave A as the newest. So each batch has a sequence number, of which
-// the broker takes every one once, and that of a batch in doubt is used up
-// before the next one is sent. One producer outlives many connections.
+// would leave A as the newest checkpoint. The broker accepts each sequence number once, so the
+// producer uses up the sequence numbers of a batch in doubt before it sends the next.
+// A producer outlives its connections.
 type producer struct {
 	id       int64
 	epoch    int16
-	known    bool // the broker gave us id and epoch
+	hasID    bool
 	sequence int32
-	doubt    int // records of the batch at sequence, if its fate is not known
+	inDoubt  int // number of records in the batch at sequence, if its outcome is unknown
 }
 
-// send appends the records to the log, all or none, behind all sent before,
-// and gives the offset of the first. After an error they may be there or not.
-func (p *producer) send(ctx context.Context, t *session, records ...*sarama.Record) (offset int64, err error) {
-	if !p.known {
-		if err := p.init(ctx, t); err != nil {
+// send appends the records atomically, after everything sent before, and returns the offset of the
+// first. After an error they may or may not be in the log.
+func (p *producer) send(ctx context.Context, ses *session, records ...*sarama.Record) (offset int64, err error) {
+	if !p.hasID {
+		if err := p.init(ctx, ses); err != nil {
 			return 0, err
 		}
 	}
-	if err := p.settle(t); err != nil {
-		return 0, fmt.Errorf("settle an earlier save: %w", err)
+	if err := p.resolveInDoubt(ses); err != nil {
+		return 0, err
 	}
-	return p.produce(t, records)
+	return p.produce(ses, records)
 }
 
-// settle makes sure that a batch in doubt is in the log already or never gets
-// there. It sends another one of its length with its sequence number: the broker
-// takes it for a repeat in the first case, and the late one in the second. What was
-// in doubt is not sent again: somebody else may have saved since.
-func (p *producer) settle(t *session) error {
-	if p.doubt == 0 {
+// resolveInDoubt ensures that a batch in doubt is either already in the log or never will be. It sends a
+// filler batch with the same length and sequence number, and the broker drops the second to arrive as a
+// duplicate. The original is not resent, because another instance may have saved since.
+func (p *producer) resolveInDoubt(ses *session) error {
+	if p.inDoubt == 0 {
 		return nil
 	}
-	records := make([]*sarama.Record, p.doubt)
+	records := make([]*sarama.Record, p.inDoubt)
 	for i := range records {
-		records[i] = &sarama.Record{Key: []byte(key(t.cfg.Name, filler))}
+		records[i] = &sarama.Record{Key: []byte(key(ses.cfg.Name, kindFiller))}
 	}
-	_, err := p.produce(t, records)
-	return err
+	if _, err := p.produce(ses, records); err != nil {
+		return fmt.Errorf("resolve an earlier save: %w", err)
+	}
+	return nil
 }
 
-func (p *producer) init(ctx context.Context, t *session) error {
-	again := time.NewTicker(50 * time.Millisecond)
-	defer again.Stop()
+func (p *producer) init(ctx context.Context, ses *session) error {
 	for {
-		answer, err := t.leader.InitProducerID(&sarama.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
+		response, err := ses.leader.InitProducerID(&sarama.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1})
 		if err == nil {
-			err = answer.Err
+			err = response.Err
 		}
 		switch {
 		case errors.Is(err, sarama.ErrNoError):
-			*p = producer{id: answer.ProducerID, epoch: answer.ProducerEpoch, known: true}
+			*p = producer{id: response.ProducerID, epoch: response.ProducerEpoch, hasID: true}
 			return nil
-		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress): // the broker is fetching ids from its controller
-			return fmt.Errorf("ask for a producer id: %w", err)
-		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			return fmt.Errorf("ask for a producer id: %w", err)
+		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress) || retry.Sleep(ctx, pollInterval) != nil:
+			// Only a broker that is still fetching IDs from its controller is worth waiting for.
+			return fmt.Errorf("request a producer ID: %w", err)
 		}
 	}
 }
 
-func (p *producer) produce(t *session, records []*sarama.Record) (offset int64, err error) {
+func (p *producer) produce(ses *session, records []*sarama.Record) (offset int64, err error) {
 	request := &sarama.ProduceRequest{Version: 8, RequiredAcks: sarama.WaitForAll, Timeout: int32(ackTimeout / time.Millisecond)}
-	request.AddBatch(t.cfg.Topic, 0, p.batch(records))
-	p.doubt = len(records)
-	answer, err := t.leader.Produce(request)
+	request.AddBatch(ses.cfg.Topic, 0, p.batch(records))
+	p.inDoubt = len(records)
+	response, err := ses.leader.Produce(request)
 	if err != nil {
 		return 0, fmt.Errorf("produce: %w", err)
 	}
-	block := answer.GetBlock(t.cfg.Topic, 0)
+	block := response.GetBlock(ses.cfg.Topic, 0)
 	if block == nil {
 		return 0, fmt.Errorf("produce: %w", sarama.ErrIncompleteResponse)
 	}
 	switch block.Err {
 	case sarama.ErrNoError, sarama.ErrDuplicateSequenceNumber:
 		p.sequence = int32((int64(p.sequence) + int64(len(records))) & math.MaxInt32)
-		p.doubt = 0
+		p.inDoubt = 0
 		return block.Offset, nil
 	case sarama.ErrOutOfOrderSequenceNumber, sarama.ErrUnknownProducerID, sarama.ErrInvalidProducerEpoch:
-		*p = producer{} // the broker forgot us: begin anew
+		*p = producer{} // the broker has lost this producer's state; the next send gets a new ID
 	}
 	return 0, fmt.Errorf("produce: %w", withDetail(block))
 }
@@ -114,7 +110,7 @@ func (p *producer) batch(records []*sarama.Record) *sarama.RecordBatch {
 		ProducerID: p.id, ProducerEpoch: p.epoch, FirstSequence: p.sequence,
 		Records: records, LastOffsetDelta: int32(len(records) - 1),
 	}
-	if len(records) > 100 { // many parked entries, which are much alike
+	if len(records) > 100 { // parked entries, which compress well
 		b.Codec, b.CompressionLevel = sarama.CompressionGZIP, sarama.CompressionLevelDefault
 	}
 	return b

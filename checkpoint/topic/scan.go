@@ -11,50 +11,51 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// piece is what one fetch gave: the batches that hold anything, and the offset
-// before which nothing else is in the log.
-type piece struct {
-	batches []*sarama.RecordBatch
-	next    int64
-	blank   bool // the log holds nothing from the offset asked for to its end
+// fetchFunc reads about maxBytes, and at least one batch, starting at an offset.
+type fetchFunc func(from int64, maxBytes int32) (chunk, error)
+
+// chunk is the result of one fetch.
+type chunk struct {
+	batches    []*sarama.RecordBatch // those with records
+	next       int64                 // the log has no other records before this offset
+	emptyToEnd bool                  // the log has no batch from the requested offset to its end
 }
 
-// cost counts what was read.
+// cost counts what a scan has read.
 type cost struct {
 	fetches, records int
 }
 
 const (
-	firstWindow    = 2   // offsets: our newest record, and a marker behind it
-	guessedRecord  = 512 // bytes a record takes, until some were seen
-	maxFetch       = 256 << 10
-	batchOverhead  = 61 // bytes of a batch beside its records
-	recordOverhead = 12
+	firstWindow          = 2   // offsets: the newest record and its transaction marker
+	estimatedRecordBytes = 512 // assumed bytes per record before the first response
+	maxFetchBytes        = 256 << 10
+	batchOverhead        = 61 // bytes in a batch header
+	recordOverhead       = 12
 )
 
-// scan looks for the newest record of some keys, backwards from the end of a
-// log. Kafka gives records forwards only, so it reads windows of offsets that double
-// in size: what is older than the newest record looked for is read for as many
-// offsets as lie behind that record, at most.
+// scan searches a log backwards for the newest record of some keys. Kafka only reads forwards, so
+// the scan reads windows of offsets that double in size. It therefore reads at most as many
+// offsets before the record it finds as there are after it.
 type scan struct {
-	fetch func(from int64, bytes int32) (piece, error)
-	// newest holds the value of each key's newest record, nil for a tombstone.
-	// Its keys are those looked for; a missing record is a nil entry.
+	fetch fetchFunc
+	// newest has an entry for each wanted key: nil until a record is found, then a
+	// pointer to the record's value, which is nil for a tombstone.
 	newest map[string]*[]byte
-	prefix string         // when set, all keys that begin with it are looked for too
-	last   *sarama.Record // the newest of all these, whatever became of its transaction; nil: none
+	prefix string         // if set, every key with this prefix is also wanted
+	last   *sarama.Record // the newest wanted record, even if not committed; nil: none
 
-	// committed tells how the transaction ended in which the producer wrote
-	// what lies before, as far as was read: its marker comes behind its records.
+	// committed holds, by producer ID, the outcome in the earliest transaction marker read
+	// so far. It applies to that producer's records before the marker.
 	committed map[int64]bool
 
-	lowest        int64 // offset of the first record seen
-	blank         bool  // see piece
-	bytes, widths int64 // of the answers, to guess what others take
-	cost          cost
+	lowest         int64 // lowest offset of any record read
+	sawEmpty       bool  // some fetch found the log empty up to its end
+	bytes, offsets int64 // totals of all responses, to estimate fetch sizes
+	cost           cost
 }
 
-func newScan(fetch func(int64, int32) (piece, error), keys ...string) *scan {
+func newScan(fetch fetchFunc, keys ...string) *scan {
 	s := &scan{fetch: fetch, newest: map[string]*[]byte{}, committed: map[int64]bool{}}
 	for _, k := range keys {
 		s.newest[k] = nil
@@ -62,15 +63,15 @@ func newScan(fetch func(int64, int32) (piece, error), keys ...string) *scan {
 	return s
 }
 
-// has reports whether the newest record of key was found and holds a value.
+// has reports whether the newest record of key was found and is not a tombstone.
 func (s *scan) has(key string) bool { return s.newest[key] != nil && *s.newest[key] != nil }
 
-// backwards reads from end towards start until a value of key was found.
+// backwards reads from end towards start until it finds a value for key.
 func (s *scan) backwards(start, end int64, key string) error {
 	s.lowest = end
 	for size := int64(firstWindow); end > start && !s.has(key); size *= 2 {
 		from := max(start, end-size)
-		if err := s.window(from, end); err != nil {
+		if err := s.readWindow(from, end); err != nil {
 			return err
 		}
 		end = from
@@ -78,51 +79,50 @@ func (s *scan) backwards(start, end int64, key string) error {
 	return nil
 }
 
-// item is a record that matters: one looked for, or the end of a transaction.
+// item is a wanted record or a transaction marker.
 type item struct {
 	batch *sarama.RecordBatch
 	*sarama.Record
 }
 
-// window reads the offsets from one to before another. All behind it was read.
-func (s *scan) window(from, to int64) error {
+// readWindow reads the offsets in [from, to). Later offsets must have been read already.
+func (s *scan) readWindow(from, to int64) error {
 	var items []item
 	for at := from; at < to; {
-		budget := s.budget(to - at)
+		budget := s.fetchSize(to - at)
 		p, err := s.fetch(at, budget)
 		if err != nil {
 			return err
 		}
 		if p.next <= at {
-			return fmt.Errorf("read at offset %d: the answer leads no further", at)
+			return fmt.Errorf("read at offset %d: the response makes no progress", at)
 		}
-		s.count(p, at, int64(budget))
+		s.account(p, at, int64(budget))
 		for _, b := range p.batches {
 			if b.FirstOffset < to {
-				items = s.pick(items, b, from, to)
+				items = s.collect(items, b, from, to)
 			}
 		}
 		at = p.next
 	}
 	for _, i := range slices.Backward(items) {
-		if err := s.take(i); err != nil {
+		if err := s.apply(i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// budget is how many bytes that many offsets may take: more would be read
-// again, since what lies behind was read before.
-func (s *scan) budget(offsets int64) int32 {
-	n := (offsets + 1) * guessedRecord
-	if s.widths > 0 {
-		n = (offsets + 1) * s.bytes / s.widths
+// fetchSize estimates the size of that many offsets. A larger fetch would reread the previous window.
+func (s *scan) fetchSize(offsets int64) int32 {
+	n := (offsets + 1) * estimatedRecordBytes
+	if s.offsets > 0 {
+		n = (offsets + 1) * s.bytes / s.offsets
 	}
-	return int32(min(max(n, 1), maxFetch))
+	return int32(min(max(n, 1), maxFetchBytes))
 }
 
-func (s *scan) count(p piece, at, budget int64) {
+func (s *scan) account(p chunk, at, budget int64) {
 	var bytes int64
 	for _, b := range p.batches {
 		s.cost.records += len(b.Records)
@@ -131,19 +131,19 @@ func (s *scan) count(p piece, at, budget int64) {
 			bytes += int64(len(r.Key) + len(r.Value) + recordOverhead)
 		}
 	}
-	if len(p.batches) > 1 { // they were compressed, if they seem to be more than was asked for
+	if len(p.batches) > 1 { // several batches exceed the budget only after decompression
 		bytes = min(bytes, budget)
 	}
 	s.cost.fetches++
-	s.blank = s.blank || p.blank
+	s.sawEmpty = s.sawEmpty || p.emptyToEnd
 	s.bytes += bytes
-	s.widths += p.next - at
+	s.offsets += p.next - at
 }
 
-func (s *scan) pick(items []item, b *sarama.RecordBatch, from, to int64) []item {
+func (s *scan) collect(items []item, b *sarama.RecordBatch, from, to int64) []item {
 	for _, r := range b.Records {
 		offset := b.FirstOffset + r.OffsetDelta
-		if offset < from || offset >= to { // a batch may reach over the border
+		if offset < from || offset >= to { // a batch may span two windows
 			continue
 		}
 		s.lowest = min(s.lowest, offset)
@@ -154,8 +154,8 @@ func (s *scan) pick(items []item, b *sarama.RecordBatch, from, to int64) []item 
 	return items
 }
 
-// take is called for the newest item first.
-func (s *scan) take(i item) error {
+// apply records an item. Items must be passed newest first.
+func (s *scan) apply(i item) error {
 	if i.batch.Control {
 		commit, err := isCommit(i.Key)
 		s.committed[i.batch.ProducerID] = commit
@@ -181,7 +181,7 @@ func (s *scan) take(i item) error {
 	return nil
 }
 
-// isCommit reads the key of a transaction's marker: version and type.
+// isCommit parses the key of a transaction marker, which is a version and a type.
 func isCommit(key []byte) (bool, error) {
 	if len(key) < 4 {
 		return false, fmt.Errorf("a control record has a key of %d bytes", len(key))

@@ -13,19 +13,19 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 )
 
-// fakeLog is a log as a broker gives it through sarama: whole batches, at least
-// one an answer, and none of those without records.
+// fakeLog behaves like a broker read through the fetcher: it returns whole batches,
+// at least one per response, and omits those without records.
 type fakeLog struct {
 	batches []*sarama.RecordBatch
 	end     int64
-	segment int // in batches; no answer reaches over the end of one
+	segment int // batches per segment; a response never spans segments
 }
 
 const small = 7
 
 var longValue = strings.Repeat("v", 200)
 
-func (l *fakeLog) fetch(from int64, bytes int32) (p piece, err error) {
+func (l *fakeLog) fetch(from int64, bytes int32) (p chunk, err error) {
 	var size int64
 	some := false
 	first := sort.Search(len(l.batches), func(i int) bool { return l.batches[i].LastOffset() >= from })
@@ -42,7 +42,7 @@ func (l *fakeLog) fetch(from int64, bytes int32) (p piece, err error) {
 		}
 	}
 	if !some {
-		return piece{next: l.end, blank: true}, nil
+		return chunk{next: l.end, emptyToEnd: true}, nil
 	}
 	return p, nil
 }
@@ -83,13 +83,13 @@ func (l *fakeLog) marker(producer int64, commit byte) {
 	b.IsTransactional, b.Control, b.ProducerID = true, true, producer
 }
 
-// empty is what compaction leaves of a producer's last batch.
+// empty appends what compaction leaves of a producer's last batch.
 func (l *fakeLog) empty(offsets int) {
 	l.batches = append(l.batches, &sarama.RecordBatch{FirstOffset: l.end, LastOffsetDelta: int32(offsets - 1)})
 	l.end += int64(offsets)
 }
 
-// rec makes a record; no value is a tombstone.
+// rec returns a record. An empty value is a tombstone.
 func rec(key, value string) *sarama.Record {
 	r := &sarama.Record{Key: []byte(key)}
 	if value != "" {
@@ -113,28 +113,28 @@ func text(v *[]byte) string {
 	return string(*v)
 }
 
-func TestScan(t *testing.T) {
+func TestScanFindsNewestCommittedRecord(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name         string
-		fill         func(l *fakeLog)
-		place, birth string
+		name               string
+		fill               func(l *fakeLog)
+		checkpoint, marker string
 	}{
-		{"nothing", func(l *fakeLog) {}, "none", "none"},
-		{"only others", func(l *fakeLog) { l.foreign(100) }, "none", "none"},
-		{"the newest counts", func(l *fakeLog) { l.put("a/place", "1"); l.put("a/place", "2"); l.foreign(3) }, "2", "none"},
-		{"the newest of a batch counts", func(l *fakeLog) { l.batch(rec("a/place", "1"), rec("a/place", "2")) }, "2", "none"},
-		{"a birth and a place", func(l *fakeLog) { l.foreign(50); l.batch(rec("a/birth", "b"), rec("a/place", "1")) }, "1", "b"},
+		{"empty log", func(l *fakeLog) {}, "none", "none"},
+		{"only other connectors", func(l *fakeLog) { l.foreign(100) }, "none", "none"},
+		{"newest record wins", func(l *fakeLog) { l.put("a/place", "1"); l.put("a/place", "2"); l.foreign(3) }, "2", "none"},
+		{"newest record of a batch wins", func(l *fakeLog) { l.batch(rec("a/place", "1"), rec("a/place", "2")) }, "2", "none"},
+		{"marker and checkpoint", func(l *fakeLog) { l.foreign(50); l.batch(rec("a/birth", "b"), rec("a/place", "1")) }, "1", "b"},
 		{"a tombstone", func(l *fakeLog) { l.put("a/place", "1"); l.foreign(9); l.put("a/place", "") }, "tombstone", "none"},
-		{"a birth alone", func(l *fakeLog) { l.put("a/birth", "b"); l.foreign(99) }, "none", "b"},
-		{"a birth behind a tombstone", func(l *fakeLog) { l.put("a/birth", "b"); l.put("a/place", ""); l.foreign(9) }, "tombstone", "b"},
-		{"a name that is longer", func(l *fakeLog) { l.put("aa/place", "1"); l.put("a/place2", "1"); l.put("", "1") }, "none", "none"},
+		{"marker only", func(l *fakeLog) { l.put("a/birth", "b"); l.foreign(99) }, "none", "b"},
+		{"marker and deleted checkpoint", func(l *fakeLog) { l.put("a/birth", "b"); l.put("a/place", ""); l.foreign(9) }, "tombstone", "b"},
+		{"similar keys", func(l *fakeLog) { l.put("aa/place", "1"); l.put("a/place2", "1"); l.put("", "1") }, "none", "none"},
 		{"a gap", func(l *fakeLog) { l.put("a/place", "1"); l.end += 5000; l.foreign(3) }, "1", "none"},
 		{"a gap to the end", func(l *fakeLog) { l.put("a/place", "1"); l.end += 5000 }, "1", "none"},
 		{"a gap from the start", func(l *fakeLog) { l.end += 5000; l.foreign(3) }, "none", "none"},
 		{"batches without records", func(l *fakeLog) { l.put("a/place", "1"); l.empty(1); l.empty(1000); l.foreign(1); l.empty(3) }, "1", "none"},
-		{"nothing but such", func(l *fakeLog) { l.empty(100); l.empty(1) }, "none", "none"},
-		{"such in segments of their own", func(l *fakeLog) {
+		{"only empty batches", func(l *fakeLog) { l.empty(100); l.empty(1) }, "none", "none"},
+		{"whole segments of empty batches", func(l *fakeLog) {
 			l.put("a/place", "1")
 			for range 5 * small {
 				l.empty(1)
@@ -162,7 +162,7 @@ func TestScan(t *testing.T) {
 			l.transactional(6, rec("b/place", "2"))
 			l.marker(5, 0)
 			l.marker(6, 1)
-		}, "1", "none"}, // the place is enough
+		}, "1", "none"}, // the scan stops at the checkpoint
 		{"an open transaction of another connector", func(l *fakeLog) {
 			l.put("a/place", "1")
 			l.transactional(6, rec("b/place", "2"))
@@ -177,17 +177,17 @@ func TestScan(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := text(s.newest["a/place"]); got != c.place {
-				t.Errorf("place %s, want %s", got, c.place)
+			if got := text(s.newest["a/place"]); got != c.checkpoint {
+				t.Errorf("checkpoint = %s, want %s", got, c.checkpoint)
 			}
-			if got := text(s.newest["a/birth"]); got != c.birth {
-				t.Errorf("birth %s, want %s", got, c.birth)
+			if got := text(s.newest["a/birth"]); got != c.marker {
+				t.Errorf("initialization marker = %s, want %s", got, c.marker)
 			}
 		})
 	}
 }
 
-func TestScanRefusesAnOpenTransaction(t *testing.T) {
+func TestScanFailsOnOpenTransaction(t *testing.T) {
 	t.Parallel()
 	l := fakeLog{segment: small}
 	l.put("a/place", "1")
@@ -198,9 +198,7 @@ func TestScanRefusesAnOpenTransaction(t *testing.T) {
 	}
 }
 
-// Whatever the log looks like, reading it backwards finds what reading it
-// forwards finds.
-func TestScanOfRandomLogs(t *testing.T) {
+func TestBackwardScanMatchesForwardRead(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -241,16 +239,16 @@ func TestScanOfRandomLogs(t *testing.T) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		if got := text(s.newest["a/place"]); got != want["a/place"] {
-			t.Fatalf("seed %d: place %s, want %s", seed, got, want["a/place"])
+			t.Fatalf("seed %d: checkpoint = %s, want %s", seed, got, want["a/place"])
 		}
 		if got := text(s.newest["a/birth"]); !s.has("a/place") && got != want["a/birth"] {
-			t.Fatalf("seed %d: birth %s, want %s", seed, got, want["a/birth"])
+			t.Fatalf("seed %d: initialization marker = %s, want %s", seed, got, want["a/birth"])
 		}
 	}
 }
 
-// What is older costs nothing, and what is newer is read once.
-func TestCostOfScan(t *testing.T) {
+// Older records add no cost, and newer ones are read once.
+func TestScanCostIgnoresOlderRecords(t *testing.T) {
 	t.Parallel()
 	one := func(older, newer int) cost {
 		l := fakeLog{segment: 3999}
@@ -263,24 +261,24 @@ func TestCostOfScan(t *testing.T) {
 		}
 		return s.cost
 	}
-	if alone, behind := one(0, 0), one(100_000, 0); behind.fetches != alone.fetches || behind.records > 2*alone.records {
-		t.Errorf("behind 100000 records %+v, alone %+v", behind, alone)
+	if alone, withOlder := one(0, 0), one(100_000, 0); withOlder.fetches != alone.fetches || withOlder.records > 2*alone.records {
+		t.Errorf("after 100000 older records %+v, alone %+v", withOlder, alone)
 	}
 	for _, newer := range []int{1, 10, 1000, 20_000} {
-		alone, behind := one(0, newer), one(100_000, newer)
-		if behind.records > 2*alone.records || behind.fetches > 2*alone.fetches {
-			t.Errorf("newer %d: behind 100000 records %+v, alone %+v", newer, behind, alone)
+		alone, withOlder := one(0, newer), one(100_000, newer)
+		if withOlder.records > 2*alone.records || withOlder.fetches > 2*alone.fetches {
+			t.Errorf("newer %d: after 100000 older records %+v, alone %+v", newer, withOlder, alone)
 		}
-		if most := newer + newer/20 + 30; alone.records > most {
-			t.Errorf("newer %d: %d records read, want at most %d", newer, alone.records, most)
+		if limit := newer + newer/20 + 30; alone.records > limit {
+			t.Errorf("newer %d: %d records read, want at most %d", newer, alone.records, limit)
 		}
-		if most := newer/500 + 40; alone.fetches > most {
-			t.Errorf("newer %d: %d fetches, want at most %d", newer, alone.fetches, most)
+		if limit := newer/500 + 40; alone.fetches > limit {
+			t.Errorf("newer %d: %d fetches, want at most %d", newer, alone.fetches, limit)
 		}
 	}
 }
 
-func TestScanFails(t *testing.T) {
+func TestScanReportsFetchFailure(t *testing.T) {
 	t.Parallel()
 	l := fakeLog{segment: small}
 	l.foreign(1000)
@@ -288,17 +286,17 @@ func TestScanFails(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		at   int
-		p    piece
+		p    chunk
 		err  error
 	}{
-		{"at the first fetch", 1, piece{}, down},
-		{"at the last fetch", 9, piece{}, down},
-		{"when an answer leads no further", 3, piece{}, nil},
+		{"at the first fetch", 1, chunk{}, down},
+		{"at the last fetch", 9, chunk{}, down},
+		{"when a response makes no progress", 3, chunk{}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			n := 0
-			s := newScan(func(from int64, bytes int32) (piece, error) {
+			s := newScan(func(from int64, bytes int32) (chunk, error) {
 				if n++; n == c.at {
 					return c.p, c.err
 				}

@@ -1,10 +1,10 @@
-// Command outboxd-msk-token keeps a file with a token for AWS MSK's IAM access control
-// fresh, for OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE. It is a module of its own, so that AWS's
-// libraries are in nobody else's binary.
+// Command outboxd-msk-token keeps an AWS MSK IAM token up to date in a file, for use with
+// OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_FILE. It is a separate module so that outboxd does not
+// link the AWS SDK.
 //
-// Credentials come from where AWS's tools take them: the environment, a profile, the
-// role of the pod or the machine. The token is that of AWS's own signer
-// (github.com/aws/aws-msk-iam-sasl-signer-go), a presigned request of 15 minutes.
+// Credentials come from the SDK's default chain: the environment, a profile, or the role of the
+// pod or instance. The token is a presigned request, valid for 15 minutes, from AWS's signer
+// (github.com/aws/aws-msk-iam-sasl-signer-go).
 package main
 
 import (
@@ -22,18 +22,18 @@ import (
 )
 
 const (
-	spare = 5 * time.Minute // of a token's life, when the next one is made
-	again = 10 * time.Second
+	refreshMargin = 5 * time.Minute // how long before a token expires it is replaced
+	retryDelay    = 10 * time.Second
 )
 
 func main() {
 	region := flag.String("region", os.Getenv("AWS_REGION"), "AWS `REGION` of the cluster; AWS_REGION is the default")
-	file := flag.String("file", "", "`FILE` that is kept fresh")
-	once := flag.Bool("once", false, "write it once, and end")
+	file := flag.String("file", "", "`FILE` to write the token to")
+	once := flag.Bool("once", false, "write one token and exit")
 	flag.Parse()
 	log := slog.New(slog.NewJSONHandler(os.Stderr, nil))
 	if *region == "" || *file == "" || flag.NArg() > 0 {
-		log.Error("give --file FILE, and --region REGION or AWS_REGION")
+		log.Error("--file FILE is required, and so is --region REGION or AWS_REGION")
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -44,18 +44,18 @@ func main() {
 	}
 }
 
-// run writes tokens to file until ctx ends, or once. Without a token it tries on, for the
-// file holds the one before, which may be good yet.
+// run writes tokens to file until ctx ends, or only one. After a failure it keeps retrying,
+// because the previous token in the file may still be valid.
 func run(ctx context.Context, region, file string, once bool, log *slog.Logger) error {
 	for {
 		until, err := refresh(ctx, region, file)
-		wait := again
+		wait := retryDelay
 		switch {
 		case err == nil:
-			wait = max(time.Until(until)-spare, again)
+			wait = max(time.Until(until)-refreshMargin, retryDelay)
 			log.Info("token written", "file", file, "good_until", until.UTC().Format(time.RFC3339))
 		case ctx.Err() == nil:
-			log.Warn("no token; trying again", "error", err.Error(), "in", wait.String())
+			log.Warn("cannot refresh the token; retrying", "error", err.Error(), "in", wait.String())
 		}
 		if once {
 			return err
@@ -68,17 +68,17 @@ func run(ctx context.Context, region, file string, once bool, log *slog.Logger) 
 	}
 }
 
-// refresh writes a new token, whole or not at all, for its owner alone, and gives its end.
+// refresh atomically replaces file with a new token, readable only by its owner, and returns when the token expires.
 func refresh(ctx context.Context, region, file string) (time.Time, error) {
 	token, until, err := signer.GenerateAuthToken(ctx, region)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("make a token: %w", err)
+		return time.Time{}, fmt.Errorf("generate a token: %w", err)
 	}
 	next, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".")
 	if err != nil {
 		return time.Time{}, fmt.Errorf("write the token: %w", err)
 	}
-	defer os.Remove(next.Name()) //nolint:errcheck // it is renamed, or of no use
+	defer os.Remove(next.Name()) //nolint:errcheck // fails after a successful rename
 	_, err = next.WriteString(token)
 	if cerr := next.Close(); err == nil {
 		err = cerr

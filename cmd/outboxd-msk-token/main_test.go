@@ -12,9 +12,8 @@ import (
 	"time"
 )
 
-// The file holds what MSK expects: a presigned request to connect, in base64 for
-// URLs, of the region and the credentials there are.
-func TestToken(t *testing.T) {
+// MSK expects a presigned Connect request for the region and credentials, in URL-safe base64.
+func TestWritesPresignedConnectRequest(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "AKIATEST")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "canary-the-secret-key")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
@@ -42,18 +41,17 @@ func TestToken(t *testing.T) {
 	q := u.Query()
 	if q.Get("Action") != "kafka-cluster:Connect" || q.Get("X-Amz-Expires") != "900" || q.Get("X-Amz-Signature") == "" ||
 		!strings.HasPrefix(q.Get("X-Amz-Credential"), "AKIATEST/") || !strings.Contains(q.Get("X-Amz-Credential"), "/eu-west-1/kafka-cluster/") {
-		t.Errorf("the request has %v", q)
+		t.Errorf("unexpected query %v", q)
 	}
 	if seen := log.String(); strings.Contains(seen, "canary") || strings.Contains(seen, string(token)) {
 		t.Error("a secret is in the log")
 	}
 	if left, _ := filepath.Glob(file + "*"); len(left) != 1 {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("temporary files remain: %v", left)
 	}
 }
 
-// Without a token the one before stays, and it tries on until it is stopped.
-func TestNoToken(t *testing.T) {
+func TestKeepsPreviousTokenAndRetriesOnFailure(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")

@@ -1,11 +1,9 @@
-// Package kafkaconn is how outboxd reaches Kafka: the settings of sarama that
-// have to do with connections and metadata, shared by everything that talks to
-// brokers.
+// Package kafkaconn is the Kafka client code that the sink, the checkpoint topic and the commands
+// share: dialing, authentication, fetching, topic administration and the commands printed in fixes.
 //
-// TLS and SASL are done here, by the dialer, and sarama sees a connection that is
-// open and logged in. So files and secrets are read anew for each connection and
-// each login, an error tells what was wrong, and a login that the broker lets run
-// out is made again on the same connection.
+// The dialer performs TLS and SASL itself and hands sarama an authenticated connection. That is
+// what lets secrets be reread for every authentication, errors name their cause, and an expiring
+// SASL session be renewed on the same connection.
 package kafkaconn
 
 import (
@@ -22,81 +20,93 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// ClientID is the name brokers see, in their logs, quotas and metrics.
+// ClientID identifies outboxd in the brokers' logs, quotas and metrics.
 const ClientID = "outboxd"
 
-// dialTimeout is for all that comes before a connection can be used.
-const dialTimeout = 10 * time.Second
+// Cluster is a Kafka cluster, identified by its connection settings.
+type Cluster connection.Config
 
-// Config is a connection.Config with the methods that use it.
-type Config connection.Config
-
-// Base gives sarama's settings for connections that live no longer than life:
-// when it ends every connection is closed, no new one is made, and nobody waits
-// between tries any more. That alone ends a client whose brokers are down; its own
-// Close would wait for them.
-func (c Config) Base(life context.Context) *sarama.Config {
-	s := sarama.NewConfig()
-	s.ClientID = ClientID
-	s.MetricRegistry = unmeasured{metrics.NewRegistry()}
-	s.Version = sarama.MaxVersion // each request is negotiated down to what the broker has
-	s.Net.Proxy.Enable = true     // it is no proxy, but every connection is made by it
-	s.Net.Proxy.Dialer = c.dialer(life, nil)
-	s.Metadata.Full = false // asks for the topics in use, needs no right on others
-	s.Metadata.AllowAutoTopicCreation = false
-	s.Metadata.Retry.BackoffFunc = Backoff(life, 100*time.Millisecond)
-	return s
-}
-
-// Hush changes the settings that Base gave for life: once quiet is closed no
-// connection of theirs sends any more, and none sends records while may, which is asked right
-// before, says no. Answers to what was sent still arrive: a write then
-// fails only when no answer is awaited on its connection, or life has ended, for sarama
-// hangs up after one that failed.
-func (c Config) Hush(life context.Context, s *sarama.Config, quiet <-chan struct{}, may func() bool) {
-	d := c.dialer(life, quiet)
-	d.may = may
-	s.Net.Proxy.Dialer = d
-}
-
-// Validate names the setting that is wrong, as a *fault.Error.
-func (c Config) Validate() error {
+// Validate returns a *fault.Error if the broker list is invalid.
+func (c Cluster) Validate() error {
 	const variable = "OUTBOXD_KAFKA_BROKERS"
 	if len(c.Brokers) == 0 {
 		return fault.Config(fault.CodeConfig, "Set "+variable+" to host:port[,host:port].", nil, "%s is empty", variable)
 	}
 	for _, address := range c.Brokers {
 		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
-			return fault.Config(fault.CodeConfig, "Write each broker as host:port.", nil, "%s: %q is no host:port", variable, address)
+			return fault.Config(fault.CodeConfig, "Write each broker as host:port.", nil, "%s: %q is not host:port", variable, address)
 		}
 	}
 	return nil
 }
 
-// Backoff is a constant pause for sarama that is over when life is.
-func Backoff(life context.Context, pause time.Duration) func(retries, maxRetries int) time.Duration {
-	return func(int, int) time.Duration {
-		if life.Err() != nil {
+// SaramaConfig returns a configuration whose connections last no longer than ctx. When ctx ends,
+// they are closed, dialing fails and retries stop pausing. This is the only prompt way to shut down
+// a client whose brokers are down, because its Close waits for them.
+func (c Cluster) SaramaConfig(ctx context.Context) *sarama.Config {
+	conf := sarama.NewConfig()
+	conf.ClientID = ClientID
+	conf.MetricRegistry = nopRegistry{metrics.NewRegistry()}
+	conf.Version = sarama.MaxVersion // each request is negotiated down to the broker's version
+	conf.Net.Proxy.Enable = true     // sarama's only hook for a custom dialer
+	conf.Net.Proxy.Dialer = newDialer(ctx, c.Security)
+	conf.Metadata.Full = false // request only the topics in use, so that others need no ACL
+	conf.Metadata.AllowAutoTopicCreation = false
+	conf.Metadata.Retry.BackoffFunc = func(int, int) time.Duration {
+		if ctx.Err() != nil {
 			return 0
 		}
-		return pause
+		return 100 * time.Millisecond
 	}
+	conf.Producer.Transaction.Retry.BackoffFunc = conf.Metadata.Retry.BackoffFunc // for InitProducerId
+	return conf
 }
 
-// Reach returns an open connection to the first broker that answers, and
-// otherwise what each of them did.
-func (c Config) Reach(s *sarama.Config) (*sarama.Broker, error) {
-	var all []error
+// GateWrites restricts the connections of a configuration from SaramaConfig, which must not be in
+// use yet. They send no request once stopped is closed, and no Produce request while mayProduce
+// reports false. Responses to earlier requests still arrive: because sarama closes a connection
+// after a failed write, a blocked write fails only when no response is outstanding.
+func GateWrites(conf *sarama.Config, stopped <-chan struct{}, mayProduce func() bool) {
+	d := conf.Net.Proxy.Dialer.(*dialer)
+	d.stopped, d.mayProduce = stopped, mayProduce
+}
+
+// ConnectAny returns a connection to the first broker that responds, or the errors of all of them.
+func (c Cluster) ConnectAny(conf *sarama.Config) (*sarama.Broker, error) {
+	var errs []error
 	for _, address := range c.Brokers {
-		b := sarama.NewBroker(address)
-		if err := b.Open(s); err != nil {
-			return nil, fmt.Errorf("connect to broker %s: %w", address, err)
-		}
-		up, err := b.Connected()
-		if up {
+		b, err := Connect(conf, address)
+		if err == nil {
 			return b, nil
 		}
-		all = append(all, fmt.Errorf("connect to broker %s: %w", address, err))
+		errs = append(errs, err)
 	}
-	return nil, errors.Join(all...)
+	return nil, errors.Join(errs...)
+}
+
+// Connect returns an established connection to the broker at address.
+func Connect(conf *sarama.Config, address string) (*sarama.Broker, error) {
+	b := sarama.NewBroker(address)
+	err := b.Open(conf)
+	if err == nil {
+		var connected bool
+		if connected, err = b.Connected(); connected {
+			return b, nil
+		}
+	}
+	return nil, fmt.Errorf("connect to broker %s: %w", address, err)
+}
+
+// CodeError returns a response's error code as an error, or nil if it means success.
+func CodeError(code sarama.KError) error {
+	if code == sarama.ErrNoError {
+		return nil
+	}
+	return code
+}
+
+// Unreachable reports whether err is a failure to get a response, rather than an error code in one.
+func Unreachable(err error) bool {
+	_, responded := errors.AsType[sarama.KError](err)
+	return err != nil && !responded
 }

@@ -10,16 +10,16 @@ import (
 )
 
 // Command returns the shell command that runs one of Kafka's tools against these brokers.
-func (c Config) Command(tool string, args ...string) string {
+func (c Cluster) Command(tool string, args ...string) string {
 	words := append([]string{tool, "--bootstrap-server", strings.Join(c.Brokers, ",")}, args...)
 	for i, word := range words {
-		words[i] = quoted(word)
+		words[i] = shellWord(word)
 	}
 	return strings.Join(words, " ")
 }
 
 // CreateCommand returns the shell command that creates the topic.
-func (c Config) CreateCommand(s TopicSpec) string {
+func (c Cluster) CreateCommand(s TopicSpec) string {
 	args := []string{"--create", "--if-not-exists", "--topic", s.Name}
 	if s.Partitions > 0 {
 		args = append(args, "--partitions", strconv.Itoa(int(s.Partitions)))
@@ -34,12 +34,12 @@ func (c Config) CreateCommand(s TopicSpec) string {
 }
 
 // AlterCommand returns the shell command that changes settings of a topic, each as NAME=VALUE.
-func (c Config) AlterCommand(topic string, settings ...string) string {
+func (c Cluster) AlterCommand(topic string, settings ...string) string {
 	return c.Command("kafka-configs.sh", "--alter", "--topic", topic, "--add-config", strings.Join(settings, ","))
 }
 
 // RepairCommand returns the shell command that applies the required settings to an existing topic.
-func (c Config) RepairCommand(s TopicSpec) string {
+func (c Cluster) RepairCommand(s TopicSpec) string {
 	return c.AlterCommand(s.Name, assignments(s.Required)...)
 }
 
@@ -50,8 +50,8 @@ func assignments(settings map[string]string) (all []string) {
 	return all
 }
 
-// quoted is s as one word of a shell.
-func quoted(s string) string {
+// shellWord quotes s if a shell would not read it as one literal word.
+func shellWord(s string) string {
 	safe := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_.:=,@/", r)
 	}

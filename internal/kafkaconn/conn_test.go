@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 func listen(t *testing.T) net.Listener {
@@ -24,13 +25,13 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-func TestConnectionsEndWithLife(t *testing.T) {
+func TestConnectionsCloseWithContext(t *testing.T) {
 	t.Parallel()
 	l := listen(t)
-	life, cut := context.WithCancel(t.Context())
-	s := Config{}.Base(life)
+	ctx, cancel := context.WithCancel(t.Context())
+	s := Cluster{}.SaramaConfig(ctx)
 
-	kept, err := s.Net.Proxy.Dialer.Dial("tcp", l.Addr().String())
+	open, err := s.Net.Proxy.Dialer.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,33 +41,33 @@ func TestConnectionsEndWithLife(t *testing.T) {
 	}
 	defer peer.Close()
 	if got := s.Metadata.Retry.BackoffFunc(1, 5000); got != 100*time.Millisecond {
-		t.Fatalf("pause %v", got)
+		t.Fatalf("backoff = %v, want 100ms", got)
 	}
-	cut()
-	// It is cut, not ended: nothing that the other end has not got yet arrives later.
+	cancel()
+	// A reset, unlike an orderly close, discards unsent data.
 	if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Fatalf("the other end reads %v, want a reset", err)
+		t.Fatalf("peer read: %v, want a reset", err)
 	}
-	if _, err := kept.Read(make([]byte, 1)); err == nil {
-		t.Fatal("still readable")
+	if _, err := open.Read(make([]byte, 1)); err == nil {
+		t.Fatal("the connection is still readable")
 	}
 	if c, err := s.Net.Proxy.Dialer.Dial("tcp", l.Addr().String()); err == nil {
 		_ = c.Close()
-		t.Fatal("a new connection was made")
+		t.Fatal("Dial succeeded after cancellation")
 	}
 	if got := s.Metadata.Retry.BackoffFunc(1, 5000); got != 0 {
-		t.Fatalf("pause %v after the end", got)
+		t.Fatalf("backoff after cancellation = %v, want 0", got)
 	}
 }
 
-func TestHushedConnectionsOnlyListen(t *testing.T) {
+func TestStoppedConnectionStillReceives(t *testing.T) {
 	t.Parallel()
 	l := listen(t)
-	life, cut := context.WithCancel(t.Context())
-	defer cut()
-	quiet := make(chan struct{})
-	s := Config{}.Base(life)
-	Config{}.Hush(life, s, quiet, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stopped := make(chan struct{})
+	s := Cluster{}.SaramaConfig(ctx)
+	GateWrites(s, stopped, nil)
 	c, err := s.Net.Proxy.Dialer.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +78,7 @@ func TestHushedConnectionsOnlyListen(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer peer.Close()
-	say := func(to, from net.Conn, text string) {
+	send := func(to, from net.Conn, text string) {
 		t.Helper()
 		if _, err := to.Write([]byte(text)); err != nil {
 			t.Fatal(err)
@@ -87,53 +88,55 @@ func TestHushedConnectionsOnlyListen(t *testing.T) {
 			t.Fatalf("read %q, %v", got, err)
 		}
 	}
-	say(c, peer, "question")
-	close(quiet)
-	say(peer, c, "answer")
+	send(c, peer, "request")
+	close(stopped)
+	send(peer, c, "response")
 }
 
-// A write that failed would make sarama hang up before the answers are in. Where
-// none is awaited it fails at once: whoever waits for it may be who is to end life.
-func TestHushedWrite(t *testing.T) {
+// A failed write makes sarama close the connection, which would lose outstanding responses. With none
+// outstanding it must fail immediately, because the caller may be the one that cancels the context.
+func TestBlockedWriteFailsAfterOutstandingResponses(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name    string
-		waiting int
-		free    func(c *conn, peer net.Conn, end context.CancelFunc) // nil: it is free already
+		name        string
+		outstanding int
+		unblock     func(c *conn, peer net.Conn, cancel context.CancelFunc) // nil: the write does not block
 	}{
-		{"nothing is awaited", 0, nil},
-		{"the answer comes", 1, func(c *conn, peer net.Conn, _ context.CancelFunc) {
+		{"nothing outstanding", 0, nil},
+		{"response arrives", 1, func(c *conn, peer net.Conn, _ context.CancelFunc) {
 			_, _ = peer.Write([]byte{0, 0, 0, 1, 7})
 		}},
-		{"the connection breaks", 2, func(c *conn, peer net.Conn, _ context.CancelFunc) { _ = peer.Close() }},
-		{"life ends", 1, func(_ *conn, _ net.Conn, end context.CancelFunc) { end() }},
+		{"connection breaks", 2, func(c *conn, peer net.Conn, _ context.CancelFunc) { _ = peer.Close() }},
+		{"context ends", 1, func(_ *conn, _ net.Conn, cancel context.CancelFunc) { cancel() }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				quiet := make(chan struct{})
-				close(quiet)
-				life, end := context.WithCancel(t.Context())
-				defer end()
+				stopped := make(chan struct{})
+				close(stopped)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
 				near, peer := net.Pipe()
-				w := &conn{Conn: near, dialer: Config{}.dialer(life, quiet), waiting: c.waiting, answers: 10, drained: make(chan struct{}, 1)}
+				d := newDialer(ctx, connection.Security{})
+				d.stopped = stopped
+				w := &conn{Conn: near, dialer: d, outstanding: c.outstanding, responses: 10, drained: make(chan struct{}, 1)}
 				go func() { _, _ = io.Copy(io.Discard, w) }()
 				var err error
 				returned := false
 				go func() {
-					_, err = w.Write([]byte("question"))
+					_, err = w.Write([]byte("request"))
 					returned = true
 				}()
 				synctest.Wait()
-				if returned != (c.free == nil) {
-					t.Fatalf("the write returned %t, %v", returned, err)
+				if returned != (c.unblock == nil) {
+					t.Fatalf("Write: returned = %t, err = %v", returned, err)
 				}
-				if c.free != nil {
-					c.free(w, peer, end)
+				if c.unblock != nil {
+					c.unblock(w, peer, cancel)
 					synctest.Wait()
 				}
 				if !returned || err == nil {
-					t.Fatalf("the write returned %t, %v", returned, err)
+					t.Fatalf("Write: returned = %t, err = %v", returned, err)
 				}
 				_ = peer.Close()
 				_ = near.Close()
@@ -142,24 +145,24 @@ func TestHushedWrite(t *testing.T) {
 	}
 }
 
-// A process that wakes from a freeze may stand right before a write that was decided on long ago.
-func TestRecordsNeedLeaveToTheLast(t *testing.T) {
+// A frozen process may resume just before a write that it decided on long ago.
+func TestProduceIsGatedAtTheSocket(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name string
-		key  byte
-		may  bool
-		sent bool
-	}{{"records", 0, true, true}, {"records without leave", 0, false, false}, {"anything else without leave", 3, false, true}} {
+		name    string
+		key     byte
+		allowed bool
+		sent    bool
+	}{{"Produce, allowed", 0, true, true}, {"Produce, forbidden", 0, false, false}, {"Metadata, Produce forbidden", 3, false, true}} {
 		near, peer := net.Pipe()
 		got := make(chan int, 1)
 		go func() {
 			n, _ := peer.Read(make([]byte, 16))
 			got <- n
 		}()
-		d := Config{}.dialer(t.Context(), nil)
-		d.may = func() bool { return c.may }
-		w := &conn{Conn: near, dialer: d, last: time.Now(), drained: make(chan struct{}, 1)}
+		d := newDialer(t.Context(), connection.Security{})
+		d.mayProduce = func() bool { return c.allowed }
+		w := &conn{Conn: near, dialer: d, lastIO: time.Now(), drained: make(chan struct{}, 1)}
 		_, err := w.Write([]byte{0, 0, 0, 4, 0, c.key, 0, 9})
 		_ = near.Close()
 		if n := <-got; (n > 0) != c.sent || (err == nil) != c.sent {
@@ -168,9 +171,9 @@ func TestRecordsNeedLeaveToTheLast(t *testing.T) {
 	}
 }
 
-func TestBaseIsModest(t *testing.T) {
+func TestConfigNeitherListsNorCreatesTopics(t *testing.T) {
 	t.Parallel()
-	s := Config{}.Base(t.Context())
+	s := Cluster{}.SaramaConfig(t.Context())
 	if s.Metadata.Full || s.Metadata.AllowAutoTopicCreation || s.ClientID != "outboxd" {
 		t.Fatalf("full %v, auto-create %v, client id %s", s.Metadata.Full, s.Metadata.AllowAutoTopicCreation, s.ClientID)
 	}
@@ -179,13 +182,13 @@ func TestBaseIsModest(t *testing.T) {
 	}
 }
 
-func TestReachNamesEveryBroker(t *testing.T) {
+func TestConnectAnyReportsEveryBroker(t *testing.T) {
 	t.Parallel()
 	one, two := listen(t), listen(t)
-	c := Config{Brokers: []string{one.Addr().String(), two.Addr().String()}}
+	c := Cluster{Brokers: []string{one.Addr().String(), two.Addr().String()}}
 	_ = one.Close()
 	_ = two.Close()
-	_, err := c.Reach(c.Base(t.Context()))
+	_, err := c.ConnectAny(c.SaramaConfig(t.Context()))
 	if err == nil || fault.As(err) != nil {
 		t.Fatalf("got %v, want a plain error", err)
 	}
@@ -196,7 +199,7 @@ func TestReachNamesEveryBroker(t *testing.T) {
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateRequiresHostAndPort(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		brokers []string
@@ -210,7 +213,7 @@ func TestValidate(t *testing.T) {
 		{[]string{":9092"}, false},
 		{[]string{"kafka:"}, false},
 	} {
-		err := Config{Brokers: c.brokers}.Validate()
+		err := Cluster{Brokers: c.brokers}.Validate()
 		if (err == nil) != c.ok || err != nil && !fault.Is(err, fault.CodeConfig) {
 			t.Errorf("%q: %v", c.brokers, err)
 		}

@@ -3,6 +3,7 @@ package kafkaconn
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -10,70 +11,75 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// dialer makes connections, and knows those that are open.
+// dialTimeout covers the TCP connection, the TLS handshake and SASL authentication.
+const dialTimeout = 10 * time.Second
+
+// dialer opens authenticated connections and tracks the open ones.
 type dialer struct {
-	Security
-	life  context.Context //nolint:containedctx // it is that of the connections, not of a call
-	quiet <-chan struct{} // closed when nothing more is sent
-	may   func() bool     // whether records may be sent now; nil: they may
+	connection.Security
+	lifetime   context.Context //nolint:containedctx // bounds the connections; sarama's Dial takes no context
+	stopped    <-chan struct{} // see GateWrites
+	mayProduce func() bool     // see GateWrites; may be nil
 
-	// proven: a connection was of use, so that brokers which hang up later want nothing
-	// that we lack. Looking into each would make a storm of connections.
-	proven atomic.Bool
+	// established is set once a connection has served requests. Later disconnects are then not
+	// caused by the security settings, and probing each one would flood the brokers.
+	established atomic.Bool
 
-	mu   sync.Mutex
-	open map[*conn]struct{}
+	mu    sync.Mutex
+	conns map[*conn]struct{}
 }
 
-func (c Config) dialer(life context.Context, quiet <-chan struct{}) *dialer {
-	return &dialer{Security: c.Security, life: life, quiet: quiet, open: map[*conn]struct{}{}}
+func newDialer(lifetime context.Context, security connection.Security) *dialer {
+	return &dialer{Security: security, lifetime: lifetime, conns: map[*conn]struct{}{}}
 }
 
-// Dial gives a connection that is ready for requests.
+// Dial returns a connection that is ready for requests.
 func (d *dialer) Dial(network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(d.life, dialTimeout)
+	ctx, cancel := context.WithTimeout(d.lifetime, dialTimeout)
 	defer cancel()
-	c, err := d.secure(ctx, network, address)
+	raw, err := dialTransport(ctx, network, address, d.TLS)
 	if err != nil {
-		return nil, d.explain(ctx, network, address, err)
+		return nil, d.diagnose(ctx, network, address, err)
 	}
-	var end time.Time
+	var reauthAt time.Time
 	if d.SASL != nil {
-		if end, err = d.login(ctx, c, address, 0); err != nil {
-			_ = c.Close()
-			return nil, d.explain(ctx, network, address, err)
+		if reauthAt, err = authenticate(ctx, d.SASL, raw, address, 0); err != nil {
+			_ = raw.Close()
+			return nil, d.diagnose(ctx, network, address, err)
 		}
 	}
-	out := &conn{Conn: c, dialer: d, address: address, renewal: end, last: time.Now(), drained: make(chan struct{}, 1)}
+	c := &conn{Conn: raw, dialer: d, address: address, reauthAt: reauthAt, lastIO: time.Now(), drained: make(chan struct{}, 1)}
 	d.mu.Lock()
-	d.open[out] = struct{}{}
+	d.conns[c] = struct{}{}
 	d.mu.Unlock()
-	out.stop = context.AfterFunc(d.life, func() { _ = c.Close() })
-	return out, nil
+	c.detach = context.AfterFunc(d.lifetime, func() { _ = raw.Close() })
+	return c, nil
 }
 
-// secure gives a connection before any login.
-func (d *dialer) secure(ctx context.Context, network, address string) (net.Conn, error) {
-	// The system's own probes keep an idle connection alive at what stands between, and find out one that is dead.
+// dialTransport opens a TCP connection and, unless settings is nil, performs the TLS handshake.
+func dialTransport(ctx context.Context, network, address string, settings *connection.TLS) (net.Conn, error) {
+	// Keepalives hold NAT and firewall entries open and detect a dead peer.
 	tcp := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
 	c, err := tcp.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	// When it is closed, or the process dies, what the broker has not got yet is dropped.
-	// The system would go on sending it, and old events could arrive behind those of whoever came next.
+	// Discard unsent data on close or process exit. Otherwise the kernel keeps sending it,
+	// and old events could arrive after those of the next instance.
 	if err := c.(*net.TCPConn).SetLinger(0); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
-	if d.TLS == nil {
-		return &plain{Conn: c}, nil
+	if settings == nil {
+		return &plaintextConn{Conn: c}, nil
 	}
-	settings, err := tlsClient(d.TLS, address)
+	conf, err := tlsConfig(settings, address)
 	if err == nil {
-		secure := tls.Client(c, settings)
+		secure := tls.Client(c, conf)
 		if err = secure.HandshakeContext(ctx); err == nil {
 			return secure, nil
 		}
@@ -83,32 +89,30 @@ func (d *dialer) secure(ctx context.Context, network, address string) (net.Conn,
 	return nil, err
 }
 
-// login makes the SASL login and gives the time by which it is to be made again; zero: never. most is as in SASL.login.
-func (d *dialer) login(ctx context.Context, c net.Conn, address string, most time.Duration) (time.Time, error) {
-	if _, secure := c.(*tls.Conn); !secure {
-		if err := mayBeSeen(d.SASL, c.RemoteAddr(), address); err != nil {
-			return time.Time{}, err
-		}
+// blocks reports whether GateWrites forbids sending the request. This is the last check before the
+// socket: a process frozen after it decided to produce may resume long after another took over.
+func (d *dialer) blocks(request []byte) bool {
+	select {
+	case <-d.stopped:
+		return true
+	default:
 	}
-	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
-	return saslLogin(d.SASL, ctx, c, most)
+	return d.mayProduce != nil && len(request) >= 6 && binary.BigEndian.Uint16(request[4:]) == apiProduce && !d.mayProduce()
 }
 
-// forget lets go of a connection that is closed.
-func (d *dialer) forget(c *conn) {
+func (d *dialer) remove(c *conn) {
 	d.mu.Lock()
-	delete(d.open, c)
+	delete(d.conns, c)
 	d.mu.Unlock()
 }
 
-// suspect closes the other connections on which nothing was heard for as long
-// as on one that turned out to be dead: what forgot that one has forgotten them.
-func (d *dialer) suspect() {
+// closeIdle closes every idle connection. It is called when one of them proves dead,
+// because the NAT or firewall that dropped it has dropped the others too.
+func (d *dialer) closeIdle() {
 	d.mu.Lock()
 	var idle []*conn
-	for c := range d.open {
-		if c.idle() >= stillTime {
+	for c := range d.conns {
+		if c.idle() {
 			idle = append(idle, c)
 		}
 	}
@@ -118,24 +122,24 @@ func (d *dialer) suspect() {
 	}
 }
 
-// plain is a connection without TLS. A broker that wants it sends an alert.
-type plain struct {
+// plaintextConn detects the alert with which a TLS listener responds to plaintext.
+type plaintextConn struct {
 	net.Conn
-	heard bool
+	received bool
 }
 
-func (c *plain) Read(b []byte) (int, error) {
+var errTLSAlert = fmt.Errorf("received a TLS alert instead of a response: %w", io.ErrUnexpectedEOF)
+
+func (c *plaintextConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n >= 2 && !c.heard && b[0] == 0x15 && b[1] == 0x03 { // of an answer these would be its size, 350 MB
-		return 0, errWantsTLS
+	if n >= 2 && !c.received && b[0] == 0x15 && b[1] == 0x03 { // as a response size this would be 350 MB
+		return 0, errTLSAlert
 	}
-	c.heard = c.heard || n > 0
+	c.received = c.received || n > 0
 	return n, err
 }
 
-var errWantsTLS = fmt.Errorf("a TLS alert came as answer: %w", io.ErrUnexpectedEOF)
-
-// handshakeError came of the TLS handshake.
+// handshakeError is a failed TLS handshake.
 type handshakeError struct{ error }
 
 func (e handshakeError) Unwrap() error { return e.error }

@@ -2,25 +2,177 @@ package kafkaconn
 
 import (
 	"errors"
-	"reflect"
+	"net"
+	"time"
 
 	"github.com/IBM/sarama"
+	"golang.org/x/net/proxy"
 )
 
-// BehindEmpty gives the end of the last batch in an answer without records.
-// Compaction leaves such batches behind: they keep their producer's sequence
-// number. sarama drops them, and keeps to itself how far they reached; without that the
-// next offset to ask for would be anybody's guess. none is true when there was
-// no batch at all.
-func BehindEmpty(block *sarama.FetchResponseBlock) (next int64, none bool, err error) {
-	field := reflect.ValueOf(block).Elem().FieldByName("recordsNextOffset")
-	switch {
-	case !field.IsValid() || field.Type() != reflect.TypeFor[*int64]():
-		return 0, false, errors.New("this version of sarama does not tell how far an answer without records reaches")
-	case !field.IsNil():
-		return field.Elem().Int(), false, nil
-	case block.Partial:
-		return 0, false, errors.New("the answer is cut off in its first batch")
+// ErrThrottled is returned when a quota made the broker respond without records.
+// The fetch can be repeated immediately: sarama delays it for as long as the broker requested.
+var ErrThrottled = errors.New("throttled by the client's quota (consumer_byte_rate)")
+
+// Fetcher is a connection to one broker for reading records. The embedded Broker can send other
+// requests, but only one request may be in flight at a time.
+type Fetcher struct {
+	*sarama.Broker
+	recorder *responseRecorder
+}
+
+// NewFetcher connects to the broker at address, with a configuration from SaramaConfig.
+func NewFetcher(conf *sarama.Config, address string) (*Fetcher, error) {
+	recorder := &responseRecorder{dialer: conf.Net.Proxy.Dialer}
+	recording := *conf
+	recording.Net.Proxy.Dialer = recorder
+	b, err := Connect(&recording, address)
+	if err != nil {
+		return nil, err
 	}
-	return 0, true, nil
+	return &Fetcher{b, recorder}, nil
+}
+
+// FetchRequest selects records of one partition.
+type FetchRequest struct {
+	Topic       string
+	Partition   int32
+	LeaderEpoch int32
+	Offset      int64
+	MaxBytes    int32         // brokers exceed it to return the first batch
+	MaxWait     time.Duration // how long the broker may wait for records; 0: not at all
+	Isolation   sarama.IsolationLevel
+}
+
+// FetchResult is the response to a FetchRequest.
+type FetchResult struct {
+	// Batches are the complete batches that contain records, including control batches.
+	Batches []*sarama.RecordBatch
+	// Next is the offset to fetch next. It is past any batches that compaction has emptied,
+	// and equals the requested offset if the response allows no progress.
+	Next int64
+	// Truncated reports that the response ends with an incomplete batch.
+	Truncated     bool
+	HighWatermark int64
+	Aborted       []*sarama.AbortedTransaction
+}
+
+// Fetch sends one Fetch request, outside a fetch session.
+func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
+	request := &sarama.FetchRequest{Version: 11, MaxBytes: r.MaxBytes, SessionEpoch: -1, Isolation: r.Isolation}
+	if r.MaxWait > 0 {
+		request.MinBytes, request.MaxWaitTime = 1, int32(r.MaxWait.Milliseconds())
+	}
+	request.AddBlock(r.Topic, r.Partition, r.Offset, r.MaxBytes, r.LeaderEpoch)
+	response, err := f.Broker.Fetch(request)
+	if err != nil {
+		return FetchResult{}, err
+	}
+	block := response.GetBlock(r.Topic, r.Partition)
+	switch {
+	case response.ErrorCode != 0:
+		return FetchResult{}, sarama.KError(response.ErrorCode)
+	case block == nil && response.ThrottleTime > 0:
+		return FetchResult{}, ErrThrottled
+	case block == nil:
+		return FetchResult{}, sarama.ErrIncompleteResponse
+	case block.Err != sarama.ErrNoError:
+		return FetchResult{}, block.Err
+	}
+	result := FetchResult{Next: r.Offset, Truncated: block.Partial, HighWatermark: block.HighWaterMarkOffset, Aborted: block.AbortedTransactions}
+	for _, set := range block.RecordsSet {
+		switch b := set.RecordBatch; {
+		case b == nil:
+			return FetchResult{}, errors.New("the partition contains records in the format used before Kafka 0.11")
+		case b.PartialTrailingRecord: // sarama reports it only if all earlier batches were empty
+			result.Next, result.Truncated = max(result.Next, b.FirstOffset), true
+		default:
+			result.Batches = append(result.Batches, b)
+			result.Next = max(result.Next, b.LastOffset()+1)
+		}
+	}
+	if len(block.RecordsSet) == 0 {
+		result.Next, err = skipEmptyBatches(f.recorder.response, response.Version, r.Offset)
+	}
+	return result, err
+}
+
+// skipEmptyBatches returns the offset after the leading batches without records in the raw response
+// to a single-partition Fetch (version 4 to 11), or offset if there are none.
+//
+// Compaction leaves such batches to preserve a producer's sequence number. sarama drops them and does
+// not export where they end, so they look like a response with no batch at all. The two must be
+// distinguished: a broker also returns no batch while it loads a segment from remote storage
+// (KIP-1018), and advancing then would skip records.
+func skipEmptyBatches(response []byte, version int16, offset int64) (int64, error) {
+	d := decoder{b: response}
+	d.next(4 + 4 + 4) // size, correlation ID, throttle time
+	if version >= 7 {
+		d.next(2 + 4) // error code, session ID
+	}
+	topics, _, partitions := d.int32(), d.string(), d.int32()
+	d.next(4 + 2 + 8 + 8) // partition, error code, high watermark, last stable offset
+	if version >= 5 {
+		d.next(8) // log start offset
+	}
+	d.next(max(0, d.int32()) * (8 + 8)) // aborted transactions
+	if version >= 11 {
+		d.next(4) // preferred read replica
+	}
+	batches := decoder{b: d.bytes()}
+	if d.truncated || len(d.b) > 0 || topics != 1 || partitions != 1 {
+		return 0, errors.New("malformed fetch response")
+	}
+	for {
+		base, batch := batches.int64(), decoder{b: batches.bytes()}
+		batch.next(4 + 1 + 4 + 2) // leader epoch, magic, CRC, attributes
+		lastDelta := batch.int32()
+		batch.next(8 + 8 + 8 + 2 + 4) // timestamps, producer ID and epoch, base sequence
+		if records := batch.int32(); records != 0 || batch.truncated {
+			return offset, nil
+		}
+		offset = max(offset, base+int64(lastDelta)+1)
+	}
+}
+
+// responseRecorder is a dialer for a single connection, and that connection. It keeps the raw
+// response to the latest request.
+type responseRecorder struct {
+	net.Conn
+	dialer   proxy.Dialer
+	response []byte
+}
+
+func (r *responseRecorder) Dial(network, address string) (_ net.Conn, err error) {
+	if r.Conn, err = r.dialer.Dial(network, address); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *responseRecorder) Write(b []byte) (int, error) {
+	r.response = r.response[:0]
+	return r.Conn.Write(b)
+}
+
+func (r *responseRecorder) Read(b []byte) (int, error) {
+	n, err := r.Conn.Read(b)
+	r.response = append(r.response, b[:n]...)
+	return n, err
+}
+
+// ListOffset returns a partition's first offset at or after a timestamp in milliseconds, or -1 if
+// there is none. The timestamp can also be sarama.OffsetOldest or sarama.OffsetNewest.
+func ListOffset(leader *sarama.Broker, topic string, partition int32, timestamp int64, isolation sarama.IsolationLevel) (int64, error) {
+	request := sarama.NewOffsetRequest(sarama.MaxVersion)
+	request.IsolationLevel = isolation
+	request.AddBlock(topic, partition, timestamp, 1)
+	response, err := leader.GetAvailableOffsets(request)
+	if err != nil {
+		return 0, err
+	}
+	block := response.GetBlock(topic, partition)
+	if block == nil {
+		return 0, sarama.ErrIncompleteResponse
+	}
+	return block.Offset, CodeError(block.Err)
 }

@@ -9,18 +9,19 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-func TestOversizedFilesAreRefused(t *testing.T) {
+func TestOversizedFilesAreRejected(t *testing.T) {
 	large := filepath.Join(t.TempDir(), "large")
 	if err := os.WriteFile(large, bytes.Repeat([]byte("x"), int(boundedfile.PEM.Bytes())+1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	errs := map[string]error{}
-	_, errs["CA"] = tlsClient((&TLS{CAFile: large}), "127.0.0.1:1")
-	_, errs["certificate"] = tlsClient((&TLS{CertFile: large, KeyFile: os.DevNull}), "127.0.0.1:1")
-	_, errs["key"] = tlsClient((&TLS{CertFile: os.DevNull, KeyFile: large}), "127.0.0.1:1")
-	_, errs["token"] = TokenFile(large).Token(t.Context())
+	_, errs["CA"] = tlsConfig(&connection.TLS{CAFile: large}, "127.0.0.1:1")
+	_, errs["certificate"] = tlsConfig(&connection.TLS{CertFile: large, KeyFile: os.DevNull}, "127.0.0.1:1")
+	_, errs["key"] = tlsConfig(&connection.TLS{CertFile: os.DevNull, KeyFile: large}, "127.0.0.1:1")
+	_, errs["token"] = connection.TokenFile(large).Token(t.Context())
 	for file, err := range errs {
 		if !errors.Is(err, boundedfile.ErrTooLarge) || fault.ExitCode(err) != fault.ExitConfig {
 			t.Errorf("%s: %v", file, err)

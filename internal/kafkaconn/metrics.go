@@ -2,13 +2,13 @@ package kafkaconn
 
 import "github.com/rcrowley/go-metrics"
 
-// unmeasured is a registry of metrics that measure nothing. Nobody reads sarama's,
-// and they take memory for each broker, topic and kind of request, and time for each batch.
-type unmeasured struct{ metrics.Registry }
+// nopRegistry disables sarama's metrics. outboxd does not read them, and they cost memory
+// per broker, topic and request type, and time per batch.
+type nopRegistry struct{ metrics.Registry }
 
-// GetOrRegister implements metrics.Registry. make is what would make the metric.
-func (u unmeasured) GetOrRegister(name string, make any) any {
-	switch make.(type) {
+// GetOrRegister implements metrics.Registry.
+func (r nopRegistry) GetOrRegister(name string, constructor any) any {
+	switch constructor.(type) {
 	case func() metrics.Meter:
 		return metrics.NilMeter{}
 	case func() metrics.Histogram:
@@ -16,5 +16,5 @@ func (u unmeasured) GetOrRegister(name string, make any) any {
 	case func() metrics.Counter:
 		return metrics.NilCounter{}
 	}
-	return u.Registry.GetOrRegister(name, make)
+	return r.Registry.GetOrRegister(name, constructor)
 }

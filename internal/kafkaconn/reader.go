@@ -9,9 +9,21 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/retry"
 )
 
-// Record is one record of a topic, as a reader of committed records sees it.
+const (
+	readTimeout     = 30 * time.Second
+	fetchBytes      = 4 << 20
+	fetchAttempts   = 5
+	emptyFetchDelay = 100 * time.Millisecond
+
+	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
+	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
+)
+
+// Record is a committed record.
 type Record struct {
 	Topic     string
 	Partition int32
@@ -22,50 +34,48 @@ type Record struct {
 	Headers   []Header
 }
 
-// Header is one header of a Record. A nil Value is a null header.
+// Header is a record header. A nil Value is a null header.
 type Header struct {
 	Name  string
 	Value []byte
 }
 
-// Header gives the value of the last header of that name.
+// Header returns the value of the last header with the given name.
 func (r *Record) Header(name string) (value []byte, found bool) {
-	for i := len(r.Headers) - 1; i >= 0; i-- {
-		if r.Headers[i].Name == name {
-			return r.Headers[i].Value, true
+	for _, h := range slices.Backward(r.Headers) {
+		if h.Name == name {
+			return h.Value, true
 		}
 	}
 	return nil, false
 }
 
-// Extent is how far a partition reaches.
+// Extent is the offset range of a partition, and the part of it that Read reads.
 type Extent struct {
 	Topic     string
 	Partition int32
-	Start     int64 // oldest offset that is there; above 0 some were deleted
-	Stable    int64 // end of what is committed or was rolled back
-	End       int64 // end of all; above Stable a transaction is open
-	from      int64 // to be read
+	Start     int64 // log start offset; above 0, records have been deleted
+	Stable    int64 // last stable offset, where Read stops
+	End       int64 // high watermark; above Stable, a transaction is open
+	from      int64 // where Read starts
 }
 
-const (
-	readTimeout = 30 * time.Second
-	readBytes   = 4 << 20 // of one answer
-	emptyPause  = 100 * time.Millisecond
+// From returns the extent with reading starting no earlier than offset.
+func (e Extent) From(offset int64) Extent {
+	e.from = max(e.from, offset)
+	return e
+}
 
-	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
-	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
-)
+// SkipsOlder reports whether the partition has records before the part to be read.
+func (e Extent) SkipsOlder() bool { return e.from > e.Start }
 
-// errThrottled is a fetch that a broker answered without records because of a quota.
-// sarama delays the next request for as long as the broker asked.
-var errThrottled = errors.New("throttled by the client's quota (consumer_byte_rate)")
+// Records returns the number of offsets to be read.
+func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
 
-// Extents gives the partitions of the topics, and the topics that do not exist. Records
-// before since are not to be read; the zero time: all are. It needs the right to read
-// (or describe) the topics and no other.
-func (c Config) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
-	err = c.reading(ctx, func(client sarama.Client) error {
+// Extents returns the partitions of the topics, and the topics that do not exist. Reading starts at
+// since, or at the beginning if since is zero. It requires only the Read or Describe ACL on the topics.
+func (c Cluster) Extents(ctx context.Context, topics []string, since time.Time) (extents []Extent, missing []string, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
 		for _, topic := range topics {
 			partitions, err := client.Partitions(topic)
 			if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
@@ -73,12 +83,12 @@ func (c Config) Extents(ctx context.Context, topics []string, since time.Time) (
 				continue
 			}
 			if err != nil {
-				return fmt.Errorf("look for topic %q: %w", topic, err)
+				return fmt.Errorf("look up topic %q: %w", topic, err)
 			}
 			for _, p := range partitions {
-				e, err := extent(client, topic, p, since)
+				e, err := listExtent(client, topic, p, since)
 				if err != nil {
-					return fmt.Errorf("look at topic %q, partition %d: %w", topic, p, err)
+					return fmt.Errorf("list the offsets of topic %q, partition %d: %w", topic, p, err)
 				}
 				extents = append(extents, e)
 			}
@@ -88,9 +98,9 @@ func (c Config) Extents(ctx context.Context, topics []string, since time.Time) (
 	return extents, missing, err
 }
 
-// Topics lists the topics whose description we may read.
-func (c Config) Topics(ctx context.Context) (topics []string, err error) {
-	err = c.reading(ctx, func(client sarama.Client) error {
+// Topics lists the topics that the principal may describe.
+func (c Cluster) Topics(ctx context.Context) (topics []string, err error) {
+	err = c.withClient(ctx, func(client sarama.Client) error {
 		if err := client.RefreshMetadata(); err != nil {
 			return fmt.Errorf("list the topics: %w", err)
 		}
@@ -100,12 +110,14 @@ func (c Config) Topics(ctx context.Context) (topics []string, err error) {
 	return topics, err
 }
 
-// Read hands each committed record of the extents to take, partition by partition,
-// in the order of offsets, up to where the extents end. A record is good until take returns.
-func (c Config) Read(ctx context.Context, extents []Extent, take func(*Record) error) error {
-	return c.reading(ctx, func(client sarama.Client) error {
+// Read calls visit for each committed record of the extents, one partition after another, in offset
+// order. The record is valid only until visit returns.
+func (c Cluster) Read(ctx context.Context, extents []Extent, visit func(*Record) error) error {
+	return c.withClient(ctx, func(client sarama.Client) error {
+		leaders := leaderPool{client, map[string]*Fetcher{}}
+		defer leaders.close()
 		for _, e := range extents {
-			r := partitionReader{fetch: fetcher{client, e.Topic, e.Partition}.fetch, extent: e, aborted: map[int64]bool{}, take: take}
+			r := partitionReader{fetch: leaders.fetch, extent: e, aborted: map[int64]bool{}, visit: visit}
 			if err := r.run(ctx); err != nil {
 				return fmt.Errorf("read topic %q, partition %d: %w", e.Topic, e.Partition, err)
 			}
@@ -114,223 +126,167 @@ func (c Config) Read(ctx context.Context, extents []Extent, take func(*Record) e
 	})
 }
 
-func (c Config) reading(ctx context.Context, do func(sarama.Client) error) error {
+func (c Cluster) withClient(ctx context.Context, use func(sarama.Client) error) error {
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	conf := c.Base(ctx)
+	conf := c.SaramaConfig(ctx)
 	conf.Net.ReadTimeout = readTimeout
 	client, err := sarama.NewClient(c.Brokers, conf)
 	if err != nil {
 		return fmt.Errorf("connect to the brokers: %w", err)
 	}
 	defer func() { _ = client.Close() }()
-	if err := do(client); err != nil {
+	if err := use(client); err != nil {
 		return errors.Join(context.Cause(ctx), err)
 	}
 	return nil
 }
 
-func extent(client sarama.Client, topic string, partition int32, since time.Time) (e Extent, err error) {
-	e = Extent{Topic: topic, Partition: partition}
+func listExtent(client sarama.Client, topic string, partition int32, since time.Time) (Extent, error) {
 	leader, err := client.Leader(topic, partition)
+	list := func(timestamp int64, isolation sarama.IsolationLevel) (offset int64) {
+		if err == nil {
+			offset, err = ListOffset(leader, topic, partition, timestamp, isolation)
+		}
+		return offset
+	}
+	e := Extent{Topic: topic, Partition: partition}
+	e.Start = list(sarama.OffsetOldest, sarama.ReadUncommitted)
+	e.End = list(sarama.OffsetNewest, sarama.ReadUncommitted)
+	e.Stable = list(sarama.OffsetNewest, sarama.ReadCommitted)
+	e.from = e.Start
+	if !since.IsZero() {
+		first := list(since.UnixMilli(), sarama.ReadUncommitted)
+		if first < 0 { // every record is older
+			first = e.Stable
+		}
+		e = e.From(first)
+	}
+	return e, err
+}
+
+// leaderPool sends each fetch to the partition's current leader, with one connection per broker.
+type leaderPool struct {
+	client   sarama.Client
+	fetchers map[string]*Fetcher // by address
+}
+
+func (p leaderPool) fetch(request FetchRequest) (FetchResult, error) {
+	for attempt := 1; ; attempt++ {
+		result, err := p.fetchOnce(request)
+		if err == nil || attempt == fetchAttempts || errors.Is(err, ErrThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
+			return result, err
+		}
+		p.close()
+		if refreshErr := p.client.RefreshMetadata(request.Topic); refreshErr != nil { // it backs off between its own retries
+			return FetchResult{}, errors.Join(err, refreshErr)
+		}
+	}
+}
+
+func (p leaderPool) fetchOnce(request FetchRequest) (FetchResult, error) {
+	leader, epoch, err := p.client.LeaderAndEpoch(request.Topic, request.Partition)
 	if err != nil {
-		return e, err
+		return FetchResult{}, err
 	}
-	conf := client.Config()
-	ask := func(at int64, level sarama.IsolationLevel) (int64, error) {
-		request := sarama.NewOffsetRequest(conf.Version)
-		request.IsolationLevel = level
-		request.AddBlock(topic, partition, at, 1)
-		answer, err := leader.GetAvailableOffsets(request)
-		if err != nil {
-			return 0, err
+	f := p.fetchers[leader.Addr()]
+	if f == nil {
+		if f, err = NewFetcher(p.client.Config(), leader.Addr()); err != nil {
+			return FetchResult{}, err
 		}
-		block := answer.GetBlock(topic, partition)
-		if block == nil {
-			return 0, sarama.ErrIncompleteResponse
-		}
-		if block.Err != sarama.ErrNoError {
-			return 0, block.Err
-		}
-		return block.Offset, nil
+		p.fetchers[leader.Addr()] = f
 	}
-	if e.Start, err = ask(sarama.OffsetOldest, sarama.ReadUncommitted); err != nil {
-		return e, err
-	}
-	if e.End, err = ask(sarama.OffsetNewest, sarama.ReadUncommitted); err != nil {
-		return e, err
-	}
-	if e.Stable, err = ask(sarama.OffsetNewest, sarama.ReadCommitted); err != nil {
-		return e, err
-	}
-	if e.from = e.Start; !since.IsZero() {
-		at, err := ask(since.UnixMilli(), sarama.ReadUncommitted)
-		if err != nil {
-			return e, err
-		}
-		if at < 0 { // all are older
-			at = e.Stable
-		}
-		e.from = max(e.from, at)
-	}
-	return e, nil
+	request.LeaderEpoch = epoch
+	return f.Fetch(request)
 }
 
-// Later reports whether older records than are to be read are there.
-func (e Extent) Later() bool { return e.from > e.Start }
-
-// Behind gives the extent without what stands before an offset.
-func (e Extent) Behind(offset int64) Extent {
-	e.from = max(e.from, offset)
-	return e
+// close closes the connections. The next fetch reconnects.
+func (p leaderPool) close() {
+	for _, f := range p.fetchers {
+		_ = f.Close()
+	}
+	clear(p.fetchers)
 }
 
-// Records is how many offsets are to be read.
-func (e Extent) Records() int64 { return max(0, e.Stable-e.from) }
-
-// partitionReader reads one partition.
+// partitionReader reads the committed records of one extent.
 type partitionReader struct {
-	fetch   func(at int64, bytes int32) (*sarama.FetchResponseBlock, error)
+	fetch   func(FetchRequest) (FetchResult, error)
 	extent  Extent
-	aborted map[int64]bool // producers within a transaction that was rolled back
-	take    func(*Record) error
+	aborted map[int64]bool // IDs of the producers whose current transaction was aborted
+	visit   func(*Record) error
 }
 
 func (r *partitionReader) run(ctx context.Context) error {
-	bytes := int32(readBytes)
-	var empty time.Time // since when the answers have held nothing; zero: the last one held something
-	served := time.Now()
-	for at := r.extent.from; at < r.extent.Stable; {
+	request := FetchRequest{
+		Topic: r.extent.Topic, Partition: r.extent.Partition, Offset: r.extent.from,
+		MaxBytes: fetchBytes, MaxWait: 500 * time.Millisecond, Isolation: sarama.ReadCommitted,
+	}
+	var emptySince time.Time // zero after a response with data
+	lastServed := time.Now()
+	for request.Offset < r.extent.Stable {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		block, err := r.fetch(at, bytes)
-		if errors.Is(err, errThrottled) && time.Since(served) < throttleTimeout {
-			bytes = min(bytes, throttledBytes)
+		result, err := r.fetch(request)
+		if errors.Is(err, ErrThrottled) && time.Since(lastServed) < throttleTimeout {
+			request.MaxBytes = min(request.MaxBytes, throttledBytes)
 			continue
 		}
+		if err == nil {
+			err = r.visitCommitted(result, request.Offset)
+		}
 		if err != nil {
 			return err
 		}
-		next, partial, err := r.hand(block, at)
-		if err != nil {
-			return err
-		}
-		served = time.Now()
+		lastServed = time.Now()
 		switch {
-		case next > at:
-			at, bytes, empty = next, readBytes, time.Time{}
-		case partial: // the first batch is larger
-			if bytes >= 1<<30 {
-				return fmt.Errorf("a batch at offset %d is larger than 1 GiB", at)
+		case result.Next > request.Offset:
+			request.Offset, request.MaxBytes, emptySince = result.Next, fetchBytes, time.Time{}
+		case result.Truncated:
+			if request.MaxBytes >= 1<<30 {
+				return fmt.Errorf("the batch at offset %d is larger than 1 GiB", request.Offset)
 			}
-			bytes *= 2
-		case empty.IsZero(): // a broker that gets records from its remote storage answers so until it has them (KIP-1018)
-			empty = time.Now()
-		case time.Since(empty) > readTimeout:
-			return fmt.Errorf("for %v the broker has given nothing from offset %d on, while the partition reaches to %d: see its log, and its remote storage", readTimeout, at, r.extent.Stable)
+			request.MaxBytes *= 2
+		case emptySince.IsZero(): // responses are empty while the broker reads from remote storage (KIP-1018)
+			emptySince = time.Now()
+		case time.Since(emptySince) > readTimeout:
+			return fmt.Errorf("the broker returned no records at offset %d for %v, although the partition ends at %d; check its log and its remote storage", request.Offset, readTimeout, r.extent.Stable)
 		default:
-			select {
-			case <-time.After(emptyPause):
-			case <-ctx.Done():
+			if err := retry.Sleep(ctx, emptyFetchDelay); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
 }
 
-// fetcher asks the leader of a partition for records.
-type fetcher struct {
-	client    sarama.Client
-	topic     string
-	partition int32
-}
-
-func (f fetcher) fetch(at int64, bytes int32) (*sarama.FetchResponseBlock, error) {
-	const tries = 5
-	for n := 1; ; n++ {
-		block, err := f.fetchOnce(at, bytes)
-		if err == nil || n == tries || errors.Is(err, errThrottled) || errors.Is(err, sarama.ErrOffsetOutOfRange) || errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
-			return block, err
-		}
-		if rerr := f.client.RefreshMetadata(f.topic); rerr != nil { // it waits between its own tries
-			return nil, errors.Join(err, rerr)
-		}
-	}
-}
-
-func (f fetcher) fetchOnce(at int64, bytes int32) (*sarama.FetchResponseBlock, error) {
-	leader, epoch, err := f.client.LeaderAndEpoch(f.topic, f.partition)
-	if err != nil {
-		return nil, err
-	}
-	request := &sarama.FetchRequest{Version: 11, MaxBytes: bytes, MinBytes: 1, MaxWaitTime: 500, SessionEpoch: -1, Isolation: sarama.ReadCommitted}
-	request.AddBlock(f.topic, f.partition, at, bytes, epoch)
-	answer, err := leader.Fetch(request)
-	if err != nil {
-		return nil, err
-	}
-	if answer.ErrorCode != 0 {
-		return nil, sarama.KError(answer.ErrorCode)
-	}
-	block := answer.GetBlock(f.topic, f.partition)
-	if block == nil && answer.ThrottleTime > 0 {
-		return nil, errThrottled
-	}
-	if block == nil {
-		return nil, sarama.ErrIncompleteResponse
-	}
-	if block.Err != sarama.ErrNoError {
-		return nil, block.Err
-	}
-	return block, nil
-}
-
-// hand gives the committed records of an answer to take, and the offset behind the answer.
-func (r *partitionReader) hand(block *sarama.FetchResponseBlock, at int64) (next int64, partial bool, err error) {
-	next = at
-	if len(block.RecordsSet) == 0 && !block.Partial {
-		if behind, none, err := BehindEmpty(block); !none {
-			return behind, false, err
-		}
-	}
-	rest := slices.SortedFunc(slices.Values(block.AbortedTransactions), func(a, b *sarama.AbortedTransaction) int {
+// visitCommitted visits the records from an offset on, skipping control batches and aborted transactions.
+func (r *partitionReader) visitCommitted(result FetchResult, from int64) error {
+	aborts := slices.SortedFunc(slices.Values(result.Aborted), func(a, b *sarama.AbortedTransaction) int {
 		return cmp.Compare(a.FirstOffset, b.FirstOffset)
 	})
-	for _, set := range block.RecordsSet {
-		b := set.RecordBatch
-		if b == nil {
-			return next, false, errors.New("it holds records in the format before Kafka 0.11")
+	for _, b := range result.Batches {
+		for ; len(aborts) > 0 && aborts[0].FirstOffset <= b.LastOffset(); aborts = aborts[1:] {
+			r.aborted[aborts[0].ProducerID] = true
 		}
-		if b.PartialTrailingRecord {
-			partial = true
-			break
-		}
-		for len(rest) > 0 && rest[0].FirstOffset <= b.LastOffset() {
-			r.aborted[rest[0].ProducerID] = true
-			rest = rest[1:]
-		}
-		next = max(next, b.LastOffset()+1)
-		if b.Control {
+		switch {
+		case b.Control:
 			delete(r.aborted, b.ProducerID)
-			continue
-		}
-		if b.IsTransactional && r.aborted[b.ProducerID] {
-			continue
-		}
-		if err := r.batch(b, at); err != nil {
-			return next, false, err
+		case !b.IsTransactional || !r.aborted[b.ProducerID]:
+			if err := r.visitBatch(b, from); err != nil {
+				return err
+			}
 		}
 	}
-	return next, partial || block.Partial, nil
+	return nil
 }
 
-func (r *partitionReader) batch(b *sarama.RecordBatch, at int64) error {
+func (r *partitionReader) visitBatch(b *sarama.RecordBatch, from int64) error {
 	out := Record{Topic: r.extent.Topic, Partition: r.extent.Partition}
 	for _, record := range b.Records {
 		out.Offset = b.FirstOffset + record.OffsetDelta
-		if out.Offset < at || out.Offset >= r.extent.Stable {
+		if out.Offset < from || out.Offset >= r.extent.Stable {
 			continue
 		}
 		out.Timestamp = b.FirstTimestamp.Add(record.TimestampDelta)
@@ -341,7 +297,7 @@ func (r *partitionReader) batch(b *sarama.RecordBatch, at int64) error {
 		for _, h := range record.Headers {
 			out.Headers = append(out.Headers, Header{Name: string(h.Key), Value: h.Value})
 		}
-		if err := r.take(&out); err != nil {
+		if err := r.visit(&out); err != nil {
 			return err
 		}
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// An answer without records may have held a batch that compaction emptied: what is behind it comes next. Where it held
-// nothing at all, as while the broker gets an old segment from its remote storage, the same offset is asked for again.
-func TestReadThroughEmptyAnswers(t *testing.T) {
+// Read moves past a batch that compaction emptied. After a response with no batch at all, as while the
+// broker reads from remote storage, it requests the same offset again.
+func TestReadContinuesAfterEmptyResponses(t *testing.T) {
 	t.Parallel()
 	const topic, end = "orders", 10
-	answer := func(offset int64, delta int32, records ...*sarama.Record) *sarama.FetchResponse {
+	response := func(offset int64, delta int32, records ...*sarama.Record) *sarama.FetchResponse {
 		batch := &sarama.RecordBatch{
 			Version: 2, FirstOffset: offset, LastOffsetDelta: delta, Records: records,
 			FirstTimestamp: time.Unix(1, 0), MaxTimestamp: time.Unix(1, 0),
@@ -23,18 +23,18 @@ func TestReadThroughEmptyAnswers(t *testing.T) {
 		block := &sarama.FetchResponseBlock{HighWaterMarkOffset: end, RecordsSet: []*sarama.Records{{RecordBatch: batch}}}
 		return &sarama.FetchResponse{Version: 11, Blocks: map[string]map[int32]*sarama.FetchResponseBlock{topic: {0: block}}}
 	}
-	nothing := answer(0, 0)
-	nothing.Blocks[topic][0].RecordsSet = nil
+	noBatch := response(0, 0)
+	noBatch.Blocks[topic][0].RecordsSet = nil
 	broker := sarama.NewMockBroker(t, 1)
 	defer broker.Close()
 	broker.SetHandlerByMap(map[string]sarama.MockResponse{
 		"ApiVersionsRequest": sarama.NewMockApiVersionsResponse(t).SetApiKeys([]sarama.ApiVersionsResponseKey{{ApiKey: 1, MaxVersion: 11}, {ApiKey: 3, MaxVersion: 7}}),
 		"MetadataRequest":    sarama.NewMockMetadataResponse(t).SetBroker(broker.Addr(), 1).SetLeader(topic, 0, 1),
 		"FetchRequest": sarama.NewMockSequence(
-			nothing, nothing, answer(0, 0, &sarama.Record{}), answer(1, 7), nothing, answer(9, 0, &sarama.Record{})),
+			noBatch, noBatch, response(0, 0, &sarama.Record{}), response(1, 7), noBatch, response(9, 0, &sarama.Record{})),
 	})
 	var offsets []int64
-	err := Config{Brokers: []string{broker.Addr()}}.Read(t.Context(), []Extent{{Topic: topic, Stable: end}}, func(r *Record) error {
+	err := Cluster{Brokers: []string{broker.Addr()}}.Read(t.Context(), []Extent{{Topic: topic, Stable: end}}, func(r *Record) error {
 		offsets = append(offsets, r.Offset)
 		return nil
 	})
@@ -43,12 +43,12 @@ func TestReadThroughEmptyAnswers(t *testing.T) {
 	}
 }
 
-// A broker that gives nothing for good ends the read: what it did not give must not pass for what is not there.
-func TestReadOfNothingFails(t *testing.T) {
+// Records that the broker never returns must not be mistaken for records that do not exist.
+func TestReadFailsWhenResponsesStayEmpty(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := partitionReader{extent: Extent{Stable: 5}, fetch: func(int64, int32) (*sarama.FetchResponseBlock, error) {
-			return &sarama.FetchResponseBlock{}, nil
+		r := partitionReader{extent: Extent{Stable: 5}, fetch: func(FetchRequest) (FetchResult, error) {
+			return FetchResult{}, nil
 		}}
 		if err := r.run(t.Context()); err == nil || !strings.Contains(err.Error(), "offset 0") {
 			t.Errorf("got %v", err)

@@ -2,6 +2,7 @@ package kafkaconn
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,121 +14,122 @@ import (
 	"github.com/xdg-go/scram"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// Legible reports whether the mechanism sends a secret that whoever reads along can use.
-func Legible(mechanism string) bool { return mechanism == Plain || mechanism == OAuthBearer }
+const (
+	// minReauthInterval exceeds the one second within which a broker refuses to reauthenticate.
+	minReauthInterval = 1050 * time.Millisecond
+	// sessionMargin lets a request sent just before reauthentication arrive while the session is valid.
+	sessionMargin = time.Second
+)
 
-// mayBeSeen refuses to send a legible secret over an unencrypted network.
-func mayBeSeen(s *SASL, remote net.Addr, address string) error {
-	if s.AllowPlaintext || !Legible(s.Mechanism) {
+// authenticate performs SASL authentication on a connection with no outstanding requests. It returns
+// when to reauthenticate, or the zero time if the session does not expire. A positive
+// brokerTimeout bounds the exchange with the broker, but not the time to obtain credentials.
+func authenticate(ctx context.Context, sasl *connection.SASL, c net.Conn, address string, brokerTimeout time.Duration) (time.Time, error) {
+	if _, encrypted := c.(*tls.Conn); !encrypted {
+		if err := checkPlaintext(sasl, c.RemoteAddr(), address); err != nil {
+			return time.Time{}, err
+		}
+	}
+	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	defer stop()
+	message, next, err := startExchange(ctx, sasl) // before the handshake, because getting a token can be slow
+	if err == nil && brokerTimeout > 0 {
+		err = c.SetDeadline(time.Now().Add(brokerTimeout))
+	}
+	if err == nil {
+		err = ctx.Err() // the new deadline may have overwritten the one set on cancellation
+	}
+	if err == nil {
+		err = saslHandshake(c, sasl.Mechanism)
+	}
+	var lifetime time.Duration
+	for err == nil && message != nil {
+		var challenge []byte
+		if challenge, lifetime, err = saslAuthenticate(c, message); err == nil {
+			message, err = next(challenge)
+		}
+	}
+	if err != nil || lifetime <= 0 {
+		return time.Time{}, err
+	}
+	// Like the Java client, renew at 85 to 95% of the lifetime, so that connections do not all renew together.
+	after := time.Duration(float64(lifetime) * (0.85 + rand.Float64()*0.1))
+	return time.Now().Add(max(min(after, lifetime-sessionMargin), minReauthInterval)), nil
+}
+
+// checkPlaintext refuses to send a reusable secret unencrypted to another host.
+func checkPlaintext(sasl *connection.SASL, remote net.Addr, address string) error {
+	if sasl.AllowPlaintext || sasl.Mechanism != connection.Plain && sasl.Mechanism != connection.OAuthBearer {
 		return nil
 	}
 	if tcp, ok := remote.(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "Set OUTBOXD_KAFKA_TLS=on, or use SCRAM-SHA-512, or, when the network is encrypted below, set OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true.", nil,
-		"SASL mechanism %s would send a secret unencrypted to broker %s", s.Mechanism, address)
+	return fault.Config(fault.CodeConfig, "Set OUTBOXD_KAFKA_TLS=on or use SCRAM-SHA-512. If the network itself is encrypted, set OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true.", nil,
+		"SASL mechanism %s would send a secret unencrypted to broker %s", sasl.Mechanism, address)
 }
 
-// leastPause is more than the second within which a broker takes no further login.
-const leastPause = 1050 * time.Millisecond
+// exchangeStep returns the reply to a broker's challenge, or nil when the exchange is complete.
+type exchangeStep func(challenge []byte) ([]byte, error)
 
-// slack is left to what is sent just before: it must get there while the login lives.
-const slack = time.Second
-
-// login logs in on a connection on which nothing is on the wire, and gives the
-// time by which it has to be done again; zero: never. The broker has most for its part; 0: as long as ctx lasts.
-func saslLogin(s *SASL, ctx context.Context, c net.Conn, most time.Duration) (time.Time, error) {
-	first, next, err := saslBegin(s, ctx) // before the handshake: a token may take long to get
-	if err == nil && most > 0 {
-		err = c.SetDeadline(time.Now().Add(most))
+// startExchange returns the mechanism's initial message and the function that continues it.
+func startExchange(ctx context.Context, sasl *connection.SASL) ([]byte, exchangeStep, error) {
+	if sasl.Mechanism == connection.OAuthBearer {
+		return startOAuthBearer(ctx, sasl)
 	}
-	if err == nil {
-		err = ctx.Err() // what cuts the login then may have come before this deadline
-	}
+	password, err := sasl.Password()
 	if err != nil {
-		return time.Time{}, err
+		return nil, nil, fault.Config(fault.CodeConfig, "Check OUTBOXD_KAFKA_SASL_PASSWORD_FILE and the file it names.", err, "cannot read the Kafka password")
 	}
-	if err := handshake(c, s.Mechanism); err != nil {
-		return time.Time{}, err
-	}
-	for token := first; ; {
-		answer, lifetime, err := authenticate(c, token)
-		if err != nil {
-			return time.Time{}, err
-		}
-		token, err = next(answer)
-		switch {
-		case err != nil:
-			return time.Time{}, err
-		case token == nil && lifetime > 0:
-			// Like the Java client, and not all connections at the same time.
-			pause := time.Duration(float64(lifetime) * (0.85 + rand.Float64()*0.1))
-			return time.Now().Add(max(min(pause, lifetime-slack), leastPause)), nil
-		case token == nil:
-			return time.Time{}, nil
-		}
-	}
-}
-
-// step takes the broker's answer and gives the next token; nil: that was all.
-type step func(answer []byte) ([]byte, error)
-
-// begin gives the first token, and what is done with the answers.
-func saslBegin(s *SASL, ctx context.Context) ([]byte, step, error) {
-	if s.Mechanism == OAuthBearer {
-		return bearer(s, ctx)
-	}
-	password, err := s.Password()
-	if err != nil {
-		return nil, nil, fault.Config(fault.CodeConfig, "Correct OUTBOXD_KAFKA_SASL_PASSWORD_FILE or the file.", err, "the password for Kafka can't be read")
-	}
-	if s.Mechanism == Plain {
-		return []byte("\x00" + s.Username + "\x00" + password), func([]byte) ([]byte, error) { return nil, nil }, nil
+	if sasl.Mechanism == connection.Plain {
+		return []byte("\x00" + sasl.Username + "\x00" + password), func([]byte) ([]byte, error) { return nil, nil }, nil
 	}
 	hash := scram.SHA512
-	if s.Mechanism == ScramSHA256 {
+	if sasl.Mechanism == connection.ScramSHA256 {
 		hash = scram.SHA256
 	}
-	client, err := hash.NewClient(s.Username, password, "")
-	if err != nil { // it does not say more than that a character is not allowed
-		return nil, nil, fault.Config(fault.CodeConfig, "Use no control characters in user and password.", nil, "user or password hold characters that %s can't carry", s.Mechanism)
+	client, err := hash.NewClient(sasl.Username, password, "")
+	if err != nil { // not wrapped: it only reports a prohibited character
+		return nil, nil, fault.Config(fault.CodeConfig, "Remove control characters from the user name and password.", nil, "the user name or password contains characters that %s does not allow", sasl.Mechanism)
 	}
-	talk := client.NewConversation()
-	first, err := talk.Step("")
-	return []byte(first), func(answer []byte) ([]byte, error) {
-		text, err := talk.Step(string(answer))
+	conversation := client.NewConversation()
+	first, err := conversation.Step("")
+	return []byte(first), func(challenge []byte) ([]byte, error) {
+		reply, err := conversation.Step(string(challenge))
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("%s: %w", s.Mechanism, err)
-		case talk.Done():
+			return nil, fmt.Errorf("%s: %w", sasl.Mechanism, err)
+		case conversation.Done():
 			return nil, nil
 		}
-		return []byte(text), nil
+		return []byte(reply), nil
 	}, err
 }
 
-func bearer(s *SASL, ctx context.Context) ([]byte, step, error) {
-	token, err := s.Tokens.Token(ctx)
+// startOAuthBearer implements RFC 7628 with the extensions of KIP-342.
+func startOAuthBearer(ctx context.Context, sasl *connection.SASL) ([]byte, exchangeStep, error) {
+	token, err := sasl.Tokens.Token(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	b := []byte("n,,\x01auth=Bearer " + token)
-	for _, name := range slices.Sorted(maps.Keys(s.Extensions)) {
-		b = append(b, "\x01"+name+"="+s.Extensions[name]...)
+	first := []byte("n,,\x01auth=Bearer " + token)
+	for _, name := range slices.Sorted(maps.Keys(sasl.Extensions)) {
+		first = append(first, "\x01"+name+"="+sasl.Extensions[name]...)
 	}
-	said := ""
-	return append(b, "\x01\x01"...), func(answer []byte) ([]byte, error) {
+	rejected := false
+	return append(first, "\x01\x01"...), func(challenge []byte) ([]byte, error) {
 		switch {
-		case len(answer) == 0:
+		case len(challenge) == 0:
 			return nil, nil
-		case said != "":
-			return nil, errors.New("the broker goes on after the end of the login")
+		case rejected:
+			return nil, errors.New("the broker continued the SASL exchange after rejecting the token")
 		}
-		// It says why not. The answer to that is one byte, and then the broker ends it with an error.
-		s.Tokens.Refused(token)
-		said = string(answer)
+		// A challenge is a rejection. The client acknowledges it with one byte, and the broker then returns the error.
+		sasl.Tokens.Refused(token)
+		rejected = true
 		return []byte{1}, nil
 	}, nil
 }

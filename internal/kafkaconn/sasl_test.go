@@ -10,59 +10,59 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// A broker may advertise another host than the one in the settings.
-func TestSecretStaysOnThisMachine(t *testing.T) {
+// The peer address decides, because a broker may advertise a host other than the configured one.
+func TestPlaintextSecretIsSentOnlyToLoopback(t *testing.T) {
 	t.Parallel()
-	here, there := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}, &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}
+	local, remote := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}, &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}
 	for _, c := range []struct {
 		name, mechanism string
 		allow           bool
 		remote          net.Addr
 		refused         bool
 	}{
-		{"PLAIN here", Plain, false, here, false},
-		{"PLAIN elsewhere", Plain, false, there, true},
-		{"PLAIN elsewhere as asked", Plain, true, there, false},
-		{"OAUTHBEARER elsewhere", OAuthBearer, false, there, true},
-		{"SCRAM elsewhere", ScramSHA512, false, there, false},
-		{"PLAIN at IPv6's own", Plain, false, &net.TCPAddr{IP: net.IPv6loopback}, false},
+		{"PLAIN to loopback", connection.Plain, false, local, false},
+		{"PLAIN to a remote host", connection.Plain, false, remote, true},
+		{"PLAIN to a remote host, allowed", connection.Plain, true, remote, false},
+		{"OAUTHBEARER to a remote host", connection.OAuthBearer, false, remote, true},
+		{"SCRAM to a remote host", connection.ScramSHA512, false, remote, false},
+		{"PLAIN to IPv6 loopback", connection.Plain, false, &net.TCPAddr{IP: net.IPv6loopback}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := SASL{Mechanism: c.mechanism, AllowPlaintext: c.allow}
-			if err := mayBeSeen(&s, c.remote, "kafka:9092"); fault.Is(err, fault.CodeConfig) != c.refused {
+			s := connection.SASL{Mechanism: c.mechanism, AllowPlaintext: c.allow}
+			if err := checkPlaintext(&s, c.remote, "kafka:9092"); fault.Is(err, fault.CodeConfig) != c.refused {
 				t.Fatal(err)
 			}
 		})
 	}
 }
 
-// afar is a connection to another host, which must not be used.
-type afar struct {
+// remoteConn reports a remote peer address and fails the test if it is written to.
+type remoteConn struct {
 	net.Conn
 	*testing.T
 }
 
-func (afar) RemoteAddr() net.Addr        { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)} }
-func (afar) SetDeadline(time.Time) error { return nil }
-func (c afar) Write(b []byte) (int, error) {
-	c.Errorf("%q is sent", b)
+func (remoteConn) RemoteAddr() net.Addr        { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)} }
+func (remoteConn) SetDeadline(time.Time) error { return nil }
+func (c remoteConn) Write(b []byte) (int, error) {
+	c.Errorf("sent %q", b)
 	return 0, net.ErrClosed
 }
 
-// What the settings let pass, as the broker they name is here, is refused by where the connection goes.
-func TestNoLoginAfar(t *testing.T) {
+// The configured address is local, but the connection is not.
+func TestAuthenticateRefusesRemotePlaintextPeer(t *testing.T) {
 	t.Parallel()
-	d := Config{Security: Security{SASL: &SASL{Mechanism: Plain, Password: func() (string, error) { return "secret", nil }}}}.dialer(t.Context(), nil)
-	if _, err := d.login(t.Context(), afar{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
+	sasl := &connection.SASL{Mechanism: connection.Plain, Password: func() (string, error) { return "secret", nil }}
+	if _, err := authenticate(t.Context(), sasl, remoteConn{T: t}, "localhost:9092", 0); !fault.Is(err, fault.CodeConfig) {
 		t.Errorf("got %v", err)
 	}
 }
 
-// As RFC 7628 and KIP-342 have it.
-func TestBearer(t *testing.T) {
+func TestOAuthBearerMessageFollowsRFC7628(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(path, []byte("a.b.c\n"), 0o600); err != nil {
@@ -75,82 +75,80 @@ func TestBearer(t *testing.T) {
 		{nil, "n,,\x01auth=Bearer a.b.c\x01\x01"},
 		{map[string]string{"logicalCluster": "lkc-1", "identityPoolId": "pool-2"}, "n,,\x01auth=Bearer a.b.c\x01identityPoolId=pool-2\x01logicalCluster=lkc-1\x01\x01"},
 	} {
-		s := SASL{Mechanism: OAuthBearer, Tokens: TokenFile(path), Extensions: c.extensions}
-		if first, _, err := saslBegin(&s, t.Context()); err != nil || string(first) != c.want {
+		s := connection.SASL{Mechanism: connection.OAuthBearer, Tokens: connection.TokenFile(path), Extensions: c.extensions}
+		if first, _, err := startExchange(t.Context(), &s); err != nil || string(first) != c.want {
 			t.Errorf("%v: %q, %v; want %q", c.extensions, first, err, c.want)
 		}
 	}
 }
 
-// Answers are counted however their bytes are cut.
-func TestFrames(t *testing.T) {
+func TestFrameCounterHandlesAnyChunking(t *testing.T) {
 	t.Parallel()
 	stream := []byte{0, 0, 0, 2, 1, 2, 0, 0, 0, 0, 0, 0, 0, 5, 1, 2, 3, 4, 5, 0, 0}
 	for size := 1; size <= len(stream); size++ {
-		var f frame
-		whole := 0
+		var f frameCounter
+		complete := 0
 		for at := 0; at < len(stream); at += size {
-			whole += f.take(stream[at:min(at+size, len(stream))])
+			complete += f.advance(stream[at:min(at+size, len(stream))])
 		}
-		if whole != 3 || f.have != 2 {
-			t.Errorf("in pieces of %d: %d answers, %d bytes of a size", size, whole, f.have)
+		if complete != 3 || f.sizeRead != 2 {
+			t.Errorf("chunks of %d: %d responses and %d size bytes, want 3 and 2", size, complete, f.sizeRead)
 		}
 	}
 }
 
-// An answer that is cut short or claims too much is found out.
-func TestAnswersThatLie(t *testing.T) {
+func TestDecoderDetectsTruncation(t *testing.T) {
 	t.Parallel()
-	for name, r := range map[string]*reader{
-		"nothing":            {},
-		"half a number":      {b: []byte{0}},
-		"a text too long":    {b: []byte{0x7f, 0xff, 'x'}},
-		"a negative text":    {b: []byte{0xff, 0xff, 0, 0, 0, 9}},
-		"more bytes than go": {b: []byte{0, 0, 0x7f, 0xff, 0xff, 0xff}},
+	for name, r := range map[string]*decoder{
+		"empty":               {},
+		"half a number":       {b: []byte{0}},
+		"string too long":     {b: []byte{0x7f, 0xff, 'x'}},
+		"null string":         {b: []byte{0xff, 0xff, 0, 0, 0, 9}},
+		"byte array too long": {b: []byte{0, 0, 0x7f, 0xff, 0xff, 0xff}},
 	} {
-		_, _, _ = r.text(), r.bytes(), r.int64()
-		if !r.bad {
-			t.Errorf("%s: taken", name)
+		_, _, _ = r.string(), r.bytes(), r.int64()
+		if !r.truncated {
+			t.Errorf("%s: truncation not detected", name)
 		}
 	}
 }
 
-// A login that has run out on a link that was still is the first thing sent there. When something between has
-// forgotten the link, that shows as soon as with any other request, and the other links that were still go with it.
-func TestLoginOnAForgottenLink(t *testing.T) {
+// An overdue reauthentication is the first request on an idle connection. If the network has dropped
+// the connection, it fails as quickly as any other request, and the other idle connections are closed.
+func TestReauthenticationDetectsDroppedConnection(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name   string
-		still  time.Duration
-		secret time.Duration // until it is there, as a token from its endpoint
-		takes  time.Duration
-		alone  bool
+		name            string
+		idle            time.Duration
+		credentialDelay time.Duration
+		want            time.Duration
+		otherSurvives   bool
 	}{
-		{"in use", time.Second, 0, loginTime, true},
-		{"still", stillTime, 0, soon, false},
-		{"still, and the secret takes longer", stillTime, 8 * time.Second, 8*time.Second + soon, false},
+		{"in use", time.Second, 0, reauthTimeout, true},
+		{"idle", idleAfter, 0, idleResponseTimeout, false},
+		{"idle, slow credentials", idleAfter, 8 * time.Second, 8*time.Second + idleResponseTimeout, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := Config{Security: Security{SASL: &SASL{Mechanism: Plain, AllowPlaintext: true, Password: func() (string, error) {
-					time.Sleep(c.secret)
+				d := newDialer(t.Context(), connection.Security{SASL: &connection.SASL{Mechanism: connection.Plain, AllowPlaintext: true, Password: func() (string, error) {
+					time.Sleep(c.credentialDelay)
 					return "", nil
-				}}}}.dialer(t.Context(), nil)
-				link := func(still time.Duration) *conn {
+				}}})
+				newConn := func(idle time.Duration) *conn {
 					near, peer := net.Pipe()
-					go func() { _, _ = io.Copy(io.Discard, peer) }() // it gets there, and nothing comes back
-					c := &conn{Conn: near, dialer: d, last: time.Now().Add(-still), renewal: time.Now(), drained: make(chan struct{}, 1)}
-					d.open[c] = struct{}{}
+					go func() { _, _ = io.Copy(io.Discard, peer) }() // accepts requests and never responds
+					c := &conn{Conn: near, dialer: d, lastIO: time.Now().Add(-idle), reauthAt: time.Now(), drained: make(chan struct{}, 1)}
+					d.conns[c] = struct{}{}
 					return c
 				}
-				first, other := link(c.still), link(time.Hour)
-				began := time.Now()
-				if _, err := first.Write([]byte("question")); err == nil || time.Since(began) != c.takes {
-					t.Errorf("the write took %v, want %v; %v", time.Since(began), c.takes, err)
+				first, other := newConn(c.idle), newConn(time.Hour)
+				start := time.Now()
+				if _, err := first.Write([]byte("request")); err == nil || time.Since(start) != c.want {
+					t.Errorf("the write took %v, want %v; %v", time.Since(start), c.want, err)
 				}
-				if _, err := other.Conn.Write(nil); (err == nil) != c.alone {
-					t.Errorf("another link: %v", err)
+				if _, err := other.Conn.Write(nil); (err == nil) != c.otherSurvives {
+					t.Errorf("other connection: %v", err)
 				}
 				_ = other.Conn.Close()
 			})

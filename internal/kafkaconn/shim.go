@@ -4,6 +4,7 @@ import "github.com/outboxd/outboxd/sink/kafka/connection"
 
 // Former names, until their callers have moved.
 type (
+	Config            = Cluster
 	Security          = connection.Security
 	TLS               = connection.TLS
 	SASL              = connection.SASL
@@ -19,3 +20,9 @@ const (
 	ScramSHA512 = connection.ScramSHA512
 	OAuthBearer = connection.OAuthBearer
 )
+
+// Behind is the former name of From.
+func (e Extent) Behind(offset int64) Extent { return e.From(offset) }
+
+// Later is the former name of SkipsOlder.
+func (e Extent) Later() bool { return e.SkipsOlder() }

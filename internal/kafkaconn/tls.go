@@ -8,58 +8,39 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
-// client gives the settings for a connection to address.
-func tlsClient(t *TLS, address string) (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName}
-	if c.ServerName == "" {
+// tlsConfig reads the certificate files and returns the configuration for a connection to address.
+func tlsConfig(settings *connection.TLS, address string) (*tls.Config, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: settings.ServerName}
+	if conf.ServerName == "" {
 		host, _, err := net.SplitHostPort(address)
 		if err != nil {
 			return nil, err
 		}
-		c.ServerName = host
+		conf.ServerName = host
 	}
-	if t.CAFile != "" {
-		pem, err := boundedfile.Read(t.CAFile, boundedfile.PEM)
-		c.RootCAs = x509.NewCertPool()
-		if err == nil && !c.RootCAs.AppendCertsFromPEM(pem) {
-			err = fmt.Errorf("file %q holds no PEM certificate", t.CAFile)
+	if settings.CAFile != "" {
+		pem, err := boundedfile.Read(settings.CAFile, boundedfile.PEM)
+		conf.RootCAs = x509.NewCertPool()
+		if err == nil && !conf.RootCAs.AppendCertsFromPEM(pem) {
+			err = fmt.Errorf("file %q contains no PEM certificate", settings.CAFile)
 		}
 		if err != nil {
-			return nil, unusable("OUTBOXD_KAFKA_TLS_CA_FILE", err)
+			return nil, pemFault("OUTBOXD_KAFKA_TLS_CA_FILE", err)
 		}
 	}
-	if t.CertFile != "" {
-		own, err := boundedfile.KeyPair(t.CertFile, t.KeyFile)
+	if settings.CertFile != "" {
+		cert, err := boundedfile.KeyPair(settings.CertFile, settings.KeyFile)
 		if err != nil {
-			return nil, unusable("OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE", err)
+			return nil, pemFault("OUTBOXD_KAFKA_TLS_CERT_FILE and OUTBOXD_KAFKA_TLS_KEY_FILE", err)
 		}
-		c.Certificates = []tls.Certificate{own}
+		conf.Certificates = []tls.Certificate{cert}
 	}
-	return c, nil
+	return conf, nil
 }
 
-func unusable(variable string, err error) error {
-	return fault.Config(fault.CodeConfig, "Give "+variable+" PEM files that outboxd may read, the key without a passphrase.", err, "%s can't be used", variable)
-}
-
-// subject is whom our own certificate is made out for; empty: there is none.
-func subject(t *TLS) string {
-	if own := ownCert(t); own != nil {
-		return principalName(own.RawSubject)
-	}
-	return ""
-}
-
-// own is our own certificate as its file is now; nil: there is none.
-func ownCert(t *TLS) *x509.Certificate {
-	if t == nil || t.CertFile == "" {
-		return nil
-	}
-	own, err := boundedfile.KeyPair(t.CertFile, t.KeyFile)
-	if err != nil {
-		return nil
-	}
-	return own.Leaf
+func pemFault(variables string, err error) error {
+	return fault.Config(fault.CodeConfig, "Point "+variables+" at readable PEM files. A key must not have a passphrase.", err, "cannot load %s", variables)
 }

@@ -1,7 +1,6 @@
 package kafkaconn
 
 import (
-	"errors"
 	"maps"
 	"strconv"
 
@@ -67,20 +66,6 @@ func MaxMessageBytes(eventBytes int) string {
 func (s TopicSpec) Minimal() TopicSpec {
 	s.Preferred = nil
 	return s
-}
-
-// Create calls send with the topic's description, and again with only the required
-// settings if the brokers reject it.
-func (s TopicSpec) Create(send func(*sarama.TopicDetail) error) error {
-	if err := send(s.detail()); !SettingsRejected(err) {
-		return err
-	}
-	return send(s.Minimal().detail())
-}
-
-// SettingsRejected reports whether the brokers refused to create a topic because of its settings.
-func SettingsRejected(err error) bool {
-	return errors.Is(err, sarama.ErrPolicyViolation) || errors.Is(err, sarama.ErrInvalidConfig)
 }
 
 func (s TopicSpec) settings() map[string]string {

@@ -1,0 +1,64 @@
+package kafkaconn
+
+import (
+	"errors"
+	"time"
+
+	"github.com/IBM/sarama"
+)
+
+// createTimeout is how long the controller may take to create a topic.
+const createTimeout = 5 * time.Second
+
+// CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the
+// preferred settings are rejected, it retries with only the required ones. It reports false if
+// the topic already exists.
+func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (created bool, err error) {
+	send := func(spec TopicSpec) error {
+		details := map[string]*sarama.TopicDetail{spec.Name: spec.detail()}
+		response, err := controller.CreateTopics(sarama.NewCreateTopicsRequest(sarama.MaxVersion, details, createTimeout, validateOnly))
+		if err != nil {
+			return err
+		}
+		switch result := response.TopicErrors[spec.Name]; {
+		case result == nil:
+			return sarama.ErrIncompleteResponse
+		case result.Err != sarama.ErrNoError:
+			return result
+		}
+		return nil
+	}
+	if err = send(spec); SettingsRejected(err) {
+		err = send(spec.Minimal())
+	}
+	if errors.Is(err, sarama.ErrTopicAlreadyExists) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// SettingsRejected reports whether the brokers refused to create a topic because of its settings.
+func SettingsRejected(err error) bool {
+	return errors.Is(err, sarama.ErrPolicyViolation) || errors.Is(err, sarama.ErrInvalidConfig)
+}
+
+// DescribeConfigs returns the named settings of a topic or a broker.
+func DescribeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resource string, names ...string) (map[string]string, error) {
+	response, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{
+		Version: 2, Resources: []*sarama.ConfigResource{{Type: resourceType, Name: resource, ConfigNames: names}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(response.Resources) != 1 {
+		return nil, sarama.ErrIncompleteResponse
+	}
+	if err := CodeError(sarama.KError(response.Resources[0].ErrorCode)); err != nil {
+		return nil, err
+	}
+	settings := map[string]string{}
+	for _, entry := range response.Resources[0].Configs {
+		settings[entry.Name] = entry.Value
+	}
+	return settings, nil
+}
