@@ -20,7 +20,7 @@ func TestDeadLetterTopicIsNotCreatedAsAnEventTopic(t *testing.T) {
 }
 
 func TestRefusalPrintsBinaryIDAsSkipAcceptsIt(t *testing.T) {
-	err := Config{}.failure(sarama.ErrInvalidRecord, &sink.Message{ID: []byte{1, 0xff}})
+	err := Config{}.reject(sarama.ErrInvalidRecord, &sink.Message{ID: []byte{1, 0xff}})
 	if !strings.Contains(err.Error(), `event "0x01ff"`) {
 		t.Errorf("got %v", err)
 	}

@@ -1,120 +1,155 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+	"github.com/outboxd/outboxd/sink/kafka/internal/txn"
 )
 
-// Config is what an operator can set. The zero value of a field other than
-// Brokers and Linger means its default.
+// Config configures the sink. Only Brokers is required.
 type Config struct {
-	// Brokers to begin with, as host:port. At least one.
+	// Brokers are the bootstrap brokers, as host:port.
 	Brokers []string
-	// Security is TLS and the login. Default neither.
+	// Security configures TLS and SASL. The default is neither.
 	Security connection.Security
-	// Compression is none, gzip, snappy, lz4 or zstd. Default lz4.
+	// Compression is none, gzip, snappy, lz4 or zstd. The default is lz4.
 	Compression string
 	// Linger is how long a record may wait for others to share its request.
-	// 0 sends at once; batches then form only while a request is under way.
+	// With 0, batches form only while a request is in flight.
 	Linger time.Duration
-	// BatchBytes sends before Linger is over when that many bytes wait for
-	// one broker. Default 1 MiB.
+	// BatchBytes ends the linger once that many bytes are waiting for a broker. The default is 1 MiB.
 	BatchBytes int
-	// MaxMessageBytes is the limit on key + value + headers of one message,
-	// uncompressed, and on one batch of a partition. Default 1 MiB.
+	// MaxMessageBytes limits the uncompressed key, value and headers of a message,
+	// and the size of a partition's batch. The default is 1 MiB.
 	MaxMessageBytes int
-	// TopicPrefix is what the topics of all events begin with, for what is said
-	// about rights. Empty: not known.
-	TopicPrefix string
-	// CreateTopics makes missing topics. Without it they are waited for.
-	CreateTopics bool
-	// RejectAfter is how long what may be mended (a right, a policy) is tried
-	// before the event counts as refused. Default 1 minute.
+	// RejectAfter is how long an error that an operator could fix, such as a missing topic
+	// or ACL, is retried before the event is rejected. The default is 1 minute.
 	RejectAfter time.Duration
-	// Aside tells, in transactions, whether events of a topic that does not exist can wait elsewhere. It is
-	// asked when one has been absent for a moment; with true they are refused early. Nil: they can't.
-	Aside func(ctx context.Context) bool
-	// DeadLetterTopic is that place, which itself is waited for.
-	DeadLetterTopic string
-	// CheckpointTopic, like DeadLetterTopic, is created with its own settings instead of an event topic's.
-	CheckpointTopic string
-	// Refresh is how often the brokers are asked what became of the topics in
-	// use, beside when something fails. Default 1 minute.
+	// Refresh is the interval between periodic metadata refreshes. The default is 1 minute.
 	Refresh time.Duration
-	// TopicPartitions and TopicReplication of topics made by us. Default: the brokers' own.
+
+	// TopicPrefix is the common prefix of the event topics, if any, for use in ACL commands.
+	TopicPrefix string
+	// CreateTopics makes the sink create missing topics instead of waiting for them.
+	CreateTopics bool
+	// TopicPartitions and TopicReplication apply to created topics. The defaults are the brokers'.
 	TopicPartitions  int32
 	TopicReplication int16
-	TopicSettings    map[string]string // of topics made by CreateTopics
-	// TransactionalID makes the sink a sink.Committer that publishes in
-	// transactions of that id. Empty: it publishes without.
+	// TopicSettings are additional settings for created topics.
+	TopicSettings map[string]string
+	// CheckpointTopic and DeadLetterTopic name the topics that are created with special settings.
+	CheckpointTopic string
+	DeadLetterTopic string
+
+	// ParkRejected declares that the caller parks rejected events in DeadLetterTopic.
+	ParkRejected bool
+	// ParkMissingTopics applies to transactions, where a missing topic blocks all events. If
+	// DeadLetterTopic is usable, the sink rejects that topic's events after 1.5 seconds, with
+	// Refusal.Early set, so that the caller can park them. A dead-letter topic with
+	// warnings, such as a retention limit, counts as usable only with ParkRejected.
+	ParkMissingTopics bool
+	// CreateDeadLetterTopic allows creating DeadLetterTopic: in Open with ParkRejected,
+	// and otherwise when ParkMissingTopics needs it.
+	CreateDeadLetterTopic bool
+
+	// TransactionalID, if set, makes the sink publish in transactions. See sink.Committer.
 	TransactionalID string
-	// TransactionTimeout is how long a transaction may be open before the
-	// brokers end it. Default 15 seconds.
+	// TransactionTimeout is how long a transaction may stay open before the brokers
+	// abort it. The default is 15 seconds.
 	TransactionTimeout time.Duration
-	// Last finds the last transaction, for a sink that takes over from another. Nil: it is not looked for.
-	Last func(ctx context.Context) (Last, error)
-	// Limits is what is known of the topics' limits. Default: nothing yet.
+	// Checkpoints reads CheckpointTopic, so that Open can complete the previous instance's
+	// last transaction in every partition. If it is nil, that repair is incomplete.
+	Checkpoints CheckpointReader
+
+	// Limits carries the topics' size limits over from earlier sinks. The default is empty.
 	Limits *Limits
-	// Retried is told of each batch that will be sent again, with why: a short stable word.
+	// Retried, if set, is called for each batch that will be resent, with a short, stable reason.
+	// It must not block.
 	Retried func(reason string)
-	// PossibleRepeat is told how many events were sent again although the
-	// broker may no longer know that it has them. It must not block; nil is allowed.
+	// PossibleDuplicates, if set, is called with the number of events resent when the
+	// broker may be unable to deduplicate them. It must not block.
+	PossibleDuplicates func(events int)
+
+	// PossibleRepeat is the former name of PossibleDuplicates.
+	//
+	// Deprecated: Use PossibleDuplicates.
 	PossibleRepeat func(events int)
+	// Aside reports whether the events of a missing topic can be parked. It overrides ParkMissingTopics.
+	//
+	// Deprecated: Use ParkMissingTopics.
+	Aside func(ctx context.Context) bool
+	// Last finds the newest checkpoint record. It overrides Checkpoints.
+	//
+	// Deprecated: Use Checkpoints.
+	Last func(ctx context.Context) (Last, error)
 }
 
+// TransactionHeader is the header in which the last record of a Commit lists the transaction's other partitions.
+const TransactionHeader = txn.Header
+
+// CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
+type CheckpointReader interface {
+	// Header returns the named header of the newest checkpoint record, committed or not,
+	// and reports whether that record's transaction is still open.
+	Header(ctx context.Context, name string) (value []byte, open bool, err error)
+}
+
+// Last is the result of Config.Last: the newest checkpoint record, committed or not.
+type Last struct {
+	Topic  string // the record is in partition 0
+	Header []byte // value of its TransactionHeader; nil: none
+	Open   bool   // its transaction is still open
+}
+
+// Limits holds what is known of the topics' size limits. Successive sinks of a process should share
+// one; otherwise each is stopped by a rejection before it learns the limit.
+type Limits struct {
+	topics *topics.Limits
+}
+
+// NewLimits returns an empty Limits.
+func NewLimits() *Limits { return &Limits{topics: topics.NewLimits()} }
+
 func (c Config) withDefaults() Config {
-	if c.Compression == "" {
-		c.Compression = "lz4"
-	}
-	if c.BatchBytes == 0 {
-		c.BatchBytes = 1 << 20
-	}
-	if c.MaxMessageBytes == 0 {
-		c.MaxMessageBytes = 1 << 20
-	}
-	if c.RejectAfter == 0 {
-		c.RejectAfter = time.Minute
-	}
-	if c.Refresh == 0 {
-		c.Refresh = time.Minute
-	}
-	if c.TransactionTimeout == 0 {
-		c.TransactionTimeout = 15 * time.Second
-	}
-	if c.Limits == nil {
+	c.Compression = cmp.Or(c.Compression, "lz4")
+	c.BatchBytes = cmp.Or(c.BatchBytes, 1<<20)
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
+	c.RejectAfter = cmp.Or(c.RejectAfter, time.Minute)
+	c.Refresh = cmp.Or(c.Refresh, time.Minute)
+	c.TransactionTimeout = cmp.Or(c.TransactionTimeout, 15*time.Second)
+	if c.Limits == nil || c.Limits.topics == nil {
 		c.Limits = NewLimits()
 	}
 	if c.Retried == nil {
 		c.Retried = func(string) {}
 	}
-	if c.PossibleRepeat == nil {
-		c.PossibleRepeat = func(int) {}
+	if c.PossibleDuplicates == nil {
+		c.PossibleDuplicates = c.PossibleRepeat
+	}
+	if c.PossibleDuplicates == nil {
+		c.PossibleDuplicates = func(int) {}
 	}
 	return c
 }
 
-// patience is RejectAfter for what waits inside of a transaction: one that is open longer is void.
-func (c Config) patience() time.Duration {
-	if c.TransactionalID != "" {
-		return min(c.RejectAfter, c.TransactionTimeout/2)
-	}
-	return c.RejectAfter
+func (c Config) cluster() kafkaconn.Cluster {
+	return kafkaconn.Cluster{Brokers: c.Brokers, Security: c.Security}
 }
 
-func (c Config) conn() kafkaconn.Config {
-	return kafkaconn.Config{Brokers: c.Brokers, Security: c.Security}
-}
-
-// spec returns how the topic is created.
-func (c Config) spec(topic string) (s kafkaconn.TopicSpec) {
+// topicSpec returns how the topic is created.
+func (c Config) topicSpec(topic string) (s kafkaconn.TopicSpec) {
 	switch topic {
 	case c.CheckpointTopic:
 		s = kafkaconn.CheckpointTopic(topic, c.TopicReplication)
@@ -127,28 +162,68 @@ func (c Config) spec(topic string) (s kafkaconn.TopicSpec) {
 	return s
 }
 
-// lookup is for questions that the caller repeats on its own.
-func (c Config) lookup(life context.Context) *sarama.Config {
-	s := c.conn().Base(life)
-	s.Metadata.Retry.Max = 0
-	s.Metadata.RefreshFrequency = 0
-	return s
+// adminSarama returns sarama's configuration for one-off requests, which the caller retries.
+func (c Config) adminSarama(ctx context.Context) *sarama.Config {
+	conf := c.cluster().SaramaConfig(ctx)
+	conf.Metadata.Retry.Max, conf.Metadata.RefreshFrequency = 0, 0
+	return conf
 }
 
-// producer gives sarama's settings for our own produce path: what it retries
-// by itself would pass what we hold back.
-func (c Config) producer(life context.Context) (*sarama.Config, sarama.CompressionCodec, error) {
-	s := c.conn().Base(life)
-	s.Metadata.Retry.Max, s.Metadata.RefreshFrequency = 0, c.Refresh
-	s.Net.MaxOpenRequests = requestsInFlight + 1                                             // ours are bounded below it: AsyncProduce waits under the broker's lock
-	s.Producer.Transaction.Retry.BackoffFunc = kafkaconn.Backoff(life, 100*time.Millisecond) // of asking for a producer id
+// producerSarama validates c and returns sarama's configuration for the producer, which does its own retrying.
+func (c Config) producerSarama(ctx context.Context) (*sarama.Config, sarama.CompressionCodec, error) {
+	conf := c.adminSarama(ctx)
+	conf.Metadata.RefreshFrequency = c.Refresh
+	conf.Net.MaxOpenRequests = producer.MaxRequestsInFlight + 1 // at this limit AsyncProduce would block holding the broker's lock
 	var codec sarama.CompressionCodec
 	if err := codec.UnmarshalText([]byte(strings.ToLower(c.Compression))); err != nil {
-		return nil, 0, fault.Config(fault.CodeConfig, "Use none, gzip, snappy, lz4 or zstd.", nil,
-			"OUTBOXD_KAFKA_COMPRESSION: %q is not known", c.Compression)
+		return nil, 0, fault.Config(fault.CodeConfig, "Use none, gzip, snappy, lz4 or zstd.", nil, "OUTBOXD_KAFKA_COMPRESSION: unknown codec %q", c.Compression)
 	}
-	if err := s.Validate(); err != nil {
-		return nil, 0, fault.Config(fault.CodeConfig, "Correct the OUTBOXD_KAFKA_… setting it names.", err, "the Kafka settings don't fit together")
+	if err := conf.Validate(); err != nil {
+		return nil, 0, fault.Config(fault.CodeConfig, "Correct the corresponding OUTBOXD_KAFKA_* variable.", err, "invalid Kafka settings")
 	}
-	return s, codec, c.conn().Validate()
+	return conf, codec, c.cluster().Validate()
+}
+
+// retryLimit is RejectAfter, shortened so that retries within a transaction end before it times out.
+func (c Config) retryLimit() time.Duration {
+	if c.TransactionalID != "" {
+		return min(c.RejectAfter, c.TransactionTimeout/2)
+	}
+	return c.RejectAfter
+}
+
+func (c Config) producerConfig(codec sarama.CompressionCodec) producer.Config {
+	return producer.Config{
+		Codec: codec, Linger: c.Linger, BatchBytes: c.BatchBytes, MaxMessageBytes: c.MaxMessageBytes,
+		RejectAfter: c.retryLimit(), MetadataRefresh: c.Refresh, TransactionalID: c.TransactionalID,
+		Reject: c.reject, Fatal: c.fatal, Retried: c.Retried, PossibleDuplicates: c.PossibleDuplicates,
+	}
+}
+
+func (c Config) topicsConfig(log *zap.Logger) topics.Config {
+	canPark := c.Aside
+	if canPark == nil && c.ParkMissingTopics {
+		canPark = (&deadLetterProbe{cfg: c, log: log}).usable
+	}
+	return topics.Config{
+		Cluster: c.cluster(), Create: c.CreateTopics, Spec: c.topicSpec, RejectAfter: c.RejectAfter, Reject: c.reject,
+		DeadLetterTopic: c.DeadLetterTopic, CanPark: canPark, Limits: c.Limits.topics, MaxMessageBytes: c.MaxMessageBytes,
+	}
+}
+
+func (c Config) txnConfig() txn.Config {
+	cfg := txn.Config{Cluster: c.cluster(), ID: c.TransactionalID, Timeout: c.TransactionTimeout, RejectAfter: c.retryLimit(), Reject: c.reject, Fatal: c.fatal}
+	switch {
+	case c.Last != nil:
+		cfg.LastCheckpoint = func(ctx context.Context) (txn.Checkpoint, error) {
+			last, err := c.Last(ctx)
+			return txn.Checkpoint(last), err
+		}
+	case c.Checkpoints != nil:
+		cfg.LastCheckpoint = func(ctx context.Context) (txn.Checkpoint, error) {
+			header, open, err := c.Checkpoints.Header(ctx, TransactionHeader)
+			return txn.Checkpoint{Topic: c.CheckpointTopic, Header: header, Open: open}, err
+		}
+	}
+	return cfg
 }

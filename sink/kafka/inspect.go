@@ -10,69 +10,57 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// Topic is what a topic is set to, as far as a record is concerned.
+// Topic describes the properties of a topic that affect its records.
 type Topic struct {
-	Partitions int32 // 0: it does not exist
-	// Retention is how old a record's timestamp may be before the record is
-	// deleted; 0: it is kept, or not known, or the broker's clock counts and not the record's.
+	Partitions int32 // 0: the topic does not exist
+	// Retention is the age, by the record's own timestamp, at which a record is deleted.
+	// It is 0 if unlimited, unknown, or measured by the broker's clock.
 	Retention time.Duration
-	Bounded   bool // older records are deleted where a partition grows too large, too
-	Compacted bool // of records with one key the last alone is kept
-	MaxBytes  int  // of a batch of records; 0: not known
-	// RetentionLimits is the topic's limits by size and by age, as NAME=VALUE, whichever clock it uses. Empty: none, or unknown.
+	Bounded   bool // retention.bytes is set
+	Compacted bool
+	MaxBytes  int // max.message.bytes; 0: unknown
+	// RetentionLimits lists the limits by size and by age as NAME=VALUE, whichever clock applies. Empty: none, or unknown.
 	RetentionLimits string
 	Replicas        int // of the first partition
 	Brokers         int // live brokers in the cluster
 }
 
-// Inspect looks at a topic and makes nothing. It needs the right to Describe it; without that to
-// describe its settings they are not known.
+// Inspect describes a topic without creating it. It requires the Describe ACL.
+// Without DescribeConfigs, the fields that depend on the topic's settings are zero.
 func Inspect(ctx context.Context, cfg Config, name string) (Topic, error) {
-	cfg = cfg.withDefaults()
-	if wrong := badTopic(name); wrong != "" {
-		return Topic{}, fmt.Errorf("topic %.300q %s", name, wrong)
+	if err := checkTopicName(name); err != nil {
+		return Topic{}, err
 	}
-	client, err := sarama.NewClient(cfg.Brokers, cfg.lookup(ctx))
+	client, err := sarama.NewClient(cfg.Brokers, cfg.adminSarama(ctx))
 	if err != nil {
-		return Topic{}, fmt.Errorf("look at topic %q: %w", name, err)
+		return Topic{}, fmt.Errorf("inspect topic %q: %w", name, err)
 	}
-	defer client.Close() //nolint:errcheck // nothing is pending
+	defer client.Close() //nolint:errcheck // no request is pending
 	ids, err := client.Partitions(name)
 	if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
 		return Topic{}, nil
 	}
 	if err != nil {
-		return Topic{}, fmt.Errorf("look at topic %q: %w", name, err)
+		return Topic{}, fmt.Errorf("inspect topic %q: %w", name, err)
 	}
 	replicas, _ := client.Replicas(name, 0) // also returned when one of them is down
 	t := Topic{Partitions: int32(len(ids)), Replicas: len(replicas), Brokers: len(client.Brokers())}
-	settings := settings(client, name)
+	settings, _ := topics.Settings(ctx, client, name, "retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes")
 	t.RetentionLimits = retentionLimits(settings)
 	t.MaxBytes, _ = strconv.Atoi(settings["max.message.bytes"])
 	size, _ := strconv.ParseInt(settings["retention.bytes"], 10, 64)
 	t.Bounded = size > 0
 	t.Compacted = strings.Contains(settings["cleanup.policy"], "compact")
-	if ms, err := strconv.ParseInt(settings["retention.ms"], 10, 64); err == nil && ms > 0 &&
-		settings["cleanup.policy"] != "compact" && settings["message.timestamp.type"] != "LogAppendTime" {
+	ms, _ := strconv.ParseInt(settings["retention.ms"], 10, 64)
+	if ms > 0 && ms <= math.MaxInt64/int64(time.Millisecond) && settings["cleanup.policy"] != "compact" && settings["message.timestamp.type"] != "LogAppendTime" {
 		t.Retention = time.Duration(ms) * time.Millisecond
-		if t.Retention/time.Millisecond != time.Duration(ms) { // beyond what a Duration holds
-			t.Retention = 0
-		}
 	}
 	return t, nil
-}
-
-// settings gives a topic's settings by name, none where they can't be had.
-func settings(client sarama.Client, topic string) map[string]string {
-	b := client.LeastLoadedBroker()
-	if b == nil {
-		return nil
-	}
-	return describeConfigs(b, client.Config(), &sarama.ConfigResource{
-		Type: sarama.TopicResource, Name: topic, ConfigNames: []string{"retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes"},
-	})
 }
 
 func retentionLimits(settings map[string]string) string {
@@ -85,20 +73,21 @@ func retentionLimits(settings map[string]string) string {
 	return strings.Join(limits, ", ")
 }
 
-// describeConfigs returns a resource's settings by name, or none if they cannot be read.
-func describeConfigs(b *sarama.Broker, conf *sarama.Config, resource *sarama.ConfigResource) map[string]string {
-	if err := b.Open(conf); err != nil && !errors.Is(err, sarama.ErrAlreadyConnected) {
-		return nil
-	}
-	answer, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{Version: 2, Resources: []*sarama.ConfigResource{resource}})
+// BrokersAutoCreate reports whether a broker has auto.create.topics.enable=true. It reports
+// false if the setting cannot be read, which requires DescribeConfigs on the cluster.
+func BrokersAutoCreate(ctx context.Context, cfg Config) bool {
+	const name = "auto.create.topics.enable"
+	client, err := sarama.NewClient(cfg.Brokers, cfg.adminSarama(ctx))
 	if err != nil {
-		return nil
+		return false
 	}
-	found := map[string]string{}
-	for _, r := range answer.Resources {
-		for _, c := range r.Configs {
-			found[c.Name] = c.Value
-		}
+	defer client.Close() //nolint:errcheck // no request is pending
+	// The request only discovers the brokers; naming no topic would list them all.
+	_ = client.RefreshMetadata(probeTopic)
+	b := client.LeastLoadedBroker()
+	if b == nil {
+		return false
 	}
-	return found
+	settings, _ := kafkaconn.DescribeConfigs(b, sarama.BrokerResource, strconv.Itoa(int(b.ID())), name)
+	return settings[name] == "true"
 }

@@ -1,33 +1,24 @@
-// Package kafka is the sink for Kafka topics.
+// Package kafka is the sink that publishes to Kafka, at least once or in transactions. It also has
+// the checks and topic administration behind outboxd's check, setup and preview commands.
 //
-// The produce path is ours, on sarama's client and connections: its
-// AsyncProducer lets later batches of a partition pass one that failed, and
-// fails batches of other partitions with it.
-//
-//	Publish -> queue of each partition -> link (one goroutine per broker) -> request
-//	                                        answers -> settle -> done
-//	           partitions without a leader -> router (one goroutine)
-//
-// A partition has at most one batch without an answer. It is sent again, the
-// same bytes with the same sequence number, until the broker's answer is known, so
-// that nothing is behind it that could pass it, and the broker knows a copy when it
-// sees one. All state is under one mutex; callbacks of sarama only hand answers over.
+// Sink coordinates three internal parts: an idempotent producer, a transaction manager and
+// a topic cache. The connection settings are in package connection.
 package kafka
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+	"github.com/outboxd/outboxd/sink/kafka/internal/txn"
 )
-
-var errClosed = errors.New("sink is closed")
 
 var (
 	_ sink.Sink                   = (*Sink)(nil)
@@ -39,484 +30,160 @@ var (
 	_ sink.TopicChecker           = (*Sink)(nil)
 )
 
-// Sink is a sink.Sink with the optional abilities listed above. Publish, Try, Judge and
-// Isolate are called by the goroutine that publishes; Commit and Close may run beside
-// them. done is called from a goroutine of the sink, or from Publish.
+// Sink publishes to Kafka. One goroutine calls Publish, Try, Judge and Isolate; the other methods
+// may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
 type Sink struct {
-	cfg    Config
-	codec  sarama.CompressionCodec
-	log    *zap.Logger
-	client sarama.Client
-	topics topics
-	tx     *transaction       // nil: at least once
-	judged string             // the topic name last judged and found legal
-	count  time.Time          // when the partitions of the topics in use are counted next
-	cut    context.CancelFunc // ends every connection and every wait between retries
-	closed bool
-
-	stop   chan struct{} // closed when nothing more is sent
-	kick   chan struct{} // size 1: a partition has no leader
-	halted sync.Once
-	work   sync.WaitGroup // links and router
-	calls  sync.WaitGroup // done being called
-
-	mu         sync.Mutex
-	err        error       // why the sink is finished
-	may        func() bool // asked before each request
-	id         producerID
-	partitions map[string][]*partition // count pinned when the topic is first used; see widen
-	absent     map[string]*absent      // topics that are waited for
-	seeking    bool                    // by a goroutine
-	lastTopic  string
-	last       []*partition // partitions[lastTopic]: a run of events costs no look-up
-	links      map[*sarama.Broker]*link
-	pauses     map[int32]*pause // of brokers that were lost, by id
-	dark       pause            // of the search for any broker
-	open       map[*publish]struct{}
-	unanswered int           // bytes of records that are in a partition's queue or on the wire
-	sent       int           // requests without an answer
-	handing    int           // those of them that sarama has not written yet
-	quiet      chan struct{} // size 1: one of both went down
-	drained    chan struct{} // size 1: open is empty
-	empty      chan struct{} // size 1: a partition has nothing left
-	room       chan struct{} // size 1: unanswered went down
-	sticky     int           // counts records without a key
-	spare      []*slabs      // memory of settled batches
-	names      [][]byte      // of headers, as the last record had them
-
-	complaint obstacle   // why partitions have no leader
-	held      *partition // under mu: has a leader that takes nothing …
-	unwilling obstacle   // … and why
+	validator validator
+	topics    *topics.Cache
+	producer  *producer.Producer
+	txn       *txn.Manager // nil without Config.TransactionalID
 }
 
-// publish is one call of Publish: it is done when all its records are.
-type publish struct {
-	left int
-	done func(error)
-	try  bool // a refusal of it does not finish the sink
-}
-
-// pending is one record on its way.
-type pending struct {
-	message *sink.Message
-	of      *publish
-}
-
-// partition is one partition's queue and what is known of its last batch.
-type partition struct {
-	topic      string
-	index      int32
-	link       *link     // to its leader; nil while that is looked for
-	stale      bool      // the leader we know is not the leader: ask again
-	lost       int       // counts how often link became nil, so that an old finding is not taken for a new one
-	pause      pause     // of the search for a leader
-	lostBroker int32     // broker of the last link that was lost; 0 or -1 may be none
-	absent     time.Time // since when the cluster does not know or show it; zero: it does
-	queue      []pending
-	bytes      int    // of queue
-	took       int    // records of the last batch that left the queue empty: the next will be about as many
-	limit      int    // bytes of a batch the broker takes, where it took less than we are set to; else 0
-	flight     *batch // without an answer; nothing of queue is sent before it has one
-	listed     bool   // in link.ready
-	renew      bool   // needs a new producer id before it sends again
-	timer      *time.Timer
-
-	id       producerID
-	sequence int32 // of the next batch
-	joined   int   // the last transaction it was added to
-}
-
-// producerID is what the broker knows copies by, together with the sequence.
-type producerID struct {
-	id    int64
-	epoch int16
-}
-
-// Open connects to the brokers. When none answers it fails, with what each of
-// them did; the caller tries again.
+// Open connects to the brokers. If none responds it returns the error of each, and the caller may retry.
 func Open(ctx context.Context, cfg Config, log *zap.Logger) (*Sink, error) {
 	cfg = cfg.withDefaults()
-	life, cut := context.WithCancel(context.Background())
-	release := context.AfterFunc(ctx, cut) // until the sink is open, ctx ends its connections
-	s, err := open(life, cfg, log)
-	if err != nil {
-		cut()
-		return nil, fmt.Errorf("open kafka sink: %w", err)
+	if cfg.ParkRejected {
+		if err := cfg.ensureDeadLetterTopic(ctx, log); err != nil {
+			return nil, err
+		}
 	}
-	s.cut = cut
-	s.work.Go(s.router)
-	if !release() {
+	connected, disconnect := context.WithCancel(context.Background())
+	detach := context.AfterFunc(ctx, disconnect) // ctx bounds the connections only until Open returns
+	s, err := open(connected, disconnect, cfg, log)
+	if !detach() && err == nil {
 		_ = s.Close(ctx)
-		return nil, fmt.Errorf("open kafka sink: %w", ctx.Err())
+		err = ctx.Err()
+	}
+	if err != nil {
+		disconnect()
+		return nil, fmt.Errorf("open kafka sink: %w", err)
 	}
 	return s, nil
 }
 
-func open(life context.Context, cfg Config, log *zap.Logger) (*Sink, error) {
-	conf, codec, err := cfg.producer(life)
+// open builds a sink whose connections last until disconnect ends ctx.
+func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (*Sink, error) {
+	conf, codec, err := cfg.producerSarama(ctx)
 	if err != nil {
 		return nil, err
 	}
-	seed, err := cfg.conn().Reach(conf) // so that the error tells what each broker did
+	p := producer.New(cfg.producerConfig(codec), log)
+	kafkaconn.GateWrites(conf, p.Stopped(), p.MaySend) // sarama can delay a request while it dials or is throttled
+	seed, err := cfg.cluster().ConnectAny(conf)        // unlike NewClient, it reports each broker's error
 	if err != nil {
 		return nil, err
 	}
-	err = judgeBroker(seed, codec, log)
-	_ = seed.Close() // it has served
+	err = validateBroker(seed, codec, log)
+	_ = seed.Close()
 	if err != nil {
 		return nil, err
 	}
-	s := newSink(cfg, codec, log)
-	cfg.conn().Hush(life, conf, s.stop, s.allowed) // sarama may hold a request back while it dials or is throttled
 	client, err := sarama.NewClient(cfg.Brokers, conf)
 	if err != nil {
 		return nil, err
 	}
-	s.client, s.topics.client = client, client
-	if err = s.firstID(life); err != nil {
-		_ = client.Close()
+	s := &Sink{validator: validator{maxBytes: cfg.MaxMessageBytes}, topics: topics.NewCache(cfg.topicsConfig(log), client, log), producer: p}
+	p.Start(client, s.topics, disconnect)
+	if cfg.TransactionalID == "" {
+		err = p.InitID()
+	} else {
+		s.txn = txn.NewManager(cfg.txnConfig(), client, p, log)
+		err = s.txn.Init(ctx)
+	}
+	if err != nil {
+		_ = p.Close(ctx)
 		return nil, err
 	}
 	return s, nil
 }
 
-func newSink(cfg Config, codec sarama.CompressionCodec, log *zap.Logger) *Sink {
-	s := &Sink{
-		cfg: cfg, codec: codec, log: log, cut: func() {},
-		topics: topics{cfg: cfg, log: log, known: map[string]bool{}, said: map[string]string{}, why: map[string]hindrance{}, since: map[string]absence{}},
-		stop:   make(chan struct{}), kick: make(chan struct{}, 1), quiet: make(chan struct{}, 1), drained: make(chan struct{}, 1), empty: make(chan struct{}, 1), room: make(chan struct{}, 1),
-		may:        func() bool { return true },
-		partitions: map[string][]*partition{}, absent: map[string]*absent{}, links: map[*sarama.Broker]*link{}, pauses: map[int32]*pause{}, open: map[*publish]struct{}{},
-	}
-	if cfg.TransactionalID != "" {
-		s.tx = &transaction{id: cfg.TransactionalID, timeout: cfg.TransactionTimeout, gate: make(chan struct{}, 1), number: 1, terms: terms{}}
-	}
-	return s
-}
-
-// firstID gets the id that all partitions begin with.
-func (s *Sink) firstID(ctx context.Context) (err error) {
-	if s.tx != nil {
-		return s.takeOver(ctx)
-	}
-	s.id, err = s.freshID()
-	return err
-}
-
-// freshID asks the cluster for a producer id. sarama leaves it to us to look at
-// the answer's own error: a broker that has just started has no id to give at
-// first, and without one the brokers would know no copy.
-func (s *Sink) freshID() (producerID, error) {
-	for over := time.Now().Add(idTime); ; {
-		r, err := s.client.InitProducerID()
-		if err == nil && r.Err != sarama.ErrNoError {
-			err = r.Err
-		}
-		switch {
-		case err == nil:
-			return producerID{r.ProducerID, r.ProducerEpoch}, nil
-		case verdict(err) == fatal:
-			return producerID{}, s.cfg.permanent(err)
-		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress) || time.Now().After(over):
-			return producerID{}, fmt.Errorf("ask for a producer id: %w", err)
-		}
-		select {
-		case <-time.After(minPause):
-		case <-s.stop:
-			return producerID{}, errClosed
-		}
-	}
-}
-
-// idTime is how long a broker may take to fetch ids from its controller.
-const idTime = 5 * time.Second
-
 // Guard implements sink.Sink.
-func (s *Sink) Guard(may func() bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.may = may
-	for _, l := range s.links {
-		wake(l.kick)
-	}
-}
+func (s *Sink) Guard(may func() bool) { s.producer.SetGuard(may) }
 
-// Publish puts the batch into its partitions' queues. Messages of topics that don't exist
-// yet wait, and those of others pass them; within a transaction it waits itself, and an
-// ended ctx then finishes the sink. It waits too while enough is on its way already.
+// Publish implements sink.Sink. It blocks while the producer's buffer is full. Messages for a topic
+// that does not exist yet are held, and those for other topics overtake them. In a transaction Publish
+// waits for the topic instead, and stops the sink if ctx ends first.
 func (s *Sink) Publish(ctx context.Context, msgs []sink.Message, done func(error)) {
-	s.accept(ctx, msgs, &publish{done: done})
+	s.publish(ctx, msgs, &producer.Request{Done: done})
 }
 
-// Try implements sink.Isolator: what the brokers refuse used up no sequence number, and
-// left nothing in a transaction.
+// Try implements sink.Isolator. A rejected message uses no sequence number and leaves nothing in a transaction.
 func (s *Sink) Try(ctx context.Context, one []sink.Message, done func(error)) {
-	s.accept(ctx, one, &publish{done: done, try: true})
+	s.publish(ctx, one, &producer.Request{Done: done, Isolated: true})
 }
 
-func (s *Sink) accept(ctx context.Context, msgs []sink.Message, of *publish) {
-	err := s.attend(ctx, msgs)
-	s.ahead(ctx) // outside of the gate too: a commit makes room
-	if err == nil && s.tx != nil {
-		if err = s.tx.enter(ctx, s.stop); err == nil {
-			defer s.tx.leave()
+func (s *Sink) publish(ctx context.Context, msgs []sink.Message, r *producer.Request) {
+	// Both waits happen before the transaction lock is taken, so that they do not block a commit.
+	err := s.producer.ResolveTopics(ctx, msgs)
+	s.producer.WaitForRoom(ctx)
+	if err == nil && s.txn != nil {
+		if err = s.txn.Lock(ctx); err == nil {
+			defer s.txn.Unlock()
 		}
 	}
 	if err == nil {
-		err = s.widen(ctx)
+		err = s.producer.AdoptNewPartitions(ctx)
 	}
-	if err != nil {
-		s.finish(err)
-		msgs = nil
-	}
-	s.publish(ctx, msgs, of)
-}
-
-func (s *Sink) publish(ctx context.Context, msgs []sink.Message, of *publish) {
-	err := s.pin(msgs)
-	for i := 0; err == nil && i < len(msgs); i++ { // Judge could not, for a topic's first messages
-		if r := s.misplaced(&msgs[i]); r != nil {
-			r.Message, r.GoesOn = &msgs[i], of.try
-			if err = refused(&msgs[i], r); of.try { // nothing of it was sent
-				of.done(err)
-				return
-			}
-		}
-	}
-	if err == nil && s.tx != nil {
-		err = s.join(ctx, msgs)
-	}
-	if err != nil {
-		s.finish(err)
-	}
-	s.mu.Lock()
-	if s.err != nil || len(msgs) == 0 {
-		err := s.err
-		s.mu.Unlock()
-		of.done(err)
-		return
-	}
-	of.left = len(msgs)
-	s.open[of] = struct{}{}
-	err = s.enqueue(msgs, of)
-	s.mu.Unlock()
-	if err != nil {
-		s.fail(of, err)
-	}
-}
-
-// enqueue puts records where they wait for their turn, or for their topic. The error is a refusal. s.mu is held.
-func (s *Sink) enqueue(msgs []sink.Message, of *publish) error {
-	for i := range msgs {
-		m := &msgs[i]
-		if !m.Pinned {
-			continue
-		}
-		if r := misplaced(m, len(s.partitions[m.Topic])); r != nil { // its topic was found since it was judged
-			r.Message = m
-			return refused(m, r)
-		}
-	}
-	for i := range msgs {
-		m := &msgs[i]
-		if a := s.absent[m.Topic]; a != nil {
-			a.queue = append(a.queue, pending{m, of})
-			continue
-		}
-		s.queue(s.route(m), pending{m, of})
-	}
-	return nil
-}
-
-// queue puts a record into its partition's queue. s.mu is held.
-func (s *Sink) queue(p *partition, r pending) {
-	if p.queue == nil {
-		p.queue = make([]pending, 0, p.took)
-	}
-	size := r.message.Size()
-	p.queue = append(p.queue, r)
-	p.bytes += size
-	s.unanswered += size
-	s.list(p)
-}
-
-// pin fixes the number of partitions of topics that are used for the first time.
-func (s *Sink) pin(msgs []sink.Message) error {
-	last := ""
-	for i := range msgs {
-		topic := msgs[i].Topic
-		if topic == last {
-			continue
-		}
-		last = topic
-		s.mu.Lock()
-		seen := s.partitions[topic] != nil || s.absent[topic] != nil
-		s.mu.Unlock()
-		if seen {
-			continue
-		}
-		all, err := s.partitionsOf(topic)
-		if err != nil {
-			return err
-		}
-		s.mu.Lock()
-		s.partitions[topic] = all
-		s.mu.Unlock()
-	}
-	return nil
-}
-
-// route gives the partition of m. s.mu is held.
-func (s *Sink) route(m *sink.Message) *partition {
-	if m.Topic != s.lastTopic || s.last == nil {
-		s.lastTopic, s.last = m.Topic, s.partitions[m.Topic]
-	}
-	if m.Pinned {
-		return s.last[m.Partition]
-	}
-	return s.last[s.choose(m.Key)]
-}
-
-// choose gives the partition the Java client chooses for the same key. Records
-// without a key are spread.
-func (s *Sink) choose(key []byte) int {
-	if key == nil {
-		s.sticky++
-		return s.sticky % len(s.last)
-	}
-	return int(Partition(key, int32(len(s.last))))
-}
-
-// list makes sure that somebody acts on p: its leader's link, or the router. s.mu is held.
-func (s *Sink) list(p *partition) {
-	if p.listed || (p.flight == nil && len(p.queue) == 0) || (p.flight != nil && !p.flight.due) {
-		return
-	}
-	if p.link == nil {
-		wake(s.kick)
-		return
-	}
-	p.listed = true
-	p.link.ready = append(p.link.ready, p)
-	wake(p.link.kick)
-}
-
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
+	switch {
+	case err != nil:
+		s.producer.Stop(err)
+		r.Done(s.producer.Err())
+	case s.txn != nil:
+		s.txn.Publish(ctx, msgs, r)
 	default:
+		s.producer.Publish(ctx, msgs, r, nil)
 	}
 }
 
-// finish ends the sink; only the first reason counts. What is on the wire may
-// still be answered until Close.
-func (s *Sink) finish(err error) {
-	s.halt()
-	s.mu.Lock()
-	if s.err == nil {
-		s.err = err
+// Commit implements sink.Committer. It requires Config.TransactionalID.
+func (s *Sink) Commit(ctx context.Context, records func() []sink.Message) error {
+	err := s.txn.Commit(ctx, records)
+	if err != nil {
+		s.producer.Stop(err)
 	}
-	s.mu.Unlock()
-}
-
-func (s *Sink) halt() { s.halted.Do(func() { close(s.stop) }) }
-
-// fail finishes the sink and answers the batch it was about, so that the
-// engine hears of it; the others are answered as their answers come, or by Close.
-func (s *Sink) fail(of *publish, err error) {
-	s.finish(err)
-	s.mu.Lock()
-	done := s.take(of)
-	s.mu.Unlock()
-	s.call(done, err)
-}
-
-// take ends an open publish and gives its done; nil when it is ended already. s.mu is held.
-func (s *Sink) take(of *publish) func(error) {
-	if _, open := s.open[of]; !open {
-		return nil
-	}
-	delete(s.open, of)
-	if len(s.open) == 0 {
-		wake(s.drained)
-	}
-	s.calls.Add(1)
-	return of.done
-}
-
-func (s *Sink) call(done func(error), err error) {
-	if done != nil {
-		done(err)
-		s.calls.Done()
-	}
-}
-
-// Close stops sending, waits for the answers to what is on the wire until ctx
-// ends, cuts the connections, and answers what is left.
-func (s *Sink) Close(ctx context.Context) error {
-	if s.closed {
-		return nil
-	}
-	s.closed = true
-	s.finish(errClosed)
-	err := s.answered(ctx)
-	s.cut()
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		s.work.Wait()
-		_ = s.client.Close() // may wait for brokers that are down
-	}()
-	select {
-	case <-ended:
-	case <-time.After(5 * handTime): // sarama holds somebody back, who can send nothing any more
-	}
-	s.mu.Lock()
-	reason := s.err
-	var left []func(error)
-	for of := range s.open {
-		left = append(left, s.take(of))
-	}
-	for _, ps := range s.partitions {
-		for _, p := range ps {
-			if p.timer != nil {
-				p.timer.Stop()
-			}
-		}
-	}
-	s.mu.Unlock()
-	for _, done := range left {
-		s.call(done, reason)
-	}
-	s.calls.Wait()
 	return err
 }
 
-// answered waits until nothing is on the wire. A request that sarama still
-// holds when sending has ended never gets there: it dials, or is throttled.
-func (s *Sink) answered(ctx context.Context) error {
-	var held <-chan time.Time
-	for {
-		s.mu.Lock()
-		sent, handing := s.sent, s.handing
-		s.mu.Unlock()
-		switch {
-		case sent == 0:
-			return nil
-		case sent > handing:
-			held = nil
-		case held == nil:
-			held = time.After(handTime)
-		}
-		select {
-		case <-s.quiet:
-		case <-held:
-			return nil
-		case <-ctx.Done():
-			return fmt.Errorf("close kafka sink: %w", ctx.Err())
-		}
+// Judge implements sink.Validator. It rejects an oversized message, an invalid topic name,
+// a timestamp out of range, and a partition that the topic is known not to have.
+func (s *Sink) Judge(m *sink.Message) *sink.Refusal {
+	if r := s.validator.validate(m); r != nil {
+		return r
 	}
+	return partitionRefusal(s.producer.CheckPartition(m))
 }
 
-// handTime is far more than handing a request to an open connection takes.
-const handTime = 200 * time.Millisecond
+// Isolate implements sink.Isolator. It reports whether m, uncompressed, exceeds its topic's
+// size limit, and warns once per table about messages near the limit.
+func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.MayExceedLimit(m) }
+
+// Found implements sink.TopicChecker. It creates the topic if Config.CreateTopics is set.
+func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {
+	return s.topics.Lookup(ctx, &sink.Message{Topic: topic})
+}
+
+// Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader
+// or accepts nothing, a transaction that cannot end, or an unavailable coordinator.
+func (s *Sink) Waiting() (what, fix string) {
+	reason := cmp.Or(s.topics.Blocker(), s.producer.Blocker())
+	if reason == nil && s.txn != nil {
+		reason = s.txn.Blocker()
+	}
+	if reason == nil {
+		return "", ""
+	}
+	return reason.What, reason.Fix
+}
+
+// Oldest implements sink.OldestInFlightReporter.
+func (s *Sink) Oldest() (sink.Unanswered, bool) { return s.producer.Oldest() }
+
+// Close stops sending and waits, until ctx ends, for the responses to requests in flight.
+// It then closes the connections and fails the remaining batches.
+func (s *Sink) Close(ctx context.Context) error { return s.producer.Close(ctx) }
+
+// Murmur2 returns the hash from which Kafka's Java client derives a key's partition.
+func Murmur2(key []byte) uint32 { return producer.Murmur2(key) }
+
+// Partition returns which of n partitions the Java client, and the sink, choose for a non-null key.
+func Partition(key []byte, n int32) int32 { return producer.PartitionFor(key, n) }

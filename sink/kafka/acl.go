@@ -1,0 +1,148 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+)
+
+// ACLCommands returns the shell commands that grant the minimal ACLs for publishing.
+func ACLCommands(cfg Config) []string {
+	operations := "Write"
+	if cfg.CreateTopics {
+		operations += " Create"
+	}
+	commands := []string{cfg.cluster().Grant(operations, kafkaconn.Topic, cfg.TopicPrefix+"*")}
+	if cfg.TransactionalID != "" {
+		commands = append(commands, cfg.grantTransactionalID())
+	}
+	return commands
+}
+
+// grantWrite returns the command that allows writing to a topic. Write implies Describe.
+func (c Config) grantWrite(topic string) string {
+	return c.cluster().Grant("Write", kafkaconn.Topic, topic)
+}
+
+func (c Config) grantTransactionalID() string {
+	return c.cluster().Grant("Write", kafkaconn.TransactionalID, c.TransactionalID)
+}
+
+// fatal returns the *fault.Error for an error that prevents all publishing.
+func (c Config) fatal(err error) error {
+	switch {
+	case errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed):
+		return fault.Config(fault.CodeGrantMissing, c.grantTransactionalID(), err, "the Write ACL on transactional ID %q is missing", c.TransactionalID)
+	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
+		return fault.Config(fault.CodeGrantMissing, c.grantWrite(c.TopicPrefix+"*"), err, "the Write ACL on topics is missing or, before Kafka 3.0, IdempotentWrite on the cluster")
+	}
+	return fault.Config(fault.CodeAccessDenied, "Check Kafka's error for the cause: a cluster ACL, authentication, or a broker that is too old for this client.", err, "Kafka rejects all requests from this producer")
+}
+
+// probeIdempotentWrite requests a producer ID, which requires the Write ACL on some topic.
+func probeIdempotentWrite(b *sarama.Broker) error {
+	response, err := b.InitProducerID(&sarama.InitProducerIDRequest{Version: 1})
+	if err != nil {
+		return err
+	}
+	return kafkaconn.CodeError(response.Err)
+}
+
+// checkTransactionalID checks that the transactional ID has a coordinator and may be used.
+func checkTransactionalID(b *sarama.Broker, conf *sarama.Config, cfg Config) preflight.Result {
+	id := cfg.TransactionalID
+	r := preflight.Result{ID: "kafka.transactional_id", Status: preflight.OK}
+	response, err := b.FindCoordinator(&sarama.FindCoordinatorRequest{Version: 1, CoordinatorKey: id, CoordinatorType: sarama.CoordinatorTransaction})
+	if err == nil {
+		err = kafkaconn.CodeError(response.Err)
+	}
+	if err == nil {
+		err = probeTransactionalID(conf, response.Coordinator.Addr(), id)
+	}
+	switch {
+	case err == nil:
+		r.Found = fmt.Sprintf("transactional ID %q has a coordinator, %s, and may be used", id, response.Coordinator.Addr())
+	case errors.Is(err, sarama.ErrConsumerCoordinatorNotAvailable): // a cluster's first lookup creates __transaction_state
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("transactional ID %q has no coordinator yet", id)
+		r.Fix = []string{"Run check again shortly. If this persists, the brokers cannot create topic __transaction_state: check that there are at least transaction.state.log.replication.factor of them."}
+	default:
+		r.Status, r.Found = preflight.Fail, fmt.Sprintf("find the coordinator of transactional ID %q: %v", id, err)
+		r.Fix = []string{blocker.BrokersFix}
+		if kafkaconn.Denied(err) {
+			r.Fix = []string{cfg.grantTransactionalID()}
+		}
+	}
+	return r
+}
+
+// probeTransactionalID tests the Write ACL on a transactional ID by adding a partition for a producer
+// that cannot exist. Requesting a producer ID instead would fence a running instance.
+func probeTransactionalID(conf *sarama.Config, coordinator, id string) error {
+	b, err := kafkaconn.Connect(conf, coordinator)
+	if err != nil {
+		return err
+	}
+	defer b.Close() //nolint:errcheck // no request is pending
+	response, err := b.AddPartitionsToTxn(&sarama.AddPartitionsToTxnRequest{
+		Version: 3, TransactionalID: id, ProducerID: math.MaxInt64, TopicPartitions: map[string][]int32{probeTopic: {0}},
+	})
+	if err != nil {
+		return err
+	}
+	for _, results := range response.Errors {
+		for _, p := range results {
+			if errors.Is(p.Err, sarama.ErrTransactionalIDAuthorizationFailed) {
+				return p.Err
+			}
+		}
+	}
+	return nil
+}
+
+// operationBits are the positions of operations in a topic's authorized operations (KIP-430).
+var operationBits = map[string]int{"Read": 3, "Write": 4}
+
+// CheckACLs reports, under the check ID id, whether the principal is allowed the operations on a
+// topic: "Read", "Write" or "Read Write". A topic that does not exist passes.
+func CheckACLs(ctx context.Context, cfg Config, id, topic, operations string) preflight.Result {
+	needed := strings.Fields(operations)
+	r := preflight.Result{ID: id, Status: preflight.OK, Found: fmt.Sprintf("%s on topic %q is allowed", strings.Join(needed, " and "), topic)}
+	b, err := cfg.cluster().ConnectAny(cfg.adminSarama(ctx))
+	if err != nil {
+		return preflight.Failed(id, err)
+	}
+	defer b.Close() //nolint:errcheck // no request is pending
+	response, err := b.GetMetadata(&sarama.MetadataRequest{Version: 8, Topics: []string{topic}, IncludeTopicAuthorizedOperations: true})
+	if err != nil || len(response.Topics) != 1 {
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("request the allowed operations on topic %q: %v", topic, err)
+		return r
+	}
+	missing := needed
+	switch t := response.Topics[0]; {
+	case errors.Is(t.Err, sarama.ErrTopicAuthorizationFailed):
+	case errors.Is(t.Err, sarama.ErrUnknownTopicOrPartition):
+		r.Found = fmt.Sprintf("topic %q does not exist yet, so its ACLs cannot be checked", topic)
+		return r
+	case t.Err != sarama.ErrNoError, t.TopicAuthorizedOperations == math.MinInt32:
+		r.Found = fmt.Sprintf("the broker does not report the allowed operations on topic %q", topic)
+		return r
+	default:
+		missing = slices.DeleteFunc(needed, func(op string) bool { return t.TopicAuthorizedOperations&(1<<operationBits[op]) != 0 })
+	}
+	if len(missing) > 0 {
+		slices.Sort(missing)
+		r.Status, r.Found = preflight.Fail, fmt.Sprintf("the ACL to %s topic %q is missing", strings.Join(missing, " and "), topic)
+		r.Fix = []string{cfg.cluster().Grant(strings.Join(missing, " "), kafkaconn.Topic, topic)}
+	}
+	return r
+}

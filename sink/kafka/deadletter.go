@@ -1,0 +1,108 @@
+package kafka
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+const deadLetterCheckID = "kafka.dead_letter_topic"
+
+// CheckDeadLetterTopic reports whether events can be parked in cfg.DeadLetterTopic: it must exist or be
+// creatable, keep every record, and allow reading and writing.
+func CheckDeadLetterTopic(ctx context.Context, cfg Config) []preflight.Result {
+	name := cfg.DeadLetterTopic
+	t, err := Inspect(ctx, cfg, name)
+	r := preflight.Result{ID: deadLetterCheckID, Status: preflight.OK}
+	switch {
+	case kafkaconn.Denied(err):
+		operations := "Read Write"
+		if cfg.CreateDeadLetterTopic {
+			operations += " Create"
+		}
+		r = preflight.Failed(deadLetterCheckID, err)
+		r.Fix = []string{cfg.cluster().Grant(operations, kafkaconn.Topic, name)}
+	case err != nil:
+		r = preflight.Failed(deadLetterCheckID, err)
+	case t.Partitions > 0:
+		return []preflight.Result{CheckDeadLetterRetention(cfg, t), CheckACLs(ctx, cfg, "kafka.acl.dead_letter", name, "Read Write")}
+	case cfg.CreateDeadLetterTopic:
+		r.Found = fmt.Sprintf("topic %q does not exist; run will create it", name)
+	default:
+		r.Status, r.Found, r.Fix = preflight.Fail, fmt.Sprintf("topic %q does not exist", name), []string{"outboxd setup", CreateCommand(cfg, name)}
+	}
+	return []preflight.Result{r}
+}
+
+// CheckDeadLetterRetention reports whether cfg.DeadLetterTopic, as described by Inspect, keeps every record.
+func CheckDeadLetterRetention(cfg Config, t Topic) preflight.Result {
+	name := cfg.DeadLetterTopic
+	r := preflight.Result{ID: deadLetterCheckID, Status: preflight.OK, Found: fmt.Sprintf("topic %q exists", name)}
+	repair := cfg.cluster().RepairCommand(kafkaconn.DeadLetterTopic(name, cfg.TopicReplication, cfg.MaxMessageBytes))
+	switch {
+	case t.Compacted:
+		r.Status, r.Found = preflight.Fail, fmt.Sprintf("topic %q is compacted: Kafka would keep only the last parked event of each aggregate", name)
+		r.Fix = []string{"Check OUTBOXD_DEAD_LETTER_TOPIC for a mistyped name. If the topic is used only for dead letters: " + repair}
+	case t.RetentionLimits != "":
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("topic %q has %s: Kafka deletes parked events beyond that", name, t.RetentionLimits)
+		r.Fix = []string{repair}
+	}
+	return r
+}
+
+// ensureDeadLetterTopic creates the dead-letter topic if it is missing and that is allowed.
+func (c Config) ensureDeadLetterTopic(ctx context.Context, log *zap.Logger) error {
+	if !c.CreateDeadLetterTopic {
+		return nil
+	}
+	created, _, err := CreateTopics(ctx, c, []string{c.DeadLetterTopic})
+	if err != nil {
+		return fmt.Errorf("create the dead-letter topic: %w", err)
+	}
+	if len(created) > 0 {
+		log.Info("dead-letter topic created", zap.String("topic", c.DeadLetterTopic))
+	}
+	return nil
+}
+
+const deadLetterProbeTimeout = 5 * time.Second
+
+// deadLetterProbe implements Config.ParkMissingTopics.
+type deadLetterProbe struct {
+	cfg    Config
+	log    *zap.Logger
+	logged string // the last problem, so that it is logged once
+}
+
+// usable creates the dead-letter topic if necessary, and reports whether events can be parked there.
+func (p *deadLetterProbe) usable(ctx context.Context) bool {
+	bounded, cancel := context.WithTimeout(ctx, deadLetterProbeTimeout)
+	defer cancel()
+	var results []preflight.Result
+	if err := p.cfg.ensureDeadLetterTopic(bounded, p.log); err != nil {
+		results = append(results, preflight.Failed(deadLetterCheckID, err))
+	} else {
+		results = CheckDeadLetterTopic(bounded, p.cfg)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	for _, r := range results {
+		if r.Status == preflight.OK || r.Status == preflight.Warn && p.cfg.ParkRejected {
+			continue
+		}
+		if r.Found != p.logged {
+			p.logged = r.Found
+			p.log.Warn("a missing topic blocks all events, because its events cannot be parked in the dead-letter topic",
+				zap.String("detail", r.Found), zap.Strings("fix", r.Fix))
+		}
+		return false
+	}
+	p.logged = ""
+	return true
+}

@@ -1,0 +1,66 @@
+package producer
+
+import (
+	"context"
+	"time"
+)
+
+// maxBufferedBytes bounds the records that are queued or in flight for responsive brokers.
+// More does not raise throughput and costs memory.
+const maxBufferedBytes = 2 << 20
+
+// stuckAfter is how long a broker may go without responding before it counts as stuck.
+const stuckAfter = time.Second
+
+// WaitForRoom blocks while the buffer is full. It returns early if ctx ends, the producer stops or
+// the guard forbids sending. In the last case the caller must be able to leave Publish, and
+// its messages are sent once the guard allows it.
+func (p *Producer) WaitForRoom(ctx context.Context) {
+	for p.full() && p.MaySend() {
+		p.mu.Lock()
+		p.wakeSenders() // lingering is pointless while nothing can be added
+		p.mu.Unlock()
+		timer := time.NewTimer(stuckAfter / 4) // no event signals that a broker is stuck
+		select {
+		case <-p.roomFreed:
+		case <-timer.C:
+		case <-p.stopped:
+			return
+		case <-ctx.Done():
+			return
+		}
+		timer.Stop()
+	}
+}
+
+// full reports whether the buffer is full. Records for stuck partitions count only if every broker
+// is stuck, so that they do not block the other partitions. The pipeline's own limits bound them.
+func (p *Producer) full() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.bufferedBytes < maxBufferedBytes {
+		return false
+	}
+	now, responsive := time.Now(), false
+	for _, s := range p.senders {
+		responsive = responsive || !s.stuck(now)
+	}
+	if !responsive {
+		return true
+	}
+	moving := 0
+	for part := range p.partitions.all() {
+		if part.sender != nil && !part.sender.stuck(now) && (part.batch == nil || part.batch.retries.attempts == 0) {
+			moving += part.queueBytes
+			if part.batch != nil {
+				moving += part.batch.bytes
+			}
+		}
+	}
+	return moving >= maxBufferedBytes
+}
+
+// stuck reports whether the broker has stopped responding. Producer.mu is held.
+func (s *sender) stuck(now time.Time) bool {
+	return s.down || !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
+}

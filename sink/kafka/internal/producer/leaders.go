@@ -1,0 +1,189 @@
+package producer
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+)
+
+// noLookupDue is the leader finder's delay when it has nothing to retry.
+const noLookupDue = time.Hour
+
+// runLeaderFinder assigns senders to partitions that have none. Failed lookups back off,
+// so that the partitions of a dead broker do not cause a flood of connections.
+func (p *Producer) runLeaderFinder() {
+	for {
+		select {
+		case <-time.After(p.findLeaders()):
+		case <-p.leaderNeeded:
+		case <-p.stopped:
+			return
+		}
+	}
+}
+
+// lookup is a partition that needs a leader, with its generation when the lookup began.
+type lookup struct {
+	part       *partition
+	generation int
+}
+
+// findLeaders performs the lookups that are due and returns the delay until the next.
+func (p *Producer) findLeaders() time.Duration {
+	due, staleTopics, wait := p.dueLookups()
+	if len(staleTopics) > 0 {
+		if err := p.client.RefreshMetadata(staleTopics...); err != nil {
+			p.reportLeaderless(err)
+			if kafkaconn.Unreachable(err) { // each lookup would dial the same dead brokers
+				return min(wait, p.postpone(due))
+			}
+		}
+	}
+	for _, l := range due {
+		if left := p.brokerDelay(l.part); left > 0 {
+			wait = min(wait, left)
+			continue
+		}
+		broker, err := p.client.Leader(l.part.topic, l.part.index)
+		if err == nil {
+			err = p.renewID(l.part)
+		}
+		wait = min(wait, p.applyLookup(l, broker, err))
+	}
+	if len(due) > 0 && wait == noLookupDue && p.leaderless.Clear() {
+		p.log.Info("all partitions have leaders again")
+	}
+	return wait
+}
+
+// dueLookups returns the partitions that have records but no sender and are not backing off, those
+// of their topics whose metadata is stale, and the delay until the next backoff ends.
+func (p *Producer) dueLookups() (due []lookup, staleTopics []string, wait time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now, wait := time.Now(), noLookupDue
+	for part := range p.partitions.all() {
+		if part.sender != nil || part.empty() {
+			continue
+		}
+		if left := part.leaderBackoff.until.Sub(now); left > 0 {
+			wait = min(wait, left)
+			continue
+		}
+		due = append(due, lookup{part, part.generation})
+		if part.staleMetadata {
+			staleTopics = append(staleTopics, part.topic)
+		}
+	}
+	return due, slices.Compact(staleTopics), wait
+}
+
+// applyLookup applies the result of a lookup, unless it is outdated, and returns the delay until the next.
+func (p *Producer) applyLookup(l lookup, leader *sarama.Broker, err error) time.Duration {
+	part := l.part
+	p.mu.Lock()
+	if err == nil {
+		defer p.mu.Unlock()
+		if part.generation != l.generation || part.needsNewID {
+			return 0
+		}
+		part.sender, part.staleMetadata, part.missingSince = p.senderFor(leader), false, time.Time{}
+		p.schedule(part)
+		return noLookupDue
+	}
+	part.staleMetadata = true
+	wait, stranded := part.leaderBackoff.extend(), part.strandedRequest(err)
+	p.mu.Unlock()
+	err = fmt.Errorf("partition %d of topic %q: %w", part.index, part.topic, err)
+	p.reportLeaderless(err)
+	if stranded != nil { // the next sink creates the topic, or reports the missing topic or ACL
+		p.fail(stranded, fmt.Errorf("a topic was deleted, recreated with fewer partitions, or hidden by an ACL: %w", err))
+	}
+	return wait
+}
+
+// postpone backs the lookups off together while no broker responds.
+func (p *Producer) postpone(due []lookup) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delay := p.clusterBackoff.extend()
+	for _, l := range due {
+		l.part.leaderBackoff.until = p.clusterBackoff.until
+	}
+	return delay
+}
+
+// brokerDelay returns the remaining backoff of the broker that the partition lost.
+// Looking up the leader earlier would dial that broker once per partition.
+func (p *Producer) brokerDelay(part *partition) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	shared := p.brokerBackoff[part.lostBroker]
+	if shared == nil {
+		return 0
+	}
+	left := time.Until(shared.until)
+	if left > 0 {
+		part.leaderBackoff = *shared
+	}
+	return left
+}
+
+// vanishedAfter is how long metadata may omit a partition that existed. A short gap is normal while metadata propagates.
+const vanishedAfter = 10 * time.Second
+
+// strandedRequest records a failed lookup. If the partition has been missing or hidden for
+// vanishedAfter, it returns a request that is waiting for it. Producer.mu is held.
+func (part *partition) strandedRequest(err error) *Request {
+	switch {
+	case !errors.Is(err, sarama.ErrUnknownTopicOrPartition) && !errors.Is(err, sarama.ErrTopicAuthorizationFailed):
+		part.missingSince = time.Time{}
+	case part.missingSince.IsZero():
+		part.missingSince = time.Now()
+	case time.Since(part.missingSince) < vanishedAfter:
+	case part.batch != nil:
+		return part.batch.records[0].request
+	case len(part.queue) > 0:
+		return part.queue[0].request
+	}
+	return nil
+}
+
+func (p *Producer) reportLeaderless(err error) {
+	if p.leaderless.Set("cannot reach the leaders of all partitions: "+err.Error(), blocker.BrokersFix) {
+		p.log.Warn("cannot reach the leaders of all partitions; their events are waiting", zap.Error(err))
+	}
+}
+
+// renewID gives the partition a new producer ID if the broker has lost the state of the old one.
+// A batch in doubt is reencoded and resent, and may be a duplicate.
+func (p *Producer) renewID(part *partition) error {
+	p.mu.Lock()
+	needed := part.needsNewID
+	p.mu.Unlock()
+	if !needed {
+		return nil
+	}
+	id, err := p.requestID()
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	b := part.batch
+	if b != nil && b.inFlight {
+		return errors.New("a request with the old producer ID is still in flight")
+	}
+	part.id, part.sequence, part.needsNewID = id, 0, false
+	if b != nil {
+		b.encoded, b.inDoubt = p.encoder.encode(part, b.records, b.buffers), false
+	}
+	return nil
+}

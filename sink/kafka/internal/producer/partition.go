@@ -1,0 +1,152 @@
+package producer
+
+import (
+	"fmt"
+	"iter"
+	"math"
+	"time"
+
+	"github.com/outboxd/outboxd/sink"
+)
+
+// partition is the queue and producer state of one partition. It is guarded by Producer.mu.
+type partition struct {
+	topic string
+	index int32
+
+	queue      []record
+	queueBytes int
+	queueHint  int    // capacity for the next queue: the size of the batch that emptied the last one
+	batchLimit int    // in bytes, if the broker rejected batches below MaxMessageBytes; otherwise 0
+	batch      *batch // not yet acknowledged; the queue waits for it
+	retryTimer *time.Timer
+
+	sender        *sender // for the leader; nil while the leader is unknown
+	scheduled     bool    // listed in sender.ready
+	staleMetadata bool
+	generation    int // incremented when the sender is lost, to detect outdated lookups
+	leaderBackoff backoff
+	lostBroker    int32     // ID of the broker whose connection last failed; 0 until then
+	missingSince  time.Time // since when metadata has omitted the partition; zero: it has not
+
+	id          ID
+	needsNewID  bool
+	sequence    int32 // of the next batch
+	transaction int   // the last transaction that Enlist added it to
+}
+
+func (part *partition) empty() bool { return part.batch == nil && len(part.queue) == 0 }
+
+// forgetLeader makes the leader finder look the partition up again.
+func (part *partition) forgetLeader() {
+	part.sender, part.staleMetadata = nil, true
+	part.generation++
+}
+
+// addSequence returns sequence + n. Sequence numbers wrap at 2^31.
+func addSequence(sequence int32, n int) int32 {
+	return int32((int64(sequence) + int64(n)) & math.MaxInt32)
+}
+
+// partitioner assigns messages to partitions. A topic's partition count is fixed
+// at first use, and changes only in AdoptNewPartitions.
+type partitioner struct {
+	byTopic   map[string][]*partition
+	lastTopic string
+	last      []*partition // byTopic[lastTopic], to save the lookup for consecutive messages
+	keyless   int          // counts messages without a key
+}
+
+// choose returns the partition that m names, or the one that the Java client chooses
+// for its key. Messages without a key are distributed round-robin.
+func (t *partitioner) choose(m *sink.Message) *partition {
+	if m.Topic != t.lastTopic || t.last == nil {
+		t.lastTopic, t.last = m.Topic, t.byTopic[m.Topic]
+	}
+	switch {
+	case m.Pinned:
+		return t.last[m.Partition]
+	case m.Key == nil:
+		t.keyless++
+		return t.last[t.keyless%len(t.last)]
+	}
+	return t.last[PartitionFor(m.Key, int32(len(t.last)))]
+}
+
+// grow extends a topic to count partitions. New partitions use the given producer ID.
+func (t *partitioner) grow(topic string, count int, id ID) {
+	parts := t.byTopic[topic]
+	for i := len(parts); i < count; i++ {
+		parts = append(parts, &partition{topic: topic, index: int32(i), id: id})
+	}
+	t.byTopic[topic], t.last = parts, nil
+}
+
+func (t *partitioner) all() iter.Seq[*partition] {
+	return func(yield func(*partition) bool) {
+		for _, parts := range t.byTopic {
+			for _, part := range parts {
+				if !yield(part) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// check is CheckPartition with the topic's known partition count.
+func (t *partitioner) check(m *sink.Message) error { return CheckPartition(m, len(t.byTopic[m.Topic])) }
+
+// PartitionError reports a message that is pinned to a partition that its topic does not have.
+type PartitionError struct {
+	Topic     string
+	Partition int32
+	Count     int // 0: unknown
+}
+
+func (e PartitionError) Error() string {
+	if e.Count == 0 {
+		return fmt.Sprintf("the row specifies partition %d, which is negative", e.Partition)
+	}
+	return fmt.Sprintf("the row specifies partition %d, but topic %q has %d", e.Partition, e.Topic, e.Count)
+}
+
+// CheckPartition returns a PartitionError if m is pinned outside a topic with count partitions.
+// A count of 0 means that it is unknown.
+func CheckPartition(m *sink.Message, count int) error {
+	if m.Pinned && (m.Partition < 0 || count > 0 && int(m.Partition) >= count) {
+		return PartitionError{m.Topic, m.Partition, count}
+	}
+	return nil
+}
+
+// CheckPartition is the function CheckPartition with the partition count that the producer knows.
+func (p *Producer) CheckPartition(m *sink.Message) error {
+	if !m.Pinned {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.partitions.check(m)
+}
+
+// Enlist marks the partitions of msgs as part of a transaction, numbered from 1,
+// and returns by topic those that were not yet. It returns nil if there are none.
+func (p *Producer) Enlist(msgs []sink.Message, transaction int) (added map[string][]int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	keyless := p.partitions.keyless // restored, so that Publish chooses the same partitions
+	for i := range msgs {
+		part := p.partitions.choose(&msgs[i])
+		if part.transaction == transaction {
+			continue
+		}
+		part.transaction = transaction
+		if added == nil {
+			added = map[string][]int32{}
+		}
+		added[part.topic] = append(added[part.topic], part.index)
+	}
+	p.partitions.keyless = keyless
+	return added
+}

@@ -1,0 +1,330 @@
+// Package producer is an idempotent Kafka producer built on sarama's client and connections.
+// sarama's AsyncProducer is not used, because it lets later batches of a partition overtake a
+// failed one, and fails the batches of other partitions with it.
+//
+//	Publish -> partition queue -> sender (one per broker) -> Produce request
+//	                                   response -> acknowledge -> done callback
+//	partitions without a leader -> leader finder (one goroutine)
+//	messages for missing topics -> topic poller (one goroutine, on demand)
+//
+// A partition has at most one batch in flight. That batch is resent with the same bytes and
+// sequence number until its outcome is known, so nothing can overtake it and the broker can
+// drop duplicates. One mutex guards all state. sarama's callbacks only pass responses on.
+package producer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+)
+
+// ErrClosed is the error for operations that Close or an earlier failure interrupted.
+var ErrClosed = errors.New("sink is closed")
+
+// Config configures a Producer. All callbacks are required.
+type Config struct {
+	Codec           sarama.CompressionCodec
+	Linger          time.Duration
+	BatchBytes      int
+	MaxMessageBytes int
+	RejectAfter     time.Duration // how long to retry a record after an error that an operator might fix
+	MetadataRefresh time.Duration // how often the client refreshes its metadata
+	TransactionalID string        // empty: not transactional
+
+	Reject             func(cause error, m *sink.Message) error // describes an error that concerns one message
+	Fatal              func(cause error) error                  // describes an error for which IsFatal is true
+	Retried            func(reason string)
+	PossibleDuplicates func(events int)
+}
+
+// Producer publishes messages in order within each partition. ResolveTopics, WaitForRoom,
+// AdoptNewPartitions and Publish belong to the publishing goroutine; in transactions the last two
+// are called under the transaction manager's lock instead.
+type Producer struct {
+	cfg        Config
+	log        *zap.Logger
+	client     sarama.Client
+	topics     *topics.Cache
+	disconnect func() // closes all connections
+
+	running   context.Context //nolint:containedctx // ends, with the cause, when the producer stops
+	stop      context.CancelCauseFunc
+	stopped   <-chan struct{} // running.Done()
+	workers   sync.WaitGroup  // senders, leader finder and topic poller
+	callbacks sync.WaitGroup  // done callbacks that are due or running
+
+	leaderNeeded     signal
+	requestEnded     signal // inFlight or unwritten decreased
+	allDone          signal // open became empty
+	partitionDrained signal
+	roomFreed        signal // bufferedBytes decreased, or a broker became usable
+
+	nextPartitionCheck time.Time // see AdoptNewPartitions
+	leaderless         blocker.Slot
+	stalled            blocker.Slot // describes stalledPartition
+
+	mu               sync.Mutex
+	closed           bool
+	guard            func() bool // checked before each request
+	id               ID          // for new partitions
+	partitions       partitioner
+	missing          map[string][]record // records whose topic does not exist or is hidden, in order
+	polling          bool                // the topic poller is running
+	senders          map[*sarama.Broker]*sender
+	brokerBackoff    map[int32]*backoff // by ID, for brokers whose connection failed
+	clusterBackoff   backoff            // while no broker responds
+	open             map[*Request]struct{}
+	bufferedBytes    int // in partition queues and in flight
+	inFlight         int // Produce requests without a response
+	unwritten        int // those of them that sarama has not written yet
+	encoder          encoder
+	stalledPartition *partition // its leader responds but accepts nothing
+}
+
+// Request is one call of Publish. It is done when all of its messages are acknowledged.
+type Request struct {
+	Done func(error)
+	// Isolated marks a single message whose rejection does not stop the producer. See sink.Isolator.
+	Isolated bool
+
+	remaining int
+}
+
+// record is a queued message.
+type record struct {
+	message *sink.Message
+	request *Request
+}
+
+// ID is a producer ID and epoch. With a sequence number it identifies a batch to the broker.
+type ID struct {
+	ID    int64
+	Epoch int16
+}
+
+// signal wakes one waiting goroutine. It has capacity 1, so a notification is never lost.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// New returns a producer without connections. Call Start, then InitID or SetID, before publishing.
+func New(cfg Config, log *zap.Logger) *Producer {
+	running, stop := context.WithCancelCause(context.Background())
+	return &Producer{
+		cfg: cfg, log: log, running: running, stop: stop, stopped: running.Done(),
+		leaderNeeded: newSignal(), requestEnded: newSignal(), allDone: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
+		guard:         func() bool { return true },
+		partitions:    partitioner{byTopic: map[string][]*partition{}},
+		missing:       map[string][]record{},
+		senders:       map[*sarama.Broker]*sender{},
+		brokerBackoff: map[int32]*backoff{},
+		open:          map[*Request]struct{}{},
+		encoder:       encoder{codec: cfg.Codec, transactional: cfg.TransactionalID != ""},
+	}
+}
+
+// Start takes ownership of the client. Its connections must be gated by Stopped and MaySend,
+// and disconnect must close them.
+func (p *Producer) Start(client sarama.Client, cache *topics.Cache, disconnect func()) {
+	p.client, p.topics, p.disconnect = client, cache, disconnect
+	p.workers.Go(p.runLeaderFinder)
+}
+
+// InitID obtains the ID of a producer that is not transactional.
+func (p *Producer) InitID() error {
+	id, err := p.requestID()
+	if err == nil {
+		p.SetID(id)
+	}
+	return err
+}
+
+// SetID sets the producer ID of all partitions and restarts their sequences. Nothing may be in flight.
+func (p *Producer) SetID(id ID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.id = id
+	for part := range p.partitions.all() {
+		part.id, part.sequence = id, 0
+	}
+}
+
+// idTimeout is how long a broker that has just started may take to fetch IDs from its controller.
+const idTimeout = 5 * time.Second
+
+// requestID requests a new producer ID. sarama does not check the response's error code,
+// and without a valid ID the brokers would not detect duplicates.
+func (p *Producer) requestID() (ID, error) {
+	for deadline := time.Now().Add(idTimeout); ; {
+		r, err := p.client.InitProducerID()
+		if err == nil && r.Err != sarama.ErrNoError {
+			err = r.Err
+		}
+		switch {
+		case err == nil:
+			return ID{r.ProducerID, r.ProducerEpoch}, nil
+		case IsFatal(err):
+			return ID{}, p.cfg.Fatal(err)
+		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress) || time.Now().After(deadline):
+			return ID{}, fmt.Errorf("request a producer ID: %w", err)
+		case retry.Sleep(p.running, minRetryDelay) != nil:
+			return ID{}, ErrClosed
+		}
+	}
+}
+
+// SetGuard sets the function that is checked before each request. See sink.Sink.
+func (p *Producer) SetGuard(maySend func() bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.guard = maySend
+	p.wakeSenders()
+}
+
+// MaySend returns the guard's result.
+func (p *Producer) MaySend() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.guard()
+}
+
+// Publish queues the messages and calls r.Done exactly once. Their topics must have been resolved.
+// If beforeQueue is not nil, it is called once their partitions are known, and its error stops the producer.
+func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request, beforeQueue func(context.Context, []sink.Message) error) {
+	err := p.loadPartitions(msgs)
+	for i := 0; err == nil && i < len(msgs); i++ { // the partition count may have been unknown during validation
+		if cause := p.CheckPartition(&msgs[i]); cause != nil {
+			if err = p.cfg.Reject(cause, &msgs[i]); r.Isolated { // nothing has been sent
+				markRecoverable(err)
+				r.Done(err)
+				return
+			}
+		}
+	}
+	if err == nil && beforeQueue != nil {
+		err = beforeQueue(ctx, msgs)
+	}
+	if err != nil {
+		p.stop(err)
+	}
+	p.mu.Lock()
+	if err = p.Err(); err != nil || len(msgs) == 0 {
+		p.mu.Unlock()
+		r.Done(err)
+		return
+	}
+	r.remaining = len(msgs)
+	p.open[r] = struct{}{}
+	err = p.enqueue(msgs, r)
+	p.mu.Unlock()
+	if err != nil {
+		p.fail(r, err)
+	}
+}
+
+// enqueue queues all of the messages or, if one is rejected, none. p.mu is held.
+func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
+	for i := range msgs {
+		if m := &msgs[i]; m.Pinned { // the topic poller may have found its topic since the last check
+			if cause := p.partitions.check(m); cause != nil {
+				return p.cfg.Reject(cause, m)
+			}
+		}
+	}
+	for i := range msgs {
+		m := &msgs[i]
+		if waiting, missing := p.missing[m.Topic]; missing {
+			p.missing[m.Topic] = append(waiting, record{m, r})
+			continue
+		}
+		p.enqueueRecord(record{m, r})
+	}
+	return nil
+}
+
+// enqueueRecord appends a record to its partition's queue. p.mu is held.
+func (p *Producer) enqueueRecord(r record) {
+	part := p.partitions.choose(r.message)
+	if part.queue == nil {
+		part.queue = make([]record, 0, part.queueHint)
+	}
+	size := r.message.Size()
+	part.queue = append(part.queue, r)
+	part.queueBytes += size
+	p.bufferedBytes += size
+	p.schedule(part)
+}
+
+// schedule hands a partition with something to send to its sender, or to the leader finder. p.mu is held.
+func (p *Producer) schedule(part *partition) {
+	if part.scheduled || part.empty() || (part.batch != nil && !part.batch.due) {
+		return
+	}
+	if part.sender == nil {
+		p.leaderNeeded.notify()
+		return
+	}
+	part.scheduled = true
+	part.sender.ready = append(part.sender.ready, part)
+	part.sender.wake.notify()
+}
+
+// Flush waits until every request is acknowledged and its callback has returned.
+func (p *Producer) Flush(ctx context.Context) error {
+	for {
+		p.mu.Lock()
+		open := len(p.open)
+		p.mu.Unlock()
+		if err := p.Err(); err != nil {
+			return err
+		}
+		if open == 0 {
+			p.callbacks.Wait()
+			return nil
+		}
+		select {
+		case <-p.allDone:
+		case <-p.stopped:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %d batches to be acknowledged: %w", open, ctx.Err())
+		}
+	}
+}
+
+// takeCallback closes a request and returns its callback, which must be passed to runCallback.
+// It returns nil if the request is already closed. p.mu is held.
+func (p *Producer) takeCallback(r *Request) func(error) {
+	if _, open := p.open[r]; !open {
+		return nil
+	}
+	delete(p.open, r)
+	if len(p.open) == 0 {
+		p.allDone.notify()
+	}
+	p.callbacks.Add(1)
+	return r.Done
+}
+
+func (p *Producer) runCallback(done func(error), err error) {
+	if done != nil {
+		done(err)
+		p.callbacks.Done()
+	}
+}

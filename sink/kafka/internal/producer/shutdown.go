@@ -1,0 +1,112 @@
+package producer
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// Stop ends all sending. Only the first cause is kept. Responses to requests in flight are
+// still processed until Close.
+func (p *Producer) Stop(cause error) { p.stop(cause) }
+
+// Stopped returns a channel that is closed when the producer stops.
+func (p *Producer) Stopped() <-chan struct{} { return p.stopped }
+
+// Err returns why the producer stopped, or nil.
+func (p *Producer) Err() error {
+	if p.running.Err() == nil {
+		return nil
+	}
+	return context.Cause(p.running)
+}
+
+// WhileRunning returns a context that also ends when the producer stops.
+func (p *Producer) WhileRunning(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	detach := context.AfterFunc(p.running, cancel)
+	return ctx, func() {
+		detach()
+		cancel()
+	}
+}
+
+// fail stops the producer and fails the request that caused it, which tells the caller.
+// Other requests complete when their responses arrive, or in Close.
+func (p *Producer) fail(r *Request, err error) {
+	p.stop(err)
+	p.mu.Lock()
+	done := p.takeCallback(r)
+	p.mu.Unlock()
+	p.runCallback(done, err)
+}
+
+// writeGrace is far longer than sarama needs to write a request to an open connection.
+const writeGrace = 200 * time.Millisecond
+
+// Close stops the producer and waits, until ctx ends, for the responses to requests in flight.
+// It then closes the connections and fails the remaining requests.
+func (p *Producer) Close(ctx context.Context) error {
+	p.stop(ErrClosed)
+	p.mu.Lock()
+	closed := p.closed
+	p.closed = true
+	p.mu.Unlock()
+	if closed {
+		return nil
+	}
+	err := p.awaitResponses(ctx)
+	p.disconnect()
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		p.workers.Wait()
+		_ = p.client.Close() // may wait for brokers that are down
+	}()
+	select {
+	case <-exited:
+	case <-time.After(5 * writeGrace): // a goroutine is blocked in sarama, but can no longer send
+	}
+	p.mu.Lock()
+	var remaining []func(error)
+	for r := range p.open {
+		remaining = append(remaining, p.takeCallback(r))
+	}
+	for part := range p.partitions.all() {
+		if part.retryTimer != nil {
+			part.retryTimer.Stop()
+		}
+	}
+	p.mu.Unlock()
+	for _, done := range remaining {
+		p.runCallback(done, p.Err())
+	}
+	p.callbacks.Wait()
+	return err
+}
+
+// awaitResponses waits until no written request lacks a response. A request that sarama still
+// holds after Stop, because it is dialing or throttled, will never be written.
+func (p *Producer) awaitResponses(ctx context.Context) error {
+	var graceOver <-chan time.Time
+	for {
+		p.mu.Lock()
+		inFlight, unwritten := p.inFlight, p.unwritten
+		p.mu.Unlock()
+		switch {
+		case inFlight == 0:
+			return nil
+		case inFlight > unwritten:
+			graceOver = nil
+		case graceOver == nil:
+			graceOver = time.After(writeGrace)
+		}
+		select {
+		case <-p.requestEnded:
+		case <-graceOver:
+			return nil
+		case <-ctx.Done():
+			return fmt.Errorf("close kafka sink: %w", ctx.Err())
+		}
+	}
+}

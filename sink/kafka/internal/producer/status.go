@@ -1,0 +1,79 @@
+package producer
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+)
+
+// Blocker describes partitions that have no leader or accept no records, or returns nil.
+func (p *Producer) Blocker() *blocker.Reason { return cmp.Or(p.leaderless.Get(), p.stalled.Get()) }
+
+// stalledAttempts is the number of failed attempts, about two seconds' worth, after which a
+// partition counts as stalled. A few are normal while a leader moves.
+const stalledAttempts = 6
+
+// reportStall reports one partition at a time whose leader keeps returning errors. p.mu is held.
+func (p *Producer) reportStall(b *batch, err error) {
+	part := b.partition
+	if b.retries.attempts < stalledAttempts || kafkaconn.Unreachable(err) || (p.stalledPartition != nil && p.stalledPartition != part) {
+		return
+	}
+	fix := "check the broker's log; publishing resumes automatically"
+	if errors.Is(err, sarama.ErrNotEnoughReplicas) || errors.Is(err, sarama.ErrNotEnoughReplicasAfterAppend) {
+		fix = "restore as many in-sync replicas as the topic's min.insync.replicas requires; publishing resumes automatically"
+	}
+	p.stalledPartition = part
+	if p.stalled.Set(fmt.Sprintf("partition %d of topic %q accepts no events: %v", part.index, part.topic, err), fix) {
+		p.log.Warn("a partition accepts no events; they are waiting", zap.String("topic", part.topic), zap.Int32("partition", part.index),
+			zap.Error(err), zap.String("fix", fix))
+	}
+}
+
+// Oldest returns the message that has waited longest. It prefers one held for a missing topic, since
+// others overtake those, then the first of the oldest batch, then one whose partition has no leader.
+func (p *Producer) Oldest() (sink.Unanswered, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, held := range p.missing {
+		if len(held) > 0 {
+			return held[0].unanswered(-1), true
+		}
+	}
+	var oldest *batch
+	var leaderless *partition
+	for part := range p.partitions.all() {
+		switch {
+		case part.batch != nil && (oldest == nil || part.batch.created.Before(oldest.created)):
+			oldest = part.batch
+		case part.batch == nil && len(part.queue) > 0 && part.sender == nil:
+			leaderless = part
+		}
+	}
+	switch {
+	case oldest != nil:
+		u := oldest.records[0].unanswered(oldest.partition.index)
+		u.Since, u.Tries = oldest.created, oldest.retries.attempts
+		if oldest.lastErr != nil {
+			u.Err = oldest.lastErr.Error()
+		}
+		return u, true
+	case leaderless != nil:
+		u := leaderless.queue[0].unanswered(leaderless.index)
+		u.Tries = leaderless.leaderBackoff.attempts
+		return u, true
+	}
+	return sink.Unanswered{}, false
+}
+
+func (r record) unanswered(partition int32) sink.Unanswered {
+	return sink.Unanswered{Topic: r.message.Topic, Partition: partition, ID: cmdline.EventID(r.message.ID)}
+}

@@ -1,0 +1,27 @@
+package producer
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/outboxd/outboxd/sink"
+)
+
+// A topic's partition count can become known between a message's validation and its queuing.
+func TestInvalidPartitionOfNewlyFoundTopicRejectsWholeRequest(t *testing.T) {
+	t.Parallel()
+	p := newTestProducer()
+	msgs := []sink.Message{{Topic: "found"}, {Topic: "found", Pinned: true, Partition: 5}}
+	p.missing["found"] = nil
+	if err := p.CheckPartition(&msgs[1]); err != nil {
+		t.Fatal(err)
+	}
+	delete(p.missing, "found")
+	p.partitions.grow("found", 1, ID{})
+	if err := p.enqueue(msgs, &Request{}); !errors.As(err, new(*sink.Refusal)) || !errors.As(err, new(PartitionError)) {
+		t.Errorf("got %v, want a rejection for the partition", err)
+	}
+	if n := len(p.partitions.byTopic["found"][0].queue); n > 0 {
+		t.Errorf("%d records are queued, want none", n)
+	}
+}

@@ -1,0 +1,243 @@
+// Package topics tracks which topics exist and how large a batch each accepts. It logs a missing
+// topic immediately, creates it if allowed, and rejects its events after a timeout. Left to the
+// producer, they would be retried silently forever.
+package topics
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+)
+
+// ErrParkEarly is the cause passed to Config.Reject for a message that should be parked until its topic exists.
+var ErrParkEarly = errors.New("the topic does not exist yet")
+
+// parkAfter is how long Wait holds up all events for a missing topic before it tries to park that topic's events.
+const parkAfter = 1500 * time.Millisecond
+
+// LookupBackoff returns the delays between lookups of a missing topic.
+func LookupBackoff() retry.Backoff { return retry.NewBackoff(100*time.Millisecond, 5*time.Second) }
+
+// Config configures a Cache.
+type Config struct {
+	Cluster         kafkaconn.Cluster
+	Create          bool                                   // create missing topics
+	Spec            func(topic string) kafkaconn.TopicSpec // how to create one
+	RejectAfter     time.Duration                          // how long a topic may be missing or hidden by ACLs
+	DeadLetterTopic string                                 // its events are never parked
+	CanPark         func(context.Context) bool             // reports whether the dead-letter topic is usable; may be nil
+	Reject          func(cause error, m *sink.Message) error
+	Limits          *Limits
+	MaxMessageBytes int
+}
+
+// Cache knows which topics exist. Unknown, MarkKnown and Wait belong to the publishing goroutine.
+// The other methods are safe for concurrent use.
+type Cache struct {
+	cfg     Config
+	client  sarama.Client // must not retry metadata requests
+	log     *zap.Logger
+	blocked blocker.Slot
+
+	known     map[string]bool
+	lastKnown string // saves the map lookup for consecutive messages of one topic
+
+	mu      sync.Mutex
+	missing map[string]missingTopic
+}
+
+// missingTopic is the state of a topic whose last lookup failed.
+type missingTopic struct {
+	since    time.Time // since when it has been nonexistent or hidden; zero: the brokers are unreachable
+	notFound bool      // it does not exist, as opposed to being hidden by ACLs
+	logged   string    // the last log message about it
+	reason   blocker.Reason
+}
+
+// NewCache returns an empty cache.
+func NewCache(cfg Config, client sarama.Client, log *zap.Logger) *Cache {
+	return &Cache{cfg: cfg, client: client, log: log, known: map[string]bool{}, missing: map[string]missingTopic{}}
+}
+
+// Unknown returns the first message of each topic that has not been marked as known.
+func (c *Cache) Unknown(msgs []sink.Message) (first []*sink.Message) {
+	for i := range msgs {
+		switch topic := msgs[i].Topic; {
+		case topic == c.lastKnown:
+		case c.known[topic]:
+			c.lastKnown = topic
+		case !slices.ContainsFunc(first, func(m *sink.Message) bool { return m.Topic == topic }):
+			first = append(first, &msgs[i])
+		}
+	}
+	return first
+}
+
+// MarkKnown records that the topic exists.
+func (c *Cache) MarkKnown(topic string) { c.known[topic] = true }
+
+// Wait blocks until the topics of the messages, as returned by Unknown, exist.
+// It fails if one of the messages is rejected or ctx ends.
+func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
+	defer c.blocked.Clear()
+	backoff := LookupBackoff()
+	var parkAt time.Time
+	for {
+		var waiting []*sink.Message
+		var names []string
+		for _, m := range unknown {
+			switch exists, err := c.Lookup(ctx, m); {
+			case err != nil:
+				return cmp.Or(c.rejectEarly(ctx, m), err)
+			case exists:
+				c.MarkKnown(m.Topic)
+			default:
+				waiting, names = append(waiting, m), append(names, m.Topic)
+			}
+		}
+		if unknown = waiting; len(unknown) == 0 {
+			return nil
+		}
+		if err := c.rejectEarly(ctx, unknown...); err != nil {
+			return err
+		}
+		c.ReportWaiting(names)
+		if parkAt.IsZero() {
+			parkAt = time.Now().Add(parkAfter)
+		}
+		delay := backoff.Next()
+		if left := time.Until(parkAt); left > 0 {
+			delay = min(delay, left)
+		}
+		if err := retry.Sleep(ctx, delay); err != nil {
+			return fmt.Errorf("wait for topic %q: %w", names[0], err)
+		}
+	}
+}
+
+// rejectEarly rejects the first message whose topic has been missing for parkAfter, if it can be parked.
+func (c *Cache) rejectEarly(ctx context.Context, msgs ...*sink.Message) error {
+	i := slices.IndexFunc(msgs, func(m *sink.Message) bool {
+		t := c.update(m.Topic, func(*missingTopic) {})
+		return t.notFound && time.Since(t.since) >= parkAfter && m.Topic != c.cfg.DeadLetterTopic
+	})
+	if i < 0 || c.cfg.CanPark == nil || !c.cfg.CanPark(ctx) {
+		return nil
+	}
+	return c.cfg.Reject(ErrParkEarly, msgs[i])
+}
+
+// Lookup reports whether the topic of m exists, and starts creating it if allowed. The error is a
+// rejection of m: the name is invalid, or the topic has been missing or hidden for RejectAfter.
+func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (bool, error) {
+	topic := m.Topic
+	_, err := c.client.Partitions(topic)
+	notFound := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
+	switch {
+	case err == nil:
+		c.found(topic)
+		return true, nil
+	case errors.Is(err, sarama.ErrInvalidTopic):
+		return false, c.cfg.Reject(err, m)
+	case !notFound && !errors.Is(err, sarama.ErrTopicAuthorizationFailed):
+		c.update(topic, func(t *missingTopic) { t.since, t.notFound = time.Time{}, false }) // it may exist by now
+		c.warn(topic, "cannot look up topic, waiting", err.Error(), blocker.BrokersFix)
+		return false, nil
+	}
+	t := c.update(topic, func(t *missingTopic) {
+		if t.notFound = notFound; t.since.IsZero() {
+			t.since = time.Now()
+		}
+	})
+	expired := time.Since(t.since) >= c.cfg.RejectAfter
+	switch {
+	case notFound && c.cfg.Create:
+		if t.logged == "" {
+			c.warn(topic, "topic does not exist, creating it", "OUTBOXD_KAFKA_CREATE_TOPICS=true", "no action is needed")
+		}
+		c.create(ctx, topic)
+	case notFound:
+		c.warn(topic, "topic does not exist, waiting for it", "", "create it, or set OUTBOXD_KAFKA_CREATE_TOPICS=true, or run: outboxd setup --topics "+topic)
+	case !expired:
+		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "", c.cfg.Cluster.Grant("Write", kafkaconn.Topic, topic))
+	}
+	if expired {
+		return false, c.cfg.Reject(err, m)
+	}
+	return false, nil
+}
+
+func (c *Cache) create(ctx context.Context, topic string) {
+	if _, err := Create(ctx, c.client, c.cfg.Spec(topic)); err != nil {
+		fix := "create it, or allow outboxd to; check OUTBOXD_KAFKA_TOPIC_PARTITIONS and OUTBOXD_KAFKA_TOPIC_REPLICATION"
+		if kafkaconn.Denied(err) {
+			fix = "create it, or run: " + c.cfg.Cluster.Grant("Create", kafkaconn.Topic, topic)
+		}
+		c.warn(topic, "cannot create topic, waiting for it", err.Error(), fix)
+	}
+}
+
+// update changes the state of a missing topic and returns the result.
+func (c *Cache) update(topic string, change func(*missingTopic)) missingTopic {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.missing[topic]
+	change(&t)
+	c.missing[topic] = t
+	return t
+}
+
+func (c *Cache) found(topic string) {
+	c.mu.Lock()
+	waited := c.missing[topic].logged != ""
+	delete(c.missing, topic)
+	c.mu.Unlock()
+	if waited {
+		c.log.Info("topic now exists", zap.String("topic", topic))
+	}
+}
+
+// warn records why a topic is unavailable, and logs the message unless it repeats the last one.
+// The detail is not compared, because it can contain an ephemeral port.
+func (c *Cache) warn(topic, message, detail, fix string) {
+	reason := blocker.Reason{What: fmt.Sprintf("%s: %q", message, topic), Fix: fix}
+	if detail != "" {
+		reason.What += ": " + detail
+	}
+	var repeated bool
+	c.update(topic, func(t *missingTopic) { repeated, t.logged, t.reason = t.logged == message, message, reason })
+	if !repeated {
+		c.log.Warn(message, zap.String("topic", topic), zap.String("detail", cmp.Or(detail, fix)))
+	}
+}
+
+// ReportWaiting sets the topics that Blocker reports.
+func (c *Cache) ReportWaiting(topics []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, topic := range topics {
+		if r := c.missing[topic].reason; r.What != "" {
+			if len(topics) > 1 {
+				r.What += fmt.Sprintf(" (and %d more topics)", len(topics)-1)
+			}
+			c.blocked.Set(r.What, r.Fix)
+			return
+		}
+	}
+	c.blocked.Clear()
+}
+
+// Blocker describes the topics that events are waiting for, or returns nil.
+func (c *Cache) Blocker() *blocker.Reason { return c.blocked.Get() }

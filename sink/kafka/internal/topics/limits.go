@@ -1,0 +1,126 @@
+package topics
+
+import (
+	"context"
+	"strconv"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// Upper bounds on the framing in a record batch (KIP-98).
+const (
+	BatchOverhead  = 61
+	recordOverhead = 21
+	headerOverhead = 10
+)
+
+// EncodedSize returns an upper bound on the uncompressed size of m in a record batch.
+func EncodedSize(m *sink.Message) int {
+	return m.Size() + recordOverhead + headerOverhead*len(m.Headers)
+}
+
+// Limits holds the largest batch that each topic accepts: its max.message.bytes if that can be
+// read, and otherwise an estimate from rejected messages. Brokers measure the compressed batch, so a
+// larger message may still be accepted. It is safe for concurrent use.
+type Limits struct {
+	mu     sync.Mutex
+	topics map[string]limit
+	warned map[string]bool // tables with an event near a limit
+}
+
+type limit struct {
+	bytes      int
+	configured bool // read from the topic's settings, not estimated
+}
+
+// NewLimits returns an empty Limits.
+func NewLimits() *Limits { return &Limits{topics: map[string]limit{}, warned: map[string]bool{}} }
+
+func (l *Limits) get(topic string) (limit, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	found, ok := l.topics[topic]
+	return found, ok
+}
+
+func (l *Limits) set(topic string, to limit) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.topics[topic] = to
+}
+
+// firstWarning reports true once per table.
+func (l *Limits) firstWarning(table string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first := !l.warned[table]
+	l.warned[table] = true
+	return first
+}
+
+// Configured returns the topic's max.message.bytes, if it has been read.
+func (l *Limits) Configured(topic string) (bytes int, ok bool) {
+	found, _ := l.get(topic)
+	return found.bytes, found.configured
+}
+
+// RecordRejected lowers the estimate after a broker rejected m as too large.
+// It halves the size, because smaller messages may compress less well.
+func (l *Limits) RecordRejected(m *sink.Message) {
+	if current, known := l.get(m.Topic); !known || EncodedSize(m) < current.bytes {
+		l.set(m.Topic, limit{bytes: EncodedSize(m) / 2})
+	}
+}
+
+// RecordAccepted raises the estimate after a broker accepted m. It reports whether m
+// exceeded the known limit, which suggests that the topic's setting was raised.
+func (l *Limits) RecordAccepted(m *sink.Message) bool {
+	current, known := l.get(m.Topic)
+	size := EncodedSize(m) + BatchOverhead
+	if !known || size <= current.bytes {
+		return false
+	}
+	if !current.configured {
+		l.set(m.Topic, limit{bytes: size})
+	}
+	return true
+}
+
+// Limits returns the limits that the cache maintains.
+func (c *Cache) Limits() *Limits { return c.cfg.Limits }
+
+// RefreshLimit reads the topic's max.message.bytes.
+func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
+	const name = "max.message.bytes"
+	settings, err := Settings(ctx, c.client, topic, name)
+	if bytes, parseErr := strconv.Atoi(settings[name]); parseErr == nil {
+		c.cfg.Limits.set(topic, limit{bytes: bytes, configured: true})
+	}
+	return err
+}
+
+// smallMessage is below any realistic limit. Smaller messages cost MayExceedLimit one comparison.
+const smallMessage = 8 << 10
+
+// MayExceedLimit reports whether m, uncompressed, exceeds its topic's limit.
+// It logs one warning per table about messages that come near a limit.
+func (c *Cache) MayExceedLimit(m *sink.Message) bool {
+	size := m.Size()
+	if size < smallMessage {
+		return false
+	}
+	topicLimit, known := c.cfg.Limits.get(m.Topic)
+	bytes := c.cfg.MaxMessageBytes
+	if topicLimit.configured {
+		bytes = min(bytes, topicLimit.bytes)
+	}
+	if size >= bytes/5*4 && c.cfg.Limits.firstWarning(m.Table) {
+		c.log.Warn("an event is near or above the size limit (OUTBOXD_KAFKA_MAX_MESSAGE_BYTES or the topic's max.message.bytes); larger events will be rejected",
+			zap.String("table", m.Table), zap.String("id", cmdline.EventID(m.ID)), zap.String("topic", m.Topic), zap.Int("bytes", size), zap.Int("limit", bytes))
+	}
+	return known && EncodedSize(m)+BatchOverhead > topicLimit.bytes
+}

@@ -1,0 +1,159 @@
+// Package txn runs a producer's Kafka transactions (KIP-98), for exactly-once delivery. Partitions are
+// added to the open transaction before anything is sent to them, and Commit ends it.
+//
+// There is no abort. Any failure stops the producer, and the next Manager's Init ends what was left
+// open. The coordinator then raises the epoch, which fences anything the old producer still sends.
+package txn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
+	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+)
+
+// Config configures a Manager.
+type Config struct {
+	Cluster     kafkaconn.Cluster
+	ID          string        // transactional ID
+	Timeout     time.Duration // transaction timeout
+	RejectAfter time.Duration // how long to wait for a missing ACL on a topic
+	// LastCheckpoint finds the newest checkpoint record. It may be nil.
+	LastCheckpoint func(context.Context) (Checkpoint, error)
+	Reject         func(cause error, m *sink.Message) error // as in producer.Config
+	Fatal          func(cause error) error
+}
+
+// Manager owns the transactions of one producer.
+type Manager struct {
+	cfg      Config
+	log      *zap.Logger
+	client   sarama.Client
+	producer *producer.Producer
+
+	coordinatorBlocked blocker.Slot
+	leaderless         blocker.Slot
+
+	lock      chan struct{} // capacity 1; guards the fields below
+	id        producer.ID
+	number    int                // of the open transaction, from 1
+	added     map[string][]int32 // its partitions, by topic
+	epochs    leaderEpochs       // last observed, for every partition that has been in a transaction
+	repairing bool               // the current producer epoch was obtained with repairTimeout
+}
+
+// NewManager returns a manager for p. Call Init before using it.
+func NewManager(cfg Config, client sarama.Client, p *producer.Producer, log *zap.Logger) *Manager {
+	return &Manager{cfg: cfg, log: log, client: client, producer: p, lock: make(chan struct{}, 1), number: 1, added: map[string][]int32{}, epochs: leaderEpochs{}}
+}
+
+// Lock excludes commits. It fails if ctx ends or the producer stops first.
+func (m *Manager) Lock(ctx context.Context) error {
+	select {
+	case m.lock <- struct{}{}:
+		return nil
+	case <-m.producer.Stopped():
+		return producer.ErrClosed
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Unlock undoes Lock.
+func (m *Manager) Unlock() { <-m.lock }
+
+// Publish publishes messages in the open transaction. The caller must hold the lock.
+func (m *Manager) Publish(ctx context.Context, msgs []sink.Message, r *producer.Request) {
+	m.producer.Publish(ctx, msgs, r, m.enlist)
+}
+
+// enlist adds the partitions of msgs to the transaction, unless they are in it already.
+func (m *Manager) enlist(ctx context.Context, msgs []sink.Message) error {
+	partitions := m.producer.Enlist(msgs, m.number)
+	if partitions == nil {
+		return nil
+	}
+	for topic, indexes := range partitions {
+		m.added[topic] = append(m.added[topic], indexes...)
+	}
+	for deadline := time.Now().Add(m.cfg.RejectAfter); ; {
+		failedTopic, err := m.addPartitions(ctx, partitions)
+		if !errors.Is(err, sarama.ErrTopicAuthorizationFailed) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			i := slices.IndexFunc(msgs, func(msg sink.Message) bool { return msg.Topic == failedTopic })
+			return m.cfg.Reject(err, &msgs[max(i, 0)])
+		}
+		if err := m.sleep(ctx, pollInterval); err != nil { // the ACL may still be propagating
+			return err
+		}
+	}
+}
+
+// Commit implements sink.Committer. After an error the caller must stop the producer.
+func (m *Manager) Commit(ctx context.Context, checkpoint func() []sink.Message) error {
+	if err := m.Lock(ctx); err != nil {
+		return fmt.Errorf("commit: %w", err)
+	}
+	defer m.Unlock()
+	if err := m.writeCheckpoint(ctx, checkpoint); err != nil {
+		return err
+	}
+	if !m.producer.MaySend() {
+		return fmt.Errorf("commit: %w", producer.ErrClosed)
+	}
+	partitions, err := m.openPartitions(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.endEverywhere(ctx, partitions, true); err != nil {
+		return err
+	}
+	m.number++
+	clear(m.added)
+	return nil
+}
+
+// writeCheckpoint flushes the producer, then publishes the checkpoint records and waits
+// for their acknowledgment, all within the transaction timeout.
+func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	defer cancel()
+	if err := m.producer.Flush(ctx); err != nil {
+		return err
+	}
+	if _, err := m.openPartitions(ctx); err != nil { // completes m.epochs for the header
+		return err
+	}
+	records := checkpoint()
+	last := &records[len(records)-1]
+	last.Headers = append(last.Headers, m.epochs.header())
+	result := make(chan error, 1)
+	m.Publish(ctx, records, &producer.Request{Done: func(err error) { result <- err }})
+	var err error
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("publish the checkpoint: %w", err)
+	}
+	return nil
+}
+
+// Blocker describes why a transaction cannot proceed or end, or returns nil.
+func (m *Manager) Blocker() *blocker.Reason {
+	return cmp.Or(m.leaderless.Get(), m.coordinatorBlocked.Get())
+}

@@ -1,0 +1,181 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+)
+
+// Values of sink.Refusal.Reason.
+const (
+	ReasonTooLarge      = "too_large"
+	ReasonBadTopic      = "bad_topic"
+	ReasonBadTimestamp  = "bad_timestamp"
+	ReasonBadPartition  = "bad_partition"
+	ReasonNotAuthorized = "not_authorized"
+	ReasonUnknownTopic  = sink.ReasonUnknownTopic
+	ReasonPolicy        = "policy_violation"
+	ReasonInvalidRecord = "invalid_record"
+)
+
+const topicNameFix = "Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not . or .. alone."
+
+// A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every
+// broker. Any two within it are close enough to share a batch.
+const (
+	minTimestamp = 0
+	maxTimestamp = 7258118400000 // 2200-01-01
+)
+
+// Validate returns the refusal that a sink with these settings would return before sending m, or nil.
+func Validate(cfg Config, m *sink.Message) *sink.Refusal {
+	v := validator{maxBytes: cfg.withDefaults().MaxMessageBytes}
+	if r := v.validate(m); r != nil {
+		return r
+	}
+	return partitionRefusal(producer.CheckPartition(m, 0))
+}
+
+// validator rejects messages that no broker would accept.
+type validator struct {
+	maxBytes   int
+	validTopic string // the last valid name, to skip the check for consecutive messages
+}
+
+func (v *validator) validate(m *sink.Message) *sink.Refusal {
+	if m.Topic != v.validTopic || m.Topic == "" {
+		if err := checkTopicName(m.Topic); err != nil {
+			return &sink.Refusal{Reason: ReasonBadTopic, Detail: err.Error(), Fix: topicNameFix}
+		}
+		v.validTopic = m.Topic
+	}
+	if size := m.Size(); size > v.maxBytes {
+		return &sink.Refusal{
+			Reason: ReasonTooLarge,
+			Detail: tooLargeDetail(size, "the limit", v.maxBytes),
+			Fix:    "Raise OUTBOXD_KAFKA_MAX_MESSAGE_BYTES and the topic's max.message.bytes.",
+		}
+	}
+	if ms := m.Timestamp.UnixMilli(); !m.Timestamp.IsZero() && (ms < minTimestamp || ms > maxTimestamp) {
+		return &sink.Refusal{
+			Reason: ReasonBadTimestamp,
+			Detail: fmt.Sprintf("timestamp %s is not between 1970 and 2200", m.Timestamp.UTC().Format(time.DateOnly)),
+			Fix:    "If OUTBOXD_COLUMN_TIMESTAMP is set, check that column of the row. Otherwise the timestamp is the commit time: check the database server's clock.",
+		}
+	}
+	return nil
+}
+
+// ValidTopicName reports whether Kafka accepts name as the name of a topic.
+func ValidTopicName(name string) bool { return checkTopicName(name) == nil }
+
+func checkTopicName(name string) error {
+	switch {
+	case name == "":
+		return errors.New("the topic name is empty")
+	case name == "." || name == "..":
+		return fmt.Errorf("topic name %q is reserved", name)
+	case len(name) > 249:
+		return fmt.Errorf("topic name %.300q is %d bytes long; the limit is 249", name, len(name))
+	}
+	for i := range len(name) {
+		c := name[i]
+		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '.' && c != '_' && c != '-' {
+			return fmt.Errorf("topic name %q contains %q", name, name[i:i+1])
+		}
+	}
+	return nil
+}
+
+// partitionRefusal returns the refusal for a producer.PartitionError, or nil if err is nil.
+func partitionRefusal(err error) *sink.Refusal {
+	if err == nil {
+		return nil
+	}
+	return &sink.Refusal{Reason: ReasonBadPartition, Detail: err.Error(), Fix: "Add partitions to the topic, or remove the partition from OUTBOXD_COLUMN_PLACEMENT."}
+}
+
+// reject describes why m cannot be published, without its payload.
+// The error wraps a *sink.Refusal if the cause is a known kind of rejection.
+func (c Config) reject(cause error, m *sink.Message) error {
+	r := &sink.Refusal{Detail: cause.Error()}
+	switch {
+	case errors.As(cause, new(producer.PartitionError)):
+		r = partitionRefusal(cause)
+	case producer.IsTooLarge(cause):
+		r.Reason, r.Fix = ReasonTooLarge, "Raise the topic's max.message.bytes: `"+AlterCommand(c, m.Topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(c.MaxMessageBytes))+"`."
+		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", formatSize(m.Size()))
+		if limit, ok := c.Limits.topics.Configured(m.Topic); ok {
+			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
+		}
+	case errors.Is(cause, sarama.ErrInvalidTopic):
+		r.Reason, r.Fix = ReasonBadTopic, topicNameFix
+	case errors.Is(cause, sarama.ErrTopicAuthorizationFailed):
+		r.Reason, r.Fix, r.TopicWide = ReasonNotAuthorized, c.grantWrite(m.Topic), true
+	case errors.Is(cause, topics.ErrParkEarly):
+		r.Reason, r.Fix, r.TopicWide, r.Early = ReasonUnknownTopic, c.missingTopicFix(m.Topic), true, true
+		r.Detail = fmt.Sprintf("topic %q does not exist", m.Topic)
+	case errors.Is(cause, sarama.ErrUnknownTopicOrPartition):
+		r.Reason, r.Fix, r.TopicWide = ReasonUnknownTopic, c.missingTopicFix(m.Topic), true
+		r.Detail = fmt.Sprintf("topic %q still does not exist after %s (OUTBOXD_REJECT_AFTER)", m.Topic, c.RejectAfter)
+	case errors.Is(cause, sarama.ErrPolicyViolation):
+		r.Reason, r.Fix = ReasonPolicy, "Change the brokers' policy or the event's contents."
+	case errors.Is(cause, sarama.ErrInvalidRecord):
+		r.Reason, r.Fix = ReasonInvalidRecord, "Check the broker's log. A compacted topic rejects records without a key."
+	case errors.Is(cause, sarama.ErrInvalidTimestamp):
+		r.Reason, r.Fix = ReasonBadTimestamp, c.timestampFix(m)
+		r.Detail = fmt.Sprintf("timestamp %s: %v", m.Timestamp.UTC().Format(time.RFC3339), cause)
+	default:
+		return fmt.Errorf("publish to topic %q: %w", m.Topic, cause)
+	}
+	r.Message = m
+	return fmt.Errorf("publish event %q of table %s to topic %q: %w", cmdline.EventID(m.ID), m.Table, m.Topic, r)
+}
+
+func (c Config) missingTopicFix(topic string) string {
+	if c.CreateTopics {
+		return "Create it: " + CreateCommand(c, topic)
+	}
+	return "Set OUTBOXD_KAFKA_CREATE_TOPICS=true, or create it: " + CreateCommand(c, topic)
+}
+
+func (c Config) timestampFix(m *sink.Message) string {
+	limit := "message.timestamp.before.max.ms"
+	if m.Timestamp.After(time.Now()) {
+		limit = "message.timestamp.after.max.ms"
+	}
+	return fmt.Sprintf("If OUTBOXD_COLUMN_TIMESTAMP holds local time, set OUTBOXD_COLUMN_TIMESTAMP_ZONE and restart. Otherwise check the database's clock, or lift the topic's limit: `%s`.",
+		AlterCommand(c, m.Topic, fmt.Sprintf("%s=%d", limit, int64(math.MaxInt64))))
+}
+
+// tooLargeDetail compares a record's size with a limit, in exact bytes if the rounded figures are equal.
+func tooLargeDetail(size int, limitName string, limit int) string {
+	sizeText, limitText := formatSize(size), formatSize(limit)
+	if sizeText == limitText {
+		sizeText, limitText = fmt.Sprintf("%d bytes", size), fmt.Sprintf("%d bytes", limit)
+	}
+	return fmt.Sprintf("the record is %s; %s is %s", sizeText, limitName, limitText)
+}
+
+// formatSize formats a size with at most one decimal, such as "1.9 MiB".
+func formatSize(bytes int) string {
+	value, unit := float64(bytes), "bytes"
+	for _, larger := range []string{"KiB", "MiB", "GiB"} {
+		if value < 1023.95 { // would not round up to 1024
+			break
+		}
+		value, unit = value/1024, larger
+	}
+	return strings.TrimSuffix(strconv.FormatFloat(value, 'f', 1, 64), ".0") + " " + unit
+}
