@@ -9,7 +9,7 @@ import (
 
 func TestUnreadableDeadLetterSettingsAreFlagged(t *testing.T) {
 	t.Parallel()
-	o, name, checkpoints := rightsScene(t, false)
+	o, name, checkpoints := newOutboxWithoutACLs(t, false)
 	dead := harness.Unique("dead-letter-")
 	allow(t, name, "Read Write Create topic "+checkpoints, "Read Write topic "+dead)
 	harness.CreateTopics(t, 1, dead)

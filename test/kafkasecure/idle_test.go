@@ -9,11 +9,10 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// What stands between has forgotten every connection, and says nothing: the
-// next event arrives within 5 s, once.
-func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
-	advertised, behind, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
-	proxy, err := faultproxy.Listen(advertised, behind)
+// The network silently drops every connection. The next event must arrive once, within 5 s.
+func TestRecoversFromDroppedIdleConnections(t *testing.T) { // not parallel, because it measures time
+	advertised, upstream, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
+	proxy, err := faultproxy.Listen(advertised, upstream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,8 +24,8 @@ func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
 	names := []string{"at least once", "exactly once"}
 	var all []connector
 	for i := range names {
-		o := scene(t, advertised, i == 1)
-		o.Env["OUTBOXD_CHECKPOINT_INTERVAL"] = "1m" // or now and then idle progress would be saved
+		o := newOutbox(t, advertised, i == 1)
+		o.Env["OUTBOXD_CHECKPOINT_INTERVAL"] = "1m" // saving idle progress would keep the connections busy
 		p := harness.Start(t, harness.Command{Env: o.Env})
 		p.WaitActive(t)
 		o.Commit(t, 20)
@@ -36,20 +35,20 @@ func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
 		c.Tail.WaitEvents(t, len(c.DB.CommittedEvents(t, harness.Plain.Checker())))
 	}
 	passed, since := int64(0), time.Now()
-	harness.Eventually(t, "nothing has gone over the links for longer than the 10 s after which they count as idle", func() bool {
+	harness.Eventually(t, "the connections have been idle for over 10 s", func() bool {
 		if now := proxy.Forwarded(faultproxy.ToServer); now != passed {
 			passed, since = now, time.Now()
 		}
 		return time.Since(since) > 11*time.Second
 	})
 	proxy.Blackhole()
-	begun := time.Now()
+	start := time.Now()
 	for _, c := range all {
 		c.Commit(t, 1)
 	}
 	for i, c := range all {
 		c.Tail.WaitEvents(t, len(c.DB.CommittedEvents(t, harness.Plain.Checker())))
-		took := time.Since(begun)
+		took := time.Since(start)
 		t.Logf("%s: the event arrived after %v", names[i], took.Round(time.Millisecond))
 		if took > 5*time.Second {
 			t.Errorf("%s: the event arrived after %v", names[i], took)
@@ -57,6 +56,6 @@ func TestIdleLinksAreForgotten(t *testing.T) { // alone, for it judges a time
 	}
 	for i, c := range all {
 		c.Commit(t, 20)
-		c.Finish(t, c.Process, "idle links that were forgotten, "+names[i], 0)
+		c.Finish(t, c.Process, "dropped idle connections, "+names[i], 0)
 	}
 }

@@ -1,5 +1,4 @@
-// Package kafkasecure tests TLS, logins, rights and idle links against a broker
-// that has them all.
+// Package kafkasecure tests TLS, SASL, ACLs and idle connections against a secured broker.
 package kafkasecure
 
 import (
@@ -27,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	if brokers := os.Getenv("OUTBOXD_TEST_KAFKA_SECURE"); brokers != "" {
-		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // the harness makes and reads topics there, as the administrator; no NUL is in it
+		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // the harness uses this listener as administrator; cannot fail for this value
 	}
 	harness.Main(m)
 }
@@ -38,10 +37,10 @@ func listener(t testing.TB, name string) string {
 	return harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_"+name)
 }
 
-// plaintext is the address of the listener with neither TLS nor a login.
+// plaintext is the address of the listener without TLS or SASL.
 func plaintext(t testing.TB) string { return harness.Brokers(t)[0] }
 
-// authority is the one that signed the broker's certificate.
+// authority returns the CA that signed the broker's certificate.
 func authority(t testing.TB) *harness.Authority {
 	t.Helper()
 	folder := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES")
@@ -71,14 +70,14 @@ func admin(t testing.TB, do func(context.Context, *kadm.Client) error) {
 	}
 }
 
-// password gives a user a password for SCRAM, in place of one there was.
-func password(t testing.TB, user, password string) {
+// setPassword sets a user's SCRAM password.
+func setPassword(t testing.TB, user, password string) {
 	t.Helper()
 	admin(t, func(ctx context.Context, a *kadm.Client) error {
 		for _, mechanism := range []kadm.ScramMechanism{kadm.ScramSha256, kadm.ScramSha512} {
-			answer, err := a.AlterUserSCRAMs(ctx, nil, []kadm.UpsertSCRAM{{User: user, Mechanism: mechanism, Iterations: 4096, Password: password}})
+			response, err := a.AlterUserSCRAMs(ctx, nil, []kadm.UpsertSCRAM{{User: user, Mechanism: mechanism, Iterations: 4096, Password: password}})
 			if err == nil {
-				err = answer.Error()
+				err = response.Error()
 			}
 			if err != nil {
 				return err
@@ -88,11 +87,11 @@ func password(t testing.TB, user, password string) {
 	})
 }
 
-// user makes a user of SCRAM that nobody else has.
+// user creates a SCRAM user with a unique name.
 func user(t testing.TB) string {
 	t.Helper()
 	name := harness.Unique("user-")
-	password(t, name, name+"-pw")
+	setPassword(t, name, name+"-pw")
 	return name
 }
 
@@ -102,8 +101,8 @@ func allowAll(t testing.TB, principal string) {
 	admin(t, func(ctx context.Context, a *kadm.Client) error {
 		all := kadm.NewACLs().Allow("User:" + principal).AllowHosts("*").ResourcePatternType(kadm.ACLPatternLiteral).
 			Topics("*").Groups("*").TransactionalIDs("*").Clusters().Operations(kadm.OpAll)
-		answer, err := a.CreateACLs(ctx, all)
-		for _, r := range answer {
+		response, err := a.CreateACLs(ctx, all)
+		for _, r := range response {
 			if err == nil {
 				err = r.Err
 			}
@@ -112,7 +111,7 @@ func allowAll(t testing.TB, principal string) {
 	})
 }
 
-// token is an access token for a user that lives that long. The broker looks at no signature.
+// token returns an unsigned access token, which the test broker accepts.
 func token(name string, life time.Duration) string {
 	part := func(v any) string {
 		b, _ := json.Marshal(v) // maps of text and numbers
@@ -123,8 +122,8 @@ func token(name string, life time.Duration) string {
 	return part(map[string]string{"alg": "none"}) + "." + part(claims) + "."
 }
 
-// file writes a file as whoever rotates secrets does: it is never there by half.
-func file(t testing.TB, path, text string) string {
+// writeFile replaces a file atomically, as secret rotation does.
+func writeFile(t testing.TB, path, text string) string {
 	t.Helper()
 	if err := os.WriteFile(path+".new", []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -135,7 +134,7 @@ func file(t testing.TB, path, text string) string {
 	return path
 }
 
-// with gives a copy of env with settings written as NAME=VALUE, all of which begin with OUTBOXD_KAFKA_.
+// with returns a copy of env with NAME=VALUE settings added. Each name gets the prefix OUTBOXD_KAFKA_.
 func with(env map[string]string, settings ...string) map[string]string {
 	out := map[string]string{}
 	for name, value := range env {
@@ -154,7 +153,7 @@ func listenTLS(t testing.TB, cert, key string, newest uint16) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS10, MaxVersion: newest}) //nolint:gosec // an old one is refused
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS10, MaxVersion: newest}) //nolint:gosec // tests that old versions are rejected
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func TestPrintedACLMatchesCertificateSubject(t *testing.T) {
 			if out, err := issue.CombinedOutput(); err != nil {
 				t.Fatalf("openssl: %v\n%s", err, out)
 			}
-			o := scene(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)
+			o := newOutbox(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)
 			_, out, _ := strings.Cut(o.Run(t, 2, "check"), "FAIL kafka.checkpoint_topic")
 			grant := exec.Command("sh", "-c", fixLine.FindStringSubmatch(out)[1])
 			grant.Env = append(os.Environ(), "PATH="+aclTool(t)+":"+os.Getenv("PATH"))

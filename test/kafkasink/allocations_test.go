@@ -20,11 +20,11 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// backlog is a source that gives batches which were made beforehand, as a stream
-// in bulk does: what is allocated while it is read is the engine's, the router's and the sink's.
+// backlog is a source of prebuilt batches, so that everything allocated while
+// it is read belongs to the engine, the router or the sink.
 type backlog struct {
 	batches []source.Batch
-	begins  func() // is called in front of the batch number from
+	onStart func() // called before the batch with index from
 	from    int
 	next    int
 }
@@ -41,7 +41,7 @@ func (b *backlog) Release(context.Context) error { return nil }
 
 func (b *backlog) Next(ctx context.Context) (source.Batch, error) {
 	if b.next == b.from {
-		b.begins()
+		b.onStart()
 	}
 	if b.next == len(b.batches) {
 		<-ctx.Done()
@@ -53,7 +53,7 @@ func (b *backlog) Next(ctx context.Context) (source.Batch, error) {
 func (b *backlog) Confirm(source.Position)     {}
 func (b *backlog) Close(context.Context) error { return nil }
 
-// newBacklog has transactions of ten events of 300 bytes, thirty in a batch.
+// newBacklog builds batches of thirty transactions, each with ten 300-byte events.
 func newBacklog(kind string, batches int) *backlog {
 	const transactions, each = 30, 10
 	table := &source.Table{Schema: "public", Name: "outbox", Columns: []source.Column{
@@ -80,9 +80,9 @@ func newBacklog(kind string, batches int) *backlog {
 	return b
 }
 
-// The budget of a backlog from the rows to the brokers' answers, by the whole of the engine,
-// the router and the sink. The sources take as much at most (TestDecodeAllocations): together a fifth of an allocation for an event.
-func TestAllocationsOfABacklog(t *testing.T) {
+// The budget covers the engine, the router and the sink, from rows to acknowledgments.
+// The sources have the same budget, for a total of 0.2 allocations per event.
+func TestAllocationsPerEventInBacklog(t *testing.T) {
 	const batches, warm, budget = 400, 100, 0.1
 	kind := harness.Unique("kind-")
 	harness.CreateTopics(t, 6, kind)
@@ -92,7 +92,7 @@ func TestAllocationsOfABacklog(t *testing.T) {
 	}
 	b := newBacklog(kind, batches)
 	var before, after runtime.MemStats
-	b.from, b.begins = warm, func() { runtime.ReadMemStats(&before) }
+	b.from, b.onStart = warm, func() { runtime.ReadMemStats(&before) }
 	var delivered atomic.Int64
 	events := 0
 	for _, batch := range b.batches {
@@ -102,7 +102,7 @@ func TestAllocationsOfABacklog(t *testing.T) {
 	engine := pipeline.New(pipeline.Config{
 		Name: "orders", Source: b, Store: &checkpointtest.Memory{}, Route: router.Route, Start: source.StartNow,
 		OpenSink: func(ctx context.Context) (sink.Sink, error) {
-			// Requests are full before this is over, however slow the machine is: each has its price.
+			// A long linger fills every request even on a slow machine. Each request allocates.
 			return kafka.Open(ctx, kafka.Config{Brokers: harness.Brokers(t), Linger: 100 * time.Millisecond}, zap.NewNop())
 		},
 		BufferEvents: 50_000, BufferBytes: 32 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 10_000, DrainTimeout: harness.Patience,
@@ -114,12 +114,12 @@ func TestAllocationsOfABacklog(t *testing.T) {
 		}},
 		Log: zap.NewNop(),
 	})
-	if err := engine.Run(limited(t), stop); err != nil {
+	if err := engine.Run(testContext(t), stop); err != nil {
 		t.Fatal(err)
 	}
 	each := float64(after.Mallocs-before.Mallocs) / float64(events*(batches-warm)/batches)
-	t.Logf("%.2f allocations and %d bytes for an event", each, int(after.TotalAlloc-before.TotalAlloc)/(events*(batches-warm)/batches))
+	t.Logf("%.2f allocations and %d bytes  per event", each, int(after.TotalAlloc-before.TotalAlloc)/(events*(batches-warm)/batches))
 	if each > budget {
-		t.Errorf("%.2f allocations for an event, the budget is %.2f", each, budget)
+		t.Errorf("%.2f allocations  per event, the budget is %.2f", each, budget)
 	}
 }

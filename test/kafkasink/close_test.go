@@ -27,10 +27,10 @@ func TestLimitRequestIsSilentAfterClose(t *testing.T) {
 		cluster.SleepControl(func() { <-release })
 		return nil, nil, false
 	})
-	newAnswers().publish(t.Context(), s, numbered(topic, 0, 1))
+	newResults().publish(t.Context(), s, numbered(topic, 0, 1))
 	<-arrived
-	if err := s.Close(limited(t)); err != nil {
+	if err := s.Close(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	harness.Never(t, "a closed sink logs", func() bool { return logs.FilterMessageSnippet("limit is not known").Len() > 0 })
+	harness.Never(t, "a closed sink logs", func() bool { return logs.FilterMessageSnippet("size limit").Len() > 0 })
 }

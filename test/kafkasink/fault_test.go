@@ -24,9 +24,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A leader that moves and a connection that drops are the sink's to mend:
-// nothing is lost, repeated or reordered, and nobody is told.
-func TestFaultsThatMend(t *testing.T) {
+// The sink handles these without reporting an error, and without loss, duplicates or reordering.
+func TestRecoversFromTransientFaults(t *testing.T) {
 	drop := func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true }
 	for _, c := range []struct {
 		name string
@@ -34,7 +33,7 @@ func TestFaultsThatMend(t *testing.T) {
 	}{
 		{"leaders move", (*kfake.Cluster).ShufflePartitionLeaders},
 		{"connections drop", func(c *kfake.Cluster) { c.ControlKey(int16(kmsg.Produce), drop) }},
-		{"brokers gone for a while", func(c *kfake.Cluster) {
+		{"brokers briefly down", func(c *kfake.Cluster) {
 			left := 15
 			c.Control(func(r kmsg.Request) (kmsg.Response, error, bool) {
 				left--
@@ -46,24 +45,24 @@ func TestFaultsThatMend(t *testing.T) {
 			})
 		}},
 		{"timed out", produceFault(kerr.RequestTimedOut)},
-		{"leader's epoch is old", produceFault(kerr.FencedLeaderEpoch)},
-		{"leader's disk", produceFault(kerr.KafkaStorageError)},
-		{"topic not known to the leader", produceFault(kerr.UnknownTopicOrPartition)},
-		{"records damaged on the way", produceFault(kerr.CorruptMessage)},
-		{"server's own fault", produceFault(kerr.UnknownServerError)},
-		{"code nobody expects", produceFault(kerr.GroupIDNotFound)},
-		{"rights taken for a moment", produceFault(kerr.TopicAuthorizationFailed)},
-		{"policy for a moment", produceFault(kerr.PolicyViolation)},
+		{"fenced leader epoch", produceFault(kerr.FencedLeaderEpoch)},
+		{"storage error", produceFault(kerr.KafkaStorageError)},
+		{"topic unknown to the leader", produceFault(kerr.UnknownTopicOrPartition)},
+		{"corrupt records", produceFault(kerr.CorruptMessage)},
+		{"unknown server error", produceFault(kerr.UnknownServerError)},
+		{"unexpected error code", produceFault(kerr.GroupIDNotFound)},
+		{"ACL briefly revoked", produceFault(kerr.TopicAuthorizationFailed)},
+		{"brief policy violation", produceFault(kerr.PolicyViolation)},
 		{"batch too large", func(c *kfake.Cluster) {
 			c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.MessageTooLarge, Count: 1})
 		}},
-		{"producer's state expired", produceFault(kerr.UnknownProducerID)},
-		{"sequence unknown", produceFault(kerr.OutOfOrderSequenceNumber)},
-		{"producer's epoch is old", produceFault(kerr.InvalidProducerEpoch)},
+		{"producer state expired", produceFault(kerr.UnknownProducerID)},
+		{"out-of-order sequence", produceFault(kerr.OutOfOrderSequenceNumber)},
+		{"invalid producer epoch", produceFault(kerr.InvalidProducerEpoch)},
 		{"too few replicas", func(c *kfake.Cluster) {
 			c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: 3})
 		}},
-		{"answer lost", func(c *kfake.Cluster) {
+		{"error after append", func(c *kfake.Cluster) {
 			c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 3})
 		}},
 	} {
@@ -71,7 +70,7 @@ func TestFaultsThatMend(t *testing.T) {
 			const batches, size = 40, 500
 			cluster := fake(t)
 			s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-			a := newAnswers()
+			a := newResults()
 			for i := range batches {
 				if i%10 == 5 {
 					c.do(cluster)
@@ -79,7 +78,7 @@ func TestFaultsThatMend(t *testing.T) {
 				a.publish(t.Context(), s, numbered(topic, i*size, size))
 			}
 			a.wantDelivered(t)
-			if err := s.Close(limited(t)); err != nil {
+			if err := s.Close(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			wantExact(t, read(t, cluster.ListenAddrs(), topic), batches*size, 12)
@@ -87,14 +86,13 @@ func TestFaultsThatMend(t *testing.T) {
 	}
 }
 
-// produceFault answers three requests with err, and takes nothing of them.
+// produceFault fails three requests with err, without appending their records.
 func produceFault(err *kerr.Error) func(*kfake.Cluster) {
 	return func(c *kfake.Cluster) { c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: err, Count: 3}) }
 }
 
-// A broker that has just started answers without a producer id. Nothing may be
-// sent without one: the brokers would know no copy of it.
-func TestNoProducerID(t *testing.T) {
+// A broker that has just started returns no producer ID. Without one, brokers cannot detect duplicates.
+func TestWaitsForProducerID(t *testing.T) {
 	cluster := fake(t)
 	loading := 0
 	cluster.ControlKey(int16(kmsg.InitProducerID), func(r kmsg.Request) (kmsg.Response, error, bool) {
@@ -103,12 +101,12 @@ func TestNoProducerID(t *testing.T) {
 		}
 		loading++
 		cluster.KeepControl()
-		answer := r.ResponseKind().(*kmsg.InitProducerIDResponse)
-		answer.ErrorCode, answer.ProducerID, answer.ProducerEpoch = kerr.CoordinatorLoadInProgress.Code, -1, -1
-		return answer, nil, true
+		response := r.ResponseKind().(*kmsg.InitProducerIDResponse)
+		response.ErrorCode, response.ProducerID, response.ProducerEpoch = kerr.CoordinatorLoadInProgress.Code, -1, -1
+		return response, nil, true
 	})
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 	for _, r := range read(t, cluster.ListenAddrs(), topic) {
@@ -118,14 +116,13 @@ func TestNoProducerID(t *testing.T) {
 	}
 }
 
-// A broker goes by the timestamps of what it was sent to tell when to forget a
-// producer. What is in doubt and that old is sent again and counted, once.
+// A broker expires a producer by its records' timestamps. An old batch in doubt is resent and counted once.
 func TestOldEventsInDoubtAreCounted(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		age  time.Duration
 		want int64
-	}{{"of today", time.Hour, 0}, {"of yesterday", 25 * time.Hour, 100}} {
+	}{{"one hour old", time.Hour, 0}, {"one day old", 25 * time.Hour, 100}} {
 		t.Run(c.name, func(t *testing.T) {
 			cluster := fake(t, kfake.NumBrokers(1))
 			drops := 3
@@ -138,9 +135,9 @@ func TestOldEventsInDoubtAreCounted(t *testing.T) {
 				return nil, errors.New("drop"), true
 			})
 			var counted atomic.Int64
-			cfg := kafka.Config{Brokers: cluster.ListenAddrs(), PossibleRepeat: func(n int) { counted.Add(int64(n)) }}
+			cfg := kafka.Config{Brokers: cluster.ListenAddrs(), PossibleDuplicates: func(n int) { counted.Add(int64(n)) }}
 			s := open(t, cfg, zap.NewNop())
-			a := newAnswers()
+			a := newResults()
 			batch := numbered(topic, 0, 100)
 			for i := range batch {
 				batch[i].Timestamp = time.Now().Add(-c.age)
@@ -148,17 +145,17 @@ func TestOldEventsInDoubtAreCounted(t *testing.T) {
 			a.publish(t.Context(), s, batch)
 			a.wantDelivered(t)
 			if n := counted.Load(); n != c.want {
-				t.Fatalf("%d possible repeats counted, want %d", n, c.want)
+				t.Fatalf("%d possible duplicates counted, want %d", n, c.want)
 			}
 		})
 	}
 }
 
-func TestRefusalThatStaysFinishesTheSink(t *testing.T) {
+func TestPersistentRejectionStopsSink(t *testing.T) {
 	const size = 200
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), RejectAfter: time.Millisecond}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, size))
 	a.wantDelivered(t)
 
@@ -166,21 +163,21 @@ func TestRefusalThatStaysFinishesTheSink(t *testing.T) {
 	failed := 0
 	for i := 1; i < 50 && failed == 0; i++ {
 		a.publish(t.Context(), s, numbered(topic, i*size, size))
-		for _, err := range a.when(t, func([][]error) bool { return true }) {
+		for _, err := range a.waitUntil(t, func([][]error) bool { return true }) {
 			if err != nil {
 				failed = i
 			}
 		}
 	}
-	// From here on a failure is known, so nothing may succeed any more.
-	first := a.when(t, func(got [][]error) bool {
+	// The failure is now known, so every later batch must fail.
+	first := a.waitUntil(t, func(got [][]error) bool {
 		return slices.ContainsFunc(got, func(e []error) bool { return len(e) > 0 && e[0] != nil })
 	})
 	known := len(first)
 	for i := range 10 {
 		a.publish(t.Context(), s, numbered(topic, (known+i)*size, size))
 	}
-	if err := s.Close(limited(t)); err != nil {
+	if err := s.Close(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	got := a.all(t)
@@ -191,7 +188,7 @@ func TestRefusalThatStaysFinishesTheSink(t *testing.T) {
 		}
 	}
 
-	// Whatever was settled with nil is there, whole.
+	// Every acknowledged batch is stored completely.
 	stored := map[string]bool{}
 	for _, r := range read(t, cluster.ListenAddrs(), topic) {
 		stored[string(r.Value)] = true
@@ -199,38 +196,37 @@ func TestRefusalThatStaysFinishesTheSink(t *testing.T) {
 	for i, err := range got {
 		for _, m := range numbered(topic, i*size, size) {
 			if err == nil && !stored[string(m.Value)] {
-				t.Fatalf("batch %d was settled with nil and %s is missing", i, m.Value)
+				t.Fatalf("batch %d was acknowledged but %s is missing", i, m.Value)
 			}
 		}
 	}
 }
 
-// A sink that lost the lease must not send what waits in it, not even when it
-// is closed and the brokers would take it; what they have taken counts.
+// A sink that lost the lease must not send queued records while closing. Requests already in flight still count.
 func TestClosedSinkSendsNothing(t *testing.T) {
 	cluster := fake(t)
-	// The answer to the first request is held back until the sink is halted.
-	held, wire := make(chan func(), 1), make(chan struct{})
+	// Delay the response to the first request until the sink has stopped.
+	held, sent := make(chan func(), 1), make(chan struct{})
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 		release := make(chan struct{})
 		held <- func() { close(release) }
-		close(wire)
+		close(sent)
 		cluster.SleepControl(func() { <-release })
 		return nil, nil, false
 	})
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
-	onWire := numbered(topic, 0, 1)
-	a.publish(t.Context(), s, onWire)
-	<-wire
-	// One request a broker is on its way, so the same key has to wait behind it.
+	a := newResults()
+	inFlight := numbered(topic, 0, 1)
+	a.publish(t.Context(), s, inFlight)
+	<-sent
+	// The partition has a batch in flight, so messages with the same key are queued.
 	for range 5 {
 		waiting := numbered(topic, 97, 1)
 		a.publish(t.Context(), s, waiting)
 	}
 	closed := make(chan error)
-	go func() { closed <- s.Close(limited(t)) }()
-	harness.Eventually(t, "the end of sending", func() bool {
+	go func() { closed <- s.Close(testContext(t)) }()
+	harness.Eventually(t, "the sink has stopped", func() bool {
 		var err error
 		s.Publish(t.Context(), nil, func(e error) { err = e })
 		return err != nil
@@ -241,30 +237,30 @@ func TestClosedSinkSendsNothing(t *testing.T) {
 	}
 	got := a.all(t)
 	if got[0] != nil {
-		t.Fatalf("what was on the wire: done(%v)", got[0])
+		t.Fatalf("batch in flight: done(%v)", got[0])
 	}
 	for _, err := range got[1:] {
 		if err == nil {
-			t.Fatal("what waited was settled with nil")
+			t.Fatal("a queued batch was acknowledged")
 		}
 	}
 	if stored := read(t, cluster.ListenAddrs(), topic); len(stored) != 1 {
-		t.Fatalf("%d records are stored, want the one that was on the wire", len(stored))
+		t.Fatalf("%d records are stored, want the one that was in flight", len(stored))
 	}
 }
 
-// With its brokers dead nothing is on the wire, so Close need not wait. Then
-// nothing is left that could send what was given up.
-func TestCloseWithDeadBrokers(t *testing.T) {
+// With the brokers down nothing is in flight, so Close need not wait. Afterwards no
+// goroutine remains that could send the abandoned records.
+func TestCloseDoesNotWaitForDeadBrokers(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(3), kfake.SeedTopics(12, topic))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := kafka.Open(limited(t), kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
+	s, err := kafka.Open(testContext(t), kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 
@@ -272,23 +268,23 @@ func TestCloseWithDeadBrokers(t *testing.T) {
 	for i := range 5 {
 		a.publish(t.Context(), s, numbered(topic, 100+i*100, 100))
 	}
-	if err := s.Close(limited(t)); err != nil {
+	if err := s.Close(testContext(t)); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
 	for i, err := range a.all(t)[1:] {
 		if err == nil {
-			t.Fatalf("batch %d was settled with nil", i)
+			t.Fatalf("batch %d was acknowledged", i)
 		}
 	}
 	a.all(t)
-	harness.Eventually(t, "the producer's end", func() bool {
+	harness.Eventually(t, "sarama's goroutines have exited", func() bool {
 		stacks := make([]byte, 1<<22)
 		return !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("sarama."))
 	})
 }
 
-// A broker that takes a request and never answers: Close waits as long as it may, and cuts.
-func TestCloseWithASilentBroker(t *testing.T) {
+// Close waits for a broker that never responds until its context ends, then disconnects.
+func TestCloseGivesUpOnSilentBroker(t *testing.T) {
 	cluster := fake(t, kfake.NumBrokers(1))
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	arrived, release := make(chan struct{}), make(chan struct{})
@@ -298,7 +294,7 @@ func TestCloseWithASilentBroker(t *testing.T) {
 		cluster.SleepControl(func() { <-release })
 		return nil, nil, false
 	})
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 1))
 	<-arrived
 	ctx, cancel := context.WithCancel(t.Context())
@@ -306,7 +302,7 @@ func TestCloseWithASilentBroker(t *testing.T) {
 	go func() { closed <- s.Close(ctx) }()
 	select {
 	case err := <-closed:
-		t.Fatalf("Close returned %v with a request on the wire and time left", err)
+		t.Fatalf("Close returned %v with a request in flight, before its context ended", err)
 	default:
 	}
 	cancel()
@@ -314,35 +310,34 @@ func TestCloseWithASilentBroker(t *testing.T) {
 		t.Fatalf("Close: %v", err)
 	}
 	if err := a.all(t)[0]; err == nil {
-		t.Fatal("settled with nil without an answer")
+		t.Fatal("acknowledged without a response")
 	}
 }
 
-// A throttled request is held back by the client; nothing of it may be sent
-// any more, and Close doesn't wait for the throttle.
-func TestCloseWhileThrottled(t *testing.T) {
+// sarama delays a throttled request. Close must neither wait for it nor let it be sent.
+func TestCloseDropsThrottledRequest(t *testing.T) {
 	cluster := fake(t, kfake.NumBrokers(1))
 	var requests atomic.Int32
 	cluster.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
 		requests.Add(1)
-		answer := notEnoughReplicas(r.(*kmsg.ProduceRequest))
-		answer.ThrottleMillis = 4000
-		return answer, nil, true
+		response := notEnoughReplicas(r.(*kmsg.ProduceRequest))
+		response.ThrottleMillis = 4000
+		return response, nil, true
 	})
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 1))
 	harness.Eventually(t, "the first request", func() bool { return requests.Load() == 1 })
-	harness.Eventually(t, "sarama holding back the second try", func() bool {
+	harness.Eventually(t, "sarama is delaying the retry", func() bool {
 		stacks := make([]byte, 1<<20)
 		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("waitIfThrottled"))
 	})
-	if err := s.Close(limited(t)); err != nil {
+	if err := s.Close(testContext(t)); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
 	if err := a.all(t)[0]; err == nil {
-		t.Fatal("settled with nil")
+		t.Fatal("the batch was acknowledged")
 	}
 	harness.Eventually(t, "the end of the throttle", func() bool {
 		stacks := make([]byte, 1<<22)
@@ -353,12 +348,11 @@ func TestCloseWhileThrottled(t *testing.T) {
 	}
 }
 
-// A topic that is deleted while events wait ends the sink, so that the next
-// one names it or makes it; it is no silent wait.
-func TestTopicDeletedUnderWay(t *testing.T) {
+// The sink fails instead of waiting silently, so that the next one reports or recreates the topic.
+func TestDeletedTopicStopsSink(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
@@ -366,7 +360,7 @@ func TestTopicDeletedUnderWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	if _, err := kadm.NewClient(client).DeleteTopics(limited(t), topic); err != nil {
+	if _, err := kadm.NewClient(client).DeleteTopics(testContext(t), topic); err != nil {
 		t.Fatal(err)
 	}
 	a.publish(t.Context(), s, numbered(topic, 100, 100))
@@ -375,14 +369,14 @@ func TestTopicDeletedUnderWay(t *testing.T) {
 	}
 }
 
-// Many partitions of a dead broker are looked for together: no storm of connections.
-func TestDeadBrokersAreDialledSeldom(t *testing.T) {
+// The partitions of a dead broker share one backoff.
+func TestBacksOffDialingDeadBroker(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(50, topic))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 500))
 	a.wantDelivered(t)
 	address := cluster.ListenAddrs()[0]
@@ -404,8 +398,8 @@ func TestDeadBrokersAreDialledSeldom(t *testing.T) {
 		}
 	}()
 	a.publish(t.Context(), s, numbered(topic, 500, 500))
-	// The pauses grow from 50 ms to 3 s: the 15th dial is a matter of seconds
-	// for one search, and of none for fifty.
+	// Delays grow from 50 ms to 3 s, so 15 dials take seconds with a shared
+	// backoff, and almost no time with one for each of 50 partitions.
 	first := <-dials
 	var last time.Time
 	for range 14 {
@@ -416,26 +410,26 @@ func TestDeadBrokersAreDialledSeldom(t *testing.T) {
 	}
 }
 
-func TestOpen(t *testing.T) {
+func TestOpenNeedsOneResponsiveBroker(t *testing.T) {
 	cluster := fake(t)
 	dead := deadAddress(t)
 	many := append(slices.Repeat([]string{dead}, 20), cluster.ListenAddrs()...)
-	for range 3 { // the producer would begin with one of them at random, and stay with it
+	for range 3 { // sarama starts with a random address
 		s := open(t, kafka.Config{Brokers: many}, zap.NewNop())
-		a := newAnswers()
+		a := newResults()
 		a.publish(t.Context(), s, numbered(topic, 0, 10))
 		a.wantDelivered(t)
-		if err := s.Close(limited(t)); err != nil {
+		if err := s.Close(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	_, err := kafka.Open(limited(t), kafka.Config{Brokers: []string{dead}}, zap.NewNop())
+	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: []string{dead}}, zap.NewNop())
 	if err == nil || !strings.Contains(err.Error(), dead) {
 		t.Fatalf("Open with no broker: %v", err)
 	}
 
-	// A broker that takes the connection and says nothing.
+	// A broker that accepts the connection and never responds.
 	ctx, cancel := context.WithCancel(t.Context())
 	silent := silentAddress(t, cancel)
 	if _, err := kafka.Open(ctx, kafka.Config{Brokers: []string{silent}}, zap.NewNop()); err == nil {

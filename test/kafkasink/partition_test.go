@@ -11,11 +11,11 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// A row may ask for its partition; the others go by their keys beside it.
-func TestPinnedPartition(t *testing.T) {
+// Pinned and keyed messages can share a batch.
+func TestPinnedMessageGoesToItsPartition(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	var batch []sink.Message
 	for i := range 24 {
 		batch = append(batch, sink.Message{Topic: topic, Pinned: i%2 == 0, Partition: int32(i / 2), Key: []byte("one key"), Value: fmt.Append(nil, i)})
@@ -34,18 +34,18 @@ func TestPinnedPartition(t *testing.T) {
 	}
 	beyond := sink.Message{Topic: topic, Pinned: true, Partition: 12}
 	if r := s.Judge(&beyond); r == nil || r.Reason != kafka.ReasonBadPartition {
-		t.Errorf("judged %v", r)
+		t.Errorf("Judge = %v", r)
 	}
 }
 
-// A topic's partitions are not known before it is published to.
-func TestPinnedPartitionOfATopicNotYetKnown(t *testing.T) {
+// A topic's partition count is unknown until the first publish.
+func TestInvalidPartitionIsRejectedOnFirstPublish(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	batch := []sink.Message{{Topic: topic, Value: []byte("a")}, {Topic: topic, Pinned: true, Partition: 12, Value: []byte("b")}}
 	if r := s.Judge(&batch[1]); r != nil {
-		t.Fatalf("judged %v", r)
+		t.Fatalf("Judge = %v", r)
 	}
 	a.publish(t.Context(), s, batch)
 	var refusal *sink.Refusal
@@ -53,21 +53,20 @@ func TestPinnedPartitionOfATopicNotYetKnown(t *testing.T) {
 		t.Fatalf("done(%v)", err)
 	}
 	if got := read(t, cluster.ListenAddrs(), topic); len(got) != 0 {
-		t.Errorf("%d messages of a batch that was refused", len(got))
+		t.Errorf("%d messages of a rejected batch were stored", len(got))
 	}
 }
 
-// One that is tried alone does not end the sink.
-func TestPinnedPartitionIsTried(t *testing.T) {
+func TestTryWithInvalidPartitionKeepsSinkRunning(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	answer := make(chan error, 1)
-	s.Try(t.Context(), []sink.Message{{Topic: topic, Pinned: true, Partition: 12, Value: []byte("a")}}, func(err error) { answer <- err })
+	response := make(chan error, 1)
+	s.Try(t.Context(), []sink.Message{{Topic: topic, Pinned: true, Partition: 12, Value: []byte("a")}}, func(err error) { response <- err })
 	var refusal *sink.Refusal
-	if err := <-answer; !errors.As(err, &refusal) || refusal.Reason != kafka.ReasonBadPartition || !refusal.GoesOn {
+	if err := <-response; !errors.As(err, &refusal) || refusal.Reason != kafka.ReasonBadPartition || !refusal.GoesOn {
 		t.Fatalf("done(%v)", err)
 	}
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 10))
 	a.wantDelivered(t)
 }

@@ -21,17 +21,16 @@ const (
 	benchPartitions = 12
 )
 
-// BenchmarkProduce compares our produce path with sarama's AsyncProducer on
-// the same broker, with the settings both would run with: events/s, CPU
-// seconds per million events, and allocations per event.
+// BenchmarkProduce compares the sink with sarama's AsyncProducer, on the same broker and with
+// equivalent settings: events/s, CPU seconds per million events, and allocations per event.
 //
 //	go test -run - -bench Produce -benchtime 500000x ./kafkasink
 func BenchmarkProduce(b *testing.B) {
-	b.Run("own", func(b *testing.B) { produce(b, ownSink) })
+	b.Run("own", func(b *testing.B) { produce(b, outboxdSink) })
 	b.Run("async", func(b *testing.B) { produce(b, asyncProducer) })
 }
 
-// produce publishes b.N events in batches and waits for all answers.
+// produce publishes b.N events in batches and waits for their acknowledgments.
 func produce(b *testing.B, open func(testing.TB, string) (publish func([]sink.Message, func()), stop func())) {
 	name := harness.Unique("bench-")
 	harness.CreateTopics(b, benchPartitions, name)
@@ -63,7 +62,7 @@ func cpu() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// events are of 300 bytes of JSON with three headers, as a router makes them.
+// events returns typical routed messages: 300 bytes of JSON and three headers.
 func events(topic string, from, n int) []sink.Message {
 	batch := make([]sink.Message, n)
 	for i := range batch {
@@ -77,7 +76,7 @@ func events(topic string, from, n int) []sink.Message {
 	return batch
 }
 
-func ownSink(b testing.TB, _ string) (func([]sink.Message, func()), func()) {
+func outboxdSink(b testing.TB, _ string) (func([]sink.Message, func()), func()) {
 	s, err := kafka.Open(context.Background(), kafka.Config{Brokers: harness.Brokers(b), Linger: 5 * time.Millisecond}, zap.NewNop())
 	if err != nil {
 		b.Fatal(err)
@@ -92,8 +91,8 @@ func ownSink(b testing.TB, _ string) (func([]sink.Message, func()), func()) {
 	}, func() { _ = s.Close(context.Background()) }
 }
 
-// asyncProducer has the settings that bear faults (patient
-// retries, idempotence, one request in flight) and the same compression and linger.
+// asyncProducer is configured for fault tolerance (many retries, idempotence, one request
+// in flight), with the sink's compression and linger.
 func asyncProducer(b testing.TB, _ string) (func([]sink.Message, func()), func()) {
 	c := sarama.NewConfig()
 	c.Version = sarama.MaxVersion

@@ -25,27 +25,27 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// lines is a logger whose lines can be waited for.
-func lines() (*zap.Logger, <-chan string) {
-	heard := make(chan string, 100)
+// captureLog returns a logger and a channel of its output.
+func captureLog() (*zap.Logger, <-chan string) {
+	logged := make(chan string, 100)
 	config := zapcore.NewJSONEncoder(zapcore.EncoderConfig{MessageKey: "m", LevelKey: "l", EncodeLevel: zapcore.LowercaseLevelEncoder})
-	return zap.New(zapcore.NewCore(config, zapcore.AddSync(writer(heard)), zapcore.InfoLevel)), heard
+	return zap.New(zapcore.NewCore(config, zapcore.AddSync(writer(logged)), zapcore.InfoLevel)), logged
 }
 
 type writer chan<- string
 
 func (w writer) Write(b []byte) (int, error) { w <- string(b); return len(b), nil }
 
-func hear(t *testing.T, heard <-chan string, parts ...string) {
+func wantLog(t *testing.T, logged <-chan string, parts ...string) {
 	t.Helper()
 	select {
-	case line := <-heard:
+	case line := <-logged:
 		for _, part := range parts {
 			if !strings.Contains(line, part) {
-				t.Fatalf("log says %s, want %q", line, part)
+				t.Fatalf("logged %s, want %q", line, part)
 			}
 		}
-	case <-limited(t).Done():
+	case <-testContext(t).Done():
 		t.Fatalf("nothing was logged, want %q", parts)
 	}
 }
@@ -60,7 +60,7 @@ func deadAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// silentAddress accepts a connection, never answers, and calls accepted.
+// silentAddress returns a listener that accepts one connection, calls accepted and never responds.
 func silentAddress(t *testing.T, accepted func()) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -76,90 +76,90 @@ func silentAddress(t *testing.T, accepted func()) string {
 		defer c.Close()
 		accepted()
 		_, _ = c.Read(make([]byte, 1<<16)) // the request
-		_, _ = c.Read(make([]byte, 1))     // until it hangs up
+		_, _ = c.Read(make([]byte, 1))     // until the client disconnects
 	}()
 	return l.Addr().String()
 }
 
-func TestUnknownTopicIsNamedAndWaitedFor(t *testing.T) {
+func TestReportsAndWaitsForMissingTopic(t *testing.T) {
 	cluster := fake(t)
-	log, heard := lines()
+	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, log)
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, append(numbered("invoices", 0, 50), numbered(topic, 0, 50)...))
 	a.publish(t.Context(), s, append(numbered(topic, 50, 50), numbered("invoices", 50, 50)...)) // is not held up
-	harness.Eventually(t, "the other topic's are there", func() bool { return len(read(t, cluster.ListenAddrs(), topic)) == 100 })
-	hear(t, heard, `"warn"`, "does not exist", "invoices", "outboxd setup --topics invoices")
-	waits(t, s, "does not exist", `"invoices"`, "outboxd setup --topics invoices")
+	harness.Eventually(t, "the other topic's records are stored", func() bool { return len(read(t, cluster.ListenAddrs(), topic)) == 100 })
+	wantLog(t, logged, `"warn"`, "does not exist", "invoices", "outboxd setup --topics invoices")
+	wantBlocker(t, s, "does not exist", `"invoices"`, "outboxd setup --topics invoices")
 	if err := cluster.CreateTopic("invoices", 5, nil); err != nil {
 		t.Fatal(err)
 	}
-	hear(t, heard, `"info"`, "is there", "invoices")
+	wantLog(t, logged, `"info"`, "now exists", "invoices")
 	a.wantDelivered(t)
-	harness.Eventually(t, "nothing waits any more", func() bool { what, _ := s.Waiting(); return what == "" })
+	harness.Eventually(t, "the blocker is cleared", func() bool { what, _ := s.Waiting(); return what == "" })
 	wantExact(t, read(t, cluster.ListenAddrs(), "invoices"), 100, 5)
 	wantExact(t, read(t, cluster.ListenAddrs(), topic), 100, 12)
-	if len(heard) != 0 {
-		t.Fatalf("log goes on: %s", <-heard)
+	if len(logged) != 0 {
+		t.Fatalf("unexpected log line: %s", <-logged)
 	}
 }
 
-// waits goes on when the sink tells of a wait; what it tells must hold the parts.
-func waits(t *testing.T, s *kafka.Sink, parts ...string) {
+// wantBlocker waits until the sink reports a blocker, which must contain the parts.
+func wantBlocker(t *testing.T, s *kafka.Sink, parts ...string) {
 	t.Helper()
-	told := ""
-	harness.Eventually(t, "the sink tells what it waits for", func() bool {
+	reported := ""
+	harness.Eventually(t, "the sink reports a blocker", func() bool {
 		what, fix := s.Waiting()
-		told = what + ". " + fix
+		reported = what + ". " + fix
 		return what != "" && fix != ""
 	})
 	for _, part := range parts {
-		if !strings.Contains(told, part) {
-			t.Errorf("told %q, want %q", told, part)
+		if !strings.Contains(reported, part) {
+			t.Errorf("blocker = %q, want %q", reported, part)
 		}
 	}
 }
 
-// A leader that answers and takes nothing is told with the way out, and no longer when it takes events again.
-func TestUnwillingPartitionsAreTold(t *testing.T) {
+// A broker that keeps returning errors is reported with a fix until it recovers.
+func TestReportsStalledPartitionOrCoordinator(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		fault kfake.Fault
 		once  bool // in a transaction
 		parts []string
 	}{
-		{"partition", kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1}, false, []string{"takes nothing", topic, "min.insync.replicas"}},
+		{"partition", kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: -1}, false, []string{"accepts no events", topic, "min.insync.replicas"}},
 		{"coordinator", kfake.Fault{Keys: []kmsg.Key{kmsg.AddPartitionsToTxn}, Err: kerr.CoordinatorNotAvailable, Count: -1}, true, []string{"coordinator", "__transaction_state"}},
-		{"the last transaction's", kfake.Fault{Keys: []kmsg.Key{kmsg.AddPartitionsToTxn}, Err: kerr.ConcurrentTransactions, Count: -1}, true, []string{"coordinator", "in sync", "describe --transactional-id told-"}},
+		{"markers of the last transaction", kfake.Fault{Keys: []kmsg.Key{kmsg.AddPartitionsToTxn}, Err: kerr.ConcurrentTransactions, Count: -1}, true, []string{"coordinator", "in-sync", "describe --transactional-id stalled-"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cluster := fake(t)
 			config := kafka.Config{Brokers: cluster.ListenAddrs()}
 			if c.once {
-				config.TransactionalID, config.TransactionTimeout = harness.Unique("told-"), time.Minute
+				config.TransactionalID, config.TransactionTimeout = harness.Unique("stalled-"), time.Minute
 			}
 			s := open(t, config, zap.NewNop())
 			fault := cluster.Fault(c.fault)
-			a := newAnswers()
+			a := newResults()
 			returned := make(chan struct{})
 			go func() {
 				a.publish(t.Context(), s, numbered(topic, 0, 100))
 				close(returned)
 			}()
-			waits(t, s, c.parts...)
-			if !c.once { // there it waits before anything is sent
+			wantBlocker(t, s, c.parts...)
+			if !c.once { // a transaction stalls before anything is sent
 				u, ok := s.Oldest()
 				if !ok || u.Topic != topic || u.Partition < 0 || u.Tries < 1 || u.ID == "" || u.Since.IsZero() || !strings.Contains(u.Err, "NOT_ENOUGH_REPLICAS") && !strings.Contains(u.Err, "in-sync replicas") {
-					t.Errorf("the oldest: %+v, %t", u, ok)
+					t.Errorf("Oldest = %+v, %t", u, ok)
 				}
 			}
 			fault.Remove()
 			<-returned
 			a.wantDelivered(t)
 			if u, ok := s.Oldest(); ok {
-				t.Errorf("nothing is on its way: %+v", u)
+				t.Errorf("Oldest = %+v, want none", u)
 			}
-			harness.Eventually(t, "nothing is told any more", func() bool {
+			harness.Eventually(t, "the blocker is cleared", func() bool {
 				what, _ := s.Waiting()
 				return what == ""
 			})
@@ -167,109 +167,108 @@ func TestUnwillingPartitionsAreTold(t *testing.T) {
 	}
 }
 
-// Without its leader the sink tells so at once, and no longer when it is back.
-func TestLeaderlessPartitionsAreTold(t *testing.T) {
+func TestReportsLeaderlessPartitionsUntilRecovery(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 	if what, _ := s.Waiting(); what != "" {
-		t.Errorf("waits: %s", what)
+		t.Errorf("unexpected blocker: %s", what)
 	}
-	var led atomic.Bool
+	var hasLeader atomic.Bool
 	cluster.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		if led.Load() {
+		if hasLeader.Load() {
 			return nil, nil, false
 		}
-		answer := req.ResponseKind().(*kmsg.MetadataResponse)
+		response := req.ResponseKind().(*kmsg.MetadataResponse)
 		for id, address := range cluster.ListenAddrs() {
 			b := kmsg.NewMetadataResponseBroker()
 			host, port, _ := net.SplitHostPort(address)
 			n, _ := strconv.Atoi(port)
 			b.NodeID, b.Host, b.Port = int32(id), host, int32(n)
-			answer.Brokers = append(answer.Brokers, b)
+			response.Brokers = append(response.Brokers, b)
 		}
-		for _, asked := range req.(*kmsg.MetadataRequest).Topics {
+		for _, requested := range req.(*kmsg.MetadataRequest).Topics {
 			found := kmsg.NewMetadataResponseTopic()
-			found.Topic, found.ErrorCode = asked.Topic, kerr.LeaderNotAvailable.Code
-			answer.Topics = append(answer.Topics, found)
+			found.Topic, found.ErrorCode = requested.Topic, kerr.LeaderNotAvailable.Code
+			response.Topics = append(response.Topics, found)
 		}
-		return answer, nil, true
+		return response, nil, true
 	})
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) { // once
 		return nil, errors.New("cut"), true
 	})
 	a.publish(t.Context(), s, numbered(topic, 100, 100))
-	waits(t, s, "leader", topic, "brokers")
-	harness.Eventually(t, "tries are counted", func() bool {
+	wantBlocker(t, s, "leader", topic, "brokers")
+	harness.Eventually(t, "attempts are counted", func() bool {
 		u, ok := s.Oldest()
 		return ok && u.Topic == topic && u.ID != "" && u.Tries > 0
 	})
-	led.Store(true)
+	hasLeader.Store(true)
 	a.wantDelivered(t)
-	harness.Eventually(t, "the sink waits no longer", func() bool {
+	harness.Eventually(t, "the blocker is cleared", func() bool {
 		what, _ := s.Waiting()
 		return what == ""
 	})
 }
 
-// Brokers that make a topic when they are asked for it must not by our asking.
-func TestAskingMakesNoTopic(t *testing.T) {
+// Even with auto.create.topics.enable, a lookup must not create the topic.
+func TestLookupDoesNotAutoCreateTopic(t *testing.T) {
 	cluster := fake(t, kfake.AllowAutoTopicCreation())
-	log, heard := lines()
+	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, log)
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered("invoices", 0, 1))
-	hear(t, heard, "does not exist", "invoices")
+	wantLog(t, logged, "does not exist", "invoices")
 	if err := s.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.all(t)[0]; err == nil {
-		t.Fatal("it was delivered")
+		t.Fatal("the event was delivered")
 	}
 	if cluster.TopicInfo("invoices") != nil {
-		t.Fatal("the topic was made")
+		t.Fatal("the topic was created")
 	}
 }
 
-func TestTopicIsMadeWhenAllowed(t *testing.T) {
+func TestCreatesMissingTopicWhenAllowed(t *testing.T) {
 	cluster := fake(t)
-	log, heard := lines()
+	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), CreateTopics: true, TopicPartitions: 7, TopicReplication: 3}, log)
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered("invoices", 0, 100))
 	a.wantDelivered(t)
 	wantExact(t, read(t, cluster.ListenAddrs(), "invoices"), 100, 7)
-	hear(t, heard, "does not exist", "invoices")
-	hear(t, heard, "is there", "invoices")
+	wantLog(t, logged, "does not exist", "invoices")
+	wantLog(t, logged, "now exists", "invoices")
 }
 
-// A topic that is asked for is made too: what waits for it may wait elsewhere, so that no event asks again.
-func TestTopicIsMadeWhenAskedFor(t *testing.T) {
+// The topic's events may be parked, in which case no publish would trigger its creation.
+func TestFoundCreatesTopic(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), CreateTopics: true, TopicPartitions: 7, TopicReplication: 3}, zap.NewNop())
-	harness.Eventually(t, "it is there", func() bool {
-		there, err := s.Found(t.Context(), "invoices")
-		return there && err == nil
+	harness.Eventually(t, "the topic exists", func() bool {
+		exists, err := s.Found(t.Context(), "invoices")
+		return exists && err == nil
 	})
 	if info := cluster.TopicInfo("invoices"); info == nil {
-		t.Error("it was not made")
+		t.Error("the topic was not created")
 	}
 }
 
-func TestTopicIsMadeOnKafka(t *testing.T) {
+func TestCreatesTopicWithBrokerDefaults(t *testing.T) {
 	name, brokers := harness.Unique("kafkasink-"), harness.Brokers(t)
 	harness.DeleteTopicsLater(t, name)
 	s := open(t, kafka.Config{Brokers: brokers, CreateTopics: true}, zap.NewNop())
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(name, 0, 1000))
 	a.wantDelivered(t)
-	wantExact(t, read(t, brokers, name), 1000, 6) // the broker's own number
+	wantExact(t, read(t, brokers, name), 1000, 6) // the broker's default partition count
 }
 
-func TestCreateTopics(t *testing.T) {
+func TestCreateTopicsReportsCreatedAndExisting(t *testing.T) {
 	one, two := harness.Unique("kafkasink-"), harness.Unique("kafkasink-")
 	harness.DeleteTopicsLater(t, one, two)
 	cfg := kafka.Config{Brokers: harness.Brokers(t), TopicPartitions: 3}
@@ -278,35 +277,34 @@ func TestCreateTopics(t *testing.T) {
 		{[]string{one, two}, []string{two}, []string{one}},
 		{[]string{one, two}, nil, []string{one, two}},
 	} {
-		made, existing, err := kafka.CreateTopics(limited(t), cfg, c.names)
-		if err != nil || !slices.Equal(made, c.made) || !slices.Equal(existing, c.existing) {
-			t.Fatalf("CreateTopics(%q) = %q, %q, %v", c.names, made, existing, err)
+		created, existing, err := kafka.CreateTopics(testContext(t), cfg, c.names)
+		if err != nil || !slices.Equal(created, c.made) || !slices.Equal(existing, c.existing) {
+			t.Fatalf("CreateTopics(%q) = %q, %q, %v", c.names, created, existing, err)
 		}
 	}
-	if _, _, err := kafka.CreateTopics(limited(t), cfg, []string{"a/b"}); err == nil || !strings.Contains(err.Error(), "a/b") {
+	if _, _, err := kafka.CreateTopics(testContext(t), cfg, []string{"a/b"}); err == nil || !strings.Contains(err.Error(), "a/b") {
 		t.Fatalf("an illegal name: %v", err)
 	}
 	cfg.TopicReplication = 99
-	if _, _, err := kafka.CreateTopics(limited(t), cfg, []string{harness.Unique("kafkasink-")}); err == nil ||
+	if _, _, err := kafka.CreateTopics(testContext(t), cfg, []string{harness.Unique("kafkasink-")}); err == nil ||
 		!strings.Contains(err.Error(), "server_setting") {
 		t.Fatalf("too many replicas: %v", err)
 	}
 }
 
-// A user that may not create topics can still be told that they are there.
-func TestCreateTopicsWithoutTheRight(t *testing.T) {
+func TestCreateTopicsNeedsNoACLForExistingTopic(t *testing.T) {
 	cluster := fake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	cfg := kafka.Config{Brokers: cluster.ListenAddrs()}
-	if _, existing, err := kafka.CreateTopics(limited(t), cfg, []string{topic}); err != nil || !slices.Equal(existing, []string{topic}) {
+	if _, existing, err := kafka.CreateTopics(testContext(t), cfg, []string{topic}); err != nil || !slices.Equal(existing, []string{topic}) {
 		t.Fatalf("existing topic: %q, %v", existing, err)
 	}
-	if _, _, err := kafka.CreateTopics(limited(t), cfg, []string{"invoices"}); err == nil || !strings.Contains(err.Error(), "grant_missing") {
+	if _, _, err := kafka.CreateTopics(testContext(t), cfg, []string{"invoices"}); err == nil || !strings.Contains(err.Error(), "grant_missing") {
 		t.Fatalf("new topic: %v", err)
 	}
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckReportsReachableBrokers(t *testing.T) {
 	brokers, dead := harness.Brokers(t), deadAddress(t)
 	for _, c := range []struct {
 		name    string
@@ -318,7 +316,7 @@ func TestCheck(t *testing.T) {
 		{"all down", []string{dead}, []preflight.Status{preflight.Fail}},
 		{"no address", []string{"kafka"}, []preflight.Status{preflight.Fail}},
 	} {
-		results := kafka.Check(limited(t), kafka.Config{Brokers: c.brokers})
+		results := kafka.Check(testContext(t), kafka.Config{Brokers: c.brokers})
 		var got []preflight.Status
 		for _, r := range results {
 			got = append(got, r.Status)
@@ -329,8 +327,8 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// The broker judges a batch; it is narrowed to the record that is too large, and its neighbours go.
-func TestTooLargeForTheTopic(t *testing.T) {
+// The broker rejects whole batches. The sink isolates the oversized record and delivers the others.
+func TestRejectsOnlyTheOversizedRecord(t *testing.T) {
 	name, brokers := harness.Unique("kafkasink-"), harness.Brokers(t)
 	harness.CreateTopics(t, 1, name)
 	harness.SetTopicConfig(t, name, "max.message.bytes", "2000")
@@ -345,14 +343,14 @@ func TestTooLargeForTheTopic(t *testing.T) {
 		{"several that fit", slices.Repeat([]int{500}, 10), false, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// They share a request for sure, as it waits for more.
+			// The linger ensures that the records share a request.
 			s := open(t, kafka.Config{Brokers: brokers, Linger: 100 * time.Millisecond}, zap.NewNop())
 			batch := numbered(name, 0, len(c.sizes))
 			for i, size := range c.sizes {
 				batch[i].Value = make([]byte, size)
-				_, _ = random.Read(batch[i].Value) // nothing to compress
+				_, _ = random.Read(batch[i].Value) // incompressible
 			}
-			a := newAnswers()
+			a := newResults()
 			a.publish(t.Context(), s, batch)
 			err := a.all(t)[0]
 			var refusal *sink.Refusal
@@ -366,21 +364,20 @@ func TestTooLargeForTheTopic(t *testing.T) {
 	}
 }
 
-// Partitions that were added are used once everything that went to the old
-// ones is acknowledged, and said so once.
-func TestPartitionsAdded(t *testing.T) {
+// New partitions are logged once, and used only after all records for the old ones are acknowledged.
+func TestAdoptsAddedPartitionsAfterDraining(t *testing.T) {
 	cluster := fake(t)
-	log, heard := lines()
+	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs(), Refresh: 10 * time.Millisecond}, log)
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 100))
 	a.wantDelivered(t)
 
-	var refusing atomic.Bool
-	refusing.Store(true)
+	var failing atomic.Bool
+	failing.Store(true)
 	cluster.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		return notEnoughReplicas(r.(*kmsg.ProduceRequest)), nil, refusing.Load()
+		return notEnoughReplicas(r.(*kmsg.ProduceRequest)), nil, failing.Load()
 	})
 	a.publish(t.Context(), s, numbered(topic, 100, 1))
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
@@ -388,35 +385,35 @@ func TestPartitionsAdded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	answers, err := kadm.NewClient(client).CreatePartitions(limited(t), 8, topic)
+	responses, err := kadm.NewClient(client).CreatePartitions(testContext(t), 8, topic)
 	if err == nil {
-		err = answers.Error()
+		err = responses.Error()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	told, returned := make(chan struct{}), make(chan struct{})
+	reported, returned := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(returned)
 		for n := 101; ; n++ {
 			a.publish(t.Context(), s, numbered(topic, n, 1))
 			select {
-			case <-told:
+			case <-reported:
 				return
 			case <-time.After(time.Millisecond):
 			}
 		}
 	}()
-	harness.Eventually(t, "a warning of more partitions", func() bool { // behind one of the event that is refused, maybe
+	harness.Eventually(t, "a warning about added partitions", func() bool { // a warning about the stalled event may come first
 		select {
-		case line := <-heard:
+		case line := <-logged:
 			return strings.Contains(line, `"warn"`) && strings.Contains(line, "more partitions") && strings.Contains(line, topic)
 		default:
 			return false
 		}
 	})
-	close(told)
-	harness.Never(t, "Publish goes on while an event is not acknowledged", func() bool {
+	close(reported)
+	harness.Never(t, "Publish returns while an event is unacknowledged", func() bool {
 		select {
 		case <-returned:
 			return true
@@ -424,14 +421,14 @@ func TestPartitionsAdded(t *testing.T) {
 			return false
 		}
 	})
-	refusing.Store(false)
+	failing.Store(false)
 	<-returned
 	a.publish(t.Context(), s, numbered(topic, 100_000, 200))
 	a.wantDelivered(t)
 	seen, added := map[string]bool{}, 0
 	for _, r := range read(t, cluster.ListenAddrs(), topic) {
 		if seen[string(r.Value)] {
-			t.Errorf("%s is there twice", r.Value)
+			t.Errorf("%s is duplicated", r.Value)
 		}
 		seen[string(r.Value)] = true
 		if r.partition >= 12 {
@@ -441,22 +438,22 @@ func TestPartitionsAdded(t *testing.T) {
 	if added == 0 {
 		t.Error("the new partitions are not used")
 	}
-	for len(heard) != 0 {
-		if line := <-heard; !strings.Contains(line, "takes nothing") && !strings.Contains(line, "takes events again") {
-			t.Errorf("log goes on: %s", line)
+	for len(logged) != 0 {
+		if line := <-logged; !strings.Contains(line, "accepts no events") && !strings.Contains(line, "accepts events again") {
+			t.Errorf("unexpected log line: %s", line)
 		}
 	}
 }
 
-// notEnoughReplicas is the answer of a broker that takes nothing for now.
+// notEnoughReplicas returns a response that fails every partition with a retriable error.
 func notEnoughReplicas(r *kmsg.ProduceRequest) *kmsg.ProduceResponse {
-	answer := r.ResponseKind().(*kmsg.ProduceResponse)
+	response := r.ResponseKind().(*kmsg.ProduceResponse)
 	for _, topic := range r.Topics {
 		to := kmsg.ProduceResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
 		for _, p := range topic.Partitions {
 			to.Partitions = append(to.Partitions, kmsg.ProduceResponseTopicPartition{Partition: p.Partition, ErrorCode: kerr.NotEnoughReplicas.Code})
 		}
-		answer.Topics = append(answer.Topics, to)
+		response.Topics = append(response.Topics, to)
 	}
-	return answer
+	return response
 }

@@ -25,42 +25,41 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// ledger is a cluster with a topic of events and one of checkpoints.
-type ledger struct {
-	t             *testing.T
-	brokers       []string
-	events, place string
-	id            string
+// fixture is a cluster with an event topic and a checkpoint topic.
+type fixture struct {
+	t                   *testing.T
+	brokers             []string
+	events, checkpoints string
+	id                  string
 }
 
-func onKafka(t *testing.T) *ledger {
-	l := &ledger{t: t, brokers: harness.Brokers(t), events: harness.Unique("once-"), place: harness.Unique("place-"), id: harness.Unique("id-")}
+func onKafka(t *testing.T) *fixture {
+	l := &fixture{t: t, brokers: harness.Brokers(t), events: harness.Unique("once-"), checkpoints: harness.Unique("checkpoints-"), id: harness.Unique("id-")}
 	harness.CreateTopics(t, 6, l.events)
-	harness.CreateTopics(t, 1, l.place)
+	harness.CreateTopics(t, 1, l.checkpoints)
 	return l
 }
 
-func onFake(t *testing.T) (*ledger, *kfake.Cluster) {
-	c := fake(t, kfake.SeedTopics(1, "place"))
-	return &ledger{t: t, brokers: c.ListenAddrs(), events: topic, place: "place", id: "id"}, c
+func onFake(t *testing.T) (*fixture, *kfake.Cluster) {
+	c := fake(t, kfake.SeedTopics(1, "checkpoints"))
+	return &fixture{t: t, brokers: c.ListenAddrs(), events: topic, checkpoints: "checkpoints", id: "id"}, c
 }
 
-func (l *ledger) open(timeout time.Duration) *kafka.Sink {
+func (l *fixture) open(timeout time.Duration) *kafka.Sink {
 	l.t.Helper()
 	return open(l.t, kafka.Config{Brokers: l.brokers, TransactionalID: l.id, TransactionTimeout: timeout}, zap.NewNop())
 }
 
-func (l *ledger) commit(s *kafka.Sink, place string) error {
-	return s.Commit(limited(l.t), func() []sink.Message {
-		return []sink.Message{{Topic: l.place, Key: []byte("name"), Value: []byte(place)}}
+func (l *fixture) commit(s *kafka.Sink, checkpoint string) error {
+	return s.Commit(testContext(l.t), func() []sink.Message {
+		return []sink.Message{{Topic: l.checkpoints, Key: []byte("name"), Value: []byte(checkpoint)}}
 	})
 }
 
-// visible gives what readers of committed records see, as value -> times. It
-// does not wait for transactions that are open.
-func (l *ledger) visible(topic string) map[string]int {
+// visible counts the values that a read_committed consumer sees. It does not wait for open transactions.
+func (l *fixture) visible(topic string) map[string]int {
 	l.t.Helper()
-	ctx := limited(l.t)
+	ctx := testContext(l.t)
 	client, err := kgo.NewClient(kgo.SeedBrokers(l.brokers...), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {
@@ -96,12 +95,12 @@ func (l *ledger) visible(topic string) map[string]int {
 	return seen
 }
 
-// wantVisible checks that readers see numbered events 0 to n once each, and the place.
-func (l *ledger) wantVisible(n int, place string) {
+// wantVisible checks that consumers see the events 0 to n once each, and the checkpoint.
+func (l *fixture) wantVisible(n int, checkpoint string) {
 	l.t.Helper()
-	// A commit is decided when it returns; the brokers show it a moment later.
-	harness.Eventually(l.t, "what is committed is visible", func() bool {
-		return len(l.visible(l.events)) >= n && (place == "" || l.visible(l.place)[place] > 0)
+	// A commit becomes visible shortly after it returns.
+	harness.Eventually(l.t, "committed records are visible", func() bool {
+		return len(l.visible(l.events)) >= n && (checkpoint == "" || l.visible(l.checkpoints)[checkpoint] > 0)
 	})
 	seen := l.visible(l.events)
 	for i := range n {
@@ -112,13 +111,13 @@ func (l *ledger) wantVisible(n int, place string) {
 	if len(seen) != n {
 		l.t.Errorf("%d events are visible, want %d", len(seen), n)
 	}
-	if places := l.visible(l.place); place != "" && places[place] != 1 || place == "" && len(places) != 0 {
-		l.t.Errorf("places %v are visible, want %q", places, place)
+	if checkpoints := l.visible(l.checkpoints); checkpoint != "" && checkpoints[checkpoint] != 1 || checkpoint == "" && len(checkpoints) != 0 {
+		l.t.Errorf("checkpoints %v are visible, want %q", checkpoints, checkpoint)
 	}
 }
 
-// each runs a test on both brokers.
-func eachBroker(t *testing.T, test func(t *testing.T, l *ledger)) {
+// eachBroker runs a test against the in-process broker and the real one.
+func eachBroker(t *testing.T, test func(t *testing.T, l *fixture)) {
 	t.Run("in process", func(t *testing.T) {
 		l, _ := onFake(t)
 		test(t, l)
@@ -126,20 +125,20 @@ func eachBroker(t *testing.T, test func(t *testing.T, l *ledger)) {
 	t.Run("real", func(t *testing.T) { test(t, onKafka(t)) })
 }
 
-func TestCommitShowsEventsAndPlaceTogether(t *testing.T) {
-	eachBroker(t, func(t *testing.T, l *ledger) {
+func TestCommitsEventsAndCheckpointAtomically(t *testing.T) {
+	eachBroker(t, func(t *testing.T, l *fixture) {
 		s := l.open(0)
-		a := newAnswers()
+		a := newResults()
 		a.publish(t.Context(), s, numbered(l.events, 0, 100))
 		a.wantDelivered(t)
 		l.wantVisible(0, "")
 		for i := range 5 {
 			a.publish(t.Context(), s, numbered(l.events, 100+i*100, 100))
-			place := fmt.Sprintf("place %d", i)
-			if err := l.commit(s, place); err != nil {
+			checkpoint := fmt.Sprintf("checkpoint %d", i)
+			if err := l.commit(s, checkpoint); err != nil {
 				t.Fatal(err)
 			}
-			l.wantVisible(200+i*100, place)
+			l.wantVisible(200+i*100, checkpoint)
 		}
 		if err := l.commit(s, "nothing new"); err != nil {
 			t.Fatal(err)
@@ -148,11 +147,11 @@ func TestCommitShowsEventsAndPlaceTogether(t *testing.T) {
 	})
 }
 
-// Opening a sink of the same id ends what the last one left open, and keeps it from ever sending or committing again.
+// A new sink with the same ID aborts the open transaction and fences the old sink.
 func TestNewSinkFencesTheOldOne(t *testing.T) {
-	eachBroker(t, func(t *testing.T, l *ledger) {
+	eachBroker(t, func(t *testing.T, l *fixture) {
 		old := l.open(0)
-		a := newAnswers()
+		a := newResults()
 		a.publish(t.Context(), old, numbered(l.events, 0, 100))
 		if err := l.commit(old, "first"); err != nil {
 			t.Fatal(err)
@@ -161,12 +160,12 @@ func TestNewSinkFencesTheOldOne(t *testing.T) {
 		a.wantDelivered(t)
 
 		s := l.open(0)
-		b := newAnswers()
+		b := newResults()
 		b.publish(t.Context(), s, numbered(l.events, 100, 100))
 		if err := l.commit(s, "second"); err != nil {
 			t.Fatal(err)
 		}
-		if err := l.commit(old, "of a zombie"); err == nil {
+		if err := l.commit(old, "zombie"); err == nil {
 			t.Error("the old sink committed")
 		}
 		a.publish(t.Context(), old, numbered(l.events, 950, 10))
@@ -180,17 +179,16 @@ func TestNewSinkFencesTheOldOne(t *testing.T) {
 	})
 }
 
-// A transaction that outlasts its timeout is ended by the brokers: it can't be
-// committed, and the next sink goes on.
+// The brokers abort a transaction that times out. The next sink works normally.
 func TestTransactionTimesOut(t *testing.T) {
 	l := onKafka(t)
 	s := l.open(time.Second)
-	a := newAnswers()
+	a := newResults()
 	a.publish(t.Context(), s, numbered(l.events, 500, 100))
 	a.wantDelivered(t)
 	harness.Eventually(t, "the end of the transaction", func() bool { return l.transaction().State != "Ongoing" })
 	if err := l.commit(s, "too late"); err == nil {
-		t.Fatal("committed")
+		t.Fatal("Commit succeeded")
 	}
 	s = l.open(0)
 	a.publish(t.Context(), s, numbered(l.events, 0, 100))
@@ -200,27 +198,27 @@ func TestTransactionTimesOut(t *testing.T) {
 	l.wantVisible(100, "second try")
 }
 
-// transaction is what the coordinator knows of the last one.
-func (l *ledger) transaction() kadm.DescribedTransaction {
+// transaction returns the coordinator's state for the transactional ID.
+func (l *fixture) transaction() kadm.DescribedTransaction {
 	client, err := kgo.NewClient(kgo.SeedBrokers(l.brokers...))
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	defer client.Close()
-	all, err := kadm.NewClient(client).DescribeTransactions(limited(l.t), l.id)
+	all, err := kadm.NewClient(client).DescribeTransactions(testContext(l.t), l.id)
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	return all[l.id]
 }
 
-// The answer to a commit is lost, after it was carried out and without: it is asked for again.
-func TestCommitWithoutAnAnswer(t *testing.T) {
+// The response is lost, both when the commit was applied and when it was not.
+func TestRetriesCommitAfterLostResponse(t *testing.T) {
 	for _, applied := range []bool{false, true} {
-		t.Run(fmt.Sprintf("carried out %t", applied), func(t *testing.T) {
+		t.Run(fmt.Sprintf("applied %t", applied), func(t *testing.T) {
 			l, c := onFake(t)
 			s := l.open(0)
-			a := newAnswers()
+			a := newResults()
 			a.publish(t.Context(), s, numbered(l.events, 0, 100))
 			a.wantDelivered(t)
 			var seen atomic.Bool
@@ -229,12 +227,12 @@ func TestCommitWithoutAnAnswer(t *testing.T) {
 					return nil, nil, false
 				}
 				if applied {
-					direct, err := kgo.NewClient(kgo.SeedBrokers(l.brokers...), kgo.MaxVersions(kversion.V3_0_0())) // later ones fence the asker
+					direct, err := kgo.NewClient(kgo.SeedBrokers(l.brokers...), kgo.MaxVersions(kversion.V3_0_0())) // later versions would fence the sink
 					if err != nil {
 						t.Error(err)
 						return nil, err, true
 					}
-					c.SleepControl(func() { // another request is answered while this one waits
+					c.SleepControl(func() { // lets the cluster serve another request meanwhile
 						if _, err := r.(*kmsg.EndTxnRequest).RequestWith(context.Background(), direct); err != nil {
 							t.Error(err)
 						}
@@ -256,26 +254,26 @@ func TestCommitWithoutAnAnswer(t *testing.T) {
 	}
 }
 
-// A coordinator leaves out the end of a transaction in partitions that have no leader at the time. Where the leaders
-// were not the same all the time, it is asked for once more, before anything else is sent there.
-func TestLeadersMoveBehindACommit(t *testing.T) {
+// A coordinator skips the marker in partitions that have no leader. If any leader changed,
+// the sink has the markers written again before it sends anything else.
+func TestRewritesMarkersWhenLeadersMoveDuringCommit(t *testing.T) {
 	l, c := onFake(t)
-	s, a := l.open(0), newAnswers()
+	s, a := l.open(0), newResults()
 	a.publish(t.Context(), s, numbered(l.events, 0, 100))
 	if err := l.commit(s, "one"); err != nil {
 		t.Fatal(err)
 	}
-	var joined, ends []int
+	var added, ends []int
 	c.ControlKey(int16(kmsg.AddPartitionsToTxn), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		n := 0
 		for _, topic := range r.(*kmsg.AddPartitionsToTxnRequest).Topics {
 			n += len(topic.Partitions)
 		}
-		joined = append(joined, n)
+		added = append(added, n)
 		return nil, nil, false
 	})
 	c.ControlKey(int16(kmsg.EndTxn), func(kmsg.Request) (kmsg.Response, error, bool) {
-		if ends = append(ends, len(joined)); len(ends) == 2 { // it has decided, and is asked whether it is through
+		if ends = append(ends, len(added)); len(ends) == 2 { // the second EndTxn, which waits for the markers
 			c.SleepControl(func() {
 				for p := range int32(12) {
 					if err := c.MoveTopicPartition(l.events, p, 0); err != nil {
@@ -296,45 +294,45 @@ func TestLeadersMoveBehindACommit(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.wantVisible(201, "three")
-	if want := []int{12, 1, 12 + 1, 1, 1}; !slices.Equal(joined, want) {
-		t.Errorf("partitions were added as %v, want %v: the third time all, to end them once more", joined, want)
+	if want := []int{12, 1, 12 + 1, 1, 1}; !slices.Equal(added, want) {
+		t.Errorf("partitions per AddPartitionsToTxn = %v, want %v (the third is the repair)", added, want)
 	}
 	if want := []int{2, 2, 3, 3, 5, 5}; !slices.Equal(ends, want) {
-		t.Errorf("the transactions were ended behind %v additions, want %v", ends, want)
+		t.Errorf("AddPartitionsToTxn requests before each EndTxn = %v, want %v", ends, want)
 	}
 }
 
-// A sink that takes over ends once more what may have no end everywhere, as its coordinator had decided; in doubt
-// it aborts, for what nobody can see is sent anew.
-func TestTakenOver(t *testing.T) {
+// A new sink rewrites markers that may be missing, with the coordinator's outcome. If the outcome is
+// unknown it aborts, because events that consumers cannot see are published again.
+func TestTakeoverRepairsLastTransaction(t *testing.T) {
 	const header = `{"events":{"0":0,"1":0,"5":0}}`
 	for _, c := range []struct {
 		name   string
-		state  string // of the last transaction; empty: there was none
-		odd    bool   // its timeout: it was to write missing ends
-		open   bool   // the checkpoint can't be read
+		state  string // of the last transaction; empty: there was none; "-": unknown
+		odd    bool   // an odd timeout, which marks a repair
+		open   bool   // the checkpoint's transaction is open
 		header string
-		moved  int32 // a partition that has another leader since
+		moved  int32 // a partition whose leader has changed
 		joined []int
 		ends   []bool
 	}{
-		{name: "a first start", moved: -1},
-		{name: "Kafka can't tell", state: "-", header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
-		{name: "and the checkpoint neither", state: "-", open: true, header: header, moved: 5, joined: []int{4}, ends: []bool{false, false}},
-		{name: "all is well", state: "CompleteCommit", header: header, moved: -1},
-		{name: "a leader was lost", state: "CompleteCommit", header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
-		{name: "another's was", state: "CompleteCommit", header: header, moved: 2},
-		{name: "an older version", state: "CompleteCommit", open: true, moved: -1, joined: []int{1}, ends: []bool{true, true}},
-		{name: "the checkpoint is hidden", state: "CompleteCommit", open: true, header: header, moved: -1, joined: []int{4}, ends: []bool{true, true}},
-		{name: "and nobody knows why", state: "Empty", open: true, header: header, moved: -1, joined: []int{4}, ends: []bool{false, false}},
-		{name: "aborted without a leader", state: "CompleteAbort", header: header, moved: 5, joined: []int{3}, ends: []bool{false, false}},
-		{name: "before it was ended once more", state: "Empty", odd: true, header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
-		{name: "in the middle of that", state: "Ongoing", odd: true, header: header, moved: 5, joined: []int{3}, ends: []bool{true, true, true}},
-		{name: "right behind it", state: "CompleteCommit", odd: true, header: header, moved: -1},
+		{name: "first start", moved: -1},
+		{name: "state unknown", state: "-", header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
+		{name: "state unknown, checkpoint open", state: "-", open: true, header: header, moved: 5, joined: []int{4}, ends: []bool{false, false}},
+		{name: "committed", state: "CompleteCommit", header: header, moved: -1},
+		{name: "committed, leader changed", state: "CompleteCommit", header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
+		{name: "committed, unrelated leader changed", state: "CompleteCommit", header: header, moved: 2},
+		{name: "checkpoint open, no header", state: "CompleteCommit", open: true, moved: -1, joined: []int{1}, ends: []bool{true, true}},
+		{name: "committed, checkpoint open", state: "CompleteCommit", open: true, header: header, moved: -1, joined: []int{4}, ends: []bool{true, true}},
+		{name: "empty, checkpoint open", state: "Empty", open: true, header: header, moved: -1, joined: []int{4}, ends: []bool{false, false}},
+		{name: "aborted, leader changed", state: "CompleteAbort", header: header, moved: 5, joined: []int{3}, ends: []bool{false, false}},
+		{name: "repair not started", state: "Empty", odd: true, header: header, moved: 5, joined: []int{3}, ends: []bool{true, true}},
+		{name: "repair in progress", state: "Ongoing", odd: true, header: header, moved: 5, joined: []int{3}, ends: []bool{true, true, true}},
+		{name: "repair complete", state: "CompleteCommit", odd: true, header: header, moved: -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cluster := fake(t, kfake.SeedTopics(1, "place"), kfake.SeedTopics(6, "events"))
-			l := &ledger{t: t, brokers: cluster.ListenAddrs(), events: "events", place: "place", id: "id"}
+			cluster := fake(t, kfake.SeedTopics(1, "checkpoints"), kfake.SeedTopics(6, "events"))
+			l := &fixture{t: t, brokers: cluster.ListenAddrs(), events: "events", checkpoints: "checkpoints", id: "id"}
 			if c.state != "" {
 				if err := l.commit(l.open(0), "one"); err != nil {
 					t.Fatal(err)
@@ -343,38 +341,43 @@ func TestTakenOver(t *testing.T) {
 				if last.State = strings.Trim(c.state, "-"); c.odd {
 					last.TimeoutMillis = 14_999
 				}
-				cluster.ControlKey(int16(kmsg.DescribeTransactions), describing(last))
+				cluster.ControlKey(int16(kmsg.DescribeTransactions), describeAs(last))
 			}
 			if c.moved >= 0 {
 				if err := cluster.MoveTopicPartition("events", c.moved, 0); err != nil {
 					t.Fatal(err)
 				}
 			}
-			var joined []int
+			var added []int
 			var ends []bool
 			cluster.ControlKey(int16(kmsg.AddPartitionsToTxn), func(r kmsg.Request) (kmsg.Response, error, bool) {
 				n := 0
 				for _, topic := range r.(*kmsg.AddPartitionsToTxnRequest).Topics {
 					n += len(topic.Partitions)
 				}
-				joined = append(joined, n)
+				added = append(added, n)
 				return nil, nil, false
 			})
 			cluster.ControlKey(int16(kmsg.EndTxn), func(r kmsg.Request) (kmsg.Response, error, bool) {
 				ends = append(ends, r.(*kmsg.EndTxnRequest).Commit)
 				return nil, nil, false
 			})
-			last := kafka.Last{Topic: "place", Open: c.open}
+			checkpoints := fakeCheckpoints{open: c.open}
 			if c.header != "" {
-				last.Header = []byte(c.header)
+				checkpoints.header = []byte(c.header)
 			}
-			s := open(t, kafka.Config{
-				Brokers: l.brokers, TransactionalID: l.id, Last: func(context.Context) (kafka.Last, error) { return last, nil },
-			}, zap.NewNop())
-			if !slices.Equal(joined, c.joined) || !slices.Equal(ends, c.ends) {
-				t.Errorf("added %v partitions, ended %v; want %v, %v", joined, ends, c.joined, c.ends)
+			cfg := kafka.Config{Brokers: l.brokers, TransactionalID: l.id, CheckpointTopic: "checkpoints", Checkpoints: checkpoints}
+			if c.moved >= 0 { // half of the cases cover the deprecated callback
+				cfg.Checkpoints = nil
+				cfg.Last = func(context.Context) (kafka.Last, error) { //nolint:staticcheck // it must keep working
+					return kafka.Last{Topic: "checkpoints", Header: checkpoints.header, Open: c.open}, nil
+				}
 			}
-			a := newAnswers()
+			s := open(t, cfg, zap.NewNop())
+			if !slices.Equal(added, c.joined) || !slices.Equal(ends, c.ends) {
+				t.Errorf("added %v partitions, ended %v; want %v, %v", added, ends, c.joined, c.ends)
+			}
+			a := newResults()
 			a.publish(t.Context(), s, numbered("events", 0, 10))
 			if err := l.commit(s, "two"); err != nil {
 				t.Fatal(err)
@@ -384,19 +387,27 @@ func TestTakenOver(t *testing.T) {
 	}
 }
 
-// describing has the coordinator say that of the last transaction: the one in process knows less than a real one.
-func describing(last kadm.DescribedTransaction) func(kmsg.Request) (kmsg.Response, error, bool) {
+type fakeCheckpoints struct {
+	header []byte
+	open   bool
+}
+
+func (f fakeCheckpoints) Header(context.Context, string) ([]byte, bool, error) {
+	return f.header, f.open, nil
+}
+
+// describeAs responds to DescribeTransactions with last. The in-process broker keeps less state than a real one.
+func describeAs(last kadm.DescribedTransaction) func(kmsg.Request) (kmsg.Response, error, bool) {
 	return func(r kmsg.Request) (kmsg.Response, error, bool) {
-		answer := r.ResponseKind().(*kmsg.DescribeTransactionsResponse)
-		answer.TransactionStates = []kmsg.DescribeTransactionsResponseTransactionState{{
+		response := r.ResponseKind().(*kmsg.DescribeTransactionsResponse)
+		response.TransactionStates = []kmsg.DescribeTransactionsResponseTransactionState{{
 			TransactionalID: last.TxnID, State: last.State, ProducerID: last.ProducerID, ProducerEpoch: last.ProducerEpoch, TimeoutMillis: last.TimeoutMillis,
 		}}
-		return answer, nil, true
+		return response, nil, true
 	}
 }
 
-// What the coordinator answers while it is busy, moves, or doesn't know, is asked again.
-func TestCoordinatorFaultsThatMend(t *testing.T) {
+func TestRetriesTransientCoordinatorErrors(t *testing.T) {
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -417,20 +428,20 @@ func TestCoordinatorFaultsThatMend(t *testing.T) {
 			l, cluster := onFake(t)
 			cluster.Fault(kfake.Fault{Keys: []kmsg.Key{c.key}, Err: c.err, Count: 2})
 			s := l.open(0)
-			a := newAnswers()
+			a := newResults()
 			for i := range 3 {
 				a.publish(t.Context(), s, numbered(l.events, i*100, 100))
-				if err := l.commit(s, fmt.Sprint("place ", i)); err != nil {
+				if err := l.commit(s, fmt.Sprint("checkpoint ", i)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			l.wantVisible(300, "place 2")
+			l.wantVisible(300, "checkpoint 2")
 		})
 	}
 }
 
-// What makes a transaction void finishes the sink, so that all of it is sent anew.
-func TestWhatMakesATransactionVoid(t *testing.T) {
+// The sink fails with a retriable error, and the next one publishes the whole transaction again.
+func TestProducerStateErrorsFailTransaction(t *testing.T) {
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -450,67 +461,65 @@ func TestWhatMakesATransactionVoid(t *testing.T) {
 			l, cluster := onFake(t)
 			s := l.open(0)
 			cluster.Fault(kfake.Fault{Keys: []kmsg.Key{c.key}, Err: c.err, Count: 1})
-			a := newAnswers()
+			a := newResults()
 			a.publish(t.Context(), s, numbered(l.events, 500, 100))
-			err := l.commit(s, "void")
+			err := l.commit(s, "failed")
 			if err == nil {
-				t.Fatal("committed")
+				t.Fatal("Commit succeeded")
 			}
 			if fault.As(err) != nil {
-				t.Fatalf("worth no other try: %v", err)
+				t.Fatalf("got %v, want a retriable error", err)
 			}
 			s = l.open(0)
 			a.publish(t.Context(), s, numbered(l.events, 0, 100))
-			if err := l.commit(s, "anew"); err != nil {
+			if err := l.commit(s, "retried"); err != nil {
 				t.Fatal(err)
 			}
-			l.wantVisible(100, "anew")
+			l.wantVisible(100, "retried")
 		})
 	}
 }
 
-// A batch that may stand in the log twice, because it is older than brokers
-// remember a producer, makes its transaction void.
-func TestOldEventsInDoubtMakeATransactionVoid(t *testing.T) {
+// A batch in doubt that is older than the brokers' producer state could be in the log twice.
+func TestOldEventsInDoubtFailTransaction(t *testing.T) {
 	l, cluster := onFake(t)
 	cluster.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true })
 	s := l.open(0)
-	a := newAnswers()
+	a := newResults()
 	old := numbered(l.events, 0, 10)
 	for i := range old {
 		old[i].Timestamp = time.Now().Add(-25 * time.Hour)
 	}
 	a.publish(t.Context(), s, old)
-	if err := l.commit(s, "void"); err == nil {
-		t.Fatal("committed")
+	if err := l.commit(s, "failed"); err == nil {
+		t.Fatal("Commit succeeded")
 	}
 	s = l.open(0)
 	a.publish(t.Context(), s, old)
-	if err := l.commit(s, "anew"); err != nil {
+	if err := l.commit(s, "retried"); err != nil {
 		t.Fatal(err)
 	}
-	l.wantVisible(10, "anew")
+	l.wantVisible(10, "retried")
 }
 
-// What no other try mends is a fault for the operator.
-func TestTransactionsRefused(t *testing.T) {
+func TestTransactionMisconfigurationIsAFault(t *testing.T) {
 	l, cluster := onFake(t)
 	cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.InitProducerID}, Err: kerr.TransactionalIDAuthorizationFailed, Count: -1})
-	_, err := kafka.Open(limited(t), kafka.Config{Brokers: l.brokers, TransactionalID: l.id}, zap.NewNop())
+	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: l.brokers, TransactionalID: l.id}, zap.NewNop())
 	if f := fault.As(err); f == nil || f.Exit != fault.ExitConfig {
-		t.Errorf("without the right: %v", err)
+		t.Errorf("without the ACL: %v", err)
 	}
 	real := onKafka(t)
-	_, err = kafka.Open(limited(t), kafka.Config{Brokers: real.brokers, TransactionalID: real.id, TransactionTimeout: 24 * time.Hour}, zap.NewNop())
+	_, err = kafka.Open(testContext(t), kafka.Config{Brokers: real.brokers, TransactionalID: real.id, TransactionTimeout: 24 * time.Hour}, zap.NewNop())
 	if f := fault.As(err); f == nil || f.Exit != fault.ExitConfig {
-		t.Errorf("with a timeout beyond the brokers': %v", err)
+		t.Errorf("with a timeout above the brokers' limit: %v", err)
 	}
 }
 
-func TestCheckTransactions(t *testing.T) {
+func TestCheckReportsTransactionalID(t *testing.T) {
 	l, cluster := onFake(t)
 	status := func(cfg kafka.Config) (found string, s preflight.Status) {
-		for _, r := range kafka.Check(limited(t), cfg) {
+		for _, r := range kafka.Check(testContext(t), cfg) {
 			if r.ID == "kafka.transactional_id" {
 				return r.Found, r.Status
 			}
@@ -530,8 +539,8 @@ func TestCheckTransactions(t *testing.T) {
 	}
 }
 
-// I9: while the guard says no nothing is sent, however often the brokers come and
-// go; when it says yes again, or another guard does, all goes on in order.
+// I9: nothing is sent while the guard forbids it, however often leaders move. Publishing
+// resumes in order when the guard, or its replacement, allows it.
 func TestGuardedSinkWaits(t *testing.T) {
 	cluster := fake(t)
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
@@ -549,16 +558,16 @@ func TestGuardedSinkWaits(t *testing.T) {
 		select {
 		case <-allowed:
 		default:
-			t.Error("something was sent")
+			t.Error("a request was sent while the guard forbade it")
 		}
 		return nil, nil, false
 	})
-	a := newAnswers()
+	a := newResults()
 	for i := range 10 {
 		a.publish(t.Context(), s, numbered(topic, i*100, 100))
 		cluster.ShufflePartitionLeaders()
 	}
-	harness.Never(t, "something in the log", func() bool { return len(read(t, cluster.ListenAddrs(), topic)) > 0 })
+	harness.Never(t, "a record is stored", func() bool { return len(read(t, cluster.ListenAddrs(), topic)) > 0 })
 	close(allowed)
 	a.wantDelivered(t)
 	wantExact(t, read(t, cluster.ListenAddrs(), topic), 1000, 12)
@@ -569,7 +578,6 @@ func TestGuardedSinkWaits(t *testing.T) {
 	a.wantDelivered(t)
 }
 
-// What was sent and not answered when the guard says no is not sent again.
 func TestGuardedSinkRetriesNothing(t *testing.T) {
 	cluster := fake(t, kfake.NumBrokers(1))
 	guard := make(chan struct{})
@@ -588,31 +596,30 @@ func TestGuardedSinkRetriesNothing(t *testing.T) {
 			return true
 		}
 	})
-	newAnswers().publish(t.Context(), s, numbered(topic, 0, 1))
+	newResults().publish(t.Context(), s, numbered(topic, 0, 1))
 	<-requests
-	<-requests // it is sent again and again
+	<-requests // a retry
 	close(guard)
-	for len(requests) > 0 { // what was on its way
+	for len(requests) > 0 { // requests already in flight
 		<-requests
 	}
-	harness.Never(t, "another try", func() bool { return len(requests) > 1 })
+	harness.Never(t, "another retry", func() bool { return len(requests) > 1 })
 }
 
-// A message that was tried and is refused leaves the sink as it was, also in the middle
-// of a transaction.
-func TestTriedAndRefused(t *testing.T) {
-	for _, once := range []bool{false, true} {
-		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
+// This also holds in the middle of a transaction.
+func TestRejectedTryLeavesSinkUnchanged(t *testing.T) {
+	for _, transactional := range []bool{false, true} {
+		t.Run(fmt.Sprintf("exactly once %t", transactional), func(t *testing.T) {
 			t.Parallel()
 			l := onKafka(t)
 			cfg := kafka.Config{Brokers: l.brokers, Compression: "none"}
-			if once {
+			if transactional {
 				cfg.TransactionalID, cfg.TransactionTimeout = l.id, 10*time.Second
 			}
 			harness.SetTopicConfig(t, l.events, "max.message.bytes", "2000")
 			s := open(t, cfg, zap.NewNop())
 			for round := range 3 {
-				a := newAnswers()
+				a := newResults()
 				a.publish(t.Context(), s, numbered(l.events, 10*round, 10))
 				if err := errors.Join(a.all(t)...); err != nil {
 					t.Fatal(err)
@@ -620,20 +627,20 @@ func TestTriedAndRefused(t *testing.T) {
 				for _, size := range []int{5000, 100, 5000} {
 					m := numbered(l.events, 1000*size+round, 1)
 					m[0].Key, m[0].Value = []byte("large"), append(m[0].Value, make([]byte, size)...)
-					answer := make(chan error, 1)
-					s.Try(t.Context(), m, func(err error) { answer <- err })
+					response := make(chan error, 1)
+					s.Try(t.Context(), m, func(err error) { response <- err })
 					var refusal *sink.Refusal
-					if err := <-answer; (err != nil) != (size > 2000) || err != nil && (!errors.As(err, &refusal) || !refusal.GoesOn || refusal.Reason != kafka.ReasonTooLarge) {
+					if err := <-response; (err != nil) != (size > 2000) || err != nil && (!errors.As(err, &refusal) || !refusal.GoesOn || refusal.Reason != kafka.ReasonTooLarge) {
 						t.Fatalf("%d bytes: %v", size, err)
 					}
 				}
-				if once {
+				if transactional {
 					if err := l.commit(s, fmt.Sprint(round)); err != nil {
 						t.Fatal(err)
 					}
 				}
 			}
-			harness.Eventually(t, "all that were not refused can be read, once", func() bool {
+			harness.Eventually(t, "every accepted record is visible once", func() bool {
 				total := 0
 				for _, n := range l.visible(l.events) {
 					total += n

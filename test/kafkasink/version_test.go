@@ -13,9 +13,8 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// A broker that lacks an API the sink needs is refused at the start, with the
-// API's name; one that is not of the tested range is warned of, once.
-func TestBrokerVersions(t *testing.T) {
+// Open fails, naming the API, if the broker lacks one. An untested version causes one warning.
+func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		versions    *kversion.Versions
@@ -25,21 +24,21 @@ func TestBrokerVersions(t *testing.T) {
 	}{
 		{"0.10.2", kversion.V0_10_2(), "", "Produce", false},
 		{"2.0 and zstd", kversion.V2_0_0(), "zstd", "Produce", false},
-		{"2.0", kversion.V2_0_0(), "", "", false}, // tells no metadata.version
+		{"2.0", kversion.V2_0_0(), "", "", false}, // reports no metadata.version
 		{"3.8", kversion.V3_8_0(), "", "", true},
 		{"3.9", kversion.V3_9_0(), "", "", false},
 		{"4.0", kversion.V4_0_0(), "", "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cluster := fake(t, kfake.MaxVersions(c.versions))
-			log, heard := lines()
+			log, logged := captureLog()
 			cfg := kafka.Config{Brokers: cluster.ListenAddrs(), Compression: c.compression}
-			s, err := kafka.Open(limited(t), cfg, log)
+			s, err := kafka.Open(testContext(t), cfg, log)
 			if err == nil {
-				a := newAnswers()
+				a := newResults()
 				a.publish(t.Context(), s, numbered(topic, 0, 100))
 				a.wantDelivered(t)
-				if err := s.Close(limited(t)); err != nil {
+				if err := s.Close(testContext(t)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -51,8 +50,8 @@ func TestBrokerVersions(t *testing.T) {
 				t.Fatalf("Open: %v", err)
 			}
 			warnings := 0
-			for len(heard) > 0 {
-				if line := <-heard; strings.Contains(line, "not tested") {
+			for len(logged) > 0 {
+				if line := <-logged; strings.Contains(line, "not tested") {
 					warnings++
 				}
 			}
@@ -65,21 +64,21 @@ func TestBrokerVersions(t *testing.T) {
 			} else if c.warned {
 				want = preflight.Warn
 			}
-			results := kafka.Check(limited(t), cfg)
+			results := kafka.Check(testContext(t), cfg)
 			if r := results[len(results)-1]; r.ID != "kafka.version" || r.Status != want {
-				t.Errorf("check says %+v", r)
+				t.Errorf("Check returned %+v", r)
 			}
 		})
 	}
 }
 
-func TestTestedVersionIsNotWarnedOf(t *testing.T) {
-	log, heard := lines()
+func TestNoWarningForTestedVersion(t *testing.T) {
+	log, logged := captureLog()
 	s := open(t, kafka.Config{Brokers: harness.Brokers(t)}, log)
-	if err := s.Close(limited(t)); err != nil {
+	if err := s.Close(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if len(heard) != 0 {
-		t.Errorf("log says %s", <-heard)
+	if len(logged) != 0 {
+		t.Errorf("logged %s", <-logged)
 	}
 }

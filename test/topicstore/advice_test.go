@@ -11,12 +11,12 @@ import (
 )
 
 // A mistyped name may be another application's topic, which must be neither deleted nor compacted.
-func TestAnotherApplicationsTopic(t *testing.T) {
+func TestAdviceProtectsAnotherApplicationsTopic(t *testing.T) {
 	for _, partitions := range []int32{1, 2} {
 		p := onReal(t)
 		p.create(t, partitions, nil)
 		p.put(t, "order-1", []byte("{}"))
-		_, err := p.open(t, name).Load(limited(t))
+		_, err := p.open(t, name).Load(testContext(t))
 		f := fault.As(err)
 		if f == nil || !strings.HasPrefix(f.Fix, "Check OUTBOXD_CHECKPOINT") || strings.Contains(f.Fix, "delete it") || strings.Contains(f.Fix, "--alter") {
 			t.Errorf("%d partitions: %#v", partitions, f)
@@ -24,13 +24,13 @@ func TestAnotherApplicationsTopic(t *testing.T) {
 	}
 }
 
-func TestTopicThatRejectsCheckpoints(t *testing.T) {
+func TestTooSmallMessageLimitIsAFault(t *testing.T) {
 	p := onReal(t)
 	p.create(t, 1, map[string]string{"cleanup.policy": "compact", "max.message.bytes": "100"})
-	expectFault(t, p.open(t, name).Save(limited(t), at("1")), fault.CodeServerSetting, fault.ExitConfig, "--add-config max.message.bytes=1048576")
+	expectFault(t, p.open(t, name).Save(testContext(t), at("1")), fault.CodeServerSetting, fault.ExitConfig, "--add-config max.message.bytes=1048576")
 }
 
-func TestPolicyThatRejectsOptionalSettings(t *testing.T) {
+func TestCreatesTopicWithoutRejectedOptionalSettings(t *testing.T) {
 	p := onFake(t)
 	p.fake.ControlKey(int16(kmsg.CreateTopics), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		p.fake.KeepControl()

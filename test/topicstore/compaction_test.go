@@ -17,41 +17,41 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// eager are settings that let the broker compact whatever it can at once.
-func eager() map[string]string {
+// eagerCompaction returns topic settings that make the broker compact as soon as possible.
+func eagerCompaction() map[string]string {
 	return map[string]string{
 		"cleanup.policy": "compact", "segment.bytes": "1048576", "segment.ms": "100",
 		"min.cleanable.dirty.ratio": "0.0001", "delete.retention.ms": "0",
 	}
 }
 
-func (p *place) records(t *testing.T) []checker.Record {
+func (p *fixture) records(t *testing.T) []checker.Record {
 	t.Helper()
-	records, err := checker.ReadTopics(limited(t), p.brokers, checker.Uncommitted, p.topic)
+	records, err := checker.ReadTopics(testContext(t), p.brokers, checker.Uncommitted, p.topic)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return records
 }
 
-// readWhole reads the log as verify does.
-func (p *place) readWhole(t *testing.T) {
+// readAll reads the log as verify does.
+func (p *fixture) readAll(t *testing.T) {
 	t.Helper()
-	conn := kafkaconn.Config{Brokers: p.brokers}
-	extents, missing, err := conn.Extents(limited(t), []string{p.topic}, time.Time{})
+	conn := kafkaconn.Cluster{Brokers: p.brokers}
+	extents, missing, err := conn.Extents(testContext(t), []string{p.topic}, time.Time{})
 	if err != nil || len(missing) > 0 {
 		t.Fatal(missing, err)
 	}
 	var offsets []int64
 	var want []checker.Record
-	harness.Eventually(t, "a log that stays as it is while it is read", func() bool {
+	harness.Eventually(t, "the log is unchanged during a read", func() bool {
 		want, offsets = p.records(t), nil
-		began := time.Now()
-		err = conn.Read(limited(t), extents, func(r *kafkaconn.Record) error {
+		start := time.Now()
+		err = conn.Read(testContext(t), extents, func(r *kafkaconn.Record) error {
 			offsets = append(offsets, r.Offset)
 			return nil
 		})
-		t.Logf("%d records of %d offsets read in %s", len(offsets), extents[0].Records(), time.Since(began).Round(time.Millisecond))
+		t.Logf("%d records of %d offsets read in %s", len(offsets), extents[0].Records(), time.Since(start).Round(time.Millisecond))
 		return slices.EqualFunc(want, p.records(t), func(a, b checker.Record) bool { return a.Offset == b.Offset })
 	})
 	for i, r := range want {
@@ -61,8 +61,8 @@ func (p *place) readWhole(t *testing.T) {
 	}
 }
 
-// compact returns when everything that is in the log now was compacted.
-func (p *place) compact(t *testing.T) {
+// compact waits until the current contents of the log have been compacted.
+func (p *fixture) compact(t *testing.T) {
 	t.Helper()
 	before := p.end(t)
 	if p.fake != nil {
@@ -86,8 +86,8 @@ func (p *place) compact(t *testing.T) {
 	}
 }
 
-// quickly makes the cleaner of the real broker look for work all the time.
-func quickly(t *testing.T, p *place) {
+// speedUpCleaner makes the real broker's log cleaner poll continuously.
+func speedUpCleaner(t *testing.T, p *fixture) {
 	t.Helper()
 	if p.fake != nil {
 		return
@@ -95,29 +95,29 @@ func quickly(t *testing.T, p *place) {
 	const key, value = "log.cleaner.backoff.ms", "50"
 	alter := func(ctx context.Context, op kadm.IncrementalOp) error {
 		v := value
-		answers, err := p.admin.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Op: op, Name: key, Value: &v}})
-		for _, a := range answers {
+		responses, err := p.admin.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Op: op, Name: key, Value: &v}})
+		for _, a := range responses {
 			err = errors.Join(err, a.Err)
 		}
 		return err
 	}
-	if err := alter(limited(t), kadm.SetConfig); err != nil {
+	if err := alter(testContext(t), kadm.SetConfig); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := alter(limited(t), kadm.DeleteConfig); err != nil {
-			t.Errorf("set %s back: %v", key, err)
+		if err := alter(testContext(t), kadm.DeleteConfig); err != nil {
+			t.Errorf("reset %s: %v", key, err)
 		}
 	})
 }
 
-// Compaction leaves gaps, batches without records, and segments with nothing
-// else. The place stays what it was, and so does its loss.
-func TestCompactedLog(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
-		quickly(t, p)
-		p.create(t, 1, eager())
-		for i := range 20 { // each a producer of its own
+// Compaction leaves gaps, empty batches, and segments with nothing else. It must
+// affect neither the checkpoint nor the detection of its loss.
+func TestLoadsCompactedLog(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
+		speedUpCleaner(t, p)
+		p.create(t, 1, eagerCompaction())
+		for i := range 20 { // each with a new producer
 			save(t, p.open(t, name), at(source.Position(fmt.Sprint(i))))
 			save(t, p.open(t, "passing"), named("passing", i))
 			p.foreign(t, 50)
@@ -128,16 +128,16 @@ func TestCompactedLog(t *testing.T) {
 		p.compact(t)
 		expect(t, p.open(t, name), at("19"))
 		expectNone(t, p.open(t, "nobody"))
-		p.readWhole(t)
+		p.readAll(t)
 
 		p.put(t, name+"/place", nil)
-		_, err := p.open(t, name).Load(limited(t))
+		_, err := p.open(t, name).Load(testContext(t))
 		expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 		p.compact(t) // the tombstone is gone too
-		_, err = p.open(t, name).Load(limited(t))
+		_, err = p.open(t, name).Load(testContext(t))
 		expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 
-		if err := p.open(t, name).Delete(limited(t)); err != nil {
+		if err := p.open(t, name).Delete(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		expectNone(t, p.open(t, name))
@@ -145,7 +145,7 @@ func TestCompactedLog(t *testing.T) {
 		expectNone(t, p.open(t, name))
 		for _, r := range p.records(t) {
 			if string(r.Key) == name+"/birth" {
-				t.Errorf("offset %d still holds the birth record", r.Offset)
+				t.Errorf("offset %d still holds the initialization marker", r.Offset)
 			}
 		}
 	})
@@ -154,9 +154,9 @@ func TestCompactedLog(t *testing.T) {
 // Segments are closed and compacted while one process saves and others load.
 func TestLoadDuringCompaction(t *testing.T) {
 	p := onReal(t)
-	quickly(t, p)
-	p.create(t, 1, eager())
-	ctx, stop := context.WithCancel(limited(t))
+	speedUpCleaner(t, p)
+	p.create(t, 1, eagerCompaction())
+	ctx, stop := context.WithCancel(testContext(t))
 	defer stop()
 	saver := p.open(t, name)
 	save(t, saver, at("00000000"))
@@ -176,23 +176,23 @@ func TestLoadDuringCompaction(t *testing.T) {
 		}
 	}()
 	loads, compactions, held := 0, 0, 0
-	for began := time.Now(); compactions < 3; loads++ {
+	for start := time.Now(); compactions < 3; loads++ {
 		least := <-saved
 		s := p.open(t, name)
-		c, err := s.Load(limited(t))
+		c, err := s.Load(testContext(t))
 		if err != nil || c.Position < source.Position(fmt.Sprintf("%08d", least)) {
-			t.Fatalf("load %d gave %q, %v; %08d was saved before", loads, c.Position, err, least)
+			t.Fatalf("load %d returned %q, %v; %08d was saved before", loads, c.Position, err, least)
 		}
 		_ = s.Close()
 		if loads%20 == 0 {
-			if n := len(p.places(t)); n < held {
+			if n := len(p.positions(t)); n < held {
 				compactions++
 				held = 0
 			} else {
 				held = n
 			}
 		}
-		if time.Since(began) > harness.Patience {
+		if time.Since(start) > harness.Patience {
 			t.Fatalf("%d compactions in %d loads", compactions, loads)
 		}
 	}

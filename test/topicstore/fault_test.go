@@ -18,13 +18,12 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/source"
 )
 
-// Whatever goes wrong on the way to the answer, Load does not say that nothing
-// was ever saved, and finds the place again when it is over.
-func TestNoAnswerIsNotNone(t *testing.T) {
+// No error may be mistaken for "nothing was ever saved", and Load recovers afterwards.
+func TestBrokerErrorIsNotErrNone(t *testing.T) {
 	for _, c := range []struct {
 		key kmsg.Key
 		err *kerr.Error
@@ -48,13 +47,13 @@ func TestNoAnswerIsNotNone(t *testing.T) {
 			f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{c.key}, Err: c.err, Count: -1})
 			fresh := p.open(t, name)
 			for range 2 {
-				_, err := fresh.Load(limited(t))
-				expectPlain(t, err)
-				expectPlain(t, fresh.Save(limited(t), at("2")))
-				expectPlain(t, fresh.Delete(limited(t)))
+				_, err := fresh.Load(testContext(t))
+				expectRetriable(t, err)
+				expectRetriable(t, fresh.Save(testContext(t), at("2")))
+				expectRetriable(t, fresh.Delete(testContext(t)))
 			}
-			if _, err := kept.Load(limited(t)); c.key != kmsg.Metadata && c.key != kmsg.DescribeConfigs { // it need not ask these
-				expectPlain(t, err)
+			if _, err := kept.Load(testContext(t)); c.key != kmsg.Metadata && c.key != kmsg.DescribeConfigs { // an open session does not send these
+				expectRetriable(t, err)
 			}
 			f.Remove()
 			expect(t, fresh, at("1"))
@@ -63,7 +62,7 @@ func TestNoAnswerIsNotNone(t *testing.T) {
 	}
 }
 
-func TestLostConnections(t *testing.T) {
+func TestRecoversFromLostConnection(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.ApiVersions, kmsg.Metadata, kmsg.DescribeConfigs, kmsg.ListOffsets, kmsg.Fetch} {
 		t.Run(key.Name(), func(t *testing.T) {
 			p := onFake(t)
@@ -75,15 +74,15 @@ func TestLostConnections(t *testing.T) {
 				return nil, errors.New("drop"), down.Load()
 			})
 			s := p.open(t, name)
-			_, err := s.Load(limited(t))
-			expectPlain(t, err)
+			_, err := s.Load(testContext(t))
+			expectRetriable(t, err)
 			down.Store(false)
 			expect(t, s, at("1"))
 		})
 	}
 }
 
-func TestNoBroker(t *testing.T) {
+func TestUnreachableBrokerIsRetriable(t *testing.T) {
 	p := onFake(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -93,27 +92,27 @@ func TestNoBroker(t *testing.T) {
 	_ = l.Close()
 
 	cfg := p.config(name)
-	cfg.Conn = kafkaconn.Config{Brokers: []string{dead}}
+	cfg.Conn = connection.Config{Brokers: []string{dead}}
 	s := open(t, cfg)
-	_, err = s.Load(limited(t))
-	for _, err := range []error{err, s.Save(limited(t), at("1")), s.Check(limited(t)), s.Delete(limited(t))} {
-		expectPlain(t, err)
+	_, err = s.Load(testContext(t))
+	for _, err := range []error{err, s.Save(testContext(t), at("1")), s.Check(testContext(t)), s.Delete(testContext(t))} {
+		expectRetriable(t, err)
 		if !strings.Contains(err.Error(), dead) {
 			t.Errorf("%v does not name %s", err, dead)
 		}
 	}
 
-	cfg.Conn = kafkaconn.Config{Brokers: append([]string{dead}, p.brokers...)}
+	cfg.Conn = connection.Config{Brokers: append([]string{dead}, p.brokers...)}
 	for range 5 {
 		expectNone(t, open(t, cfg))
 	}
-	cfg.Conn = kafkaconn.Config{}
-	_, err = open(t, cfg).Load(limited(t))
+	cfg.Conn = connection.Config{}
+	_, err = open(t, cfg).Load(testContext(t))
 	expectFault(t, err, fault.CodeConfig, fault.ExitConfig)
 }
 
-// silent takes connections and says nothing. It calls asked at each request.
-func silent(t *testing.T, asked func()) string {
+// silent returns a listener that never responds. It calls asked for each request.
+func silent(t *testing.T, requested func()) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -127,21 +126,20 @@ func silent(t *testing.T, asked func()) string {
 				return
 			}
 			_, _ = c.Read(make([]byte, 1<<16))
-			asked()
-			_, _ = c.Read(make([]byte, 1)) // until it hangs up
+			requested()
+			_, _ = c.Read(make([]byte, 1)) // until the client disconnects
 			_ = c.Close()
 		}
 	}()
 	return l.Addr().String()
 }
 
-// A silent broker is waited for no longer than the caller wants, and does not
-// come first every time.
-func TestSilentBroker(t *testing.T) {
+// The wait for a silent broker ends with the context, and that broker is not always tried first.
+func TestSilentBrokerDoesNotBlockLoad(t *testing.T) {
 	cancelled := make(chan struct{})
 	address := silent(t, func() { cancelled <- struct{}{} })
 	try := func(s *topic.Store) error {
-		ctx, cancel := context.WithCancel(limited(t))
+		ctx, cancel := context.WithCancel(testContext(t))
 		defer cancel()
 		over := make(chan struct{})
 		defer close(over)
@@ -174,7 +172,7 @@ func TestSilentBroker(t *testing.T) {
 	}
 }
 
-func TestMissingRights(t *testing.T) {
+func TestMissingACLIsAFault(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.ListOffsets, kmsg.Fetch, kmsg.Produce, kmsg.CreateTopics} {
 		t.Run(key.Name(), func(t *testing.T) {
 			p := onFake(t)
@@ -182,61 +180,59 @@ func TestMissingRights(t *testing.T) {
 				save(t, p.open(t, name), at("1"))
 			}
 			p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: kerr.TopicAuthorizationFailed, Count: -1})
-			expectFault(t, p.open(t, name).Save(limited(t), at("2")), fault.CodeGrantMissing, fault.ExitConfig, p.topic, "--operation Read --operation Write")
+			expectFault(t, p.open(t, name).Save(testContext(t), at("2")), fault.CodeGrantMissing, fault.ExitConfig, p.topic, "--operation Read --operation Write")
 		})
 	}
 }
 
-// Whoever made the topic is trusted where its settings can't be seen.
-func TestSettingsThatCannotBeSeen(t *testing.T) {
+func TestWorksWithoutDescribeConfigsACL(t *testing.T) {
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeConfigs}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	save(t, p.open(t, name), at("2"))
 	if f.Hits() == 0 {
-		t.Error("the settings were not asked for")
+		t.Error("the settings were not requested")
 	}
 }
 
-// A broker that has just started may not know a topic yet. A first start on
-// that ground is stopped before it saves anything.
-func TestTopicThatABrokerForgot(t *testing.T) {
+// A broker that has just started may not know the topic yet. The first start
+// that this causes must fail before it saves anything.
+func TestStaleMetadataDoesNotCauseFirstStart(t *testing.T) {
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Err: kerr.UnknownTopicOrPartition, Count: 3})
 	s := p.open(t, name)
 	expectNone(t, s)
-	expectPlain(t, s.Save(limited(t), at("")))
+	expectRetriable(t, s.Save(testContext(t), at("")))
 	if f.Hits() < 3 {
-		t.Fatalf("the broker was asked %d times", f.Hits())
+		t.Fatalf("the broker received %d requests", f.Hits())
 	}
 	expect(t, s, at("1"))
 }
 
-// persist saves until it works, as the engine does.
-func persist(t *testing.T, s checkpoint.Store, c checkpoint.Checkpoint) (failed int) {
+// saveWithRetry retries a save until it succeeds, as the engine does.
+func saveWithRetry(t *testing.T, s checkpoint.Store, c checkpoint.Checkpoint) (failed int) {
 	t.Helper()
 	for ; ; failed++ {
-		err := s.Save(limited(t), c)
+		err := s.Save(testContext(t), c)
 		if err == nil {
 			return failed
 		}
-		expectPlain(t, err)
+		expectRetriable(t, err)
 		if failed == 20 {
 			t.Fatalf("Save: %v", err)
 		}
 	}
 }
 
-// Brokers fail, and what was saved last is what the next process finds. No
-// older place comes behind a newer one.
+// The next process loads the last save, and no checkpoint follows a newer one in the log.
 func TestSavesThroughFaults(t *testing.T) {
 	produce := []kmsg.Key{kmsg.Produce}
 	drop := func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("drop"), true }
 	for _, c := range []struct {
 		name string
 		do   func(c *kfake.Cluster)
-		most int // failed saves a fault may cost
+		most int // failed saves that one fault may cause
 	}{
 		{"leader moves", (*kfake.Cluster).ShufflePartitionLeaders, 0},
 		{"connection lost", func(c *kfake.Cluster) { c.ControlKey(int16(kmsg.Produce), drop) }, 0},
@@ -245,14 +241,14 @@ func TestSavesThroughFaults(t *testing.T) {
 		{"written to too few replicas", func(c *kfake.Cluster) {
 			c.Fault(kfake.Fault{Keys: produce, Err: kerr.NotEnoughReplicasAfterAppend, Count: 3})
 		}, 2},
-		{"producer forgotten", func(c *kfake.Cluster) {
-			forgotten := int64(-1)
+		{"producer state lost", func(c *kfake.Cluster) {
+			expired := int64(-1)
 			c.Fault(kfake.Fault{Keys: produce, Err: kerr.OutOfOrderSequenceNumber, Count: -1, When: func(r kmsg.Request) bool {
 				id := producerID(r.(*kmsg.ProduceRequest))
-				if forgotten < 0 {
-					forgotten = id
+				if expired < 0 {
+					expired = id
 				}
-				return id == forgotten
+				return id == expired
 			}})
 		}, 0},
 		{"no producer id yet", func(c *kfake.Cluster) {
@@ -267,11 +263,11 @@ func TestSavesThroughFaults(t *testing.T) {
 				if i%5 == 3 {
 					c.do(p.fake)
 				}
-				place := at(source.Position(rune('A' + i)))
-				if failed := persist(t, s, place); failed > c.most {
+				saved := at(source.Position(rune('A' + i)))
+				if failed := saveWithRetry(t, s, saved); failed > c.most {
 					t.Errorf("save %d failed %d times", i, failed)
 				}
-				expect(t, p.open(t, name), place)
+				expect(t, p.open(t, name), saved)
 			}
 			p.wantOrder(t)
 		})
@@ -284,17 +280,16 @@ func producerID(r *kmsg.ProduceRequest) int64 {
 	return batch.ProducerID
 }
 
-// A save that timed out and reaches the log later must not undo the one that
-// came after it.
-func TestLateSave(t *testing.T) {
+// A save that timed out can reach the log after the next one.
+func TestLateSaveDoesNotOverwriteNewerOne(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first bool // the late one is the first save, with the birth record
-	}{{"place", false}, {"birth and place", true}} {
+		first bool // the late save is the first, with the initialization marker
+	}{{"checkpoint", false}, {"marker and checkpoint", true}} {
 		t.Run(c.name, func(t *testing.T) {
 			p := onFake(t)
 			s := p.open(t, name)
-			if _, err := s.Create(limited(t)); err != nil {
+			if _, err := s.Create(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			if !c.first {
@@ -319,8 +314,8 @@ func TestLateSave(t *testing.T) {
 			expect(t, p.open(t, name), at("C"))
 			before := sent.Hits()
 			close(release)
-			if err := sent.Wait(limited(t), before+1); err != nil {
-				t.Fatalf("the late one never came: %v", err)
+			if err := sent.Wait(testContext(t), before+1); err != nil {
+				t.Fatalf("the late save never arrived: %v", err)
 			}
 			expect(t, p.open(t, name), at("C"))
 			save(t, s, at("D"))
@@ -329,23 +324,23 @@ func TestLateSave(t *testing.T) {
 	}
 }
 
-// A save in doubt is not taken for the next one.
-func TestSaveAfterDoubt(t *testing.T) {
+// The next save must not be dropped as a duplicate of the one in doubt.
+func TestSaveSucceedsAfterSaveInDoubt(t *testing.T) {
 	for _, err := range []*kerr.Error{kerr.NotEnoughReplicas, kerr.NotEnoughReplicasAfterAppend} {
 		t.Run(err.Message, func(t *testing.T) {
 			p := onFake(t)
 			s := p.open(t, name)
 			save(t, s, at("A"))
 			p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: err, Count: 2})
-			expectPlain(t, s.Save(limited(t), at("B")))
+			expectRetriable(t, s.Save(testContext(t), at("B")))
 			save(t, s, at("C"))
 			expect(t, p.open(t, name), at("C"))
 		})
 	}
 }
 
-// It is not written again over what somebody else saved meanwhile either.
-func TestSaveInDoubt(t *testing.T) {
+// Resending it could overwrite another instance's checkpoint.
+func TestSaveInDoubtIsNotResent(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		err  *kerr.Error
@@ -359,20 +354,20 @@ func TestSaveInDoubt(t *testing.T) {
 			s := p.open(t, name)
 			save(t, s, at("A"))
 			p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: c.err, Count: 2})
-			expectPlain(t, s.Save(limited(t), at("B")))
+			expectRetriable(t, s.Save(testContext(t), at("B")))
 			save(t, p.open(t, name), at("C"))
 			expect(t, s, at("C"))
 			save(t, s, at("D"))
-			if got := strings.Join(p.places(t), ""); got != c.log {
+			if got := strings.Join(p.positions(t), ""); got != c.log {
 				t.Fatalf("the log holds %s, want %s", got, c.log)
 			}
 		})
 	}
 }
 
-// Thousands of parked entries take several batches. Cut short between them the place that was there still counts, with some of
-// these entries, and a new topic holds none that counts; the next save makes it whole, whatever became of the last.
-func TestManyParkedCutShort(t *testing.T) {
+// Thousands of parked entries take several batches. After an interruption the previous checkpoint still
+// applies, with some of the entries; on a first save there is none. The next save completes the write.
+func TestInterruptedMultiBatchSaveStaysConsistent(t *testing.T) {
 	many := func(every int) (all []checkpoint.Parked) {
 		for i := 0; i < 10_000; i += every {
 			id := fmt.Sprintf("orders/%05d", i)
@@ -388,14 +383,14 @@ func TestManyParkedCutShort(t *testing.T) {
 				if !first {
 					save(t, s, at("1"))
 				}
-				var left atomic.Int32 // requests that are served
+				var left atomic.Int32 // requests that will succeed
 				p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: cause, Count: -1, When: func(kmsg.Request) bool { return left.Add(-1) < 0 }})
 				c := at("2")
 				for _, every := range []int{2, 1} {
 					left.Store(3)
 					c.Parked = many(every)
-					expectPlain(t, s.Save(limited(t), c))
-					switch got, err := p.open(t, name).Load(limited(t)); {
+					expectRetriable(t, s.Save(testContext(t), c))
+					switch got, err := p.open(t, name).Load(testContext(t)); {
 					case first:
 						expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 					case err != nil || !got.Equal(at("1")) || len(got.Parked) == 0 || len(got.Parked) == len(c.Parked):
@@ -404,7 +399,7 @@ func TestManyParkedCutShort(t *testing.T) {
 				}
 				left.Store(1000)
 				save(t, s, c)
-				if got, err := p.open(t, name).Load(limited(t)); err != nil || !reflect.DeepEqual(got, c) {
+				if got, err := p.open(t, name).Load(testContext(t)); err != nil || !reflect.DeepEqual(got, c) {
 					t.Errorf("%d entries at %q, %v", len(got.Parked), got.Position, err)
 				}
 			})
@@ -412,8 +407,8 @@ func TestManyParkedCutShort(t *testing.T) {
 	}
 }
 
-// places gives the positions in the log, in order.
-func (p *place) places(t *testing.T) (positions []string) {
+// positions returns the positions in the log, in order.
+func (p *fixture) positions(t *testing.T) (positions []string) {
 	t.Helper()
 	for _, r := range p.records(t) {
 		if string(r.Key) == name+"/place" && r.Value != nil {
@@ -425,18 +420,18 @@ func (p *place) places(t *testing.T) (positions []string) {
 	return positions
 }
 
-func (p *place) wantOrder(t *testing.T) {
+func (p *fixture) wantOrder(t *testing.T) {
 	t.Helper()
 	newest := ""
-	for _, position := range p.places(t) {
+	for _, position := range p.positions(t) {
 		if position < newest {
-			t.Fatalf("%s came behind %s", position, newest)
+			t.Fatalf("%s follows %s", position, newest)
 		}
 		newest = position
 	}
 }
 
-func TestEndedContext(t *testing.T) {
+func TestCanceledContextChangesNothing(t *testing.T) {
 	p := onFake(t)
 	s := p.open(t, name)
 	save(t, s, at("1"))
@@ -451,8 +446,8 @@ func TestEndedContext(t *testing.T) {
 	expect(t, s, at("1"))
 }
 
-// A broker that gives no records though it has some must not be believed.
-func TestBlankAnswers(t *testing.T) {
+// An empty response from a broker that has records must not be trusted.
+func TestEmptyResponseIsNotErrNone(t *testing.T) {
 	p := onFake(t)
 	save(t, p.open(t, name), at("1"))
 	p.foreign(t, 10)
@@ -465,40 +460,39 @@ func TestBlankAnswers(t *testing.T) {
 			return nil, nil, false
 		}
 		request := r.(*kmsg.FetchRequest)
-		answer := request.ResponseKind().(*kmsg.FetchResponse)
+		response := request.ResponseKind().(*kmsg.FetchResponse)
 		one, partition := kmsg.NewFetchResponseTopic(), kmsg.NewFetchResponseTopicPartition()
 		one.Topic, partition.HighWatermark, partition.RecordBatches = p.topic, end, []byte{}
 		one.Partitions = append(one.Partitions, partition)
-		answer.Topics = append(answer.Topics, one)
-		return answer, nil, true
+		response.Topics = append(response.Topics, one)
+		return response, nil, true
 	})
 	s := p.open(t, name)
-	_, err := s.Load(limited(t))
-	expectPlain(t, err)
+	_, err := s.Load(testContext(t))
+	expectRetriable(t, err)
 	blank.Store(false)
 	expect(t, s, at("1"))
 }
 
-// While Load is on its way back through the log another instance saves, and
-// compaction removes the place that Load was coming to.
-func TestPlaceThatMovesBehindTheEnd(t *testing.T) {
+// While Load scans backwards, another instance saves and compaction removes the old checkpoint.
+func TestFindsCheckpointRewrittenDuringLoad(t *testing.T) {
 	p := onFake(t)
-	if _, err := p.open(t, name).Create(limited(t)); err != nil {
+	if _, err := p.open(t, name).Create(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	p.put(t, "somebody-else/place", []byte("x")) // keeps the log's start where it is
+	p.put(t, "somebody-else/place", []byte("x")) // keeps the log start offset unchanged
 	save(t, p.open(t, name), at("1"))
-	p.put(t, name+"/birth", nil) // a loss would be an error, none is worse
+	p.put(t, name+"/birth", nil) // without the marker, a miss would be a silent first start
 	for i := range 10 {
 		p.put(t, string(rune('a'+i))+"/place", []byte("x"))
 	}
-	reading, goOn := make(chan struct{}), make(chan struct{})
+	reading, resume := make(chan struct{}), make(chan struct{})
 	var held atomic.Bool
 	p.fake.ControlKey(int16(kmsg.Fetch), func(kmsg.Request) (kmsg.Response, error, bool) {
 		p.fake.KeepControl()
 		if held.CompareAndSwap(false, true) {
 			close(reading)
-			p.fake.SleepControl(func() { <-goOn })
+			p.fake.SleepControl(func() { <-resume })
 		}
 		return nil, nil, false
 	})
@@ -507,7 +501,7 @@ func TestPlaceThatMovesBehindTheEnd(t *testing.T) {
 	var c checkpoint.Checkpoint
 	go func() {
 		var err error
-		c, err = reader.Load(limited(t))
+		c, err = reader.Load(testContext(t))
 		result <- err
 	}()
 	<-reading
@@ -516,31 +510,31 @@ func TestPlaceThatMovesBehindTheEnd(t *testing.T) {
 	p.put(t, "z/place", []byte("x"))
 	p.fake.Compact()
 	if got := p.records(t); string(got[1].Key) == name+"/place" {
-		t.Fatal("the old place was not removed")
+		t.Fatal("the old checkpoint was not removed")
 	}
-	close(goOn)
+	close(resume)
 	if err := <-result; err != nil || !c.Equal(at("2")) {
-		t.Fatalf("Load gave %+v, %v", c, err)
+		t.Fatalf("Load returned %+v, %v", c, err)
 	}
 }
 
-// Brokers need a moment to learn of a topic that was just made.
-func TestNewTopicIsAwaited(t *testing.T) {
+// A new topic's metadata takes a moment to reach the brokers.
+func TestWaitsForNewTopic(t *testing.T) {
 	for _, key := range []kmsg.Key{kmsg.Metadata, kmsg.ListOffsets} {
 		for _, err := range []*kerr.Error{kerr.UnknownTopicOrPartition, kerr.NotLeaderForPartition, kerr.LeaderNotAvailable} {
 			if key == kmsg.Metadata && err == kerr.NotLeaderForPartition || key == kmsg.ListOffsets && err == kerr.LeaderNotAvailable {
-				continue // no such answer
+				continue // brokers never return this combination
 			}
 			t.Run(key.Name()+" "+err.Message, func(t *testing.T) {
 				p := onFake(t)
 				s := p.open(t, name)
 				expectNone(t, s)
-				asked := false // in the cluster's goroutine
-				p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, When: func(kmsg.Request) bool { asked = true; return false }})
-				f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: err, Count: 3, When: func(kmsg.Request) bool { return asked }})
+				requested := false // in the cluster's goroutine
+				p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, When: func(kmsg.Request) bool { requested = true; return false }})
+				f := p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{key}, Err: err, Count: 3, When: func(kmsg.Request) bool { return requested }})
 				save(t, s, at("1"))
 				if f.Hits() != 3 {
-					t.Fatalf("%d answers were wrong", f.Hits())
+					t.Fatalf("%d responses were faulted, want 3", f.Hits())
 				}
 				expect(t, s, at("1"))
 			})
@@ -548,9 +542,8 @@ func TestNewTopicIsAwaited(t *testing.T) {
 	}
 }
 
-// Many connectors begin at the same time, and no topic is there.
-func TestStartsTogether(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestConcurrentFirstStartsShareNewTopic(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		const n = 8
 		stores := make([]*topic.Store, n)
 		for i := range stores {
@@ -559,7 +552,7 @@ func TestStartsTogether(t *testing.T) {
 		}
 		var all errgroup.Group
 		for i, s := range stores {
-			all.Go(func() error { return s.Save(limited(t), named(fmt.Sprint("n", i), i)) })
+			all.Go(func() error { return s.Save(testContext(t), named(fmt.Sprint("n", i), i)) })
 		}
 		if err := all.Wait(); err != nil {
 			t.Fatal(err)

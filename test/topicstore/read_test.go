@@ -21,25 +21,25 @@ import (
 // cost is what one Load read.
 type cost struct{ fetches, records int64 }
 
-// load reads the checkpoint as a new process would, and tells at what cost.
-func (p *place) load(t *testing.T) (checkpoint.Checkpoint, cost, error) {
+// load reads the checkpoint with a new store and returns how much it read.
+func (p *fixture) load(t *testing.T) (checkpoint.Checkpoint, cost, error) {
 	t.Helper()
 	core, lines := observer.New(zap.DebugLevel)
 	s := topic.Open(p.config(name), zap.New(core))
 	defer s.Close()
-	c, err := s.Load(limited(t))
+	c, err := s.Load(testContext(t))
 	all := lines.FilterMessage("checkpoint topic read").All()
 	if len(all) != 1 {
-		t.Fatalf("%d lines tell what was read; %v", len(all), err)
+		t.Fatalf("%d log lines about the read, want 1; %v", len(all), err)
 	}
 	fields := all[0].ContextMap()
 	return c, cost{fields["fetches"].(int64), fields["records"].(int64)}, err
 }
 
-// filled is a topic with older records of others, one of ours, and newer ones of others.
-func filled(t *testing.T, p *place, older, newer int) *place {
+// filled writes a checkpoint between older and newer records of other connectors.
+func filled(t *testing.T, p *fixture, older, newer int) *fixture {
 	t.Helper()
-	if _, err := p.open(t, "first").Create(limited(t)); err != nil {
+	if _, err := p.open(t, "first").Create(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if older > 0 {
@@ -52,10 +52,10 @@ func filled(t *testing.T, p *place, older, newer int) *place {
 	return p
 }
 
-// The cost of a start does not grow with what others saved before.
+// The cost of a start does not grow with other connectors' earlier saves.
 func TestOlderRecordsAreNotRead(t *testing.T) {
 	const older = 100_000
-	everywhere(t, func(t *testing.T, p *place) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		empty := onFake(t)
 		if p.fake == nil {
 			empty = onReal(t)
@@ -64,18 +64,18 @@ func TestOlderRecordsAreNotRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, behind, err := filled(t, p, older, 0).load(t)
+		c, withOlder, err := filled(t, p, older, 0).load(t)
 		if err != nil || !c.Equal(at("1")) {
 			t.Fatalf("%+v, %v", c, err)
 		}
-		t.Logf("alone %+v, behind %d records %+v", alone, older, behind)
-		if behind != alone {
-			t.Errorf("behind %d records %+v, alone %+v", older, behind, alone)
+		t.Logf("alone %+v, after %d records %+v", alone, older, withOlder)
+		if withOlder != alone {
+			t.Errorf("after %d records %+v, alone %+v", older, withOlder, alone)
 		}
 	})
 }
 
-// The same as the broker sees it: requests, and bytes that leave it.
+// The same property measured at the broker, in requests and bytes sent.
 func TestOlderRecordsAreNotSent(t *testing.T) {
 	const older = 100_000
 	measure := func(older int) (fetches int, bytes int64) {
@@ -90,10 +90,10 @@ func TestOlderRecordsAreNotSent(t *testing.T) {
 		return hits.Hits(), sent.Load() - before
 	}
 	fetches, bytes := measure(0)
-	fetchesBehind, bytesBehind := measure(older)
-	t.Logf("alone %d fetches, %d bytes; behind %d records %d, %d", fetches, bytes, older, fetchesBehind, bytesBehind)
-	if fetchesBehind != fetches || float64(bytesBehind) > 1.1*float64(bytes) {
-		t.Errorf("alone %d fetches and %d bytes, behind %d records %d and %d", fetches, bytes, older, fetchesBehind, bytesBehind)
+	fetchesWithOlder, bytesWithOlder := measure(older)
+	t.Logf("alone %d fetches, %d bytes; after %d records %d, %d", fetches, bytes, older, fetchesWithOlder, bytesWithOlder)
+	if fetchesWithOlder != fetches || float64(bytesWithOlder) > 1.1*float64(bytes) {
+		t.Errorf("alone %d fetches and %d bytes, after %d records %d and %d", fetches, bytes, older, fetchesWithOlder, bytesWithOlder)
 	}
 }
 
@@ -127,8 +127,8 @@ func (c countingConn) Write(b []byte) (int, error) {
 
 func TestNewerRecordsAreReadOnce(t *testing.T) {
 	const older, newer = 1000, 2000 // each is a produce request of its own, which is slow on a busy machine
-	everywhere(t, func(t *testing.T, p *place) {
-		// As connectors save: each record is a batch.
+	eachBroker(t, func(t *testing.T, p *fixture) {
+		// One record per batch, as connectors write them.
 		one, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.ProducerBatchMaxBytes(512))
 		if err != nil {
 			t.Fatal(err)
@@ -149,11 +149,10 @@ func TestNewerRecordsAreReadOnce(t *testing.T) {
 	})
 }
 
-// None is said only behind a log that was read whole.
-func TestNoneIsSaidAtTheStart(t *testing.T) {
+func TestErrNoneRequiresReadingWholeLog(t *testing.T) {
 	const others = 5000
-	everywhere(t, func(t *testing.T, p *place) {
-		if _, err := p.open(t, "first").Create(limited(t)); err != nil {
+	eachBroker(t, func(t *testing.T, p *fixture) {
+		if _, err := p.open(t, "first").Create(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		p.foreign(t, others)
@@ -163,9 +162,8 @@ func TestNoneIsSaidAtTheStart(t *testing.T) {
 	})
 }
 
-// A place that was saved in a transaction counts when that was committed.
-func TestTransactions(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestLoadsOnlyCommittedCheckpoints(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		filled(t, p, 0, 0)
 		client, err := kgo.NewClient(kgo.SeedBrokers(p.brokers...), kgo.DefaultProduceTopic(p.topic), kgo.TransactionalID(p.topic))
 		if err != nil {
@@ -177,7 +175,7 @@ func TestTransactions(t *testing.T) {
 			key, value := topic.Encode(c)
 			err := client.BeginTransaction()
 			if err == nil {
-				err = client.ProduceSync(limited(t), &kgo.Record{Key: key, Value: value}).FirstErr()
+				err = client.ProduceSync(testContext(t), &kgo.Record{Key: key, Value: value}).FirstErr()
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -186,7 +184,7 @@ func TestTransactions(t *testing.T) {
 		finish := func(how kgo.TransactionEndTry) {
 			t.Helper()
 			before := p.end(t)
-			if err := client.EndTransaction(limited(t), how); err != nil {
+			if err := client.EndTransaction(testContext(t), how); err != nil {
 				t.Fatal(err)
 			}
 			harness.Eventually(t, "the marker is written", func() bool { return p.end(t) > before })
@@ -199,12 +197,12 @@ func TestTransactions(t *testing.T) {
 
 		begin(at("3"))
 		p.foreign(t, 3)
-		_, err = s.Load(limited(t))
-		expectPlain(t, err) // not 2: it may be committed any moment
+		_, err = s.Load(testContext(t))
+		expectRetriable(t, err) // not 2, because 3 may be committed at any moment
 		finish(kgo.TryAbort)
 		expect(t, s, at("2"))
 
-		// Somebody else's open transaction is no reason to wait.
+		// Another connector's open transaction does not block Load.
 		theirs := at("9")
 		theirs.Name = "somebody-else"
 		begin(theirs)
@@ -216,13 +214,13 @@ func TestTransactions(t *testing.T) {
 	})
 }
 
-// Whoever takes over has to know what the newest checkpoint was written with, also while it can't be read.
-func TestHeaderOfTheNewest(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+// A successor needs the newest checkpoint's header even while its transaction is open.
+func TestHeaderReadsNewestRecordEvenIfUncommitted(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		want := func(value string, open bool) {
 			t.Helper()
-			got, is, err := s.Header(limited(t), "transaction")
+			got, is, err := s.Header(testContext(t), "transaction")
 			if string(got) != value || is != open || err != nil {
 				t.Errorf("Header = %q, %t, %v; want %q, %t", got, is, err, value, open)
 			}
@@ -237,21 +235,21 @@ func TestHeaderOfTheNewest(t *testing.T) {
 		defer client.Close()
 		_, value := topic.Encode(at("two"))
 		for _, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
-			header := fmt.Sprint("to be ended by ", bool(end))
+			header := fmt.Sprint("commit=", bool(end))
 			if err := client.BeginTransaction(); err != nil {
 				t.Fatal(err)
 			}
 			record := &kgo.Record{Key: []byte(name + "/place"), Value: value, Headers: []kgo.RecordHeader{{Key: "transaction", Value: []byte(header)}}}
-			if err := client.ProduceSync(limited(t), record).FirstErr(); err != nil {
+			if err := client.ProduceSync(testContext(t), record).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
 			p.foreign(t, 5)
 			want(header, true)
-			if err := client.EndTransaction(limited(t), end); err != nil {
+			if err := client.EndTransaction(testContext(t), end); err != nil {
 				t.Fatal(err)
 			}
-			harness.Eventually(t, "the end is written", func() bool {
-				_, open, err := s.Header(limited(t), "transaction")
+			harness.Eventually(t, "the marker is written", func() bool {
+				_, open, err := s.Header(testContext(t), "transaction")
 				return err == nil && !open
 			})
 			want(header, false)

@@ -16,29 +16,29 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// solitary gives a topic to the connector that saved first, as a file is one
-// connector's. The suite asks for that; TestTwoConnectors has what holds instead.
-type solitary struct {
+// singleOwner restricts a topic to the connector that saved first, as the contract suite expects
+// of a store. TestConnectorsShareTopic covers the real behavior.
+type singleOwner struct {
 	*topic.Store
 	name  string
 	owner *string
 }
 
-func (s solitary) refuse() error {
+func (s singleOwner) refuse() error {
 	if *s.owner == "" || *s.owner == s.name {
 		return nil
 	}
-	return fault.Position(fault.CodeForeign, "none", nil, "it is %s's", *s.owner)
+	return fault.Position(fault.CodeForeign, "none", nil, "the store belongs to %s", *s.owner)
 }
 
-func (s solitary) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
+func (s singleOwner) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	if err := s.refuse(); err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
 	return s.Store.Load(ctx)
 }
 
-func (s solitary) Save(ctx context.Context, c checkpoint.Checkpoint) error {
+func (s singleOwner) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if err := s.refuse(); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s solitary) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	return err
 }
 
-func (s solitary) Delete(ctx context.Context) error {
+func (s singleOwner) Delete(ctx context.Context) error {
 	if err := s.refuse(); err != nil {
 		return err
 	}
@@ -59,9 +59,9 @@ func (s solitary) Delete(ctx context.Context) error {
 func TestContract(t *testing.T) {
 	for _, kind := range []struct {
 		name string
-		on   func(*testing.T) *place
+		on   func(*testing.T) *fixture
 	}{
-		{"fake", func(t *testing.T) *place { return onFake(t) }},
+		{"fake", func(t *testing.T) *fixture { return onFake(t) }},
 		{"real", onReal},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestContract(t *testing.T) {
 				p, owner := kind.on(t), ""
 				return checkpointtest.Place{
 					Open: func(t *testing.T, name string) checkpoint.Store {
-						return solitary{topic.Open(p.config(name), zap.NewNop()), name, &owner}
+						return singleOwner{topic.Open(p.config(name), zap.NewNop()), name, &owner}
 					},
 					Corrupt: func(t *testing.T) {
 						key, value := topic.Encode(at("1"))
@@ -81,8 +81,8 @@ func TestContract(t *testing.T) {
 	}
 }
 
-func TestTwoConnectors(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestConnectorsShareTopic(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		ours, theirs := p.open(t, name), p.open(t, "x"+name)
 		other := at("7")
 		other.Name = "x" + name
@@ -106,7 +106,7 @@ func TestTwoConnectors(t *testing.T) {
 	})
 }
 
-func TestDamagedRecords(t *testing.T) {
+func TestDamagedRecordIsAFault(t *testing.T) {
 	_, good := topic.Encode(at("1"))
 	other := at("1")
 	other.Name = "somebody-else"
@@ -116,10 +116,10 @@ func TestDamagedRecords(t *testing.T) {
 		value []byte
 		code  string
 	}{
-		{"torn", good[:20], fault.CodeCheckpointUnreadable},
-		{"of no bytes", []byte{}, fault.CodeCheckpointUnreadable},
-		{"of a later version", []byte(strings.Replace(string(good), `"version":1`, `"version":2`, 1)), fault.CodeCheckpointUnreadable},
-		{"for another connector", foreign, fault.CodeForeign},
+		{"truncated", good[:20], fault.CodeCheckpointUnreadable},
+		{"empty", []byte{}, fault.CodeCheckpointUnreadable},
+		{"later version", []byte(strings.Replace(string(good), `"version":1`, `"version":2`, 1)), fault.CodeCheckpointUnreadable},
+		{"another connector", foreign, fault.CodeForeign},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := onFake(t)
@@ -127,28 +127,28 @@ func TestDamagedRecords(t *testing.T) {
 			save(t, s, at("1"))
 			p.put(t, name+"/place", c.value)
 			for range 2 {
-				_, err := s.Load(limited(t))
+				_, err := s.Load(testContext(t))
 				expectFault(t, err, c.code, fault.ExitPosition)
-				expectFault(t, p.open(t, name).Save(limited(t), at("2")), c.code, fault.ExitPosition)
+				expectFault(t, p.open(t, name).Save(testContext(t), at("2")), c.code, fault.ExitPosition)
 			}
 		})
 	}
 }
 
-// The checkpoint is gone and the birth record is there: a loss, not a first start (I6).
-func TestLostPlace(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+// A marker without a checkpoint is a loss, not a first start (I6).
+func TestDetectsLostCheckpoint(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		save(t, p.open(t, name), at(""))
 		save(t, p.open(t, name), at("1"))
 		p.put(t, name+"/place", nil)
 		p.foreign(t, 100)
 
 		s := p.open(t, name)
-		_, err := s.Load(limited(t))
+		_, err := s.Load(testContext(t))
 		expectFault(t, err, fault.CodePositionLost, fault.ExitPosition,
 			name, p.topic, "2001-09-09T01:46:40Z", "checkpoint delete", "OUTBOXD_START")
-		expectFault(t, s.Save(limited(t), at("2")), fault.CodePositionLost, fault.ExitPosition)
-		if err := s.Delete(limited(t)); err != nil {
+		expectFault(t, s.Save(testContext(t), at("2")), fault.CodePositionLost, fault.ExitPosition)
+		if err := s.Delete(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		expectNone(t, s)
@@ -157,8 +157,8 @@ func TestLostPlace(t *testing.T) {
 	})
 }
 
-// What is parked outlives a place that is lost or damaged, and goes on with the next one.
-func TestSalvage(t *testing.T) {
+// Parked entries survive a lost or damaged checkpoint and carry over to the next.
+func TestSalvageKeepsParkedEntries(t *testing.T) {
 	entry := func(id string) checkpoint.Parked {
 		return checkpoint.Parked{ID: id, Topic: "orders", Event: "7", Since: at("").SavedAt, Events: 2}
 	}
@@ -168,11 +168,11 @@ func TestSalvage(t *testing.T) {
 		harm  string // key of the record that value replaces
 		want  []checkpoint.Parked
 	}{
-		"lost":             {nil, name + "/place", []checkpoint.Parked{intact, damaged}},
-		"torn":             {[]byte("{"), name + "/place", []checkpoint.Parked{intact, damaged}},
-		"an entry is torn": {[]byte("{"), name + "/parked/" + damaged.ID, []checkpoint.Parked{intact}},
-		"an entry is lost": {nil, name + "/parked/" + damaged.ID, []checkpoint.Parked{intact}},
-		"nothing is":       {nil, "other/place", []checkpoint.Parked{intact, damaged}},
+		"lost":            {nil, name + "/place", []checkpoint.Parked{intact, damaged}},
+		"truncated":       {[]byte("{"), name + "/place", []checkpoint.Parked{intact, damaged}},
+		"entry truncated": {[]byte("{"), name + "/parked/" + damaged.ID, []checkpoint.Parked{intact}},
+		"entry lost":      {nil, name + "/parked/" + damaged.ID, []checkpoint.Parked{intact}},
+		"undamaged":       {nil, "other/place", []checkpoint.Parked{intact, damaged}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := onFake(t)
@@ -183,41 +183,40 @@ func TestSalvage(t *testing.T) {
 
 			s := p.open(t, before.Name)
 			var err error
-			if after.Parked, err = s.Salvage(limited(t)); err != nil || !reflect.DeepEqual(after.Parked, c.want) {
+			if after.Parked, err = s.Salvage(testContext(t)); err != nil || !reflect.DeepEqual(after.Parked, c.want) {
 				t.Fatalf("%+v, %v", after.Parked, err)
 			}
 			save(t, s, after)
-			if got, err := p.open(t, before.Name).Load(limited(t)); err != nil || !reflect.DeepEqual(got, after) {
+			if got, err := p.open(t, before.Name).Load(testContext(t)); err != nil || !reflect.DeepEqual(got, after) {
 				t.Errorf("%+v, %v", got, err)
 			}
 			p.put(t, before.Name+"/place", nil)
-			_, err = p.open(t, before.Name).Load(limited(t))
+			_, err = p.open(t, before.Name).Load(testContext(t))
 			expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 		})
 	}
 }
 
-// Each way to begin again leaves a birth record.
-func TestBirths(t *testing.T) {
+func TestEveryFreshStartWritesMarker(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		begin func(t *testing.T, p *place, s *topic.Store)
+		begin func(t *testing.T, p *fixture, s *topic.Store)
 	}{
-		{"first start", func(t *testing.T, p *place, s *topic.Store) {}},
-		{"after a delete", func(t *testing.T, p *place, s *topic.Store) {
+		{"first start", func(t *testing.T, p *fixture, s *topic.Store) {}},
+		{"after a delete", func(t *testing.T, p *fixture, s *topic.Store) {
 			save(t, s, at("1"))
-			if err := s.Delete(limited(t)); err != nil {
+			if err := s.Delete(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 		}},
-		{"after a loss and a delete", func(t *testing.T, p *place, s *topic.Store) {
+		{"after a loss and a delete", func(t *testing.T, p *fixture, s *topic.Store) {
 			save(t, s, at("1"))
 			p.put(t, name+"/place", nil)
-			if err := s.Delete(limited(t)); err != nil {
+			if err := s.Delete(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 		}},
-		{"in a topic made anew", func(t *testing.T, p *place, s *topic.Store) {
+		{"in a recreated topic", func(t *testing.T, p *fixture, s *topic.Store) {
 			for range 3 {
 				save(t, s, at("1"))
 			}
@@ -226,47 +225,46 @@ func TestBirths(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			everywhere(t, func(t *testing.T, p *place) {
+			eachBroker(t, func(t *testing.T, p *fixture) {
 				s := p.open(t, name)
 				c.begin(t, p, s)
-				persist(t, s, at("2"))
+				saveWithRetry(t, s, at("2"))
 				expect(t, p.open(t, name), at("2"))
 				p.put(t, name+"/place", nil)
-				_, err := p.open(t, name).Load(limited(t))
+				_, err := p.open(t, name).Load(testContext(t))
 				expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 			})
 		})
 	}
 }
 
-// A topic that was deleted takes everything with it, and the guarantees say so.
-func TestDeletedTopic(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+// Deleting the topic also deletes the marker. docs/guarantees.md documents this limit.
+func TestDeletedTopicLooksLikeFirstStart(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		running := p.open(t, name)
 		save(t, running, at("1"))
 		p.delete(t)
 		expectNone(t, p.open(t, name))
 		if p.exists(t) {
-			t.Fatal("Load made the topic")
+			t.Fatal("Load created the topic")
 		}
 
-		// Whoever is active saves its place again, with a birth record.
+		// The active instance saves again, with a new marker.
 		save(t, running, at("2"))
 		expect(t, p.open(t, name), at("2"))
 		p.put(t, name+"/place", nil)
-		_, err := p.open(t, name).Load(limited(t))
+		_, err := p.open(t, name).Load(testContext(t))
 		expectFault(t, err, fault.CodePositionLost, fault.ExitPosition)
 	})
 }
 
-// A topic that was made anew by somebody else is looked at before it is written to.
-func TestTopicMadeAnew(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestSaveLoadsTopicCreatedByAnotherInstance(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		expectNone(t, s)
 		other := p.open(t, name)
 		save(t, other, at("5"))
-		expectPlain(t, s.Save(limited(t), at("1")))
+		expectRetriable(t, s.Save(testContext(t), at("1")))
 		expect(t, s, at("5"))
 		save(t, s, at("6"))
 		expect(t, other, at("6"))
@@ -275,12 +273,12 @@ func TestTopicMadeAnew(t *testing.T) {
 
 func TestTextThatJSONWouldAlterIsNotSaved(t *testing.T) {
 	p := onFake(t)
-	expectPlain(t, p.open(t, name).Save(limited(t), at("\xff")))
+	expectRetriable(t, p.open(t, name).Save(testContext(t), at("\xff")))
 	expectNone(t, p.open(t, name))
 }
 
 func TestOtherInstancesSaveIsSeen(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		one, two := p.open(t, name), p.open(t, name)
 		for i := range 6 {
 			c := at(source.Position(strconv.Itoa(i)))

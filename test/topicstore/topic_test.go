@@ -6,18 +6,18 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-func TestTopicIsMade(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestFirstSaveCreatesTopic(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		s := p.open(t, name)
 		expectNone(t, s)
-		if err := s.Check(limited(t)); err != nil {
+		if err := s.Check(testContext(t)); err != nil {
 			t.Fatalf("Check: %v", err)
 		}
 		if p.exists(t) {
-			t.Fatal("Load or Check made the topic")
+			t.Fatal("Load or Check created the topic")
 		}
 		save(t, s, at(""))
-		ends, err := p.admin.ListEndOffsets(limited(t), p.topic)
+		ends, err := p.admin.ListEndOffsets(testContext(t), p.topic)
 		if err != nil || len(ends[p.topic]) != 1 {
 			t.Fatalf("%+v, %v; want one partition", ends, err)
 		}
@@ -26,7 +26,7 @@ func TestTopicIsMade(t *testing.T) {
 		}
 
 		before := p.end(t)
-		if err := s.Check(limited(t)); err != nil {
+		if err := s.Check(testContext(t)); err != nil {
 			t.Fatalf("Check: %v", err)
 		}
 		if p.end(t) != before {
@@ -35,14 +35,14 @@ func TestTopicIsMade(t *testing.T) {
 	})
 }
 
-func TestCreate(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestCreateIsIdempotent(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		cfg := p.config(name)
 		cfg.CreateTopic = false
 		s := open(t, cfg)
 		for _, want := range []bool{true, false} {
-			if made, err := s.Create(limited(t)); err != nil || made != want {
-				t.Fatalf("Create: %t, %v; want %t", made, err, want)
+			if created, err := s.Create(testContext(t)); err != nil || created != want {
+				t.Fatalf("Create: %t, %v; want %t", created, err, want)
 			}
 		}
 		expectNone(t, s)
@@ -51,25 +51,25 @@ func TestCreate(t *testing.T) {
 	})
 }
 
-func TestTopicThatMayNotBeMade(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestMissingTopicNeedsSetupWithoutCreateTopic(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		cfg := p.config(name)
 		cfg.CreateTopic = false
 		s := open(t, cfg)
 		expectNone(t, s)
-		for _, err := range []error{s.Check(limited(t)), s.Save(limited(t), at(""))} {
+		for _, err := range []error{s.Check(testContext(t)), s.Save(testContext(t), at(""))} {
 			expectFault(t, err, fault.CodeSetupNeeded, fault.ExitConfig, "kafka-topics.sh", "cleanup.policy=compact", p.topic)
 		}
-		if err := s.Delete(limited(t)); err != nil {
+		if err := s.Delete(testContext(t)); err != nil {
 			t.Fatalf("Delete: %v", err)
 		}
 		if p.exists(t) {
-			t.Fatal("the topic was made")
+			t.Fatal("the topic was created")
 		}
 	})
 }
 
-func TestUnfitTopics(t *testing.T) {
+func TestRejectsUnsuitableTopics(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		partitions int32
@@ -81,12 +81,12 @@ func TestUnfitTopics(t *testing.T) {
 		{"compacted and deleted", 1, "compact,delete", `cleanup.policy is "compact,delete"`, "--add-config cleanup.policy=compact"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			everywhere(t, func(t *testing.T, p *place) {
+			eachBroker(t, func(t *testing.T, p *fixture) {
 				p.create(t, c.partitions, map[string]string{"cleanup.policy": c.policy})
 				s := p.open(t, name)
-				_, load := s.Load(limited(t))
-				_, create := s.Create(limited(t))
-				for _, err := range []error{load, create, s.Check(limited(t)), s.Save(limited(t), at("1")), s.Delete(limited(t))} {
+				_, load := s.Load(testContext(t))
+				_, create := s.Create(testContext(t))
+				for _, err := range []error{load, create, s.Check(testContext(t)), s.Save(testContext(t), at("1")), s.Delete(testContext(t))} {
 					expectFault(t, err, fault.CodeConfig, fault.ExitConfig, c.found, p.topic, c.fix)
 				}
 			})
@@ -94,12 +94,11 @@ func TestUnfitTopics(t *testing.T) {
 	}
 }
 
-// What the operator mends is found mended without a restart.
-func TestMendedTopic(t *testing.T) {
-	everywhere(t, func(t *testing.T, p *place) {
+func TestFixedTopicWorksWithoutRestart(t *testing.T) {
+	eachBroker(t, func(t *testing.T, p *fixture) {
 		p.create(t, 1, map[string]string{"cleanup.policy": "delete"})
 		s := p.open(t, name)
-		_, err := s.Load(limited(t))
+		_, err := s.Load(testContext(t))
 		expectFault(t, err, fault.CodeConfig, fault.ExitConfig)
 		p.set(t, "cleanup.policy", "compact")
 		expectNone(t, s)
@@ -107,9 +106,9 @@ func TestMendedTopic(t *testing.T) {
 	})
 }
 
-func TestBadTopicName(t *testing.T) {
+func TestInvalidTopicNameIsAFault(t *testing.T) {
 	cfg := onReal(t).config(name)
 	cfg.Topic = "what/ever"
-	_, err := open(t, cfg).Load(limited(t))
+	_, err := open(t, cfg).Load(testContext(t))
 	expectFault(t, err, fault.CodeConfig, fault.ExitConfig)
 }

@@ -1,5 +1,4 @@
-// Package kafkasink tests the Kafka sink against a broker in process, which
-// fails on cue, and against a real one.
+// Package kafkasink tests the Kafka sink against an in-process broker with fault injection, and against a real one.
 package kafkasink
 
 import (
@@ -23,16 +22,16 @@ import (
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// kfake's own, when a cluster is closed while a request sleeps in it.
+		// kfake leaks this if a cluster is closed while a request sleeps in it.
 		goleak.IgnoreAnyFunction("github.com/twmb/franz-go/pkg/kfake.(*Cluster).continueSleptControl"),
-		// A timer of 10 s that nobody can stop.
+		// A 10 s timer that cannot be stopped.
 		goleak.IgnoreAnyFunction("github.com/eapache/go-resiliency/breaker.(*Breaker).timer"))
 }
 
 const topic = "orders"
 
-// limited ends what would hang; nothing waits for it to pass.
-func limited(t *testing.T) context.Context {
+// testContext returns a context whose deadline only ends a hanging test.
+func testContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
 	t.Cleanup(cancel)
@@ -51,29 +50,29 @@ func fake(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
 
 func open(t *testing.T, cfg kafka.Config, log *zap.Logger) *kafka.Sink {
 	t.Helper()
-	s, err := kafka.Open(limited(t), cfg, log)
+	s, err := kafka.Open(testContext(t), cfg, log)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
-		_ = s.Close(ctx) // at once, if the test has not closed it
+		_ = s.Close(ctx) // without waiting, unless the test has closed it
 	})
 	return s
 }
 
-// record is a message as it is stored.
+// record is a message as read from Kafka.
 type record struct {
 	sink.Message
 	partition int32
 	producer  int64
 }
 
-// read gives everything in a topic, in order per partition.
+// read returns all records of a topic, in order within each partition.
 func read(t *testing.T, brokers []string, topic string) []record {
 	t.Helper()
-	ctx := limited(t)
+	ctx := testContext(t)
 	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +113,7 @@ func messages(records []record) []sink.Message {
 	return all
 }
 
-// numbered makes messages whose values count up, over some 97 keys.
+// numbered returns messages with consecutive values, spread over 97 keys.
 func numbered(topic string, from, n int) []sink.Message {
 	batch := make([]sink.Message, n)
 	for i := range batch {
@@ -124,7 +123,7 @@ func numbered(topic string, from, n int) []sink.Message {
 	return batch
 }
 
-// wantExact checks that the topic holds numbered 0 to n once each, in order per key, where Java would put them.
+// wantExact checks for n distinct records, in order per key, on the partitions that the Java client would choose.
 func wantExact(t *testing.T, records []record, n int, partitions int32) {
 	t.Helper()
 	seen, newest := map[string]bool{}, map[string]string{}
@@ -132,7 +131,7 @@ func wantExact(t *testing.T, records []record, n int, partitions int32) {
 		key, value := string(r.Key), string(r.Value)
 		switch {
 		case seen[value]:
-			t.Errorf("%s is there twice", value)
+			t.Errorf("%s is duplicated", value)
 		case value < newest[key]:
 			t.Errorf("key %s: %s came after %s", key, value, newest[key])
 		}
@@ -142,20 +141,20 @@ func wantExact(t *testing.T, records []record, n int, partitions int32) {
 		seen[value], newest[key] = true, value
 	}
 	if len(seen) != n {
-		t.Errorf("%d different records, want %d", len(seen), n)
+		t.Errorf("%d distinct records, want %d", len(seen), n)
 	}
 }
 
-// answers collects what done was called with.
-type answers struct {
-	mu   sync.Mutex
-	got  [][]error
-	bell chan struct{}
+// results collects the results passed to done callbacks.
+type results struct {
+	mu      sync.Mutex
+	got     [][]error
+	changed chan struct{}
 }
 
-func newAnswers() *answers { return &answers{bell: make(chan struct{}, 1)} }
+func newResults() *results { return &results{changed: make(chan struct{}, 1)} }
 
-func (a *answers) publish(ctx context.Context, s sink.Sink, batch []sink.Message) {
+func (a *results) publish(ctx context.Context, s sink.Sink, batch []sink.Message) {
 	a.mu.Lock()
 	i := len(a.got)
 	a.got = append(a.got, nil)
@@ -165,24 +164,24 @@ func (a *answers) publish(ctx context.Context, s sink.Sink, batch []sink.Message
 		a.got[i] = append(a.got[i], err)
 		a.mu.Unlock()
 		select {
-		case a.bell <- struct{}{}:
+		case a.changed <- struct{}{}:
 		default:
 		}
 	})
 }
 
-// all waits until every batch is answered and gives the answers, one a batch.
-func (a *answers) all(t *testing.T) []error {
+// all waits until every batch has completed and returns their results.
+func (a *results) all(t *testing.T) []error {
 	t.Helper()
-	return a.when(t, func(got [][]error) bool {
+	return a.waitUntil(t, func(got [][]error) bool {
 		return !slices.ContainsFunc(got, func(e []error) bool { return len(e) == 0 })
 	})
 }
 
-// when waits for what done says, and gives each batch's first answer so far.
-func (a *answers) when(t *testing.T, done func([][]error) bool) []error {
+// waitUntil waits until done reports true, and returns each batch's result so far.
+func (a *results) waitUntil(t *testing.T, done func([][]error) bool) []error {
 	t.Helper()
-	ctx := limited(t)
+	ctx := testContext(t)
 	for {
 		a.mu.Lock()
 		if done(a.got) {
@@ -190,7 +189,7 @@ func (a *answers) when(t *testing.T, done func([][]error) bool) []error {
 			first := make([]error, len(a.got))
 			for i, e := range a.got {
 				if len(e) > 1 {
-					t.Fatalf("batch %d was answered %d times: %v", i, len(e), e)
+					t.Fatalf("batch %d completed %d times: %v", i, len(e), e)
 				}
 				if len(e) == 1 {
 					first[i] = e[0]
@@ -200,14 +199,14 @@ func (a *answers) when(t *testing.T, done func([][]error) bool) []error {
 		}
 		a.mu.Unlock()
 		select {
-		case <-a.bell:
+		case <-a.changed:
 		case <-ctx.Done():
-			t.Fatal("batches were never answered")
+			t.Fatal("timed out waiting for batches to complete")
 		}
 	}
 }
 
-func (a *answers) wantDelivered(t *testing.T) {
+func (a *results) wantDelivered(t *testing.T) {
 	t.Helper()
 	for i, err := range a.all(t) {
 		if err != nil {

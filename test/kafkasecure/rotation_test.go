@@ -10,14 +10,14 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// scene is an outbox whose connector comes by a listener with a login.
-func scene(t *testing.T, address string, exactlyOnce bool, settings ...string) *harness.Outbox {
+// newOutbox returns an outbox whose connector uses the given listener.
+func newOutbox(t *testing.T, address string, exactlyOnce bool, settings ...string) *harness.Outbox {
 	t.Helper()
-	make := harness.NewOutbox
+	create := harness.NewOutbox
 	if exactlyOnce {
-		make = harness.NewExactlyOnce
+		create = harness.NewExactlyOnce
 	}
-	o := make(t, "postgres", 3)
+	o := create(t, "postgres", 3)
 	o.Env = with(o.Env, append(settings, "BROKERS="+address)...)
 	return o
 }
@@ -25,14 +25,14 @@ func scene(t *testing.T, address string, exactlyOnce bool, settings ...string) *
 // underLoad commits events until done.
 func underLoad(t *testing.T, o *harness.Outbox, done func() bool) {
 	t.Helper()
-	harness.Eventually(t, "it has come about under load", func() bool {
+	harness.Eventually(t, "the condition holds under load", func() bool {
 		o.Commit(t, 5)
 		return done()
 	})
 }
 
-// lost counts the connections to brokers that were lost.
-func lost(p *harness.Process) (n int) {
+// lostConnections counts the connections to brokers that were lost.
+func lostConnections(p *harness.Process) (n int) {
 	for _, line := range p.Lines() {
 		if line.Msg == "connection to a broker lost" {
 			n++
@@ -41,18 +41,18 @@ func lost(p *harness.Process) (n int) {
 	return n
 }
 
-// settled waits until the connections carry events, and counts those that were
-// lost until then: a broker may hang up on a connection that is being opened.
-func settled(t *testing.T, o *harness.Outbox, p *harness.Process) int {
+// lostAtStart waits until events flow and returns the connections lost so far. A broker
+// may close a connection that is being opened.
+func lostAtStart(t *testing.T, o *harness.Outbox, p *harness.Process) int {
 	t.Helper()
 	o.Commit(t, 50)
 	o.Tail.WaitEvents(t, len(o.DB.CommittedEvents(t, harness.Plain.Checker())))
-	return lost(p)
+	return lostConnections(p)
 }
 
-// The broker lets a login live for 2.5 s, and hangs up on who goes on without
-// another (KIP-368). It is made again on the connection there is.
-func TestLoginIsMadeAgain(t *testing.T) {
+// The broker expires a session after 2.5 s and disconnects a client that continues
+// without reauthenticating (KIP-368).
+func TestReauthenticatesOnSameConnection(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
@@ -62,40 +62,40 @@ func TestLoginIsMadeAgain(t *testing.T) {
 			t.Parallel()
 			name := user(t)
 			allowAll(t, name)
-			o := scene(t, listener(t, "SASL_SSL"), c.exactlyOnce, "TLS=on", "TLS_CA_FILE="+authority(t).File,
+			o := newOutbox(t, listener(t, "SASL_SSL"), c.exactlyOnce, "TLS=on", "TLS_CA_FILE="+authority(t).File,
 				"SASL_MECHANISM=SCRAM-SHA-512", "SASL_USERNAME="+name, "SASL_PASSWORD="+name+"-pw")
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
-			before := settled(t, o, p)
-			begun := time.Now()
-			underLoad(t, o, func() bool { return time.Since(begun) > 20*time.Second }) // by then three are lost without renewal, and more
-			o.Finish(t, p, "logins that run out", 0)
-			if n := lost(p) - before; n > 2 { // one for each time that something stands still for a second
+			before := lostAtStart(t, o, p)
+			start := time.Now()
+			underLoad(t, o, func() bool { return time.Since(start) > 20*time.Second }) // without reauthentication at least three would be lost
+			o.Finish(t, p, "expiring sessions", 0)
+			if n := lostConnections(p) - before; n > 2 { // a stall of one second loses a connection
 				t.Errorf("%d connections lost", n)
 			}
 		})
 	}
 }
 
-// Whoever changes a password changes it in Kafka and in the file, one after the
-// other. In between outboxd can't log in, and says so.
+// The password changes first in Kafka, then in the file. In between, outboxd
+// logs that authentication fails.
 func TestPasswordRotation(t *testing.T) {
 	t.Parallel()
 	name := user(t)
 	allowAll(t, name)
-	secret := file(t, filepath.Join(t.TempDir(), "secret"), name+"-pw\n")
-	o := scene(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File,
+	secret := writeFile(t, filepath.Join(t.TempDir(), "secret"), name+"-pw\n")
+	o := newOutbox(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File,
 		"SASL_MECHANISM=SCRAM-SHA-512", "SASL_USERNAME="+name, "SASL_PASSWORD_FILE="+secret)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	seen := 0
 	for i, next := range []string{"canary-2", "canary-3"} {
 		o.Commit(t, 200)
-		password(t, name, next)
+		setPassword(t, name, next)
 		var line harness.Line
 		underLoad(t, o, func() bool {
 			for n, l := range p.Lines() {
-				if n >= seen && strings.Contains(l.Text, "refuses the login") {
+				if n >= seen && strings.Contains(l.Text, "rejected SCRAM-SHA-512 authentication") {
 					line, seen = l, n+1
 					return true
 				}
@@ -105,45 +105,45 @@ func TestPasswordRotation(t *testing.T) {
 		if !strings.Contains(line.Text, "access_denied") || !strings.Contains(line.Text, name) {
 			t.Errorf("rotation %d: %s", i, line.Text)
 		}
-		file(t, secret, next+"\n")
+		writeFile(t, secret, next+"\n")
 		o.Commit(t, 200)
 		o.Tail.WaitEvents(t, len(o.DB.CommittedEvents(t, harness.Plain.Checker())))
 		seen = len(p.Lines())
 	}
 	o.Finish(t, p, "two rotations of the password", 0)
-	canary(t, p, name+"-pw", "canary-2", "canary-3")
+	requireNoSecrets(t, p, name+"-pw", "canary-2", "canary-3")
 }
 
-// A token lives for a few seconds, and the client's secret changes.
+// Tokens expire after a few seconds, and the client secret changes.
 func TestTokenRotation(t *testing.T) {
 	t.Parallel()
 	name := harness.Unique("client-")
 	allowAll(t, name)
 	e := newEndpoint(t, name)
-	e.life = 6 * time.Second
-	secret := file(t, filepath.Join(t.TempDir(), "secret"), e.secret.Load().(string)+"\n")
-	o := scene(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File,
+	e.lifetime = 6 * time.Second
+	secret := writeFile(t, filepath.Join(t.TempDir(), "secret"), e.secret.Load().(string)+"\n")
+	o := newOutbox(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File,
 		"SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_URL="+e.URL, "SASL_OAUTH_CLIENT_ID=client:1", "SASL_OAUTH_CLIENT_SECRET_FILE="+secret,
 		"SASL_OAUTH_SCOPE=scope-1", "SASL_OAUTH_EXTENSIONS=logicalCluster=one")
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
-	before := settled(t, o, p)
-	begin := e.given.Load()
-	underLoad(t, o, func() bool { return e.given.Load() >= begin+3 })
-	if n := lost(p) - before; n > 2 { // one for each time that something stands still for a second
-		t.Errorf("%d connections lost while tokens ran out", n)
+	before := lostAtStart(t, o, p)
+	begin := e.issued.Load()
+	underLoad(t, o, func() bool { return e.issued.Load() >= begin+3 })
+	if n := lostConnections(p) - before; n > 2 { // a stall of one second loses a connection
+		t.Errorf("%d connections lost while tokens expired", n)
 	}
-	refused := e.asked.Load() - e.given.Load()
+	refused := e.requests.Load() - e.issued.Load()
 	e.secret.Store("canary-4")
-	underLoad(t, o, func() bool { return e.asked.Load()-e.given.Load() > refused })
-	file(t, secret, "canary-4\n")
-	begin = e.given.Load()
-	underLoad(t, o, func() bool { return e.given.Load() > begin })
-	o.Finish(t, p, "tokens that run out, and another client secret", 0)
-	canary(t, p, "canary-4", "secret/+")
+	underLoad(t, o, func() bool { return e.requests.Load()-e.issued.Load() > refused })
+	writeFile(t, secret, "canary-4\n")
+	begin = e.issued.Load()
+	underLoad(t, o, func() bool { return e.issued.Load() > begin })
+	o.Finish(t, p, "expiring tokens and a new client secret", 0)
+	requireNoSecrets(t, p, "canary-4", "secret/+")
 }
 
-// Somebody else puts tokens into a file, each before the one there runs out.
+// Another process replaces the token in the file before each expires.
 func TestTokenFileRotation(t *testing.T) {
 	t.Parallel()
 	name := harness.Unique("client-")
@@ -151,68 +151,68 @@ func TestTokenFileRotation(t *testing.T) {
 	const life = 8 * time.Second
 	path := filepath.Join(t.TempDir(), "token")
 	replace := func() time.Time {
-		file(t, path, token(name, life)+"\n")
+		writeFile(t, path, token(name, life)+"\n")
 		return time.Now()
 	}
-	file(t, path, token(name, 10*time.Minute)+"\n") // for the start, however long it takes
-	o := scene(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File, "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE="+path)
+	writeFile(t, path, token(name, 10*time.Minute)+"\n") // long enough for a slow start
+	o := newOutbox(t, listener(t, "SASL_SSL"), false, "TLS=on", "TLS_CA_FILE="+authority(t).File, "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_FILE="+path)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
-	before := settled(t, o, p)
+	before := lostAtStart(t, o, p)
 	replaced, times := replace(), 0
 	underLoad(t, o, func() bool {
 		if time.Since(replaced) > life/2 {
 			replaced = replace()
 			times++
 		}
-		return times == 4 // the first two have run out
+		return times == 4 // the first two have expired
 	})
-	if n := lost(p) - before; n > 2 { // one for each time that something stands still for a second
+	if n := lostConnections(p) - before; n > 2 { // a stall of one second loses a connection
 		t.Errorf("%d connections lost while tokens were replaced", n)
 	}
 	o.Finish(t, p, "tokens replaced in their file", 0)
 }
 
-// A client certificate is replaced before it runs out, and so is the authority that is
-// trusted: by a wrong one first. The next connection has the new ones.
+// The client certificate is replaced before it expires. So is the trusted CA, first with a
+// wrong one. Each new connection uses the current files.
 func TestCertificateRotation(t *testing.T) {
 	a, dir := authority(t), t.TempDir()
 	trusted, err := os.ReadFile(a.File)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca := file(t, filepath.Join(dir, "ca.crt"), string(trusted))
+	ca := writeFile(t, filepath.Join(dir, "ca.crt"), string(trusted))
 	harness.RestartOnCleanup(t, "kafka-secure")
 	allowAll(t, "CN=outboxd")
 	cert, key := filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")
-	o := scene(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)
+	o := newOutbox(t, listener(t, "MTLS"), false, "TLS=on", "TLS_CA_FILE="+ca, "TLS_CERT_FILE="+cert, "TLS_KEY_FILE="+key)
 	a.Issue(t, cert, key, "outboxd", "", 15*time.Second)
 	until := time.Now().Add(15 * time.Second)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	o.Commit(t, 200)
 	if left := expiry(t, p); left > 15 {
-		t.Errorf("the certificate lives for %v more seconds", left)
+		t.Errorf("the certificate expires in %v seconds", left)
 	}
 	a.Issue(t, cert, key, "outboxd", "", time.Hour)
 	if left := expiry(t, p); left < 600 {
-		t.Errorf("the new certificate lives for %v more seconds", left)
+		t.Errorf("the new certificate expires in %v seconds", left)
 	}
 	underLoad(t, o, func() bool { return time.Now().After(until) })
 	other, err := os.ReadFile(harness.NewAuthority(t).File)
 	if err != nil {
 		t.Fatal(err)
 	}
-	file(t, ca, string(other))
+	writeFile(t, ca, string(other))
 	harness.Ctl(t, "stop", "kafka-secure")
 	harness.Ctl(t, "start", "kafka-secure")
 	o.Commit(t, 200)
-	p.WaitLog(t, "an authority that is not trusted", 0)
-	file(t, ca, string(other)+string(trusted))
+	p.WaitLog(t, "an untrusted authority", 0)
+	writeFile(t, ca, string(other)+string(trusted))
 	o.Finish(t, p, "another client certificate and authority", 0)
 }
 
-// expiry is what the metric says.
+// expiry returns the certificate's remaining seconds from the metric.
 func expiry(t *testing.T, p *harness.Process) float64 {
 	t.Helper()
 	left, ok := p.Metric("outboxd_tls_certificate_expiry_seconds")
@@ -222,8 +222,8 @@ func expiry(t *testing.T, p *harness.Process) float64 {
 	return left
 }
 
-// canary fails when a secret stands in the log or on a page.
-func canary(t *testing.T, p *harness.Process, secrets ...string) {
+// requireNoSecrets fails the test if a secret appears in the log.
+func requireNoSecrets(t *testing.T, p *harness.Process, secrets ...string) {
 	t.Helper()
 	text := p.Log()
 	for _, l := range p.Lines() {

@@ -15,13 +15,13 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// allow gives a principal rights: "Read Write topic NAME", "Write transactional-id NAME";
-// a name that ends in * is a prefix.
-func allow(t testing.TB, principal string, rights ...string) {
+// allow grants ACLs, written as "Read Write topic NAME" or "Write transactional-id NAME".
+// A name that ends in * is a prefix.
+func allow(t testing.TB, principal string, acls ...string) {
 	t.Helper()
 	operations := map[string]kadm.ACLOperation{"Read": kadm.OpRead, "Write": kadm.OpWrite, "Create": kadm.OpCreate, "DescribeConfigs": kadm.OpDescribeConfigs}
 	admin(t, func(ctx context.Context, a *kadm.Client) error {
-		for _, r := range rights {
+		for _, r := range acls {
 			words := strings.Fields(r)
 			resource, name := words[len(words)-2], words[len(words)-1]
 			pattern := kadm.ACLPatternLiteral
@@ -38,8 +38,8 @@ func allow(t testing.TB, principal string, rights ...string) {
 			for _, w := range words[:len(words)-2] {
 				all = append(all, operations[w])
 			}
-			answer, err := a.CreateACLs(ctx, b.Operations(all...))
-			for _, one := range answer {
+			response, err := a.CreateACLs(ctx, b.Operations(all...))
+			for _, one := range response {
 				if err == nil {
 					err = one.Err
 				}
@@ -52,16 +52,16 @@ func allow(t testing.TB, principal string, rights ...string) {
 	})
 }
 
-// rightsScene is an outbox whose connector logs in as a user who may do nothing yet.
-func rightsScene(t *testing.T, exactlyOnce bool) (o *harness.Outbox, name, checkpoints string) {
+// newOutboxWithoutACLs returns an outbox whose connector authenticates as a user without ACLs.
+func newOutboxWithoutACLs(t *testing.T, exactlyOnce bool) (o *harness.Outbox, name, checkpoints string) {
 	t.Helper()
 	name = user(t)
-	o = scene(t, listener(t, "SASL_SSL"), exactlyOnce, "TLS=on", "TLS_CA_FILE="+authority(t).File,
+	o = newOutbox(t, listener(t, "SASL_SSL"), exactlyOnce, "TLS=on", "TLS_CA_FILE="+authority(t).File,
 		"SASL_MECHANISM=SCRAM-SHA-256", "SASL_USERNAME="+name, "SASL_PASSWORD="+name+"-pw")
 	return o, name, strings.TrimPrefix(o.Env["OUTBOXD_CHECKPOINT"], "kafka:")
 }
 
-// command runs the binary to its end.
+// command runs outboxd to completion and returns its output.
 func command(t *testing.T, o *harness.Outbox, exit int, args ...string) string {
 	t.Helper()
 	p := harness.Start(t, harness.Command{Args: args, Env: o.Env})
@@ -71,22 +71,22 @@ func command(t *testing.T, o *harness.Outbox, exit int, args ...string) string {
 	return p.Stdout()
 }
 
-// These rights are enough, in each mode; docs/operations.md lists them.
-func TestLeastRights(t *testing.T) {
+// docs/kafka.md lists these ACLs.
+func TestMinimalACLsSuffice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name        string
 		exactlyOnce bool
-		file, made  bool // the checkpoint is in a file; its topic was made by somebody else
+		file, made  bool // the checkpoint is in a file; its topic already exists
 		rights      func(topics, checkpoints, id string) []string
 	}{
 		{"at least once, checkpoint in a file", false, true, false, func(topics, _, _ string) []string {
 			return []string{"Write topic " + topics}
 		}},
-		{"at least once, all topics made by others", false, false, true, func(topics, checkpoints, _ string) []string {
+		{"at least once, all topics created beforehand", false, false, true, func(topics, checkpoints, _ string) []string {
 			return []string{"Write topic " + topics, "Read Write topic " + checkpoints}
 		}},
-		{"at least once, checkpoint topic made by outboxd", false, false, false, func(topics, checkpoints, _ string) []string {
+		{"at least once, checkpoint topic created by outboxd", false, false, false, func(topics, checkpoints, _ string) []string {
 			return []string{"Write topic " + topics, "Read Write Create topic " + checkpoints}
 		}},
 		{"exactly once", true, false, true, func(topics, checkpoints, id string) []string {
@@ -95,7 +95,7 @@ func TestLeastRights(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			o, name, checkpoints := rightsScene(t, c.exactlyOnce)
+			o, name, checkpoints := newOutboxWithoutACLs(t, c.exactlyOnce)
 			if c.file {
 				o.Env["OUTBOXD_CHECKPOINT"] = "file:" + filepath.Join(t.TempDir(), "checkpoint")
 			}
@@ -115,16 +115,16 @@ func TestLeastRights(t *testing.T) {
 			p = harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
 			o.Commit(t, 100)
-			o.Finish(t, p, "least rights: "+c.name, 0)
+			o.Finish(t, p, "minimal ACLs: "+c.name, 0)
 			command(t, o, 0, "check")
 		})
 	}
 }
 
-// verify needs to read the topics and the tables, and may do nothing else.
+// verify needs only read access to the topics and the tables.
 func TestVerifyOnlyReads(t *testing.T) {
 	t.Parallel()
-	o, name, checkpoints := rightsScene(t, false)
+	o, name, checkpoints := newOutboxWithoutACLs(t, false)
 	reader := user(t)
 	for _, topic := range o.Topics {
 		allow(t, name, "Write topic "+topic, "Read Write Create topic "+checkpoints)
@@ -143,11 +143,10 @@ func TestVerifyOnlyReads(t *testing.T) {
 	}
 }
 
-// Topics are made with the right to Create those that begin so.
-func TestCreateTopicsTakesCreate(t *testing.T) {
+func TestCreatingTopicsNeedsPrefixedCreateACL(t *testing.T) {
 	t.Parallel()
-	o, name, checkpoints := rightsScene(t, false)
-	prefix := harness.Unique("made-") + "."
+	o, name, checkpoints := newOutboxWithoutACLs(t, false)
+	prefix := harness.Unique("created-") + "."
 	topics := []string{prefix + strings.TrimPrefix(o.Topics[0], "outbox.event."), prefix + strings.TrimPrefix(o.Topics[1], "outbox.event.")}
 	harness.DeleteTopicsLater(t, topics...)
 	o.Env["OUTBOXD_TOPIC"] = prefix + "{aggregate_type}"
@@ -156,16 +155,16 @@ func TestCreateTopicsTakesCreate(t *testing.T) {
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	o.Commit(t, 200) // of both types
-	line, _ := p.WaitLog(t, "can't create topic", 0)
+	line, _ := p.WaitLog(t, "cannot create topic", 0)
 	if !strings.Contains(line.Text, "TOPIC_AUTHORIZATION_FAILED") && !strings.Contains(line.Text, "authorized") {
-		t.Errorf("what is missing is not told: %s", line.Text)
+		t.Errorf("the log does not name the missing ACL: %s", line.Text)
 	}
 	harness.Eventually(t, "the status names the command", func() bool {
 		_, body := p.Get("/status")
 		return strings.Contains(body, "--operation Create --topic "+prefix)
 	})
 	allow(t, name, "Create topic "+prefix+"*")
-	harness.Eventually(t, "topics and records are there", func() bool {
+	harness.Eventually(t, "the topics and records exist", func() bool {
 		return harness.TopicExists(t, topics[0]) && harness.TopicExists(t, topics[1]) && len(harness.Records(t, topics...)) == 200
 	})
 	p.Stop(t)
@@ -173,51 +172,50 @@ func TestCreateTopicsTakesCreate(t *testing.T) {
 
 var fixLine = regexp.MustCompile(`(?m)^\s+fix: (kafka-acls\.sh .*)$`)
 
-// What check and run print is run as it stands, until check has nothing left to say. Then an
-// event is delivered.
-func TestPrintedCommandsGiveTheRights(t *testing.T) {
+// The commands that check prints are run verbatim until it passes. Then an event is delivered.
+func TestPrintedCommandsGrantTheACLs(t *testing.T) {
 	t.Parallel()
-	for _, once := range []bool{true, false} {
-		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
+	for _, exactlyOnce := range []bool{true, false} {
+		t.Run(fmt.Sprintf("exactly once %t", exactlyOnce), func(t *testing.T) {
 			t.Parallel()
-			o, _, _ := rightsScene(t, once)
-			if !once {
+			o, _, _ := newOutboxWithoutACLs(t, exactlyOnce)
+			if !exactlyOnce {
 				dead := harness.Unique("dead-letter-")
 				harness.DeleteTopicsLater(t, dead)
 				o.Env["OUTBOXD_ON_REJECT"], o.Env["OUTBOXD_DEAD_LETTER_TOPIC"] = "dead-letter", dead
 			}
 			o.Env["OUTBOXD_START"] = "now"
-			event(t, o) // check looks at the newest row's topic
+			commitEvent(t, o) // check inspects the newest row's topic
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			if code := p.Wait(t); code != 2 {
-				t.Errorf("run without rights: exit code %d, want 2", code)
+				t.Errorf("run without ACLs: exit code %d, want 2", code)
 			}
 			lines := p.Lines()
 			last := lines[len(lines)-1]
 			if fix, _ := last.Fields["fix"].(string); last.Fields["code"] != "grant_missing" || !strings.Contains(fix, "kafka-acls.sh --bootstrap-server "+listener(t, "SASL_SSL")) {
-				t.Errorf("run without rights ends with %s", last.Text)
+				t.Errorf("run without ACLs ends with %s", last.Text)
 			}
-			if ran := followAll(t, o, aclTool(t)); len(ran) < 3 {
+			if ran := runPrintedCommands(t, o, aclTool(t)); len(ran) < 3 {
 				t.Errorf("only %d commands were printed: %v", len(ran), ran)
 			}
 			p = harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
-			event(t, o)
+			commitEvent(t, o)
 			o.Tail.WaitEvents(t, 1)
 			p.Stop(t)
 		})
 	}
 }
 
-// event commits an event of the first topic.
-func event(t *testing.T, o *harness.Outbox) {
+// commitEvent commits an event of the first topic.
+func commitEvent(t *testing.T, o *harness.Outbox) {
 	t.Helper()
 	o.DB.(*harness.Postgres).Exec(t, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) "+
-		"SELECT $1, 'one', 'made', jsonb_build_object('seq', count(*)) FROM outbox", o.Type())
+		"SELECT $1, 'one', 'created', jsonb_build_object('seq', count(*)) FROM outbox", o.Type())
 }
 
-// followAll runs the commands that check prints until it is content.
-func followAll(t *testing.T, o *harness.Outbox, tools string) map[string]bool {
+// runPrintedCommands runs the commands that check prints until it passes.
+func runPrintedCommands(t *testing.T, o *harness.Outbox, tools string) map[string]bool {
 	t.Helper()
 	ran := map[string]bool{}
 	for range 6 {
@@ -245,7 +243,7 @@ func followAll(t *testing.T, o *harness.Outbox, tools string) map[string]bool {
 	return ran
 }
 
-// aclTool gives a folder with Kafka's own kafka-acls.sh, which works as the administrator.
+// aclTool returns a directory with a kafka-acls.sh that runs Kafka's tool as the administrator.
 func aclTool(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -258,11 +256,11 @@ func aclTool(t *testing.T) string {
 	return dir
 }
 
-// One of two topics is denied: events of the other flow until the first event
-// of it is refused, and the last line has the command.
+// One of two topics is denied. The other's events flow until the first event is
+// rejected, and the last log line has the command that grants the ACL.
 func TestDeniedTopicIsNamed(t *testing.T) {
 	t.Parallel()
-	o, name, checkpoints := rightsScene(t, false)
+	o, name, checkpoints := newOutboxWithoutACLs(t, false)
 	o.Env["OUTBOXD_REJECT_AFTER"] = "5s"
 	allow(t, name, "Write topic "+o.Topics[0], "Read Write Create topic "+checkpoints)
 	p := harness.Start(t, harness.Command{Env: o.Env})
@@ -277,12 +275,12 @@ func TestDeniedTopicIsNamed(t *testing.T) {
 			allowed++
 		}
 	}
-	o.Tail.WaitEvents(t, allowed) // sent before the end: nobody sends now
+	o.Tail.WaitEvents(t, allowed) // sent before the process exited
 	lines := p.Lines()
 	last := lines[len(lines)-1]
 	for _, text := range []string{"event_refused", "--operation Write --topic " + o.Topics[1], "User:" + name} {
 		if !strings.Contains(last.Text, text) {
-			t.Errorf("the last line does not hold %q: %s", text, last.Text)
+			t.Errorf("the last line does not contain %q: %s", text, last.Text)
 		}
 	}
 	allow(t, name, "Write topic "+o.Topics[1])
@@ -290,14 +288,14 @@ func TestDeniedTopicIsNamed(t *testing.T) {
 	o.Finish(t, p, "a topic that was denied", 50)
 }
 
-// One of two topics is denied and parked as one, with the rights that docs/operations.md
-// lists and no other; what waits is sent when the right is there.
+// A denied topic is parked as a whole, with only the ACLs that docs/kafka.md lists.
+// Its events are released once the ACL is granted.
 func TestDeniedTopicIsParked(t *testing.T) {
 	t.Parallel()
-	for _, once := range []bool{false, true} {
-		t.Run(fmt.Sprintf("exactly once %t", once), func(t *testing.T) {
+	for _, exactlyOnce := range []bool{false, true} {
+		t.Run(fmt.Sprintf("exactly once %t", exactlyOnce), func(t *testing.T) {
 			t.Parallel()
-			o, name, checkpoints := rightsScene(t, once)
+			o, name, checkpoints := newOutboxWithoutACLs(t, exactlyOnce)
 			dead := harness.Unique("dead-letter-")
 			harness.DeleteTopicsLater(t, dead)
 			for k, v := range map[string]string{
@@ -306,18 +304,18 @@ func TestDeniedTopicIsParked(t *testing.T) {
 				o.Env["OUTBOXD_"+k] = v
 			}
 			allow(t, name, "Write topic "+o.Topics[0], "Read Write Create topic "+checkpoints)
-			if once {
+			if exactlyOnce {
 				allow(t, name, "Write transactional-id "+o.Env["OUTBOXD_NAME"])
 			}
 			p := harness.Start(t, harness.Command{Env: o.Env})
 			if code := p.Wait(t); code != 2 {
-				t.Errorf("without the right to make the dead-letter topic: exit code %d, want 2", code)
+				t.Errorf("without the ACL to create the dead-letter topic: exit code %d, want 2", code)
 			}
 			lines := p.Lines()
 			if last := lines[len(lines)-1].Text; !strings.Contains(last, "grant_missing") || !strings.Contains(last, "--operation Create --operation Describe --topic "+dead) {
-				t.Errorf("the last line does not hold the command: %s", last)
+				t.Errorf("the last line does not contain the command: %s", last)
 			}
-			if once { // somebody else makes it
+			if exactlyOnce { // an administrator creates it
 				harness.CreateTopic(t, dead, 1, map[string]string{"retention.ms": "-1"})
 				allow(t, name, "Read Write topic "+dead)
 			} else {
@@ -326,12 +324,12 @@ func TestDeniedTopicIsParked(t *testing.T) {
 			p = harness.Start(t, harness.Command{Env: o.Env})
 			p.WaitActive(t)
 			o.Commit(t, 100)
-			harness.Eventually(t, "the denied topic is parked as one", func() bool {
+			harness.Eventually(t, "the denied topic is parked as a whole", func() bool {
 				return strings.Contains(command(t, o, 0, "parked", "list", "--json"), `"id": "`+o.Topics[1]+`"`)
 			})
-			event(t, o) // the newest row, whose topic check looks at, is one of the topic that is allowed
+			commitEvent(t, o) // check inspects the newest row's topic, which must be the allowed one
 			command(t, o, 0, "check")
-			command(t, o, 4, "parked", "release", o.Topics[1], "--yes") // it is denied still
+			command(t, o, 4, "parked", "release", o.Topics[1], "--yes") // still denied
 			p.WaitActive(t)
 			allow(t, name, "Write topic "+o.Topics[1])
 			command(t, o, 0, "parked", "release", "--all", "--yes")
@@ -341,10 +339,10 @@ func TestDeniedTopicIsParked(t *testing.T) {
 	}
 }
 
-// A dry run prints what an administrator has to do, and asks nobody.
-func TestDryRunPrintsRights(t *testing.T) {
+// A dry run prints the administrator's commands without contacting the brokers.
+func TestDryRunPrintsACLs(t *testing.T) {
 	t.Parallel()
-	o, name, checkpoints := rightsScene(t, true)
+	o, name, checkpoints := newOutboxWithoutACLs(t, true)
 	o.Env = with(o.Env, "BROKERS=127.0.0.1:1")
 	out := command(t, o, 0, "setup", "--dry-run", "--topics", "outbox.event.order")
 	for _, text := range []string{
