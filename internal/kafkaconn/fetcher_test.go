@@ -126,7 +126,7 @@ func TestFetchAdvancesOnlyPastBatchesItReceived(t *testing.T) {
 func TestSkipEmptyBatchesRejectsMalformedResponse(t *testing.T) {
 	t.Parallel()
 	response := encode(int32(0), int32(0), rawFetchResponse(11, rawBatch(20, 25, 0, false)))
-	for n := range len(response) {
+	for n := range response {
 		if next, err := skipEmptyBatches(response[:n], 11, 10); err == nil {
 			t.Errorf("first %d bytes: next = %d, want an error", n, next)
 		}

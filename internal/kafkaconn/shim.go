@@ -4,7 +4,6 @@ import "github.com/outboxd/outboxd/sink/kafka/connection"
 
 // Former names, until their callers have moved.
 type (
-	Config            = Cluster
 	Security          = connection.Security
 	TLS               = connection.TLS
 	SASL              = connection.SASL
@@ -26,3 +25,6 @@ func (e Extent) Behind(offset int64) Extent { return e.From(offset) }
 
 // Later is the former name of SkipsOlder.
 func (e Extent) Later() bool { return e.SkipsOlder() }
+
+// Config is the former name of Cluster.
+type Config = Cluster

@@ -97,7 +97,7 @@ type Config struct {
 }
 
 // TransactionHeader is the header in which the last record of a Commit lists the transaction's other partitions.
-const TransactionHeader = txn.Header
+const TransactionHeader = "outboxd-transaction"
 
 // CheckpointReader reads the checkpoint topic. The Store of package checkpoint/topic implements it.
 type CheckpointReader interface {
@@ -212,7 +212,10 @@ func (c Config) topicsConfig(log *zap.Logger) topics.Config {
 }
 
 func (c Config) txnConfig() txn.Config {
-	cfg := txn.Config{Cluster: c.cluster(), ID: c.TransactionalID, Timeout: c.TransactionTimeout, RejectAfter: c.retryLimit(), Reject: c.reject, Fatal: c.fatal}
+	cfg := txn.Config{
+		Cluster: c.cluster(), ID: c.TransactionalID, Timeout: c.TransactionTimeout, RejectAfter: c.retryLimit(),
+		Header: TransactionHeader, Reject: c.reject, Fatal: c.fatal,
+	}
 	switch {
 	case c.Last != nil:
 		cfg.LastCheckpoint = func(ctx context.Context) (txn.Checkpoint, error) {

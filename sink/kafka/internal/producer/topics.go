@@ -158,7 +158,7 @@ func (p *Producer) reportMissing() {
 func (p *Producer) releaseTopic(topic string) error {
 	count, err := p.describeTopic(topic)
 	if err != nil {
-		return nil //nolint:nilerr // the topic stays missing and is looked up again
+		return nil // the topic stays missing and is looked up again
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -28,6 +28,7 @@ type Config struct {
 	ID          string        // transactional ID
 	Timeout     time.Duration // transaction timeout
 	RejectAfter time.Duration // how long to wait for a missing ACL on a topic
+	Header      string        // name of the checkpoint record's header that holds the leader epochs
 	// LastCheckpoint finds the newest checkpoint record. It may be nil.
 	LastCheckpoint func(context.Context) (Checkpoint, error)
 	Reject         func(cause error, m *sink.Message) error // as in producer.Config
@@ -138,7 +139,7 @@ func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.
 	}
 	records := checkpoint()
 	last := &records[len(records)-1]
-	last.Headers = append(last.Headers, m.epochs.header())
+	last.Headers = append(last.Headers, m.epochs.header(m.cfg.Header))
 	result := make(chan error, 1)
 	m.Publish(ctx, records, &producer.Request{Done: func(err error) { result <- err }})
 	var err error

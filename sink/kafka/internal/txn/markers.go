@@ -23,9 +23,6 @@ import (
 // leader epoch has not changed has the marker. For the others, an empty repair transaction writes it
 // again. Each checkpoint lists the partitions in a header, so that a successor can do the repair.
 
-// Header is the name of the checkpoint record's header that holds the leader epochs as JSON.
-const Header = "outboxd-transaction"
-
 // repairTimeout is the timeout of a transaction that repairs a committed one. It is the longest that
 // brokers allow by default, because aborting the repair would abort the committed records. Only
 // repairs have an odd number of milliseconds, which is how a successor recognizes them.
@@ -87,9 +84,9 @@ func (e leaderEpochs) unchangedSince(earlier leaderEpochs) bool {
 	return true
 }
 
-func (e leaderEpochs) header() sink.Header {
+func (e leaderEpochs) header(name string) sink.Header {
 	value, _ := json.Marshal(e) // cannot fail for strings and numbers
-	return sink.Header{Name: Header, Value: value}
+	return sink.Header{Name: name, Value: value}
 }
 
 // endEverywhere ends the open transaction and returns once its marker is in all of its partitions.

@@ -16,7 +16,7 @@ import (
 // Checkpoint describes the newest checkpoint record, whether or not it was committed.
 type Checkpoint struct {
 	Topic  string // the record is in partition 0
-	Header []byte // value of its Header; nil: none
+	Header []byte // value of its Config.Header; nil: none
 	Open   bool   // no transaction marker follows it
 }
 
@@ -109,7 +109,7 @@ func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEp
 	}
 	if last.Header != nil {
 		if err := json.Unmarshal(last.Header, &partitions); err != nil {
-			return nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", Header, err)
+			return nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", m.cfg.Header, err)
 		}
 	}
 	if last.Open {
