@@ -1,5 +1,5 @@
 // Package kafka is the sink that publishes to Kafka, at least once or in transactions. It also has
-// the checks and topic administration behind outboxd's check, setup and preview commands.
+// the checks and topic administration for outboxd's check, setup and preview commands.
 //
 // Sink coordinates three internal parts: an idempotent producer, a transaction manager and
 // a topic cache. The connection settings are in package connection.

@@ -75,10 +75,10 @@ func command(t *testing.T, o *harness.Outbox, exit int, args ...string) string {
 func TestMinimalACLsSuffice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name        string
-		exactlyOnce bool
-		file, made  bool // the checkpoint is in a file; its topic already exists
-		rights      func(topics, checkpoints, id string) []string
+		name         string
+		exactlyOnce  bool
+		file, exists bool // the checkpoint is in a file; its topic already exists
+		acls         func(topics, checkpoints, id string) []string
 	}{
 		{"at least once, checkpoint in a file", false, true, false, func(topics, _, _ string) []string {
 			return []string{"Write topic " + topics}
@@ -99,11 +99,11 @@ func TestMinimalACLsSuffice(t *testing.T) {
 			if c.file {
 				o.Env["OUTBOXD_CHECKPOINT"] = "file:" + filepath.Join(t.TempDir(), "checkpoint")
 			}
-			if c.made {
+			if c.exists {
 				harness.CreateTopic(t, checkpoints, 1, map[string]string{"cleanup.policy": "compact"})
 			}
 			for _, topic := range o.Topics {
-				allow(t, name, c.rights(topic, checkpoints, o.Env["OUTBOXD_NAME"])...)
+				allow(t, name, c.acls(topic, checkpoints, o.Env["OUTBOXD_NAME"])...)
 			}
 			command(t, o, 0, "setup", "--yes")
 			command(t, o, 0, "check")

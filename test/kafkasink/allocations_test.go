@@ -118,8 +118,8 @@ func TestAllocationsPerEventInBacklog(t *testing.T) {
 		t.Fatal(err)
 	}
 	each := float64(after.Mallocs-before.Mallocs) / float64(events*(batches-warm)/batches)
-	t.Logf("%.2f allocations and %d bytes  per event", each, int(after.TotalAlloc-before.TotalAlloc)/(events*(batches-warm)/batches))
+	t.Logf("%.2f allocations and %d bytes per event", each, int(after.TotalAlloc-before.TotalAlloc)/(events*(batches-warm)/batches))
 	if each > budget {
-		t.Errorf("%.2f allocations  per event, the budget is %.2f", each, budget)
+		t.Errorf("%.2f allocations per event, the budget is %.2f", each, budget)
 	}
 }

@@ -272,13 +272,13 @@ func TestCreateTopicsReportsCreatedAndExisting(t *testing.T) {
 	one, two := harness.Unique("kafkasink-"), harness.Unique("kafkasink-")
 	harness.DeleteTopicsLater(t, one, two)
 	cfg := kafka.Config{Brokers: harness.Brokers(t), TopicPartitions: 3}
-	for _, c := range []struct{ names, made, existing []string }{
+	for _, c := range []struct{ names, created, existing []string }{
 		{[]string{one}, []string{one}, nil},
 		{[]string{one, two}, []string{two}, []string{one}},
 		{[]string{one, two}, nil, []string{one, two}},
 	} {
 		created, existing, err := kafka.CreateTopics(testContext(t), cfg, c.names)
-		if err != nil || !slices.Equal(created, c.made) || !slices.Equal(existing, c.existing) {
+		if err != nil || !slices.Equal(created, c.created) || !slices.Equal(existing, c.existing) {
 			t.Fatalf("CreateTopics(%q) = %q, %q, %v", c.names, created, existing, err)
 		}
 	}

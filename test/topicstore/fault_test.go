@@ -111,7 +111,7 @@ func TestUnreachableBrokerIsRetriable(t *testing.T) {
 	expectFault(t, err, fault.CodeConfig, fault.ExitConfig)
 }
 
-// silent returns a listener that never responds. It calls asked for each request.
+// silent returns a listener that never responds. It calls requested for each request.
 func silent(t *testing.T, requested func()) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
