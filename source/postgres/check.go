@@ -7,7 +7,6 @@ import (
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
-	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 )
 
 // Check tests everything that a run needs. It changes nothing and does not take the lease, so it is
@@ -42,21 +41,13 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	results.Add("pg.publication", state, err)
 	state, err = p.checkSlot(ctx)
 	results.Add("pg.slot", state, err)
-	return append(results, checkPatroni(ctx, db)...)
-}
-
-// checkPatroni warns whenever Patroni manages the server, because its configuration is not visible to SQL.
-func checkPatroni(ctx context.Context, db *catalog.Conn) []preflight.Result {
-	const id = "pg.patroni"
-	managed, err := db.ManagedByPatroni(ctx)
-	if err != nil {
-		return []preflight.Result{preflight.Failed(id, err)}
+	if managed, err := db.ManagedByPatroni(ctx); err != nil {
+		results.Add("pg.patroni", "", err)
+	} else if managed { // always a warning, because Patroni's configuration is not visible to SQL
+		results = append(results, warning("pg.patroni",
+			fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; unread events in slot %q would be lost", db.Slot), advice.Patroni(db.Slot)))
 	}
-	if !managed {
-		return nil
-	}
-	return []preflight.Result{warning(id,
-		fmt.Sprintf("Patroni manages this server and drops inactive slots that its configuration does not list; unread events in slot %q would be lost", db.Slot), advice.Patroni(db.Slot))}
+	return results
 }
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.

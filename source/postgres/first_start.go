@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
@@ -27,16 +26,12 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 		return "", err
 	}
 	defer c.close()
-	id, err := c.repl.Identify(ctx)
-	if err != nil {
-		return "", err
-	}
-	slot, err := s.inspectFirstStart(ctx, c.db, first, id.Database)
+	slot, err := s.inspectFirstStart(ctx, c.db, first, c.repl.Identity.Database)
 	if err != nil {
 		return "", err
 	}
 	if slot != nil {
-		return s.beginWithExistingSlot(ctx, c.db, id, slot, first)
+		return s.beginWithExistingSlot(ctx, c.db, c.repl.Identity, slot, first)
 	}
 
 	plan := startPlan{mode: first.Mode, tables: s.tables}
@@ -53,13 +48,13 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 		return "", err
 	}
 	p := s.provisioner(c.db)
-	pos, err := p.firstPosition(ctx, id)
+	pos, err := p.firstPosition(ctx, c.repl.Identity)
 	if err != nil {
 		return "", err
 	}
-	err = p.createSlot(ctx, c.repl, func(start pglogrepl.LSN, exported string) (err error) {
-		pos.LSN = start
-		pos.Snapshot, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, start, exported)
+	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) (err error) {
+		pos.LSN = created.Start
+		pos.Snapshot, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, created)
 		return err
 	})
 	if err != nil {
@@ -78,15 +73,15 @@ type startPlan struct {
 	orders []snapshot.Order // for StartSnapshot; parallel to tables
 }
 
-// apply carries out the plan in the exported snapshot of a slot that starts at lsn. Everything committed
+// apply carries out the plan in the exported snapshot of a new slot. Everything committed
 // after that snapshot is in the slot's stream. It returns a cursor if there are rows to publish.
-func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, db *catalog.Conn, lsn pglogrepl.LSN, exported string) (*snapshot.Cursor, error) {
+func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, db *catalog.Conn, slot replconn.CreatedSlot) (*snapshot.Cursor, error) {
 	switch p.mode {
 	case source.StartSnapshot:
-		return snapshots.begin(ctx, d, exported, lsn, p.tables, p.orders)
+		return snapshots.begin(ctx, d, slot, p.tables, p.orders)
 	case source.StartAuto:
 		defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
-		if err := importSnapshot(ctx, db, exported); err != nil {
+		if err := importSnapshot(ctx, db, slot.Snapshot); err != nil {
 			return nil, err
 		}
 		if err := requireEmpty(ctx, db, p.tables); err != nil {

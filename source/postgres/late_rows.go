@@ -73,13 +73,9 @@ func scanLateRows(ctx context.Context, d dialer, db *catalog.Conn, pos position.
 
 // markWALEnd returns an LSN after every visible commit, and makes the server flush the WAL up to it.
 func markWALEnd(ctx context.Context, db *catalog.Conn) (lsn pglogrepl.LSN, err error) {
-	var text string
-	if err = db.QueryRow(ctx, "SELECT pg_logical_emit_message(true, 'outboxd.mark', '')::text").Scan(&text); err != nil {
+	if err = db.QueryRow(ctx, "SELECT pg_logical_emit_message(true, 'outboxd.mark', '')::text").Scan(&lsn); err != nil {
 		// The role may lack the privilege, or the database may be read-only.
-		err = db.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&text)
-	}
-	if err == nil {
-		lsn, err = pglogrepl.ParseLSN(text)
+		err = db.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&lsn)
 	}
 	return lsn, client.Wrap(err, "read the end of the WAL")
 }

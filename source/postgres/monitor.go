@@ -44,11 +44,11 @@ func newMonitor(d dialer, pos position.Position, tables []pgsql.Table, walEnd *r
 	}
 }
 
-// start runs the monitor and returns a function that stops it and waits for it to exit.
-func (m *monitor) start() (stop func()) {
+// inBackground calls run in a goroutine. stop cancels its context and waits for it to return.
+func inBackground(run func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { m.run(ctx) })
+	running.Go(func() { run(ctx) })
 	return func() {
 		cancel()
 		running.Wait()

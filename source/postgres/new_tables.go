@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
-	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
 
 // addTables adds configured tables that the position known does not cover, without pausing the others:
@@ -88,10 +87,6 @@ func (f boundaryFinder) find(ctx context.Context) (source.Position, source.Strea
 }
 
 func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Position, err error) {
-	id, err := c.repl.Identify(ctx)
-	if err != nil {
-		return pos, err
-	}
 	pub, err := c.db.ReadPublication(ctx, f.plan.tables)
 	if err != nil {
 		return pos, err
@@ -105,19 +100,17 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 	if err != nil {
 		f.log.Debug("cannot terminate the walsender of a previous session", zap.Error(err))
 	}
-	slot, err := awaitSlot(ctx, c, f.log, func() (replconn.CreatedSlot, error) { return c.repl.CreateTemporarySlot(ctx) })
-	var lsn pglogrepl.LSN
-	if err == nil {
-		lsn, err = pglogrepl.ParseLSN(slot.ConsistentPoint)
-	}
+	stopLogging := logBlockers(ctx, c.db, c.repl.PID(), f.log)
+	slot, err := c.repl.CreateTemporarySlot(ctx)
+	stopLogging()
 	if err != nil {
 		return pos, client.Wrap(err, "find the start position of the new tables")
 	}
-	if pos, err = validatedPosition(ctx, c.db, id, pub, f.plan.tables); err != nil {
+	if pos, err = validatedPosition(ctx, c.db, c.repl.Identity, pub, f.plan.tables); err != nil {
 		return pos, err
 	}
-	pos.LSN = lsn
-	pos.Snapshot, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, lsn, slot.SnapshotName)
+	pos.LSN = slot.Start
+	pos.Snapshot, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot)
 	return pos, err
 }
 

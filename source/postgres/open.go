@@ -130,7 +130,7 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	if err != nil {
 		return nil, err
 	}
-	return &walStream{Stream: stream, retention: m.retention, stopMonitor: m.start()}, nil
+	return &walStream{Stream: stream, retention: m.retention, stopMonitor: inBackground(m.run)}, nil
 }
 
 // baseTypeLookup resolves the type of a column that was added after the stream was opened. It runs on

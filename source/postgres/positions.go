@@ -78,18 +78,18 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 }
 
 // Locate converts text to a position and validates it as Open would, without reading from the slot.
-// held is the stored position, or "". The caller must hold the lease. text is one of:
+// stored is the current checkpoint, or "". The caller must hold the lease. text is one of:
 //
 //   - a position as `checkpoint show` prints it;
 //   - an LSN on this server, combined with the current state of the publication;
 //   - "slot", the slot's confirmed LSN, regardless of which client confirmed it;
 //   - "slot:LSN", the same, but an error if the slot is past LSN;
-//   - "current", the LSN of held.
+//   - "current", the LSN of stored.
 //
-// If held is inside the initial snapshot, the result keeps its remaining rows.
-func (s *Source) Locate(ctx context.Context, text string, held source.Position) (source.Position, error) {
+// If stored is inside the initial snapshot, the result keeps its remaining rows.
+func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
 	if text == validate.CurrentCheckpoint {
-		return s.revalidate(ctx, held)
+		return s.revalidate(ctx, stored)
 	}
 	requested := text
 	if keyword, limit, _ := strings.Cut(text, ":"); keyword == "slot" {
@@ -102,10 +102,10 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	if _, ok := snapshot.ParsePair(source.Position(text)); ok {
 		return source.Position(text), s.Judge(ctx, source.Position(text))
 	}
-	if pair, ok := snapshot.ParsePair(held); ok {
+	if pair, ok := snapshot.ParsePair(stored); ok {
 		for _, part := range []source.Position{pair.Known, pair.New} {
 			if pos, err := position.Parse(part); err == nil && pos.LSN.String() == requested { // as printed in a fix
-				return s.revalidate(ctx, held)
+				return s.revalidate(ctx, stored)
 			}
 		}
 		return "", fault.Config(fault.CodeStartChoice, "let that finish first; or remove the new tables from OUTBOXD_TABLES and start outboxd once", nil,
@@ -122,7 +122,7 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	}
 	defer c.close()
 	if posErr != nil {
-		if pos, err = s.positionAt(ctx, c, lsn, held); err != nil {
+		if pos, err = s.positionAt(ctx, c, lsn, stored); err != nil {
 			return "", err
 		}
 	}
@@ -132,23 +132,19 @@ func (s *Source) Locate(ctx context.Context, text string, held source.Position) 
 	return pos.Encode(), nil
 }
 
-// positionAt builds the position at lsn. If held has the same LSN, its table identities and snapshot carry over.
-func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, held source.Position) (pos position.Position, err error) {
-	id, err := c.repl.Identify(ctx)
-	if err != nil {
-		return pos, err
-	}
+// positionAt builds the position at lsn. If stored has the same LSN, its table identities and snapshot carry over.
+func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, stored source.Position) (pos position.Position, err error) {
 	pub, err := c.db.ReadPublication(ctx, s.tables)
 	if err != nil {
 		return pos, err
 	}
-	pos = newPosition(id, s.cfg.Slot, pub)
+	pos = newPosition(c.repl.Identity, s.cfg.Slot, pub)
 	pos.LSN = lsn
-	if old, err := validate.Load(ctx, c.db, held, s.tables); err == nil && old.System == pos.System && old.Database == pos.Database && old.LSN == lsn {
+	if old, err := validate.Load(ctx, c.db, stored, s.tables); err == nil && old.System == pos.System && old.Database == pos.Database && old.LSN == lsn {
 		old, _, _ = old.Restrict(s.tables)
 		pos.OIDs, pos.InUse = old.OIDs, old.InUse
 	}
-	if old, err := position.Parse(held); err == nil && old.Snapshot != nil {
+	if old, err := position.Parse(stored); err == nil && old.Snapshot != nil {
 		if old.LSN != lsn {
 			return pos, fault.Config(fault.CodeStartChoice, "let the snapshot finish first; or, to skip its remaining rows, run `outboxd checkpoint delete` first", nil,
 				"the initial snapshot is in progress and is tied to position %s", old.LSN)
@@ -158,12 +154,12 @@ func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, hel
 	return pos, nil
 }
 
-// revalidate returns held with the tables and the publication accepted as they are now.
-func (s *Source) revalidate(ctx context.Context, held source.Position) (source.Position, error) {
-	if held == "" {
+// revalidate returns stored with the tables and the publication accepted as they are now.
+func (s *Source) revalidate(ctx context.Context, stored source.Position) (source.Position, error) {
+	if stored == "" {
 		return "", fault.Config(fault.CodeConfig, "check OUTBOXD_NAME and OUTBOXD_CHECKPOINT", nil, "no checkpoint is stored, so there is no current position")
 	}
-	if pair, ok := snapshot.ParsePair(held); ok {
+	if pair, ok := snapshot.ParsePair(stored); ok {
 		var err error
 		if pair.Known, err = s.revalidate(ctx, pair.Known); err == nil {
 			pair.New, err = s.revalidate(ctx, pair.New)
@@ -175,7 +171,7 @@ func (s *Source) revalidate(ctx context.Context, held source.Position) (source.P
 		return "", err
 	}
 	defer c.close()
-	pos, err := validate.Load(ctx, c.db, held, s.tables)
+	pos, err := validate.Load(ctx, c.db, stored, s.tables)
 	if err != nil {
 		return "", err
 	}

@@ -102,16 +102,13 @@ func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
 // under other names.
 func checkReplication(ctx context.Context, d dialer, db *catalog.Conn) error {
 	repl, err := d.connectReplication(ctx)
-	if f := fault.As(err); f != nil && f.Code == fault.CodeGrantMissing {
-		var rds bool
-		if db.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication')").Scan(&rds) == nil && rds {
-			f.Fix = "as the master user: GRANT rds_replication TO " + pgsql.Quote(db.Role())
-		}
+	if err == nil {
+		repl.Close()
+		return nil
 	}
-	if err != nil {
-		return err
+	var rds bool
+	if fault.Is(err, fault.CodeGrantMissing) && db.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication')").Scan(&rds) == nil && rds {
+		fault.As(err).Fix = "as the master user: GRANT rds_replication TO " + pgsql.Quote(db.Role())
 	}
-	defer repl.Close()
-	_, err = repl.Identify(ctx)
 	return err
 }

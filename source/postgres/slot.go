@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/cmdline"
@@ -22,14 +21,15 @@ import (
 // blockerLogInterval is how often a slot creation that is still waiting is logged.
 const blockerLogInterval = 10 * time.Second
 
-// createSlot creates the slot and calls use with its start LSN and the name of its exported snapshot.
-// If use fails, the slot is dropped.
-func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use func(start pglogrepl.LSN, exported string) error) error {
+// createSlot creates the slot and passes it to use. If use fails, the slot is dropped.
+func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use func(replconn.CreatedSlot) error) error {
 	name := p.db.Slot
 	if !p.autoSetup {
 		return setupNeeded("slot", name, p.db.CreateSlotSQL())
 	}
-	slot, err := awaitSlot(ctx, conns{p.db, repl}, p.log, func() (replconn.CreatedSlot, error) { return repl.CreateSlot(ctx, p.db.Failover) })
+	stopLogging := logBlockers(ctx, p.db, repl.PID(), p.log)
+	slot, err := repl.CreateSlot(ctx, p.db.Failover)
+	stopLogging()
 	if client.HasCode(err, "53400") { // configuration_limit_exceeded
 		if limitErr := p.db.RequireFreeSlot(ctx); limitErr != nil {
 			return limitErr
@@ -38,54 +38,36 @@ func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use fu
 	if err != nil {
 		return client.Wrap(err, "create slot %q (this waits for open transactions)", name)
 	}
-	start, err := pglogrepl.ParseLSN(slot.ConsistentPoint)
-	if err == nil {
-		err = use(start, slot.SnapshotName)
-	}
-	if err != nil {
+	if err := use(slot); err != nil {
 		// Dropping is safe: this call created the slot, and nothing has read from it.
 		if dropErr := repl.DropSlot(context.WithoutCancel(ctx)); dropErr != nil {
 			p.log.Warn("cannot drop the slot of a failed first start", zap.String("slot", name), zap.Error(dropErr))
 		}
 		return err
 	}
-	p.log.Info("slot created", zap.String("slot", name), zap.Stringer("lsn", start))
+	p.log.Info("slot created", zap.String("slot", name), zap.Stringer("lsn", slot.Start))
 	return nil
 }
 
-// awaitSlot calls create, which blocks on c.repl until all older transactions have ended.
-// Meanwhile it logs those transactions.
-func awaitSlot(ctx context.Context, c conns, log *zap.Logger, create func() (replconn.CreatedSlot, error)) (slot replconn.CreatedSlot, err error) {
-	pid, done := c.repl.PID(), make(chan struct{})
-	go func() {
-		defer close(done)
-		slot, err = create()
-	}()
-	ticker := time.NewTicker(blockerLogInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-done:
-			return slot, err
-		case <-ticker.C:
-			logBlockers(ctx, c.db, pid, log)
-		}
-	}
-}
-
-func logBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Logger) {
+// logBlockers periodically logs the transactions that a slot creation in session pid is waiting for.
+// It uses db until stop returns.
+func logBlockers(ctx context.Context, db *catalog.Conn, pid uint32, log *zap.Logger) (stop func()) {
 	const message = "the slot has not been created yet: the server is waiting for an open transaction to end"
-	blockers, err := db.Blockers(ctx, pid)
-	if err != nil || len(blockers) == 0 {
-		log.Warn(message, zap.String("slot", db.Slot), zap.String("see", "pg_stat_activity, xact_start"), zap.Error(err))
-	}
-	for _, b := range blockers {
-		fields := []zap.Field{zap.String("slot", db.Slot), zap.Int32("pid", b.PID), zap.String("user", b.User), zap.String("application_name", b.Application)}
-		if b.Seconds > 0 {
-			fields = append(fields, zap.Duration("open_for", time.Duration(b.Seconds*float64(time.Second)).Round(time.Second)))
+	return inBackground(func(running context.Context) {
+		for retry.Sleep(running, blockerLogInterval) == nil {
+			blockers, err := db.Blockers(ctx, pid) // not running, because canceling a query closes db
+			if err != nil || len(blockers) == 0 {
+				log.Warn(message, zap.String("slot", db.Slot), zap.String("see", "pg_stat_activity, xact_start"), zap.Error(err))
+			}
+			for _, b := range blockers {
+				fields := []zap.Field{zap.String("slot", db.Slot), zap.Int32("pid", b.PID), zap.String("user", b.User), zap.String("application_name", b.Application)}
+				if b.Seconds > 0 {
+					fields = append(fields, zap.Duration("open_for", time.Duration(b.Seconds*float64(time.Second)).Round(time.Second)))
+				}
+				log.Warn(message, fields...)
+			}
 		}
-		log.Warn(message, fields...)
-	}
+	})
 }
 
 // claimSlot prepares the slot for streaming. The caller must hold the lease.

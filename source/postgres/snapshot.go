@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 )
 
 // snapshotter starts and resumes snapshots, and keeps their view open from one stream to the next.
@@ -50,13 +51,13 @@ func importSnapshot(ctx context.Context, db *catalog.Conn, exported string) erro
 	return client.Wrap(err, "import the slot's snapshot")
 }
 
-// begin opens the view of a slot that starts at lsn. It returns nil if the tables have no rows to publish.
-func (s *snapshotter) begin(ctx context.Context, d dialer, exported string, lsn pglogrepl.LSN, tables []pgsql.Table, orders []snapshot.Order) (cursor *snapshot.Cursor, err error) {
+// begin opens the view of a new slot. It returns nil if the tables have no rows to publish.
+func (s *snapshotter) begin(ctx context.Context, d dialer, slot replconn.CreatedSlot, tables []pgsql.Table, orders []snapshot.Order) (cursor *snapshot.Cursor, err error) {
 	db, err := d.connectForReading(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err = importSnapshot(ctx, db, exported); err == nil {
+	if err = importSnapshot(ctx, db, slot.Snapshot); err == nil {
 		cursor, err = s.newCursor(ctx, db, tables, orders)
 	}
 	if err == nil {
@@ -67,7 +68,7 @@ func (s *snapshotter) begin(ctx context.Context, d dialer, exported string, lsn 
 		return nil, err
 	}
 	s.closeView()
-	s.view = &view{db: db, lsn: lsn}
+	s.view = &view{db: db, lsn: slot.Start}
 	return cursor, nil
 }
 

@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -16,21 +17,21 @@ import (
 // UnpublishedColumn is a column that the stream does not include.
 type UnpublishedColumn struct{ Name, Reason, Fix string }
 
-// Describe returns a table as the stream will describe it, and the columns that are left out.
-// Generated columns are sent only since PostgreSQL 18 and only if the publication enables them.
-// A publication that outboxd did not create may also have a column list.
-func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []UnpublishedColumn, error) {
-	type column struct {
-		Name      string
-		OID       uint32
-		Type      string
-		Generated string
-		NotNull   bool
-		Version   int
-		Published bool
-	}
+// attribute is a column as the catalog and the publication describe it.
+type attribute struct {
+	Name      string
+	OID       uint32
+	Type      string
+	Generated string
+	NotNull   bool
+	Version   int // server_version_num
+	Published bool
+}
+
+// attributes returns the columns of a table and their BaseTypes.
+func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[uint32]uint32, error) {
 	// On PostgreSQL 15, attnames lists generated columns although they are never sent.
-	columns, err := collect[column](ctx, c, `
+	columns, err := collect[attribute](ctx, c, `
 		SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), a.attgenerated::text, a.attnotnull, current_setting('server_version_num')::int,
 		       CASE WHEN p.pubname IS NULL THEN a.attgenerated = ''
 		            ELSE `+c.dialect().listsColumn+` AND (a.attgenerated = '' OR current_setting('server_version_num')::int >= 180000) END
@@ -46,6 +47,14 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 		oids[i] = col.OID
 	}
 	bases, err := c.BaseTypes(ctx, oids)
+	return columns, bases, err
+}
+
+// Describe returns a table as the stream will describe it, and the columns that are left out.
+// Generated columns are sent only since PostgreSQL 18 and only if the publication enables them.
+// A publication that outboxd did not create may also have a column list.
+func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []UnpublishedColumn, error) {
+	columns, bases, err := c.attributes(ctx, t)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -72,9 +81,6 @@ func (c *Conn) Describe(ctx context.Context, t pgsql.Table) (*source.Table, []Un
 // BaseTypes maps each domain to its innermost base type and every other type to itself. It omits
 // types that do not exist.
 func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32, error) {
-	if len(oids) == 0 {
-		return nil, nil
-	}
 	pairs, err := collect[struct{ Type, Base uint32 }](ctx, c, `
 		WITH RECURSIVE chain(typ, base, next) AS (
 			SELECT oid, oid AS base, typbasetype FROM pg_type WHERE oid = ANY($1::oid[])
@@ -89,31 +95,20 @@ func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32,
 }
 
 // DecodingInfo returns what a decoder needs but the stream does not include: the base types of the
-// tables' user-defined types, and their NOT NULL columns.
+// tables' columns, and which of them are NOT NULL.
 func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
-	type column struct {
-		Name    string
-		Type    uint32
-		NotNull bool
-	}
-	var userTypes []uint32
-	notNull = map[pgoutput.Column]bool{}
+	baseTypes, notNull = map[uint32]uint32{}, map[pgoutput.Column]bool{}
 	for _, t := range tables {
-		columns, err := collect[column](ctx, c, `
-			SELECT a.attname, a.atttypid, a.attnotnull FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-			WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0`, t.Schema, t.Name)
+		columns, bases, err := c.attributes(ctx, t)
 		if err != nil {
-			return nil, nil, client.Wrap(err, "read the columns of %s", t)
+			return nil, nil, err
 		}
+		maps.Copy(baseTypes, bases)
 		for _, col := range columns {
 			notNull[pgoutput.Column{Table: t, Name: col.Name}] = col.NotNull
-			if col.Type >= pgoutput.FirstUserType {
-				userTypes = append(userTypes, col.Type)
-			}
 		}
 	}
-	baseTypes, err = c.BaseTypes(ctx, userTypes)
-	return baseTypes, notNull, err
+	return baseTypes, notNull, nil
 }
 
 // Column is a column and its role in the table's key.

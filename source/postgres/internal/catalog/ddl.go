@@ -23,8 +23,8 @@ type DDLTrace struct {
 
 // InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
 func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
-	var end int64
-	if err := c.QueryRow(ctx, `SELECT pg_current_wal_flush_lsn() - '0/0'`).Scan(&end); err != nil {
+	var end pglogrepl.LSN
+	if err := c.QueryRow(ctx, `SELECT pg_current_wal_flush_lsn()::text`).Scan(&end); err != nil {
 		return position.Validation{}, nil, client.Wrap(err, "read the end of the WAL")
 	}
 	names, oids := position.TableOIDs{}, []uint32{}
@@ -44,7 +44,7 @@ func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Tabl
 	for i, t := range traces {
 		ids[i] = t.ID
 	}
-	return position.Validation{OIDs: names.String(), DDL: strings.Join(ids, "."), Validated: pglogrepl.LSN(end)}, traces, nil
+	return position.Validation{OIDs: names.String(), DDL: strings.Join(ids, "."), Validated: end}, traces, nil
 }
 
 // partitionsOf is a FROM item with the partitions of table t at every level. Unlike pg_partition_tree

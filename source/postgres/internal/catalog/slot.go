@@ -29,19 +29,15 @@ type Slot struct {
 // ReadSlot returns the connector's slot, or nil if it does not exist.
 func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) {
 	var s Slot
-	var confirmed string
 	err := c.QueryRow(ctx, `
 		SELECT coalesce(s.plugin, ''), coalesce(s.database, ''), coalesce(s.confirmed_flush_lsn, '0/0')::text, coalesce(s.wal_status, '') = 'lost',
 		       concat_ws(', ', 'wal_status ' || s.wal_status, 'invalidation_reason ' || (to_jsonb(s)->>'invalidation_reason')),
 		       coalesce(s.active_pid, 0), coalesce(a.application_name, ''), s.two_phase, coalesce((to_jsonb(s)->>'failover')::bool, false)
 		FROM pg_replication_slots s LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid
 		WHERE s.slot_name = $1`, c.Slot).
-		Scan(&s.Plugin, &s.Database, &confirmed, &s.Invalidated, &s.Status, &s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)
+		Scan(&s.Plugin, &s.Database, &s.Confirmed, &s.Invalidated, &s.Status, &s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
-	}
-	if err == nil {
-		s.Confirmed, err = pglogrepl.ParseLSN(confirmed)
 	}
 	if err != nil {
 		return nil, client.Wrap(err, "look up slot %q", c.Slot)

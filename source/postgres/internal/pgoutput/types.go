@@ -11,9 +11,9 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// FirstUserType is the lowest OID that pgoutput describes with a Type message. Lower OIDs are built in
+// firstUserType is the lowest OID that pgoutput describes with a Type message. Lower OIDs are built in
 // and mean the same on every server.
-const FirstUserType = 10000
+const firstUserType = 10000
 
 var builtinTypes = pgtype.NewMap()
 
@@ -45,7 +45,7 @@ func (c *typeCache) base(oid uint32) (uint32, error) {
 	if base, ok := c.bases[oid]; ok {
 		return base, nil
 	}
-	if oid < FirstUserType || c.lookup == nil {
+	if oid < firstUserType || c.lookup == nil {
 		return oid, nil
 	}
 	base, err := c.lookup(oid)

@@ -27,24 +27,10 @@ type Options struct {
 
 // Conn is a replication connection. It is not safe for concurrent use.
 type Conn struct {
-	pg   *pgconn.PgConn
-	opts Options
+	Identity Identity
+	pg       *pgconn.PgConn
+	opts     Options
 }
-
-// Connect opens a replication connection.
-func Connect(ctx context.Context, c client.Client, opts Options) (*Conn, error) {
-	pg, err := c.ConnectReplication(ctx, dial)
-	if err != nil {
-		return nil, err
-	}
-	return &Conn{pg, opts}, nil
-}
-
-// Close closes the connection. It does nothing once a Stream has taken the connection over.
-func (c *Conn) Close() { client.Close(c.pg) }
-
-// PID returns the process ID of the walsender.
-func (c *Conn) PID() uint32 { return c.pg.PID() }
 
 // Identity distinguishes a cluster and its history from others.
 type Identity struct {
@@ -53,23 +39,34 @@ type Identity struct {
 	Database string
 }
 
-// Identify runs IDENTIFY_SYSTEM.
-func (c *Conn) Identify(ctx context.Context) (Identity, error) {
-	r, err := pglogrepl.IdentifySystem(ctx, c.pg)
-	return Identity{System: r.SystemID, Timeline: r.Timeline, Database: r.DBName}, client.Wrap(err, "identify system")
+// Connect opens a replication connection and identifies the server.
+func Connect(ctx context.Context, c client.Client, opts Options) (*Conn, error) {
+	pg, err := c.ConnectReplication(ctx, dial)
+	if err != nil {
+		return nil, err
+	}
+	id, err := pglogrepl.IdentifySystem(ctx, pg)
+	if err != nil {
+		client.Close(pg)
+		return nil, client.Wrap(err, "identify system")
+	}
+	return &Conn{Identity{System: id.SystemID, Timeline: id.Timeline, Database: id.DBName}, pg, opts}, nil
 }
 
-// SwitchPoint returns the LSN at which the history of timeline current left timeline ancestor, or 0 if
-// current does not descend from it.
-func (c *Conn) SwitchPoint(ctx context.Context, current, ancestor int32) (lsn pglogrepl.LSN, err error) {
-	h, err := pglogrepl.TimelineHistory(ctx, c.pg, current)
-	if err == nil {
-		lsn, err = parseSwitchPoint(string(h.Content), ancestor)
-	}
+// Close closes the connection. It does nothing once a Stream has taken the connection over.
+func (c *Conn) Close() { client.Close(c.pg) }
+
+// PID returns the process ID of the walsender.
+func (c *Conn) PID() uint32 { return c.pg.PID() }
+
+// SwitchPoint returns the LSN at which the server's history left timeline ancestor, or 0 if the
+// server's timeline does not descend from it.
+func (c *Conn) SwitchPoint(ctx context.Context, ancestor int32) (pglogrepl.LSN, error) {
+	h, err := pglogrepl.TimelineHistory(ctx, c.pg, c.Identity.Timeline)
 	if err != nil {
-		return 0, fmt.Errorf("read the history of timeline %d: %w", current, err)
+		return 0, fmt.Errorf("read the history of timeline %d: %w", c.Identity.Timeline, err)
 	}
-	return lsn, nil
+	return parseSwitchPoint(string(h.Content), ancestor)
 }
 
 func parseSwitchPoint(history string, timeline int32) (pglogrepl.LSN, error) {
@@ -80,7 +77,7 @@ func parseSwitchPoint(history string, timeline int32) (pglogrepl.LSN, error) {
 		}
 		n, err := strconv.ParseInt(fields[0], 10, 32)
 		if err != nil {
-			return 0, fmt.Errorf("invalid timeline %q", fields[0])
+			return 0, fmt.Errorf("invalid timeline %q in the timeline history", fields[0])
 		}
 		if int32(n) == timeline {
 			return pglogrepl.ParseLSN(fields[1])
@@ -89,23 +86,32 @@ func parseSwitchPoint(history string, timeline int32) (pglogrepl.LSN, error) {
 	return 0, nil
 }
 
-// CreatedSlot has the start LSN of a new slot and the name of its exported snapshot, which is valid
-// until the connection's next command.
-type CreatedSlot = pglogrepl.CreateReplicationSlotResult
+// CreatedSlot describes a new slot.
+type CreatedSlot struct {
+	Start    pglogrepl.LSN
+	Snapshot string // the name of its exported snapshot, which is valid until the connection's next command
+}
 
 // CreateSlot creates the configured slot. It blocks until all older transactions have ended.
 func (c *Conn) CreateSlot(ctx context.Context, failover bool) (CreatedSlot, error) {
-	slot := pgsql.Quote(c.opts.Slot)
-	if failover { // pglogrepl has no option for it
-		return pglogrepl.ParseCreateReplicationSlot(c.pg.Exec(ctx, fmt.Sprintf("CREATE_REPLICATION_SLOT %s LOGICAL pgoutput (SNAPSHOT 'export', FAILOVER true)", slot)))
+	if failover {
+		return c.createSlot(ctx, pgsql.Quote(c.opts.Slot)+" LOGICAL pgoutput (SNAPSHOT 'export', FAILOVER true)")
 	}
-	return pglogrepl.CreateReplicationSlot(ctx, c.pg, slot, "pgoutput", pglogrepl.CreateReplicationSlotOptions{SnapshotAction: "EXPORT_SNAPSHOT"})
+	return c.createSlot(ctx, pgsql.Quote(c.opts.Slot)+" LOGICAL pgoutput EXPORT_SNAPSHOT") // PostgreSQL 14 has only this syntax
 }
 
 // CreateTemporarySlot is like CreateSlot, for a slot that is dropped when the connection closes.
 func (c *Conn) CreateTemporarySlot(ctx context.Context) (CreatedSlot, error) {
-	return pglogrepl.CreateReplicationSlot(ctx, c.pg, fmt.Sprintf("outboxd_new_%d", c.PID()), "pgoutput",
-		pglogrepl.CreateReplicationSlotOptions{Temporary: true, SnapshotAction: "EXPORT_SNAPSHOT"})
+	return c.createSlot(ctx, fmt.Sprintf("outboxd_new_%d TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT", c.PID()))
+}
+
+func (c *Conn) createSlot(ctx context.Context, arguments string) (CreatedSlot, error) {
+	r, err := pglogrepl.ParseCreateReplicationSlot(c.pg.Exec(ctx, "CREATE_REPLICATION_SLOT "+arguments))
+	if err != nil {
+		return CreatedSlot{}, err
+	}
+	start, err := pglogrepl.ParseLSN(r.ConsistentPoint)
+	return CreatedSlot{start, r.SnapshotName}, err
 }
 
 // DropSlot drops the configured slot.

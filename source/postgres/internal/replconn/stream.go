@@ -55,12 +55,6 @@ type link struct {
 	bytes        atomic.Uint64
 }
 
-var (
-	_ source.Stream               = (*Stream)(nil)
-	_ source.LastReceivedReporter = (*Stream)(nil)
-	_ source.ByteCounter          = (*Stream)(nil)
-)
-
 // errClosed ends the receiver after Close.
 var errClosed = errors.New("stream closed")
 

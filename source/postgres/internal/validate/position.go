@@ -70,11 +70,7 @@ type Validator struct {
 // Position checks the cluster, its timeline history, the slot and the publication of tables. It
 // returns pos on the server's current timeline.
 func (v Validator) Position(ctx context.Context, pos position.Position, tables []pgsql.Table) (position.Position, error) {
-	id, err := v.Repl.Identify(ctx)
-	if err != nil {
-		return pos, err
-	}
-	if err := v.checkIdentity(id, pos); err != nil {
+	if err := v.checkIdentity(pos); err != nil {
 		return pos, err
 	}
 	end, err := v.DB.FlushLSN(ctx)
@@ -86,7 +82,7 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	if err != nil {
 		return pos, err
 	}
-	if err := v.checkHistory(ctx, id.Timeline, end, slot, pos); err != nil {
+	if err := v.checkHistory(ctx, end, slot, pos); err != nil {
 		return pos, err
 	}
 	target := pos.LSN.String()
@@ -96,10 +92,10 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 			pos.LSN = max(pos.LSN, slot.Confirmed)
 		}
 	}
-	if err := v.checkSlot(ctx, id.Timeline, slot, pos); err != nil {
+	if err := v.checkSlot(ctx, slot, pos); err != nil {
 		return pos, err
 	}
-	pos.Timeline = id.Timeline
+	pos.Timeline = v.Repl.Identity.Timeline
 	validation, publication, err := Tables(ctx, v.DB, pos, tables, target)
 	if err != nil {
 		return pos, err
@@ -117,7 +113,8 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	return pos, nil
 }
 
-func (v Validator) checkIdentity(id replconn.Identity, pos position.Position) error {
+func (v Validator) checkIdentity(pos position.Position) error {
+	id := v.Repl.Identity
 	const newConnector = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT"
 	if id.System != pos.System {
 		return fault.Position(fault.CodeForeign,
@@ -134,8 +131,8 @@ func (v Validator) checkIdentity(id replconn.Identity, pos position.Position) er
 
 // checkHistory verifies that the WAL up to pos is part of this server's history. For a promoted
 // standby, a restored backup or a clone, that holds up to the point where its timeline branched off.
-func (v Validator) checkHistory(ctx context.Context, timeline int32, end pglogrepl.LSN, slot *catalog.Slot, pos position.Position) error {
-	startOver := advice.StartOver(v.DB.Slot)
+func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *catalog.Slot, pos position.Position) error {
+	timeline, startOver := v.Repl.Identity.Timeline, advice.StartOver(v.DB.Slot)
 	if timeline == pos.Timeline {
 		if end >= pos.LSN {
 			return nil
@@ -147,7 +144,7 @@ func (v Validator) checkHistory(ctx context.Context, timeline int32, end pglogre
 		return fault.Position(fault.CodeDiverged, "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead: "+startOver, nil,
 			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
 	}
-	branch, err := v.Repl.SwitchPoint(ctx, timeline, pos.Timeline)
+	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, "58P01"): // undefined_file
 		return fault.Position(fault.CodeDiverged, advice.CheckHost+startOver, err,
@@ -173,11 +170,11 @@ func (v Validator) divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) strin
 	return fmt.Sprintf("to continue with this server: compare the table with Kafka, which keeps the published rows that the server lacks; then `outboxd checkpoint set --to %s` resumes with what it has committed since", max(shared, slot.Confirmed))
 }
 
-func (v Validator) checkSlot(ctx context.Context, timeline int32, slot *catalog.Slot, pos position.Position) error {
+func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
 	name := v.DB.Slot
 	if slot == nil {
 		detail := fmt.Sprintf("although the checkpoint at %s refers to it", pos.LSN)
-		if timeline != pos.Timeline {
+		if v.Repl.Identity.Timeline != pos.Timeline {
 			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
 		}
 		fix := advice.CheckHost + "rows committed since the checkpoint may be missing from Kafka: list them with `outboxd verify`; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now. " +
