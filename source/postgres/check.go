@@ -3,10 +3,16 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"strconv"
+	"strings"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
 // Check tests everything that a run needs. It changes nothing and does not take the lease, so it is
@@ -103,4 +109,104 @@ func (s *Source) Setup(ctx context.Context) (created bool, err error) {
 	}
 	_, created, err = p.ensurePublication(ctx)
 	return created, err
+}
+
+// minVersion is the oldest supported server_version_num. The lease needs its idle_session_timeout.
+const minVersion = 140000
+
+// checkRequirements checks the server's settings and the outbox tables, and sets s.tables.
+func (s *Source) checkRequirements(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+	serverWarnings, err := checkServer(ctx, db, s.dialer.client.Application)
+	if err != nil {
+		return nil, err
+	}
+	warnings, err = s.checkTables(ctx, db)
+	return append(warnings, serverWarnings...), err
+}
+
+func warning(id, problem, fix string) preflight.Result {
+	return preflight.Result{Status: preflight.Warn, ID: id, Found: problem, Fix: []string{fix}}
+}
+
+func checkServer(ctx context.Context, db *catalog.Conn, application string) (warnings []preflight.Result, err error) {
+	settings, err := db.ReadSettings(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case settings.Version < minVersion:
+		return nil, client.TooOld(strconv.Itoa(settings.Version / 10000))
+	case db.Failover && settings.Version < 170000:
+		return nil, fault.Config(fault.CodeServerSetting, "leave OUTBOXD_POSTGRES_FAILOVER_SLOT unset", nil, "the server is PostgreSQL %d, but failover slots require 17", settings.Version/10000)
+	case settings.InRecovery:
+		return nil, catalog.ErrStandby
+	case settings.WALLevel != "logical":
+		return nil, fault.Config(fault.CodeServerSetting, "ALTER SYSTEM SET wal_level = 'logical', then restart the server (on a managed service, set rds.logical_replication, cloudsql.logical_decoding or the equivalent)",
+			nil, "wal_level is %q, logical decoding needs \"logical\"", settings.WALLevel)
+	case settings.CountsAsStandby(application):
+		warnings = append(warnings, warning("pg.synchronous_standbys",
+			"synchronous_standby_names matches outboxd, so it can act as a synchronous standby: commits may wait for Kafka",
+			"list only the real standbys: ALTER SYSTEM SET synchronous_standby_names = 'FIRST 1 (standby_a, standby_b)', with their names; then SELECT pg_reload_conf()"))
+	}
+	return warnings, nil
+}
+
+// checkTables sets s.tables and passes each table's definition to Config.Validate.
+func (s *Source) checkTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
+	tables, partitioned, err := db.ResolveTables(ctx, s.configured, s.cfg.Name)
+	if err != nil {
+		return nil, err
+	}
+	s.tables = tables
+	if partitioned && db.IsPostgres14() { // this case leaves no trace in the catalog
+		warnings = append(warnings, warning("pg.partitions",
+			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",
+			"add partitions with CREATE TABLE … PARTITION OF, or upgrade to PostgreSQL 15 or newer"))
+	}
+	if s.cfg.Validate == nil {
+		return warnings, nil
+	}
+	for _, t := range tables {
+		table, unpublished, err := db.Describe(ctx, t)
+		if err != nil {
+			return nil, err
+		}
+		if err = s.cfg.Validate(table); err == nil {
+			continue
+		}
+		if fault.As(err) == nil {
+			err = fault.Config(fault.CodeTableUnusable, "see the OUTBOXD_COLUMN_… variables", err, "the columns of %s do not match the configuration", table)
+		}
+		return nil, mentionUnpublished(err, unpublished)
+	}
+	return warnings, nil
+}
+
+// mentionUnpublished adds to a fault the columns that the table has but the stream omits.
+func mentionUnpublished(err error, columns []catalog.UnpublishedColumn) error {
+	if len(columns) == 0 {
+		return err
+	}
+	f := *fault.As(err)
+	names := make([]string, len(columns))
+	for i, c := range columns {
+		names[i] = fmt.Sprintf("column %q (%s)", c.Name, c.Reason)
+		f.Fix += fmt.Sprintf(" or, for %q: %s", c.Name, c.Fix)
+	}
+	f.Found += "; the replication stream does not include " + strings.Join(names, ", ")
+	return &f
+}
+
+// checkReplication tests the replication privilege by using it, because managed services grant it
+// under other names.
+func checkReplication(ctx context.Context, d dialer, db *catalog.Conn) error {
+	repl, err := d.connectReplication(ctx)
+	if err == nil {
+		repl.Close()
+		return nil
+	}
+	var rds bool
+	if fault.Is(err, fault.CodeGrantMissing) && db.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication')").Scan(&rds) == nil && rds {
+		fault.As(err).Fix = "as the master user: GRANT rds_replication TO " + pgsql.Quote(db.Role())
+	}
+	return err
 }

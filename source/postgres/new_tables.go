@@ -158,8 +158,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 
 // catchUp performs step 4 of addTables.
 func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
-	knownTables := known.Tables(nil)
-	addedTables := slices.DeleteFunc(added.Tables(nil), func(t pgsql.Table) bool { return slices.Contains(knownTables, t) })
+	addedTables := pgsql.Except(added.Tables(nil), known.Tables(nil))
 	all := added.Including(known)
 	o.snapshots.closeView()
 	wal, err := o.openWAL(ctx, all, all.LSN)

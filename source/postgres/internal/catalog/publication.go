@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -99,14 +98,10 @@ func (p *Publication) Missing(tables []pgsql.Table) string {
 	if !p.Inserts {
 		return "inserts"
 	}
-	if missing := p.missingTables(tables); len(missing) > 0 {
+	if missing := pgsql.Except(tables, p.Tables); len(missing) > 0 {
 		return "table " + missing[0].String()
 	}
 	return ""
-}
-
-func (p *Publication) missingTables(tables []pgsql.Table) []pgsql.Table {
-	return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool { return slices.Contains(p.Tables, t) })
 }
 
 // RepairSQL returns the statement that adds what Missing reports. It adds tables without their child
@@ -119,7 +114,7 @@ func (p *Publication) RepairSQL(tables []pgsql.Table) string {
 	case !p.Inserts:
 		return alter + " SET (publish = 'insert" + p.otherOperations + "')"
 	}
-	return alter + " ADD TABLE ONLY " + pgsql.Join(p.missingTables(tables), ", ONLY ")
+	return alter + " ADD TABLE ONLY " + pgsql.Join(pgsql.Except(tables, p.Tables), ", ONLY ")
 }
 
 // PublicationByOID returns a publication's name and its Marks.Version. The name is "" if it does not exist.

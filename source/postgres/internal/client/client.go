@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
 const (
@@ -67,71 +66,56 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 		cfg.ConnectTimeout = connectTimeout
 	}
 	cfg.RuntimeParams["application_name"] = c.Application
-	setParams(&cfg.Config, sessionSettings())
+	setParams(&cfg.Config, sessionSettings)
 	setParams(&cfg.Config, params)
 	return cfg, requirePrimary(cfg, c.URL)
 }
 
-func (c Client) pin(dial pgconn.DialFunc) pgconn.DialFunc {
-	if c.PinnedAddr == "" {
-		return dial
-	}
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if addr != c.PinnedAddr {
-			return nil, fmt.Errorf("the lease is held on %s", c.PinnedAddr)
-		}
-		return dial(ctx, network, addr)
-	}
-}
-
 // Connect opens an SQL session. params are additional startup parameters.
 func (c Client) Connect(ctx context.Context, params map[string]string) (*pgx.Conn, error) {
-	cfg, err := c.config(params)
-	if err != nil {
-		return nil, err
-	}
-	cfg.DialFunc = c.pin(cfg.DialFunc)
-	conn, err := pgx.ConnectConfig(ctx, cfg)
-	if PermissionDenied(err) && rejectedParameter(err) == nil {
-		return nil, fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(cfg.Database), pgsql.Quote(cfg.User)), err,
-			"role %q may not connect to database %q", cfg.User, cfg.Database)
-	}
-	if err != nil {
-		return nil, explainConnect(&cfg.Config, fmt.Errorf("connect: %w", err))
-	}
-	if err := configureSession(ctx, conn.PgConn()); err != nil {
-		Close(conn)
-		return nil, err
-	}
-	return conn, nil
+	return c.connect(ctx, params, nil)
 }
 
 // ConnectReplication opens a logical replication session through dial.
 func (c Client) ConnectReplication(ctx context.Context, dial pgconn.DialFunc) (*pgconn.PgConn, error) {
-	cfg, err := c.config(map[string]string{
+	params := map[string]string{
 		"replication":        "database",
 		"wal_sender_timeout": fmt.Sprintf("%dms", senderTimeout.Milliseconds()),
 		"lock_timeout":       "0", // creating a slot waits for older transactions
-	})
-	if err != nil {
-		return nil, err
 	}
-	cfg.DialFunc = c.pin(dial)
-	conn, err := pgconn.ConnectConfig(ctx, &cfg.Config)
+	conn, err := c.connect(ctx, params, dial)
 	for deadline := time.Now().Add(WalsenderExitTime); NoFreeWalsender(err) && time.Now().Before(deadline); { // one of ours may still be exiting
 		time.Sleep(WalsenderExitTime / 10)
-		conn, err = pgconn.ConnectConfig(ctx, &cfg.Config)
-	}
-	if PermissionDenied(err) && rejectedParameter(err) == nil {
-		return nil, fault.Config(fault.CodeGrantMissing, fmt.Sprintf("as a superuser: ALTER ROLE %s REPLICATION", pgsql.Quote(cfg.User)), err,
-			"role %q may not replicate", cfg.User)
+		conn, err = c.connect(ctx, params, dial)
 	}
 	if err != nil {
-		return nil, explainConnect(&cfg.Config, fmt.Errorf("connect for replication: %w", err))
-	}
-	if err := configureSession(ctx, conn); err != nil {
-		Close(conn)
 		return nil, err
+	}
+	return conn.PgConn(), nil
+}
+
+// connect uses pgx's dialer if dial is nil.
+func (c Client) connect(ctx context.Context, params map[string]string, dial pgconn.DialFunc) (*pgx.Conn, error) {
+	cfg, err := c.config(params)
+	if err != nil {
+		return nil, err
+	}
+	if dial == nil {
+		dial = cfg.DialFunc
+	}
+	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if c.PinnedAddr != "" && addr != c.PinnedAddr {
+			return nil, fmt.Errorf("the lease is held on %s", c.PinnedAddr)
+		}
+		return dial(ctx, network, addr)
+	}
+	conn, err := pgx.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, explainConnect(&cfg.Config, params["replication"] != "", err)
+	}
+	if _, err := conn.PgConn().Exec(ctx, postConnectSettings).ReadAll(); err != nil {
+		Close(conn)
+		return nil, Wrap(err, "configure the session")
 	}
 	return conn, nil
 }

@@ -6,12 +6,14 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
 // Wrap prefixes err with the operation that failed. If retrying cannot help, it returns a fault that
@@ -56,41 +58,38 @@ func explain(err error) error {
 }
 
 // explainConnect extends explain with the errors of a connection attempt.
-func explainConnect(c *pgconn.Config, err error) error {
-	tlsRequired := c.TLSConfig != nil
-	for _, f := range c.Fallbacks {
-		tlsRequired = tlsRequired && f.TLSConfig != nil
+func explainConnect(c *pgconn.Config, replication bool, cause error) error {
+	err := fmt.Errorf("connect: %w", cause)
+	if replication {
+		err = fmt.Errorf("connect for replication: %w", cause)
 	}
-	if tlsRequired && strings.Contains(err.Error(), "server refused TLS connection") { // pgx has no type for it
+	tlsRequired := c.TLSConfig != nil && !slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
+	var pg *pgconn.PgError
+	badParameter := errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601")
+	switch denied := PermissionDenied(err) && !badParameter; {
+	case denied && replication:
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("as a superuser: ALTER ROLE %s REPLICATION", pgsql.Quote(c.User)), cause,
+			"role %q may not replicate", c.User)
+	case denied:
+		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("GRANT CONNECT ON DATABASE %s TO %s", pgsql.Quote(c.Database), pgsql.Quote(c.User)), cause,
+			"role %q may not connect to database %q", c.User, c.Database)
+	case tlsRequired && strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no type for it
 		return fault.Config(fault.CodeConfig, "enable ssl on the server, or use sslmode=prefer to allow an unencrypted connection", err, "the server offers no TLS, but sslmode requires it")
-	}
-	if NoFreeWalsender(err) {
+	case NoFreeWalsender(err):
 		return fault.Config(fault.CodeServerSetting, "raise max_wal_senders and restart the server, standbys first; or stop an unused reader (SELECT pid, application_name FROM pg_stat_replication)", err,
 			"no replication connection is free: max_wal_senders is exhausted; nothing is lost")
-	}
-	switch pg := rejectedParameter(err); {
-	case pg == nil:
-		return explain(err)
-	case strings.Contains(pg.Message, "idle_session_timeout"): // set by outboxd; added in PostgreSQL 14
+	case badParameter && strings.Contains(pg.Message, "idle_session_timeout"): // set by outboxd; added in PostgreSQL 14
 		return TooOld("13 or older")
-	default:
+	case badParameter:
 		return fault.Config(fault.CodeConfig, "remove or correct that parameter in OUTBOXD_SOURCE_URL, which takes libpq's parameters and server settings; a schema belongs in OUTBOXD_TABLES", pg,
 			"the server rejects a parameter of the source URL")
 	}
+	return explain(err)
 }
 
 // TooOld reports an unsupported server version.
 func TooOld(version string) error {
 	return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14 or newer", nil, "the server is PostgreSQL %s; outboxd needs PostgreSQL 14 or newer", version)
-}
-
-// rejectedParameter returns the server's error if a connection failed because of a startup parameter.
-func rejectedParameter(err error) *pgconn.PgError {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601") {
-		return pg
-	}
-	return nil
 }
 
 const insufficientPrivilege = "42501"
@@ -111,11 +110,8 @@ func NoFreeWalsender(err error) bool {
 
 // certificateRejected also matches bare x509 errors, which pgx returns with sslmode=verify-ca.
 func certificateRejected(err error) bool {
-	var verification *tls.CertificateVerificationError
-	var authority x509.UnknownAuthorityError
-	var invalid x509.CertificateInvalidError
-	var name x509.HostnameError
-	return errors.As(err, &verification) || errors.As(err, &authority) || errors.As(err, &invalid) || errors.As(err, &name)
+	return errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.UnknownAuthorityError)) ||
+		errors.As(err, new(x509.CertificateInvalidError)) || errors.As(err, new(x509.HostnameError))
 }
 
 func poolerError(cause error) error {

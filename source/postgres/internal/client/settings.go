@@ -1,38 +1,43 @@
 package client
 
 import (
-	"context"
+	"cmp"
+	"errors"
 	"maps"
+	"net/url"
+	"os"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
 // sessionSettings are the startup parameters of every session. They override the defaults of server, database and role.
-func sessionSettings() map[string]string {
-	return map[string]string{
-		// These fix the text of values and type names in the WAL stream and in query results, whatever the writer's settings.
-		"client_encoding":       "UTF8",
-		"datestyle":             "ISO",
-		"intervalstyle":         "postgres",
-		"extra_float_digits":    "3",
-		"bytea_output":          "hex",
-		"timezone":              "UTC",
-		"quote_all_identifiers": "off",
+var sessionSettings = map[string]string{
+	// These fix the text of values and type names in the WAL stream and in query results, whatever the writer's settings.
+	"client_encoding":       "UTF8",
+	"datestyle":             "ISO",
+	"intervalstyle":         "postgres",
+	"extra_float_digits":    "3",
+	"bytea_output":          "hex",
+	"timezone":              "UTC",
+	"quote_all_identifiers": "off",
 
-		"standard_conforming_strings":   "on",
-		"row_security":                  "off",    // rows that a policy hides cause an error instead of being left out
-		"client_min_messages":           "notice", // PostgreSQL 18 reports rows that it skips only by a warning
-		"jit":                           "off",    // compiling the periodic catalog queries costs more than running them
-		"exit_on_error":                 "off",
-		"default_transaction_isolation": "read committed",
+	"standard_conforming_strings":   "on",
+	"row_security":                  "off",    // rows that a policy hides cause an error instead of being left out
+	"client_min_messages":           "notice", // PostgreSQL 18 reports rows that it skips only by a warning
+	"jit":                           "off",    // compiling the periodic catalog queries costs more than running them
+	"exit_on_error":                 "off",
+	"default_transaction_isolation": "read committed",
 
-		// Sessions read whole tables, and wait for old transactions and for Kafka. Contexts bound them instead.
-		"statement_timeout":                   "0",
-		"idle_in_transaction_session_timeout": "0",
-		"idle_session_timeout":                "0",
-		"lock_timeout":                        "30s", // other sessions may queue after a waiting lock request
-	}
+	// Sessions read whole tables, and wait for old transactions and for Kafka. Contexts bound them instead.
+	"statement_timeout":                   "0",
+	"idle_in_transaction_session_timeout": "0",
+	"idle_session_timeout":                "0",
+	"lock_timeout":                        "30s", // other sessions may queue after a waiting lock request
 }
 
 // setParams adds startup parameters. The server ignores the case of names, so the URL's other spellings are removed.
@@ -41,15 +46,64 @@ func setParams(c *pgconn.Config, params map[string]string) {
 	maps.Copy(c.RuntimeParams, params)
 }
 
-// lateSettings cannot be startup parameters: transaction_timeout is unknown before PostgreSQL 17,
+// postConnectSettings cannot be startup parameters: transaction_timeout is unknown before PostgreSQL 17,
 // target_session_attrs=read-write tests the server's own read-only default, and the inherited search_path
 // stays, after pg_catalog, for the operator's snapshot expressions.
-const lateSettings = `SELECT
+const postConnectSettings = `SELECT
 	CASE WHEN pg_catalog.current_setting('transaction_timeout', true) IS NOT NULL THEN pg_catalog.set_config('transaction_timeout', '0', false) END,
 	pg_catalog.set_config('default_transaction_read_only', 'off', false),
 	pg_catalog.set_config('search_path', pg_catalog.rtrim(pg_catalog.concat('pg_catalog, ', pg_catalog.current_setting('search_path')), ', '), false)`
 
-func configureSession(ctx context.Context, conn *pgconn.PgConn) error {
-	_, err := conn.Exec(ctx, lateSettings).ReadAll()
-	return Wrap(err, "configure the session")
+// urlParams returns the URL's query parameters. It leaves reporting a malformed URL to pgx.
+func urlParams(sourceURL string) url.Values {
+	_, query, _ := strings.Cut(sourceURL, "?")
+	params, _ := url.ParseQuery(query)
+	return params
+}
+
+// checkFileSizes rejects oversized files named by the URL or by libpq's variables, because pgx reads
+// them without a limit. pgx reports unreadable files itself.
+func checkFileSizes(sourceURL string) error {
+	params := urlParams(sourceURL)
+	for _, name := range []string{"sslrootcert", "sslcert", "sslkey", "passfile", "servicefile"} {
+		variable := "PG" + strings.ToUpper(name)
+		path := cmp.Or(params.Get(name), os.Getenv(variable))
+		var err error
+		switch {
+		case path == "":
+		case strings.HasPrefix(name, "ssl"):
+			_, err = boundedfile.Read(path, boundedfile.PEM)
+		default:
+			_, err = boundedfile.Read(path, boundedfile.Secret)
+		}
+		if errors.Is(err, boundedfile.ErrTooLarge) {
+			return fault.Config(fault.CodeConfig, "correct "+name+" in OUTBOXD_SOURCE_URL, or "+variable, err, "the file given as %s cannot be used", name)
+		}
+	}
+	return nil
+}
+
+// requirePrimary makes target_session_attrs=primary the default for a URL with several hosts, and
+// rejects a URL that selects a standby.
+func requirePrimary(c *pgx.ConnConfig, sourceURL string) error {
+	switch attrs := urlParams(sourceURL).Get("target_session_attrs"); attrs {
+	case "read-write", "primary":
+		return nil
+	case "standby", "read-only", "prefer-standby":
+		return fault.Config(fault.CodeConfig, "use target_session_attrs=primary or read-write", nil, "the source URL has target_session_attrs=%s, but outboxd must read from the primary", attrs)
+	}
+	if MultipleHosts(c) {
+		c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsPrimary
+	}
+	return nil
+}
+
+// MultipleHosts reports whether the URL lists more than one server.
+func MultipleHosts(c *pgx.ConnConfig) bool {
+	for _, f := range c.Fallbacks { // sslmode=prefer adds a fallback for the same host
+		if f.Host != c.Host || f.Port != c.Port {
+			return true
+		}
+	}
+	return false
 }

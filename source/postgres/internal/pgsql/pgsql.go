@@ -2,6 +2,7 @@
 package pgsql
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -20,6 +21,11 @@ func (t Table) String() string {
 
 // Compare orders tables by their quoted names.
 func Compare(a, b Table) int { return strings.Compare(a.String(), b.String()) }
+
+// Except returns the tables that are not in others.
+func Except(tables, others []Table) []Table {
+	return slices.DeleteFunc(slices.Clone(tables), func(t Table) bool { return slices.Contains(others, t) })
+}
 
 // Join returns the quoted names of tables, separated by sep.
 func Join(tables []Table, sep string) string {

@@ -180,16 +180,9 @@ func (p Position) Restrict(configured []pgsql.Table) (_ Position, added, removed
 		return p, nil, nil
 	}
 	covered := p.Tables(configured)
-	for _, t := range configured {
-		if !slices.Contains(covered, t) {
-			added = append(added, t)
-		}
-	}
-	for _, t := range covered {
-		if !slices.Contains(configured, t) {
-			removed = append(removed, t)
-			delete(m.Tables, t)
-		}
+	added, removed = pgsql.Except(configured, covered), pgsql.Except(covered, configured)
+	for _, t := range removed {
+		delete(m.Tables, t)
 	}
 	oids := p.FollowedOIDs()
 	maps.DeleteFunc(oids, func(_ uint32, t pgsql.Table) bool { return slices.Contains(removed, t) })

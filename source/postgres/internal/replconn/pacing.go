@@ -95,7 +95,6 @@ func pacerOf(conn net.Conn) *pacedConn {
 	return p
 }
 
-// Read implements net.Conn.
 func (p *pacedConn) Read(b []byte) (int, error) {
 	if len(p.buffered) == 0 {
 		if !p.bulk {

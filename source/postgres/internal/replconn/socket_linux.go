@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socket is a TCP connection outside Go's netpoller, which wakes a thread for every packet even when
-// no goroutine is reading. A socket is polled only inside Read and Write, with poll(2).
+// socket is a net.Conn for a TCP connection outside Go's netpoller, which wakes a thread for every
+// packet even when no goroutine is reading. A socket is polled only inside Read and Write, with poll(2).
 type socket struct {
 	fd            int
 	epoch         time.Time // carries the monotonic clock
@@ -63,7 +63,6 @@ func detachFromNetpoller(tcp *net.TCPConn) (net.Conn, error) {
 	return s, nil
 }
 
-// Read implements net.Conn.
 func (s *socket) Read(b []byte) (int, error) {
 	n, err := s.retry("read", &s.in, func() (int, error) { return unix.Read(s.fd, b) })
 	if err == nil && n == 0 && len(b) > 0 {
@@ -72,7 +71,6 @@ func (s *socket) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write implements net.Conn.
 func (s *socket) Write(b []byte) (done int, err error) {
 	for done < len(b) && err == nil {
 		var n int
@@ -124,7 +122,6 @@ func (d *direction) wait(fd, timeout int) error {
 	return err
 }
 
-// Close implements net.Conn.
 func (s *socket) Close() error {
 	if s.closed.Swap(true) {
 		return net.ErrClosed
@@ -135,21 +132,14 @@ func (s *socket) Close() error {
 	return errors.Join(unix.Close(s.fd), unix.Close(s.in.changed), unix.Close(s.out.changed))
 }
 
-// LocalAddr implements net.Conn.
-func (s *socket) LocalAddr() net.Addr { return s.local }
-
-// RemoteAddr implements net.Conn.
+func (s *socket) LocalAddr() net.Addr  { return s.local }
 func (s *socket) RemoteAddr() net.Addr { return s.remote }
 
-// SetDeadline implements net.Conn.
 func (s *socket) SetDeadline(t time.Time) error {
 	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
 }
 
-// SetReadDeadline implements net.Conn.
-func (s *socket) SetReadDeadline(t time.Time) error { return s.setDeadline(&s.in, t) }
-
-// SetWriteDeadline implements net.Conn.
+func (s *socket) SetReadDeadline(t time.Time) error  { return s.setDeadline(&s.in, t) }
 func (s *socket) SetWriteDeadline(t time.Time) error { return s.setDeadline(&s.out, t) }
 
 func (s *socket) setDeadline(d *direction, t time.Time) error {
