@@ -16,7 +16,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// lateRows is a snapshot.LateRows and the columns by which it identifies the rows of each table.
+// lateRows holds the rows that a resumed snapshot must skip because the WAL will deliver them (see
+// snapshot.LateRows), and the columns that identify a row of each table.
 type lateRows struct {
 	rows   snapshot.LateRows
 	tables map[pgsql.Table]rowIdentity

@@ -17,7 +17,7 @@ import (
 )
 
 // Acquire implements source.Source. If the URL lists several hosts, all later connections go to the
-// one that holds the lease.
+// one that holds the lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	s.dialer.client.PinnedAddr = ""
 	db, err := s.connectForLease(ctx)
@@ -65,7 +65,8 @@ func lockKey(name string) int64 {
 	return int64(h.Sum64())
 }
 
-// leaseSession implements lease.Session with an advisory lock.
+// leaseSession implements lease.Session with an advisory lock. The slot is a second guard, because
+// it allows only one reader.
 type leaseSession struct {
 	db          *catalog.Conn
 	key         int64

@@ -16,7 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// addTables adds configured tables that the position known does not cover, without pausing the others:
+// addTables starts reading the tables in added without pausing those that the stored position covers:
 //
 //  1. The publication is altered, and the WAL is streamed for the known tables.
 //  2. A temporary slot is created. That waits for all open transactions, so every transaction that

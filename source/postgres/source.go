@@ -1,20 +1,3 @@
-// Package postgres reads an outbox from a PostgreSQL logical replication slot.
-//
-// It uses the pgoutput plugin with protocol version 1, so the rows of a transaction arrive after its
-// commit, in commit order. An insert-only publication is created before the slot, because a slot
-// cannot use a publication that is newer than itself. A position is the end LSN of a commit, or an LSN
-// that the server reported between transactions. It is confirmed to the server only after the engine
-// has saved it.
-//
-// A Source uses up to five connections:
-//
-//   - the lease, a session that holds an advisory lock;
-//   - the replication connection;
-//   - a monitor that periodically checks the slot and the publication;
-//   - a short-lived session while a stream is being opened;
-//   - during a snapshot, the transaction that sees the tables as of the slot's creation.
-//
-// Adding tables briefly takes a second replication connection.
 package postgres
 
 import (
@@ -80,7 +63,8 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 // Snapshot implements source.Snapshotter.
 func (s *Source) Snapshot() *source.Snapshot { return s.snapshots.progress.Load() }
 
-// Kept implements source.RetentionQuerier. It uses a short-lived connection.
+// Kept implements source.RetentionQuerier. The slot retains WAL while no stream is open too, so
+// the engine calls it then. It uses a short-lived connection.
 func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention, error) {
 	db, err := s.dialer.connect(ctx, nil)
 	if err != nil {

@@ -2,9 +2,10 @@
 // database session: an advisory lock in PostgreSQL, GET_LOCK in MySQL.
 //
 // The holder sends a heartbeat every HeartbeatInterval and trusts the lease for Validity after it
-// sent the last successful one. The server ends a session that has been idle for IdleTimeout, which
-// frees the lock of a frozen process. Validity is shorter than IdleTimeout, so the old holder stops
-// publishing before another instance can take over.
+// sent the last successful one. The server ends a session that has been idle for IdleTimeout
+// (idle_session_timeout, wait_timeout), which frees the lock of a frozen process. Validity is shorter
+// than IdleTimeout, so the old holder stops publishing before another instance can take over. In MySQL
+// nothing else prevents two readers, because any number of clients may read the binlog.
 package lease
 
 import (
@@ -25,10 +26,11 @@ const (
 	Validity = 10 * time.Second
 	// IdleTimeout is the idle limit that a Session must set on the server.
 	IdleTimeout = 15 * time.Second
-	// QueryTimeout bounds each query on the session, because a dead host never responds.
+	// QueryTimeout bounds each query on the session, because a dead host never responds. A standby
+	// whose query times out reconnects.
 	QueryTimeout = Validity - HeartbeatInterval
 
-	pollInterval = time.Second
+	pollInterval = time.Second // the longest pause between two attempts of a standby
 )
 
 // Session is a database connection that can hold the lock. Its methods are never called concurrently.

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// Objects describes a connector's slot and publication.
+// Objects names a connector's slot and publication.
 type Objects struct {
 	Slot, Publication string
 	// Failover is set if the slot is to be synchronized to standbys.

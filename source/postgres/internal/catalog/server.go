@@ -60,8 +60,8 @@ type OpenTransaction struct {
 	Start       *time.Time // nil for another role's, unless ours has pg_monitor
 }
 
-// OldestTransactions returns up to five transactions, oldest first. It lists only those with a
-// transaction ID, because others have written no WAL.
+// OldestTransactions returns up to five transactions of any database, oldest first. It lists only
+// those with a transaction ID, because others have written no WAL.
 func (c *Conn) OldestTransactions(ctx context.Context) ([]OpenTransaction, error) {
 	open, err := collect[OpenTransaction](ctx, c, `
 		SELECT what, since FROM (

@@ -43,7 +43,7 @@ func (c *Conn) ResolveTables(ctx context.Context, configured []pgsql.Table, conn
 			return nil, false, fault.Config(fault.CodeTableMissing, "check the database in OUTBOXD_SOURCE_URL, then create the table, or correct OUTBOXD_TABLES (quote a name with capitals or dots: \"My Outbox\"). If the table was renamed, keep the connector's name: OUTBOXD_NAME="+cmdline.ShellQuote(connector),
 				nil, "table %s does not exist in database %q", t, c.Database())
 		case len(matches) > 1:
-			return nil, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil, "table %s is ambiguous: there are %s", t, pgsql.Join(names, " and "))
+			return nil, false, fault.Config(fault.CodeConfig, "add the schema in OUTBOXD_TABLES", nil, "table %s is ambiguous: it matches %s", t, pgsql.Join(names, " and "))
 		case matches[0].Kind != "r" && matches[0].Kind != "p":
 			return nil, false, fault.Config(fault.CodeTableUnusable, "name an ordinary table in OUTBOXD_TABLES", nil, "%s is a view or a foreign table, so its rows are not in the WAL", t)
 		case matches[0].Unlogged:

@@ -193,6 +193,7 @@ func (d *Decoder) commit(r *reader) error {
 	return r.err()
 }
 
+// relation creates a new *source.Table for each Relation message, so the router notices a schema change.
 func (d *Decoder) relation(r *reader) error {
 	oid := r.uint32()
 	logged := pgsql.Table{Schema: r.string(), Name: r.string()}

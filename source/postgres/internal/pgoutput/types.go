@@ -17,7 +17,8 @@ const firstUserType = 10000
 
 var builtinTypes = pgtype.NewMap()
 
-// typeCache holds the names and base types of user-defined types.
+// typeCache holds the names and base types of user-defined types, whose OIDs differ between servers.
+// The stream names them but does not say which are domains, for example over bytea or jsonb.
 type typeCache struct {
 	names  map[uint32]string
 	bases  map[uint32]uint32

@@ -1,8 +1,11 @@
 // Package position defines the contents and the stored format of a PostgreSQL source.Position.
 //
-// The format is "pg1?" followed by query-escaped fields in a fixed order. Unknown fields are ignored
-// and an unknown version is an error. A position inside a snapshot has version "pg2", because a
-// reader that ignored its cursor would skip the remaining rows.
+// The format is a version followed by query-escaped fields in a fixed order:
+//
+//	pg1?system=…&timeline=…&database=…&slot=…&publication=…&marks=…[&oids=…&ddl=…&validated=…][&inuse=…]&lsn=…
+//
+// Unknown fields are ignored and an unknown version is an error. A position inside a snapshot ends with
+// "&snapshot=…" and has version "pg2", because a reader that ignored its cursor would skip the remaining rows.
 package position
 
 import (

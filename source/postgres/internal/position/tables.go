@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// Marks identify the catalog rows that make up a publication. They reveal a publication that was
-// altered and then restored: rows committed in between are silently missing from the stream.
+// Marks are a fingerprint of the catalog rows that make up a publication. They reveal a publication
+// that was altered and then restored: rows committed in between are silently missing from the stream.
 type Marks struct {
 	// Version is the xmin of the pg_publication row, which ALTER PUBLICATION … SET changes.
 	// It is empty if the position has no marks.

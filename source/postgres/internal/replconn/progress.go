@@ -22,7 +22,7 @@ const (
 	IdleBytes = 16 << 20
 	// idleInterval is the corresponding time limit.
 	idleInterval = 60 * time.Second
-	// idleIntervalAfterBurst replaces idleInterval after heavy writes and after the stream starts.
+	// idleIntervalAfterBurst replaces idleInterval for a minute after heavy writes and after the stream starts.
 	idleIntervalAfterBurst = 3 * time.Second
 )
 
@@ -76,7 +76,7 @@ func (r *receiver) deliverIdleProgress() error {
 		r.urgentLSN = r.readLSN
 		return r.deliverReadLSN(true)
 	case r.idleProgressDue():
-		// A busy server would accumulate WAL until the next regular checkpoint.
+		// An urgent batch is saved immediately. A busy server would otherwise accumulate WAL until the next regular save.
 		return r.deliverReadLSN(r.readLSN >= confirmed+2*IdleBytes)
 	case r.senderIdle && r.caughtUp() != r.deliveredCaughtUp:
 		deliveredAt := r.deliveredAt
@@ -104,8 +104,8 @@ func (r *receiver) idleProgressDue() bool {
 		r.burstAt = now
 		return true
 	case now.Sub(r.burstAt) < idleInterval:
-		// The server releases the WAL of a burst only when an LSN after its next running-transactions
-		// record is confirmed. That record follows soon.
+		// The server releases the WAL of a burst (advances restart_lsn) only when an LSN after its next
+		// running-transactions record is confirmed. It writes such a record every 15 seconds.
 		return now.Sub(r.deliveredAt) >= idleIntervalAfterBurst
 	}
 	return now.Sub(r.deliveredAt) >= idleInterval
