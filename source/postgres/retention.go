@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/jackc/pglogrepl"
-
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
@@ -46,7 +44,7 @@ func (t *retentionTracker) refresh(ctx context.Context, db *catalog.Conn) (sourc
 	if err != nil {
 		return source.Retention{}, err
 	}
-	t.walEnd.Observe(pglogrepl.LSN(usage.FlushLSN))
+	t.walEnd.Observe(usage.FlushLSN)
 	open, err := db.OldestTransactions(ctx)
 	if err != nil {
 		return source.Retention{}, err

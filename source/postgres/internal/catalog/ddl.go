@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/jackc/pglogrepl"
-
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -23,9 +21,9 @@ type DDLTrace struct {
 
 // InspectDDL returns the DDL traces of tables, and a validation that accepts them as they are now.
 func (c *Conn) InspectDDL(ctx context.Context, publication uint32, tables []Table) (position.Validation, []DDLTrace, error) {
-	var end pglogrepl.LSN
-	if err := c.QueryRow(ctx, `SELECT pg_current_wal_flush_lsn()::text`).Scan(&end); err != nil {
-		return position.Validation{}, nil, client.Wrap(err, "read the end of the WAL")
+	end, err := c.FlushLSN(ctx)
+	if err != nil {
+		return position.Validation{}, nil, err
 	}
 	names, oids := position.TableOIDs{}, []uint32{}
 	for _, t := range tables {

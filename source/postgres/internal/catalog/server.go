@@ -38,14 +38,12 @@ func (s Settings) CountsAsStandby(application string) bool {
 
 // FlushLSN returns the end of the flushed WAL, or ErrStandby if the server is in recovery.
 func (c *Conn) FlushLSN(ctx context.Context) (pglogrepl.LSN, error) {
-	var end *int64
-	if err := c.QueryRow(ctx, "SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() - '0/0' END").Scan(&end); err != nil {
-		return 0, client.Wrap(err, "read the end of the WAL")
-	}
-	if end == nil {
+	var end pglogrepl.LSN
+	err := c.QueryRow(ctx, "SELECT CASE WHEN pg_is_in_recovery() THEN '0/0' ELSE pg_current_wal_flush_lsn()::text END").Scan(&end)
+	if err == nil && end == 0 {
 		return 0, ErrStandby
 	}
-	return pglogrepl.LSN(*end), nil
+	return end, client.Wrap(err, "read the end of the WAL")
 }
 
 // ManagedByPatroni reports whether Patroni has a session on the server.

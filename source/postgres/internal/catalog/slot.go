@@ -48,7 +48,7 @@ func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) {
 // SlotUsage describes the WAL that a slot retains.
 type SlotUsage struct {
 	Now         time.Time // the server's clock
-	FlushLSN    int64
+	FlushLSN    pglogrepl.LSN
 	Retained    int64  // bytes since restart_lsn
 	Unconfirmed int64  // bytes since confirmed_flush_lsn
 	SafeBytes   *int64 // safe_wal_size; nil if max_slot_wal_keep_size is -1
@@ -57,7 +57,7 @@ type SlotUsage struct {
 // ReadSlotUsage returns the WAL usage of the connector's slot.
 func (c *Conn) ReadSlotUsage(ctx context.Context) (u SlotUsage, err error) {
 	err = c.QueryRow(ctx, `
-		SELECT clock_timestamp(), pg_current_wal_flush_lsn() - '0/0', coalesce(pg_current_wal_lsn() - restart_lsn, 0)::bigint,
+		SELECT clock_timestamp(), pg_current_wal_flush_lsn()::text, coalesce(pg_current_wal_lsn() - restart_lsn, 0)::bigint,
 		       coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::bigint, safe_wal_size
 		FROM pg_replication_slots WHERE slot_name = $1`, c.Slot).Scan(&u.Now, &u.FlushLSN, &u.Retained, &u.Unconfirmed, &u.SafeBytes)
 	return u, client.Wrap(err, "read the WAL usage of slot %q", c.Slot)
