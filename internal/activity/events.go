@@ -121,7 +121,7 @@ func (r *Recorder) typeColumn(t *source.Table) int {
 	if known {
 		return i
 	}
-	if i = -1; r.cfg.TypeColumn != nil && t != nil {
+	if i = -1; r.cfg.TypeColumn != nil {
 		i = t.Column(r.cfg.TypeColumn(t))
 	}
 	if len(r.typeColumns) == maxTables {

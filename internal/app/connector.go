@@ -68,6 +68,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return nil, err
 	}
 	hooks := conn.metrics.Hooks()
+	hooks.RejectedEvent = recent.Rejected
 	count := hooks.Delivered
 	hooks.Delivered = func(table, topic string, n int) {
 		count(table, topic, n)

@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/source"
 )
 
 // Serve starts the HTTP server, unless OUTBOXD_HTTP_ADDR is off.
@@ -51,13 +50,7 @@ func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics 
 			}
 			return r
 		},
-		Activity: func() admin.Activity {
-			if event := e.Status().Stopped; event != nil && event.Tx != "" {
-				recent.Rejected(source.Row{Tx: &source.Tx{ID: event.Tx}, Index: event.Row}, *event, nil)
-			}
-			return recent.Snapshot()
-		},
-		Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Activity: recent.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
 		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
 	}
 }

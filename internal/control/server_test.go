@@ -30,6 +30,7 @@ func TestRejectedEventIsReportedOnceAcrossRetries(t *testing.T) {
 		engine := pipeline.New(pipeline.Config{
 			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, Hold: true, Log: zap.NewNop(),
 			OpenSink: func(context.Context) (sink.Sink, error) { return &strictSink{}, nil },
+			Hooks:    pipeline.Hooks{RejectedEvent: recent.Rejected},
 			Route: recent.Watch(func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 				for range rows {
 					dst = append(dst, sink.Message{ID: []byte("753"), Value: make([]byte, 2000)})

@@ -68,6 +68,8 @@ type Hooks struct {
 	Restart func(reason string)
 	// Rejected counts an event that could not be published.
 	Rejected func(reason string)
+	// RejectedEvent receives a row that cannot be published, on every attempt. m is nil if the row is unroutable.
+	RejectedEvent func(row source.Row, event checkpoint.Refused, m *sink.Message)
 	// DeadLettered counts n events written to the dead-letter topic.
 	DeadLettered func(n int)
 }
@@ -76,6 +78,9 @@ type Hooks struct {
 func (h *Hooks) setDefaults() {
 	if h.Delivered == nil {
 		h.Delivered = func(string, string, int) {}
+	}
+	if h.RejectedEvent == nil {
+		h.RejectedEvent = func(source.Row, checkpoint.Refused, *sink.Message) {}
 	}
 	defaultHook(&h.Latency)
 	defaultHook(&h.Restart)

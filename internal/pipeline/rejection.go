@@ -79,6 +79,7 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 		ex.known = refusal.Message
 	}
 	event := identify(ex.row, ex.known, refusal)
+	h.cfg.Hooks.RejectedEvent(*ex.row, event, ex.message)
 	switch {
 	case skipRequested:
 		return h.skip(ctx, ex, event, "skipped an event on request", zap.String("decision", previous.Why))
