@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/control"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
@@ -22,7 +23,7 @@ import (
 
 // Options are the inputs of a connector that are not settings.
 type Options struct {
-	OpenSink        func(context.Context) (sink.Sink, error) // replaces the configured sink if set
+	OpenSink        func(context.Context) (sink.Sink, error) // recheckpoints the configured sink if set
 	Stdout          io.Writer                                // output of the stdout sink
 	Log             *zap.Logger
 	Version, Commit string
@@ -76,7 +77,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 	conn.engine = pipeline.New(pipeline.Config{
 		Name: c.Name, Source: db, Route: recent.Watch(router.Route), OpenSink: open, Store: conn.store,
-		Start: source.Start(c.Start), OnReject: pipeline.OnReject(c.OnReject), Hold: c.OnStop == "hold",
+		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), Hold: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), ParkMax: c.ParkMax, Transactions: newTransactions(c, conn.store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,
 		CheckpointInterval: c.Checkpoint.Interval, CheckpointMaxEvents: c.Checkpoint.MaxEvents,

@@ -7,12 +7,12 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// NewLogger writes to w. level is one of OUTBOXD_LOG_LEVEL, empty meaning
-// info; format is json or console, empty meaning json. Nothing is sampled away.
+// NewLogger returns a logger that writes every entry to w, without sampling.
+// level defaults to info. format is "json" (the default) or "console".
 func NewLogger(w io.Writer, level, format string) *zap.Logger {
-	least, err := zapcore.ParseLevel(level)
+	minLevel, err := zapcore.ParseLevel(level)
 	if err != nil {
-		least = zapcore.InfoLevel
+		minLevel = zapcore.InfoLevel
 	}
 	e := zap.NewProductionEncoderConfig()
 	e.EncodeTime = zapcore.ISO8601TimeEncoder
@@ -23,5 +23,5 @@ func NewLogger(w io.Writer, level, format string) *zap.Logger {
 		e.EncodeLevel = zapcore.CapitalLevelEncoder
 		encoder = zapcore.NewConsoleEncoder(e)
 	}
-	return zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(w)), least))
+	return zap.New(zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(w)), minLevel))
 }

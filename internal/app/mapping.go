@@ -8,15 +8,15 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// logMapping logs how a table is read, once per shape: it is asked at each new lease.
+// logMapping logs a table's column mapping when it changes. Tables are validated again at each new lease.
 func logMapping(log *zap.Logger) func(transform.Mapping) {
-	told := map[string]string{}
+	logged := map[string]string{}
 	return func(m transform.Mapping) {
 		text := fmt.Sprint(m)
-		if told[m.Table] == text {
+		if logged[m.Table] == text {
 			return
 		}
-		told[m.Table] = text
+		logged[m.Table] = text
 		log.Info("table", zap.String("table", m.Table), zap.String("id", m.ID), zap.String("aggregate_id", m.AggregateID),
 			zap.String("aggregate_type", m.AggregateType), zap.String("event_type", m.EventType), zap.String("payload", m.Payload),
 			zap.String("topic", m.Topic), zap.Strings("headers", m.Headers))

@@ -16,28 +16,28 @@ import (
 	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
-// gcPercent is what GOGC is where nobody set it, while little is allocated: an idle process stays small.
+// gcPercent is the default GOGC at a low allocation rate. It keeps an idle process small.
 const gcPercent = 60
 
-// While much is allocated, the heap may grow by gcRoom until the next collection. What lives are a few MiB then,
-// and by a percentage of that the collector would run a hundred times a second, on a quarter of the processor time.
+// Under load, the heap may grow by gcHeadroom between collections. The live heap is only a few MiB, so a fixed
+// percentage would run the collector a hundred times a second and spend a quarter of the CPU time on it.
 const (
-	gcRoom = 7 << 20
-	gcMost = 300                    // the runtime takes it for a small heap's least size too, and it holds until the next collection
-	gcOnce = 250 * time.Millisecond // a heap that was collected less long ago is under load
+	gcHeadroom     = 7 << 20
+	gcMaxPercent   = 300                    // GOGC also scales the minimum heap size, and stays in effect until the next collection
+	gcBusyInterval = 250 * time.Millisecond // more frequent collections mean that the process is under load
 )
 
-// gcPercentFor gives GOGC for a heap of which live bytes were left after a collection, since after the one before.
+// gcPercentFor returns GOGC for the live heap size and the time since the previous collection.
 func gcPercentFor(live uint64, since time.Duration) int {
-	if since > gcOnce || live == 0 {
+	if since > gcBusyInterval || live == 0 {
 		return gcPercent
 	}
-	return min(max(gcPercent, int(100*gcRoom/live)), gcMost)
+	return min(max(gcPercent, int(100*gcHeadroom/live)), gcMaxPercent)
 }
 
-// adapt sets GOGC after each collection.
-func adapt() {
-	type sentinel struct{ _ *sentinel } // is collected each time
+// adaptGC sets GOGC after each collection.
+func adaptGC() {
+	type sentinel struct{ _ *sentinel } // its cleanup runs after each collection
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	last := time.Now()
 	var collected func(struct{})
@@ -51,28 +51,28 @@ func adapt() {
 	collected(struct{}{})
 }
 
-var adapting sync.Once
+var adaptOnce sync.Once
 
-// TuneMemory has the collector work harder before a container's limit is reached.
-// GOGC and GOMEMLIMIT, where they are set, win.
+// TuneMemory adapts the garbage collector to the load and to the container's memory limit. It affects the whole process.
+// GOGC and GOMEMLIMIT take precedence.
 func TuneMemory(log *zap.Logger) {
 	if os.Getenv("GOGC") == "" {
-		adapting.Do(adapt)
+		adaptOnce.Do(adaptGC)
 	}
 	// Without a cgroup, or with one that has no limit, there is nothing to do.
 	if _, err := memlimit.Set(memlimit.WithRatio(heaplimit.HeapShare)); err != nil {
-		log.Debug("no memory limit of a container", zap.Error(err))
+		log.Debug("no container memory limit", zap.Error(err))
 	}
 }
 
-// checkLargestEventFits tells at the start what would end in a kill, again and again, once
-// such an event is committed. limit is the soft one of the heap.
+// checkLargestEventFits fails at startup if the largest allowed event would exceed the Go memory limit.
+// Such an event would otherwise cause an out-of-memory kill at every restart.
 func checkLargestEventFits(c *config.Config, limit int64) error {
 	need := heaplimit.Copies * int64(c.Kafka.MaxMessageBytes)
 	if c.Sink != "kafka" || need <= limit {
 		return nil
 	}
-	return fault.Config(fault.CodeConfig, "Lower OUTBOXD_KAFKA_MAX_MESSAGE_BYTES, or raise the container's memory limit, or GOMEMLIMIT where it is set.", nil,
-		"an event of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES (%d MiB) may take %d MiB of memory on its way, and there are %d MiB",
+	return fault.Config(fault.CodeConfig, "Lower OUTBOXD_KAFKA_MAX_MESSAGE_BYTES, or raise the container's memory limit, or GOMEMLIMIT if it is set.", nil,
+		"an event of OUTBOXD_KAFKA_MAX_MESSAGE_BYTES (%d MiB) can need %d MiB of memory; the limit is %d MiB",
 		c.Kafka.MaxMessageBytes>>20, need>>20, limit>>20)
 }

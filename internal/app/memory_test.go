@@ -13,30 +13,30 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// A limit of the memory that the largest event would break is told at the start.
-func TestRoomForLargest(t *testing.T) {
+// A memory limit that the largest event would exceed is reported at startup.
+func TestLargestEventMustFitInMemory(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		sink          string
-		message, room int64
-		refused       bool
+		sink           string
+		message, limit int64
+		refused        bool
 	}{
 		"the defaults in a small container": {"kafka", 1 << 20, 50 << 20, false},
 		"no limit":                          {"kafka", 1 << 30, math.MaxInt64, false},
 		"events of 50 MB in 100 MiB":        {"kafka", 50e6, 80 << 20, true},
 		"the same without Kafka":            {"stdout", 50e6, 80 << 20, false},
 	} {
-		err := checkLargestEventFits(&config.Config{Sink: c.sink, Kafka: config.Kafka{MaxMessageBytes: int(c.message)}}, c.room)
+		err := checkLargestEventFits(&config.Config{Sink: c.sink, Kafka: config.Kafka{MaxMessageBytes: int(c.message)}}, c.limit)
 		if (err != nil) != c.refused {
 			t.Errorf("%s: %v", name, err)
 		}
-		if f := fault.As(err); c.refused && (f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, "190 MiB of memory on its way, and there are 80 MiB")) {
+		if f := fault.As(err); c.refused && (f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, "190 MiB of memory; the limit is 80 MiB")) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// The collector runs seldom under load, and keeps an idle process small.
+// The collector runs less often under load and keeps an idle process small.
 func TestCollectorAdapts(t *testing.T) {
 	for _, c := range []struct {
 		live  uint64
@@ -44,9 +44,9 @@ func TestCollectorAdapts(t *testing.T) {
 		want  int
 	}{
 		{4 << 20, 20 * time.Millisecond, 175},
-		{1 << 20, 20 * time.Millisecond, gcMost},
+		{1 << 20, 20 * time.Millisecond, gcMaxPercent},
 		{4 << 20, time.Second, gcPercent},
-		{200 << 20, 20 * time.Millisecond, gcPercent}, // large events: it grows by no more than ever
+		{200 << 20, 20 * time.Millisecond, gcPercent}, // a large live heap gets no extra headroom
 		{0, 0, gcPercent},
 	} {
 		if got := gcPercentFor(c.live, c.since); got != c.want {
@@ -56,7 +56,7 @@ func TestCollectorAdapts(t *testing.T) {
 
 	before := debug.SetGCPercent(100)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
-	adapting.Do(adapt)
+	adaptOnce.Do(adaptGC)
 	percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	for late := time.After(30 * time.Second); ; {
 		runtime.GC()

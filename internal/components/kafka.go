@@ -5,35 +5,37 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // KafkaConn returns the brokers' addresses and security settings.
-func KafkaConn(c *config.Config) kafkaconn.Config {
-	return kafkaconn.Config{Brokers: c.Kafka.Brokers, Security: security(c)}
+func KafkaConn(c *config.Config) kafkaconn.Cluster {
+	return kafkaconn.Cluster{Brokers: c.Kafka.Brokers, Security: security(c)}
 }
 
 // security returns the TLS and SASL settings.
-func security(c *config.Config) kafkaconn.Security {
-	var out kafkaconn.Security
+func security(c *config.Config) connection.Security {
+	var out connection.Security
 	s := &c.Kafka.Security
 	if s.TLS {
-		out.TLS = &kafkaconn.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}
+		out.TLS = &connection.TLS{CAFile: s.CAFile, CertFile: s.CertFile, KeyFile: s.KeyFile, ServerName: s.ServerName}
 	}
 	if s.Mechanism == "" {
 		return out
 	}
-	out.SASL = &kafkaconn.SASL{
+	out.SASL = &connection.SASL{
 		Mechanism: s.Mechanism, Username: s.Username, Password: s.Password,
 		Extensions: s.OAuth.Extensions, AllowPlaintext: s.AllowPlaintext,
 	}
 	switch {
-	case s.Mechanism != kafkaconn.OAuthBearer:
+	case s.Mechanism != connection.OAuthBearer:
 	case s.OAuth.TokenFile != "":
-		out.SASL.Tokens = kafkaconn.TokenFile(s.OAuth.TokenFile)
+		out.SASL.Tokens = connection.TokenFile(s.OAuth.TokenFile)
 	default:
-		out.SASL.Tokens = &kafkaconn.ClientCredentials{URL: s.OAuth.TokenURL, ID: s.OAuth.ClientID, Secret: s.OAuth.ClientSecret, Scope: s.OAuth.Scope}
+		out.SASL.Tokens = &connection.ClientCredentials{URL: s.OAuth.TokenURL, ID: s.OAuth.ClientID, Secret: s.OAuth.ClientSecret, Scope: s.OAuth.Scope}
 	}
 	return out
 }
@@ -63,5 +65,11 @@ func Kafka(c *config.Config) kafka.Config {
 		Brokers: c.Kafka.Brokers, Security: security(c), Compression: c.Kafka.Compression, Linger: c.Kafka.Linger, BatchBytes: c.Kafka.BatchBytes,
 		MaxMessageBytes: c.Kafka.MaxMessageBytes, RejectAfter: c.Kafka.RejectAfter, DeadLetterTopic: c.DeadLetterTopic, CreateTopics: c.Kafka.CreateTopics,
 		TopicPartitions: int32(c.Kafka.TopicPartitions), TopicReplication: int16(c.Kafka.TopicReplication), CheckpointTopic: c.Checkpoint.Topic,
+		ParkRejected: Parks(c), CreateDeadLetterTopic: c.AutoSetup,
 	}
+}
+
+// Parks reports whether rejected events go to the dead-letter topic.
+func Parks(c *config.Config) bool {
+	return c.Sink == "kafka" && c.OnReject == string(parking.Park)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
 
 // Store is a checkpoint store with the methods that operator commands need.
@@ -30,6 +31,6 @@ func NewStore(c *config.Config, log *zap.Logger) Store {
 // CheckpointTopic returns the settings of the checkpoint topic.
 func CheckpointTopic(c *config.Config) topic.Config {
 	return topic.Config{
-		Conn: KafkaConn(c), Topic: c.Checkpoint.Topic, Name: c.Name, CreateTopic: c.AutoSetup, Replication: int16(c.Kafka.TopicReplication),
+		Conn: connection.Config(KafkaConn(c)), Topic: c.Checkpoint.Topic, Name: c.Name, CreateTopic: c.AutoSetup, Replication: int16(c.Kafka.TopicReplication),
 	}
 }

@@ -24,7 +24,7 @@ const (
 
 // Config configures a Log.
 type Config struct {
-	Conn     kafkaconn.Config
+	Conn     kafkaconn.Cluster
 	Topic    string
 	Name     string // of the connector
 	MaxBytes int    // limit on the key, value and headers of one record
@@ -103,7 +103,7 @@ func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (le
 		return nil, false, err
 	}
 	d := decoder{connector: l.cfg.Name, entry: entry.ID, limit: limit}
-	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.Behind(entry.Next)}, d.add)
+	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(entry.Next)}, d.add)
 	if more = errors.Is(err, errLimitReached); err != nil && !more {
 		return nil, false, err
 	}

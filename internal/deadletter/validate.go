@@ -11,7 +11,7 @@ import (
 )
 
 // ValidateEntries returns a *fault.Error if the topic is too short to be the one in which the entries were parked.
-func ValidateEntries(ctx context.Context, conn kafkaconn.Config, topic string, entries []checkpoint.Parked) error {
+func ValidateEntries(ctx context.Context, conn kafkaconn.Cluster, topic string, entries []checkpoint.Parked) error {
 	extents, _, err := conn.Extents(ctx, []string{topic}, time.Time{})
 	if err != nil {
 		return fmt.Errorf("dead-letter topic %q: %w", topic, err)

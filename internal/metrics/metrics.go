@@ -126,8 +126,8 @@ func (c certificateGauge) Collect(out chan<- prometheus.Metric) {
 // Retried counts a batch that the sink sends again.
 func (m *Metrics) Retried(reason string) { m.retries.WithLabelValues(labelValue(reason)).Inc() }
 
-// PossibleRepeat counts n events that the sink sent again and that may be duplicates.
-func (m *Metrics) PossibleRepeat(n int) { m.duplicates.Add(float64(n)) }
+// PossibleDuplicates counts n events that the sink sent again and that may be duplicates.
+func (m *Metrics) PossibleDuplicates(n int) { m.duplicates.Add(float64(n)) }
 
 // Handler serves the registry to Prometheus.
 func (m *Metrics) Handler() http.Handler {
@@ -164,5 +164,5 @@ func (d *deliveredCounter) add(table, topic string, n int) {
 	c.Add(float64(n))
 }
 
-// labelValue replaces invalid UTF-8, on which the client library panics.
+// labelValue recheckpoints invalid UTF-8, on which the client library panics.
 func labelValue(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -50,7 +50,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	}
 	results = append(results, checkStore(ctx, c, reader, log)...)
 	if c.Checkpoint.Topic != "" {
-		results = append(results, kafka.CheckRights(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
+		results = append(results, kafka.CheckACLs(ctx, components.Kafka(c), "kafka.acl.checkpoint", c.Checkpoint.Topic, "Read Write"))
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
 	results = append(results, kafkaWarnings(ctx, c)...)

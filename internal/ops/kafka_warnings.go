@@ -26,9 +26,9 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, startWarningsTimeout)
 	defer cancel()
 	var results []preflight.Result
-	if Parks(c) {
+	if components.Parks(c) {
 		if t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic); err == nil {
-			results = append(results, DeadLetterRetention(c, t))
+			results = append(results, kafka.CheckDeadLetterRetention(components.Kafka(c), t))
 		}
 	}
 	for _, r := range append(results, kafkaWarnings(ctx, c)...) {

@@ -125,7 +125,7 @@ func previewValue(b []byte) string {
 func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "kafka.topic"}
 	cfg := components.Kafka(c)
-	if acl := kafka.CheckRights(ctx, cfg, "kafka.acl.write", m.Topic, "Write"); acl.Status != preflight.OK {
+	if acl := kafka.CheckACLs(ctx, cfg, "kafka.acl.write", m.Topic, "Write"); acl.Status != preflight.OK {
 		return []preflight.Result{acl}
 	}
 	topic, err := kafka.Inspect(ctx, cfg, m.Topic)

@@ -85,7 +85,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("-- dead-letter topic %q: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
 	if s.c.Sink == "kafka" {
-		for _, command := range kafka.Rights(components.Kafka(s.c)) {
+		for _, command := range kafka.ACLCommands(components.Kafka(s.c)) {
 			s.add("-- ACL, if Kafka has an authorizer: %s", command)
 		}
 	}
@@ -95,7 +95,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	if s.c.Checkpoint.Topic != "" {
 		t := components.CheckpointTopic(s.c)
 		t.CreateTopic = s.autoSetup
-		s.add("-- ACL, if Kafka has an authorizer: %s", t.Rights())
+		s.add("-- ACL, if Kafka has an authorizer: %s", t.ACLCommand())
 	}
 	if o.Start != "" {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
@@ -120,7 +120,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	}
 	if mayPark(s.c) {
 		err := s.topics(ctx, components.Kafka(s.c), "dead-letter topic", []string{s.c.DeadLetterTopic})
-		if err != nil && Parks(s.c) {
+		if err != nil && components.Parks(s.c) {
 			return err
 		}
 		if err != nil {

@@ -57,7 +57,7 @@ type verifier struct {
 	Verification
 	cfg  *config.Config
 	log  *zap.Logger
-	conn kafkaconn.Config
+	conn kafkaconn.Cluster
 	done int64
 
 	oldest  time.Time                  // oldest record timestamp among the listed rows
@@ -256,8 +256,8 @@ func (v *verifier) addCleanup(ctx context.Context, extents []verify.Extent) {
 func extentsOf(extents []kafkaconn.Extent) []verify.Extent {
 	out := make([]verify.Extent, len(extents))
 	for i, e := range extents {
-		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Partial: e.Later(), Open: e.End > e.Stable}
-		if e.Later() {
+		out[i] = verify.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Partial: e.SkipsOlder(), Open: e.End > e.Stable}
+		if e.SkipsOlder() {
 			out[i].Start = 0 // the older records exist; they were only not read
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -72,7 +72,7 @@ func requireCommitted(t *testing.T, name string, want ...string) {
 // transactionalSinkOpener returns a function that opens a transactional sink with a checkpoint topic.
 func transactionalSinkOpener(t *testing.T, id, checkpoints string) func() *kafka.Sink {
 	t.Helper()
-	store := topic.Open(topic.Config{Conn: kafkaconn.Config{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: "name"}, zap.NewNop())
+	store := topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(t)}, Topic: checkpoints, Name: "name"}, zap.NewNop())
 	t.Cleanup(func() { _ = store.Close() })
 	cfg := directConfig(t)
 	cfg.TransactionalID, cfg.TransactionTimeout = id, harness.Patience

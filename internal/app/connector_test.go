@@ -20,7 +20,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-func TestMappingIsToldOncePerShape(t *testing.T) {
+func TestMappingIsLoggedOncePerSchema(t *testing.T) {
 	t.Parallel()
 	log, seen := logs()
 	validate, err := components.TableValidator(configtest.Load(t), logMapping(log))
@@ -40,7 +40,7 @@ func TestMappingIsToldOncePerShape(t *testing.T) {
 		}
 	}
 	if n := seen.FilterMessage("table").Len(); n != 1 {
-		t.Errorf("told %d times", n)
+		t.Errorf("logged %d times", n)
 	}
 	if err := validate(column("id", "payload")); err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestMappingIsToldOncePerShape(t *testing.T) {
 	}
 }
 
-func TestUnknownPartsAreRefused(t *testing.T) {
+func TestUnknownSourceAndSinkAreRejected(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	c.Source.Scheme, c.Sink = "sqlite", "pigeon"
@@ -65,7 +65,7 @@ func TestUnknownPartsAreRefused(t *testing.T) {
 	}
 }
 
-// fullDisk has room for a number of bytes.
+// fullDisk accepts a limited number of bytes.
 type fullDisk struct {
 	bytes.Buffer
 	room int
@@ -81,7 +81,7 @@ func (d *fullDisk) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// An event that comes again after half its line is out begins a line of its own.
+// An event that is resent after a partial write starts on a new line.
 func TestStdoutAfterAFullDisk(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
@@ -108,14 +108,14 @@ func TestStdoutAfterAFullDisk(t *testing.T) {
 	}
 }
 
-// TestRunStopsBeforeAnythingIsReached: a stop while the database is awaited is
-// a clean one, and so it is while the brokers are, which hold the checkpoint.
-func TestRunStopsBeforeAnythingIsReached(t *testing.T) {
+// A stop is clean while the connector still waits for the database,
+// or for the brokers that hold the checkpoint.
+func TestRunStopsCleanlyBeforeConnecting(t *testing.T) {
 	t.Parallel()
 	for _, more := range [][]string{
 		nil,
-		{"OUTBOXD_CHECKPOINT=kafka:places"},
-		{"OUTBOXD_CHECKPOINT=kafka:places", "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop"},
+		{"OUTBOXD_CHECKPOINT=kafka:checkpoints"},
+		{"OUTBOXD_CHECKPOINT=kafka:checkpoints", "OUTBOXD_SOURCE_URL=mysql://relay@127.0.0.1:1/shop"},
 	} {
 		c := configtest.Load(t, append(more, "OUTBOXD_HTTP_ADDR=127.0.0.1:0")...)
 		stop := make(chan struct{})
@@ -134,7 +134,7 @@ func TestRunStopsBeforeAnythingIsReached(t *testing.T) {
 	}
 }
 
-func TestHostsMayBeAskedFor(t *testing.T) {
+func TestServerAcceptsOnlyConfiguredHosts(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_HTTP_ADDR=127.0.0.1:0", "OUTBOXD_HTTP_HOSTS=relay.example")
 	log, seen := logs()
@@ -154,13 +154,13 @@ func TestHostsMayBeAskedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		req.Host = host
-		answer, err := http.DefaultClient.Do(req)
+		response, err := http.DefaultClient.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
-		if answer.StatusCode != want {
-			t.Errorf("%s: %d", host, answer.StatusCode)
+		defer response.Body.Close()
+		if response.StatusCode != want {
+			t.Errorf("%s: %d", host, response.StatusCode)
 		}
 	}
 }
