@@ -67,9 +67,9 @@ func (p *process) importDebezium(ctx context.Context, path string, o importOptio
 	if err != nil {
 		return fmt.Errorf("write the env file: %w", err)
 	}
-	if len(imported.Refused) > 0 && p.envFile == "" { // an env file holds the operator's decisions about these options
-		options := make([]string, len(imported.Refused))
-		for i, r := range imported.Refused {
+	if len(imported.Unsupported) > 0 && p.envFile == "" { // an env file holds the operator's decisions about these options
+		options := make([]string, len(imported.Unsupported))
+		for i, r := range imported.Unsupported {
 			options[i] = r.Option + " " + r.Reason
 		}
 		return fault.Config(fault.CodeConfig, "Resolve each one in the connector's file or in the env file.", nil, "unsupported options: %s", strings.Join(options, "; "))
@@ -88,7 +88,7 @@ func (p *process) importDebezium(ctx context.Context, path string, o importOptio
 	if err != nil {
 		return err
 	}
-	return p.printJSON(offset.Request(imported.TopicPrefix))
+	return p.printJSON(offset.PatchRequest(imported.TopicPrefix))
 }
 
 // writePrivate writes a file with mode 0600, even if it exists with another mode.
@@ -136,7 +136,7 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 func (p *process) debeziumPosition(ctx context.Context, imported *debezium.Import, o importOptions) (position, duplicates string, err error) {
 	stored, err := p.readOffset(ctx, imported, o)
 	if f := fault.As(err); f != nil && imported.Kind == "postgres" { // the replication slot is sufficient
-		return debezium.SlotPlace, "everything committed since the slot was last confirmed. That is the last transaction Debezium published, " +
+		return debezium.SlotPosition, "everything committed since the slot was last confirmed. That is the last transaction Debezium published, " +
 			"or more if it did not stop cleanly or does not advance the slot (lsn.flush.mode=manual, flush.lsn.source=false). " +
 			"The slot was not compared with the connector's offset: " + f.Found, nil
 	}
@@ -145,16 +145,16 @@ func (p *process) debeziumPosition(ctx context.Context, imported *debezium.Impor
 	}
 	offset, err := debezium.ParseOffset(stored)
 	if err == nil {
-		position, err = offset.Place(imported.Kind)
+		position, err = offset.Position(imported.Kind)
 	}
 	if err != nil {
 		return "", "", usageError("import-debezium: %v", err)
 	}
-	if imported.DriverMoves {
-		position = debezium.SlotPlace
+	if imported.DriverAdvancesSlot {
+		position = debezium.SlotPosition
 	}
-	lag, err := ops.BehindDebezium(ctx, p.cfg, offset, p.log)
-	return position, offset.Repeats(lag), err
+	lag, err := ops.DebeziumSlotLag(ctx, p.cfg, offset, p.log)
+	return position, offset.DescribeDuplicates(lag), err
 }
 
 func (p *process) readOffset(ctx context.Context, imported *debezium.Import, o importOptions) ([]byte, error) {

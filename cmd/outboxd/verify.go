@@ -15,7 +15,7 @@ import (
 )
 
 type verifyOptions struct {
-	ops.Verification
+	ops.VerifyOptions
 	since, until, table, out string
 	allowDuplicates          bool
 	wait                     waitFlag
@@ -77,7 +77,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	found := &examples{path: o.out}
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	o.Example, o.Progress = found.add, bar.update
-	report, err := p.compare(ctx, o.Verification, o.wait, found)
+	report, err := p.compare(ctx, o.VerifyOptions, o.wait, found)
 	bar.finish()
 	if err != nil {
 		return err
@@ -93,9 +93,9 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 
 // differenceError returns an error if the report has differences or undecided events.
 func differenceError(r verify.Report, against, allowDuplicates bool) error {
-	kinds := []verify.Kind{verify.Missing, verify.Altered, verify.Disordered}
+	kinds := []verify.Kind{verify.Missing, verify.Altered, verify.OutOfOrder}
 	if !allowDuplicates {
-		kinds = append(kinds, verify.Repeated)
+		kinds = append(kinds, verify.Duplicate)
 	}
 	if against {
 		kinds = append(kinds, verify.Extra)

@@ -19,7 +19,7 @@ func kindLabel(k verify.Kind) string { return strings.ReplaceAll(string(k), "_",
 
 // examples keeps the first findings for display, and writes all of them to a file.
 type examples struct {
-	differences, others []verify.Example
+	differences, others []verify.Finding
 	path                string // --out; may be empty
 	file                *bufio.Writer
 }
@@ -40,14 +40,14 @@ func (x *examples) collect(compare func() (verify.Report, error)) (verify.Report
 }
 
 // shown returns the examples to print, differences first.
-func (x *examples) shown() []verify.Example {
+func (x *examples) shown() []verify.Finding {
 	return append(slices.Clip(x.differences), x.others[:min(len(x.others), shownExamples-len(x.differences))]...)
 }
 
-func (x *examples) add(e verify.Example) error {
+func (x *examples) add(e verify.Finding) error {
 	list := &x.others
 	switch e.Kind {
-	case verify.Missing, verify.Undecided, verify.Altered, verify.Disordered, verify.Repeated, verify.Suspect:
+	case verify.Missing, verify.Undecided, verify.Altered, verify.OutOfOrder, verify.Duplicate, verify.Suspect:
 		list = &x.differences
 	}
 	if len(*list) < shownExamples {
@@ -66,12 +66,12 @@ func (x *examples) add(e verify.Example) error {
 	return nil
 }
 
-func verifyText(r verify.Report, shown []verify.Example, out string) string {
+func verifyText(r verify.Report, shown []verify.Finding, out string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "events    %d\nrecords   %d\nmatched   %d\n", r.Events, r.Records, r.Matched)
-	for _, k := range []verify.Kind{verify.Missing, verify.Altered, verify.Disordered, verify.Repeated, verify.Undecided, verify.Suspect,
-		verify.Pending, verify.Expired, verify.Compacted, verify.Parked, verify.Skipped, verify.Refused, verify.Extra} {
-		if n := r.Counts[k]; n > 0 || k == verify.Missing || k == verify.Altered || k == verify.Disordered || k == verify.Repeated {
+	for _, k := range []verify.Kind{verify.Missing, verify.Altered, verify.OutOfOrder, verify.Duplicate, verify.Undecided, verify.Suspect,
+		verify.Pending, verify.Expired, verify.Compacted, verify.Parked, verify.Skipped, verify.Rejected, verify.Extra} {
+		if n := r.Counts[k]; n > 0 || k == verify.Missing || k == verify.Altered || k == verify.OutOfOrder || k == verify.Duplicate {
 			fmt.Fprintf(&b, "%-12s %d\n", kindLabel(k), n)
 		}
 	}
@@ -86,16 +86,16 @@ func verifyText(r verify.Report, shown []verify.Example, out string) string {
 	if r.NoID > 0 {
 		fmt.Fprintf(&b, "%d records have no id; specify its location with --id\n", r.NoID)
 	}
-	for _, t := range r.NoTopic {
+	for _, t := range r.MissingTopics {
 		fmt.Fprintf(&b, "topic %s does not exist\n", t)
 	}
-	if r.Unread != "" && r.Counts[verify.Missing] > 0 {
-		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.Unread)
+	if r.UnreadDeadLetters != "" && r.Counts[verify.Missing] > 0 {
+		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.UnreadDeadLetters)
 	}
 	if r.Counts[verify.Pending] > 0 && !r.CaughtUp {
 		b.WriteString("pending events are not in Kafka yet: before deleting rows, run outboxd verify --wait\n")
 	}
-	for _, t := range r.Open {
+	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
 	}
 	var all int64

@@ -17,9 +17,9 @@ func TestWhichKindsAreDifferences(t *testing.T) {
 	}{
 		{verify.Missing, false, true, true},
 		{verify.Altered, false, true, true},
-		{verify.Disordered, false, true, true},
-		{verify.Repeated, false, false, true},
-		{verify.Repeated, false, true, false},
+		{verify.OutOfOrder, false, true, true},
+		{verify.Duplicate, false, false, true},
+		{verify.Duplicate, false, true, false},
 		{verify.Extra, false, false, false},
 		{verify.Extra, true, false, true},
 	} {

@@ -38,7 +38,7 @@ func (w *waitFlag) Set(text string) (err error) {
 
 // compare runs the comparison, and with --wait repeats it while events are pending. Each round allows
 // the connector twice as long to publish the rows, so that a constant lag under load is tolerated.
-func (p *process) compare(ctx context.Context, v ops.Verification, wait waitFlag, found *examples) (verify.Report, error) {
+func (p *process) compare(ctx context.Context, v ops.VerifyOptions, wait waitFlag, found *examples) (verify.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	for next := 5 * time.Second; ; next = 2 * v.Wait {
 		report, err := found.collect(func() (verify.Report, error) { return ops.Verify(ctx, p.cfg, v, p.log) })
@@ -53,6 +53,6 @@ func (p *process) compare(ctx context.Context, v ops.Verification, wait waitFlag
 
 func pendingError(r verify.Report, limit time.Duration) error {
 	return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure,
-		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[verify.Pending]+r.Counts[verify.Refused], limit),
+		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[verify.Pending]+r.Counts[verify.Rejected], limit),
 		Fix:   "Keep their rows. Run `outboxd status` to see what the connector is waiting for, then `outboxd verify --wait` again."}
 }

@@ -77,8 +77,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 	conn.engine = pipeline.New(pipeline.Config{
 		Name: c.Name, Source: db, Route: recent.Watch(router.Route), OpenSink: open, Store: conn.store,
-		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), Hold: c.OnStop == "hold",
-		DeadLetters: newDeadLetters(c), ParkMax: c.ParkMax, Transactions: newTransactions(c, conn.store),
+		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
+		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, conn.store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,
 		CheckpointInterval: c.Checkpoint.Interval, CheckpointMaxEvents: c.Checkpoint.MaxEvents,
 		DrainTimeout: c.DrainTimeout, StartTimeout: c.StartTimeout,
@@ -106,7 +106,7 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 		return err
 	}
 	defer shutdown()
-	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.Shown), zap.Stringers("tables", c.Tables),
+	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.MaskedURL), zap.Stringers("tables", c.Tables),
 		zap.String("sink", c.Sink), zap.Stringer("checkpoint", c.Checkpoint), zap.String("http", c.HTTPAddr))
 	if err := conn.engine.Run(ctx, stop); err != nil {
 		return err

@@ -45,10 +45,10 @@ func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
 
 // NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
 func NewRouter(c *config.Config) (*transform.Router, error) {
-	tables := make([]transform.Table, len(c.Aliased))
-	for i, a := range c.Aliased {
+	tables := make([]transform.Table, len(c.TableOverrides))
+	for i, a := range c.TableOverrides {
 		own := eventConfig(c, a.Event)
-		own.Alias, own.Variables = a.Table.Alias, a.Table.Variables()
+		own.Alias, own.Variables = a.Table.Alias, a.Table.VariablePrefix()
 		tables[i] = transform.Table{Schema: a.Table.Schema, Name: a.Table.Name, Config: own}
 	}
 	return transform.New(eventConfig(c, c.Event), tables...)

@@ -39,7 +39,7 @@ type Config struct {
 	ParkMax         int
 	Checkpoint      Checkpoint
 	Event           // for tables without an alias
-	Aliased         []Aliased
+	TableOverrides  []TableOverride
 	TopicPrefix     string // Debezium's topic.prefix; empty: Name
 
 	Sink  string // kafka, stdout
@@ -62,8 +62,8 @@ type Config struct {
 type Source struct {
 	Scheme string // postgres, mysql, mariadb
 	Login
-	Shown    string // the URL with each secret replaced by ***
-	Database string // from the URL
+	MaskedURL string // the URL with each secret replaced by ***
+	Database  string // from the URL
 }
 
 // MySQL reports whether the source is MySQL or MariaDB.
@@ -136,9 +136,9 @@ type Event struct {
 	OnNullKey        string // reject, id, null
 }
 
-// Aliased holds the event settings of a table that has an alias: the global
+// TableOverride holds the event settings of a table that has an alias: the global
 // settings with the table's overrides applied.
-type Aliased struct {
+type TableOverride struct {
 	Table Table
 	Event
 }

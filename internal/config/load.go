@@ -61,7 +61,7 @@ func (l *loader) loadTableOverrides() []Variable {
 				continue
 			}
 			global := v.Name
-			v.Name = t.Variables() + strings.TrimPrefix(global, Prefix)
+			v.Name = t.VariablePrefix() + strings.TrimPrefix(global, Prefix)
 			vars = append(vars, v)
 			s, ok := l.find(&v)
 			if !ok {
@@ -84,11 +84,11 @@ func (l *loader) loadTableOverrides() []Variable {
 		}
 		switch {
 		case topic && route:
-			l.rejectTopicConflict(t.Variables())
+			l.rejectTopicConflict(t.VariablePrefix())
 		case topic:
 			e.Route = Route{}
 		}
-		l.c.Aliased = append(l.c.Aliased, Aliased{Table: t, Event: e})
+		l.c.TableOverrides = append(l.c.TableOverrides, TableOverride{Table: t, Event: e})
 	}
 	return vars
 }
@@ -177,7 +177,7 @@ func (l *loader) readFile(v *Variable, s setting) (setting, bool) {
 	s.origin, s.secret = "file:"+s.value, fileSecret(s.value)
 	content, err := s.secret()
 	if err != nil {
-		l.problems = append(l.problems, Problem{Name: s.name, Value: s.value, Reason: "cannot be used: " + err.Error(), Legal: "the path of a file that holds the secret"})
+		l.problems = append(l.problems, Problem{Name: s.name, Value: s.value, Reason: "cannot be used: " + err.Error(), Expected: "the path of a file that holds the secret"})
 		l.settings[v.Name] = s
 		return s, false
 	}
@@ -186,12 +186,12 @@ func (l *loader) readFile(v *Variable, s setting) (setting, bool) {
 }
 
 func (l *loader) rejectValue(v *Variable, s setting, err error) {
-	l.problems = append(l.problems, Problem{Name: s.name, Value: mask(v, s.value), Reason: err.Error(), Legal: v.expected})
+	l.problems = append(l.problems, Problem{Name: s.name, Value: mask(v, s.value), Reason: err.Error(), Expected: v.expected})
 }
 
 // reject records a problem without the variable's value.
 func (l *loader) reject(name, reason, expected string) {
-	l.problems = append(l.problems, Problem{Name: name, Reason: reason, Legal: expected})
+	l.problems = append(l.problems, Problem{Name: name, Reason: reason, Expected: expected})
 }
 func (l *loader) recordValue(v *Variable, s setting) {
 	value := Value{Name: v.Name, Value: mask(v, s.value), Origin: s.origin}

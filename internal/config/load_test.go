@@ -43,7 +43,7 @@ func TestDefaults(t *testing.T) {
 	c.Source.Password, c.values = nil, nil
 	want := &Config{
 		Name:         "shop-outbox",
-		Source:       Source{Scheme: "postgres", Database: "shop", Login: Login{URL: "postgres://relay@db.example/shop"}, Shown: "postgres://relay@db.example/shop"},
+		Source:       Source{Scheme: "postgres", Database: "shop", Login: Login{URL: "postgres://relay@db.example/shop"}, MaskedURL: "postgres://relay@db.example/shop"},
 		Tables:       []Table{{Name: "outbox"}},
 		Delivery:     "at-least-once",
 		Transaction:  Transaction{Interval: 100 * time.Millisecond, Timeout: 15 * time.Second},
@@ -103,7 +103,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 	want := &Config{
 		Name: "orders-1",
 		Source: Source{Scheme: "postgres", Database: "shop",
-			Login: Login{URL: "postgres://u@a:5432,b:5433/shop?sslmode=require", User: "other"}, Shown: "postgres://u:***@a:5432,b:5433/shop?sslmode=require"},
+			Login: Login{URL: "postgres://u@a:5432,b:5433/shop?sslmode=require", User: "other"}, MaskedURL: "postgres://u:***@a:5432,b:5433/shop?sslmode=require"},
 		Delivery: "at-least-once", Transaction: Transaction{time.Second, time.Minute},
 		Tables: []Table{{"sales", "orders_outbox", ""}, {"Sales", "Out.Box", ""}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
 		BufferEvents: 7, BufferBytes: 1 << 30, SetupURL: Login{URL: "postgres://admin@a/shop"}, Postgres: Postgres{"s_1", "My Pub", true, "Events 1"}, Snapshot: Snapshot{"id > 5", "created_at, id"},
@@ -656,10 +656,10 @@ func TestTableOverridesTakePrecedence(t *testing.T) {
 	if c.Columns.ID != "key" || c.Topic != "all.{table}" || c.PayloadFormat != "raw" || c.Route != (Route{}) {
 		t.Errorf("general %+v", c.Event)
 	}
-	if len(c.Aliased) != 2 {
-		t.Fatalf("aliased %+v", c.Aliased)
+	if len(c.TableOverrides) != 2 {
+		t.Fatalf("aliased %+v", c.TableOverrides)
 	}
-	orders, bills := c.Aliased[0], c.Aliased[1]
+	orders, bills := c.TableOverrides[0], c.TableOverrides[1]
 	if orders.Table != c.Tables[0] || orders.Columns.ID != "uid" || orders.Route != (Route{Regex: "(.*)"}) || orders.PayloadFormat != "raw" {
 		t.Errorf("orders %+v", orders)
 	}

@@ -10,10 +10,10 @@ import (
 
 // Problem describes one invalid or missing setting.
 type Problem struct {
-	Name   string `json:"name"`            // the variable, as it was set
-	Value  string `json:"value,omitempty"` // masked
-	Reason string `json:"reason"`          // what is wrong with it
-	Legal  string `json:"legal,omitempty"` // the accepted values
+	Name     string `json:"name"`            // the variable, as it was set
+	Value    string `json:"value,omitempty"` // masked
+	Reason   string `json:"reason"`          // what is wrong with it
+	Expected string `json:"legal,omitempty"` // the accepted values
 }
 
 func (p Problem) String() string {
@@ -26,8 +26,8 @@ func (p Problem) String() string {
 	} else {
 		s += " " + p.Reason
 	}
-	if p.Legal != "" {
-		s += " (expected: " + p.Legal + ")"
+	if p.Expected != "" {
+		s += " (expected: " + p.Expected + ")"
 	}
 	return s
 }

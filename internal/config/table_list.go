@@ -47,8 +47,8 @@ type Table struct {
 	Alias  string // [a-z0-9_]+, used in per-table variables and metric labels; may be empty
 }
 
-// Variables returns the prefix of the table's per-table variables.
-func (t Table) Variables() string { return Prefix + "TABLE_" + strings.ToUpper(t.Alias) + "_" }
+// VariablePrefix returns the prefix of the table's per-table variables.
+func (t Table) VariablePrefix() string { return Prefix + "TABLE_" + strings.ToUpper(t.Alias) + "_" }
 
 func (t Table) String() string {
 	if t.Schema == "" {

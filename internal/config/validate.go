@@ -74,7 +74,7 @@ func (l *loader) checkTokens() {
 func (l *loader) checkDeadLetter() {
 	if l.c.Sink != "kafka" && l.c.OnReject == "dead-letter" {
 		l.problems = append(l.problems, Problem{Name: "OUTBOXD_ON_REJECT", Value: "dead-letter",
-			Reason: "requires Kafka, but OUTBOXD_SINK is " + l.c.Sink, Legal: "stop or skip, or OUTBOXD_SINK=kafka"})
+			Reason: "requires Kafka, but OUTBOXD_SINK is " + l.c.Sink, Expected: "stop or skip, or OUTBOXD_SINK=kafka"})
 	}
 }
 

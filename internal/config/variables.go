@@ -90,7 +90,7 @@ func sourceVariables() []Variable {
 			Description: "Database URL. `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
-				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.Shown = a.scheme, a.database, a.String(), a.masked()
+				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.MaskedURL = a.scheme, a.database, a.String(), a.masked()
 				return err
 			}}},
 		{Name: "OUTBOXD_SOURCE_USER", Unset: "from the URL", Description: "Overrides the user in the URL. Not percent-encoded.",

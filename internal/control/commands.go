@@ -71,7 +71,7 @@ type SkipArguments struct {
 }
 
 func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
-	event := c.engine.Status().Stopped
+	event := c.engine.Status().StoppedAt
 	err := c.engine.Skip(ctx, a.ID, call.Reason)
 	if err == nil && event != nil {
 		c.audit(call, "skip", fmt.Sprintf("event %q of %s in %s", event.ID, event.Table, c.cfg.Name), "refused: "+event.Reason, "skip")

@@ -31,7 +31,7 @@ func TestActionsAreAudited(t *testing.T) {
 		c := configtest.Load(t, "OUTBOXD_HTTP_TOKEN=canary-of-the-token")
 		db, id := sourcetest.NewFake(), 0
 		e := pipeline.New(pipeline.Config{
-			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, Hold: true, Log: zap.NewNop(),
+			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
 			OpenSink: func(context.Context) (sink.Sink, error) { return &sinktest.Fake{}, nil },
 			Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 				return dst, &sink.Refusal{Reason: "null_key", ID: []byte("e7")}

@@ -132,7 +132,7 @@ func parkedEntry(p checkpoint.Parked) ParkedEntry {
 }
 
 func parkedEvent(l *parking.Letter, payload bool) ParkedEvent {
-	out := ParkedEvent{ID: l.Event(), WaitsFor: l.Behind, Position: l.Position, CommitAt: l.CommitAt}
+	out := ParkedEvent{ID: l.Event(), WaitsFor: l.WaitsFor, Position: l.Position, CommitAt: l.CommitAt}
 	m := l.Message
 	if m == nil { // the row could not be converted to a message
 		for _, v := range l.Row.Values {

@@ -29,10 +29,10 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 			Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
 			ReadText: components.DescribePosition(s.Read), SettledText: components.DescribePosition(s.Settled), SavedText: components.DescribePosition(s.Saved),
 		},
-		Blocker: s.Waits, BlockerFix: s.WaitsFix,
+		Blocker: s.Blocker, BlockerFix: s.BlockerFix,
 		InFlightEvents: s.InFlightEvents, InFlightBytes: s.InFlightBytes, UnsavedEvents: s.UnsavedEvents,
 		OldestCommit: s.OldestCommit, Lag: s.Lag(now), CaughtUp: s.CaughtUp,
-		LastReceived: s.LastRead, LastRead: s.LastRead, BatchPendingSince: s.TakenAt,
+		LastReceived: s.LastRead, LastRead: s.LastRead, BatchPendingSince: s.BatchReceivedAt,
 		LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
 		RetainedBytes: s.Retention.Bytes, RetentionCheckedAt: s.Retention.AskedAt,
 		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
@@ -45,17 +45,17 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 	if o := s.Retention.Oldest; o != nil {
 		r.OldestOpen, r.OldestOpenSince = o.Name, o.Since
 	}
-	if o := s.Oldest; o != nil {
+	if o := s.OldestInFlight; o != nil {
 		r.Oldest = &admin.InFlightEvent{Topic: o.Topic, ID: o.ID, Since: o.Since, Tries: o.Tries, Error: o.Err}
 		if o.Partition >= 0 {
 			r.Oldest.Partition = &o.Partition
 		}
 	}
-	r.RetryAt = s.AttemptAt
+	r.RetryAt = s.NextRetryAt
 	if p := s.Paused; p != nil {
 		r.Paused = &admin.Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}
-	if w := s.Stopped; w != nil {
+	if w := s.StoppedAt; w != nil {
 		r.StoppedAt = &admin.RejectedEvent{Table: w.Table, ID: w.ID, Transaction: w.Tx, Row: w.Row, Reason: w.Reason}
 	}
 	if snapshot != nil {

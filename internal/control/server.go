@@ -50,7 +50,7 @@ func serverConfig(c *config.Config, version string, e *pipeline.Engine, metrics 
 			}
 			return r
 		},
-		Activity: recent.Snapshot, Source: c.Source.Shown, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
+		Activity: recent.Snapshot, Source: c.Source.MaskedURL, Sink: describeSink(c), ViewToken: c.HTTPViewToken, ActionToken: c.HTTPToken,
 		Actions: actions(c, e, log), Metrics: metrics, Hosts: c.HTTPHosts, Log: log,
 	}
 }

@@ -149,7 +149,7 @@ func (r *rawLetter) decode() (l parking.Letter, err error) {
 	metadata, own := r.splitHeaders()
 	text := func(name string) string { return string(metadata[name]) }
 	l = parking.Letter{
-		Entry: text(headerEntry), Behind: text(headerHeldBehind), Reason: text(headerCode), Detail: text(headerReason), Position: text(headerPosition),
+		Entry: text(headerEntry), WaitsFor: text(headerHeldBehind), Reason: text(headerCode), Detail: text(headerReason), Position: text(headerPosition),
 		Row: source.Row{Table: &source.Table{Name: text(headerTable)}}, // the name includes the schema
 	}
 	if l.CommitAt, err = time.Parse(time.RFC3339Nano, text(headerCommitTime)); err != nil {
@@ -163,7 +163,7 @@ func (r *rawLetter) decode() (l parking.Letter, err error) {
 	}
 	if text(headerForm) == formRow {
 		l.Row, err = decodeRow(m.Value)
-		l.Known, m.Value = m, nil
+		l.Partial, m.Value = m, nil
 		return l, err
 	}
 	if timestamp, ok := metadata[headerTimestamp]; ok {

@@ -64,8 +64,8 @@ func storedEvent(l *parking.Letter) (event sink.Message, err error) {
 	if l.Message != nil {
 		return *l.Message, nil
 	}
-	if l.Known != nil {
-		event = sink.Message{Topic: l.Known.Topic, Key: l.Known.Key, ID: l.Known.ID}
+	if l.Partial != nil {
+		event = sink.Message{Topic: l.Partial.Topic, Key: l.Partial.Key, ID: l.Partial.ID}
 	}
 	event.Value, err = encodeRow(&l.Row)
 	return event, err
@@ -83,8 +83,8 @@ func metadataHeaders(l *parking.Letter, event *sink.Message) []sink.Header {
 		textHeader(headerTopic, event.Topic),
 		textHeader(headerPosition, l.Position),
 		textHeader(headerCommitTime, l.CommitAt.UTC().Format(time.RFC3339Nano)))
-	if l.Behind != "" {
-		headers = append(headers, textHeader(headerHeldBehind, l.Behind))
+	if l.WaitsFor != "" {
+		headers = append(headers, textHeader(headerHeldBehind, l.WaitsFor))
 	}
 	if !event.Timestamp.IsZero() {
 		headers = append(headers, textHeader(headerTimestamp, event.Timestamp.UTC().Format(time.RFC3339Nano)))

@@ -33,7 +33,7 @@ func releasedLetters() map[string]parking.Letter {
 	return map[string]parking.Letter{
 		"whole": letter(func(_ *parking.Letter, m *sink.Message) { m.Pinned, m.Partition = true, 5 }),
 		"held-tombstone": letter(func(l *parking.Letter, m *sink.Message) {
-			l.Behind, l.Detail, m.Value = "6", "", nil
+			l.WaitsFor, l.Detail, m.Value = "6", "", nil
 		}),
 		"parts": letter(func(_ *parking.Letter, m *sink.Message) { m.Value = bytes.Repeat([]byte("0123456789\xff"), 1000) }),
 		"large-key": letter(func(_ *parking.Letter, m *sink.Message) {
@@ -41,7 +41,7 @@ func releasedLetters() map[string]parking.Letter {
 		}),
 		"row": letter(func(l *parking.Letter, m *sink.Message) {
 			l.Reason, l.Message, l.Row = "null_payload", nil, outboxRow()
-			l.Known = &sink.Message{Topic: m.Topic, Key: m.Key, Table: m.Table, ID: m.ID}
+			l.Partial = &sink.Message{Topic: m.Topic, Key: m.Key, Table: m.Table, ID: m.ID}
 		}),
 	}
 }

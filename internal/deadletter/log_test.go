@@ -80,7 +80,7 @@ func TestLetterRoundTrip(t *testing.T) {
 		for _, limit := range []int{1 << 20, 20_000} {
 			m := base
 			change(&m)
-			wrapped, err := newLog(limit).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Known: &m, Row: outboxRow(), Reason: "too_large", Detail: "found", Position: "0/16B3748#3", CommitAt: commitTime})
+			wrapped, err := newLog(limit).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Message: &m, Partial: &m, Row: outboxRow(), Reason: "too_large", Detail: "found", Position: "0/16B3748#3", CommitAt: commitTime})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -181,7 +181,7 @@ func TestUnroutableRowRoundTrip(t *testing.T) {
 	row := outboxRow()
 	known := &sink.Message{Topic: "orders", Key: []byte("42"), ID: []byte("7")}
 	for _, known := range []*sink.Message{known, nil} {
-		wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Known: known, Row: row, Reason: "null_payload", CommitAt: commitTime})
+		wrapped, err := newLog(1<<20).Wrap(t.Context(), &parking.Letter{Entry: "orders/42", Partial: known, Row: row, Reason: "null_payload", CommitAt: commitTime})
 		if err != nil || len(wrapped) != 1 {
 			t.Fatalf("%d records, %v", len(wrapped), err)
 		}
@@ -192,8 +192,8 @@ func TestUnroutableRowRoundTrip(t *testing.T) {
 		if err != nil || len(found) != 1 || found[0].Message != nil {
 			t.Fatalf("%+v, %v", found, err)
 		}
-		if known != nil && (found[0].Event() != "7" || found[0].Known.Topic != "orders") {
-			t.Errorf("known: %+v", found[0].Known)
+		if known != nil && (found[0].Event() != "7" || found[0].Partial.Topic != "orders") {
+			t.Errorf("known: %+v", found[0].Partial)
 		}
 		if got := found[0].Row; !reflect.DeepEqual(got, row) {
 			t.Errorf("decoded as %s, want %s", formatRow(got), formatRow(row))

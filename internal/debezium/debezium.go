@@ -22,15 +22,15 @@ type Note struct{ Option, Reason string }
 
 // Import is a connector's configuration translated to outboxd settings.
 type Import struct {
-	Kind         string // postgres, mysql, mariadb
-	Name         string // connector name in the offset keys; "": match any
-	TopicPrefix  string
-	OffsetsTopic string // connector-specific offsets topic; "": the worker's
-	OffsetsFile  string // Debezium Server's offsets file; "": none
-	Settings     []Setting
-	Ignored      []Note
-	Refused      []Note // unsupported options, which must be resolved before migrating
-	DriverMoves  bool   // Postgres: the driver confirms WAL without events, so the slot may be past the offset
+	Kind               string // postgres, mysql, mariadb
+	Name               string // connector name in the offset keys; "": match any
+	TopicPrefix        string
+	OffsetsTopic       string // connector-specific offsets topic; "": the worker's
+	OffsetsFile        string // Debezium Server's offsets file; "": none
+	Settings           []Setting
+	Ignored            []Note
+	Unsupported        []Note // unsupported options, which must be resolved before migrating
+	DriverAdvancesSlot bool   // Postgres: the driver confirms WAL without events, so the slot may be past the offset
 
 	server      bool // Debezium Server, not Kafka Connect
 	options     map[string]string
@@ -75,7 +75,7 @@ func Read(file []byte) (*Import, error) {
 	i.classifyRemaining()
 	byOption := func(a, b Note) int { return strings.Compare(a.Option, b.Option) }
 	slices.SortFunc(i.Ignored, byOption)
-	slices.SortFunc(i.Refused, byOption)
+	slices.SortFunc(i.Unsupported, byOption)
 	return i, nil
 }
 
@@ -137,7 +137,7 @@ func (i *Import) ignore(option, reason string) {
 
 func (i *Import) reject(option, reason string) {
 	i.used[option] = true
-	i.Refused = append(i.Refused, Note{option, reason})
+	i.Unsupported = append(i.Unsupported, Note{option, reason})
 }
 
 // EnvFile renders the import as a file for --env-file.
@@ -147,7 +147,7 @@ func (i *Import) EnvFile() string {
 		b.WriteString("# " + strings.Join(strings.Fields(what+n.Option+": "+n.Reason), " ") + "\n") // an option name may contain newlines
 	}
 	b.WriteString("# Generated from a Debezium connector configuration. It may contain a password.\n")
-	for _, n := range i.Refused {
+	for _, n := range i.Unsupported {
 		comment("REFUSED ", n)
 	}
 	for _, s := range i.Settings {

@@ -57,8 +57,8 @@ func has(t *testing.T, i *Import, want ...string) {
 func TestImportsTypicalConnector(t *testing.T) {
 	t.Parallel()
 	i := options{}.read(t)
-	if len(i.Refused) > 0 {
-		t.Errorf("refused: %v", i.Refused)
+	if len(i.Unsupported) > 0 {
+		t.Errorf("refused: %v", i.Unsupported)
 	}
 	has(t, i, "OUTBOXD_NAME=orders-outbox", "OUTBOXD_SOURCE_URL=postgres://db:5433/shop", "OUTBOXD_SOURCE_USER=u", "OUTBOXD_SOURCE_PASSWORD='p w'",
 		"OUTBOXD_TABLES=public.outbox", "OUTBOXD_POSTGRES_SLOT=dbz", "OUTBOXD_POSTGRES_PUBLICATION=dbz_publication", "OUTBOXD_TOPIC_PREFIX=shop",
@@ -118,8 +118,8 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		{options{"database.password": "a${b"}, []string{"OUTBOXD_SOURCE_PASSWORD=a${b"}},
 	} {
 		i := tc.options.read(t)
-		if has(t, i, tc.want...); len(i.Refused) > 0 {
-			t.Errorf("%v: unsupported %v", tc.options, i.Refused)
+		if has(t, i, tc.want...); len(i.Unsupported) > 0 {
+			t.Errorf("%v: unsupported %v", tc.options, i.Unsupported)
 		}
 	}
 }
@@ -159,8 +159,8 @@ func TestReportsUnsupportedOptions(t *testing.T) {
 		{options{"a\nOUTBOXD_ON_REJECT=skip\n": "1"}, "a\nOUTBOXD_ON_REJECT=skip\n", "not known"},
 	} {
 		i := tc.options.read(t)
-		if len(i.Refused) != 1 || i.Refused[0].Option != tc.option || !strings.Contains(i.Refused[0].Reason, tc.why) {
-			t.Errorf("%v: unsupported %q", tc.options, i.Refused)
+		if len(i.Unsupported) != 1 || i.Unsupported[0].Option != tc.option || !strings.Contains(i.Unsupported[0].Reason, tc.why) {
+			t.Errorf("%v: unsupported %q", tc.options, i.Unsupported)
 		}
 		has(t, i, "-OUTBOXD_ON_REJECT")
 	}
@@ -175,8 +175,8 @@ func TestIgnoresIrrelevantOptions(t *testing.T) {
 		names = append(names, n.Option)
 	}
 	want := []string{"bootstrap.servers", "database.whitelist", "decimal.handling.mode", "errors.tolerance", "exactly.once.support", "heartbeat.interval.ms", "offset.flush.interval.ms", "snapshot.mode", "time.precision.mode", "value.converter.replace.null.with.default"}
-	if !slices.Equal(names, want) || len(i.Refused) > 0 {
-		t.Errorf("ignored %v, unsupported %v", names, i.Refused)
+	if !slices.Equal(names, want) || len(i.Unsupported) > 0 {
+		t.Errorf("ignored %v, unsupported %v", names, i.Unsupported)
 	}
 }
 
@@ -214,7 +214,7 @@ transforms.outbox.route.topic.regex=(.*)\\.(\\w+)
 transforms.outbox.route.topic.replacement=ev.$2
 transforms.outbox.table.field.event.key=sch\u00fcssel
 `))
-	if err != nil || len(i.Refused) > 0 {
+	if err != nil || len(i.Unsupported) > 0 {
 		t.Fatal(err, i)
 	}
 	has(t, i, "OUTBOXD_NAME=orders", "OUTBOXD_SOURCE_URL=postgres://db:5432/shop", "OUTBOXD_PAYLOAD_FORMAT=raw", "OUTBOXD_HEADER_FORMAT=connect", `OUTBOXD_TOPIC_ROUTE_REGEX=(.*)\.(\w+)`, "OUTBOXD_COLUMN_AGGREGATE_ID=schüssel")
@@ -261,8 +261,8 @@ quarkus.log.level=INFO
 			t.Errorf("%s: %v", tc.name, err)
 			continue
 		}
-		if has(t, i, tc.want...); (tc.refused == "") != (len(i.Refused) == 0) || tc.refused != "" && i.Refused[0].Option != tc.refused {
-			t.Errorf("%s: unsupported %v", tc.name, i.Refused)
+		if has(t, i, tc.want...); (tc.refused == "") != (len(i.Unsupported) == 0) || tc.refused != "" && i.Unsupported[0].Option != tc.refused {
+			t.Errorf("%s: unsupported %v", tc.name, i.Unsupported)
 		}
 		if i.Name != "" || i.OffsetsFile != "data/offsets.dat" {
 			t.Errorf("%s: name %q, offsets in %q", tc.name, i.Name, i.OffsetsFile)
@@ -276,8 +276,8 @@ func TestOffsetToPosition(t *testing.T) {
 		{"GTIDs before the transaction", "mysql", `{"ts_sec":1,"file":"bin.000003","pos":194,"gtids":"u:1-9","row":1,"event":2,"server_id":1}`, "u:1-9"},
 		{"no GTIDs", "mysql", `{"file":"bin.000003","pos":194,"row":1,"event":2}`, "bin.000003:194"},
 		{"MariaDB", "mariadb", `{"file":"bin.000003","pos":194,"gtids":"0-1-9"}`, "bin.000003:194"},
-		{"slot position bounded by the last event", "postgres", `{"lsn":4294967298,"lsn_commit":1}`, SlotPlace + ":1/2"},
-		{"after a snapshot", "postgres", `{"last_snapshot_record":true,"lsn":26,"snapshot":"INITIAL","snapshot_completed":true}`, SlotPlace + ":0/1A"},
+		{"slot position bounded by the last event", "postgres", `{"lsn":4294967298,"lsn_commit":1}`, SlotPosition + ":1/2"},
+		{"after a snapshot", "postgres", `{"last_snapshot_record":true,"lsn":26,"snapshot":"INITIAL","snapshot_completed":true}`, SlotPosition + ":0/1A"},
 		{"Postgres without an LSN", "postgres", `{}`, ""},
 		{"during a snapshot", "mysql", `{"file":"bin.000003","pos":194,"snapshot":true}`, ""},
 		{"nothing", "mysql", `{}`, ""},
@@ -285,13 +285,13 @@ func TestOffsetToPosition(t *testing.T) {
 		o, err := ParseOffset([]byte(tc.offset))
 		var position string
 		if err == nil {
-			position, err = o.Place(tc.kind)
+			position, err = o.Position(tc.kind)
 		}
 		if position != tc.want || (err != nil) != (tc.want == "") {
 			t.Errorf("%s: %q, %v", tc.name, position, err)
 		}
 	}
-	if !OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "shop") || OffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "other") {
+	if !IsOffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "shop") || IsOffsetKey([]byte(`["orders",{"server":"shop"}]`), "orders", "other") {
 		t.Error("offset key was not recognized")
 	}
 }
@@ -301,7 +301,7 @@ func TestDescribesDuplicatesAfterResume(t *testing.T) {
 	t.Parallel()
 	const last = "the last transaction that Debezium saved, committed at 1970-01-01T00:00:01Z; and, unless Debezium stopped cleanly, any events it published later"
 	for lag, want := range map[int64]string{0: last, 1: "events in the 1 KiB of WAL ", 3 << 30: "events in the 3072 MiB of WAL "} {
-		if got := (Offset{Micros: 1e6}).Repeats(lag); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, last) {
+		if got := (Offset{Micros: 1e6}).DescribeDuplicates(lag); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, last) {
 			t.Errorf("%d bytes behind: %s", lag, got)
 		}
 	}

@@ -31,17 +31,17 @@ func ParseOffset(text []byte) (o Offset, err error) {
 	return o, nil
 }
 
-// Place returns the position to resume from, in the syntax of `outboxd checkpoint set`.
+// Position returns the position to resume from, in the syntax of `outboxd checkpoint set`.
 // It is always a transaction boundary. On Postgres it is the slot's confirmed LSN,
 // which must not be past what Debezium published. On MySQL it is the set of
 // transactions before Debezium's current one; on MariaDB, the end of the previous one.
-func (o Offset) Place(kind string) (string, error) {
+func (o Offset) Position(kind string) (string, error) {
 	switch {
 	case kind == "postgres" && o.LSN == 0:
 		return "", errors.New("the offset has no lsn")
 	case kind == "postgres":
 		last := max(o.LSN, o.LSNCommit)
-		return fmt.Sprintf("%s:%X/%X", SlotPlace, last>>32, uint32(last)), nil
+		return fmt.Sprintf("%s:%X/%X", SlotPosition, last>>32, uint32(last)), nil
 	case kind == "mysql" && o.GTIDs != "":
 		return o.GTIDs, nil
 	case o.File != "" && o.Pos > 0:
@@ -50,9 +50,9 @@ func (o Offset) Place(kind string) (string, error) {
 	return "", errors.New("the offset has neither gtids nor file and pos")
 }
 
-// Repeats describes the events that will be published again when resuming from the
+// DescribeDuplicates describes the events that will be published again when resuming from the
 // offset. lag is the slot's lag, in bytes, relative to Debezium's last transaction.
-func (o Offset) Repeats(lag int64) string {
+func (o Offset) DescribeDuplicates(lag int64) string {
 	at := time.Unix(o.Seconds, 0)
 	if o.Micros > 0 {
 		at = time.UnixMicro(o.Micros)
@@ -68,16 +68,16 @@ func (o Offset) Repeats(lag int64) string {
 	return fmt.Sprintf("%sthe last transaction that Debezium saved, committed at %s; and, unless Debezium stopped cleanly, any events it published later", before, at.UTC().Format(time.RFC3339))
 }
 
-// Request returns the body for Kafka Connect's PATCH /connectors/NAME/offsets. prefix is the connector's topic.prefix.
-func (o Offset) Request(prefix string) any {
+// PatchRequest returns the body for Kafka Connect's PATCH /connectors/NAME/offsets. prefix is the connector's topic.prefix.
+func (o Offset) PatchRequest(prefix string) any {
 	return map[string]any{"offsets": []any{map[string]any{"partition": map[string]string{"server": prefix}, "offset": o}}}
 }
 
-// SlotPlace is the position keyword for a Postgres slot's confirmed LSN. A ":LSN" suffix sets an upper bound.
-const SlotPlace = "slot"
+// SlotPosition is the position keyword for a Postgres slot's confirmed LSN. A ":LSN" suffix sets an upper bound.
+const SlotPosition = "slot"
 
-// OffsetKey reports whether key is the offset key for a connector and topic.prefix. An empty name matches any connector.
-func OffsetKey(key []byte, name, prefix string) bool {
+// IsOffsetKey reports whether key is the offset key for a connector and topic.prefix. An empty name matches any connector.
+func IsOffsetKey(key []byte, name, prefix string) bool {
 	var parts []json.RawMessage
 	var connector string
 	var partition struct{ Server string }

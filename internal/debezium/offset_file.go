@@ -27,7 +27,7 @@ func FileOffset(file []byte, name, prefix string) (offset []byte, err error) {
 		if !ok {
 			return nil, errors.New("the file is truncated or in an unsupported format")
 		}
-		if OffsetKey(key, name, prefix) && value != nil {
+		if IsOffsetKey(key, name, prefix) && value != nil {
 			return value, nil
 		}
 	}

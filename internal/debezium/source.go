@@ -79,7 +79,7 @@ func (i *Import) importSlot() {
 		i.reject("plugin.name", fmt.Sprintf("is %s (Debezium's default is decoderbufs), but outboxd reads only pgoutput and needs a new slot: pause writes to the outbox, let Debezium catch up, stop it, and run `outboxd setup --start now` with the env file that --out writes; then resume writes and start `outboxd run`", plugin))
 		return
 	}
-	i.DriverMoves = i.options["lsn.flush.mode"] == "connector_and_driver"
+	i.DriverAdvancesSlot = i.options["lsn.flush.mode"] == "connector_and_driver"
 	i.set("POSTGRES_SLOT", i.take("slot.name", "debezium"))
 	i.set("POSTGRES_PUBLICATION", i.take("publication.name", "dbz_publication"))
 	if i.takeBool("slot.failover", false) {

@@ -30,7 +30,7 @@ func DebeziumOffset(ctx context.Context, c *config.Config, topic, name, prefix s
 	}
 	var newest []byte
 	err = conn.Read(ctx, extents, func(r *kafkaconn.Record) error { // a key's records are in one partition, so they arrive in order
-		if debezium.OffsetKey(r.Key, name, prefix) {
+		if debezium.IsOffsetKey(r.Key, name, prefix) {
 			newest = append([]byte(nil), r.Value...)
 		}
 		return nil
@@ -59,9 +59,9 @@ func DebeziumFileOffset(path, name, prefix string) ([]byte, error) {
 	return offset, nil
 }
 
-// BehindDebezium returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
+// DebeziumSlotLag returns the bytes of WAL between the slot's confirmed position and the offset's last transaction.
 // Events in that range are published again. The gap exists because Debezium does not always confirm its offset.
-func BehindDebezium(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
+func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, log *zap.Logger) (int64, error) {
 	db, err := components.NewSource(c, c.Source.Login, nil, log)
 	if err != nil {
 		return 0, err

@@ -22,7 +22,7 @@ func TestImportedSettingsLoad(t *testing.T) {
 			`"value.converter.schemas.enable": false, "transforms.o.table.expand.json.payload": true, "transforms.o.table.field.event.timestamp": "at", "header.converter": "JsonConverter"}`,
 	} {
 		i, err := debezium.Read([]byte(connector))
-		if err != nil || len(i.Refused) > 0 {
+		if err != nil || len(i.Unsupported) > 0 {
 			t.Fatal(err, i)
 		}
 		lines, err := config.ParseEnvFile(strings.NewReader(i.EnvFile()))

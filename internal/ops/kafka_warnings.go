@@ -63,7 +63,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 // topicsVary reports whether any topic name is computed rather than fixed.
 func topicsVary(c *config.Config) bool {
 	varies := func(e config.Event) bool { return e.Route != (config.Route{}) || strings.Contains(e.Topic, "{") }
-	return varies(c.Event) || slices.ContainsFunc(c.Aliased, func(a config.Aliased) bool { return varies(a.Event) })
+	return varies(c.Event) || slices.ContainsFunc(c.TableOverrides, func(a config.TableOverride) bool { return varies(a.Event) })
 }
 
 func singleReplica(name string, t kafka.Topic) []preflight.Result {

@@ -23,8 +23,8 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-// Verification holds the options of Verify.
-type Verification struct {
+// VerifyOptions holds the options of Verify.
+type VerifyOptions struct {
 	Since, Until time.Time // limit the rows by time; zero means unbounded
 	FromID, ToID string    // limit the rows by id
 	ID           string    // location of a record's id: header:NAME or json:$.path; by default where outboxd puts it
@@ -35,13 +35,13 @@ type Verification struct {
 	// Wait is how long the connector may take to deliver the listed rows; it always gets a few seconds.
 	Wait time.Duration
 
-	Example func(verify.Example) error
+	Example func(verify.Finding) error
 	// Progress is called periodically with what is being read and how much is done. total is 0 if unknown.
 	Progress func(what string, done, total int64)
 }
 
 // Verify compares the connector's topics with the outbox rows or, if Against is set, with another relay's topics.
-func Verify(ctx context.Context, c *config.Config, v Verification, log *zap.Logger) (verify.Report, error) {
+func Verify(ctx context.Context, c *config.Config, v VerifyOptions, log *zap.Logger) (verify.Report, error) {
 	if c.Sink != "kafka" {
 		return verify.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "verify reads Kafka topics, but the sink is %s", c.Sink)
 	}
@@ -54,7 +54,7 @@ func Verify(ctx context.Context, c *config.Config, v Verification, log *zap.Logg
 
 // verifier is one run of Verify.
 type verifier struct {
-	Verification
+	VerifyOptions
 	cfg  *config.Config
 	log  *zap.Logger
 	conn kafkaconn.Cluster
@@ -65,10 +65,10 @@ type verifier struct {
 	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
 }
 
-func newVerifier(c *config.Config, v Verification, log *zap.Logger) *verifier {
-	run := &verifier{Verification: v, cfg: c, log: log, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
+func newVerifier(c *config.Config, v VerifyOptions, log *zap.Logger) *verifier {
+	run := &verifier{VerifyOptions: v, cfg: c, log: log, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
 	run.formats = []*recordFormat{newRecordFormat(c.Event, v.ID)}
-	for _, a := range c.Aliased {
+	for _, a := range c.TableOverrides {
 		run.formats = append(run.formats, newRecordFormat(a.Event, v.ID))
 	}
 	return run
@@ -83,7 +83,7 @@ func (v *verifier) progress(what string, total int64) {
 
 // compareTables compares the outbox tables with the topics their rows go to.
 func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err error) {
-	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: v.unbounded()})
+	cmp, err := verify.New(verify.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: v.unbounded()})
 	if err != nil {
 		return report, err
 	}
@@ -110,7 +110,7 @@ func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err
 			}
 		}
 		for _, id := range ids {
-			if err := cmp.Skipped(s.Topic, id); err != nil {
+			if err := cmp.AddSkipped(s.Topic, id); err != nil {
 				return report, err
 			}
 		}
@@ -130,7 +130,7 @@ func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err
 			return report, err
 		}
 	}
-	return cmp.Judge()
+	return cmp.Compare()
 }
 
 func (v *verifier) unbounded() bool {
@@ -168,14 +168,14 @@ func (v *verifier) addRow(router *transform.Router, listed *source.Listed, cmp *
 		if refused.Message != nil {
 			id = refused.Message.ID
 		}
-		return cmp.Refused(listed.Table.String(), id, refused.Reason)
+		return cmp.AddRejected(listed.Table.String(), id, refused.Reason)
 	}
 	if err != nil {
 		return err
 	}
 	m := &messages[0]
 	if !kafka.ValidTopicName(m.Topic) {
-		return cmp.Refused(listed.Table.String(), m.ID, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
+		return cmp.AddRejected(listed.Table.String(), m.ID, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
 	}
 	f := v.formatOf(listed.Table)
 	if f.err != nil {
@@ -191,13 +191,13 @@ func (v *verifier) addRow(router *transform.Router, listed *source.Listed, cmp *
 	if v.oldest.IsZero() || stamp.Before(v.oldest) {
 		v.oldest = stamp
 	}
-	id := f.id.Of(headerOf(m), m.Value) // as encoded in the record, where a binary id may be base64
-	if id == nil {                      // --id names a location that only another relay uses
+	id := f.id.Extract(headerOf(m), m.Value) // as encoded in the record, where a binary id may be base64
+	if id == nil {                           // --id names a location that only another relay uses
 		id = m.ID
 	}
-	e := verify.Event{Topic: m.Topic, ID: id, Key: m.Key, Value: verify.Without(m.Value, f.timeField), Spread: partitionHash(m),
-		At: listed.Tx.CommitAt, Exact: listed.Exact, Stamp: stamp, Tx: listed.Tx.ID}
-	return cmp.Expect(&e)
+	e := verify.Event{Topic: m.Topic, ID: id, Key: m.Key, Value: verify.RemoveMember(m.Value, f.timeField), PartitionHash: partitionHash(m),
+		At: listed.Tx.CommitAt, Exact: listed.Exact, Timestamp: stamp, Tx: listed.Tx.ID}
+	return cmp.AddEvent(&e)
 }
 
 // partitionHash returns the number that selects a message's partition, or -1 if it has no key.
@@ -219,7 +219,7 @@ func (v *verifier) addRecords(ctx context.Context, topics []string, since time.T
 	}
 	ranges := extentsOf(extents)
 	v.addCleanup(ctx, ranges)
-	cmp.Extents(ranges, missing)
+	cmp.SetExtents(ranges, missing)
 	var total int64
 	for _, e := range extents {
 		total += e.Records()
@@ -227,7 +227,7 @@ func (v *verifier) addRecords(ctx context.Context, topics []string, since time.T
 	v.done = 0
 	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
 		v.progress("records", total)
-		return cmp.Find(v.parseRecord(r))
+		return cmp.AddRecord(v.parseRecord(r))
 	})
 }
 
@@ -242,7 +242,7 @@ func (v *verifier) addCleanup(ctx context.Context, extents []verify.Extent) {
 			topics[e.Topic] = t
 		}
 		if t.Retention > 0 && !t.Bounded {
-			e.Kept = time.Now().Add(-t.Retention)
+			e.RetainedSince = time.Now().Add(-t.Retention)
 		}
 		switch {
 		case t.Compacted:
@@ -268,7 +268,7 @@ func extentsOf(extents []kafkaconn.Extent) []verify.Extent {
 func (v *verifier) addParked(ctx context.Context, cmp *verify.Comparison) error {
 	extents, missing, err := v.conn.Extents(ctx, []string{v.DeadLetter}, time.Time{})
 	if kafkaconn.Denied(err) { // without the ACL, the broker does not reveal whether it exists
-		cmp.Unread(v.DeadLetter)
+		cmp.SetUnreadDeadLetters(v.DeadLetter)
 		return nil
 	}
 	if err != nil || len(missing) > 0 {
@@ -281,7 +281,7 @@ func (v *verifier) addParked(ctx context.Context, cmp *verify.Comparison) error 
 			return nil
 		}
 		for _, id := range idEncodings(id) {
-			if err := cmp.Parked(string(topic), id); err != nil {
+			if err := cmp.AddParked(string(topic), id); err != nil {
 				return err
 			}
 		}

@@ -19,7 +19,7 @@ func (v *verifier) compareTopics(ctx context.Context) (report verify.Report, err
 	if !slices.ContainsFunc(v.formats, func(f *recordFormat) bool { return f.err == nil }) {
 		return report, v.formats[0].err
 	}
-	cmp, err := verify.New(verify.Options{Dir: v.Dir, Example: v.Example, Whole: true, Against: true})
+	cmp, err := verify.New(verify.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: true, OtherRelay: true})
 	if err != nil {
 		return report, err
 	}
@@ -46,7 +46,7 @@ func (v *verifier) compareTopics(ctx context.Context) (report verify.Report, err
 	err = v.conn.Read(ctx, first, func(r *kafkaconn.Record) error {
 		v.progress("records of this connector", 0)
 		x := v.parseRecord(r)
-		return cmp.Published(x)
+		return cmp.AddRecordAsEvent(x)
 	})
 	if err != nil {
 		return report, err
@@ -59,16 +59,16 @@ func (v *verifier) compareTopics(ctx context.Context) (report verify.Report, err
 	for i := range ranges { // use the unprefixed names
 		ranges[i].Topic = strings.TrimPrefix(ranges[i].Topic, v.Against)
 	}
-	cmp.Extents(ranges, missing)
+	cmp.SetExtents(ranges, missing)
 	v.done = 0
 	err = v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
 		v.progress("records of the other relay", 0)
 		x := v.parseRecord(r)
 		x.Topic = strings.TrimPrefix(x.Topic, v.Against)
-		return cmp.Find(x)
+		return cmp.AddRecord(x)
 	})
 	if err != nil {
 		return report, err
 	}
-	return cmp.Judge()
+	return cmp.Compare()
 }

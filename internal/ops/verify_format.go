@@ -57,7 +57,7 @@ func idLocation(e config.Event) (string, error) {
 
 // formatOf returns the format of a table's records.
 func (v *verifier) formatOf(t *source.Table) *recordFormat {
-	for i, a := range v.cfg.Aliased {
+	for i, a := range v.cfg.TableOverrides {
 		if a.Table.Name == t.Name && (a.Table.Schema == "" || a.Table.Schema == t.Schema) {
 			return v.formats[1+i]
 		}
@@ -76,8 +76,8 @@ func (v *verifier) parseRecord(r *kafkaconn.Record) *verify.Record {
 		if f.err != nil {
 			continue
 		}
-		if out.ID = f.id.Of(r.Header, r.Value); out.ID != nil {
-			out.Value, out.Place = verify.Without(r.Value, f.timeField), string(f.position.Of(r.Header, nil))
+		if out.ID = f.id.Extract(r.Header, r.Value); out.ID != nil {
+			out.Value, out.Position = verify.RemoveMember(r.Value, f.timeField), string(f.position.Extract(r.Header, nil))
 			break
 		}
 	}

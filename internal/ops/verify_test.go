@@ -29,7 +29,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				env = append(env, "OUTBOXD_"+s)
 			}
 			c := configtest.Load(t, env...)
-			v := newVerifier(c, Verification{}, zap.NewNop())
+			v := newVerifier(c, VerifyOptions{}, zap.NewNop())
 			router, err := components.NewRouter(c)
 			if err != nil {
 				t.Fatal(err)
@@ -63,16 +63,16 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				}
 			}
 			for i := range records {
-				if err := cmp.Find(v.parseRecord(&records[i])); err != nil {
+				if err := cmp.AddRecord(v.parseRecord(&records[i])); err != nil {
 					t.Fatal(err)
 				}
 			}
 			cmp.SetProgress(verify.Progress{CaughtUp: true})
-			report, err := cmp.Judge()
+			report, err := cmp.Compare()
 			if err != nil {
 				t.Fatal(err)
 			}
-			if report.Matched != 2 || len(report.Counts) != 1 || report.Counts[verify.Disordered] != 1 || report.Order["position"] != 1 {
+			if report.Matched != 2 || len(report.Counts) != 1 || report.Counts[verify.OutOfOrder] != 1 || report.Order["position"] != 1 {
 				t.Errorf("%+v", report)
 			}
 		})

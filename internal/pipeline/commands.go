@@ -122,10 +122,10 @@ func checkControl(cmd, previous *command, s *Status) error {
 		return wrongState(nil, "To continue: outboxd resume.", "already paused by %s", s.Paused.By)
 	case cmd.kind == cmdResume && s.Paused == nil && s.State != Held && s.State != Waiting:
 		return wrongState(nil, "See outboxd status.", "nothing to resume: this instance is %s", s.State)
-	case cmd.kind == cmdSkip && s.Stopped == nil:
+	case cmd.kind == cmdSkip && s.StoppedAt == nil:
 		return wrongState(nil, "See outboxd status.", "publishing is not stopped at an event: this instance is %s", s.State)
-	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.Stopped.ID, cmd.eventID):
-		return wrongState(nil, "Use the id shown by outboxd status.", "publishing stopped at event %q, not at %.64q", cmdline.EventID(s.Stopped.ID), cmd.eventID)
+	case cmd.kind == cmdSkip && !cmdline.SameEvent(s.StoppedAt.ID, cmd.eventID):
+		return wrongState(nil, "Use the id shown by outboxd status.", "publishing stopped at event %q, not at %.64q", cmdline.EventID(s.StoppedAt.ID), cmd.eventID)
 	}
 	return nil
 }

@@ -24,12 +24,12 @@ type Config struct {
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 	Start    source.Start
 	OnReject parking.Policy
-	// Hold keeps Run from returning on a lost position or a rejected event. The engine enters
+	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
-	Hold bool
+	HoldOnStop bool
 	// DeadLetters stores parked events. It may be nil only if nothing can be parked.
-	DeadLetters parking.Log
-	ParkMax     int // maximum number of parked entries
+	DeadLetters      parking.Log
+	MaxParkedEntries int // maximum number of parked entries
 
 	BufferEvents        int           // maximum events read but not acknowledged
 	BufferBytes         int64         // the same limit in bytes

@@ -28,7 +28,7 @@ func New(c Config) *Engine {
 	e.status = newStatusBoard(e.parked)
 	e.commands = newCommandQueue(e.status)
 	e.parker = parking.New(parking.Config{
-		Log: c.DeadLetters, MaxEntries: c.ParkMax, Policy: c.OnReject, Hold: c.Hold, ExactlyOnce: c.Transactions != nil,
+		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,
 		Route: c.Route, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
 	}, e.parked)
 	e.supervisor = &supervisor{

@@ -24,7 +24,7 @@ const (
 
 // shouldHold reports whether f starts or continues a hold.
 func (s *supervisor) shouldHold(f *fault.Error, held bool) bool {
-	return s.cfg.Hold && f != nil && (f.Exit == fault.ExitPosition || f.Exit == fault.ExitRefused || held && f.Exit == fault.ExitConfig)
+	return s.cfg.HoldOnStop && f != nil && (f.Exit == fault.ExitPosition || f.Exit == fault.ExitRefused || held && f.Exit == fault.ExitConfig)
 }
 
 // hold enters Held because of err, which wraps a fault.
@@ -46,7 +46,7 @@ func (s *supervisor) hold(err error) {
 		s.rejections.add(&rejection{Refused: *event}) // without its cause, so that it is tried again
 	}
 	s.states.enter(Held, err)
-	s.status.update(func(status *Status) { status.Stopped = event })
+	s.status.update(func(status *Status) { status.StoppedAt = event })
 	s.commands.complete(controlCommands, err)
 }
 
@@ -64,7 +64,7 @@ func (s *supervisor) releaseResources() {
 // waitWhileHeld waits for the next retry, until ctx ends, or until a release or drop needs a session.
 func (s *supervisor) waitWhileHeld(ctx context.Context) {
 	delay := s.heldDelay.Next()
-	s.status.update(func(status *Status) { status.AttemptAt = time.Now().Add(delay) })
+	s.status.update(func(status *Status) { status.NextRetryAt = time.Now().Add(delay) })
 	ctx, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
 	s.idle(ctx, s.commands.needsSession)

@@ -29,7 +29,7 @@ func TestHoldsForEventRejectedByBroker(t *testing.T) {
 		r.insert("d")
 		time.Sleep(time.Hour)
 		s := r.engine.Status()
-		if s.State != Held || !fault.Is(s.Err, fault.CodeEventRefused) || s.Stopped == nil || s.Stopped.ID != "3" || time.Until(s.AttemptAt) > time.Minute {
+		if s.State != Held || !fault.Is(s.Err, fault.CodeEventRefused) || s.StoppedAt == nil || s.StoppedAt.ID != "3" || time.Until(s.NextRetryAt) > time.Minute {
 			t.Errorf("status %+v", s)
 		}
 		r.expectVisible("while held", 1, 2)
@@ -41,7 +41,7 @@ func TestHoldsForEventRejectedByBroker(t *testing.T) {
 		}
 		r.fixed.Store(true)
 		time.Sleep(2 * time.Minute)
-		if r.expectVisible("after the fix", 1, 2, 3, 4, 5); r.state() != Active || r.engine.Status().Stopped != nil {
+		if r.expectVisible("after the fix", 1, 2, 3, 4, 5); r.state() != Active || r.engine.Status().StoppedAt != nil {
 			t.Errorf("state %s", r.state())
 		}
 		if err := r.shutDown(); err != nil {
@@ -146,7 +146,7 @@ func TestHoldsForLostPositionUntilCheckpointChanges(t *testing.T) {
 				r.source.BreakStream(errors.New("connection reset"))
 				r.insert("b")
 				time.Sleep(time.Hour)
-				if s := r.engine.Status(); s.State != Held || !fault.Is(s.Err, fault.CodePositionLost) || s.Stopped != nil {
+				if s := r.engine.Status(); s.State != Held || !fault.Is(s.Err, fault.CodePositionLost) || s.StoppedAt != nil {
 					t.Errorf("status %+v", s)
 				}
 				r.source.FailOpen(nil)
@@ -212,7 +212,7 @@ func TestHeldEngineYieldsToAnotherInstance(t *testing.T) {
 		time.Sleep(time.Second)
 		r.source.LoseLease(true) // the other instance takes it
 		time.Sleep(2 * time.Minute)
-		if s := r.engine.Status(); s.State != Standby || s.Err != nil || s.Stopped != nil {
+		if s := r.engine.Status(); s.State != Standby || s.Err != nil || s.StoppedAt != nil {
 			t.Errorf("status %+v", s)
 		}
 		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:1", SavedAt: time.Now()})

@@ -98,8 +98,8 @@ type fakeLog struct {
 func (b *fakeLog) Wrap(_ context.Context, l *parking.Letter) ([]sink.Message, error) {
 	b.letters = append(b.letters, *l)
 	m := sink.Message{Topic: "dead", Value: fmt.Append(nil, len(b.letters)-1), Headers: []sink.Header{{Name: "entry", Value: []byte(l.Entry)}}}
-	if l.Known != nil {
-		m.ID = l.Known.ID
+	if l.Partial != nil {
+		m.ID = l.Partial.ID
 	}
 	return []sink.Message{m}, nil
 }

@@ -238,21 +238,21 @@ func TestHoldsForRejectedDeadLetter(t *testing.T) {
 		r.start()
 		r.insert("a", "bad", "b", "unroutable", "c")
 		time.Sleep(5 * time.Minute)
-		if s := r.engine.Status(); s.State != Held || s.Stopped == nil || s.Stopped.ID != "2" {
-			t.Fatalf("state %s at %+v", s.State, s.Stopped)
+		if s := r.engine.Status(); s.State != Held || s.StoppedAt == nil || s.StoppedAt.ID != "2" {
+			t.Fatalf("state %s at %+v", s.State, s.StoppedAt)
 		}
 		if err := r.skip("2"); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(5 * time.Minute)
-		if s := r.engine.Status(); s.State != Held || s.Stopped == nil || s.Stopped.ID != "4" {
-			t.Fatalf("state %s at %+v", s.State, s.Stopped)
+		if s := r.engine.Status(); s.State != Held || s.StoppedAt == nil || s.StoppedAt.ID != "4" {
+			t.Fatalf("state %s at %+v", s.State, s.StoppedAt)
 		}
 		full.Store(false)
 		time.Sleep(5 * time.Minute)
 		r.expectTopic("finally", "dead", "4")
-		if s := r.engine.Status(); s.State != Active || s.Stopped != nil {
-			t.Errorf("state %s at %+v", s.State, s.Stopped)
+		if s := r.engine.Status(); s.State != Active || s.StoppedAt != nil {
+			t.Errorf("state %s at %+v", s.State, s.StoppedAt)
 		}
 		if got := slices.Compact(strings.Fields(r.topicIDs("t"))); !slices.Equal(got, []string{"1", "3", "5"}) {
 			t.Errorf("topic t has %v", got)
@@ -352,7 +352,7 @@ func TestRejectedEventDoesNotWaitForItselfAfterCrash(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		var blockers []string
 		for _, l := range r.deadLetters.(*fakeLog).letters {
-			blockers = append(blockers, l.Behind+l.Detail)
+			blockers = append(blockers, l.WaitsFor+l.Detail)
 		}
 		if got := fmt.Sprint(blockers); got != "[large 2 large 2]" {
 			t.Errorf("letters %s", got)

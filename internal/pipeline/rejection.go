@@ -163,7 +163,7 @@ func (h *rejectionHandler) park(ctx context.Context, ex *exception, entry *parki
 	event := identify(row, ex.known, nil)
 	event.Reason = entry.Reason
 	records, err := parker.Wrap(ctx, publisher, entry, parking.Letter{
-		Behind: blocker, Message: ex.message, Known: ex.known, Row: *row,
+		WaitsFor: blocker, Message: ex.message, Partial: ex.known, Row: *row,
 		Position: fmt.Sprintf("%s#%d", row.Tx.ID, row.Index), CommitAt: row.Tx.CommitAt,
 	})
 	if err != nil {

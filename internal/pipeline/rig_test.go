@@ -129,7 +129,7 @@ func (r *rig) start() {
 			return f, nil
 		},
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: r.checkpointInterval, CheckpointMaxEvents: 50,
-		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, ParkMax: r.parkMax, StartTimeout: r.startTimeout, Hold: r.hold, Hooks: r.hooks,
+		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, MaxParkedEntries: r.parkMax, StartTimeout: r.startTimeout, HoldOnStop: r.hold, Hooks: r.hooks,
 	})
 	stop, result := r.stop, r.result
 	go func() { result <- r.engine.Run(ctx, stop) }()

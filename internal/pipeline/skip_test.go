@@ -99,7 +99,7 @@ func TestSkipWhileHeldIsImmediateAndSaved(t *testing.T) {
 			t.Error("the decision was not stored")
 		}
 		time.Sleep(time.Second)
-		if r.expectVisible("after the first skip", 1, 3); r.state() != Held || r.engine.Status().Stopped.ID != "4" {
+		if r.expectVisible("after the first skip", 1, 3); r.state() != Held || r.engine.Status().StoppedAt.ID != "4" {
 			t.Errorf("state %s", r.state())
 		}
 		if err := r.skip("4"); err != nil {

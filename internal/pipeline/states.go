@@ -49,7 +49,7 @@ func (m *stateMachine) activate() {
 	if m.status.heldBy() != nil {
 		m.log.Info("hold ended: the cause is fixed")
 	}
-	m.status.update(func(s *Status) { s.Stopped = nil })
+	m.status.update(func(s *Status) { s.StoppedAt = nil })
 	m.enter(Active, nil)
 	m.commands.complete(cmdResume, nil)
 }
@@ -75,7 +75,7 @@ func (m *stateMachine) pause(p checkpoint.Paused) {
 func (m *stateMachine) standBy(holder string) {
 	m.status.update(func(s *Status) {
 		s.setState(Standby)
-		s.Holder, s.Err, s.Paused, s.Stopped = holder, nil, nil, nil
+		s.Holder, s.Err, s.Paused, s.StoppedAt = holder, nil, nil, nil
 	})
 	m.commands.complete(controlCommands, wrongState(nil, "Send the command to the active instance.", "another instance is active (%s)", holder))
 	m.commands.stateChanged()

@@ -15,33 +15,33 @@ type Status struct {
 	Holder string    // Standby: the instance that holds the lease
 	Err    error     // why the last session ended; nil once the engine is active again
 
-	Paused    *checkpoint.Paused  // nil unless paused
-	Stopped   *checkpoint.Refused // Held: the event that publishing stopped at, if any
-	AttemptAt time.Time           // Held: time of the next automatic retry
+	Paused      *checkpoint.Paused  // nil unless paused
+	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
+	NextRetryAt time.Time           // Held: time of the next automatic retry
 
 	Read    source.Position // last commit boundary read
 	Settled source.Position // last one acknowledged by the sink
 	Saved   source.Position // last one in the checkpoint store
 
-	Waits    string // what blocks the events in flight, if the sink knows
-	WaitsFix string // what the operator can do about Waits
+	Blocker    string // what blocks the events in flight, if the sink knows
+	BlockerFix string // what the operator can do about Waits
 
-	Oldest *sink.Unanswered // oldest event in flight, or nil
+	OldestInFlight *sink.Unanswered // oldest event in flight, or nil
 
 	InFlightEvents int       // read but not acknowledged
 	InFlightBytes  int64     // their keys, values and headers, or the memory held by their rows if that is more
 	UnsavedEvents  int       // acknowledged but not covered by a save
 	OldestCommit   time.Time // commit time of the oldest event in flight; zero if there is none
 
-	LastRead      time.Time // last batch or heartbeat from the source, moved forward by the time spent in a release or drop
-	TakenAt       time.Time // arrival of the batch that has not reached the sink yet; zero if there is none
-	LastDelivered time.Time // last acknowledgement from the sink
-	LastSaved     time.Time
-	CaughtUpAt    time.Time // last time everything was known to be delivered; initially the last save or the process start
-	SettledCommit time.Time // commit time of the last event of the settled prefix
-	CaughtUp      bool      // everything is delivered and the stream is open
-	SaveErr       error     // error of the last save; nil if it succeeded
-	WindowFull    bool      // CheckpointMaxEvents is reached, so reading has stopped
+	LastRead        time.Time // last batch or heartbeat from the source, moved forward by the time spent in a release or drop
+	BatchReceivedAt time.Time // arrival of the batch that has not reached the sink yet; zero if there is none
+	LastDelivered   time.Time // last acknowledgement from the sink
+	LastSaved       time.Time
+	CaughtUpAt      time.Time // last time everything was known to be delivered; initially the last save or the process start
+	SettledCommit   time.Time // commit time of the last event of the settled prefix
+	CaughtUp        bool      // everything is delivered and the stream is open
+	SaveErr         error     // error of the last save; nil if it succeeded
+	WindowFull      bool      // CheckpointMaxEvents is reached, so reading has stopped
 
 	Retention source.Retention // log that the server retains for this connector; zero if unknown
 

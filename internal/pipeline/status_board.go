@@ -60,17 +60,17 @@ func (b *statusBoard) attach(tracker *tracker, stream *streamHandle, sink *sinkH
 func (b *statusBoard) detachStream() {
 	b.update(func(s *Status) {
 		b.fillFromStream(s)
-		b.stream, b.readSuspendedAt, s.TakenAt = nil, time.Time{}, time.Time{}
+		b.stream, b.readSuspendedAt, s.BatchReceivedAt = nil, time.Time{}, time.Time{}
 	})
 }
 
 func (b *statusBoard) batchReceived() {
-	b.update(func(s *Status) { s.TakenAt = time.Now() })
+	b.update(func(s *Status) { s.BatchReceivedAt = time.Now() })
 }
 
 func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 	b.update(func(s *Status) {
-		s.LastRead, s.TakenAt = time.Now(), time.Time{}
+		s.LastRead, s.BatchReceivedAt = time.Now(), time.Time{}
 		if s.CaughtUp && !caughtUp {
 			s.CaughtUpAt = s.LastRead
 		}
@@ -100,14 +100,14 @@ func (b *statusBoard) snapshot() Status {
 	}
 	// The sink is queried without b.mu, which its completion callbacks acquire.
 	if sink.blocker != nil {
-		s.Waits, s.WaitsFix = sink.blocker.Waiting()
+		s.Blocker, s.BlockerFix = sink.blocker.Waiting()
 	}
 	if sink.oldest != nil {
 		if oldest, ok := sink.oldest.Oldest(); ok {
-			if oldest.Since.IsZero() && s.Oldest != nil {
-				oldest.Since = s.Oldest.Since
+			if oldest.Since.IsZero() && s.OldestInFlight != nil {
+				oldest.Since = s.OldestInFlight.Since
 			}
-			s.Oldest = &oldest
+			s.OldestInFlight = &oldest
 		}
 	}
 	return s

@@ -81,8 +81,8 @@ func TestStatusNamesOldestEventInFlight(t *testing.T) {
 			r.start()
 			r.insert("a")
 			synctest.Wait()
-			if s := r.engine.Status(); s.Oldest != nil {
-				t.Errorf("Oldest = %+v with nothing in flight", s.Oldest)
+			if s := r.engine.Status(); s.OldestInFlight != nil {
+				t.Errorf("Oldest = %+v with nothing in flight", s.OldestInFlight)
 			}
 			r.sink().Hold()
 			start := time.Now()
@@ -93,8 +93,8 @@ func TestStatusNamesOldestEventInFlight(t *testing.T) {
 			if reports {
 				want = sink.Unanswered{Topic: "reported by the sink", Since: start, Tries: 3}
 			}
-			if s := r.engine.Status(); s.Oldest == nil || *s.Oldest != want {
-				t.Errorf("Oldest = %+v, want %+v", s.Oldest, want)
+			if s := r.engine.Status(); s.OldestInFlight == nil || *s.OldestInFlight != want {
+				t.Errorf("Oldest = %+v, want %+v", s.OldestInFlight, want)
 			}
 			r.sink().ReleaseAll()
 			_ = r.shutDown()
@@ -115,25 +115,25 @@ func TestStatusNamesSinkBlockerWhileEventsAreInFlight(t *testing.T) {
 		r.configureSink = (*sinktest.Fake).Hold
 		r.wrapSink = func(s sink.Sink) sink.Sink { return blockedSink{s} }
 		r.start()
-		if s := r.engine.Status(); s.Waits != "" {
-			t.Errorf("blocker %q with nothing in flight", s.Waits)
+		if s := r.engine.Status(); s.Blocker != "" {
+			t.Errorf("blocker %q with nothing in flight", s.Blocker)
 		}
 		r.insert("a")
 		synctest.Wait()
-		if s := r.engine.Status(); s.Waits != "no topic" || s.WaitsFix != "create it" {
-			t.Errorf("blocker %q, fix %q", s.Waits, s.WaitsFix)
+		if s := r.engine.Status(); s.Blocker != "no topic" || s.BlockerFix != "create it" {
+			t.Errorf("blocker %q, fix %q", s.Blocker, s.BlockerFix)
 		}
 		close(r.stop)
 		synctest.Wait()
-		if s := r.engine.Status(); s.State != Draining || s.Waits != "no topic" {
-			t.Errorf("state %s, blocker %q", s.State, s.Waits)
+		if s := r.engine.Status(); s.State != Draining || s.Blocker != "no topic" {
+			t.Errorf("state %s, blocker %q", s.State, s.Blocker)
 		}
 		r.sink().ReleaseAll()
 		if err := r.wait(); err != nil {
 			t.Error(err)
 		}
-		if s := r.engine.Status(); s.Waits != "" {
-			t.Errorf("blocker %q after the stop", s.Waits)
+		if s := r.engine.Status(); s.Blocker != "" {
+			t.Errorf("blocker %q after the stop", s.Blocker)
 		}
 	})
 }
@@ -204,7 +204,7 @@ func TestStandbyReportsNoBacklog(t *testing.T) {
 		}
 		r.source.LoseLease(true)
 		time.Sleep(time.Hour)
-		if s := r.engine.Status(); s.State != Standby || s.InFlightEvents != 0 || s.UnsavedEvents != 0 || s.Lag(time.Now()) != 0 || s.Oldest != nil || s.EventsRead != 2 {
+		if s := r.engine.Status(); s.State != Standby || s.InFlightEvents != 0 || s.UnsavedEvents != 0 || s.Lag(time.Now()) != 0 || s.OldestInFlight != nil || s.EventsRead != 2 {
 			t.Errorf("%+v, lag %s", s, s.Lag(time.Now()))
 		}
 		r.source.FreeLease()

@@ -61,8 +61,8 @@ func TestTopicReleaseKeepsRejectedAggregatesParked(t *testing.T) {
 		for i, want := range map[int]string{6: "2 t/bad too_large large", 7: "4 t/bad waits for 2 too_large", 8: "5 t/ too_large large"} {
 			l := &letters[i]
 			got := l.Event() + " " + l.Entry
-			if l.Behind != "" {
-				got += " waits for " + l.Behind
+			if l.WaitsFor != "" {
+				got += " waits for " + l.WaitsFor
 			}
 			if got = strings.TrimSpace(got + " " + l.Reason + " " + l.Detail); got != want {
 				t.Errorf("letter %d: %s, want %s", i, got, want)

@@ -301,7 +301,7 @@ func (k *tracker) fillStatus(s *Status) {
 		}
 		if len(t.messages) > 0 {
 			first := &t.messages[0]
-			s.Oldest = &sink.Unanswered{Topic: first.Topic, Partition: -1, ID: parking.IDText(first.ID), Since: t.addedAt}
+			s.OldestInFlight = &sink.Unanswered{Topic: first.Topic, Partition: -1, ID: parking.IDText(first.ID), Since: t.addedAt}
 		}
 		break
 	}

@@ -35,18 +35,18 @@ func (c *Comparison) reportUnmatchedEntry(b []byte, byKey map[topicKey]successor
 	}
 	a := absentEvent{topic: r.readInt(), id: r.readBytes()}
 	topic := c.names[a.topic]
-	e := Example{Kind: Missing, Topic: topic, ID: printable(a.id), Partition: -1, Offset: -1}
+	e := Finding{Kind: Missing, Topic: topic, ID: printable(a.id), Partition: -1, Offset: -1}
 	if kind == isRecord {
 		partition, offset, at := r.readInt(), r.readInt(), r.readInt()
 		e.Kind, e.Partition, e.Offset = Extra, int32(partition), offset
-		if c.opts.Against {
+		if c.opts.OtherRelay {
 			e.Kind = c.classifyBySpan(Extra, recordSide, a.topic, partition, offset, at)
 		}
 		return c.addFinding(e)
 	}
 	a.expected = readExpected(&r)
 	switch {
-	case c.opts.Against:
+	case c.opts.OtherRelay:
 		p, _ := parsePosition(a.position)
 		e.Kind = c.classifyBySpan(Missing, eventSide, a.topic, a.partitionHash, int64(p.n[1]), a.at)
 	default:
@@ -76,7 +76,7 @@ func (c *Comparison) explain(a *absentEvent, s successors) (Kind, string) {
 		return Undecided, c.progress.pendingOrLost(a)
 	case expired == unknown:
 		return Undecided, detail
-	case slices.Contains(c.report.NoTopic, c.names[a.topic]):
+	case slices.Contains(c.report.MissingTopics, c.names[a.topic]):
 		return Missing, "the topic does not exist"
 	}
 	return Missing, detail
@@ -133,9 +133,9 @@ func (a *absentEvent) precedesLogStart(e *extent, all []extent) (found tristate,
 	switch {
 	case older == no && e.any:
 		return no, ""
-	case a.stamp != 0 && !e.Kept.IsZero() && !stamp.Before(e.Kept):
+	case a.stamp != 0 && !e.RetainedSince.IsZero() && !stamp.Before(e.RetainedSince):
 		return no, "its partition starts later, but the event is within the retention period: it was never published, unless records were deleted manually"
-	case older == yes, a.stamp != 0 && !e.Kept.IsZero():
+	case older == yes, a.stamp != 0 && !e.RetainedSince.IsZero():
 		return yes, ""
 	case a.stamp == 0:
 		return unknown, "expired or lost: its partition starts later, and the row's age is unknown"

@@ -19,7 +19,7 @@ func TestAbsenceIsExplained(t *testing.T) {
 		want               Kind
 	}{
 		{name: "written after the save", ids: "12", progress: Progress{SavedAt: before}, want: Pending},
-		{name: "unread for longer than the retention", ids: "12", extent: Extent{Start: 5, Kept: after}, progress: Progress{SavedAt: before}, want: Pending},
+		{name: "unread for longer than the retention", ids: "12", extent: Extent{Start: 5, RetainedSince: after}, progress: Progress{SavedAt: before}, want: Pending},
 		{name: "written before the save", ids: "12", progress: Progress{SavedAt: after}, want: Undecided},
 		{name: "a higher id is delivered", ids: "12", present: "2", untimed: true, progress: Progress{SavedAt: after}, want: Undecided},
 		{name: "in a backlog", ids: "12", progress: Progress{SavedAt: after, Backlog: true}, want: Pending},
@@ -45,23 +45,23 @@ func TestAbsenceIsExplained(t *testing.T) {
 			must(t, err)
 			defer c.Close()
 			tc.extent.Topic = "t"
-			c.Extents([]Extent{tc.extent}, nil)
+			c.SetExtents([]Extent{tc.extent}, nil)
 			c.SetProgress(tc.progress)
 			for i, id := range strings.Split(tc.ids, "") {
 				e := Event{Topic: "t", ID: []byte(id), Key: []byte("k"), Value: []byte("v")}
 				if !tc.untimed {
 					e.At = noon.Add(time.Duration(i) * 10 * time.Second)
-					e.Stamp = e.At
+					e.Timestamp = e.At
 				}
 				if tc.tombstone && i == 1 {
 					e.Value = nil
 				}
-				must(t, c.Expect(&e))
+				must(t, c.AddEvent(&e))
 				if id == tc.present {
-					must(t, c.Find(&Record{Topic: "t", Offset: tc.extent.End - 1, ID: e.ID, Key: e.Key, Value: e.Value, At: noon}))
+					must(t, c.AddRecord(&Record{Topic: "t", Offset: tc.extent.End - 1, ID: e.ID, Key: e.Key, Value: e.Value, At: noon}))
 				}
 			}
-			report, err := c.Judge()
+			report, err := c.Compare()
 			must(t, err)
 			if n := int64(2 - len(tc.present)); len(report.Counts) != 1 || report.Counts[tc.want] != n {
 				t.Errorf("found %v, want %d %s", report.Counts, n, tc.want)

@@ -33,8 +33,8 @@ func ParseID(text string) (ID, error) {
 	return ID{}, errors.New("is neither header:NAME nor json:$.path")
 }
 
-// Of returns the value from a record with JsonConverter's encoding removed, or nil if there is none.
-func (i ID) Of(header func(string) ([]byte, bool), value []byte) []byte {
+// Extract returns the value from a record with JsonConverter's encoding removed, or nil if there is none.
+func (i ID) Extract(header func(string) ([]byte, bool), value []byte) []byte {
 	if i.header != "" {
 		v, _ := header(i.header)
 		return unwrap(v)
@@ -69,8 +69,8 @@ func unwrap(v []byte) []byte {
 	return v
 }
 
-// Without removes a top-level string member from a JSON value that outboxd wrote.
-func Without(value []byte, member string) []byte {
+// RemoveMember removes a top-level string member from a JSON value that outboxd wrote.
+func RemoveMember(value []byte, member string) []byte {
 	if member == "" || value == nil {
 		return value
 	}

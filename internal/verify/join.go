@@ -33,8 +33,8 @@ type group struct {
 	exemption Kind // Parked or Skipped if no record is expected
 }
 
-// Judge runs the comparison. Nothing may be added afterwards.
-func (c *Comparison) Judge() (Report, error) {
+// Compare runs the comparison. Nothing may be added afterwards.
+func (c *Comparison) Compare() (Report, error) {
 	absent := newSpill(c.dir, "absent")
 	defer absent.close()
 	for n := range parts {
@@ -112,7 +112,7 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 	})
 	topic := c.names[g.topic]
 	example := func(kind Kind, f *observed, detail string) error {
-		return c.addFinding(Example{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
+		return c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
 	}
 	for i := range g.records {
 		if err := c.addSuccessor(absent, g, &g.records[i]); err != nil {
@@ -137,7 +137,7 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 		}
 		if i >= len(g.events) {
 			first := g.records[0]
-			if err := example(Repeated, f, fmt.Sprintf("first at %d/%d", first.partition, first.offset)); err != nil {
+			if err := example(Duplicate, f, fmt.Sprintf("first at %d/%d", first.partition, first.offset)); err != nil {
 				return err
 			}
 		}
@@ -148,7 +148,7 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 	if matched > 0 {
 		c.noteMatched(g)
 	}
-	if matched > 0 && c.opts.Against {
+	if matched > 0 && c.opts.OtherRelay {
 		if p, ok := parsePosition(g.events[0].position); ok {
 			c.extendSpan(eventSide, g.topic, g.events[0].partitionHash, int64(p.n[1]))
 		}
@@ -156,7 +156,7 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 	}
 	for _, w := range g.events[matched:] {
 		if g.exemption != "" {
-			if err := c.addFinding(Example{Kind: g.exemption, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
+			if err := c.addFinding(Finding{Kind: g.exemption, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
 				return err
 			}
 			continue
@@ -222,7 +222,7 @@ const maxOverlap = time.Minute
 
 // spillExtra defers records without an event until the range of both sides is known.
 func (c *Comparison) spillExtra(g *group, absent *spill) error {
-	if !c.opts.Whole {
+	if !c.opts.ReportExtra {
 		return nil
 	}
 	for _, f := range g.records {

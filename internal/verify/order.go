@@ -119,13 +119,13 @@ func (s *sequence) end() error {
 }
 
 func (s *sequence) reportOutOfOrder(x *orderedRecord, what string) error {
-	kind := Disordered
+	kind := OutOfOrder
 	if !definitelyOlder(s.by, x, s.last) {
 		kind = Suspect
 	}
 	r := entry{s.key}
 	topic, partition := s.c.names[r.readInt()], int32(r.readInt())
-	return s.c.addFinding(Example{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: fmt.Sprintf(what+", by "+s.by, s.last.offset)})
+	return s.c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(x.id), Partition: partition, Offset: x.offset, Detail: fmt.Sprintf(what+", by "+s.by, s.last.offset)})
 }
 
 // basis tracks which ordering attributes all records of an aggregate have.

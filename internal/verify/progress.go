@@ -71,5 +71,5 @@ func (c *Comparison) pending(a *absentEvent) tristate {
 
 // Unsettled reports whether a later comparison may find more events delivered.
 func (r Report) Unsettled() bool {
-	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp && r.Counts[Undecided]+r.Counts[Refused] > 0)
+	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp && r.Counts[Undecided]+r.Counts[Rejected] > 0)
 }

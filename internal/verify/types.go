@@ -8,17 +8,17 @@ type Event struct {
 	ID    []byte
 	Key   []byte // nil: a null key
 	Value []byte // nil: a tombstone
-	// Spread modulo the partition count is the record's partition; -1: unknown.
-	Spread int64
+	// PartitionHash modulo the partition count is the record's partition; -1: unknown.
+	PartitionHash int64
 	// At is the row's commit time if Exact, and otherwise its creation time; zero: unknown.
 	At    time.Time
 	Exact bool
-	// Stamp is a lower bound on the record timestamp, which retention uses; zero: unknown.
-	Stamp time.Time
+	// Timestamp is a lower bound on the record timestamp, which retention uses; zero: unknown.
+	Timestamp time.Time
 	// Tx identifies the row's transaction; "": unknown.
 	Tx string
-	// Place is the log position, the preferred basis for ordering; "": unknown.
-	Place string
+	// Position is the log position, the preferred basis for ordering; "": unknown.
+	Position string
 }
 
 // Record is a record read from a topic.
@@ -29,20 +29,20 @@ type Record struct {
 	ID        []byte
 	Key       []byte
 	Value     []byte
-	Place     string // the position header; "": none
+	Position  string // the position header; "": none
 	At        time.Time
 }
 
 // Extent describes the offset range and retention of one partition.
 type Extent struct {
-	Topic     string
-	Partition int32
-	Start     int64 // log start offset; above 0, older records were deleted
-	End       int64 // offset after the last record read
-	Partial   bool  // its older records were not read
-	Cleanup   Cleanup
-	Open      bool      // a transaction is open after End
-	Kept      time.Time // retention keeps records with this timestamp or later; zero: unknown
+	Topic         string
+	Partition     int32
+	Start         int64 // log start offset; above 0, older records were deleted
+	End           int64 // offset after the last record read
+	Partial       bool  // its older records were not read
+	Cleanup       Cleanup
+	Open          bool      // a transaction is open after End
+	RetainedSince time.Time // retention keeps records with this timestamp or later; zero: unknown
 }
 
 // Kind classifies a finding.
@@ -52,8 +52,8 @@ type Kind string
 const (
 	Missing    Kind = "missing"      // in the table but not in the topic, with no explanation
 	Undecided  Kind = "undecided"    // not in the topic, with an explanation that cannot be confirmed
-	Repeated   Kind = "repeated"     // published more than once
-	Disordered Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
+	Duplicate  Kind = "repeated"     // published more than once
+	OutOfOrder Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
 	Altered    Kind = "altered"      // the key or value differs
 	Suspect    Kind = "suspect"      // appears out of order, but concurrent transactions could explain it
 	Expired    Kind = "expired"      // deleted by retention
@@ -61,12 +61,12 @@ const (
 	Pending    Kind = "pending"      // not delivered yet
 	Parked     Kind = "parked"       // in the dead-letter topic
 	Skipped    Kind = "skipped"      // skipped deliberately
-	Refused    Kind = "refused"      // rejected by the mapping
+	Rejected   Kind = "refused"      // rejected by the mapping
 	Extra      Kind = "extra"        // in the topic, with no matching event
 )
 
-// Example reports one event or record and its Kind.
-type Example struct {
+// Finding reports one event or record and its Kind.
+type Finding struct {
 	Kind      Kind   `json:"kind"`
 	Topic     string `json:"topic"`
 	ID        string `json:"id"`
@@ -77,16 +77,16 @@ type Example struct {
 
 // Report summarizes a comparison.
 type Report struct {
-	Events   int64            `json:"events"`  // events expected
-	Records  int64            `json:"records"` // records read
-	Matched  int64            `json:"matched"` // events with a record
-	Counts   map[Kind]int64   `json:"counts"`
-	Order    map[string]int64 `json:"order"` // number of aggregates checked with each ordering basis
-	NoID     int64            `json:"noId"`  // records without an id
-	CaughtUp bool             `json:"caughtUp"`
-	Open     []string         `json:"openTransactions,omitempty"` // partitions with an open transaction
-	NoTopic  []string         `json:"missingTopics,omitempty"`
-	Unread   string           `json:"unreadDeadLetters,omitempty"` // the dead-letter topic, if ACLs prevent reading it
+	Events            int64            `json:"events"`  // events expected
+	Records           int64            `json:"records"` // records read
+	Matched           int64            `json:"matched"` // events with a record
+	Counts            map[Kind]int64   `json:"counts"`
+	Order             map[string]int64 `json:"order"` // number of aggregates checked with each ordering basis
+	NoID              int64            `json:"noId"`  // records without an id
+	CaughtUp          bool             `json:"caughtUp"`
+	OpenTransactions  []string         `json:"openTransactions,omitempty"` // partitions with an open transaction
+	MissingTopics     []string         `json:"missingTopics,omitempty"`
+	UnreadDeadLetters string           `json:"unreadDeadLetters,omitempty"` // the dead-letter topic, if ACLs prevent reading it
 
 	PositionError string `json:"positionError,omitempty"` // why the connector cannot resume from its checkpoint
 }

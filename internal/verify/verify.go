@@ -16,13 +16,13 @@ import (
 // Options configures a Comparison.
 type Options struct {
 	Dir string // for temporary files; "": the system default
-	// Example is called for each finding, in no particular order.
-	Example func(Example) error
-	// Whole means that every event of the topics is added, so a record without one is reported.
-	Whole bool
-	// Against means that the events are another relay's records. The relays may cover
+	// OnFinding is called for each finding, in no particular order.
+	OnFinding func(Finding) error
+	// ReportExtra means that every event of the topics is added, so a record without one is reported.
+	ReportExtra bool
+	// OtherRelay means that the events are another relay's records. The relays may cover
 	// different periods, so entries outside their common range are not discrepancies.
-	Against bool
+	OtherRelay bool
 }
 
 // Comparison collects events and records and then compares them. It is not safe for concurrent use.
@@ -97,28 +97,28 @@ const (
 	isSuccessor // only in the files of absent events
 )
 
-// Expect adds an event.
-func (c *Comparison) Expect(e *Event) error {
+// AddEvent adds an event.
+func (c *Comparison) AddEvent(e *Event) error {
 	c.report.Events++
 	w := c.newEntry(isEvent, e.Topic, e.ID)
-	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.Spread, at: micros(e.At), stamp: micros(e.Stamp),
-		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Place}
+	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position}
 	event.write(w)
 	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
 }
 
-// Published adds another relay's record as an expected event, ordered by its offset.
-func (c *Comparison) Published(r *Record) error {
+// AddRecordAsEvent adds another relay's record as an expected event, ordered by its offset.
+func (c *Comparison) AddRecordAsEvent(r *Record) error {
 	if r.ID == nil {
 		c.report.NoID++
 		return nil
 	}
-	return c.Expect(&Event{Topic: r.Topic, ID: r.ID, Key: r.Key, Value: r.Value, Spread: int64(r.Partition),
-		At: r.At, Place: fmt.Sprintf("partition%d.0:%d#0", r.Partition, r.Offset)})
+	return c.AddEvent(&Event{Topic: r.Topic, ID: r.ID, Key: r.Key, Value: r.Value, PartitionHash: int64(r.Partition),
+		At: r.At, Position: fmt.Sprintf("partition%d.0:%d#0", r.Partition, r.Offset)})
 }
 
-// Find adds a record. A record without an ID is only counted.
-func (c *Comparison) Find(r *Record) error {
+// AddRecord adds a record. A record without an ID is only counted.
+func (c *Comparison) AddRecord(r *Record) error {
 	c.report.Records++
 	c.noteRecord(r)
 	if r.ID == nil {
@@ -131,39 +131,39 @@ func (c *Comparison) Find(r *Record) error {
 	w.int(int64(r.Partition))
 	w.int(r.Offset)
 	w.int(micros(r.At))
-	w.string(r.Place)
+	w.string(r.Position)
 	return c.joins.add(c.joinKey(r.Topic, r.ID), w.b)
 }
 
-// Parked adds an event that is in the dead-letter topic.
-func (c *Comparison) Parked(topic string, id []byte) error {
+// AddParked adds an event that is in the dead-letter topic.
+func (c *Comparison) AddParked(topic string, id []byte) error {
 	w := c.newEntry(isParked, topic, id)
 	return c.joins.add(c.joinKey(topic, id), w.b)
 }
 
-// Unread records that the dead-letter topic could not be read.
-func (c *Comparison) Unread(topic string) { c.report.Unread = topic }
+// SetUnreadDeadLetters records that the dead-letter topic could not be read.
+func (c *Comparison) SetUnreadDeadLetters(topic string) { c.report.UnreadDeadLetters = topic }
 
-// Skipped adds an event that was skipped deliberately.
-func (c *Comparison) Skipped(topic string, id []byte) error {
+// AddSkipped adds an event that was skipped deliberately.
+func (c *Comparison) AddSkipped(topic string, id []byte) error {
 	w := c.newEntry(isSkipped, topic, id)
 	return c.joins.add(c.joinKey(topic, id), w.b)
 }
 
-// Refused reports a row that the mapping rejects.
-func (c *Comparison) Refused(table string, id []byte, why string) error {
-	return c.addFinding(Example{Kind: Refused, ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
+// AddRejected reports a row that the mapping rejects.
+func (c *Comparison) AddRejected(table string, id []byte, why string) error {
+	return c.addFinding(Finding{Kind: Rejected, ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
 }
 
-// Extents sets the partition ranges and the topics that do not exist. Call it before adding records.
-func (c *Comparison) Extents(all []Extent, missing []string) {
+// SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.
+func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	for _, e := range all {
 		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e})
 		if e.Open {
-			c.report.Open = append(c.report.Open, fmt.Sprintf("%s/%d", e.Topic, e.Partition))
+			c.report.OpenTransactions = append(c.report.OpenTransactions, fmt.Sprintf("%s/%d", e.Topic, e.Partition))
 		}
 	}
-	c.report.NoTopic = missing
+	c.report.MissingTopics = missing
 }
 
 // noteRecord tracks the oldest record of each partition and the newest overall.
@@ -203,12 +203,12 @@ func (c *Comparison) joinKey(topic string, id []byte) []byte {
 	return append(strconv.AppendInt(nil, c.topic(topic), 10), append([]byte{0}, id...)...)
 }
 
-func (c *Comparison) addFinding(e Example) error {
+func (c *Comparison) addFinding(e Finding) error {
 	c.report.Counts[e.Kind]++
-	if c.opts.Example == nil {
+	if c.opts.OnFinding == nil {
 		return nil
 	}
-	return c.opts.Example(e)
+	return c.opts.OnFinding(e)
 }
 
 // digest hashes a key and a value, distinguishing null from empty.

@@ -66,24 +66,24 @@ func TestComparison(t *testing.T) {
 		{name: "no time or numeric id, the topic begins later", events: []event{e("a"), e("b")}, records: []record{r(5, "a")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
 		{name: "pending by time", events: []event{at("a", 0), commit("b", time.Hour), commit("c", 2*time.Hour)}, records: []record{r(0, "a"), r(1, "b")}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "altered", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, want: map[Kind]int64{Altered: 1}},
-		{name: "two duplicates", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Repeated: 2}},
+		{name: "two duplicates", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Duplicate: 2}},
 		{name: "earlier event is the last record", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
-			records: []record{r(0, "1"), r(1, "2"), r(2, "1")}, want: map[Kind]int64{Repeated: 1, Disordered: 1}},
-		{name: "out of order by position", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "0/20#0"), positioned(1, "1", "0/10#3")}, want: map[Kind]int64{Disordered: 1}},
+			records: []record{r(0, "1"), r(1, "2"), r(2, "1")}, want: map[Kind]int64{Duplicate: 1, OutOfOrder: 1}},
+		{name: "out of order by position", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "0/20#0"), positioned(1, "1", "0/10#3")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "in order by position, not by id", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "0/FF#0"), positioned(1, "1", "1/0#0")}},
-		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "u:9#1"), positioned(1, "1", "u:9#0")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "u:9#1"), positioned(1, "1", "u:9#0")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "across binary logs", events: []event{e("1"), e("2")}, records: []record{positioned(0, "1", "bin.000009:900#0"), positioned(1, "2", "bin.000010:4#0")}},
-		{name: "out of order by commit time", events: []event{commit("a", time.Minute), commit("b", 2*time.Minute)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "out of order by commit time", events: []event{commit("a", time.Minute), commit("b", 2*time.Minute)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "concurrent commits", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
-		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Disordered: 1}},
-		{name: "ids created an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Disordered: 1}},
+		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
+		{name: "ids created an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "expired by id", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "2"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "empty partition, unknown event age", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
 		{name: "empty partition, unknown retention", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "empty partition, expired", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Expired: 1}},
-		{name: "empty partition, event within retention", events: []event{at("1", 3*time.Hour)}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
-		{name: "before the log start, within retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5, Kept: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
+		{name: "empty partition, expired", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Expired: 1}},
+		{name: "empty partition, event within retention", events: []event{at("1", 3*time.Hour)}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
+		{name: "before the log start, within retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
 		{name: "expired by time, unknown retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "expired, and the topic begins within its transaction", events: []event{commit("a", time.Hour+time.Microsecond), commit("b", time.Hour+time.Microsecond)}, records: []record{early(5, "b")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "missing in a topic that begins later", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "1"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Missing: 1}},
@@ -94,29 +94,29 @@ func TestComparison(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			c, err := New(Options{Dir: t.TempDir(), Whole: tc.whole})
+			c, err := New(Options{Dir: t.TempDir(), ReportExtra: tc.whole})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
 			for _, e := range tc.events {
-				x := Event{Topic: "t", ID: []byte(e.id), Key: []byte("k"), Value: []byte(e.value), Spread: 0, Exact: e.exact, Tx: e.tx}
+				x := Event{Topic: "t", ID: []byte(e.id), Key: []byte("k"), Value: []byte(e.value), PartitionHash: 0, Exact: e.exact, Tx: e.tx}
 				if e.at != 0 {
 					x.At = noon.Add(e.at)
-					x.Stamp = x.At
+					x.Timestamp = x.At
 				}
-				must(t, c.Expect(&x))
+				must(t, c.AddEvent(&x))
 			}
 			tc.extent.Topic = "t"
-			c.Extents([]Extent{tc.extent}, nil)
+			c.SetExtents([]Extent{tc.extent}, nil)
 			c.SetProgress(Progress{CaughtUp: !tc.lagging})
 			for _, r := range tc.records {
-				must(t, c.Find(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Place: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
+				must(t, c.AddRecord(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Position: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
 			}
 			for _, id := range tc.parked {
-				must(t, c.Parked("t", []byte(id)))
+				must(t, c.AddParked("t", []byte(id)))
 			}
-			report, err := c.Judge()
+			report, err := c.Compare()
 			must(t, err)
 			if !maps.Equal(report.Counts, tc.want) && len(report.Counts)+len(tc.want) > 0 {
 				t.Errorf("found %v, want %v", report.Counts, tc.want)
@@ -128,7 +128,7 @@ func TestComparison(t *testing.T) {
 // One of two relays started later and is lagging. Within their common range, each lacks one event.
 func TestComparesTwoRelays(t *testing.T) {
 	t.Parallel()
-	c, err := New(Options{Dir: t.TempDir(), Whole: true, Against: true})
+	c, err := New(Options{Dir: t.TempDir(), ReportExtra: true, OtherRelay: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,13 +137,13 @@ func TestComparesTwoRelays(t *testing.T) {
 		return &Record{Topic: "t", Offset: offset, ID: []byte(id), Key: []byte("k"), Value: []byte(id), At: noon}
 	}
 	for i, id := range []string{"before", "1", "2", "lost", "4", "after"} {
-		must(t, c.Published(record(id, int64(i))))
+		must(t, c.AddRecordAsEvent(record(id, int64(i))))
 	}
-	c.Extents([]Extent{{Topic: "t"}}, nil)
+	c.SetExtents([]Extent{{Topic: "t"}}, nil)
 	for i, id := range []string{"1", "more", "2", "4"} {
-		must(t, c.Find(record(id, int64(i))))
+		must(t, c.AddRecord(record(id, int64(i))))
 	}
-	report, err := c.Judge()
+	report, err := c.Compare()
 	must(t, err)
 	want := map[Kind]int64{Expired: 1, Pending: 1, Missing: 1, Extra: 1}
 	if !maps.Equal(report.Counts, want) || report.Matched != 3 {
@@ -165,7 +165,7 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 		return m.HeapAlloc
 	}
 	dir, before, peak, told := t.TempDir(), heap(), uint64(0), 0
-	c, err := New(Options{Dir: dir, Example: func(Example) error {
+	c, err := New(Options{Dir: dir, OnFinding: func(Finding) error {
 		if told++; told%100 == 0 {
 			peak = max(peak, heap())
 		}
@@ -176,7 +176,7 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 	}
 	for i := range n {
 		id, key := strconv.AppendInt(nil, int64(i), 10), fmt.Appendf(nil, "k%d", i%100)
-		must(t, c.Expect(&Event{Topic: "t", ID: id, Key: key, Value: id, Spread: -1, Tx: "7"}))
+		must(t, c.AddEvent(&Event{Topic: "t", ID: id, Key: key, Value: id, PartitionHash: -1, Tx: "7"}))
 		r := Record{Topic: "t", Offset: int64(i), ID: id, Key: key, Value: id}
 		switch i % every {
 		case 7:
@@ -186,13 +186,13 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 		case 9: // reported during the order check
 			r.Offset += every
 		}
-		must(t, c.Find(&r))
+		must(t, c.AddRecord(&r))
 	}
 	c.SetProgress(Progress{CaughtUp: true})
-	report, err := c.Judge()
+	report, err := c.Compare()
 	must(t, err)
 	each := int64(n / every)
-	want := map[Kind]int64{Missing: each, Altered: each, Disordered: each}
+	want := map[Kind]int64{Missing: each, Altered: each, OutOfOrder: each}
 	if report.Matched != int64(n)-each || !maps.Equal(report.Counts, want) || report.Order[byID] != 100 {
 		t.Errorf("found %+v, want %v", report, want)
 	}
@@ -225,12 +225,12 @@ func TestLargeAggregate(t *testing.T) {
 		if i == early { // published after all others
 			offset = n
 		}
-		must(t, c.Expect(&Event{Topic: "t", ID: id, Key: key, Value: id, Spread: -1, Tx: "7"}))
-		must(t, c.Find(&Record{Topic: "t", Offset: offset, ID: id, Key: key, Value: id}))
+		must(t, c.AddEvent(&Event{Topic: "t", ID: id, Key: key, Value: id, PartitionHash: -1, Tx: "7"}))
+		must(t, c.AddRecord(&Record{Topic: "t", Offset: offset, ID: id, Key: key, Value: id}))
 	}
-	report, err := c.Judge()
+	report, err := c.Compare()
 	must(t, err)
-	if report.Matched != n || !maps.Equal(report.Counts, map[Kind]int64{Disordered: 1}) || report.Order[byID] != 2 {
+	if report.Matched != n || !maps.Equal(report.Counts, map[Kind]int64{OutOfOrder: 1}) || report.Order[byID] != 2 {
 		t.Errorf("found %+v", report)
 	}
 }
@@ -258,7 +258,7 @@ func TestID(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := id.Of(header, []byte(tc.value)); string(got) != tc.want {
+		if got := id.Extract(header, []byte(tc.value)); string(got) != tc.want {
 			t.Errorf("%s of %s: %q", tc.where, tc.value, got)
 		}
 	}
@@ -267,7 +267,7 @@ func TestID(t *testing.T) {
 			t.Errorf("%q was accepted", bad)
 		}
 	}
-	if got := string(Without([]byte(`{"id":"1","occurredAt":"2026","payload":{"occurredAt":"x"}}`), "occurredAt")); got != `{"id":"1",,"payload":{"occurredAt":"x"}}` {
+	if got := string(RemoveMember([]byte(`{"id":"1","occurredAt":"2026","payload":{"occurredAt":"x"}}`), "occurredAt")); got != `{"id":"1",,"payload":{"occurredAt":"x"}}` {
 		t.Error(got)
 	}
 }

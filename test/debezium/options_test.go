@@ -49,8 +49,8 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 				}
 				return i
 			}
-			if i := read(config); len(config) < 60 || len(i.Refused) > 0 {
-				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Refused)
+			if i := read(config); len(config) < 60 || len(i.Unsupported) > 0 {
+				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Unsupported)
 			}
 			for _, n := range read(others).Refused {
 				if strings.Contains(n.Reason, "not known") {

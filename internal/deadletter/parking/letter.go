@@ -26,10 +26,10 @@ type Log interface {
 // Letter is a parked event together with the reason it was parked.
 type Letter struct {
 	Entry    string        // ID of the entry it belongs to
-	Behind   string        // id of the rejected event it waits for; empty if it was itself rejected
+	WaitsFor string        // id of the rejected event it waits for; empty if it was itself rejected
 	Message  *sink.Message // nil if the row could not be routed
 	Row      source.Row    // its values are needed only if Message is nil
-	Known    *sink.Message // topic, key and id of an unroutable row, as far as known; may be nil
+	Partial  *sink.Message // topic, key and id of an unroutable row, as far as known; may be nil
 	Reason   string        // sink.Refusal.Reason
 	Detail   string        // sink.Refusal.Detail
 	Position string        // TRANSACTION#ROW
@@ -42,8 +42,8 @@ func (l *Letter) Event() string {
 	switch {
 	case l.Message != nil:
 		return IDText(l.Message.ID)
-	case l.Known != nil:
-		return IDText(l.Known.ID)
+	case l.Partial != nil:
+		return IDText(l.Partial.ID)
 	}
 	return ""
 }

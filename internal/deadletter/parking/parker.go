@@ -132,7 +132,7 @@ func (p *Parker) newEntry(event checkpoint.Refused, m *sink.Message, refusal *si
 // Written. Only the publishing goroutine may call it.
 func (p *Parker) Wrap(ctx context.Context, pub Publisher, e *Entry, l Letter) ([]sink.Message, error) {
 	l.Entry, l.Reason, l.Detail = e.ID, e.Reason, e.Detail
-	if l.Behind != "" {
+	if l.WaitsFor != "" {
 		l.Detail = ""
 	}
 	records, err := p.cfg.Log.Wrap(ctx, &l)

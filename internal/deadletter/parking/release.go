@@ -117,11 +117,11 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 	}
 	m, rejection := r.message(l)
 	if r.entry.Whole {
-		if target := r.parker.registry.aggregateEntry(cmp.Or(m, l.Known)); target != nil {
+		if target := r.parker.registry.aggregateEntry(cmp.Or(m, l.Partial)); target != nil {
 			return r.move(ctx, l, m, target)
 		}
 	}
-	if rejection == nil && r.sendAlone == 0 && l.Behind != "" && !r.publisher.Isolate(m) {
+	if rejection == nil && r.sendAlone == 0 && l.WaitsFor != "" && !r.publisher.Isolate(m) {
 		r.batch.addEvent(l, m)
 		return nil
 	}
@@ -168,7 +168,7 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 		return stillRejected(r.entry, l.Event(), err)
 	}
 	event := checkpoint.Refused{ID: l.Event(), Table: l.Row.Table.String(), Reason: refusal.Reason}
-	target, openErr := r.parker.Open(ctx, event, cmp.Or(m, l.Known), refusal)
+	target, openErr := r.parker.Open(ctx, event, cmp.Or(m, l.Partial), refusal)
 	if openErr != nil {
 		return openErr
 	}
@@ -190,7 +190,7 @@ func (r *release) move(ctx context.Context, l *Letter, m *sink.Message, target *
 		r.stillParked[target.ID] = stillRejected(target, target.Event, &sink.Refusal{Reason: target.Reason, Detail: target.Detail})
 	}
 	moved := *l
-	moved.Message, moved.Behind = m, target.Blocker(l.Event())
+	moved.Message, moved.WaitsFor = m, target.Blocker(l.Event())
 	records, err := r.parker.Wrap(ctx, r.publisher, target, moved)
 	if err != nil {
 		return err
