@@ -52,7 +52,7 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 			if i := read(config); len(config) < 60 || len(i.Unsupported) > 0 {
 				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Unsupported)
 			}
-			for _, n := range read(others).Refused {
+			for _, n := range read(others).Unsupported {
 				if strings.Contains(n.Reason, "not known") {
 					t.Errorf("%s %s", n.Option, n.Reason)
 				}

@@ -13,7 +13,7 @@ import (
 )
 
 // Config identifies a Kafka cluster and how to authenticate to it.
-type Config = struct {
+type Config struct {
 	Brokers []string // bootstrap brokers as host:port; at least one
 	Security
 }
