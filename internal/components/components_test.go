@@ -47,7 +47,7 @@ func TestMySQLConfig(t *testing.T) {
 	got.Password, got.Snapshot.Aggregate = nil, nil
 	want := mysql.Config{
 		URL: "mysql://relay@127.0.0.1:1/shop", User: "other", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
-		ServerID: 77, Place: mysql.PlaceFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
+		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
 		Snapshot: mysql.Snapshot{Where: "id > 5", OrderBy: "id"},
 	}
 	if !reflect.DeepEqual(got, want) {

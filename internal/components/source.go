@@ -54,7 +54,7 @@ func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	}
 	return mysql.Config{
 		URL: credentials.URL, User: credentials.User, Password: credentials.Password, Name: c.Name, Tables: tables,
-		ServerID: c.MySQL.ServerID, Place: mysql.PlaceMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
+		ServerID: c.MySQL.ServerID, Place: mysql.PositionMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
 		New:      source.Start(c.Start),
 		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c)},
 	}

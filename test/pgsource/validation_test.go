@@ -13,7 +13,7 @@ import (
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
-const patience = harness.Patience
+var patience = harness.Patience
 
 // begin acquires the lease and creates the first position for an empty table.
 func begin(t *testing.T, s *postgres.Source) source.Position {
