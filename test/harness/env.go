@@ -1,6 +1,8 @@
 package harness
 
 import (
+	"crypto/rand"
+	"encoding/hex"
 	"maps"
 	"os"
 	"slices"
@@ -93,4 +95,22 @@ func versionNumbers(t testing.TB, version string) (numbers []int) {
 		numbers = append(numbers, n)
 	}
 	return numbers
+}
+
+// Long reports whether tests should use full repetition counts and real durations.
+func Long() bool { return os.Getenv("OUTBOXD_TEST_LONG") != "" }
+
+// Repetitions returns long if Long reports true, and short otherwise.
+func Repetitions(short, long int) int {
+	if Long() {
+		return long
+	}
+	return short
+}
+
+// Unique returns prefix with a random suffix.
+func Unique(prefix string) string {
+	b := make([]byte, 4)
+	_, _ = rand.Read(b)
+	return prefix + hex.EncodeToString(b)
 }
