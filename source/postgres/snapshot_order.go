@@ -89,7 +89,7 @@ func (c Snapshot) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Tab
 		if c.Where == "" {
 			keyword = " WHERE"
 		}
-		query += keyword + " (" + strings.Join(o.By, ") IS NULL OR (") + ") IS NULL"
+		query += keyword + " ((" + strings.Join(o.By, ") IS NULL OR (") + ") IS NULL)"
 		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
 	case len(o.Unique) > 0:
 		unique := strings.Join(o.Unique, ", ")
