@@ -110,7 +110,7 @@ func headerCases() (all []parityCase) {
 		parityCase{name: "duplicate header name", input: row("table.fields.additional.placement=type:header:id"), deviation: "two headers", want: `two headers "id"`},
 		parityCase{name: "a missing column", input: row("table.fields.additional.placement=zz:header"), deviation: "missing column", want: `no column "zz"`},
 		parityCase{name: "a missing column ignored", input: row("table.fields.additional.placement=zz:header table.field.additional.missing=ignore")},
-		parityCase{name: "unknown placement", input: row("table.fields.additional.placement=type:body"), deviation: "bad placement", want: `"body" is no place`},
+		parityCase{name: "unknown placement", input: row("table.fields.additional.placement=type:body"), deviation: "bad placement", want: `unknown placement "body"`},
 		parityCase{name: "another id", input: row("table.field.event.id=type")},
 	)
 	return all

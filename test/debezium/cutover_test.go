@@ -114,7 +114,7 @@ func TestCutoverAndRollbackUnderLoad(t *testing.T) {
 				if byTopic := a.importedPosition(t, env, apply); byFlag != byTopic || byFile != byTopic {
 					t.Errorf("positions differ: %s from --offset, %s from --offsets-file, %s from the offsets topic", byFlag, byFile, byTopic)
 				}
-				if output := a.run(t, 0, apply...).Stdout(); !strings.Contains(output, "repeats   the last transaction that Debezium saved, committed at 20") {
+				if output := a.run(t, 0, apply...).Stdout(); !strings.Contains(output, "expected duplicates: the last transaction that Debezium saved, committed at 20") {
 					t.Errorf("the output does not announce the duplicates: %s", output)
 				}
 				p := harness.Start(t, harness.Command{Args: []string{"run", "--env-file", env}, Env: a.env})

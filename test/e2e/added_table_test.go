@@ -110,7 +110,7 @@ func TestAddedTableNeedsStartChoice(t *testing.T) {
 		n.finish(p, "a new table", 0)
 
 		p = f.startActive() // without the added table
-		p.WaitLog(t, "does not name a table any more", 0)
+		p.WaitLog(t, "a table was removed from OUTBOXD_TABLES", 0)
 		f.commit(50)
 		n.waitSaved(func(position string) bool { return !strings.Contains(position, "more") }, p)
 		p.Stop(t)
@@ -154,7 +154,7 @@ func TestAddedEmptyTableNeedsNoStartChoice(t *testing.T) {
 		n := f.addTable()
 		oldLoad := f.startLoad(200)
 		p = f.start("OUTBOXD_TABLES=outbox,more", "OUTBOXD_START=resume")
-		p.WaitLog(t, "taking in new tables", 0)
+		p.WaitLog(t, "adding new tables", 0)
 		newLoad := n.startAddedLoad(200)
 		p.WaitLog(t, `"rows_to_publish"`, 0) // logged once the added table is streamed
 		f.waitRecords(300)

@@ -13,18 +13,18 @@ import (
 var fixTests = map[string]string{
 	"pg.reachable": "TestPrintedFixesCompleteSetup", "pg.replication": "TestPrintedFixesCompleteSetup", "pg.publication": "TestPrintedFixesCompleteSetup", "pg.slot": "TestPrintedFixesCompleteSetup",
 	"pg.wal_level": "TestMissingServerSettingsAreReported", "pg.select": "TestCheckReportsMissingSelectPrivilege", "pg.tables": "TestPrintedFixesResolveChecks", "pg.first_start": "TestPrintedFixesResolveChecks",
-	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsNamed",
+	"pg.synchronous_standbys": "TestMissingServerSettingsAreReported", "pg.inheritance": "TestPrintedFixesResolveChecks", "pg.patroni": "TestPatroniIsDetected",
 
 	"mysql.reachable": "TestPrintedFixesResolveChecks", "mysql.first_start": "TestPrintedFixesResolveChecks", "mysql.tables": "TestLeastPrivilege", "mysql.replication": "TestLeastPrivilege",
-	"mysql.binlog": "TestSettingsAreMended", "mysql.row_metadata": "TestSettingsAreMended", "mysql.row_image": "TestSettingsAreMended",
+	"mysql.binlog": "TestPrintedFixesCorrectSettings", "mysql.row_metadata": "TestPrintedFixesCorrectSettings", "mysql.row_image": "TestPrintedFixesCorrectSettings",
 	"mysql.cluster_hosts": "TestGaleraNodeMissingFromURL", "mysql.galera_gtid": "TestGaleraSettings",
-	"mysql.sync_binlog": "TestSettingsAreMended", "mysql.binlog_retention": "TestSettingsAreMended", "mysql.gtid": "TestGTIDModeSteps", "mysql.replica": "TestReplicaWithoutLog",
+	"mysql.sync_binlog": "TestPrintedFixesCorrectSettings", "mysql.binlog_retention": "TestPrintedFixesCorrectSettings", "mysql.gtid": "TestFilePositionSurvivesGTIDModeChanges", "mysql.replica": "TestRejectsReplicaWithoutLogUpdates",
 
 	"kafka.reachable": "TestPrintedFixesResolveChecks", "kafka.checkpoint_topic": "TestPrintedFixesCorrectTopicSettings", "kafka.retention": "TestPrintedFixesCorrectTopicSettings",
 	"kafka.topic": "TestPrintedFixesResolveChecks", "kafka.dead_letter_topic": "TestPrintedFixesResolveChecks",
-	"kafka.acl.write": "TestPrintedCommandsGiveTheRights", "kafka.acl.checkpoint": "TestPrintedCommandsGiveTheRights", "kafka.acl.dead_letter": "TestPrintedCommandsGiveTheRights",
-	"kafka.acl.idempotent_write": "TestPrintedCommandsGiveTheRights", "kafka.transactional_id": "TestPrintedCommandsGiveTheRights",
-	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestTopicReplication", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
+	"kafka.acl.write": "TestPrintedCommandsGrantTheACLs", "kafka.acl.checkpoint": "TestPrintedCommandsGrantTheACLs", "kafka.acl.dead_letter": "TestPrintedCommandsGrantTheACLs",
+	"kafka.acl.idempotent_write": "TestPrintedCommandsGrantTheACLs", "kafka.transactional_id": "TestPrintedCommandsGrantTheACLs",
+	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
 	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
 	"pg.partitions": "", // the fix is another server version
 	"kafka.version": "", // the fix is newer brokers

@@ -50,8 +50,8 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 		{"kafka.dead_letter_topic", pgTopic, []func(*fixture){func(f *fixture) {
 			harness.CreateTopic(f.t, f.withDeadLetter(), 1, map[string]string{"retention.ms": "3600000"})
 		}}, "retention.ms=-1", nil},
-		{"checkpoint.writable", pgFile, []func(*fixture){set("OUTBOXD_CHECKPOINT", "file:places/outboxd")}, "Create the folder", func(f *fixture) {
-			if err := os.Mkdir(filepath.Join(f.dir, "places"), 0o755); err != nil {
+		{"checkpoint.writable", pgFile, []func(*fixture){set("OUTBOXD_CHECKPOINT", "file:state/outboxd")}, "Create the directory", func(f *fixture) {
+			if err := os.Mkdir(filepath.Join(f.dir, "state"), 0o755); err != nil {
 				f.t.Fatal(err)
 			}
 		}},

@@ -133,7 +133,7 @@ func TestMissingServerSettingsAreReported(t *testing.T) {
 			_, printed, _ = strings.Cut(f.run(0, "check"), "WARN pg.synchronous_standbys")
 			return printed != ""
 		})
-		_, statement, _ := strings.Cut(printed, "alone: ")
+		_, statement, _ := strings.Cut(printed, "real standbys: ")
 		statement, _, _ = strings.Cut(statement, ", with their names")
 		f.exec(statement)
 		f.exec("SELECT pg_reload_conf()")

@@ -15,7 +15,7 @@ import (
 func TestCheckpointShowAndDelete(t *testing.T) {
 	eachParallel(t, allDatabases(0), func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
-		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "nothing was ever saved") {
+		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
 			t.Errorf("before the first start: %s", out)
 		}
 		f.deliverAndStop(10)
@@ -34,7 +34,7 @@ func TestCheckpointShowAndDelete(t *testing.T) {
 		if err := json.Unmarshal([]byte(f.run(0, "checkpoint", "delete", "--yes", "--json")), &deleted); err != nil || deleted.Name != shown["name"] || !deleted.Deleted {
 			t.Errorf("checkpoint delete: %+v, %v", deleted, err)
 		}
-		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "nothing was ever saved") {
+		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
 			t.Errorf("after delete: %s", out)
 		}
 	})

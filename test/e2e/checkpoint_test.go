@@ -114,7 +114,7 @@ func TestMissingPositionRecordStopsStartup(t *testing.T) {
 		f.requirePositionLost(f.checkpointTopic(), "outboxd checkpoint delete")
 		f.run(3, "checkpoint", "show")
 		f.run(0, "checkpoint", "delete", "--yes")
-		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "nothing was ever saved") {
+		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
 			t.Errorf("after delete: %s", out)
 		}
 		if v.isPostgres() { // the slot still has the position

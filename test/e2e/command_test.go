@@ -44,7 +44,7 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 	for _, c := range []struct {
 		args  []string
 		found string
-	}{{[]string{"replay"}, "replay is not there yet"}, {[]string{"frobnicate"}, "no command"}, {[]string{"run", "now"}, "one argument too many"}} {
+	}{{[]string{"replay"}, "replay command is not implemented yet"}, {[]string{"frobnicate"}, "unknown command"}, {[]string{"run", "now"}, "unexpected argument"}} {
 		requireExit(t, harness.Start(t, harness.Command{Args: c.args}), 2, "config_invalid", c.found)
 	}
 }

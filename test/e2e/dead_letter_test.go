@@ -46,7 +46,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				f.commit(100)
 				f.tail.WaitEvents(t, 300)
 				harness.Eventually(t, "the later event is parked too", func() bool { return f.parkedList()[entry] >= 3 })
-				if out := f.run(0, "parked", "show", entry); !strings.Contains(out, "too_large") || !strings.Contains(out, "waits behind") || strings.Contains(out, "xxxx") {
+				if out := f.run(0, "parked", "show", entry); !strings.Contains(out, "too_large") || !strings.Contains(out, "waiting for") || strings.Contains(out, "xxxx") {
 					t.Errorf("parked show: %s", out)
 				}
 				if status := p.Status(); status["parked"] == nil {
@@ -60,7 +60,7 @@ func TestRejectedEventIsParkedAndReleased(t *testing.T) {
 				p.Kill()
 				other.WaitActive(t)
 				f.env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(other.HTTP, "http://")
-				if out := f.run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events sent") && !strings.Contains(out, "4 events sent") && !strings.Contains(out, "5 events sent") {
+				if out := f.run(0, "parked", "release", "--all", "--yes", "--reason", "limit raised"); !strings.Contains(out, "3 events released") && !strings.Contains(out, "4 events released") && !strings.Contains(out, "5 events released") {
 					t.Errorf("release: %s", out)
 				}
 				f.commitEvent("poison", 30)
@@ -113,7 +113,7 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 		settings  []string
 		rejection string
 	}{
-		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the broker takes no record of 12"},
+		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB, more than the broker accepts"},
 		{"mysql", 50 << 20, nil, "the limit is 1048576"},
 	} {
 		t.Run(c.service, func(t *testing.T) {
@@ -124,7 +124,7 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 			f.withTopics()
 			p := f.startActive(c.settings...)
 			f.commitEvent("large", c.bytes)
-			if line, _ := p.WaitLog(t, "and is parked", 0); !strings.Contains(line.Text, c.rejection) {
+			if line, _ := p.WaitLog(t, "parked a rejected event", 0); !strings.Contains(line.Text, c.rejection) {
 				t.Errorf("the rejection does not contain %q: %s", c.rejection, line.Text)
 			}
 			f.commit(50)
@@ -215,7 +215,7 @@ func TestStopsWhenParkingIsImpossible(t *testing.T) {
 	f.withLimitedTopics()
 	p := f.startActive()
 	f.commitEvent("poison", 30000)
-	requireExit(t, p, 4, "event_refused", "dead-letter topic refuses", "poison")
+	requireExit(t, p, 4, "event_refused", "dead-letter topic rejected", "poison")
 	harness.SetTopicConfig(t, deadLetterTopic, "max.message.bytes", "1000000")
 	p = f.startActive("OUTBOXD_PARK_MAX=1")
 	f.commitEvent("other", 30000)
@@ -280,7 +280,7 @@ func TestEventWithBadTimestampIsParked(t *testing.T) {
 	f.run(4, "parked", "release", entry, "--yes")
 	f.run(2, "parked", "release", entry, "--yes", "--skip", string(first.ID))
 	f.run(0, "parked", "release", entry, "--yes", "--skip", string(first.ID), "--reason", "a typo")
-	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 events sent") || !strings.Contains(line.Text, "left out") {
+	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 event released") || !strings.Contains(line.Text, "skipped") {
 		t.Errorf("unexpected audit line: %s", line.Text)
 	}
 	f.run(0, "parked", "release", early, "--yes")
@@ -324,7 +324,7 @@ func TestManyOversizedEventsCauseFewRestarts(t *testing.T) {
 			}
 			warned := 0
 			for _, line := range p.Lines() {
-				if strings.HasPrefix(line.Msg, "an event is near the limit") {
+				if strings.HasPrefix(line.Msg, "an event is near or above the size limit") {
 					warned++
 				}
 			}

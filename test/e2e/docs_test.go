@@ -41,38 +41,38 @@ func codeBlocks(t *testing.T, page, heading, language string) []string {
 }
 
 // execScript executes the statements of an SQL block one at a time.
-func (s *fixture) execScript(block string) {
-	s.t.Helper()
+func (f *fixture) execScript(block string) {
+	f.t.Helper()
 	for statement := range strings.SplitSeq(block, ";\n") {
 		if statement = strings.TrimSpace(statement); statement != "" {
-			s.exec(statement)
+			f.exec(statement)
 		}
 	}
 }
 
 // pasteShell interprets a block of exports and outboxd commands, each of which must succeed.
 // It stops at "outboxd run" and returns that process, or nil if the block has no such line.
-func (s *fixture) pasteShell(block string) *harness.Process {
-	s.t.Helper()
+func (f *fixture) pasteShell(block string) *harness.Process {
+	f.t.Helper()
 	for line := range strings.Lines(block) {
 		words := strings.Fields(strings.ReplaceAll(line, "'", ""))
 		if words[0] == "export" {
 			name, value, _ := strings.Cut(words[1], "=")
-			s.env[name] = value
+			f.env[name] = value
 			continue
 		}
 		program := slices.Index(words, "outboxd")
 		if program < 0 {
-			s.t.Fatalf("%q is not an outboxd command", line)
+			f.t.Fatalf("%q is not an outboxd command", line)
 		}
-		c := s.command(words[:program]...)
+		c := f.command(words[:program]...)
 		c.Args = words[program+1:]
-		p := harness.Start(s.t, c)
+		p := harness.Start(f.t, c)
 		if c.Args[0] == "run" {
 			return p
 		}
-		if code := p.Wait(s.t); code != 0 {
-			s.t.Fatalf("%s: exit code %d\n%s%s", line, code, p.Stdout(), p.Log())
+		if code := p.Wait(f.t); code != 0 {
+			f.t.Fatalf("%s: exit code %d\n%s%s", line, code, p.Stdout(), p.Log())
 		}
 	}
 	return nil

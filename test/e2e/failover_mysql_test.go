@@ -98,7 +98,7 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 		if v.service != "mysql" {
 			code = "foreign"
 		}
-		requireExit(t, p, 3, code, "checkpoint set --to", "took over")
+		requireExit(t, p, 3, code, "checkpoint set --to", "failover")
 		lines := p.Lines()
 		fix, _ := lines[len(lines)-1].Fields["fix"].(string)
 		match := setCommand.FindStringSubmatch(fix)

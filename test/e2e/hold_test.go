@@ -41,7 +41,7 @@ func TestHoldsAtRejectedEvent(t *testing.T) {
 			expected := f.committedEvents()
 			if recovery == "skip" {
 				f.run(1, "skip", "--yes", "--id", "another")
-				if out := f.run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "the running instance was told") {
+				if out := f.run(0, "skip", "--yes", "--id", string(large.ID), "--reason", "known"); !strings.Contains(out, "was skipped; the running instance is") {
 					t.Errorf("skip: %s", out)
 				}
 				f.requireSkipAudit(p, large)

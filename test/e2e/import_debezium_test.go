@@ -28,7 +28,7 @@ func TestImportReportsLaggingSlot(t *testing.T) {
 		offset := f.queryString("SELECT (" + lsn + " - '0/0')::bigint::text FROM pg_replication_slots WHERE slot_name = '" + slot + "'")
 		return f.run(0, "import-debezium", file, "--apply", "--yes", "--offset", fmt.Sprintf(`{"lsn":%s,"lsn_commit":%[1]s,"ts_usec":1700000000000000}`, offset))
 	}
-	const lagNotice = "of log since the slot was last confirmed"
+	const lagNotice = "of WAL since the slot was last confirmed"
 	if out := apply("confirmed_flush_lsn"); strings.Contains(out, lagNotice) {
 		t.Errorf("a lag is reported although the slot is at the offset: %s", out)
 	}

@@ -13,7 +13,7 @@ import (
 // read; otherwise the connector waits and reports how much memory it needs.
 func TestHugePayloadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
-	for service, want := range map[string]string{"postgres": "too_large", "mysql": "a container needs"} {
+	for service, want := range map[string]string{"postgres": "too_large", "mysql": "the container needs"} {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
 			harness.Exclusive(t, service)

@@ -140,7 +140,7 @@ func TestMissingTopicIsReported(t *testing.T) {
 		named := func(text string) bool {
 			return strings.Contains(text, f.topics[0]) || strings.Contains(text, f.topics[1])
 		}
-		return named(summary) && strings.Contains(summary, "outboxd setup --topics") && !strings.Contains(summary, "nothing to do") && named(ready)
+		return named(summary) && strings.Contains(summary, "outboxd setup --topics") && strings.Contains(summary, "To do:") && named(ready)
 	})
 	if !p.Running() {
 		t.Fatal("the connector exited")

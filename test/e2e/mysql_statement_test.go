@@ -36,7 +36,7 @@ func TestLoggedStatementCanBeSkipped(t *testing.T) {
 				lost := without(f.committedEvents(), before)
 				f.commit(50)
 				if !held {
-					requireExit(t, p, 4, "statement_logged", "logged as text", "outboxd skip --id")
+					requireExit(t, p, 4, "statement_logged", "logged as a statement", "outboxd skip --id")
 				} else {
 					f.waitHeld(p, "statement_logged")
 				}

@@ -55,7 +55,7 @@ func TestPerTableSettingsShapeRecords(t *testing.T) {
 			out := f.run(0, "check")
 			for _, want := range []string{
 				"record.preview", "topic " + f.topics[0], `headers id="1" kind="placed" position=`, `on="3" n="7" tenant="aä", timestamp 2018-06-20T15:13:16.945104Z, value of 16 bytes`,
-				"goes to partition 3", "WARN kafka.retention", "keeps records for 24h0m0s", "OUTBOXD_COLUMN_TIMESTAMP unset",
+				"goes to partition 3", "WARN kafka.retention", "retains records for only 24h0m0s", "Unset OUTBOXD_COLUMN_TIMESTAMP",
 			} {
 				if !strings.Contains(out, want) {
 					t.Errorf("check does not show %q", want)

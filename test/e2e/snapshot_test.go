@@ -42,7 +42,7 @@ func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 		f.losePosition()
 		for _, start := range []string{"resume", "snapshot"} {
 			p := f.start("OUTBOXD_START=" + start)
-			requireExit(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "comes again")
+			requireExit(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "duplicate")
 			line := p.Lines()[len(p.Lines())-1]
 			if fix, _ := line.Fields["fix"].(string); strings.Contains(fix, "=now") {
 				t.Errorf("fix: %s", fix)
@@ -219,7 +219,7 @@ func TestSlotCreationReportsBlockingTransaction(t *testing.T) {
 	n := 0
 	for range 2 {
 		var line harness.Line
-		line, n = p.WaitLog(t, "waits for an open transaction", n)
+		line, n = p.WaitLog(t, "waiting for an open transaction", n)
 		if line.Fields["pid"] != pid || line.Fields["user"] != "postgres" || line.Fields["application_name"] != "month end" {
 			t.Errorf("logged %s, want pid %v", line.Text, pid)
 		}
@@ -244,7 +244,7 @@ func TestSnapshotReportsProgress(t *testing.T) {
 		})
 		f.withTopics()
 		f.waitDelivered()
-		p.WaitLog(t, "the rows that were there are read", 0)
+		p.WaitLog(t, "snapshot complete", 0)
 		harness.Eventually(t, "/status no longer reports the snapshot", func() bool {
 			_, body := p.Get("/status")
 			return !strings.Contains(body, `"rows_estimate"`)
