@@ -11,16 +11,16 @@ linters:
     - asciicheck
     - bidichk
     - bodyclose
-    - containedctx # a context comes first and is never stored
-    - depguard # the import law, below
+    - containedctx # a stored context needs a stated reason
+    - depguard # the import rules below
     - dupword
     - durationcheck
     - errorlint
     - fatcontext
     - gocheckcompilerdirectives
-    - gochecknoinits # parts are built by a switch, never registered
+    - gochecknoinits # a switch selects the parts; nothing registers itself
     - gocritic
-    - godox # what is missing is said in the docs, not in the code
+    - godox # limits belong in the docs, not in TODO comments
     - intrange
     - makezero
     - misspell
@@ -35,20 +35,20 @@ linters:
     - usestdlibvars
     - usetesting
     - wastedassign
-  # Not enabled on purpose: complexity and length gates (cyclop, funlen, gocognit, nestif, lll): budgets are to notice,
-  # not to enforce; gochecknoglobals: it can't tell a constant table from a variable; errname: a contract's error may be
-  # named for what it is (sink.Refusal); predeclared: a method may be called print.
+  # Not enabled on purpose: complexity and length gates (cyclop, funlen, gocognit, nestif, lll), which need judgment;
+  # gochecknoglobals, which cannot distinguish a constant table from a variable; errname, because sink.Refusal is
+  # released under that name; predeclared, because a method may be called print.
 
   settings:
     errcheck:
       exclude-functions:
-        # Closing what was only read, or what is thrown away after another error, has nothing to report.
+        # The error of closing something that was only read, or that has already failed, is not useful.
         - (net.Conn).Close
         - (net.Listener).Close
         - (io.Closer).Close
         - (io.ReadCloser).Close
         - (*os.File).Close
-        # Text for a person: when the terminal is gone there is nobody to tell. Results are flushed, and Flush is checked.
+        # A failed write to the terminal cannot be reported. Results are flushed, and Flush is checked.
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
@@ -76,7 +76,7 @@ linters:
         - name: errorf
         - name: exported
         - name: import-shadowing
-          disabled: true # a parameter may be called source or url in a package that imports it; the compiler tells misuse
+          disabled: true # a parameter may be called source or url in a package that imports it; the compiler catches misuse
         - name: increment-decrement
         - name: indent-error-flow
         - name: package-comments
@@ -87,39 +87,37 @@ linters:
         - name: unexported-return
         - name: unreachable-code
         - name: unused-parameter
-          disabled: true # the names in an interface's method tell what is ignored
+          disabled: true # parameter names document what a method ignores
         - name: var-declaration
     staticcheck:
       checks:
         - all
         - -ST1000 # package comments are revive's
-        - -ST1003 # underscores in test names and wire names are meant
+        - -ST1003 # underscores in test names and protocol names are intended
         - -ST1020 # the form of comments on methods is revive's
         - -ST1021 # the form of comments on types is revive's
         - -ST1022 # the form of comments on variables is revive's
-        - -QF* # quick fixes offer another spelling of right code
+        - -QF* # these only suggest other spellings of correct code
     unparam:
       check-exported: false
 
-    # The import law: a star, not a web. Contracts import no third party; an implementation imports its own contract and
-    # its own library; the engine imports contracts only; internal/app wires. Tests obey the same rules.
+    # The import rules of docs/architecture.md. Contracts import no third party, an implementation imports its own
+    # contract and library, and the pipeline imports only contracts. The rules apply to tests too.
     depguard:
       rules:
-        contract-source:
+        contracts:
           list-mode: strict
-          files: ["${config-path}/source/*.go"]
-          allow: [$gostd]
-        contract-sink:
-          list-mode: strict
-          files: ["${config-path}/sink/*.go"]
-          allow: [$gostd]
-        contract-checkpoint:
-          list-mode: strict
-          files: ["${config-path}/checkpoint/*.go"]
+          files:
+            - "${config-path}/source/*.go"
+            - "${config-path}/sink/*.go"
+            - "${config-path}/checkpoint/*.go"
+            - "${config-path}/fault/*.go"
+            - "${config-path}/preflight/*.go"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/source$
-        suites: # contract suites and fakes: the contract, and what the engine understands
+            - github.com/outboxd/outboxd/fault$
+        suites: # contract suites and fakes
           list-mode: strict
           files:
             - "${config-path}/source/sourcetest/*.go"
@@ -133,9 +131,9 @@ linters:
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
             - go.uber.org/goleak
-        transform: # pure: rows in, messages out
+        transform:
           list-mode: strict
           files: ["${config-path}/transform/**"]
           allow:
@@ -143,10 +141,13 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/transform
-            - github.com/outboxd/outboxd/internal/fault$
-        pipeline: # the engine: contracts only, never an implementation
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/cmdline$
+        pipeline: # contracts only, never an implementation
           list-mode: strict
-          files: ["${config-path}/internal/pipeline/**"]
+          files:
+            - "${config-path}/internal/pipeline/**"
+            - "${config-path}/internal/deadletter/parking/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/source$
@@ -155,29 +156,46 @@ linters:
             - github.com/outboxd/outboxd/source/sourcetest$
             - github.com/outboxd/outboxd/sink/sinktest$
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
             - go.uber.org/goleak
-        source-texts:
+        source-shared:
           list-mode: strict
-          files: ["${config-path}/source/internal/texts/**"]
-          allow: [$gostd]
+          files: ["${config-path}/source/internal/**"]
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/source/internal
+            - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/preflight$
+            - github.com/outboxd/outboxd/internal/boundedfile$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/heaplimit$
+            - go.uber.org/zap
+            - go.uber.org/goleak
         source-postgres:
           list-mode: strict
           files: ["${config-path}/source/postgres/**"]
           allow:
             - $gostd
             - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/source/internal/texts$
-            - github.com/outboxd/outboxd/source/postgres
+            - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/preflight$
             - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/fault$
-            - github.com/outboxd/outboxd/internal/preflight$
-            - github.com/outboxd/outboxd/internal/snapshot$
-            - golang.org/x/sys/unix$ # the log's own socket
-            - golang.org/x/net/nettest$ # its contract
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/heaplimit$
+            - github.com/outboxd/outboxd/source/postgres
+            - golang.org/x/sys/unix$
+            - golang.org/x/net/nettest$
             - github.com/jackc/pgx/v5
             - github.com/jackc/pglogrepl
             - go.uber.org/zap
@@ -188,17 +206,19 @@ linters:
           allow:
             - $gostd
             - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/source/internal/texts$
-            - github.com/outboxd/outboxd/source/mysql
+            - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/preflight$
             - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/fault$
-            - github.com/outboxd/outboxd/internal/preflight$
-            - github.com/outboxd/outboxd/internal/snapshot$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/heaplimit$
+            - github.com/outboxd/outboxd/source/mysql
             - github.com/go-mysql-org/go-mysql
-            - github.com/google/uuid # of GTIDs, as go-mysql has them
-            - github.com/klauspost/compress/zstd # compressed transactions
-            - golang.org/x/text/encoding # the server's character sets
+            - github.com/google/uuid
+            - github.com/klauspost/compress/zstd
+            - golang.org/x/text/encoding
             - go.uber.org/zap
             - go.uber.org/goleak
         sink-kafka:
@@ -209,10 +229,14 @@ linters:
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/sink/kafka
             - github.com/outboxd/outboxd/sink/sinktest$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/preflight$
+            - github.com/outboxd/outboxd/internal/boundedfile$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/kafkaconn$
-            - github.com/outboxd/outboxd/internal/preflight$
             - github.com/IBM/sarama
+            - golang.org/x/oauth2
             - go.uber.org/zap
             - go.uber.org/goleak
         sink-stdout:
@@ -223,101 +247,86 @@ linters:
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/sink/stdout
             - github.com/outboxd/outboxd/sink/sinktest$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
             - go.uber.org/zap
             - go.uber.org/goleak
-        checkpoint-file:
+        checkpoint-stores:
           list-mode: strict
-          files: ["${config-path}/checkpoint/file/**"]
+          files:
+            - "${config-path}/checkpoint/file/**"
+            - "${config-path}/checkpoint/topic/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/checkpoint$
-            - github.com/outboxd/outboxd/checkpoint/file
             - github.com/outboxd/outboxd/checkpoint/checkpointtest$
             - github.com/outboxd/outboxd/source$
+            - github.com/outboxd/outboxd/sink/kafka/connection$
+            - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/fault$
-            - github.com/outboxd/outboxd/internal/preflight$
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        checkpoint-topic:
-          list-mode: strict
-          files: ["${config-path}/checkpoint/topic/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/checkpoint$
-            - github.com/outboxd/outboxd/checkpoint/topic
-            - github.com/outboxd/outboxd/checkpoint/checkpointtest$
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/kafkaconn$
-            - github.com/outboxd/outboxd/internal/preflight$
             - github.com/IBM/sarama
             - go.uber.org/zap
             - go.uber.org/goleak
-        admin: # HTTP, fed by funcs: no engine
+        admin: # HTTP; knows no engine
           list-mode: strict
           files: ["${config-path}/internal/admin/**"]
           allow:
             - $gostd
             - github.com/outboxd/outboxd/internal/admin
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/cmdline$
             - go.uber.org/zap
             - go.uber.org/goleak
-        snapshot: # shared by the sources; asks no database
-          list-mode: strict
-          files: ["${config-path}/internal/snapshot/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/source$
-            - github.com/outboxd/outboxd/internal/fault$
-            - github.com/outboxd/outboxd/internal/snapshot$
-        leaves: # packages that everybody may import import nobody
+        leaves: # any package may import these
           list-mode: strict
           files:
             - "${config-path}/internal/boundedfile/**"
-            - "${config-path}/internal/fault/**"
-            - "${config-path}/internal/preflight/**"
+            - "${config-path}/internal/cmdline/**"
+            - "${config-path}/internal/heaplimit/**"
+            - "${config-path}/internal/retry/**"
             - "${config-path}/internal/verify/**"
           allow:
             - $gostd
-            - github.com/outboxd/outboxd/internal/fault$
-        debezium: # transform says which patterns it takes
+            - github.com/outboxd/outboxd/fault$
+            - github.com/cenkalti/backoff
+        debezium:
           list-mode: strict
           files: ["${config-path}/internal/debezium/**"]
           allow:
             - $gostd
             - github.com/outboxd/outboxd/transform$
-            - github.com/outboxd/outboxd/internal/fault$
+            - github.com/outboxd/outboxd/fault$
+        decoders: # wire formats only
+          list-mode: lax
+          files: ["${config-path}/source/mysql/internal/binlog/**", "${config-path}/source/postgres/internal/pgoutput/**"]
+          deny:
+            - { pkg: net$, desc: "decoders do no I/O" }
+            - { pkg: github.com/outboxd/outboxd/source/mysql/internal/client, desc: "decoders do no I/O" }
+            - { pkg: github.com/outboxd/outboxd/source/postgres/internal/client, desc: "decoders do no I/O" }
+        deadletter:
+          list-mode: lax
+          files: ["${config-path}/internal/deadletter/**"]
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "the pipeline imports parking, not the reverse" }
         cmd:
-          list-mode: strict
+          list-mode: lax
           files: ["${config-path}/cmd/outboxd/**"]
-          allow:
-            - $gostd
-            - github.com/outboxd/outboxd/cmd
-            - github.com/outboxd/outboxd/internal/app
-            - github.com/outboxd/outboxd/internal/config
-            - github.com/outboxd/outboxd/internal/boundedfile$
-            - github.com/outboxd/outboxd/internal/fault$
-            - github.com/outboxd/outboxd/internal/preflight$ # what check prints
-            - github.com/outboxd/outboxd/internal/admin$ # what status and the running instance answer
-            - github.com/outboxd/outboxd/internal/verify$ # what verify prints
-            - github.com/outboxd/outboxd/internal/debezium$ # what import-debezium prints
-            - github.com/outboxd/outboxd/checkpoint$ # what checkpoint show prints
-            - go.uber.org/zap
-            - go.uber.org/goleak
-        # Each library has one home; the rules below hold wherever no strict list above does (internal/app, config, …).
+          deny:
+            - { pkg: github.com/outboxd/outboxd/internal/pipeline, desc: "commands use the root package, ops or control" }
+        # Each library is confined to its area. These rules also cover the packages without a strict list above.
         home-mysql:
           list-mode: lax
           files: ["$all", "!${config-path}/source/mysql/**", "!${config-path}/test/**"]
           deny:
-            - { pkg: github.com/go-mysql-org, desc: "go-mysql lives in source/mysql alone" }
-            - { pkg: github.com/go-sql-driver, desc: "MySQL connections are made in source/mysql alone" }
+            - { pkg: github.com/go-mysql-org, desc: "only source/mysql uses go-mysql" }
+            - { pkg: github.com/go-sql-driver, desc: "only source/mysql connects to MySQL" }
         home-postgres:
           list-mode: lax
           files: ["$all", "!${config-path}/source/postgres/**", "!${config-path}/test/**"]
           deny:
-            - { pkg: github.com/jackc, desc: "pgx and pglogrepl live in source/postgres alone" }
+            - { pkg: github.com/jackc, desc: "only source/postgres uses pgx and pglogrepl" }
         home-kafka:
           list-mode: lax
           files:
@@ -327,12 +336,12 @@ linters:
             - "!${config-path}/internal/kafkaconn/**"
             - "!${config-path}/test/**"
           deny:
-            - { pkg: github.com/IBM/sarama, desc: "sarama lives in sink/kafka, checkpoint/topic and internal/kafkaconn alone" }
+            - { pkg: github.com/IBM/sarama, desc: "only sink/kafka, checkpoint/topic and internal/kafkaconn use sarama" }
         home-prometheus:
           list-mode: lax
           files: ["$all", "!${config-path}/internal/metrics/**", "!${config-path}/test/**"]
           deny:
-            - { pkg: github.com/prometheus, desc: "Prometheus lives in internal/metrics alone" }
+            - { pkg: github.com/prometheus, desc: "only internal/metrics uses Prometheus" }
         product:
           list-mode: lax
           files: ["$all", "!${config-path}/test/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/deploy/**"]
@@ -341,13 +350,13 @@ linters:
             - { pkg: github.com/outboxd/outboxd/test, desc: "the product does not import its tests" }
             - { pkg: log$, desc: "a zap logger is passed in" }
             - { pkg: log/slog, desc: "a zap logger is passed in" }
-        checker: # judges the product, so it shares no code with it
+        checker: # verifies the product, so it shares no code with it
           list-mode: lax
           files: ["${config-path}/test/checker/**"]
           allow: [github.com/outboxd/outboxd/test]
           deny:
             - { pkg: github.com/outboxd/outboxd, desc: "the checker shares no code with the product" }
-            - { pkg: github.com/IBM/sarama, desc: "the checker reads with another client than the product" }
+            - { pkg: github.com/IBM/sarama, desc: "the checker uses a different Kafka client from the product" }
 
   exclusions:
     generated: strict

@@ -74,8 +74,9 @@ demo try: build
 lint: ## gofmt, go vet, golangci-lint, shellcheck and ruff
 	@.ci/lint
 
-docs: ## docs/configuration.md from the table of variables
+docs: ## regenerates docs/configuration.md and docs/commands.md
 	@mkdir -p bin; go run ./cmd/outboxd config --markdown >bin/configuration.md.new && mv bin/configuration.md.new docs/configuration.md
+	@go test ./cmd/outboxd -run Reference -update
 
 docs-check: ## fails when docs/configuration.md is out of date
 	@go run ./cmd/outboxd config --markdown | diff -u docs/configuration.md - || \
