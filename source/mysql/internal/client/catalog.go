@@ -76,7 +76,7 @@ func (c Catalog) BinlogColumns(ctx context.Context, t sqltext.TableName, written
 			return nil, SchemaUnknownError(t, "it is gone")
 		}
 		if created, _ := r.GetInt(0, 0); !mariaDB && !written.IsZero() && created > written.Unix() {
-			return nil, SchemaUnknownError(t, "it was created or rebuilt at "+time.Unix(created, 0).UTC().Format(time.RFC3339)+" by a statement that is not in the binlog")
+			return nil, SchemaUnknownError(t, "it was created or rebuilt at "+time.Unix(created, 0).UTC().Format(time.RFC3339)+" by a statement that is not in the binlog", created)
 		}
 		columns, err := q.Columns(ctx, t)
 		if err != nil || !mariaDB {

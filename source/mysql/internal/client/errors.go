@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
@@ -114,11 +115,21 @@ func IsTruncatedBinlog(err error) bool {
 	return ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG && strings.Contains(err.Error(), "truncated in the middle of event")
 }
 
-// SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason.
-func SchemaUnknownError(t sqltext.TableName, why string) error {
-	return fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
+// SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason. evidence holds
+// the facts that distinguish this change of the table from a later one, such as the coordinates of its statement.
+func SchemaUnknownError(t sqltext.TableName, why string, evidence ...any) error {
+	f := fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
 		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s", t, why)
+	return SchemaChangeError{f, fmt.Sprint(t, evidence)}
 }
+
+// SchemaChangeError is the result of SchemaUnknownError.
+type SchemaChangeError struct {
+	error
+	ID string // identifies the change, independently of the message's wording
+}
+
+func (e SchemaChangeError) Unwrap() error { return e.error }
 
 // IsMissingTable reports whether err says that a table or its database does not exist.
 func IsMissingTable(err error) bool {

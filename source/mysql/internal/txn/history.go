@@ -61,7 +61,7 @@ func (d *Decoder) HistoryScanner(h *TableHistory, end binlog.Coordinates) *clien
 			return err
 		}
 		if ddl := sqltext.ParseDDL(text, string(s.Schema), d.tables.server.FoldsNames); !h.apply(&ddl) {
-			return client.SchemaUnknownError(h.Name, fmt.Sprintf("the statement at %s dropped it or may have changed its columns", x.At))
+			return client.SchemaUnknownError(h.Name, fmt.Sprintf("the statement at %s dropped it or may have changed its columns", x.At), x.At)
 		}
 		return nil
 	}

@@ -115,12 +115,12 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 	} else if t.Layout, err = m.Resolve(c.charsets.ofCollation); err == nil {
 		err = c.complete(o, t.Layout)
 	}
-	switch {
-	case !fault.Is(err, fault.CodeSchemaUnknown):
+	switch change := (client.SchemaChangeError{}); {
+	case !errors.As(err, &change):
 	case same && o.table.unreadable == nil: // the catalog reflects a later change, so the known columns still apply
 		t, err = o.table, nil
 	default:
-		t, err = c.fromTemplate(o, m, fault.As(err))
+		t, err = c.fromTemplate(o, m, change)
 	}
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Tim
 		err = m.CheckModified(layout, o.history.modified, c.charsets.ofCollation)
 	}
 	if errors.As(err, new(binlog.MismatchError)) {
-		return nil, client.SchemaUnknownError(o.history.Name, "it has changed since: "+err.Error())
+		return nil, client.SchemaUnknownError(o.history.Name, "it has changed since: "+err.Error(), signature(definitions))
 	}
 	return &table{Layout: layout, id: m.ID}, err
 }
@@ -199,16 +199,25 @@ func (c *tableCache) complete(o *outbox, layout binlog.Layout) error {
 		return err
 	}
 	if err := layout.Complete(definitions); err != nil {
-		return client.SchemaUnknownError(o.TableName, err.Error())
+		return client.SchemaUnknownError(o.TableName, err.Error(), signature(definitions))
 	}
 	return nil
 }
 
+// signature lists the names and types of columns.
+func signature(definitions []binlog.ColumnDefinition) (list []string) {
+	for _, d := range definitions {
+		list = append(list, d.Name, d.ColumnType)
+	}
+	return list
+}
+
 // fromTemplate is the last resort when the definition that unread rows were written with is gone: the operator can
-// supply it as an empty template table. The template's name is derived from cause, so it does not apply to a later
-// change. Without a matching template the result is an unreadable table, whose error is cause with instructions.
-func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause *fault.Error) (*table, error) {
-	name := sqltext.TableName{Schema: m.Schema, Name: fmt.Sprintf("outboxd_columns_%08x", m.Fingerprint(cause.Found))}
+// supply it as an empty template table. The template's name is a hash of the logged column types and of the change's
+// ID, so it survives a restart or an upgrade and does not apply to a later change. Without a matching template the
+// result is an unreadable table, whose error is cause with instructions.
+func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.SchemaChangeError) (*table, error) {
+	name := sqltext.TableName{Schema: m.Schema, Name: fmt.Sprintf("outboxd_columns_%08x", m.Fingerprint(cause.ID))}
 	step := fmt.Sprintf("Create an empty template: CREATE TABLE %s LIKE %s; GRANT SELECT ON %[1]s TO %[3]s; If the columns have changed, alter", name, o.configured(), c.server.QuotedAccount())
 	definitions, err := c.lookup.Columns(name, time.Time{})
 	if err == nil {
@@ -220,7 +229,7 @@ func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause *fault.Er
 	} else if fault.As(err) == nil {
 		return nil, err
 	}
-	f := *cause
+	f := *fault.As(cause)
 	f.Fix = "Nothing is lost. " + step + " the template, with outboxd stopped, to have the columns that the rows were written with, in the same order. " +
 		"Restart outboxd, and drop the template when it has caught up. " + f.Fix
 	return &table{Layout: binlog.Layout{Table: &source.Table{Schema: m.Schema, Name: m.Table}}, id: m.ID, unreadable: &f}, nil

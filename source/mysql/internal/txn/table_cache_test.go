@@ -158,3 +158,24 @@ func TestResolvesMariaDBTypes(t *testing.T) {
 		t.Errorf("a dropped column: %v", f)
 	}
 }
+
+// An operator may upgrade between creating a template and restarting, and may forget to drop it before the next change.
+func TestTemplateNameDependsOnChangeNotWording(t *testing.T) {
+	t.Parallel()
+	template := func(why string, createdAt int64) (name string) {
+		l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+		d.Lookup.Columns = func(table sqltext.TableName, _ time.Time) ([]binlog.ColumnDefinition, error) {
+			name = table.Name // the template is looked up last
+			return nil, client.SchemaUnknownError(table, why, createdAt)
+		}
+		mustFeed(t, d, l.AnonymousGTID(), l.Query("BEGIN"), l.TableMap(77, "shop", "outbox", false, binlogtest.OutboxColumns...))
+		return name
+	}
+	first := template("it was rebuilt", 1000)
+	if reworded := template("it was recreated", 1000); reworded != first || !strings.HasPrefix(first, "outboxd_columns_") {
+		t.Errorf("the template is %s, and %s with another message", first, reworded)
+	}
+	if template("it was rebuilt", 2000) == first {
+		t.Errorf("%s also applies to a later change", first)
+	}
+}
