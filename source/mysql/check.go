@@ -55,7 +55,7 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	case first.Mode == source.StartResume:
 		all.Add(id, "", nothingToResumeError())
 	case first.Mode == source.StartAuto:
-		all.Add(id, "the tables are empty, so OUTBOXD_START need not be set", s.checker().requireEmpty(ctx, q, ""))
+		all.Add(id, "the tables are empty, so OUTBOXD_START need not be set", requireEmpty(ctx, q, s.tables.Names, ""))
 	}
 	return all
 }
@@ -152,8 +152,8 @@ func selectDeniedError(q *client.Session, t sqltext.TableName, err error, detail
 }
 
 // requireEmpty fails if a table has rows. locking is appended to the query.
-func (c checker) requireEmpty(ctx context.Context, q *client.Session, locking string) error {
-	for _, t := range c.tables {
+func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.TableName, locking string) error {
+	for _, t := range tables {
 		r, err := q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s LIMIT 1%s", t, locking))
 		if err != nil {
 			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)

@@ -19,7 +19,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// snapshotter takes and resumes snapshots. Package snapshot drives the reading; the SQL is here.
+// snapshotter finds the first position of its tables, and takes and resumes their snapshot. Package snapshot drives
+// the reading; the SQL is here. See docs/adr/0009-first-snapshot.md.
 type snapshotter struct {
 	cfg     Snapshot
 	log     *zap.Logger
@@ -30,6 +31,13 @@ type snapshotter struct {
 
 	view     *view // of the snapshot in progress, if this process has one
 	progress snapshot.Progress
+}
+
+// forTables returns a snapshotter for other tables. It has a separate client, so another goroutine can use it.
+func (s *snapshotter) forTables(tables []sqltext.TableName) *snapshotter {
+	c, locator, reader := s.client.Clone(), s.locator, s.reader.forTables(tables)
+	locator.Tables, reader.client = position.TableSet{Names: tables, Server: &c.Server}, c
+	return &snapshotter{cfg: s.cfg, log: s.log, client: c, tables: tables, locator: locator, reader: reader}
 }
 
 // view is a session with a consistent snapshot. It outlives streams, because it cannot be recreated.
@@ -91,11 +99,29 @@ func (s *snapshotter) chooseStart(ctx context.Context, configured source.Start) 
 	})
 }
 
+// firstPosition returns the position at which the tables start in the given mode.
+func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at position.Position, err error) {
+	s.closeView()
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return at, err
+	}
+	defer q.Disconnect()
+	if mode == source.StartSnapshot {
+		return s.begin(ctx, q)
+	}
+	if at, err = s.locator.Current(ctx, q); err != nil || mode != source.StartAuto {
+		return at, err
+	}
+	// A row that precedes the position may not be visible yet. It stays locked until it is, so a locking read cannot miss it.
+	return at, requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
+}
+
 // begin opens a view and returns its position, with a cursor if the tables have rows.
-func (s *snapshotter) begin(ctx context.Context, q *client.Session) (source.Position, error) {
+func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position.Position, err error) {
 	plans, err := s.plan(ctx, q)
 	if err != nil {
-		return "", err
+		return at, err
 	}
 	finder := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
 	for _, p := range plans {
@@ -103,15 +129,15 @@ func (s *snapshotter) begin(ctx context.Context, q *client.Session) (source.Posi
 	}
 	v, err := finder.openView(ctx, q)
 	if err != nil {
-		return "", err
+		return at, err
 	}
-	at := v.at
+	at = v.at
 	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err != nil || at.Snapshot == nil {
 		v.Disconnect()
-		return at.Encode(), err
+		return at, err
 	}
 	s.view = v
-	return at.Encode(), nil
+	return at, nil
 }
 
 // newCursor records the last sort key of each table in the view. It returns nil if they are all empty.
@@ -189,7 +215,7 @@ func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view,
 // stream reads the rest of at's snapshot from v. See snapshot.Config for log and reopen.
 func (s *snapshotter) stream(ctx context.Context, at position.Position, v *view, log source.Stream, reopen bool) source.Stream {
 	return snapshot.Start(snapshot.Config{
-		Reader: viewReader{view: v.Session, client: s.client, queryError: s.queryError},
+		Reader: viewReader{view: v.Session, client: s.client.Clone(), queryError: s.queryError},
 		Cursor: at.Snapshot, Position: func(c *snapshot.Cursor) source.Position { return at.WithSnapshot(c).Encode() },
 		TxID: at.Coordinates().String() + "/snapshot", Late: v.late, Estimate: estimateRows(ctx, v.Session, at.Snapshot),
 		Progress: &s.progress, Logger: s.log, Log: log, Reopen: reopen,

@@ -51,17 +51,13 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	for i, t := range cfg.Tables {
 		tables[i] = sqltext.TableName{Schema: cmp.Or(t.Schema, c.Database()), Name: t.Name}
 	}
-	return newSource(cfg, c, tables, log), nil
-}
-
-func newSource(cfg Config, c *client.Client, tables []sqltext.TableName, log *zap.Logger) *Source {
 	s := &Source{cfg: cfg, log: log, client: c, tables: position.TableSet{Names: tables, Server: &c.Server}}
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
 	s.reader = binlogReader{client: c, log: log, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader}
-	return s
+	return s, nil
 }
 
 // Acquire implements source.Source.
@@ -89,20 +85,7 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	if first.Mode == source.StartResume {
 		return "", nothingToResumeError()
 	}
-	s.snapshots.closeView()
-	q, err := s.client.Refresh(ctx)
-	if err != nil {
-		return "", err
-	}
-	defer q.Disconnect()
-	if first.Mode == source.StartSnapshot {
-		return s.snapshots.begin(ctx, q)
-	}
-	at, err := s.locator.Current(ctx, q)
-	if err == nil && first.Mode == source.StartAuto {
-		// A locking read waits for rows that are already in the binlog but not yet visible.
-		err = s.checker().requireEmpty(ctx, q, " LOCK IN SHARE MODE")
-	}
+	at, err := s.snapshots.firstPosition(ctx, first.Mode)
 	if err != nil {
 		return "", err
 	}
@@ -112,7 +95,7 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 // Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
 	if pair, adding := snapshot.ParsePair(from); adding {
-		return s.adder().resume(ctx, pair)
+		return s.openPair(ctx, pair)
 	}
 	start, err := s.validate(ctx, from)
 	if err != nil {
@@ -124,7 +107,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	start.At = s.pruneTables(start.At)
 	known, added := s.tables.Partition(start.At)
 	if len(added) > 0 && start.At.Snapshot == nil {
-		return s.adder().start(ctx, start, added)
+		return s.adder().start(ctx, start, added, s.cfg.New)
 	}
 	view, err := s.snapshots.viewFor(ctx, start)
 	if err != nil {
@@ -137,6 +120,23 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 		return log, err
 	}
 	return s.snapshots.stream(ctx, at, view, log, len(added) > 0), nil
+}
+
+// openPair is Open for a checkpoint that was saved while tables were being added.
+func (s *Source) openPair(ctx context.Context, pair snapshot.Pair) (source.Stream, error) {
+	known, err := s.validate(ctx, pair.Known)
+	if err != nil {
+		return nil, err
+	}
+	added, err := s.validate(ctx, pair.New)
+	if err != nil {
+		return nil, err
+	}
+	known.At, added.At = s.pruneTables(known.At), s.pruneTables(added.At)
+	if added.At.Tables == position.NoTables { // they were all removed again
+		return s.Open(ctx, known.At.Encode())
+	}
+	return s.adder().resume(ctx, pair, known, added)
 }
 
 // Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
