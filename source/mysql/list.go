@@ -148,11 +148,7 @@ func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (sou
 	}
 	query, separator := fmt.Sprintf("SELECT %s FROM %s", strings.Join(list, ", "), t), " ORDER BY "
 	for i := range key.RowNumber() {
-		name, err := key.GetString(i, 0)
-		if err != nil {
-			return source.Row{}, err
-		}
-		query, separator = query+separator+sqltext.QuoteName(name)+" DESC", ", "
+		query, separator = query+separator+sqltext.QuoteName(key.Text(i, 0))+" DESC", ", "
 	}
 	row := source.Row{Table: declaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
 	err = q.QueryRows(ctx, query+" LIMIT 1", func(_ []client.ResultColumn, values [][]byte) error {

@@ -143,8 +143,8 @@ func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position
 // newCursor records the last sort key of each table in the view. It returns nil if they are all empty.
 // Reading a table locks its metadata, so TRUNCATE and ALTER TABLE then wait until the view ends.
 func (s *snapshotter) newCursor(ctx context.Context, view *client.Session, plans []tablePlan) (*snapshot.Cursor, error) {
-	var millis int64
 	now, err := view.QueryValue(ctx, "SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)")
+	var millis int64
 	if err == nil {
 		_, err = fmt.Sscan(now, &millis)
 	}

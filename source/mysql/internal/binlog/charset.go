@@ -3,13 +3,13 @@ package binlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"unicode/utf16"
 	"unicode/utf8"
 )
 
 // Charset converts text in one character set to UTF-8.
 type Charset struct {
-	name       string
 	binary     bool // the bytes are not text and are copied unchanged
 	AppendUTF8 func(dst, b []byte) ([]byte, error)
 }
@@ -18,7 +18,7 @@ var errMalformedText = errors.New("malformed text")
 
 // BuiltinCharset returns a character set that needs no conversion table.
 func BuiltinCharset(name string) (*Charset, bool) {
-	c := &Charset{name: name}
+	c := &Charset{}
 	switch name {
 	case "binary":
 		c.binary, c.AppendUTF8 = true, appendBytes
@@ -62,19 +62,19 @@ var windows1252 = [...]rune{
 	0x90, '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', 0x9d, 'ž', 'Ÿ',
 }
 
-// appendUTF16 converts UTF-16. low is 1 for little-endian and 0 for big-endian.
-func appendUTF16(dst, b []byte, low int) ([]byte, error) {
+// appendUTF16 converts UTF-16. high is the index of the high byte in each pair.
+func appendUTF16(dst, b []byte, high int) ([]byte, error) {
 	if len(b)%2 != 0 {
 		return dst, errMalformedText
 	}
 	for ; len(b) > 0; b = b[2:] {
-		r := rune(b[low])<<8 | rune(b[1-low])
+		r := rune(b[high])<<8 | rune(b[1-high])
 		if utf16.IsSurrogate(r) {
 			if len(b) < 4 {
 				return dst, errMalformedText
 			}
 			b = b[2:]
-			if r = utf16.DecodeRune(r, rune(b[low])<<8|rune(b[1-low])); r == utf8.RuneError {
+			if r = utf16.DecodeRune(r, rune(b[high])<<8|rune(b[1-high])); r == utf8.RuneError {
 				return dst, errMalformedText
 			}
 		}
@@ -130,19 +130,15 @@ func enumerate(form []byteRange) []byte {
 		}
 		list = longer
 	}
-	var all []byte
-	for _, code := range list {
-		all = append(all, code...)
-	}
-	return all
+	return slices.Concat(list...)
 }
 
 // CharsetTable maps a character set's codes, as big-endian numbers, to runes.
 type CharsetTable map[uint32]rune
 
 // Charset returns a Charset that converts with the table.
-func (t CharsetTable) Charset(name string) *Charset {
-	return &Charset{name: name, AppendUTF8: func(dst, b []byte) ([]byte, error) {
+func (t CharsetTable) Charset() *Charset {
+	return &Charset{AppendUTF8: func(dst, b []byte) ([]byte, error) {
 		for len(b) > 0 {
 			r, n := t.decodeRune(b)
 			if n == 0 {

@@ -18,7 +18,6 @@ const (
 	TypeLong              = 3
 	TypeFloat             = 4
 	TypeDouble            = 5
-	TypeNull              = 6
 	TypeTimestamp         = 7
 	TypeLongLong          = 8
 	TypeInt24             = 9
@@ -131,9 +130,7 @@ func (c *Column) split(b []byte) (n int, data []byte, err error) {
 		if prefix > 4 || len(b) < prefix {
 			return 0, nil, ErrTruncated
 		}
-		for i := range prefix {
-			size |= int(b[i]) << (8 * i)
-		}
+		size = int(littleEndian(b[:prefix]))
 	}
 	if len(b) < prefix+size {
 		return 0, nil, ErrTruncated
@@ -203,10 +200,7 @@ func (c *Column) appendNumber(dst, b []byte) ([]byte, error) {
 }
 
 func (c *Column) appendInteger(dst, b []byte) []byte {
-	var v uint64
-	for i, x := range b {
-		v |= uint64(x) << (8 * i)
-	}
+	v := littleEndian(b)
 	if c.unsigned {
 		return strconv.AppendUint(dst, v, 10)
 	}
@@ -232,10 +226,7 @@ func (c *Column) appendChar(dst, b []byte) ([]byte, error) {
 }
 
 func (c *Column) appendEnum(dst, b []byte) ([]byte, error) {
-	i := int(b[0])
-	if len(b) > 1 {
-		i = int(le.Uint16(b))
-	}
+	i := int(littleEndian(b))
 	if i == 0 { // the error value, which is the empty string
 		return dst, nil
 	}
@@ -258,12 +249,8 @@ func (c *Column) appendLabel(dst []byte, i int) ([]byte, error) {
 }
 
 func (c *Column) appendSet(dst, b []byte) ([]byte, error) {
-	var set uint64
-	for i, x := range b {
-		set |= uint64(x) << (8 * i)
-	}
 	start := len(dst)
-	for ; set != 0; set &= set - 1 {
+	for set := littleEndian(b); set != 0; set &= set - 1 {
 		if len(dst) > start { // an empty first label gets no comma, as on the server
 			dst = append(dst, ',')
 		}

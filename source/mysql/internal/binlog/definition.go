@@ -106,21 +106,11 @@ func (c *Column) mayHaveFormat() bool {
 	return c.Type == TypeFloat || c.Type == TypeDouble || c.unsigned && c.isNumeric()
 }
 
-func (c *Column) isBlob() bool {
-	switch c.Type {
-	case TypeBlob, TypeTinyBlob, TypeMediumBlob, TypeLongBlob:
-		return true
-	}
-	return false
-}
+func (c *Column) isBlob() bool { return TypeTinyBlob <= c.Type && c.Type <= TypeBlob }
 
 // beyondBMP reports whether a character set has characters that information_schema, which uses utf8mb3, shows as '?'.
 func beyondBMP(charset string) bool {
-	switch charset {
-	case "utf8mb4", "utf16", "utf16le", "utf32", "gb18030":
-		return true
-	}
-	return false
+	return slices.Contains([]string{"utf8mb4", "utf16", "utf16le", "utf32", "gb18030"}, charset)
 }
 
 // parseLabels parses a type such as enum('a','b') as information_schema prints it, in UTF-8. Quotes are doubled, and

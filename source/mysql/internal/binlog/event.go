@@ -108,21 +108,17 @@ func ParseEvent(b []byte, checksummed bool) (Event, error) {
 	}
 	e.Body = b[HeaderSize:]
 	switch {
+	case e.Type == EventRotate && !hasValidChecksum(b):
+		return e, nil // the one that starts a dump precedes the format description, so its checksum must be inferred
 	case e.Type == EventRotate:
-		// The rotate event that starts a dump precedes the format description, so whether it has a checksum must be inferred.
-		if sum, ok := checksum(b); ok && sum {
-			e.Body = e.Body[:len(e.Body)-ChecksumSize]
-		}
-	case checksummed && e.Type != EventFormatDescription:
-		sum, ok := checksum(b)
-		if !ok {
-			return e, ErrTruncated
-		}
-		if !sum {
-			return e, e.checksumError()
-		}
-		e.Body = e.Body[:len(e.Body)-ChecksumSize]
+	case !checksummed || e.Type == EventFormatDescription:
+		return e, nil
+	case len(e.Body) < ChecksumSize:
+		return e, ErrTruncated
+	case !hasValidChecksum(b):
+		return e, e.checksumError()
 	}
+	e.Body = e.Body[:len(e.Body)-ChecksumSize]
 	return e, nil
 }
 
@@ -134,12 +130,9 @@ func (e Event) checksumError() error {
 	return corruptionError{fmt.Errorf("event of type %d at %d has a wrong checksum: the binlog is damaged, or the position is inside an event", e.Type, e.EndOffset)}
 }
 
-func checksum(b []byte) (valid, present bool) {
+func hasValidChecksum(b []byte) bool {
 	n := len(b) - ChecksumSize
-	if n < HeaderSize {
-		return false, false
-	}
-	return crc32.ChecksumIEEE(b[:n]) == le.Uint32(b[n:]), true
+	return n >= HeaderSize && crc32.ChecksumIEEE(b[:n]) == le.Uint32(b[n:])
 }
 
 // ParseChecksumFlag reports whether a format description event announces checksums. The byte before its own checksum is

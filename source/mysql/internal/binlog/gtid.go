@@ -1,7 +1,6 @@
 package binlog
 
 import (
-	"encoding/hex"
 	"fmt"
 	"strconv"
 	"strings"
@@ -23,13 +22,7 @@ func (g GTID) String() string { return string(g.Append(nil)) }
 
 // Append appends the GTID's text to b.
 func (g GTID) Append(b []byte) []byte {
-	for i, part := range [...][]byte{g.UUID[:4], g.UUID[4:6], g.UUID[6:8], g.UUID[8:10], g.UUID[10:]} {
-		if i > 0 {
-			b = append(b, '-')
-		}
-		b = hex.AppendEncode(b, part)
-	}
-	b = append(b, ':')
+	b = append(appendUUID(b, g.UUID[:]), ':')
 	if g.Tag != (mysql.Tag{}) {
 		b = append(append(b, g.Tag.String()...), ':')
 	}

@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -178,17 +179,11 @@ func jsonUint(b []byte, width int) int {
 
 // jsonBytes returns the content of a string or opaque value, which follows its length in groups of 7 bits.
 func jsonBytes(b []byte) ([]byte, error) {
-	length := 0
-	for i := range min(5, len(b)) {
-		length |= int(b[i]&0x7f) << (7 * i)
-		if b[i]&0x80 == 0 {
-			if length > len(b)-i-1 {
-				return nil, errJSON
-			}
-			return b[i+1 : i+1+length], nil
-		}
+	length, n := binary.Uvarint(b)
+	if n <= 0 || n > binary.MaxVarintLen32 || length > uint64(len(b)-n) {
+		return nil, errJSON
 	}
-	return nil, errJSON
+	return b[n : n+int(length)], nil
 }
 
 // appendJSONString quotes text as the server does, escaping only quotes, backslashes and control characters.

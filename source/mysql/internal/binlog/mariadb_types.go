@@ -2,6 +2,7 @@ package binlog
 
 import (
 	"encoding/hex"
+	"net/netip"
 	"strconv"
 )
 
@@ -24,13 +25,7 @@ func (c *Column) resolveMariaDBType(dataType string) {
 func appendMariaDBType(dst, b []byte, dataType string) []byte {
 	switch {
 	case dataType == "uuid" && len(b) == 16:
-		for i, n := range [...]int{4, 2, 2, 2, 6} {
-			if i > 0 {
-				dst = append(dst, '-')
-			}
-			dst, b = hex.AppendEncode(dst, b[:n]), b[n:]
-		}
-		return dst
+		return appendUUID(dst, b)
 	case dataType == "inet6" && len(b) == 16:
 		return appendINET6(dst, b)
 	case dataType == "inet4" && len(b) == 4:
@@ -39,15 +34,14 @@ func appendMariaDBType(dst, b []byte, dataType string) []byte {
 	return append(dst, b...)
 }
 
-func appendINET4(dst, b []byte) []byte {
-	for i, c := range b {
-		if i > 0 {
-			dst = append(dst, '.')
-		}
-		dst = strconv.AppendUint(dst, uint64(c), 10)
+func appendUUID(dst, b []byte) []byte {
+	for _, n := range [...]int{4, 2, 2, 2} {
+		dst, b = append(hex.AppendEncode(dst, b[:n]), '-'), b[n:]
 	}
-	return dst
+	return hex.AppendEncode(dst, b)
 }
+
+func appendINET4(dst, b []byte) []byte { return netip.AddrFrom4([4]byte(b)).AppendTo(dst) }
 
 // appendINET6 compresses the first longest run of zeros, and prints an embedded IPv4 address in dotted form
 // (Inet6::to_string in plugin/type_inet/sql_type_inet.cc).

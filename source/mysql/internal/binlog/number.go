@@ -73,7 +73,11 @@ func appendFixed(dst []byte, f float64, digits int) []byte {
 	if !point && digits > 0 {
 		dst = append(dst, '.')
 	}
-	for range digits - len(fraction) {
+	return appendZeros(dst, digits-len(fraction))
+}
+
+func appendZeros(dst []byte, n int) []byte {
+	for range n {
 		dst = append(dst, '0')
 	}
 	return dst
@@ -83,32 +87,9 @@ func appendFixed(dst []byte, f float64, digits int) []byte {
 // maxDigits is -1. point is the position of the decimal point relative to the first digit.
 func significantDigits(buf []byte, f float64, maxDigits int) (digits []byte, point int) {
 	text := strconv.AppendFloat(buf, f, 'e', max(maxDigits-1, -1), 64) // d.ddde±dd
-	digits = text[:0]
-	for i, c := range text {
-		if c == 'e' {
-			point = exponent(text[i+1:]) + 1
-			break
-		}
-		if c != '.' {
-			digits = append(digits, c)
-		}
-	}
-	for len(digits) > 1 && digits[len(digits)-1] == '0' {
-		digits = digits[:len(digits)-1]
-	}
-	return digits, point
-}
-
-// exponent parses ±dd.
-func exponent(text []byte) int {
-	n := 0
-	for _, c := range text[1:] {
-		n = 10*n + int(c-'0')
-	}
-	if text[0] == '-' {
-		return -n
-	}
-	return n
+	mantissa, exponent, _ := bytes.Cut(text, []byte{'e'})
+	point, _ = strconv.Atoi(string(exponent))
+	return append(mantissa[:1], bytes.TrimRight(mantissa[min(2, len(mantissa)):], "0")...), point + 1
 }
 
 // usePlainNotation reports whether my_gcvt would omit the exponent.
@@ -130,16 +111,9 @@ func appendPlain(dst, digits []byte, point int) []byte {
 	switch {
 	case point <= 0:
 		dst = append(dst, '0', '.')
-		for range -point {
-			dst = append(dst, '0')
-		}
-		return append(dst, digits...)
+		return append(appendZeros(dst, -point), digits...)
 	case len(digits) <= point:
-		dst = append(dst, digits...)
-		for range point - len(digits) {
-			dst = append(dst, '0')
-		}
-		return dst
+		return appendZeros(append(dst, digits...), point-len(digits))
 	}
 	dst = append(dst, digits[:point]...)
 	return append(append(dst, '.'), digits[point:]...)
@@ -199,17 +173,10 @@ func appendDecimal(dst, data []byte, precision, scale int) ([]byte, error) {
 
 // trimZeros removes leading zeros from dst[start:], keeping at least one digit.
 func trimZeros(dst []byte, start int) []byte {
-	i := start
-	for i < len(dst)-1 && dst[i] == '0' {
-		i++
+	if digits := bytes.TrimLeft(dst[start:], "0"); len(digits) > 0 {
+		return append(dst[:start], digits...)
 	}
-	if i == start {
-		if len(dst) == start {
-			return append(dst, '0')
-		}
-		return dst
-	}
-	return append(dst[:start], dst[i:]...)
+	return append(dst[:start], '0')
 }
 
 // appendDigits appends v, padded with zeros to n digits.

@@ -27,13 +27,7 @@ func (r *Reader) Bytes(n int) []byte {
 func (r *Reader) Skip(n int) { r.Bytes(n) }
 
 // Uint reads an n-byte little-endian number.
-func (r *Reader) Uint(n int) uint64 {
-	var v uint64
-	for i, x := range r.Bytes(n) {
-		v |= uint64(x) << (8 * i)
-	}
-	return v
-}
+func (r *Reader) Uint(n int) uint64 { return littleEndian(r.Bytes(n)) }
 
 // LengthEncoded reads a length-encoded integer of the client/server protocol.
 func (r *Reader) LengthEncoded() uint64 {
@@ -84,6 +78,13 @@ func (r *Reader) NullableString() []byte {
 
 // Uint24 decodes a 3-byte little-endian integer.
 func Uint24(b []byte) uint32 { return uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16 }
+
+func littleEndian(b []byte) (v uint64) {
+	for i, c := range b {
+		v |= uint64(c) << (8 * i)
+	}
+	return v
+}
 
 func bigEndian(b []byte) uint64 {
 	var v uint64

@@ -128,10 +128,7 @@ func (r *Reader) labelLists() [][][]byte {
 	for len(r.Data) > 0 && !r.Truncated {
 		n := int(r.LengthEncoded())
 		var labels [][]byte
-		for range n {
-			if r.Truncated {
-				break
-			}
+		for ; n > 0 && !r.Truncated; n-- {
 			labels = append(labels, bytes.Clone(r.Bytes(int(r.LengthEncoded()))))
 		}
 		lists = append(lists, labels)

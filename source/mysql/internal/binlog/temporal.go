@@ -1,5 +1,7 @@
 package binlog
 
+import "time"
+
 // Dates and times are formatted as the server prints them. The packed formats are defined in sql-common/my_time.cc
 // (my_datetime_packed_from_binary and related functions).
 
@@ -67,32 +69,11 @@ func appendTimestamp(dst []byte, seconds int64, us uint32, digits int) []byte {
 	if seconds == 0 && us == 0 {
 		return appendPackedDatetime(dst, 0, 0, digits) // the zero value, not 1970
 	}
-	days, rest := seconds/86400, uint32(seconds%86400)
-	year, month, day := civilDate(days)
-	dst = append(appendDate(dst, year, month, day), ' ')
+	year, month, day := time.Unix(seconds, 0).UTC().Date()
+	dst = append(appendDate(dst, uint32(year), uint32(month), uint32(day)), ' ')
+	rest := uint32(seconds % 86400)
 	dst = appendClock(dst, rest/3600, rest/60%60, rest%60)
 	return appendFraction(dst, us, digits)
-}
-
-// civilDate converts days since 1970-01-01 to a date (H. Hinnant, "chrono-Compatible Low-Level Date Algorithms",
-// civil_from_days, for days >= 0).
-func civilDate(days int64) (year, month, day uint32) {
-	z := days + 719468
-	era := z / 146097
-	doe := z - era*146097
-	yoe := (doe - doe/1460 + doe/36524 - doe/146096) / 365
-	doy := doe - (365*yoe + yoe/4 - yoe/100)
-	mp := (5*doy + 2) / 153
-	d := doy - (153*mp+2)/5 + 1
-	m := mp + 3
-	if m > 12 {
-		m -= 12
-	}
-	y := yoe + era*400
-	if m <= 2 {
-		y++
-	}
-	return uint32(y), uint32(m), uint32(d)
 }
 
 // appendTime2 prints TIME(digits) from its 3 + (digits+1)/2 bytes, which form one big-endian number with a bias, so

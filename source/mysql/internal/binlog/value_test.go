@@ -99,7 +99,7 @@ func TestCharsetsConvertToUTF8(t *testing.T) {
 	} {
 		set, ok := BuiltinCharset(c.name)
 		if !ok {
-			set = table.Charset(c.name)
+			set = table.Charset()
 		}
 		got, err := set.AppendUTF8(nil, []byte(c.in))
 		if (err != nil) != (c.want == "!") || err == nil && string(got) != c.want {

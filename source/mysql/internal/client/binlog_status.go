@@ -33,9 +33,6 @@ func (q *Session) BinlogStatus(ctx context.Context) (status BinlogStatus, err er
 		err = errors.New("the server returned no row")
 	}
 	if err == nil {
-		status.File, err = r.GetString(0, 0)
-	}
-	if err == nil {
 		status.Offset, err = r.GetUint(0, 1)
 	}
 	if err != nil {
@@ -48,8 +45,7 @@ func (q *Session) BinlogStatus(ctx context.Context) (status BinlogStatus, err er
 	if status.GTIDs, err = q.QueryGTIDs(ctx, variable); err != nil {
 		return BinlogStatus{}, fmt.Errorf("query the server's GTIDs: %w", err)
 	}
-	status.doDB, _ = r.GetString(0, 2)
-	status.ignoreDB, _ = r.GetString(0, 3)
+	status.File, status.doDB, status.ignoreDB = r.Text(0, 0), r.Text(0, 2), r.Text(0, 3)
 	return status, nil
 }
 
@@ -104,8 +100,7 @@ func (q *Session) BinlogFiles(ctx context.Context) ([]BinlogFile, error) {
 	}
 	files := make([]BinlogFile, r.RowNumber())
 	for i := range files {
-		files[i].Name, _ = r.GetString(i, 0)
-		files[i].Size, _ = r.GetUint(i, 1)
+		files[i] = BinlogFile{r.Text(i, 0), uint64(r.Int(i, 1))}
 	}
 	if len(files) == 0 {
 		return nil, errors.New("list the binlog files: the server returned none")
@@ -140,8 +135,7 @@ func (q *Session) GTIDsAt(ctx context.Context, at binlog.Coordinates) (string, e
 	if null, _ := r.IsNull(0, 0); null {
 		return q.client.scanGTIDs(ctx, at)
 	}
-	gtids, err := r.GetString(0, 0)
-	return strings.ReplaceAll(gtids, "\n", ""), err
+	return strings.ReplaceAll(r.Text(0, 0), "\n", ""), nil
 }
 
 // scanGTIDs computes the GTID position at target by reading its file from the start.

@@ -75,7 +75,7 @@ func (c Catalog) BinlogColumns(ctx context.Context, t sqltext.TableName, written
 			}
 			return nil, SchemaUnknownError(t, "it is gone")
 		}
-		if created, _ := r.GetInt(0, 0); !mariaDB && !written.IsZero() && created > written.Unix() {
+		if created := r.Int(0, 0); !mariaDB && !written.IsZero() && created > written.Unix() {
 			return nil, SchemaUnknownError(t, "it was created or rebuilt at "+time.Unix(created, 0).UTC().Format(time.RFC3339)+" by a statement that is not in the binlog", created)
 		}
 		columns, err := q.Columns(ctx, t)
@@ -110,11 +110,9 @@ func (q *Session) Columns(ctx context.Context, t sqltext.TableName) ([]binlog.Co
 	}
 	columns := make([]binlog.ColumnDefinition, r.RowNumber())
 	for i := range columns {
-		text := func(c int) string { v, _ := r.GetString(i, c); return v }
-		number := func(c int) int { v, _ := r.GetInt(i, c); return int(v) }
 		columns[i] = binlog.ColumnDefinition{
-			Name: text(0), DataType: text(1), ColumnType: text(2), Charset: text(3),
-			Octets: number(4), Precision: number(5), Scale: number(6), Fraction: number(7), NotNull: text(8) == "NO",
+			Name: r.Text(i, 0), DataType: r.Text(i, 1), ColumnType: r.Text(i, 2), Charset: r.Text(i, 3),
+			Octets: int(r.Int(i, 4)), Precision: int(r.Int(i, 5)), Scale: int(r.Int(i, 6)), Fraction: int(r.Int(i, 7)), NotNull: r.Text(i, 8) == "NO",
 		}
 	}
 	return columns, nil
@@ -152,18 +150,14 @@ func (q *Session) Indexes(ctx context.Context, t sqltext.TableName) ([]Index, er
 	}
 	var all []Index
 	for i := range r.RowNumber() {
-		text := func(c int) string { v, _ := r.GetString(i, c); return v }
-		noPrefix, err := r.IsNull(i, 3)
-		if err != nil {
-			return nil, fmt.Errorf("read the indexes of %s: %w", t, err)
-		}
-		if len(all) == 0 || all[len(all)-1].Name != text(0) {
-			all = append(all, Index{Name: text(0), Unique: text(1) == "0", WholeColumns: true})
+		noPrefix, _ := r.IsNull(i, 3)
+		if len(all) == 0 || all[len(all)-1].Name != r.Text(i, 0) {
+			all = append(all, Index{Name: r.Text(i, 0), Unique: r.Text(i, 1) == "0", WholeColumns: true})
 		}
 		x := &all[len(all)-1]
-		x.Columns = append(x.Columns, text(2))
-		x.WholeColumns = x.WholeColumns && noPrefix && text(2) != ""
-		x.Unique = x.Unique && text(4) != "YES"
+		x.Columns = append(x.Columns, r.Text(i, 2))
+		x.WholeColumns = x.WholeColumns && noPrefix && r.Text(i, 2) != ""
+		x.Unique = x.Unique && r.Text(i, 4) != "YES"
 	}
 	return all, nil
 }

@@ -145,9 +145,7 @@ func (c *Client) dialWith(ctx context.Context, addr string, tlsConfig *tls.Confi
 		if err != nil {
 			return nil, fmt.Errorf("read the source password: %w", err)
 		}
-		if rotated != "" {
-			password = rotated
-		}
+		password = cmp.Or(rotated, password)
 	}
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()

@@ -40,14 +40,9 @@ func (q *Session) Cluster(ctx context.Context) (Cluster, error) {
 
 // showGlobal returns those of the named VARIABLES or STATUS values that the server has.
 func (q *Session) showGlobal(ctx context.Context, kind string, names ...string) (map[string]string, error) {
-	r, err := q.Query(ctx, fmt.Sprintf("SHOW GLOBAL %s WHERE Variable_name IN ('%s')", kind, strings.Join(names, "', '")))
+	values, err := q.Show(ctx, fmt.Sprintf("SHOW GLOBAL %s WHERE Variable_name IN ('%s')", kind, strings.Join(names, "', '")))
 	if err != nil {
 		return nil, fmt.Errorf("query the cluster state: %w", err)
-	}
-	values := make(map[string]string, len(names))
-	for i := range r.RowNumber() {
-		name, _ := r.GetString(i, 0)
-		values[strings.ToLower(name)], _ = r.GetString(i, 1)
 	}
 	return values, nil
 }

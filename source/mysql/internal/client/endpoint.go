@@ -123,10 +123,8 @@ func (s tlsOptions) config() (*tls.Config, error) {
 			return nil, errors.New("has ssl files and ssl-mode=DISABLED")
 		}
 		return nil, nil
-	case "PREFERRED":
-		c.InsecureSkipVerify = true //nolint:gosec // the mode's meaning: encrypt if possible, verify nothing
-	case "REQUIRED":
-		c.InsecureSkipVerify = true //nolint:gosec // the mode's meaning: encrypt, verify nothing
+	case "PREFERRED", "REQUIRED":
+		c.InsecureSkipVerify = true //nolint:gosec // these modes encrypt and verify nothing
 	case "VERIFY_CA":
 		c.InsecureSkipVerify = true //nolint:gosec // the name is not verified in this mode; the chain is, below
 		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s, c.RootCAs) }
@@ -141,11 +139,11 @@ func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
 	if len(s.PeerCertificates) == 0 {
 		return errors.New("the server presented no certificate")
 	}
-	unrelated := x509.NewCertPool()
+	intermediates := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
-		unrelated.AddCert(c)
+		intermediates.AddCert(c)
 	}
-	if _, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: unrelated}); err != nil {
+	if _, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
 		return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
 	}
 	return nil

@@ -87,7 +87,7 @@ func ServerCause(err error) error {
 // IsInvalidSQL reports whether the server rejected a statement or a value in it.
 func IsInvalidSQL(err error) bool {
 	var my *mysql.MyError
-	if !errors.As(err, &my) || my.Code == 1146 {
+	if !errors.As(err, &my) || my.Code == mysql.ER_NO_SUCH_TABLE {
 		return false
 	}
 	switch my.Code {

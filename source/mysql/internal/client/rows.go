@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
@@ -13,15 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// Column types and flags of result sets (include/field_types.h, include/mysql_com.h).
-const (
-	resultTimestamp = 7
-	resultTime      = 11
-	resultDatetime  = 12
-	flagEnum        = 256
-	flagSet         = 2048
-	binaryCharset   = 63
-)
+const binaryCharset = 63 // the collation ID of a binary string
 
 // ResultColumn describes a column of a result set.
 type ResultColumn struct {
@@ -34,13 +25,7 @@ type ResultColumn struct {
 // parses numbers and loses digits. A row is valid until handle returns. If handle fails, the remaining rows are
 // discarded so that the session stays usable, and its error is returned.
 func (q *Session) QueryRows(ctx context.Context, query string, handle func(columns []ResultColumn, row [][]byte) error) error {
-	stop := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) })
-	err := q.readRows(query, handle)
-	if !stop() && err != nil {
-		return context.Cause(ctx)
-	}
-	_ = q.SetDeadline(time.Time{})
-	return err
+	return q.interruptible(ctx, func() error { return q.readRows(query, handle) })
 }
 
 func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) error) error {
@@ -125,15 +110,15 @@ func (q *Session) readColumns() (columns []ResultColumn, buf []byte, err error) 
 // server compares a number with a string as doubles.
 func (c ResultColumn) Literal(v []byte) (string, error) {
 	switch c.kind {
-	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear, binlog.TypeNewDecimal, 0, binlog.TypeDouble:
+	case binlog.TypeTiny, binlog.TypeShort, binlog.TypeInt24, binlog.TypeLong, binlog.TypeLongLong, binlog.TypeYear, binlog.TypeNewDecimal, mysql.MYSQL_TYPE_DECIMAL, binlog.TypeDouble:
 		return string(v), nil
 	case binlog.TypeJSON:
 		return "CAST(" + sqltext.QuoteString(v) + " AS JSON)", nil
-	case binlog.TypeDate, resultDatetime, resultTimestamp, resultTime:
+	case binlog.TypeDate, binlog.TypeDatetime, binlog.TypeTimestamp, binlog.TypeTime:
 		return sqltext.QuoteString(v), nil
 	case binlog.TypeVarchar, binlog.TypeVarString, binlog.TypeString, binlog.TypeTinyBlob, binlog.TypeMediumBlob, binlog.TypeLongBlob, binlog.TypeBlob:
 		switch {
-		case c.flags&(flagEnum|flagSet) != 0:
+		case c.flags&(mysql.ENUM_FLAG|mysql.SET_FLAG) != 0:
 			return "", errors.New("it is an ENUM or SET, which is sorted by number but compared by label: append + 0 to the expression")
 		case len(v) > maxSortableBytes:
 			return "", fmt.Errorf("a value is longer than the %d bytes that the server is guaranteed to sort by", maxSortableBytes)

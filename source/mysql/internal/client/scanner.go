@@ -132,12 +132,10 @@ func (x *Scanner) readPacket(r *bufio.Reader, length int, continues bool) (ended
 	}
 	if length == binlog.MaxPacketSize {
 		e.Body = x.body[1+binlog.HeaderSize:]
-		err = x.Handle(e)
-		return err != nil, err
+	} else if e, err = binlog.ParseEvent(x.body[1:], x.checksummed); err != nil {
+		return true, err
 	}
-	if e, err = binlog.ParseEvent(x.body[1:], x.checksummed); err == nil {
-		err = x.Handle(e)
-	}
+	err = x.Handle(e)
 	return err != nil, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
@@ -39,19 +40,18 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 	if err != nil {
 		return Server{}, fmt.Errorf("query the server's settings: %w", err)
 	}
-	text := func(i int) string { v, _ := r.GetString(0, i); return v }
-	v := Server{version: text(0), account: text(5), ID: text(6), MariaDB: strings.Contains(text(0), "MariaDB")}
-	v.FoldsNames, v.RowImage, v.Provider = text(4) != "0", text(3), detectProvider(text(0), text(7))
+	v := Server{version: r.Text(0, 0), account: r.Text(0, 5), ID: r.Text(0, 6), MariaDB: strings.Contains(r.Text(0, 0), "MariaDB")}
+	v.FoldsNames, v.RowImage, v.Provider = r.Text(0, 4) != "0", r.Text(0, 3), detectProvider(r.Text(0, 0), r.Text(0, 7))
 	if err := v.requireSupported(); err != nil {
 		return v, err
 	}
 	if v.Cluster, err = q.Cluster(ctx); err != nil {
 		return v, err
 	}
-	if text(1) != "1" {
+	if r.Text(0, 1) != "1" {
 		return v, fault.Config(fault.CodeServerSetting, v.enableBinlogFix(), nil, "the binary log is off (log_bin)")
 	}
-	if format := text(2); format != "ROW" {
+	if format := r.Text(0, 2); format != "ROW" {
 		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
 			"binlog_format is %q, but outboxd needs \"ROW\"; applications must reconnect after it is changed", format)
 	}
@@ -59,7 +59,7 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog", zap.String("binlog_row_image", v.RowImage),
 			zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}
-	if v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata"); err != nil && ErrorCode(err) != 1193 {
+	if v.RowMetadata, err = q.QueryValue(ctx, "SELECT @@binlog_row_metadata"); err != nil && ErrorCode(err) != mysql.ER_UNKNOWN_SYSTEM_VARIABLE {
 		return v, fmt.Errorf("query the server's settings: %w", err)
 	}
 	if err := v.Identify(ctx, q); err != nil {
@@ -88,9 +88,8 @@ func (v *Server) Identify(ctx context.Context, q *Session) error {
 	if err != nil {
 		return fmt.Errorf("query the server's identity: %w", err)
 	}
-	text := func(i int) string { v, _ := r.GetString(0, i); return v }
-	v.Identity, v.ReadOnly, v.SkipsReplicated = text(0), isReadOnly(text(1)), false
-	if text(2) != "1" {
+	v.Identity, v.ReadOnly, v.SkipsReplicated = r.Text(0, 0), isReadOnly(r.Text(0, 1)), false
+	if r.Text(0, 2) != "1" {
 		v.SkipsReplicated, err = v.isReplica(ctx, q)
 	}
 	return err
@@ -118,7 +117,7 @@ func (v *Server) isReplica(ctx context.Context, q *Session) (bool, error) {
 		query = "SELECT 1 FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'SLAVES_RUNNING' AND VARIABLE_VALUE > 0"
 	}
 	r, err := q.Query(ctx, query)
-	if ErrorCode(err) == 1064 { // MySQL before 8.0.22
+	if ErrorCode(err) == mysql.ER_PARSE_ERROR { // MySQL before 8.0.22
 		r, err = q.Query(ctx, "SHOW SLAVE STATUS")
 	}
 	if err != nil {
@@ -155,13 +154,7 @@ func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]st
 	}
 	m := make(map[uint64]string, r.RowNumber())
 	for i := range r.RowNumber() {
-		text, _ := r.GetString(i, 0)
-		name, _ := r.GetString(i, 1)
-		id, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			continue
-		}
-		m[id] = name
+		m[uint64(r.Int(i, 0))] = r.Text(i, 1)
 	}
 	return m, nil
 }

@@ -60,33 +60,64 @@ func (q *Session) configure(ctx context.Context) error {
 	return err
 }
 
+// Result is a result set. Its accessors return zero for NULL and for a row that does not exist.
+type Result struct{ *mysql.Result }
+
+// Text returns a value as text.
+func (r Result) Text(row, column int) string {
+	v, _ := r.GetString(row, column)
+	return v
+}
+
+// Int returns a numeric value.
+func (r Result) Int(row, column int) int64 {
+	v, _ := r.GetInt(row, column)
+	return v
+}
+
 // Query runs one statement. Canceling ctx interrupts it and leaves the session unusable.
-func (q *Session) Query(ctx context.Context, statement string, args ...any) (*mysql.Result, error) {
+func (q *Session) Query(ctx context.Context, statement string, args ...any) (r Result, err error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = q.SetDeadline(deadline)
 	}
+	err = q.interruptible(ctx, func() (err error) {
+		r.Result, err = q.Execute(statement, args...)
+		return Explain(err)
+	})
+	return r, err
+}
+
+// interruptible runs an exchange with the server, and makes it fail when ctx ends. The library takes no context.
+func (q *Session) interruptible(ctx context.Context, exchange func() error) error {
 	stop := context.AfterFunc(ctx, func() { _ = q.SetDeadline(time.Unix(1, 0)) })
-	r, err := q.Execute(statement, args...)
+	err := exchange()
 	if !stop() && err != nil {
-		return nil, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
 	_ = q.SetDeadline(time.Time{})
-	if err != nil {
-		return nil, Explain(err)
-	}
-	return r, nil
+	return err
 }
 
 // QueryValue returns the first column of the first row, or "" if there is no row or it is NULL.
 func (q *Session) QueryValue(ctx context.Context, statement string, args ...any) (string, error) {
 	r, err := q.Query(ctx, statement, args...)
-	if err != nil {
+	if err != nil || r.RowNumber() == 0 {
 		return "", err
 	}
-	if r.RowNumber() == 0 {
-		return "", nil
-	}
 	return r.GetString(0, 0)
+}
+
+// Show runs SHOW VARIABLES or SHOW STATUS, and returns the values by their names in lower case.
+func (q *Session) Show(ctx context.Context, statement string) (map[string]string, error) {
+	r, err := q.Query(ctx, statement)
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for i := range r.RowNumber() {
+		values[strings.ToLower(r.Text(i, 0))] = r.Text(i, 1)
+	}
+	return values, nil
 }
 
 // Disconnect ends the session cleanly, so that the server does not count it as aborted.

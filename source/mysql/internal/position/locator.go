@@ -57,23 +57,12 @@ func (l Locator) OfMariaDBSnapshot(ctx context.Context, q, view *client.Session)
 	if err != nil {
 		return at, err
 	}
-	r, err := view.Query(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
+	status, err := view.Show(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
 	if err != nil {
 		return at, fmt.Errorf("query the snapshot's position: %w", err)
 	}
-	for i := range r.RowNumber() {
-		name, _ := r.GetString(i, 0)
-		value, _ := r.GetString(i, 1)
-		switch strings.ToLower(name) {
-		case "binlog_snapshot_file":
-			at.File = value
-		case "binlog_snapshot_position":
-			if at.Offset, err = strconv.ParseUint(value, 10, 64); err != nil {
-				return at, fmt.Errorf("query the snapshot's position: %w", err)
-			}
-		}
-	}
-	if at.File == "" || at.Offset == 0 {
+	at.File = status["binlog_snapshot_file"]
+	if at.Offset, err = strconv.ParseUint(status["binlog_snapshot_position"], 10, 64); err != nil || at.File == "" || at.Offset == 0 {
 		return at, errors.New("query the snapshot's position: the server returned none")
 	}
 	return withMariaDBGTIDs(ctx, q, at)

@@ -65,16 +65,18 @@ func (p Position) version() string {
 
 // Encode returns the position's text, which is a stored format.
 func (p Position) Encode() source.Position {
-	e := url.QueryEscape
 	mode := "file"
 	if p.ByGTID {
 		mode = "gtid"
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s?by=%s&file=%s&pos=%d", p.version(), mode, e(p.File), p.Offset)
-	if p.ServerUUID != "" {
-		b.WriteString("&uuid=" + e(p.ServerUUID))
+	fmt.Fprintf(&b, "%s?by=%s&file=%s&pos=%d", p.version(), mode, url.QueryEscape(p.File), p.Offset)
+	optional := func(name, value string) {
+		if value != "" {
+			b.WriteString("&" + name + "=" + url.QueryEscape(value))
+		}
 	}
+	optional("uuid", p.ServerUUID)
 	if !p.LastCommit.IsZero() {
 		b.WriteString("&at=" + strconv.FormatInt(p.LastCommit.UnixMicro(), 10))
 	}
@@ -85,23 +87,15 @@ func (p Position) Encode() source.Position {
 		fmt.Fprintf(&b, "&born=%d", p.FileCreated)
 	}
 	if p.XAFile != "" {
-		fmt.Fprintf(&b, "&held=%s&heldpos=%d", e(p.XAFile), p.XAOffset)
+		fmt.Fprintf(&b, "&held=%s&heldpos=%d", url.QueryEscape(p.XAFile), p.XAOffset)
 	}
 	b.WriteString(p.Galera.encode())
-	if p.LastGTID != "" {
-		b.WriteString("&last=" + e(p.LastGTID))
-	}
-	if p.GTIDs != "" {
-		b.WriteString("&gtids=" + e(p.GTIDs))
-	}
-	if p.Tables != "" {
-		b.WriteString("&tables=" + e(p.Tables))
-	}
-	if p.Renamed != "" {
-		b.WriteString("&renamed=" + e(p.Renamed))
-	}
+	optional("last", p.LastGTID)
+	optional("gtids", p.GTIDs)
+	optional("tables", p.Tables)
+	optional("renamed", p.Renamed)
 	if p.Snapshot != nil {
-		b.WriteString("&snapshot=" + e(p.Snapshot.Text()))
+		optional("snapshot", p.Snapshot.Text())
 	}
 	return source.Position(b.String())
 }
@@ -132,8 +126,20 @@ func Parse(pos source.Position) (Position, error) {
 	if p.Renamed = q.Get("renamed"); p.Renamed != EncodeAliases(p.Aliases()) {
 		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.Renamed)
 	}
-	if p.Offset, err = strconv.ParseUint(q.Get("pos"), 10, 64); err != nil {
-		return Position{}, fmt.Errorf("parse position: pos: %w", err)
+	var invalid error
+	number := func(name string, bits int, required bool) uint64 {
+		n, err := strconv.ParseUint(q.Get(name), 10, bits)
+		if err != nil && invalid == nil && (required || q.Get(name) != "") {
+			invalid = fmt.Errorf("parse position: %s: %w", name, err)
+		}
+		return n
+	}
+	p.Offset, p.LastOffset, p.FileCreated = number("pos", 64, true), number("from", 64, false), uint32(number("born", 32, false))
+	if p.XAFile = q.Get("held"); p.XAFile != "" {
+		p.XAOffset = number("heldpos", 64, true)
+	}
+	if invalid != nil {
+		return Position{}, invalid
 	}
 	if at := q.Get("at"); at != "" {
 		us, err := strconv.ParseInt(at, 10, 64)
@@ -142,31 +148,10 @@ func Parse(pos source.Position) (Position, error) {
 		}
 		p.LastCommit = time.UnixMicro(us).UTC()
 	}
-	if from := q.Get("from"); from != "" {
-		if p.LastOffset, err = strconv.ParseUint(from, 10, 64); err != nil {
-			return Position{}, fmt.Errorf("parse position: from: %w", err)
-		}
-	}
-	if born := q.Get("born"); born != "" {
-		seconds, err := strconv.ParseUint(born, 10, 32)
-		if err != nil {
-			return Position{}, fmt.Errorf("parse position: born: %w", err)
-		}
-		p.FileCreated = uint32(seconds)
-	}
-	if p.XAFile = q.Get("held"); p.XAFile != "" {
-		if p.XAOffset, err = strconv.ParseUint(q.Get("heldpos"), 10, 64); err != nil {
-			return Position{}, fmt.Errorf("parse position: heldpos: %w", err)
-		}
-	}
 	if p.Galera, err = parseGalera(q); err != nil {
 		return Position{}, fmt.Errorf("parse position: %w", err)
 	}
-	switch q.Get("by") {
-	case "gtid":
-		p.ByGTID = true
-	case "file":
-	default:
+	if p.ByGTID = q.Get("by") == "gtid"; !p.ByGTID && q.Get("by") != "file" {
 		return Position{}, fmt.Errorf("parse position: by: neither gtid nor file")
 	}
 	if !p.ByGTID && (p.File == "" || (!p.MariaDB && p.ServerUUID == "")) {

@@ -78,9 +78,7 @@ func (s TableSet) Partition(at Position) (listed, unlisted []sqltext.TableName) 
 // Prune returns at without the tables that are no longer configured, and their encoded names.
 // A position without a table list applies to all configured tables.
 func (s TableSet) Prune(at Position) (pruned Position, removed []string) {
-	if at.Tables == "" {
-		at.Tables = s.Encode()
-	}
+	at.Tables = cmp.Or(at.Tables, s.Encode())
 	for name := range strings.SplitSeq(at.Tables, ",") {
 		if name != NoTables && !s.contains(name) {
 			removed = append(removed, name)

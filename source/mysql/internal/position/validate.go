@@ -17,21 +17,18 @@ type Validator struct{ Client *client.Client }
 
 // Validate checks that the server can resume from at without a gap, and returns how to request the dump.
 func (v Validator) Validate(ctx context.Context, q *client.Session, at Position) (Start, error) {
-	if at.MariaDB != v.Client.Server.MariaDB {
-		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer, nil, "the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(v.Client.Server.MariaDB))
-	}
-	if at.MariaDB && (at.Galera.cluster != "" || v.Client.Server.Cluster.GaleraUUID != "") {
+	switch server := &v.Client.Server; {
+	case at.MariaDB != server.MariaDB:
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer, nil, "the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))
+	case at.MariaDB && (at.Galera.cluster != "" || server.Cluster.GaleraUUID != ""):
 		return v.validateGalera(ctx, q, at)
-	}
-	if at.MariaDB {
+	case at.MariaDB:
 		return v.validateMariaDB(ctx, q, at)
-	}
-	if at.ByGTID {
+	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
-	}
-	if at.ServerUUID != v.Client.Server.UUID {
+	case at.ServerUUID != server.UUID:
 		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this server replaced it in a failover, the file and offset are meaningless here, and "+FixRestartNow+", and enable GTIDs so that the next failover works", nil,
-			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, v.Client.Server.UUID)
+			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
 	}
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
 }
@@ -59,7 +56,7 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 	if err != nil {
 		return Start{}, fmt.Errorf("compare GTIDs: %w", err)
 	}
-	text := func(i int) string { v, _ := r.GetString(0, i); return strings.ReplaceAll(v, "\n", "") }
+	text := func(i int) string { return strings.ReplaceAll(r.Text(0, i), "\n", "") }
 	executedAll, retainedRest, executed, purged, common, gap := text(0) == "1", text(1) == "1", text(2), text(3), text(4), text(5)
 	if !executedAll {
 		fix, recovery := FixOtherServer, FixFromOldest

@@ -80,7 +80,7 @@ func ParseDDL(text, schema string, foldNames bool) DDL {
 // table consumes [IF EXISTS] name [WAIT n | NOWAIT].
 func (p *ddlParser) table() TableName {
 	p.acceptIfExists()
-	t := p.TableName(p.Next(), p.schema).Fold(p.foldNames)
+	t := p.TableName(p.schema).Fold(p.foldNames)
 	if p.accept("WAIT") {
 		p.Next()
 	}

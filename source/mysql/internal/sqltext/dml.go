@@ -5,14 +5,11 @@ func InsertTarget(text, schema string) (TableName, bool) {
 	l := &Lexer{text}
 	switch t := l.Verb(); {
 	case t.IsAny("INSERT", "REPLACE"):
-		for t = l.Next(); t.IsAny("LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"); {
-			t = l.Next()
-		}
-		return l.TableName(t, schema), true
+		return l.TableName(schema, "LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"), true
 	case t.Is("LOAD"):
 		for ; t != (Token{}); t = l.Next() {
 			if t.Is("INTO") && l.Next().Is("TABLE") {
-				return l.TableName(l.Next(), schema), true
+				return l.TableName(schema), true
 			}
 		}
 	case t.Is("CREATE"):
@@ -24,14 +21,10 @@ func InsertTarget(text, schema string) (TableName, bool) {
 // DMLTarget returns the table that a statement inserts into, updates or deletes from, if it starts with a single one.
 func DMLTarget(text, schema string) (TableName, bool) {
 	l := &Lexer{text}
-	t := l.Verb()
-	if !t.IsAny("UPDATE", "DELETE") {
+	if !l.Verb().IsAny("UPDATE", "DELETE") {
 		return InsertTarget(text, schema)
 	}
-	for t = l.Next(); t.IsAny("LOW_PRIORITY", "QUICK", "IGNORE", "FROM"); {
-		t = l.Next()
-	}
-	name := l.TableName(t, schema)
+	name := l.TableName(schema, "LOW_PRIORITY", "QUICK", "IGNORE", "FROM")
 	after := l.Next()
 	return name, name.Name != "" && !after.IsAny(",", ".", "FROM", "JOIN", "USING")
 }
@@ -46,10 +39,7 @@ func (l *Lexer) createSelectTarget(schema string) (TableName, bool) {
 	if !t.Is("TABLE") {
 		return TableName{}, false
 	}
-	for t = l.Next(); t.IsAny("IF", "NOT", "EXISTS"); {
-		t = l.Next()
-	}
-	name := l.TableName(t, schema)
+	name := l.TableName(schema, "IF", "NOT", "EXISTS")
 	for ; t != (Token{}); t = l.Next() {
 		if t.Is("SELECT") {
 			return name, true

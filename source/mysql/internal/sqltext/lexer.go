@@ -1,9 +1,12 @@
 package sqltext
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
-// Lexer splits a statement into tokens. It skips comments, except those that the server executes (/*!50000 … */, /*M! …
-// */).
+// Lexer splits a statement into tokens. It skips comments, except those that the server executes
+// (/*!50000 … */, /*M! … */).
 type Lexer struct{ Rest string }
 
 // Token is a word, a punctuation character, or a quoted name or string without its quotes.
@@ -16,14 +19,7 @@ type Token struct {
 func (t Token) Is(keyword string) bool { return !t.quoted && strings.EqualFold(t.Text, keyword) }
 
 // IsAny reports whether the token is one of the keywords.
-func (t Token) IsAny(keywords ...string) bool {
-	for _, k := range keywords {
-		if t.Is(k) {
-			return true
-		}
-	}
-	return false
-}
+func (t Token) IsAny(keywords ...string) bool { return slices.ContainsFunc(keywords, t.Is) }
 
 // Next consumes a token. It returns the zero Token at the end.
 func (l *Lexer) Next() Token {
@@ -39,13 +35,9 @@ func (l *Lexer) Next() Token {
 	for n < len(l.Rest) && isNameByte(l.Rest[n]) {
 		n++
 	}
-	return Token{l.consume(max(n, 1)), false}
-}
-
-func (l *Lexer) consume(n int) string {
-	s := l.Rest[:n]
-	l.Rest = l.Rest[n:]
-	return s
+	word := l.Rest[:max(n, 1)]
+	l.Rest = l.Rest[len(word):]
+	return Token{Text: word}
 }
 
 func isNameByte(c byte) bool {
@@ -93,15 +85,16 @@ func (l *Lexer) readQuoted(quote byte) string {
 	return b.String()
 }
 
-// TableName consumes the rest of [schema.]table, whose first token is t.
-func (l *Lexer) TableName(t Token, schema string) TableName {
-	after := *l
-	if !after.Next().Is(".") {
-		return TableName{schema, t.Text}
+// TableName consumes any of the keywords, and then [schema.]table. schema is the default.
+func (l *Lexer) TableName(schema string, keywords ...string) TableName {
+	first := l.Next()
+	for first.IsAny(keywords...) {
+		first = l.Next()
 	}
-	name := after.Next()
-	*l = after
-	return TableName{t.Text, name.Text}
+	if l.accept(".") {
+		return TableName{first.Text, l.Next().Text}
+	}
+	return TableName{schema, first.Text}
 }
 
 // Verb consumes the statement's first keyword, after the prefixes that MariaDB allows: SET STATEMENT variable=value, …
@@ -158,15 +151,10 @@ func (l *Lexer) acceptIfExists() bool { return l.accept("IF") && l.seek("EXISTS"
 
 // Savepoint consumes what may follow ROLLBACK: [WORK] TO [SAVEPOINT] name.
 func (l *Lexer) Savepoint() (name string, ok bool) {
-	t := l.Next()
-	if t.Is("WORK") {
-		t = l.Next()
-	}
-	if !t.Is("TO") {
+	l.accept("WORK")
+	if !l.accept("TO") {
 		return "", false
 	}
-	if t = l.Next(); t.Is("SAVEPOINT") {
-		t = l.Next()
-	}
-	return t.Text, true
+	l.accept("SAVEPOINT")
+	return l.Next().Text, true
 }

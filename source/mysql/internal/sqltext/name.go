@@ -13,24 +13,10 @@ func (t TableName) String() string { return QuoteName(t.Schema) + "." + QuoteNam
 // QuoteName quotes an identifier.
 func QuoteName(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
+var stringEscaper = strings.NewReplacer("\x00", `\0`, `'`, `\'`, `\`, `\\`)
+
 // QuoteString returns a string literal for a session without NO_BACKSLASH_ESCAPES.
-func QuoteString(v []byte) string {
-	var b strings.Builder
-	b.WriteByte('\'')
-	for _, c := range v {
-		switch c {
-		case 0:
-			b.WriteString(`\0`)
-		case '\'', '\\':
-			b.WriteByte('\\')
-			b.WriteByte(c)
-		default:
-			b.WriteByte(c)
-		}
-	}
-	b.WriteByte('\'')
-	return b.String()
-}
+func QuoteString(v []byte) string { return "'" + stringEscaper.Replace(string(v)) + "'" }
 
 // Fold returns t in lower case if fold is set. Servers with lower_case_table_names log names that way.
 func (t TableName) Fold(fold bool) TableName {

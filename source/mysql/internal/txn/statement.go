@@ -85,11 +85,7 @@ func (d *Decoder) statement(text, schema string) error {
 
 // warnIfOutboxTruncated parses the rest of TRUNCATE [TABLE] name. Truncation publishes nothing, but resets AUTO_INCREMENT.
 func (d *Decoder) warnIfOutboxTruncated(l *sqltext.Lexer, schema string) {
-	t := l.Next()
-	if t.Is("TABLE") {
-		t = l.Next()
-	}
-	if name, ok := d.tables.findFold(l.TableName(t, schema)); ok {
+	if name, ok := d.tables.findFold(l.TableName(schema, "TABLE")); ok {
 		d.warn("an outbox table was truncated, so event IDs may be reused", "if consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT", zap.Stringer("table", name))
 	}
 }

@@ -255,7 +255,7 @@ func (c *charsetCache) named(name string) (*binlog.Charset, error) {
 		if err != nil {
 			return nil, err
 		}
-		charset = codes.Charset(name)
+		charset = codes.Charset()
 	}
 	c.byName[name] = charset
 	return charset, nil
