@@ -23,6 +23,7 @@ type Config struct {
 	// ServerID identifies outboxd among the server's replicas. If 0, it is derived from Name and URL.
 	ServerID uint32
 	// Place selects the kind of the first position. PositionAuto uses GTIDs if the server has them.
+	// Later positions keep the kind of the checkpoint.
 	Place PositionMode
 	// Hold is how many bytes of one transaction's outbox rows are buffered until its commit.
 	// A larger transaction is read twice. The default is 32 MiB.

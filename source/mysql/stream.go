@@ -12,7 +12,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// While only other tables change, the position is reported after idleInterval or idleBytes of binlog (I2).
+// While only other tables change, the position is reported after idleInterval or idleBytes of binlog (I2),
+// so that the server can purge files that hold no unpublished rows without invalidating the checkpoint.
 const (
 	idleInterval = 60 * time.Second
 	idleBytes    = 16 << 20

@@ -20,14 +20,21 @@ import (
 //
 // The text is "my1?" (MySQL) or "maria1?" (MariaDB), followed by query-escaped fields in a fixed order. The digit is
 // the version, and an unknown one is rejected. Version 2 adds a snapshot cursor, which an older reader must not ignore
-// because it would skip the remaining rows.
+// because it would skip the remaining rows. For example:
+//
+//	my1?by=gtid&file=…&pos=…&at=…&from=…&last=…&gtids=…&tables=…
+//	my1?by=file&file=…&pos=…&uuid=…&born=…&held=…&heldpos=…&tables=…&renamed=…
+//	maria2?by=gtid&file=…&pos=…&gtids=…&tables=…&snapshot=…
+//
+// at is LastCommit in Unix microseconds, from is LastOffset, born is FileCreated, and held is XAFile.
 //
 // A MySQL position identifies its server by the UUIDs in its GTIDs, or by ServerUUID in file mode. MariaDB's GTIDs do
 // not identify a server (unrelated ones share 0-1-n), so the file and offset are validated along with them.
 //
 // A server that was reset or rebuilt reuses file names, offsets and GTIDs. So a position also records the last
 // transaction and its commit time, and the server must show that same transaction before anything after it is read. If
-// no transaction precedes the position in its file, the file's creation time is compared instead.
+// no transaction precedes the position in its file, the file's creation time is compared instead. MySQL's original
+// commit time is the same on every replica, so the check also holds after a failover. For MariaDB, see commitWindow.
 type Position struct {
 	MariaDB    bool
 	ServerUUID string // MySQL in file mode: the server that File and Offset belong to

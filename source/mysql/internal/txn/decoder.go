@@ -9,8 +9,10 @@
 //   - xaTracker: XA transactions that are prepared but not decided
 //   - batchBuilder: decoded rows, and the transaction boundaries between them
 //
-// The binlog also contains transactions that end in ROLLBACK, so rows are released only after their commit,
-// and the position moves only at the end of a transaction (I3). Events of other tables allocate nothing.
+// A GTID event opens a transaction. An XID event, COMMIT, or a statement outside of BEGIN (DDL) commits it. ROLLBACK or
+// the end of its file discards its rows, and ROLLBACK TO discards those after the savepoint. So rows are released only
+// after their commit, and the position moves only at the end of a transaction (I3). It includes every GTID, whether or
+// not the transaction had outbox rows. Events of other tables allocate nothing.
 package txn
 
 import (

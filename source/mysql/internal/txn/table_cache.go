@@ -46,7 +46,7 @@ type outbox struct {
 	presence          presence
 }
 
-// table is a resolved table map.
+// table is a resolved table map. A map that differs gets a new one, and with it a new *source.Table.
 type table struct {
 	binlog.Layout
 	rawMap     []byte       // the table map after its ID and name, to recognize an identical one

@@ -131,7 +131,8 @@ func (t *transaction) close() {
 	t.explicit, t.skipping, t.isXA, t.overflowed = false, false, false, false
 }
 
-// parseGTID reads the transaction's first event, which is one of the GTID events.
+// parseGTID reads the transaction's first event, which is one of the GTID events. MySQL logs the commit time in
+// microseconds, and MariaDB in seconds.
 func (t *transaction) parseGTID(e binlog.Event) (err error) {
 	h := &t.header
 	if e.Type == binlog.EventMariaGTID {
