@@ -19,14 +19,6 @@ func (ses *session) offset(timestamp int64) (int64, error) {
 	return offset, nil
 }
 
-// bounds returns the log start offset and the high watermark.
-func (ses *session) bounds() (start, end int64, err error) {
-	if end, err = ses.offset(sarama.OffsetNewest); err == nil {
-		start, err = ses.offset(sarama.OffsetOldest)
-	}
-	return start, end, err
-}
-
 // fetcher returns a fetchFunc for a log that is known to reach end.
 func (ses *session) fetcher(end int64) fetchFunc {
 	return func(from int64, maxBytes int32) (chunk, error) {

@@ -42,17 +42,12 @@ func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
 
 // findNewest finds this connector's newest checkpoint record and initialization marker, if any.
 func (s *Store) findNewest(ses *session) (*scan, error) {
-	start, end, err := ses.bounds() // records saved after this are ignored
+	all, end, err := s.scanLog(ses, key(s.cfg.Name, kindMarker))
 	if err != nil {
 		return nil, err
 	}
 	s.end = end
-	checkpointKey := key(s.cfg.Name, kindCheckpoint)
-	all := newScan(ses.fetcher(end), checkpointKey, key(s.cfg.Name, kindMarker))
-	if err := all.backwards(start, end, checkpointKey); err != nil {
-		return nil, err
-	}
-	if !all.has(checkpointKey) {
+	if !all.has(key(s.cfg.Name, kindCheckpoint)) {
 		if err := s.confirmAbsent(ses, all, end); err != nil {
 			return nil, err
 		}
@@ -62,6 +57,21 @@ func (s *Store) findNewest(ses *session) (*scan, error) {
 	return all, nil
 }
 
+// scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys on the way. The end
+// offset is listed once, so that concurrent saves do not prolong the scan. With ErrOpen the scan is returned too.
+func (s *Store) scanLog(ses *session, otherKeys ...string) (all *scan, end int64, err error) {
+	if end, err = ses.offset(sarama.OffsetNewest); err != nil {
+		return nil, 0, err
+	}
+	start, err := ses.offset(sarama.OffsetOldest)
+	if err != nil {
+		return nil, 0, err
+	}
+	checkpointKey := key(s.cfg.Name, kindCheckpoint)
+	all = newScan(ses.fetcher(end), append(otherKeys, checkpointKey)...)
+	return all, end, all.backwards(start, end, checkpointKey)
+}
+
 // Header returns a header of the newest checkpoint record, whether its transaction was committed,
 // aborted or is still open, and reports whether it is open. The value is nil if there is no such header.
 func (s *Store) Header(ctx context.Context, name string) (value []byte, open bool, err error) {
@@ -69,13 +79,7 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 		if !ses.topic.exists {
 			return nil
 		}
-		start, end, err := ses.bounds()
-		if err != nil {
-			return err
-		}
-		checkpointKey := key(s.cfg.Name, kindCheckpoint)
-		all := newScan(ses.fetcher(end), checkpointKey)
-		err = all.backwards(start, end, checkpointKey)
+		all, _, err := s.scanLog(ses)
 		if open = errors.Is(err, checkpoint.ErrOpen); err != nil && !open || all.last == nil {
 			return err
 		}

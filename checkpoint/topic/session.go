@@ -55,21 +55,19 @@ func (ses *session) open() error {
 	if ses.leader != nil {
 		return nil
 	}
-	if ses.seed != nil {
-		return ses.lookUp()
-	}
-	if err := ses.cfg.cluster().Validate(); err != nil {
-		return err
-	}
-	conn := ses.cfg.cluster()
-	conn.Brokers = slices.Clone(conn.Brokers)
-	// A broker that accepts connections but never responds must not be tried first every time.
-	rand.Shuffle(len(conn.Brokers), func(i, j int) {
-		conn.Brokers[i], conn.Brokers[j] = conn.Brokers[j], conn.Brokers[i]
-	})
-	var err error
-	if ses.seed, err = conn.ConnectAny(ses.conf); err != nil {
-		return err
+	if ses.seed == nil {
+		cluster := ses.cfg.cluster()
+		if err := cluster.Validate(); err != nil {
+			return err
+		}
+		// A broker that accepts connections but never responds must not be tried first every time.
+		brokers := slices.Clone(cluster.Brokers)
+		rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
+		cluster.Brokers = brokers
+		var err error
+		if ses.seed, err = cluster.ConnectAny(ses.conf); err != nil {
+			return err
+		}
 	}
 	return ses.lookUp()
 }

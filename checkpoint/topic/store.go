@@ -12,7 +12,7 @@
 // exist. Creating the topic, which precedes the first save, detects that.
 //
 // Load reads backwards from the end of the log; see scan. Save uses producer, which explains
-// why a failed save cannot overwrite a later one.
+// why a failed save cannot overwrite a later one. See docs/adr/0008-checkpoint-topic.md.
 package topic
 
 import (
@@ -67,7 +67,8 @@ type Store struct {
 	parked        map[string]checkpoint.Parked // the parked entries in the topic, by ID
 }
 
-// Open returns a store without connecting.
+// Open returns a store without connecting. The brokers may have to be waited for, so the topic
+// is validated at first use. The store does not share connections with the sink.
 func Open(cfg Config, log *zap.Logger) *Store { return &Store{cfg: cfg, log: log} }
 
 // Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no
@@ -126,7 +127,8 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 }
 
 // append writes one batch of the save of c: the checkpoint next, its entries, and the initialization marker if
-// the topic has none. next is nil for a preliminary batch while no usable checkpoint is stored.
+// the topic has none. next is nil for a preliminary batch while no usable checkpoint is stored;
+// after a crash, the marker without a checkpoint then loads as a lost position.
 func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoint, next *checkpoint.Checkpoint, entries []checkpoint.Parked) error {
 	var records []*sarama.Record
 	if s.initialized != ses.topic {
@@ -246,11 +248,15 @@ func (s *Store) prepare(ctx context.Context, ses *session) error {
 		}
 	}
 	if !ses.topic.exists {
-		created, err := s.create(ctx, ses)
+		if !s.cfg.CreateTopic {
+			return ses.setupNeededFault()
+		}
+		created, err := ses.create(ctx)
 		if err != nil {
 			return err
 		}
 		if created {
+			s.log.Info("checkpoint topic created", zap.String("topic", s.cfg.Topic))
 			s.loadedFrom, s.initialized, s.producer = ses.topic, topicID{}, producer{}
 		}
 	}
@@ -271,22 +277,6 @@ func (s *Store) prepare(ctx context.Context, ses *session) error {
 
 var errChanged = errors.New("it holds a checkpoint that appeared after the last load and must be loaded first")
 
-func (s *Store) create(ctx context.Context, ses *session) (created bool, err error) {
-	if !s.cfg.CreateTopic {
-		return false, ses.setupNeededFault()
-	}
-	if created, err = ses.create(false); err != nil {
-		return false, err
-	}
-	if err := ses.waitForLeader(ctx); err != nil {
-		return false, err
-	}
-	if created {
-		s.log.Info("checkpoint topic created", zap.String("topic", s.cfg.Topic))
-	}
-	return created, nil
-}
-
 // Create creates the topic, regardless of Config.CreateTopic, and reports whether it did.
 // An existing topic is validated as by Load and Save.
 func (s *Store) Create(ctx context.Context) (created bool, err error) {
@@ -294,10 +284,8 @@ func (s *Store) Create(ctx context.Context) (created bool, err error) {
 		if ses.topic.exists {
 			return nil
 		}
-		if created, err = ses.create(false); err != nil {
-			return err
-		}
-		return ses.waitForLeader(ctx)
+		created, err = ses.create(ctx)
+		return err
 	})
 	return created, err
 }
@@ -312,7 +300,7 @@ func (s *Store) Check(ctx context.Context) error {
 		case !s.cfg.CreateTopic:
 			return ses.setupNeededFault()
 		}
-		_, err := ses.create(true)
+		_, err := ses.requestCreation(true)
 		return err
 	})
 }

@@ -38,8 +38,8 @@ func (c Config) ACLCommand() string {
 	return c.cluster().Grant(operations, kafkaconn.Topic, c.Topic)
 }
 
-// create creates the topic, or with validateOnly checks that it could. It reports false if the topic exists.
-func (ses *session) create(validateOnly bool) (bool, error) {
+// requestCreation creates the topic, or with validateOnly checks that it could. It reports false if the topic exists.
+func (ses *session) requestCreation(validateOnly bool) (bool, error) {
 	controller, err := kafkaconn.Connect(ses.conf, ses.controller)
 	if err != nil {
 		return false, err
@@ -52,11 +52,14 @@ func (ses *session) create(validateOnly bool) (bool, error) {
 	return created, nil
 }
 
-// waitForLeader waits until a newly created topic has a leader.
-func (ses *session) waitForLeader(ctx context.Context) error {
+// create creates the topic and waits until it has a leader. It reports false if the topic existed.
+func (ses *session) create(ctx context.Context) (created bool, err error) {
+	if created, err = ses.requestCreation(false); err != nil {
+		return false, err
+	}
 	for {
 		if err := ses.checkLeader(); !errors.Is(err, errNoLeader) || retry.Sleep(ctx, pollInterval) != nil {
-			return err
+			return created, err
 		}
 	}
 }
