@@ -218,14 +218,14 @@ func (c Config) txnConfig() txn.Config {
 	}
 	switch {
 	case c.Last != nil:
-		cfg.LastCheckpoint = func(ctx context.Context) (txn.Checkpoint, error) {
+		cfg.LastCheckpoint = func(ctx context.Context) (string, []byte, bool, error) {
 			last, err := c.Last(ctx)
-			return txn.Checkpoint(last), err
+			return last.Topic, last.Header, last.Open, err
 		}
 	case c.Checkpoints != nil:
-		cfg.LastCheckpoint = func(ctx context.Context) (txn.Checkpoint, error) {
+		cfg.LastCheckpoint = func(ctx context.Context) (string, []byte, bool, error) {
 			header, open, err := c.Checkpoints.Header(ctx, TransactionHeader)
-			return txn.Checkpoint{Topic: c.CheckpointTopic, Header: header, Open: open}, err
+			return c.CheckpointTopic, header, open, err
 		}
 	}
 	return cfg

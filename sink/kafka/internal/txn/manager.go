@@ -29,8 +29,9 @@ type Config struct {
 	Timeout     time.Duration // transaction timeout
 	RejectAfter time.Duration // how long to wait for a missing ACL on a topic
 	Header      string        // name of the checkpoint record's header that holds the leader epochs
-	// LastCheckpoint finds the newest checkpoint record. It may be nil.
-	LastCheckpoint func(context.Context) (Checkpoint, error)
+	// LastCheckpoint returns the topic and Header of the newest checkpoint record, committed or not,
+	// and reports whether no transaction marker follows it. It may be nil.
+	LastCheckpoint func(context.Context) (topic string, header []byte, open bool, err error)
 	Reject         func(cause error, m *sink.Message) error // as in producer.Config
 	Fatal          func(cause error) error
 }
@@ -47,15 +48,15 @@ type Manager struct {
 
 	lock      chan struct{} // capacity 1; guards the fields below
 	id        producer.ID
-	number    int                // of the open transaction, from 1
-	added     map[string][]int32 // its partitions, by topic
-	epochs    leaderEpochs       // last observed, for every partition that has been in a transaction
-	repairing bool               // the current producer epoch was obtained with repairTimeout
+	number    int          // of the open transaction, from 1
+	added     []partition  // its partitions
+	epochs    leaderEpochs // last observed, for every partition that has been in a transaction
+	repairing bool         // the current producer epoch was obtained with repairTimeout
 }
 
 // NewManager returns a manager for p. Call Init before using it.
 func NewManager(cfg Config, client sarama.Client, p *producer.Producer, log *zap.Logger) *Manager {
-	return &Manager{cfg: cfg, log: log, client: client, producer: p, lock: make(chan struct{}, 1), number: 1, added: map[string][]int32{}, epochs: leaderEpochs{}}
+	return &Manager{cfg: cfg, log: log, client: client, producer: p, lock: make(chan struct{}, 1), number: 1, epochs: leaderEpochs{}}
 }
 
 // Lock excludes commits. It fails if ctx ends or the producer stops first.
@@ -85,7 +86,9 @@ func (m *Manager) enlist(ctx context.Context, msgs []sink.Message) error {
 		return nil
 	}
 	for topic, indexes := range partitions {
-		m.added[topic] = append(m.added[topic], indexes...)
+		for _, index := range indexes {
+			m.added = append(m.added, partition{topic, index})
+		}
 	}
 	for deadline := time.Now().Add(m.cfg.RejectAfter); ; {
 		failedTopic, err := m.addPartitions(ctx, partitions)
@@ -122,7 +125,7 @@ func (m *Manager) Commit(ctx context.Context, checkpoint func() []sink.Message) 
 		return err
 	}
 	m.number++
-	clear(m.added)
+	m.added = m.added[:0]
 	return nil
 }
 

@@ -28,8 +28,13 @@ import (
 // repairs have an odd number of milliseconds, which is how a successor recognizes them.
 const repairTimeout = 15*time.Minute - time.Millisecond
 
-// leaderEpochs maps topics and partitions to leader epochs.
-type leaderEpochs map[string]map[int32]int32
+type partition struct {
+	topic string
+	index int32
+}
+
+// leaderEpochs is a set of partitions, each with a leader epoch.
+type leaderEpochs map[partition]int32
 
 // Special values in leaderEpochs.
 const (
@@ -37,36 +42,19 @@ const (
 	markerMissing = -2 // never equals a current epoch, so the partition is always repaired
 )
 
-func (e leaderEpochs) set(topic string, partition, epoch int32) {
-	if e[topic] == nil {
-		e[topic] = map[int32]int32{}
+func (e leaderEpochs) byTopic() map[string][]int32 {
+	indexes := map[string][]int32{}
+	for p := range e {
+		indexes[p.topic] = append(indexes[p.topic], p.index)
 	}
-	e[topic][partition] = epoch
-}
-
-func (e leaderEpochs) merge(other leaderEpochs) {
-	for topic, partitions := range other {
-		for p, epoch := range partitions {
-			e.set(topic, p, epoch)
-		}
-	}
-}
-
-func (e leaderEpochs) partitions() map[string][]int32 {
-	all := map[string][]int32{}
-	for topic, partitions := range e {
-		all[topic] = slices.Collect(maps.Keys(partitions))
-	}
-	return all
+	return indexes
 }
 
 // leaderless names a partition without a leader, or returns "".
 func (e leaderEpochs) leaderless() string {
-	for topic, partitions := range e {
-		for p, epoch := range partitions {
-			if epoch == noLeader {
-				return fmt.Sprintf("partition %d of topic %q", p, topic)
-			}
+	for p, epoch := range e {
+		if epoch == noLeader {
+			return fmt.Sprintf("partition %d of topic %q", p.index, p.topic)
 		}
 	}
 	return ""
@@ -74,18 +62,26 @@ func (e leaderEpochs) leaderless() string {
 
 // unchangedSince reports whether every partition in e had the same epoch in earlier.
 func (e leaderEpochs) unchangedSince(earlier leaderEpochs) bool {
-	for topic, partitions := range e {
-		for p, epoch := range partitions {
-			if earlier[topic][p] != epoch {
-				return false
-			}
+	for p, epoch := range e {
+		if earlier[p] != epoch {
+			return false
 		}
 	}
 	return true
 }
 
+// epochsHeader is the JSON in a checkpoint's header: {"TOPIC":{"PARTITION":EPOCH}}.
+type epochsHeader map[string]map[int32]int32
+
 func (e leaderEpochs) header(name string) sink.Header {
-	value, _ := json.Marshal(e) // cannot fail for strings and numbers
+	h := epochsHeader{}
+	for p, epoch := range e {
+		if h[p.topic] == nil {
+			h[p.topic] = map[int32]int32{}
+		}
+		h[p.topic][p.index] = epoch
+	}
+	value, _ := json.Marshal(h) // cannot fail for strings and numbers
 	return sink.Header{Name: name, Value: value}
 }
 
@@ -106,7 +102,7 @@ func (m *Manager) endEverywhere(ctx context.Context, partitions leaderEpochs, co
 		if err != nil {
 			return err
 		}
-		m.epochs.merge(current)
+		maps.Copy(m.epochs, current)
 		unchanged := current.unchangedSince(partitions)
 		if unchanged && !m.repairing {
 			return nil
@@ -134,7 +130,7 @@ func (m *Manager) bumpEpoch(ctx context.Context, repair bool) error {
 // beginRepair opens an empty transaction on the partitions.
 func (m *Manager) beginRepair(ctx context.Context, partitions leaderEpochs) error {
 	return m.persist(ctx, func() error {
-		if _, err := m.addPartitions(ctx, partitions.partitions()); err != nil {
+		if _, err := m.addPartitions(ctx, partitions.byTopic()); err != nil {
 			return fmt.Errorf("rewrite transaction markers: %w", err)
 		}
 		return nil
@@ -144,18 +140,16 @@ func (m *Manager) beginRepair(ctx context.Context, partitions leaderEpochs) erro
 // openPartitions returns the partitions of the open transaction, each with a leader epoch from before its end.
 func (m *Manager) openPartitions(ctx context.Context) (leaderEpochs, error) {
 	open, unobserved := leaderEpochs{}, leaderEpochs{}
-	for topic, partitions := range m.added {
-		for _, p := range partitions {
-			if epoch, ok := m.epochs[topic][p]; ok {
-				open.set(topic, p, epoch)
-			} else {
-				unobserved.set(topic, p, 0)
-			}
+	for _, p := range m.added {
+		if epoch, ok := m.epochs[p]; ok {
+			open[p] = epoch
+		} else {
+			unobserved[p] = 0
 		}
 	}
 	current, err := m.epochsBeforeEnd(ctx, unobserved)
-	m.epochs.merge(current)
-	open.merge(current)
+	maps.Copy(m.epochs, current)
+	maps.Copy(open, current)
 	return open, err
 }
 
@@ -163,11 +157,9 @@ func (m *Manager) openPartitions(ctx context.Context) (leaderEpochs, error) {
 // had one when it accepted the records, so its leader has changed and it will need a repair.
 func (m *Manager) epochsBeforeEnd(ctx context.Context, of leaderEpochs) (leaderEpochs, error) {
 	current, err := m.currentEpochs(ctx, of)
-	for _, partitions := range current {
-		for p, epoch := range partitions {
-			if epoch == noLeader {
-				partitions[p] = markerMissing
-			}
+	for p, epoch := range current {
+		if epoch == noLeader {
+			current[p] = markerMissing
 		}
 	}
 	return current, err
@@ -181,14 +173,14 @@ func (m *Manager) awaitLeaders(ctx context.Context, of leaderEpochs) (leaderEpoc
 	defer m.leaderless.Clear()
 	for start := time.Now(); ; {
 		current, err := m.currentEpochs(ctx, of)
-		partition := current.leaderless()
+		name := current.leaderless()
 		switch {
-		case err != nil || partition == "":
+		case err != nil || name == "":
 			return current, err
 		case time.Since(start) >= m.cfg.Timeout:
-			return nil, fmt.Errorf(problem, partition)
-		case time.Since(start) >= reportAfter && m.leaderless.Set(fmt.Sprintf(problem, partition), leaderFix):
-			m.log.Warn("a partition of the last transaction has no leader; events are waiting", zap.String("partition", partition), zap.String("fix", leaderFix))
+			return nil, fmt.Errorf(problem, name)
+		case time.Since(start) >= reportAfter && m.leaderless.Set(fmt.Sprintf(problem, name), leaderFix):
+			m.log.Warn("a partition of the last transaction has no leader; events are waiting", zap.String("partition", name), zap.String("fix", leaderFix))
 		}
 		if err := m.sleep(ctx, pollInterval); err != nil {
 			return nil, err
@@ -203,20 +195,20 @@ func (m *Manager) currentEpochs(ctx context.Context, of leaderEpochs) (current l
 		return nil, nil
 	}
 	err = m.request(ctx, "list partition leaders", func(b *sarama.Broker) error {
-		r, err := b.GetMetadata(sarama.NewMetadataRequest(m.client.Config().Version, slices.Collect(maps.Keys(of))))
+		r, err := b.GetMetadata(sarama.NewMetadataRequest(m.client.Config().Version, slices.Collect(maps.Keys(of.byTopic()))))
 		if err != nil {
 			return err
 		}
 		current = leaderEpochs{}
 		for _, t := range r.Topics {
 			for _, p := range t.Partitions {
-				if _, wanted := of[t.Name][p.ID]; !wanted {
-					continue
-				}
 				if p.Leader < 0 {
 					p.LeaderEpoch = noLeader
 				}
-				current.set(t.Name, p.ID, p.LeaderEpoch)
+				key := partition{t.Name, p.ID}
+				if _, wanted := of[key]; wanted {
+					current[key] = p.LeaderEpoch
+				}
 			}
 		}
 		return nil

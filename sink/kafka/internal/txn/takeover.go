@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/IBM/sarama"
@@ -12,13 +13,6 @@ import (
 
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 )
-
-// Checkpoint describes the newest checkpoint record, whether or not it was committed.
-type Checkpoint struct {
-	Topic  string // the record is in partition 0
-	Header []byte // value of its Config.Header; nil: none
-	Open   bool   // no transaction marker follows it
-}
 
 // Init takes over the transactional ID and sets the producer's ID. It aborts a transaction that the
 // previous producer left open, and repairs the last transaction if a marker may be missing.
@@ -39,7 +33,7 @@ func (m *Manager) Init(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		partitions.merge(aborted)
+		maps.Copy(partitions, aborted)
 	}
 	current, err := m.awaitLeaders(ctx, partitions) // before initProducer aborts anything
 	if err != nil {
@@ -90,7 +84,7 @@ func partitionsOf(state sarama.TransactionState) leaderEpochs {
 	partitions := leaderEpochs{}
 	for _, topic := range state.Topics {
 		for _, p := range topic.Partitions {
-			partitions.set(topic.Topic, p, 0)
+			partitions[partition{topic.Topic, p}] = 0
 		}
 	}
 	return partitions
@@ -103,17 +97,23 @@ func (m *Manager) checkpointPartitions(ctx context.Context) (partitions leaderEp
 	if m.cfg.LastCheckpoint == nil {
 		return partitions, false, nil
 	}
-	last, err := m.cfg.LastCheckpoint(ctx)
+	checkpointTopic, value, open, err := m.cfg.LastCheckpoint(ctx)
 	if err != nil {
 		return nil, false, fmt.Errorf("find the last transaction: %w", err)
 	}
-	if last.Header != nil {
-		if err := json.Unmarshal(last.Header, &partitions); err != nil {
+	var header epochsHeader
+	if value != nil {
+		if err := json.Unmarshal(value, &header); err != nil {
 			return nil, false, fmt.Errorf("parse the checkpoint's %s header: %w", m.cfg.Header, err)
 		}
 	}
-	if last.Open {
-		partitions.set(last.Topic, 0, markerMissing)
+	for topic, epochs := range header {
+		for index, epoch := range epochs {
+			partitions[partition{topic, index}] = epoch
+		}
 	}
-	return partitions, last.Open, nil
+	if open {
+		partitions[partition{checkpointTopic, 0}] = markerMissing
+	}
+	return partitions, open, nil
 }
