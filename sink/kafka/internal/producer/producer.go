@@ -10,6 +10,7 @@
 // A partition has at most one batch in flight. That batch is resent with the same bytes and
 // sequence number until its outcome is known, so nothing can overtake it and the broker can
 // drop duplicates. One mutex guards all state. sarama's callbacks only pass responses on.
+// See docs/adr/0005-own-produce-path.md.
 package producer
 
 import (
@@ -48,8 +49,8 @@ type Config struct {
 }
 
 // Producer publishes messages in order within each partition. ResolveTopics, WaitForRoom,
-// AdoptNewPartitions and Publish belong to the publishing goroutine; in transactions the last two
-// are called under the transaction manager's lock instead.
+// AdoptNewPartitions, Publish and Flush belong to the publishing goroutine; in transactions the last
+// three are called under the transaction manager's lock instead.
 type Producer struct {
 	cfg        Config
 	log        *zap.Logger
@@ -65,8 +66,7 @@ type Producer struct {
 
 	leaderNeeded     signal
 	requestEnded     signal // inFlight or unwritten decreased
-	allDone          signal // open became empty
-	partitionDrained signal
+	partitionDrained signal // a partition became empty
 	roomFreed        signal // bufferedBytes decreased, or a broker became usable
 
 	nextPartitionCheck time.Time // see AdoptNewPartitions
@@ -129,7 +129,7 @@ func New(cfg Config, log *zap.Logger) *Producer {
 	running, stop := context.WithCancelCause(context.Background())
 	return &Producer{
 		cfg: cfg, log: log, running: running, stop: stop, stopped: running.Done(),
-		leaderNeeded: newSignal(), requestEnded: newSignal(), allDone: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
+		leaderNeeded: newSignal(), requestEnded: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
 		guard:         func() bool { return true },
 		partitions:    partitioner{byTopic: map[string][]*partition{}},
 		missing:       map[string][]record{},
@@ -288,22 +288,37 @@ func (p *Producer) schedule(part *partition) {
 
 // Flush waits until every request is acknowledged and its callback has returned.
 func (p *Producer) Flush(ctx context.Context) error {
+	var open int
+	err := p.drain(ctx, func() bool {
+		open = len(p.open)
+		return open > 0
+	})
+	switch {
+	case p.Err() != nil:
+		return p.Err()
+	case err != nil:
+		return fmt.Errorf("wait for %d batches to be acknowledged: %w", open, err)
+	}
+	p.callbacks.Wait()
+	return nil
+}
+
+// drain waits until busy reports false or the producer stops. It calls busy with p.mu held, each time
+// a partition becomes empty. Only one goroutine may wait at a time.
+func (p *Producer) drain(ctx context.Context, busy func() bool) error {
 	for {
 		p.mu.Lock()
-		open := len(p.open)
+		wait := busy()
 		p.mu.Unlock()
-		if err := p.Err(); err != nil {
-			return err
-		}
-		if open == 0 {
-			p.callbacks.Wait()
+		if !wait {
 			return nil
 		}
 		select {
-		case <-p.allDone:
+		case <-p.partitionDrained:
 		case <-p.stopped:
+			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %d batches to be acknowledged: %w", open, ctx.Err())
+			return ctx.Err()
 		}
 	}
 }
@@ -315,9 +330,6 @@ func (p *Producer) takeCallback(r *Request) func(error) {
 		return nil
 	}
 	delete(p.open, r)
-	if len(p.open) == 0 {
-		p.allDone.notify()
-	}
 	p.callbacks.Add(1)
 	return r.Done
 }

@@ -200,7 +200,8 @@ func (p *Producer) AdoptNewPartitions(ctx context.Context) error {
 		}
 		p.log.Warn("the topic has more partitions than before; keys move to other partitions, and their order across the change is not guaranteed",
 			zap.String("topic", topic), zap.Int("before", len(parts)), zap.Int("now", len(ids)))
-		if err := p.drain(ctx, parts); err != nil {
+		busy := func() bool { return slices.ContainsFunc(parts, func(part *partition) bool { return !part.empty() }) }
+		if err := p.drain(ctx, busy); err != nil {
 			return fmt.Errorf("adopt the new partitions of topic %q: %w", topic, err)
 		}
 		p.mu.Lock()
@@ -208,23 +209,4 @@ func (p *Producer) AdoptNewPartitions(ctx context.Context) error {
 		p.mu.Unlock()
 	}
 	return nil
-}
-
-// drain waits until the partitions are empty or the producer stops.
-func (p *Producer) drain(ctx context.Context, parts []*partition) error {
-	for {
-		p.mu.Lock()
-		busy := slices.ContainsFunc(parts, func(part *partition) bool { return !part.empty() })
-		p.mu.Unlock()
-		if !busy {
-			return nil
-		}
-		select {
-		case <-p.partitionDrained:
-		case <-p.stopped:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
 }
