@@ -1,14 +1,22 @@
 package kafkaconn
 
 import (
+	"context"
 	"errors"
+	"io"
+	"math/rand/v2"
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/internal/retry"
 )
 
-// createTimeout is how long the controller may take to create a topic.
-const createTimeout = 5 * time.Second
+const (
+	createTimeout   = 5 * time.Second // for the controller to create a topic
+	adminAttempts   = 6
+	adminRetryDelay = 100 * time.Millisecond
+)
 
 // CreateTopic asks the controller to create a topic, or with validateOnly whether it would. If the
 // preferred settings are rejected, it retries with only the required ones. It reports false if
@@ -61,4 +69,38 @@ func DescribeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, r
 		settings[entry.Name] = entry.Value
 	}
 	return settings, nil
+}
+
+// EnsureTopic is CreateTopic with a client, which follows the controller if it moves.
+// The new partitions get leaders shortly afterwards.
+func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (bool, error) {
+	for attempt := 1; ; attempt++ {
+		controller, err := client.Controller()
+		if err != nil {
+			return false, err
+		}
+		created, err := CreateTopic(controller, spec, false)
+		moved := errors.Is(err, sarama.ErrNotController) || errors.Is(err, io.EOF)
+		if !moved || attempt == adminAttempts || retry.Sleep(ctx, adminRetryDelay) != nil {
+			return created, err
+		}
+		_, _ = client.RefreshController() // the next attempt reports a failure
+	}
+}
+
+// TopicSettings returns the named settings of a topic. It requires the DescribeConfigs ACL.
+func TopicSettings(ctx context.Context, client sarama.Client, topic string, names ...string) (map[string]string, error) {
+	for attempt := 1; ; attempt++ {
+		brokers := client.Brokers()
+		if len(brokers) == 0 {
+			return nil, sarama.ErrOutOfBrokers
+		}
+		b := brokers[rand.IntN(len(brokers))]
+		_ = b.Open(client.Config()) // it may be open already; the request reports other failures
+		settings, err := DescribeConfigs(b, sarama.TopicResource, topic, names...)
+		// ErrNotConnected means that another goroutine is about to open this connection.
+		if !errors.Is(err, sarama.ErrNotConnected) || attempt == adminAttempts || retry.Sleep(ctx, adminRetryDelay) != nil {
+			return settings, err
+		}
+	}
 }

@@ -50,8 +50,8 @@ func (c Cluster) SaramaConfig(ctx context.Context) *sarama.Config {
 	conf.Version = sarama.MaxVersion // each request is negotiated down to the broker's version
 	conf.Net.Proxy.Enable = true     // sarama's only hook for a custom dialer
 	conf.Net.Proxy.Dialer = newDialer(ctx, c.Security)
-	conf.Metadata.Full = false // request only the topics in use, so that others need no ACL
-	conf.Metadata.AllowAutoTopicCreation = false
+	conf.Metadata.Full = false                   // request only the topics in use, so that others need no ACL
+	conf.Metadata.AllowAutoTopicCreation = false // a lookup must not create a topic with the brokers' default settings
 	conf.Metadata.Retry.BackoffFunc = func(int, int) time.Duration {
 		if ctx.Err() != nil {
 			return 0

@@ -52,10 +52,8 @@ func assignments(settings map[string]string) (all []string) {
 
 // shellWord quotes s if a shell would not read it as one literal word.
 func shellWord(s string) string {
-	safe := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_.:=,@/", r)
-	}
-	if s != "" && strings.IndexFunc(s, func(r rune) bool { return !safe(r) }) < 0 {
+	const literal = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.:=,@/"
+	if s != "" && strings.Trim(s, literal) == "" {
 		return s
 	}
 	return cmdline.ShellQuote(s)

@@ -9,6 +9,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/IBM/sarama"
 )
 
 // This file implements the SASL requests in the versions that every broker since Kafka 2.2 supports.
@@ -21,13 +23,6 @@ const (
 	apiSASLHandshake    = 17
 	apiVersions         = 18
 	apiSASLAuthenticate = 36
-)
-
-// Error codes.
-const (
-	codeUnsupportedMechanism = 33
-	codeIllegalSASLState     = 34
-	codeAuthenticationFailed = 58
 )
 
 // maxResponseBytes bounds the responses that roundTrip accepts.
@@ -65,7 +60,7 @@ func saslHandshake(c net.Conn, mechanism string) error {
 	if err != nil {
 		return err
 	}
-	code := d.int16()
+	code := sarama.KError(d.int16())
 	var enabled []string
 	for n := d.int32(); n > 0 && !d.truncated; n-- {
 		enabled = append(enabled, d.string())
@@ -73,10 +68,10 @@ func saslHandshake(c net.Conn, mechanism string) error {
 	switch {
 	case d.truncated:
 		return io.ErrUnexpectedEOF
-	case code == codeUnsupportedMechanism:
+	case code == sarama.ErrUnsupportedSASLMechanism:
 		slices.Sort(enabled)
 		return mechanismError{mechanism, enabled}
-	case code == codeIllegalSASLState:
+	case code == sarama.ErrIllegalSASLState:
 		return errSASLDisabled
 	case code != 0:
 		return fmt.Errorf("SASL handshake: the broker returned error code %d", code)
@@ -91,9 +86,9 @@ func saslAuthenticate(c net.Conn, message []byte) ([]byte, time.Duration, error)
 	if err != nil {
 		return nil, 0, err
 	}
-	code, reason, challenge, lifetime := d.int16(), d.string(), d.bytes(), d.int64()
+	code, reason, challenge, lifetime := sarama.KError(d.int16()), d.string(), d.bytes(), d.int64()
 	switch {
-	case code == codeAuthenticationFailed:
+	case code == sarama.ErrSASLAuthenticationFailed:
 		return nil, 0, authenticationError(reason)
 	case code != 0:
 		return nil, 0, fmt.Errorf("SASL authentication: the broker returned error code %d: %.300q", code, reason)

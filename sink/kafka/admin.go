@@ -10,7 +10,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
 // CreateTopics creates the named topics that do not exist, and returns which were created
@@ -34,7 +33,7 @@ func CreateTopics(ctx context.Context, cfg Config, names []string) (created, exi
 		isNew := false
 		_, err := client.Partitions(name)
 		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
-			isNew, err = topics.Create(ctx, client, cfg.topicSpec(name))
+			isNew, err = kafkaconn.EnsureTopic(ctx, client, cfg.topicSpec(name))
 		}
 		switch {
 		case err != nil:

@@ -12,7 +12,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
 // Topic describes the properties of a topic that affect its records.
@@ -50,7 +49,7 @@ func Inspect(ctx context.Context, cfg Config, name string) (Topic, error) {
 	}
 	replicas, _ := client.Replicas(name, 0) // also returned when one of them is down
 	t := Topic{Partitions: int32(len(ids)), Replicas: len(replicas), Brokers: len(client.Brokers())}
-	settings, _ := topics.Settings(ctx, client, name, "retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes")
+	settings, _ := kafkaconn.TopicSettings(ctx, client, name, "retention.ms", "retention.bytes", "cleanup.policy", "message.timestamp.type", "max.message.bytes")
 	t.RetentionLimits = retentionLimits(settings)
 	t.MaxBytes, _ = strconv.Atoi(settings["max.message.bytes"])
 	size, _ := strconv.ParseInt(settings["retention.bytes"], 10, 64)

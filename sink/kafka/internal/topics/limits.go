@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -96,7 +97,7 @@ func (c *Cache) Limits() *Limits { return c.cfg.Limits }
 // RefreshLimit reads the topic's max.message.bytes.
 func (c *Cache) RefreshLimit(ctx context.Context, topic string) error {
 	const name = "max.message.bytes"
-	settings, err := Settings(ctx, c.client, topic, name)
+	settings, err := kafkaconn.TopicSettings(ctx, c.client, topic, name)
 	if bytes, parseErr := strconv.Atoi(settings[name]); parseErr == nil {
 		c.cfg.Limits.set(topic, limit{bytes: bytes, configured: true})
 	}
