@@ -159,7 +159,8 @@ func (s *Sink) Isolate(m *sink.Message) bool { return s.topics.MayExceedLimit(m)
 
 // Found implements sink.TopicChecker. It creates the topic if Config.CreateTopics is set.
 func (s *Sink) Found(ctx context.Context, topic string) (bool, error) {
-	return s.topics.Lookup(ctx, &sink.Message{Topic: topic})
+	partitions, err := s.topics.Lookup(ctx, &sink.Message{Topic: topic})
+	return partitions > 0, err
 }
 
 // Waiting implements sink.BlockerReporter. It reports a missing topic, a partition that has no leader

@@ -94,9 +94,6 @@ func (t *partitioner) all() iter.Seq[*partition] {
 	}
 }
 
-// check is CheckPartition with the topic's known partition count.
-func (t *partitioner) check(m *sink.Message) error { return CheckPartition(m, len(t.byTopic[m.Topic])) }
-
 // PartitionError reports a message that is pinned to a partition that its topic does not have.
 type PartitionError struct {
 	Topic     string
@@ -127,7 +124,7 @@ func (p *Producer) CheckPartition(m *sink.Message) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.partitions.check(m)
+	return CheckPartition(m, len(p.partitions.byTopic[m.Topic]))
 }
 
 // Enlist marks the partitions of msgs as part of a transaction, numbered from 1,

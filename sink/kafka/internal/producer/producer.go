@@ -243,7 +243,7 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 	for i := range msgs {
 		if m := &msgs[i]; m.Pinned { // the topic poller may have found its topic since the last check
-			if cause := p.partitions.check(m); cause != nil {
+			if cause := CheckPartition(m, len(p.partitions.byTopic[m.Topic])); cause != nil {
 				return p.cfg.Reject(cause, m)
 			}
 		}

@@ -14,12 +14,7 @@ func (p *Producer) Stop(cause error) { p.stop(cause) }
 func (p *Producer) Stopped() <-chan struct{} { return p.stopped }
 
 // Err returns why the producer stopped, or nil.
-func (p *Producer) Err() error {
-	if p.running.Err() == nil {
-		return nil
-	}
-	return context.Cause(p.running)
-}
+func (p *Producer) Err() error { return context.Cause(p.running) }
 
 // WhileRunning returns a context that also ends when the producer stops.
 func (p *Producer) WhileRunning(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -19,69 +19,73 @@ import (
 // topics overtake them. In a transaction nothing may overtake an event, because the commit advances
 // the checkpoint, so ResolveTopics waits for the topic.
 func (p *Producer) ResolveTopics(ctx context.Context, msgs []sink.Message) error {
-	unknown := p.topics.Unknown(msgs)
+	unknown := p.newTopics(msgs)
 	if len(unknown) > 0 && p.cfg.TransactionalID != "" {
 		ctx, cancel := p.WhileRunning(ctx)
 		defer cancel()
 		return p.topics.Wait(ctx, unknown)
 	}
 	for _, m := range unknown {
-		exists, polled := p.topicState(m.Topic)
-		if !exists && !polled {
-			var err error
-			if exists, err = p.topics.Lookup(p.running, m); err != nil {
-				return err
-			}
-			if !exists {
-				p.pollTopic(m.Topic)
-			}
-		}
-		if exists {
-			p.topics.MarkKnown(m.Topic)
-		}
-	}
-	return nil
-}
-
-// topicState reports whether the topic's partitions are loaded, and whether the topic poller is waiting for it.
-func (p *Producer) topicState(topic string) (loaded, polled bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	_, polled = p.missing[topic]
-	return p.partitions.byTopic[topic] != nil, polled
-}
-
-// loadPartitions fixes the partition count of the topics that are used for the first time.
-func (p *Producer) loadPartitions(msgs []sink.Message) error {
-	previous := ""
-	for i := range msgs {
-		topic := msgs[i].Topic
-		if topic == previous {
-			continue
-		}
-		previous = topic
-		if loaded, polled := p.topicState(topic); loaded || polled {
-			continue
-		}
-		count, err := p.describeTopic(topic)
+		count, err := p.topics.Lookup(p.running, m)
 		if err != nil {
 			return err
 		}
-		p.mu.Lock()
-		p.partitions.grow(topic, count, p.id)
-		p.mu.Unlock()
+		if count == 0 {
+			p.pollTopic(m.Topic)
+		}
 	}
 	return nil
 }
 
-// describeTopic returns the topic's partition count and starts reading its size limit.
-func (p *Producer) describeTopic(topic string) (int, error) {
-	ids, err := p.client.Partitions(topic)
-	if err != nil {
-		return 0, fmt.Errorf("look up topic %q: %w", topic, err)
+// newTopics returns the first message of each topic that is neither in use nor being polled.
+func (p *Producer) newTopics(msgs []sink.Message) (first []*sink.Message) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range msgs {
+		topic := msgs[i].Topic
+		if i > 0 && topic == msgs[i-1].Topic || p.partitions.byTopic[topic] != nil {
+			continue
+		}
+		if _, polled := p.missing[topic]; !polled && !slices.ContainsFunc(first, func(m *sink.Message) bool { return m.Topic == topic }) {
+			first = append(first, &msgs[i])
+		}
 	}
+	return first
+}
+
+// loadPartitions adds the topics that are used for the first time.
+func (p *Producer) loadPartitions(msgs []sink.Message) error {
+	for _, m := range p.newTopics(msgs) {
+		ids, err := p.client.Partitions(m.Topic)
+		if err != nil {
+			return fmt.Errorf("look up topic %q: %w", m.Topic, err)
+		}
+		if err := p.addTopic(m.Topic, len(ids)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addTopic fixes a topic's partition count, queues the records held for it, and starts
+// reading its size limit. The error is the rejection of a held record.
+func (p *Producer) addTopic(topic string, count int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	held := p.missing[topic]
+	delete(p.missing, topic)
+	p.partitions.grow(topic, count, p.id)
+	for _, r := range held {
+		if cause := CheckPartition(r.message, count); cause != nil {
+			return p.cfg.Reject(cause, r.message)
+		}
+	}
+	for _, r := range held {
+		p.enqueueRecord(r)
+	}
+	p.roomFreed.notify()
 	go p.refreshLimit(topic)
-	return len(ids), nil
+	return nil
 }
 
 // refreshLimit runs in a goroutine that nothing waits for. Closing the connections ends it.
@@ -116,9 +120,9 @@ func (p *Producer) runTopicPoller() {
 			return
 		}
 		for _, head := range heads {
-			exists, err := p.topics.Lookup(p.running, head.message)
-			if exists {
-				err = p.releaseTopic(head.message.Topic)
+			count, err := p.topics.Lookup(p.running, head.message)
+			if count > 0 {
+				err = p.addTopic(head.message.Topic, count)
 			}
 			if err != nil {
 				p.fail(head.request, err)
@@ -152,29 +156,6 @@ func (p *Producer) reportMissing() {
 	names := slices.Collect(maps.Keys(p.missing))
 	p.mu.Unlock()
 	p.topics.ReportWaiting(names)
-}
-
-// releaseTopic queues the held records of a topic that now exists. The error is a rejection.
-func (p *Producer) releaseTopic(topic string) error {
-	count, err := p.describeTopic(topic)
-	if err != nil {
-		return nil // the topic stays missing and is looked up again
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	held := p.missing[topic]
-	delete(p.missing, topic)
-	p.partitions.grow(topic, count, p.id)
-	for _, r := range held {
-		if cause := CheckPartition(r.message, count); cause != nil {
-			return p.cfg.Reject(cause, r.message)
-		}
-	}
-	for _, r := range held {
-		p.enqueueRecord(r)
-	}
-	p.roomFreed.notify()
-	return nil
 }
 
 // partitionCheckInterval is how often AdoptNewPartitions consults the client's cached metadata.

@@ -43,16 +43,13 @@ type Config struct {
 	MaxMessageBytes int
 }
 
-// Cache knows which topics exist. Unknown, MarkKnown and Wait belong to the publishing goroutine.
-// The other methods are safe for concurrent use.
+// Cache remembers which topics are missing, and since when. It is safe for concurrent use,
+// except that only one goroutine may call Wait.
 type Cache struct {
 	cfg     Config
 	client  sarama.Client // must not retry metadata requests
 	log     *zap.Logger
 	blocked blocker.Slot
-
-	known     map[string]bool
-	lastKnown string // saves the map lookup for consecutive messages of one topic
 
 	mu      sync.Mutex
 	missing map[string]missingTopic
@@ -68,27 +65,10 @@ type missingTopic struct {
 
 // NewCache returns an empty cache.
 func NewCache(cfg Config, client sarama.Client, log *zap.Logger) *Cache {
-	return &Cache{cfg: cfg, client: client, log: log, known: map[string]bool{}, missing: map[string]missingTopic{}}
+	return &Cache{cfg: cfg, client: client, log: log, missing: map[string]missingTopic{}}
 }
 
-// Unknown returns the first message of each topic that has not been marked as known.
-func (c *Cache) Unknown(msgs []sink.Message) (first []*sink.Message) {
-	for i := range msgs {
-		switch topic := msgs[i].Topic; {
-		case topic == c.lastKnown:
-		case c.known[topic]:
-			c.lastKnown = topic
-		case !slices.ContainsFunc(first, func(m *sink.Message) bool { return m.Topic == topic }):
-			first = append(first, &msgs[i])
-		}
-	}
-	return first
-}
-
-// MarkKnown records that the topic exists.
-func (c *Cache) MarkKnown(topic string) { c.known[topic] = true }
-
-// Wait blocks until the topics of the messages, as returned by Unknown, exist.
+// Wait blocks until the topics of the messages, one for each topic, exist.
 // It fails if one of the messages is rejected or ctx ends.
 func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
 	defer c.blocked.Clear()
@@ -98,12 +78,11 @@ func (c *Cache) Wait(ctx context.Context, unknown []*sink.Message) error {
 		var waiting []*sink.Message
 		var names []string
 		for _, m := range unknown {
-			switch exists, err := c.Lookup(ctx, m); {
-			case err != nil:
+			count, err := c.Lookup(ctx, m)
+			if err != nil {
 				return cmp.Or(c.rejectEarly(ctx, m), err)
-			case exists:
-				c.MarkKnown(m.Topic)
-			default:
+			}
+			if count == 0 {
 				waiting, names = append(waiting, m), append(names, m.Topic)
 			}
 		}
@@ -139,22 +118,23 @@ func (c *Cache) rejectEarly(ctx context.Context, msgs ...*sink.Message) error {
 	return c.cfg.Reject(ErrParkEarly, msgs[i])
 }
 
-// Lookup reports whether the topic of m exists, and starts creating it if allowed. The error is a
-// rejection of m: the name is invalid, or the topic has been missing or hidden for RejectAfter.
-func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (bool, error) {
+// Lookup returns the partition count of m's topic, or 0 if it is unavailable. It starts creating a missing
+// topic if allowed. The error is a rejection of m: the name is invalid, or the topic has
+// been missing or hidden for RejectAfter.
+func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	topic := m.Topic
-	_, err := c.client.Partitions(topic)
+	ids, err := c.client.Partitions(topic)
 	notFound := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
 	switch {
 	case err == nil:
 		c.found(topic)
-		return true, nil
+		return len(ids), nil
 	case errors.Is(err, sarama.ErrInvalidTopic):
-		return false, c.cfg.Reject(err, m)
+		return 0, c.cfg.Reject(err, m)
 	case !notFound && !errors.Is(err, sarama.ErrTopicAuthorizationFailed):
 		c.update(topic, func(t *missingTopic) { t.since, t.notFound = time.Time{}, false }) // it may exist by now
 		c.warn(topic, "cannot look up topic, waiting", err.Error(), blocker.BrokersFix)
-		return false, nil
+		return 0, nil
 	}
 	t := c.update(topic, func(t *missingTopic) {
 		if t.notFound = notFound; t.since.IsZero() {
@@ -174,9 +154,9 @@ func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (bool, error) {
 		c.warn(topic, "not authorized to look up topic, retrying for OUTBOXD_REJECT_AFTER", "", c.cfg.Cluster.Grant("Write", kafkaconn.Topic, topic))
 	}
 	if expired {
-		return false, c.cfg.Reject(err, m)
+		return 0, c.cfg.Reject(err, m)
 	}
-	return false, nil
+	return 0, nil
 }
 
 func (c *Cache) create(ctx context.Context, topic string) {
