@@ -68,7 +68,7 @@ func (p *Producer) loadPartitions(msgs []sink.Message) error {
 }
 
 // addTopic fixes a topic's partition count, queues the records held for it, and starts
-// reading its size limit. The error is the rejection of a held record.
+// reading its size limit. If a held record is rejected, it stops the producer and returns the rejection.
 func (p *Producer) addTopic(topic string, count int) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,7 +77,9 @@ func (p *Producer) addTopic(topic string, count int) error {
 	p.partitions.grow(topic, count, p.id)
 	for _, r := range held {
 		if cause := CheckPartition(r.message, count); cause != nil {
-			return p.cfg.Reject(cause, r.message)
+			err := p.cfg.Reject(cause, r.message)
+			p.stop(err) // before unlocking, or later records could be sent without the held ones
+			return err
 		}
 	}
 	for _, r := range held {

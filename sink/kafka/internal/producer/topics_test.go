@@ -25,3 +25,16 @@ func TestInvalidPartitionOfNewlyFoundTopicRejectsWholeRequest(t *testing.T) {
 		t.Errorf("%d records are queued, want none", n)
 	}
 }
+
+// The held records are dropped, so a later record of the topic would overtake them.
+func TestRejectedHeldRecordStopsProducerBeforeLaterRecordsAreQueued(t *testing.T) {
+	t.Parallel()
+	p := newTestProducer()
+	p.missing["found"] = []record{{&sink.Message{Topic: "found"}, &Request{}}, {&sink.Message{Topic: "found", Pinned: true, Partition: 5}, &Request{}}}
+	rejection := p.addTopic("found", 1)
+	var result error
+	p.Publish(t.Context(), []sink.Message{{Topic: "found"}}, &Request{Done: func(err error) { result = err }}, nil)
+	if queued := len(p.partitions.byTopic["found"][0].queue); rejection == nil || !errors.Is(result, rejection) || queued > 0 {
+		t.Errorf("the later request ended with %v and queued %d records; want %v and none", result, queued, rejection)
+	}
+}
