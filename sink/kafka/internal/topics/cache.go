@@ -119,8 +119,8 @@ func (c *Cache) rejectEarly(ctx context.Context, msgs ...*sink.Message) error {
 }
 
 // Lookup returns the partition count of m's topic, or 0 if it is unavailable. It starts creating a missing
-// topic if allowed. The error is a rejection of m: the name is invalid, or the topic has
-// been missing or hidden for RejectAfter.
+// topic if allowed. The error is a rejection of m: the name is invalid, or the topic has been
+// missing or hidden for RejectAfter.
 func (c *Cache) Lookup(ctx context.Context, m *sink.Message) (int, error) {
 	topic := m.Topic
 	ids, err := c.client.Partitions(topic)
