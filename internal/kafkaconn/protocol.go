@@ -74,7 +74,7 @@ func saslHandshake(c net.Conn, mechanism string) error {
 	case code == sarama.ErrIllegalSASLState:
 		return errSASLDisabled
 	case code != 0:
-		return fmt.Errorf("SASL handshake: the broker returned error code %d", code)
+		return fmt.Errorf("SASL handshake: the broker returned error code %d", int16(code))
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func saslAuthenticate(c net.Conn, message []byte) ([]byte, time.Duration, error)
 	case code == sarama.ErrSASLAuthenticationFailed:
 		return nil, 0, authenticationError(reason)
 	case code != 0:
-		return nil, 0, fmt.Errorf("SASL authentication: the broker returned error code %d: %.300q", code, reason)
+		return nil, 0, fmt.Errorf("SASL authentication: the broker returned error code %d: %.300q", int16(code), reason)
 	case d.truncated:
 		return nil, 0, io.ErrUnexpectedEOF
 	}
