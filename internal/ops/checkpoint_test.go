@@ -82,7 +82,7 @@ func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 	foreign := fault.Position(fault.CodeForeign, "", nil, "another's")
 	for name, c := range map[string]struct {
 		store flakyStore
-		place string
+		url   string
 		tries int
 		want  error
 		code  string
@@ -96,7 +96,7 @@ func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 		"a file":           {flakyStore{fails: 1000, err: leaderless}, "file:checkpoint", 1, leaderless, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := configtest.Load(t, "OUTBOXD_CHECKPOINT="+c.place)
+			cfg := configtest.Load(t, "OUTBOXD_CHECKPOINT="+c.url)
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
 				_, err := loadCheckpoint(t.Context(), &c.store, cfg)

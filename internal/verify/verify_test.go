@@ -41,8 +41,8 @@ func TestComparison(t *testing.T) {
 	commit := func(id string, after time.Duration) event {
 		return event{id: id, value: "v" + id, at: after, exact: true}
 	}
-	positioned := func(offset int64, id, place string) record {
-		return record{offset: offset, id: id, value: "v" + id, position: place}
+	positioned := func(offset int64, id, position string) record {
+		return record{offset: offset, id: id, value: "v" + id, position: position}
 	}
 	for _, tc := range []struct {
 		name    string
@@ -164,9 +164,9 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc
 	}
-	dir, before, peak, told := t.TempDir(), heap(), uint64(0), 0
+	dir, before, peak, findings := t.TempDir(), heap(), uint64(0), 0
 	c, err := New(Options{Dir: dir, OnFinding: func(Finding) error {
-		if told++; told%100 == 0 {
+		if findings++; findings%100 == 0 {
 			peak = max(peak, heap())
 		}
 		return nil
