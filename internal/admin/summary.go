@@ -167,13 +167,13 @@ func rejectionCause(e *RejectedEvent, limit int) string {
 	}
 	predicate := cmp.Or(rejectionPredicates[e.Reason], "was rejected")
 	if e.Reason == "too_large" && limit > 0 && e.Size > limit {
-		size, allowed := byteSize(e.Size), byteSize(limit)
+		size, allowed := cmdline.Size(e.Size), cmdline.Size(limit)
 		if size == allowed { // after rounding
 			size, allowed = fmt.Sprint(e.Size, " bytes"), fmt.Sprint(limit, " bytes")
 		}
 		predicate = fmt.Sprintf("is %s; the limit is %s", size, allowed)
 	} else if e.Reason == "too_large" && e.Size > 0 {
-		predicate = fmt.Sprintf("is %s, too large for its topic", byteSize(e.Size))
+		predicate = fmt.Sprintf("is %s, too large for its topic", cmdline.Size(e.Size))
 	}
 	return fmt.Sprintf("%s in %s %s", subject, abbreviate(e.Table), predicate)
 }
@@ -223,13 +223,4 @@ func plural(n int, noun string) string {
 		return "1 " + noun
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// byteSize formats a size with at most one decimal, such as "1.9 MiB".
-func byteSize(n int) string {
-	size, units := float64(n), []string{"bytes", "KiB", "MiB", "GiB"}
-	for size >= 1024 && len(units) > 1 {
-		size, units = size/1024, units[1:]
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + units[0]
 }

@@ -1,4 +1,4 @@
-// Package cmdline formats values for the commands that error messages suggest.
+// Package cmdline formats values for operator messages and for the commands that they suggest.
 package cmdline
 
 import (

@@ -169,7 +169,7 @@ func (p *publisher) recordRejection(messages []sink.Message, err error, describe
 		if &messages[i] == refusal.Message {
 			cause := *refusal
 			cause.Message = nil // it would keep the whole batch in memory for the life of the process
-			p.lateRejection.Store(describe(i, fmt.Errorf("%w (topic %q)", &cause, messages[i].Topic)))
+			p.lateRejection.Store(describe(i, withTopic(&cause, messages[i].Topic)))
 		}
 	}
 	return rejectedLate(err)

@@ -2,7 +2,10 @@ package pipeline
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -92,10 +95,19 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 	if refusal == nil || fault.As(cause) != nil {
 		return cause
 	}
-	if ex.message == nil {
-		cause = refusal // the router's wrapping only repeats the event
+	// The router's and the sink's wrapping would name the event a second time.
+	if ex.message != nil && errors.Unwrap(cause) != nil {
+		return h.stop(event, refusal, withTopic(refusal, ex.message.Topic))
 	}
-	return h.stop(event, refusal, cause)
+	return h.stop(event, refusal, refusal)
+}
+
+// withTopic adds the topic to a refusal whose detail does not name it.
+func withTopic(refusal *sink.Refusal, topic string) error {
+	if strings.Contains(refusal.Detail, strconv.Quote(topic)) {
+		return refusal
+	}
+	return fmt.Errorf("%w (topic %q)", refusal, topic)
 }
 
 // stop returns the fault that stops publishing at event.

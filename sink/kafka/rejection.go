@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -115,7 +113,7 @@ func (c Config) reject(cause error, m *sink.Message) error {
 		r = partitionRefusal(cause)
 	case producer.IsTooLarge(cause):
 		r.Reason, r.Fix = ReasonTooLarge, "Raise the topic's max.message.bytes: `"+AlterCommand(c, m.Topic, "max.message.bytes="+kafkaconn.MaxMessageBytes(c.MaxMessageBytes))+"`."
-		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", formatSize(m.Size()))
+		r.Detail = fmt.Sprintf("the record is %s, more than the broker accepts", cmdline.Size(m.Size()))
 		if limit, ok := c.Limits.topics.Configured(m.Topic); ok {
 			r.Detail = tooLargeDetail(m.Size(), "the topic's limit", limit)
 		}
@@ -161,21 +159,9 @@ func (c Config) timestampFix(m *sink.Message) string {
 
 // tooLargeDetail compares a record's size with a limit, in exact bytes if the rounded figures are equal.
 func tooLargeDetail(size int, limitName string, limit int) string {
-	sizeText, limitText := formatSize(size), formatSize(limit)
+	sizeText, limitText := cmdline.Size(size), cmdline.Size(limit)
 	if sizeText == limitText {
 		sizeText, limitText = fmt.Sprintf("%d bytes", size), fmt.Sprintf("%d bytes", limit)
 	}
 	return fmt.Sprintf("the record is %s; %s is %s", sizeText, limitName, limitText)
-}
-
-// formatSize formats a size with at most one decimal, such as "1.9 MiB".
-func formatSize(bytes int) string {
-	value, unit := float64(bytes), "bytes"
-	for _, larger := range []string{"KiB", "MiB", "GiB"} {
-		if value < 1023.95 { // would not round up to 1024
-			break
-		}
-		value, unit = value/1024, larger
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(value, 'f', 1, 64), ".0") + " " + unit
 }

@@ -113,8 +113,8 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 		settings  []string
 		rejection string
 	}{
-		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB, more than the broker accepts"},
-		{"mysql", 50 << 20, nil, "the limit is 1048576"},
+		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB; the topic's limit is 1 MiB"},
+		{"mysql", 50 << 20, nil, "the record is 50 MiB; the limit is 1 MiB"},
 	} {
 		t.Run(c.service, func(t *testing.T) {
 			t.Parallel()
@@ -280,7 +280,7 @@ func TestEventWithBadTimestampIsParked(t *testing.T) {
 	f.run(4, "parked", "release", entry, "--yes")
 	f.run(2, "parked", "release", entry, "--yes", "--skip", string(first.ID))
 	f.run(0, "parked", "release", entry, "--yes", "--skip", string(first.ID), "--reason", "a typo")
-	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 event released") || !strings.Contains(line.Text, "skipped") {
+	if line, _ := p.WaitLog(t, `"audit"`, 0); !strings.Contains(line.Text, "1 events sent") || !strings.Contains(line.Text, "skipped") {
 		t.Errorf("unexpected audit line: %s", line.Text)
 	}
 	f.run(0, "parked", "release", early, "--yes")

@@ -68,7 +68,7 @@ func TestExactlyOnceStopsIfTopicStaysMissing(t *testing.T) {
 		}
 	}
 	harness.NewTailAt(t, f.level, f.topics[1]).WaitEvents(t, otherEvents)
-	requireExit(t, p, 4, "event_refused", "unknown_topic", `event \"`+string(first.ID)+`\" of table`, "--create --if-not-exists --topic "+f.topics[0], "wait in the dead-letter topic")
+	requireExit(t, p, 4, "event_refused", "unknown_topic", `event \"`+string(first.ID)+`\" in public.outbox`, "--create --if-not-exists --topic "+f.topics[0], "events stay parked")
 	harness.CreateTopics(t, partitions, f.topics[0])
 	f.tail = harness.NewTailAt(t, f.level, f.topics...)
 	p = f.startActive()
@@ -96,7 +96,7 @@ func TestMissingTopicIsRejectedAfterTimeout(t *testing.T) {
 			first := f.committedEvents()[0]
 			f.commit(200)
 			create := "kafka-topics.sh --bootstrap-server " + f.env["OUTBOXD_KAFKA_BROKERS"] + " --create --if-not-exists --topic " + f.topics[0]
-			requireExit(t, p, 4, "event_refused", "unknown_topic", `event \"`+string(first.ID)+`\" of table`, f.topics[0], create)
+			requireExit(t, p, 4, "event_refused", "unknown_topic", `event \"`+string(first.ID)+`\" in public.outbox`, f.topics[0], create)
 			f.env["OUTBOXD_ON_REJECT"] = "dead-letter"
 			p = f.startActive()
 			otherEvents := 0

@@ -22,7 +22,7 @@ func TestPauseUnderLoadSurvivesRestart(t *testing.T) {
 			p := f.startActive()
 			load := f.startLoad(300)
 			f.waitRecords(200)
-			if out := f.run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "log") {
+			if out := f.run(0, "pause", "--yes", "--reason", "migration"); !strings.Contains(out, "is paused") || !strings.Contains(out, "During the pause") {
 				t.Errorf("pause: %s", out)
 			}
 			f.requirePaused(p)

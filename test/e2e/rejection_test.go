@@ -36,7 +36,10 @@ func TestRejectedEventCanBeSkipped(t *testing.T) {
 		harness.SetTopicConfig(t, f.topics[0], "max.message.bytes", "20000") // the sink has cached the old limit, so it batches the large event with others
 		large, row := f.commitOversizedAmong(999)
 		f.commit(100)
-		requireExit(t, p, 4, "event_refused", "too_large", string(large.ID), "outbox", fmt.Sprintf("row %d of transaction", row))
+		requireExit(t, p, 4, "event_refused", "too_large", string(large.ID), "outbox", f.topics[0])
+		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, fmt.Sprintf("row %d of transaction", row)) {
+			t.Errorf("checkpoint show does not name row %d: %s", row, out)
+		}
 		for range harness.Repetitions(2, 20) {
 			requireExit(t, f.start(), 4, "event_refused", "too_large", string(large.ID))
 		}
@@ -66,7 +69,7 @@ func TestEventAboveConnectorLimitIsRejected(t *testing.T) {
 	f.commit(50)
 	f.commitEvent("large", 1_500_000)
 	f.commit(50)
-	requireExit(t, p, 4, "event_refused", "too_large", "are 1500", "the limit is 1048576", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
+	requireExit(t, p, 4, "event_refused", "too_large", "the record is 1.4 MiB; the limit is 1 MiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
 	p = f.startActive("OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MiB")
 	f.finish(p, "rejected by the connector's size limit", 0)
 }
@@ -117,7 +120,7 @@ func TestEveryRejectionReasonStopsOrParks(t *testing.T) {
 			f.commit(50)
 			first := commitBad(1)
 			f.commit(50)
-			stopped := []string{"event_refused", c.reason, string(first.ID), "outbox", "row 0 of transaction"}
+			stopped := []string{"event_refused", `publishing stopped at event \"` + string(first.ID) + `\" in public.outbox: ` + c.reason}
 			requireExit(t, p, 4, stopped...)
 			requireExit(t, f.start(), 4, stopped...)
 			f.withDeadLetter()

@@ -28,7 +28,7 @@ func TestReleaseWorksWhileHeld(t *testing.T) {
 	f.setSizeLimit("1000000")
 	f.run(0, "parked", "release", f.topics[0]+"/poison", "--yes", "--reason", "limit raised")
 	line, _ := p.WaitLog(t, `"audit"`, 0)
-	for _, part := range []string{"parked release", f.topics[0] + "/poison", "2 events released", "limit raised"} {
+	for _, part := range []string{"parked release", f.topics[0] + "/poison", "2 events sent", "limit raised"} {
 		if !strings.Contains(line.Text, part) {
 			t.Errorf("the audit line does not contain %q: %s", part, line.Text)
 		}

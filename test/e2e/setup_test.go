@@ -40,7 +40,7 @@ func TestSetupStartsSnapshot(t *testing.T) {
 		f := newFixture(t, v).withTopics()
 		f.commit(500)
 		requireExit(t, f.start(), 2, "start_choice_needed", "OUTBOXD_START=snapshot")
-		if out := f.run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot=") {
+		if out := f.run(0, "setup", "--start", "snapshot", "--yes"); !strings.Contains(out, "position") || !strings.Contains(out, "snapshot in progress") {
 			t.Errorf("setup: %s", out)
 		}
 		f.commit(500)
