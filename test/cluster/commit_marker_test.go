@@ -76,10 +76,7 @@ func transactionalSinkOpener(t *testing.T, id, checkpoints string) func() *kafka
 	t.Cleanup(func() { _ = store.Close() })
 	cfg := directConfig(t)
 	cfg.TransactionalID, cfg.TransactionTimeout = id, harness.Patience
-	cfg.Last = func(ctx context.Context) (kafka.Last, error) {
-		header, open, err := store.Header(ctx, kafka.TransactionHeader)
-		return kafka.Last{Topic: checkpoints, Header: header, Open: open}, err
-	}
+	cfg.CheckpointTopic, cfg.Checkpoints = checkpoints, store
 	return func() *kafka.Sink {
 		s, err := kafka.Open(t.Context(), cfg, zap.NewNop())
 		if err != nil {

@@ -35,7 +35,7 @@ func TestMissingTopicIsRejectedEarlyOnlyIfEventsCanBeParked(t *testing.T) {
 		{"retention limit", kafka.Config{ParkMissingTopics: true}, map[string]string{"retention.ms": "1000"}, false},
 		{"retention limit with ParkRejected", kafka.Config{ParkMissingTopics: true, ParkRejected: true}, map[string]string{"retention.ms": "1000"}, true},
 		{"compacted", kafka.Config{ParkMissingTopics: true, ParkRejected: true}, map[string]string{"cleanup.policy": "compact"}, false},
-		{"deprecated callback", kafka.Config{Aside: func(context.Context) bool { return true }}, nil, true}, //nolint:staticcheck // it must keep working
+		{"deprecated callback", kafka.Config{Aside: func(context.Context) bool { return true }}, nil, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
