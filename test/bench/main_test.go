@@ -17,6 +17,7 @@ var (
 	results      = flag.String("results", "../../bin/bench.jsonl", "file to append samples to")
 	rounds       = flag.Int("rounds", 3, "number of runs per contender")
 	skipDebezium = flag.Bool("alone", false, "skip Debezium")
+	baselinePath = flag.String("baseline", "", "absolute path of another outboxd binary to measure in the same rounds")
 	events       = flag.Int("events", 500_000, "number of events in a backlog")
 	heap         = flag.String("heap", "512m", "Debezium's maximum heap sizes, such as 512m,2g (Kafka Connect's default is 2g)")
 )

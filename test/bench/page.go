@@ -46,7 +46,7 @@ var workloads = []workload{
 
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
-	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd}, {byRerun, byOutboxd},
+	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
 // updatePage replaces the marked table of each workload that has samples. The prose and the

@@ -49,11 +49,14 @@ func newContender(b *testing.B, db harness.Database, program string, r relay) *c
 	return c
 }
 
-// newContenders returns outboxd, Debezium with each heap size, and an outboxd rerun. The rerun
+// newContenders returns outboxd, any baseline, Debezium with each heap size, and an outboxd rerun. The rerun
 // shares the first contender's slot, so the two cannot run concurrently.
 func newContenders(b *testing.B, db harness.Database) []*contender {
 	b.Helper()
 	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
+	if *baselinePath != "" {
+		all = append(all, newContender(b, db, byBaseline, baseline{}))
+	}
 	for _, heap := range heaps() {
 		all = append(all, newContender(b, db, byDebezium+heap.suffix, debezium{heap: heap.size}))
 	}
@@ -122,6 +125,11 @@ type outboxd map[string]string
 
 func (o outboxd) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
 	b.Helper()
+	return harness.Start(b, o.command(b, db, name, dir, prefix))
+}
+
+func (o outboxd) command(b *testing.B, db harness.Database, name, dir, prefix string) harness.Command {
+	b.Helper()
 	source := db.URL("cdc")
 	if db.Service() == "mysql" {
 		source += "?ssl-mode=DISABLED" // to match Debezium's connection
@@ -137,7 +145,17 @@ func (o outboxd) start(b *testing.B, db harness.Database, name, dir, prefix stri
 	for name, value := range o {
 		env[name] = value
 	}
-	return harness.Start(b, harness.Command{Dir: dir, Env: env})
+	return harness.Command{Dir: dir, Env: env}
 }
 
 func (outboxd) ready(b *testing.B, p *harness.Process) { b.Helper(); p.WaitActive(b) }
+
+// baseline is another build of outboxd, with the default settings.
+type baseline struct{ outboxd }
+
+func (o baseline) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
+	b.Helper()
+	command := o.command(b, db, name, dir, prefix)
+	command.Binary = *baselinePath
+	return harness.Start(b, command)
+}

@@ -13,7 +13,8 @@ import (
 // Program labels, as shown in the tables.
 const (
 	byOutboxd      = "outboxd"
-	byRerun        = "outboxd rerun" // a second run in the same round, to show the noise
+	byRerun        = "outboxd rerun"    // a second run in the same round, to show the noise
+	byBaseline     = "outboxd baseline" // the binary given with -baseline
 	byExactlyOnce  = "outboxd, exactly once"
 	byDebezium     = "Debezium"
 	byRawReader    = "raw reader"          // reads the same log and discards it
