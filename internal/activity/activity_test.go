@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 )
 
 func TestTopicsAreSortedAndCapped(t *testing.T) {
@@ -38,5 +39,19 @@ func TestKeepsTheLastWarnings(t *testing.T) {
 	got := a.Snapshot().Lines
 	if len(got) != maxLines || got[0].Code != "x" || got[0].Text != "pipeline: retrying: no broker: start it" {
 		t.Errorf("%d lines, newest %+v", len(got), got)
+	}
+}
+
+// An embedding program's logger may send each level to a different core, or sample.
+func TestWrappedCoreStillFiltersEntries(t *testing.T) {
+	t.Parallel()
+	all, allEntries := observer.New(zapcore.DebugLevel)
+	alerts, alertEntries := observer.New(zapcore.ErrorLevel)
+	a := New(Config{})
+	log := zap.New(a.Core(zapcore.NewTee(all, alerts)))
+	log.Debug("detail")
+	log.Warn("retrying")
+	if lines := a.Snapshot().Lines; allEntries.Len() != 2 || alertEntries.Len() != 0 || len(lines) != 1 {
+		t.Errorf("logged %v, alerted %v, recorded %v", allEntries.All(), alertEntries.All(), lines)
 	}
 }

@@ -8,36 +8,28 @@ import (
 	"github.com/outboxd/outboxd/internal/admin"
 )
 
-// Core wraps a logger's core to record its warnings and errors.
-func (r *Recorder) Core(core zapcore.Core) zapcore.Core { return &recordingCore{core, r} }
+// Core wraps a logger's core to record the warnings and errors for which it is enabled.
+func (r *Recorder) Core(core zapcore.Core) zapcore.Core {
+	return zapcore.NewTee(core, &logCore{core, r})
+}
 
-type recordingCore struct {
-	zapcore.Core
+// logCore is a zapcore.Core that writes to a Recorder.
+type logCore struct {
+	zapcore.LevelEnabler
 	recorder *Recorder
 }
 
-// With implements zapcore.Core.
-func (c *recordingCore) With(fields []zapcore.Field) zapcore.Core {
-	return c.recorder.Core(c.Core.With(fields))
-}
+func (c *logCore) With([]zapcore.Field) zapcore.Core { return c }
+func (c *logCore) Sync() error                       { return nil }
 
-// Check implements zapcore.Core.
-func (c *recordingCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if c.Enabled(e.Level) {
+func (c *logCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if e.Level >= zapcore.WarnLevel && c.Enabled(e.Level) {
 		return checked.AddCore(e, c)
 	}
 	return checked
 }
 
-// Write implements zapcore.Core.
-func (c *recordingCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
-	if e.Level >= zapcore.WarnLevel {
-		c.recorder.addLine(e, fields)
-	}
-	return c.Core.Write(e, fields)
-}
-
-func (r *Recorder) addLine(e zapcore.Entry, fields []zapcore.Field) {
+func (c *logCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	m := zapcore.NewMapObjectEncoder()
 	for _, f := range fields {
 		f.AddTo(m)
@@ -52,8 +44,10 @@ func (r *Recorder) addLine(e zapcore.Entry, fields []zapcore.Field) {
 		}
 	}
 	code, _ := m.Fields["code"].(string)
+	r := c.recorder
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lines = append(r.lines, admin.LogLine{At: e.Time, Code: code, Text: displayText([]byte(text))})
 	r.lines = slices.Delete(r.lines, 0, max(0, len(r.lines)-maxLines))
+	return nil
 }
