@@ -39,8 +39,7 @@ type CommandResult struct {
 	Note         string `json:"note,omitempty"` // advice for the operator
 }
 
-func (c commands) result(note string) CommandResult {
-	s := c.engine.Status()
+func (c commands) result(s pipeline.Status, note string) CommandResult {
 	return CommandResult{c.cfg.Name, string(s.State), string(s.Saved), components.DescribePosition(s.Saved), note}
 }
 
@@ -53,7 +52,7 @@ func (c commands) pause(ctx context.Context, call admin.Call, _ struct{}) (Comma
 	if err == nil || ctx.Err() != nil {
 		c.audit(call, "pause", c.cfg.Name, before, after)
 	}
-	return c.result(pauseWarning(c.cfg)), err
+	return c.result(c.engine.Status(), pauseWarning(c.cfg)), err
 }
 
 func (c commands) resume(ctx context.Context, call admin.Call, _ struct{}) (CommandResult, error) {
@@ -62,7 +61,7 @@ func (c commands) resume(ctx context.Context, call admin.Call, _ struct{}) (Comm
 	if err == nil {
 		c.audit(call, "resume", c.cfg.Name, before, "resumed")
 	}
-	return c.result(""), err
+	return c.result(c.engine.Status(), ""), err
 }
 
 // SkipArguments are the arguments of the skip action.
@@ -73,10 +72,15 @@ type SkipArguments struct {
 func (c commands) skip(ctx context.Context, call admin.Call, a SkipArguments) (CommandResult, error) {
 	event := c.engine.Status().StoppedAt
 	err := c.engine.Skip(ctx, a.ID, call.Reason)
-	if err == nil && event != nil {
-		c.audit(call, "skip", fmt.Sprintf("event %q of %s in %s", event.ID, event.Table, c.cfg.Name), "refused: "+event.Reason, "skip")
+	if err != nil || event == nil {
+		return c.result(c.engine.Status(), ""), err
 	}
-	return c.result(""), err
+	c.audit(call, "skip", fmt.Sprintf("event %q of %s in %s", event.ID, event.Table, c.cfg.Name), "refused: "+event.Reason, "skip")
+	s := c.engine.Status()
+	if at := s.StoppedAt; s.State == pipeline.Held && at != nil && at.ID == event.ID {
+		s.State = pipeline.Starting // the engine reports Held until it has reopened the sink and the stream
+	}
+	return c.result(s, ""), nil
 }
 
 // pauseWarning explains what a pause costs the database.

@@ -94,3 +94,35 @@ func TestActionsAreAudited(t *testing.T) {
 		}
 	})
 }
+
+func TestSkipDoesNotReportTheHoldThatItEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := sourcetest.NewFake()
+		e := pipeline.New(pipeline.Config{
+			Name: "orders", Source: db, Store: &checkpointtest.Memory{}, Start: source.StartNow, HoldOnStop: true, Log: zap.NewNop(),
+			OpenSink: func(context.Context) (sink.Sink, error) {
+				time.Sleep(100 * time.Millisecond) // the engine stays held meanwhile
+				return &sinktest.Fake{}, nil
+			},
+			Route: func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+				return dst, &sink.Refusal{Reason: "null_key", ID: []byte("e7")}
+			},
+			BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: time.Second, CheckpointMaxEvents: 50, DrainTimeout: time.Second,
+		})
+		stop, done := make(chan struct{}), make(chan error, 1)
+		go func() { done <- e.Run(context.Background(), stop) }()
+		time.Sleep(time.Second)
+		db.Append(time.Now(), new(int), "a")
+		time.Sleep(time.Second)
+		r, err := commands{configtest.Load(t), e, zap.NewNop()}.skip(t.Context(), admin.Call{}, SkipArguments{ID: "e7"})
+		if err != nil || r.State != "starting" {
+			t.Errorf("skip returned %+v, %v; want state starting", r, err)
+		}
+		time.Sleep(time.Second)
+		close(stop)
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
