@@ -13,8 +13,8 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -71,17 +71,23 @@ func (c *Config) env() []string {
 // Connector publishes one database's outbox. Its methods are safe for concurrent use.
 type Connector struct {
 	app     *app.Connector
+	aborted context.Context
+	abort   context.CancelFunc
 	started atomic.Bool
-	abort   func()
-	aborted <-chan struct{}
+	result  atomic.Pointer[result] // nil until Run returns
+}
+
+type result struct {
+	at  time.Time
+	err error
 }
 
 // New validates the configuration and returns a connector that is ready to run. It opens no connection.
-// An invalid configuration is reported as a *fault.Error that lists every problem.
+// An invalid configuration is reported as a fault that lists every problem; use fault.As to inspect it.
 func New(c Config) (*Connector, error) {
 	options := app.Options{OpenSink: c.OpenSink, Stdout: c.Stdout, Log: c.Logger, Version: c.Version, Commit: c.Commit}
 	if options.Log == nil {
-		options.Log = zap.NewNop()
+		options.Log = app.NewLogger(io.Discard, "warn", "") // the status page still shows warnings
 	}
 	if options.Stdout == nil {
 		options.Stdout = os.Stdout
@@ -90,7 +96,7 @@ func New(c Config) (*Connector, error) {
 	for _, w := range warnings {
 		options.Log.Warn("configuration", zap.String("variable", w.Name), zap.String("found", w.Text))
 	}
-	if err != nil && c.OpenSink != nil {
+	if err != nil && c.OpenSink != nil && strings.Contains(err.Error(), "OUTBOXD_SINK") {
 		return nil, fmt.Errorf("%w (Config.OpenSink has the restrictions of OUTBOXD_SINK=stdout)", err)
 	}
 	if err != nil {
@@ -100,38 +106,34 @@ func New(c Config) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	aborted := make(chan struct{})
-	return &Connector{app: connector, aborted: aborted, abort: sync.OnceFunc(func() { close(aborted) })}, nil
+	aborted, abort := context.WithCancel(context.Background())
+	return &Connector{app: connector, aborted: aborted, abort: abort}, nil
 }
 
 // Run publishes events until ctx ends. It then waits up to OUTBOXD_DRAIN_TIMEOUT for the events in flight, saves the
-// checkpoint and returns nil. Meanwhile it serves the status page, metrics and commands on OUTBOXD_HTTP_ADDR, unless
-// that is "off".
+// checkpoint and returns nil. If some are still unacknowledged, the error has the code drain_incomplete and the next
+// run publishes them again. Run also serves the status page, metrics and commands on OUTBOXD_HTTP_ADDR, unless that
+// is "off".
 //
-// Run retries temporary failures itself. It returns a *fault.Error when an operator has to act.
+// Run retries temporary failures itself. When an operator has to act, its error wraps a *fault.Error.
 // It can be called only once; create another Connector to start again from the checkpoint.
 func (c *Connector) Run(ctx context.Context) error {
 	if c.started.Swap(true) {
 		return errors.New("outboxd: Run was already called on this Connector")
 	}
-	drain, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	stop := make(chan struct{})
-	go func() {
-		select {
-		case <-ctx.Done():
-		case <-c.aborted:
-		case <-drain.Done():
-		}
-		close(stop)
-		select {
-		case <-c.aborted:
-			cancel()
-		case <-drain.Done():
-		}
-	}()
-	return c.app.Run(drain, stop)
+	running, stop := context.WithCancel(ctx)
+	draining, abortDrain := context.WithCancel(context.WithoutCancel(ctx))
+	end := func() {
+		stop()
+		abortDrain()
+	}
+	defer end()
+	defer context.AfterFunc(c.aborted, end)()
+	err := c.app.Run(draining, running.Done())
+	c.result.Store(&result{time.Now(), err})
+	return err
 }
 
-// Abort makes Run return without waiting for the events in flight. None is lost: the next run publishes them again.
+// Abort ends Run as if the drain had timed out. No event is lost. Abort does not wait for Run to return, and also
+// applies to a Run that has not started yet.
 func (c *Connector) Abort() { c.abort() }

@@ -2,6 +2,8 @@ package outboxd
 
 import (
 	"context"
+	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -81,5 +83,29 @@ func TestStatesMatchTheEngine(t *testing.T) {
 		if string(public) != string(internal) {
 			t.Errorf("state %q is %q in the engine", public, internal)
 		}
+	}
+}
+
+func TestOwnSinkIsNotBlamedForOtherSettings(t *testing.T) {
+	t.Parallel()
+	if _, err := New(unreachable(t, "OUTBOXD_START=never")); !fault.Is(err, fault.CodeConfig) || strings.Contains(err.Error(), "OpenSink") {
+		t.Errorf("got %v, want config_invalid that does not name OpenSink", err)
+	}
+}
+
+func TestStatusIsStoppedAfterFailedStartup(t *testing.T) {
+	t.Parallel()
+	cfg, notADirectory := unreachable(t), filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(notADirectory, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg.Checkpoint = "file:" + filepath.Join(notADirectory, "checkpoint")
+	c, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.Run(t.Context())
+	if s := c.Status(); err == nil || s.State != Stopped || !errors.Is(s.Err, err) {
+		t.Errorf("Run = %v; state %s, error %v", err, s.State, s.Err)
 	}
 }

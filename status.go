@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -43,6 +44,9 @@ type Status struct {
 // Status returns the connector's current status. It does not block.
 func (c *Connector) Status() Status {
 	s := c.app.Status()
+	if r := c.result.Load(); r != nil { // Run can fail before the engine starts
+		s.State, s.Since, s.Err = pipeline.Stopped, r.at, r.err
+	}
 	return Status{
 		State: State(s.State), Since: s.Since, Err: s.Err,
 		Checkpoint: s.Saved, CheckpointText: components.DescribePosition(s.Saved),

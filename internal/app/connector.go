@@ -23,7 +23,7 @@ import (
 
 // Options are the inputs of a connector that are not settings.
 type Options struct {
-	OpenSink        func(context.Context) (sink.Sink, error) // recheckpoints the configured sink if set
+	OpenSink        func(context.Context) (sink.Sink, error) // replaces the configured sink if set
 	Stdout          io.Writer                                // output of the stdout sink
 	Log             *zap.Logger
 	Version, Commit string

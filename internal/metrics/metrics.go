@@ -164,5 +164,5 @@ func (d *deliveredCounter) add(table, topic string, n int) {
 	c.Add(float64(n))
 }
 
-// labelValue recheckpoints invalid UTF-8, on which the client library panics.
+// labelValue replaces invalid UTF-8, on which the client library panics.
 func labelValue(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
