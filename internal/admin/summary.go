@@ -199,6 +199,9 @@ func suggestedCommands(r Report) []Command {
 func sentences(parts ...string) string {
 	var out []string
 	for _, part := range parts {
+		if tool, _, _ := strings.Cut(part, " "); strings.HasSuffix(tool, ".sh") { // a capital or a period would break the command
+			part = "Run `" + part + "`"
+		}
 		if part = strings.TrimRight(oneLine(part), "."); part != "" {
 			first, size := utf8.DecodeRuneInString(part)
 			out = append(out, string(unicode.ToUpper(first))+part[size:]+".")

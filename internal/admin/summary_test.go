@@ -135,3 +135,12 @@ func TestSentenceEndsWithTheCommands(t *testing.T) {
 		}
 	}
 }
+
+func TestFixThatIsACommandStaysRunnable(t *testing.T) {
+	t.Parallel()
+	const command = "kafka-acls.sh --add --operation Write --topic orders"
+	err := fault.Refused(command, nil, "not authorized")
+	if got, want := limits.summarize(Report{State: held, Err: err}, now).todo, "Run `"+command+"`."; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
