@@ -21,8 +21,7 @@ func newCheckCommand(p *process) *cobra.Command {
 fix for each problem. It changes nothing and is safe while the connector runs.`,
 		Example: `  outboxd check
   outboxd check --show-payload`,
-		Args: maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.check(ctx, showPayload) }),
+		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.check(ctx, showPayload) }),
 	}
 	cmd.Flags().BoolVar(&showPayload, "show-payload", false, "include the payload in the preview of the newest row")
 	p.addJSONFlag(cmd)
@@ -30,9 +29,6 @@ fix for each problem. It changes nothing and is safe while the connector runs.`,
 }
 
 func (p *process) check(ctx context.Context, showPayload bool) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	results, err := ops.Check(ctx, p.cfg, showPayload, p.log)
 	if err != nil {
 		return err

@@ -21,8 +21,7 @@ func newCheckpointCommand(p *process) *cobra.Command {
 		Use:     "show",
 		Short:   "Print the checkpoint",
 		Example: `  outboxd checkpoint show`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.showCheckpoint(ctx) }),
+		RunE:    p.withConfig(p.showCheckpoint),
 	}
 	p.addJSONFlag(show)
 
@@ -37,8 +36,8 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 - for MySQL and MariaDB: a GTID set, FILE:OFFSET or "oldest"`,
 		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'restored from backup'
   outboxd checkpoint set --to binlog.000042:4`,
-		Args: maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.setCheckpoint(ctx, to) }),
+		PreRunE: requireFlag(&to, "checkpoint set: --to POSITION is required"),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.setCheckpoint(ctx, to) }),
 	}
 	set.Flags().StringVar(&to, "to", "", "the new `POSITION`")
 	p.addChangeFlags(set)
@@ -47,8 +46,8 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 		Use:     "copy --to STORE",
 		Short:   "Copy the checkpoint to another store",
 		Example: `  outboxd checkpoint copy --to kafka:outboxd.checkpoints`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.copyCheckpoint(ctx, to) }),
+		PreRunE: requireFlag(&to, "checkpoint copy: --to kafka:TOPIC or --to file:PATH is required"),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.copyCheckpoint(ctx, to) }),
 	}
 	cp.Flags().StringVar(&to, "to", "", "the destination `STORE`: kafka:TOPIC or file:PATH")
 	p.addChangeFlags(cp)
@@ -58,8 +57,7 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 		Use:     "delete",
 		Short:   "Delete the checkpoint, so that the next start is a first start",
 		Example: `  outboxd checkpoint delete --reason 'database was recreated'`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.deleteCheckpoint(ctx, parked) }),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.deleteCheckpoint(ctx, parked) }),
 	}
 	del.Flags().BoolVar(&parked, "parked", false, "also delete the parked entries; their events stay in the dead-letter topic")
 	p.addChangeFlags(del)
@@ -69,10 +67,7 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 	return cmd
 }
 
-func (p *process) showCheckpoint(ctx context.Context) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
+func (p *process) showCheckpoint(ctx context.Context, _ string) error {
 	c, saved, err := ops.ShowCheckpoint(ctx, p.cfg, p.log)
 	if err != nil {
 		return err
@@ -85,18 +80,11 @@ func (p *process) showCheckpoint(ctx context.Context) error {
 }
 
 func (p *process) setCheckpoint(ctx context.Context, position string) error {
-	if position == "" {
-		return usageError("checkpoint set: --to POSITION is required")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
-	p.enableAuditLog()
 	question := fmt.Sprintf("Resume %q from %s? Events committed before that position will not be published.", p.cfg.Name, position)
 	if err := p.requireConfirmation("checkpoint set", question); err != nil {
 		return err
 	}
-	c, err := ops.SetCheckpoint(ctx, p.cfg, position, p.reason, p.log)
+	c, err := p.editor(p.reason).SetCheckpoint(ctx, position)
 	if err != nil {
 		return err
 	}
@@ -105,13 +93,6 @@ func (p *process) setCheckpoint(ctx context.Context, position string) error {
 }
 
 func (p *process) copyCheckpoint(ctx context.Context, destination string) error {
-	if destination == "" {
-		return usageError("checkpoint copy: --to kafka:TOPIC or --to file:PATH is required")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
-	p.enableAuditLog()
 	to, err := p.cfg.WithCheckpoint(destination)
 	if err != nil {
 		return usageError("checkpoint copy: --to %s %v", destination, err)
@@ -122,7 +103,7 @@ func (p *process) copyCheckpoint(ctx context.Context, destination string) error 
 			return err
 		}
 	}
-	c, copied, err := ops.CopyCheckpoint(ctx, p.cfg, to, p.yes, p.reason, p.log)
+	c, copied, err := p.editor(p.reason).CopyCheckpoint(ctx, to, p.yes)
 	if err != nil {
 		return err
 	}
@@ -135,10 +116,6 @@ func (p *process) copyCheckpoint(ctx context.Context, destination string) error 
 }
 
 func (p *process) deleteCheckpoint(ctx context.Context, parked bool) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
-	p.enableAuditLog()
 	object := "checkpoint"
 	if parked {
 		object = "checkpoint and the parked entries"
@@ -147,7 +124,7 @@ func (p *process) deleteCheckpoint(ctx context.Context, parked bool) error {
 	if err := p.requireConfirmation("checkpoint delete", question); err != nil {
 		return err
 	}
-	if err := ops.DeleteCheckpoint(ctx, p.cfg, parked, p.reason, p.log); err != nil {
+	if err := p.editor(p.reason).DeleteCheckpoint(ctx, parked); err != nil {
 		return err
 	}
 	return p.printResult(map[string]any{"name": p.cfg.Name, "store": p.cfg.Checkpoint.String(), "deleted": true},

@@ -20,7 +20,6 @@ func newConfigCommand(p *process) *cobra.Command {
 configuration is printed too, followed by its errors.`,
 		Example: `  outboxd config
   outboxd config --env-file outboxd.env --json`,
-		Args: maxArgs(0),
 		RunE: func(*cobra.Command, []string) error {
 			if markdown {
 				return p.print(config.Markdown())

@@ -34,7 +34,11 @@ of Debezium Server.`,
   outboxd import-debezium connector.json --env-file outboxd.env --apply
   outboxd import-debezium connector.json --env-file outboxd.env --back`,
 		Args: maxArgs(1),
-		RunE: p.interruptible(func(ctx context.Context, path string) error { return p.importDebezium(ctx, path, o) }),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, cancel := p.untilSignal(cmd.Context())
+			defer cancel()
+			return p.importDebezium(ctx, cmd.Flags().Arg(0), o)
+		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "write the env file to `FILE`, with mode 0600, instead of stdout")
@@ -84,7 +88,7 @@ func (p *process) importDebezium(ctx context.Context, path string, o importOptio
 	if !o.back {
 		return p.applyOffset(ctx, imported, o)
 	}
-	offset, err := ops.OffsetForDebezium(ctx, p.cfg, p.log)
+	offset, err := p.editor("").OffsetForDebezium(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,7 +129,7 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 	if err := p.requireConfirmation("import-debezium --apply", question); err != nil {
 		return err
 	}
-	c, err := ops.SetCheckpoint(ctx, p.cfg, position, "import-debezium", p.log)
+	c, err := p.editor("import-debezium").SetCheckpoint(ctx, position)
 	if err != nil {
 		return err
 	}

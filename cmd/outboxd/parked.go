@@ -22,8 +22,7 @@ func newParkedCommand(p *process) *cobra.Command {
 		Use:     "list",
 		Short:   "List the parked entries",
 		Example: `  outboxd parked list`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.listParked(ctx) }),
+		RunE:    p.withConfig(p.listParked),
 	}
 	p.addJSONFlag(list)
 
@@ -32,7 +31,13 @@ func newParkedCommand(p *process) *cobra.Command {
 		Short:   "Show the events of a parked entry",
 		Example: `  outboxd parked show outbox.event.order/order-118`,
 		Args:    maxArgs(1),
-		RunE:    p.interruptible(func(ctx context.Context, id string) error { return p.showParked(ctx, id, showPayload) }),
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Arg(0) == "" {
+				return usageError("parked show: an ID from `outboxd parked list` is required")
+			}
+			return nil
+		},
+		RunE: p.withConfig(func(ctx context.Context, id string) error { return p.showParked(ctx, id, showPayload) }),
 	}
 	show.Flags().BoolVar(&showPayload, "show-payload", false, "include payloads and header values; the instance needs OUTBOXD_HTTP_SHOW_PAYLOADS=true")
 	p.addJSONFlag(show)
@@ -43,7 +48,16 @@ func newParkedCommand(p *process) *cobra.Command {
 		Example: `  outboxd parked release --all
   outboxd parked release outbox.event.order/order-118 --skip 753 --reason 'too large'`,
 		Args: maxArgs(1),
-		RunE: p.interruptible(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			switch {
+			case all == (cmd.Flags().Arg(0) != ""):
+				return usageError("parked release: either an ID from `outboxd parked list` or --all is required")
+			case skip != "" && (all || p.reason == ""):
+				return usageError("parked release: --skip requires one ID and --reason TEXT")
+			}
+			return nil
+		},
+		RunE: p.withConfig(func(ctx context.Context, id string) error { return p.releaseParked(ctx, id, all, skip) }),
 	}
 	release.Flags().BoolVar(&all, "all", false, "release every entry")
 	release.Flags().StringVar(&skip, "skip", "", "omit the entry's first event, whose id is `EVENT`; requires --reason")
@@ -54,7 +68,13 @@ func newParkedCommand(p *process) *cobra.Command {
 		Short:   "Remove a parked entry without publishing its events",
 		Example: `  outboxd parked drop outbox.event.order/order-118 --reason 'test data'`,
 		Args:    maxArgs(1),
-		RunE:    p.interruptible(p.dropParked),
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Arg(0) == "" || p.reason == "" {
+				return usageError("parked drop: an ID from `outboxd parked list` and --reason TEXT are required")
+			}
+			return nil
+		},
+		RunE: p.withConfig(p.dropParked),
 	}
 	p.addChangeFlags(drop)
 
@@ -76,10 +96,7 @@ func (c client) parkedEntries(ctx context.Context) (entries []control.ParkedEntr
 	return entries, err
 }
 
-func (p *process) listParked(ctx context.Context) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
+func (p *process) listParked(ctx context.Context, _ string) error {
 	entries, err := client{p.cfg}.parkedEntries(ctx)
 	if err != nil {
 		return err
@@ -97,12 +114,6 @@ func parkedEntryText(e control.ParkedEntry) string {
 }
 
 func (p *process) showParked(ctx context.Context, id string, showPayload bool) error {
-	if id == "" {
-		return usageError("parked show: an ID from `outboxd parked list` is required")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	query := url.Values{"id": {id}}
 	if showPayload {
 		query.Set("payload", "true")
@@ -130,15 +141,6 @@ func (p *process) showParked(ctx context.Context, id string, showPayload bool) e
 }
 
 func (p *process) releaseParked(ctx context.Context, id string, all bool, skip string) error {
-	switch {
-	case all == (id != ""):
-		return usageError("parked release: either an ID from `outboxd parked list` or --all is required")
-	case skip != "" && (all || p.reason == ""):
-		return usageError("parked release: --skip requires one ID and --reason TEXT")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	ids, object := []string{id}, fmt.Sprintf("the events parked as %q", id)
 	if all {
 		entries, err := client{p.cfg}.parkedEntries(ctx)
@@ -162,12 +164,6 @@ func (p *process) releaseParked(ctx context.Context, id string, all bool, skip s
 }
 
 func (p *process) dropParked(ctx context.Context, id string) error {
-	if id == "" || p.reason == "" {
-		return usageError("parked drop: an ID from `outboxd parked list` and --reason TEXT are required")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	question := fmt.Sprintf("Drop %q? Its events will remain only in the dead-letter topic; later events will be published.", id)
 	if err := p.requireConfirmation("parked drop", question); err != nil {
 		return err

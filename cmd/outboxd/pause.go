@@ -19,8 +19,7 @@ func newPauseCommand(p *process) *cobra.Command {
 "outboxd resume". The pause survives a restart, and the database must retain
 its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 		Example: `  outboxd pause --reason 'Kafka upgrade'`,
-		Args:    maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error {
+		RunE: p.withConfig(func(ctx context.Context, _ string) error {
 			return p.changeState(ctx, "pause", "Pause %q? Nothing will be published until outboxd resume, even after a restart.")
 		}),
 	}
@@ -30,9 +29,6 @@ its log meanwhile. Needs OUTBOXD_HTTP_TOKEN.`,
 
 // changeState sends pause or resume and prints the resulting state. question is a format for the connector's name.
 func (p *process) changeState(ctx context.Context, action, question string) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	if err := p.requireConfirmation(action, fmt.Sprintf(question, p.cfg.Name)); err != nil {
 		return err
 	}

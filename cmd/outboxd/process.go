@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/ops"
 )
 
 // process holds the inputs and outputs of one invocation.
@@ -89,6 +90,12 @@ func (p *process) enableAuditLog() {
 	if p.cfg.LogLevel != "debug" {
 		p.log = p.newLogger("info", p.cfg.LogFormat)
 	}
+}
+
+// editor returns an editor of the checkpoint whose audit lines have the given reason.
+func (p *process) editor(reason string) ops.Editor {
+	p.enableAuditLog()
+	return ops.Editor{Config: p.cfg, Reason: reason, Log: p.log}
 }
 
 func (p *process) newLogger(level, format string) *zap.Logger {

@@ -13,8 +13,7 @@ func newResumeCommand(p *process) *cobra.Command {
 		Long: `End a pause, or make an instance that is held by an error retry now. Changed
 variables need a restart. Needs OUTBOXD_HTTP_TOKEN.`,
 		Example: `  outboxd resume --yes`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.changeState(ctx, "resume", "Resume %q?") }),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.changeState(ctx, "resume", "Resume %q?") }),
 	}
 	p.addChangeFlags(cmd)
 	return cmd

@@ -27,7 +27,6 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
   export OUTBOXD_KAFKA_BROKERS=host:9092
   outboxd check
   outboxd run`,
-		Args:          maxArgs(0),
 		RunE:          p.runConnector,
 		SilenceErrors: true, // execute logs them
 		SilenceUsage:  true,
@@ -49,18 +48,40 @@ Exit codes: 0 success, 1 failure, 2 invalid configuration or access denied,
 	group("Control a running instance", newStatusCommand(p), newPauseCommand(p), newResumeCommand(p), newSkipCommand(p), newParkedCommand(p))
 	group("Inspect and repair", newConfigCommand(p), newCheckpointCommand(p), newVerifyCommand(p))
 	root.AddCommand(newCompletionCommand(p), newVersionCommand(p))
+	forbidOperands(root)
 	return root
 }
 
-// interruptible adapts a function to cobra's RunE. The first signal cancels its context.
-func (p *process) interruptible(run func(ctx context.Context, operand string) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
+// forbidOperands makes an operand a usage error for every command that does not set Args.
+func forbidOperands(cmd *cobra.Command) {
+	if cmd.Args == nil {
+		cmd.Args = maxArgs(0)
+	}
+	for _, sub := range cmd.Commands() {
+		forbidOperands(sub)
+	}
+}
+
+// withConfig adapts a function to cobra's RunE. It loads the configuration first, so validate flags in PreRunE.
+// The operand is empty if there is none.
+func (p *process) withConfig(run func(ctx context.Context, operand string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error {
+		if err := p.loadConfig(); err != nil {
+			return err
+		}
 		ctx, cancel := p.untilSignal(cmd.Context())
 		defer cancel()
-		if len(args) == 0 {
-			return run(ctx, "")
+		return run(ctx, cmd.Flags().Arg(0))
+	}
+}
+
+// requireFlag returns a PreRunE that fails with message if a flag's value is empty.
+func requireFlag(value *string, message string) func(*cobra.Command, []string) error {
+	return func(*cobra.Command, []string) error {
+		if *value == "" {
+			return usageError("%s", message)
 		}
-		return run(ctx, args[0])
+		return nil
 	}
 }
 

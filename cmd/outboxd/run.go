@@ -20,7 +20,6 @@ On SIGTERM or Ctrl-C it waits for the events in flight, saves the checkpoint
 and exits. A second signal ends the wait.`,
 		Example: `  outboxd run
   outboxd run --env-file outboxd.env`,
-		Args: maxArgs(0),
 		RunE: p.runConnector,
 	}
 }

@@ -18,8 +18,13 @@ func newSetupCommand(p *process) *cobra.Command {
 		Short: "Create the missing database objects and topics",
 		Example: `  outboxd setup --dry-run
   outboxd setup --start now --topics outbox.event.order,outbox.event.invoice`,
-		Args: maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error {
+		PreRunE: func(*cobra.Command, []string) error {
+			if o.Start != "" && o.Start != "now" && o.Start != "snapshot" {
+				return usageError("setup --start %s: expected now or snapshot", o.Start)
+			}
+			return nil
+		},
+		RunE: p.withConfig(func(ctx context.Context, _ string) error {
 			for topic := range strings.SplitSeq(topics, ",") {
 				if topic = strings.TrimSpace(topic); topic != "" {
 					o.Topics = append(o.Topics, topic)
@@ -38,12 +43,6 @@ func newSetupCommand(p *process) *cobra.Command {
 }
 
 func (p *process) setup(ctx context.Context, o ops.SetupOptions) error {
-	if o.Start != "" && o.Start != "now" && o.Start != "snapshot" {
-		return usageError("setup --start %s: expected now or snapshot", o.Start)
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	p.enableAuditLog()
 	if !o.DryRun && !p.yes && p.stdinTerminal {
 		plan, err := ops.Setup(ctx, p.cfg, ops.SetupOptions{Start: o.Start, Topics: o.Topics, DryRun: true}, p.log)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/control"
-	"github.com/outboxd/outboxd/internal/ops"
 )
 
 func newSkipCommand(p *process) *cobra.Command {
@@ -23,8 +22,8 @@ later events of its aggregate are.
 With OUTBOXD_HTTP_TOKEN the command goes to the running instance. Otherwise, or
 if none is running, the decision is saved in the checkpoint.`,
 		Example: `  outboxd skip --id 753 --reason 'sent by hand'`,
-		Args:    maxArgs(0),
-		RunE:    p.interruptible(func(ctx context.Context, _ string) error { return p.skip(ctx, id) }),
+		PreRunE: requireFlag(&id, "skip: --id ID is required"),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.skip(ctx, id) }),
 	}
 	cmd.Flags().StringVar(&id, "id", "", "the event's `ID`, as shown by status, checkpoint show and the last log line")
 	p.addChangeFlags(cmd)
@@ -32,13 +31,6 @@ if none is running, the decision is saved in the checkpoint.`,
 }
 
 func (p *process) skip(ctx context.Context, id string) error {
-	if id == "" {
-		return usageError("skip: --id ID is required")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
-	p.enableAuditLog()
 	if err := p.requireConfirmation("skip", fmt.Sprintf("Skip event %q? It will never be published; later events of its aggregate will be.", id)); err != nil {
 		return err
 	}
@@ -57,7 +49,7 @@ func (p *process) skip(ctx context.Context, id string) error {
 
 // skipInCheckpoint takes the lease and saves the decision for the next start or retry.
 func (p *process) skipInCheckpoint(ctx context.Context, id string) error {
-	r, err := ops.SkipEvent(ctx, p.cfg, id, p.reason, p.log)
+	r, err := p.editor(p.reason).SkipEvent(ctx, id)
 	if fault.Is(err, fault.CodeLeaseHeld) {
 		held := *fault.As(err)
 		held.Fix = "Send the command to the running instance: set its OUTBOXD_HTTP_ADDR, and the same OUTBOXD_HTTP_TOKEN for both. Or stop it first."

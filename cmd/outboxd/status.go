@@ -24,17 +24,13 @@ func newStatusCommand(p *process) *cobra.Command {
 to do if it needs attention.`,
 		Example: `  outboxd status
   outboxd status --json | jq .lag_seconds`,
-		Args: maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.status(ctx) }),
+		RunE: p.withConfig(p.status),
 	}
 	p.addJSONFlag(cmd)
 	return cmd
 }
 
-func (p *process) status(ctx context.Context) error {
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
+func (p *process) status(ctx context.Context, _ string) error {
 	body, err := client{p.cfg}.status(ctx)
 	if err != nil {
 		return err

@@ -33,8 +33,13 @@ topics of two relays instead. The exit code is 1 if there are differences.
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
   outboxd verify --wait=10m --allow-repeats --out differences.jsonl`,
-		Args: maxArgs(0),
-		RunE: p.interruptible(func(ctx context.Context, _ string) error { return p.verify(ctx, o) }),
+		PreRunE: func(*cobra.Command, []string) error {
+			if o.wait.on && o.Against != "" {
+				return usageError("verify: --wait waits for rows and cannot be combined with --against")
+			}
+			return nil
+		},
+		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.verify(ctx, o) }),
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.since, "since", "", "only rows created at or after `TIME`")
@@ -55,12 +60,6 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 }
 
 func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
-	if o.wait.on && o.Against != "" {
-		return usageError("verify: --wait waits for rows and cannot be combined with --against")
-	}
-	if err := p.loadConfig(); err != nil {
-		return err
-	}
 	o.DeadLetter = cmp.Or(o.DeadLetter, p.cfg.DeadLetterTopic)
 	now := time.Now()
 	if o.Since, err = parseTime(o.since, now); err != nil {

@@ -20,8 +20,8 @@ func kindLabel(k verify.Kind) string { return strings.ReplaceAll(string(k), "_",
 // examples keeps the first findings for display, and writes all of them to a file.
 type examples struct {
 	differences, others []verify.Finding
-	path                string // --out; may be empty
-	file                *bufio.Writer
+	path                string        // --out; may be empty
+	out                 *json.Encoder // writes to path
 }
 
 // collect runs one comparison, whose examples replace those of an earlier one.
@@ -34,9 +34,10 @@ func (x *examples) collect(compare func() (verify.Report, error)) (verify.Report
 	if err != nil {
 		return verify.Report{}, usageError("verify: --out: %v", err)
 	}
-	x.file = bufio.NewWriter(escaped(file))
+	w := bufio.NewWriter(escaped(file))
+	x.out = json.NewEncoder(w)
 	report, err := compare()
-	return report, errors.Join(err, x.file.Flush(), file.Close())
+	return report, errors.Join(err, w.Flush(), file.Close())
 }
 
 // shown returns the examples to print, differences first.
@@ -53,14 +54,10 @@ func (x *examples) add(e verify.Finding) error {
 	if len(*list) < shownExamples {
 		*list = append(*list, e)
 	}
-	if x.file == nil {
+	if x.out == nil {
 		return nil
 	}
-	line, err := json.Marshal(e)
-	if err != nil {
-		return fmt.Errorf("write an example: %w", err)
-	}
-	if _, err := x.file.Write(append(line, '\n')); err != nil {
+	if err := x.out.Encode(e); err != nil {
 		return fmt.Errorf("write an example: %w", err)
 	}
 	return nil

@@ -15,7 +15,6 @@ func newVersionCommand(p *process) *cobra.Command {
 		Use:     "version",
 		Short:   "Print the version, commit and Go version (also --version)",
 		Example: `  outboxd version --json`,
-		Args:    maxArgs(0),
 		RunE: func(*cobra.Command, []string) error {
 			v := readVersion()
 			return p.printResult(v, fmt.Sprintf("outboxd %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))

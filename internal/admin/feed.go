@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"sync"
 	"time"
@@ -104,12 +105,11 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
+	defer s.viewers.Add(-1)
 	if s.viewers.Add(1) > maxViewers {
-		s.viewers.Add(-1)
 		writeJSON(w, http.StatusServiceUnavailable, errorResponse{"too many viewers"})
 		return
 	}
-	defer s.viewers.Add(-1)
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // disables buffering in nginx
 	out := http.NewResponseController(w)
@@ -121,7 +121,7 @@ func (s *Server) feed(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		_ = out.SetWriteDeadline(time.Now().Add(feedWriteTimeout)) // unsupported by httptest.ResponseRecorder
-		if _, err := w.Write(append(append([]byte("data: "), b...), "\n\n"...)); err != nil {
+		if _, err := fmt.Fprintf(w, "data: %s\n\n", b); err != nil {
 			return
 		}
 		if err := out.Flush(); err != nil {

@@ -24,7 +24,7 @@ func snapshotProgress(s source.Source) *source.Snapshot {
 func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, hideKeys bool, now time.Time) admin.Report {
 	r := admin.Report{
 		Name: name, Version: version,
-		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err,
+		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err, RetryAt: s.NextRetryAt, Snapshot: (*admin.Snapshot)(snapshot),
 		Positions: admin.Positions{
 			Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
 			ReadText: components.DescribePosition(s.Read), SettledText: components.DescribePosition(s.Settled), SavedText: components.DescribePosition(s.Saved),
@@ -51,15 +51,11 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 			r.Oldest.Partition = &o.Partition
 		}
 	}
-	r.RetryAt = s.NextRetryAt
 	if p := s.Paused; p != nil {
 		r.Paused = &admin.Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}
 	if w := s.StoppedAt; w != nil {
 		r.StoppedAt = &admin.RejectedEvent{Table: w.Table, ID: w.ID, Transaction: w.Tx, Row: w.Row, Reason: w.Reason}
-	}
-	if snapshot != nil {
-		r.Snapshot = &admin.Snapshot{Table: snapshot.Table, Rows: snapshot.Rows, Estimate: snapshot.Estimate, Since: snapshot.Since}
 	}
 	return r
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/preflight"
-	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
@@ -38,7 +37,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	}
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	results := db.Check(ctx)
+	results := db.Check(ctx) // fills mappings
 	results = append(results, mappings...)
 	readable := !slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
 	if c.Sink == "kafka" {
@@ -168,11 +167,6 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	}
 	r.Found += fmt.Sprintf("position %s, saved at %s", components.DescribePosition(c.Position), c.SavedAt.Format(time.RFC3339))
 	return r
-}
-
-func refusalOf(err error) (*sink.Refusal, bool) {
-	var refusal *sink.Refusal
-	return refusal, errors.As(err, &refusal)
 }
 
 // mappingResult describes how a table's columns map to a record.

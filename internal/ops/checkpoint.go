@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -11,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/source"
 )
 
 // commandTimeout bounds every command except run and verify.
@@ -53,20 +53,32 @@ func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (sav
 	return saved, err == nil, err
 }
 
-// DeleteCheckpoint deletes the checkpoint, even a corrupt one. No instance may be active.
-// If events are parked, it fails unless parked is set. reason goes to the audit log.
-func DeleteCheckpoint(ctx context.Context, c *config.Config, parked bool, reason string, log *zap.Logger) error {
-	db, err := components.NewSource(c, c.Source.Login, nil, log)
-	if err != nil {
-		return err
-	}
-	return deleteCheckpoint(ctx, db, c, parked, reason, log)
+// SetCheckpoint stores the position given by text, after the source has validated it.
+func (e Editor) SetCheckpoint(ctx context.Context, text string) (saved checkpoint.Checkpoint, err error) {
+	c := e.Config
+	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
+		current, err := inspectStore(ctx, s, c)
+		if err != nil {
+			return err
+		}
+		pos, err := db.Locate(ctx, text, current.checkpoint.Position)
+		if err != nil {
+			return err
+		}
+		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.checkpoint.Paused, Parked: current.checkpoint.Parked, Skipped: current.checkpoint.Skipped, SavedAt: time.Now().UTC()}
+		if err := s.Save(ctx, saved); err != nil {
+			return fmt.Errorf("save the position: %w", err)
+		}
+		audit(e.Log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), storeContents{checkpoint: saved, saved: true}.String(), e.Reason)
+		return nil
+	})
+	return saved, err
 }
 
-func deleteCheckpoint(ctx context.Context, db source.Source, c *config.Config, parked bool, reason string, log *zap.Logger) error {
-	return withLease(ctx, db, func(ctx context.Context) (err error) {
-		s := components.NewStore(c, log)
-		defer func() { err = errors.Join(err, s.Close()) }()
+// DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless parked is set.
+func (e Editor) DeleteCheckpoint(ctx context.Context, parked bool) error {
+	c := e.Config
+	return e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
 		current, err := inspectStore(ctx, s, c)
 		if err != nil {
 			return err
@@ -77,7 +89,7 @@ func deleteCheckpoint(ctx context.Context, db source.Source, c *config.Config, p
 		if err := s.Delete(ctx); err != nil {
 			return err
 		}
-		audit(log, "checkpoint delete", c.Name+" in "+c.Checkpoint.String(), current.String(), "none", reason)
+		audit(e.Log, "checkpoint delete", c.Name+" in "+c.Checkpoint.String(), current.String(), "none", e.Reason)
 		return nil
 	})
 }

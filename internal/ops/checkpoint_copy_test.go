@@ -15,7 +15,6 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/configtest"
-	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
@@ -35,9 +34,9 @@ func TestCopyCheckpoint(t *testing.T) {
 	from, to := twoStores(t)
 	save(t, from, "here")
 	log, observed := logs()
-	c := checkpointCopy{from: from, to: to, reason: "to Kafka", log: log}
-	if err := c.run(t.Context(), sourcetest.NewFake()); err != nil || !c.copied || c.original.checkpoint.Position != "here" {
-		t.Fatal(c.original, c.copied, err)
+	e := editor(sourcetest.NewFake(), from, "to Kafka", log)
+	if saved, copied, err := e.CopyCheckpoint(t.Context(), to, false); err != nil || !copied || saved.Position != "here" {
+		t.Fatal(saved, copied, err)
 	}
 	assertPosition(t, from, "here")
 	assertPosition(t, to, "here")
@@ -46,9 +45,8 @@ func TestCopyCheckpoint(t *testing.T) {
 		t.Errorf("audit line %v", f)
 	}
 
-	again := checkpointCopy{from: from, to: to, log: log}
-	if err := again.run(t.Context(), sourcetest.NewFake()); err != nil || again.copied || again.original.checkpoint.Position != "here" {
-		t.Error(again.original, again.copied, err)
+	if saved, copied, err := e.CopyCheckpoint(t.Context(), to, false); err != nil || copied || saved.Position != "here" {
+		t.Error(saved, copied, err)
 	}
 	if n := observed.FilterMessage("audit").Len(); n != 1 {
 		t.Errorf("%d audit lines", n)
@@ -79,18 +77,17 @@ func TestCopyToNonEmptyStore(t *testing.T) {
 			save(t, from, "here")
 			tc.fill(t, to)
 			log, observed := logs()
-			c := checkpointCopy{from: from, to: to, log: log}
-			err := c.run(t.Context(), sourcetest.NewFake())
-			if tc.free != (err == nil) || tc.free != c.copied {
-				t.Fatal(c.copied, err)
+			e := editor(sourcetest.NewFake(), from, "", log)
+			_, copied, err := e.CopyCheckpoint(t.Context(), to, false)
+			if tc.free != (err == nil) || tc.free != copied {
+				t.Fatal(copied, err)
 			}
 			if !tc.free {
 				if !fault.Is(err, fault.CodeConfig) || !strings.Contains(err.Error(), tc.before) || !strings.Contains(fault.As(err).Fix, "--yes") || observed.Len() > 0 {
 					t.Errorf("%v, logged %v", err, observed.All())
 				}
-				c.replace = true
-				if err := c.run(t.Context(), sourcetest.NewFake()); err != nil || !c.copied {
-					t.Fatal(c.copied, err)
+				if _, copied, err := e.CopyCheckpoint(t.Context(), to, true); err != nil || !copied {
+					t.Fatal(copied, err)
 				}
 			}
 			assertPosition(t, to, "here")
@@ -104,10 +101,9 @@ func TestCopyToNonEmptyStore(t *testing.T) {
 func TestCopyRefuses(t *testing.T) {
 	t.Parallel()
 	from, to := twoStores(t)
-	run := func(from, to *config.Config, db source.Source) error {
-		c := checkpointCopy{from: from, to: to, replace: true, log: zap.NewNop()}
-		err := c.run(t.Context(), db)
-		if c.copied {
+	run := func(from, to *config.Config, db *sourcetest.Fake) error {
+		_, copied, err := editor(db, from, "", zap.NewNop()).CopyCheckpoint(t.Context(), to, true)
+		if copied {
 			t.Error("copied")
 		}
 		return err
@@ -171,19 +167,17 @@ func (b *damagedStore) Delete(ctx context.Context) error {
 func TestCopyOverLostPosition(t *testing.T) {
 	t.Parallel()
 	from, to := twoStores(t)
-	c := checkpointCopy{from: from, to: to, log: zap.NewNop(), original: storeContents{checkpoint: checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}, saved: true}}
+	e, c := editor(nil, from, "", zap.NewNop()), checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	for code, text := range map[string]string{fault.CodePositionLost: "lost", fault.CodeCheckpointUnreadable: "unreadable"} {
 		s := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
 		current, err := inspectStore(t.Context(), s, to)
 		if err != nil || current.String() != text {
 			t.Fatal(current, err)
 		}
-		c.replace = false
-		if err := c.saveTo(t.Context(), s, current); !fault.Is(err, fault.CodeConfig) || s.deleted {
+		if _, err := e.copyTo(t.Context(), s, to, c, false); !fault.Is(err, fault.CodeConfig) || s.deleted {
 			t.Errorf("%s was replaced: %v", text, err)
 		}
-		c.replace = true
-		if err := c.saveTo(t.Context(), s, current); err != nil {
+		if _, err := e.copyTo(t.Context(), s, to, c, true); err != nil {
 			t.Error(err)
 		}
 		assertPosition(t, to, "here")
@@ -199,8 +193,7 @@ func TestCopyOfAnIntent(t *testing.T) {
 	from, to := twoStores(t)
 	save(t, from, "")
 	log, observed := logs()
-	c := checkpointCopy{from: from, to: to, log: log}
-	if err := c.run(t.Context(), sourcetest.NewFake()); err != nil || !c.copied {
+	if _, copied, err := editor(sourcetest.NewFake(), from, "", log).CopyCheckpoint(t.Context(), to, false); err != nil || !copied {
 		t.Fatal(err)
 	}
 	assertPosition(t, to, "")

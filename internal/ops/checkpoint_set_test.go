@@ -19,13 +19,13 @@ func TestSetCheckpoint(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t)
 	log, observed := logs()
-	db := fakeDatabase{sourcetest.NewFake(), false}
+	db := sourcetest.NewFake()
 	save(t, c, "here")
-	if _, err := setCheckpoint(t.Context(), db, c, "gone", "", log); !fault.Is(err, fault.CodePositionLost) {
+	if _, err := editor(db, c, "", log).SetCheckpoint(t.Context(), "gone"); !fault.Is(err, fault.CodePositionLost) {
 		t.Errorf("a position that the source rejects: %v", err)
 	}
 	assertPosition(t, c, "here")
-	if saved, err := setCheckpoint(t.Context(), db, c, "7", "after a restore", log); err != nil || saved.Position != "fake:7" {
+	if saved, err := editor(db, c, "after a restore", log).SetCheckpoint(t.Context(), "7"); err != nil || saved.Position != "fake:7" {
 		t.Fatal(saved, err)
 	}
 	assertPosition(t, c, "fake:7")
@@ -40,13 +40,13 @@ func TestSetCheckpoint(t *testing.T) {
 	if err := os.WriteFile(c.Checkpoint.Path, []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := setCheckpoint(t.Context(), db, c, "8", "", log); err != nil {
+	if _, err := editor(db, c, "", log).SetCheckpoint(t.Context(), "8"); err != nil {
 		t.Errorf("over a corrupt checkpoint: %v", err)
 	}
 	assertPosition(t, c, "fake:8")
 
 	db.LoseLease(true)
-	if _, err := setCheckpoint(t.Context(), db, c, "9", "", log); !fault.Is(err, fault.CodeLeaseHeld) {
+	if _, err := editor(db, c, "", log).SetCheckpoint(t.Context(), "9"); !fault.Is(err, fault.CodeLeaseHeld) {
 		t.Errorf("with an active instance: %v", err)
 	}
 	assertPosition(t, c, "fake:8")
@@ -60,7 +60,7 @@ func TestSetCheckpointKeepsPause(t *testing.T) {
 	if err = errors.Join(err, st.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := setCheckpoint(t.Context(), fakeDatabase{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); err != nil {
+	if _, err := editor(sourcetest.NewFake(), c, "", zap.NewNop()).SetCheckpoint(t.Context(), "7"); err != nil {
 		t.Fatal(err)
 	}
 	if saved, _, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); err != nil || saved.Position != "fake:7" || saved.Paused == nil || saved.Paused.By != "ann@box" {
@@ -74,7 +74,7 @@ func TestForeignCheckpointIsNotSet(t *testing.T) {
 	other := *c
 	other.Name = "other"
 	save(t, &other, "there")
-	if _, err := setCheckpoint(t.Context(), fakeDatabase{sourcetest.NewFake(), false}, c, "7", "", zap.NewNop()); !fault.Is(err, fault.CodeForeign) {
+	if _, err := editor(sourcetest.NewFake(), c, "", zap.NewNop()).SetCheckpoint(t.Context(), "7"); !fault.Is(err, fault.CodeForeign) {
 		t.Error(err)
 	}
 	assertPosition(t, &other, "there")

@@ -26,7 +26,7 @@ func TestDeleteCheckpoint(t *testing.T) {
 	db := sourcetest.NewFake()
 
 	db.LoseLease(true) // another instance is active
-	err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log)
+	err := editor(db, c, "moved away", log).DeleteCheckpoint(t.Context(), false)
 	if !fault.Is(err, fault.CodeLeaseHeld) || fault.ExitCode(err) != fault.ExitConfig || !strings.Contains(err.Error(), "another") {
 		t.Fatalf("with an active instance: %v", err)
 	}
@@ -38,7 +38,7 @@ func TestDeleteCheckpoint(t *testing.T) {
 	}
 
 	db.FreeLease()
-	if err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log); err != nil {
+	if err := editor(db, c, "moved away", log).DeleteCheckpoint(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
 	if _, found, err := ShowCheckpoint(t.Context(), c, zap.NewNop()); found || err != nil {
@@ -63,12 +63,12 @@ func TestDeleteRefusesWhileEventsAreParked(t *testing.T) {
 	}
 	log, observed := logs()
 	db := sourcetest.NewFake()
-	err := deleteCheckpoint(t.Context(), db, c, false, "moved away", log)
+	err := editor(db, c, "moved away", log).DeleteCheckpoint(t.Context(), false)
 	if f := fault.As(err); f == nil || f.Exit != fault.ExitConfig || !strings.Contains(f.Found, "2 entries") || !strings.Contains(f.Fix, "checkpoint set --to slot") || !strings.Contains(f.Fix, "--parked") {
 		t.Fatal(err)
 	}
 	assertPosition(t, c, "here")
-	if err := deleteCheckpoint(t.Context(), db, c, true, "", log); err != nil {
+	if err := editor(db, c, "", log).DeleteCheckpoint(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
 	if f := observed.FilterMessage("audit").All()[0].ContextMap(); f["before"] != "here, 2 entries parked" || f["after"] != "none" {
@@ -124,7 +124,7 @@ func TestDeleteDamagedCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	log, observed := logs()
-	if err := deleteCheckpoint(t.Context(), sourcetest.NewFake(), c, false, "", log); err != nil {
+	if err := editor(sourcetest.NewFake(), c, "", log).DeleteCheckpoint(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
 	if f := observed.All()[0].ContextMap(); f["before"] != "unreadable" {
@@ -138,7 +138,7 @@ func TestForeignCheckpointIsNotDeleted(t *testing.T) {
 	other := *c
 	other.Name = "other"
 	save(t, &other, "there")
-	err := deleteCheckpoint(t.Context(), sourcetest.NewFake(), c, false, "", zap.NewNop())
+	err := editor(sourcetest.NewFake(), c, "", zap.NewNop()).DeleteCheckpoint(t.Context(), false)
 	if !fault.Is(err, fault.CodeForeign) {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -13,16 +12,6 @@ import (
 // mayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for a missing topic.
 func mayPark(c *config.Config) bool {
 	return components.Parks(c) || c.Delivery == config.ExactlyOnce
-}
-
-// deadLetterACLCommand returns the command that grants the ACLs for parking.
-func deadLetterACLCommand(c *config.Config, create bool) string {
-	operations := "Read Write"
-	if create {
-		operations += " Create"
-	}
-	conn := components.KafkaConn(c)
-	return conn.Grant(operations, kafkaconn.Topic, c.DeadLetterTopic)
 }
 
 // checkDeadLetters checks that events can be parked.

@@ -74,15 +74,10 @@ func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, l
 	return n, unreachable(err, databaseUnreachable, databaseFix)
 }
 
-// OffsetForDebezium converts the checkpoint to a Debezium offset. No instance may be active.
-func OffsetForDebezium(ctx context.Context, c *config.Config, log *zap.Logger) (o debezium.Offset, err error) {
-	db, err := components.NewSource(c, c.Source.Login, nil, log)
-	if err != nil {
-		return o, err
-	}
-	err = withLease(ctx, db, func(ctx context.Context) (err error) {
-		s := components.NewStore(c, log)
-		defer func() { err = errors.Join(err, s.Close()) }()
+// OffsetForDebezium converts the checkpoint to a Debezium offset.
+func (e Editor) OffsetForDebezium(ctx context.Context) (o debezium.Offset, err error) {
+	c := e.Config
+	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
 		saved, err := loadCheckpoint(ctx, s, c)
 		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)

@@ -38,6 +38,10 @@ func (fakeDatabase) Locate(_ context.Context, text string, _ source.Position) (s
 	return source.Position("fake:" + text), nil
 }
 
+func editor(db *sourcetest.Fake, c *config.Config, reason string, log *zap.Logger) Editor {
+	return Editor{Config: c, Reason: reason, Log: log, db: fakeDatabase{Fake: db}}
+}
+
 func logs() (*zap.Logger, *observer.ObservedLogs) {
 	core, observed := observer.New(zap.DebugLevel)
 	return zap.New(core), observed

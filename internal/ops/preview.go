@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -76,7 +77,7 @@ func futureTimestamp(t *source.Table, ahead time.Duration) preflight.Result {
 // rejectedPreview is only a warning: the row may be an exception, and may have been handled long ago.
 func rejectedPreview(t *source.Table, err error) preflight.Result {
 	r := preflight.Result{Status: preflight.Warn, ID: "record.preview", Found: fmt.Sprintf("the newest row of %s would be rejected: %v", t, err)}
-	if refusal, ok := refusalOf(err); ok {
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
 		r.Found = fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
 		r.Fix = []string{refusal.Fix}
 	}
@@ -90,9 +91,11 @@ func preview(m *sink.Message, now time.Time, payload bool) string {
 	if m.Pinned {
 		fmt.Fprintf(&b, ", partition %d", m.Partition)
 	}
-	for i, h := range m.Headers {
-		b.WriteString(map[bool]string{true: ", headers ", false: " "}[i == 0])
-		fmt.Fprintf(&b, "%s=%s", h.Name, previewValue(h.Value))
+	if len(m.Headers) > 0 {
+		b.WriteString(", headers")
+	}
+	for _, h := range m.Headers {
+		fmt.Fprintf(&b, " %s=%s", h.Name, previewValue(h.Value))
 	}
 	if !m.Timestamp.Equal(now) {
 		fmt.Fprintf(&b, ", timestamp %s", m.Timestamp.UTC().Format(time.RFC3339Nano))

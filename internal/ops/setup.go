@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -84,18 +85,8 @@ func (s *setup) dryRun(o SetupOptions) {
 	if mayPark(s.c) {
 		s.add("-- dead-letter topic %q: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
-	if s.c.Sink == "kafka" {
-		for _, command := range kafka.ACLCommands(components.Kafka(s.c)) {
-			s.add("-- ACL, if Kafka has an authorizer: %s", command)
-		}
-	}
-	if mayPark(s.c) {
-		s.add("-- ACL, if Kafka has an authorizer: %s", deadLetterACLCommand(s.c, s.autoSetup))
-	}
-	if s.c.Checkpoint.Topic != "" {
-		t := components.CheckpointTopic(s.c)
-		t.CreateTopic = s.autoSetup
-		s.add("-- ACL, if Kafka has an authorizer: %s", t.ACLCommand())
+	for _, command := range s.aclCommands() {
+		s.add("-- ACL, if Kafka has an authorizer: %s", command)
 	}
 	if o.Start != "" {
 		s.add("-- then %s in %s", s.describeStart(source.Start(o.Start)), s.c.Checkpoint)
@@ -103,6 +94,26 @@ func (s *setup) dryRun(o SetupOptions) {
 	for _, t := range o.Topics {
 		s.add("-- topic %q: %s", t, kafka.CreateCommand(components.Kafka(s.c), t))
 	}
+}
+
+// aclCommands returns the commands that grant the ACLs that run needs.
+func (s *setup) aclCommands() (commands []string) {
+	if s.c.Sink == "kafka" {
+		commands = kafka.ACLCommands(components.Kafka(s.c))
+	}
+	if mayPark(s.c) {
+		operations := "Read Write"
+		if s.autoSetup {
+			operations += " Create"
+		}
+		commands = append(commands, components.KafkaConn(s.c).Grant(operations, kafkaconn.Topic, s.c.DeadLetterTopic))
+	}
+	if s.c.Checkpoint.Topic != "" {
+		t := components.CheckpointTopic(s.c)
+		t.CreateTopic = s.autoSetup
+		commands = append(commands, t.ACLCommand())
+	}
+	return commands
 }
 
 func (s *setup) apply(ctx context.Context, o SetupOptions) error {
@@ -119,7 +130,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 		return err
 	}
 	if mayPark(s.c) {
-		err := s.topics(ctx, components.Kafka(s.c), "dead-letter topic", []string{s.c.DeadLetterTopic})
+		err := s.topics(ctx, "dead-letter topic", []string{s.c.DeadLetterTopic})
 		if err != nil && components.Parks(s.c) {
 			return err
 		}
@@ -127,13 +138,16 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 			s.add("the dead-letter topic was not created, so a missing topic will block all topics: %v", err)
 		}
 	}
-	if err := s.topics(ctx, components.Kafka(s.c), "topic", o.Topics); err != nil {
+	if err := s.topics(ctx, "topic", o.Topics); err != nil {
 		return err
 	}
-	if o.Start != "" {
-		return withLease(ctx, s.connector, func(ctx context.Context) error { return s.begin(ctx, source.Start(o.Start)) })
+	if o.Start == "" {
+		return nil
 	}
-	return nil
+	editor := Editor{Config: s.c, Log: s.log, db: s.connector}
+	return editor.withStore(ctx, func(ctx context.Context, _ components.Database, st components.Store) error {
+		return s.begin(ctx, st, source.Start(o.Start))
+	})
 }
 
 // describeStart describes what begin would do.
@@ -161,11 +175,11 @@ func (s *setup) checkpointTopic(ctx context.Context) (err error) {
 	return nil
 }
 
-func (s *setup) topics(ctx context.Context, cfg kafka.Config, what string, names []string) error {
+func (s *setup) topics(ctx context.Context, what string, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	created, existing, err := kafka.CreateTopics(ctx, cfg, names)
+	created, existing, err := kafka.CreateTopics(ctx, components.Kafka(s.c), names)
 	for _, t := range created {
 		s.report(true, what+" "+strconv.Quote(t))
 	}
@@ -186,9 +200,7 @@ func (s *setup) report(created bool, what string) {
 }
 
 // begin creates the first position as run would. The caller holds the lease.
-func (s *setup) begin(ctx context.Context, mode source.Start) (err error) {
-	st := components.NewStore(s.c, s.log)
-	defer func() { err = errors.Join(err, st.Close()) }()
+func (s *setup) begin(ctx context.Context, st components.Store, mode source.Start) error {
 	saved, err := loadCheckpoint(ctx, st, s.c)
 	intended := err == nil
 	switch {

@@ -61,7 +61,7 @@ type verifier struct {
 	done int64
 
 	oldest  time.Time                  // oldest record timestamp among the listed rows
-	formats []*recordFormat            // the default format, then one for each table in cfg.Aliased
+	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
 	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
 }
 
@@ -162,8 +162,7 @@ func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verif
 
 func (v *verifier) addRow(router *transform.Router, listed *source.Listed, cmp *verify.Comparison) error {
 	messages, err := router.Route([]source.Row{listed.Row}, nil)
-	var refused *sink.Refusal
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*sink.Refusal](err); ok {
 		var id []byte
 		if refused.Message != nil {
 			id = refused.Message.ID

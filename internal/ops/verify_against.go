@@ -42,11 +42,9 @@ func (v *verifier) compareTopics(ctx context.Context) (report verify.Report, err
 	if err != nil {
 		return report, err
 	}
-	v.done = 0
 	err = v.conn.Read(ctx, first, func(r *kafkaconn.Record) error {
 		v.progress("records of this connector", 0)
-		x := v.parseRecord(r)
-		return cmp.AddRecordAsEvent(x)
+		return cmp.AddRecordAsEvent(v.parseRecord(r))
 	})
 	if err != nil {
 		return report, err

@@ -6,9 +6,37 @@ import (
 	"fmt"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
 )
+
+// Editor changes a connector's checkpoint. Its methods hold the lease, so they fail if an instance is active.
+type Editor struct {
+	Config *config.Config
+	Reason string // for the audit log
+	Log    *zap.Logger
+
+	db components.Database // nil means the configured source
+}
+
+// withStore calls do with the connector's source and store, while holding the lease.
+func (e Editor) withStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
+	db := e.db
+	if db == nil {
+		if db, err = components.NewSource(e.Config, e.Config.Source.Login, nil, e.Log); err != nil {
+			return err
+		}
+	}
+	return withLease(ctx, db, func(ctx context.Context) (err error) {
+		s := components.NewStore(e.Config, e.Log)
+		defer func() { err = errors.Join(err, s.Close()) }()
+		return do(ctx, db, s)
+	})
+}
 
 // errLeaseHeld cancels the wait for the lease.
 var errLeaseHeld = errors.New("another instance holds the lease")
