@@ -14,81 +14,56 @@ type gauges struct {
 	status  func() pipeline.Status
 	now     func() time.Time
 	started time.Time
-	all     []*prometheus.Desc
-
-	up, active, paused, stopped                 *prometheus.Desc
-	read, lag, inFlight, unsaved, checkpointAge *prometheus.Desc
-	retained, toLimit, oldestOpen, received     *prometheus.Desc
-	parkedAggregates, parkedEvents              *prometheus.Desc
+	expiry  func() (time.Time, bool) // of the client certificate; may be nil
 }
 
-func newGauges(status func() pipeline.Status, now func() time.Time) *gauges {
-	g := &gauges{status: status, now: now, started: now()}
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		d := prometheus.NewDesc(name, help, labels, nil)
-		g.all = append(g.all, d)
-		return d
-	}
-	g.up = desc("outboxd_up", "1 while the connector is running or retrying, 0 when it is stopped or held.")
-	g.active = desc("outboxd_active", "1 while this instance reads and publishes.")
-	g.paused = desc("outboxd_paused", "1 while the connector is paused by an operator.")
-	g.stopped = desc("outboxd_stopped", "1 when the connector stopped with an error that needs an operator; absent otherwise.", "code")
-	g.read = desc("outboxd_events_read_total", "Events read from the log.")
-	g.lag = desc("outboxd_lag_seconds", "Age of the oldest committed event that is not delivered; 0 when caught up.")
-	g.inFlight = desc("outboxd_in_flight_events", "Events read and not yet acknowledged.")
-	g.unsaved = desc("outboxd_unsaved_events", "Events acknowledged and not yet covered by a saved checkpoint.")
-	g.checkpointAge = desc("outboxd_checkpoint_age_seconds", "Time since the checkpoint was last saved, or since the process started.")
-	g.retained = desc("outboxd_source_retained_bytes", "Size of the log that the database retains for this connector; absent if unknown.")
-	g.toLimit = desc("outboxd_source_seconds_to_limit", "Time until the database deletes log that this connector needs, at the rate of the last minutes; +Inf if the limit is not approaching, absent without a limit.")
-	g.oldestOpen = desc("outboxd_source_oldest_transaction_seconds", "Age of the oldest open transaction, which retains log; 0 if none is older than a few seconds.")
-	g.received = desc("outboxd_source_received_bytes_total", "Bytes of log received from the database, including other tables' changes.")
-	g.parkedAggregates = desc("outboxd_parked_aggregates", "Aggregates, topics or single events without a key that are parked in the dead-letter topic.")
-	g.parkedEvents = desc("outboxd_parked_events", "Events parked in the dead-letter topic; a lower bound.")
-	return g
-}
-
-// Describe implements prometheus.Collector.
-func (g *gauges) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range g.all {
-		out <- d
-	}
-}
+// Describe implements prometheus.Collector. It describes nothing, because the set of gauges varies between scrapes.
+func (g *gauges) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	s, now := g.status(), g.now()
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	gauge := func(name, help string, v float64) {
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, v)
+	}
+	counter := func(name, help string, v uint64) {
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.CounterValue, float64(v))
 	}
 	down := s.State == pipeline.Stopped || s.State == pipeline.Held
-	gauge(g.up, boolValue(!down))
-	gauge(g.active, boolValue(s.State == pipeline.Active))
-	gauge(g.paused, boolValue(s.Paused != nil))
+	gauge("outboxd_up", "1 while the connector is running or retrying, 0 when it is stopped or held.", boolValue(!down))
+	gauge("outboxd_active", "1 while this instance reads and publishes.", boolValue(s.State == pipeline.Active))
+	gauge("outboxd_paused", "1 while the connector is paused by an operator.", boolValue(s.Paused != nil))
 	if down && s.Err != nil {
-		gauge(g.stopped, 1, errorCode(s.Err))
+		stopped := prometheus.NewDesc("outboxd_stopped", "1 when the connector stopped with an error that needs an operator; absent otherwise.", []string{"code"}, nil)
+		out <- prometheus.MustNewConstMetric(stopped, prometheus.GaugeValue, 1, errorCode(s.Err))
 	}
-	out <- prometheus.MustNewConstMetric(g.read, prometheus.CounterValue, float64(s.EventsRead))
-	gauge(g.parkedAggregates, float64(len(s.Parked)))
-	gauge(g.parkedEvents, float64(s.ParkedEvents))
-	out <- prometheus.MustNewConstMetric(g.received, prometheus.CounterValue, float64(s.SourceBytes))
-	gauge(g.lag, s.Lag(now).Seconds())
-	gauge(g.inFlight, float64(s.InFlightEvents))
-	gauge(g.unsaved, float64(s.UnsavedEvents))
+	counter("outboxd_events_read_total", "Events read from the log.", s.EventsRead)
+	gauge("outboxd_parked_aggregates", "Aggregates, topics or single events without a key that are parked in the dead-letter topic.", float64(len(s.Parked)))
+	gauge("outboxd_parked_events", "Events parked in the dead-letter topic; a lower bound.", float64(s.ParkedEvents))
+	counter("outboxd_source_received_bytes_total", "Bytes of log received from the database, including other tables' changes.", s.SourceBytes)
+	gauge("outboxd_lag_seconds", "Age of the oldest committed event that is not delivered; 0 when caught up.", s.Lag(now).Seconds())
+	gauge("outboxd_in_flight_events", "Events read and not yet acknowledged.", float64(s.InFlightEvents))
+	gauge("outboxd_unsaved_events", "Events acknowledged and not yet covered by a saved checkpoint.", float64(s.UnsavedEvents))
 	saved := s.LastSaved
 	if saved.IsZero() {
 		saved = g.started
 	}
-	gauge(g.checkpointAge, max(0, now.Sub(saved)).Seconds())
+	gauge("outboxd_checkpoint_age_seconds", "Time since the checkpoint was last saved, or since the process started.", max(0, now.Sub(saved)).Seconds())
+	if g.expiry != nil {
+		if at, ok := g.expiry(); ok {
+			gauge("outboxd_tls_certificate_expiry_seconds", "Time until the Kafka client certificate expires; negative once it has expired.", at.Sub(now).Seconds())
+		}
+	}
 	if r := s.Retention; !r.AskedAt.IsZero() {
-		gauge(g.retained, float64(r.Bytes))
+		gauge("outboxd_source_retained_bytes", "Size of the log that the database retains for this connector; absent if unknown.", float64(r.Bytes))
 		if r.Limit != nil {
-			gauge(g.toLimit, r.Limit.Seconds())
+			gauge("outboxd_source_seconds_to_limit", "Time until the database deletes log that this connector needs, at the rate of the last minutes; +Inf if the limit is not approaching, absent without a limit.", r.Limit.Seconds())
 		}
 		var age float64
 		if r.Oldest != nil {
 			age = max(0, now.Sub(r.Oldest.Since)).Seconds()
 		}
-		gauge(g.oldestOpen, age)
+		gauge("outboxd_source_oldest_transaction_seconds", "Age of the oldest open transaction, which retains log; 0 if none is older than a few seconds.", age)
 	}
 }
 

@@ -28,8 +28,7 @@ const (
 // Metrics is one connector's registry. It is safe for concurrent use.
 type Metrics struct {
 	registry     *prometheus.Registry
-	named        prometheus.Registerer // registry, adding the label name
-	now          func() time.Time
+	gauges       *gauges
 	delivered    *deliveredCounter
 	latency      prometheus.Histogram
 	restarts     *prometheus.CounterVec
@@ -43,7 +42,8 @@ type Metrics struct {
 // New returns the metrics of the named connector. It calls status once per scrape, and now to compute ages.
 func New(name, version, commit string, status func() pipeline.Status, now func() time.Time) *Metrics {
 	m := &Metrics{
-		registry: prometheus.NewRegistry(), now: now,
+		registry: prometheus.NewRegistry(),
+		gauges:   &gauges{status: status, now: now, started: now()},
 		delivered: &deliveredCounter{
 			vec: newCounterVec("outboxd_events_delivered_total",
 				"Events acknowledged by the sink. Topics beyond the first 1000 are counted as other.", "table", "topic"),
@@ -75,8 +75,8 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 		ConstLabels: prometheus.Labels{"version": labelValue(version), "commit": labelValue(commit), "go_version": runtime.Version()},
 	})
 	build.Set(1)
-	m.named = prometheus.WrapRegistererWith(prometheus.Labels{"name": labelValue(name)}, m.registry)
-	m.named.MustRegister(m.delivered.vec, m.latency, m.restarts, m.rejected, m.retries, m.sizes, m.duplicates, m.deadLettered, build, newGauges(status, now),
+	named := prometheus.WrapRegistererWith(prometheus.Labels{"name": labelValue(name)}, m.registry)
+	named.MustRegister(m.delivered.vec, m.latency, m.restarts, m.rejected, m.retries, m.sizes, m.duplicates, m.deadLettered, build, m.gauges,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -97,31 +97,9 @@ func (m *Metrics) Hooks() pipeline.Hooks {
 	}
 }
 
-// Certificate registers the gauge for the client certificate. expiry is called once per scrape and returns false if
+// Certificate enables the gauge for the client certificate. expiry is called once per scrape and returns false if
 // there is no certificate. Call Certificate once, before Handler.
-func (m *Metrics) Certificate(expiry func() (at time.Time, ok bool)) {
-	m.named.MustRegister(certificateGauge{
-		desc: prometheus.NewDesc("outboxd_tls_certificate_expiry_seconds", "Time until the Kafka client certificate expires; negative once it has expired.", nil, nil),
-		at:   expiry, now: m.now,
-	})
-}
-
-// certificateGauge has no sample when there is no certificate.
-type certificateGauge struct {
-	desc *prometheus.Desc
-	at   func() (time.Time, bool)
-	now  func() time.Time
-}
-
-// Describe implements prometheus.Collector.
-func (c certificateGauge) Describe(out chan<- *prometheus.Desc) { out <- c.desc }
-
-// Collect implements prometheus.Collector.
-func (c certificateGauge) Collect(out chan<- prometheus.Metric) {
-	if at, ok := c.at(); ok {
-		out <- prometheus.MustNewConstMetric(c.desc, prometheus.GaugeValue, at.Sub(c.now()).Seconds())
-	}
-}
+func (m *Metrics) Certificate(expiry func() (at time.Time, ok bool)) { m.gauges.expiry = expiry }
 
 // Retried counts a batch that the sink sends again.
 func (m *Metrics) Retried(reason string) { m.retries.WithLabelValues(labelValue(reason)).Inc() }
