@@ -86,7 +86,7 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 	switch {
 	case skipRequested:
 		return h.skip(ctx, ex, event, "skipped an event on request", zap.String("decision", previous.Why))
-	case h.cfg.OnReject == parking.Park, refusal != nil && refusal.Early:
+	case h.cfg.OnReject == parking.Park, refusal != nil && refusal.Early && h.cfg.DeadLetters != nil:
 		return h.parkRejected(ctx, ex, event, refusal)
 	case h.cfg.OnReject == parking.Skip:
 		return h.skip(ctx, ex, event, "skipped a rejected event because OUTBOXD_ON_REJECT is skip", zap.Error(cause))

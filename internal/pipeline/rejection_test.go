@@ -204,3 +204,20 @@ func TestStopErrorStartsWithEventTableAndReason(t *testing.T) {
 		})
 	}
 }
+
+// A sink written by an embedder can set Early although its connector has no dead-letter topic.
+func TestEarlyRejectionWithoutDeadLettersStops(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.parkMax = 10
+		r.configureSink = func(f *sinktest.Fake) {
+			f.Refuse = func(*sink.Message) *sink.Refusal { return &sink.Refusal{Reason: sink.ReasonUnknownTopic, Early: true} }
+		}
+		r.start()
+		r.insert("a")
+		if err := r.wait(); !fault.Is(err, fault.CodeEventRefused) {
+			t.Errorf("Run returned %v, want event_refused", err)
+		}
+	})
+}
