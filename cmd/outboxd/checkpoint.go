@@ -33,7 +33,8 @@ will not be published. The connector must be stopped.
 
 POSITION is the encoded position that "checkpoint show" prints, or:
 - for Postgres: an LSN, "slot" or "current"
-- for MySQL and MariaDB: a GTID set, FILE:OFFSET or "oldest"`,
+- for MySQL with GTIDs: a GTID set or "oldest"
+- for MySQL without GTIDs, and MariaDB: FILE:OFFSET or "oldest"`,
 		Example: `  outboxd checkpoint set --to 0/16B3748 --reason 'restored from backup'
   outboxd checkpoint set --to binlog.000042:4`,
 		PreRunE: requireFlag(&to, "checkpoint set: --to POSITION is required"),

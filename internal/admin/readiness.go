@@ -102,7 +102,7 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 		s := &stall{
 			"the sink is not acknowledging events",
 			fmt.Sprintf("no acknowledgement from the sink for %s, %s in flight", d, plural(r.InFlightEvents, "event")),
-			"Check that the brokers are reachable and accept writes. " + recoveryNote,
+			"Check that the destination is reachable and accepts writes. " + recoveryNote,
 		}
 		if r.Blocker != "" {
 			s.reason, s.fix = s.reason+": "+r.Blocker, sentences(r.BlockerFix, recoveryNote)

@@ -51,7 +51,7 @@ func TestSummaryOfEachState(t *testing.T) {
 				"Check the latest warnings in the log. If there are none, restart outboxd and report a bug."}},
 		"stuck sink": {Report{State: active, InFlightEvents: 5},
 			summary{"Publishing is stalled: the sink is not acknowledging events.", "No acknowledgement from the sink for 1m2s, 5 events in flight.",
-				"Check that the brokers are reachable and accept writes." + recovers}},
+				"Check that the destination is reachable and accepts writes." + recovers}},
 		"blocked briefly": {Report{State: active, InFlightEvents: 5, LastDelivered: now, Blocker: "no topic", BlockerFix: "create it"},
 			summary{"Waiting for the sink to accept 5 events.", "No topic.", "Create it." + recovers}},
 		"blocked": {Report{State: active, InFlightEvents: 5, Blocker: "no topic", BlockerFix: "create it"},

@@ -68,7 +68,7 @@ func (p *partialTx) mismatch(detail string) error {
 		return fmt.Errorf("%s: %w", found, errPartialTxMismatch)
 	}
 	return fault.Position(fault.CodeDiverged,
-		"Undo the change to OUTBOXD_TABLES or the publication. Or run `outboxd checkpoint set --to` with the position from `outboxd checkpoint show`, which sends the whole transaction again.",
+		"Undo the change to OUTBOXD_TABLES or the publication. Or run `outboxd checkpoint set --to` with the encoded position from `outboxd checkpoint show`, which sends the whole transaction again.",
 		nil, "%s", found)
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 )
 
-// Locate returns the position that text names: a position as printed by `outboxd checkpoint show`, a GTID set (MySQL),
+// Locate returns the position that text names: the encoded position printed by `outboxd checkpoint show`, a GTID set (MySQL),
 // FILE:OFFSET (MySQL without GTIDs, MariaDB), or "oldest". It validates the position as Open would. stored is the
 // current checkpoint. The lease must be held.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
@@ -30,7 +30,7 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	defer q.Disconnect()
 	at, err := s.locator.Resolve(ctx, q, strings.TrimSpace(text))
 	if errors.Is(err, position.ErrUnrecognized) {
-		return "", fault.Config(fault.CodeConfig, "use a position as printed by `outboxd checkpoint show`, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), or oldest", err, "%q is not a position", text)
+		return "", fault.Config(fault.CodeConfig, "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), or oldest", err, "%q is not a position", text)
 	}
 	if err != nil {
 		return "", err
