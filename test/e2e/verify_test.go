@@ -225,7 +225,7 @@ func TestVerifyIsUndecidedWithoutTimestamps(t *testing.T) {
 
 			f.commit(50)
 			f.verify(1).requireCounts(t, "connector stopped", map[string]int{"undecided": 50})
-			if text := f.run(1, "verify"); !strings.Contains(text, "the row's age is unknown") {
+			if text := f.run(1, "verify"); !strings.Contains(text, "this row's age is unknown") {
 				t.Errorf("verify does not explain the undecided events: %s", text)
 			}
 			p = f.startActive()

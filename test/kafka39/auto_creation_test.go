@@ -60,13 +60,13 @@ func TestNeverTriggersTopicAutoCreation(t *testing.T) {
 
 			o.Env["OUTBOXD_ON_REJECT"] = "skip"
 			p = harness.Start(t, harness.Command{Env: o.Env})
-			_, n := p.WaitLog(t, "skipped a rejected event", 0)
+			_, n := p.WaitLog(t, "OUTBOXD_ON_REJECT is skip", 0)
 			o.Commit(t, 50)
 			o.Tail.WaitEvents(t, 100)
 			harness.DeleteTopic(t, o.Topics[0]) // outboxd has just published to it
 			delete(before, o.Topics[0])
 			insert(o.Type())
-			p.WaitLog(t, "skipped a rejected event", n)
+			p.WaitLog(t, "OUTBOXD_ON_REJECT is skip", n)
 			requireNoNewTopics("deleting a topic")
 			for _, args := range []string{
 				"check", "setup --dry-run --topics outbox.event." + typo, "setup", "checkpoint show",
