@@ -165,7 +165,7 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 		flag(preflight.Warn, "Nothing is lost. Fix the cause in the connector's last log line and restart it. To skip the event instead: "+cmdline.SkipCommand(at.ID),
 			"publishing stopped at event %q in %s (%s)", cmdline.EventID(at.ID), at.Table, at.Reason)
 	}
-	r.Found += fmt.Sprintf("position %s, saved at %s", components.DescribePosition(c.Position), c.SavedAt.Format(time.RFC3339))
+	r.Found += fmt.Sprintf("position %s, saved at %s", c.Position, c.SavedAt.Format(time.RFC3339))
 	return r
 }
 
