@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -71,8 +72,8 @@ func (c *Config) env() []string {
 // Connector publishes one database's outbox. Its methods are safe for concurrent use.
 type Connector struct {
 	app     *app.Connector
-	aborted context.Context
-	abort   context.CancelFunc
+	aborted <-chan struct{}
+	abort   func()
 	started atomic.Bool
 	result  atomic.Pointer[result] // nil until Run returns
 }
@@ -106,8 +107,8 @@ func New(c Config) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	aborted, abort := context.WithCancel(context.Background())
-	return &Connector{app: connector, aborted: aborted, abort: abort}, nil
+	aborted := make(chan struct{})
+	return &Connector{app: connector, aborted: aborted, abort: sync.OnceFunc(func() { close(aborted) })}, nil
 }
 
 // Run publishes events until ctx ends. It then waits up to OUTBOXD_DRAIN_TIMEOUT for the events in flight, saves the
@@ -123,12 +124,15 @@ func (c *Connector) Run(ctx context.Context) error {
 	}
 	running, stop := context.WithCancel(ctx)
 	draining, abortDrain := context.WithCancel(context.WithoutCancel(ctx))
-	end := func() {
+	defer abortDrain()
+	go func() {
+		select {
+		case <-c.aborted:
+		case <-draining.Done():
+		}
 		stop()
 		abortDrain()
-	}
-	defer end()
-	defer context.AfterFunc(c.aborted, end)()
+	}()
 	err := c.app.Run(draining, running.Done())
 	c.result.Store(&result{time.Now(), err})
 	return err
