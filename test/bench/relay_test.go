@@ -55,7 +55,7 @@ func newContenders(b *testing.B, db harness.Database) []*contender {
 	b.Helper()
 	all := []*contender{newContender(b, db, byOutboxd, outboxd{})}
 	if *baselinePath != "" {
-		all = append(all, newContender(b, db, byBaseline, baseline{}))
+		all = append(all, newContender(b, db, byBaseline, baseline{outboxd{"OUTBOXD_START": "now"}})) // the table has a marker by now
 	}
 	for _, heap := range heaps() {
 		all = append(all, newContender(b, db, byDebezium+heap.suffix, debezium{heap: heap.size}))
@@ -150,7 +150,7 @@ func (o outboxd) command(b *testing.B, db harness.Database, name, dir, prefix st
 
 func (outboxd) ready(b *testing.B, p *harness.Process) { b.Helper(); p.WaitActive(b) }
 
-// baseline is another build of outboxd, with the default settings.
+// baseline is another build of outboxd.
 type baseline struct{ outboxd }
 
 func (o baseline) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
