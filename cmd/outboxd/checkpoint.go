@@ -148,8 +148,8 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	if c.Intent() {
 		row("position", "none: the first start has not completed")
 	} else {
-		row("position", "%s", components.DescribePosition(c.Position))
-		row("encoded", "%s", c.Position) // the exact form, for checkpoint set --to
+		row("position", "%s", c.Position) // encoded, because scripts pass it to checkpoint set --to
+		row("readable", "%s", components.DescribePosition(c.Position))
 	}
 	row("saved at", "%s", c.SavedAt.Format(time.RFC3339Nano))
 	row("store", "%s", store)

@@ -20,7 +20,7 @@ func TestCheckpointShowPrintsBothFormsOfThePosition(t *testing.T) {
 		t.Fatal(err)
 	}
 	environ := env(t, "OUTBOXD_NAME=orders", "OUTBOXD_CHECKPOINT=file:"+path)
-	if _, stdout, stderr := run(t, environ, "checkpoint", "show"); !strings.Contains(stdout, "position  0/1A2B3C8\nencoded   "+encodedPosition+"\n") {
+	if _, stdout, stderr := run(t, environ, "checkpoint", "show"); !strings.Contains(stdout, "position  "+encodedPosition+"\nreadable  0/1A2B3C8\n") {
 		t.Errorf("%s%s", stdout, stderr)
 	}
 	var got struct{ Position, PositionText string }
