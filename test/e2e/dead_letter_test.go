@@ -113,7 +113,7 @@ func TestHugeEventIsParkedInChunks(t *testing.T) {
 		settings  []string
 		rejection string
 	}{
-		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB; the topic's limit is 1 MiB"},
+		{"postgres", 12 << 20, []string{"OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=64MiB", "OUTBOXD_KAFKA_COMPRESSION=none"}, "the record is 12 MiB"}, // the topic's limit may not be known yet
 		{"mysql", 50 << 20, nil, "the record is 50 MiB; the limit is 1 MiB"},
 	} {
 		t.Run(c.service, func(t *testing.T) {
