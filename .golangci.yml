@@ -159,6 +159,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/ledger$
             - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap

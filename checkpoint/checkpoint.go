@@ -44,6 +44,9 @@ type Checkpoint struct {
 	// Skipped lists the last MaxSkipped events that were skipped deliberately, oldest first.
 	// Its only use is to distinguish them from lost events.
 	Skipped []Skipped
+	// Ledger records every row that was passed without being published. A store treats it as opaque text. It is empty
+	// in a checkpoint that was saved by a version without a ledger.
+	Ledger string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
 }

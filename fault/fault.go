@@ -47,6 +47,8 @@ const (
 	CodeNotReached           = "not_reached"           // a command got no response from a server
 	CodeVerifyDiffers        = "verify_differs"        // verify found differences
 	CodeVerifyUndecided      = "verify_undecided"      // verify found no differences but could not check every event
+	CodeUnfinished           = "operation_unfinished"  // a recovery or a teardown must be run again
+	CodeDecisionNeeded       = "decision_needed"       // a command cannot prove that it is safe, and needs a flag to proceed
 	CodeUnexpected           = "unexpected"            // any other failure
 )
 

@@ -8,7 +8,9 @@ import (
 // Lister is an optional interface of a Source. It reads the rows that the tables currently hold, with values formatted
 // as in the log. It needs only the SELECT privilege and can run beside an active reader.
 type Lister interface {
-	// List passes the selected rows to take, in no particular order. take may keep the slices.
+	// List passes the selected rows to take, in no particular order unless what.Ordered is set. take may keep the
+	// slices. It may block for a long time and may call the Source's Mark, Judge and LogScanner methods; the view of
+	// all tables is fixed before its first call.
 	List(ctx context.Context, what Listing, take func([]Listed) error) error
 	// Mark returns a token for the current end of the log.
 	Mark(ctx context.Context) (string, error)
@@ -20,6 +22,12 @@ type Lister interface {
 type Listing struct {
 	Since, Until time.Time
 	FromID, ToID string
+	// IDs selects rows by id, written as for FromID. Where is an SQL condition.
+	IDs   []string
+	Where string
+	// Ordered lists each table's rows in the order of a snapshot, and sets Listed.Rank. Rows whose order is ambiguous
+	// are not an error.
+	Ordered bool
 	// Columns returns a table's id column and creation time column.
 	// If the latter is "", the source looks for it under its usual names.
 	Columns func(*Table) (id, created string, err error)
@@ -34,4 +42,7 @@ type Listed struct {
 	// Made is the value of the creation time column, or zero if unknown.
 	// For an updated row, the commit time is that of the update.
 	Made time.Time
+	// Rank never decreases within a table. It is equal for consecutive rows whose commit order the sort order does not
+	// determine, and so for all rows of a table that has no usable order.
+	Rank int64
 }

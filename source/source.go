@@ -12,6 +12,8 @@ import (
 	"errors"
 	"regexp"
 	"time"
+
+	"github.com/outboxd/outboxd/fault"
 )
 
 // Position is a resume point in a database's log, together with the identity of that log's history. Its format is the
@@ -29,6 +31,25 @@ func (p Position) Kind() string {
 	}
 	return ""
 }
+
+// Unfinished returns a fault if p is the intent of a recovery or a teardown, from which no stream can be opened.
+// Those commands store such a position before they change the server, and an older version rejects it as foreign.
+func (p Position) Unfinished() error {
+	switch p.Kind() {
+	case RecoveryKind:
+		return fault.Position(fault.CodeUnfinished, "Run `outboxd recover` again; it continues without duplicates.", nil,
+			"a recovery was started and has not finished, so events may still be missing from Kafka")
+	case TeardownKind:
+		return fault.Position(fault.CodeUnfinished, "Run `outboxd teardown` again to remove the rest.", nil, "a teardown was started and has not finished")
+	}
+	return nil
+}
+
+// The kinds of the positions for which Unfinished returns an error.
+const (
+	RecoveryKind = "recovery"
+	TeardownKind = "teardown"
+)
 
 // Start selects where a connector without a checkpoint begins.
 type Start string

@@ -8,9 +8,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// plannedCommands are reserved for a later version.
-var plannedCommands = []string{"replay", "recover", "purge", "teardown"}
-
 // normalizeArgs rewrites a command line as COMMAND… --flag[=value]… -- OPERAND…, which cobra parses unambiguously.
 //
 // It exists because the released syntax is that of the standard flag package, which differs from cobra's: a long flag
@@ -108,11 +105,8 @@ func subcommand(parent *cobra.Command, name string) (*cobra.Command, error) {
 		}
 		names = append(names, cmd.Name())
 	}
-	switch {
-	case parent.HasParent():
+	if parent.HasParent() {
 		return nil, usageError("unknown command %s %s: expected one of %s", parent.Name(), name, strings.Join(names, ", "))
-	case slices.Contains(plannedCommands, name):
-		return nil, usageError("the %s command is not implemented yet", name)
 	}
 	return nil, usageError("unknown command %q", name)
 }

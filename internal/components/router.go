@@ -22,6 +22,18 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}, nil
 }
 
+// IDColumns returns a function for source.Listing.Columns. It is safe for concurrent use.
+func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
+	return func(t *source.Table) (id, created string, err error) {
+		router, err := NewRouter(c)
+		if err != nil {
+			return "", "", err
+		}
+		m, err := router.Describe(t)
+		return m.ID, m.Timestamp, err
+	}
+}
+
 // aggregateColumns returns a function that lists the columns identifying a row's aggregate. The list is empty if every
 // event is its own aggregate. The second result is false if the aggregate comes from the payload or the table is invalid.
 func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {

@@ -36,11 +36,11 @@ func NewSource(c *config.Config, credentials config.Login, validate func(*source
 	switch c.Source.Scheme {
 	case "mysql", "mariadb":
 		cfg := mysqlConfig(c, credentials)
-		cfg.Validate = validate
+		cfg.Validate, cfg.Columns = validate, IDColumns(c)
 		return mysql.New(cfg, log.Named("mysql"))
 	case "postgres":
 		cfg := postgresConfig(c, credentials)
-		cfg.Validate = validate
+		cfg.Validate, cfg.Columns = validate, IDColumns(c)
 		return postgres.New(cfg, log.Named("postgres"))
 	default:
 		return nil, fmt.Errorf("unknown source %q", c.Source.Scheme)

@@ -29,6 +29,7 @@ type Config struct {
 	BufferBytes  int64 // limit on the size of those events
 	AutoSetup    bool  // whether run may create the publication, slot and checkpoint topic
 	SetupURL     Login // separate credentials for setup; zero: use Source
+	Maintenance  Maintenance
 	Postgres     Postgres
 	MySQL        MySQL
 	OnUpdate     string // ignore, warn, stop; empty: chosen from the table's columns
@@ -79,6 +80,13 @@ type Login struct {
 	// Password is called for each connection, so a password file can be rotated.
 	// It returns "" if no password is set and is safe for concurrent use.
 	Password Secret
+}
+
+// Maintenance configures the features that write to the outbox tables.
+type Maintenance struct {
+	Login         Login          // zero: use Source
+	PurgeAfter    *time.Duration // nil: no continuous purging
+	MarkDelivered string         // an SQL assignment; empty: rows are not marked
 }
 
 // Postgres holds the Postgres-specific settings.

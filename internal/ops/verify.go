@@ -143,11 +143,7 @@ func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verif
 	if err != nil {
 		return nil, err
 	}
-	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID,
-		Columns: func(t *source.Table) (id, created string, err error) {
-			m, err := router.Describe(t)
-			return m.ID, m.Timestamp, err
-		}}
+	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID, Columns: components.IDColumns(v.cfg)}
 	err = lister.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
 			if err := v.addRow(router, &listed[i], cmp); err != nil {

@@ -27,6 +27,10 @@ type Config struct {
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool
+	// IgnorePause publishes although the checkpoint records a pause, and keeps that record.
+	IgnorePause bool
+	// AdoptTables starts the ledger of a table that has none, by recording its current rows as unverified.
+	AdoptTables bool
 	// DeadLetters stores parked events. It may be nil only if nothing can be parked.
 	DeadLetters      parking.Log
 	MaxParkedEntries int // maximum number of parked entries

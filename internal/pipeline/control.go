@@ -17,7 +17,7 @@ func (s *supervisor) executeControl(ctx context.Context) error {
 		}
 	}
 	pause := s.checkpoints.last.Paused
-	if pause == nil {
+	if pause == nil || s.cfg.IgnorePause {
 		s.status.update(func(status *Status) { status.Paused = nil })
 		return nil
 	}

@@ -36,6 +36,8 @@ type Config struct {
 	Snapshot Snapshot
 	// OnUpdate says how an UPDATE of an outbox table is handled.
 	OnUpdate source.OnUpdate
+	// Columns is as in source.Listing. If it is nil, the Source cannot describe rows for source.StartReporter.
+	Columns func(*source.Table) (id, created string, err error)
 	// Validate, if not nil, is called with each outbox table's current definition before anything is read.
 	// An error prevents the start.
 	Validate func(*source.Table) error

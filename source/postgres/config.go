@@ -33,6 +33,8 @@ type Config struct {
 	New source.Start
 	// Snapshot configures the initial snapshot and the snapshots of tables that are added later.
 	Snapshot Snapshot
+	// Columns is as in source.Listing. If it is nil, the Source cannot describe rows for source.StartReporter.
+	Columns func(*source.Table) (id, created string, err error)
 	// Validate, if not nil, is called with the current definition of each outbox table before anything
 	// is read. An error prevents the start.
 	Validate func(*source.Table) error

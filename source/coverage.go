@@ -1,0 +1,67 @@
+package source
+
+import (
+	"context"
+	"errors"
+)
+
+// Tables are named as by Table.String in all the interfaces of this file.
+
+// StartReporter is an optional interface of a Source. The engine uses it to record which rows are never published.
+type StartReporter interface {
+	// Starts returns the tables whose start position was found since the previous call, in Begin or while tables were
+	// added. A start is available before any position that covers its table is returned. Starts may be called from any
+	// goroutine and does not block.
+	Starts() []TableStart
+	// CurrentRows describes each configured table's rows. Each set includes every row that was committed, or written to
+	// the log as committed, before the call and that still exists. It is unbounded if the table cannot be read.
+	CurrentRows(ctx context.Context) (map[string]RowSet, error)
+}
+
+// TableStart describes the rows that a table held at its start position and that will not be published: all of them
+// with StartNow, and those that the filter omits with StartSnapshot.
+type TableStart struct {
+	Table   string
+	LeftOut RowSet
+	// Unknown is set instead of LeftOut if the position was not created together with a view of the table, as when an
+	// existing slot is adopted. Earlier rows may or may not have been published.
+	Unknown bool
+}
+
+// LogScanner is an optional interface of a Source. It needs no lease and does not disturb an active reader.
+type LogScanner interface {
+	// Covered returns the configured tables whose rows the position accounts for. That excludes a table that is not
+	// completely added yet, or whose snapshot is unfinished.
+	Covered(ctx context.Context, at Position) ([]string, error)
+	// Unread passes to take the rows that a stream opened at from would read from the log, in that order, up to at
+	// least mark, which comes from Lister.Mark. Snapshot rows are not included. It confirms nothing, and does not wait
+	// for new transactions. take may keep the rows. If the log cannot be read, the error is the one a stream would return.
+	Unread(ctx context.Context, from Position, mark string, take func([]Row) error) error
+}
+
+// ErrAdvanced is returned by LogScanner.Unread if an active instance has confirmed a later position in the meantime.
+var ErrAdvanced = errors.New("the connector has advanced past that position")
+
+// Restarter is an optional interface of a Source. `outboxd recover` uses it to replace an unusable position.
+type Restarter interface {
+	// PlanRestart determines where reading can continue instead of at lost, which may be empty, unparsable or another
+	// server's. It changes nothing and needs no lease. If useLog is false, it ignores the log that already exists.
+	PlanRestart(ctx context.Context, lost Position, useLog bool) (Restart, error)
+	// Restart replaces the objects on the server and returns a position at the end of the log, with the properties of
+	// Restart.From. It is called only if that was empty, under the lease, and can be repeated after a crash.
+	Restart(ctx context.Context) (Position, error)
+}
+
+// Restart says how a connector can continue after its position became unusable.
+type Restart struct {
+	// From is the earliest position from which the log can be read up to its end, but not earlier than what was
+	// already delivered. It covers all configured tables and has no snapshot cursor. Every transaction before it is
+	// visible to later queries. It is empty if objects on the server must be replaced first.
+	From Position
+	// Complete is set if every row that may be undelivered is in the log after From.
+	Complete bool
+	// Holes is set if rows committed after From may be missing from the log.
+	Holes bool
+	// Changes describes what Restarter.Restart would do, such as `drop slot "shop_outbox"`.
+	Changes []string
+}

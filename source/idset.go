@@ -1,0 +1,144 @@
+package source
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sort"
+	"strconv"
+	"unicode/utf8"
+)
+
+// IDSet is a compact set of event ids. An id is the value of a row's id column. Integers are kept as ranges and other
+// ids as 64-bit hashes, so the ids cannot be listed. A binary id equals its text form 0x…. The zero value is empty.
+type IDSet struct {
+	ranges []idRange // sorted, neither overlapping nor adjacent
+	hashes map[uint64]struct{}
+}
+
+type idRange struct{ first, last int64 }
+
+// integerID parses an id that is the canonical text of an integer.
+func integerID(id []byte) (int64, bool) {
+	if len(id) == 0 || len(id) > 20 {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(string(id), 10, 64)
+	var text [20]byte
+	return n, err == nil && string(strconv.AppendInt(text[:0], n, 10)) == string(id)
+}
+
+// hashID is part of the stored format.
+func hashID(id []byte) uint64 {
+	if !utf8.Valid(id) {
+		id = fmt.Appendf(nil, "0x%x", id)
+	}
+	sum := sha256.Sum256(id)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// Add adds id. Integers are added fastest in ascending order.
+func (s *IDSet) Add(id []byte) {
+	n, ok := integerID(id)
+	if !ok {
+		if s.hashes == nil {
+			s.hashes = map[uint64]struct{}{}
+		}
+		s.hashes[hashID(id)] = struct{}{}
+		return
+	}
+	i := s.search(n)
+	if i < len(s.ranges) && s.ranges[i].first <= n {
+		return
+	}
+	extendsPrevious, extendsNext := i > 0 && s.ranges[i-1].last == n-1, i < len(s.ranges) && s.ranges[i].first == n+1
+	switch {
+	case extendsPrevious && extendsNext:
+		s.ranges[i-1].last = s.ranges[i].last
+		s.ranges = slices.Delete(s.ranges, i, i+1)
+	case extendsPrevious:
+		s.ranges[i-1].last = n
+	case extendsNext:
+		s.ranges[i].first = n
+	default:
+		s.ranges = slices.Insert(s.ranges, i, idRange{n, n})
+	}
+}
+
+// search returns the index of the first range that ends at or after n.
+func (s *IDSet) search(n int64) int {
+	return sort.Search(len(s.ranges), func(i int) bool { return s.ranges[i].last >= n })
+}
+
+// Contains reports whether id was added.
+func (s *IDSet) Contains(id []byte) bool {
+	if n, ok := integerID(id); ok {
+		i := s.search(n)
+		return i < len(s.ranges) && s.ranges[i].first <= n
+	}
+	if len(s.hashes) == 0 {
+		return false
+	}
+	_, ok := s.hashes[hashID(id)]
+	return ok
+}
+
+// Len returns the number of ids.
+func (s *IDSet) Len() (n int64) {
+	for _, r := range s.ranges {
+		n += r.last - r.first + 1
+	}
+	return n + int64(len(s.hashes))
+}
+
+// Size returns the number of ranges and hashes, each of which takes about 8 bytes when encoded.
+func (s *IDSet) Size() int { return len(s.ranges) + len(s.hashes) }
+
+// IsZero reports whether the set is empty.
+func (s IDSet) IsZero() bool { return s.Size() == 0 }
+
+// MarshalText encodes the set in base64: the number of ranges, each range's distance from the previous one and its
+// length as varints, and then the sorted hashes.
+func (s IDSet) MarshalText() ([]byte, error) {
+	b := binary.AppendVarint(nil, int64(len(s.ranges)))
+	var previous int64
+	for _, r := range s.ranges {
+		b = binary.AppendVarint(binary.AppendVarint(b, r.first-previous), r.last-r.first)
+		previous = r.last
+	}
+	for _, h := range slices.Sorted(maps.Keys(s.hashes)) {
+		b = binary.BigEndian.AppendUint64(b, h)
+	}
+	return base64.RawStdEncoding.AppendEncode(nil, b), nil
+}
+
+// UnmarshalText decodes the result of MarshalText.
+func (s *IDSet) UnmarshalText(text []byte) error {
+	b, err := base64.RawStdEncoding.AppendDecode(nil, text)
+	malformed := err != nil
+	next := func() int64 {
+		v, n := binary.Varint(b)
+		b, malformed = b[max(n, 0):], malformed || n <= 0
+		return v
+	}
+	*s = IDSet{}
+	var previous int64
+	for n := next(); n > 0 && !malformed; n-- {
+		first := previous + next()
+		last := first + next()
+		malformed = malformed || last < first || len(s.ranges) > 0 && first <= previous
+		s.ranges, previous = append(s.ranges, idRange{first, last}), last
+	}
+	if malformed || len(b)%8 != 0 {
+		return errors.New("malformed id set")
+	}
+	s.hashes = make(map[uint64]struct{}, len(b)/8)
+	for h := range slices.Chunk(b, 8) {
+		s.hashes[binary.BigEndian.Uint64(h)] = struct{}{}
+	}
+	return nil
+}

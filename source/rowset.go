@@ -1,0 +1,68 @@
+package source
+
+import "time"
+
+// MaxRowSetSize limits IDSet.Size in a RowSet, so that the set fits in a checkpoint.
+const MaxRowSetSize = 16000
+
+// RowSet describes some rows of one table. It lists their ids while those fit. Beyond that it has only upper bounds,
+// and membership of an unlisted row within the bounds is unknown. The zero value is empty. The JSON form is stored.
+type RowSet struct {
+	IDs IDSet `json:"ids,omitzero"`
+	// Partial is set if the set may have members that IDs does not list.
+	Partial bool `json:"partial,omitempty"`
+	// MaxID and MaxCreated bound the integer ids and the creation times of all members. Each is unset if unknown.
+	MaxID      *int64    `json:"max_id,omitempty"`
+	MaxCreated time.Time `json:"max_created,omitzero"`
+	// Except lists rows within the bounds that are not members.
+	Except IDSet `json:"except,omitzero"`
+}
+
+// Membership is the result of RowSet.Contains.
+type Membership uint8
+
+// The values of Membership, in increasing order of certainty that the row is a member.
+const (
+	NotMember Membership = iota
+	MaybeMember
+	Member
+)
+
+// Add adds a row. created is its creation time, as in Listed.Made, or zero if that is unknown.
+func (s *RowSet) Add(id []byte, created time.Time) {
+	first := s.Empty()
+	switch n, ok := integerID(id); {
+	case !ok:
+		s.MaxID = nil
+	case first || s.MaxID != nil && n > *s.MaxID:
+		s.MaxID = &n
+	}
+	if first || created.IsZero() || !s.MaxCreated.IsZero() && created.After(s.MaxCreated) {
+		s.MaxCreated = created
+	}
+	if s.IDs.Size() < MaxRowSetSize {
+		s.IDs.Add(id)
+	} else if !s.Partial && !s.IDs.Contains(id) {
+		s.Partial = true
+	}
+}
+
+// Empty reports whether the set is known to have no members.
+func (s *RowSet) Empty() bool { return !s.Partial && s.IDs.IsZero() }
+
+// Unbounded reports whether any row, even a future one, may be a member.
+func (s *RowSet) Unbounded() bool { return s.Partial && s.MaxID == nil && s.MaxCreated.IsZero() }
+
+// Contains reports whether a row is a member. created is as for Add.
+func (s *RowSet) Contains(id []byte, created time.Time) Membership {
+	if s.IDs.Contains(id) {
+		return Member
+	}
+	if !s.Partial || s.Except.Contains(id) || !s.MaxCreated.IsZero() && created.After(s.MaxCreated) {
+		return NotMember
+	}
+	if n, ok := integerID(id); ok && s.MaxID != nil && n > *s.MaxID {
+		return NotMember
+	}
+	return MaybeMember
+}
