@@ -61,7 +61,6 @@ func TestUsageErrorsExitWithTwo(t *testing.T) {
 		found string
 	}{
 		{"unknown command", []string{"rum"}, "", `unknown command "rum"`},
-		{"planned command", []string{"replay"}, "", "replay command is not implemented yet"},
 		{"no file to import", []string{"import-debezium"}, "", "FILE is required"},
 		{"unknown flag", []string{"check", "--payload"}, "", "payload"},
 		{"extra argument", []string{"version", "please"}, "", `"please"`},

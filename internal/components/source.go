@@ -47,6 +47,14 @@ func NewSource(c *config.Config, credentials config.Login, validate func(*source
 	}
 }
 
+// MaintenanceLogin returns the credentials for writing to the database.
+func MaintenanceLogin(c *config.Config) config.Login {
+	if c.Maintenance.Login.URL != "" {
+		return c.Maintenance.Login
+	}
+	return c.Source.Login
+}
+
 func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	tables := make([]mysql.TableName, len(c.Tables))
 	for i, t := range c.Tables {

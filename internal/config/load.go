@@ -217,6 +217,9 @@ func (l *loader) derive() {
 	c := l.c
 	c.Source.Password = l.password("OUTBOXD_SOURCE_PASSWORD", "OUTBOXD_SOURCE_URL")
 	c.HTTPViewToken, c.HTTPToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN"), l.secretOf("OUTBOXD_HTTP_TOKEN")
+	if c.Maintenance.Login.URL != "" {
+		c.Maintenance.Login.Password = l.password("", "OUTBOXD_MAINTENANCE_URL")
+	}
 	if c.SetupURL.URL != "" {
 		c.SetupURL.Password = l.password("", "OUTBOXD_SETUP_URL")
 	}

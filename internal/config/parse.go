@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
 // A kind parses one type of value. expected describes the accepted values. set is
@@ -154,7 +156,7 @@ func parseDuration(s string) (time.Duration, error) {
 	if _, err := strconv.ParseFloat(s, 64); err == nil && s != "0" {
 		return 0, errors.New("is a number without a unit")
 	}
-	d, err := time.ParseDuration(s)
+	d, err := cmdline.ParseDuration(s)
 	if err != nil {
 		return 0, errors.New("is not a duration")
 	}

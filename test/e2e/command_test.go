@@ -44,7 +44,7 @@ func TestVersionAndUnknownCommand(t *testing.T) {
 	for _, c := range []struct {
 		args  []string
 		found string
-	}{{[]string{"replay"}, "replay command is not implemented yet"}, {[]string{"frobnicate"}, "unknown command"}, {[]string{"run", "now"}, "unexpected argument"}} {
+	}{{[]string{"frobnicate"}, "unknown command"}, {[]string{"run", "now"}, "unexpected argument"}} {
 		requireExit(t, harness.Start(t, harness.Command{Args: c.args}), 2, "config_invalid", c.found)
 	}
 }
