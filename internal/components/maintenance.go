@@ -1,0 +1,30 @@
+package components
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/source"
+)
+
+// OpenMaintenance opens a maintenance session as MaintenanceLogin, and verifies that it is on the source's database.
+func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (source.Maintenance, error) {
+	writer, err := NewSource(c, MaintenanceLogin(c), nil, log)
+	if err != nil {
+		return nil, err
+	}
+	maintainer, ok := writer.(source.Maintainer)
+	if !ok {
+		return nil, fmt.Errorf("the %s source cannot purge or mark rows", c.Source.Scheme)
+	}
+	var reader source.Source
+	if c.Maintenance.Login.URL != "" {
+		if reader, err = NewSource(c, c.Source.Login, nil, log); err != nil {
+			return nil, err
+		}
+	}
+	return maintainer.Maintain(ctx, reader)
+}
