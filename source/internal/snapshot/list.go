@@ -1,10 +1,13 @@
 package snapshot
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -22,6 +25,28 @@ type ListBuffer struct {
 
 	rows  []source.Listed
 	bytes int
+
+	rank    int64
+	sortKey [][]byte // of the previous row
+}
+
+// Rank returns source.Listed.Rank for the next row, given its values of Order.RankBy, where nil means NULL.
+func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
+	if slices.ContainsFunc(sortKey, func(v []byte) bool { return v == nil }) {
+		return 0, fault.Config(fault.CodeSnapshotOrder, "wrap the expression in coalesce, or choose another one", nil,
+			"an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows of table %s", l.Table)
+	}
+	if slices.EqualFunc(sortKey, l.sortKey, bytes.Equal) {
+		return l.rank, nil
+	}
+	if l.sortKey == nil {
+		l.sortKey = make([][]byte, len(sortKey))
+	}
+	for i, v := range sortKey {
+		l.sortKey[i] = append(l.sortKey[i][:0], v...)
+	}
+	l.rank++
+	return l.rank, nil
 }
 
 // Add appends row, after setting its table and copying its values from columns, where nil means NULL.

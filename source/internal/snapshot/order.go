@@ -41,6 +41,9 @@ type TableInfo struct {
 type Order struct {
 	// By lists ascending SQL expressions. It ends with the table's key, if there is one.
 	By []string
+	// Decisive is the number of leading expressions of By that determine the commit order. The commit order of rows
+	// that are equal in all of them is unknown.
+	Decisive int
 	// Unique lists expressions in which no two rows may be equal, or their commit order is unknown.
 	// The source must check this against the data. It is empty if no check is needed.
 	Unique []string
@@ -61,21 +64,23 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 		if err != nil {
 			return Order{}, fault.Config(fault.CodeConfig, "set OUTBOXD_SNAPSHOT_ORDER_BY to comma-separated SQL expressions; the order is always ascending", nil, "OUTBOXD_SNAPSHOT_ORDER_BY %v", err)
 		}
-		return Order{By: appendKey(by, t.Key), Custom: true, Partial: len(t.Key) == 0}, nil
+		by = appendKey(by, t.Key)
+		return Order{By: by, Decisive: len(by), Custom: true, Partial: len(t.Key) == 0}, nil
 	}
 	if len(t.Key) == 0 {
 		return Order{}, fault.Config(fault.CodeSnapshotOrder, "set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
 			"table %s has no primary key, so the order of its rows is unknown", t.Name)
 	}
 	if i := soleInteger(t.Key); i >= 0 {
-		return Order{By: appendKey([]string{t.Key[i].Expr}, t.Key)}, nil
+		by := appendKey([]string{t.Key[i].Expr}, t.Key)
+		return Order{By: by, Decisive: len(by)}, nil
 	}
 	aggregate, known := t.Aggregate()
 	if known && len(aggregate) == 0 {
 		return Order{By: appendKey(nil, t.Key)}, nil
 	}
 	if created, ok := creationTime(t.Columns); ok {
-		o := Order{By: appendKey([]string{created.Expr}, t.Key), CreationColumn: created.Name}
+		o := Order{By: appendKey([]string{created.Expr}, t.Key), Decisive: 1, CreationColumn: created.Name}
 		if known {
 			o.Unique = append(slices.Clone(aggregate), created.Expr)
 		}
@@ -85,6 +90,27 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 		return Order{}, OrderError(t.Name, "it has no integer key and no creation time, and its aggregate IDs are in the payload")
 	}
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
+}
+
+// ListingOrder is ChooseOrder for source.Listing.Ordered. If the table has no usable order, all its rows tie, and By
+// may be empty.
+func ListingOrder(t TableInfo, orderBy, quotes string) (Order, error) {
+	o, err := ChooseOrder(t, orderBy, quotes)
+	if fault.Is(err, fault.CodeSnapshotOrder) {
+		return Order{By: appendKey(nil, t.Key), Partial: len(t.Key) == 0}, nil
+	}
+	return o, err
+}
+
+// RankBy returns the parenthesized expressions whose values ListBuffer.Rank needs.
+func (o Order) RankBy() []string { return Parenthesize(o.By[:o.Decisive]) }
+
+// Clause returns an ORDER BY clause with a leading space, or "" if By is empty.
+func (o Order) Clause() string {
+	if len(o.By) == 0 {
+		return ""
+	}
+	return " ORDER BY " + strings.Join(Parenthesize(o.By), ", ")
 }
 
 // OrderError reports that a table has no usable sort order, for the given reason.

@@ -1,0 +1,95 @@
+// Package leftout is the part of source.StartReporter that does not depend on the database.
+package leftout
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Time limits of the queries for one table. A start waits for them.
+const (
+	scanLimit   = 10 * time.Second
+	boundsLimit = 5 * time.Second
+)
+
+// Reader queries one table in a fixed view, regardless of any row filter of the log. The server must end each query
+// after limit, and a failed query must leave the view usable.
+type Reader interface {
+	// Scan visits the rows that satisfy an SQL condition, or all rows if it is "". Integer ids come in ascending order.
+	// The arguments are as for source.RowSet.Add, and id is valid only during the call.
+	Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error
+	// MaxID returns the greatest id, or nil if ids are not integers.
+	MaxID(ctx context.Context, limit time.Duration) (*int64, error)
+	// MaxCreated returns the latest creation time, or zero if there is none.
+	MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error)
+}
+
+// Unbounded returns the set that describes a table that cannot be read.
+func Unbounded() source.RowSet { return source.RowSet{Partial: true} }
+
+// Describe returns the rows that filter, an SQL condition, does not select, or all rows if filter is "". It does not
+// fail: if the rows cannot be listed in time, the set has only bounds, or not even those.
+func Describe(ctx context.Context, r Reader, table, filter string, log *zap.Logger) source.RowSet {
+	var set source.RowSet
+	var omitted string
+	if filter != "" {
+		omitted = "(" + filter + "\n) IS NOT TRUE" // filter may end in a line comment
+	}
+	if err := r.Scan(ctx, omitted, scanLimit, set.Add); err != nil {
+		// The rows seen so far are members, but their maximum is not a bound.
+		set = source.RowSet{IDs: set.IDs, Partial: true}
+		addBound(ctx, r, &set)
+		if ctx.Err() == nil {
+			log.Warn("cannot list the table's existing rows; purge, marking and recover treat the rows that may be among them as not delivered",
+				zap.String("table", table), zap.Bool("bounded", !set.Unbounded()), zap.Error(err))
+		}
+	}
+	if set.Partial && filter != "" {
+		// After an error the list is incomplete, which only leaves more rows in doubt.
+		_ = r.Scan(ctx, filter, scanLimit, func(id []byte, _ time.Time) {
+			if set.Except.Size() < source.MaxRowSetSize {
+				set.Except.Add(id)
+			}
+		})
+	}
+	return set
+}
+
+// addBound prefers the id, which usually has an index.
+func addBound(ctx context.Context, r Reader, set *source.RowSet) {
+	if id, err := r.MaxID(ctx, boundsLimit); err == nil && id != nil {
+		set.MaxID = id
+	} else if created, err := r.MaxCreated(ctx, boundsLimit); err == nil {
+		set.MaxCreated = created
+	}
+}
+
+// Queue holds the results for source.StartReporter.Starts. It is safe for concurrent use.
+type Queue struct {
+	mu     sync.Mutex
+	starts []source.TableStart
+}
+
+// Add appends starts. Each replaces a pending one for the same table, which belongs to an abandoned attempt.
+func (q *Queue) Add(starts ...source.TableStart) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, start := range starts {
+		q.starts = append(slices.DeleteFunc(q.starts, func(s source.TableStart) bool { return s.Table == start.Table }), start)
+	}
+}
+
+// Take removes and returns the pending starts.
+func (q *Queue) Take() []source.TableStart {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	starts := q.starts
+	q.starts = nil
+	return starts
+}
