@@ -10,15 +10,12 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/deadletter"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/sink/stdout"
@@ -74,21 +71,5 @@ func newDeadLetters(c *config.Config) parking.Log {
 	if c.Sink != "kafka" {
 		return nil
 	}
-	return deadletter.New(deadletter.Config{
-		Conn: components.KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name, MaxBytes: c.Kafka.MaxMessageBytes,
-		Limit: func(ctx context.Context) int {
-			t, err := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic)
-			if err != nil { // the write reports the error
-				return 0
-			}
-			return t.MaxBytes
-		},
-		Validate: func(ctx context.Context) error {
-			t, _ := kafka.Inspect(ctx, components.Kafka(c), c.DeadLetterTopic) // the write reports an unreachable topic
-			if r := kafka.CheckDeadLetterRetention(components.Kafka(c), t); r.Status == preflight.Fail {
-				return fault.Config(fault.CodeServerSetting, r.Fix[0], nil, "cannot park an event: %s; publishing waits and nothing is skipped", r.Found)
-			}
-			return nil
-		},
-	})
+	return components.NewDeadLetters(c)
 }

@@ -22,6 +22,8 @@ const (
 	stablePollInterval = 20 * time.Millisecond
 )
 
+var errNoTopic = errors.New("does not exist")
+
 // Config configures a Log.
 type Config struct {
 	Conn     kafkaconn.Cluster
@@ -140,7 +142,7 @@ func (l *Log) queryExtent(ctx context.Context) (kafkaconn.Extent, error) {
 	case err != nil:
 		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q: %w", l.cfg.Topic, err)
 	case len(extents) == 0:
-		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q does not exist: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup", l.cfg.Topic)
+		return kafkaconn.Extent{}, fmt.Errorf("dead-letter topic %q %w: check OUTBOXD_DEAD_LETTER_TOPIC; if it is right, run outboxd setup", l.cfg.Topic, errNoTopic)
 	}
 	return extents[0], nil
 }

@@ -31,6 +31,8 @@ type Config struct {
 	IgnorePause bool
 	// AdoptTables starts the ledger of a table that has none, by recording its current rows as unverified.
 	AdoptTables bool
+	// Recovering allows positions of source.RecoveryKind, which Source must understand.
+	Recovering bool
 	// DeadLetters stores parked events. It may be nil only if nothing can be parked.
 	DeadLetters      parking.Log
 	MaxParkedEntries int // maximum number of parked entries

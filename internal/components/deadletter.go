@@ -1,0 +1,32 @@
+package components
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink/kafka"
+)
+
+// NewDeadLetters returns the dead-letter log. It is usable only if the sink is Kafka, and does not connect.
+func NewDeadLetters(c *config.Config) *deadletter.Log {
+	return deadletter.New(deadletter.Config{
+		Conn: KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name, MaxBytes: c.Kafka.MaxMessageBytes,
+		Limit: func(ctx context.Context) int {
+			t, err := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic)
+			if err != nil { // the write reports the error
+				return 0
+			}
+			return t.MaxBytes
+		},
+		Validate: func(ctx context.Context) error {
+			t, _ := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic) // the write reports an unreachable topic
+			if r := kafka.CheckDeadLetterRetention(Kafka(c), t); r.Status == preflight.Fail {
+				return fault.Config(fault.CodeServerSetting, r.Fix[0], nil, "cannot park an event: %s; publishing waits and nothing is skipped", r.Found)
+			}
+			return nil
+		},
+	})
+}

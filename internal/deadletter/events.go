@@ -1,0 +1,77 @@
+package deadletter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+)
+
+// ParkedEvents calls visit for every event of the entries, in one pass over the topic. An event may be visited more than
+// once, and id is valid only during the call. The result lists the IDs of the entries whose events were not all
+// identified, because letters are missing from the topic or the id of an unroutable row is unknown.
+// It may be called from any goroutine.
+func (l *Log) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error) {
+	if len(entries) == 0 {
+		return nil, nil
+	}
+	c := eventCounter{connector: l.cfg.Name, entries: map[string]*countedEntry{}, visit: visit}
+	from, upTo := int64(math.MaxInt64), int64(0)
+	for _, e := range entries {
+		if e.Last == 0 {
+			e.Last = math.MaxInt64
+		}
+		c.entries[e.ID], from, upTo = &countedEntry{next: e.Next, last: e.Last}, min(from, e.Next), max(upTo, e.Last)
+	}
+	extent, err := l.waitStable(ctx, upTo)
+	if err == nil {
+		err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, c.add)
+	}
+	if err != nil && !errors.Is(err, errNoTopic) {
+		return nil, err
+	}
+	for _, e := range entries {
+		// The count alone is not proof, because duplicates can make up for deleted letters.
+		if found := c.entries[e.ID]; found.letters < e.Events || found.unidentified || extent.Start > e.Next || extent.End < e.Last {
+			incomplete = append(incomplete, e.ID)
+		}
+	}
+	return incomplete, nil
+}
+
+// eventCounter identifies events by the metadata headers of their letters, without assembling the values.
+type eventCounter struct {
+	connector string
+	entries   map[string]*countedEntry
+	visit     func(table string, id []byte)
+}
+
+type countedEntry struct {
+	next, last   int64
+	letters      int
+	unidentified bool
+}
+
+func (c *eventCounter) add(r *kafkaconn.Record) error {
+	header := func(name string) []byte {
+		value, _ := metadataValue(r.Headers, name)
+		return value
+	}
+	e := c.entries[string(header(headerEntry))]
+	if e == nil || string(header(headerName)) != c.connector || r.Offset < e.next || r.Offset >= e.last {
+		return nil
+	}
+	if part := header(headerPart); part != nil && !bytes.HasPrefix(part, []byte("1/")) {
+		return nil
+	}
+	e.letters++
+	if id := header(headerID); len(id) == 0 && string(header(headerForm)) == formRow {
+		e.unidentified = true
+	} else {
+		c.visit(string(header(headerTable)), id)
+	}
+	return nil
+}
