@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/control"
-	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
@@ -27,6 +26,8 @@ type Options struct {
 	Stdout          io.Writer                                // output of the stdout sink
 	Log             *zap.Logger
 	Version, Commit string
+
+	metrics *metrics.Metrics // counts the sink's retries; may be nil
 }
 
 // Connector is an engine together with its checkpoint store, metrics and HTTP server.
@@ -51,21 +52,12 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		return mapping.EventType
 	}})
 	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
-	validate, err := components.TableValidator(c, logMapping(log))
-	if err != nil {
-		return nil, err
-	}
-	db, err := components.NewSource(c, c.Source.Login, validate, log)
-	if err != nil {
-		return nil, err
-	}
 	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)
 	conn.metrics.Certificate(components.CertificateExpiry(c))
-	open := o.OpenSink
-	if open != nil {
-		c.Sink = "custom"
-	} else if open, err = openSink(c, conn.store, o.Stdout, conn.metrics, log); err != nil {
+	o.Log, o.metrics = log, conn.metrics
+	cfg, err := EngineConfig(c, conn.store, o)
+	if err != nil {
 		return nil, err
 	}
 	hooks := conn.metrics.Hooks()
@@ -75,15 +67,8 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		count(table, topic, n)
 		recent.Delivered(topic, n)
 	}
-	conn.engine = pipeline.New(pipeline.Config{
-		Name: c.Name, Source: db, Route: recent.Watch(router.Route), OpenSink: open, Store: conn.store,
-		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
-		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, conn.store),
-		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,
-		CheckpointInterval: c.Checkpoint.Interval, CheckpointMaxEvents: c.Checkpoint.MaxEvents,
-		DrainTimeout: c.DrainTimeout, StartTimeout: c.StartTimeout,
-		Hooks: hooks, Log: log.Named("pipeline"),
-	})
+	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
+	conn.engine = pipeline.New(cfg)
 	return conn, nil
 }
 

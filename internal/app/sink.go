@@ -3,17 +3,13 @@ package app
 import (
 	"context"
 	"fmt"
-	"io"
 	"sync"
-
-	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/ops"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
@@ -22,12 +18,15 @@ import (
 )
 
 // openSink returns the function that opens the configured sink.
-func openSink(c *config.Config, st components.Store, out io.Writer, m *metrics.Metrics, log *zap.Logger) (func(context.Context) (sink.Sink, error), error) {
+func openSink(c *config.Config, st components.Store, o Options) (func(context.Context) (sink.Sink, error), error) {
 	switch c.Sink {
 	case "kafka":
-		log := log.Named("kafka")
+		log := o.Log.Named("kafka")
 		cfg := components.Kafka(c)
-		cfg.PossibleDuplicates, cfg.Retried, cfg.Limits = m.PossibleDuplicates, m.Retried, kafka.NewLimits()
+		cfg.Limits = kafka.NewLimits()
+		if o.metrics != nil {
+			cfg.PossibleDuplicates, cfg.Retried = o.metrics.PossibleDuplicates, o.metrics.Retried
+		}
 		if checkpoints, ok := st.(*topic.Store); ok && c.Delivery == config.ExactlyOnce {
 			cfg.ParkMissingTopics, cfg.Checkpoints = true, checkpoints
 		}
@@ -41,7 +40,7 @@ func openSink(c *config.Config, st components.Store, out io.Writer, m *metrics.M
 			return s, nil
 		}, nil
 	case "stdout":
-		output := &stdout.Output{Writer: out}
+		output := &stdout.Output{Writer: o.Stdout}
 		return func(context.Context) (sink.Sink, error) { return stdout.New(output), nil }, nil
 	default:
 		return nil, fmt.Errorf("unknown sink %q", c.Sink)

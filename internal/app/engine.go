@@ -1,0 +1,41 @@
+package app
+
+import (
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+// EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source is a
+// components.Database. It opens no connection, and the caller closes store.
+func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return pipeline.Config{}, err
+	}
+	validate, err := components.TableValidator(c, logMapping(o.Log))
+	if err != nil {
+		return pipeline.Config{}, err
+	}
+	db, err := components.NewSource(c, c.Source.Login, validate, o.Log)
+	if err != nil {
+		return pipeline.Config{}, err
+	}
+	open := o.OpenSink
+	if open != nil {
+		c.Sink = "custom"
+	} else if open, err = openSink(c, store, o); err != nil {
+		return pipeline.Config{}, err
+	}
+	return pipeline.Config{
+		Name: c.Name, Source: db, Route: router.Route, OpenSink: open, Store: store,
+		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
+		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),
+		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,
+		CheckpointInterval: c.Checkpoint.Interval, CheckpointMaxEvents: c.Checkpoint.MaxEvents,
+		DrainTimeout: c.DrainTimeout, StartTimeout: c.StartTimeout,
+		Log: o.Log.Named("pipeline"),
+	}, nil
+}
