@@ -1,0 +1,55 @@
+package proof
+
+import (
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/deadletter"
+)
+
+// commandWait covers two saves at the default checkpoint interval.
+const commandWait = 2500 * time.Millisecond
+
+// ForCommand returns a Prover with its own source and store. It needs no lease. The caller must close it.
+func ForCommand(c *config.Config, log *zap.Logger) (*Prover, error) {
+	cfg, err := configure(c, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Store, cfg.Wait = components.NewStore(c, log), commandWait
+	return New(cfg), nil
+}
+
+// ForWorker returns a Prover for one goroutine of the running instance. It has its own source.
+func ForWorker(c *config.Config, next NextSaved, log *zap.Logger) (*Prover, error) {
+	cfg, err := configure(c, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Next = next
+	return New(cfg), nil
+}
+
+func configure(c *config.Config, log *zap.Logger) (Config, error) {
+	// The source would repeat the warnings of a start at every validation.
+	if log.Core().Enabled(zap.WarnLevel) && !log.Core().Enabled(zap.DebugLevel) {
+		log = log.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))
+	}
+	db, err := components.NewSource(c, c.Source.Login, nil, log)
+	if err != nil {
+		return Config{}, err
+	}
+	scanner, ok := db.(Log)
+	if !ok {
+		return Config{}, fmt.Errorf("source %s cannot prove delivery", c.Source.Scheme)
+	}
+	cfg := Config{Log: scanner, Columns: components.IDColumns(c)}
+	if c.Sink == "kafka" {
+		cfg.Letters = deadletter.New(deadletter.Config{Conn: components.KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name})
+	}
+	return cfg, nil
+}
