@@ -27,6 +27,7 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 		return err
 	}
 	defer func() { _ = v.Close() }()
+	s.listedOn = s.client.Server.Identity
 	for _, t := range s.tables.Names {
 		if err := listTable(ctx, v.Session, t, what, emit); err != nil {
 			return err

@@ -48,6 +48,9 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 // Coordinates converts a position for another binlog reader: file, offset and, if present, GTIDs.
 // It fails for a position that those cannot express.
 func Coordinates(pos source.Position) (file string, offset uint64, gtids string, err error) {
+	if err := pos.Unfinished(); err != nil {
+		return "", 0, "", err
+	}
 	p, err := position.Parse(pos)
 	switch {
 	case err != nil:
@@ -84,49 +87,6 @@ func DescribePosition(p source.Position) string {
 		return at.Coordinates().String() + suffix
 	}
 	return "empty GTID set" + suffix
-}
-
-// Mark implements source.Lister. Without GTIDs it needs a replication privilege, and fails if the user lacks it.
-func (s *Source) Mark(ctx context.Context) (string, error) {
-	q, err := s.client.Refresh(ctx)
-	if err != nil {
-		return "", err
-	}
-	defer q.Disconnect()
-	server := q.Server()
-	end, err := q.BinlogStatus(ctx)
-	if fault.Is(err, fault.CodeGrantMissing) && !server.MariaDB && server.GTIDMode {
-		end.GTIDs, err = q.QueryGTIDs(ctx, "@@global.gtid_executed")
-	}
-	if err != nil {
-		return "", err
-	}
-	mark := position.Position{MariaDB: server.MariaDB, ByGTID: server.GTIDMode, ServerUUID: server.UUID, File: end.File, Offset: end.Offset, GTIDs: end.GTIDs}
-	return string(mark.Encode()), nil
-}
-
-// Passed implements source.Lister.
-func (s *Source) Passed(at source.Position, mark string) (bool, error) {
-	if _, adding := snapshot.ParsePair(at); adding {
-		return false, nil
-	}
-	p, err := position.Parse(at)
-	if err != nil || p.Snapshot != nil {
-		return false, err
-	}
-	end, err := position.Parse(source.Position(mark))
-	if err != nil || end.MariaDB != p.MariaDB {
-		return false, err
-	}
-	have, _ := p.GTIDSet() // Parse has validated both
-	want, _ := end.GTIDSet()
-	if p.UsesMySQLGTIDs() && end.ByGTID {
-		return have.Contain(want), nil
-	}
-	if p.MariaDB && !have.Contain(want) { // after a failover the file may be the former primary's
-		return false, nil
-	}
-	return end.File != "" && !p.Coordinates().Before(end.Coordinates()), nil
 }
 
 // currentPosition returns the position at the end of the binlog.

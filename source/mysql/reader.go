@@ -117,22 +117,33 @@ func (r binlogReader) probe(ctx context.Context, from position.Start) error {
 	return d.readUntil(ctx, func(p txn.Progress) bool { return p.StartVerified })
 }
 
-// readRange feeds d from a start to the end of the transaction that reaches end, or to the end of the binlog if that comes first.
-func (r binlogReader) readRange(ctx context.Context, d *dump, from position.Start, end binlog.Coordinates) error {
+// reaches returns a condition that holds after the transaction that reaches end.
+func reaches(end binlog.Coordinates) func(txn.Progress) bool {
+	return func(p txn.Progress) bool { return !p.InTransaction && !p.Read.Before(end) }
+}
+
+// readRange feeds d from a start until done returns true, or to the end of the binlog if that comes first.
+func (r binlogReader) readRange(ctx context.Context, d *dump, from position.Start, done func(txn.Progress) bool) error {
 	from.Auxiliary = true
 	d.seek = r.client.SeekTimeout(from.DumpRequest)
 	if err := d.open(ctx, r.client, from.DumpRequest); err != nil {
 		return err
 	}
-	return d.readUntil(ctx, func(p txn.Progress) bool { return !p.InTransaction && !p.Read.Before(end) })
+	return d.readUntil(ctx, done)
 }
 
 // forEachTransaction passes visit the outbox rows of each committed transaction in a range, with the position after it.
 // A large transaction comes in several calls, of which only the last has a position.
 func (r binlogReader) forEachTransaction(ctx context.Context, from position.Start, end binlog.Coordinates, visit func([]source.Row, source.Position) error) error {
+	_, err := r.readTransactions(ctx, from, reaches(end), visit)
+	return err
+}
+
+// readTransactions is forEachTransaction until done returns true or the dump ends. It returns the decoder.
+func (r binlogReader) readTransactions(ctx context.Context, from position.Start, done func(txn.Progress) bool, visit func([]source.Row, source.Position) error) (*txn.Decoder, error) {
 	d, err := r.auxiliary().newDump(ctx, from, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	d.dec.Flush = func() error {
 		for b, ok := d.dec.NextBatch(); ok; b, ok = d.dec.NextBatch() {
@@ -143,8 +154,8 @@ func (r binlogReader) forEachTransaction(ctx context.Context, from position.Star
 		return nil
 	}
 	for {
-		if err := r.readRange(ctx, d, from, end); !errors.Is(err, txn.ErrRewind) {
-			return err
+		if err := r.readRange(ctx, d, from, done); !errors.Is(err, txn.ErrRewind) {
+			return d.dec, err
 		}
 		from = d.dec.Rewind()
 	}
@@ -155,7 +166,7 @@ func (r binlogReader) findRenames(ctx context.Context, from position.Start, end 
 	r.decoder.RenamesOnly = true
 	d, err := r.auxiliary().newDump(ctx, from, nil)
 	if err == nil {
-		err = r.readRange(ctx, d, from, end)
+		err = r.readRange(ctx, d, from, reaches(end))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("search the binlog for renamed tables: %w", err)
@@ -214,7 +225,7 @@ func (f *prepareFinder) find(ctx context.Context, id string, decided binlog.Coor
 		return nil, err
 	}
 	d.dec.Lookup.FindPrepared = nil
-	if err := f.reader.readRange(ctx, d, from, binlog.Coordinates{File: at.File, Offset: at.Offset + 1}); err != nil {
+	if err := f.reader.readRange(ctx, d, from, reaches(binlog.Coordinates{File: at.File, Offset: at.Offset + 1})); err != nil {
 		return nil, fmt.Errorf("read the prepare of an XA transaction: %w", err)
 	}
 	return d.dec.TakePrepared(id), nil

@@ -27,6 +27,7 @@ type Source struct {
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
+	listedOn  string           // the identity of the server that the last List read, until the next Mark
 }
 
 var (
@@ -36,6 +37,8 @@ var (
 	_ source.RetentionQuerier  = (*Source)(nil)
 	_ source.Sampler           = (*Source)(nil)
 	_ source.Lister            = (*Source)(nil)
+	_ source.LogScanner        = (*Source)(nil)
+	_ source.Restarter         = (*Source)(nil)
 )
 
 // New validates cfg without connecting.
@@ -141,36 +144,34 @@ func (s *Source) openPair(ctx context.Context, pair snapshot.Pair) (source.Strea
 
 // Judge implements source.PositionValidator. It also runs the checks that Open leaves to the stream's first events.
 func (s *Source) Judge(ctx context.Context, from source.Position) error {
-	check := func(p source.Position) (position.Start, error) {
-		start, err := s.validate(ctx, p)
-		if err == nil {
-			err = s.reader.probe(ctx, start)
-		}
-		return start, withSnapshotFix(p, err)
-	}
 	if pair, adding := snapshot.ParsePair(from); adding {
-		_, err := check(pair.Known)
+		_, err := s.verify(ctx, pair.Known)
 		if err == nil {
-			_, err = check(pair.New)
+			_, err = s.verify(ctx, pair.New)
 		}
 		return err
 	}
-	start, err := check(from)
+	start, err := s.verify(ctx, from)
 	if err == nil {
 		_, err = s.renames().adopt(ctx, start)
 	}
 	return err
 }
 
+// verify is validate followed by the checks that a stream makes on its first events.
+func (s *Source) verify(ctx context.Context, from source.Position) (position.Start, error) {
+	start, err := s.validate(ctx, from)
+	if err == nil {
+		err = s.reader.probe(ctx, start)
+	}
+	return start, withSnapshotFix(from, err)
+}
+
 // validate parses a stored position and checks it against the server.
 func (s *Source) validate(ctx context.Context, from source.Position) (position.Start, error) {
-	at, err := position.Parse(from)
-	if kind := from.Kind(); err != nil && kind != "" && kind != "my" && kind != "maria" {
-		return position.Start{}, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source", err,
-			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
-	}
+	at, err := parseStored(from)
 	if err != nil {
-		return position.Start{}, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be parsed")
+		return position.Start{}, err
 	}
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
@@ -181,6 +182,22 @@ func (s *Source) validate(ctx context.Context, from source.Position) (position.S
 		return position.Start{}, err
 	}
 	return position.Validator{Client: s.client}.Validate(ctx, q, at)
+}
+
+// parseStored parses a checkpoint's position. Its error is a fault.
+func parseStored(from source.Position) (position.Position, error) {
+	if err := from.Unfinished(); err != nil {
+		return position.Position{}, err
+	}
+	at, err := position.Parse(from)
+	switch kind := from.Kind(); {
+	case err == nil:
+		return at, nil
+	case kind != "" && kind != "my" && kind != "maria":
+		return at, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source", err,
+			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
+	}
+	return at, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be parsed")
 }
 
 // pruneTables returns at without the tables that are no longer configured, and warns about them.

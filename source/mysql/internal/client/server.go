@@ -55,7 +55,7 @@ func (q *Session) queryServer(ctx context.Context) (Server, error) {
 		return v, fault.Config(fault.CodeServerSetting, v.SetVariable("binlog_format", "ROW"), nil,
 			"binlog_format is %q, but outboxd needs \"ROW\"; applications must reconnect after it is changed", format)
 	}
-	if !v.LogsFullRows() {
+	if !v.LogsFullRows() && v.RowImage != q.client.Server.RowImage {
 		q.client.log.Warn("binlog_row_image is not FULL: columns that an INSERT does not name may be missing from the binlog", zap.String("binlog_row_image", v.RowImage),
 			zap.String("fix", v.SetVariable("binlog_row_image", "FULL")))
 	}

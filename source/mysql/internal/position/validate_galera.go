@@ -18,7 +18,11 @@ func galeraNode(q *client.Session) Galera {
 	if !server.MariaDB || server.Cluster.GaleraUUID == "" {
 		return Galera{}
 	}
-	return Galera{cluster: server.Cluster.GaleraUUID, node: fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(server.Identity))), addr: q.Addr}
+	return Galera{cluster: server.Cluster.GaleraUUID, node: serverHash(server), addr: q.Addr}
+}
+
+func serverHash(server *client.Server) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(server.Identity)))
 }
 
 // validateGalera validates a position that was saved on a Galera node or is opened on one. It never resumes

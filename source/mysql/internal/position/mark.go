@@ -1,0 +1,83 @@
+package position
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+)
+
+// Mark is a point in one server's binlog that follows every transaction that was visible when it was taken.
+type Mark struct {
+	end    Position // without a file if the user may not query the binlog's end
+	server string   // as by serverHash
+}
+
+const markServerField = "&server="
+
+// TakeMark returns a mark at the end of the binlog.
+//
+// Every server logs a transaction before it becomes visible, so the offset suffices. MySQL adds it to gtid_executed
+// only afterwards. Until then it is in gtid_owned, which is therefore read first and included.
+func TakeMark(ctx context.Context, q *client.Session) (Mark, error) {
+	server := q.Server()
+	at := Position{MariaDB: server.MariaDB, ByGTID: server.GTIDMode, ServerUUID: server.UUID, Galera: galeraNode(q)}
+	var owned string
+	if at.UsesMySQLGTIDs() {
+		var err error
+		if owned, err = q.QueryValue(ctx, "SELECT @@global.gtid_owned"); err != nil {
+			return Mark{}, fmt.Errorf("query gtid_owned: %w", err)
+		}
+	}
+	end, err := q.BinlogStatus(ctx)
+	if fault.Is(err, fault.CodeGrantMissing) && at.UsesMySQLGTIDs() {
+		end.GTIDs, err = q.QueryGTIDs(ctx, "@@global.gtid_executed")
+	}
+	if err != nil {
+		return Mark{}, err
+	}
+	at.File, at.Offset, at.GTIDs = end.File, end.Offset, end.GTIDs
+	if owned != "" {
+		at.GTIDs += "," + ownedGTIDs(owned)
+		if at, err = at.withCanonicalGTIDs(strings.TrimPrefix(at.GTIDs, ",")); err != nil {
+			return Mark{}, err
+		}
+	}
+	return Mark{at, serverHash(server)}, nil
+}
+
+func (m Mark) String() string { return string(m.end.Encode()) + markServerField + m.server }
+
+// ParseMark decodes the result of Mark.String.
+func ParseMark(text string) (Mark, error) {
+	text, server, _ := strings.Cut(text, markServerField)
+	end, err := Parse(source.Position(text))
+	if err != nil {
+		return Mark{}, fmt.Errorf("parse mark: %w", err)
+	}
+	return Mark{end, server}, nil
+}
+
+// Coordinates returns the mark's file and offset. ok is false if it has none on that server.
+func (m Mark) Coordinates(server *client.Server) (at binlog.Coordinates, ok bool) {
+	return m.end.Coordinates(), m.end.File != "" && m.server == serverHash(server)
+}
+
+// Passed reports whether every transaction before m is known to be before p.
+func (p Position) Passed(m Mark) bool {
+	switch end := m.end; {
+	case p.MariaDB != end.MariaDB:
+		return false
+	case p.UsesMySQLGTIDs():
+		return end.ByGTID && p.covers(end)
+	case p.MariaDB && !p.covers(end): // after a failover the file may be the former primary's
+		return false
+	case p.ServerUUID != end.ServerUUID, p.Galera.node != end.Galera.node: // Galera nodes share neither offsets nor GTIDs
+		return false
+	}
+	return m.end.File != "" && !p.Coordinates().Before(m.end.Coordinates())
+}

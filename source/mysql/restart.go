@@ -1,0 +1,151 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// PlanRestart implements source.Restarter. The server has no objects to replace, so the plan always has a position.
+// Only the first events after it are checked; source.LogScanner.Unread finds what lies further on.
+func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	if useLog {
+		if plan, err := s.planInLog(ctx, lost); plan.From != "" || err != nil {
+			return plan, err
+		}
+	}
+	end, err := s.Restart(ctx)
+	return source.Restart{From: end}, err
+}
+
+// planInLog returns an empty plan if the existing binlog is of no use.
+func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Restart, error) {
+	pair, adding := snapshot.ParsePair(lost)
+	if adding {
+		lost = pair.Known
+	}
+	at, err := position.Parse(lost)
+	if err != nil {
+		return source.Restart{}, nil //nolint:nilerr // such a position says nothing about the binlog
+	}
+	complete := !adding && at.Snapshot == nil
+	at.Snapshot = nil
+	start, err := s.verify(ctx, at.Encode())
+	switch {
+	case err == nil:
+		adopted, err := s.renames().adopt(ctx, start)
+		if err != nil {
+			return source.Restart{}, err
+		}
+		added, _ := s.tables.Diff(adopted)
+		at.Tables, at.Renamed = s.tables.Encode(), adopted.Renamed
+		return source.Restart{From: at.Encode(), Complete: complete && len(added) == 0}, nil
+	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged):
+		from, err := s.findRemainder(ctx, at, fault.Is(err, fault.CodePositionLost))
+		return source.Restart{From: from}, err
+	}
+	return source.Restart{}, unlessUnreadable(err)
+}
+
+// findRemainder returns a valid position at the part of the binlog that follows lost, or "".
+func (s *Source) findRemainder(ctx context.Context, lost position.Position, purged bool) (source.Position, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	from, found, err := position.Remainder{Client: s.client, Locator: s.locator}.Find(ctx, q, lost, purged)
+	q.Disconnect()
+	if err != nil || !found {
+		return "", err
+	}
+	from.Tables, from.Renamed = s.tables.Encode(), lost.Renamed
+	if _, err := s.verify(ctx, from.Encode()); err != nil {
+		return "", unlessUnreadable(err)
+	}
+	return from.Encode(), nil
+}
+
+// unlessUnreadable returns err, or nil if it says that a part of the binlog cannot be read.
+func unlessUnreadable(err error) error {
+	if code := fault.ExitCode(err); code == fault.ExitPosition || code == fault.ExitRefused {
+		return nil
+	}
+	return err
+}
+
+// Restart implements source.Restarter. It changes nothing. See boundaryFinder for when transactions become visible.
+func (s *Source) Restart(ctx context.Context) (source.Position, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	at, err := s.visibleEnd(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	return at.Encode(), nil
+}
+
+// visibleEnd returns a position at the end of the binlog before which every outbox row is visible.
+func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
+	if q.Server().MariaDB {
+		v, err := openView(ctx, s.client)
+		if err != nil {
+			return position.Position{}, err
+		}
+		defer v.Disconnect()
+		return s.locator.OfMariaDBSnapshot(ctx, q, v.Session)
+	}
+	finder, err := s.boundaryFinder(ctx, q)
+	if err == nil {
+		var at position.Position
+		if at, _, err = finder.lowerBound(ctx, q); err == nil {
+			return at, nil
+		}
+	}
+	if fault.As(err) == nil {
+		return position.Position{}, err
+	}
+	// The last row in the binlog cannot be looked up: a table has no key, the current file has an unreadable
+	// transaction, or commits are not ordered.
+	at, err := s.locator.Current(ctx, q)
+	if err != nil || at.ByGTID {
+		return at, err
+	}
+	return at, awaitWriters(ctx, q, s.tables.Names)
+}
+
+// boundaryFinder returns a finder for the configured tables. Unlike a snapshot, it needs no sort order.
+func (s *Source) boundaryFinder(ctx context.Context, q *client.Session) (boundaryFinder, error) {
+	f := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
+	for _, t := range s.tables.Names {
+		schema, err := loadSchema(ctx, q, t)
+		if err != nil {
+			return f, err
+		}
+		f.keys[q.Server().BinlogName(t)] = schema.key
+	}
+	return f, nil
+}
+
+// awaitWriters waits for the transactions that have inserted into the tables. It locks each row in turn, and under
+// READ COMMITTED releases it at once because it does not match.
+func awaitWriters(ctx context.Context, q *client.Session, tables []sqltext.TableName) error {
+	if _, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+		return fmt.Errorf("wait for open transactions: %w", err)
+	}
+	for _, t := range tables {
+		if _, err := q.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE RAND() < 0 LOCK IN SHARE MODE", t)); err != nil {
+			return fmt.Errorf("wait for the open transactions that have written to %s: %w", t, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,152 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+// errServerChanged is retried: the next attempt uses the new server throughout.
+var errServerChanged = errors.New("the source URL led to another server while rows were being compared with the binlog")
+
+// Mark implements source.Lister. Without GTIDs it needs a replication privilege, and fails if the user lacks it.
+func (s *Source) Mark(ctx context.Context) (string, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer q.Disconnect()
+	listedOn := s.listedOn
+	if s.listedOn = ""; listedOn != "" && listedOn != s.client.Server.Identity { // this one may not have those rows yet
+		return "", errServerChanged
+	}
+	mark, err := position.TakeMark(ctx, q)
+	if err != nil {
+		return "", err
+	}
+	return mark.String(), nil
+}
+
+// Passed implements source.Lister. It is false during a snapshot, while tables are added, and for a position on another
+// Galera node than the mark's. With MySQL's GTIDs it is also false while an earlier XA transaction is undecided.
+func (s *Source) Passed(at source.Position, mark string) (bool, error) {
+	if _, adding := snapshot.ParsePair(at); adding {
+		return false, nil
+	}
+	p, err := parseStored(at)
+	if err != nil || p.Snapshot != nil {
+		return false, err
+	}
+	m, err := position.ParseMark(mark)
+	return err == nil && p.Passed(m), err
+}
+
+// Covered implements source.LogScanner. A renamed table is covered once a stream has saved its new name.
+func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, error) {
+	if pair, adding := snapshot.ParsePair(at); adding {
+		at = pair.Known
+	}
+	p, err := parseStored(at)
+	if err != nil {
+		return nil, err
+	}
+	if s.client.Server.Identity == "" { // the server decides how names are spelled
+		q, err := s.client.Refresh(ctx)
+		if err != nil {
+			return nil, err
+		}
+		q.Disconnect()
+	}
+	var covered []string
+	for _, t := range s.listedTables(p) {
+		t = s.client.Server.BinlogName(t)
+		if p.Snapshot == nil || !slices.ContainsFunc(p.Snapshot.Tables, func(c snapshot.Table) bool { return s.client.Server.BinlogName(cursorName(c)) == t }) {
+			covered = append(covered, publicName(t))
+		}
+	}
+	return covered, nil
+}
+
+// listedTables returns the configured tables that a stream opened at a position reads from the binlog.
+func (s *Source) listedTables(at position.Position) []sqltext.TableName {
+	at, _ = s.tables.Prune(at)
+	listed, _ := s.tables.Partition(at)
+	return listed
+}
+
+// publicName returns the source.Table.String of a table, which must be spelled as in the binlog.
+func publicName(t sqltext.TableName) string {
+	return (&source.Table{Schema: t.Schema, Name: t.Name}).String()
+}
+
+// Unread implements source.LogScanner. Updates are ignored, whatever Config.OnUpdate says.
+func (s *Source) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
+	if pair, adding := snapshot.ParsePair(from); adding {
+		if err := s.Judge(ctx, from); err != nil {
+			return err
+		}
+		from = pair.Known
+	}
+	return withSnapshotFix(from, s.readUnread(ctx, from, mark, take))
+}
+
+// readUnread reads auxiliary dumps until one reaches the mark. A dump that is killed, or whose server shuts down, ends
+// just like one at the end of the binlog. Offsets cannot distinguish them, because the server omits known transactions
+// and a file may end in other events. So if the mark is not evidently reached, another dump must find nothing new.
+func (s *Source) readUnread(ctx context.Context, from source.Position, markText string, take func([]source.Row) error) error {
+	for confirming := false; ; confirming = true {
+		start, err := s.validate(ctx, from)
+		if err != nil {
+			return err
+		}
+		if start.At, err = s.renames().adopt(ctx, start); err != nil {
+			return err
+		}
+		mark, end, err := s.locateMark(ctx, markText)
+		if err != nil {
+			return err
+		}
+		if start.At.Snapshot = nil; start.ByGTID { // unread transactions may precede the offset, or it is another server's
+			start.At.File, start.At.Offset = "", 0
+		}
+		reached := func(p txn.Progress) bool { return p.StartVerified && reaches(end)(p) }
+		dec, err := s.reader.forTables(s.listedTables(start.At)).readTransactions(ctx, start, reached, func(rows []source.Row, _ source.Position) error { return take(rows) })
+		if err != nil {
+			return err
+		}
+		progress := dec.Progress()
+		if progress.InTransaction || !dec.Idle() {
+			return errDumpEnded
+		}
+		if reached(progress) || confirming && !progress.HasTransaction {
+			return nil
+		}
+		if progress.HasTransaction {
+			from = dec.Position()
+		}
+		if at, err := position.Parse(from); err != nil || at.Passed(mark) {
+			return err
+		}
+	}
+}
+
+// locateMark parses a mark and returns its coordinates on the current server.
+func (s *Source) locateMark(ctx context.Context, text string) (position.Mark, binlog.Coordinates, error) {
+	mark, err := position.ParseMark(text)
+	if err != nil {
+		return mark, binlog.Coordinates{}, err
+	}
+	end, ok := mark.Coordinates(&s.client.Server)
+	if !ok {
+		err = cmp.Or(s.client.CheckReplication(ctx, nil), errServerChanged)
+	}
+	return mark, end, err
+}
