@@ -5,6 +5,7 @@ package checkpointtest
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
@@ -21,6 +22,7 @@ type Memory struct {
 
 	mu      sync.Mutex
 	stored  *checkpoint.Checkpoint
+	purged  time.Time
 	corrupt bool
 	saves   []checkpoint.Checkpoint
 	loadErr error
@@ -96,8 +98,23 @@ func (m *Memory) Delete(context.Context) error {
 	if m.stored != nil && m.Name != "" && m.stored.Name != m.Name {
 		return m.foreign(m.stored.Name)
 	}
-	m.stored, m.corrupt = nil, false
+	m.stored, m.purged, m.corrupt = nil, time.Time{}, false
 	return nil
+}
+
+// SavePurgeTime stores at until Delete.
+func (m *Memory) SavePurgeTime(_ context.Context, at time.Time) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.purged = at
+	return nil
+}
+
+// PurgeTime returns the time last passed to SavePurgeTime, or zero.
+func (m *Memory) PurgeTime(context.Context) (time.Time, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.purged, nil
 }
 
 // Close does nothing: the same value may be used again.

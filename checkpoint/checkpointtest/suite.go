@@ -33,6 +33,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Place) {
 		{"stores a first-start marker", testFirstStartMarker},
 		{"stores progress, rejection, pause and skips", testOperatorState},
 		{"stores parked entries", testParked},
+		{"stores the ledger with the position", testLedger},
+		{"keeps the purge time apart from the checkpoint", testPurgeTime},
 		{"rejects and preserves another connector's checkpoint", testForeign},
 		{"rejects a corrupt checkpoint until it is deleted", testCorrupt},
 		{"Delete removes the checkpoint", testDelete},

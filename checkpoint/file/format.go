@@ -28,6 +28,9 @@ type content struct {
 	Skipped  []checkpoint.Skipped `json:"skipped,omitempty"`
 	Parked   []checkpoint.Parked  `json:"parked,omitempty"`
 	Checksum string               `json:"checksum"` // see sum
+	// A version without a ledger ignores these two, and omits them when it saves.
+	Ledger         string `json:"ledger,omitempty"`
+	LedgerChecksum string `json:"ledger_checksum,omitempty"`
 }
 
 // done is the stored form of checkpoint.Done.
@@ -37,7 +40,7 @@ type done struct {
 	ID   string `json:"id"`
 }
 
-// sum returns the checksum of every field except Skipped. Fields are length-prefixed or
+// sum returns the checksum of every field except Skipped and the ledger. Fields are length-prefixed or
 // quoted so that the encoding is unambiguous.
 func (c *content) sum() string {
 	h := sha256.New()
@@ -65,8 +68,8 @@ func (c *content) sum() string {
 }
 
 func encode(c checkpoint.Checkpoint) ([]byte, error) {
-	if !utf8.ValidString(c.Name) || !utf8.ValidString(string(c.Position)) {
-		return nil, errors.New("name and position must be valid UTF-8") // JSON would alter them
+	if !utf8.ValidString(c.Name) || !utf8.ValidString(string(c.Position)) || !utf8.ValidString(c.Ledger) {
+		return nil, errors.New("name, position and ledger must be valid UTF-8") // JSON would alter them
 	}
 	f := content{
 		Version:  version,
@@ -78,7 +81,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 		f.Done = (*done)(&c.Done)
 	}
 	f.Refused, f.Paused, f.Parked, f.Skipped = c.Refused, c.Paused, c.Parked, c.Skipped
-	f.Checksum = f.sum()
+	f.Checksum, f.Ledger, f.LedgerChecksum = f.sum(), c.Ledger, checkpoint.LedgerChecksum(c.Ledger)
 	data, err := json.Marshal(f)
 	return append(data, '\n'), err
 }
@@ -98,11 +101,14 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 	if f.Checksum != f.sum() {
 		return checkpoint.Checkpoint{}, checkpoint.ChecksumError(data, new(content))
 	}
+	if err := checkpoint.VerifyLedger(f.Ledger, f.LedgerChecksum); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
 	at, err := time.Parse(time.RFC3339Nano, f.SavedAt)
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is invalid: %w", err)
 	}
-	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped}
+	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped, Ledger: f.Ledger}
 	if f.Done != nil {
 		c.Done = checkpoint.Done(*f.Done)
 	}

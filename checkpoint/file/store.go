@@ -115,14 +115,14 @@ func (s *Store) Salvage(ctx context.Context) ([]checkpoint.Parked, error) {
 	return c.Parked, err
 }
 
-// Delete removes the checkpoint and any temporary file left by an interrupted save. It
-// removes a corrupt file, but not another connector's.
+// Delete removes the checkpoint, the purge time and any temporary file left by an interrupted save.
+// It removes a corrupt file, but not another connector's.
 func (s *Store) Delete(ctx context.Context) error {
 	if _, err := s.Load(ctx); err != nil && !errors.Is(err, checkpoint.ErrNone) &&
 		!fault.Is(err, fault.CodeCheckpointUnreadable) {
 		return err
 	}
-	for _, path := range []string{s.temp(), s.path} {
+	for _, path := range []string{s.temp(), s.path, s.purgeNotePath()} {
 		if err := s.disk.remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("delete checkpoint: %w", err)
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,8 @@ const (
 	kindMarker     = "birth"  // the initialization marker: when the first checkpoint was saved
 	kindFiller     = "filler" // has no value; see producer.resolveInDoubt
 	kindParked     = "parked" // a parked entry; followed by a slash and the entry's ID
+	kindLedger     = "ledger" // a ledger that is too long for the checkpoint record
+	kindPurged     = "purged" // when rows were last purged
 )
 
 func key(name, kind string) string { return name + "/" + kind }
@@ -29,7 +32,7 @@ func key(name, kind string) string { return name + "/" + kind }
 // isCheckpointKey reports whether k is the key of some connector's record.
 func isCheckpointKey(k string) bool {
 	_, kind, _ := strings.Cut(k, "/")
-	return kind == kindCheckpoint || kind == kindMarker || kind == kindFiller || strings.HasPrefix(kind, parkedKind(""))
+	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged}, kind) || strings.HasPrefix(kind, parkedKind(""))
 }
 
 // recordValue is a record's value. It is JSON so that an operator can read it.
@@ -46,6 +49,9 @@ type recordValue struct {
 	Entries  int                  `json:"parked_entries,omitempty"` // in a checkpoint: the number of its parked records
 	Parked   *checkpoint.Parked   `json:"parked,omitempty"`         // in a parked record
 	Checksum string               `json:"checksum"`
+	// Checksum does not cover these two. A version without a ledger ignores them, and omits them when it saves.
+	Ledger         string `json:"ledger,omitempty"`
+	LedgerChecksum string `json:"ledger_checksum,omitempty"` // without Ledger: that of the ledger record
 }
 
 // storedDone is the stored form of checkpoint.Done.
@@ -84,10 +90,13 @@ func (c *recordValue) checksum() string {
 	return "sha256:" + hex.EncodeToString(h.Sum(nil))
 }
 
-// Encode returns the checkpoint record for c, omitting its parked entries.
-// Name and position must be valid UTF-8.
+// Encode returns the checkpoint record for c, omitting its parked entries and a ledger that needs its own record.
+// Name, position and ledger must be valid UTF-8.
 func Encode(c checkpoint.Checkpoint) (recordKey, value []byte) {
 	c.Parked = nil
+	if separateLedger(&c) != "" {
+		c.Ledger = ""
+	}
 	return encode(kindCheckpoint, c)
 }
 
@@ -100,6 +109,18 @@ func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
 		v.Done = (*storedDone)(&c.Done)
 	}
 	v.Refused, v.Paused, v.Entries, v.Skipped = c.Refused, c.Paused, len(c.Parked), c.Skipped
+	if v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger); separateLedger(&c) == "" {
+		v.Ledger = c.Ledger
+	}
+	return v.record()
+}
+
+// encodeLedger returns the separate record of the ledger of c.
+func encodeLedger(c checkpoint.Checkpoint) (recordKey, value []byte) {
+	v := recordValue{
+		Version: version, Kind: kindLedger, Name: c.Name, SavedAt: c.SavedAt.UTC().Format(time.RFC3339Nano),
+		Ledger: c.Ledger, LedgerChecksum: checkpoint.LedgerChecksum(c.Ledger),
+	}
 	return v.record()
 }
 
@@ -129,19 +150,24 @@ func decode(kind string, value []byte) (*recordValue, error) {
 	if v.Checksum != v.checksum() {
 		return nil, checkpoint.ChecksumError(value, new(recordValue))
 	}
+	if v.Ledger != "" {
+		if err := checkpoint.VerifyLedger(v.Ledger, v.LedgerChecksum); err != nil {
+			return nil, err
+		}
+	}
 	if v.Kind != kind {
 		return nil, fmt.Errorf("it is a %s record, not a %s record", v.Kind, kind)
 	}
 	return &v, nil
 }
 
-// checkpoint converts a checkpoint record or an initialization marker. Parked entries are stored separately.
+// checkpoint converts a checkpoint record or a note of a time. Parked entries and a long ledger are stored separately.
 func (c *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 	at, err := time.Parse(time.RFC3339Nano, c.SavedAt)
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is not a valid time: %w", err)
 	}
-	p := checkpoint.Checkpoint{Name: c.Name, Position: source.Position(c.Position), SavedAt: at, Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped}
+	p := checkpoint.Checkpoint{Name: c.Name, Position: source.Position(c.Position), SavedAt: at, Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped, Ledger: c.Ledger}
 	if c.Done != nil {
 		p.Done = checkpoint.Done(*c.Done)
 	}

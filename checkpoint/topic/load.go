@@ -19,6 +19,7 @@ import (
 // load reads this connector's checkpoint and resets the store's view of the topic.
 func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
 	s.loaded, s.loadedFrom, s.initialized, s.end, s.stored, s.parked = false, ses.topic, topicID{}, 0, nil, nil
+	s.ledger.current = false
 	if !ses.topic.exists {
 		s.loaded = true
 		return checkpoint.Checkpoint{}, checkpoint.ErrNone
@@ -27,9 +28,12 @@ func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
-	c, entries, err := s.interpret(found)
+	c, v, err := s.interpret(found)
 	if err == nil {
-		err = s.loadParked(ses, &c, entries)
+		err = s.loadParked(ses, &c, v.Entries)
+	}
+	if err == nil {
+		err = s.loadLedger(ses, &c, v.LedgerChecksum)
 	}
 	switch {
 	case err == nil:
@@ -95,14 +99,8 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 
 // confirmAbsent rules out the two ways in which a scan can miss a checkpoint that exists.
 func (s *Store) confirmAbsent(ses *session, all *scan, end int64) error {
-	if all.sawEmpty {
-		first, err := ses.offset(0)
-		if err != nil {
-			return err
-		}
-		if first >= 0 && first < all.lowest {
-			return fmt.Errorf("the broker has a record at offset %d but did not return it", first)
-		}
+	if err := confirmNotWithheld(ses, all); err != nil {
+		return err
 	}
 	// If another instance saved during the scan, compaction may have removed the
 	// old record before the scan reached it. The new one is after end.
@@ -122,14 +120,37 @@ func (s *Store) confirmAbsent(ses *session, all *scan, end int64) error {
 	return nil
 }
 
-// parkedRecords returns this connector's parked records by key. They can be anywhere, so it reads the whole log.
-func (s *Store) parkedRecords(ses *session) (map[string][]byte, error) {
+// confirmNotWithheld fails if a scan of the whole log got an empty response where there are records.
+func confirmNotWithheld(ses *session, all *scan) error {
+	if !all.sawEmpty {
+		return nil
+	}
+	first, err := ses.offset(0)
+	if err == nil && first >= 0 && first < all.lowest {
+		return fmt.Errorf("the broker has a record at offset %d but did not return it", first)
+	}
+	return err
+}
+
+// findKey reads backwards from end to the newest record of k.
+func findKey(ses *session, k string, end int64) (*scan, error) {
+	start, err := ses.offset(sarama.OffsetOldest)
+	if err != nil {
+		return nil, err
+	}
+	found := newScan(ses.fetcher(end), k)
+	return found, found.backwards(start, end, k)
+}
+
+// recordsOfKinds returns, by key, this connector's records whose kind starts with prefix.
+// They can be anywhere, so it reads the whole log.
+func (s *Store) recordsOfKinds(ses *session, prefix string) (map[string][]byte, error) {
 	start, err := ses.offset(sarama.OffsetOldest)
 	if err != nil {
 		return nil, err
 	}
 	all := newScan(ses.fetcher(s.end))
-	all.prefix = key(s.cfg.Name, parkedKind(""))
+	all.prefix = key(s.cfg.Name, prefix)
 	if err := all.backwards(start, s.end, ""); err != nil {
 		return nil, err
 	}
@@ -160,7 +181,7 @@ func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) 
 
 // readParked reads the parked entries. It omits unreadable ones and returns the error for one of them as damaged.
 func (s *Store) readParked(ses *session) (all []checkpoint.Parked, damaged, err error) {
-	found, err := s.parkedRecords(ses)
+	found, err := s.recordsOfKinds(ses, parkedKind(""))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -181,37 +202,37 @@ func (s *Store) readParked(ses *session) (all []checkpoint.Parked, damaged, err 
 	return all, damaged, nil
 }
 
-// interpret returns the checkpoint that a scan found, and the number of its parked entries.
-func (s *Store) interpret(found *scan) (c checkpoint.Checkpoint, entries int, err error) {
+// interpret returns the checkpoint that a scan found, and its record.
+func (s *Store) interpret(found *scan) (c checkpoint.Checkpoint, _ *recordValue, err error) {
 	if k := key(s.cfg.Name, kindCheckpoint); found.has(k) {
 		return s.decode(kindCheckpoint, *found.newest[k])
 	}
 	k := key(s.cfg.Name, kindMarker)
 	if !found.has(k) {
-		return c, 0, checkpoint.ErrNone
+		return c, nil, checkpoint.ErrNone
 	}
 	marker, _, err := s.decode(kindMarker, *found.newest[k])
 	if err != nil {
-		return c, 0, err
+		return c, nil, err
 	}
-	return c, 0, fault.Position(fault.CodePositionLost,
+	return c, nil, fault.Position(fault.CodePositionLost,
 		"Find out what deleted the record. "+recoverCheckpoint,
 		nil, "the checkpoint of connector %q is gone from topic %q, although the connector was initialized at %s",
 		s.cfg.Name, s.cfg.Topic, marker.SavedAt.Format(time.RFC3339))
 }
 
-func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, entries int, err error) {
-	v, err := decode(kind, value)
+func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, v *recordValue, err error) {
+	v, err = decode(kind, value)
 	if err == nil {
 		c, err = v.checkpoint()
 	}
 	switch {
 	case err != nil:
-		return checkpoint.Checkpoint{}, 0, s.unreadableFault(kind, err)
+		return checkpoint.Checkpoint{}, nil, s.unreadableFault(kind, err)
 	case c.Name != s.cfg.Name:
-		return checkpoint.Checkpoint{}, 0, s.foreignFault(c.Name)
+		return checkpoint.Checkpoint{}, nil, s.foreignFault(c.Name)
 	}
-	return c, v.Entries, nil
+	return c, v, nil
 }
 
 const recoverCheckpoint = "To resume from the oldest position that the database still has, which may publish duplicates, run " +

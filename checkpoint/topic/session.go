@@ -39,7 +39,8 @@ type session struct {
 	controller    string             // address
 	epoch         int32              // leader epoch
 	topic         topicID
-	configsDenied bool // the DescribeConfigs ACL is missing
+	configsDenied bool  // the DescribeConfigs ACL is missing
+	maxBatchBytes int64 // 0: unknown
 }
 
 func newSession(cfg Config) *session {

@@ -3,7 +3,8 @@
 //
 // A connector has a checkpoint record, NAME/place, and an initialization marker, NAME/birth. The
 // first save writes both in one batch. Later saves write the checkpoint and, in the same batch, a
-// NAME/parked/ID record for each parked entry that changed. For each key, the record with the
+// NAME/parked/ID record for each parked entry that changed, and NAME/ledger if a long ledger did.
+// NAME/purged is written independently. For each key, the record with the
 // highest offset applies. The marker stays until Delete, which distinguishes a lost checkpoint
 // from a first start (I6).
 //
@@ -22,6 +23,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync/atomic"
 	"unicode/utf8"
 
 	"github.com/IBM/sarama"
@@ -65,6 +67,9 @@ type Store struct {
 	end           int64                        // offset the log is known to have reached
 	stored        *checkpoint.Checkpoint       // the checkpoint in the topic; nil: none that is usable
 	parked        map[string]checkpoint.Parked // the parked entries in the topic, by ID
+	ledger        ledgerRecord
+	noteProducer  producer     // separate, so that a purge note does not resolve a save in doubt
+	maxBatchBytes atomic.Int64 // the topic's max.message.bytes; 0: unknown
 }
 
 // Open returns a store without connecting. The brokers may have to be waited for, so the topic
@@ -88,8 +93,8 @@ func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if c.Name != s.cfg.Name {
 		return s.foreignFault(c.Name)
 	}
-	if !utf8.ValidString(c.Name) || !utf8.ValidString(string(c.Position)) {
-		return errors.New("save checkpoint: name and position must be valid UTF-8") // JSON would alter them
+	if !utf8.ValidString(c.Name) || !utf8.ValidString(string(c.Position)) || !utf8.ValidString(c.Ledger) {
+		return errors.New("save checkpoint: name, position and ledger must be valid UTF-8") // JSON would alter them
 	}
 	return s.withSession(ctx, func(ses *session) error {
 		if err := s.prepare(ctx, ses); err != nil {
@@ -105,7 +110,7 @@ func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint) error {
 	for {
 		if s.initialized != ses.topic { // the topic has no record of this connector
-			s.stored, s.parked = nil, nil
+			s.stored, s.parked, s.ledger.current = nil, nil, false
 		}
 		next, entries := &c, c.Parked
 		if some := s.preliminary(c); some != nil {
@@ -134,7 +139,9 @@ func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoin
 	if s.initialized != ses.topic {
 		records = append(records, record(kindMarker, checkpoint.Checkpoint{Name: c.Name, SavedAt: c.SavedAt}))
 	}
-	for _, r := range s.changes(c, entries) {
+	ledger := s.ledgerChange(next)
+	s.ledger.inDoubt = s.ledger.inDoubt || len(ledger) > 0
+	for _, r := range append(s.changes(c, entries), ledger...) {
 		records = append(records, &sarama.Record{Key: r.Key, Value: r.Value})
 	}
 	if next != nil {
@@ -149,6 +156,7 @@ func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoin
 	shorter := offset < s.end
 	s.end = offset + int64(len(records))
 	s.stored, s.parked = next, byID(entries)
+	s.ledger.saved(next)
 	if shorter && s.initialized == ses.topic {
 		// The log is shorter than it was: the topic was recreated or truncated during
 		// this connection, and the initialization marker may be gone.
@@ -199,10 +207,10 @@ func (s *Store) reload(ses *session) error {
 type Record struct{ Key, Value []byte }
 
 // Records returns the records that save c, for a caller that writes them in its own transaction:
-// the parked entries that changed since Load or Saved, followed by the checkpoint.
+// the parked entries and the ledger if they changed since Load or Saved, followed by the checkpoint.
 func (s *Store) Records(c checkpoint.Checkpoint) []Record {
 	k, v := encode(kindCheckpoint, c)
-	return append(s.changes(c, c.Parked), Record{k, v})
+	return slices.Concat(s.changes(c, c.Parked), s.ledgerChange(&c), []Record{{k, v}})
 }
 
 // changes returns the records that turn the stored parked entries into entries.
@@ -225,7 +233,10 @@ func (s *Store) changes(c checkpoint.Checkpoint, entries []checkpoint.Parked) (r
 }
 
 // Saved tells the store that the records of c have been committed.
-func (s *Store) Saved(c checkpoint.Checkpoint) { s.stored, s.parked = &c, byID(c.Parked) }
+func (s *Store) Saved(c checkpoint.Checkpoint) {
+	s.stored, s.parked = &c, byID(c.Parked)
+	s.ledger.saved(&c)
+}
 
 func byID(entries []checkpoint.Parked) map[string]checkpoint.Parked {
 	all := make(map[string]checkpoint.Parked, len(entries))
@@ -337,30 +348,32 @@ func isLostOrDamaged(err error) bool {
 }
 
 // Delete removes this connector's checkpoint, even a damaged one, with its initialization
-// marker and parked entries. The topic and other connectors' records remain.
+// marker, parked entries, ledger and purge time. The topic and other connectors' records remain.
 func (s *Store) Delete(ctx context.Context) error {
 	return s.withSession(ctx, func(ses *session) error {
 		_, err := s.load(ses)
 		switch {
-		case errors.Is(err, checkpoint.ErrNone):
-			if !ses.topic.exists || s.producer.inDoubt == 0 {
-				return nil
-			}
-		case err != nil && !isLostOrDamaged(err):
+		case !ses.topic.exists:
+			return nil
+		case err != nil && !errors.Is(err, checkpoint.ErrNone) && !isLostOrDamaged(err):
 			return err
 		}
-		tombstones := []*sarama.Record{{Key: []byte(key(s.cfg.Name, kindMarker))}, {Key: []byte(key(s.cfg.Name, kindCheckpoint))}}
-		entries, err := s.parkedRecords(ses) // includes damaged ones
-		if err != nil {
+		records, err := s.recordsOfKinds(ses, "") // includes damaged ones, and those that an earlier version did not delete
+		if err != nil || len(records) == 0 && s.producer.inDoubt == 0 {
 			return err
 		}
-		for k := range entries {
+		records[key(s.cfg.Name, kindMarker)], records[key(s.cfg.Name, kindCheckpoint)] = nil, nil
+		if s.ledger.inDoubt {
+			records[key(s.cfg.Name, kindLedger)] = nil
+		}
+		var tombstones []*sarama.Record
+		for _, k := range slices.Sorted(maps.Keys(records)) {
 			tombstones = append(tombstones, &sarama.Record{Key: []byte(k)})
 		}
 		if _, err = s.producer.send(ctx, ses, tombstones...); err != nil {
 			return err
 		}
-		s.loaded, s.initialized, s.parked = true, topicID{}, nil
+		s.loaded, s.initialized, s.parked, s.ledger = true, topicID{}, nil, ledgerRecord{}
 		return nil
 	})
 }
@@ -400,6 +413,9 @@ func (s *Store) attempt(ctx context.Context, do func(*session) error) error {
 	err := ses.open()
 	if err == nil {
 		err = do(ses)
+	}
+	if ses.maxBatchBytes > 0 {
+		s.maxBatchBytes.Store(ses.maxBatchBytes)
 	}
 	uninterrupted := release()
 	if ses.configsDenied && !s.warnedConfigs {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/IBM/sarama"
 
@@ -81,14 +82,15 @@ func (ses *session) checkLeader() error {
 
 // validate rejects a topic that does not keep the newest record of each key forever.
 func (ses *session) validate() error {
-	const policy = "cleanup.policy"
-	settings, err := kafkaconn.DescribeConfigs(ses.leader.Broker, sarama.TopicResource, ses.cfg.Topic, policy)
+	const policy, maxBytes = "cleanup.policy", "max.message.bytes"
+	settings, err := kafkaconn.DescribeConfigs(ses.leader.Broker, sarama.TopicResource, ses.cfg.Topic, policy, maxBytes)
 	if ses.configsDenied = errors.Is(err, sarama.ErrTopicAuthorizationFailed); ses.configsDenied { // trust the topic's creator
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("describe the topic's settings: %w", err)
 	}
+	ses.maxBatchBytes, _ = strconv.ParseInt(settings[maxBytes], 10, 64)
 	value, ok := settings[policy]
 	if !ok {
 		return fmt.Errorf("describe the topic's settings: the response omits %s", policy)

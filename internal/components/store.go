@@ -2,6 +2,7 @@ package components
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -18,6 +19,11 @@ type Store interface {
 	Check(ctx context.Context) error
 	// Salvage returns the parked entries stored with a lost or corrupt checkpoint, and allows the next Save to replace it.
 	Salvage(ctx context.Context) ([]checkpoint.Parked, error)
+	// SavePurgeTime records when outboxd last deleted rows. The time is stored beside the checkpoint, so this needs no
+	// lease and is safe while an instance runs. Delete removes it.
+	SavePurgeTime(ctx context.Context, at time.Time) error
+	// PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none.
+	PurgeTime(ctx context.Context) (time.Time, error)
 }
 
 // NewStore returns the configured checkpoint store.

@@ -11,8 +11,8 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// CopyCheckpoint copies the checkpoint to the store that to configures, and leaves the original. A different checkpoint
-// in the target is overwritten only if replace is set. copied is false if the target already has this checkpoint.
+// CopyCheckpoint copies the checkpoint and the purge time to the store that to configures, and leaves the original.
+// A different checkpoint in the target is overwritten only if replace is set. copied is false if the target already has this checkpoint.
 func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
 	from := e.Config
 	if from.Checkpoint.String() == to.Checkpoint.String() {
@@ -26,8 +26,14 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		}
 		target := components.NewStore(to, e.Log)
 		defer func() { err = errors.Join(err, target.Close()) }()
-		copied, err = e.copyTo(ctx, target, to, saved, replace)
-		return err
+		purged, err := s.PurgeTime(ctx)
+		if err != nil {
+			return err
+		}
+		if copied, err = e.copyTo(ctx, target, to, saved, replace); err != nil || purged.IsZero() {
+			return err
+		}
+		return target.SavePurgeTime(ctx, purged) // even if nothing was copied, because an earlier run may have ended here
 	})
 	return saved, copied, err
 }
@@ -35,7 +41,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 // copyTo saves c in target. An intent has no position, so it can be overwritten without confirmation.
 func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.Config, c checkpoint.Checkpoint, replace bool) (copied bool, _ error) {
 	current, err := inspectStore(ctx, target, to)
-	if err != nil || current.saved && current.checkpoint.Equal(c) {
+	if err != nil || current.saved && current.checkpoint.Equal(c) && current.checkpoint.Ledger == c.Ledger {
 		return false, err
 	}
 	free := current.damage == "" && (current.checkpoint.Intent() || current.checkpoint.Position == c.Position)

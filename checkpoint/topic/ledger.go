@@ -1,0 +1,106 @@
+package topic
+
+import (
+	"errors"
+
+	"github.com/IBM/sarama"
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+)
+
+// maxInlineLedger is the longest ledger that is part of the checkpoint record, which is written many times a second.
+// A longer one has its own record, and the checkpoint has only its checksum. A ledger record that the checkpoint does
+// not refer to is ignored, so one that an earlier version left behind cannot return.
+const maxInlineLedger = 4 << 10
+
+// separateLedger returns the ledger of c if it needs its own record, and otherwise "".
+func separateLedger(c *checkpoint.Checkpoint) string {
+	if c == nil || len(c.Ledger) <= maxInlineLedger {
+		return ""
+	}
+	return c.Ledger
+}
+
+// ledgerRecord is what a Store knows about the topic's ledger record.
+type ledgerRecord struct {
+	text    string // of the record last loaded or saved, which spares later loads the search
+	current bool   // the stored checkpoint refers to it
+	inDoubt bool   // a save that changed the record may or may not have been written
+}
+
+// saved notes that c is the stored checkpoint.
+func (l *ledgerRecord) saved(c *checkpoint.Checkpoint) {
+	text := separateLedger(c)
+	*l = ledgerRecord{text: text, current: text != ""}
+}
+
+// ledgerChange returns the record, if any, that must be written atomically with the checkpoint record of c.
+func (s *Store) ledgerChange(c *checkpoint.Checkpoint) []Record {
+	known := &s.ledger
+	switch text := separateLedger(c); {
+	case c == nil:
+	case text != "" && (known.inDoubt || !known.current || known.text != text):
+		k, v := encodeLedger(*c)
+		return []Record{{k, v}}
+	case text == "" && (known.inDoubt || known.current):
+		return []Record{{Key: []byte(key(c.Name, kindLedger))}}
+	}
+	return nil
+}
+
+// LedgerLimit implements checkpoint.LedgerLimiter. It is known once the store has connected with the DescribeConfigs ACL.
+// Half of a batch is left for escaping, the checkpoint record and parked entries.
+func (s *Store) LedgerLimit() int { return int(s.maxBatchBytes.Load() / 2) }
+
+// loadLedger sets the ledger of c to the one with that checksum, if the checkpoint record did not include it.
+//
+// A missing record does not make the position unusable, so c then has no ledger and no row counts as delivered.
+// That also covers a save from a former lease holder that arrives late and replaces the record.
+func (s *Store) loadLedger(ses *session, c *checkpoint.Checkpoint, checksum string) error {
+	if c.Ledger != "" || checksum == "" {
+		return nil
+	}
+	if checkpoint.LedgerChecksum(s.ledger.text) != checksum {
+		k := key(s.cfg.Name, kindLedger)
+		found, err := findKey(ses, k, s.end)
+		if err != nil {
+			return err
+		}
+		cause := errors.New("the topic has no such record")
+		var v *recordValue
+		if found.has(k) {
+			if v, cause = decode(kindLedger, *found.newest[k]); cause == nil {
+				cause = checkpoint.VerifyLedger(v.Ledger, checksum)
+			}
+		}
+		if cause != nil {
+			return s.confirmLedgerLost(ses, found, cause)
+		}
+		s.ledger.text = v.Ledger
+	}
+	c.Ledger, s.ledger.current = s.ledger.text, true
+	return nil
+}
+
+// confirmLedgerLost returns a temporary error if the scan may have missed the ledger record.
+func (s *Store) confirmLedgerLost(ses *session, found *scan, cause error) error {
+	if err := confirmNotWithheld(ses, found); err != nil {
+		return err
+	}
+	now, err := ses.offset(sarama.OffsetNewest)
+	if err != nil {
+		return err
+	}
+	k := key(s.cfg.Name, kindLedger)
+	late := newScan(ses.fetcher(now), k)
+	if err := late.readWindow(s.end, now); err != nil {
+		return err
+	}
+	if late.newest[k] != nil { // compaction may have removed the one before it
+		return errors.New("the ledger was replaced while it was being read")
+	}
+	s.log.Warn("ignoring the checkpoint's ledger, which is damaged; publishing is not affected, but existing rows can no longer be proven delivered",
+		zap.String("topic", s.cfg.Topic), zap.String("record", k), zap.Error(cause))
+	return nil
+}
