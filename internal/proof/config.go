@@ -8,7 +8,6 @@ import (
 
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/deadletter"
 )
 
 // commandWait covers two saves at the default checkpoint interval.
@@ -49,7 +48,7 @@ func configure(c *config.Config, log *zap.Logger) (Config, error) {
 	}
 	cfg := Config{Log: scanner, Columns: components.IDColumns(c)}
 	if c.Sink == "kafka" {
-		cfg.Letters = deadletter.New(deadletter.Config{Conn: components.KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name})
+		cfg.Letters = components.NewDeadLetters(c)
 	}
 	return cfg, nil
 }

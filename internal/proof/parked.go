@@ -6,41 +6,78 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/cmdline"
 )
 
-// Letters reads the dead-letter topic.
+// Letters reads the dead-letter topic, as deadletter.Log does.
 type Letters interface {
-	Read(ctx context.Context, e *checkpoint.Parked, limit int) (letters []parking.Letter, more bool, err error)
+	ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error)
 }
 
-// parkedEvents returns the events of the entries. It reads the topic only if they have changed.
-func (p *Prover) parkedEvents(ctx context.Context, entries []checkpoint.Parked) (eventSet, error) {
-	if slices.EqualFunc(entries, p.entries, sameLetters) {
-		return p.parked, nil
+// parkedCache holds the events of a checkpoint's parked entries. The zero value is that of no entries.
+type parkedCache struct {
+	entries    map[string]checkpoint.Parked // by ID
+	events     eventSet
+	incomplete []string // IDs of the entries whose events are not all known
+}
+
+// update returns the events of entries, which belong to the given tables. Unless an event has been released or
+// dropped since the previous call, it reads only the letters that were added.
+func (c *parkedCache) update(ctx context.Context, letters Letters, entries []checkpoint.Parked, tables []string) (eventSet, error) {
+	unread, onlyAdded := c.additions(entries)
+	if !onlyAdded {
+		*c, unread = parkedCache{}, entries
 	}
-	var parked eventSet
+	if letters == nil {
+		for _, e := range unread {
+			c.incomplete = append(c.incomplete, e.ID)
+		}
+	} else if len(unread) > 0 {
+		incomplete, err := letters.ParkedEvents(ctx, unread, c.events.add)
+		if err != nil {
+			return eventSet{}, err
+		}
+		c.incomplete = append(c.incomplete, incomplete...)
+	}
+	c.entries = make(map[string]checkpoint.Parked, len(entries))
 	for _, e := range entries {
-		found := 0
-		for more := p.cfg.Letters != nil; more; {
-			letters, again, err := p.cfg.Letters.Read(ctx, &e, parking.ReleaseBatchSize)
-			if err != nil {
-				return parked, err
-			}
-			for i := range letters {
-				parked.add(letters[i].Row.Table.String(), []byte(letters[i].Event()))
-				e.Next = letters[i].Next
-			}
-			found, more = found+len(letters), again
+		c.entries[e.ID] = e
+	}
+	slices.Sort(c.incomplete)
+	c.incomplete = slices.Compact(c.incomplete)
+	for _, id := range c.incomplete {
+		affected := tables // an aggregate or a topic can have events of several tables
+		if e := c.entries[id]; !e.Whole && e.Key == nil {
+			affected = []string{e.Table}
 		}
-		if found < e.Events {
-			parked.addAll(e.Table, fmt.Sprintf("dead letters of %q are missing, so any row may be parked", e.ID))
+		for _, table := range affected {
+			c.events.addAll(table, fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id)))
 		}
 	}
-	p.entries, p.parked = entries, parked
-	return parked, nil
+	return c.events, nil
 }
 
-func sameLetters(a, b checkpoint.Parked) bool {
-	return a.ID == b.ID && a.Next == b.Next && a.Last == b.Last && a.Events == b.Events && a.Since.Equal(b.Since)
+// additions returns entries that span the letters which the cache lacks. It reports false if the cache has events
+// that are no longer parked.
+func (c *parkedCache) additions(entries []checkpoint.Parked) (added []checkpoint.Parked, ok bool) {
+	remaining := 0
+	for _, e := range entries {
+		old, known := c.entries[e.ID]
+		if !known {
+			added = append(added, e)
+			continue
+		}
+		remaining++
+		switch {
+		case e.Next != old.Next || !e.Since.Equal(old.Since):
+			return nil, false
+		case e.Last == old.Last && e.Events == old.Events:
+		case old.Last == 0 || e.Last <= old.Last || e.Events <= old.Events:
+			return nil, false
+		default:
+			e.Next, e.Events = old.Last, e.Events-old.Events
+			added = append(added, e)
+		}
+	}
+	return added, remaining == len(c.entries)
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/ledger"
-	"github.com/outboxd/outboxd/source"
 )
 
 // Status is what is known about a row's event. The values appear in JSON output and as metric labels.
@@ -31,8 +30,8 @@ const (
 	Unverified Status = "unverified" // older than the ledger, with no other reason to doubt it
 )
 
-// Proof holds the status of every row that was visible before Prove was called. It is immutable.
-// Tables are named as by source.Table.String.
+// Proof holds the status of every row that was visible before Prove was called. It must not be used during a later
+// call of Prove, which may add parked events to it. Tables are named as by source.Table.String.
 type Proof struct {
 	// Checkpoint is the validated checkpoint that the proof rests on.
 	Checkpoint checkpoint.Checkpoint
@@ -87,36 +86,9 @@ func (p *Proof) Obstacle(table string) string {
 	case !p.Covers(table):
 		return "the connector has not finished the table's snapshot, or has not started on the table"
 	case p.pending.unknown[table] != "":
-		return p.pending.unknown[table]
+		return "any row may be pending, because " + p.pending.unknown[table]
+	case p.parked.unknown[table] != "":
+		return "any row may be parked, because " + p.parked.unknown[table]
 	}
-	return p.parked.unknown[table]
-}
-
-// eventSet holds event ids by table. The zero value is empty.
-type eventSet struct {
-	ids     map[string]*source.IDSet
-	unknown map[string]string // why any row of a table may be a member
-}
-
-func (s *eventSet) add(table string, id []byte) {
-	if s.ids == nil {
-		s.ids = map[string]*source.IDSet{}
-	}
-	if s.ids[table] == nil {
-		s.ids[table] = &source.IDSet{}
-	}
-	s.ids[table].Add(id)
-}
-
-// addAll makes every row of the table a possible member.
-func (s *eventSet) addAll(table, why string) {
-	if s.unknown == nil {
-		s.unknown = map[string]string{}
-	}
-	s.unknown[table] = why
-	delete(s.ids, table)
-}
-
-func (s *eventSet) mayContain(table string, id []byte) bool {
-	return s.unknown[table] != "" || s.ids[table] != nil && s.ids[table].Contains(id)
+	return ""
 }

@@ -55,8 +55,7 @@ type Prover struct {
 	stalled    checkpoint.Checkpoint // did not change during a whole wait, so it is not waited for again
 	ledgerText string
 	ledger     *ledger.Ledger // parsed from ledgerText
-	entries    []checkpoint.Parked
-	parked     eventSet // of entries
+	parked     parkedCache
 }
 
 // New returns a Prover. It does not connect.
@@ -188,7 +187,7 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 	if proof.covered, err = p.cfg.Log.Covered(ctx, saved.Position); err != nil {
 		return nil, err
 	}
-	if proof.parked, err = p.parkedEvents(ctx, saved.Parked); err != nil {
+	if proof.parked, err = p.parked.update(ctx, p.cfg.Letters, saved.Parked, proof.covered); err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)
 	}
 	for _, s := range saved.Skipped {
