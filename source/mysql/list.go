@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"regexp"
@@ -15,8 +14,12 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// List implements source.Lister. All tables are read in one consistent snapshot.
+// List implements source.Lister. All tables are read in one consistent snapshot. Its transaction is read-only and its
+// session accepts one statement at a time, so source.Listing.Where cannot change anything.
 func (s *Source) List(ctx context.Context, what source.Listing, emit func([]source.Listed) error) error {
+	if !sqltext.Balanced(what.Where) {
+		return fault.Config(fault.CodeConfig, fixWhere, nil, "the condition has unbalanced parentheses")
+	}
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return err
@@ -28,61 +31,107 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 	}
 	defer func() { _ = v.Close() }()
 	s.listedOn = s.client.Server.Identity
+	if what.Where != "" { // for its subqueries; the user may have no privileges there
+		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(s.client.Database()))
+	}
 	for _, t := range s.tables.Names {
-		if err := listTable(ctx, v.Session, t, what, emit); err != nil {
+		l := tableLister{view: v.Session, name: t, what: what, snapshot: s.cfg.Snapshot}
+		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func listTable(ctx context.Context, q *client.Session, t sqltext.TableName, what source.Listing, emit func([]source.Listed) error) error {
-	columns, err := q.Columns(ctx, t)
+const fixWhere = "pass one SQL condition on the table's columns to --where, without the word WHERE"
+
+// tableLister lists the rows of one table.
+type tableLister struct {
+	view     *client.Session
+	name     sqltext.TableName
+	what     source.Listing
+	snapshot Snapshot
+}
+
+// list runs a single query, which the server pauses while emit blocks.
+func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error) error {
+	t, err := describeEvents(ctx, l.view, l.name, l.what.Columns)
 	if err != nil {
 		return err
 	}
-	if len(columns) == 0 {
-		return fault.Config(fault.CodeTableMissing, "create the table, correct OUTBOXD_TABLES, or grant SELECT on it", nil, "table %s does not exist, or the user has no SELECT privilege on it", t)
-	}
-	buffer := snapshot.ListBuffer{Table: q.Server().SourceTable(q.Server().BinlogName(t), columns), Emit: emit}
-	id, created, err := what.Columns(buffer.Table)
+	order, err := l.order(ctx)
 	if err != nil {
 		return err
 	}
-	var timestamps []string
-	for _, c := range columns {
-		if c.IsTimestamp() {
-			timestamps = append(timestamps, c.Name)
-		}
+	ids, err := newIDFilter(t, l.what.IDs)
+	if err != nil {
+		return err
 	}
-	micros := "NULL"
-	if created = snapshot.CreationColumn(timestamps, created); created != "" {
-		micros = fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", sqltext.QuoteName(created))
-	} else if !what.Since.IsZero() || !what.Until.IsZero() {
-		return fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
-			"table %s has no creation time column", t)
+	where, err := l.condition(t, ids)
+	if err != nil {
+		return err
 	}
-	query := fmt.Sprintf("SELECT %s, %s FROM %s%s", selectList(columns), micros, t, listCondition(what, id, created))
-	err = q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
-		createdAt, err := buffer.ParseMicros(row[len(columns)])
+	selected := append([]string{selectList(t.columns), t.createdMicros()}, order.RankBy()...)
+	query := fmt.Sprintf("SELECT %s FROM %s%s%s", strings.Join(selected, ", "), l.name, snapshot.WhereClause(where), order.Clause())
+
+	buffer, width := snapshot.ListBuffer{Table: t.Table, Emit: emit}, len(t.columns)
+	add := func(row [][]byte) error {
+		created, err := buffer.ParseMicros(row[width])
 		if err != nil {
 			return err
 		}
-		return buffer.Add(row[:len(columns)], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: createdAt}}, Made: createdAt})
+		if order.CreationColumn != "" && row[width+1] == nil { // such rows come first, as in a snapshot
+			row[width+1] = []byte{}
+		}
+		rank, err := buffer.Rank(row[width+1:])
+		if err != nil {
+			return err
+		}
+		return buffer.Add(row[:width], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: created}}, Made: created, Rank: rank})
+	}
+	queryCtx, abandon := context.WithCancel(ctx)
+	defer abandon()
+	var rowErr error
+	err = l.view.QueryRows(queryCtx, query, func(_ []client.ResultColumn, row [][]byte) error {
+		if ids.matches(row) {
+			if rowErr = add(row); rowErr != nil {
+				abandon() // instead of reading the remaining rows
+			}
+		}
+		return rowErr
 	})
 	switch {
-	case client.IsSelectDenied(err):
-		return selectDeniedError(q, t, err, "")
+	case rowErr != nil:
+		return rowErr
 	case err != nil:
-		return fmt.Errorf("read the rows of %s: %w", t, client.Explain(err))
+		return l.explain(err, order)
 	}
 	return buffer.Flush()
 }
 
+// order returns the zero Order unless the listing is ordered.
+func (l tableLister) order(ctx context.Context) (snapshot.Order, error) {
+	if !l.what.Ordered {
+		return snapshot.Order{}, nil
+	}
+	schema, err := loadSchema(ctx, l.view, l.name)
+	if fault.Is(err, fault.CodeSnapshotOrder) { // it has no usable key
+		schema.key = nil
+	} else if err != nil {
+		return snapshot.Order{}, err
+	}
+	return snapshot.ListingOrder(l.snapshot.tableInfo(l.view.Server(), l.name, schema), l.snapshot.OrderBy, sqlQuotes)
+}
+
 var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
 
-// listCondition returns the WHERE clause for a listing, or "". The session's time zone is UTC.
-func listCondition(what source.Listing, id, created string) string {
+// condition returns the SQL condition for the listing, or "". The session's time zone is UTC.
+func (l tableLister) condition(t eventTable, ids idFilter) (string, error) {
+	what := l.what
+	if t.created == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
+		return "", fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+			"table %s has no creation time column", l.name)
+	}
 	var all []string
 	bound := func(column, operator, value string) {
 		if value == "" {
@@ -99,68 +148,34 @@ func listCondition(what source.Listing, id, created string) string {
 		}
 		return t.UTC().Format(timestampLayout)
 	}
-	bound(created, ">=", format(what.Since))
-	bound(created, "<", format(what.Until))
-	bound(id, ">=", what.FromID)
-	bound(id, "<=", what.ToID)
-	if len(all) == 0 {
-		return ""
+	bound(t.created, ">=", format(what.Since))
+	bound(t.created, "<", format(what.Until))
+	bound(t.id, ">=", what.FromID)
+	bound(t.id, "<=", what.ToID)
+	if ids.condition != "" {
+		all = append(all, ids.condition)
 	}
-	return " WHERE " + strings.Join(all, " AND ")
+	if what.Where != "" {
+		all = append(all, "("+what.Where+"\n)") // it may end in a line comment
+	}
+	return strings.Join(all, " AND "), nil
 }
 
-// Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.
-// Without a primary key it is any row.
-func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	q, err := s.client.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer q.Disconnect()
-	var rows []source.Row
-	for _, t := range s.tables.Names {
-		row, err := newestRow(ctx, q, t)
-		if err != nil {
-			return rows, fmt.Errorf("read the newest row of %s: %w", t, err)
+func (l tableLister) explain(err error, order snapshot.Order) error {
+	switch invalid := client.IsInvalidSQL(err); {
+	case client.IsSelectDenied(err) && l.what.Where == "":
+		return selectDeniedError(l.view, l.name, err, "")
+	case client.IsSelectDenied(err): // possibly for a table in the condition
+	case l.what.Where != "" && (invalid || client.IsMissingTable(err)):
+		fix := fixWhere
+		if order.Custom {
+			fix += ", and check OUTBOXD_SNAPSHOT_ORDER_BY"
 		}
-		if row.Values != nil {
-			rows = append(rows, row)
-		}
+		return fault.Config(fault.CodeConfig, fix, err, "the server rejects the condition for %s", l.name)
+	case invalid && order.Custom:
+		return fault.Config(fault.CodeConfig, "correct OUTBOXD_SNAPSHOT_ORDER_BY", err, "the server rejects the order for %s", l.name)
+	case invalid:
+		return fault.Config(fault.CodeConfig, "write the ids as the table has them, and binary ones as 0x…", err, "the server rejects the selection of rows of %s", l.name)
 	}
-	return rows, nil
-}
-
-// newestRow returns a row without values if the table is empty.
-func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (source.Row, error) {
-	columns, err := q.Columns(ctx, t)
-	if err != nil {
-		return source.Row{}, err
-	}
-	list := make([]string, len(columns))
-	for i, c := range columns {
-		if list[i] = sqltext.QuoteName(c.Name); c.Kind() != source.Bytes {
-			list[i] = "CAST(" + list[i] + " AS CHAR)"
-		}
-	}
-	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
-		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
-	if err != nil {
-		return source.Row{}, err
-	}
-	query, separator := fmt.Sprintf("SELECT %s FROM %s", strings.Join(list, ", "), t), " ORDER BY "
-	for i := range key.RowNumber() {
-		query, separator = query+separator+sqltext.QuoteName(key.Text(i, 0))+" DESC", ", "
-	}
-	row := source.Row{Table: declaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
-	err = q.QueryRows(ctx, query+" LIMIT 1", func(_ []client.ResultColumn, values [][]byte) error {
-		for _, v := range values {
-			value := source.Value{State: source.Present, Data: bytes.Clone(v)}
-			if v == nil {
-				value.State = source.Null
-			}
-			row.Values = append(row.Values, value)
-		}
-		return nil
-	})
-	return row, client.Explain(err)
+	return fmt.Errorf("read the rows of %s: %w", l.name, client.Explain(err))
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -97,14 +96,14 @@ func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 // visibleEnd returns a position at the end of the binlog before which every outbox row is visible.
 func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
 	if q.Server().MariaDB {
-		v, err := openView(ctx, s.client)
+		v, err := s.snapshots.openBoundary(ctx, q)
 		if err != nil {
 			return position.Position{}, err
 		}
-		defer v.Disconnect()
-		return s.locator.OfMariaDBSnapshot(ctx, q, v.Session)
+		v.Disconnect()
+		return v.at, nil
 	}
-	finder, err := s.boundaryFinder(ctx, q)
+	finder, err := s.snapshots.boundaryFinder(ctx, q)
 	if err == nil {
 		var at position.Position
 		if at, _, err = finder.lowerBound(ctx, q); err == nil {
@@ -121,19 +120,6 @@ func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Po
 		return at, err
 	}
 	return at, awaitWriters(ctx, q, s.tables.Names)
-}
-
-// boundaryFinder returns a finder for the configured tables. Unlike a snapshot, it needs no sort order.
-func (s *Source) boundaryFinder(ctx context.Context, q *client.Session) (boundaryFinder, error) {
-	f := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
-	for _, t := range s.tables.Names {
-		schema, err := loadSchema(ctx, q, t)
-		if err != nil {
-			return f, err
-		}
-		f.keys[q.Server().BinlogName(t)] = schema.key
-	}
-	return f, nil
 }
 
 // awaitWriters waits for the transactions that have inserted into the tables. It locks each row in turn, and under

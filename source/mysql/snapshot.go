@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
-	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -28,6 +29,8 @@ type snapshotter struct {
 	tables  []sqltext.TableName
 	locator position.Locator
 	reader  binlogReader
+	columns func(*source.Table) (id, created string, err error) // may be nil
+	starts  *leftout.Queue
 
 	view     *view // of the snapshot in progress, if this process has one
 	progress snapshot.Progress
@@ -37,7 +40,7 @@ type snapshotter struct {
 func (s *snapshotter) forTables(tables []sqltext.TableName) *snapshotter {
 	c, locator, reader := s.client.Clone(), s.locator, s.reader.forTables(tables)
 	locator.Tables, reader.client = position.TableSet{Names: tables, Server: &c.Server}, c
-	return &snapshotter{cfg: s.cfg, log: s.log, client: c, tables: tables, locator: locator, reader: reader}
+	return &snapshotter{cfg: s.cfg, log: s.log, client: c, tables: tables, locator: locator, reader: reader, columns: s.columns, starts: s.starts}
 }
 
 // view is a session with a consistent snapshot. It outlives streams, because it cannot be recreated.
@@ -99,7 +102,7 @@ func (s *snapshotter) chooseStart(ctx context.Context, configured source.Start) 
 	})
 }
 
-// firstPosition returns the position at which the tables start in the given mode.
+// firstPosition returns the position at which the tables start in the given mode, and reports their starts.
 func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at position.Position, err error) {
 	s.closeView()
 	q, err := s.client.Refresh(ctx)
@@ -107,37 +110,56 @@ func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at 
 		return at, err
 	}
 	defer q.Disconnect()
-	if mode == source.StartSnapshot {
-		return s.begin(ctx, q)
+	var leftOut map[string]source.RowSet
+	switch mode {
+	case source.StartSnapshot:
+		at, leftOut, err = s.begin(ctx, q)
+	case source.StartAuto:
+		// A row that precedes the position may not be visible yet. It stays locked until it is, so a locking read cannot miss it.
+		if at, err = s.locator.Current(ctx, q); err == nil {
+			err = requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
+		}
+	default:
+		at, leftOut, err = s.beginNow(ctx, q)
 	}
-	if at, err = s.locator.Current(ctx, q); err != nil || mode != source.StartAuto {
+	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return at, err
 	}
-	// A row that precedes the position may not be visible yet. It stays locked until it is, so a locking read cannot miss it.
-	return at, requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
+	for _, t := range s.tables {
+		name := publicName(q.Server().BinlogName(t))
+		s.starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
+	}
+	return at, nil
 }
 
-// begin opens a view and returns its position, with a cursor if the tables have rows.
-func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position.Position, err error) {
+// begin opens a view and returns its position, with a cursor if the tables have rows, and the rows that the filter omits.
+func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position.Position, leftOut map[string]source.RowSet, err error) {
 	plans, err := s.plan(ctx, q)
 	if err != nil {
-		return at, err
+		return at, nil, err
 	}
-	finder := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
-	for _, p := range plans {
-		finder.keys[q.Server().BinlogName(p.name)] = p.key
-	}
-	v, err := finder.openView(ctx, q)
+	v, err := s.openBoundary(ctx, q)
 	if err != nil {
-		return at, err
+		return at, nil, err
 	}
 	at = v.at
-	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err != nil || at.Snapshot == nil {
+	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err == nil && s.cfg.Where != "" {
+		leftOut = s.describeRows(ctx, v.Session, s.cfg.Where, false)
+	}
+	if err != nil || at.Snapshot == nil {
 		v.Disconnect()
-		return at, err
+		return at, leftOut, err
 	}
 	s.view = v
-	return at, nil
+	return at, leftOut, nil
+}
+
+// freezeClock makes NOW() in the filter mean the time of the snapshot, so that all its queries select the same rows.
+// MariaDB may refuse that (secure_timestamp), which must not prevent the snapshot.
+func freezeClock(ctx context.Context, view *client.Session, c *snapshot.Cursor) {
+	if c.Where != "" {
+		_, _ = view.Query(ctx, fmt.Sprintf("SET timestamp = %d.%06d", c.At.Unix(), c.At.Nanosecond()/1000))
+	}
 }
 
 // newCursor records the last sort key of each table in the view. It returns nil if they are all empty.
@@ -152,6 +174,7 @@ func (s *snapshotter) newCursor(ctx context.Context, view *client.Session, plans
 		return nil, fmt.Errorf("query the server's time: %w", err)
 	}
 	c := &snapshot.Cursor{At: time.UnixMilli(millis).UTC(), Where: s.cfg.Where}
+	freezeClock(ctx, view, c)
 	for _, p := range plans {
 		if err := s.verifyOrder(ctx, view, p); err != nil {
 			return nil, err
@@ -199,6 +222,7 @@ func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view,
 	if err != nil {
 		return nil, err
 	}
+	freezeClock(ctx, v.Session, cursor)
 	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
 	if err == nil {
 		v.late, err = findLateRows(ctx, s.reader, cursor, start, end.Coordinates)

@@ -58,6 +58,31 @@ type boundaryFinder struct {
 	keys    map[sqltext.TableName][]binlog.ColumnDefinition // by the name in the binlog
 }
 
+// boundaryFinder returns a finder for the snapshotter's tables. On MySQL each needs a key.
+func (s *snapshotter) boundaryFinder(ctx context.Context, q *client.Session) (boundaryFinder, error) {
+	f := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
+	if q.Server().MariaDB {
+		return f, nil
+	}
+	for _, t := range s.tables {
+		schema, err := loadSchema(ctx, q, t)
+		if err != nil {
+			return f, err
+		}
+		f.keys[q.Server().BinlogName(t)] = schema.key
+	}
+	return f, nil
+}
+
+// openBoundary opens a view that has exactly the rows before its position.
+func (s *snapshotter) openBoundary(ctx context.Context, q *client.Session) (*view, error) {
+	f, err := s.boundaryFinder(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return f.openView(ctx, q)
+}
+
 func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (v *view, err error) {
 	var executed position.Position // E, or P0
 	var ordered bool

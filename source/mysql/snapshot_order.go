@@ -17,7 +17,6 @@ import (
 // tablePlan says how one table is snapshotted.
 type tablePlan struct {
 	name  sqltext.TableName
-	key   []binlog.ColumnDefinition
 	order snapshot.Order
 }
 
@@ -37,18 +36,8 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		if err != nil {
 			return nil, err
 		}
-		info := snapshot.TableInfo{Name: t.String(), Columns: sortColumns(schema.columns), Key: sortColumns(schema.key), Aggregate: func() (quoted []string, known bool) {
-			if s.cfg.Aggregate == nil {
-				return nil, false
-			}
-			names, known := s.cfg.Aggregate(q.Server().SourceTable(t, schema.columns))
-			for _, name := range names {
-				quoted = append(quoted, sqltext.QuoteName(name))
-			}
-			return quoted, known
-		}}
-		plans[i] = tablePlan{name: t, key: schema.key}
-		if plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, "'\"`"); err != nil {
+		plans[i] = tablePlan{name: t}
+		if plans[i].order, err = snapshot.ChooseOrder(s.cfg.tableInfo(q.Server(), t, schema), s.cfg.OrderBy, sqlQuotes); err != nil {
 			return nil, err
 		}
 		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
@@ -56,6 +45,22 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		}
 	}
 	return plans, nil
+}
+
+const sqlQuotes = "'\"`"
+
+// tableInfo returns what is needed to choose a table's sort order.
+func (cfg Snapshot) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
+	return snapshot.TableInfo{Name: t.String(), Columns: sortColumns(schema.columns), Key: sortColumns(schema.key), Aggregate: func() (quoted []string, known bool) {
+		if cfg.Aggregate == nil {
+			return nil, false
+		}
+		names, known := cfg.Aggregate(server.SourceTable(t, schema.columns))
+		for _, name := range names {
+			quoted = append(quoted, sqltext.QuoteName(name))
+		}
+		return quoted, known
+	}}
 }
 
 func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {

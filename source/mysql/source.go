@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -38,6 +39,7 @@ var (
 	_ source.Sampler           = (*Source)(nil)
 	_ source.Lister            = (*Source)(nil)
 	_ source.LogScanner        = (*Source)(nil)
+	_ source.StartReporter     = (*Source)(nil)
 	_ source.Restarter         = (*Source)(nil)
 )
 
@@ -59,7 +61,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	s.reader = binlogReader{client: c, log: log, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
-	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader}
+	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, columns: cfg.Columns, starts: new(leftout.Queue)}
 	return s, nil
 }
 

@@ -93,8 +93,11 @@ func IsInvalidSQL(err error) bool {
 	switch my.Code {
 	case 1111, 1267, 1292, 1366, 1411, 1525, 1582, 1583, 3141, 3143, 4038: // functions, collations, values and JSON; their SQLSTATE may be HY000
 		return true
+	case 1046, 1052, 1241, 1242, 1270, 1271, 1442, 1792: // subqueries, more collations, and functions that write
+		return true
 	}
-	return strings.HasPrefix(my.State, "42") || strings.HasPrefix(my.State, "22")
+	isRegexp := 3685 <= my.Code && my.Code <= 3697
+	return isRegexp || strings.HasPrefix(my.State, "42") || strings.HasPrefix(my.State, "22")
 }
 
 // ParseErrorPacket parses an error packet: the code, optionally '#' and the SQLSTATE, and the message.

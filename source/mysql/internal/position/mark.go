@@ -3,6 +3,7 @@ package position
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
@@ -41,6 +42,14 @@ func TakeMark(ctx context.Context, q *client.Session) (Mark, error) {
 		return Mark{}, err
 	}
 	at.File, at.Offset, at.GTIDs = end.File, end.Offset, end.GTIDs
+	if !at.MariaDB && at.File != "" && at.Offset <= emptyFileSize {
+		files, err := q.BinlogFiles(ctx)
+		if err != nil {
+			return Mark{}, err
+		}
+		last := skipEmptyFiles(files, end.Coordinates)
+		at.File, at.Offset = last.File, last.Offset
+	}
 	if owned != "" {
 		at.GTIDs += "," + ownedGTIDs(owned)
 		if at, err = at.withCanonicalGTIDs(strings.TrimPrefix(at.GTIDs, ",")); err != nil {
@@ -48,6 +57,29 @@ func TakeMark(ctx context.Context, q *client.Session) (Mark, error) {
 		}
 	}
 	return Mark{at, serverHash(server)}, nil
+}
+
+// A MySQL binlog file up to emptyFileSize has only its header, and perhaps the event that ends it. That event is at
+// most closingEventSize long, and any transaction is longer.
+const (
+	emptyFileSize    = 256
+	closingEventSize = 100
+)
+
+// skipEmptyFiles moves end, which is in a file without transactions, back into the last transaction or to its end.
+// A position advances only with transactions, so after a rotation an idle stream would otherwise never pass the mark.
+func skipEmptyFiles(files []client.BinlogFile, end binlog.Coordinates) binlog.Coordinates {
+	for _, f := range slices.Backward(files) {
+		start := binlog.FileStart(f.Name)
+		switch {
+		case end.Before(start):
+		case f.Name != end.File && f.Size > emptyFileSize:
+			return binlog.Coordinates{File: f.Name, Offset: f.Size - closingEventSize}
+		default:
+			end = start
+		}
+	}
+	return end
 }
 
 func (m Mark) String() string { return string(m.end.Encode()) + markServerField + m.server }
@@ -78,6 +110,8 @@ func (p Position) Passed(m Mark) bool {
 		return false
 	case p.ServerUUID != end.ServerUUID, p.Galera.node != end.Galera.node: // Galera nodes share neither offsets nor GTIDs
 		return false
+	case p.MariaDB && end.covers(p): // the same last transactions; the mark's offset may include other events
+		return true
 	}
 	return m.end.File != "" && !p.Coordinates().Before(m.end.Coordinates())
 }

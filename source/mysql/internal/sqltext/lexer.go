@@ -146,6 +146,20 @@ func (l *Lexer) seek(keywords ...string) Token {
 	}
 }
 
+// Balanced reports whether an expression stays within parentheses that are put around it.
+func Balanced(expression string) bool {
+	l, depth := Lexer{expression}, 0
+	for t := l.Next(); t != (Token{}) && depth >= 0; t = l.Next() {
+		switch {
+		case t.Is("("):
+			depth++
+		case t.Is(")"):
+			depth--
+		}
+	}
+	return depth == 0
+}
+
 // acceptIfExists consumes IF [NOT] EXISTS.
 func (l *Lexer) acceptIfExists() bool { return l.accept("IF") && l.seek("EXISTS") != Token{} }
 

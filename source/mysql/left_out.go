@@ -1,0 +1,170 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Starts implements source.StartReporter.
+func (s *Source) Starts() []source.TableStart { return s.snapshots.starts.Take() }
+
+// CurrentRows implements source.StartReporter. The sets include the rows of open transactions.
+func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	return s.snapshots.describeRows(ctx, q, "", true), context.Cause(ctx)
+}
+
+// boundaryLimit bounds the search for an exact boundary, which source.StartNow can do without.
+const boundaryLimit = 10 * time.Second
+
+// beginNow returns a position at the end of the binlog, and the rows before it. Without an exact boundary it reads the
+// rows after taking the position, so they may include later ones.
+func (s *snapshotter) beginNow(ctx context.Context, q *client.Session) (position.Position, map[string]source.RowSet, error) {
+	if s.columns != nil {
+		v, err := s.tryBoundary(ctx)
+		if err == nil {
+			defer v.Disconnect()
+			return v.at, s.describeRows(ctx, v.Session, "", false), nil
+		}
+		s.log.Debug("cannot match the existing rows exactly to a binlog position", zap.Error(err))
+	}
+	at, err := s.locator.Current(ctx, q)
+	if err != nil {
+		return at, nil, err
+	}
+	return at, s.describeRows(ctx, q, "", !at.UsesMySQLGTIDs()), nil // executed GTIDs are visible, but logged offsets may not be
+}
+
+// tryBoundary is openBoundary with a time limit. It uses its own session, which a timeout leaves unusable.
+func (s *snapshotter) tryBoundary(ctx context.Context) (*view, error) {
+	ctx, cancel := context.WithTimeout(ctx, boundaryLimit)
+	defer cancel()
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	return s.openBoundary(ctx, q)
+}
+
+// describeRows returns each table's rows that filter does not select, or all of them if it is "". uncommitted adds the
+// rows that are logged but not visible yet, without waiting for them; q must not be a view then.
+func (s *snapshotter) describeRows(ctx context.Context, q *client.Session, filter string, uncommitted bool) map[string]source.RowSet {
+	sets := map[string]source.RowSet{}
+	for _, t := range s.tables {
+		name := publicName(q.Server().BinlogName(t))
+		sets[name] = leftout.Unbounded()
+		if s.columns == nil {
+			continue
+		}
+		r, err := s.newIDReader(ctx, q, t, uncommitted)
+		if err != nil {
+			s.log.Warn("cannot read the ids of the table's existing rows; purge, marking and recover cannot prove any of its rows delivered", zap.String("table", name), zap.Error(err))
+			continue
+		}
+		sets[name] = leftout.Describe(ctx, r, name, filter, s.log)
+	}
+	return sets
+}
+
+// idReader implements leftout.Reader.
+type idReader struct {
+	session   *client.Session
+	name      sqltext.TableName
+	table     eventTable
+	column    int    // of the id
+	indexHint string // for Scan
+}
+
+func (s *snapshotter) newIDReader(ctx context.Context, q *client.Session, t sqltext.TableName, uncommitted bool) (r idReader, err error) {
+	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
+	defer cancel()
+	r = idReader{session: q, name: t}
+	if r.table, err = describeEvents(ctx, q, t, s.columns); err != nil {
+		return r, err
+	}
+	if r.column, err = r.table.idColumn(); err != nil || !uncommitted {
+		return r, err
+	}
+	// Without a view, a scan of a secondary index misses a row that an update moves within it.
+	indexes, err := q.Indexes(ctx, t)
+	if err != nil {
+		return r, err
+	}
+	if r.indexHint = " USE INDEX ()"; len(indexes) > 0 && indexes[0].Name == "PRIMARY" {
+		r.indexHint = " USE INDEX (PRIMARY)"
+	}
+	_, err = q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
+	return r, err
+}
+
+func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
+	if r.table.columns[r.column].IsInteger() {
+		query += " ORDER BY " + sqltext.QuoteName(r.table.id)
+	}
+	return r.query(ctx, query, limit, func(row [][]byte) error {
+		created, err := r.parseMicros(row[1])
+		visit(row[0], created)
+		return err
+	})
+}
+
+func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, err error) {
+	if !r.table.columns[r.column].IsInteger() {
+		return nil, nil
+	}
+	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.name), limit, func(row [][]byte) error {
+		if n, err := strconv.ParseInt(string(row[0]), 10, 64); err == nil { // otherwise it is NULL or too large
+			id = &n
+		}
+		return nil
+	})
+	return id, err
+}
+
+func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created time.Time, err error) {
+	if r.table.created == "" {
+		return created, nil
+	}
+	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
+		created, err = r.parseMicros(row[0])
+		return err
+	})
+	return created, err
+}
+
+func (r idReader) parseMicros(text []byte) (time.Time, error) {
+	return (&snapshot.ListBuffer{Table: r.table.Table}).ParseMicros(text)
+}
+
+// query runs a query, given without its SELECT, that the server ends after limit.
+func (r idReader) query(ctx context.Context, query string, limit time.Duration, handle func(row [][]byte) error) error {
+	prefix := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */ ", limit.Milliseconds())
+	if r.session.Server().MariaDB {
+		prefix = fmt.Sprintf("SET STATEMENT max_statement_time = %.3f FOR SELECT ", limit.Seconds())
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit+client.ReadTimeout)
+	defer cancel()
+	err := r.session.QueryRows(ctx, prefix+query, func(_ []client.ResultColumn, row [][]byte) error { return handle(row) })
+	if errors.Is(err, context.DeadlineExceeded) { // the rest of the result must not be taken for that of the next query
+		_ = r.session.Close()
+	}
+	return err
+}

@@ -1,0 +1,68 @@
+package mysql
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Newest implements source.Sampler. The newest row is the last by primary key, which needs no table scan.
+// Without a primary key it is any row.
+func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	var rows []source.Row
+	for _, t := range s.tables.Names {
+		row, err := newestRow(ctx, q, t)
+		if err != nil {
+			return rows, fmt.Errorf("read the newest row of %s: %w", t, err)
+		}
+		if row.Values != nil {
+			rows = append(rows, row)
+		}
+	}
+	return rows, nil
+}
+
+// newestRow returns a row without values if the table is empty.
+func newestRow(ctx context.Context, q *client.Session, t sqltext.TableName) (source.Row, error) {
+	columns, err := q.Columns(ctx, t)
+	if err != nil {
+		return source.Row{}, err
+	}
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		if list[i] = sqltext.QuoteName(c.Name); c.Kind() != source.Bytes {
+			list[i] = "CAST(" + list[i] + " AS CHAR)"
+		}
+	}
+	key, err := q.Query(ctx, `SELECT COLUMN_NAME FROM information_schema.STATISTICS
+		WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX`, t.Schema, t.Name)
+	if err != nil {
+		return source.Row{}, err
+	}
+	query, separator := fmt.Sprintf("SELECT %s FROM %s", strings.Join(list, ", "), t), " ORDER BY "
+	for i := range key.RowNumber() {
+		query, separator = query+separator+sqltext.QuoteName(key.Text(i, 0))+" DESC", ", "
+	}
+	row := source.Row{Table: declaredTable(t, columns), Tx: &source.Tx{ID: "0-0-0"}}
+	err = q.QueryRows(ctx, query+" LIMIT 1", func(_ []client.ResultColumn, values [][]byte) error {
+		for _, v := range values {
+			value := source.Value{State: source.Present, Data: bytes.Clone(v)}
+			if v == nil {
+				value.State = source.Null
+			}
+			row.Values = append(row.Values, value)
+		}
+		return nil
+	})
+	return row, client.Explain(err)
+}
