@@ -1,5 +1,152 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
-func newPurgeCommand(*process) *cobra.Command { return &cobra.Command{Use: "purge"} }
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/proof"
+	"github.com/outboxd/outboxd/internal/purge"
+	"github.com/outboxd/outboxd/source"
+)
+
+type purgeOptions struct {
+	ops.PurgeOptions
+	olderThan, since, table string
+}
+
+func newPurgeCommand(p *process) *cobra.Command {
+	var o purgeOptions
+	cmd := &cobra.Command{
+		Use:   "purge --older-than AGE",
+		Short: "Delete old rows that are proven delivered",
+		Long: `Delete the outbox rows that are older than AGE and proven delivered. Pending,
+parked and skipped rows are kept, as are rows in a gap and rows that the first
+start left out. The command can run beside the connector, and can be repeated.
+
+Rows that predate the checkpoint's record of unpublished rows are "unverified".
+--since or --from-id states that from there on they were left to this connector.`,
+		Example: `  outboxd purge --older-than 7d --dry-run
+  outboxd purge --older-than 7d --archive-to outbox_archive --yes`,
+		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.purge(ctx, o) }),
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.olderThan, "older-than", "", "minimum `AGE` of a row, such as 7d or 12h; 0s for any age")
+	f.StringVar(&o.ArchiveTo, "archive-to", "", "copy each row to this existing `TABLE` as it is deleted")
+	f.BoolVar(&o.DropPartitions, "drop-partitions", false, "drop the partitions that hold only old, delivered rows")
+	f.StringVar(&o.table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
+	f.IntVar(&o.BatchSize, "batch-size", purge.DefaultBatchSize, "`ROWS` to delete in one transaction")
+	f.StringVar(&o.since, "since", "", "also delete unverified rows created at or after `TIME`")
+	f.StringVar(&o.Boundary.FromID, "from-id", "", "also delete unverified rows with this `ID` or a higher one")
+	f.BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted, and change nothing")
+	p.addChangeFlags(cmd)
+	return cmd
+}
+
+// parse validates the flags that do not depend on the configuration.
+func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
+	if o.olderThan == "" {
+		return usageError("purge: --older-than AGE is required, such as 7d")
+	}
+	if o.OlderThan, err = cmdline.ParseDuration(o.olderThan); err != nil || o.OlderThan < 0 {
+		return usageError("purge: --older-than %q is not an age such as 7d, 12h or 0s", o.olderThan)
+	}
+	if o.BatchSize < 1 || o.BatchSize > purge.MaxBatchSize {
+		return usageError("purge: --batch-size must be between 1 and %d", purge.MaxBatchSize)
+	}
+	// An unset shell variable must not turn archiving off or select every table.
+	for _, name := range []string{"archive-to", "table"} {
+		if flag := cmd.Flag(name); flag.Changed && flag.Value.String() == "" {
+			return usageError("purge: --%s needs a table name", name)
+		}
+	}
+	if o.Boundary.Since, err = parseTime(o.since, time.Now()); err != nil {
+		return usageError("purge: --since %v", err)
+	}
+	return nil
+}
+
+func (p *process) purge(ctx context.Context, o purgeOptions) error {
+	if o.table != "" {
+		only, err := p.cfg.WithTable(o.table)
+		if err != nil {
+			return usageError("purge: --table %v", err)
+		}
+		o.Table = &only.Tables[0]
+	} else if o.Boundary.FromID != "" && len(p.cfg.Tables) > 1 {
+		return usageError("purge: --from-id needs --table, because each table has its own ids")
+	}
+	if !o.DryRun {
+		question := fmt.Sprintf("Delete the rows of %s that %q has delivered and that are older than %s?", cmp.Or(o.table, "the outbox tables"), p.cfg.Name, o.olderThan)
+		if err := p.requireConfirmation("purge", question); err != nil {
+			return err
+		}
+		p.enableAuditLog()
+	}
+	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
+	o.Reason, o.Progress = p.reason, func(step string, rows int64) { bar.update(step, rows, 0) }
+	results, err := ops.Purge(ctx, p.cfg, o.PurgeOptions, p.log)
+	bar.finish()
+	if err != nil && (o.DryRun || !ops.PurgeChanged(results)) {
+		return err
+	}
+	var deleted, kept int64
+	for _, r := range results {
+		deleted, kept = deleted+r.Deleted, kept+r.Kept.Total()
+	}
+	summary := map[string]any{"dryRun": o.DryRun, "complete": err == nil, "deleted": deleted, "kept": kept, "archive": o.ArchiveTo, "tables": results}
+	return cmp.Or(err, p.printResult(summary, purgeText(results, o.Options)))
+}
+
+// keptReasons explains why rows were kept.
+var keptReasons = map[purge.Reason]string{
+	purge.Reason(proof.Pending): "not delivered yet",
+	purge.Reason(proof.Parked):  "in the dead-letter topic; see `outboxd parked list`",
+	purge.Reason(proof.Skipped): "skipped, or dropped while parked",
+	purge.Reason(proof.LeftOut): "left out at the first start",
+	purge.Reason(proof.Gap):     "in the table when a part of the log was passed over",
+	purge.Unverified:            "older than the record of unpublished rows; to delete them, pass --since TIME or --from-id ID",
+	source.DoubtFiltered:        "may have been omitted by the publication's row filter",
+	source.DoubtUnlogged:        "in a table whose inserts the connector does not receive",
+	source.DoubtAttached:        "may have been in a table before it was attached as a partition",
+	purge.NoID:                  "the id is NULL",
+	purge.Locked:                "locked or changed by another session; run the command again",
+}
+
+func purgeText(results []*purge.TableResult, o purge.Options) string {
+	deleted, kept, dropped := "deleted", "kept", "dropped"
+	if o.DryRun {
+		deleted, kept, dropped = "would delete", "would keep", "would drop"
+	}
+	var b strings.Builder
+	for _, r := range results {
+		fmt.Fprintf(&b, "%s: %s %s", r.Table, deleted, plural(int(r.Deleted), "row"))
+		if o.ArchiveTo != "" {
+			fmt.Fprintf(&b, " (archive: %s)", o.ArchiveTo)
+		}
+		fmt.Fprintf(&b, ", %s %s\n", kept, plural(int(r.Kept.Total()), "old row"))
+		for _, reason := range slices.Sorted(maps.Keys(r.Kept)) {
+			fmt.Fprintf(&b, "  %d %s: %s\n", r.Kept[reason], reason, keptReasons[reason])
+		}
+		for _, partition := range r.Partitions {
+			if partition.Dropped {
+				fmt.Fprintf(&b, "  %s partition %s\n", dropped, partition.Name)
+			} else {
+				fmt.Fprintf(&b, "  %s partition %s: %s\n", kept, partition.Name, partition.Reason)
+			}
+		}
+		if r.Note != "" {
+			fmt.Fprintf(&b, "  note: %s\n", r.Note)
+		}
+	}
+	return b.String()
+}

@@ -25,6 +25,7 @@ var jsonOutputs = map[string]string{
 	"parked show":                 "letters",
 	"parked release, drop":        "id events",
 	"pause, resume, skip":         "state position note",
+	"purge":                       "dryRun complete kept tables",
 	"skip without an instance":    "tx row behind",
 	"verify":                      "report examples",
 	"verify --out":                "kind partition offset",

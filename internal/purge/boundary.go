@@ -1,0 +1,47 @@
+package purge
+
+import (
+	"bytes"
+	"encoding/hex"
+	"math/big"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Boundary is an operator's statement that every row from some point on was left to this connector. It stands in for
+// the ledger where that does not reach back far enough. The zero value includes no row.
+type Boundary struct {
+	Since  time.Time // the earliest creation time, or zero
+	FromID string    // the lowest id, or ""
+}
+
+// IsZero reports whether no boundary was given.
+func (b Boundary) IsZero() bool { return b.Since.IsZero() && b.FromID == "" }
+
+// includes reports whether a row is known to satisfy every bound that is set.
+func (b Boundary) includes(row *source.Candidate) bool {
+	return !b.IsZero() &&
+		(b.Since.IsZero() || !row.Created.IsZero() && !row.Created.Before(b.Since)) &&
+		(b.FromID == "" || atLeast(row.ID, b.FromID))
+}
+
+// atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if
+// their lengths are equal, which orders UUIDv7 and ULID values by time. A binary bound is written as 0x….
+func atLeast(id []byte, bound string) bool {
+	var x, y big.Int
+	if _, ok := x.SetString(string(id), 10); ok {
+		if _, ok := y.SetString(bound, 10); ok {
+			return x.Cmp(&y) >= 0
+		}
+	}
+	if digits, ok := strings.CutPrefix(bound, "0x"); ok {
+		if raw, err := hex.DecodeString(digits); err == nil && len(raw) == len(id) {
+			return bytes.Compare(id, raw) >= 0
+		}
+	}
+	// The letter case of a UUID or ULID carries no meaning, but may in another id. Both orders must agree.
+	text := string(id)
+	return len(text) == len(bound) && (strings.EqualFold(text, bound) || text > bound && strings.ToLower(text) > strings.ToLower(bound))
+}

@@ -1,0 +1,242 @@
+package purge
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// A window ends at workerWindow rows or after windowTime, so that one long scan does not hold up the others.
+	workerWindow = 50_000
+	windowTime   = time.Second
+	// sessionLifetime bounds how long a change to a table's definition goes unnoticed.
+	sessionLifetime = time.Minute
+	// announceInterval bounds the error of the stored purge time.
+	announceInterval = time.Minute
+	// passTimeout ends a listing or a window's deletions when the server has stopped responding.
+	passTimeout = 5 * time.Minute
+)
+
+// Hooks receive a Worker's measurements. All must be set.
+type Hooks struct {
+	Purged    func(table string, rows int)
+	Kept      func(table string, rows Counts) // after each complete scan of a table
+	Failed    func()
+	Succeeded func()
+}
+
+// Worker purges continuously inside the running instance. It shares no connection, lock or queue with the pipeline,
+// and it only reads the checkpoints that the engine has saved.
+type Worker struct {
+	connector Connector
+	age       time.Duration
+	hooks     Hooks
+	log       *zap.Logger
+
+	session     source.Maintenance // nil while closed
+	openedAt    time.Time
+	tables      []*workerTable
+	schedules   map[string]*schedule // by table; they outlive a session
+	announcedAt time.Time
+	warned      map[string]bool
+}
+
+// workerTable is a table in the current session.
+type workerTable struct {
+	source.MaintainedTable
+	name     string
+	deleter  source.Deleter
+	schedule *schedule
+}
+
+func newWorker(c Connector, age time.Duration, hooks Hooks, log *zap.Logger) *Worker {
+	return &Worker{connector: c, age: age, hooks: hooks, log: log, warned: map[string]bool{}}
+}
+
+// Run purges until ctx ends. It retries after every error. It may be called again after it has returned.
+func (w *Worker) Run(ctx context.Context) {
+	defer w.closeSession()
+	w.schedules, w.announcedAt = map[string]*schedule{}, time.Time{}
+	backoff := retry.NewBackoff(time.Second, 30*time.Second)
+	failure := "" // the cause that was last logged
+	for {
+		next, err := w.pass(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			w.closeSession()
+			w.hooks.Failed()
+			failure, next = w.logFailure(err, failure), time.Now().Add(backoff.Next())
+		default:
+			w.hooks.Succeeded()
+			if failure != "" {
+				w.log.Info("purging works again")
+			}
+			failure = ""
+			backoff.Reset()
+		}
+		if retry.Sleep(ctx, time.Until(next)) != nil {
+			return
+		}
+	}
+}
+
+// logFailure logs err unless its cause is the previous one, and returns its cause.
+func (w *Worker) logFailure(err error, previous string) (cause string) {
+	cause, fix := fault.CodeUnexpected, "If the database or a broker is unreachable, purging continues when it is back."
+	if f := fault.As(err); f != nil {
+		cause, fix = f.Code, f.Fix
+	}
+	if cause != previous {
+		w.log.Error("cannot purge delivered rows; they are kept, and publishing is not affected", zap.Error(err), zap.String("fix", fix))
+	}
+	return cause
+}
+
+// pass handles one window of each table that is due, with one proof for all. It returns when the next pass is due.
+func (w *Worker) pass(ctx context.Context) (next time.Time, err error) {
+	windows, rows, err := w.list(ctx)
+	if err != nil {
+		return next, err
+	}
+	var evidence Evidence
+	if rows > 0 {
+		// This waits for as long as the connector is paused or lagging.
+		if evidence, err = w.connector.Prove(ctx); err != nil {
+			return next, err
+		}
+	}
+	for _, window := range windows {
+		if err := w.purge(ctx, window, evidence); err != nil {
+			return next, err
+		}
+	}
+	next = time.Now().Add(sessionLifetime)
+	for _, t := range w.tables {
+		if due := t.schedule.earliest().due; due.Before(next) {
+			next = due
+		}
+	}
+	return next, nil
+}
+
+// window is the part of a scan that one pass handles.
+type window struct {
+	source.CandidatePage
+	table *workerTable
+	scan  *scan
+	began time.Time
+	cost  time.Duration // of listing it
+}
+
+// list reads a window of each table that is due, and returns their total number of rows.
+func (w *Worker) list(ctx context.Context) (windows []window, rows int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, passTimeout)
+	defer cancel()
+	if err := w.openSession(ctx); err != nil {
+		return nil, 0, err
+	}
+	for _, t := range w.tables {
+		s, began := t.schedule.earliest(), time.Now()
+		if s.due.After(began) {
+			continue
+		}
+		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s == &t.schedule.tail, After: s.after}
+		page, err := readWindow(ctx, t, q, func(n int) bool { return rows+n >= workerWindow || time.Since(began) >= windowTime })
+		if err != nil {
+			return nil, 0, err
+		}
+		windows, rows = append(windows, window{page, t, s, began, time.Since(began)}), rows+len(page.Rows)
+	}
+	return windows, rows, nil
+}
+
+// purge deletes a window's proven rows and advances its scan. evidence may be nil if the window is empty.
+func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error {
+	ctx, cancel := context.WithTimeout(ctx, passTimeout)
+	defer cancel()
+	t, kept := win.table, Counts{}
+	rows := deletable(win.Rows, kept, func(row *source.Candidate) Reason {
+		return reasonToKeep(evidence.Status(t.name, row.ID, row.Created), row)
+	})
+	if len(kept) > 0 {
+		w.warn(t.name, kept, evidence)
+	}
+	if len(rows) > 0 && time.Since(w.announcedAt) >= announceInterval {
+		if err := w.connector.Announce(ctx); err != nil {
+			return err
+		}
+		w.announcedAt = time.Now()
+	}
+	err := deleteRows(ctx, t, t.deleter, rows, DefaultBatchSize, func(deleted, left int) {
+		w.hooks.Purged(t.name, deleted)
+		if left > 0 {
+			kept[Locked] += int64(left)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if total := t.schedule.advance(win, kept); total != nil {
+		w.hooks.Kept(t.name, total)
+	}
+	return nil
+}
+
+// warn logs, once for each table, the reasons to keep rows that need an operator.
+func (w *Worker) warn(table string, kept Counts, evidence Evidence) {
+	once := func(message string, field zap.Field) {
+		if key := table + message; !w.warned[key] {
+			w.warned[key] = true
+			w.log.Warn(message, zap.String("table", table), field)
+		}
+	}
+	if obstacle := evidence.Obstacle(table); obstacle != "" {
+		once("no row can be purged", zap.String("reason", obstacle))
+	}
+	if kept[Unverified] > 0 {
+		once("some rows are not purged, because they are older than the checkpoint's record of unpublished rows",
+			zap.String("fix", "Purge them once with `outboxd purge --older-than AGE` and --since TIME or --from-id ID. See docs/purge.md."))
+	}
+}
+
+func (w *Worker) openSession(ctx context.Context) error {
+	if w.session != nil && time.Since(w.openedAt) < sessionLifetime {
+		return nil
+	}
+	w.closeSession()
+	session, err := w.connector.Open(ctx)
+	if err != nil {
+		return err
+	}
+	w.session, w.openedAt = session, time.Now()
+	for _, table := range session.Tables() {
+		t := &workerTable{MaintainedTable: table, name: table.Table().String()}
+		err := retryLocks(ctx, table, func() (err error) {
+			t.deleter, err = table.Deleter(ctx, "")
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if w.schedules[t.name] == nil {
+			w.schedules[t.name] = newSchedule(w.age)
+		}
+		t.schedule, w.tables = w.schedules[t.name], append(w.tables, t)
+	}
+	return nil
+}
+
+func (w *Worker) closeSession() {
+	if w.session != nil {
+		w.session.Close()
+	}
+	w.session, w.tables = nil, nil
+}
