@@ -1,5 +1,144 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
 
-func newRecoverCommand(*process) *cobra.Command { return &cobra.Command{Use: "recover"} }
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/source"
+)
+
+func newRecoverCommand(p *process) *cobra.Command {
+	var o ops.RecoverOptions
+	var since string
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Continue after a lost position, and publish the events that were missed",
+		Long: `Continue after a lost position. It compares the outbox tables and any readable
+log with Kafka, shows the gap, takes a new position, and publishes the missing
+events in order with their original ids. The application can keep writing. The
+connector must be stopped or held. If interrupted, run it again.
+
+TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
+		Example: `  outboxd recover --dry-run
+  outboxd recover --yes
+  outboxd recover --since 2d --reason 'slot was invalidated'`,
+		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if o.Since, err = parseTime(since, time.Now()); err != nil {
+				return usageError("recover: --since %v", err)
+			}
+			if cmd.Flag("accept-gap").Changed && strings.TrimSpace(o.AcceptGap) == "" {
+				return usageError("recover: --accept-gap needs a reason")
+			}
+			return nil
+		},
+		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.recover(ctx, o) }),
+	}
+	f := cmd.Flags()
+	f.StringVar(&since, "since", "", "the gap began after `TIME`: publish every later row that Kafka lacks, and no earlier one")
+	f.StringVar(&o.AcceptGap, "accept-gap", "", "proceed although events may be lost, and record `REASON`")
+	f.BoolVar(&o.AllowReorder, "allow-reorder", false, "publish an event although Kafka holds a later one of its key")
+	f.BoolVar(&o.AllMissing, "all-missing", false, "also publish rows that were left out earlier or whose records may have expired")
+	f.BoolVar(&o.NewServer, "new-server", false, "this server replaces the one that the checkpoint belongs to")
+	f.BoolVar(&o.DryRun, "dry-run", false, "show the gap and change nothing")
+	f.StringVar(&o.Dir, "temp-dir", "", "`DIR` for temporary files, about 300 bytes per row (default: the system's)")
+	p.addChangeFlags(cmd)
+	return cmd
+}
+
+func (p *process) recover(ctx context.Context, o ops.RecoverOptions) error {
+	p.enableAuditLog()
+	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
+	shown := false
+	o.Reason, o.Progress = p.reason, bar.update
+	o.Confirm = func(plan *ops.Recovery) error {
+		bar.finish()
+		out := p.stdout
+		if shown = true; p.json {
+			out = p.stderr
+		}
+		if !p.json || p.stderrTerminal {
+			if _, err := fmt.Fprint(escaped(out), recoveryPlanText(plan)); err != nil {
+				return fmt.Errorf("write the plan: %w", err)
+			}
+		}
+		return p.requireConfirmation("recover", fmt.Sprintf("Publish %s and continue from a new position?", plural(int(plan.Rows.FromTable+plan.Rows.FromLog), "event")))
+	}
+	o.Publish = func(ctx context.Context, from source.Source, store components.Store, progress func(int64)) error {
+		return app.PublishRecovery(ctx, p.cfg, from, store, progress, p.log)
+	}
+	r, err := ops.Recover(ctx, p.cfg, o, p.log)
+	bar.finish()
+	if r == nil {
+		return err
+	}
+	text := recoveryResultText(r, err == nil)
+	if r.Needed && !shown {
+		text = recoveryPlanText(r) + text
+	}
+	return errors.Join(err, p.printResult(r, text))
+}
+
+func recoveryPlanText(r *ops.Recovery) string {
+	var b strings.Builder
+	row := func(label, format string, args ...any) {
+		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))
+	}
+	row("cause", "%s", r.Cause)
+	if !r.CheckpointAt.IsZero() {
+		row("checkpoint", "saved at %s", r.CheckpointAt.Format(time.RFC3339))
+	}
+	rows := r.Rows
+	row("delivered", "%d", rows.Delivered)
+	row("to publish", "%d: %d from the tables, %d from the log", rows.FromTable+rows.FromLog, rows.FromTable, rows.FromLog)
+	if !rows.Oldest.IsZero() {
+		row("", "created from %s to %s", rows.Oldest.Format(time.RFC3339), rows.Newest.Format(time.RFC3339))
+	}
+	for _, kept := range []struct {
+		n   int64
+		why string
+	}{
+		{rows.Parked, "parked"}, {rows.Skipped, "skipped or dropped"}, {rows.LeftOut, "left out on purpose"}, {rows.Compacted, "compacted"},
+		{rows.TooOld, "created before --since"}, {rows.Expired, "may have expired"}, {rows.Unrecorded, "may have been left out on purpose"},
+	} {
+		if kept.n > 0 {
+			row("stays out", "%d %s", kept.n, kept.why)
+		}
+	}
+	if n := r.Overtaken.Count; n > 0 {
+		row("reordered", "%d would follow a later event of their key", n)
+	}
+	for _, doubt := range r.Doubts {
+		row("doubt", "%s", doubt)
+	}
+	for _, change := range r.Changes {
+		row("change", "%s", change)
+	}
+	return b.String()
+}
+
+func recoveryResultText(r *ops.Recovery, succeeded bool) string {
+	switch {
+	case !succeeded:
+		return ""
+	case !r.Needed:
+		return "nothing to recover: `outboxd run` continues without a gap\n"
+	case r.DryRun:
+		return "dry run: nothing was changed\n"
+	}
+	text := fmt.Sprintf("published %s; `outboxd run` continues from %s\n", plural(int(r.Published), "event"), components.DescribePosition(r.Position))
+	if r.Vanished > 0 {
+		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(int(r.Vanished), "row"))
+	}
+	if r.Parked > 0 {
+		text += fmt.Sprintf("parked: %s; see `outboxd parked list`\n", plural(r.Parked, "entry"))
+	}
+	return text
+}

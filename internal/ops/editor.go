@@ -45,23 +45,35 @@ var errLeaseHeld = errors.New("another instance holds the lease")
 func withLease(ctx context.Context, db source.Source, do func(context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
+	lease, err := acquireLease(ctx, db, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, releaseLease(ctx, lease)) }()
+	return do(ctx)
+}
+
+// acquireLease fails if another instance still holds the lease after patience.
+func acquireLease(ctx context.Context, db source.Source, patience time.Duration) (source.Lease, error) {
+	began := time.Now()
 	acquireCtx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	holder := ""
 	lease, err := db.Acquire(acquireCtx, func(h string) {
 		holder = h
-		giveUp(errLeaseHeld)
+		time.AfterFunc(patience-time.Since(began), func() { giveUp(errLeaseHeld) })
 	})
 	if err != nil && errors.Is(context.Cause(acquireCtx), errLeaseHeld) {
-		return fault.Config(fault.CodeLeaseHeld, "Stop that instance first. If it is held, just try again: it releases the lease between retries.", nil, "an instance is active (%s)", holder)
+		return nil, fault.Config(fault.CodeLeaseHeld, "Stop that instance first. If it is held, just try again: it releases the lease between retries.", nil, "an instance is active (%s)", holder)
 	}
 	if err != nil {
-		return unreachable(fmt.Errorf("acquire the lease: %w", err), databaseUnreachable, databaseFix)
+		return nil, unreachable(fmt.Errorf("acquire the lease: %w", err), databaseUnreachable, databaseFix)
 	}
-	defer func() {
-		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		err = errors.Join(err, lease.Release(release))
-	}()
-	return do(ctx)
+	return lease, nil
+}
+
+func releaseLease(ctx context.Context, lease source.Lease) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	return lease.Release(ctx)
 }

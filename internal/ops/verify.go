@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/ledger"
 
 	"go.uber.org/zap"
 
@@ -45,7 +48,10 @@ func Verify(ctx context.Context, c *config.Config, v VerifyOptions, log *zap.Log
 	if c.Sink != "kafka" {
 		return verify.Report{}, fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "verify reads Kafka topics, but the sink is %s", c.Sink)
 	}
-	run := newVerifier(c, v, log)
+	run, err := newVerifier(c, v, log)
+	if err != nil {
+		return verify.Report{}, err
+	}
 	if v.Against != "" {
 		return run.compareTopics(ctx)
 	}
@@ -60,18 +66,24 @@ type verifier struct {
 	conn kafkaconn.Cluster
 	done int64
 
+	router    *transform.Router
+	messages  []sink.Message // scratch space
+	table     *source.Table  // of the previous row
+	tableName string
+
 	oldest  time.Time                  // oldest record timestamp among the listed rows
 	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
 	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
 }
 
-func newVerifier(c *config.Config, v VerifyOptions, log *zap.Logger) *verifier {
+func newVerifier(c *config.Config, v VerifyOptions, log *zap.Logger) (_ *verifier, err error) {
 	run := &verifier{VerifyOptions: v, cfg: c, log: log, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
 	run.formats = []*recordFormat{newRecordFormat(c.Event, v.ID)}
 	for _, a := range c.TableOverrides {
 		run.formats = append(run.formats, newRecordFormat(a.Event, v.ID))
 	}
-	return run
+	run.router, err = components.NewRouter(c)
+	return run, err
 }
 
 func (v *verifier) progress(what string, total int64) {
@@ -96,12 +108,17 @@ func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err
 	if !ok {
 		return report, fmt.Errorf("verify: source %s cannot list rows", v.cfg.Source.Scheme)
 	}
-	topics, err := v.addRows(ctx, lister, cmp)
-	if err != nil {
+	if err := v.addRows(ctx, lister, cmp); err != nil {
 		return report, err
 	}
 	saved, progress := v.connectorProgress(ctx, db, lister) // must precede the query for the topics' end offsets
 	cmp.SetProgress(progress)
+	if exclusions, err := ledger.Parse(saved.Ledger); err == nil { // without it, the rows are reported as missing
+		cmp.SetExcluded(func(o verify.Origin) bool {
+			m := exclusions.Lookup(o.Table, o.ID, o.Created)
+			return m.Accepted || m.Kind == ledger.Skipped && m.Listed
+		})
+	}
 	for _, s := range saved.Skipped {
 		ids := [][]byte{[]byte(s.ID)}
 		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // it may also be text that looks like hexadecimal
@@ -122,7 +139,11 @@ func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err
 		}
 		since = since.Add(-time.Hour) // allow for clock skew
 	}
-	if err := v.addRecords(ctx, topics, since, cmp); err != nil {
+	extents, missing, err := v.conn.Extents(ctx, v.topics(), since)
+	if err != nil {
+		return report, err
+	}
+	if err := v.addRecords(ctx, extents, missing, cmp); err != nil {
 		return report, err
 	}
 	if v.DeadLetter != "" {
@@ -137,63 +158,76 @@ func (v *verifier) unbounded() bool {
 	return v.Since.IsZero() && v.Until.IsZero() && v.FromID == "" && v.ToID == ""
 }
 
-// addRows adds the records that the rows should have produced, and returns their topics.
-func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verify.Comparison) ([]string, error) {
-	router, err := components.NewRouter(v.cfg)
-	if err != nil {
-		return nil, err
-	}
+// addRows adds the records that the rows should have produced.
+func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verify.Comparison) error {
 	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID, Columns: components.IDColumns(v.cfg)}
-	err = lister.List(ctx, what, func(listed []source.Listed) error {
+	return lister.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
-			if err := v.addRow(router, &listed[i], cmp); err != nil {
+			if err := v.addRow(&listed[i], cmp); err != nil {
 				return err
 			}
 			v.progress("rows", 0)
 		}
 		return nil
 	})
-	return slices.Sorted(maps.Keys(v.byTopic)), err
 }
 
-func (v *verifier) addRow(router *transform.Router, listed *source.Listed, cmp *verify.Comparison) error {
-	messages, err := router.Route([]source.Row{listed.Row}, nil)
-	if refused, ok := errors.AsType[*sink.Refusal](err); ok {
-		var id []byte
-		if refused.Message != nil {
-			id = refused.Message.ID
-		}
-		return cmp.AddRejected(listed.Table.String(), id, refused.Reason)
-	}
-	if err != nil {
+func (v *verifier) addRow(listed *source.Listed, cmp *verify.Comparison) error {
+	e, rejection, err := v.eventOf(listed)
+	switch {
+	case err != nil:
 		return err
+	case rejection != "":
+		return cmp.AddRejected(e.Origin.Table, e.Origin.ID, rejection)
 	}
-	m := &messages[0]
+	return cmp.AddEvent(&e)
+}
+
+// eventOf returns the event that a row should have produced. If the mapping rejects the row, it also returns the
+// reason, and the event has only the parts that are known.
+func (v *verifier) eventOf(listed *source.Listed) (e verify.Event, rejection string, err error) {
+	v.messages, err = v.router.Route([]source.Row{listed.Row}, v.messages[:0])
+	var m *sink.Message
+	if refused, ok := errors.AsType[*sink.Refusal](err); ok {
+		m, rejection = cmp.Or(refused.Message, &sink.Message{ID: refused.ID}), refused.Reason
+	} else if err != nil {
+		return e, "", err
+	} else {
+		m = &v.messages[0]
+	}
+	if listed.Table != v.table {
+		v.table, v.tableName = listed.Table, listed.Table.String()
+	}
+	e = verify.Event{ID: m.ID, Key: m.Key, Value: []byte{}, PartitionHash: -1, At: listed.Tx.CommitAt, Exact: listed.Exact, Tx: listed.Tx.ID,
+		Origin: verify.Origin{Table: v.tableName, ID: m.ID, Created: listed.Made, Rank: listed.Rank}}
 	if !kafka.ValidTopicName(m.Topic) {
-		return cmp.AddRejected(listed.Table.String(), m.ID, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
+		return e, cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic)), nil
 	}
 	f := v.formatOf(listed.Table)
 	if f.err != nil {
-		return f.err
+		return e, "", f.err
 	}
-	if !slices.Contains(v.byTopic[m.Topic], f) {
+	if e.Topic = m.Topic; !slices.Contains(v.byTopic[m.Topic], f) {
 		v.byTopic[m.Topic] = append(v.byTopic[m.Topic], f)
 	}
-	stamp := m.Timestamp
-	if !listed.Made.IsZero() && listed.Made.Before(stamp) { // the row was updated since
-		stamp = listed.Made
+	if rejection != "" {
+		return e, rejection, nil
 	}
-	if v.oldest.IsZero() || stamp.Before(v.oldest) {
-		v.oldest = stamp
+	e.Value, e.PartitionHash, e.Timestamp = verify.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
+	if !listed.Made.IsZero() && listed.Made.Before(e.Timestamp) { // the row was updated since
+		e.Timestamp = listed.Made
 	}
-	id := f.id.Extract(headerOf(m), m.Value) // as encoded in the record, where a binary id may be base64
-	if id == nil {                           // --id names a location that only another relay uses
-		id = m.ID
+	if v.oldest.IsZero() || e.Timestamp.Before(v.oldest) {
+		v.oldest = e.Timestamp
 	}
-	e := verify.Event{Topic: m.Topic, ID: id, Key: m.Key, Value: verify.RemoveMember(m.Value, f.timeField), PartitionHash: partitionHash(m),
-		At: listed.Tx.CommitAt, Exact: listed.Exact, Timestamp: stamp, Tx: listed.Tx.ID}
-	return cmp.AddEvent(&e)
+	if id := f.id.Extract(headerOf(m), m.Value); id != nil { // nil if --id names a location that only another relay uses
+		e.ID = id // as encoded in the record, where a binary id may be base64
+	}
+	return e, "", nil
 }
+
+// topics returns the topics of the rows so far.
+func (v *verifier) topics() []string { return slices.Sorted(maps.Keys(v.byTopic)) }
 
 // partitionHash returns the number that selects a message's partition, or -1 if it has no key.
 func partitionHash(m *sink.Message) int64 {
@@ -206,12 +240,8 @@ func partitionHash(m *sink.Message) int64 {
 	return int64(kafka.Murmur2(m.Key) & 0x7fffffff)
 }
 
-// addRecords adds the records in the topics.
-func (v *verifier) addRecords(ctx context.Context, topics []string, since time.Time, cmp *verify.Comparison) error {
-	extents, missing, err := v.conn.Extents(ctx, topics, since)
-	if err != nil {
-		return err
-	}
+// addRecords adds the records in the extents. missing lists the topics that do not exist.
+func (v *verifier) addRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, cmp *verify.Comparison) error {
 	ranges := extentsOf(extents)
 	v.addCleanup(ctx, ranges)
 	cmp.SetExtents(ranges, missing)

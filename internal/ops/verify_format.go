@@ -72,6 +72,7 @@ func (v *verifier) parseRecord(r *kafkaconn.Record) *verify.Record {
 		formats = v.formats
 	}
 	out := &verify.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, At: r.Timestamp, Key: r.Key, Value: r.Value}
+	_, out.Replay = r.Header(verify.ReplayHeader)
 	for _, f := range formats {
 		if f.err != nil {
 			continue

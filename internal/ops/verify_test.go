@@ -29,7 +29,10 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 				env = append(env, "OUTBOXD_"+s)
 			}
 			c := configtest.Load(t, env...)
-			v := newVerifier(c, VerifyOptions{}, zap.NewNop())
+			v, err := newVerifier(c, VerifyOptions{}, zap.NewNop())
+	if err != nil {
+		t.Fatal(err)
+	}
 			router, err := components.NewRouter(c)
 			if err != nil {
 				t.Fatal(err)
@@ -58,7 +61,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 					r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
 				}
 				records = append(records, r)
-				if err := v.addRow(router, &source.Listed{Row: row}, cmp); err != nil {
+				if err := v.addRow(&source.Listed{Row: row}, cmp); err != nil {
 					t.Fatal(err)
 				}
 			}

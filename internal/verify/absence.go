@@ -17,13 +17,13 @@ func (a *absentEvent) mayBeIn(partition int32, n int) bool {
 	return a.partitionHash < 0 || int64(partition) == a.partitionHash%int64(n)
 }
 
-// reportUnmatched reports the unmatched events and records of file n.
-func (c *Comparison) reportUnmatched(absent *spill, n int) error {
-	byKey, err := readSuccessors(absent, n)
+// reportUnmatched reports the unmatched events and records of one shard.
+func (c *Comparison) reportUnmatched(each entries) error {
+	byKey, err := readSuccessors(each)
 	if err != nil {
 		return err
 	}
-	return absent.each(n, func(b []byte) error { return c.reportUnmatchedEntry(b, byKey) })
+	return each(func(b []byte) error { return c.reportUnmatchedEntry(b, byKey) })
 }
 
 // reportUnmatchedEntry classifies and reports one unmatched event or record.
@@ -51,6 +51,9 @@ func (c *Comparison) reportUnmatchedEntry(b []byte, byKey map[topicKey]successor
 		e.Kind = c.classifyBySpan(Missing, eventSide, a.topic, a.partitionHash, int64(p.n[1]), a.at)
 	default:
 		e.Kind, e.Detail = c.explain(&a, byKey[topicKey{a.topic, string(a.key)}])
+		if (e.Kind == Missing || e.Kind == Undecided) && c.excluded != nil && c.excluded(c.originOf(&a.origin)) {
+			e.Kind, e.Detail = Skipped, ""
+		}
 	}
 	return c.addFinding(e)
 }

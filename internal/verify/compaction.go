@@ -1,5 +1,7 @@
 package verify
 
+import "slices"
+
 // Compaction removes a record when its key has a later one, and eventually removes a
 // tombstone too. Records that remain, and tombstones that do not, are therefore written to the
 // same files as the absent events of their key, as possible successors.
@@ -64,10 +66,10 @@ func (c *Comparison) addSuccessor(absent *spill, g *group, f *observed) error {
 	return absent.add(f.key, e.b)
 }
 
-// readSuccessors collects the successors of each key in file n.
-func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
+// readSuccessors collects the successors of each key in one shard.
+func readSuccessors(each entries) (map[topicKey]successors, error) {
 	all := map[topicKey]successors{}
-	err := absent.each(n, func(b []byte) error {
+	err := each(func(b []byte) error {
 		r := entry{b}
 		switch kind, topic, id := r.readInt(), r.readInt(), r.readBytes(); kind {
 		case isSuccessor:
@@ -88,16 +90,16 @@ func readSuccessors(absent *spill, n int) (map[topicKey]successors, error) {
 	return all, err
 }
 
+// mayBeRemoved reports whether the event's partition has offsets without a record.
+func (a *absentEvent) mayBeRemoved(all []extent) bool {
+	return slices.ContainsFunc(all, func(e extent) bool { return e.records < e.End && a.mayBeIn(e.Partition, len(all)) })
+}
+
 // compacted reports whether compaction explains the event's absence. The string is the detail for an unknown result.
 func (c *Comparison) compacted(a *absentEvent, s successors) (tristate, string) {
 	all := c.extents[c.names[a.topic]]
-	removed, partial := false, false
-	for _, e := range all {
-		if a.mayBeIn(e.Partition, len(all)) {
-			removed, partial = removed || e.records < e.End, partial || e.Partial
-		}
-	}
-	if !removed || all[0].Cleanup == NotCompacting {
+	partial := slices.ContainsFunc(all, func(e extent) bool { return e.Partial && a.mayBeIn(e.Partition, len(all)) })
+	if !a.mayBeRemoved(all) || all[0].Cleanup == NotCompacting {
 		return no, ""
 	}
 	superseded := s.records.covers(a)

@@ -4,8 +4,8 @@
 // sides can have millions of entries in any order, so the comparison is an external
 // hash join. Entries are partitioned by topic and ID into 256 temporary files, and
 // each file is joined in memory. Matched records are then repartitioned by topic and
-// key to check their order. Peak memory is about 1/256 of the total, even if a
-// single aggregate is larger than that.
+// key to check their order. A large file is processed in several passes, and a large
+// aggregate is sorted on disk, so memory hardly grows with the input.
 //
 // Keys and values are compared by hash; payloads are never written to disk.
 package verify

@@ -15,6 +15,22 @@ type expected struct {
 	at, stamp        int64
 	exact, tombstone bool
 	tx, position     string
+	origin
+}
+
+// origin is the spilled form of Origin.
+type origin struct {
+	table, created, rank int64
+	id                   []byte
+	inLog                bool
+}
+
+func (c *Comparison) originOf(o *origin) Origin {
+	out := Origin{Table: c.names[o.table], ID: o.id, Rank: o.rank, InLog: o.inLog}
+	if o.created != 0 {
+		out.Created = time.UnixMicro(o.created).UTC()
+	}
+	return out
 }
 
 type observed struct {
@@ -30,6 +46,7 @@ type group struct {
 	id        []byte
 	events    []expected
 	records   []observed
+	replays   []observed
 	exemption Kind // Parked or Skipped if no record is expected
 }
 
@@ -37,15 +54,11 @@ type group struct {
 func (c *Comparison) Compare() (Report, error) {
 	absent := newSpill(c.dir, "absent")
 	defer absent.close()
-	for n := range parts {
-		if err := c.join(n, absent); err != nil {
-			return c.report, err
-		}
+	if err := c.join(func(g *group) error { return c.compareGroup(g, absent) }); err != nil {
+		return c.report, err
 	}
-	for n := range parts {
-		if err := c.reportUnmatched(absent, n); err != nil {
-			return c.report, err
-		}
+	if err := absent.eachShard(c.reportUnmatched); err != nil {
+		return c.report, err
 	}
 	for n := range parts {
 		if err := c.checkOrder(n); err != nil {
@@ -55,43 +68,54 @@ func (c *Comparison) Compare() (Report, error) {
 	return c.report, nil
 }
 
-func (c *Comparison) join(n int, absent *spill) error {
-	groups := map[string]*group{}
-	err := c.joins.each(n, func(b []byte) error {
-		r := entry{b}
-		kind, topic := r.readInt(), r.readInt()
-		id := r.readBytes()
-		key := string(c.joinKey(c.names[topic], id))
-		g := groups[key]
-		if g == nil {
-			g = &group{topic: topic, id: id}
-			groups[key] = g
+// join calls visit for each group.
+func (c *Comparison) join(visit func(*group) error) error {
+	return c.joins.eachShard(func(each entries) error {
+		groups := map[string]*group{}
+		err := each(func(b []byte) error {
+			r := entry{b}
+			kind, topic, id := r.readInt(), r.readInt(), r.readBytes()
+			key := c.joinKey(c.names[topic], id)
+			g := groups[string(key)]
+			if g == nil {
+				g = &group{topic: topic, id: id}
+				groups[string(key)] = g
+			}
+			g.add(kind, &r)
+			return nil
+		})
+		for _, g := range groups {
+			if err == nil {
+				err = visit(g)
+			}
 		}
-		switch kind {
-		case isEvent:
-			g.events = append(g.events, readExpected(&r))
-		case isRecord:
-			g.records = append(g.records, observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes())})
-		case isParked:
-			g.exemption = Parked
-		case isSkipped:
-			g.exemption = Skipped
-		}
-		return nil
-	})
-	if err != nil {
 		return err
+	})
+}
+
+func (g *group) add(kind int64, r *entry) {
+	switch kind {
+	case isEvent:
+		g.events = append(g.events, readExpected(r))
+	case isRecord:
+		g.records = append(g.records, readObserved(r))
+	case isReplay:
+		g.replays = append(g.replays, readObserved(r))
+	case isParked:
+		g.exemption = Parked
+	case isSkipped:
+		g.exemption = Skipped
 	}
-	for _, g := range groups {
-		if err := c.compareGroup(g, absent); err != nil {
-			return err
-		}
-	}
-	return nil
+}
+
+func readObserved(r *entry) observed {
+	return observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes())}
 }
 
 func readExpected(r *entry) expected {
-	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1, tx: string(r.readBytes()), position: string(r.readBytes())}
+	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1,
+		tx: string(r.readBytes()), position: string(r.readBytes()),
+		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1}}
 }
 
 func (w *expected) write(e *entry) {
@@ -104,6 +128,11 @@ func (w *expected) write(e *entry) {
 	e.bool(w.tombstone)
 	e.string(w.tx)
 	e.string(w.position)
+	e.int(w.table)
+	e.int(w.created)
+	e.int(w.rank)
+	e.bytes(w.id)
+	e.bool(w.inLog)
 }
 
 func (c *Comparison) compareGroup(g *group, absent *spill) error {
@@ -116,6 +145,11 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 	}
 	for i := range g.records {
 		if err := c.addSuccessor(absent, g, &g.records[i]); err != nil {
+			return err
+		}
+	}
+	for i := range g.replays {
+		if err := c.addSuccessor(absent, g, &g.replays[i]); err != nil {
 			return err
 		}
 	}
@@ -155,6 +189,10 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 		c.extendSpan(recordSide, g.topic, g.records[0].partition, g.records[0].offset)
 	}
 	for _, w := range g.events[matched:] {
+		if slices.ContainsFunc(g.replays, func(f observed) bool { return bytes.Equal(f.digest, w.digest) }) { // the original has expired or was compacted
+			c.report.Matched++
+			continue
+		}
 		if g.exemption != "" {
 			if err := c.addFinding(Finding{Kind: g.exemption, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
 				return err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 )
@@ -14,6 +15,7 @@ import (
 const (
 	parts      = 256
 	partBuffer = 16 << 10
+	shardBytes = 1 << 20
 )
 
 // A spill is a set of temporary files that partitions entries by the hash of a key.
@@ -22,11 +24,13 @@ type spill struct {
 	seed      maphash.Seed
 	files     [parts]*os.File // created on first use
 	bufs      [parts]*bufio.Writer
+	sizes     [parts]int
+	shardSize int // bytes of a file that are processed at a time
 	sortLimit int // how many entries are sorted in memory
 }
 
 func newSpill(dir, name string) *spill {
-	return &spill{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), sortLimit: maxSortEntries}
+	return &spill{path: filepath.Join(dir, name), seed: maphash.MakeSeed(), shardSize: shardBytes, sortLimit: maxSortEntries}
 }
 
 func (s *spill) buffer(n uint64) (*bufio.Writer, error) {
@@ -44,17 +48,21 @@ func (s *spill) close() {
 	for _, f := range s.files {
 		if f != nil {
 			_ = f.Close()
+			_ = os.Remove(f.Name())
 		}
 	}
 }
 
 // add appends entry to the file for key.
 func (s *spill) add(key, entry []byte) error {
-	b, err := s.buffer(maphash.Bytes(s.seed, key) % parts)
+	hash := maphash.Bytes(s.seed, key)
+	b, err := s.buffer(hash % parts)
 	if err != nil {
 		return err
 	}
-	_, err = writeEntry(b, entry)
+	_ = b.WriteByte(byte(hash / parts)) // selects the shard; writeEntry reports an error
+	size, err := writeEntry(b, entry)
+	s.sizes[hash%parts] += size
 	return err
 }
 
@@ -89,31 +97,69 @@ func readEntry(r *bufio.Reader) ([]byte, error) {
 	return entry, nil
 }
 
+// entries calls visit for each entry of a shard, in the order they were added. visit may retain the entry.
+type entries func(visit func(entry []byte) error) error
+
+// eachShard calls process for each shard, which holds all the entries of some keys. A large file has several shards,
+// so that memory does not grow with the number of keys.
+func (s *spill) eachShard(process func(entries) error) error {
+	for n := range parts {
+		shards := min(1+s.sizes[n]/s.shardSize, 256)
+		for i := range shards {
+			err := process(func(visit func([]byte) error) error {
+				return s.read(n, func(hash byte) bool { return int(hash)%shards == i }, visit)
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // each calls visit for every entry of file n. visit may retain the entry.
 func (s *spill) each(n int, visit func(entry []byte) error) error {
+	return s.read(n, func(byte) bool { return true }, visit)
+}
+
+func (s *spill) read(n int, selected func(hash byte) bool, visit func(entry []byte) error) error {
 	if s.bufs[n] == nil {
 		return nil
 	}
 	if err := s.bufs[n].Flush(); err != nil {
 		return fmt.Errorf("write a temporary file: %w", err)
 	}
-	f := s.files[n]
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return fmt.Errorf("read a temporary file: %w", err)
-	}
-	r := bufio.NewReaderSize(f, 256<<10)
+	r := bufio.NewReaderSize(io.NewSectionReader(s.files[n], 0, math.MaxInt64), 64<<10)
 	for {
-		entry, err := readEntry(r)
-		if errors.Is(err, io.EOF) {
+		hash, err := r.ReadByte()
+		switch {
+		case errors.Is(err, io.EOF):
 			return nil
-		}
-		if err == nil {
-			err = visit(entry)
+		case err != nil:
+			return fmt.Errorf("read a temporary file: %w", err)
+		case selected(hash):
+			var entry []byte
+			if entry, err = readEntry(r); err == nil {
+				err = visit(entry)
+			}
+		default:
+			err = skipEntry(r)
 		}
 		if err != nil {
 			return err
 		}
 	}
+}
+
+func skipEntry(r *bufio.Reader) error {
+	size, err := binary.ReadUvarint(r)
+	if err == nil {
+		_, err = r.Discard(int(size))
+	}
+	if err != nil {
+		return fmt.Errorf("read a temporary file: %w", err)
+	}
+	return nil
 }
 
 // entry encodes and decodes the fields of one spilled entry.

@@ -19,6 +19,17 @@ type Event struct {
 	Tx string
 	// Position is the log position, the preferred basis for ordering; "": unknown.
 	Position string
+	Origin   Origin
+}
+
+// Origin identifies the row that an event comes from.
+type Origin struct {
+	Table   string
+	ID      []byte    // the value of the id column, which a record may encode differently
+	Created time.Time // zero: unknown
+	// Rank orders the rows of a table, or the rows of the log if InLog is set. Only FindGap uses these two.
+	Rank  int64
+	InLog bool
 }
 
 // Record is a record read from a topic.
@@ -31,6 +42,7 @@ type Record struct {
 	Value     []byte
 	Position  string // the position header; "": none
 	At        time.Time
+	Replay    bool // written by outboxd replay, so it is neither a duplicate nor out of order
 }
 
 // Extent describes the offset range and retention of one partition.

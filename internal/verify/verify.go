@@ -31,11 +31,12 @@ type Comparison struct {
 	dir    string
 	joins  *spill
 	orders *spill
-	topics map[string]int64
-	names  []string
+	index  map[string]int64 // of names
+	names  []string         // of topics and tables
 	report Report
 
 	progress Progress
+	excluded func(Origin) bool // nil: no row is
 
 	extents   map[string][]extent // by topic
 	newest    time.Time           // latest event that has a record
@@ -75,7 +76,7 @@ func New(opts Options) (*Comparison, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a temporary directory: %w", err)
 	}
-	c := &Comparison{opts: opts, dir: dir, topics: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
+	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
 	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
 	return c, nil
@@ -94,6 +95,7 @@ const (
 	isRecord
 	isParked
 	isSkipped
+	isReplay
 	isSuccessor // only in the files of absent events
 )
 
@@ -102,13 +104,17 @@ func (c *Comparison) AddEvent(e *Event) error {
 	c.report.Events++
 	w := c.newEntry(isEvent, e.Topic, e.ID)
 	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
-		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position}
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position,
+		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), rank: e.Origin.Rank, inLog: e.Origin.InLog}}
 	event.write(w)
 	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
 }
 
 // AddRecordAsEvent adds another relay's record as an expected event, ordered by its offset.
 func (c *Comparison) AddRecordAsEvent(r *Record) error {
+	if r.Replay {
+		return nil
+	}
 	if r.ID == nil {
 		c.report.NoID++
 		return nil
@@ -125,7 +131,11 @@ func (c *Comparison) AddRecord(r *Record) error {
 		c.report.NoID++
 		return nil
 	}
-	w := c.newEntry(isRecord, r.Topic, r.ID)
+	kind := int64(isRecord)
+	if r.Replay {
+		kind = isReplay
+	}
+	w := c.newEntry(kind, r.Topic, r.ID)
 	w.bytes(digest(r.Key, r.Value))
 	w.bytes(keyHash(r.Key))
 	w.int(int64(r.Partition))
@@ -149,6 +159,9 @@ func (c *Comparison) AddSkipped(topic string, id []byte) error {
 	w := c.newEntry(isSkipped, topic, id)
 	return c.joins.add(c.joinKey(topic, id), w.b)
 }
+
+// SetExcluded sets the function that reports whether a row was left unpublished deliberately.
+func (c *Comparison) SetExcluded(excluded func(Origin) bool) { c.excluded = excluded }
 
 // AddRejected reports a row that the mapping rejects.
 func (c *Comparison) AddRejected(table string, id []byte, why string) error {
@@ -184,23 +197,24 @@ func (c *Comparison) newEntry(kind int64, topic string, id []byte) *entry {
 	w := &c.scratch
 	w.b = w.b[:0]
 	w.int(kind)
-	w.int(c.topic(topic))
+	w.int(c.intern(topic))
 	w.bytes(id)
 	return w
 }
 
-func (c *Comparison) topic(name string) int64 {
-	n, ok := c.topics[name]
+// intern returns the number that represents a topic or table in the temporary files.
+func (c *Comparison) intern(name string) int64 {
+	n, ok := c.index[name]
 	if !ok {
 		n = int64(len(c.names))
-		c.topics[name] = n
+		c.index[name] = n
 		c.names = append(c.names, name)
 	}
 	return n
 }
 
 func (c *Comparison) joinKey(topic string, id []byte) []byte {
-	return append(strconv.AppendInt(nil, c.topic(topic), 10), append([]byte{0}, id...)...)
+	return append(strconv.AppendInt(nil, c.intern(topic), 10), append([]byte{0}, id...)...)
 }
 
 func (c *Comparison) addFinding(e Finding) error {

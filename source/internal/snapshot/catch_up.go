@@ -38,7 +38,7 @@ func (c *catchUpStream) Next(ctx context.Context) (source.Batch, error) {
 	known := c.from.Known
 	c.done = b.Position != "" && c.atOrAfter(b.Position, known)
 	if c.delivered != nil {
-		b = dropRows(b, c.delivered)
+		b = b.Without(c.delivered)
 	}
 	return mapPositions(b, func(p source.Position) source.Position {
 		if c.atOrAfter(p, known) {
@@ -46,36 +46,6 @@ func (c *catchUpStream) Next(ctx context.Context) (source.Batch, error) {
 		}
 		return Pair{known, p}.Position()
 	}), err
-}
-
-// dropRows removes rows from b and renumbers b.At to match.
-func dropRows(b source.Batch, drop func(*source.Row) bool) source.Batch {
-	total, kept := len(b.Rows), []int(nil)
-	for i := range b.Rows {
-		if !drop(&b.Rows[i]) {
-			b.Rows[len(kept)] = b.Rows[i]
-			kept = append(kept, i)
-		}
-	}
-	b.Rows = b.Rows[:len(kept)]
-	if at := b.At; at != nil && len(kept) < total {
-		b.At = func(n int) source.Position { // the commit boundary may follow dropped rows
-			from, to := 0, total
-			if n > 0 {
-				from = kept[n-1] + 1
-			}
-			if n < len(kept) {
-				to = kept[n]
-			}
-			for ; from <= to; from++ {
-				if p := at(from); p != "" {
-					return p
-				}
-			}
-			return ""
-		}
-	}
-	return b
 }
 
 func (c *catchUpStream) Confirm(pos source.Position) {

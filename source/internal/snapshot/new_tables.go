@@ -77,16 +77,5 @@ func RetryBoundary(find Boundary, retryable func(error) bool, logger *zap.Logger
 // tables are still waiting in the log.
 func mapPositions(b source.Batch, f func(source.Position) source.Position) source.Batch {
 	b.CaughtUp = false
-	if at := b.At; at != nil {
-		b.At = func(n int) source.Position {
-			if p := at(n); p != "" {
-				return f(p)
-			}
-			return ""
-		}
-	}
-	if b.Position != "" {
-		b.Position = f(b.Position)
-	}
-	return b
+	return b.MapPositions(f)
 }

@@ -1,0 +1,54 @@
+package app
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/recovery"
+	"github.com/outboxd/outboxd/source"
+)
+
+// PublishRecovery runs an engine on a recovery's source until the saved position is no longer an intent. If ctx ends
+// first, the engine drains. progress receives the number of delivered events.
+func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store components.Store, progress func(int64), log *zap.Logger) error {
+	cfg, err := EngineConfig(c, store, Options{Log: log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))})
+	if err != nil {
+		return err
+	}
+	cfg.Source, cfg.Recovering, cfg.IgnorePause, cfg.HoldOnStop = from, true, true, false
+	engine := pipeline.New(cfg)
+	finished := func(s pipeline.Status) bool { return s.Saved != "" && s.Saved.Kind() != source.RecoveryKind }
+
+	stop, result := make(chan struct{}), make(chan error, 1)
+	go func() { result <- engine.Run(context.WithoutCancel(ctx), stop) }()
+	var cause error
+	for tick := time.Tick(20 * time.Millisecond); cause == nil; <-tick {
+		s := engine.Status()
+		progress(int64(s.EventsDelivered))
+		if finished(s) || s.State == pipeline.Stopped {
+			break
+		}
+		if fault.As(s.Err) != nil { // run would retry some faults, but a command must end
+			cause = s.Err
+		} else if ctx.Err() != nil {
+			cause = recovery.Interrupted(ctx.Err())
+		}
+	}
+	close(stop)
+	err = <-result
+	s := engine.Status()
+	progress(int64(s.EventsDelivered))
+	switch {
+	case finished(s): // a later event that was rejected is left to run
+		return nil
+	case cause != nil:
+		return cause
+	}
+	return err
+}

@@ -1,0 +1,249 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/recovery"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/internal/verify"
+	"github.com/outboxd/outboxd/source"
+)
+
+// sinceMargin is how long before the last checkpoint the suggested --since lies.
+const sinceMargin = time.Hour
+
+// gap is the result of comparing the tables and the readable log with Kafka.
+type gap struct {
+	verify.Gap
+	plan     *recovery.Plan
+	selector *recovery.Selector
+	changes  []string
+	hadGaps  bool // the ledger records a gap
+
+	tableRows int64
+	tied      bool   // some rows of a table have equal ranks
+	lastTx    string // of the rows in the log
+}
+
+// errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
+var errLogUnreadable = errors.New("the remaining log cannot be read")
+
+// findGap plans the new position and compares. The caller closes the result's plan.
+func (r *recoverer) findGap(ctx context.Context) (*gap, error) {
+	foreign := r.failure != nil && r.failure.Code == fault.CodeForeign
+	g, err := r.compare(ctx, !foreign)
+	if errors.Is(err, errLogUnreadable) {
+		r.log.Info("using only the tables", zap.Error(err))
+		return r.compare(ctx, false)
+	}
+	return g, err
+}
+
+func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
+	restart, err := r.db.PlanRestart(ctx, r.position(), useLog)
+	if err != nil {
+		return nil, unreachable(err, databaseUnreachable, databaseFix)
+	}
+	rules := recovery.Rules{Since: r.Since, AllMissing: r.AllMissing, Intent: r.intent, Ledger: r.ledger}
+	intent := &rules.Intent
+	intent.Start, intent.Holes = restart.From, intent.Holes || restart.Holes
+	intent.Complete = restart.Complete && (intent.Complete || !r.resumed)
+	intent.ReusedIDs = intent.ReusedIDs || r.failure != nil && r.failure.Code == fault.CodeDiverged
+
+	v, err := newVerifier(r.cfg, VerifyOptions{Progress: r.Progress}, r.log)
+	if err != nil {
+		return nil, err
+	}
+	cmp, err := verify.New(verify.Options{Dir: r.Dir})
+	if err != nil {
+		return nil, err
+	}
+	defer cmp.Close()
+	g := &gap{changes: restart.Changes, hadGaps: recovery.HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
+	if err := r.addTableRows(ctx, v, cmp, g); err != nil {
+		return nil, err
+	}
+	if err := r.addLogRows(ctx, v, cmp, g, restart.From); err != nil {
+		return nil, err
+	}
+	extents, missing, err := stableExtents(ctx, v.conn, v.topics())
+	if err == nil {
+		err = v.addRecords(ctx, extents, missing, cmp)
+	}
+	if err == nil {
+		err = r.readDeadLetters(ctx, &rules)
+	}
+	if err != nil {
+		return nil, unreachable(err, brokersUnreachable, brokersFix)
+	}
+
+	err = r.selectRows(cmp, g, rules, false)
+	if rows := g.selector; err == nil && intent.Holes && rows.Counts.FromTable > 0 && rows.Counts.FromLog > 0 {
+		// The rows that the log lacks lie among those that it has, so only the table has them all in order.
+		g.plan.Close()
+		err = r.selectRows(cmp, g, rules, true)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if r.AllMissing || !r.Since.IsZero() { // another attempt must not take the chosen rows for delivered
+		g.selector.Intent.Complete = false
+	}
+	return g, nil
+}
+
+// selectRows sets the plan of g.
+func (r *recoverer) selectRows(cmp *verify.Comparison, g *gap, rules recovery.Rules, preferTable bool) (err error) {
+	if g.plan, err = recovery.NewPlan(r.Dir); err != nil {
+		return err
+	}
+	g.selector = recovery.NewSelector(rules, g.plan)
+	g.Gap, err = cmp.FindGap(verify.GapOptions{
+		SavedAt: rules.Intent.SavedAt, ReusedIDs: rules.Intent.ReusedIDs, PreferTable: preferTable, Tied: g.tied,
+		Delivered: g.selector.Delivered, Absent: g.selector.Absent,
+	})
+	if err == nil {
+		err = g.plan.Seal()
+	}
+	if err != nil {
+		g.plan.Close()
+	}
+	return err
+}
+
+func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.Comparison, g *gap) error {
+	var previous source.Listed
+	anyTime := false
+	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
+		for i := range rows {
+			row := &rows[i]
+			g.tableRows++
+			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
+			previous, anyTime = *row, anyTime || !row.Made.IsZero()
+			e, _, err := v.eventOf(row) // a rejected row has no record, and the engine handles it
+			if err == nil {
+				err = cmp.AddEvent(&e)
+			}
+			if err != nil {
+				return err
+			}
+			v.progress("rows", 0)
+		}
+		return nil
+	})
+	if err == nil && !r.Since.IsZero() && g.tableRows > 0 && !anyTime {
+		return fault.Config(fault.CodeConfig, "Name the column in OUTBOXD_COLUMN_TIMESTAMP, or use --accept-gap REASON, with --all-missing to publish doubtful rows too.", nil,
+			"--since needs a creation time, which the outbox rows do not have")
+	}
+	return unreachable(err, databaseUnreachable, databaseFix)
+}
+
+// addLogRows adds the rows of the log after from, which include every later row that addTableRows has seen.
+func (r *recoverer) addLogRows(ctx context.Context, v *verifier, cmp *verify.Comparison, g *gap, from source.Position) error {
+	if from == "" {
+		return nil
+	}
+	mark, err := r.db.Mark(ctx)
+	if err != nil {
+		return unreachable(err, databaseUnreachable, databaseFix)
+	}
+	var rank int64
+	v.done = 0
+	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
+		for _, row := range rows {
+			rank++
+			e, _, err := v.eventOf(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
+			if err != nil {
+				return err
+			}
+			g.lastTx, e.Origin.InLog = row.Tx.ID, true
+			if err := cmp.AddEvent(&e); err != nil {
+				return err
+			}
+			v.progress("rows in the log", 0)
+		}
+		return nil
+	})
+	if isUnreadableLog(err) {
+		return fmt.Errorf("%w: %w", errLogUnreadable, err)
+	}
+	return unreachable(err, databaseUnreachable, databaseFix)
+}
+
+// stableTimeout exceeds Kafka's default transaction timeout.
+const stableTimeout = 90 * time.Second
+
+// stableExtents waits until the topics' current records are readable. Another producer's open transaction hides the
+// records after its start, which would then be published twice.
+func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string) ([]kafkaconn.Extent, []string, error) {
+	type partition struct {
+		topic string
+		n     int32
+	}
+	ends := map[partition]int64{}
+	for began := time.Now(); ; {
+		extents, missing, err := conn.Extents(ctx, topics, time.Time{})
+		open := ""
+		for i := range extents {
+			e := &extents[i]
+			p := partition{e.Topic, e.Partition}
+			if _, seen := ends[p]; !seen {
+				ends[p] = e.End
+			}
+			if e.End = e.Stable; e.Stable < ends[p] {
+				open = fmt.Sprintf("%s/%d", e.Topic, e.Partition)
+			}
+		}
+		switch {
+		case err != nil || open == "":
+			return extents, missing, err
+		case time.Since(began) > stableTimeout:
+			return nil, nil, &fault.Error{Code: fault.CodeWrongState, Exit: fault.ExitFailure, Found: "an open Kafka transaction hides the end of partition " + open,
+				Fix: "Nothing was changed. Try again when it has ended; see docs/runbooks.md#hanging-kafka-transactions."}
+		}
+		if err := retry.Sleep(ctx, pollInterval); err != nil {
+			return nil, nil, err
+		}
+	}
+}
+
+// readDeadLetters sets Parked and Lettered. A parked row whose letter is missing is published, which parks it again.
+func (r *recoverer) readDeadLetters(ctx context.Context, rules *recovery.Rules) error {
+	rules.Parked, rules.Lettered = recovery.RowIDs{}, recovery.RowIDs{}
+	if _, err := components.NewDeadLetters(r.cfg).ParkedEvents(ctx, r.stored.checkpoint.Parked, rules.Parked.Add); err != nil {
+		return err
+	}
+	recorded := func(table string) bool { return r.ledger.Tables[table] != nil && r.ledger.Tables[table].Recorded }
+	if rules.Intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
+		return nil
+	}
+	conn := components.KafkaConn(r.cfg)
+	extents, _, err := conn.Extents(ctx, []string{r.cfg.DeadLetterTopic}, time.Time{})
+	if kafkaconn.Denied(err) { // so the connector has not parked anything
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return conn.Read(ctx, extents, func(letter *kafkaconn.Record) error {
+		header := func(name string) []byte {
+			value, _ := letter.Header("outboxd-dl-" + name)
+			return value
+		}
+		// A letter after the checkpoint was neither in an entry nor dropped.
+		if table := string(header("table")); string(header("name")) == r.cfg.Name && !recorded(table) && !letter.Timestamp.After(rules.Intent.SavedAt) {
+			rules.Lettered.Add(table, header("id"))
+		}
+		return nil
+	})
+}

@@ -1,0 +1,78 @@
+package recovery
+
+import (
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Intent is the position of an unfinished recovery. Its stored form is "recovery1?" and query-escaped fields.
+type Intent struct {
+	Lost    source.Position // the position that became unusable; empty if there was none
+	SavedAt time.Time       // when Lost was saved; zero if unknown
+	Start   source.Position // where the log continues; empty until a new slot exists
+	// Complete and Holes are as in source.Restart, for the first attempt. To a later one, Start looks intact.
+	Complete, Holes bool
+	// ReusedIDs means that the server has another history, whose ids may repeat published ones.
+	ReusedIDs bool
+
+	// Progress within one attempt, for reopening its stream.
+	rows       int64  // published from the tables
+	last       string // fingerprint of the last of them
+	tablesDone bool
+}
+
+const intentPrefix = source.RecoveryKind + "1?"
+
+// Position encodes the intent.
+func (i Intent) Position() source.Position {
+	q := url.Values{}
+	set := func(name, value string, present bool) {
+		if present {
+			q.Set(name, value)
+		}
+	}
+	set("lost", string(i.Lost), i.Lost != "")
+	set("saved", i.SavedAt.UTC().Format(time.RFC3339Nano), !i.SavedAt.IsZero())
+	set("start", string(i.Start), i.Start != "")
+	set("complete", "1", i.Complete)
+	set("holes", "1", i.Holes)
+	set("reused", "1", i.ReusedIDs)
+	set("rows", strconv.FormatInt(i.rows, 10), i.rows > 0)
+	set("last", i.last, i.last != "")
+	set("done", "1", i.tablesDone)
+	return source.Position(intentPrefix + q.Encode())
+}
+
+// ParseIntent decodes a position of kind source.RecoveryKind.
+func ParseIntent(p source.Position) (Intent, error) {
+	text, ok := strings.CutPrefix(string(p), intentPrefix)
+	if !ok {
+		return Intent{}, fmt.Errorf("parse the recovery's position: its version is not %s", strings.TrimSuffix(intentPrefix, "?"))
+	}
+	q, err := url.ParseQuery(text)
+	i := Intent{
+		Lost: source.Position(q.Get("lost")), Start: source.Position(q.Get("start")),
+		Complete: q.Has("complete"), Holes: q.Has("holes"), ReusedIDs: q.Has("reused"), last: q.Get("last"), tablesDone: q.Has("done"),
+	}
+	if err == nil && q.Has("saved") {
+		i.SavedAt, err = time.Parse(time.RFC3339Nano, q.Get("saved"))
+	}
+	if err == nil && q.Has("rows") {
+		i.rows, err = strconv.ParseInt(q.Get("rows"), 10, 64)
+	}
+	if err != nil {
+		return Intent{}, fmt.Errorf("parse the recovery's position: %w", err)
+	}
+	return i, nil
+}
+
+// Restarted returns the intent for a new attempt, which compares again and so has no progress.
+func (i Intent) Restarted() Intent {
+	i.rows, i.last, i.tablesDone = 0, "", false
+	return i
+}

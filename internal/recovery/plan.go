@@ -1,0 +1,157 @@
+package recovery
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"os"
+	"slices"
+	"sort"
+)
+
+// Action says what a recovery does with a row.
+type Action byte
+
+// The actions. If a row is added to a Plan with several, the greatest applies.
+const (
+	Unknown   Action = iota // the row was not compared
+	FromTable               // publish it in snapshot order
+	FromLog                 // publish it when the log reaches it
+	Omit                    // Kafka has it, or it stays unpublished
+)
+
+// A planEntry is a 120-bit hash of a row's table and id, followed by its Action.
+type planEntry [16]byte
+
+const (
+	hashBytes   = 15
+	entryBytes  = len(planEntry{})
+	pageEntries = 64
+	bucketCount = 256
+)
+
+// Plan maps rows to actions. It lives in temporary files, because a table may have any number of rows; memory holds
+// only one hash for each page of 64 entries. Call Add for all rows, then Seal, then Lookup.
+// It is not safe for concurrent use.
+type Plan struct {
+	dir     string
+	seeds   [2]maphash.Seed
+	buckets [bucketCount]bucket // by the first byte of the hash
+	scratch []byte
+	page    [pageEntries * entryBytes]byte
+}
+
+type bucket struct {
+	file   *os.File // nil while empty
+	writer *bufio.Writer
+	firsts []planEntry // of each page, once sealed
+	size   int
+}
+
+// NewPlan returns an empty plan with files under dir, or under the system's temporary directory if dir is empty.
+func NewPlan(dir string) (*Plan, error) {
+	dir, err := os.MkdirTemp(dir, "outboxd-recover-")
+	if err != nil {
+		return nil, fmt.Errorf("create a temporary directory: %w", err)
+	}
+	return &Plan{dir: dir, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}, nil
+}
+
+// Close removes the files.
+func (p *Plan) Close() {
+	for i := range p.buckets {
+		if f := p.buckets[i].file; f != nil {
+			_ = f.Close()
+		}
+	}
+	_ = os.RemoveAll(p.dir)
+}
+
+func (p *Plan) hash(table string, id []byte) (e planEntry) {
+	p.scratch = append(append(append(p.scratch[:0], table...), 0), id...)
+	for i, seed := range p.seeds {
+		h := maphash.Bytes(seed, p.scratch)
+		for j := range 8 {
+			e[8*i+j] = byte(h >> (8 * j))
+		}
+	}
+	e[hashBytes] = byte(Omit) + 1 // sorts after the row's entries
+	return e
+}
+
+// Add records a row's action.
+func (p *Plan) Add(table string, id []byte, action Action) (err error) {
+	e := p.hash(table, id)
+	e[hashBytes] = byte(action)
+	b := &p.buckets[e[0]]
+	if b.file == nil {
+		if b.file, err = os.CreateTemp(p.dir, "plan"); err != nil {
+			return fmt.Errorf("create a temporary file: %w", err)
+		}
+		b.writer = bufio.NewWriter(b.file)
+	}
+	b.size += entryBytes
+	if _, err := b.writer.Write(append(b.writer.AvailableBuffer(), e[:]...)); err != nil {
+		return fmt.Errorf("write a temporary file: %w", err)
+	}
+	return nil
+}
+
+func compareEntries(a, b planEntry) int { return bytes.Compare(a[:], b[:]) }
+
+// Seal sorts the files.
+func (p *Plan) Seal() error {
+	for i := range p.buckets {
+		if b := &p.buckets[i]; b.file != nil {
+			if err := b.seal(); err != nil {
+				return fmt.Errorf("sort a temporary file: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+func (b *bucket) seal() error {
+	data := make([]byte, b.size)
+	err := b.writer.Flush()
+	if _, readErr := b.file.ReadAt(data, 0); err != nil || readErr != nil {
+		return errors.Join(err, readErr)
+	}
+	entries := make([]planEntry, 0, b.size/entryBytes)
+	for e := range slices.Chunk(data, entryBytes) {
+		entries = append(entries, planEntry(e))
+	}
+	slices.SortFunc(entries, compareEntries)
+	for i, e := range entries {
+		copy(data[i*entryBytes:], e[:])
+		if i%pageEntries == 0 {
+			b.firsts = append(b.firsts, e)
+		}
+	}
+	b.writer = nil
+	_, err = b.file.WriteAt(data, 0)
+	return err
+}
+
+// Lookup returns a row's action.
+func (p *Plan) Lookup(table string, id []byte) (Action, error) {
+	key := p.hash(table, id)
+	b := &p.buckets[key[0]]
+	after, _ := slices.BinarySearchFunc(b.firsts, key, compareEntries)
+	if after == 0 {
+		return Unknown, nil
+	}
+	offset := (after - 1) * len(p.page)
+	page := p.page[:min(len(p.page), b.size-offset)]
+	if _, err := b.file.ReadAt(page, int64(offset)); err != nil {
+		return Unknown, fmt.Errorf("read a temporary file: %w", err)
+	}
+	entry := func(i int) []byte { return page[i*entryBytes:][:entryBytes] }
+	last := entry(sort.Search(len(page)/entryBytes, func(i int) bool { return bytes.Compare(entry(i), key[:]) > 0 }) - 1)
+	if !bytes.Equal(last[:hashBytes], key[:hashBytes]) {
+		return Unknown, nil
+	}
+	return Action(last[hashBytes]), nil
+}

@@ -1,0 +1,126 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Database is the source that is being recovered.
+type Database interface {
+	source.Source
+	source.PositionValidator
+	source.Lister
+	source.LogScanner
+	source.Restarter
+}
+
+// Source yields the rows that a Plan selects. Its positions are Intents until the last batch, which has the position at
+// which run continues. It implements source.Source for an engine that starts from a saved Intent.
+type Source struct {
+	DB      Database
+	Lease   source.Lease // held by the caller
+	Plan    *Plan
+	Columns func(*source.Table) (id, created string, err error)
+	Route   func([]source.Row, []sink.Message) ([]sink.Message, error) // not the engine's, which runs concurrently
+
+	// ReadTables is false if the tables are known to have nothing to publish.
+	ReadTables bool
+	// Replaced means that the log starts after the rows were compared. A row that is in neither the Plan nor that log
+	// was committed in between, and is published from its table.
+	Replaced bool
+	// LastTx is the last transaction of the log that the Plan covers, or "" if the log had no rows.
+	LastTx string
+
+	startedAt time.Time // the commit time of the rows from the tables
+	planned   atomic.Int64
+}
+
+// Planned returns how many of the Plan's FromTable rows were found in the tables.
+func (s *Source) Planned() int64 { return s.planned.Load() }
+
+// Acquire returns the caller's lease. Once that is lost, another instance may have changed Kafka since the comparison.
+func (s *Source) Acquire(context.Context, func(string)) (source.Lease, error) {
+	if !s.Lease.Valid() {
+		return nil, Interrupted(errors.New("the lease was lost"))
+	}
+	return borrowedLease{s.Lease}, nil
+}
+
+// Interrupted returns the fault for an attempt that cannot continue but can be repeated.
+func Interrupted(cause error) error {
+	return &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Err: cause, Found: "the recovery was interrupted",
+		Fix: "Nothing is lost. Run `outboxd recover` again; it continues without duplicates."}
+}
+
+type borrowedLease struct{ source.Lease }
+
+func (borrowedLease) Release(context.Context) error { return nil }
+
+// Begin fails, because the engine calls it only if the Intent has been deleted.
+func (s *Source) Begin(context.Context, source.First) (source.Position, error) {
+	return "", Interrupted(errors.New("the checkpoint was deleted"))
+}
+
+// Open returns a stream of the tables' rows, which ends with source.ErrReopen, or else a stream of the log.
+func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	if from.Kind() != source.RecoveryKind {
+		return &finalStream{}, nil
+	}
+	at, err := ParseIntent(from)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.ReadTables && !at.tablesDone:
+		return s.openTables(at), nil
+	case s.LastTx == "":
+		return &finalStream{at.Start}, nil
+	}
+	log, err := s.DB.Open(ctx, at.Start)
+	if err != nil {
+		return nil, err
+	}
+	return &logStream{log: log, at: at, plan: s.Plan, ids: idReader{columns: s.Columns}, lastTx: s.LastTx}, nil
+}
+
+// finalStream yields the position that ends the recovery, unless that is empty, and then nothing.
+type finalStream struct{ end source.Position }
+
+func (f *finalStream) Next(ctx context.Context) (source.Batch, error) {
+	if end := f.end; end != "" {
+		f.end = ""
+		return source.Batch{Position: end, Urgent: true}, nil
+	}
+	<-ctx.Done()
+	return source.Batch{}, context.Cause(ctx)
+}
+
+func (*finalStream) Confirm(source.Position)     {}
+func (*finalStream) Close(context.Context) error { return nil }
+
+// idReader extracts the table name and the id of rows.
+type idReader struct {
+	columns func(*source.Table) (id, created string, err error)
+	table   *source.Table
+	name    string
+	column  int
+}
+
+func (r *idReader) read(row *source.Row) (table string, id []byte, err error) {
+	if row.Table != r.table {
+		name, _, err := r.columns(row.Table)
+		if err != nil {
+			return "", nil, err
+		}
+		r.table, r.name, r.column = row.Table, row.Table.String(), row.Table.Column(name)
+	}
+	if r.column >= 0 {
+		id = row.Values[r.column].Data
+	}
+	return r.name, id, nil
+}

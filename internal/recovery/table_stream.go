@@ -1,0 +1,238 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// tableStream yields the selected rows of the tables, which a goroutine lists in snapshot order.
+type tableStream struct {
+	batches chan source.Batch
+	err     error // set before batches is closed
+	cancel  context.CancelFunc
+}
+
+func (s *Source) openTables(from Intent) *tableStream {
+	if s.startedAt.IsZero() {
+		s.startedAt = time.Now().UTC().Truncate(time.Millisecond)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	t := &tableStream{batches: make(chan source.Batch), cancel: cancel}
+	b := &batcher{at: from, resumeAt: from, tx: source.Tx{CommitAt: s.startedAt, Loose: true, ID: fmt.Sprintf("recovery-%d", s.startedAt.UnixMilli())}}
+	b.at.rows = 0
+	b.send = func(batch source.Batch) error {
+		select {
+		case t.batches <- batch:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	go func() {
+		defer close(t.batches)
+		if t.err = s.selectRows(ctx, from.Start, b.add); t.err == nil {
+			t.err = b.finish()
+		}
+	}()
+	return t
+}
+
+func (t *tableStream) Next(ctx context.Context) (source.Batch, error) {
+	select {
+	case b, ok := <-t.batches:
+		if !ok {
+			return b, t.err
+		}
+		return b, nil
+	case <-ctx.Done():
+		return source.Batch{}, context.Cause(ctx)
+	}
+}
+
+func (*tableStream) Confirm(source.Position) {}
+
+func (t *tableStream) Close(context.Context) error {
+	t.cancel()
+	for range t.batches { //nolint:revive // wait for the goroutine, which uses the Plan
+	}
+	return nil
+}
+
+// CheckOrder fails if the order of the rows to publish is ambiguous. The comparison has checked that already, unless
+// Replaced is set.
+func (s *Source) CheckOrder(ctx context.Context, start source.Position) error {
+	return s.selectRows(ctx, start, func(*source.Listed, string, []byte) error { return nil })
+}
+
+// selectRows calls visit for each row to publish from the tables.
+func (s *Source) selectRows(ctx context.Context, start source.Position, visit func(row *source.Listed, table string, id []byte) error) error {
+	ids, ties := idReader{columns: s.Columns}, tieChecker{source: s}
+	var logged RowIDs
+	s.planned.Store(0)
+	return s.DB.List(ctx, source.Listing{Ordered: true, Columns: s.Columns}, func(rows []source.Listed) (err error) {
+		if s.Replaced && logged == nil { // the view is fixed now
+			if logged, err = s.loggedRows(ctx, start); err != nil {
+				return err
+			}
+		}
+		for i := range rows {
+			row := &rows[i]
+			table, id, err := ids.read(&row.Row)
+			if err != nil {
+				return err
+			}
+			switch action, err := s.Plan.Lookup(table, id); {
+			case err != nil:
+				return err
+			case action == FromTable:
+				s.planned.Add(1)
+			case action != Unknown || !s.Replaced || logged.Contains(table, id):
+				continue
+			}
+			if err := ties.check(row); err != nil {
+				return err
+			}
+			if err := visit(row, table, id); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// loggedRows returns the rows that the log holds after start.
+func (s *Source) loggedRows(ctx context.Context, start source.Position) (RowIDs, error) {
+	mark, err := s.DB.Mark(ctx)
+	if err != nil {
+		return nil, err
+	}
+	logged, ids := RowIDs{}, idReader{columns: s.Columns}
+	return logged, s.DB.Unread(ctx, start, mark, func(rows []source.Row) error {
+		for i := range rows {
+			table, id, err := ids.read(&rows[i])
+			if err != nil {
+				return err
+			}
+			logged.Add(table, id)
+		}
+		return nil
+	})
+}
+
+// tieChecker finds two rows of one aggregate that have the same rank. It routes only rows that share a rank.
+type tieChecker struct {
+	source *Source
+	first  source.Listed // of the current rank
+	keys   source.IDSet  // of the rows with that rank, once there are two
+}
+
+func (t *tieChecker) check(row *source.Listed) error {
+	if row.Table != t.first.Table || row.Rank != t.first.Rank {
+		t.first, t.keys = *row, source.IDSet{}
+		return nil
+	}
+	if t.keys.IsZero() {
+		_ = t.add(&t.first)
+	}
+	return t.add(row)
+}
+
+func (t *tieChecker) add(row *source.Listed) error {
+	messages, _ := t.source.Route([]source.Row{row.Row}, nil) // the engine handles an unroutable row
+	if len(messages) == 0 || messages[0].Key == nil {
+		return nil
+	}
+	m := &messages[0]
+	key := append([]byte(m.Topic+"/"), m.Key...)
+	if t.keys.Contains(key) {
+		return AmbiguousOrder(m.Topic, string(m.ID))
+	}
+	t.keys.Add(key)
+	return nil
+}
+
+// AmbiguousOrder returns the fault for a row whose order within its aggregate is unknown.
+func AmbiguousOrder(topic, id string) error {
+	return fault.Config(fault.CodeSnapshotOrder,
+		"Nothing is lost. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again.", nil,
+		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key, and no creation time that differs", id, topic)
+}
+
+// batchBytes and batchRows limit a batch, as in a snapshot.
+const (
+	batchRows  = 1000
+	batchBytes = 512 << 10
+)
+
+// batcher groups rows into batches whose positions count the rows.
+type batcher struct {
+	at       Intent
+	resumeAt Intent // the rows up to here are delivered
+	tx       source.Tx
+	send     func(source.Batch) error
+
+	rows  []source.Row
+	lasts []string // parallel to rows
+	bytes int
+}
+
+var errTablesChanged = errors.New("rows were deleted or changed while they were being published")
+
+func (b *batcher) add(listed *source.Listed, table string, id []byte) error {
+	b.at.rows++
+	b.at.last = fingerprint(table, id)
+	switch {
+	case b.at.rows == b.resumeAt.rows && b.at.last != b.resumeAt.last:
+		return Interrupted(errTablesChanged)
+	case b.at.rows <= b.resumeAt.rows:
+		return nil
+	}
+	row, tx := listed.Row, b.tx // each row has its own Tx, so that the rows before a rejected one can be checkpointed
+	row.Tx, row.Index, row.Size = &tx, uint32(b.at.rows-1), 0
+	for _, v := range row.Values {
+		row.Size += uint32(len(v.Data))
+	}
+	b.rows, b.lasts, b.bytes = append(b.rows, row), append(b.lasts, b.at.last), b.bytes+int(row.Size)
+	if len(b.rows) < batchRows && b.bytes < batchBytes {
+		return nil
+	}
+	return b.flush()
+}
+
+func (b *batcher) flush() error {
+	rows, lasts, end := b.rows, b.lasts, b.at
+	b.rows, b.lasts, b.bytes = nil, nil, 0
+	return b.send(source.Batch{Rows: rows, Position: end.Position(), At: func(n int) source.Position {
+		if n < 1 || n > len(rows) {
+			return ""
+		}
+		at := end
+		at.rows, at.last, at.tablesDone = end.rows-int64(len(rows)-n), lasts[n-1], false
+		return at.Position()
+	}})
+}
+
+func (b *batcher) finish() error {
+	if b.at.rows < b.resumeAt.rows {
+		return Interrupted(errTablesChanged)
+	}
+	b.at.tablesDone = true
+	if err := b.flush(); err != nil {
+		return err
+	}
+	return source.ErrReopen
+}
+
+func fingerprint(table string, id []byte) string {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(table))
+	_, _ = h.Write(id)
+	return strconv.FormatUint(h.Sum64(), 36)
+}
