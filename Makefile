@@ -34,13 +34,13 @@ test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; 
 test-extended: build ## the slowest end-to-end tests, on the same servers
 	@test/run extended
 
-test-all: build test-deploy ## also every supported version, clusters, security, Debezium, upgrades and the browser
+test-all: build test-deploy ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
 	@test/run all
 
 test-long: ## test-all with real durations and full repetition counts
 	@OUTBOXD_TEST_LONG=1 OUTBOXD_TEST_TIMEOUT=6h $(MAKE) test-all
 
-test-deploy: test-rules ## the image, the manifests, the alert rules, outboxd-msk-token and the examples
+test-deploy: test-rules ## the image, the manifests, the alert rules, outboxd-msk-token and examples/webhook
 	@for module in cmd/outboxd-msk-token deploy examples/webhook; do (cd $$module && go test -count=1 ./...); done
 
 test-rules: ## deploy/prometheus: the alert rules and their tests
@@ -71,7 +71,7 @@ demo try: build
 	@cd test && CGO_ENABLED=0 go build -trimpath -o ../bin/demo ./demo
 	@OUTBOXD_TEST_BINARY=$(BINARY) exec bin/demo $(DEMO_FLAGS)
 
-lint: ## gofmt, go vet, golangci-lint, shellcheck and ruff
+lint: ## gofmt, go vet, golangci-lint, shellcheck, ruff, and the linters and type checkers of the examples
 	@.ci/lint
 
 docs: ## regenerates docs/configuration.md and docs/commands.md

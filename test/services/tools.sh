@@ -1,6 +1,6 @@
 # Sourced by ctl: the programs other than Go that the tests need.
 
-TOOLS=(gotestsum cc promtool linters)
+TOOLS=(gotestsum cc promtool linters python node java php)
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -27,6 +27,7 @@ do_tool() {
     root=$CACHE/promtool-2.53
     cached "$root" promtool_fetch "$root"
     echo "$root/run/promtool" ;;
+  python | node | java | php) example_tool "$1" ;;
   *) fail "ctl tool: unknown tool $1; use one of: ${TOOLS[*]}" ;;
   esac
 }
