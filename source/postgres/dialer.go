@@ -23,14 +23,24 @@ func (d dialer) connect(ctx context.Context, params map[string]string) (*catalog
 	return &catalog.Conn{Conn: conn, Objects: d.objects}, nil
 }
 
-// connectForReading opens a session for reading whole tables. It waits for locks without a limit.
+// connectForReading opens a session for reading whole tables. It waits for locks without a limit, and
+// the server waits without a limit for it to take more rows.
 func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
-	return d.connect(ctx, map[string]string{"lock_timeout": "0"})
+	return d.connect(ctx, map[string]string{"lock_timeout": "0", "tcp_user_timeout": "0"})
 }
 
 func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
 	return replconn.Connect(ctx, d.client, replconn.Options{Slot: d.objects.Slot, Publication: d.objects.Publication, Messages: d.messages})
 }
+
+// forScan returns a dialer whose sessions an instance does not mistake for stale ones of its own.
+func (d dialer) forScan() dialer {
+	d.client.Application = scanApplication + d.client.Application
+	return d
+}
+
+// scanApplication is a prefix, because the server truncates an application_name.
+const scanApplication = "scan by "
 
 // conns is an SQL session and a replication connection.
 type conns struct {

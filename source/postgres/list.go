@@ -2,11 +2,12 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
-	"time"
 
-	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -16,10 +17,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
-	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// List implements source.Lister. It reads all tables in one transaction.
+// List implements source.Lister. It reads all tables in one read-only transaction.
 func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]source.Listed) error) error {
 	db, err := s.dialer.connectForReading(ctx)
 	if err != nil {
@@ -33,187 +33,155 @@ func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]s
 	if _, err := queryText(ctx, db, beginView); err != nil {
 		return client.Wrap(err, "begin a transaction")
 	}
-	for _, t := range tables {
-		if err := listTable(ctx, db, t, listing, emit); err != nil {
+	lists := make([]*tableList, len(tables))
+	for i, t := range tables {
+		lists[i] = &tableList{db: db, name: t, listing: listing}
+		if err := lists[i].prepare(ctx, s.cfg.Snapshot); err != nil {
+			return err
+		}
+	}
+	if err := requireValidIDs(listing.IDs, lists); err != nil {
+		return err
+	}
+	if err := db.RequireNotRewritten(ctx, tables); err != nil {
+		return err
+	}
+	for _, l := range lists {
+		if err := l.read(ctx, emit); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func listTable(ctx context.Context, db *catalog.Conn, t pgsql.Table, listing source.Listing, emit func([]source.Listed) error) error {
-	table, _, err := db.Describe(ctx, t)
-	if err != nil {
-		return err
-	}
-	query, err := listQuery(ctx, db, t, table, listing)
-	if err != nil {
-		return err
-	}
-	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
-	var rowErr error
-	err = forEachRow(ctx, db, query, func(row [][]byte) error {
-		rowErr = addListedRow(&buf, row)
-		return rowErr
-	})
-	switch {
-	case rowErr != nil:
-		return rowErr
-	case client.PermissionDenied(err):
-		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(t, db.Role()), err, "role %q may not read %s", db.Role(), t)
-	case err != nil:
-		return client.Wrap(err, "read the rows of %s", t)
-	}
-	return buf.Flush()
+// tableList lists one table.
+type tableList struct {
+	db      *catalog.Conn
+	name    pgsql.Table
+	listing source.Listing
+
+	// Set by prepare.
+	eventColumns
+	order snapshot.Order
+	query string // selects the table's columns, xmin, the commit time and order.RankBy
 }
 
-// listQuery selects the table's columns, followed by xmin, the commit time (or else the creation time),
-// the creation time, and whether the commit time is known.
-func listQuery(ctx context.Context, db *catalog.Conn, t pgsql.Table, table *source.Table, listing source.Listing) (string, error) {
-	idColumn, timeColumn, err := listing.Columns(table)
-	if err != nil {
-		return "", err
+// prepare builds the query and has the server check it. That also locks the table against being rewritten.
+func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
+	if l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns); err != nil {
+		return err
 	}
-	var timestamps []string
-	for _, c := range table.Columns {
-		if strings.HasPrefix(c.Type, "timestamp") {
-			timestamps = append(timestamps, c.Name)
+	if l.listing.Ordered {
+		info, err := cfg.tableInfo(ctx, l.db, l.name)
+		if err != nil {
+			return err
+		}
+		if l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes); err != nil {
+			return err
 		}
 	}
-	created := "NULL::timestamptz"
-	if timeColumn = snapshot.CreationColumn(timestamps, timeColumn); timeColumn != "" {
-		created = pgsql.Quote(timeColumn)
+	committed, rowTime, err := l.timeExpressions(ctx)
+	if err != nil {
+		return err
 	}
+	from, err := l.db.PublishedRows(ctx, l.name, true)
+	if err != nil {
+		return err
+	}
+	if err := l.checkWhere(ctx, from); err != nil {
+		return err
+	}
+	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed}, l.order.RankBy())
+	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + listCondition(l.listing, l.id, rowTime) + l.order.Clause()
+	if strings.ContainsRune(l.query, 0) {
+		return l.rejected(errors.New("a value contains a NUL byte"))
+	}
+	_, err = l.db.PgConn().Prepare(ctx, "", l.query, nil)
+	return l.explain(err)
+}
+
+// timeExpressions returns SQL for a row's commit time, which may be NULL, and for the time that Since and Until select by.
+func (l *tableList) timeExpressions(ctx context.Context) (committed, rowTime string, err error) {
 	var tracksCommits bool
-	if err := db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracksCommits); err != nil {
-		return "", client.Wrap(err, "read the server's settings")
+	if err := l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracksCommits); err != nil {
+		return "", "", client.Wrap(err, "read the server's settings")
 	}
-	committed, exact := created, "false"
 	if tracksCommits {
-		committed, exact = "coalesce(pg_xact_commit_timestamp(xmin), "+created+")", "pg_xact_commit_timestamp(xmin) IS NOT NULL"
-	} else if timeColumn == "" && (!listing.Since.IsZero() || !listing.Until.IsZero()) {
-		return "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name the column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for future rows", nil,
-			"table %s has no creation time column", t)
+		const committed = "pg_xact_commit_timestamp(xmin)"
+		return committed, "coalesce(" + committed + ", " + l.createdSQL() + ")", nil
 	}
-	from, err := db.PublishedRows(ctx, t, true)
-	if err != nil {
-		return "", err
+	if l.created < 0 && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
+		return "", "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name the column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for future rows", nil,
+			"table %s has no creation time column", l.name)
 	}
-	micros := func(expr string) string { return "(extract(epoch FROM " + expr + ") * 1000000)::bigint" }
-	columns := append(quotedColumns(table), "xmin", micros(committed), micros(created), exact)
-	return "SELECT " + strings.Join(columns, ", ") + " FROM " + from + listBounds(listing, pgsql.Quote(idColumn), committed), nil
+	return "NULL", l.createdSQL(), nil
 }
 
-// listBounds returns the WHERE clause for the listing's id and time ranges, or "".
-func listBounds(listing source.Listing, idExpr, timeExpr string) string {
-	var conditions []string
-	bound := func(expr, operator, value string) {
-		if value != "" {
-			conditions = append(conditions, expr+" "+operator+" "+pgsql.Literal(value))
-		}
-	}
-	format := func(t time.Time) string {
-		if t.IsZero() {
-			return ""
-		}
-		return t.UTC().Format("2006-01-02 15:04:05.999999Z07:00")
-	}
-	bound(timeExpr, ">=", format(listing.Since))
-	bound(timeExpr, "<", format(listing.Until))
-	bound(idExpr, ">=", listing.FromID)
-	bound(idExpr, "<=", listing.ToID)
-	return snapshot.WhereClause(strings.Join(conditions, " AND "))
-}
-
-// addListedRow adds a result row of listQuery to buf.
-func addListedRow(buf *snapshot.ListBuffer, row [][]byte) error {
-	n := len(buf.Table.Columns)
-	committed, err := buf.ParseMicros(row[n+1])
-	if err != nil {
-		return err
-	}
-	created, err := buf.ParseMicros(row[n+2])
-	if err != nil {
-		return err
-	}
-	return buf.Add(row[:n], source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(row[n]), CommitAt: committed}}, Exact: string(row[n+3]) == "t", Made: created})
-}
-
-// Mark implements source.Lister.
-func (s *Source) Mark(ctx context.Context) (lsn string, err error) {
-	db, err := s.dialer.connect(ctx, nil)
-	if err != nil {
-		return "", err
-	}
-	defer db.Close()
-	err = db.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text").Scan(&lsn)
-	return lsn, client.Wrap(err, "read the end of the WAL")
-}
-
-// Passed implements source.Lister.
-func (s *Source) Passed(at source.Position, mark string) (bool, error) {
-	if _, addingTables := snapshot.ParsePair(at); addingTables {
-		return false, nil
-	}
-	pos, err := position.Parse(at)
-	if err != nil {
-		return false, err
-	}
-	lsn, err := pglogrepl.ParseLSN(mark)
-	if err != nil {
-		return false, fmt.Errorf("parse the mark: %w", err)
-	}
-	return pos.Snapshot == nil && pos.LSN >= lsn, nil
-}
-
-// sampleTimeout limits the search for a row that is only displayed.
-const sampleTimeout = "5s"
-
-// Newest implements source.Sampler. It returns the row with the highest key, which the index finds
-// without scanning the table, or an arbitrary row if the table has no key.
-func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
-	db, err := s.dialer.connect(ctx, map[string]string{"statement_timeout": sampleTimeout})
-	if err != nil {
-		return nil, err
-	}
-	defer db.Close()
-	tables, err := s.resolveTables(ctx, db)
-	if err != nil {
-		return nil, err
-	}
-	var rows []source.Row
-	emit := func(listed []source.Listed) error {
-		rows = append(rows, listed[0].Row)
+// checkWhere has the server parse the condition without parentheses. The query has it within them, and only a single
+// expression is valid in both forms, so the condition cannot override the other bounds.
+func (l *tableList) checkWhere(ctx context.Context, from string) error {
+	if l.listing.Where == "" || strings.ContainsRune(l.listing.Where, 0) { // prepare reports a NUL byte
 		return nil
 	}
-	for _, t := range tables {
-		if err := listNewest(ctx, db, t, emit); err != nil {
-			return rows, client.Wrap(err, "read the newest row of %s", t)
-		}
+	statement, err := l.db.PgConn().Prepare(ctx, "", "SELECT FROM "+from+" WHERE "+l.listing.Where, nil)
+	if err == nil && len(statement.ParamOIDs) > 0 {
+		return l.rejected(errors.New("the condition has a parameter"))
 	}
-	return rows, nil
+	return l.explain(err)
 }
 
-// listNewest emits one row, or none if the table is empty.
-func listNewest(ctx context.Context, db *catalog.Conn, t pgsql.Table, emit func([]source.Listed) error) error {
-	table, _, err := db.Describe(ctx, t)
-	if err != nil {
-		return err
+// read streams the rows. After an error the session is unusable, because the remaining rows are not discarded.
+func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) error {
+	buf := snapshot.ListBuffer{Table: l.table, Decode: pgoutput.DecodeText, Emit: emit}
+	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil) // the extended protocol allows only one statement
+	for rows.NextRow() {
+		if err := l.add(&buf, rows.Values()); err != nil {
+			return err
+		}
 	}
-	_, key, err := db.ColumnsAndKey(ctx, t)
-	if err != nil {
-		return err
-	}
-	query, separator := "SELECT "+strings.Join(quotedColumns(table), ", ")+" FROM "+t.String(), " ORDER BY "
-	for _, c := range key {
-		query, separator = query+separator+pgsql.Quote(c.Name)+" DESC", ", "
-	}
-	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
-	err = forEachRow(ctx, db, query+" LIMIT 1", func(row [][]byte) error {
-		return buf.Add(row, source.Listed{Row: source.Row{Tx: &source.Tx{ID: "0/0"}}})
-	})
-	if err != nil {
-		return err
+	if _, err := rows.Close(); err != nil {
+		return l.explain(err)
 	}
 	return buf.Flush()
+}
+
+func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
+	n := len(l.table.Columns)
+	row := source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(values[n])}}}
+	if l.created >= 0 {
+		row.Made = parseTimestamp(values[l.created])
+	}
+	row.Tx.CommitAt = row.Made
+	if row.Exact = values[n+1] != nil; row.Exact {
+		row.Tx.CommitAt = parseTimestamp(values[n+1])
+	}
+	if row.Rank, err = buf.Rank(values[n+2:]); err != nil {
+		return err
+	}
+	return buf.Add(values[:n], row)
+}
+
+// explain turns an error from the query into a fault if privileges or the operator's input are the likely cause.
+func (l *tableList) explain(err error) error {
+	hasInput := l.listing.Where+l.listing.FromID+l.listing.ToID != "" || len(l.listing.IDs) > 0 || l.order.Custom
+	var pg *pgconn.PgError
+	switch {
+	case client.PermissionDenied(err):
+		return fault.Config(fault.CodeGrantMissing, advice.GrantSelect(l.name, l.db.Role()), err, "role %q may not read %s", l.db.Role(), l.name)
+	case hasInput && errors.As(err, &pg) && slices.Contains(badInputClasses, pg.Code[:min(2, len(pg.Code))]):
+		return l.rejected(err)
+	}
+	return client.Wrap(err, "read the rows of %s", l.name)
+}
+
+// badInputClasses are the SQLSTATE classes for an unsupported feature, a subquery with several rows, invalid data, a
+// write in a read-only transaction, an unknown schema, and a syntax error or unknown name.
+var badInputClasses = []string{"0A", "21", "22", "25", "3F", "42"}
+
+func (l *tableList) rejected(cause error) error {
+	fix := fmt.Sprintf("check that each id is a valid %s, and that a condition is one read-only SQL expression over the table's columns", l.id.Type)
+	if l.order.Custom {
+		fix += "; check OUTBOXD_SNAPSHOT_ORDER_BY too"
+	}
+	return fault.Config(fault.CodeConfig, fix, cause, "the selection is not valid for table %s", l.name)
 }

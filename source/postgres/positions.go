@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
@@ -38,6 +39,9 @@ func DescribePosition(p source.Position) string {
 // Coordinates returns the LSN from which another reader of the slot can continue: everything committed
 // before it has been published. It fails for a position that an LSN alone cannot represent.
 func Coordinates(pos source.Position) (lsn uint64, err error) {
+	if err := pos.Unfinished(); err != nil {
+		return 0, err
+	}
 	p, err := position.Parse(pos)
 	if err == nil && p.Snapshot != nil {
 		err = fault.Config(fault.CodeStartChoice, "let the snapshot finish first", nil, "the initial snapshot is in progress")
@@ -53,28 +57,49 @@ func (s *Source) Judge(ctx context.Context, from source.Position) error {
 		return err
 	}
 	defer c.close()
-	if s.tables == nil {
-		if s.tables, err = s.resolveTables(ctx, c.db); err != nil {
-			return err
+	_, err = s.validateWithoutLease(ctx, c, from)
+	return err
+}
+
+// validateWithoutLease validates a stored position and returns it with the configured tables that it covers. For a
+// connector that is adding tables, it returns the position of the others.
+func (s *Source) validateWithoutLease(ctx context.Context, c conns, stored source.Position) (position.Position, error) {
+	if pair, ok := snapshot.ParsePair(stored); ok {
+		known, err := s.validateWithoutLease(ctx, c, pair.Known)
+		if err == nil {
+			_, err = s.validateWithoutLease(ctx, c, pair.New)
 		}
+		return known, err
 	}
-	parts := []source.Position{from}
-	if pair, ok := snapshot.ParsePair(from); ok {
-		parts = []source.Position{pair.Known, pair.New}
+	pos, err := s.load(ctx, c.db, stored)
+	if err != nil {
+		return pos, err
 	}
 	v := s.validator(c)
 	v.Peer = s.dialer.client.Application
-	for _, part := range parts {
-		pos, err := validate.Load(ctx, c.db, part, s.tables)
-		if err != nil {
-			return err
-		}
-		pos, _, _ = pos.Restrict(s.tables)
-		if _, err = v.Position(ctx, pos, pos.Tables(s.tables)); err != nil {
-			return validate.WithSnapshotFix(err, s.cfg.Slot, pos)
+	_, err = v.Position(ctx, pos, pos.Tables(s.tables))
+	return pos, validate.WithSnapshotFix(err, s.cfg.Slot, pos)
+}
+
+// load parses a stored position, or the Known part of a pair, and removes the tables that are no longer configured.
+// It sets s.tables if necessary.
+func (s *Source) load(ctx context.Context, db *catalog.Conn, stored source.Position) (pos position.Position, err error) {
+	if err := stored.Unfinished(); err != nil { // reported even if the tables are gone
+		return pos, err
+	}
+	if s.tables == nil {
+		if s.tables, err = s.resolveTables(ctx, db); err != nil {
+			return pos, err
 		}
 	}
-	return nil
+	if pair, ok := snapshot.ParsePair(stored); ok {
+		stored = pair.Known
+	}
+	if pos, err = validate.Load(ctx, db, stored, s.tables); err != nil {
+		return pos, err
+	}
+	pos, _, _ = pos.Restrict(s.tables)
+	return pos, nil
 }
 
 // Locate converts text to a position and validates it as Open would, without reading from the slot.
@@ -171,11 +196,10 @@ func (s *Source) revalidate(ctx context.Context, stored source.Position) (source
 		return "", err
 	}
 	defer c.close()
-	pos, err := validate.Load(ctx, c.db, stored, s.tables)
+	pos, err := s.load(ctx, c.db, stored)
 	if err != nil {
 		return "", err
 	}
-	pos, _, _ = pos.Restrict(s.tables)
 	tables := pos.Tables(s.tables)
 	pub, err := c.db.ReadPublication(ctx, tables)
 	if err != nil {

@@ -30,7 +30,7 @@ func (p provisioner) createSlot(ctx context.Context, repl *replconn.Conn, use fu
 	stopLogging := logBlockers(ctx, p.db, repl.PID(), p.log)
 	slot, err := repl.CreateSlot(ctx, p.db.Failover)
 	stopLogging()
-	if client.HasCode(err, "53400") { // configuration_limit_exceeded
+	if client.NoFreeSlot(err) {
 		if limitErr := p.db.RequireFreeSlot(ctx); limitErr != nil {
 			return limitErr
 		}

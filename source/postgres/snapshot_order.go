@@ -21,15 +21,11 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 	}
 	orders := make([]snapshot.Order, len(tables))
 	for i, t := range tables {
-		columns, key, err := db.ColumnsAndKey(ctx, t)
+		info, err := s.cfg.tableInfo(ctx, db, t)
 		if err != nil {
 			return nil, err
 		}
-		info := snapshot.TableInfo{
-			Name: t.String(), Columns: sortColumns(columns), Key: sortColumns(key),
-			Aggregate: func() ([]string, bool) { return s.cfg.aggregateColumns(ctx, db, t) },
-		}
-		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, `'"`); err != nil {
+		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
 			return nil, err
 		}
 		from, err := db.PublishedRows(ctx, t, false)
@@ -41,6 +37,17 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		}
 	}
 	return orders, nil
+}
+
+// sqlQuotes are the characters that quote strings and names.
+const sqlQuotes = `'"`
+
+func (c Snapshot) tableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
+	columns, key, err := db.ColumnsAndKey(ctx, t)
+	return snapshot.TableInfo{
+		Name: t.String(), Columns: sortColumns(columns), Key: sortColumns(key),
+		Aggregate: func() ([]string, bool) { return c.aggregateColumns(ctx, db, t) },
+	}, err
 }
 
 func anyPartial(orders []snapshot.Order) bool {

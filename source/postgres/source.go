@@ -36,6 +36,7 @@ var (
 	_ source.RetentionQuerier  = (*Source)(nil)
 	_ source.Sampler           = (*Source)(nil)
 	_ source.Lister            = (*Source)(nil)
+	_ source.LogScanner        = (*Source)(nil)
 )
 
 // New validates cfg and returns a Source. It does not connect.

@@ -99,6 +99,7 @@ func backend(t *testing.T, columns string) sourcesuite.Subject {
 	return sourcesuite.Subject{SQL: d.SQL(), Addr: d.Addr(), BeginWaitsForWriters: true, New: func(t *testing.T, o sourcesuite.Options) source.Source {
 		c := d.config()
 		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
+		c.Snapshot.Where, c.Snapshot.OrderBy, c.Columns = o.Where, o.OrderBy, o.Columns
 		c.URL = strings.Replace(c.URL, d.Addr(), cmp.Or(o.Addr, d.Addr()), 1)
 		return newSource(t, c)
 	}}

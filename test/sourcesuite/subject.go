@@ -29,6 +29,10 @@ type Options struct {
 	Name     string // of the connector
 	Addr     string // to connect to instead of the server's
 	Validate func(*source.Table) error
+	// Where and OrderBy configure snapshots.
+	Where, OrderBy string
+	// Columns is the Config field that a source.StartReporter needs.
+	Columns func(*source.Table) (id, created string, err error)
 }
 
 // newProcess returns a source that holds a lease and shares no state with earlier ones.

@@ -39,14 +39,14 @@ func TestChooseOrder(t *testing.T) {
 		orderBy      string
 		want         Order // zero means an error
 	}{
-		"integer key":          {key: []Column{id}, want: Order{By: []string{id.Expr}}},
-		"partitioned by date":  {key: []Column{day, id}, want: Order{By: []string{id.Expr, day.Expr}}},
+		"integer key":          {key: []Column{id}, want: Order{By: []string{id.Expr}, Decisive: 1}},
+		"partitioned by date":  {key: []Column{day, id}, want: Order{By: []string{id.Expr, day.Expr}, Decisive: 2}},
 		"one row an aggregate": {key: []Column{uuid}, aggregate: []string{}, want: Order{By: []string{uuid.Expr}}},
 		"creation time": {columns: []Column{uuid, created}, key: []Column{uuid}, aggregate: aggregate,
-			want: Order{By: []string{created.Expr, uuid.Expr}, Unique: []string{`"agg"`, created.Expr}, CreationColumn: created.Name}},
+			want: Order{By: []string{created.Expr, uuid.Expr}, Decisive: 1, Unique: []string{`"agg"`, created.Expr}, CreationColumn: created.Name}},
 		"random key":         {key: []Column{uuid}, aggregate: aggregate, want: Order{By: []string{uuid.Expr}, Unique: aggregate}},
-		"custom":             {key: []Column{id}, orderBy: "n, id", want: Order{By: []string{"n", "id"}, Custom: true}},
-		"custom without key": {orderBy: "n", want: Order{By: []string{"n"}, Custom: true, Partial: true}},
+		"custom":             {key: []Column{id}, orderBy: "n, id", want: Order{By: []string{"n", "id"}, Decisive: 2, Custom: true}},
+		"custom without key": {orderBy: "n", want: Order{By: []string{"n"}, Decisive: 1, Custom: true, Partial: true}},
 		"no key":             {},
 		"unknown aggregate":  {key: []Column{uuid}},
 	} {
@@ -54,6 +54,9 @@ func TestChooseOrder(t *testing.T) {
 		got, err := ChooseOrder(info, c.orderBy, `"`)
 		if !reflect.DeepEqual(got, c.want) || (err != nil) != (c.want.By == nil) {
 			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, c.want)
+		}
+		if got, err = ListingOrder(info, c.orderBy, `"`); err != nil || got.Decisive != c.want.Decisive {
+			t.Errorf("%s: the order of a listing is %+v, %v", name, got, err)
 		}
 	}
 }

@@ -46,6 +46,27 @@ func (c *Conn) FlushLSN(ctx context.Context) (pglogrepl.LSN, error) {
 	return end, client.Wrap(err, "read the end of the WAL")
 }
 
+// InsertLSN returns the end of the last WAL record, which may not be flushed yet.
+func (c *Conn) InsertLSN(ctx context.Context) (pglogrepl.LSN, error) {
+	var next pglogrepl.LSN
+	var page, segment uint64
+	err := c.QueryRow(ctx, "SELECT pg_current_wal_insert_lsn()::text, current_setting('wal_block_size')::bigint, pg_size_bytes(current_setting('wal_segment_size'))").
+		Scan(&next, &page, &segment)
+	if err != nil {
+		return 0, client.Wrap(err, "read the end of the WAL")
+	}
+	// The server reports where the next record starts. On an empty page that is after the header, which no reader
+	// reaches until something is written.
+	const pageHeader, segmentHeader = 24, 40
+	switch {
+	case uint64(next)%segment == segmentHeader:
+		next -= segmentHeader
+	case uint64(next)%page == pageHeader:
+		next -= pageHeader
+	}
+	return next, nil
+}
+
 // ManagedByPatroni reports whether Patroni has a session on the server.
 func (c *Conn) ManagedByPatroni(ctx context.Context) (managed bool, err error) {
 	err = c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name LIKE 'Patroni%')`).Scan(&managed)

@@ -27,20 +27,23 @@ type Slot struct {
 }
 
 // ReadSlot returns the connector's slot, or nil if it does not exist.
-func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) {
+func (c *Conn) ReadSlot(ctx context.Context) (*Slot, error) { return c.ReadNamedSlot(ctx, c.Slot) }
+
+// ReadNamedSlot is ReadSlot for any slot.
+func (c *Conn) ReadNamedSlot(ctx context.Context, name string) (*Slot, error) {
 	var s Slot
 	err := c.QueryRow(ctx, `
 		SELECT coalesce(s.plugin, ''), coalesce(s.database, ''), coalesce(s.confirmed_flush_lsn, '0/0')::text, coalesce(s.wal_status, '') = 'lost',
 		       concat_ws(', ', 'wal_status ' || s.wal_status, 'invalidation_reason ' || (to_jsonb(s)->>'invalidation_reason')),
 		       coalesce(s.active_pid, 0), coalesce(a.application_name, ''), s.two_phase, coalesce((to_jsonb(s)->>'failover')::bool, false)
 		FROM pg_replication_slots s LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid
-		WHERE s.slot_name = $1`, c.Slot).
+		WHERE s.slot_name = $1`, name).
 		Scan(&s.Plugin, &s.Database, &s.Confirmed, &s.Invalidated, &s.Status, &s.ActivePID, &s.ActiveApp, &s.TwoPhase, &s.Failover)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, client.Wrap(err, "look up slot %q", c.Slot)
+		return nil, client.Wrap(err, "look up slot %q", name)
 	}
 	return &s, nil
 }

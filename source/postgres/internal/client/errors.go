@@ -103,6 +103,9 @@ func HasCode(err error, code string) bool {
 // PermissionDenied reports whether err is the server's insufficient_privilege error.
 func PermissionDenied(err error) bool { return HasCode(err, insufficientPrivilege) }
 
+// NoFreeSlot reports whether a slot could not be created because max_replication_slots is exhausted.
+func NoFreeSlot(err error) bool { return HasCode(err, "53400") } // configuration_limit_exceeded
+
 // NoFreeWalsender reports whether a connection failed because max_wal_senders is exhausted.
 func NoFreeWalsender(err error) bool {
 	return HasCode(err, "53300") && strings.Contains(err.Error(), "max_wal_senders")

@@ -114,6 +114,18 @@ func (c *Conn) createSlot(ctx context.Context, arguments string) (CreatedSlot, e
 	return CreatedSlot{start, r.SnapshotName}, err
 }
 
+// UseSlotCopy makes the connection read a temporary copy of the configured slot, and returns the copy's name. It does
+// not wait for transactions, and the slot may be in use.
+func (c *Conn) UseSlotCopy(ctx context.Context) (string, error) {
+	name := fmt.Sprintf("outboxd_scan_%d", c.PID())
+	_, err := c.pg.Exec(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot(%s, %s, true)", pgsql.Literal(c.opts.Slot), pgsql.Literal(name))).ReadAll()
+	if err != nil {
+		return "", withDetail(err)
+	}
+	c.opts.Slot = name
+	return name, nil
+}
+
 // DropSlot drops the configured slot.
 func (c *Conn) DropSlot(ctx context.Context) error {
 	return pglogrepl.DropReplicationSlot(ctx, c.pg, pgsql.Quote(c.opts.Slot), pglogrepl.DropReplicationSlotOptions{})

@@ -100,6 +100,8 @@ func (r *receiver) idleProgressDue() bool {
 	switch {
 	case r.readLSN <= r.deliveredLSN:
 		return false
+	case r.untilLSN != 0 && r.readLSN >= r.untilLSN:
+		return true
 	case r.readLSN-r.deliveredLSN >= IdleBytes:
 		r.burstAt = now
 		return true

@@ -27,6 +27,8 @@ type StreamConfig struct {
 	// Confirmed is the LSN that is reported to the server until Confirm raises it.
 	Confirmed pglogrepl.LSN
 	WALEnd    *WALEnd
+	// Until, if not 0, is an LSN that is delivered as a position as soon as the stream has passed it.
+	Until pglogrepl.LSN
 	// Abort, if not nil, delivers an error for Next to return.
 	Abort <-chan error
 }

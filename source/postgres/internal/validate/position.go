@@ -23,6 +23,9 @@ import (
 // Load parses a stored position. If a table was renamed both on the server and in the configuration,
 // the result has its new name.
 func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configured []pgsql.Table) (position.Position, error) {
+	if err := stored.Unfinished(); err != nil {
+		return position.Position{}, err
+	}
 	pos, err := position.Parse(stored)
 	if kind := stored.Kind(); err != nil && kind != "" && kind != "pg" {
 		return pos, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source", err,

@@ -1,0 +1,61 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// eventColumns is a table with the columns that hold an event's id and creation time.
+type eventColumns struct {
+	table   *source.Table
+	id      source.Column
+	created int // index in table.Columns, or -1
+}
+
+// findEventColumns describes t. choose is as source.Listing.Columns.
+func findEventColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table, choose func(*source.Table) (id, created string, err error)) (eventColumns, error) {
+	table, _, err := db.Describe(ctx, t)
+	if err != nil {
+		return eventColumns{}, err
+	}
+	id, created, err := choose(table)
+	if err != nil {
+		return eventColumns{}, err
+	}
+	found := eventColumns{table: table, id: source.Column{Name: id}}
+	var timestamps []string
+	for _, c := range table.Columns {
+		if c.Name == id {
+			found.id = c
+		}
+		if strings.HasPrefix(c.Type, "timestamp") {
+			timestamps = append(timestamps, c.Name)
+		}
+	}
+	found.created = table.Column(snapshot.CreationColumn(timestamps, created))
+	return found, nil
+}
+
+func (c eventColumns) createdSQL() string {
+	if c.created < 0 {
+		return "NULL::timestamptz"
+	}
+	return pgsql.Quote(c.table.Columns[c.created].Name)
+}
+
+// parseTimestamp parses a timestamp with or without a time zone as a session prints it, in UTC. It returns the zero
+// time for NULL, infinity and years outside 1 to 9999.
+func parseTimestamp(text []byte) time.Time {
+	if text == nil {
+		return time.Time{}
+	}
+	t, _ := time.Parse(time.DateTime, string(bytes.TrimSuffix(text, []byte("+00"))))
+	return t
+}

@@ -1,0 +1,87 @@
+package postgres
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// listCondition returns the WHERE clause for a listing, or "".
+func listCondition(listing source.Listing, id source.Column, timeExpr string) string {
+	var conditions []string
+	for _, b := range []struct {
+		operator string
+		time     time.Time
+	}{{" >= ", listing.Since}, {" < ", listing.Until}} {
+		if !b.time.IsZero() {
+			conditions = append(conditions, timeExpr+b.operator+pgsql.Literal(b.time.UTC().Format("2006-01-02 15:04:05.999999Z07:00")))
+		}
+	}
+	if listing.FromID != "" {
+		conditions = append(conditions, pgsql.Quote(id.Name)+" >= "+idLiteral(id, listing.FromID))
+	}
+	if listing.ToID != "" {
+		conditions = append(conditions, pgsql.Quote(id.Name)+" <= "+idLiteral(id, listing.ToID))
+	}
+	if len(listing.IDs) > 0 {
+		conditions = append(conditions, idCondition(id, listing.IDs))
+	}
+	if listing.Where != "" {
+		conditions = append(conditions, "("+listing.Where+"\n)") // it may end in a line comment
+	}
+	return snapshot.WhereClause(strings.Join(conditions, " AND "))
+}
+
+// idCondition omits the ids that the column cannot hold, because they may be another table's.
+func idCondition(column source.Column, ids []string) string {
+	var literals []string
+	for _, id := range ids {
+		if canHold(column, id) {
+			literals = append(literals, idLiteral(column, id))
+		}
+	}
+	if len(literals) == 0 {
+		return "false"
+	}
+	return pgsql.Quote(column.Name) + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+// idLiteral returns an untyped literal. A binary id may be written as 0x….
+func idLiteral(column source.Column, id string) string {
+	if digits, ok := strings.CutPrefix(id, "0x"); ok && column.Kind == source.Bytes {
+		id = `\x` + digits
+	}
+	return pgsql.Literal(id)
+}
+
+var (
+	integerBits = map[string]int{"smallint": 16, "integer": 32, "bigint": 64}
+	uuidText    = regexp.MustCompile(`^\{?([0-9a-fA-F]{4}-?){8}\}?$`)
+)
+
+// canHold reports whether id may be a value of the column. It knows the usual types and leaves others to the server.
+func canHold(column source.Column, id string) bool {
+	if bits, ok := integerBits[column.Type]; ok {
+		_, err := strconv.ParseInt(id, 10, bits)
+		return err == nil
+	}
+	return column.Type != "uuid" || uuidText.MatchString(id)
+}
+
+// requireValidIDs rejects an id that none of the tables can hold.
+func requireValidIDs(ids []string, lists []*tableList) error {
+	for _, id := range ids {
+		if len(lists) > 0 && !slices.ContainsFunc(lists, func(l *tableList) bool { return canHold(l.id, id) }) {
+			return fault.Config(fault.CodeConfig, "write the id as the table has it", nil,
+				"%q is not a valid id: column %q of table %s has type %s", id, lists[0].id.Name, lists[0].name, lists[0].id.Type)
+		}
+	}
+	return nil
+}

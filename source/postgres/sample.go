@@ -1,0 +1,65 @@
+package postgres
+
+import (
+	"context"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// sampleTimeout limits the search for a row that is only displayed.
+const sampleTimeout = "5s"
+
+// Newest implements source.Sampler. It returns the row with the highest key, which the index finds
+// without scanning the table, or an arbitrary row if the table has no key.
+func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
+	db, err := s.dialer.connect(ctx, map[string]string{"statement_timeout": sampleTimeout})
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := s.resolveTables(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	var rows []source.Row
+	emit := func(listed []source.Listed) error {
+		rows = append(rows, listed[0].Row)
+		return nil
+	}
+	for _, t := range tables {
+		if err := listNewest(ctx, db, t, emit); err != nil {
+			return rows, client.Wrap(err, "read the newest row of %s", t)
+		}
+	}
+	return rows, nil
+}
+
+// listNewest emits one row, or none if the table is empty.
+func listNewest(ctx context.Context, db *catalog.Conn, t pgsql.Table, emit func([]source.Listed) error) error {
+	table, _, err := db.Describe(ctx, t)
+	if err != nil {
+		return err
+	}
+	_, key, err := db.ColumnsAndKey(ctx, t)
+	if err != nil {
+		return err
+	}
+	query, separator := "SELECT "+strings.Join(quotedColumns(table), ", ")+" FROM "+t.String(), " ORDER BY "
+	for _, c := range key {
+		query, separator = query+separator+pgsql.Quote(c.Name)+" DESC", ", "
+	}
+	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
+	err = forEachRow(ctx, db, query+" LIMIT 1", func(row [][]byte) error {
+		return buf.Add(row, source.Listed{Row: source.Row{Tx: &source.Tx{ID: "0/0"}}})
+	})
+	if err != nil {
+		return err
+	}
+	return buf.Flush()
+}

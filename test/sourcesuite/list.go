@@ -1,0 +1,103 @@
+package sourcesuite
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// EventColumns is a source.Listing.Columns for tables whose id column is "id".
+func EventColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
+
+// List returns the rows that a listing selects.
+func List(t testing.TB, s source.Source, what source.Listing) (rows []source.Listed, err error) {
+	t.Helper()
+	what.Columns = EventColumns
+	err = s.(source.Lister).List(t.Context(), what, func(listed []source.Listed) error {
+		rows = append(rows, listed...)
+		return nil
+	})
+	return rows, err
+}
+
+// Ranked joins the ids of rows with "=" if their ranks are equal, and with "<" if the rank increases.
+func Ranked(rows []source.Listed) (text string) {
+	for i, r := range rows {
+		switch {
+		case i == 0:
+		case r.Rank == rows[i-1].Rank:
+			text += "="
+		case r.Rank > rows[i-1].Rank:
+			text += "<"
+		default:
+			text += ">"
+		}
+		text += string(r.Values[0].Data)
+	}
+	return text
+}
+
+// ListSelects selects rows by id and by condition, on a connector that has never started. Bad input is a fault and changes nothing.
+func ListSelects(t *testing.T, backend Backend) {
+	d := backend.withRows(t, 3000)
+	s := d.New(t, Options{})
+	for want, what := range map[string]source.Listing{
+		"2<7":       {IDs: []string{"7", "2", "9999"}},
+		"1000<2000": {Where: "id % 1000 = 0 OR id = 3000 -- a comment", ToID: "2999"},
+		"8":         {IDs: []string{"7", "8"}, Where: "id > 7 AND 'a;b' <> ''"},
+	} {
+		what.Ordered = true
+		if rows, err := List(t, s, what); err != nil || Ranked(rows) != want {
+			t.Errorf("%+v: %s, %v; want %s", what, Ranked(rows), err, want)
+		}
+	}
+	for _, what := range []source.Listing{
+		{IDs: []string{"1", "seven"}}, {IDs: []string{"1' OR '1"}}, {Where: "no_such_column = 1"}, {Where: "id >"},
+		{Where: "true); DELETE FROM outbox WHERE (true"}, {Where: "true; DELETE FROM outbox"}, {Where: "false) OR (true", ToID: "1"},
+	} {
+		if rows, err := List(t, s, what); !fault.Is(err, fault.CodeConfig) || len(rows) > 0 {
+			t.Errorf("%+v: %d rows, %v", what, len(rows), err)
+		}
+	}
+	rows, err := List(t, s, source.Listing{Ordered: true})
+	if err != nil || len(rows) != 3000 {
+		t.Fatalf("%d rows, %v", len(rows), err)
+	}
+	for i, r := range rows {
+		if string(r.Values[0].Data) != fmt.Sprint(i+1) || i > 0 && r.Rank <= rows[i-1].Rank {
+			t.Fatalf("row %d has id %s and rank %d", i, r.Values[0].Data, r.Rank)
+		}
+	}
+	stop := errors.New("stop")
+	if err := s.(source.Lister).List(t.Context(), source.Listing{Columns: EventColumns}, func([]source.Listed) error { return stop }); !errors.Is(err, stop) {
+		t.Errorf("the callback's error became %v", err)
+	}
+}
+
+// ListRanks requires equal ranks exactly where the sort order does not determine the commit order.
+func ListRanks(t *testing.T, backend Backend) {
+	d := backend(t, "id VARCHAR(10) PRIMARY KEY, aggregate_id VARCHAR(40), n INT, created_at TIMESTAMP NULL")
+	exec(t, d.SQL, `INSERT INTO outbox VALUES ('d', 'x', 1, '2026-01-01 00:00:01'), ('c', 'x', 1, '2026-01-01 00:00:02'),
+		('b', 'x', 2, '2026-01-01 00:00:02'), ('a', 'x', 3, '2026-01-01 00:00:03')`)
+	expect := func(orderBy, want string) {
+		t.Helper()
+		if rows, err := List(t, d.New(t, Options{OrderBy: orderBy}), source.Listing{Ordered: true}); err != nil || Ranked(rows) != want {
+			t.Errorf("order by %q: %s, %v; want %s", orderBy, Ranked(rows), err, want)
+		}
+	}
+	expect("", "d<b=c<a")
+	expect("n", "c<d<b<a")
+	if _, err := List(t, d.New(t, Options{OrderBy: "nullif(n, 3)"}), source.Listing{Ordered: true}); !fault.Is(err, fault.CodeSnapshotOrder) {
+		t.Errorf("with a NULL sort key: %v", err)
+	}
+	exec(t, d.SQL, "ALTER TABLE outbox DROP COLUMN created_at")
+	expect("", "a=b=c=d")
+
+	d = backend(t, "id INT, n INT")
+	exec(t, d.SQL, "INSERT INTO outbox VALUES (3, 2), (1, 1), (1, 1)")
+	expect("n", "1=1<3")
+	expect("", "3=1=1")
+}
