@@ -28,3 +28,12 @@ func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (so
 	}
 	return maintainer.Maintain(ctx, reader)
 }
+
+// MappedColumns returns the columns that a table's records depend on.
+func MappedColumns(c *config.Config, t *source.Table) ([]string, error) {
+	router, err := NewRouter(c)
+	if err != nil {
+		return nil, err
+	}
+	return router.UsedColumns(t)
+}
