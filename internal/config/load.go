@@ -40,6 +40,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.derive()
 	l.checkExactlyOnce()
 	l.checkDeadLetter()
+	l.checkMaintenance()
 	l.checkTokens()
 	l.checkSecurity(vars)
 	l.checkUnknown(vars)
@@ -218,7 +219,7 @@ func (l *loader) derive() {
 	c.Source.Password = l.password("OUTBOXD_SOURCE_PASSWORD", "OUTBOXD_SOURCE_URL")
 	c.HTTPViewToken, c.HTTPToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN"), l.secretOf("OUTBOXD_HTTP_TOKEN")
 	if c.Maintenance.Login.URL != "" {
-		c.Maintenance.Login.Password = l.password("", "OUTBOXD_MAINTENANCE_URL")
+		c.Maintenance.Login.Password = l.password("", maintenanceURL)
 	}
 	if c.SetupURL.URL != "" {
 		c.SetupURL.Password = l.password("", "OUTBOXD_SETUP_URL")

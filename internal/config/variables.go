@@ -103,7 +103,7 @@ func sourceVariables() []Variable {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err
 			}}},
-		{Name: "OUTBOXD_ON_UPDATE", Unset: "`ignore` if the table has a column that a worker updates, such as `status`; otherwise `warn`",
+		{Name: "OUTBOXD_ON_UPDATE", Unset: "`ignore` with `OUTBOXD_MARK_DELIVERED`, or if the table has a column that a worker updates, such as `status`; otherwise `warn`",
 			Description: "What to do when an outbox row is updated: `ignore` it, `warn` in the log (rate-limited), or `stop` with exit code 4. Updates are never published. On Postgres this matters only with an existing publication, such as Debezium's, because the one outboxd creates includes only inserts.",
 			kind:        choice(func(c *Config) *string { return &c.OnUpdate }, []string{"ignore", "warn", "stop"})},
 		{Name: "OUTBOXD_MYSQL_SERVER_ID", Unset: "derived from name and source", Description: "Server ID for the replication connection. It must be unique among the server's replicas.",
