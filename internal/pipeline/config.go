@@ -49,6 +49,8 @@ type Config struct {
 
 	Hooks Hooks
 	Log   *zap.Logger
+
+	feed *Feed // set by NewFeed; may be nil
 }
 
 // Transactions configures exactly-once delivery, in which the checkpoint is written inside the

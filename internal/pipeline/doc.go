@@ -17,7 +17,7 @@
 // stream. The session's loop runs on the supervisor's goroutine and starts three others: the
 // reader, one save at a time, and the watcher for missing topics in package parking. Other
 // goroutines reach the engine only through the commandQueue, the statusBoard and the registry of
-// parked entries.
+// parked entries. Background workers follow it through a [Feed].
 //
 // # Invariants
 //

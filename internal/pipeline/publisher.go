@@ -77,6 +77,9 @@ func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
 			p.eventBytes(size)
 		}
 	}
+	if p.tracker.delivered != nil {
+		t.events = copyEventIDs(rows, messages)
+	}
 	if err := p.tracker.add(ctx, t); err != nil {
 		return nil, err
 	}

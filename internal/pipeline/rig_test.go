@@ -42,6 +42,8 @@ type rig struct {
 	route              func([]source.Row, []sink.Message) ([]sink.Message, error)
 	checkpointInterval time.Duration
 	hooks              Hooks
+	receiver           DeliveryReceiver
+	feed               *Feed // set by start if there is a receiver
 	log                *zap.Logger
 	fixed              atomic.Bool // the sinks no longer reject anything
 	mu                 sync.Mutex
@@ -108,7 +110,7 @@ func (r *rig) start() {
 	var ctx context.Context
 	ctx, r.abort = context.WithCancel(context.Background())
 	r.stop, r.result = make(chan struct{}), make(chan error, 1)
-	r.engine = New(Config{
+	cfg := Config{
 		Name: "test", Source: r.source, Store: r.store, Route: r.route, Start: source.StartNow,
 		OpenSink: func(context.Context) (sink.Sink, error) {
 			f := &sinktest.Fake{OnCommit: r.storeCommitted}
@@ -130,7 +132,11 @@ func (r *rig) start() {
 		},
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: r.checkpointInterval, CheckpointMaxEvents: 50,
 		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, MaxParkedEntries: r.parkMax, StartTimeout: r.startTimeout, HoldOnStop: r.hold, Hooks: r.hooks,
-	})
+	}
+	if r.receiver != nil {
+		r.feed = NewFeed(&cfg, r.receiver)
+	}
+	r.engine = New(cfg)
 	stop, result := r.stop, r.result
 	go func() { result <- r.engine.Run(ctx, stop) }()
 	synctest.Wait()

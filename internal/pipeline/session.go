@@ -63,6 +63,7 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 		limits.savesInsideTx, limits.unsaved = true, math.MaxInt
 	}
 	tracker := newTracker(limits, start)
+	tracker.delivered = cfg.feed.sessionStarted(s.lease, s.checkpoints.last)
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 	partial := &partialTx{delivered: start.partial, route: cfg.Route, exactlyOnce: exactlyOnce}
 	publisher := &publisher{sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
@@ -87,7 +88,7 @@ func (s *session) run(ctx, attempt context.Context) error {
 	defer status.detachStream()
 	// The event may be rejected again, so a hold for it ends only when the session has passed it.
 	if s.held = fault.Is(status.heldBy(), fault.CodeEventRefused); !s.held {
-		s.states.activate()
+		s.activate()
 		s.cfg.Log.Info("active", zap.String("position", string(s.start.pos)))
 	}
 
@@ -101,8 +102,16 @@ func (s *session) run(ctx, attempt context.Context) error {
 
 	s.loop(ctx, attempt)
 	err := s.finish(ctx, attempt)
+	if s.cfg.Transactions != nil { // whatever is not committed will be aborted
+		s.cfg.feed.discardUnsaved()
+	}
 	closeAndLog(ctx, s.stream, s.cfg.Log, "close stream")
 	return err
+}
+
+func (s *session) activate() {
+	s.states.activate()
+	s.cfg.feed.activated(s.lease)
 }
 
 // loop returns when there is nothing left to wait for, or no time left to wait.
@@ -153,7 +162,7 @@ func (s *session) loop(ctx, attempt context.Context) {
 func (s *session) observe(p progress) {
 	if s.held && (p.rows > p.replayed || p.partial != s.start.partial) {
 		s.held = false
-		s.states.activate()
+		s.activate()
 	}
 	switch {
 	case p.sinkFailed():

@@ -34,6 +34,7 @@ type ticket struct {
 	oldestCommit time.Time
 	newestCommit time.Time
 	messages     []sink.Message // for the status, while in flight
+	events       []EventID      // of the published rows, if the tracker has a deliveryLog
 }
 
 // limits bound the rows in flight and the rows that are acknowledged but not saved.
@@ -47,9 +48,10 @@ type limits struct {
 // tracker is a queue of tickets that turns acknowledgements in any order into a settled prefix
 // (I1). It is safe for one goroutine that adds and waits, one that saves, and any number that settle.
 type tracker struct {
-	limits  limits
-	room    chan struct{} // signals the adding goroutine: a ticket finished or a save succeeded
-	changed chan struct{} // signals the saving goroutine: progress may have changed
+	limits    limits
+	delivered *deliveryLog  // may be nil
+	room      chan struct{} // signals the adding goroutine: a ticket finished or a save succeeded
+	changed   chan struct{} // signals the saving goroutine: progress may have changed
 
 	mu    sync.Mutex
 	queue []*ticket // queue[head:] follows the settled prefix, oldest first
@@ -228,6 +230,9 @@ func (k *tracker) advance(t *ticket) {
 	if t.pos != "" || k.limits.savesInsideTx {
 		k.savable += k.midTx
 		k.midTx = 0
+	}
+	if k.delivered != nil {
+		k.delivered.settled(t, k.settled)
 	}
 }
 

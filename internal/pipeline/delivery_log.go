@@ -1,0 +1,124 @@
+package pipeline
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+)
+
+// maxLoggedEvents bounds a deliveryLog, which a large transaction would otherwise fill without limit.
+const maxLoggedEvents = 100_000
+
+// EventID identifies the row of an event. It retains no part of the event's batch.
+type EventID struct {
+	Table *source.Table
+	ID    []byte
+}
+
+// DeliveryReceiver is told which events are delivered. Its methods are called from any goroutine. They must not block
+// or call the engine.
+type DeliveryReceiver interface {
+	// Delivered receives events that the sink has acknowledged and that a saved checkpoint covers. It may keep them.
+	Delivered(events []EventID)
+	// Missed reports that some events are or may be delivered without being passed to Delivered: there were too many,
+	// their session ended before the outcome of its last save was known, or they were released after being parked.
+	Missed()
+}
+
+// copyEventIDs returns the ids of the messages, except for NULL ids.
+func copyEventIDs(rows []source.Row, messages []sink.Message) []EventID {
+	size := 0
+	for i := range messages {
+		size += len(messages[i].ID)
+	}
+	events, text := make([]EventID, 0, len(rows)), make([]byte, 0, size)
+	for i := range rows {
+		if id := messages[i].ID; id != nil {
+			text = append(text, id...)
+			events = append(events, EventID{rows[i].Table, text[len(text)-len(id) : len(text) : len(text)]})
+		}
+	}
+	return events
+}
+
+// deliveryLog holds the ids of the settled prefix until a checkpoint covers them. It outlives sessions, because the
+// next session or the shutdown may be the one that saves them. It is safe for concurrent use.
+type deliveryLog struct {
+	receiver DeliveryReceiver
+
+	mu      sync.Mutex // acquired after the tracker's lock
+	entries []loggedTicket
+	size    int // events plus entries
+}
+
+type loggedTicket struct {
+	events []EventID
+	end    cursor // zero if no checkpoint can end with this ticket
+}
+
+// settled appends t, which has extended the settled prefix to end.
+func (l *deliveryLog) settled(t *ticket, end cursor) {
+	if t.pos == "" && t.keepsPartial { // snapshot rows that did not move the cursor
+		end = cursor{}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.entries) == 0 && len(t.events) == 0 {
+		return
+	}
+	if l.size+len(t.events) > maxLoggedEvents {
+		l.discardLocked()
+	}
+	l.entries = append(l.entries, loggedTicket{t.events, end})
+	l.size += len(t.events) + 1
+}
+
+// saved passes on the events that c covers. previous is the checkpoint before it.
+func (l *deliveryLog) saved(previous, c checkpoint.Checkpoint) {
+	if mayHaveReleased(previous.Parked, c.Parked) {
+		l.receiver.Missed()
+	}
+	if c.Intent() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := 1 + slices.IndexFunc(l.entries, func(e loggedTicket) bool { return e.end == cursor{c.Position, c.Done} })
+	for _, e := range l.entries[:n] {
+		l.size -= len(e.events) + 1
+		if len(e.events) > 0 {
+			l.receiver.Delivered(e.events)
+		}
+	}
+	l.entries = slices.Delete(l.entries, 0, n)
+}
+
+func (l *deliveryLog) discard() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.discardLocked()
+}
+
+func (l *deliveryLog) discardLocked() {
+	if l.size > len(l.entries) {
+		l.receiver.Missed()
+	}
+	l.entries, l.size = nil, 0
+}
+
+// mayHaveReleased reports whether events have left a parked entry. Both lists are sorted by ID.
+func mayHaveReleased(before, after []checkpoint.Parked) bool {
+	for i := range before {
+		old := &before[i]
+		for len(after) > 0 && after[0].ID < old.ID {
+			after = after[1:]
+		}
+		if len(after) == 0 || after[0].ID != old.ID || after[0].Events < old.Events || after[0].Next > old.Next {
+			return true
+		}
+	}
+	return false
+}

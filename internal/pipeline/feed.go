@@ -1,0 +1,122 @@
+package pipeline
+
+import (
+	"context"
+	"sync"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Feed reports an engine's durable progress to background workers, without ever waiting for them.
+// It is safe for concurrent use.
+type Feed struct {
+	leases    chan source.Lease
+	delivered *deliveryLog // nil without a DeliveryReceiver
+
+	// Only the supervisor's goroutine uses these.
+	sessionLease, reportedLease source.Lease
+
+	mu      sync.Mutex
+	latest  checkpoint.Checkpoint
+	changed chan struct{} // closed when latest is replaced
+}
+
+// NewFeed returns the Feed of the engine that will be built from c, which it modifies. receiver may be nil.
+func NewFeed(c *Config, receiver DeliveryReceiver) *Feed {
+	f := &Feed{leases: make(chan source.Lease, 1), changed: make(chan struct{})}
+	if receiver != nil {
+		f.delivered = &deliveryLog{receiver: receiver}
+	}
+	// Every save ends in one of these two calls, whichever part of the engine makes it.
+	c.feed, c.Store = f, feedingStore{c.Store, f}
+	if c.Transactions != nil {
+		transactions, saved := *c.Transactions, c.Transactions.Saved
+		transactions.Saved = func(committed checkpoint.Checkpoint) {
+			saved(committed)
+			f.saved(committed)
+		}
+		c.Transactions = &transactions
+	}
+	return f
+}
+
+type feedingStore struct {
+	checkpoint.Store
+	feed *Feed
+}
+
+func (s feedingStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
+	err := s.Store.Save(ctx, c)
+	if err == nil {
+		s.feed.saved(c)
+	}
+	return err
+}
+
+// Leases yields each lease once, when the engine first becomes active under it. It keeps only the latest.
+func (f *Feed) Leases() <-chan source.Lease { return f.leases }
+
+// NextSaved returns the checkpoint that the engine last saved or resumed from. It blocks while that is equal to
+// previous, which is zero at first.
+func (f *Feed) NextSaved(ctx context.Context, previous checkpoint.Checkpoint) (checkpoint.Checkpoint, error) {
+	for {
+		f.mu.Lock()
+		latest, changed := f.latest, f.changed
+		f.mu.Unlock()
+		if !latest.Equal(previous) {
+			return latest, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return checkpoint.Checkpoint{}, context.Cause(ctx)
+		}
+	}
+}
+
+func (f *Feed) saved(c checkpoint.Checkpoint) {
+	f.mu.Lock()
+	previous := f.latest
+	f.latest = c
+	close(f.changed)
+	f.changed = make(chan struct{})
+	f.mu.Unlock()
+	if f.delivered != nil {
+		f.delivered.saved(previous, c)
+	}
+}
+
+// The remaining methods are called by a session, and do nothing on a nil Feed.
+
+// sessionStarted returns the log for the session's tracker, or nil. from is the stored checkpoint.
+func (f *Feed) sessionStarted(lease source.Lease, from checkpoint.Checkpoint) *deliveryLog {
+	if f == nil {
+		return nil
+	}
+	if lease != f.sessionLease { // another instance or an operator may have moved the position
+		f.sessionLease = lease
+		f.discardUnsaved()
+	}
+	f.saved(from)
+	return f.delivered
+}
+
+func (f *Feed) activated(lease source.Lease) {
+	if f == nil || lease == f.reportedLease {
+		return
+	}
+	f.reportedLease = lease
+	select {
+	case <-f.leases:
+	default:
+	}
+	f.leases <- lease
+}
+
+// discardUnsaved forgets the acknowledged events that no checkpoint covers.
+func (f *Feed) discardUnsaved() {
+	if f != nil && f.delivered != nil {
+		f.delivered.discard()
+	}
+}
