@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -15,6 +16,7 @@ type gauges struct {
 	now     func() time.Time
 	started time.Time
 	expiry  func() (time.Time, bool) // of the client certificate; may be nil
+	marking func() marking.Stats     // may be nil
 }
 
 // Describe implements prometheus.Collector. It describes nothing, because the set of gauges varies between scrapes.
@@ -53,6 +55,13 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		if at, ok := g.expiry(); ok {
 			gauge("outboxd_tls_certificate_expiry_seconds", "Time until the Kafka client certificate expires; negative once it has expired.", at.Sub(now).Seconds())
 		}
+	}
+	if g.marking != nil {
+		m := g.marking()
+		counter("outboxd_rows_marked_total", "Rows updated by OUTBOXD_MARK_DELIVERED.", m.Marked)
+		counter("outboxd_mark_errors_total", "Failed attempts to mark rows or to search for unmarked ones.", m.Errors)
+		gauge("outboxd_mark_backlog_rows", "Delivered rows that are queued for marking.", float64(m.Backlog))
+		gauge("outboxd_mark_catching_up", "1 while a search for delivered rows that are not marked is due or running.", boolValue(m.CatchingUp && s.State != pipeline.Standby))
 	}
 	if r := s.Retention; !r.AskedAt.IsZero() {
 		gauge("outboxd_source_retained_bytes", "Size of the log that the database retains for this connector; absent if unknown.", float64(r.Bytes))

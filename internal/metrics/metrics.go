@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 
@@ -100,6 +101,9 @@ func (m *Metrics) Hooks() pipeline.Hooks {
 // Certificate enables the gauge for the client certificate. expiry is called once per scrape and returns false if
 // there is no certificate. Call Certificate once, before Handler.
 func (m *Metrics) Certificate(expiry func() (at time.Time, ok bool)) { m.gauges.expiry = expiry }
+
+// Marking enables the series of OUTBOXD_MARK_DELIVERED. stats is called once per scrape. Call Marking before Handler.
+func (m *Metrics) Marking(stats func() marking.Stats) { m.gauges.marking = stats }
 
 // Retried counts a batch that the sink sends again.
 func (m *Metrics) Retried(reason string) { m.retries.WithLabelValues(labelValue(reason)).Inc() }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -196,6 +197,7 @@ func TestDocsListExactlyTheServedMetrics(t *testing.T) {
 	f := newFixture()
 	f.status = pipeline.Status{State: pipeline.Stopped, Err: errors.New("x"), Retention: source.Retention{AskedAt: start, Limit: &source.Limit{}}}
 	f.Certificate(func() (time.Time, bool) { return start.Add(time.Hour), true })
+	f.Marking(func() marking.Stats { return marking.Stats{} })
 	h := f.Hooks()
 	h.Delivered("t", "t", 1)
 	h.Restart("x")

@@ -1,0 +1,105 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// database is a maintenance session that is opened on demand. It belongs to one goroutine.
+type database struct {
+	cfg     *Config
+	session source.Maintenance // nil while closed
+	tables  map[string]table   // those that have a Marker
+}
+
+// table is an outbox table with its validated assignment.
+type table struct {
+	source.MaintainedTable
+	marker source.Marker
+}
+
+// assignmentError wraps an error of MaintainedTable.Marker.
+type assignmentError struct{ error }
+
+func (e assignmentError) Unwrap() error { return e.error }
+
+// isInvalidAssignment reports whether err is about the assignment itself, rather than a privilege or the server.
+func isInvalidAssignment(err error) bool {
+	_, ok := errors.AsType[assignmentError](err)
+	f := fault.As(err)
+	return ok && f != nil && f.Exit == fault.ExitConfig && f.Code != fault.CodeGrantMissing
+}
+
+func (d *database) open(ctx context.Context) error {
+	if d.session != nil {
+		return nil
+	}
+	session, err := d.cfg.Open(ctx)
+	if err != nil {
+		return err
+	}
+	d.session, d.tables = session, map[string]table{}
+	return nil
+}
+
+func (d *database) close() {
+	if d.session != nil {
+		d.session.Close()
+		d.session = nil
+	}
+}
+
+// discardAfter closes the session if err leaves it unusable. It returns err.
+func (d *database) discardAfter(err error) error {
+	if err != nil && !errors.Is(err, source.ErrLockTimeout) {
+		d.close()
+	}
+	return err
+}
+
+func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
+	if err := d.open(ctx); err != nil {
+		return nil, err
+	}
+	for _, t := range d.session.Tables() {
+		names = append(names, t.Table().String())
+	}
+	return names, nil
+}
+
+// table returns the named table. The result is valid until the session is closed.
+func (d *database) table(ctx context.Context, name string) (table, error) {
+	if err := d.open(ctx); err != nil {
+		return table{}, err
+	}
+	if t, ok := d.tables[name]; ok {
+		return t, nil
+	}
+	t, err := d.prepare(ctx, name)
+	if err == nil {
+		d.tables[name] = t
+	}
+	return t, d.discardAfter(err)
+}
+
+func (d *database) prepare(ctx context.Context, name string) (table, error) {
+	for _, t := range d.session.Tables() {
+		if t.Table().String() != name {
+			continue
+		}
+		mapped, err := d.cfg.Mapped(t.Table())
+		if err != nil {
+			return table{}, err
+		}
+		marker, err := t.Marker(ctx, d.cfg.Assignment, mapped)
+		if err != nil {
+			return table{}, assignmentError{err}
+		}
+		return table{t, marker}, nil
+	}
+	return table{}, fmt.Errorf("table %s was not found", name)
+}

@@ -1,0 +1,237 @@
+package marking
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/pipeline"
+)
+
+const (
+	// batchSize is the number of rows in one UPDATE. On MySQL the connector reads each UPDATE back from the binlog, so a
+	// larger one would delay the events after it.
+	batchSize = 1000
+	// linger is how long an incomplete batch waits for more rows.
+	linger = 250 * time.Millisecond
+	// maxFresh and maxRetried bound the ids that await their first attempt and a later one.
+	maxFresh   = 100_000
+	maxRetried = 50_000
+)
+
+// batch is the rows for one UPDATE.
+type batch struct {
+	table string
+	ids   [][]byte
+	due   time.Time
+
+	failed   bool // its last attempt returned an error
+	missing  bool // its rows were not found
+	attempts int  // postponements since it was created, split or first found missing
+}
+
+// queue holds the ids that wait to be marked, and the need for a sweep. It is safe for concurrent use.
+type queue struct {
+	added, taken, sweepDue chan struct{} // signals of capacity 1
+
+	mu             sync.Mutex
+	fresh, retried []*batch          // each sorted by due time, except that a full batch is due at once
+	filling        map[string]*batch // by table: the fresh batch that has room
+	freshRows      int
+	retriedRows    int
+	current        *batch // taken and not yet done
+	retryNext      bool   // the lists take turns, so that neither starves the other
+
+	needsSweep, sweeping bool
+}
+
+func newQueue() *queue {
+	return &queue{added: make(chan struct{}, 1), taken: make(chan struct{}, 1), sweepDue: make(chan struct{}, 1), filling: map[string]*batch{}}
+}
+
+// offer adds events without blocking. If they do not fit, it leaves them to a sweep.
+func (q *queue) offer(events []pipeline.EventID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.freshRows+len(events) > maxFresh {
+		q.requestSweepLocked()
+		return
+	}
+	var name string
+	for i, e := range events {
+		if e.Table.Schema == "" { // a logical message has no row
+			continue
+		}
+		if i == 0 || e.Table != events[i-1].Table {
+			name = e.Table.String()
+		}
+		q.addLocked(name, e.ID)
+	}
+	signal(q.added)
+}
+
+// put adds a sweep's ids. It waits while the queue is half full, to leave room for new deliveries.
+func (q *queue) put(ctx context.Context, table string, ids [][]byte) error {
+	q.mu.Lock()
+	for q.freshRows > maxFresh/2 {
+		q.mu.Unlock()
+		select {
+		case <-q.taken:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		q.mu.Lock()
+	}
+	defer q.mu.Unlock()
+	for _, id := range ids {
+		q.addLocked(table, id)
+	}
+	signal(q.added)
+	return nil
+}
+
+func (q *queue) addLocked(table string, id []byte) {
+	b := q.filling[table]
+	if b == nil {
+		b = &batch{table: table, due: time.Now().Add(linger)}
+		q.fresh, q.filling[table] = append(q.fresh, b), b
+	}
+	q.freshRows++
+	if b.ids = append(b.ids, id); len(b.ids) == batchSize {
+		b.due = time.Time{}
+		delete(q.filling, table)
+	}
+}
+
+// take returns a batch that is due at now, which the caller must pass to done. If there is none, it returns when the
+// next one is due, or zero if the queue is empty.
+func (q *queue) take(now time.Time) (b *batch, next time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	freshDue := len(q.fresh) > 0 && !q.fresh[0].due.After(now)
+	retryDue := len(q.retried) > 0 && !q.retried[0].due.After(now)
+	switch {
+	case retryDue && (q.retryNext || !freshDue):
+		b, q.retryNext = q.retried[0], false
+		q.retried = slices.Delete(q.retried, 0, 1)
+		q.retriedRows -= len(b.ids)
+	case freshDue:
+		b, q.retryNext = q.fresh[0], true
+		q.fresh = slices.Delete(q.fresh, 0, 1)
+		q.freshRows -= len(b.ids)
+		if q.filling[b.table] == b {
+			delete(q.filling, b.table)
+		}
+		signal(q.taken)
+	case len(q.retried) > 0 && (len(q.fresh) == 0 || q.retried[0].due.Before(q.fresh[0].due)):
+		next = q.retried[0].due
+	case len(q.fresh) > 0:
+		next = q.fresh[0].due
+	}
+	q.current = b
+	return b, next
+}
+
+// done ends the attempt at the batch that was taken, and schedules the parts of it that need another.
+func (q *queue) done(retries ...*batch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.current = nil
+	for _, b := range retries {
+		if q.retriedRows+len(b.ids) > maxRetried {
+			q.requestSweepLocked()
+			continue
+		}
+		i := len(q.retried)
+		for i > 0 && q.retried[i-1].due.After(b.due) {
+			i--
+		}
+		q.retried = slices.Insert(q.retried, i, b)
+		q.retriedRows += len(b.ids)
+	}
+}
+
+// expedite makes every batch due.
+func (q *queue) expedite() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, b := range slices.Concat(q.fresh, q.retried) {
+		b.due = time.Time{}
+	}
+}
+
+// hasFailed reports whether a batch that returned an error is still waiting.
+func (q *queue) hasFailed() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.ContainsFunc(q.retried, func(b *batch) bool { return b.failed })
+}
+
+// abandon empties the queue, and leaves the rows in it to a sweep.
+func (q *queue) abandon() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.backlogLocked() > 0 {
+		q.requestSweepLocked()
+	}
+	q.fresh, q.retried, q.freshRows, q.retriedRows = nil, nil, 0, 0
+	clear(q.filling)
+}
+
+func (q *queue) state() (backlog int, catchingUp bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.backlogLocked(), q.needsSweep || q.sweeping
+}
+
+// backlogLocked does not count missing rows, which the application has most likely deleted.
+func (q *queue) backlogLocked() int {
+	n := q.freshRows
+	for _, b := range q.retried {
+		if !b.missing {
+			n += len(b.ids)
+		}
+	}
+	if b := q.current; b != nil && !b.missing {
+		n += len(b.ids)
+	}
+	return n
+}
+
+func (q *queue) requestSweep() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.requestSweepLocked()
+}
+
+func (q *queue) requestSweepLocked() {
+	q.needsSweep = true
+	signal(q.sweepDue)
+}
+
+// startSweep reports whether a sweep is needed. If so, the caller must call endSweep. A request during the sweep
+// causes another, because this one may have passed the rows in question.
+func (q *queue) startSweep() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.sweeping, q.needsSweep = q.needsSweep, false
+	return q.sweeping
+}
+
+func (q *queue) endSweep(complete bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.sweeping = false
+	if !complete {
+		q.requestSweepLocked()
+	}
+}
+
+// signal wakes the receiver of a channel of capacity 1 without blocking.
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

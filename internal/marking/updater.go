@@ -1,0 +1,192 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// Bounds of the pause after consecutive failures.
+	minPause = 100 * time.Millisecond
+	maxPause = 10 * time.Second
+	// attemptTimeout ends an attempt on a server that has stopped responding.
+	attemptTimeout = time.Minute
+	// idleTimeout closes an unused connection before a server or a proxy does.
+	idleTimeout = 30 * time.Second
+
+	// A drain tries locked rows drainRounds times, and gives up after maxDrainFailures consecutive errors.
+	drainRounds      = 3
+	drainPause       = 200 * time.Millisecond
+	maxDrainFailures = 4
+)
+
+// The delays before each retry. A row that is still missing after the last one was deleted. The other lists repeat
+// their last delay.
+var (
+	missingDelays = []time.Duration{time.Second, 5 * time.Second, 30 * time.Second, 5 * time.Minute}
+	lockedDelays  = []time.Duration{250 * time.Millisecond, time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second}
+	failedDelays  = []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute}
+)
+
+var errGaveUp = errors.New("the UPDATE keeps failing")
+
+const (
+	connectFix = "Check that the database is reachable, and run `outboxd check`."
+	updateFix  = "Fix the constraint, trigger or value that makes the assignment in OUTBOXD_MARK_DELIVERED fail."
+	lockFix    = "End the transaction that holds a lock on the table, and check that the poller is stopped."
+)
+
+// updater is the goroutine that takes batches from the queue and marks them.
+type updater struct {
+	worker   *Worker
+	queue    *queue
+	db       *database
+	failures failureLog
+
+	consecutiveFailures int
+}
+
+func newUpdater(w *Worker) *updater {
+	return &updater{worker: w, queue: w.queue, db: &database{cfg: &w.cfg}, failures: failureLog{worker: w}}
+}
+
+// run returns when stop is closed or ctx ends. stop does not interrupt a statement, whose locks would otherwise
+// outlast it and get in the way of the drain.
+func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
+	pause, lastUsed := retry.NewBackoff(minPause, maxPause), time.Now()
+	for {
+		var wakeUp <-chan time.Time
+		added := u.queue.added
+		b, next := u.queue.take(time.Now())
+		switch {
+		case b == nil:
+			if closeAt := lastUsed.Add(idleTimeout); !time.Now().Before(closeAt) {
+				u.db.close()
+			} else if next.IsZero() || closeAt.Before(next) {
+				next = closeAt
+			}
+			if !next.IsZero() {
+				wakeUp = time.After(time.Until(next))
+			}
+		case u.attempt(ctx, b):
+			pause.Reset()
+			lastUsed, wakeUp = time.Now(), time.After(0)
+		default:
+			lastUsed, wakeUp, added = time.Now(), time.After(pause.Next()), nil
+		}
+		select {
+		case <-wakeUp:
+		case <-added:
+		case <-stop:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// drain marks the queued rows without waiting for long, and reports whether it marked them all. It empties the queue.
+func (u *updater) drain(ctx context.Context) (complete bool) {
+	defer u.queue.abandon()
+	u.consecutiveFailures = 0
+	for round := range drainRounds {
+		if round > 0 && retry.Sleep(ctx, drainPause) != nil {
+			return false
+		}
+		u.queue.expedite()
+		for ctx.Err() == nil && u.consecutiveFailures < maxDrainFailures {
+			b, _ := u.queue.take(time.Time{})
+			if b == nil {
+				break
+			}
+			u.attempt(ctx, b)
+		}
+		if backlog, _ := u.queue.state(); backlog == 0 || u.consecutiveFailures >= maxDrainFailures {
+			return backlog == 0
+		}
+	}
+	return false
+}
+
+// attempt marks b, which was taken from the queue, and reports whether the UPDATE succeeded.
+func (u *updater) attempt(ctx context.Context, b *batch) bool {
+	limited, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	t, err := u.db.table(limited, b.table)
+	prepared := err == nil
+	var result source.MarkResult
+	if prepared {
+		result, err = t.marker.Mark(limited, b.ids)
+		err = u.db.discardAfter(err)
+	}
+	if err == nil {
+		u.succeeded(b, result)
+		return true
+	}
+	u.consecutiveFailures++
+	whole := &batch{table: b.table, ids: b.ids, failed: true, missing: b.missing, attempts: b.attempts}
+	switch table := zap.String("table", b.table); {
+	case ctx.Err() != nil:
+		u.queue.done(whole)
+	case !prepared:
+		u.failures.report("connect", "cannot mark delivered rows", connectFix, err, table)
+		u.queue.done(whole)
+	case errors.Is(err, source.ErrLockTimeout):
+		u.failures.report("lock", "cannot mark delivered rows", lockFix, err, table)
+		u.queue.done(isolate(whole, lockedDelays)...)
+	case len(b.ids) == 1 && b.failed:
+		u.failures.report("row", "cannot mark a delivered row", updateFix, err, table, zap.String("id", cmdline.EventID(b.ids[0])))
+		u.queue.done(isolate(whole, failedDelays)...)
+	default:
+		u.failures.report("update", "cannot mark delivered rows", updateFix, err, table)
+		u.queue.done(isolate(whole, failedDelays)...)
+	}
+	return false
+}
+
+func (u *updater) succeeded(b *batch, result source.MarkResult) {
+	u.consecutiveFailures = 0
+	u.worker.marked.Add(uint64(result.Marked))
+	var retries []*batch
+	if len(result.Locked) > 0 {
+		retries = append(retries, postpone(&batch{table: b.table, ids: result.Locked, attempts: b.attempts}, lockedDelays))
+	}
+	missing := &batch{table: b.table, ids: result.Missing, missing: true}
+	if b.missing {
+		missing.attempts = b.attempts
+	}
+	if len(missing.ids) > 0 && missing.attempts < len(missingDelays) {
+		retries = append(retries, postpone(missing, missingDelays))
+	}
+	u.queue.done(retries...)
+	if len(u.failures.logged) > 0 && !u.queue.hasFailed() {
+		u.failures.reset()
+		u.worker.cfg.Log.Info("marking works again")
+	}
+}
+
+// isolate splits a batch that failed, because one row may be the cause. The halves are due at once; only a single row
+// is postponed.
+func isolate(b *batch, delays []time.Duration) []*batch {
+	if len(b.ids) == 1 {
+		return []*batch{postpone(b, delays)}
+	}
+	half := len(b.ids) / 2
+	return []*batch{
+		{table: b.table, ids: b.ids[:half], failed: true, missing: b.missing},
+		{table: b.table, ids: b.ids[half:], failed: true, missing: b.missing},
+	}
+}
+
+func postpone(b *batch, delays []time.Duration) *batch {
+	b.due = time.Now().Add(delays[min(b.attempts, len(delays)-1)])
+	b.attempts++
+	return b
+}
