@@ -49,6 +49,7 @@ const (
 	CodeVerifyUndecided      = "verify_undecided"      // verify found no differences but could not check every event
 	CodeUnfinished           = "operation_unfinished"  // a recovery or a teardown must be run again
 	CodeDecisionNeeded       = "decision_needed"       // a command cannot prove that it is safe, and needs a flag to proceed
+	CodeReplayIncomplete     = "replay_incomplete"     // replay did not send everything that was requested
 	CodeUnexpected           = "unexpected"            // any other failure
 )
 

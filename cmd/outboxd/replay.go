@@ -1,5 +1,130 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
-func newReplayCommand(*process) *cobra.Command { return &cobra.Command{Use: "replay"} }
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/ops"
+)
+
+type replayOptions struct {
+	ops.ReplayOptions
+	since, until string
+}
+
+func newReplayCommand(p *process) *cobra.Command {
+	var o replayOptions
+	cmd := &cobra.Command{
+		Use:   "replay",
+		Short: "Publish delivered events again",
+		Long: `Publish delivered rows again, in order, with their original ids and the header
+outboxd-replay. The connector may keep running. Events that are pending, parked
+or skipped are held back, and so are those that would overtake one.
+
+At least one of --id, --aggregate, --since, --until and --where is required, and
+a row must match all that are given. The exit code is 1 if a requested id is not
+found or its event is held back.
+
+TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
+		Example: `  outboxd replay --id 4711 --id 4712
+  outboxd replay --aggregate order-42 --dry-run
+  outboxd replay --since 2d --to-topic orders.backfill --rate 500`,
+		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.replay(ctx, o.ReplayOptions) }),
+	}
+	f := cmd.Flags()
+	f.StringArrayVar(&o.IDs, "id", nil, "the event with this `ID` (0x… if binary); repeatable")
+	f.StringArrayVar(&o.Aggregates, "aggregate", nil, "the events of the aggregate with this `ID`; repeatable")
+	f.StringVar(&o.since, "since", "", "only rows created at or after `TIME`")
+	f.StringVar(&o.until, "until", "", "only rows created before `TIME`")
+	f.StringVar(&o.Where, "where", "", "only rows that match this SQL `CONDITION`")
+	f.StringVar(&o.Table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
+	f.StringVar(&o.ToTopic, "to-topic", "", "send all events to this existing `TOPIC` instead of their own")
+	f.IntVar(&o.Rate, "rate", 0, "send at most `N` events per second (default: no limit)")
+	f.BoolVar(&o.AllowCompacted, "allow-compacted", false, "send to a compacted topic, where an old event replaces its key's newest")
+	f.StringVar(&o.Dir, "temp-dir", "", "`DIR` for the selected events if they exceed 4 MiB (default: the system's)")
+	f.BoolVar(&o.DryRun, "dry-run", false, "count and validate the events, but send nothing")
+	p.addChangeFlags(cmd)
+	return cmd
+}
+
+// parse validates the flags and sets the time bounds.
+func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
+	// An unset shell variable must not widen the selection or change the target.
+	for _, name := range []string{"since", "until", "where", "table", "to-topic"} {
+		if f := cmd.Flag(name); f.Changed && strings.TrimSpace(f.Value.String()) == "" {
+			return usageError("replay: --%s is empty", name)
+		}
+	}
+	now := time.Now()
+	if o.Since, err = parseTime(o.since, now); err != nil {
+		return usageError("replay: --since %v", err)
+	}
+	if o.Until, err = parseTime(o.until, now); err != nil {
+		return usageError("replay: --until %v", err)
+	}
+	switch {
+	case slices.Contains(o.IDs, "") || slices.Contains(o.Aggregates, ""):
+		return usageError("replay: --id or --aggregate is empty")
+	case len(o.IDs) == 0 && len(o.Aggregates) == 0 && o.Since.IsZero() && o.Until.IsZero() && o.Where == "":
+		return usageError("replay: select events with --id, --aggregate, --since, --until or --where")
+	case o.until != "" && !o.Since.Before(o.Until):
+		return usageError("replay: --since must be before --until")
+	case cmd.Flag("rate").Changed && o.Rate < 1:
+		return usageError("replay: --rate must be at least 1")
+	}
+	return nil
+}
+
+func (p *process) replay(ctx context.Context, o ops.ReplayOptions) error {
+	if !o.DryRun && !p.stdinTerminal { // fails without --yes, before the table is read
+		if err := p.requireConfirmation("replay", ""); err != nil {
+			return err
+		}
+	}
+	p.enableAuditLog()
+	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
+	o.Reason, o.Progress = p.reason, bar.update
+	o.Confirm = func(r *ops.ReplayReport) error {
+		bar.finish()
+		return p.requireConfirmation("replay", replayPlanText(r)+fmt.Sprintf("Publish %s again?", plural(int(r.Replayable), "event")))
+	}
+	report, err := ops.Replay(ctx, p.cfg, o, p.log)
+	bar.finish()
+	if report == nil {
+		return err
+	}
+	outcome := fmt.Sprintf("sent %s\n", plural(int(report.Sent), "event"))
+	if o.DryRun {
+		outcome = "dry run: nothing was sent\n"
+	}
+	return cmp.Or(err, p.printResult(report, replayPlanText(report)+outcome))
+}
+
+func replayPlanText(r *ops.ReplayReport) string {
+	var b strings.Builder
+	row := func(label, format string, args ...any) {
+		fmt.Fprintf(&b, "%-10s %s\n", label, fmt.Sprintf(format, args...))
+	}
+	row("selected", "%s", plural(int(r.Selected), "row"))
+	for _, topic := range slices.Sorted(maps.Keys(r.Topics)) {
+		row("replay", "%s to %s", plural(int(r.Topics[topic]), "event"), topic)
+	}
+	if r.Unverified > 0 {
+		row("unverified", "%d of them are older than the record of skipped rows, so this may be their first delivery", r.Unverified)
+	}
+	for _, h := range r.Held {
+		row("held back", "%s, such as %q: %s", plural(int(h.Rows), "row"), h.Examples, h.Detail)
+	}
+	if len(r.NotFound) > 0 {
+		row("not found", "%q", r.NotFound)
+	}
+	return b.String()
+}

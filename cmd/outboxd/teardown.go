@@ -1,5 +1,86 @@
 package main
 
-import "github.com/spf13/cobra"
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
 
-func newTeardownCommand(*process) *cobra.Command { return &cobra.Command{Use: "teardown"} }
+	"github.com/spf13/cobra"
+
+	"github.com/outboxd/outboxd/internal/ops"
+)
+
+func newTeardownCommand(p *process) *cobra.Command {
+	var o ops.TeardownOptions
+	cmd := &cobra.Command{
+		Use:   "teardown",
+		Short: "Remove the connector's slot, publication and checkpoint",
+		Long: `Remove the checkpoint and, on Postgres, the slot and the publication that
+outboxd created. Tables, topics and dead letters are not touched. It refuses
+while events are undelivered or parked. If it is interrupted, run it again.
+
+Stop every instance first. One that is held or on standby would start over as a
+new connector afterwards.`,
+		Example: `  outboxd teardown --dry-run
+  outboxd teardown --reason 'service retired'`,
+		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.teardown(ctx, o) }),
+	}
+	f := cmd.Flags()
+	f.BoolVar(&o.Abandon, "abandon", false, "proceed although events are undelivered or parked; they will never be published")
+	f.BoolVar(&o.KeepPublication, "keep-publication", false, "leave the Postgres publication in place")
+	f.BoolVar(&o.DryRun, "dry-run", false, "show what would be removed; the connector may be running")
+	p.addChangeFlags(cmd)
+	return cmd
+}
+
+const restartWarning = "An instance that is held, on standby or restarted will start over as a new connector, so remove the deployment too.\n"
+
+func (p *process) teardown(ctx context.Context, o ops.TeardownOptions) error {
+	o.Progress = func(step string) { p.log.Info(step) }
+	if !p.yes {
+		o.Confirm = func(r *ops.TeardownReport) error {
+			return p.requireConfirmation("teardown", teardownText(r)+restartWarning+fmt.Sprintf("Remove connector %q?", r.Name))
+		}
+	}
+	report, err := p.editor(p.reason).Teardown(ctx, o)
+	if report == nil {
+		return err
+	}
+	text := teardownText(report)
+	switch {
+	case report.Removals() == "":
+		text += fmt.Sprintf("nothing is left of connector %q\n", report.Name)
+	case o.DryRun:
+		text += "dry run: nothing was removed\n"
+	case err == nil:
+		text += restartWarning
+	}
+	return cmp.Or(err, p.printResult(report, text))
+}
+
+func teardownText(r *ops.TeardownReport) string {
+	var b strings.Builder
+	row := func(label, format string, args ...any) {
+		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))
+	}
+	if r.Resumed {
+		row("resuming", "an interrupted teardown")
+	}
+	if undelivered := r.Undelivered(); undelivered != "" {
+		row("undelivered", "%s", undelivered)
+	}
+	for _, o := range r.Objects {
+		switch {
+		case o.Removed:
+			row("removed", "%s", o)
+		case o.Kept == "":
+			row("to remove", "%s", o)
+		case o.Kind == "publication":
+			row("kept", "%s: %s. If nothing else uses it: %s", o, o.Kept, o.DropSQL)
+		default:
+			row("kept", "%s: %s", o, o.Kept)
+		}
+	}
+	return b.String()
+}

@@ -26,6 +26,8 @@ var jsonOutputs = map[string]string{
 	"parked release, drop":        "id events",
 	"pause, resume, skip":         "state position note",
 	"purge":                       "dryRun complete kept tables",
+	"replay":                      "replayable notSent",
+	"teardown":                    "resumed objects",
 	"skip without an instance":    "tx row behind",
 	"verify":                      "report examples",
 	"verify --out":                "kind partition offset",

@@ -1,0 +1,87 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/checker"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// TestMovingToAnotherKafkaCluster follows the runbook while writers are running, and then the one for removing the
+// connector. Only the broker's address and the topics' names are substituted.
+func TestMovingToAnotherKafkaCluster(t *testing.T) {
+	t.Parallel()
+	oldCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
+	harness.Exclusive(t, "kafka")
+	newCluster := harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA")
+	for _, c := range []struct{ service, mode string }{{"postgres", "exactly-once"}, {"mysql", "at-least-once"}, {"mariadb", "exactly-once"}} {
+		t.Run(c.service+"/"+c.mode, func(t *testing.T) {
+			t.Parallel()
+			harness.Setenv(t, "OUTBOXD_TEST_KAFKA", oldCluster)
+			f := newFixture(t, variant{c.service, inTopic, harness.Plain})
+			if c.mode == "exactly-once" {
+				f.exactlyOnce()
+			}
+			f.withTopics().withDeadLetter()
+			f.env["OUTBOXD_START"] = "now"
+			f.commitEvent("left-out", 0)
+			leftOut := f.committedEvents()
+			p := f.startActive()
+			f.tail = nil // the writers must not wait for records in the old cluster
+			writers := f.startLoad(200)
+			harness.NewTailAt(t, f.level, f.topics...).WaitEvents(t, 100)
+
+			local := strings.NewReplacer("new-kafka:9092", newCluster, "outbox.event.order,outbox.event.invoice", strings.Join(f.topics, ","))
+			blocks := codeBlocks(t, "moving.md", "Moving to another Kafka cluster", "sh")
+			f.pasteShell(blocks[0])
+			p.Stop(t)
+			old := harness.RecordsAt(t, f.level, f.topics...)
+			for _, block := range blocks[1:] {
+				p = f.pasteShell(local.Replace(block))
+			}
+			p.WaitActive(t)
+
+			t.Run("in the new cluster", func(t *testing.T) { // scopes the variable, so that the old topics are cleaned up
+				harness.Setenv(t, "OUTBOXD_TEST_KAFKA", newCluster)
+				moved := *f
+				moved.t = t
+				tail := harness.NewTailAt(t, f.level, f.topics...)
+				tail.WaitEvents(t, 100)
+				moved.stopLoad(writers)
+				events := without(moved.committedEvents(), leftOut)
+				tail.WaitEvents(t, len(events)-len(old))
+				p.Stop(t)
+
+				// Consumers read the old topics first. Each cluster's records must also be on their keys' partitions.
+				records := harness.RecordsAt(t, f.level, f.topics...)
+				inOld := map[string]bool{}
+				for _, r := range old {
+					inOld[eventID(r)] = true
+				}
+				var before, after []checker.Event
+				lastOld := map[string]int64{}
+				for _, e := range events {
+					if inOld[string(e.ID)] {
+						before, lastOld[e.Topic+string(e.Key)] = append(before, e), max(lastOld[e.Topic+string(e.Key)], e.Seq)
+					} else {
+						after = append(after, e)
+					}
+				}
+				checker.Require(t, checker.Check(before, old), 0)
+				checker.Require(t, checker.Check(after, records), 0)
+				for _, e := range after {
+					if e.Seq < lastOld[e.Topic+string(e.Key)] {
+						t.Errorf("event %s is in the new cluster, but a later one of its aggregate is in the old", e.ID)
+					}
+				}
+				moved.requireReplay(1, 0, map[string]int{"left_out": 1}, "--id", string(leftOut[0].ID), "--dry-run") // the ledger has moved too
+
+				moved.pasteShell(codeBlocks(t, "moving.md", "Removing a connector", "sh")[0])
+				if left, show := moved.slotsAndPublications(), moved.run(0, "checkpoint", "show"); left != "" || !strings.HasPrefix(show, "no checkpoint") {
+					t.Errorf("after the teardown there are %q and %s", left, show)
+				}
+			})
+		})
+	}
+}
