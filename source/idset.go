@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
@@ -69,6 +70,25 @@ func (s *IDSet) Add(id []byte) {
 	}
 }
 
+// union returns a new set with the ids of s and o.
+func (s *IDSet) union(o *IDSet) (u IDSet) {
+	all := slices.Concat(s.ranges, o.ranges)
+	slices.SortFunc(all, func(a, b idRange) int { return cmp.Compare(a.first, b.first) })
+	for _, r := range all {
+		if n := len(u.ranges); n > 0 && (r.first <= u.ranges[n-1].last || r.first-1 == u.ranges[n-1].last) {
+			u.ranges[n-1].last = max(u.ranges[n-1].last, r.last)
+		} else {
+			u.ranges = append(u.ranges, r)
+		}
+	}
+	if n := len(s.hashes) + len(o.hashes); n > 0 {
+		u.hashes = make(map[uint64]struct{}, n)
+		maps.Copy(u.hashes, s.hashes)
+		maps.Copy(u.hashes, o.hashes)
+	}
+	return u
+}
+
 // search returns the index of the first range that ends at or after n.
 func (s *IDSet) search(n int64) int {
 	return sort.Search(len(s.ranges), func(i int) bool { return s.ranges[i].last >= n })
@@ -127,16 +147,19 @@ func (s *IDSet) UnmarshalText(text []byte) error {
 	}
 	*s = IDSet{}
 	var previous int64
-	for n := next(); n > 0 && !malformed; n-- {
+	n := next()
+	for ; n > 0 && !malformed; n-- {
 		first := previous + next()
 		last := first + next()
 		malformed = malformed || last < first || len(s.ranges) > 0 && first <= previous
 		s.ranges, previous = append(s.ranges, idRange{first, last}), last
 	}
-	if malformed || len(b)%8 != 0 {
+	if malformed || n < 0 || len(b)%8 != 0 {
 		return errors.New("malformed id set")
 	}
-	s.hashes = make(map[uint64]struct{}, len(b)/8)
+	if len(b) > 0 {
+		s.hashes = make(map[uint64]struct{}, len(b)/8)
+	}
 	for h := range slices.Chunk(b, 8) {
 		s.hashes[binary.BigEndian.Uint64(h)] = struct{}{}
 	}

@@ -1,6 +1,9 @@
 package source
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // MaxRowSetSize limits IDSet.Size in a RowSet, so that the set fits in a checkpoint.
 const MaxRowSetSize = 16000
@@ -42,9 +45,31 @@ func (s *RowSet) Add(id []byte, created time.Time) {
 	}
 	if s.IDs.Size() < MaxRowSetSize {
 		s.IDs.Add(id)
-	} else if !s.Partial && !s.IDs.Contains(id) {
+	} else if !s.IDs.Contains(id) {
 		s.Partial = true
+		if s.Except.Contains(id) {
+			s.Except = IDSet{}
+		}
 	}
+}
+
+// Union returns a new set that has the members of s and o. It may list more than MaxRowSetSize ids.
+func (s *RowSet) Union(o RowSet) RowSet {
+	u := RowSet{IDs: s.IDs.union(&o.IDs), Partial: s.Partial || o.Partial}
+	switch {
+	case s.Empty():
+		u.MaxID, u.MaxCreated = o.MaxID, o.MaxCreated
+	case o.Empty():
+		u.MaxID, u.MaxCreated = s.MaxID, s.MaxCreated
+	default:
+		if s.MaxID != nil && o.MaxID != nil {
+			u.MaxID = new(max(*s.MaxID, *o.MaxID))
+		}
+		if !s.MaxCreated.IsZero() && !o.MaxCreated.IsZero() {
+			u.MaxCreated = slices.MaxFunc([]time.Time{s.MaxCreated, o.MaxCreated}, time.Time.Compare)
+		}
+	}
+	return u
 }
 
 // Empty reports whether the set is known to have no members.

@@ -9,13 +9,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
 func newCheckpointCommand(p *process) *cobra.Command {
-	var to string
+	var from, to string
 	var parked bool
 	show := &cobra.Command{
 		Use:     "show",
@@ -44,13 +46,20 @@ POSITION is the encoded position that "checkpoint show" prints, or:
 	p.addChangeFlags(set)
 
 	cp := &cobra.Command{
-		Use:     "copy --to STORE",
-		Short:   "Copy the checkpoint to another store",
-		Example: `  outboxd checkpoint copy --to kafka:outboxd.checkpoints`,
-		PreRunE: requireFlag(&to, "checkpoint copy: --to kafka:TOPIC or --to file:PATH is required"),
-		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.copyCheckpoint(ctx, to) }),
+		Use:   "copy [--from STORE] [--to STORE]",
+		Short: "Copy the checkpoint to another store",
+		Example: `  outboxd checkpoint copy --to kafka:outboxd.checkpoints
+  outboxd checkpoint copy --from file:move.checkpoint`,
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			if from != "" {
+				return nil
+			}
+			return requireFlag(&to, "checkpoint copy: --to kafka:TOPIC or --to file:PATH is required")(cmd, args)
+		},
+		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.copyCheckpoint(ctx, from, to) }),
 	}
-	cp.Flags().StringVar(&to, "to", "", "the destination `STORE`: kafka:TOPIC or file:PATH")
+	cp.Flags().StringVar(&from, "from", "", "the `STORE` to copy from (default OUTBOXD_CHECKPOINT)")
+	cp.Flags().StringVar(&to, "to", "", "the destination `STORE`: kafka:TOPIC or file:PATH; with --from, the default is OUTBOXD_CHECKPOINT")
 	p.addChangeFlags(cp)
 	cp.Flag("yes").Usage = "do not prompt, and overwrite a different checkpoint in the destination"
 
@@ -93,18 +102,36 @@ func (p *process) setCheckpoint(ctx context.Context, position string) error {
 	return p.printResult(checkpointJSON(c, store), checkpointText(c, store))
 }
 
-func (p *process) copyCheckpoint(ctx context.Context, destination string) error {
-	to, err := p.cfg.WithCheckpoint(destination)
+// withStoreFlag returns the configuration with the checkpoint store that a flag of checkpoint copy names, if it is set.
+func (p *process) withStoreFlag(flag, store string) (*config.Config, error) {
+	if store == "" {
+		return p.cfg, nil
+	}
+	c, err := p.cfg.WithCheckpoint(store)
 	if err != nil {
-		return usageError("checkpoint copy: --to %s %v", destination, err)
+		return nil, usageError("checkpoint copy: %s %s %v", flag, store, err)
+	}
+	return c, nil
+}
+
+func (p *process) copyCheckpoint(ctx context.Context, origin, destination string) error {
+	from, err := p.withStoreFlag("--from", origin)
+	if err != nil {
+		return err
+	}
+	to, err := p.withStoreFlag("--to", destination)
+	if err != nil {
+		return err
 	}
 	store := to.Checkpoint.String()
 	if !p.yes && p.stdinTerminal {
-		if err := p.prompt(fmt.Sprintf("Copy the checkpoint of %q from %s to %s?", p.cfg.Name, p.cfg.Checkpoint, store)); err != nil {
+		if err := p.prompt(fmt.Sprintf("Copy the checkpoint of %q from %s to %s?", p.cfg.Name, from.Checkpoint, store)); err != nil {
 			return err
 		}
 	}
-	c, copied, err := p.editor(p.reason).CopyCheckpoint(ctx, to, p.yes)
+	editor := p.editor(p.reason)
+	editor.Config = from
+	c, copied, err := editor.CopyCheckpoint(ctx, to, p.yes)
 	if err != nil {
 		return err
 	}
@@ -112,7 +139,10 @@ func (p *process) copyCheckpoint(ctx context.Context, destination string) error 
 	if copied {
 		outcome = "copied"
 	}
-	next := fmt.Sprintf("%s; set OUTBOXD_CHECKPOINT=%s for the next start. The checkpoint in %s is kept and will become stale.\n", outcome, store, p.cfg.Checkpoint)
+	if store != p.cfg.Checkpoint.String() {
+		outcome += "; set OUTBOXD_CHECKPOINT=" + store + " for the next start"
+	}
+	next := fmt.Sprintf("%s. The checkpoint in %s is kept and will become stale.\n", outcome, from.Checkpoint)
 	return p.printResult(checkpointJSON(c, store), checkpointText(c, store)+next)
 }
 
@@ -133,9 +163,14 @@ func (p *process) deleteCheckpoint(ctx context.Context, parked bool) error {
 }
 
 func checkpointJSON(c checkpoint.Checkpoint, store string) map[string]any {
+	var unfinished any
+	if c.Position.Unfinished() != nil {
+		unfinished = c.Position.Kind()
+	}
 	return map[string]any{
 		"name": c.Name, "position": c.Position, "positionText": components.DescribePosition(c.Position), "intent": c.Intent(),
 		"savedAt": c.SavedAt, "store": store, "parked": c.Parked, "refused": c.Refused, "paused": c.Paused,
+		"exclusions": summarizeLedger(c.Ledger), "unfinished": unfinished,
 	}
 }
 
@@ -147,6 +182,9 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	row("name", "%s", c.Name)
 	if c.Intent() {
 		row("position", "none: the first start has not completed")
+	} else if f := fault.As(c.Position.Unfinished()); f != nil {
+		row("position", "none: %s", f.Found)
+		row("next", "%s", f.Fix)
 	} else {
 		row("position", "%s", c.Position) // encoded, because scripts pass it to checkpoint set --to
 		row("readable", "%s", components.DescribePosition(c.Position))
@@ -163,6 +201,11 @@ func checkpointText(c checkpoint.Checkpoint, store string) string {
 	}
 	if n := len(c.Parked); n > 0 {
 		row("parked", "%s", plural(n, "entry"))
+	}
+	if !c.Intent() {
+		for _, line := range exclusionLines(c.Ledger) {
+			row("excluded", "%s", line)
+		}
 	}
 	return b.String()
 }

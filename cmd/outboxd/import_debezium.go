@@ -129,7 +129,7 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 	if err := p.requireConfirmation("import-debezium --apply", question); err != nil {
 		return err
 	}
-	c, err := p.editor("import-debezium").SetCheckpoint(ctx, position)
+	c, err := p.editor("import-debezium").TakeOver(ctx, position)
 	if err != nil {
 		return err
 	}

@@ -6,8 +6,6 @@
 package ledger
 
 import (
-	"encoding/json"
-	"fmt"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -46,27 +44,6 @@ type Ledger struct {
 	Tables map[string]*Table `json:"tables"` // by source.Table.String
 }
 
-// Parse decodes checkpoint.Checkpoint.Ledger, which may be empty.
-func Parse(text string) (*Ledger, error) {
-	l := &Ledger{}
-	if text == "" {
-		return l, nil
-	}
-	if err := json.Unmarshal([]byte(text), l); err != nil {
-		return nil, fmt.Errorf("parse the checkpoint's ledger: %w", err)
-	}
-	return l, nil
-}
-
-// Encode returns the text for checkpoint.Checkpoint.Ledger.
-func (l *Ledger) Encode() string {
-	if len(l.Tables) == 0 {
-		return ""
-	}
-	text, _ := json.Marshal(l) // cannot fail for strings, numbers and times
-	return string(text)
-}
-
 // Table returns a table's record, which it creates if necessary.
 func (l *Ledger) Table(name string) *Table {
 	if l.Tables == nil {
@@ -76,22 +53,6 @@ func (l *Ledger) Table(name string) *Table {
 		l.Tables[name] = &Table{}
 	}
 	return l.Tables[name]
-}
-
-// Skip records that an event will not be published. An empty id means that any row may be the one.
-func (l *Ledger) Skip(table string, id []byte) {
-	t := l.Table(table)
-	for i := range t.Exclusions {
-		if e := &t.Exclusions[i]; e.Kind == Skipped && !e.Rows.Partial && len(id) > 0 {
-			e.Rows.Add(id, time.Time{})
-			return
-		}
-	}
-	e := Exclusion{Kind: Skipped, At: time.Now().UTC().Truncate(time.Second), Rows: source.RowSet{Partial: len(id) == 0}}
-	if len(id) > 0 {
-		e.Rows.Add(id, time.Time{})
-	}
-	t.Exclusions = append(t.Exclusions, e)
 }
 
 // Match is the exclusion that applies to a row. The zero value means that there is none.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -12,6 +13,8 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
 )
 
 // commandTimeout bounds every command except run and verify.
@@ -53,19 +56,38 @@ func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (sav
 	return saved, err == nil, err
 }
 
-// SetCheckpoint stores the position given by text, after the source has validated it.
-func (e Editor) SetCheckpoint(ctx context.Context, text string) (saved checkpoint.Checkpoint, err error) {
+// SetCheckpoint stores the position given by text, after the source has validated it. It also replaces an
+// unfinished recovery or teardown. Any existing row may have been passed over, so the ledger records a gap.
+func (e Editor) SetCheckpoint(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
+	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
+		l.Gap(strings.TrimSuffix("checkpoint set: "+e.Reason, ": "), tables...)
+	})
+}
+
+// setPosition stores the position given by text. It applies record to the ledger, unless the position stays the same.
+func (e Editor) setPosition(ctx context.Context, text string, record func(l *ledger.Ledger, tables []string)) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
 	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		current, err := inspectStore(ctx, s, c)
 		if err != nil {
 			return err
 		}
-		pos, err := db.Locate(ctx, text, current.checkpoint.Position)
+		stored := current.checkpoint.Position
+		if err := stored.Unfinished(); err != nil {
+			if text == "current" {
+				return err
+			}
+			stored = ""
+		}
+		pos, err := db.Locate(ctx, text, stored)
 		if err != nil {
 			return err
 		}
-		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.checkpoint.Paused, Parked: current.checkpoint.Parked, Skipped: current.checkpoint.Skipped, SavedAt: time.Now().UTC()}
+		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.checkpoint.Paused, Parked: current.checkpoint.Parked, Skipped: current.checkpoint.Skipped, Ledger: current.checkpoint.Ledger}
+		if pos != stored || !isValid(ctx, db, stored) {
+			e.updateLedger(ctx, db, s, &saved, record)
+		}
+		saved.SavedAt = time.Now().UTC()
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the position: %w", err)
 		}
@@ -73,6 +95,12 @@ func (e Editor) SetCheckpoint(ctx context.Context, text string) (saved checkpoin
 		return nil
 	})
 	return saved, err
+}
+
+// isValid reports whether a stream could be opened at pos.
+func isValid(ctx context.Context, db source.Source, pos source.Position) bool {
+	validator, ok := db.(source.PositionValidator)
+	return ok && validator.Judge(ctx, pos) == nil
 }
 
 // DeleteCheckpoint deletes the checkpoint, even a corrupt one. If events are parked, it fails unless parked is set.

@@ -16,11 +16,11 @@ import (
 func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
 	from := e.Config
 	if from.Checkpoint.String() == to.Checkpoint.String() {
-		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to.", nil, "%s is already the store in OUTBOXD_CHECKPOINT", to.Checkpoint)
+		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil, "%s is already the store to copy from", to.Checkpoint)
 	}
 	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
 		if saved, err = loadCheckpoint(ctx, s, from); errors.Is(err, checkpoint.ErrNone) {
-			return fault.Config(fault.CodeConfig, "Set OUTBOXD_CHECKPOINT to the store that holds the checkpoint.", nil, "there is no checkpoint in %s", from.Checkpoint)
+			return fault.Config(fault.CodeConfig, "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint.", nil, "there is no checkpoint in %s", from.Checkpoint)
 		} else if err != nil {
 			return err
 		}

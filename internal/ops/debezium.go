@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -74,6 +77,16 @@ func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, l
 	return n, unreachable(err, databaseUnreachable, databaseFix)
 }
 
+// TakeOver is SetCheckpoint for a position up to which another program has published. Whether that program delivered the
+// existing rows is unknown, but every later row can be proven delivered.
+func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoint, error) {
+	return e.setPosition(ctx, text, func(l *ledger.Ledger, tables []string) {
+		for _, name := range append(tables, l.RecordedTables()...) {
+			l.Start(source.TableStart{Table: name, Unknown: true})
+		}
+	})
+}
+
 // OffsetForDebezium converts the checkpoint to a Debezium offset.
 func (e Editor) OffsetForDebezium(ctx context.Context) (o debezium.Offset, err error) {
 	c := e.Config
@@ -82,7 +95,7 @@ func (e Editor) OffsetForDebezium(ctx context.Context) (o debezium.Offset, err e
 		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)
 		}
-		if err != nil {
+		if err = cmp.Or(err, saved.Position.Unfinished()); err != nil {
 			return err
 		}
 		if c.Source.MySQL() {

@@ -206,6 +206,8 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 	switch {
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return err
+	case saved.Position.Unfinished() != nil:
+		return saved.Position.Unfinished()
 	case intended && !saved.Intent():
 		s.add("position %s already exists in %s", components.DescribePosition(saved.Position), s.c.Checkpoint)
 		return nil
@@ -222,7 +224,7 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		}
 		return fmt.Errorf("create the first position: %w", err)
 	}
-	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, SavedAt: time.Now().UTC()}); err != nil {
+	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, Ledger: firstLedger(s.connector, st), SavedAt: time.Now().UTC()}); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
 	what := "position " + components.DescribePosition(pos)

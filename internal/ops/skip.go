@@ -10,12 +10,13 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/ledger"
 )
 
 // SkipEvent records in the checkpoint that the next start skips the rejected event, and why.
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	c := e.Config
-	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
+	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		saved, err := loadCheckpoint(ctx, s, c)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:
@@ -30,6 +31,7 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		saved.Refused, saved.SavedAt = &skipped, time.Now().UTC()
 		if skipped.Behind != "" {
 			saved.Position, saved.Done, saved.Refused = skipped.Behind, checkpoint.Done{}, nil
+			e.updateLedger(ctx, db, s, &saved, func(l *ledger.Ledger, _ []string) { l.SkipLogEntry(&skipped, e.Reason) })
 		}
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the checkpoint: %w", err)

@@ -15,11 +15,15 @@ import (
 type sourceCapabilities struct {
 	validator source.PositionValidator
 	retention source.RetentionQuerier
+	starts    source.StartReporter
+	scanner   source.LogScanner
 }
 
 func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
 	c.validator, _ = s.(source.PositionValidator)
 	c.retention, _ = s.(source.RetentionQuerier)
+	c.starts, _ = s.(source.StartReporter)
+	c.scanner, _ = s.(source.LogScanner)
 	return c
 }
 

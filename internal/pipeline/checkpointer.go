@@ -33,6 +33,7 @@ type checkpointer struct {
 	status       *statusBoard
 	parked       *parking.Registry
 	skipped      skipLog
+	recorder     *recorder
 
 	settled   cursor                  // where the next stream starts; not updated during a session
 	last      checkpoint.Checkpoint   // last saved or loaded
@@ -47,6 +48,7 @@ func (k *checkpointer) dirty() bool { return k.settled != k.saved() }
 
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
+	k.recorder.load(c.Ledger, c.Equal(k.last))
 	k.last, k.settled, k.unclaimed = c, cursor{c.Position, c.Done}, k.transactions == nil
 	k.parked.Reset(c.Parked)
 	k.skipped.reset(c.Skipped)
@@ -97,7 +99,7 @@ func (k *checkpointer) current() checkpoint.Checkpoint { return k.build(k.settle
 func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.Checkpoint {
 	return checkpoint.Checkpoint{
 		Name: k.name, Position: at.pos, Done: at.partial, Refused: k.rejectedAfter(at), Paused: k.last.Paused,
-		Parked: parked, Skipped: k.skipped.list(), SavedAt: time.Now().UTC(),
+		Parked: parked, Skipped: k.skipped.list(), Ledger: k.recorder.encode(), SavedAt: time.Now().UTC(),
 	}
 }
 
@@ -125,7 +127,7 @@ func (k *checkpointer) prepare(at cursor) checkpoint.Checkpoint {
 	parked := k.durableParked()
 	if n := len(k.inDoubt); n > 0 {
 		previous := k.inDoubt[n-1]
-		if (cursor{previous.Position, previous.Done}) == at && slices.EqualFunc(previous.Parked, parked, sameEntry) {
+		if (cursor{previous.Position, previous.Done}) == at && slices.EqualFunc(previous.Parked, parked, sameEntry) && previous.Ledger == k.recorder.encode() {
 			return previous
 		}
 	}
@@ -139,6 +141,7 @@ func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
 // markSaved records a successful save. The store orders saves, so no earlier one can replace it.
 func (k *checkpointer) markSaved(c checkpoint.Checkpoint) {
 	k.last, k.inDoubt, k.unclaimed = c, nil, false
+	k.recorder.saved(c.Ledger)
 	k.status.update(func(s *Status) { s.Saved, s.LastSaved, s.SaveErr = c.Position, c.SavedAt, nil })
 }
 
@@ -247,8 +250,8 @@ func (k *checkpointer) writeOrAbandon(ctx context.Context, c checkpoint.Checkpoi
 	}
 }
 
-// skipLog holds the most recently skipped events, so that the checkpoint that passes an event
-// also lists it. It is safe for concurrent use.
+// skipLog holds the most recently skipped events, for Checkpoint.Skipped. The ledger has all of them.
+// It is safe for concurrent use.
 type skipLog struct {
 	mu     sync.Mutex
 	events []checkpoint.Skipped // copied on write

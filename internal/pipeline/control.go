@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/ledger"
 )
 
 // executeControl executes the pending pause, resume or skip, and returns errPaused if the
@@ -60,7 +61,9 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 		return nil
 	}
 	if event.Behind != "" { // an unreadable log record: jump over it
-		c.Position, c.Done, c.Refused = event.Behind, checkpoint.Done{}, nil
+		recorder := s.checkpoints.recorder
+		recorder.Update(func(l *ledger.Ledger) { l.SkipLogEntry(event, cmd.reason) })
+		c.Position, c.Done, c.Refused, c.Ledger = event.Behind, checkpoint.Done{}, nil, recorder.encode()
 		if err := s.saveDecision(ctx, c); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/internal/retry"
 )
 
@@ -27,14 +28,16 @@ func New(c Config) *Engine {
 	e := &Engine{Config: c, parked: &parking.Registry{}}
 	e.status = newStatusBoard(e.parked)
 	e.commands = newCommandQueue(e.status)
+	capabilities := sourceCapabilitiesOf(c.Source)
+	recorder := &recorder{source: capabilities, store: c.Store, log: c.Log, ledger: &ledger.Ledger{}}
 	e.parker = parking.New(parking.Config{
 		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,
-		Route: c.Route, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
+		Route: c.Route, Recorder: recorder, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
 	}, e.parked)
 	e.supervisor = &supervisor{
-		cfg: &e.Config, source: sourceCapabilitiesOf(c.Source), status: e.status, commands: e.commands, parker: e.parker,
+		cfg: &e.Config, source: capabilities, status: e.status, commands: e.commands, parker: e.parker,
 		states:      &stateMachine{status: e.status, commands: e.commands, log: c.Log, drainTimeout: c.DrainTimeout},
-		checkpoints: &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked},
+		checkpoints: &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked, recorder: recorder},
 		rejections:  rejectionHistory{},
 		retryDelay:  retry.NewBackoff(minRetryDelay, maxRetryDelay),
 		heldDelay:   retry.NewBackoff(minHeldDelay, maxHeldDelay),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -91,6 +92,7 @@ type fakeLog struct {
 	letters   []parking.Letter // a record's value is an index into this
 	readDelay time.Duration
 	blocked   atomic.Bool // reads fail after 30 s, as with an open transaction in the topic
+	truncated atomic.Bool // ParkedEvents does not find the first letter of an entry
 	end       int64       // cached result of End
 	queriedAt time.Time
 }
@@ -152,4 +154,23 @@ func (b *fakeLog) Read(_ context.Context, e *checkpoint.Parked, limit int) (foun
 		found = append(found, l)
 	}
 	return found, false, nil
+}
+
+func (b *fakeLog) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, _ error) {
+	for _, e := range entries {
+		letters, _, err := b.Read(ctx, &e, math.MaxInt)
+		if err != nil {
+			return nil, err
+		}
+		if b.truncated.Load() {
+			letters = letters[1:]
+		}
+		for _, l := range letters {
+			visit(l.Row.Table.String(), []byte(l.Event()))
+		}
+		if len(letters) < e.Events {
+			incomplete = append(incomplete, e.ID)
+		}
+	}
+	return incomplete, nil
 }

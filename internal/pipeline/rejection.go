@@ -25,6 +25,7 @@ type rejectionHandler struct {
 	parked       *parking.Registry
 	history      rejectionHistory
 	skipped      *skipLog
+	recorder     *recorder
 	previousStop *checkpoint.Refused // where an earlier session stopped; already counted as rejected
 
 	stoppedAt *checkpoint.Refused // the supervisor reads it after the reader has returned
@@ -138,6 +139,10 @@ func (h *rejectionHandler) skip(ctx context.Context, ex *exception, event checkp
 		zap.Uint32("row", event.Row), zap.String("reason", event.Reason), why)
 	h.cfg.Hooks.Rejected(event.Reason)
 	h.skipped.add(event, ex.known)
+	h.recorder.Skip(event.Table, []byte(event.ID))
+	if ex.previous != nil && ex.previous.Skip { // automatic skips are too frequent to scan a table for
+		h.recorder.Seal(ctx)
+	}
 	t := h.publisher.newTicket(ex.row, nil, ex.pos)
 	if err := h.publisher.tracker.add(ctx, t); err != nil {
 		return err

@@ -74,7 +74,7 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 			stream: stream.Stream, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
 			rejections: &rejectionHandler{
 				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked,
-				history: s.rejections, skipped: &s.checkpoints.skipped, previousStop: s.stoppedAt,
+				history: s.rejections, skipped: &s.checkpoints.skipped, recorder: s.checkpoints.recorder, previousStop: s.stoppedAt,
 			},
 		},
 	}

@@ -37,11 +37,39 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if err != nil {
 		return nil, inSource.wrap(fmt.Errorf("open stream: %w", err))
 	}
-	if err := s.checkpoints.claim(attempt, s.lease); err != nil {
+	if err = s.updateLedger(attempt); err == nil {
+		err = s.checkpoints.claim(attempt, s.lease)
+	}
+	if err != nil {
 		closeAndLog(ctx, stream, s.cfg.Log, "close stream")
 		return nil, inCheckpoint.wrap(err)
 	}
 	return newStreamHandle(stream), nil
+}
+
+// updateLedger adopts tables, seals exclusions and saves the result, which an idle stream would not. It runs after the
+// stream is open, so that an instance with an unusable position neither scans tables nor saves.
+func (s *supervisor) updateLedger(ctx context.Context) error {
+	k := s.checkpoints
+	if s.cfg.AdoptTables {
+		k.recorder.adopt(ctx, k.settled.pos)
+	}
+	k.recorder.Seal(ctx)
+	switch {
+	case k.recorder.encode() == k.last.Ledger:
+		return nil
+	case s.cfg.Transactions != nil:
+		return s.saveDecision(ctx, k.current())
+	}
+	return k.savePosition(ctx, s.lease, k.settled.pos)
+}
+
+// checkFinished returns a fault if at belongs to an unfinished command other than the one that runs this engine.
+func (s *supervisor) checkFinished(at source.Position) error {
+	if s.cfg.Recovering && at.Kind() == source.RecoveryKind {
+		return nil
+	}
+	return at.Unfinished()
 }
 
 // acquireLease blocks until this instance holds a valid lease.
@@ -98,6 +126,9 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 		return inCheckpoint.wrap(fmt.Errorf("load checkpoint: %w", err))
 	case c.Intent():
 		return nil
+	}
+	if err := s.checkFinished(c.Position); err != nil {
+		return inCheckpoint.wrap(err)
 	}
 	return inSource.wrap(s.source.validator.Judge(ctx, c.Position))
 }
@@ -179,6 +210,9 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 }
 
 func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) error {
+	if err := s.checkFinished(c.Position); err != nil {
+		return err
+	}
 	// I9: if the last save is this instance's, no other was active. Continue from the settled
 	// position, which may be after the saved one.
 	if s.checkpoints.adoptIfOwn(c) {
@@ -228,6 +262,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		begin, cancel = context.WithDeadline(ctx, s.startedAt.Add(cfg.StartTimeout))
 		defer cancel()
 	}
+	s.checkpoints.recorder.reset()
 	pos, err := cfg.Source.Begin(begin, source.First{Mode: cfg.Start, Intended: intentSaved, ExactlyOnce: cfg.Transactions != nil})
 	if err != nil {
 		if fault.As(err) != nil && savesIntent && s.lease.Valid() {

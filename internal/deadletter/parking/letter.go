@@ -21,6 +21,9 @@ type Log interface {
 	// Read returns up to limit letters of an entry in order, starting at offset e.Next, and
 	// reports whether more may follow. It may be called from any goroutine.
 	Read(ctx context.Context, e *checkpoint.Parked, limit int) (letters []Letter, more bool, err error)
+	// ParkedEvents visits every event of the entries, and returns the IDs of the entries whose events it could not all
+	// identify. id is valid only during the call.
+	ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(table string, id []byte)) (incomplete []string, err error)
 }
 
 // Letter is a parked event together with the reason it was parked.

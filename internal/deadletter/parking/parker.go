@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -44,9 +45,20 @@ type Config struct {
 	ExactlyOnce bool
 	// Route is applied again to a row that was unroutable when it was parked.
 	Route      func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+	Recorder   Recorder
 	OnRejected func(reason string) // counts a rejected event
 	OnParked   func(n int)         // counts acknowledged letters
 	Logger     *zap.Logger
+}
+
+// Recorder maintains the ledger. Whatever it records is part of the next checkpoint.
+type Recorder interface {
+	// Skip is ledger.Ledger.Skip.
+	Skip(table string, id []byte)
+	// Update calls change with the ledger.
+	Update(change func(*ledger.Ledger))
+	// Seal tries to limit the exclusions whose rows are unknown to the rows that exist now. It may query the database.
+	Seal(ctx context.Context)
 }
 
 // Publisher is a running session's path to the sink and the checkpoint.
@@ -161,23 +173,6 @@ func (e *Entry) LetterError(err error) error {
 		return err
 	}
 	return fault.Refused(refusal.Fix, err, "the dead-letter topic rejected a write for event %q in %s (entry %q)", e.Event, e.Table, e.ID)
-}
-
-// Drop returns the operation that removes an entry without publishing its events. Its letters
-// stay in the dead-letter topic.
-func (p *Parker) Drop(id string) Operation {
-	return func(ctx context.Context, pub Publisher) (int, error) {
-		e := p.registry.byID[id]
-		if e == nil {
-			return 0, notParked(id)
-		}
-		// A store may write only the difference from its last successful save. If the save that added
-		// the entry is in doubt, its removal would not be written.
-		if err := pub.WaitSaved(ctx); err != nil {
-			return 0, err
-		}
-		return e.Events, p.removeAndSave(ctx, pub, e)
-	}
 }
 
 func (p *Parker) removeAndSave(ctx context.Context, pub Publisher, e *Entry) error {

@@ -113,6 +113,7 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 			return err
 		}
 		r.skip(l, "skipped a parked event on request", l.Reason)
+		r.parker.cfg.Recorder.Seal(ctx)
 		return nil
 	}
 	m, rejection := r.message(l)
@@ -180,6 +181,7 @@ func (r *release) handleRejection(ctx context.Context, l *Letter, m *sink.Messag
 // skip consumes l, which must be the entry's first letter.
 func (r *release) skip(l *Letter, logMessage, reason string) {
 	r.parker.cfg.Logger.Warn(logMessage, zap.String("entry", r.entry.ID), zap.String("id", l.Event()), zap.String("reason", reason))
+	r.parker.cfg.Recorder.Skip(l.Row.Table.String(), []byte(l.Event()))
 	r.parker.registry.update(func() { r.entry.consume(1, l.Next) })
 	r.publisher.MarkDirty()
 }

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/ledger"
+)
+
+// tableExclusions summarizes the ledger of one table.
+type tableExclusions struct {
+	Table      string      `json:"table"`
+	Recorded   bool        `json:"recorded"` // otherwise every row is unverified
+	Exclusions []exclusion `json:"exclusions"`
+}
+
+type exclusion struct {
+	Kind       ledger.Kind `json:"kind"`
+	At         time.Time   `json:"at"`
+	Reason     string      `json:"reason,omitempty"`
+	Accepted   bool        `json:"accepted"`
+	Rows       int64       `json:"rows"`    // a minimum if Partial
+	Partial    bool        `json:"partial"` // any row within the bounds may be excluded
+	MaxID      *int64      `json:"maxId,omitempty"`
+	MaxCreated time.Time   `json:"maxCreated,omitzero"`
+}
+
+// summarizeLedger returns the tables in order of name. It returns nil if there is no usable ledger.
+func summarizeLedger(text string) (tables []tableExclusions) {
+	l, err := ledger.Parse(text)
+	if err != nil {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Tables)) {
+		t := tableExclusions{name, l.Tables[name].Recorded, []exclusion{}}
+		for _, e := range l.Tables[name].Exclusions {
+			t.Exclusions = append(t.Exclusions, exclusion{e.Kind, e.At, e.Reason, e.Accepted, e.Rows.IDs.Len(), e.Rows.Partial, e.Rows.MaxID, e.Rows.MaxCreated})
+		}
+		tables = append(tables, t)
+	}
+	return tables
+}
+
+// exclusionLines describes a ledger, with one line for each exclusion.
+func exclusionLines(text string) (lines []string) {
+	tables := summarizeLedger(text)
+	if tables == nil {
+		return []string{"not recorded, so no row can be proven delivered"}
+	}
+	for _, t := range tables {
+		if !t.Recorded {
+			lines = append(lines, t.Table+": not recorded, so no row can be proven delivered")
+		} else if len(t.Exclusions) == 0 {
+			lines = append(lines, t.Table+": no rows")
+		}
+		for _, e := range t.Exclusions {
+			lines = append(lines, t.Table+": "+e.String())
+		}
+	}
+	return lines
+}
+
+func (e exclusion) String() string {
+	rows := plural(int(e.Rows), "row")
+	if e.Partial {
+		var bounds []string
+		if e.MaxID != nil {
+			bounds = append(bounds, fmt.Sprintf("up to id %d", *e.MaxID))
+		}
+		if !e.MaxCreated.IsZero() {
+			bounds = append(bounds, "created by "+e.MaxCreated.Format(time.RFC3339Nano))
+		}
+		if rows = "rows " + strings.Join(bounds, " and "); bounds == nil {
+			rows = "all rows, until the connector can read the table at a start"
+		}
+	}
+	text := fmt.Sprintf("%s at %s: %s", strings.ReplaceAll(string(e.Kind), "_", " "), e.At.Format(time.RFC3339), rows)
+	if e.Accepted {
+		text += ", accepted"
+	}
+	if e.Reason != "" {
+		text += fmt.Sprintf(" (%q)", e.Reason)
+	}
+	return text
+}

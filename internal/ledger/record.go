@@ -1,0 +1,147 @@
+package ledger
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/source"
+)
+
+const maxReasonBytes = 200
+
+// unknownRows is the set of an exclusion whose rows are not known yet. See Seal.
+func unknownRows() source.RowSet { return source.RowSet{Partial: true} }
+
+// Exclude adds an exclusion, unless the table has an equal one. The ledger takes ownership of rows.
+func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.RowSet) {
+	t := l.Table(table)
+	if slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.Kind == kind && !e.Accepted && reflect.DeepEqual(e.Rows, rows) }) {
+		return
+	}
+	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReasonBytes)], "")
+	t.Exclusions = append(t.Exclusions, Exclusion{Kind: kind, At: time.Now().UTC().Truncate(time.Second), Reason: reason, Rows: rows})
+}
+
+// Start records a table's start position. A table that is added again keeps its earlier exclusions.
+func (l *Ledger) Start(start source.TableStart) {
+	l.Table(start.Table).Recorded = true
+	switch {
+	case start.Unknown:
+		l.Exclude(start.Table, Unverified, "", unknownRows())
+	case !start.LeftOut.Empty():
+		l.Exclude(start.Table, LeftOut, "", start.LeftOut)
+	}
+}
+
+// Gap records that a part of the log was passed over. It applies to the given tables and to all that are Recorded.
+func (l *Ledger) Gap(reason string, tables ...string) {
+	for _, name := range slices.Concat(tables, l.RecordedTables()) {
+		l.Exclude(name, Gap, reason, unknownRows())
+	}
+}
+
+// SkipLogEntry records that an operator skipped a source.SkippableError. Its transaction may have rows of any table.
+func (l *Ledger) SkipLogEntry(entry *checkpoint.Refused, why string) {
+	reason := "skipped log entry " + entry.ID + ": " + cmp.Or(why, entry.Reason)
+	if entry.Table != "" {
+		l.Exclude(entry.Table, Gap, reason, unknownRows())
+	}
+	l.Gap(reason)
+}
+
+// RecordedTables returns the sorted names of the tables that are Recorded.
+func (l *Ledger) RecordedTables() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Tables)), func(name string) bool { return !l.Tables[name].Recorded })
+}
+
+// Skip records that an event will not be published, and reports whether that changed the ledger.
+// An empty id means that any row may be the one, which is a Gap.
+func (l *Ledger) Skip(table string, id []byte) (changed bool) {
+	t := l.Table(table)
+	if len(id) == 0 {
+		n := len(t.Exclusions)
+		l.Exclude(table, Gap, "skipped an event whose id is unknown", unknownRows())
+		return len(t.Exclusions) > n
+	}
+	var open *source.RowSet
+	for i := range t.Exclusions {
+		switch e := &t.Exclusions[i]; {
+		case e.Kind != Skipped:
+		case e.Rows.IDs.Contains(id), e.Rows.Unbounded() && !e.Rows.Except.Contains(id):
+			return false
+		case !e.Rows.Partial && e.Rows.IDs.Size() < source.MaxRowSetSize:
+			open = &e.Rows
+		}
+	}
+	if open != nil {
+		open.Add(id, time.Time{})
+		return true
+	}
+	var rows source.RowSet
+	rows.Add(id, time.Time{})
+	l.Exclude(table, Skipped, "", rows)
+	l.fit(MaxBytes) // bounds memory if the ledger is not encoded for a long time
+	return true
+}
+
+// Merge adds the exclusions of other, which must not be used afterwards.
+func (l *Ledger) Merge(other *Ledger) {
+	for name, t := range other.Tables {
+		for _, e := range t.Exclusions {
+			l.Exclude(name, e.Kind, e.Reason, e.Rows)
+		}
+	}
+}
+
+// Unsealed returns the sorted names of the tables with an exclusion that applies even to future rows.
+func (l *Ledger) Unsealed() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Tables)), func(name string) bool {
+		return !slices.ContainsFunc(l.Tables[name].Exclusions, func(e Exclusion) bool { return e.Rows.Unbounded() })
+	})
+}
+
+// Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows.
+// That call must have begun after the exclusions were added.
+func (l *Ledger) Seal(current map[string]source.RowSet) {
+	for _, name := range l.Unsealed() {
+		rows, ok := current[name]
+		if !ok || rows.Unbounded() {
+			continue
+		}
+		t, inDoubt := l.Tables[name], false
+		for i := range t.Exclusions {
+			if e := &t.Exclusions[i]; e.Rows.Unbounded() && !e.seal(rows) {
+				inDoubt = true
+			}
+		}
+		// An empty gap remains as the only trace of its cause.
+		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e Exclusion) bool { return e.Rows.Empty() && e.Kind != Gap })
+		if inDoubt {
+			l.Exclude(name, Unverified, "", rows)
+		}
+	}
+}
+
+// seal limits e to current. It returns false if e cannot describe its unlisted rows and has given them up.
+// LeftOut and Skipped never list the current rows, because that would claim that each is meant to stay unpublished.
+func (e *Exclusion) seal(current source.RowSet) bool {
+	switch {
+	case current.Empty():
+		e.Rows = source.RowSet{IDs: e.Rows.IDs}
+	case e.Kind != LeftOut && e.Kind != Skipped && (e.Rows.Except.IsZero() || !hasBound(&current)):
+		e.Rows = current
+	case hasBound(&current):
+		e.Rows.MaxID, e.Rows.MaxCreated = current.MaxID, current.MaxCreated
+	default:
+		e.Rows = source.RowSet{IDs: e.Rows.IDs}
+		return false
+	}
+	return true
+}
+
+func hasBound(s *source.RowSet) bool { return s.MaxID != nil || !s.MaxCreated.IsZero() }

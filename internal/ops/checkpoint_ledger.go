@@ -1,0 +1,58 @@
+package ops
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+)
+
+// currentRowsTimeout leaves most of commandTimeout for the rest of a command.
+const currentRowsTimeout = 12 * time.Second
+
+// updateLedger applies change to the ledger of c and seals the new exclusions. change receives the configured tables,
+// or none if they cannot be read. The rows of an exclusion then stay unknown until the connector starts.
+func (e Editor) updateLedger(ctx context.Context, db source.Source, s checkpoint.Store, c *checkpoint.Checkpoint, change func(l *ledger.Ledger, tables []string)) {
+	l, err := ledger.Parse(c.Ledger)
+	if err != nil {
+		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
+		l = &ledger.Ledger{}
+	}
+	current := e.currentRows(ctx, db)
+	change(l, slices.Sorted(maps.Keys(current)))
+	l.Seal(current)
+	c.Ledger = l.EncodeFor(s)
+}
+
+func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]source.RowSet {
+	reporter, ok := db.(source.StartReporter)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, currentRowsTimeout)
+	defer cancel()
+	current, err := reporter.CurrentRows(ctx)
+	if err != nil {
+		e.Log.Warn("cannot read the tables' current rows; no row counts as delivered until the connector has started and read them", zap.Error(err))
+		return nil
+	}
+	return current
+}
+
+// firstLedger returns the ledger for the position that db.Begin has just returned.
+// The connector seals it when it starts, if that is necessary.
+func firstLedger(db source.Source, s checkpoint.Store) string {
+	var l ledger.Ledger
+	if reporter, ok := db.(source.StartReporter); ok {
+		for _, start := range reporter.Starts() {
+			l.Start(start)
+		}
+	}
+	return l.EncodeFor(s)
+}
