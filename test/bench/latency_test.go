@@ -57,15 +57,23 @@ func (c *contender) steady(b *testing.B) []Sample {
 	insertMarker(b, c.db)
 	harness.NewTail(b, prefix+markerType).WaitRecords(b, 1)
 	return []Sample{
-		c.measureLatency(b, p, prefix, "steady-1000", 1000, 1),
-		c.measureLatency(b, p, prefix, "steady-5000", 5000, 10),
+		c.measureLatency(b, p, prefix, "steady-1000", steadyLoad{1000, 1, measured, insert}),
+		c.measureLatency(b, p, prefix, "steady-5000", steadyLoad{5000, 10, measured, insert}),
 	}
 }
 
+// steadyLoad is a fixed rate of events.
+type steadyLoad struct {
+	perSecond, perTx int
+	measured         time.Duration // after warmUp
+	insert           func(ctx context.Context, db *sql.DB, kind string, writer, from, perTx int) error
+}
+
 // measureLatency commits events at a fixed rate, to a topic named after the workload.
-func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, workloadName string, perSecond, perTx int) Sample {
+func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, workloadName string, l steadyLoad) Sample {
 	b.Helper()
-	total := perSecond * int((warmUp+measured)/time.Second)
+	perSecond, perTx := l.perSecond, l.perTx
+	total := perSecond * int((warmUp+l.measured)/time.Second)
 	log := newLatencyLog(b, prefix+workloadName, total)
 	began := time.Now().Add(100 * time.Millisecond)
 	every := time.Second * time.Duration(writers*perTx) / time.Duration(perSecond)
@@ -79,7 +87,7 @@ func (c *contender) measureLatency(b *testing.B, p *harness.Process, prefix, wor
 					return
 				}
 				time.Sleep(time.Until(at))
-				if err := insert(b.Context(), c.db.SQL(), workloadName, w, from, perTx); err != nil {
+				if err := l.insert(b.Context(), c.db.SQL(), workloadName, w, from, perTx); err != nil {
 					b.Errorf("insert: %v", err)
 					return
 				}

@@ -25,10 +25,14 @@ var (
 		{"events/s", rate}, {"CPU s per million events", cpuPerMillion}, {"including startup", cpuWithStartup},
 		{"peak RSS, MiB", peakRSS}, {"allocations per event", allocations},
 	}
-	latencyColumns = []column{{"p50, ms", p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS}}
-	idleColumns    = []column{{"CPU, % of a core", cpuPercent}, {"RSS, MiB", rss}}
-	startColumns   = []column{{"seconds", startupTime}, {"CPU s", func(s Sample) float64 { return s.StartCPU }}}
-	scanColumns    = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {"peak RSS, MiB", peakRSS}}
+	latencyColumns     = []column{{"p50, ms", p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS}}
+	maintenanceColumns = []column{
+		{"events/s", rate}, {"p50, ms", p50}, {"p99, ms", p99}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS},
+		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }}, {"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
+	}
+	idleColumns  = []column{{"CPU, % of a core", cpuPercent}, {"RSS, MiB", rss}}
+	startColumns = []column{{"seconds", startupTime}, {"CPU s", func(s Sample) float64 { return s.StartCPU }}}
+	scanColumns  = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {"peak RSS, MiB", peakRSS}}
 )
 
 var workloads = []workload{
@@ -38,6 +42,8 @@ var workloads = []workload{
 	{"start", "Start", "", startColumns},
 	{"steady-1000", "Steady", "", latencyColumns},
 	{"steady-5000", "Steady", "", latencyColumns},
+	{"maintenance-postgres", "Maintenance", "", maintenanceColumns},
+	{"maintenance-mysql", "Maintenance", "", maintenanceColumns},
 	{"idle", "Idle", "", idleColumns},
 	{"foreign-postgres", "Idle", "", idleColumns},
 	{"foreign-mysql", "ForeignMySQL", "", scanColumns},
@@ -46,7 +52,8 @@ var workloads = []workload{
 
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
-	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
+	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd},
+	{byMaintaining, byOutboxd}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
 // updatePage replaces the marked table of each workload that has samples. The prose and the

@@ -16,6 +16,7 @@ const (
 	byRerun        = "outboxd rerun"    // a second run in the same round, to show the noise
 	byBaseline     = "outboxd baseline" // the binary given with -baseline
 	byExactlyOnce  = "outboxd, exactly once"
+	byMaintaining  = "outboxd, purging and marking"
 	byDebezium     = "Debezium"
 	byRawReader    = "raw reader"          // reads the same log and discards it
 	byProducerPerf = "ProducerPerformance" // writes as many records without reading a log
@@ -45,6 +46,10 @@ type Sample struct {
 	P50 float64 `json:"p50_ms,omitempty"` // latency from commit to consumer
 	P99 float64 `json:"p99_ms,omitempty"`
 	Max float64 `json:"max_ms,omitempty"`
+
+	// Seconds from the last event's delivery until every row is marked, and until every row is deleted, less its age.
+	MarkLag  float64 `json:"mark_lag_s,omitempty"`
+	PurgeLag float64 `json:"purge_lag_s,omitempty"`
 
 	Missing    int `json:"missing,omitempty"`
 	Duplicates int `json:"repeated,omitempty"`
