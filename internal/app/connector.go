@@ -30,7 +30,7 @@ type Options struct {
 	metrics *metrics.Metrics // counts the sink's retries; may be nil
 }
 
-// Connector is an engine together with its checkpoint store, metrics and HTTP server.
+// Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.
 type Connector struct {
 	config   *config.Config
 	version  string
@@ -39,6 +39,7 @@ type Connector struct {
 	engine   *pipeline.Engine
 	metrics  *metrics.Metrics
 	activity *activity.Recorder
+	workers  *workers // nil unless rows are marked or purged
 }
 
 // New builds a connector. It opens no connection.
@@ -68,6 +69,9 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		recent.Delivered(topic, n)
 	}
 	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
+	if conn.workers, err = newWorkers(c, &cfg, conn.metrics, log); err != nil {
+		return nil, err
+	}
 	conn.engine = pipeline.New(cfg)
 	return conn, nil
 }
@@ -93,7 +97,12 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer shutdown()
 	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.MaskedURL), zap.Stringers("tables", c.Tables),
 		zap.String("sink", c.Sink), zap.Stringer("checkpoint", c.Checkpoint), zap.String("http", c.HTTPAddr))
-	if err := conn.engine.Run(ctx, stop); err != nil {
+	if conn.workers != nil {
+		err = conn.workers.runWith(ctx, stop, conn.engine)
+	} else {
+		err = conn.engine.Run(ctx, stop)
+	}
+	if err != nil {
 		return err
 	}
 	conn.log.Info("stopped")

@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -198,6 +199,9 @@ func TestDocsListExactlyTheServedMetrics(t *testing.T) {
 	f.status = pipeline.Status{State: pipeline.Stopped, Err: errors.New("x"), Retention: source.Retention{AskedAt: start, Limit: &source.Limit{}}}
 	f.Certificate(func() (time.Time, bool) { return start.Add(time.Hour), true })
 	f.Marking(func() marking.Stats { return marking.Stats{} })
+	purged := f.PurgeHooks("orders")
+	purged.Purged("t", 1)
+	purged.Kept("t", purge.Counts{"parked": 1})
 	h := f.Hooks()
 	h.Delivered("t", "t", 1)
 	h.Restart("x")
