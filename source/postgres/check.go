@@ -71,8 +71,7 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	case err != nil:
 		results.Add(id, "", err)
 	case slot != nil && first.Mode == source.StartSnapshot:
-		_, err = s.snapshots.initialPosition(db.Slot, slot, first)
-		results.Add(id, "", err)
+		results.Add(id, "", snapshotNeedsNewSlot(db.Slot))
 	case slot != nil:
 		results.Add(id, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), rejectOrphanedSlot(db.Slot, slot, first))
 	case first.Mode == source.StartSnapshot:

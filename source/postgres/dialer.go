@@ -35,12 +35,14 @@ func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) 
 
 // forScan returns a dialer whose sessions an instance does not mistake for stale ones of its own.
 func (d dialer) forScan() dialer {
-	d.client.Application = scanApplication + d.client.Application
+	d.client.Application = "scan by " + d.client.Application
 	return d
 }
 
-// scanApplication is a prefix, because the server truncates an application_name.
-const scanApplication = "scan by "
+// isOwn reports whether an application_name is that of this connector's instances or scans.
+func (d dialer) isOwn(application string) bool {
+	return application == d.client.Application || application == d.forScan().client.Application
+}
 
 // conns is an SQL session and a replication connection.
 type conns struct {

@@ -18,7 +18,7 @@
 //   - a short-lived session while a stream is being opened;
 //   - during a snapshot, the transaction that sees the tables as of the slot's creation.
 //
-// Adding tables briefly takes a second replication connection.
+// Adding tables and scanning the log each take a second replication connection and a temporary slot.
 //
 // The internal packages are, from the bottom up: client (connections and server errors), position (the
 // stored format), pgoutput (decoding), replconn (the replication connection), catalog (read-only

@@ -34,7 +34,7 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 		return s.beginWithExistingSlot(ctx, c.db, c.repl.Identity, slot, first)
 	}
 
-	plan := startPlan{mode: first.Mode, tables: s.tables}
+	plan := startPlan{mode: first.Mode, tables: s.tables, rows: s.rowDescriber()}
 	switch first.Mode {
 	case source.StartSnapshot:
 		if plan.orders, err = s.snapshots.chooseOrders(ctx, c.db, s.tables); err == nil && first.ExactlyOnce && anyPartial(plan.orders) {
@@ -52,18 +52,24 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	if err != nil {
 		return "", err
 	}
+	var starts []source.TableStart
 	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) (err error) {
 		pos.LSN = created.Start
-		pos.Snapshot, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, created)
+		pos.Snapshot, starts, err = plan.apply(ctx, s.snapshots, s.dialer, c.db, created)
 		return err
 	})
 	if err != nil {
 		return "", err
 	}
-	if first.Mode == source.StartSnapshot {
-		s.snapshots.initial = pos
-	}
+	s.created = firstStart{pos, starts}
+	s.starts.Add(starts...)
 	return pos.Encode(), nil
+}
+
+// firstStart is the result of a Begin that created the slot.
+type firstStart struct {
+	pos    position.Position
+	starts []source.TableStart
 }
 
 // startPlan says what happens to the rows that tables hold at their start position.
@@ -71,25 +77,46 @@ type startPlan struct {
 	mode   source.Start
 	tables []pgsql.Table
 	orders []snapshot.Order // for StartSnapshot; parallel to tables
+	rows   rowDescriber
 }
 
-// apply carries out the plan in the exported snapshot of a new slot. Everything committed
-// after that snapshot is in the slot's stream. It returns a cursor if there are rows to publish.
-func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, db *catalog.Conn, slot replconn.CreatedSlot) (*snapshot.Cursor, error) {
-	switch p.mode {
-	case source.StartSnapshot:
-		return snapshots.begin(ctx, d, slot, p.tables, p.orders)
-	case source.StartAuto:
-		defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
-		if err := importSnapshot(ctx, db, slot.Snapshot); err != nil {
-			return nil, err
-		}
-		if err := requireEmpty(ctx, db, p.tables); err != nil {
-			return nil, err
-		}
-		return nil, db.RequireNotRewritten(ctx, p.tables)
+// apply carries out the plan in the exported snapshot of a new slot. Everything committed after that snapshot is in
+// the slot's stream. It returns a cursor if there are rows to publish, and describes the other rows.
+func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, db *catalog.Conn, slot replconn.CreatedSlot) (cursor *snapshot.Cursor, starts []source.TableStart, err error) {
+	if p.mode == source.StartSnapshot {
+		// The view's own transaction is used because the filter may depend on its time.
+		cursor, err = snapshots.begin(ctx, d, slot, p.tables, p.orders, func(view *catalog.Conn) (err error) {
+			starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) { return p.rows.omitted(ctx, view, t, snapshots.cfg.Where) })
+			return err
+		})
+		return cursor, starts, err
 	}
-	return nil, nil
+	defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
+	if err := importSnapshot(ctx, db, slot.Snapshot); err != nil {
+		return nil, nil, err
+	}
+	if p.mode == source.StartNow {
+		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) { return p.rows.describe(ctx, db, t, "") })
+		return nil, starts, err
+	}
+	if err := requireEmpty(ctx, db, p.tables); err != nil {
+		return nil, nil, err
+	}
+	for _, t := range p.tables {
+		starts = append(starts, source.TableStart{Table: eventTableName(t)})
+	}
+	return nil, starts, db.RequireNotRewritten(ctx, p.tables)
+}
+
+func (p startPlan) describe(leftOut func(pgsql.Table) (source.RowSet, error)) (starts []source.TableStart, err error) {
+	starts = make([]source.TableStart, len(p.tables))
+	for i, t := range p.tables {
+		starts[i].Table = eventTableName(t)
+		if starts[i].LeftOut, err = leftOut(t); err != nil {
+			return nil, err
+		}
+	}
+	return starts, nil
 }
 
 // inspectFirstStart runs the checks that every first start needs. It returns the slot if it exists.
@@ -104,7 +131,7 @@ func (s *Source) inspectFirstStart(ctx context.Context, db *catalog.Conn, first 
 	case slot != nil:
 		return slot, validate.SlotUsable(db.Objects, slot, database)
 	case first.Mode == source.StartResume:
-		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and this is a first start, set OUTBOXD_START to auto, now or snapshot", nil,
+		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+advice.Recover, nil,
 			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
 	}
 	return nil, rejectRenamedTable(ctx, db, s.tables, s.cfg.Name)
@@ -123,8 +150,12 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 	if err := rejectOrphanedSlot(db.Slot, slot, first); err != nil {
 		return "", err
 	}
+	if first.Intended && !slot.Invalidated && s.created.pos.LSN == slot.Confirmed { // this process failed to save the position
+		s.starts.Add(s.created.starts...)
+		return s.created.pos.Encode(), nil
+	}
 	if first.Mode == source.StartSnapshot {
-		return s.snapshots.initialPosition(db.Slot, slot, first)
+		return "", snapshotNeedsNewSlot(db.Slot)
 	}
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
 		return "", err
@@ -142,6 +173,11 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 			return "", err
 		}
 	}
+	starts, err := adoptedStarts(ctx, db, s.tables)
+	if err != nil {
+		return "", err
+	}
+	s.starts.Add(starts...)
 	pos.LSN = slot.Confirmed
 	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
@@ -175,13 +211,20 @@ func validatedPosition(ctx context.Context, db *catalog.Conn, id replconn.Identi
 	return pos, err
 }
 
+// snapshotNeedsNewSlot rejects StartSnapshot with an existing slot, whose exported snapshot is gone.
+func snapshotNeedsNewSlot(name string) error {
+	return fault.Config(fault.CodeStartChoice,
+		advice.CheckNames+fmt.Sprintf("and this is the first start, nothing was published from the slot: drop it (%s) and start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows", advice.DropSlotSQL(name)), nil,
+		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
+}
+
 // rejectOrphanedSlot prevents exactly-once delivery from resuming a slot whose checkpoint is missing.
 func rejectOrphanedSlot(name string, slot *catalog.Slot, first source.First) error {
 	if !first.ExactlyOnce || first.Intended || first.Mode == source.StartNow {
 		return nil
 	}
 	return fault.Position(fault.CodePositionLost,
-		advice.CheckNames+"restore the checkpoint; or compare the table with Kafka and run `outboxd checkpoint set --to slot`, which duplicates the events already delivered after the slot's position", nil,
+		advice.CheckNames+"restore the checkpoint, or "+advice.Recover+". `outboxd checkpoint set --to slot` loses nothing either, but duplicates the events already delivered after the slot's position", nil,
 		"delivery is exactly-once, and slot %q exists without a checkpoint: it is unknown which events after its position %s were delivered", name, slot.Confirmed)
 }
 

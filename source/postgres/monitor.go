@@ -94,7 +94,7 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	if _, err := m.retention.refresh(ctx, m.db); err != nil {
 		return err
 	}
-	validation, _, err := validate.Tables(ctx, m.db, m.pos, m.tables, validate.CurrentCheckpoint)
+	validation, _, err := validate.Tables(ctx, m.db, m.pos, m.tables)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -41,13 +42,13 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 		return nil, err
 	}
 	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.mode)))
-	finder := boundaryFinder{plan: plan, dialer: o.dialer, snapshots: o.snapshots, log: o.log}
+	finder := boundaryFinder{plan: plan, dialer: o.dialer, snapshots: o.snapshots, starts: o.starts, log: o.log}
 	retryable := func(err error) bool { return fault.As(err) == nil || client.NoFreeWalsender(err) }
 	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, snapshot.RetryBoundary(finder.find, retryable, o.log), position.AtOrAfter, ""), nil
 }
 
 func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table) (plan startPlan, err error) {
-	plan.tables = added
+	plan.tables, plan.rows = added, o.rows
 	plan.mode, err = snapshot.ChooseStart(o.cfg.New,
 		func() (string, error) { return o.db.FirstNonEmpty(ctx, added) },
 		func() (err error) {
@@ -65,6 +66,7 @@ type boundaryFinder struct {
 	plan      startPlan
 	dialer    dialer
 	snapshots *snapshotter
+	starts    *leftout.Queue
 	log       *zap.Logger
 }
 
@@ -110,7 +112,10 @@ func (f boundaryFinder) locate(ctx context.Context, c conns) (pos position.Posit
 		return pos, err
 	}
 	pos.LSN = slot.Start
-	pos.Snapshot, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot)
+	var starts []source.TableStart
+	if pos.Snapshot, starts, err = f.plan.apply(ctx, f.snapshots, f.dialer, c.db, slot); err == nil {
+		f.starts.Add(starts...)
+	}
 	return pos, err
 }
 

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -25,6 +26,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	o := opener{
 		conns: c, cfg: &s.cfg, log: s.log, dialer: s.dialer, tables: s.tables,
 		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, children: s.children,
+		rows: s.rowDescriber(), starts: s.starts,
 	}
 	if pair, ok := snapshot.ParsePair(from); ok {
 		return o.resumeAddingTables(ctx, pair)
@@ -43,6 +45,8 @@ type opener struct {
 	provisioner provisioner
 	snapshots   *snapshotter
 	children    *childTableWarner
+	rows        rowDescriber
+	starts      *leftout.Queue
 }
 
 func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
@@ -51,7 +55,7 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 		return nil, err
 	}
 	if pos, err = o.claim(ctx, pos); err != nil {
-		return nil, validate.WithSnapshotFix(err, o.db.Slot, pos)
+		return nil, err
 	}
 	switch {
 	case pos.Snapshot != nil:

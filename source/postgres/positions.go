@@ -78,7 +78,7 @@ func (s *Source) validateWithoutLease(ctx context.Context, c conns, stored sourc
 	v := s.validator(c)
 	v.Peer = s.dialer.client.Application
 	_, err = v.Position(ctx, pos, pos.Tables(s.tables))
-	return pos, validate.WithSnapshotFix(err, s.cfg.Slot, pos)
+	return pos, err
 }
 
 // load parses a stored position, or the Known part of a pair, and removes the tables that are no longer configured.
@@ -113,7 +113,7 @@ func (s *Source) load(ctx context.Context, db *catalog.Conn, stored source.Posit
 //
 // If stored is inside the initial snapshot, the result keeps its remaining rows.
 func (s *Source) Locate(ctx context.Context, text string, stored source.Position) (source.Position, error) {
-	if text == validate.CurrentCheckpoint {
+	if text == "current" {
 		return s.revalidate(ctx, stored)
 	}
 	requested := text
@@ -129,7 +129,7 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 	}
 	if pair, ok := snapshot.ParsePair(stored); ok {
 		for _, part := range []source.Position{pair.Known, pair.New} {
-			if pos, err := position.Parse(part); err == nil && pos.LSN.String() == requested { // as printed in a fix
+			if pos, err := position.Parse(part); err == nil && pos.LSN.String() == requested { // as `checkpoint show` prints it
 				return s.revalidate(ctx, stored)
 			}
 		}

@@ -119,11 +119,11 @@ func (p provisioner) rejectSlotWithoutPublication(ctx context.Context, slot *cat
 	}
 	if other != "" {
 		return fault.Position(fault.CodePublicationLost,
-			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and see docs/errors.md#publication_lost", cmdline.ShellQuote(other)), nil,
+			fmt.Sprintf("if the slot belongs with that publication, set OUTBOXD_POSTGRES_PUBLICATION=%s (nothing is lost); otherwise check OUTBOXD_POSTGRES_SLOT, and if that is correct, %s", cmdline.ShellQuote(other), advice.Recover), nil,
 			"slot %q exists and publication %q does not, but publication %q does", p.db.Slot, p.db.Publication, other)
 	}
 	return fault.Position(fault.CodePublicationLost,
-		advice.CheckNames+fmt.Sprintf("rows committed since the slot's position %s cannot be read from it: compare the table with Kafka; then drop the slot (%s) and start again, which creates the publication and the slot in the right order", slot.Confirmed, advice.DropSlotSQL(p.db.Slot)), nil,
+		advice.CheckNames+advice.Recover, nil,
 		"slot %q exists without publication %q, and a slot cannot use a publication that is newer than itself", p.db.Slot, p.db.Publication)
 }
 

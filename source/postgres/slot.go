@@ -102,18 +102,10 @@ func (p provisioner) claimSlot(ctx context.Context, repl *replconn.Conn) error {
 
 // endStaleWalsender terminates a walsender left by a previous holder of the lease. The caller holds
 // the lease, so any other session with this connector's name is stale.
-func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) (err error) {
-	// An exiting walsender loses its application_name before it releases the slot.
-	for deadline := time.Now().Add(client.WalsenderExitTime); slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline); {
-		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
-			return context.Cause(ctx)
-		}
-		if slot, err = p.db.ReadSlot(ctx); err != nil || slot == nil {
-			return err
-		}
-	}
-	if slot.ActivePID == 0 {
-		return nil
+func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) error {
+	slot, err := p.awaitExitingWalsender(ctx, slot)
+	if err != nil || slot == nil || slot.ActivePID == 0 {
+		return err
 	}
 	if slot.ActiveApp != p.client.Application {
 		return fmt.Errorf("slot %q is in use by pid %d (application %q): waiting for it", p.db.Slot, slot.ActivePID, slot.ActiveApp)
@@ -125,6 +117,20 @@ func (p provisioner) endStaleWalsender(ctx context.Context, slot *catalog.Slot) 
 		return fmt.Errorf("slot %q is in use by pid %d of another role, which this role may not terminate: waiting for it", p.db.Slot, slot.ActivePID)
 	}
 	return client.Wrap(err, "terminate the walsender with pid %d", slot.ActivePID)
+}
+
+// awaitExitingWalsender returns the slot's state, or nil, once its reader can be identified. An exiting walsender
+// loses its application_name before it releases the slot.
+func (p provisioner) awaitExitingWalsender(ctx context.Context, slot *catalog.Slot) (_ *catalog.Slot, err error) {
+	for deadline := time.Now().Add(client.WalsenderExitTime); slot != nil && slot.ActivePID != 0 && slot.ActiveApp == "" && time.Now().Before(deadline); {
+		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
+			return nil, context.Cause(ctx)
+		}
+		if slot, err = p.db.ReadSlot(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return slot, nil
 }
 
 func (p provisioner) enableFailover(ctx context.Context, repl *replconn.Conn) error {

@@ -31,8 +31,7 @@ type snapshotter struct {
 	cfg      Snapshot
 	log      *zap.Logger
 	progress snapshot.Progress
-	view     *view             // nil if no snapshot is in progress
-	initial  position.Position // what Begin returned for StartSnapshot, in case it is called again
+	view     *view // nil if no snapshot is in progress
 }
 
 // view is a transaction that sees the tables as of one moment. A view imported from a slot is exact:
@@ -51,8 +50,9 @@ func importSnapshot(ctx context.Context, db *catalog.Conn, exported string) erro
 	return client.Wrap(err, "import the slot's snapshot")
 }
 
-// begin opens the view of a new slot. It returns nil if the tables have no rows to publish.
-func (s *snapshotter) begin(ctx context.Context, d dialer, slot replconn.CreatedSlot, tables []pgsql.Table, orders []snapshot.Order) (cursor *snapshot.Cursor, err error) {
+// begin opens the view of a new slot. It returns nil if the tables have no rows to publish. It calls inspect
+// in that view first.
+func (s *snapshotter) begin(ctx context.Context, d dialer, slot replconn.CreatedSlot, tables []pgsql.Table, orders []snapshot.Order, inspect func(*catalog.Conn) error) (cursor *snapshot.Cursor, err error) {
 	db, err := d.connectForReading(ctx)
 	if err != nil {
 		return nil, err
@@ -62,6 +62,9 @@ func (s *snapshotter) begin(ctx context.Context, d dialer, slot replconn.Created
 	}
 	if err == nil {
 		err = db.RequireNotRewritten(ctx, tables)
+	}
+	if err == nil {
+		err = inspect(db)
 	}
 	if err != nil || len(cursor.Tables) == 0 {
 		db.Close()
@@ -97,17 +100,6 @@ func (s *snapshotter) newCursor(ctx context.Context, db *catalog.Conn, tables []
 		}
 	}
 	return c, nil
-}
-
-// initialPosition handles StartSnapshot with an existing slot. Its exported snapshot is gone unless this
-// process has just created it and failed to save the position.
-func (s *snapshotter) initialPosition(name string, slot *catalog.Slot, first source.First) (source.Position, error) {
-	if first.Intended && s.initial.LSN != 0 && s.initial.LSN == slot.Confirmed {
-		return s.initial.Encode(), nil
-	}
-	return "", fault.Config(fault.CodeStartChoice,
-		advice.CheckNames+fmt.Sprintf("and this is the first start, nothing was published from the slot: drop it (%s) and start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows", advice.DropSlotSQL(name)), nil,
-		"OUTBOXD_START=snapshot must create slot %q to read the rows as of that moment, but the slot already exists", name)
 }
 
 // closeView ends a view that is finished, or that a standby must not keep because it blocks vacuum.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -27,6 +28,8 @@ type Source struct {
 	walEnd    *replconn.WALEnd
 	children  *childTableWarner
 	retention *retentionTracker // used while no stream is open
+	starts    *leftout.Queue
+	created   firstStart // the slot that Begin created, in case it is called again
 }
 
 var (
@@ -37,6 +40,8 @@ var (
 	_ source.Sampler           = (*Source)(nil)
 	_ source.Lister            = (*Source)(nil)
 	_ source.LogScanner        = (*Source)(nil)
+	_ source.Restarter         = (*Source)(nil)
+	_ source.StartReporter     = (*Source)(nil)
 )
 
 // New validates cfg and returns a Source. It does not connect.
@@ -44,7 +49,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if len(cfg.Tables) == 0 && cfg.MessagePrefix == "" {
 		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
 	}
-	s := &Source{cfg: cfg, log: log, walEnd: &replconn.WALEnd{}, dialer: dialer{
+	s := &Source{cfg: cfg, log: log, walEnd: &replconn.WALEnd{}, starts: &leftout.Queue{}, dialer: dialer{
 		client:   client.Client{URL: cfg.URL, User: cfg.User, Password: cfg.Password, Application: "outboxd/" + cfg.Name},
 		objects:  catalog.Objects{Slot: cfg.Slot, Publication: cfg.Publication, Failover: cfg.Failover},
 		messages: cfg.MessagePrefix != "",
@@ -83,6 +88,8 @@ func (s *Source) resolveTables(ctx context.Context, db *catalog.Conn) ([]pgsql.T
 func (s *Source) validator(c conns) validate.Validator {
 	return validate.Validator{DB: c.db, Repl: c.repl, WALEnd: s.walEnd, Logger: s.log}
 }
+
+func (s *Source) rowDescriber() rowDescriber { return rowDescriber{columns: s.cfg.Columns, log: s.log} }
 
 func (s *Source) provisioner(db *catalog.Conn) provisioner {
 	return provisioner{db: db, tables: s.tables, autoSetup: s.cfg.AutoSetup, client: s.dialer.client, log: s.log}

@@ -143,20 +143,24 @@ func (m *migration) hasLast(ids []string) bool {
 func (m *migration) applyFix(t *testing.T, err error) {
 	t.Helper()
 	f := asFault(t, err)
-	target := regexp.MustCompile("`outboxd checkpoint set --to ([^`]+)`").FindStringSubmatch(f.Fix)
-	if f.Code != fault.CodePublicationLost || target == nil || !strings.Contains(f.Found, "after LSN ") {
+	if f.Code != fault.CodePublicationLost || !strings.Contains(f.Fix, "`outboxd recover`") || !strings.Contains(f.Found, "after LSN ") {
 		t.Fatalf("no gap or no fix: %v; %s", f, f.Fix)
 	}
 	if err := newSource(t, m.config()).Judge(t.Context(), m.at); fault.As(err) == nil {
 		t.Errorf("Judge does not report the loss: %v", err)
 	}
-	for _, sql := range regexp.MustCompile(`ALTER [^;]+`).FindAllString(f.Fix, -1) {
+	for _, sql := range fixSQL.FindAllString(f.Fix, -1) {
 		m.Exec(t, sql)
 	}
-	if m.at, err = m.source.Locate(t.Context(), target[1], m.at); err == nil {
-		_, err = m.read(t, func() { m.run(t, "+app.outbox") }, m.hasLast)
+	if _, err := m.source.Locate(t.Context(), "current", m.at); err != nil {
+		t.Errorf("accept the gap: %v", err)
 	}
-	if err != nil {
+	plan, err := m.source.PlanRestart(t.Context(), m.at, true)
+	if err != nil || plan.From == "" || !plan.Holes || plan.Complete {
+		t.Fatalf("after %s: %+v, %v", f.Fix, plan, err)
+	}
+	m.at = plan.From
+	if _, err = m.read(t, func() { m.run(t, "+app.outbox") }, m.hasLast); err != nil {
 		t.Errorf("after %s: %v", f.Fix, err)
 	}
 }

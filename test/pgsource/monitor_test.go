@@ -57,7 +57,7 @@ func TestPublicationAlteredWhileReading(t *testing.T) {
 			if _, err = s.Open(ctx, at); !fault.Is(err, fault.CodePublicationLost) {
 				t.Fatalf("open: %v", err)
 			}
-			d.repair(t, s, fault.As(err))
+			d.repair(t, s, at, fault.As(err))
 		}
 	}
 	sourcesuite.Concurrently(t, len(subtests), subtests)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -370,14 +369,10 @@ func TestSnapshotSurvivesCheckpointSet(t *testing.T) {
 	if f == nil || f.Code != fault.CodePublicationLost {
 		t.Fatalf("open: %v", err)
 	}
-	set := regexp.MustCompile("checkpoint set --to ([0-9A-F/]+)").FindStringSubmatch(f.Fix)
-	if set == nil {
-		t.Fatalf("no command in the fix: %s", f.Fix)
-	}
 	if _, err := s.Locate(t.Context(), "0/1", at); !fault.Is(err, fault.CodeStartChoice) {
 		t.Errorf("another position in the middle of a snapshot: %v", err)
 	}
-	if at, err = s.Locate(t.Context(), set[1], at); err != nil {
+	if at, err = s.Locate(t.Context(), "current", at); err != nil {
 		t.Fatal(err)
 	}
 	r = sourcesuite.Read(t, s, at).Until(3000 - done)

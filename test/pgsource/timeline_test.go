@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
@@ -84,7 +85,12 @@ func TestPromotedServer(t *testing.T) {
 		if f == nil || f.Code != fault.CodeDiverged || f.Exit != fault.ExitPosition || !strings.Contains(f.Found, lsn) || strings.Count(f.Found, "/") < 2 {
 			t.Fatalf("open: %v", err)
 		}
-		promoted.repair(t, after, f)
+		plan, err := after.PlanRestart(t.Context(), past, true)
+		if err != nil || !plan.Complete || !strings.Contains(f.Fix, "checkpoint set --to "+postgres.DescribePosition(plan.From)) {
+			t.Fatalf("%+v, %v; the fix is %s", plan, err, f.Fix)
+		}
+		sourcesuite.RequireUnread(t, after, plan.From, "4")
+		promoted.repair(t, after, past, f)
 	})
 	t.Run("from another branch", func(t *testing.T) {
 		_, err := after.Open(t.Context(), change(common, "timeline=1", "timeline=7"))
@@ -102,7 +108,7 @@ func TestPromotedServer(t *testing.T) {
 		if f == nil || f.Code != fault.CodePositionLost || !strings.Contains(f.Found, "promoted") {
 			t.Fatalf("open: %v", err)
 		}
-		promoted.repair(t, after, f)
+		promoted.repair(t, after, common, f)
 	})
 }
 
@@ -139,7 +145,7 @@ func TestSlotInvalidated(t *testing.T) {
 		t.Fatalf("open: %v", err)
 	}
 	d.setting(t, "max_slot_wal_keep_size", "-1")
-	d.repair(t, s, f)
+	d.repair(t, s, at, f)
 }
 
 // PostgreSQL 18 also invalidates slots that have been idle for too long.
@@ -160,7 +166,7 @@ func TestSlotIdleTooLong(t *testing.T) {
 		t.Fatalf("open: %v", err)
 	}
 	d.setting(t, "idle_replication_slot_timeout", "0")
-	d.repair(t, s, f)
+	d.repair(t, s, at, f)
 }
 
 // setting changes a server parameter until the test ends.

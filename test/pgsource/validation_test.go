@@ -49,7 +49,7 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 			d.write(t, true, "1")
 			d.Exec(t, `SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, d.slot)
 			return at
-		}, fault.CodePositionLost, []string{"checkpoint set --to"}},
+		}, fault.CodePositionLost, nil},
 		"publication dropped": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `DROP PUBLICATION `+d.slot)
 			return at
@@ -69,18 +69,18 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 			d.write(t, true, "1")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` ADD TABLE outbox`)
 			return at
-		}, fault.CodePublicationLost, []string{"added again", "checkpoint set --to"}},
+		}, fault.CodePublicationLost, []string{"added again"}},
 		"table with a row filter": {func(t *testing.T, d database, at source.Position) source.Position {
 			harness.RequireVersion(t, server, "15")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET TABLE outbox WHERE (id > 7)`)
 			return at
-		}, fault.CodePublicationLost, []string{"row filter", "checkpoint set --to"}},
+		}, fault.CodePublicationLost, []string{"row filter"}},
 		"without inserts for a while": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'update')`)
 			d.write(t, true, "1")
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'insert')`)
 			return at
-		}, fault.CodePublicationLost, []string{"altered", "checkpoint set --to"}},
+		}, fault.CodePublicationLost, []string{"altered"}},
 		"publication without inserts": {func(t *testing.T, d database, at source.Position) source.Position {
 			d.Exec(t, `ALTER PUBLICATION `+d.slot+` SET (publish = 'update')`)
 			return at
@@ -116,7 +116,7 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 			if f == nil || f.Code != c.code || f.Exit != exit || f.Fix == "" {
 				t.Fatalf("open: %v", err)
 			}
-			for _, text := range c.mentions {
+			for _, text := range append(c.mentions, "`outboxd recover") {
 				if !strings.Contains(f.Error()+f.Fix, text) {
 					t.Errorf("%q is not in %v; %s", text, f, f.Fix)
 				}
@@ -124,7 +124,7 @@ func TestOpenValidatesStoredPosition(t *testing.T) {
 			if after := d.slots(t); after != before {
 				t.Errorf("the slot changed from %s to %s", before, after)
 			}
-			d.repair(t, s, f)
+			d.repair(t, s, at, f)
 		})
 	}
 }
@@ -140,60 +140,25 @@ func (d database) slots(t *testing.T) (text string) {
 }
 
 // fixSQL matches the SQL statements in a fix.
-var fixSQL = regexp.MustCompile(`(SELECT pg_drop_replication_slot\('[^']+'\)|ALTER PUBLICATION [^;]+)`)
+var fixSQL = regexp.MustCompile(`ALTER [^;]+`)
 
-// repair follows a fault's fix and expects rows to arrive again.
-func (d database) repair(t *testing.T, s *postgres.Source, f *fault.Error) {
+// repair follows the fix of the fault that lost caused, and expects rows to arrive again.
+func (d database) repair(t *testing.T, s *postgres.Source, lost source.Position, f *fault.Error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	var at source.Position
-	var err error
 	for _, sql := range fixSQL.FindAllString(f.Fix, -1) {
-		if !strings.HasPrefix(sql, "SELECT") || d.Int(t, `SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, d.slot) > 0 {
-			harness.Eventually(t, sql, func() bool { // the rejected stream's walsender may still hold the slot
-				_, err := d.SQL().ExecContext(ctx, sql)
-				if err != nil && !strings.Contains(err.Error(), "is active for PID") {
-					t.Fatalf("%s: %v", sql, err)
-				}
-				return err == nil
-			})
-		}
+		d.Exec(t, sql)
 	}
-	switch set := regexp.MustCompile("`outboxd checkpoint set --to ([^`]+)`").FindStringSubmatch(f.Fix); {
-	case set != nil:
-		at, err = s.Locate(ctx, set[1], "")
-	case strings.Contains(f.Fix, "another OUTBOXD_POSTGRES_SLOT"):
+	if !strings.Contains(f.Fix, "`outboxd recover") {
+		t.Errorf("the fix does not name recover: %s", f.Fix)
+	}
+	if strings.Contains(f.Fix, "another OUTBOXD_POSTGRES_SLOT") {
 		c := d.config()
-		c.Name, c.Slot = harness.Unique("name"), harness.Unique("slot")
-		s = newSource(t, c)
-		sourcesuite.Acquire(t, s)
-		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
-	case strings.Contains(f.Fix, "`outboxd checkpoint delete`") && strings.Contains(f.Fix, "OUTBOXD_START=now"):
-		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
-	default: // a foreign checkpoint: the fix is a different address or name
-		return
+		c.Slot = harness.Unique("slot")
+		s = newProcess(t, c)
 	}
-	if err != nil {
-		t.Fatalf("%s: %v", f.Fix, err)
-	}
-	stream, err := s.Open(ctx, at)
-	if err != nil {
-		t.Fatalf("%s: %v", f.Fix, err)
-	}
-	defer func() { _ = stream.Close(context.Background()) }()
+	stream := sourcesuite.Open(t, s, restart(t, s, lost))
 	d.write(t, true, "4711")
-	for {
-		b, err := stream.Next(ctx)
-		if err != nil {
-			t.Fatalf("%s: %v", f.Fix, err)
-		}
-		for _, r := range b.Rows {
-			if string(r.Values[0].Data) == "4711" {
-				return
-			}
-		}
-	}
+	readUntil(t, stream, "4711")
 }
 
 // A slot cannot use a publication that is newer than itself: PostgreSQL 15 to 17 fail to decode, and 18 skips the rows

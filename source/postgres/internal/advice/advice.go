@@ -14,19 +14,15 @@ const (
 	CheckNames = "check first that OUTBOXD_NAME, OUTBOXD_CHECKPOINT, OUTBOXD_KAFKA_BROKERS, OUTBOXD_POSTGRES_SLOT and OUTBOXD_SOURCE_URL are this connector's. If they are, "
 )
 
+// Recover is the standard way out of an unusable position. NewServer is its form for a checkpoint from another database.
+const (
+	Recover   = "run `outboxd recover`, which publishes the rows that Kafka lacks and takes a new position"
+	NewServer = "if the database was upgraded or moved, run `outboxd recover --new-server`"
+)
+
 // DropSlotSQL returns the statement that drops a slot.
 func DropSlotSQL(slot string) string {
 	return fmt.Sprintf("SELECT pg_drop_replication_slot(%s)", pgsql.Literal(slot))
-}
-
-// StartOver explains how to recover from a lost position. The operator must assess the gap.
-func StartOver(slot string) string {
-	return fmt.Sprintf("rows committed since the last checkpoint may be missing from Kafka: compare the table with Kafka first; then drop the slot if it exists (%s), run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", DropSlotSQL(slot))
-}
-
-// RestartSnapshot replaces StartOver during the initial snapshot, whose remaining rows OUTBOXD_START=now would skip.
-func RestartSnapshot(slot string) string {
-	return fmt.Sprintf("the initial snapshot is incomplete: drop the slot if it exists (%s), run `outboxd checkpoint delete`, and start with OUTBOXD_START=snapshot; rows already published will be duplicated", DropSlotSQL(slot))
 }
 
 // Patroni explains how to keep Patroni from dropping the slot. It avoids a `slots` entry, with which

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -24,6 +25,7 @@ type Publication struct {
 	Filtered    []pgsql.Table // published with a row filter
 	ByPartition []pgsql.Table // partitioned, and published under the names of their partitions
 
+	allTables       bool
 	otherOperations string // for example ", update, delete"
 }
 
@@ -37,9 +39,9 @@ func (c *Conn) ReadPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 		err = c.readEntries(ctx, &p, tables)
 	}
 	if err == nil {
-		err = c.QueryRow(ctx, `SELECT pubinsert, pubviaroot,
+		err = c.QueryRow(ctx, `SELECT pubinsert, pubviaroot, puballtables,
 			concat(CASE WHEN pubupdate THEN ', update' END, CASE WHEN pubdelete THEN ', delete' END, CASE WHEN pubtruncate THEN ', truncate' END)
-			FROM pg_publication WHERE oid = $1`, p.OID).Scan(&p.Inserts, &viaRoot, &p.otherOperations)
+			FROM pg_publication WHERE oid = $1`, p.OID).Scan(&p.Inserts, &viaRoot, &p.allTables, &p.otherOperations)
 	}
 	if err == nil {
 		p.Tables, err = collect[pgsql.Table](ctx, c, `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`, p.Name)
@@ -104,17 +106,36 @@ func (p *Publication) Missing(tables []pgsql.Table) string {
 	return ""
 }
 
-// RepairSQL returns the statement that adds what Missing reports. It adds tables without their child
-// tables, some of which may be in the publication already.
+// RepairSQL returns the first of Repairs, or "".
 func (p *Publication) RepairSQL(tables []pgsql.Table) string {
-	alter := "ALTER PUBLICATION " + pgsql.Quote(p.Name)
-	switch {
-	case len(p.ByPartition) > 0:
-		return alter + " SET (publish_via_partition_root = true)"
-	case !p.Inserts:
-		return alter + " SET (publish = 'insert" + p.otherOperations + "')"
+	if statements := p.Repairs(tables); len(statements) > 0 {
+		return statements[0]
 	}
-	return alter + " ADD TABLE ONLY " + pgsql.Join(pgsql.Except(tables, p.Tables), ", ONLY ")
+	return ""
+}
+
+// Unlisted returns the tables that ADD TABLE must add. A partitioned table with an entry of its own is not among
+// them, although Tables has only its partitions without publish_via_partition_root.
+func (p *Publication) Unlisted(tables []pgsql.Table) []pgsql.Table {
+	return slices.DeleteFunc(pgsql.Except(tables, p.Tables), func(t pgsql.Table) bool {
+		return slices.Contains(p.ByPartition, t) && (p.allTables || p.Marks.Tables[t] != "")
+	})
+}
+
+// Repairs returns all the statements that make p publish the inserts on tables under their names. They add
+// tables without their child tables, some of which may be in the publication already.
+func (p *Publication) Repairs(tables []pgsql.Table) (statements []string) {
+	alter := "ALTER PUBLICATION " + pgsql.Quote(p.Name)
+	if len(p.ByPartition) > 0 {
+		statements = append(statements, alter+" SET (publish_via_partition_root = true)")
+	}
+	if !p.Inserts {
+		statements = append(statements, alter+" SET (publish = 'insert"+p.otherOperations+"')")
+	}
+	if added := p.Unlisted(tables); len(added) > 0 {
+		statements = append(statements, alter+" ADD TABLE ONLY "+pgsql.Join(added, ", ONLY "))
+	}
+	return statements
 }
 
 // PublicationByOID returns a publication's name and its Marks.Version. The name is "" if it does not exist.
@@ -146,30 +167,49 @@ func (c *Conn) LikelyPublication(ctx context.Context, tables []pgsql.Table) (nam
 	return name, client.Wrap(err, "list the publications")
 }
 
-// PublishedRows returns a FROM item for the rows that the stream would deliver under t's name. That
-// excludes the rows of child tables and those outside the publication's row filter. withXmin keeps
-// the xmin system column accessible.
-func (c *Conn) PublishedRows(ctx context.Context, t pgsql.Table, withXmin bool) (string, error) {
+// Rows describes the rows that are logged under a table's name, which excludes those of inheritance children.
+type Rows struct {
+	From   string // a FROM item
+	Filter string // the publication's row filter, or ""
+}
+
+// OwnRows returns the Rows of t.
+func (c *Conn) OwnRows(ctx context.Context, t pgsql.Table) (Rows, error) {
 	var partitioned bool
-	var filter string
+	rows := Rows{From: t.String()}
 	err := c.QueryRow(ctx, `
 		SELECT c.relkind = 'p', coalesce((SELECT `+c.dialect().rowFilter+` FROM pg_publication_tables p
 			WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), '')
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
-		t.Schema, t.Name, c.Publication).Scan(&partitioned, &filter)
-	if err != nil {
-		return "", client.Wrap(err, "look up table %s", t)
-	}
-	from := t.String()
+		t.Schema, t.Name, c.Publication).Scan(&partitioned, &rows.Filter)
 	if !partitioned {
-		from = "ONLY " + from
+		rows.From = "ONLY " + rows.From
 	}
-	if filter == "" {
-		return from, nil
+	return rows, client.Wrap(err, "look up table %s", t)
+}
+
+// PublishedRows returns a FROM item for the rows that the stream would deliver under t's name. withXmin keeps
+// the xmin system column accessible.
+func (c *Conn) PublishedRows(ctx context.Context, t pgsql.Table, withXmin bool) (string, error) {
+	rows, err := c.OwnRows(ctx, t)
+	if err != nil || rows.Filter == "" {
+		return rows.From, err
 	}
 	columns := "*"
 	if withXmin {
 		columns = "*, xmin"
 	}
-	return fmt.Sprintf("(SELECT %s FROM %s WHERE %s) published", columns, from, filter), nil
+	return fmt.Sprintf("(SELECT %s FROM %s WHERE %s) published", columns, rows.From, rows.Filter), nil
+}
+
+// CanAlterPublication reports whether the role owns the publication and the tables that are to be added to it.
+func (c *Conn) CanAlterPublication(ctx context.Context, added []pgsql.Table) (ok bool, err error) {
+	schemas, names := unzip(added)
+	err = c.QueryRow(ctx, `
+		SELECT bool_and(pg_has_role(owner, 'USAGE')) FROM (
+			SELECT pubowner FROM pg_publication WHERE pubname = $1
+			UNION ALL
+			SELECT c.relowner FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))) t(owner)`, c.Publication, schemas, names).Scan(&ok)
+	return ok, client.Wrap(err, "check the privileges on publication %q", c.Publication)
 }

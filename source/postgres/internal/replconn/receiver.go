@@ -182,13 +182,13 @@ func (r *receiver) handleError(body []byte) error {
 	case "42704": // undefined_object
 		return r.publicationMissing(err)
 	case "58P01": // undefined_file: the slot was copied to this server without its WAL
-		return fault.Position(fault.CodePositionLost, advice.StartOver(r.slot), err, "the WAL that slot %q needs has been removed", r.slot)
+		return fault.Position(fault.CodePositionLost, advice.CheckHost+advice.Recover, err, "the WAL that slot %q needs has been removed", r.slot)
 	}
 	return fmt.Errorf("the server ended the stream: %w", err)
 }
 
 func (r *receiver) publicationMissing(cause error) error {
-	return fault.Position(fault.CodePublicationLost, "check first that OUTBOXD_POSTGRES_PUBLICATION is the publication that this slot was created for. If it is, "+advice.StartOver(r.slot), cause,
+	return fault.Position(fault.CodePublicationLost, "check first that OUTBOXD_POSTGRES_PUBLICATION is the publication that this slot was created for. If it is, "+advice.Recover, cause,
 		"the publication does not exist at the position of slot %q: the slot is older than the publication, or the publication was dropped", r.slot)
 }
 

@@ -28,11 +28,11 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 	}
 	pos, err := position.Parse(stored)
 	if kind := stored.Kind(); err != nil && kind != "" && kind != "pg" {
-		return pos, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source", err,
+		return pos, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT for the new connector, or go back to the old source; "+advice.NewServer, err,
 			"the checkpoint belongs to another kind of database (%s), but the source is PostgreSQL", kind)
 	}
 	if err != nil {
-		return pos, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be read")
+		return pos, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, "+advice.Recover, err, "the stored position cannot be read")
 	}
 	_, added, removed := pos.Restrict(configured)
 	if len(added) == 0 || len(removed) == 0 {
@@ -88,18 +88,14 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 	if err := v.checkHistory(ctx, end, slot, pos); err != nil {
 		return pos, err
 	}
-	target := pos.LSN.String()
-	if v.Peer != "" {
-		target = CurrentCheckpoint
-		if slot != nil && slot.ActiveApp == v.Peer {
-			pos.LSN = max(pos.LSN, slot.Confirmed)
-		}
+	if v.Peer != "" && slot != nil && slot.ActiveApp == v.Peer {
+		pos.LSN = max(pos.LSN, slot.Confirmed)
 	}
 	if err := v.checkSlot(ctx, slot, pos); err != nil {
 		return pos, err
 	}
 	pos.Timeline = v.Repl.Identity.Timeline
-	validation, publication, err := Tables(ctx, v.DB, pos, tables, target)
+	validation, publication, err := Tables(ctx, v.DB, pos, tables)
 	if err != nil {
 		return pos, err
 	}
@@ -121,12 +117,12 @@ func (v Validator) checkIdentity(pos position.Position) error {
 	const newConnector = "use another OUTBOXD_NAME and OUTBOXD_CHECKPOINT"
 	if id.System != pos.System {
 		return fault.Position(fault.CodeForeign,
-			"point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, for a new connector, "+newConnector, nil,
+			"point OUTBOXD_SOURCE_URL at the server this connector has been reading; or, for a new connector, "+newConnector+"; or, "+advice.NewServer, nil,
 			"the checkpoint belongs to database cluster %s, but the server is %s: either the address now points to another server, or the connector's name was reused", pos.System, id.System)
 	}
 	if id.Database != pos.Database || v.DB.Slot != pos.Slot {
 		return fault.Position(fault.CodeForeign,
-			fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or, for a new connector, %s", pos.Database, pos.Slot, newConnector), nil,
+			fmt.Sprintf("go back to database %q in OUTBOXD_SOURCE_URL and OUTBOXD_POSTGRES_SLOT=%s (nothing is lost); or, for a new connector, %s; or, %s", pos.Database, pos.Slot, newConnector, advice.NewServer), nil,
 			"the checkpoint belongs to slot %q in database %q, but the settings name slot %q in %q", pos.Slot, pos.Database, v.DB.Slot, id.Database)
 	}
 	return nil
@@ -135,42 +131,62 @@ func (v Validator) checkIdentity(pos position.Position) error {
 // checkHistory verifies that the WAL up to pos is part of this server's history. For a promoted
 // standby, a restored backup or a clone, that holds up to the point where its timeline branched off.
 func (v Validator) checkHistory(ctx context.Context, end pglogrepl.LSN, slot *catalog.Slot, pos position.Position) error {
-	timeline, startOver := v.Repl.Identity.Timeline, advice.StartOver(v.DB.Slot)
+	timeline := v.Repl.Identity.Timeline
 	if timeline == pos.Timeline {
 		if end >= pos.LSN {
 			return nil
 		}
-		return fault.Position(fault.CodeDiverged, v.divergenceFix(slot, 0), nil,
+		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
 			"the checkpoint at %s is past the end of the server's WAL at %s: the server was restored to an earlier state", pos.LSN, end)
 	}
 	if timeline < pos.Timeline {
-		return fault.Position(fault.CodeDiverged, "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead: "+startOver, nil,
+		return fault.Position(fault.CodeDiverged, "point OUTBOXD_SOURCE_URL at the server that was promoted; to continue with this one instead, "+advice.Recover, nil,
 			"the server is on timeline %d at %s, but the checkpoint is on the newer timeline %d at %s: the server is a former primary or an older backup", timeline, end, pos.Timeline, pos.LSN)
 	}
 	branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
 	switch {
 	case client.HasCode(err, "58P01"): // undefined_file
-		return fault.Position(fault.CodeDiverged, advice.CheckHost+startOver, err,
+		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, err,
 			"the server is on timeline %d at %s, the checkpoint is on timeline %d at %s, and the timeline history file is missing", timeline, end, pos.Timeline, pos.LSN)
 	case err != nil:
 		return err
 	case branch == 0:
-		return fault.Position(fault.CodeDiverged, advice.CheckHost+startOver, nil,
+		return fault.Position(fault.CodeDiverged, advice.CheckHost+advice.Recover, nil,
 			"the server is on timeline %d, which does not descend from timeline %d of the checkpoint at %s; its WAL ends at %s", timeline, pos.Timeline, pos.LSN, end)
 	case pos.LSN > branch:
-		return fault.Position(fault.CodeDiverged, v.divergenceFix(slot, branch), nil,
+		return fault.Position(fault.CodeDiverged, divergenceFix(slot, branch), nil,
 			"the server left timeline %d at %s for timeline %d, and the checkpoint on timeline %d is past that, at %s: rows that were published do not exist on this server", pos.Timeline, branch, timeline, pos.Timeline, pos.LSN)
 	}
 	return nil
 }
 
+// SharedHistory returns the LSN up to which the server's WAL is known to be the one that was read up to pos. That is
+// pos.LSN unless the histories have diverged, and 0 if it is unknown where they did.
+func (v Validator) SharedHistory(ctx context.Context, pos position.Position) (pglogrepl.LSN, error) {
+	switch timeline := v.Repl.Identity.Timeline; {
+	case timeline < pos.Timeline:
+		return 0, nil
+	case timeline > pos.Timeline:
+		branch, err := v.Repl.SwitchPoint(ctx, pos.Timeline)
+		if client.HasCode(err, "58P01") { // undefined_file
+			return 0, nil
+		}
+		return min(branch, pos.LSN), err
+	}
+	if end, err := v.DB.FlushLSN(ctx); err != nil || end < pos.LSN {
+		return 0, err
+	}
+	return pos.LSN, nil
+}
+
 // divergenceFix explains how to continue on a history that lacks the checkpoint. Everything up to
 // shared is in both histories, so it has been published.
-func (v Validator) divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
-	if slot == nil || slot.Invalidated || slot.Confirmed == 0 {
-		return advice.CheckHost + advice.StartOver(v.DB.Slot)
+func divergenceFix(slot *catalog.Slot, shared pglogrepl.LSN) string {
+	fix := advice.CheckHost + advice.Recover
+	if slot == nil || slot.Invalidated || slot.Confirmed == 0 || slot.Confirmed > shared {
+		return fix
 	}
-	return fmt.Sprintf("to continue with this server: compare the table with Kafka, which keeps the published rows that the server lacks; then `outboxd checkpoint set --to %s` resumes with what it has committed since", max(shared, slot.Confirmed))
+	return fmt.Sprintf("%s. `outboxd checkpoint set --to %s` loses nothing either: it resumes with what this server has committed since it was promoted", fix, shared)
 }
 
 func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos position.Position) error {
@@ -180,14 +196,14 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		if v.Repl.Identity.Timeline != pos.Timeline {
 			detail = fmt.Sprintf("and the server was promoted since the checkpoint at %s: a slot stays on the old primary unless it is a failover slot (PostgreSQL 17) or was copied", pos.LSN)
 		}
-		fix := advice.CheckHost + "rows committed since the checkpoint may be missing from Kafka: list them with `outboxd verify`; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now. " +
+		fix := advice.CheckHost + advice.Recover + ". " +
 			"Patroni drops slots that it does not know; if it manages this server, and " + advice.Patroni(name)
 		return fault.Position(fault.CodePositionLost, fix, v.Repl.SlotError(ctx), "slot %q is gone, %s", name, detail)
 	}
 	switch err := SlotUsable(v.DB.Objects, slot, pos.Database); {
 	case fault.Is(err, fault.CodeNameTaken):
 		return fault.Config(fault.CodeNameTaken,
-			advice.CheckHost+"this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT; rows committed since the last checkpoint may be missing from Kafka: compare the table with Kafka first; then run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", err,
+			advice.CheckHost+"this connector's slot was dropped and its name reused: set another OUTBOXD_POSTGRES_SLOT, and run `outboxd recover --new-server`", err,
 			"the checkpoint at %s belongs to slot %q in database %q", pos.LSN, name, pos.Database)
 	case err != nil:
 		return err
@@ -195,7 +211,7 @@ func (v Validator) checkSlot(ctx context.Context, slot *catalog.Slot, pos positi
 		return SlotInvalidated(name, slot, v.Repl.SlotError(ctx))
 	case slot.Confirmed > pos.LSN:
 		return fault.Position(fault.CodePositionLost,
-			advice.CheckNames+fmt.Sprintf("the rows in between are missing from Kafka unless another outboxd published them: compare the table with Kafka first; then `outboxd checkpoint set --to %s` resumes from the slot's position", slot.Confirmed), nil,
+			advice.CheckNames+advice.Recover, nil,
 			"slot %q was moved to %s by another client, past the checkpoint at %s: the rows in between can no longer be read from it", name, slot.Confirmed, pos.LSN)
 	}
 	return nil
@@ -218,19 +234,6 @@ func SlotUsable(o catalog.Objects, slot *catalog.Slot, database string) error {
 
 // SlotInvalidated returns the fault for an invalidated slot. cause is the server's error, or nil.
 func SlotInvalidated(name string, slot *catalog.Slot, cause error) error {
-	return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.StartOver(name), cause,
+	return fault.Position(fault.CodePositionLost, advice.CheckNames+advice.Recover, cause,
 		"slot %q was invalidated (%s), and the WAL that it needs has been removed: max_slot_wal_keep_size or idle_replication_slot_timeout was exceeded, or wal_level was lowered", name, slot.Status)
-}
-
-// WithSnapshotFix replaces the fix of a lost or diverged position if it is inside the initial snapshot,
-// because the remaining rows cannot be read at any other position.
-func WithSnapshotFix(err error, slot string, pos position.Position) error {
-	switch f := fault.As(err); {
-	case f == nil || pos.Snapshot == nil:
-	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, advice.CheckHost+advice.RestartSnapshot(slot), f.Err, "%s", f.Found)
-	case f.Code == fault.CodeDiverged:
-		return fault.Position(f.Code, "if this is the wrong server, correct OUTBOXD_SOURCE_URL. Otherwise, "+advice.RestartSnapshot(slot), f.Err, "%s", f.Found)
-	}
-	return err
 }

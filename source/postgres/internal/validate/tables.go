@@ -16,23 +16,19 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
-// CurrentCheckpoint is the argument of `checkpoint set --to` that means the stored checkpoint's LSN,
-// which a running stream cannot know in advance.
-const CurrentCheckpoint = "current"
-
 // errConcurrentDDL voids a validation, which takes several queries.
 var errConcurrentDDL = errors.New("an outbox table was altered while it was being validated")
 
 // Tables verifies that every insert on tables since pos.Validation is in the stream, and returns the
-// new validation. target is what a fix passes to `checkpoint set --to`.
-func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table, target string) (position.Validation, *catalog.Publication, error) {
+// new validation.
+func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (position.Validation, *catalog.Publication, error) {
 	found, err := db.FindTables(ctx, tables, pos.FollowedOIDs())
 	if err != nil {
 		return position.Validation{}, nil, err
 	}
-	v, p, result := findGap(ctx, db, pos, found, target)
+	v, p, result := findGap(ctx, db, pos, found)
 	if fault.As(result) != nil { // the DDL may have committed between two queries, and the fix must cover all of it
-		v, p, result = findGap(ctx, db, pos, found, target)
+		v, p, result = findGap(ctx, db, pos, found)
 	}
 	switch again, err := db.FindTables(ctx, tables, pos.FollowedOIDs()); {
 	case err != nil:
@@ -45,7 +41,7 @@ func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables
 	return v, p, result
 }
 
-func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, tables []catalog.Table, target string) (position.Validation, *catalog.Publication, error) {
+func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, tables []catalog.Table) (position.Validation, *catalog.Publication, error) {
 	v, traces, err := db.InspectDDL(ctx, pos.Publication, tables)
 	if err != nil {
 		return v, nil, err
@@ -69,35 +65,48 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	}
 	for _, t := range traces {
 		if t.Repair != "" || t.Gap != "" && pos.Validated != 0 && !slices.Contains(strings.Split(pos.DDL, "."), t.ID) {
-			return v, nil, gapError(pos, target, cmp.Or(t.Repair, t.Refresh), t.Gap)
+			return v, nil, gapError(pos, cmp.Or(t.Repair, t.Refresh), t.Gap)
 		}
 	}
 	if missing := p.Missing(names); missing != "" {
-		return v, nil, gapError(pos, target, p.RepairSQL(names), fmt.Sprintf("publication %q does not include %s", p.Name, missing))
+		return v, nil, gapError(pos, p.RepairSQL(names), fmt.Sprintf("publication %q does not include %s", p.Name, missing))
 	}
 	if change := expected.Diff(p.Marks); change != "" {
-		return v, nil, gapError(pos, target, "", fmt.Sprintf("publication %q was altered since the checkpoint: %s", p.Name, change))
+		return v, nil, gapError(pos, "", fmt.Sprintf("publication %q was altered since the checkpoint: %s", p.Name, change))
 	}
 	return v, p, nil
 }
 
 // gapError reports rows that the server may have left out of the stream. repair is SQL that removes the cause, or "".
-func gapError(pos position.Position, target, repair, cause string) error {
+func gapError(pos position.Position, repair, cause string) error {
 	if repair != "" {
 		repair += "; then "
 	}
 	return fault.Position(fault.CodePublicationLost,
-		fmt.Sprintf("%s`outboxd checkpoint set --to %s` accepts the gap and keeps the position. Start outboxd, and insert again the rows that `outboxd verify` lists as missing", repair, target), nil,
+		repair+advice.Recover, nil,
 		"%s; rows committed after LSN %s, the last validated position, may be missing from Kafka", cause, cmp.Or(pos.Validated, pos.LSN))
+}
+
+// Logged returns a fault if the server is leaving rows of tables out of the stream for a reason that neither a new slot
+// nor a change to the publication removes. publication is an OID, or 0.
+func Logged(ctx context.Context, db *catalog.Conn, publication uint32, tables []pgsql.Table) error {
+	found, err := db.FindTables(ctx, tables, nil)
+	if err != nil {
+		return err
+	}
+	_, traces, err := db.InspectDDL(ctx, publication, found)
+	for _, t := range traces {
+		if t.Repair != "" {
+			return fault.Config(fault.CodeTableUnusable, t.Repair+"; then run `outboxd recover` again", nil, "%s, so its new rows would be missing from Kafka too", t.Gap)
+		}
+	}
+	return err
 }
 
 // explainPublicationMismatch explains why the configured publication is not the one in pos.
 func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos position.Position, configuredExists bool) error {
 	name, version, err := db.PublicationByOID(ctx, pos.Publication)
-	storedVersion, startOver := pos.PublicationMarks().Version, advice.StartOver(db.Slot)
-	if pos.Snapshot != nil {
-		startOver = advice.RestartSnapshot(db.Slot)
-	}
+	storedVersion := pos.PublicationMarks().Version
 	switch {
 	case err != nil:
 		return err
@@ -105,13 +114,13 @@ func explainPublicationMismatch(ctx context.Context, db *catalog.Conn, pos posit
 		return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+cmdline.ShellQuote(name), nil,
 			"the checkpoint belongs to publication %q, but the settings name %q; nothing is lost", name, db.Publication)
 	case name != "":
-		return fault.Position(fault.CodePublicationLost, fmt.Sprintf("if the setting is wrong, set OUTBOXD_POSTGRES_PUBLICATION=%s. If the publication was renamed, %s", cmdline.ShellQuote(name), startOver), nil,
+		return fault.Position(fault.CodePublicationLost, fmt.Sprintf("set OUTBOXD_POSTGRES_PUBLICATION=%s, and then %s", cmdline.ShellQuote(name), advice.Recover), nil,
 			"the checkpoint's publication was altered and is called %q, but the settings name %q", name, db.Publication)
 	case configuredExists:
-		return fault.Position(fault.CodePublicationLost, startOver, nil,
+		return fault.Position(fault.CodePublicationLost, advice.Recover, nil,
 			"publication %q was dropped and recreated since the checkpoint: rows committed in between are not in the stream", db.Publication)
 	case pos.Publication == 0: // a position given as an LSN
-		return fault.Position(fault.CodePublicationLost, "check OUTBOXD_POSTGRES_PUBLICATION. If it is correct, "+startOver, nil, "publication %q does not exist", db.Publication)
+		return fault.Position(fault.CodePublicationLost, "check OUTBOXD_POSTGRES_PUBLICATION. If it is correct, "+advice.Recover, nil, "publication %q does not exist", db.Publication)
 	}
-	return fault.Position(fault.CodePublicationLost, startOver, nil, "publication %q is gone, and its slot cannot decode without it", db.Publication)
+	return fault.Position(fault.CodePublicationLost, advice.Recover, nil, "publication %q is gone, and its slot cannot decode without it", db.Publication)
 }

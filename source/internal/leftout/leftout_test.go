@@ -1,0 +1,64 @@
+package leftout
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// slowTable times out after its first row.
+type slowTable struct {
+	maxID      *int64
+	maxCreated time.Time
+}
+
+func (slowTable) Scan(_ context.Context, condition string, _ time.Duration, visit func([]byte, time.Time)) error {
+	if condition == "selected" {
+		visit([]byte("2"), time.Unix(2, 0))
+	} else {
+		visit([]byte("1"), time.Unix(1, 0))
+	}
+	return errors.New("timeout")
+}
+
+func (s slowTable) MaxID(context.Context, time.Duration) (*int64, error) { return s.maxID, nil }
+
+func (s slowTable) MaxCreated(context.Context, time.Duration) (time.Time, error) {
+	return s.maxCreated, nil
+}
+
+func TestDescribeFallsBackToBounds(t *testing.T) {
+	t.Parallel()
+	const yes, no, maybe = source.Member, source.NotMember, source.MaybeMember
+	three := int64(3)
+	for name, c := range map[string]struct {
+		table slowTable
+		want  [4]source.Membership // of the rows 1 to 4, created in that order
+	}{
+		"by id":     {slowTable{maxID: &three}, [4]source.Membership{yes, no, maybe, no}},
+		"by time":   {slowTable{maxCreated: time.Unix(3, 0)}, [4]source.Membership{yes, no, maybe, no}},
+		"unbounded": {slowTable{}, [4]source.Membership{yes, no, maybe, maybe}},
+	} {
+		set := Describe(t.Context(), c.table, "outbox", "selected", zap.NewNop())
+		for i, want := range c.want {
+			if got := set.Contains([]byte{'1' + byte(i)}, time.Unix(int64(i+1), 0)); got != want {
+				t.Errorf("%s: row %d has membership %d, want %d", name, i+1, got, want)
+			}
+		}
+	}
+}
+
+func TestQueueKeepsTheLastAttempt(t *testing.T) {
+	t.Parallel()
+	var q Queue
+	q.Add(source.TableStart{Table: "a", Unknown: true}, source.TableStart{Table: "b"})
+	q.Add(source.TableStart{Table: "a"})
+	if starts := q.Take(); len(starts) != 2 || starts[1].Table != "a" || starts[1].Unknown || len(q.Take()) > 0 {
+		t.Errorf("%+v", starts)
+	}
+}

@@ -1,0 +1,49 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+const (
+	localCommitTime   = time.Second      // a transaction that stays open for longer is not committing
+	standbyCommitTime = 10 * time.Second // with synchronous replication, AwaitCommits gives up after this
+	writerPollTime    = 20 * time.Millisecond
+)
+
+// AwaitCommits waits until every transaction on tables whose commit is in the WAL is visible to queries. A commit is
+// logged first, and with synchronous replication it stays invisible until a standby has it. Other roles' sessions do
+// not show whether they are committing, so this waits for all current writers.
+func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
+	settings, err := c.ReadSettings(ctx)
+	if err != nil {
+		return err
+	}
+	schemas, names := unzip(tables)
+	var writers []string // nil selects all
+	for start := time.Now(); ; {
+		err := c.QueryRow(ctx, `
+			WITH t AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+				WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($1::text[], $2::text[])))
+			SELECT array_agg(virtualtransaction) FROM pg_locks
+			WHERE mode = 'RowExclusiveLock' AND granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+			  AND relation IN (SELECT oid FROM t UNION ALL SELECT inhrelid FROM t, `+partitionsOf+`)
+			  AND ($3::text[] IS NULL OR virtualtransaction = ANY($3))`, schemas, names, writers).Scan(&writers)
+		switch waited := time.Since(start); {
+		case err != nil:
+			return client.Wrap(err, "list the transactions that write to the outbox")
+		case len(writers) == 0, settings.SynchronousStandbys == "" && waited >= localCommitTime:
+			return nil
+		case waited >= standbyCommitTime:
+			return fmt.Errorf("a transaction that wrote to the outbox is still open after %s, and may be waiting for a synchronous standby: try again when it has ended", standbyCommitTime)
+		}
+		if retry.Sleep(ctx, writerPollTime) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}

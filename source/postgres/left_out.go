@@ -1,0 +1,173 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Starts implements source.StartReporter.
+func (s *Source) Starts() []source.TableStart { return s.starts.Take() }
+
+// CurrentRows implements source.StartReporter.
+func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := s.resolveTables(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.AwaitCommits(ctx, tables); err != nil {
+		return nil, err
+	}
+	if _, err := queryText(ctx, db, beginView); err != nil {
+		return nil, client.Wrap(err, "begin a transaction")
+	}
+	sets := make(map[string]source.RowSet, len(tables))
+	for _, t := range tables {
+		if sets[eventTableName(t)], err = s.rowDescriber().describe(ctx, db, t, ""); err != nil {
+			return nil, err
+		}
+	}
+	return sets, nil
+}
+
+// emptyCheckTime limits the check whether a table is empty when a slot is adopted.
+const emptyCheckTime = 5 * time.Second
+
+// adoptedStarts describes tables whose position is that of an existing slot. Only of an empty table is it known that
+// it has no unpublished rows from before that position.
+func adoptedStarts(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) ([]source.TableStart, error) {
+	if _, err := queryText(ctx, db, "BEGIN READ ONLY"); err != nil {
+		return nil, client.Wrap(err, "begin a transaction")
+	}
+	starts := make([]source.TableStart, len(tables))
+	for i, t := range tables {
+		hasRows := false
+		err := tryQuery(ctx, db, t, fmt.Sprintf("SELECT FROM %s LIMIT 1", t), emptyCheckTime, func([][]byte) error {
+			hasRows = true
+			return nil
+		})
+		starts[i] = source.TableStart{Table: eventTableName(t), Unknown: hasRows || err != nil}
+	}
+	_, err := queryText(ctx, db, "ROLLBACK")
+	return starts, client.Wrap(err, "check whether the tables are empty")
+}
+
+// rowDescriber builds a source.RowSet in a transaction that the caller has begun.
+type rowDescriber struct {
+	columns func(*source.Table) (id, created string, err error) // may be nil
+	log     *zap.Logger
+}
+
+// omitted returns the rows that a snapshot with the condition where does not publish, including those outside the
+// publication's row filter.
+func (d rowDescriber) omitted(ctx context.Context, db *catalog.Conn, t pgsql.Table, where string) (source.RowSet, error) {
+	rows, err := db.OwnRows(ctx, t)
+	if err != nil || rows.Filter+where == "" {
+		return source.RowSet{}, err
+	}
+	return d.describe(ctx, db, t, fmt.Sprintf("(%s) AND (%s\n)", cmp.Or(rows.Filter, "true"), cmp.Or(where, "true")))
+}
+
+// describe is leftout.Describe for t. It fails only if the transaction is lost.
+func (d rowDescriber) describe(ctx context.Context, db *catalog.Conn, t pgsql.Table, filter string) (source.RowSet, error) {
+	if d.columns == nil {
+		return leftout.Unbounded(), nil
+	}
+	rows, err := db.OwnRows(ctx, t)
+	if err != nil {
+		return source.RowSet{}, err
+	}
+	set := leftout.Unbounded()
+	if columns, err := findEventColumns(ctx, db, t, d.columns); err == nil {
+		set = leftout.Describe(ctx, idReader{db: db, name: t, from: rows.From, eventColumns: columns}, eventTableName(t), filter, d.log)
+	}
+	_, err = queryText(ctx, db, "SELECT")
+	return set, client.Wrap(err, "list the existing rows of %s", t)
+}
+
+// idReader implements leftout.Reader.
+type idReader struct {
+	db   *catalog.Conn
+	name pgsql.Table
+	from string
+	eventColumns
+}
+
+func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
+	query := "SELECT " + pgsql.Quote(r.id.Name) + ", " + r.createdSQL() + " FROM " + r.from + snapshot.WhereClause(condition)
+	if r.id.Kind == source.Number {
+		query += " ORDER BY 1"
+	}
+	return tryQuery(ctx, r.db, r.name, query, limit, func(row [][]byte) (err error) {
+		id := row[0]
+		if id != nil {
+			if id, err = pgoutput.DecodeText(r.id, id); err != nil {
+				return err
+			}
+		}
+		visit(id, parseTimestamp(row[1]))
+		return nil
+	})
+}
+
+func (r idReader) MaxID(ctx context.Context, limit time.Duration) (*int64, error) {
+	if r.id.Kind != source.Number {
+		return nil, nil
+	}
+	text, err := r.greatest(ctx, pgsql.Quote(r.id.Name), limit)
+	if err != nil {
+		return nil, err
+	}
+	id, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return nil, fmt.Errorf("the greatest id: %w", err)
+	}
+	return &id, nil
+}
+
+func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (time.Time, error) {
+	if r.created < 0 {
+		return time.Time{}, nil
+	}
+	text, err := r.greatest(ctx, r.createdSQL(), limit)
+	return parseTimestamp([]byte(text)), err
+}
+
+func (r idReader) greatest(ctx context.Context, column string, limit time.Duration) (text string, err error) {
+	err = tryQuery(ctx, r.db, r.name, "SELECT max("+column+") FROM "+r.from, limit, func(row [][]byte) error {
+		text = string(row[0])
+		return nil
+	})
+	return text, err
+}
+
+// tryQuery is forEachRow for a query of t that may fail or time out without aborting the session's transaction.
+func tryQuery(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string, limit time.Duration, visit func(row [][]byte) error) error {
+	_, err := queryText(ctx, db, fmt.Sprintf("SAVEPOINT attempt; SET LOCAL statement_timeout = %d", limit.Milliseconds()))
+	if err != nil {
+		return err
+	}
+	if err = forEachRow(ctx, db, query, visit); err == nil {
+		err = db.RequireNotRewritten(ctx, []pgsql.Table{t})
+	}
+	_, rollbackErr := queryText(ctx, db, "ROLLBACK TO attempt; RELEASE attempt")
+	return errors.Join(err, rollbackErr)
+}

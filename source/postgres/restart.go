@@ -1,0 +1,183 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// Restart implements source.Restarter, even if Config.AutoSetup is false. It repairs the publication before it drops
+// the slot, so a missing privilege leaves the slot as it was.
+func (s *Source) Restart(ctx context.Context) (source.Position, error) {
+	c, err := s.dialer.connectBoth(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.close()
+	state, err := s.inspectRestart(ctx, c.db)
+	if err != nil {
+		return "", err
+	}
+	p := s.provisioner(c.db)
+	p.autoSetup = true
+	if err := p.checkRestart(ctx, state); err != nil {
+		return "", err
+	}
+	if err := p.repairPublication(ctx, state.pub); err != nil {
+		return "", err
+	}
+	pos, err := p.firstPosition(ctx, c.repl.Identity)
+	if err != nil {
+		return "", err
+	}
+	s.snapshots.closeView()
+	if err := p.dropSlot(ctx, c.repl); err != nil {
+		return "", err
+	}
+	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) error {
+		pos.LSN = created.Start
+		return nil
+	})
+	if err == nil {
+		err = c.db.AwaitCommits(ctx, s.tables)
+	}
+	if err != nil {
+		return "", err
+	}
+	return pos.Encode(), nil
+}
+
+// RepairPublication does the part of Restart that needs the tables' owner: it creates the publication, or alters it to
+// publish the inserts into all outbox tables. It needs neither the lease nor the replication privilege. Call it only
+// before Restart, because an existing slot may be unusable afterwards.
+func (s *Source) RepairPublication(ctx context.Context) error {
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	state, err := s.inspectRestart(ctx, db)
+	if err != nil {
+		return err
+	}
+	p := s.provisioner(db)
+	if err := p.checkRepairPrivileges(ctx, state.pub); err != nil {
+		return err
+	}
+	return p.repairPublication(ctx, state.pub)
+}
+
+// serverObjects is the state of the connector's slot and publication. Each is nil if it does not exist.
+type serverObjects struct {
+	slot *catalog.Slot
+	pub  *catalog.Publication
+}
+
+// inspectRestart refuses a restart that would take another application's slot, or after which rows would still be missing.
+func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state serverObjects, err error) {
+	if _, err := s.checkRequirements(ctx, db); err != nil {
+		return state, err
+	}
+	if state.slot, err = db.ReadSlot(ctx); err != nil {
+		return state, err
+	}
+	if state.slot, err = s.provisioner(db).awaitExitingWalsender(ctx, state.slot); err != nil {
+		return state, err
+	}
+	if slot := state.slot; slot != nil {
+		if err := validate.SlotUsable(db.Objects, slot, db.Database()); err != nil {
+			return state, err
+		}
+		if slot.ActivePID != 0 && !s.dialer.isOwn(slot.ActiveApp) {
+			return state, fault.Config(fault.CodeNameTaken, "stop that application if the slot is this connector's; otherwise set another OUTBOXD_POSTGRES_SLOT", nil,
+				"slot %q is in use by pid %d (application %q); nothing was changed", db.Slot, slot.ActivePID, slot.ActiveApp)
+		}
+	}
+	if state.pub, err = db.ReadPublication(ctx, s.tables); err != nil {
+		return state, err
+	}
+	var oid uint32
+	if state.pub != nil {
+		oid = state.pub.OID
+	}
+	return state, validate.Logged(ctx, db, oid, s.tables)
+}
+
+// restartChanges describes what Restart does.
+func (p provisioner) restartChanges(state serverObjects) []string {
+	changes := []string{fmt.Sprintf("create publication %q", p.db.Publication)}
+	if state.pub != nil {
+		changes = state.pub.Repairs(p.tables)
+	}
+	if state.slot != nil {
+		changes = append(changes, fmt.Sprintf("drop slot %q", p.db.Slot))
+	}
+	return append(changes, fmt.Sprintf("create slot %q", p.db.Slot))
+}
+
+// checkRestart returns the fault that Restart would otherwise meet halfway. Privileges are checked last, because a
+// caller may go on with RepairPublication as another role.
+func (p provisioner) checkRestart(ctx context.Context, state serverObjects) error {
+	if state.slot == nil {
+		if err := p.db.RequireFreeSlot(ctx); err != nil {
+			return err
+		}
+	}
+	return p.checkRepairPrivileges(ctx, state.pub)
+}
+
+func (p provisioner) checkRepairPrivileges(ctx context.Context, pub *catalog.Publication) error {
+	if pub == nil {
+		return p.checkCreatePrivileges(ctx)
+	}
+	statements := pub.Repairs(p.tables)
+	if len(statements) == 0 {
+		return nil
+	}
+	if ok, err := p.db.CanAlterPublication(ctx, pub.Unlisted(p.tables)); ok || err != nil {
+		return err
+	}
+	return fault.Config(fault.CodeGrantMissing, "as the owner of the publication and the tables: "+strings.Join(statements, "; "), nil,
+		"publication %q does not publish the inserts into %s, and role %q may not alter it", pub.Name, pgsql.Join(p.tables, ", "), p.db.Role())
+}
+
+func (p provisioner) repairPublication(ctx context.Context, pub *catalog.Publication) error {
+	if pub == nil {
+		p.autoSetup = true
+		return p.createPublication(ctx)
+	}
+	for _, statement := range pub.Repairs(p.tables) {
+		if _, err := p.db.Exec(ctx, statement); err != nil {
+			return client.Wrap(err, "alter publication %q", pub.Name)
+		}
+		p.log.Info("publication altered", zap.String("publication", pub.Name), zap.String("statement", statement))
+	}
+	return nil
+}
+
+// dropSlot drops the slot if it exists. The caller must hold the lease.
+func (p provisioner) dropSlot(ctx context.Context, repl *replconn.Conn) error {
+	slot, err := p.db.ReadSlot(ctx)
+	if err != nil || slot == nil {
+		return err
+	}
+	if err := p.endStaleWalsender(ctx, slot); err != nil {
+		return err
+	}
+	// A slot that was still being created has ended with its walsender.
+	if err := repl.DropSlot(ctx); err != nil && !client.HasCode(err, "42704") { // undefined_object
+		return client.Wrap(err, "drop slot %q", p.db.Slot)
+	}
+	p.log.Info("slot dropped", zap.String("slot", p.db.Slot))
+	return nil
+}

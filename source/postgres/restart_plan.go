@@ -1,0 +1,150 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// PlanRestart implements source.Restarter. It reads the log from the position that it proposes, because the catalog
+// does not show whether a slot can decode it. If Restart would be refused, the plan is returned with that fault.
+func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	db, err := s.dialer.connect(ctx, nil)
+	if err != nil {
+		return source.Restart{}, err
+	}
+	defer db.Close()
+	state, err := s.inspectRestart(ctx, db)
+	if err != nil {
+		return source.Restart{}, err
+	}
+	if useLog {
+		if err := rejectMisnamedPublication(ctx, db, state, lost); err != nil {
+			return source.Restart{}, err
+		}
+	}
+	if useLog && state.readable(s.tables) {
+		plan, err := s.planFromSlot(ctx, state, lost)
+		if err == nil && plan.From != "" {
+			err = s.probe(ctx, plan.From)
+		}
+		switch {
+		case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodePublicationLost):
+		case err != nil:
+			return source.Restart{}, err
+		case plan.Complete:
+			return plan, nil
+		case plan.From != "":
+			return plan, db.AwaitCommits(ctx, s.tables)
+		}
+	}
+	if err := checkReplication(ctx, s.dialer, db); err != nil {
+		return source.Restart{}, err
+	}
+	p := s.provisioner(db)
+	return source.Restart{Changes: p.restartChanges(state)}, p.checkRestart(ctx, state)
+}
+
+// rejectMisnamedPublication keeps a wrong setting from causing a usable slot to be replaced.
+func rejectMisnamedPublication(ctx context.Context, db *catalog.Conn, state serverObjects, lost source.Position) error {
+	if state.slot == nil || state.slot.Invalidated {
+		return nil
+	}
+	if pair, ok := snapshot.ParsePair(lost); ok {
+		lost = pair.Known
+	}
+	var name string
+	var err error
+	if old, parseErr := position.Parse(lost); parseErr == nil && old.Database == db.Database() && old.Slot == db.Slot {
+		name, _, err = db.PublicationByOID(ctx, old.Publication)
+	}
+	if err != nil || name == "" || name == db.Publication {
+		return err
+	}
+	return fault.Config(fault.CodeConfig, "set OUTBOXD_POSTGRES_PUBLICATION="+cmdline.ShellQuote(name), nil,
+		"the checkpoint belongs to publication %q, but the settings name %q; nothing was changed", name, db.Publication)
+}
+
+// readable reports whether the slot and the publication can stream tables from now on.
+func (o serverObjects) readable(tables []pgsql.Table) bool {
+	return o.slot != nil && !o.slot.Invalidated && o.slot.Confirmed != 0 && o.pub != nil && len(o.pub.Repairs(tables)) == 0
+}
+
+// planFromSlot proposes a position in a readable slot. It returns an empty plan if the slot or the publication is not
+// the one that lost belongs to.
+func (s *Source) planFromSlot(ctx context.Context, state serverObjects, lost source.Position) (plan source.Restart, err error) {
+	c, err := s.dialer.forScan().connectBoth(ctx)
+	if err != nil {
+		return plan, err
+	}
+	defer c.close()
+	v := s.validator(c)
+	v.Peer = s.dialer.client.Application
+	from := newPosition(c.repl.Identity, s.cfg.Slot, state.pub)
+
+	old, err := s.load(ctx, c.db, lost)
+	switch {
+	case fault.Is(err, fault.CodeCheckpointUnreadable): // only saved positions are confirmed (I2)
+		from.LSN, plan.Complete = state.slot.Confirmed, true
+	case fault.Is(err, fault.CodeForeign), fault.Is(err, fault.CodeUnfinished):
+		return plan, nil
+	case err != nil:
+		return plan, err
+	case old.System != from.System || old.Database != from.Database || old.Slot != from.Slot:
+		return plan, nil
+	default:
+		if from, plan, err = s.continueFrom(ctx, v, state, old, from); err != nil || from.LSN == 0 {
+			return source.Restart{}, err
+		}
+	}
+	if from, err = v.Position(ctx, from, s.tables); fault.Is(err, fault.CodeDiverged) { // the slot itself is past the end of the WAL
+		return source.Restart{}, nil
+	}
+	plan.From = from.Encode()
+	return plan, err
+}
+
+// continueFrom returns the position that replaces old, based on fresh, which lacks an LSN. Its LSN stays 0 if there is none.
+func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state serverObjects, old, fresh position.Position) (from position.Position, plan source.Restart, err error) {
+	covered := old.Tables(s.tables)
+	_, _, err = validate.Tables(ctx, v.DB, old, covered)
+	if err != nil && !fault.Is(err, fault.CodePublicationLost) || old.Publication != state.pub.OID {
+		return fresh, plan, err
+	}
+	// It is unknown since when an added table has been in the publication.
+	plan.Holes = err != nil || len(covered) < len(s.tables)
+	delivered, err := v.SharedHistory(ctx, old)
+	if err != nil {
+		return fresh, plan, err
+	}
+	if state.slot.ActiveApp == v.Peer && delivered == old.LSN { // an instance is running
+		delivered = max(delivered, state.slot.Confirmed)
+	}
+	plan.Complete = !plan.Holes && old.Snapshot == nil && state.slot.Confirmed <= delivered
+	if from = fresh; !plan.Holes && delivered == old.LSN {
+		from = old.WithSnapshot(nil)
+	}
+	from.OIDs, from.InUse = old.OIDs, old.InUse // the log may have rows of a table that was since replaced
+	from.LSN = max(delivered, state.slot.Confirmed)
+	return from, plan, nil
+}
+
+// probe reads the log from a position to its end.
+func (s *Source) probe(ctx context.Context, from source.Position) error {
+	mark, err := s.Mark(ctx)
+	if err != nil {
+		return err
+	}
+	if err = s.Unread(ctx, from, mark, func([]source.Row) error { return nil }); errors.Is(err, source.ErrAdvanced) {
+		return nil // an instance is reading it
+	}
+	return err
+}
