@@ -1,0 +1,127 @@
+package maintain
+
+import (
+	"errors"
+	"strings"
+)
+
+// Dialect selects the rules for names and strings.
+type Dialect uint8
+
+// The dialects. MySQL includes MariaDB.
+const (
+	Postgres Dialect = iota
+	MySQL
+)
+
+type tokenKind uint8
+
+const (
+	word tokenKind = iota // a keyword, number or unquoted name
+	quotedName
+	text
+	symbol // one character
+)
+
+type token struct {
+	kind       tokenKind
+	value      string // unquoted; a word is in lower case on Postgres
+	start, end int
+}
+
+func (t token) isSymbol(s string) bool { return t.kind == symbol && t.value == s }
+func (t token) isName() bool           { return t.kind == word || t.kind == quotedName }
+
+func (t token) isWord(words ...string) bool {
+	for _, w := range words {
+		if t.kind == word && strings.EqualFold(t.value, w) {
+			return true
+		}
+	}
+	return false
+}
+
+// SameName reports whether two unquoted column names are the same.
+func (d Dialect) SameName(a, b string) bool { return a == b || d == MySQL && strings.EqualFold(a, b) }
+
+func isWordByte(c byte) bool {
+	return c == '_' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+}
+
+func lowerASCII(r rune) rune {
+	if 'A' <= r && r <= 'Z' {
+		return r + 'a' - 'A'
+	}
+	return r
+}
+
+// lex splits SQL into tokens. It knows neither comments nor backslash escapes.
+func (d Dialect) lex(sql string) (tokens []token, err error) {
+	for i := 0; i < len(sql); {
+		t := token{kind: symbol, value: sql[i : i+1], start: i, end: i + 1}
+		switch c := sql[i]; {
+		case strings.IndexByte(" \t\r\n", c) >= 0:
+			i++
+			continue
+		case c == '\'', c == '"' && d == MySQL:
+			t.kind = text
+			t.value, t.end, err = unquote(sql, i)
+		case c == '"', c == '`' && d == MySQL:
+			t.kind = quotedName
+			t.value, t.end, err = unquote(sql, i)
+		case isWordByte(c):
+			for t.end < len(sql) && isWordByte(sql[t.end]) {
+				t.end++
+			}
+			if t.kind, t.value = word, sql[i:t.end]; d == Postgres {
+				t.value = strings.Map(lowerASCII, t.value)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		tokens, i = append(tokens, t), t.end
+	}
+	return tokens, nil
+}
+
+// unquote reads the quoted text that starts at sql[start], in which a doubled quote stands for one.
+func unquote(sql string, start int) (value string, end int, err error) {
+	quote := sql[start : start+1]
+	for i := start + 1; i < len(sql); i++ {
+		switch {
+		case sql[i] != quote[0]:
+		case strings.HasPrefix(sql[i+1:], quote):
+			i++
+		default:
+			return strings.ReplaceAll(sql[start+1:i], quote+quote, quote), i + 1, nil
+		}
+	}
+	return "", 0, errors.New("has an unclosed quote")
+}
+
+// Mentions reports whether an SQL expression may refer to a column.
+func (d Dialect) Mentions(expression, column string) bool {
+	tokens, err := d.lex(expression)
+	for i, t := range tokens {
+		isCall := i+1 < len(tokens) && tokens[i+1].isSymbol("(")
+		isType := i > 0 && tokens[i-1].isSymbol(":")
+		if t.isName() && !isCall && !isType && d.SameName(t.value, column) {
+			return true
+		}
+	}
+	return err != nil
+}
+
+// ParseTableName parses name or schema.name, where each part may be quoted. schema is "" if it is omitted.
+func (d Dialect) ParseTableName(written string) (schema, name string, err error) {
+	t, _ := d.lex(written)
+	isName := func(i int) bool { return t[i].isName() && t[i].value != "" }
+	switch {
+	case len(t) == 1 && isName(0):
+		return "", t[0].value, nil
+	case len(t) == 3 && isName(0) && t[1].isSymbol(".") && isName(2):
+		return t[0].value, t[2].value, nil
+	}
+	return "", "", ArchiveError(`"`+written+`"`, "is not a valid name", "write --archive-to as name or schema.name, and quote a part with special characters as in SQL", nil)
+}

@@ -1,0 +1,64 @@
+// Package maintain has the parts of source.Maintenance that do not depend on the database: the assignment that marks a
+// row, paging, the rule for dropping a partition, and the errors.
+package maintain
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// OtherDatabaseError reports that the maintenance session and the source do not share their locks.
+func OtherDatabaseError() error {
+	return fault.Config(fault.CodeConfig, "set OUTBOXD_MAINTENANCE_URL to the hosts and database of OUTBOXD_SOURCE_URL", nil,
+		"OUTBOXD_MAINTENANCE_URL reaches another server or database than OUTBOXD_SOURCE_URL, so the checkpoint proves nothing about its rows; nothing was changed")
+}
+
+// ReadOnlyError reports that the session is on a replica.
+func ReadOnlyError() error {
+	return fault.Config(fault.CodeServerSetting, "set OUTBOXD_SOURCE_URL to the primary, or wait for the failover to finish", nil,
+		"the server is read-only, so rows cannot be purged or marked")
+}
+
+// NoCreationColumnError reports that the age of a table's rows is unknown.
+func NoCreationColumnError(table string) error {
+	return fault.Config(fault.CodeTableUnusable, "name a timestamp column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows", nil,
+		"table %s has no creation time column, so the age of its rows is unknown; nothing was deleted", table)
+}
+
+// NoIDIndexError reports that each batch of marks would scan the table. The names are quoted.
+func NoIDIndexError(table, id, createIndex string) error {
+	return fault.Config(fault.CodeTableUnusable, createIndex, nil, "no index of table %s starts with the id column %s, so marking would scan the table for each batch", table, id)
+}
+
+// GrantError reports missing privileges. action is a verb such as "purge".
+func GrantError(user, action, table string, grants []string, cause error) error {
+	if f := fault.As(cause); f != nil {
+		cause = f.Err
+	}
+	return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), cause, "user %s lacks a privilege to %s %s", user, action, table)
+}
+
+// ArchiveError reports an unusable archive table.
+func ArchiveError(archive, problem, fix string, cause error) error {
+	return fault.Config(fault.CodeTableUnusable, fix, cause, "archive table %s %s; no row was lost", archive, problem)
+}
+
+// FixOtherArchive is the fix for an archive table that cannot be repaired.
+const FixOtherArchive = "name a separate, ordinary table in --archive-to"
+
+var sourceVariables = strings.NewReplacer(
+	"OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER", "OUTBOXD_MAINTENANCE_URL", "OUTBOXD_SOURCE_URL", "OUTBOXD_MAINTENANCE_URL",
+	"OUTBOXD_SOURCE_USER", "the user in OUTBOXD_MAINTENANCE_URL", "OUTBOXD_SOURCE_PASSWORD", "its password", "source URL", "maintenance URL")
+
+// AboutMaintenanceURL rewrites a connection error, whose advice names the source's variables.
+func AboutMaintenanceURL(err error) error {
+	var f *fault.Error
+	if !errors.As(err, &f) {
+		return err
+	}
+	rewritten := *f
+	rewritten.Found, rewritten.Fix = sourceVariables.Replace(f.Found), sourceVariables.Replace(f.Fix)
+	return &rewritten
+}

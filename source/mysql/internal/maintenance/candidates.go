@@ -1,0 +1,132 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// The columns that a scan selects. Those of the key follow, and then those of the sort order.
+const (
+	colID = iota
+	colFingerprint
+	colCreated
+	colUnmarked
+	colKey
+)
+
+// scan reads the rows for one page. It sets no Candidate.Doubt: rows that arrive without being logged, as by
+// EXCHANGE PARTITION, leave no trace in the catalog, so the stream reports them when it reads the statement.
+type scan struct {
+	*table
+	from     string
+	order    []string // unique, and the order of the index in from
+	unmarked string   // an SQL condition
+}
+
+func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page source.CandidatePage, err error) {
+	if err := t.requireKey(); err != nil {
+		return page, err
+	}
+	s, grants := scan{table: t, from: t.name.String(), unmarked: "TRUE"}, t.Grants()
+	if q.Unmarked != nil {
+		m, ok := q.Unmarked.(*marker)
+		if !ok || m.name != t.name {
+			return page, errors.New("the marker belongs to another table")
+		}
+		s.unmarked, grants = m.assignment.Unmarked, m.grants
+	}
+	pager := maintain.Scan{Query: q, Read: func(after string, limit int) ([]maintain.Entry, bool, error) { return s.read(ctx, after, limit) }}
+	if q.OlderThan != 0 {
+		if t.created.Name == "" {
+			return page, maintain.NoCreationColumnError(t.name.String())
+		}
+		if pager.Now, err = t.now(ctx, t.created); err != nil {
+			return page, t.explain(err, "read", grants)
+		}
+	}
+	if q.Partition != "" {
+		s.from += " PARTITION (" + sqltext.QuoteName(q.Partition) + ")"
+	}
+	var index client.Index
+	index, s.order, pager.ByAge = t.scanOrder(q)
+	s.from += " FORCE INDEX (" + sqltext.QuoteName(index.Name) + ")"
+	if page, err = pager.Page(); client.ErrorCode(err) == mysql.ER_UNKNOWN_PARTITION {
+		return page, source.ErrPartitionChanged
+	}
+	return page, t.explain(err, "read", grants)
+}
+
+// scanOrder prefers an index that follows the rows' age.
+func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []string, byAge bool) {
+	key := t.key.Columns
+	if first := t.column(key[0]); first.Name == t.created.Name || first.autoIncrement ||
+		first.IsInteger() && !slices.ContainsFunc(key[1:], func(name string) bool { return !t.column(name).isTime() }) {
+		return t.key, key, true
+	}
+	if !q.StopAtYoung || q.OlderThan == 0 || t.key.Name != t.indexes[0].Name {
+		return t.key, key, false
+	}
+	for _, x := range t.indexes {
+		if len(x.Columns) == 1 && (x.Columns[0] == t.created.Name || t.column(x.Columns[0]).autoIncrement) {
+			// InnoDB appends the primary key to every index.
+			return x, slices.Concat(x.Columns, slices.DeleteFunc(slices.Clone(key), func(name string) bool { return name == x.Columns[0] })), true
+		}
+	}
+	return t.key, key, false
+}
+
+// read reads by keyset. Its cursor has the literals of s.order.
+func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.Entry, bool, error) {
+	where, created := sqltext.QuoteName(s.order[0])+" IS NOT NULL", "NULL"
+	if after != "" {
+		values := strings.Split(after, "\x00")
+		if len(values) != len(s.order) {
+			return nil, false, errors.New("the table's indexes have changed during the scan")
+		}
+		where = following(s.order, values)
+	}
+	if s.created.Name != "" {
+		created = micros(s.created.quoted())
+	}
+	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s, %s, %s, %s, %s, %s FROM %s WHERE %s ORDER BY %[6]s LIMIT %[9]d",
+		s.id.quoted(), s.fingerprint(), created, s.unmarked, quoteNames(s.key.Columns), quoteNames(s.order), s.from, where, limit))
+	if err != nil {
+		return nil, false, err
+	}
+	entries, key, order := make([]maintain.Entry, len(rows)), s.columnsNamed(s.key.Columns), s.columnsNamed(s.order)
+	for i, row := range rows {
+		e := maintain.Entry{Cursor: literals(order, row[colKey+len(key):]), Matches: string(row[colUnmarked]) == "1"}
+		e.Row = source.Candidate{ID: row[colID], Key: literals(key, row[colKey:]), Fingerprint: parseUint(row[colFingerprint])}
+		if e.Row.Created, err = maintain.ParseMicros(row[colCreated]); err != nil {
+			return nil, false, err
+		}
+		entries[i] = e
+	}
+	return entries, len(rows) < limit, nil
+}
+
+// following returns the condition for the rows that sort after values. A row constructor would use no index.
+func following(columns, values []string) string {
+	name := sqltext.QuoteName(columns[0])
+	if len(columns) == 1 {
+		return name + " > " + values[0]
+	}
+	return fmt.Sprintf("(%s > %s OR %[1]s = %[2]s AND %s)", name, values[0], following(columns[1:], values[1:]))
+}
+
+// parseUint parses a number that the server printed.
+func parseUint(text []byte) uint64 {
+	n, _ := strconv.ParseUint(string(text), 10, 64)
+	return n
+}

@@ -1,0 +1,113 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// maxKeys limits one statement. The server scans the whole index if the ranges exceed range_optimizer_max_mem_size.
+const maxKeys = 1000
+
+// deleter implements source.Deleter.
+type deleter struct {
+	*table
+	archive *archive // nil if rows are not archived
+	grants  []string
+}
+
+func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+	if err := t.requireKey(); err != nil {
+		return nil, err
+	}
+	d := &deleter{table: t, grants: t.Grants()}
+	// EXPLAIN checks the privileges.
+	if err := t.exec(ctx, "EXPLAIN "+d.lock("FALSE"), "EXPLAIN "+d.delete("FALSE")); err != nil {
+		return nil, t.explain(err, "purge", d.grants)
+	}
+	if archiveName != "" {
+		var err error
+		if d.archive, err = t.openArchive(ctx, archiveName); err != nil {
+			return nil, err
+		}
+		d.grants = append(d.grants, d.archive.grant)
+	}
+	return d, nil
+}
+
+func (d *deleter) lock(where string) string {
+	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s", d.fingerprint(), quoteNames(d.key.Columns), d.through(d.key), where, d.forUpdate)
+}
+
+// delete uses the syntax for several tables, because only that accepts an index hint.
+func (d *deleter) delete(where string) string {
+	return fmt.Sprintf("DELETE %s FROM %s WHERE %s", d.name, d.through(d.key), where)
+}
+
+func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+	if len(rows) == 0 {
+		return 0, nil
+	}
+	err = d.inTransaction(ctx, func() error {
+		for chunk := range slices.Chunk(rows, maxKeys) {
+			n, err := d.deleteChunk(ctx, chunk)
+			if err != nil {
+				return err
+			}
+			deleted += n
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, d.explain(err, "purge", d.grants)
+	}
+	return deleted, nil
+}
+
+func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (int, error) {
+	keys, fingerprints := make([]string, len(rows)), make(map[string]uint64, len(rows))
+	for i, row := range rows {
+		keys[i], fingerprints[row.Key] = row.Key, row.Fingerprint
+	}
+	locked, err := d.query(ctx, d.lock(d.hasKey(keys)))
+	if err != nil {
+		return 0, err
+	}
+	keys, columns := keys[:0], d.columnsNamed(d.key.Columns)
+	for _, row := range locked {
+		key := literals(columns, row[1:])
+		if listed, ok := fingerprints[key]; ok && listed == parseUint(row[0]) { // otherwise the key was used again
+			keys = append(keys, key)
+		}
+	}
+	if len(keys) == 0 {
+		return 0, nil
+	}
+	where := d.hasKey(keys)
+	if d.archive != nil {
+		if err := d.archive.copy(ctx, where, len(keys)); err != nil {
+			return 0, err
+		}
+	}
+	return len(keys), d.exec(ctx, d.delete(where))
+}
+
+// hasKey returns the condition for the rows with these values of source.Candidate.Key.
+func (t *table) hasKey(keys []string) string {
+	if len(t.key.Columns) == 1 {
+		return sqltext.QuoteName(t.key.Columns[0]) + " IN (" + strings.Join(keys, ", ") + ")"
+	}
+	conditions := make([]string, len(keys))
+	for i, key := range keys {
+		values := strings.SplitN(key, "\x00", len(t.key.Columns))
+		for j := range values {
+			values[j] = sqltext.QuoteName(t.key.Columns[j]) + " = " + values[j]
+		}
+		conditions[i] = strings.Join(values, " AND ")
+	}
+	return strings.Join(conditions, " OR ")
+}

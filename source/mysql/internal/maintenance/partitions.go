@@ -1,0 +1,124 @@
+package maintenance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// partition is a partition together with its subpartitions, which can only be dropped with it.
+type partition struct{ name, method, expression, bound string }
+
+func (p partition) key() string {
+	return strings.Join([]string{p.name, p.method, p.expression, p.bound}, " ")
+}
+
+// partitions returns the partitions in order.
+func (t *table) partitions(ctx context.Context) (all []partition, err error) {
+	r, err := t.q.Query(ctx, `SELECT PARTITION_NAME, PARTITION_METHOD, PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS`+
+		ofTable+" AND PARTITION_NAME IS NOT NULL ORDER BY PARTITION_ORDINAL_POSITION", t.name.Schema, t.name.Name)
+	if err != nil {
+		return nil, err
+	}
+	for i := range r.RowNumber() {
+		all = append(all, partition{r.Text(i, 0), r.Text(i, 1), r.Text(i, 2), r.Text(i, 3)})
+	}
+	return slices.Compact(all), nil
+}
+
+func (t *table) Partitions(ctx context.Context, olderThan time.Duration) ([]source.Partition, error) {
+	all, err := t.partitions(ctx)
+	if err != nil {
+		return nil, t.explain(err, "read", t.Grants())
+	}
+	var listed []source.Partition
+	for i, p := range all {
+		keep, err := t.keep(ctx, p, i == len(all)-1, olderThan)
+		if err != nil {
+			return nil, t.explain(err, "read", t.Grants())
+		}
+		listed = append(listed, source.Partition{Name: p.name, Keep: keep, Key: p.key()})
+	}
+	return listed, nil
+}
+
+// increasing matches the partition expressions that grow with their column.
+var increasing = regexp.MustCompile("(?i)^(?:(?:floor|to_days|to_seconds|unix_timestamp|year)\\()*`?([^`(),]+)`?\\)*$")
+
+// keep returns source.Partition.Keep.
+func (t *table) keep(ctx context.Context, p partition, last bool, olderThan time.Duration) (string, error) {
+	var c column
+	if m := increasing.FindStringSubmatch(p.expression); m != nil && strings.HasPrefix(p.method, "RANGE") {
+		c = t.column(m[1])
+	}
+	from := t.name.String() // a row after the range shows that the counter has passed it
+	switch {
+	case !c.isTime() && !c.autoIncrement:
+		return maintain.KeepNotRange, nil
+	case p.bound == "MAXVALUE":
+		return maintain.KeepUnbounded, nil
+	case last:
+		return maintain.KeepLast, nil
+	case c.isTime():
+		now, err := t.now(ctx, c)
+		if err != nil {
+			return "", err
+		}
+		from = fmt.Sprintf("(SELECT TIMESTAMP '%s' AS %s) cutoff", now.Add(-maintain.PartitionAge(olderThan)).Format(time.DateTime), c.quoted())
+	}
+	rows, err := t.query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1", from, p.expression, p.bound))
+	if err != nil || len(rows) == 0 {
+		return maintain.KeepOpen, err
+	}
+	return "", nil
+}
+
+// compareTimeout limits how long the application waits: the server can only lock the whole table.
+const compareTimeout = 2 * time.Second
+
+// The errors for a statement that exceeded its time limit.
+const (
+	mysqlTimeout   = 3024
+	mariaDBTimeout = 1969
+)
+
+func (t *table) DropPartition(ctx context.Context, p source.Partition, proven source.Digest) error {
+	if p.Keep != "" {
+		return fmt.Errorf("partition %s cannot be dropped: %s", p.Name, p.Keep)
+	}
+	err := t.bracket(ctx, "LOCK TABLES "+t.name.String()+" WRITE", "UNLOCK TABLES", "UNLOCK TABLES", func() error { return t.dropIfUnchanged(ctx, p, proven) })
+	if code := client.ErrorCode(err); code == mysqlTimeout || code == mariaDBTimeout {
+		return fmt.Errorf("partition %s is too large to compare within %s: %w", p.Name, compareTimeout, source.ErrLockTimeout)
+	}
+	return t.explain(err, "drop a partition of", []string{t.grant("SELECT, ALTER, DROP", t.name),
+		fmt.Sprintf("GRANT LOCK TABLES ON %s.* TO %s;", sqltext.QuoteName(t.name.Schema), t.account)})
+}
+
+func (t *table) dropIfUnchanged(ctx context.Context, p source.Partition, proven source.Digest) error {
+	all, err := t.partitions(ctx)
+	if i := slices.IndexFunc(all, func(found partition) bool { return found.key() == p.Key }); i < 0 || i == len(all)-1 {
+		return cmp.Or(err, source.ErrPartitionChanged)
+	}
+	limited := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */", compareTimeout.Milliseconds())
+	if t.server.MariaDB {
+		limited = fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR SELECT", compareTimeout.Seconds())
+	}
+	name := sqltext.QuoteName(p.Name)
+	rows, err := t.query(ctx, fmt.Sprintf("%s COUNT(*), SUM(%s) FROM %s PARTITION (%s)", limited, t.fingerprint(), t.name, name))
+	if err != nil {
+		return err
+	}
+	if (source.Digest{Rows: int64(parseUint(rows[0][0])), Sum: parseUint(rows[0][1])}) != proven {
+		return source.ErrPartitionChanged
+	}
+	return t.exec(ctx, fmt.Sprintf("ALTER TABLE %s DROP PARTITION %s", t.name, name))
+}

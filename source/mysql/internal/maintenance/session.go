@@ -1,0 +1,165 @@
+// Package maintenance implements source.Maintenance for MySQL and MariaDB.
+//
+// It runs at READ COMMITTED and addresses rows through an index, so it takes no gap locks, which would block the
+// application's inserts.
+package maintenance
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// settings extend those of every client.Session. Only MariaDB executes a /*M! comment.
+var settings = []string{
+	"SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+	"SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_safe_updates = 0" + // a second is the shortest timeout
+		", sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO'" + // a value is stored unchanged or not at all
+		" /*M!100318 , in_predicate_conversion_threshold = 0 */", // a long IN list stays an index lookup
+}
+
+// The wait_timeout within a transaction and outside one. A frozen process must not keep its locks.
+const (
+	whileLocking = "SET wait_timeout = 5"
+	whileIdle    = "SET wait_timeout = 28800"
+)
+
+// Config describes the tables of a session.
+type Config struct {
+	Tables  []sqltext.TableName
+	Columns func(*source.Table) (id, created string, err error)
+	// Catalog describes the tables while the session is opened. If it belongs to the source's user, the missing
+	// privileges can be named even for a table that the maintenance user cannot see.
+	Catalog *client.Session
+}
+
+type session struct {
+	q         *client.Session
+	server    client.Server // only MariaDB and FoldsNames are set
+	account   string        // in GRANT syntax
+	forUpdate string
+	tables    []*table
+}
+
+// Open returns a session that owns q. It does not close q if it fails.
+func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenance, error) {
+	s := &session{q: q, forUpdate: " FOR UPDATE SKIP LOCKED"}
+	if err := s.configure(ctx); err != nil {
+		return nil, fmt.Errorf("set up the maintenance session: %w", err)
+	}
+	if readOnly, err := q.IsReadOnly(ctx); err != nil {
+		return nil, err
+	} else if readOnly {
+		return nil, maintain.ReadOnlyError()
+	}
+	for _, name := range cfg.Tables {
+		t, err := s.loadTable(ctx, cfg, name)
+		if err != nil {
+			return nil, err
+		}
+		s.tables = append(s.tables, t)
+	}
+	return s, nil
+}
+
+func (s *session) configure(ctx context.Context) error {
+	if err := s.exec(ctx, settings...); err != nil {
+		return err
+	}
+	r, err := s.q.Query(ctx, "SELECT @@version, @@lower_case_table_names, CURRENT_USER()")
+	if err != nil {
+		return err
+	}
+	s.server = client.Server{MariaDB: strings.Contains(r.Text(0, 0), "MariaDB"), FoldsNames: r.Text(0, 1) != "0"}
+	if account := []byte(r.Text(0, 2)); bytes.Contains(account, []byte("@")) {
+		at := bytes.LastIndexByte(account, '@')
+		s.account = sqltext.QuoteString(account[:at]) + "@" + sqltext.QuoteString(account[at+1:])
+	}
+	if strings.HasPrefix(r.Text(0, 0), "10.5.") { // MariaDB has SKIP LOCKED since 10.6
+		s.forUpdate = " FOR UPDATE"
+	}
+	return nil
+}
+
+func (s *session) Tables() []source.MaintainedTable {
+	tables := make([]source.MaintainedTable, len(s.tables))
+	for i, t := range s.tables {
+		tables[i] = t
+	}
+	return tables
+}
+
+func (s *session) Close() { s.q.Disconnect() }
+
+func (s *session) exec(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
+		if _, err := s.q.Query(ctx, statement); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// query returns a query's rows as text, with nil for NULL.
+func (s *session) query(ctx context.Context, query string) (rows [][][]byte, err error) {
+	err = s.q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) error {
+		kept := make([][]byte, len(row))
+		for i, v := range row {
+			kept[i] = bytes.Clone(v)
+		}
+		rows = append(rows, kept)
+		return nil
+	})
+	return rows, err
+}
+
+// bracket runs work between two statements. If anything fails, it runs undo instead of end.
+func (s *session) bracket(ctx context.Context, begin, end, undo string, work func() error) error {
+	err := s.exec(ctx, whileLocking, begin)
+	if err == nil {
+		err = work()
+	}
+	if err == nil {
+		err = s.exec(ctx, end, whileIdle)
+	}
+	if err != nil && (ctx.Err() != nil || s.exec(ctx, undo, whileIdle) != nil) {
+		_ = s.q.Close() // releases the locks
+	}
+	return err
+}
+
+func (s *session) inTransaction(ctx context.Context, work func() error) error {
+	return s.bracket(ctx, "BEGIN", "COMMIT", "ROLLBACK", work)
+}
+
+// inDefaultZone runs a statement in the time zone of the application's sessions, instead of UTC.
+func (s *session) inDefaultZone(ctx context.Context, statement string) error {
+	err := s.exec(ctx, "SET time_zone = @@global.time_zone", statement)
+	if failed := s.exec(ctx, "SET time_zone = '+00:00'"); failed != nil {
+		_ = s.q.Close()
+		return cmp.Or(err, failed)
+	}
+	return err
+}
+
+// explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
+func (t *table) explain(err error, action string, grants []string) error {
+	switch code := client.ErrorCode(err); {
+	case err == nil:
+		return nil
+	case code == mysql.ER_LOCK_WAIT_TIMEOUT, code == mysql.ER_LOCK_DEADLOCK:
+		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
+	case client.IsSelectDenied(err), code == mysql.ER_DBACCESS_DENIED_ERROR:
+		return maintain.GrantError(t.account, action, t.name.String(), grants, err)
+	}
+	return fmt.Errorf("%s %s: %w", action, t.name, err)
+}

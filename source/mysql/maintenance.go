@@ -1,0 +1,70 @@
+package mysql
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/maintenance"
+)
+
+var _ source.Maintainer = (*Source)(nil)
+
+// Maintain implements source.Maintainer.
+func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.Maintenance, err error) {
+	if s.cfg.Columns == nil {
+		return nil, errors.New("maintenance needs Config.Columns")
+	}
+	q, err := s.client.Clone().Connect(ctx)
+	if err != nil && reader != nil {
+		err = maintain.AboutMaintenanceURL(err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			q.Disconnect()
+		}
+	}()
+	cfg := maintenance.Config{Tables: s.tables.Names, Columns: s.cfg.Columns, Catalog: q}
+	if reader != nil {
+		r, ok := reader.(*Source)
+		if !ok || !slices.Equal(r.tables.Names, s.tables.Names) {
+			return nil, maintain.OtherDatabaseError()
+		}
+		if cfg.Catalog, err = r.client.Clone().Connect(ctx); err != nil {
+			return nil, err
+		}
+		defer cfg.Catalog.Disconnect()
+		if err := requireSameServer(ctx, q, cfg.Catalog); err != nil {
+			return nil, err
+		}
+	}
+	return maintenance.Open(ctx, q, cfg)
+}
+
+// requireSameServer tests whether other sees a lock that q holds. The server's UUID would not do: MariaDB has none,
+// and a copy of the data directory has the same.
+func requireSameServer(ctx context.Context, q, other *client.Session) error {
+	name, free := "outboxd/maintenance/"+rand.Text(), ""
+	_, err := q.Query(ctx, "DO GET_LOCK(?, 0)", name)
+	if err == nil {
+		free, err = other.QueryValue(ctx, "SELECT IS_FREE_LOCK(?)", name)
+	}
+	if err == nil {
+		_, err = q.Query(ctx, "DO RELEASE_LOCK(?)", name)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("compare the maintenance server with the source: %w", err)
+	case free != "0":
+		return maintain.OtherDatabaseError()
+	}
+	return nil
+}

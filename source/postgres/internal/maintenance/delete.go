@@ -1,0 +1,89 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+)
+
+// deleter implements source.Deleter.
+type deleter struct {
+	*table
+	archive *archive // nil if rows are not archived
+}
+
+func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+	d := &deleter{table: t}
+	if archiveName != "" {
+		var err error
+		if d.archive, err = t.openArchive(ctx, archiveName); err != nil {
+			return nil, err
+		}
+	}
+	// EXPLAIN checks the privileges and the replica identity, and fires no trigger.
+	if _, err := t.query(ctx, "EXPLAIN "+d.statement("xmin IS NOT NULL")); err != nil {
+		return nil, d.explain(err)
+	}
+	return d, nil
+}
+
+// statement returns a query for the numbers of deleted rows and of rows that the archive accepted.
+func (d *deleter) statement(where string) string {
+	remove := fmt.Sprintf("DELETE FROM %s WHERE %s", d.from(), where)
+	if d.archive == nil {
+		return "WITH deleted AS (" + remove + " RETURNING 1) SELECT count(*), count(*) FROM deleted"
+	}
+	return fmt.Sprintf(`WITH deleted AS (%s RETURNING %s),
+		archived AS (INSERT INTO %s (%[2]s) OVERRIDING SYSTEM VALUE SELECT %[2]s FROM deleted RETURNING 1)
+		SELECT (SELECT count(*) FROM deleted), (SELECT count(*) FROM archived)`, remove, d.archive.columns, d.archive.name)
+}
+
+// notLocked skips a row that a running transaction has locked or changed. SKIP LOCKED would need the UPDATE privilege.
+// A lock that several transactions share is not recognized, and ends in the lock timeout.
+const notLocked = `(xmax = '0' OR xmax NOT IN (SELECT transactionid FROM pg_locks WHERE locktype = 'transactionid'))`
+
+// Delete identifies a row by its location and xmin, and by its id, because rewriting a table reassigns the locations.
+func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {
+	if len(rows) == 0 {
+		return 0, nil
+	}
+	tids, identities := make([]string, len(rows)), make([]string, len(rows))
+	for i, row := range rows {
+		parts := strings.Fields(row.Key)
+		if len(parts) != colID {
+			return 0, fmt.Errorf("purge %s: a row was not listed by this source", d.name)
+		}
+		tids[i], identities[i] = parts[colTID], row.Key+" "+strconv.FormatInt(int64(row.Fingerprint), 10)
+	}
+	// IS TRUE makes the subquery a hash lookup for each row, instead of a join whose plan depends on estimates.
+	where := fmt.Sprintf("ctid = ANY (%s) AND (concat_ws(' ', tableoid, ctid, xmin, %s) IN (SELECT unnest(%s::text[]))) IS TRUE AND %s",
+		arrayLiteral(tids), d.fingerprint(), arrayLiteral(identities), notLocked)
+	err = d.inTransaction(ctx, func() error {
+		counts, err := d.query(ctx, d.useDefaultZone(), d.statement(where))
+		if err != nil {
+			return err
+		}
+		if deleted = int(parseUint32(counts[0][0])); deleted != int(parseUint32(counts[0][1])) {
+			return maintain.ArchiveError(d.archive.name.String(), "has a trigger that discards or redirects rows", maintain.FixOtherArchive, nil)
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, d.explain(err)
+	}
+	return deleted, nil
+}
+
+func (d *deleter) explain(err error) error {
+	if d.archive == nil {
+		return d.explainWrite(err, "purge", d.Grants())
+	}
+	if inClass(err, "23505", "23502", "23514") { // unique, NOT NULL, and check or partition constraint
+		return maintain.ArchiveError(d.archive.name.String(), "rejects a row of "+d.name.String(), "remove the conflicting row or the constraint from the archive table, then run the command again", err)
+	}
+	return d.explainWrite(err, "purge", append(d.Grants(), d.archive.grants...))
+}

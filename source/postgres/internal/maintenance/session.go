@@ -1,0 +1,124 @@
+// Package maintenance implements source.Maintenance for PostgreSQL.
+//
+// Rows are always addressed through the outbox table itself, so privileges on its partitions are not needed, and the
+// rows of inheritance children are never touched.
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// Settings returns the startup parameters of a maintenance connection.
+func Settings() map[string]string {
+	return map[string]string{
+		// This is below the default deadlock_timeout, so in a deadlock outboxd gives way and not the application.
+		"lock_timeout": "500ms",
+		// A frozen process must not keep its locks.
+		"idle_in_transaction_session_timeout": "5s",
+		// Every scan has an index or a range of pages, but statistics lag in a table that is filled and emptied quickly.
+		"enable_seqscan": "off",
+	}
+}
+
+// Config describes the tables of a session.
+type Config struct {
+	Tables []pgsql.Table // with schemas
+	// Columns and Aggregate are as in the source's Config. Aggregate may be nil.
+	Columns   func(*source.Table) (id, created string, err error)
+	Aggregate func(*source.Table) (columns []string, known bool)
+	// TimeZone is the zone of the application's sessions. The connection's own is UTC.
+	TimeZone string
+}
+
+type session struct {
+	db     *catalog.Conn
+	cfg    Config
+	tables []*table
+}
+
+// Open returns a session that owns db, which was opened with Settings. It does not close db if it fails.
+func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance, error) {
+	s := &session{db: db, cfg: cfg}
+	var standby bool
+	if err := db.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
+		return nil, client.Wrap(err, "read the server's role")
+	}
+	if standby {
+		return nil, maintain.ReadOnlyError()
+	}
+	for _, name := range cfg.Tables {
+		t, err := s.loadTable(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		s.tables = append(s.tables, t)
+	}
+	return s, nil
+}
+
+func (s *session) Tables() []source.MaintainedTable {
+	tables := make([]source.MaintainedTable, len(s.tables))
+	for i, t := range s.tables {
+		tables[i] = t
+	}
+	return tables
+}
+
+func (s *session) Close() { s.db.Close() }
+
+// query runs statements, which are one transaction unless one is open, and returns the last one's rows as text.
+func (s *session) query(ctx context.Context, statements ...string) ([][][]byte, error) {
+	results, err := s.db.PgConn().Exec(ctx, strings.Join(statements, "; ")).ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	return results[len(results)-1].Rows, nil
+}
+
+// inTransaction commits if work succeeds.
+func (s *session) inTransaction(ctx context.Context, work func() error) error {
+	if _, err := s.query(ctx, "BEGIN"); err != nil {
+		return err
+	}
+	if err := work(); err != nil {
+		if _, failed := s.query(ctx, "ROLLBACK"); failed != nil {
+			s.Close()
+		}
+		return err
+	}
+	_, err := s.query(ctx, "COMMIT")
+	return err
+}
+
+// inClass reports whether err is a server error whose SQLSTATE starts with one of the prefixes.
+func inClass(err error, prefixes ...string) bool {
+	var pg *pgconn.PgError
+	for _, prefix := range prefixes {
+		if errors.As(err, &pg) && strings.HasPrefix(pg.Code, prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// explain translates the error of a statement on t. action is a verb, and grants are the statements that allow it.
+func (t *table) explain(err error, action string, grants []string) error {
+	switch {
+	case inClass(err, "55P03", "40P01", "40001"): // lock not available, deadlock, row moved to another partition
+		return fmt.Errorf("%s %s: %w", action, t.name, source.ErrLockTimeout)
+	case client.PermissionDenied(err):
+		return maintain.GrantError(pgsql.Quote(t.db.Role()), action, t.name.String(), grants, err)
+	}
+	return client.Wrap(err, "%s %s", action, t.name)
+}

@@ -1,0 +1,213 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// table implements source.MaintainedTable.
+type table struct {
+	*session
+	name        pgsql.Table
+	described   *source.Table
+	oid         uint32
+	partitioned bool
+	columns     []column
+	key         []string
+	id          source.Column
+	created     string // "" if there is no such column
+	rowFilter   string // of the publication; "" if there is none
+
+	usesSchema  bool // the role has USAGE on it
+	rowSecurity bool // policies apply to the role
+
+	history *history
+}
+
+// column is a column of an outbox or archive table.
+type column struct {
+	Name, Type string
+	Base       uint32 // the type, or a domain's base type
+	StartsNull bool
+	Generated  bool
+	Serial     bool // a sequence fills it
+	Indexed    bool // a complete B-tree index starts with it
+	Partitions bool // it is in a partition key, at any level
+}
+
+func (c column) isInteger() bool {
+	return c.Base == pgtype.Int2OID || c.Base == pgtype.Int4OID || c.Base == pgtype.Int8OID
+}
+
+func (c column) isTime() bool {
+	return c.Base == pgtype.DateOID || c.Base == pgtype.TimestampOID || c.Base == pgtype.TimestamptzOID
+}
+
+// descendants is a CTE with relation $1 and everything that inherits from it. Unlike pg_partition_tree it takes no locks.
+const descendants = `WITH RECURSIVE tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = tree.oid) `
+
+// collect runs a query and scans each row into the fields of a T, by position.
+func collect[T any](ctx context.Context, s *session, query string, args ...any) ([]T, error) {
+	rows, _ := s.db.Query(ctx, query, args...) // CollectRows returns the error
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[T])
+}
+
+// readColumns relies on the internal dependency that a partition key's column has on its own table.
+func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error) {
+	return collect[column](ctx, s, descendants+`
+		SELECT a.attname::text, format_type(a.atttypid, a.atttypmod), coalesce(nullif(y.typbasetype, 0), y.oid),
+		       NOT a.attnotnull AND NOT a.atthasdef, a.attgenerated <> '',
+		       a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef f JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = f.oid
+		           JOIN pg_sequence q ON d.refclassid = 'pg_class'::regclass AND q.seqrelid = d.refobjid WHERE f.adrelid = $1 AND f.adnum = a.attnum),
+		       NOT EXISTS (SELECT FROM tree JOIN pg_class c USING (oid) JOIN pg_attribute l ON l.attrelid = c.oid AND l.attname = a.attname
+		           WHERE c.relkind = 'r' AND (c.oid = $1 OR c.relispartition) AND NOT EXISTS (
+		               SELECT FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am m ON m.oid = x.relam
+		               WHERE i.indrelid = c.oid AND i.indkey[0] = l.attnum AND i.indisvalid AND i.indpred IS NULL AND m.amname = 'btree')),
+		       EXISTS (SELECT FROM tree JOIN pg_attribute l ON l.attrelid = tree.oid AND l.attname = a.attname
+		           JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = tree.oid AND d.objsubid = l.attnum AND d.refobjid = tree.oid AND d.deptype = 'i')
+		FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
+		WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum`, oid)
+}
+
+func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, error) {
+	t := &table{session: s, name: name}
+	filter := "p.rowfilter"
+	if s.db.IsPostgres14() {
+		filter = "NULL::text"
+	}
+	err := s.db.QueryRow(ctx, `
+		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid),
+		       coalesce((SELECT `+filter+` FROM pg_publication_tables p WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), '')
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
+		name.Schema, name.Name, s.db.Publication).Scan(&t.oid, &t.partitioned, &t.usesSchema, &t.rowSecurity, &t.rowFilter)
+	if err == nil {
+		t.columns, err = s.readColumns(ctx, t.oid)
+	}
+	if err != nil {
+		return nil, client.Wrap(err, "inspect table %s", name)
+	}
+	_, key, err := s.db.ColumnsAndKey(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range key {
+		t.key = append(t.key, c.Name)
+	}
+	if t.described, _, err = s.db.Describe(ctx, name); err != nil {
+		return nil, err
+	}
+	id, created, err := s.cfg.Columns(t.described)
+	if err != nil {
+		return nil, err
+	}
+	var timestamps []string
+	for _, c := range t.described.Columns {
+		if c.Name == id {
+			t.id = c
+		}
+		if strings.HasPrefix(c.Type, "timestamp") {
+			timestamps = append(timestamps, c.Name)
+		}
+	}
+	t.created, t.history = snapshot.CreationColumn(timestamps, created), newHistory(t)
+	return t, nil
+}
+
+func (t *table) Table() *source.Table { return t.described }
+
+// column returns the zero value if there is no such column.
+func (t *table) column(name string) column {
+	if i := slices.IndexFunc(t.columns, func(c column) bool { return c.Name == name }); i >= 0 {
+		return t.columns[i]
+	}
+	return column{}
+}
+
+// from names the table without its inheritance children.
+func (t *table) from() string {
+	if t.partitioned {
+		return t.name.String()
+	}
+	return "ONLY " + t.name.String()
+}
+
+// fingerprint is the expression for source.Candidate.Fingerprint, as a signed number.
+func (t *table) fingerprint() string {
+	return `hashtextextended(coalesce(` + pgsql.Quote(t.id.Name) + `::text, '') COLLATE "C", 0)`
+}
+
+// micros converts a time to microseconds since the Unix epoch, and infinity to NULL.
+func micros(expression string) string {
+	return fmt.Sprintf("CASE WHEN isfinite(%s) THEN (extract(epoch FROM %[1]s) * 1000000)::bigint END", expression)
+}
+
+// now returns the server's time for comparing with a column. A column without a time zone may hold UTC or the server's
+// local time, so it gets the earlier of the two, by which no row appears older than it is.
+func (t *table) now(ctx context.Context, c column) (time.Time, error) {
+	now := "now()"
+	if c.Base != pgtype.TimestamptzOID {
+		now = "least(now() AT TIME ZONE 'UTC', localtimestamp)"
+	}
+	rows, err := t.query(ctx, t.useDefaultZone(), "SELECT "+micros(now))
+	if err != nil {
+		return time.Time{}, err
+	}
+	return maintain.ParseMicros(rows[0][0])
+}
+
+// useDefaultZone returns the statement that gives a transaction the application's time zone.
+func (s *session) useDefaultZone() string {
+	return "SELECT set_config('timezone', " + pgsql.Literal(s.cfg.TimeZone) + ", true)"
+}
+
+func (t *table) Grants() []string { return t.grants("SELECT, DELETE") }
+
+func (t *table) grants(privileges string) (statements []string) {
+	role := pgsql.Quote(t.db.Role())
+	if !t.usesSchema {
+		statements = append(statements, fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;", pgsql.Quote(t.name.Schema), role))
+	}
+	statements = append(statements, fmt.Sprintf("GRANT %s ON %s TO %s;", privileges, t.name, role))
+	if t.rowSecurity {
+		statements = append(statements, fmt.Sprintf("ALTER ROLE %s BYPASSRLS;", role))
+	}
+	return statements
+}
+
+// explainWrite extends explain with the refusal to change a table whose changes a publication cannot identify.
+func (t *table) explainWrite(err error, action string, grants []string) error {
+	if inClass(err, "55000", "42P10") && (strings.Contains(err.Error(), "cannot update table") || strings.Contains(err.Error(), "cannot delete from table")) {
+		return fault.Config(fault.CodeTableUnusable, fmt.Sprintf("add a primary key, or run ALTER TABLE %s REPLICA IDENTITY FULL (on each partition, if it has any)", t.name), err,
+			"cannot %s %s: a publication includes its updates or deletes, and its replica identity is insufficient for that", action, t.name)
+	}
+	return t.explain(err, action, grants)
+}
+
+// arrayLiteral returns an untyped array constant, which takes the type of what it is compared with.
+func arrayLiteral(elements []string) string {
+	var b strings.Builder
+	for i, e := range elements {
+		if i > 0 {
+			b.WriteByte(',')
+		}
+		b.WriteByte('"')
+		b.WriteString(elementEscaper.Replace(e))
+		b.WriteByte('"')
+	}
+	return pgsql.Literal("{" + b.String() + "}")
+}
+
+var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)

@@ -1,0 +1,72 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/maintenance"
+)
+
+var _ source.Maintainer = (*Source)(nil)
+
+// Maintain implements source.Maintainer.
+func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.Maintenance, err error) {
+	if s.cfg.Columns == nil {
+		return nil, errors.New("maintenance needs Config.Columns")
+	}
+	db, err := s.dialer.connect(ctx, maintenance.Settings())
+	if err != nil && reader != nil {
+		err = maintain.AboutMaintenanceURL(err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			db.Close()
+		}
+	}()
+	if reader != nil {
+		if err := requireSameDatabase(ctx, db, reader); err != nil {
+			return nil, err
+		}
+	}
+	cfg := maintenance.Config{Columns: s.cfg.Columns, Aggregate: s.cfg.Snapshot.Aggregate}
+	if cfg.Tables, err = s.resolveTables(ctx, db); err != nil {
+		return nil, err
+	}
+	if cfg.TimeZone, err = s.dialer.client.DefaultTimeZone(ctx); err != nil {
+		return nil, err
+	}
+	return maintenance.Open(ctx, db, cfg)
+}
+
+// requireSameDatabase tests whether reader sees an advisory lock that db holds. Such a lock belongs to one database of
+// one running server. The system identifier would not do: a restored backup or a promoted clone has the same.
+func requireSameDatabase(ctx context.Context, db *catalog.Conn, reader source.Source) error {
+	r, ok := reader.(*Source)
+	if !ok {
+		return maintain.OtherDatabaseError()
+	}
+	other, err := r.dialer.connect(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer other.Close()
+	key, free := rand.Int64(), false
+	if _, err = db.Exec(ctx, "SELECT pg_advisory_lock($1)", key); err == nil {
+		err = other.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", key).Scan(&free)
+	}
+	if err == nil {
+		_, err = db.Exec(ctx, "SELECT pg_advisory_unlock($1)", key)
+	}
+	if err == nil && free {
+		return maintain.OtherDatabaseError()
+	}
+	return client.Wrap(err, "compare the maintenance database with the source")
+}
