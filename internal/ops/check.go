@@ -40,6 +40,9 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	results := db.Check(ctx) // fills mappings
 	results = append(results, mappings...)
 	readable := !slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	if readable {
+		results = append(results, checkMaintenance(ctx, c, log)...)
+	}
 	if c.Sink == "kafka" {
 		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
 	}
@@ -80,6 +83,8 @@ func defaultFix(id string) string {
 		return "The database in OUTBOXD_SOURCE_URL was reached, but this check failed with the error above. See the server's log, then run outboxd check again."
 	case server != "":
 		return "Check host and port in OUTBOXD_SOURCE_URL: " + server + " must listen there and be reachable from this host."
+	case part == "table":
+		return "Check that OUTBOXD_MAINTENANCE_URL, or OUTBOXD_SOURCE_URL if that is not set, reaches the primary, then run outboxd check again."
 	case part == "kafka":
 		return "Check OUTBOXD_KAFKA_BROKERS: Kafka must listen there and be reachable from this host."
 	}
