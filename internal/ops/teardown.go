@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/recovery"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -262,7 +264,8 @@ func lastPosition(stored source.Position) source.Position {
 		return source.Position(last)
 	}
 	if stored.Unfinished() != nil {
-		return ""
+		intent, _ := recovery.ParseIntent(stored) // an unreadable one names no position
+		return cmp.Or(intent.Start, intent.Lost)
 	}
 	return stored
 }
