@@ -86,9 +86,14 @@ func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, 
 	if p.mode == source.StartSnapshot {
 		// The view's own transaction is used because the filter may depend on its time.
 		cursor, err = snapshots.begin(ctx, d, slot, p.tables, p.orders, func(view *catalog.Conn) (err error) {
-			starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) { return p.rows.omitted(ctx, view, t, snapshots.cfg.Where) })
+			starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) {
+				return p.rows.omitted(ctx, view, t, "", snapshots.cfg.Where)
+			})
 			return err
 		})
+		if cursor != nil {
+			cursor.Reported = cursor.Where != "" && p.rows.columns != nil
+		}
 		return cursor, starts, err
 	}
 	defer func() { _, _ = db.Exec(context.WithoutCancel(ctx), "ROLLBACK") }()
@@ -96,7 +101,7 @@ func (p startPlan) apply(ctx context.Context, snapshots *snapshotter, d dialer, 
 		return nil, nil, err
 	}
 	if p.mode == source.StartNow {
-		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) { return p.rows.describe(ctx, db, t, "") })
+		starts, err = p.describe(func(t pgsql.Table) (source.RowSet, error) { return p.rows.describe(ctx, db, t, "", "") })
 		return nil, starts, err
 	}
 	if err := requireEmpty(ctx, db, p.tables); err != nil {

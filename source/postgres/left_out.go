@@ -41,7 +41,7 @@ func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 	}
 	sets := make(map[string]source.RowSet, len(tables))
 	for _, t := range tables {
-		if sets[eventTableName(t)], err = s.rowDescriber().describe(ctx, db, t, ""); err != nil {
+		if sets[eventTableName(t)], err = s.rowDescriber().describe(ctx, db, t, "", ""); err != nil {
 			return nil, err
 		}
 	}
@@ -77,23 +77,42 @@ type rowDescriber struct {
 }
 
 // omitted returns the rows that a snapshot with the condition where does not publish, including those outside the
-// publication's row filter.
-func (d rowDescriber) omitted(ctx context.Context, db *catalog.Conn, t pgsql.Table, where string) (source.RowSet, error) {
+// publication's row filter. scope is as for describe.
+func (d rowDescriber) omitted(ctx context.Context, db *catalog.Conn, t pgsql.Table, scope, where string) (source.RowSet, error) {
 	rows, err := db.OwnRows(ctx, t)
 	if err != nil || rows.Filter+where == "" {
 		return source.RowSet{}, err
 	}
-	return d.describe(ctx, db, t, fmt.Sprintf("(%s) AND (%s\n)", cmp.Or(rows.Filter, "true"), cmp.Or(where, "true")))
+	return d.describe(ctx, db, t, scope, fmt.Sprintf("(%s) AND (%s\n)", cmp.Or(rows.Filter, "true"), cmp.Or(where, "true")))
 }
 
-// describe is leftout.Describe for t. It fails only if the transaction is lost.
-func (d rowDescriber) describe(ctx context.Context, db *catalog.Conn, t pgsql.Table, filter string) (source.RowSet, error) {
+// omittedOnResume returns the remaining rows of a snapshot that its filter does not select in a newer view.
+func (d rowDescriber) omittedOnResume(ctx context.Context, view *catalog.Conn, cursor *snapshot.Cursor) (starts []source.TableStart, err error) {
+	if !cursor.Reported {
+		return nil, nil
+	}
+	for _, t := range cursor.Tables {
+		rows, err := d.omitted(ctx, view, tableOf(t), unreadRows(t, ""), cursor.Where)
+		if err != nil {
+			return nil, err
+		}
+		starts = append(starts, source.TableStart{Table: eventTableName(tableOf(t)), LeftOut: rows})
+	}
+	return starts, nil
+}
+
+// describe is leftout.Describe for the rows of t that satisfy the condition scope, which may be "". It fails only if
+// the transaction is lost.
+func (d rowDescriber) describe(ctx context.Context, db *catalog.Conn, t pgsql.Table, scope, filter string) (source.RowSet, error) {
 	if d.columns == nil {
 		return leftout.Unbounded(), nil
 	}
 	rows, err := db.OwnRows(ctx, t)
 	if err != nil {
 		return source.RowSet{}, err
+	}
+	if scope != "" { // the alias is for expressions that name the table
+		rows.From = fmt.Sprintf("(SELECT * FROM %s WHERE %s) %s", rows.From, scope, pgsql.Quote(t.Name))
 	}
 	set := leftout.Unbounded()
 	if columns, err := findEventColumns(ctx, db, t, d.columns); err == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -104,7 +105,12 @@ func (o *opener) claim(ctx context.Context, pos position.Position) (position.Pos
 
 // resumeSnapshot provides a view for the rest of the snapshot at pos. The slot is confirmed up to confirmed.
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
-	return o.snapshots.resume(ctx, o.dialer, pos, o.tables, func() (*lateRows, error) {
+	return o.snapshots.resume(ctx, o.dialer, pos, o.tables, func(view *catalog.Conn) (*lateRows, error) {
+		omitted, err := o.rows.omittedOnResume(ctx, view, pos.Snapshot)
+		if err != nil {
+			return nil, err
+		}
+		o.starts.Add(omitted...)
 		late, err := scanLateRows(ctx, o.dialer, o.db, pos, confirmed)
 		if err != nil {
 			return nil, err

@@ -111,8 +111,8 @@ func (s *snapshotter) closeView() {
 }
 
 // resume ensures that there is a view for the snapshot at pos. If the previous one has ended, it opens
-// a newer one and then calls scanLate to find the rows in it that the WAL will deliver.
-func (s *snapshotter) resume(ctx context.Context, d dialer, pos position.Position, configured []pgsql.Table, scanLate func() (*lateRows, error)) error {
+// a newer one and then calls inspect, which returns the rows in it that the WAL will deliver.
+func (s *snapshotter) resume(ctx context.Context, d dialer, pos position.Position, configured []pgsql.Table, inspect func(view *catalog.Conn) (*lateRows, error)) error {
 	lookup := func(t snapshot.Table) (string, bool) {
 		return tableOf(t).String(), slices.Contains(configured, tableOf(t))
 	}
@@ -134,7 +134,7 @@ func (s *snapshotter) resume(ctx context.Context, d dialer, pos position.Positio
 		err = db.RequireNotRewritten(ctx, configured) // the first query fixed the view before the other tables were locked
 	}
 	if err == nil {
-		late, err = scanLate()
+		late, err = inspect(db)
 	}
 	if err != nil {
 		db.Close()

@@ -14,6 +14,11 @@ func TestStartReports(t *testing.T) {
 	sourcesuite.StartReports(t, backend)
 }
 
+func TestResumedSnapshotReports(t *testing.T) {
+	t.Parallel()
+	sourcesuite.ResumedSnapshotReports(t, backend)
+}
+
 func TestStartReportsManyRows(t *testing.T) {
 	t.Parallel()
 	sourcesuite.StartReportsManyRows(t, backend)

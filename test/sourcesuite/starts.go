@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/test/harness"
 )
 
 // OnlyStart returns the one pending source.TableStart, which must be that of the named table.
@@ -58,6 +59,26 @@ func StartReports(t *testing.T, backend Backend) {
 		if current, err := reporter.CurrentRows(t.Context()); err != nil || Members(current[start.Table], 5) != want {
 			t.Errorf("current rows: %+v, %v; want %s", current, err, want)
 		}
+	}
+}
+
+// ResumedSnapshotReports requires a snapshot that another process resumes to report a row that no longer matches its filter.
+func ResumedSnapshotReports(t *testing.T, backend Backend) {
+	d := backend.withRows(t, 5)
+	o := Options{Where: "published IS NULL", Columns: EventColumns}
+	s := d.New(t, o)
+	r := Read(t, s, Begin(t, s, source.StartSnapshot))
+	at := r.Next().At(2)
+	r.Close()
+	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (6)")
+	exec(t, d.SQL, "UPDATE outbox SET published = 1 WHERE id IN (1, 4, 6)")
+	o.Name = harness.Unique("another")
+	s = d.New(t, o)
+	Acquire(t, s)
+	r = Read(t, s, at).Until(3)
+	Same(t, "the remaining rows", IDs(r.Rows), []string{"3", "5", "6"})
+	if got := Members(OnlyStart(t, s, "outbox").LeftOut, 6); got != "nnnynn" {
+		t.Errorf("left out: %s", got)
 	}
 }
 

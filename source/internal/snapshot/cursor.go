@@ -20,6 +20,9 @@ type Cursor struct {
 	Where  string    `json:"where,omitempty"`
 	Done   int64     `json:"done"`   // number of rows read
 	Tables []Table   `json:"tables"` // unfinished tables; the first is being read
+	// Reported is set if the rows that Where omits were reported as a source.TableStart. A row can stop matching
+	// before a newer view reads it, so each such view must report its omitted rows too.
+	Reported bool `json:"reported,omitempty"`
 }
 
 // Table is the unread part of one table: the rows with a sort key in (After, Through].
