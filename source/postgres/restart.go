@@ -106,11 +106,7 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 	if state.pub, err = db.ReadPublication(ctx, s.tables); err != nil {
 		return state, err
 	}
-	var oid uint32
-	if state.pub != nil {
-		oid = state.pub.OID
-	}
-	return state, validate.Logged(ctx, db, oid, s.tables)
+	return state, validate.Logged(ctx, db, state.pub, s.tables)
 }
 
 // restartChanges describes what Restart does.

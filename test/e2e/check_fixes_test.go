@@ -59,14 +59,11 @@ func TestPrintedFixesResolveChecks(t *testing.T) {
 			f.withTopics().deliverAndStop(5)
 			f.commit(5)
 			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
-		}}, "outboxd checkpoint set --to", nil},
+		}}, "`outboxd recover`", nil},
 		{"checkpoint.place", pgTopic, []func(*fixture){func(f *fixture) {
 			f.withTopics().deliverAndStop(5)
 			f.callOnSlots("pg_drop_replication_slot(slot_name)")
-		}}, "run `outboxd checkpoint delete`, and start with OUTBOXD_START=now", func(f *fixture) {
-			f.run(0, "checkpoint", "delete", "--yes")
-			f.env["OUTBOXD_START"] = "now"
-		}},
+		}}, "`outboxd recover`", nil},
 		{"table.mapping", on("mysql"), []func(*fixture){func(f *fixture) {
 			f.exec("ALTER TABLE outbox DROP COLUMN aggregate_id")
 		}}, "OUTBOXD_COLUMN_AGGREGATE_ID", set("OUTBOXD_COLUMN_AGGREGATE_ID", "none")},

@@ -64,16 +64,12 @@ func TestFailoverStopsWithOrdinarySlot(t *testing.T) {
 		harness.Ctl(t, "kill", v.service)
 		standby.Promote(t)
 		f.db = standby
-		requireExit(t, p, 3, "position_lost", "promoted", "outboxd checkpoint delete", "OUTBOXD_START=now")
+		requireExit(t, p, 3, "position_lost", "promoted", "`outboxd recover`")
 		f.commit(50)
-		f.run(0, "checkpoint", "delete", "--yes")
-		p = f.startActive("OUTBOXD_START=now")
+		f.run(0, "recover", "--yes")
+		p = f.startActive()
 		f.commit(100)
-		f.tail.WaitEvents(t, 200)
-		p.Stop(t)
-		if r := f.compare("failover without the slot", f.committedEvents()); r.Missing.Count != 50 {
-			t.Errorf("%d events are missing, want the 50 committed while there was no slot\n%s", r.Missing.Count, r)
-		}
+		f.finish(p, "failover without the slot", 0)
 	})
 }
 

@@ -102,8 +102,8 @@ func (l lossCase) run(t *testing.T) {
 	f.env["OUTBOXD_ON_STOP"], f.env["OUTBOXD_START"] = "hold", "now"
 	f.deliverAndStop(50)
 	before, gap := f.committedEvents(), []checker.Event(nil)
+	f.commit(20)
 	if !l.lossless {
-		f.commit(20)
 		gap = without(f.committedEvents(), before)
 	}
 	l.lose(f)
@@ -120,17 +120,17 @@ func (l lossCase) run(t *testing.T) {
 func TestHoldsAtLostPosition(t *testing.T) {
 	t.Parallel()
 	for _, l := range []lossCase{
-		{"slot dropped", variant{"postgres", inTopic, harness.Plain}, "position_lost", false, func(f *fixture) {
+		{"slot dropped", variant{"postgres", inTopic, harness.Plain}, "position_lost", true, func(f *fixture) {
 			f.callOnSlots("pg_drop_replication_slot(slot_name)")
-		}, recoverByDelete},
-		{"slot moved", on("postgres"), "position_lost", false, func(f *fixture) {
+		}, recoverByCommand},
+		{"slot moved", on("postgres"), "position_lost", true, func(f *fixture) {
 			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
-		}, recoverBySet},
+		}, recoverByCommand},
 		{"publication altered", on("postgres"), "publication_lost", true, func(f *fixture) {
 			name := f.db.(*harness.Postgres).Name + "_outbox"
 			f.exec("ALTER PUBLICATION " + name + " DROP TABLE outbox")
 			f.exec("ALTER PUBLICATION " + name + " ADD TABLE outbox")
-		}, recoverBySet},
+		}, recoverByCommand},
 		{"checkpoint corrupt", on("postgres"), "checkpoint_unreadable", true, func(f *fixture) {
 			if err := os.WriteFile(filepath.Join(f.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				f.t.Fatal(err)
@@ -150,13 +150,13 @@ func TestHoldsAtPurgedBinlog(t *testing.T) {
 	lossCase{"log purged", on("mysql"), "position_lost", false, func(f *fixture) { f.db.(*harness.MySQL).PurgeLogs(f.t) }, recoverBySet}.run(t)
 }
 
-// recoverByDelete deletes the checkpoint, and requires that the status recommends it.
-func recoverByDelete(f *fixture, summary string) {
+// recoverByCommand runs recover, and requires that the status recommends it.
+func recoverByCommand(f *fixture, summary string) {
 	f.t.Helper()
-	if !strings.Contains(summary, "outboxd checkpoint delete") {
-		f.t.Errorf("the status does not recommend checkpoint delete: %s", summary)
+	if !strings.Contains(summary, "`outboxd recover`") {
+		f.t.Errorf("the status does not recommend recover: %s", summary)
 	}
-	f.runWhenLeaseFree("checkpoint", "delete", "--yes")
+	f.run(0, "recover", "--yes")
 }
 
 // recoverBySet runs the checkpoint set command that the status prints.

@@ -35,7 +35,7 @@ func TestPostgresRecreatedTableHasWorkingFix(t *testing.T) {
 	f.exec("ALTER SEQUENCE outbox_id_seq RESTART 100")
 	requireExit(t, p, 3, "publication_lost")
 	f.exec(printedFix(t, p, `ALTER [^;]+`))
-	f.run(0, strings.Fields(printedFix(t, p, "checkpoint set [^`]+")+" --yes")...)
+	f.run(0, printedFix(t, p, "recover"), "--accept-gap", "the table was dropped", "--yes")
 	p = f.startActive()
 	f.commit(5)
 	f.tail.WaitEvents(t, 10)

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 
@@ -31,7 +30,7 @@ func (f *fixture) startAndStallInSnapshot(rows int, settings ...string) *harness
 	return p
 }
 
-// If the position is lost during a snapshot, the printed recovery restarts the snapshot and nothing is missing.
+// If the position is lost during a snapshot, the printed recovery publishes the rest and nothing is missing.
 func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -41,21 +40,12 @@ func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 		f.commit(20)
 		f.losePosition()
 		for _, start := range []string{"resume", "snapshot"} {
-			p := f.start("OUTBOXD_START=" + start)
-			requireExit(t, p, 3, "position_lost", "OUTBOXD_START=snapshot", "duplicate")
-			line := p.Lines()[len(p.Lines())-1]
-			if fix, _ := line.Fields["fix"].(string); strings.Contains(fix, "=now") {
-				t.Errorf("fix: %s", fix)
-			}
-			recovery := regexp.MustCompile("`outboxd (checkpoint delete)`").FindStringSubmatch(line.Text)
-			if recovery == nil {
-				t.Fatalf("no recovery command: %s", line.Text)
-			}
+			requireExit(t, f.start("OUTBOXD_START="+start), 3, "position_lost", "`outboxd recover`")
 		}
-		f.run(0, "checkpoint", "delete", "--yes")
 		harness.CreateTopics(t, partitions, f.topics[1])
 		f.tail = harness.NewTail(t, f.topics...)
-		f.finish(f.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
+		f.run(0, "recover", "--yes")
+		f.finish(f.start("OUTBOXD_START=snapshot"), "a recovered snapshot", 0)
 	})
 }
 

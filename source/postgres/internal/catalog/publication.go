@@ -114,6 +114,11 @@ func (p *Publication) RepairSQL(tables []pgsql.Table) string {
 	return ""
 }
 
+// PublishInsertsSQL returns the statement that makes p publish inserts. It changes Marks.Version even if p already does.
+func (p *Publication) PublishInsertsSQL() string {
+	return "ALTER PUBLICATION " + pgsql.Quote(p.Name) + " SET (publish = 'insert" + p.otherOperations + "')"
+}
+
 // Unlisted returns the tables that ADD TABLE must add. A partitioned table with an entry of its own is not among
 // them, although Tables has only its partitions without publish_via_partition_root.
 func (p *Publication) Unlisted(tables []pgsql.Table) []pgsql.Table {
@@ -130,7 +135,7 @@ func (p *Publication) Repairs(tables []pgsql.Table) (statements []string) {
 		statements = append(statements, alter+" SET (publish_via_partition_root = true)")
 	}
 	if !p.Inserts {
-		statements = append(statements, alter+" SET (publish = 'insert"+p.otherOperations+"')")
+		statements = append(statements, p.PublishInsertsSQL())
 	}
 	if added := p.Unlisted(tables); len(added) > 0 {
 		statements = append(statements, alter+" ADD TABLE ONLY "+pgsql.Join(added, ", ONLY "))

@@ -65,7 +65,7 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	}
 	for _, t := range traces {
 		if t.Repair != "" || t.Gap != "" && pos.Validated != 0 && !slices.Contains(strings.Split(pos.DDL, "."), t.ID) {
-			return v, nil, gapError(pos, cmp.Or(t.Repair, t.Refresh), t.Gap)
+			return v, nil, gapError(pos, cmp.Or(traceableRepair(p, t), t.Refresh), t.Gap)
 		}
 	}
 	if missing := p.Missing(names); missing != "" {
@@ -75,6 +75,15 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 		return v, nil, gapError(pos, "", fmt.Sprintf("publication %q was altered since the checkpoint: %s", p.Name, change))
 	}
 	return v, p, nil
+}
+
+// traceableRepair returns t.Repair, preceded by a harmless change to the publication, which may be nil. The repair
+// removes the trace, and without that change the checkpoint would be valid again although rows are missing.
+func traceableRepair(p *catalog.Publication, t catalog.DDLTrace) string {
+	if p == nil || t.Repair == "" {
+		return t.Repair
+	}
+	return p.PublishInsertsSQL() + "; " + t.Repair
 }
 
 // gapError reports rows that the server may have left out of the stream. repair is SQL that removes the cause, or "".
@@ -88,8 +97,12 @@ func gapError(pos position.Position, repair, cause string) error {
 }
 
 // Logged returns a fault if the server is leaving rows of tables out of the stream for a reason that neither a new slot
-// nor a change to the publication removes. publication is an OID, or 0.
-func Logged(ctx context.Context, db *catalog.Conn, publication uint32, tables []pgsql.Table) error {
+// nor a change to the publication removes. p may be nil.
+func Logged(ctx context.Context, db *catalog.Conn, p *catalog.Publication, tables []pgsql.Table) error {
+	var publication uint32
+	if p != nil {
+		publication = p.OID
+	}
 	found, err := db.FindTables(ctx, tables, nil)
 	if err != nil {
 		return err
@@ -97,7 +110,7 @@ func Logged(ctx context.Context, db *catalog.Conn, publication uint32, tables []
 	_, traces, err := db.InspectDDL(ctx, publication, found)
 	for _, t := range traces {
 		if t.Repair != "" {
-			return fault.Config(fault.CodeTableUnusable, t.Repair+"; then run `outboxd recover` again", nil, "%s, so its new rows would be missing from Kafka too", t.Gap)
+			return fault.Config(fault.CodeTableUnusable, traceableRepair(p, t)+"; then run `outboxd recover` again", nil, "%s, so its new rows would be missing from Kafka too", t.Gap)
 		}
 	}
 	return err
