@@ -96,12 +96,13 @@ type recoverer struct {
 
 func (r *recoverer) run(ctx context.Context) (_ *Recovery, err error) {
 	// An open transaction hides the checkpoint until the lease allows ending it.
-	switch err := r.diagnose(ctx); {
-	case errors.Is(err, checkpoint.ErrOpen) && !r.DryRun:
-	case err != nil:
-		return nil, unreachable(err, databaseUnreachable, databaseFix)
-	case !r.result.Needed:
-		return r.result, nil
+	if _, err := loadCommitted(ctx, r.store); r.DryRun || !errors.Is(err, checkpoint.ErrOpen) {
+		if err := r.diagnose(ctx); err != nil {
+			return nil, unreachable(err, databaseUnreachable, databaseFix)
+		}
+		if !r.result.Needed {
+			return r.result, nil
+		}
 	}
 	var lease source.Lease
 	if !r.DryRun {

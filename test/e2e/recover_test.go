@@ -1,0 +1,311 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/test/checker"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// recoverResult is the JSON output of recover.
+type recoverResult struct {
+	Needed    bool
+	Rows      map[string]any
+	Doubts    []string
+	Published int
+}
+
+// recoverJSON runs recover and requires the exit code and the row counts. Counts that are not listed are not checked.
+func (f *fixture) recoverJSON(exit int, rows map[string]int, args ...string) (r recoverResult) {
+	f.t.Helper()
+	out := f.run(exit, append([]string{"recover", "--json", "--yes"}, args...)...)
+	if err := json.Unmarshal([]byte(out), &r); err != nil {
+		f.t.Fatalf("recover %v: %v: %s", args, err, out)
+	}
+	for name, want := range rows {
+		if r.Rows[name] != float64(want) {
+			f.t.Errorf("recover %v: %s = %v, want %d\n%s", args, name, r.Rows[name], want, out)
+		}
+	}
+	return r
+}
+
+// requireRecoverRefuses requires recover to fail with the code and texts, and to change nothing.
+func (f *fixture) requireRecoverRefuses(exit int, texts ...string) {
+	f.t.Helper()
+	before := f.connectorState()
+	requireExit(f.t, f.runProcess(exit, "recover", "--yes"), exit, texts...)
+	if after := f.connectorState(); after != before {
+		f.t.Errorf("a refusal changed the state from\n%s\nto\n%s", before, after)
+	}
+}
+
+// connectorState describes the checkpoint, the slots and the number of records.
+func (f *fixture) connectorState() string {
+	f.t.Helper()
+	state := f.run(0, "checkpoint", "show") + fmt.Sprint(len(harness.Records(f.t, f.topics...)), " records")
+	if f.isPostgres() {
+		state += ", slots: " + f.queryString("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()")
+	}
+	return state
+}
+
+// The runbooks are followed while writers are running. The gap includes a row with a lower id and an earlier time than
+// delivered ones, and the table has rows that the first start left out.
+func TestRecoverFollowsRunbook(t *testing.T) {
+	eachExclusive(t, allServers(0)[:4], func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v)
+		if v.service == "mariadb" || v.isPostgres() {
+			f.exactlyOnce()
+		}
+		f.withTopics()
+		f.commit(30)
+		leftOut := f.committedEvents()
+		p := f.startActive("OUTBOXD_START=now")
+		late := f.insertUncommitted()
+		f.commit(100)
+		f.tail.WaitEvents(t, 100)
+		if r := f.recoverJSON(0, nil); r.Needed {
+			t.Errorf("a healthy connector needs a recovery: %+v", r)
+		}
+		p.Stop(t)
+		if err := late.Commit(); err != nil {
+			t.Fatal(err)
+		}
+		f.commit(200)
+		f.losePosition()
+		requireExit(t, f.start(), 3, "position_lost", "outboxd recover")
+
+		before := f.connectorState()
+		f.recoverJSON(0, map[string]int{"delivered": 100, "fromTable": 201, "leftOut": 30}, "--dry-run")
+		requireExit(t, f.runProcess(2, "recover"), 2, "config_invalid", "--yes")
+		if after := f.connectorState(); after != before {
+			t.Errorf("the state changed from\n%s\nto\n%s", before, after)
+		}
+
+		writers := f.startLoad(200)
+		runbook := "Purged binlog"
+		if v.isPostgres() {
+			runbook = "Lost slot"
+		}
+		p = f.pasteShell(strings.NewReplacer("slot lost", "slot", "binlog purged", "binlog").Replace(codeBlocks(t, "recovery.md", runbook, "sh")[0]))
+		p.WaitActive(t)
+		f.waitRecords(50)
+		f.stopLoad(writers)
+		f.verify(0, "--wait").requireCounts(t, "recovered", map[string]int{"skipped": 30})
+		p.Stop(t)
+		f.requireDelivered("recovered", without(f.committedEvents(), leftOut), 0)
+	})
+}
+
+// recover is killed while it publishes, beside a held instance. Neither delivery mode causes a duplicate.
+func TestRecoverResumesWhenKilled(t *testing.T) {
+	eachExclusive(t, allDatabases(1), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v)
+		if v.service == "mysql" {
+			f.exactlyOnce()
+		}
+		f.withTopics().deliverAndStop(50)
+		f.commitBacklog(6000)
+		f.losePosition()
+		f.enableCommands()
+		held := f.start("OUTBOXD_ON_STOP=hold")
+		f.waitState(held, "held")
+
+		writers, anyRecord := f.startLoad(50), harness.NewTail(t, f.topics...)
+		slowly := f.command("OUTBOXD_BUFFER_EVENTS=1000", "OUTBOXD_KAFKA_LINGER=500ms", "OUTBOXD_KAFKA_BATCH_BYTES=1MiB")
+		slowly.Args = []string{"recover", "--yes"}
+		for range 2 {
+			before := len(harness.Records(t, f.topics...))
+			attempt := harness.Start(t, slowly)
+			anyRecord.WaitRecords(t, before+1)
+			attempt.Kill(t)
+			requireExit(t, f.start("OUTBOXD_HTTP_ADDR=off"), 3, "operation_unfinished", "outboxd recover")
+		}
+		finished := f.runProcess(0, "recover", "--yes", "--reason", "third attempt")
+		finished.WaitLog(t, `"action":"recover"`, 0)
+		harness.Eventually(t, "the held instance continues", func() bool {
+			harness.Start(t, f.commandWithArgs("resume")).Wait(t)
+			return held.Status()["state"] == "active"
+		})
+		f.stopLoad(writers)
+		f.finish(held, "killed twice", 0)
+	})
+}
+
+// A row that was deleted from the table is recovered from the part of the log that remains.
+func TestRecoverUsesRemainingLog(t *testing.T) {
+	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v).withTopics()
+		f.deliverAndStop(20)
+		f.commit(30)
+		if v.isPostgres() {
+			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
+		} else {
+			f.losePosition()
+		}
+		f.commit(40)
+		f.commitEvent("transient", 1)
+		all := f.committedEvents()
+		f.exec("DELETE FROM outbox WHERE aggregate_id = 'transient'")
+		if r := f.recoverJSON(0, map[string]int{"delivered": 20, "fromTable": 30, "fromLog": 41}); r.Published != 71 {
+			t.Errorf("published %d events, want 71", r.Published)
+		}
+		f.requireDelivered("before run", all, 0)
+		p := f.startActive()
+		f.commitEvent("next", 1)
+		f.tail.WaitEvents(t, 92)
+		p.Stop(t)
+		f.requireDelivered("after run", append(all, without(f.committedEvents(), all)...), 0)
+	})
+}
+
+// Rows that the publication missed lie between rows that the slot still has.
+func TestRecoverRepairsPublication(t *testing.T) {
+	eachParallel(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.env["OUTBOXD_POSTGRES_PUBLICATION"] = "events"
+		f.deliverAndStop(20)
+		f.commit(50)
+		f.exec("ALTER PUBLICATION events DROP TABLE outbox")
+		f.commit(50)
+		f.exec("ALTER PUBLICATION events ADD TABLE outbox")
+		f.commit(50)
+		requireExit(t, f.start(), 3, "publication_lost", "outboxd recover")
+		f.recoverJSON(0, map[string]int{"fromTable": 150})
+
+		f.exec("DROP PUBLICATION events")
+		f.commit(50)
+		f.recoverJSON(0, map[string]int{"fromTable": 50})
+		p := f.startActive()
+		f.commit(10)
+		f.finish(p, "publication repaired", 0)
+	})
+}
+
+func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
+	eachExclusive(t, bothSources(0), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v).withTopics()
+		f.deliverAndStop(40)
+
+		// The application deletes rows.
+		f.exec("DELETE FROM outbox WHERE id <= 10")
+		f.commit(20)
+		f.losePosition()
+		f.requireRecoverRefuses(2, "decision_needed", "have no row", "--since", "--accept-gap")
+		f.recoverJSON(0, map[string]int{"fromTable": 20}, "--accept-gap", "old rows only")
+
+		// Retention has removed the records of delivered rows.
+		f.exec("UPDATE outbox SET created_at = '2020-01-01 00:00:00'")
+		for _, topic := range f.topics {
+			harness.DeleteRecords(t, topic)
+		}
+		f.commit(25)
+		f.losePosition()
+		f.requireRecoverRefuses(2, "decision_needed", "retention")
+		f.recoverJSON(0, map[string]int{"fromTable": 25, "beforeSince": 50}, "--since", "1d")
+		if n := len(harness.Records(t, f.topics...)); n != 25 {
+			t.Errorf("%d records, want the 25 of the gap", n)
+		}
+		f.run(0, "verify")
+
+		// The checkpoint is gone too.
+		f.run(0, "checkpoint", "delete", "--yes")
+		f.commit(5)
+		f.losePosition()
+		requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "decision_needed", "OUTBOXD_NAME")
+		f.recoverJSON(0, map[string]int{"fromTable": 5}, "--since", "1d")
+		f.startActive("OUTBOXD_START=resume").Stop(t)
+	})
+}
+
+// checkpoint set leaves a gap that later events overtake.
+func TestRecoverNeedsPermissionToReorder(t *testing.T) {
+	eachParallel(t, postgresOnly, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.deliverAndStop(10)
+		f.commitEvent("a", 1)
+		f.commitEvent("b", 1)
+		f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
+		f.run(0, "checkpoint", "set", "--to", "slot", "--yes")
+		p := f.startActive()
+		f.commitEvent("a", 1)
+		f.tail.WaitEvents(t, 11)
+		p.Stop(t)
+
+		f.requireRecoverRefuses(2, "decision_needed", "--allow-reorder", "1 missing")
+		f.recoverJSON(0, map[string]int{"fromTable": 2}, "--allow-reorder")
+		f.tail.WaitEvents(t, 13)
+		if r := f.recoverJSON(0, nil); r.Needed {
+			t.Errorf("the gap is still recorded: %+v", r)
+		}
+	})
+}
+
+// Debezium's table has random ids and no time, so the order of an aggregate's rows is unknown.
+func TestRecoverRefusesAmbiguousOrder(t *testing.T) {
+	variants := []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inFile, harness.Binary}}
+	eachExclusive(t, variants, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		f.deliverAndStop(100)
+		f.commit(300)
+		f.losePosition()
+		f.requireRecoverRefuses(2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")
+		f.env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "CAST(JSON_EXTRACT(CONVERT(payload USING utf8mb4), '$.seq') AS SIGNED)"
+		if v.isPostgres() {
+			f.env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "(payload->>'seq')::bigint"
+		}
+		f.recoverJSON(0, map[string]int{"delivered": 100, "fromTable": 300})
+		f.requireDelivered("ordered by the payload", f.committedEvents(), 0)
+	})
+}
+
+func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
+	eachExclusive(t, bothSources(1), func(t *testing.T, v variant) {
+		v.shape = harness.Plain
+		f := newFixture(t, v)
+		if !v.isPostgres() {
+			f.exactlyOnce()
+		}
+		f.withLimitedTopics().withDeadLetter()
+		entry := func(key string) string { return f.topics[0] + "/" + key }
+		p := f.startActive()
+		f.commitEvent("dropped", 30000)
+		f.commitEvent("parked", 30000)
+		harness.Eventually(t, "two entries are parked", func() bool { return len(f.parkedList()) == 2 })
+		f.run(0, "parked", "drop", entry("dropped"), "--reason", "test", "--yes")
+		p.Stop(t)
+
+		f.commitEvent("parked", 1)
+		f.commit(30)
+		f.commitEvent("skipped", 30000)
+		f.commit(30)
+		f.losePosition()
+		f.env["OUTBOXD_ON_REJECT"] = "stop"
+		requireExit(t, f.runProcess(4, "recover", "--yes"), 4, "event_refused")
+		f.run(0, "skip", "--id", f.queryString("SELECT id FROM outbox WHERE aggregate_id = 'skipped'"), "--yes")
+		f.recoverJSON(0, map[string]int{"parked": 2, "skipped": 2, "fromTable": 30})
+
+		f.setSizeLimit("1000000")
+		p = f.startActive()
+		if parked := f.parkedList(); len(parked) != 1 || parked[entry("parked")] != 2 {
+			t.Errorf("parked entries = %v, want two events of one aggregate", parked)
+		}
+		f.run(0, "parked", "release", entry("parked"))
+		p.Stop(t)
+		var want []checker.Event
+		for _, e := range f.committedEvents() {
+			if key := string(e.Key); key != "dropped" && key != "skipped" {
+				want = append(want, e)
+			}
+		}
+		f.requireDelivered("released after the recovery", want, 0)
+	})
+}
