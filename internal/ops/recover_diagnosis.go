@@ -184,7 +184,7 @@ func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ erro
 	add(g.tableRows == 0 && len(r.cfg.Tables) > 0 && !purging && purgedAt.IsZero(),
 		"the outbox is empty: if the application deletes its rows, the events of the gap are gone")
 	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
-	add(rows.Expired > 0, "%d rows are not in Kafka, but the topic's retention or compaction may have removed them after delivery", rows.Expired)
+	add(rows.Expired > 0, "%d rows are not in Kafka, but retention, compaction or the deletion of a topic may have removed them after delivery", rows.Expired)
 	add(rows.Unrecorded > 0, "%d rows are not in Kafka, and the checkpoint does not record whether they were left out on purpose", rows.Unrecorded)
 	add(g.Reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", g.Reused.Count, g.Reused.ID, g.Reused.Topic)
 	return doubts, nil

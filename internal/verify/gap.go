@@ -279,9 +279,13 @@ func (f *gapFinder) kindOf(a *absentEvent, s successors, overtaken bool) Kind {
 	case a.inLog:
 		return Missing
 	}
-	kind, _ := f.explain(a, s)
-	if kind == Missing && compacting && !s.records.any && s.absentTombstones.covers(a) != no && !f.progress.afterCheckpoint(a) {
-		return Undecided // compaction eventually removes a key that ends in a tombstone
+	switch kind, detail := f.explain(a, s); {
+	case kind != Missing || f.progress.afterCheckpoint(a):
+		return kind
+	case detail != "": // its topic, or the start of its partition, was deleted before the retention period ended
+		return Undecided
+	case compacting && !s.records.any && s.absentTombstones.covers(a) != no: // compaction eventually removes such a key
+		return Undecided
 	}
-	return kind
+	return Missing
 }

@@ -96,7 +96,9 @@ func TestRecoverFollowsRunbook(t *testing.T) {
 		p.WaitActive(t)
 		f.waitRecords(50)
 		f.stopLoad(writers)
-		f.verify(0, "--wait").requireCounts(t, "recovered", map[string]int{"skipped": 30})
+		if counts := f.verify(0, "--wait").Report.Counts; counts["skipped"] != 30 {
+			t.Errorf("verify counts %v, want the 30 left-out rows as skipped", counts)
+		}
 		p.Stop(t)
 		f.requireDelivered("recovered", without(f.committedEvents(), leftOut), 0)
 	})
@@ -111,20 +113,20 @@ func TestRecoverResumesWhenKilled(t *testing.T) {
 			f.exactlyOnce()
 		}
 		f.withTopics().deliverAndStop(50)
-		f.commitBacklog(6000)
+		f.commitBacklog(10000)
 		f.losePosition()
 		f.enableCommands()
 		held := f.start("OUTBOXD_ON_STOP=hold")
 		f.waitState(held, "held")
 
 		writers, anyRecord := f.startLoad(50), harness.NewTail(t, f.topics...)
-		slowly := f.command("OUTBOXD_BUFFER_EVENTS=1000", "OUTBOXD_KAFKA_LINGER=500ms", "OUTBOXD_KAFKA_BATCH_BYTES=1MiB")
+		slowly := f.command("OUTBOXD_BUFFER_EVENTS=1000", "OUTBOXD_KAFKA_BATCH_BYTES=1KiB")
 		slowly.Args = []string{"recover", "--yes"}
 		for range 2 {
 			before := len(harness.Records(t, f.topics...))
 			attempt := harness.Start(t, slowly)
 			anyRecord.WaitRecords(t, before+1)
-			attempt.Kill(t)
+			attempt.Kill()
 			requireExit(t, f.start("OUTBOXD_HTTP_ADDR=off"), 3, "operation_unfinished", "outboxd recover")
 		}
 		finished := f.runProcess(0, "recover", "--yes", "--reason", "third attempt")

@@ -1,0 +1,45 @@
+package recovery
+
+import (
+	"os"
+	"strconv"
+	"testing"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newPlan(t *testing.T) *Plan {
+	t.Helper()
+	p, err := NewPlan(t.TempDir())
+	must(t, err)
+	t.Cleanup(p.Close)
+	return p
+}
+
+func TestPlanReturnsGreatestAction(t *testing.T) {
+	t.Parallel()
+	const rows = 30000 // several pages in each bucket
+	p := newPlan(t)
+	for i := range rows {
+		for action := FromTable; action <= Action(i%4); action++ {
+			must(t, p.Add("a", []byte(strconv.Itoa(i)), action))
+		}
+	}
+	must(t, p.Seal())
+	for i := range rows {
+		for table, want := range map[string]Action{"a": Action(i % 4), "b": Unknown} {
+			if got, err := p.Lookup(table, []byte(strconv.Itoa(i))); got != want || err != nil {
+				t.Fatalf("row %d of %s: %d, %v; want %d", i, table, got, err, want)
+			}
+		}
+	}
+	p.Close()
+	if _, err := os.Stat(p.dir); !os.IsNotExist(err) {
+		t.Errorf("the directory remains after Close: %v", err)
+	}
+}
