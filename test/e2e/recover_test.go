@@ -206,9 +206,7 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 
 		// Retention has removed the records of delivered rows.
 		f.exec("UPDATE outbox SET created_at = '2020-01-01 00:00:00'")
-		for _, topic := range f.topics {
-			harness.DeleteRecords(t, topic)
-		}
+		harness.DeleteRecords(t, f.topics...)
 		f.commit(25)
 		f.losePosition()
 		f.requireRecoverRefuses(2, "decision_needed", "retention")
