@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
@@ -141,13 +142,7 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 	case err != nil:
 		return err
 	case len(doubts) > 0 && r.Since.IsZero() && r.AcceptGap == "":
-		since := "TIME"
-		if !r.intent.SavedAt.IsZero() {
-			since = r.intent.SavedAt.Add(-sinceMargin).UTC().Format("2006-01-02T15:04:05Z")
-		}
-		return fault.Config(fault.CodeDecisionNeeded,
-			"Nothing was changed. If the gap began after a known time, `outboxd recover --since "+since+"` publishes every row from then on that Kafka lacks; allow for lag and long transactions. "+
-				"`outboxd recover --accept-gap REASON` publishes only the rows that are certainly missing. See docs/recovery.md.", nil,
+		return fault.Config(fault.CodeDecisionNeeded, r.doubtFix(g), nil,
 			"the recovery cannot be shown to be complete: %s", strings.Join(doubts, "; "))
 	case g.Ambiguous.Count > 0:
 		return recovery.AmbiguousOrder(g.Ambiguous.Topic, g.Ambiguous.ID)
@@ -157,6 +152,27 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 			"Kafka already holds later events of the same key for %d missing events, such as %.64q in topic %q", g.Overtaken.Count, g.Overtaken.ID, g.Overtaken.Topic)
 	}
 	return nil
+}
+
+// sinceMargin is how long before the last checkpoint the suggested --since lies.
+const sinceMargin = time.Hour
+
+// doubtFix names the flags that let the operator proceed despite doubts.
+func (r *recoverer) doubtFix(g *gap) string {
+	fix, since := "Nothing was changed. ", "TIME"
+	if !r.intent.SavedAt.IsZero() {
+		since = r.intent.SavedAt.Add(-sinceMargin).UTC().Format(time.RFC3339)
+	}
+	if g.timed || g.tableRows == 0 {
+		fix += "If the gap began after a known time, `outboxd recover --since " + since + "` publishes every row from then on that Kafka lacks; allow for lag and long transactions. "
+	} else {
+		fix += "The rows have no creation time, so --since cannot be used. "
+	}
+	fix += "`outboxd recover --accept-gap REASON` publishes only the rows that are certainly missing"
+	if rows := g.selector.Counts; rows.Expired+rows.Unrecorded > 0 {
+		fix += ", or with --all-missing the doubtful ones too"
+	}
+	return fix + ". See docs/recovery.md."
 }
 
 // doubts lists the reasons why the gap may hold events that the recovery would not publish, or the reverse.

@@ -19,9 +19,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// sinceMargin is how long before the last checkpoint the suggested --since lies.
-const sinceMargin = time.Hour
-
 // gap is the result of comparing the tables and the readable log with Kafka.
 type gap struct {
 	verify.Gap
@@ -32,6 +29,7 @@ type gap struct {
 
 	tableRows int64
 	tied      bool   // some rows of a table have equal ranks
+	timed     bool   // some rows have a creation time
 	lastTx    string // of the rows in the log
 }
 
@@ -123,13 +121,12 @@ func (r *recoverer) selectRows(cmp *verify.Comparison, g *gap, rules recovery.Ru
 
 func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.Comparison, g *gap) error {
 	var previous source.Listed
-	anyTime := false
 	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
 		for i := range rows {
 			row := &rows[i]
 			g.tableRows++
 			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
-			previous, anyTime = *row, anyTime || !row.Made.IsZero()
+			previous, g.timed = *row, g.timed || !row.Made.IsZero()
 			e, _, err := v.eventOf(row) // a rejected row has no record, and the engine handles it
 			if err == nil {
 				err = cmp.AddEvent(&e)
@@ -141,7 +138,7 @@ func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.C
 		}
 		return nil
 	})
-	if err == nil && !r.Since.IsZero() && g.tableRows > 0 && !anyTime {
+	if err == nil && !r.Since.IsZero() && g.tableRows > 0 && !g.timed {
 		return fault.Config(fault.CodeConfig, "Name the column in OUTBOXD_COLUMN_TIMESTAMP, or use --accept-gap REASON, with --all-missing to publish doubtful rows too.", nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}

@@ -298,7 +298,7 @@ func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
 		if parked := f.parkedList(); len(parked) != 1 || parked[entry("parked")] != 2 {
 			t.Errorf("parked entries = %v, want two events of one aggregate", parked)
 		}
-		f.run(0, "parked", "release", entry("parked"))
+		f.run(0, "parked", "release", entry("parked"), "--yes")
 		p.Stop(t)
 		var want []checker.Event
 		for _, e := range f.committedEvents() {
