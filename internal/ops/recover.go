@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
 )
 
 // RecoverOptions holds the options of Recover.
@@ -153,7 +154,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	intent, before := g.selector.Intent, r.stored.String()
 	g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
 	c := r.stored.checkpoint
-	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.Encode()
+	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
 	save := func(at source.Position) error {
 		if !lease.Valid() {
 			return recovery.Interrupted(errors.New("the lease was lost"))
@@ -177,7 +178,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 		return err
 	}
 	if from.Replaced {
-		if intent.Start, err = r.restart(ctx); err == nil {
+		if intent.Start, err = r.restart(ctx, g.needsOwner); err == nil {
 			err = save(intent.Position())
 		}
 		if err == nil && g.tied {
@@ -221,8 +222,18 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*recovery.Source, err
 }
 
 // restart replaces the objects on the server and returns the new position.
-func (r *recoverer) restart(ctx context.Context) (source.Position, error) {
-	return r.db.Restart(ctx)
+func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Position, error) {
+	if needsOwner {
+		owner, err := components.NewSource(r.cfg, components.MaintenanceLogin(r.cfg), nil, r.log)
+		if pg, ok := owner.(*postgres.Source); ok && err == nil {
+			err = pg.RepairPublication(ctx)
+		}
+		if err != nil {
+			return "", unreachable(err, databaseUnreachable, databaseFix)
+		}
+	}
+	at, err := r.db.Restart(ctx)
+	return at, unreachable(err, databaseUnreachable, databaseFix)
 }
 
 // closeGaps returns the ledger of c after the recovery.
@@ -233,7 +244,7 @@ func (r *recoverer) closeGaps(ctx context.Context, c checkpoint.Checkpoint) (str
 	}
 	tables, err := r.db.Covered(ctx, c.Position)
 	recovery.CloseGaps(l, tables)
-	return l.Encode(), err
+	return l.EncodeFor(r.store), err
 }
 
 func (r *recoverer) auditReason() string {

@@ -22,10 +22,11 @@ import (
 // gap is the result of comparing the tables and the readable log with Kafka.
 type gap struct {
 	verify.Gap
-	plan     *recovery.Plan
-	selector *recovery.Selector
-	changes  []string
-	hadGaps  bool // the ledger records a gap
+	plan       *recovery.Plan
+	selector   *recovery.Selector
+	changes    []string
+	needsOwner bool // only the maintenance user may repair the publication
+	hadGaps    bool // the ledger records a gap
 
 	tableRows int64
 	tied      bool   // some rows of a table have equal ranks
@@ -49,6 +50,13 @@ func (r *recoverer) findGap(ctx context.Context) (*gap, error) {
 
 func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 	restart, err := r.db.PlanRestart(ctx, r.position(), useLog)
+	needsOwner := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0 && r.cfg.Maintenance.Login.URL != ""
+	if needsOwner { // the session is opened only to verify that it reaches the same database
+		var session source.Maintenance
+		if session, err = components.OpenMaintenance(ctx, r.cfg, r.log); err == nil {
+			session.Close()
+		}
+	}
 	if err != nil {
 		return nil, unreachable(err, databaseUnreachable, databaseFix)
 	}
@@ -67,7 +75,7 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 		return nil, err
 	}
 	defer cmp.Close()
-	g := &gap{changes: restart.Changes, hadGaps: recovery.HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
+	g := &gap{changes: restart.Changes, needsOwner: needsOwner, hadGaps: recovery.HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
 	if err := r.addTableRows(ctx, v, cmp, g); err != nil {
 		return nil, err
 	}

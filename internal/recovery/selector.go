@@ -128,7 +128,7 @@ func (s *Selector) classify(row *verify.Absence) (count *int64, withheld *source
 		return &c.Parked, nil
 	case m.Listed && m.Kind == ledger.Skipped:
 		return &c.Skipped, nil
-	case m.Listed && m.Kind == ledger.LeftOut && !s.AllMissing:
+	case m.Listed && m.Kind == ledger.LeftOut && !s.AllMissing && !row.InLog: // the set may include rows that run would still publish
 		return &c.LeftOut, nil
 	case row.Kind == verify.Compacted:
 		return &c.Compacted, nil

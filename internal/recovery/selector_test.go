@@ -35,6 +35,7 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 		{name: "skipped", exclusions: listed(ledger.Skipped, false), rules: Rules{AllMissing: true}, inLog: true, want: Counts{Skipped: 1}, wantLedger: ledger.Skipped},
 		{name: "dropped without a ledger", legacy: true, rules: Rules{Since: before, Lettered: idsOf("5")}, want: Counts{Skipped: 1}, wantLedger: ledger.Unverified},
 		{name: "left out", exclusions: listed(ledger.LeftOut, false), rules: Rules{Since: before}, want: Counts{LeftOut: 1}, wantLedger: ledger.LeftOut},
+		{name: "listed as left out, but in the log", exclusions: listed(ledger.LeftOut, false), inLog: true, want: Counts{FromLog: 1}, wantLedger: ledger.LeftOut},
 		{name: "left out, on request", exclusions: listed(ledger.LeftOut, false), rules: Rules{AllMissing: true}, want: Counts{FromTable: 1}},
 		{name: "maybe left out", exclusions: bounded, want: Counts{Unrecorded: 1}, wantLedger: ledger.LeftOut},
 		{name: "within the bounds, but after the checkpoint", exclusions: bounded, recent: true, want: Counts{FromTable: 1}, wantLedger: ledger.LeftOut},

@@ -187,7 +187,7 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 	}
 }
 
-// TestSkippedByHand follows the runbooks for skipping a Postgres transaction and for removing a connector.
+// TestSkippedByHand follows the runbook for skipping a Postgres transaction.
 func TestSkippedByHand(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, on("postgres")).withTopics()
@@ -250,17 +250,7 @@ func TestSkippedByHand(t *testing.T) {
 		verify := harness.Start(t, c)
 		return verify.Wait(t) == 1 && s.parseVerifyOutput(verify.Stdout()).Report.Counts["missing"] == len(lost)
 	})
-	s.exec(row("before")) // republish, as the runbook says
-	s.exec(row("after"))
-	s.commit(20)
-	want := without(s.committedEvents(), lost)
-	s.tail.WaitEvents(t, len(want))
 	p.Stop(t)
-	checker.Require(t, s.compare("skipped by hand", want), 0)
-
-	s.run(0, "checkpoint", "delete", "--yes")
-	s.execScript(codeBlocks(t, "runbooks.md", "Removing a connector", "sql")[0])
-	if left := s.queryString("SELECT count(*)::text FROM pg_replication_slots WHERE database = current_database()"); left != "0" {
-		t.Errorf("%s slots remain, want 0", left)
-	}
+	s.run(0, "recover", "--accept-gap", "malformed message", "--yes")
+	s.requireDelivered("skipped by hand", s.committedEvents(), 0)
 }

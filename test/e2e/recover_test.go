@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
@@ -183,7 +184,10 @@ func TestRecoverRepairsPublication(t *testing.T) {
 		f.recoverJSON(0, map[string]int{"fromTable": 150})
 
 		f.exec("DROP PUBLICATION events")
+		f.exec("ALTER TABLE outbox OWNER TO postgres; GRANT SELECT ON outbox TO cdc")
 		f.commit(50)
+		f.requireRecoverRefuses(2, "grant_missing", "CREATE PUBLICATION")
+		f.env["OUTBOXD_MAINTENANCE_URL"] = strings.Replace(f.db.URL("cdc"), "cdc:cdc-pw", "postgres", 1)
 		f.recoverJSON(0, map[string]int{"fromTable": 50})
 		p := f.startActive()
 		f.commit(10)
@@ -224,6 +228,46 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 		f.recoverJSON(0, map[string]int{"fromTable": 5}, "--since", "1d")
 		f.startActive("OUTBOXD_START=resume").Stop(t)
 	})
+}
+
+// The new cluster is filled as by a dump and restore, and its writers resume before outboxd does.
+func TestMovingToAnotherPostgres(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).exactlyOnce().withTopics()
+	f.commit(10)
+	leftOut := f.committedEvents()
+	p := f.startActive("OUTBOXD_START=now")
+	f.commit(100)
+	blocks := codeBlocks(t, "moving.md", "Upgrading or replacing Postgres", "sh")
+	drainedAt := time.Now().UTC().Format(time.RFC3339)
+	f.pasteShell(strings.Replace(blocks[0], "--wait", "--wait --from-id 11", 1))
+	p.Stop(t)
+
+	dump := f.queryString("SELECT json_agg(o)::text FROM outbox o")
+	harness.Exclusive(t, "postgres-timestamps")
+	f.db = harness.NewDatabase(t, "postgres-timestamps")
+	f.db.CreateOutbox(t, f.shape)
+	f.exec("INSERT INTO outbox SELECT * FROM json_populate_recordset(NULL::outbox, $1)", dump)
+	f.exec("SELECT setval('outbox_id_seq', 1000)")
+	f.commit(50)
+	f.env["OUTBOXD_SOURCE_URL"] = f.db.URL("cdc")
+	requireExit(t, f.start(), 3, "foreign", "--new-server")
+	f.requireRecoverRefuses(3, "foreign", "OUTBOXD_SOURCE_URL", "--new-server")
+
+	p = f.pasteShell(strings.NewReplacer("postgres://outboxd:secret@green:5432/shop", f.db.URL("cdc"), "2026-11-30T12:00:00Z", drainedAt).Replace(blocks[1]))
+	f.commit(50)
+	f.tail.WaitEvents(t, 200)
+	p.Stop(t)
+	f.requireDelivered("moved", without(f.committedEvents(), leftOut), 0)
+	f.run(0, "purge", "--older-than", "0s", "--yes")
+	if left := len(f.committedEvents()); left != len(leftOut) {
+		t.Errorf("purge left %d rows, want the %d that were never published", left, len(leftOut))
+	}
+
+	// The purge explains the records without a row.
+	f.commit(5)
+	f.losePosition()
+	f.recoverJSON(0, map[string]int{"fromTable": 5, "leftOut": 10})
 }
 
 // checkpoint set leaves a gap that later events overtake.

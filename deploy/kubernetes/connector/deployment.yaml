@@ -64,7 +64,7 @@ spec:
             limits: {memory: 256Mi}
           volumeMounts:
             - {name: secrets, mountPath: /run/secrets/outboxd, readOnly: true}
-            - {name: tmp, mountPath: /tmp} # for outboxd verify
+            - {name: tmp, mountPath: /tmp} # for outboxd verify and recover
       volumes:
         - name: secrets
           secret:
