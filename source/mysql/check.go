@@ -159,7 +159,7 @@ func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 			return fmt.Errorf("check whether %s is empty (an open transaction can block this): %w", t, err)
 		}
 		if r.RowNumber() > 0 {
-			return fault.Config(fault.CodeStartChoice, position.FixCheckName+"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them",
+			return fault.Config(fault.CodeStartChoice, position.FixCheckName+"on a first start, set OUTBOXD_START=snapshot to publish the existing rows first, or OUTBOXD_START=now to skip them; if the checkpoint was lost, "+position.FixRecover,
 				nil, "table %s already has rows, and this is the first start", t)
 		}
 	}
@@ -168,6 +168,6 @@ func requireEmpty(ctx context.Context, q *client.Session, tables []sqltext.Table
 
 func nothingToResumeError() error {
 	return fault.Position(fault.CodePositionLost, position.FixCheckName+"if this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise restore the checkpoint with `outboxd checkpoint copy`, "+
-		"or compare the table with Kafka and use OUTBOXD_START=now, which skips everything committed in the meantime", nil,
+		"or "+position.FixRecover, nil,
 		"OUTBOXD_START is resume, but there is no checkpoint")
 }

@@ -231,8 +231,8 @@ func (d *dump) serverError(err error) error {
 	switch code, modeErr := client.ErrorCode(err), gtidModeError(err); {
 	case d.mariaDB && client.IsTruncatedBinlog(err): // MySQL repairs such a file during recovery
 		file := d.dec.Progress().Read.File
-		return fault.Position(fault.CodePositionLost, "Rows committed just before the crash may be missing from the binlog: run `outboxd verify` first. Then continue in the next file with "+
-			position.SetCommand(binlog.FileStart(binlog.NextFile(file)).String()), err, "binlog %s ends in the middle of an event: the server crashed while writing it", file)
+		return fault.Position(fault.CodePositionLost, "Rows committed just before the crash may be missing from the binlog: "+position.FixRecover,
+			err, "binlog %s ends in the middle of an event: the server crashed while writing it", file)
 	case modeErr != nil:
 		return modeErr
 	case code == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG:

@@ -76,7 +76,8 @@ type idFilter struct {
 
 var numberLiteral = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 
-func newIDFilter(t eventTable, ids []string) (f idFilter, err error) {
+// newIDFilter fails if strict is set and an id does not fit a numeric column. It may belong to another table otherwise.
+func newIDFilter(t eventTable, ids []string, strict bool) (f idFilter, err error) {
 	if len(ids) == 0 {
 		return f, nil
 	}
@@ -94,6 +95,8 @@ func newIDFilter(t eventTable, ids []string) (f idFilter, err error) {
 		case source.Number:
 			if numberLiteral.MatchString(id) {
 				add(id)
+			} else if strict {
+				return f, fault.Config(fault.CodeConfig, "write the ids as the table has them", nil, "%q is not a number, as the ids of %s are", id, t.Table)
 			}
 		case source.Bytes:
 			add(id)

@@ -18,7 +18,9 @@ import (
 )
 
 // Starts implements source.StartReporter.
-func (s *Source) Starts() []source.TableStart { return s.snapshots.starts.Take() }
+func (s *Source) Starts() []source.TableStart {
+	return append(s.snapshots.starts.Take(), s.reader.imports.take()...)
+}
 
 // CurrentRows implements source.StartReporter. The sets include the rows of open transactions.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
@@ -36,7 +38,7 @@ const boundaryLimit = 10 * time.Second
 // beginNow returns a position at the end of the binlog, and the rows before it. Without an exact boundary it reads the
 // rows after taking the position, so they may include later ones.
 func (s *snapshotter) beginNow(ctx context.Context, q *client.Session) (position.Position, map[string]source.RowSet, error) {
-	if s.columns != nil {
+	if s.rows.columns != nil {
 		v, err := s.tryBoundary(ctx)
 		if err == nil {
 			defer v.Disconnect()
@@ -68,54 +70,64 @@ func (s *snapshotter) tryBoundary(ctx context.Context) (*view, error) {
 func (s *snapshotter) describeRows(ctx context.Context, q *client.Session, filter string, uncommitted bool) map[string]source.RowSet {
 	sets := map[string]source.RowSet{}
 	for _, t := range s.tables {
-		name := publicName(q.Server().BinlogName(t))
-		sets[name] = leftout.Unbounded()
-		if s.columns == nil {
-			continue
-		}
-		r, err := s.newIDReader(ctx, q, t, uncommitted)
-		if err != nil {
-			s.log.Warn("cannot read the ids of the table's existing rows; purge, marking and recover cannot prove any of its rows delivered", zap.String("table", name), zap.Error(err))
-			continue
-		}
-		sets[name] = leftout.Describe(ctx, r, name, filter, s.log)
+		sets[publicName(q.Server().BinlogName(t))] = s.rows.describe(ctx, idReader{session: q, name: t, from: t.String()}, filter, uncommitted)
 	}
 	return sets
 }
 
+// rowDescriber turns the rows of a table into a source.RowSet.
+type rowDescriber struct {
+	columns func(*source.Table) (id, created string, err error) // may be nil
+	log     *zap.Logger
+}
+
+func (d rowDescriber) describe(ctx context.Context, r idReader, filter string, uncommitted bool) source.RowSet {
+	if d.columns == nil {
+		return leftout.Unbounded()
+	}
+	name := publicName(r.name)
+	if err := r.prepare(ctx, d.columns, uncommitted); err != nil {
+		d.log.Warn("cannot read the ids of the table's existing rows; none of its rows can be proven delivered", zap.String("table", name), zap.Error(err))
+		return leftout.Unbounded()
+	}
+	return leftout.Describe(ctx, r, name, filter, d.log)
+}
+
 // idReader implements leftout.Reader.
 type idReader struct {
-	session   *client.Session
-	name      sqltext.TableName
+	session *client.Session
+	name    sqltext.TableName
+	from    string // the table, or one of its partitions, in SQL
+
+	// Set by prepare.
 	table     eventTable
 	column    int    // of the id
 	indexHint string // for Scan
 }
 
-func (s *snapshotter) newIDReader(ctx context.Context, q *client.Session, t sqltext.TableName, uncommitted bool) (r idReader, err error) {
+func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id, created string, err error), uncommitted bool) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
 	defer cancel()
-	r = idReader{session: q, name: t}
-	if r.table, err = describeEvents(ctx, q, t, s.columns); err != nil {
-		return r, err
+	if r.table, err = describeEvents(ctx, r.session, r.name, columns); err != nil {
+		return err
 	}
 	if r.column, err = r.table.idColumn(); err != nil || !uncommitted {
-		return r, err
+		return err
 	}
 	// Without a view, a scan of a secondary index misses a row that an update moves within it.
-	indexes, err := q.Indexes(ctx, t)
+	indexes, err := r.session.Indexes(ctx, r.name)
 	if err != nil {
-		return r, err
+		return err
 	}
 	if r.indexHint = " USE INDEX ()"; len(indexes) > 0 && indexes[0].Name == "PRIMARY" {
 		r.indexHint = " USE INDEX (PRIMARY)"
 	}
-	_, err = q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
-	return r, err
+	_, err = r.session.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED")
+	return err
 }
 
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
-	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.from, r.indexHint, snapshot.WhereClause(condition))
 	if r.table.columns[r.column].IsInteger() {
 		query += " ORDER BY " + sqltext.QuoteName(r.table.id)
 	}
@@ -130,7 +142,7 @@ func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, er
 	if !r.table.columns[r.column].IsInteger() {
 		return nil, nil
 	}
-	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.name), limit, func(row [][]byte) error {
+	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.from), limit, func(row [][]byte) error {
 		if n, err := strconv.ParseInt(string(row[0]), 10, 64); err == nil { // otherwise it is NULL or too large
 			id = &n
 		}
@@ -143,7 +155,7 @@ func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created 
 	if r.table.created == "" {
 		return created, nil
 	}
-	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
+	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.from, limit, func(row [][]byte) (err error) {
 		created, err = r.parseMicros(row[0])
 		return err
 	})

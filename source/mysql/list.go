@@ -35,7 +35,7 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(s.client.Database()))
 	}
 	for _, t := range s.tables.Names {
-		l := tableLister{view: v.Session, name: t, what: what, snapshot: s.cfg.Snapshot}
+		l := tableLister{view: v.Session, name: t, what: what, snapshot: s.cfg.Snapshot, alone: len(s.tables.Names) == 1}
 		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
@@ -51,6 +51,7 @@ type tableLister struct {
 	name     sqltext.TableName
 	what     source.Listing
 	snapshot Snapshot
+	alone    bool // no other table is configured
 }
 
 // list runs a single query, which the server pauses while emit blocks.
@@ -63,7 +64,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	if err != nil {
 		return err
 	}
-	ids, err := newIDFilter(t, l.what.IDs)
+	ids, err := newIDFilter(t, l.what.IDs, l.alone)
 	if err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	queryCtx, abandon := context.WithCancel(ctx)
 	defer abandon()
 	var rowErr error
-	err = l.view.QueryRows(queryCtx, query, func(_ []client.ResultColumn, row [][]byte) error {
+	err = l.view.QuerySorted(queryCtx, query, func(_ []client.ResultColumn, row [][]byte) error {
 		if ids.matches(row) {
 			if rowErr = add(row); rowErr != nil {
 				abandon() // instead of reading the remaining rows

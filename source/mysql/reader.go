@@ -26,6 +26,9 @@ type binlogReader struct {
 	log     *zap.Logger
 	silence time.Duration
 	decoder txn.Config // without Server
+	imports *importLog
+	// stopAtImport makes a dump fail where rows were moved into a table, which a stream reports to imports.
+	stopAtImport bool
 }
 
 func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
@@ -64,6 +67,9 @@ func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead f
 	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
 	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
 	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) { return r.client.TransactionEnd(ctx, start, onRead) }
+	if r.stopAtImport {
+		dec.Lookup.Imported = func(t sqltext.TableName, partition string) error { return refuseImport(ctx, r.client, t, partition) }
+	}
 	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
 		return finder.find(ctx, id, decided)
 	}
@@ -87,6 +93,9 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	if err != nil {
 		cancel()
 		return nil, err
+	}
+	d.dec.Lookup.Imported = func(t sqltext.TableName, partition string) error {
+		return r.imports.record(streamCtx, r.client, t, partition)
 	}
 	if o.lease != nil {
 		d.holdsLease = o.lease.Valid

@@ -29,7 +29,7 @@ type snapshotter struct {
 	tables  []sqltext.TableName
 	locator position.Locator
 	reader  binlogReader
-	columns func(*source.Table) (id, created string, err error) // may be nil
+	rows    rowDescriber
 	starts  *leftout.Queue
 
 	view     *view // of the snapshot in progress, if this process has one
@@ -40,7 +40,7 @@ type snapshotter struct {
 func (s *snapshotter) forTables(tables []sqltext.TableName) *snapshotter {
 	c, locator, reader := s.client.Clone(), s.locator, s.reader.forTables(tables)
 	locator.Tables, reader.client = position.TableSet{Names: tables, Server: &c.Server}, c
-	return &snapshotter{cfg: s.cfg, log: s.log, client: c, tables: tables, locator: locator, reader: reader, columns: s.columns, starts: s.starts}
+	return &snapshotter{cfg: s.cfg, log: s.log, client: c, tables: tables, locator: locator, reader: reader, rows: s.rows, starts: s.starts}
 }
 
 // view is a session with a consistent snapshot. It outlives streams, because it cannot be recreated.
@@ -275,23 +275,13 @@ func (s *snapshotter) queryError(q *client.Session, t sqltext.TableName, err err
 	return fmt.Errorf("read the rows of %s: %w", t, client.Explain(err))
 }
 
-// withSnapshotFix replaces the fix of an invalid position that has an unfinished snapshot. No other position matches
-// the remaining rows, so the snapshot must start over.
+// withSnapshotFix withdraws the offer to skip a transaction if from has an unfinished snapshot, which would be skipped too.
 func withSnapshotFix(from source.Position, err error) error {
-	const restart = "the initial snapshot is unfinished: run `outboxd checkpoint delete` and start with OUTBOXD_START=snapshot, which starts it over and publishes duplicates"
 	f := fault.As(err)
-	at, parseErr := position.Parse(from)
-	switch {
-	case f == nil || parseErr != nil || at.Snapshot == nil:
+	if at, parseErr := position.Parse(from); f == nil || parseErr != nil || at.Snapshot == nil || !errors.As(err, new(*source.SkippableError)) {
 		return err
-	case errors.As(err, new(*source.SkippableError)): // skipping it would skip the rest of the snapshot too
-		return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: restart}
-	case f.Code == fault.CodePositionLost:
-		return fault.Position(f.Code, position.FixCheckServer+restart, f.Err, "%s", f.Found)
-	case f.Code == fault.CodeDiverged, f.Code == fault.CodeForeign:
-		return fault.Position(f.Code, position.FixOtherServer+"; if this server was reset or rebuilt, or lost transactions in a failover, "+restart, f.Err, "%s", f.Found)
 	}
-	return err
+	return &fault.Error{Code: f.Code, Exit: f.Exit, Found: f.Found, Fix: "the initial snapshot is unfinished, so the transaction cannot be skipped: " + position.FixRecover}
 }
 
 func cursorName(t snapshot.Table) sqltext.TableName {

@@ -49,7 +49,7 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 	}
 	for width := len(table.Columns); ; {
 		rows := 0
-		err := r.view.QueryRows(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
+		err := r.view.QuerySorted(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
 			rows++
 			if t.After, err = sortKey(name, t.Order, columns[width:], row[width:]); err != nil {
 				return err

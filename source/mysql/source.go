@@ -58,10 +58,11 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	}
 	s := &Source{cfg: cfg, log: log, client: c, tables: position.TableSet{Names: tables, Server: &c.Server}}
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
-	s.reader = binlogReader{client: c, log: log, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
+	rows := rowDescriber{columns: cfg.Columns, log: log}
+	s.reader = binlogReader{client: c, log: log, imports: &importLog{rows: rows}, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
-	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, columns: cfg.Columns, starts: new(leftout.Queue)}
+	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, rows: rows, starts: new(leftout.Queue)}
 	return s, nil
 }
 
@@ -104,7 +105,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	start, err := s.validate(ctx, from)
 	if err != nil {
-		return nil, withSnapshotFix(from, err)
+		return nil, err
 	}
 	if start.At, err = s.renames().adopt(ctx, start); err != nil {
 		return nil, err
@@ -166,7 +167,7 @@ func (s *Source) verify(ctx context.Context, from source.Position) (position.Sta
 	if err == nil {
 		err = s.reader.probe(ctx, start)
 	}
-	return start, withSnapshotFix(from, err)
+	return start, err
 }
 
 // validate parses a stored position and checks it against the server.
@@ -196,10 +197,10 @@ func parseStored(from source.Position) (position.Position, error) {
 	case err == nil:
 		return at, nil
 	case kind != "" && kind != "my" && kind != "maria":
-		return at, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source", err,
+		return at, fault.Position(fault.CodeForeign, "use another OUTBOXD_NAME and a separate OUTBOXD_CHECKPOINT for the new connector, or switch back to the old source; if the outbox was moved to this database, "+position.FixNewServer, err,
 			"the checkpoint belongs to another kind of database (%s), but the source is MySQL or MariaDB", kind)
 	}
-	return at, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`", err, "the stored position cannot be parsed")
+	return at, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, "+position.FixRecover, err, "the stored position cannot be parsed")
 }
 
 // pruneTables returns at without the tables that are no longer configured, and warns about them.

@@ -118,7 +118,9 @@ func (s *Source) readUnread(ctx context.Context, from source.Position, markText 
 			start.At.File, start.At.Offset = "", 0
 		}
 		reached := func(p txn.Progress) bool { return p.StartVerified && reaches(end)(p) }
-		dec, err := s.reader.forTables(s.listedTables(start.At)).readTransactions(ctx, start, reached, func(rows []source.Row, _ source.Position) error { return take(rows) })
+		reader := s.reader.forTables(s.listedTables(start.At))
+		reader.stopAtImport = true
+		dec, err := reader.readTransactions(ctx, start, reached, func(rows []source.Row, _ source.Position) error { return take(rows) })
 		if err != nil {
 			return err
 		}

@@ -156,7 +156,9 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.exec(t, "ALTER TABLE outbox ADD x INT FIRST")
 		d.emit(t, "outbox", 2)
 		f := streamStops(t, s, at, fault.CodeSchemaUnknown)
-		expectIDs(t, s, printedPosition(t, s, f, 0), "2")
+		if plan := planRestart(t, s, at); plan.Complete || !strings.Contains(f.Fix, "As a last resort, run `outboxd recover`") {
+			t.Errorf("plan %+v, fix: %s", plan, f.Fix)
+		}
 		template := strings.Fields(d.runPrintedSQL(t, f)[0])[2]
 		if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Fix, template) {
 			t.Errorf("a template with the wrong columns is not named: %s", f.Fix)
@@ -235,6 +237,6 @@ func TestIncidentRecovery(t *testing.T) {
 			t.Fatal("the statement fit into the binlog cache")
 		}
 		d.emit(t, "outbox", 1)
-		expectIDs(t, s, printedPosition(t, s, streamStops(t, s, at, fault.CodePositionLost), 0), "1")
+		equal(t, sourcesuite.IDs(d.applyFix(t, s, at, streamStops(t, s, at, fault.CodePositionLost))), "4711")
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-var riskyAdvice = regexp.MustCompile(`checkpoint (set|delete)|OUTBOXD_START|empty the table`)
+var riskyAdvice = regexp.MustCompile(`outboxd recover|checkpoint (set|delete)|OUTBOXD_START|empty the table`)
 
 // wantNamedFirst requires a fix that names a setting before any step that could lose events.
 func wantNamedFirst(t *testing.T, err error, setting string) {

@@ -201,7 +201,8 @@ func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
 		d := newDatabase(t, server, "CREATE TABLE outbox ("+columns+")")
 		return sourcesuite.Subject{SQL: d.db, Addr: d.addr, New: func(t *testing.T, o sourcesuite.Options) source.Source {
 			c := d.config()
-			c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
+			c.Name, c.Validate, c.Columns = cmp.Or(o.Name, c.Name), o.Validate, o.Columns
+			c.Snapshot.Where, c.Snapshot.OrderBy = o.Where, o.OrderBy
 			c.URL = strings.Replace(c.URL, d.addr, cmp.Or(o.Addr, d.addr), 1)
 			if configure != nil {
 				configure(&c)

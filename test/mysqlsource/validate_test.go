@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -151,8 +150,8 @@ func TestRejectsInvalidPositions(t *testing.T) {
 					config := d.config()
 					config.Place = c.mode
 					s := newSource(t, config)
-					f := d.requireRejected(t, s, damage.do(t, d, begin(t, s)), damage.code)
-					d.applyFix(t, s, f)
+					at := damage.do(t, d, begin(t, s))
+					d.applyFix(t, s, at, d.requireRejected(t, s, at, damage.code))
 				}
 			}
 			sourcesuite.Concurrently(t, len(subtests), subtests)
@@ -160,7 +159,7 @@ func TestRejectsInvalidPositions(t *testing.T) {
 	}
 }
 
-// requireRejected requires both Judge and a stream to reject a position. They run at the same time
+// requireRejected requires Judge, Unread and a stream to reject a position. They run at the same time
 // because each gives the server 15 s to execute missing GTIDs.
 func (d database) requireRejected(t *testing.T, s source.Source, at source.Position, code string) *fault.Error {
 	t.Helper()
@@ -170,6 +169,12 @@ func (d database) requireRejected(t *testing.T, s source.Source, at source.Posit
 	wg.Go(func() {
 		if err := other.Judge(t.Context(), at); !fault.Is(err, code) {
 			t.Errorf("Judge(%s) = %v, want %s", at, err, code)
+		}
+	})
+	scanner := newSource(t, d.config())
+	wg.Go(func() {
+		if _, err := sourcesuite.Unread(t, scanner, at); !fault.Is(err, code) {
+			t.Errorf("Unread(%s) = %v, want %s", at, err, code)
 		}
 	})
 	return streamStops(t, s, at, code)
@@ -193,24 +198,23 @@ func streamStops(t *testing.T, s source.Source, at source.Position, code string)
 	return f
 }
 
-// applyFix follows a fault's fix and requires the stream to deliver rows again.
-func (d database) applyFix(t *testing.T, s *mysql.Source, f *fault.Error) []source.Row {
+// applyFix requires a fault's fix to name `outboxd recover`, and returns what a stream delivers after that.
+func (d database) applyFix(t *testing.T, s *mysql.Source, lost source.Position, f *fault.Error) []source.Row {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	var at source.Position
-	var err error
-	switch set := regexp.MustCompile("`outboxd checkpoint set --to '?([^`']+)'?`").FindStringSubmatch(f.Fix); {
-	case set != nil:
-		at, err = s.Locate(ctx, set[1], "")
-	case strings.Contains(f.Fix, "`outboxd checkpoint delete`") && strings.Contains(f.Fix, "OUTBOXD_START=now"):
-		at, err = s.Begin(ctx, source.First{Mode: source.StartNow})
-	default: // the fix is to correct an address or a name
-		return nil
+	command := "`outboxd recover`"
+	if f.Code == fault.CodeForeign {
+		command = "`outboxd recover --new-server`"
 	}
-	if err != nil {
-		t.Fatalf("%s: %v", f.Fix, err)
+	if !strings.Contains(f.Fix, command) || strings.Contains(f.Fix, "checkpoint set") {
+		t.Errorf("%v\nthe fix does not name just %s: %s", f, command, f.Fix)
 	}
+	plan := planRestart(t, s, lost)
+	if plan.Complete {
+		t.Errorf("the log after %s is said to be complete", plan.From)
+	}
+	at := plan.From
 	st := sourcesuite.Open(t, s, at)
 	defer func() { _ = st.Close(context.Background()) }()
 	d.write(t, true, "4711")
@@ -267,7 +271,7 @@ func TestDetectsResetServer(t *testing.T) {
 				d.write(t, true, id)
 			}
 			f := d.requireRejected(t, s, at, fault.CodeDiverged)
-			equal(t, sourcesuite.IDs(d.applyFix(t, s, f)), "3", "4", "5", "4711")
+			equal(t, sourcesuite.IDs(d.applyFix(t, s, at, f)), "3", "4", "5", "4711")
 		})
 	}
 }
@@ -315,7 +319,7 @@ func TestDetectsResetServerAfterRotation(t *testing.T) {
 			d.write(t, true, "3")
 			d.exec(t, "FLUSH BINARY LOGS")
 			f := d.requireRejected(t, s, at, fault.CodeDiverged)
-			equal(t, sourcesuite.IDs(d.applyFix(t, s, f)), "3", "4711")
+			equal(t, sourcesuite.IDs(d.applyFix(t, s, at, f)), "4711") // no commit time says which transactions are new
 		})
 	}
 }
@@ -385,7 +389,7 @@ func TestDetectsPurgedBinlog(t *testing.T) {
 			t.Fatal(err)
 		}
 		d.purgeTo(t, newest)
-		got = d.applyFix(t, s, d.requireRejected(t, s, at, fault.CodePositionLost))
+		got = d.applyFix(t, s, at, d.requireRejected(t, s, at, fault.CodePositionLost))
 		equal(t, sourcesuite.IDs(got), "2", "4711")
 		d.write(t, true, "3")
 		got, _ = rows(t, sourcesuite.Open(t, s, saved), 2)
@@ -419,7 +423,7 @@ func TestDetectsPurgedDomain(t *testing.T) {
 	logs := w.table(t, "SHOW BINARY LOGS")
 	newest := *logs[len(logs)-1][0]
 	d.purgeTo(t, newest)
-	equal(t, sourcesuite.IDs(d.applyFix(t, s, d.requireRejected(t, s, at, fault.CodePositionLost))), "3", "4711")
+	equal(t, sourcesuite.IDs(d.applyFix(t, s, at, d.requireRejected(t, s, at, fault.CodePositionLost))), "4711")
 }
 
 func equal(t *testing.T, got []string, want ...string) {

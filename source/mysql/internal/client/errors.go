@@ -121,7 +121,8 @@ func IsTruncatedBinlog(err error) bool {
 // SchemaUnknownError reports that the columns of unread rows cannot be determined, for the given reason. evidence holds
 // the facts that distinguish this change of the table from a later one, such as the coordinates of its statement.
 func SchemaUnknownError(t sqltext.TableName, why string, evidence ...any) error {
-	f := fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names.", nil,
+	f := fault.Position(fault.CodeSchemaUnknown, "Set binlog_row_metadata=FULL to have future rows logged with their column names. "+
+		"As a last resort, run `outboxd recover`, which publishes the unread events from the table as it is now.", nil,
 		"the binlog does not fully describe the columns of unread rows, and table %s cannot be used instead: %s", t, why)
 	return SchemaChangeError{f, fmt.Sprint(t, evidence)}
 }

@@ -28,6 +28,21 @@ func (q *Session) QueryRows(ctx context.Context, query string, handle func(colum
 	return q.interruptible(ctx, func() error { return q.readRows(query, handle) })
 }
 
+// QuerySorted is QueryRows for a query that may sort whole rows. MySQL needs several of them to fit in the sort buffer,
+// JSON columns included, and fails before it returns any if they do not. The buffer is enlarged only then.
+func (q *Session) QuerySorted(ctx context.Context, query string, handle func(columns []ResultColumn, row [][]byte) error) error {
+	err := q.QueryRows(ctx, query, handle)
+	for _, size := range [...]int{16 << 20, 256 << 20} {
+		if ErrorCode(err) != mysql.ER_OUT_OF_SORTMEMORY {
+			break
+		}
+		if _, err = q.Query(ctx, fmt.Sprintf("SET sort_buffer_size = CAST(GREATEST(@@sort_buffer_size, %d) AS UNSIGNED)", size)); err == nil {
+			err = q.QueryRows(ctx, query, handle)
+		}
+	}
+	return err
+}
+
 func (q *Session) readRows(query string, handle func([]ResultColumn, [][]byte) error) error {
 	b := make([]byte, 4, len(query)+8)
 	b = append(b, mysql.COM_QUERY)

@@ -19,7 +19,7 @@ type Validator struct{ Client *client.Client }
 func (v Validator) Validate(ctx context.Context, q *client.Session, at Position) (Start, error) {
 	switch server := &v.Client.Server; {
 	case at.MariaDB != server.MariaDB:
-		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer, nil, "the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))
+		return Start{}, fault.Position(fault.CodeForeign, FixIfReplaced, nil, "the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))
 	case at.MariaDB && (at.Galera.cluster != "" || server.Cluster.GaleraUUID != ""):
 		return v.validateGalera(ctx, q, at)
 	case at.MariaDB:
@@ -27,7 +27,7 @@ func (v Validator) Validate(ctx context.Context, q *client.Session, at Position)
 	case at.ByGTID:
 		return v.validateGTIDs(ctx, q, at)
 	case at.ServerUUID != server.UUID:
-		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this server replaced it in a failover, the file and offset are meaningless here, and "+FixRestartNow+", and enable GTIDs so that the next failover works", nil,
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if the database was rebuilt or moved, or this server replaced it in a failover, "+FixNewServer+", and enable GTIDs so that the next failover works", nil,
 			"the checkpoint's file and offset belong to server %s, but this is %s: the address now leads to another server, or the connector name was reused", at.ServerUUID, server.UUID)
 	}
 	return StartAtOffset(at), v.validateFile(ctx, q, at)
@@ -48,7 +48,7 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 		return Start{}, fmt.Errorf("query gtid_owned: %w", err)
 	}
 	r, err := q.Query(ctx, "SELECT "+strings.Join([]string{
-		"GTID_SUBSET(GTID_SUBTRACT(?, ?), @@global.gtid_executed)", "GTID_SUBSET(@@global.gtid_purged, ?)", "@@global.gtid_executed", "@@global.gtid_purged",
+		"GTID_SUBSET(GTID_SUBTRACT(?, ?), @@global.gtid_executed)", "GTID_SUBSET(@@global.gtid_purged, ?)", "@@global.gtid_executed",
 		"GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))", //nolint:dupword // the intersection
 		"GTID_SUBTRACT(@@global.gtid_purged, ?)",
 		"GTID_SUBSET(?, @@global.gtid_purged)", "GTID_SUBTRACT(?, ?)",
@@ -57,26 +57,26 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 		return Start{}, fmt.Errorf("compare GTIDs: %w", err)
 	}
 	text := func(i int) string { return strings.ReplaceAll(r.Text(0, i), "\n", "") }
-	executedAll, retainedRest, executed, purged, common, gap := text(0) == "1", text(1) == "1", text(2), text(3), text(4), text(5)
+	executedAll, retainedRest, executed, common, gap := text(0) == "1", text(1) == "1", text(2), text(3), text(4)
 	if !executedAll {
-		fix, recovery := FixOtherServer, FixFromOldest
+		fix := FixIfReset
 		if common != "" {
-			fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; if its commits are waiting for a semi-synchronous replica, connect one and start again; otherwise " + FixOtherServer
-			recovery = fixVerifyFirst + SetCommand(unionGTIDs(common, purged)) + " resumes with everything it has committed since; published events that this server lacks remain in Kafka"
+			fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; if its commits are waiting for a semi-synchronous replica, connect one and start again; otherwise " + FixOtherServer +
+				"; if this server was reset or lost those transactions in a failover, " + FixRecover + "; published events that this server lacks remain in Kafka"
 		}
-		return Start{}, fault.Position(fault.CodeDiverged, fix+"; if this server lost those transactions in a failover, "+recovery, nil,
+		return Start{}, fault.Position(fault.CodeDiverged, fix, nil,
 			"the server (%s) has not executed all transactions up to the checkpoint (%s): it is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica; it has executed %s", v.Client.Server.UUID, at.GTIDs, executed)
 	}
 	if !retainedRest {
-		return Start{}, fault.Position(fault.CodePositionLost, FixCheckServer+"events of those transactions may be missing from Kafka: run `outboxd verify` first; then "+SetCommand(unionGTIDs(at.GTIDs, purged))+" resumes with everything that the server still has", nil,
+		return Start{}, fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, nil,
 			"MySQL purged binlogs that outboxd had not read yet: transactions %s are gone, and the checkpoint is %s", gap, at.GTIDs)
 	}
 	if !v.Client.Server.GTIDMode {
 		return Start{}, fault.Config(fault.CodeServerSetting, FixCheckServer+FixGTIDModeOff, nil, "the checkpoint uses GTIDs, but the server's gtid_mode is not ON")
 	}
 	st := StartAtGTIDs(at)
-	if purgedLast := text(6) == "1"; at.LastGTID != "" && !at.LastCommit.IsZero() && !purgedLast {
-		st.GTIDs, st.VerifyLast = text(7), true
+	if purgedLast := text(5) == "1"; at.LastGTID != "" && !at.LastCommit.IsZero() && !purgedLast {
+		st.GTIDs, st.VerifyLast = text(6), true
 	}
 	return st, nil
 }
@@ -93,21 +93,19 @@ func (v Validator) validateFile(ctx context.Context, q *client.Session, at Posit
 		prefix = FixCheckServer
 	}
 	if at.XAFile != "" && !slices.ContainsFunc(logs, func(l client.BinlogFile) bool { return l.Name == at.XAFile }) {
-		without := at
-		without.XAFile, without.XAOffset = "", 0
-		return fault.Position(fault.CodePositionLost, "the outbox rows of that transaction cannot be published: publish them manually if it committed; then "+without.SetCommand()+" resumes without it", nil,
+		return fault.Position(fault.CodePositionLost, "if XA RECOVER still lists that transaction, commit it or roll it back; then "+FixRecover, nil,
 			"binlog %s is gone, and it held an undecided XA transaction with outbox rows, prepared at offset %d", at.XAFile, at.XAOffset)
 	}
 	for _, l := range logs {
 		switch {
 		case l.Name != at.File:
 		case l.Size < at.Offset:
-			return fault.Position(fault.CodeDiverged, prefix+FixFromOldest, nil, "the checkpoint is at %s:%d, but the file ends at %d: the server lost the end of its binlog or was reset", at.File, at.Offset, l.Size)
+			return fault.Position(fault.CodeDiverged, prefix+FixRecover, nil, "the checkpoint is at %s:%d, but the file ends at %d: the server lost the end of its binlog or was reset", at.File, at.Offset, l.Size)
 		default:
 			return nil
 		}
 	}
-	return fault.Position(fault.CodePositionLost, prefix+FixFromOldest, nil, "binlog %s is gone (the oldest is %s): it was purged, or the server was reset", at.File, logs[0].Name)
+	return fault.Position(fault.CodePositionLost, prefix+FixRecover, nil, "binlog %s is gone (the oldest is %s): it was purged, or the server was reset", at.File, logs[0].Name)
 }
 
 // CheckCommitTime fails unless found, the commit time of the position's last transaction on this server, matches the

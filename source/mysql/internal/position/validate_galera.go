@@ -79,7 +79,7 @@ func (v Validator) validateOffset(ctx context.Context, q *client.Session, at Pos
 	if same, err := v.timestampsMatch(ctx, at); err != nil || same {
 		return err
 	}
-	return fault.Position(fault.CodeDiverged, FixCheckServer+FixFromOldest, nil, "the binlog at %s was written at another time than the checkpoint's", at.Coordinates())
+	return fault.Position(fault.CodeDiverged, FixCheckServer+FixRecover, nil, "the binlog at %s was written at another time than the checkpoint's", at.Coordinates())
 }
 
 func otherGaleraNode(saved Galera, addr string, cause error) error {
@@ -87,7 +87,7 @@ func otherGaleraNode(saved Galera, addr string, cause error) error {
 	if saved.addr != "" {
 		node += " (" + saved.addr + ")"
 	}
-	return fault.Position(fault.CodeDiverged, "put "+node+" first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, "+FixFromOldest+
+	return fault.Position(fault.CodeDiverged, "put "+node+" first in OUTBOXD_SOURCE_URL and make sure it is running; if that node or its binlog is gone, "+FixRecover+
 		". `outboxd check` lists the settings that Galera failover needs", cause,
 		"the checkpoint cannot be matched to the binlog of %s, and Galera nodes can give one GTID to different transactions; outboxd stopped before skipping any event", addr)
 }

@@ -47,7 +47,7 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	case same:
 		return StartAtOffset(at), v.validateFile(ctx, q, at)
 	case known == nil:
-		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this server was reset, or lost those transactions in a failover, "+FixFromOldest, offsetErr,
+		return Start{}, fault.Position(fault.CodeForeign, FixOtherServer+"; if this server was reset or rebuilt, or lost those transactions in a failover, "+FixNewServer, offsetErr,
 			"the server never logged the checkpoint's GTIDs %q: the address now leads to another server, or this one was reset or lost transactions in a failover", at.GTIDs)
 	case !searchable:
 		return Start{}, offsetErr
@@ -77,7 +77,7 @@ func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at
 		return serr == nil && found.Equal(stored)
 	}
 	if err != nil || perr != nil || !same(at.GTIDs) && (known == nil || !same(strings.Join(known, ","))) {
-		return fault.Position(fault.CodeForeign, FixIfReset, nil,
+		return fault.Position(fault.CodeForeign, FixIfReplaced, nil,
 			"the server has GTIDs %q at %s:%d, but the checkpoint has %q: the address now leads to another server, or this one was reset", text, at.File, at.Offset, at.GTIDs)
 	}
 	return nil
@@ -160,7 +160,7 @@ func (v Validator) findCommitTime(ctx context.Context, q *client.Session, at Pos
 		return time.Time{}, err
 	}
 	if logged.last.IsZero() {
-		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this server lost it in a failover, "+FixFromOldest, nil,
+		return time.Time{}, fault.Position(fault.CodeDiverged, FixOtherServer+"; if this server lost it in a failover, "+FixRecover, nil,
 			"the last transaction before the checkpoint (%s) is missing from %s, which should contain it", at.LastGTID, file)
 	}
 	return logged.nearest(at.LastCommit), nil
@@ -245,7 +245,7 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 	}
 	for o, number := range purged {
 		if number > read[o.domain] {
-			return fault.Position(fault.CodePositionLost, FixCheckServer+FixFromOldest, nil,
+			return fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, nil,
 				"MariaDB purged binlogs that outboxd had not read yet: transaction %d-%d-%d is gone, and the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
 		}
 	}

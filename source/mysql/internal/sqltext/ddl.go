@@ -15,6 +15,7 @@ type DDL struct {
 	ChangesColumns bool        // their columns may have changed in any way
 	Modified       []string    // columns that were redefined with the same name and ordinal
 	ImportsRows    bool        // they may have gained rows without row events
+	Exchanged      string      // the partition that they gained them in, if known
 }
 
 // Move is a rename. It is a CREATE if from is zero, and a DROP if to is zero.
@@ -157,6 +158,9 @@ func (p *ddlParser) clause() (more bool) {
 	p.ImportsRows = p.ImportsRows || verb.IsAny("IMPORT", "EXCHANGE")
 	switch {
 	case p.accept("PARTITION"): // always the last clause; its commas separate partition names
+		if verb.Is("EXCHANGE") {
+			p.Exchanged = p.Next().Text
+		}
 		switch {
 		case p.seek("TABLE") == Token{}:
 		case verb.Is("EXCHANGE"):

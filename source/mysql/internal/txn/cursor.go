@@ -150,7 +150,7 @@ func (c *cursor) checkRepeated(h *header, precedes bool) (skip bool, err error) 
 // checkNotPastStart fails if the skipped transaction that just ended spans the start position.
 func (c *cursor) checkNotPastStart() error {
 	if c.skipUntil.Offset > 0 && c.read.File == c.skipUntil.File && c.read.Offset > c.skipUntil.Offset {
-		return fault.Position(fault.CodeDiverged, position.FixFromOldest, nil,
+		return fault.Position(fault.CodeDiverged, position.FixRecover, nil,
 			"the checkpoint, %s, is inside a transaction that ends at %d: the server was reset or rebuilt", c.skipUntil, c.read.Offset)
 	}
 	return nil

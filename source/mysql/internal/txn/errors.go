@@ -19,7 +19,7 @@ func (d *Decoder) Classify(err error) error {
 	case fault.As(err) != nil:
 		return err
 	case !d.cursor.aligned, d.tx.header.eventType == 0 && errors.Is(err, binlog.ErrOutsideTransaction):
-		return fault.Position(fault.CodeDiverged, "if the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS; otherwise "+position.FixFromOldest, err,
+		return fault.Position(fault.CodeDiverged, "if the checkpoint was set manually, set it to the end of a transaction, as listed by SHOW BINLOG EVENTS; otherwise "+position.FixRecover, err,
 			"the binlog cannot be read from the checkpoint, %s: it is inside an event or a transaction, the binlog is damaged, or the server was reset", d.cursor.at.Coordinates())
 	case d.isPermanent(err):
 		return d.stopInside(fault.Refused("Nothing has been skipped. If the binlog is damaged, read from another server of the replication group; "+
@@ -55,9 +55,12 @@ func (d *Decoder) afterTransaction() position.Position {
 	return p
 }
 
-// stopAtCommit stops the stream at the end of a transaction that cannot be delivered. It completes f.Fix with the
-// command that skips the transaction.
+// stopAtCommit stops the stream at the end of a transaction that cannot be delivered. It completes the fix of a
+// rejection with the command that skips the transaction.
 func (d *Decoder) stopAtCommit(f fault.Error) error {
+	if f.Exit == fault.ExitPosition {
+		return &f
+	}
 	after := d.afterTransaction()
 	command := after.SetCommand()
 	if cause := (*source.SkippableError)(nil); errors.As(f.Err, &cause) {
@@ -69,9 +72,12 @@ func (d *Decoder) stopAtCommit(f fault.Error) error {
 	return &f
 }
 
-// stopInside stops the stream before the open transaction has been read to its end, and adds
-// the command that skips the transaction to the fix.
+// stopInside stops the stream before the open transaction has been read to its end. It adds the command that skips
+// the transaction to the fix of a rejection.
 func (d *Decoder) stopInside(f *fault.Error) error {
+	if f.Exit == fault.ExitPosition {
+		return f
+	}
 	stop, after := *f, d.afterTransaction()
 	stop.Fix += " To continue without this transaction and any outbox rows in it, run "
 	known := d.tx.isOpen() && d.Lookup.TransactionEnd != nil
@@ -97,13 +103,8 @@ func (d *Decoder) incident() error {
 		}
 		return nil
 	}
-	f := fault.Position(fault.CodePositionLost, "Outbox rows may be among them: find them with `outboxd verify` and insert them again.", nil,
+	return fault.Position(fault.CodePositionLost, "Outbox rows may be among them: "+position.FixRecover, nil,
 		"the server reports at %s that changes are missing from its binlog", c.read)
-	if tx.isOpen() {
-		return d.stopInside(f)
-	}
-	f.Fix += " Then continue with " + d.afterTransaction().SetCommand()
-	return f
 }
 
 // unsupportedRows handles row events that are not decoded. They matter only in a transaction that touches an outbox table.

@@ -70,6 +70,9 @@ func (d *Decoder) applyDDL(ddl *sqltext.DDL) error {
 			if ddl.ImportsRows && !d.tx.skipping {
 				d.warn("a partition or tablespace was moved into an outbox table; any rows it contained are not published",
 					"if it was not empty, run `outboxd verify` and insert the missing events again", zap.Stringer("table", o.TableName))
+				if err := d.reportImport(o, ddl); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -84,6 +87,16 @@ func (d *Decoder) applyDDL(ddl *sqltext.DDL) error {
 		return d.checkLogged(d.tables.applyMoves(ddl))
 	}
 	return nil
+}
+
+func (d *Decoder) reportImport(o *outbox, ddl *sqltext.DDL) error {
+	switch {
+	case d.Lookup.Imported == nil || o.isAlias():
+		return nil
+	case o.TableName != ddl.Altered[0]: // it was exchanged with a partition of another table
+		return d.Lookup.Imported(o.TableName, "")
+	}
+	return d.Lookup.Imported(o.TableName, ddl.Exchanged)
 }
 
 // applyMoves applies a statement's creations, renames and drops. It returns the new aliases.
@@ -133,7 +146,7 @@ func (d *Decoder) checkLogged(moved []outbox) error {
 			return err
 		}
 		if !logged {
-			d.tx.failure = fault.Position(fault.CodePositionLost, "Move the table back, find the missing events with `outboxd verify` and insert them again. Then continue with ", nil,
+			d.tx.failure = fault.Position(fault.CodePositionLost, "Move the table back, and then "+position.FixRecover, nil,
 				"%s was renamed to %s at %s, and binlog_do_db or binlog_ignore_db excludes that database: rows inserted there cannot be published", o.aliasOf, o.TableName, d.cursor.read)
 		}
 	}

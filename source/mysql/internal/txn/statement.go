@@ -106,7 +106,7 @@ func (d *Decoder) failIfOutboxInsert(text, schema string) {
 		d.tx.failure = &fault.Error{
 			Code: fault.CodeStatementLogged, Exit: fault.ExitRefused,
 			Found: fmt.Sprintf("an insert into %s at %s was logged as a statement, so its rows are not in the binlog", name, d.cursor.read),
-			Fix:   "Stop the session that sets binlog_format=STATEMENT, and publish its rows manually. Then skip the transaction with ",
+			Fix:   "Stop the session that sets binlog_format=STATEMENT. Then run `outboxd recover`, which publishes its rows from the table. To leave them unpublished, skip the transaction with ",
 			Err:   &source.SkippableError{ID: d.cursor.read.String(), Table: name.String(), Reason: fault.CodeStatementLogged},
 		}
 	}

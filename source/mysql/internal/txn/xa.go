@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -166,7 +167,7 @@ func (d *Decoder) findPrepared(id string) (*PreparedXA, error) {
 	p, err := d.Lookup.FindPrepared(id, binlog.Coordinates{File: d.cursor.read.File, Offset: d.tx.header.start.Offset})
 	switch f := fault.As(err); {
 	case errors.Is(err, ErrPrepareNotFound):
-		return nil, fault.Position(fault.CodePositionLost, "Its outbox rows, if any, cannot be read: compare the table with Kafka and publish them manually. Then continue with "+d.afterTransaction().SetCommand(), nil,
+		return nil, fault.Position(fault.CodePositionLost, "Its outbox rows, if any, cannot be read from the binlog: "+position.FixRecover, nil,
 			"XA transaction %s was committed at %s, but its prepare has been purged from the binlog", id, d.cursor.read)
 	case f != nil && f.Code == fault.CodeEventRefused && f.Err == nil:
 		return nil, fault.Refused("Raise OUTBOXD_BUFFER_BYTES. To skip its outbox rows permanently, run "+d.afterTransaction().SetCommand(), nil,
