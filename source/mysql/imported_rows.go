@@ -14,8 +14,8 @@ import (
 )
 
 // importLog collects the rows that EXCHANGE PARTITION, CONVERT TABLE and IMPORT TABLESPACE move into outbox tables.
-// They have no row events and are never published, so they are reported as left out, together with any other rows that
-// the partition or table has when the statement is read. It is safe for concurrent use.
+// They have no row events and are never published, so they are reported as left out. So are the table's other current
+// rows, because a source.TableStart vouches for every earlier row that it omits. It is safe for concurrent use.
 type importLog struct {
 	rows rowDescriber
 
@@ -29,11 +29,10 @@ func (l *importLog) record(ctx context.Context, c *client.Client, t sqltext.Tabl
 		return err
 	}
 	defer q.Disconnect()
-	from, found, err := findImported(ctx, q, t, partition)
-	if err != nil || !found {
+	if _, found, err := findImported(ctx, q, t, partition); err != nil || !found {
 		return err
 	}
-	start := source.TableStart{Table: publicName(t), LeftOut: l.rows.describe(ctx, idReader{session: q, name: t, from: from}, "", false)}
+	start := source.TableStart{Table: publicName(t), LeftOut: l.rows.describe(ctx, idReader{session: q, name: t}, "", false)}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

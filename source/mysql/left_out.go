@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,9 +71,22 @@ func (s *snapshotter) tryBoundary(ctx context.Context) (*view, error) {
 func (s *snapshotter) describeRows(ctx context.Context, q *client.Session, filter string, uncommitted bool) map[string]source.RowSet {
 	sets := map[string]source.RowSet{}
 	for _, t := range s.tables {
-		sets[publicName(q.Server().BinlogName(t))] = s.rows.describe(ctx, idReader{session: q, name: t, from: t.String()}, filter, uncommitted)
+		sets[publicName(q.Server().BinlogName(t))] = s.rows.describe(ctx, idReader{session: q, name: t}, filter, uncommitted)
 	}
 	return sets
+}
+
+// reportOmitted reports the remaining rows of a snapshot that its filter does not select in a newer view.
+func (s *snapshotter) reportOmitted(ctx context.Context, view *client.Session, cursor *snapshot.Cursor) {
+	if !cursor.Reported {
+		return
+	}
+	for _, t := range cursor.Tables {
+		r := idReader{session: view, name: cursorName(t), scope: remainingRows(t, "")}
+		if rows := s.rows.describe(ctx, r, cursor.Where, false); ctx.Err() == nil {
+			s.starts.Add(source.TableStart{Table: publicName(view.Server().BinlogName(r.name)), LeftOut: rows})
+		}
+	}
 }
 
 // rowDescriber turns the rows of a table into a source.RowSet.
@@ -97,7 +111,7 @@ func (d rowDescriber) describe(ctx context.Context, r idReader, filter string, u
 type idReader struct {
 	session *client.Session
 	name    sqltext.TableName
-	from    string // the table, or one of its partitions, in SQL
+	scope   string // an SQL condition that restricts Scan, or ""
 
 	// Set by prepare.
 	table     eventTable
@@ -127,7 +141,10 @@ func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id,
 }
 
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
-	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.from, r.indexHint, snapshot.WhereClause(condition))
+	if r.scope != "" {
+		condition = r.scope + " AND (" + cmp.Or(condition, "TRUE") + "\n)"
+	}
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
 	if r.table.columns[r.column].IsInteger() {
 		query += " ORDER BY " + sqltext.QuoteName(r.table.id)
 	}
@@ -142,7 +159,7 @@ func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, er
 	if !r.table.columns[r.column].IsInteger() {
 		return nil, nil
 	}
-	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.from), limit, func(row [][]byte) error {
+	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.name), limit, func(row [][]byte) error {
 		if n, err := strconv.ParseInt(string(row[0]), 10, 64); err == nil { // otherwise it is NULL or too large
 			id = &n
 		}
@@ -155,7 +172,7 @@ func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created 
 	if r.table.created == "" {
 		return created, nil
 	}
-	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.from, limit, func(row [][]byte) (err error) {
+	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
 		created, err = r.parseMicros(row[0])
 		return err
 	})

@@ -173,7 +173,7 @@ func (s *snapshotter) newCursor(ctx context.Context, view *client.Session, plans
 	if err != nil {
 		return nil, fmt.Errorf("query the server's time: %w", err)
 	}
-	c := &snapshot.Cursor{At: time.UnixMilli(millis).UTC(), Where: s.cfg.Where}
+	c := &snapshot.Cursor{At: time.UnixMilli(millis).UTC(), Where: s.cfg.Where, Reported: s.cfg.Where != "" && s.rows.columns != nil}
 	freezeClock(ctx, view, c)
 	for _, p := range plans {
 		if err := s.verifyOrder(ctx, view, p); err != nil {
@@ -223,6 +223,7 @@ func (s *snapshotter) viewFor(ctx context.Context, start position.Start) (*view,
 		return nil, err
 	}
 	freezeClock(ctx, v.Session, cursor)
+	s.reportOmitted(ctx, v.Session, cursor)
 	end, err := v.BinlogStatus(ctx) // everything in the view is in the binlog by now
 	if err == nil {
 		v.late, err = findLateRows(ctx, s.reader, cursor, start, end.Coordinates)

@@ -40,6 +40,21 @@ func members(set source.RowSet, n int) []string {
 	return slices.DeleteFunc(sourcesuite.Numbers(1, n), func(id string) bool { return set.Contains([]byte(id), time.Time{}) == source.NotMember })
 }
 
+func TestStartReports(t *testing.T) {
+	t.Parallel()
+	each(t, allServers, func(t *testing.T, server string) { sourcesuite.StartReports(t, backend(server, nil)) })
+}
+
+func TestStartReportsManyRows(t *testing.T) {
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) { sourcesuite.StartReportsManyRows(t, backend(server, nil)) })
+}
+
+func TestResumedSnapshotReports(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) { sourcesuite.ResumedSnapshotReports(t, backend(server, nil)) })
+}
+
 // Under load, each row is either left out or in the stream.
 func TestStartNowReportsExactlyTheEarlierRows(t *testing.T) {
 	t.Parallel()
@@ -91,7 +106,7 @@ func TestStartNowDoesNotWaitForWriters(t *testing.T) {
 	})
 }
 
-func TestReportsStarts(t *testing.T) {
+func TestAddedTableReportsStart(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, "CREATE TABLE outbox (id INT PRIMARY KEY, created_at DATETIME(6))")
@@ -223,6 +238,6 @@ func TestExchangedRowsAreLeftOut(t *testing.T) {
 			t.Errorf("scan the log: %v", err)
 		}
 		expectIDs(t, s, at, "13")
-		equal(t, members(d.leftOut(t, s, "outbox"), 13), "2")
+		equal(t, members(d.leftOut(t, s, "outbox"), 13), "2", "11", "12", "13")
 	})
 }

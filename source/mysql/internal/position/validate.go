@@ -59,12 +59,14 @@ func (v Validator) validateGTIDs(ctx context.Context, q *client.Session, at Posi
 	text := func(i int) string { return strings.ReplaceAll(r.Text(0, i), "\n", "") }
 	executedAll, retainedRest, executed, common, gap := text(0) == "1", text(1) == "1", text(2), text(3), text(4)
 	if !executedAll {
-		fix := FixIfReset
+		fix, cause := FixIfReset, error(nil)
 		if common != "" {
 			fix = "if this server is still applying its relay log (SHOW REPLICA STATUS), wait and start again; if its commits are waiting for a semi-synchronous replica, connect one and start again; otherwise " + FixOtherServer +
 				"; if this server was reset or lost those transactions in a failover, " + FixRecover + "; published events that this server lacks remain in Kafka"
+		} else if !strings.Contains(at.GTIDs, v.Client.Server.UUID) {
+			fix, cause = FixIfReplaced, fault.Position(fault.CodeForeign, "", nil, "they have no transaction in common")
 		}
-		return Start{}, fault.Position(fault.CodeDiverged, fix, nil,
+		return Start{}, fault.Position(fault.CodeDiverged, fix, cause,
 			"the server (%s) has not executed all transactions up to the checkpoint (%s): it is a different server, was reset, lost transactions in a failover, or has commits waiting for a replica; it has executed %s", v.Client.Server.UUID, at.GTIDs, executed)
 	}
 	if !retainedRest {
