@@ -218,17 +218,20 @@ func (s *scenario) killOutboxd(t *testing.T) {
 	s.awaitProgress(t)
 }
 
-// addConsumer causes a rebalance, which the first consumer must survive.
+// addConsumer causes a rebalance while the first consumer is in the middle of an event. Both must keep running.
 func (s *scenario) addConsumer(t *testing.T) {
 	t.Helper()
 	env := maps.Clone(s.consumerEnv)
 	env["KAFKA_INSTANCE"] = "2"
+	group := func() kadm.DescribedGroup {
+		groups, _ := s.admin.DescribeGroups(t.Context(), env["KAFKA_GROUP"]) // after an error, the wait continues
+		return groups[env["KAFKA_GROUP"]]
+	}
+	unlock := s.blockAt(t, s.target, "statement_lines")
 	s.secondConsumer = start(t, s.commands.consumer, env)
-	s.await(t, "the group has two members", func() bool {
-		groups, err := s.admin.DescribeGroups(t.Context(), env["KAFKA_GROUP"])
-		group := groups[env["KAFKA_GROUP"]]
-		return err == nil && group.State == "Stable" && len(group.Members) == 2
-	})
+	s.await(t, "the group has two members", func() bool { return len(group().Members) == 2 })
+	unlock()
+	s.await(t, "the rebalance ends", func() bool { return group().State == "Stable" })
 	s.awaitProgress(t)
 }
 
