@@ -148,14 +148,15 @@ func TestReplay(t *testing.T) {
 		}
 
 		// A replay beside a busy connector does not end its session.
+		restarts, _ := p.Metric("outboxd_restarts_total")
 		writers := f.startLoad(100)
 		f.waitRecords(20)
 		f.requireReplay(0, 1, nil, "--where", "aggregate_id IN ('A', 'none') AND id = 3 -- comment", "--until", "2200-01-01")
 		f.waitRecords(20)
 		f.stopLoad(writers)
 		f.tail.WaitEvents(t, len(f.committedEvents())-2)
-		if n := countWarnings(p, "fenced") + countWarnings(p, "reconnect"); n > 0 {
-			t.Errorf("the connector was disturbed:\n%s", p.Log())
+		if now, ok := p.Metric("outboxd_restarts_total"); !ok || now != restarts {
+			t.Errorf("outboxd_restarts_total went from %v to %v (found: %v)", restarts, now, ok)
 		}
 		p.Stop(t)
 
