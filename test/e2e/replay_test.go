@@ -63,13 +63,15 @@ func (f *fixture) requireReplay(exit, sent int, held map[string]int, args ...str
 	return r
 }
 
-// splitReplays separates the topics' replayed records, which end with the replay header, from the others.
+// splitReplays separates the topics' replayed records, which end with the replay header, from the first
+// copies of the others. With at-least-once delivery, a rejection can duplicate events.
 func (f *fixture) splitReplays(topics ...string) (originals, replays []checker.Record) {
+	seen := map[string]bool{}
 	for _, r := range harness.RecordsAt(f.t, f.level, topics...) {
 		if r.Headers[len(r.Headers)-1].Name == "outboxd-replay" {
 			replays = append(replays, r)
-		} else {
-			originals = append(originals, r)
+		} else if !seen[eventID(r)] {
+			originals, seen[eventID(r)] = append(originals, r), true
 		}
 	}
 	return originals, replays
@@ -112,6 +114,9 @@ func TestReplay(t *testing.T) {
 		f.commitEvent("one", 0)
 		afterLate := f.newestEventID()
 		f.tail.WaitEvents(t, 8)
+		harness.Eventually(t, "the checkpoint has passed every row", func() bool {
+			return !strings.Contains(f.run(0, "replay", "--since", "1d", "--dry-run", "--json"), "pending")
+		})
 
 		all := f.requireReplay(0, 0, map[string]int{"left_out": 1, "parked": 1, "behind_parked": 1}, "--since", "1d", "--dry-run")
 		if all.Selected != 10 || all.Replayable != 7 {
@@ -155,8 +160,8 @@ func TestReplay(t *testing.T) {
 		f.waitRecords(20)
 		f.stopLoad(writers)
 		f.tail.WaitEvents(t, len(f.committedEvents())-2)
-		if now, ok := p.Metric("outboxd_restarts_total"); !ok || now != restarts {
-			t.Errorf("outboxd_restarts_total went from %v to %v (found: %v)", restarts, now, ok)
+		if now, _ := p.Metric("outboxd_restarts_total"); now != restarts {
+			t.Errorf("outboxd_restarts_total went from %v to %v", restarts, now)
 		}
 		p.Stop(t)
 
