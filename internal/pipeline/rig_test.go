@@ -48,6 +48,7 @@ type rig struct {
 	fixed              atomic.Bool // the sinks no longer reject anything
 	mu                 sync.Mutex
 	sinks              []*sinktest.Fake
+	configure          func(*Config)
 	configureSink      func(*sinktest.Fake)
 	wrapSink           func(sink.Sink) sink.Sink
 	openErr            func() error
@@ -132,6 +133,9 @@ func (r *rig) start() {
 		},
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: r.checkpointInterval, CheckpointMaxEvents: 50,
 		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, MaxParkedEntries: r.parkMax, StartTimeout: r.startTimeout, HoldOnStop: r.hold, Hooks: r.hooks,
+	}
+	if r.configure != nil {
+		r.configure(&cfg)
 	}
 	if r.receiver != nil {
 		r.feed = NewFeed(&cfg, r.receiver)

@@ -1,0 +1,233 @@
+package ledger
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/source"
+)
+
+const table = "public.outbox"
+
+var noon = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
+
+func rows(created time.Time, ids ...string) (s source.RowSet) {
+	for _, id := range ids {
+		s.Add([]byte(id), created)
+	}
+	return s
+}
+
+func started() *Ledger {
+	l := &Ledger{}
+	l.Start(source.TableStart{Table: table})
+	return l
+}
+
+// reload returns what the next process would see.
+func reload(t *testing.T, text string) *Ledger {
+	t.Helper()
+	l, err := Parse(text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func expect(t *testing.T, l *Ledger, created time.Time, want map[string]Match) {
+	t.Helper()
+	for id, m := range want {
+		if got := l.Lookup(table, []byte(id), created); got != m {
+			t.Errorf("row %s: got %+v, want %+v", id, got, m)
+		}
+	}
+}
+
+func TestFormatIsStable(t *testing.T) {
+	t.Parallel()
+	stored, err := os.ReadFile("testdata/ledger.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := &Ledger{Tables: map[string]*Table{
+		table: {Recorded: true, Exclusions: []Exclusion{
+			{Kind: Unverified, At: noon, Rows: source.RowSet{Partial: true, MaxID: new(int64(20)), Except: rows(noon, "19").IDs}},
+			{Kind: LeftOut, At: noon, Rows: rows(noon, "1", "2", "3")},
+			{Kind: Gap, At: noon, Reason: "checkpoint set: restored", Rows: rows(noon, "3", "4", "30"), Accepted: true},
+			{Kind: Skipped, At: noon, Rows: rows(time.Time{}, "30", "abc", "\xff\x00")},
+		}},
+		"public.clean": {Recorded: true},
+		"public.older": {Exclusions: []Exclusion{{Kind: Gap, At: noon, Rows: unknownRows()}}},
+	}}
+	got := reload(t, string(stored))
+	if text := want.Encode(); !reflect.DeepEqual(got, want) || text != strings.TrimSpace(string(stored)) {
+		t.Fatalf("the stored format has changed; encoded as\n%s", text)
+	}
+	expect(t, got, noon, map[string]Match{
+		"1": {LeftOut, true, false}, "4": {Gap, true, true}, "5": {Kind: Unverified}, "19": {}, "21": {},
+		"30": {Skipped, true, false}, "0xff00": {Skipped, true, false},
+	})
+}
+
+func TestUnrecordedTableIsUnverified(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"", `{"tables":{"public.outbox":null}}`, `{"tables":{"other":{"recorded":true}}}`} {
+		l := reload(t, text)
+		l.Gap("")
+		expect(t, l, noon, map[string]Match{"1": {Kind: Unverified}})
+		l.Skip(table, []byte("2"))
+		expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: Unverified}, "2": {Skipped, true, false}})
+	}
+}
+
+func TestUnknownContentIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"{", `{"tables":{"t":{"recorded":true,"held":[1]}}}`, `{"tables":{"t":{"exclusions":[{"rows":{"ids":"!"}}]}}}`} {
+		if _, err := Parse(text); err == nil {
+			t.Errorf("%s was accepted", text)
+		}
+	}
+}
+
+func TestTableAddedAgainKeepsExclusions(t *testing.T) {
+	t.Parallel()
+	l := &Ledger{}
+	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "1")})
+	l.Skip(table, []byte("2"))
+	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "4")})
+	l.Start(source.TableStart{Table: table})
+	expect(t, l, noon, map[string]Match{"1": {LeftOut, true, false}, "2": {Skipped, true, false}, "3": {}, "4": {LeftOut, true, false}})
+}
+
+func TestSeal(t *testing.T) {
+	t.Parallel()
+	leftOut := func(l *Ledger) {
+		l.Start(source.TableStart{Table: table, LeftOut: source.RowSet{Partial: true, IDs: rows(noon, "1").IDs, Except: rows(noon, "2").IDs}})
+	}
+	gap := func(l *Ledger) { l.Gap("") }
+	for name, c := range map[string]struct {
+		record  func(*Ledger)
+		current source.RowSet
+		want    map[string]Match
+	}{
+		"gap":                      {gap, rows(noon, "1", "3"), map[string]Match{"1": {Gap, true, false}, "2": {}, "4": {}}},
+		"empty table":              {gap, source.RowSet{}, map[string]Match{"1": {}}},
+		"unknown id":               {func(l *Ledger) { l.Skip(table, nil) }, rows(noon, "1"), map[string]Match{"1": {Gap, true, false}, "2": {}}},
+		"unknown start":            {func(l *Ledger) { l.Start(source.TableStart{Table: table, Unknown: true}) }, rows(noon, "1"), map[string]Match{"1": {Unverified, true, false}, "2": {}}},
+		"left out":                 {leftOut, rows(noon, "1", "2", "3"), map[string]Match{"1": {LeftOut, true, false}, "2": {}, "3": {Kind: LeftOut}, "4": {}}},
+		"left out, without bounds": {leftOut, rows(time.Time{}, "1", "a"), map[string]Match{"1": {LeftOut, true, false}, "a": {Unverified, true, false}, "b": {}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := started()
+			c.record(l)
+			l.Seal(nil)
+			l.Seal(map[string]source.RowSet{table: unknownRows()})
+			if l = reload(t, l.Encode()); !slices.Equal(l.Unsealed(), []string{table}) || l.Lookup(table, []byte("999"), noon).Kind == "" {
+				t.Fatalf("sealed without the rows: %s", l.Encode())
+			}
+			if l.Seal(map[string]source.RowSet{table: c.current}); len(l.Unsealed()) > 0 {
+				t.Errorf("not sealed: %s", l.Encode())
+			}
+			expect(t, reload(t, l.Encode()), noon, c.want)
+		})
+	}
+}
+
+func TestManySkipsStayBoundedAndExcluded(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		id           func(int) []byte
+		n            int
+		laterCovered bool
+	}{
+		"integers": {func(i int) []byte { return fmt.Append(nil, int64(i)<<30) }, 50_000, false},
+		"text":     {func(i int) []byte { return fmt.Append(nil, "e", i) }, 40_000, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := started()
+			for i := range c.n {
+				l.Skip(table, c.id(i))
+			}
+			text := l.Encode()
+			if l = reload(t, text); len(text) > MaxBytes || !l.Tables[table].Exclusions[0].Rows.Partial {
+				t.Errorf("%d bytes, first exclusion partial: %t", len(text), l.Tables[table].Exclusions[0].Rows.Partial)
+			}
+			for i := range c.n {
+				if l.Lookup(table, c.id(i), noon).Kind != Skipped {
+					t.Fatalf("row %d is not excluded", i)
+				}
+			}
+			if changed := l.Skip(table, c.id(c.n)); changed == c.laterCovered || l.Skip(table, c.id(c.n)) {
+				t.Errorf("another skip changed the ledger: %t", changed)
+			}
+			l.Seal(map[string]source.RowSet{table: {Partial: true, MaxCreated: noon}})
+			if m := l.Lookup(table, c.id(c.n+1), noon.Add(time.Second)); m.Kind != "" {
+				t.Errorf("a later row is excluded: %+v", m)
+			}
+		})
+	}
+}
+
+func TestExclusionsAreMerged(t *testing.T) {
+	t.Parallel()
+	l, want := started(), map[string]Match{}
+	for i := range 300 {
+		kind, id := []Kind{LeftOut, Skipped, Gap}[i%3], fmt.Sprint(2*i)
+		l.Exclude(table, kind, "", rows(noon, id))
+		all := l.Tables[table].Exclusions
+		all[len(all)-1].Accepted = i%2 == 0
+		want[id], want[fmt.Sprint(2*i+1)] = Match{kind, true, i%2 == 0}, Match{}
+	}
+	if l = reload(t, l.Encode()); len(l.Tables[table].Exclusions) != maxExclusions {
+		t.Errorf("%d exclusions", len(l.Tables[table].Exclusions))
+	}
+	expect(t, l, noon, want)
+}
+
+type smallStore struct {
+	checkpoint.Store
+	limit int
+}
+
+func (s smallStore) LedgerLimit() int { return s.limit }
+
+func TestEncodeForSmallStore(t *testing.T) {
+	t.Parallel()
+	l := started()
+	var large source.RowSet
+	for i := range 2000 {
+		large.Add(fmt.Append(nil, "e", i), noon)
+	}
+	l.Exclude(table, LeftOut, "", large)
+	l.Skip(table, []byte("s"))
+	for i := range 20 {
+		l.Exclude(table, Gap, "a reason", rows(noon.Add(-time.Hour), fmt.Sprint("g", i)))
+	}
+	later := noon.Add(time.Second)
+	if text := l.EncodeFor(smallStore{}); len(text) < 2000*8 {
+		t.Errorf("an unknown limit reduced the ledger to %d bytes", len(text))
+	}
+	text := l.EncodeFor(smallStore{limit: 5000})
+	if len(text) > 5000 {
+		t.Errorf("%d bytes", len(text))
+	}
+	expect(t, reload(t, text), noon, map[string]Match{"e7": {Kind: LeftOut}})
+	expect(t, reload(t, text), later, map[string]Match{"s": {Skipped, true, false}, "g3": {Gap, true, false}, "new": {}})
+	if text = l.EncodeFor(smallStore{limit: 500}); len(text) > 500 || reload(t, text).Lookup(table, []byte("s"), later).Kind != Skipped {
+		t.Errorf("at 500 bytes: %s", text)
+	}
+}
+
+func TestTimeBeyondJSONDoesNotLoseLedger(t *testing.T) {
+	t.Parallel()
+	l := started()
+	l.Exclude(table, LeftOut, strings.Repeat("ü", 1000), rows(noon.AddDate(10_000, 0, 0), "1"))
+	expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {LeftOut, true, false}, "2": {}})
+}

@@ -1,0 +1,396 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/sourcetest"
+)
+
+const outbox = "public.outbox"
+
+// reportingSource adds the interfaces of the ledger to a rig's source. Its table holds every row that the rig inserted.
+type reportingSource struct {
+	*sourcetest.Fake
+	source.LogScanner // only Covered is called
+	r                 *rig
+
+	mu      sync.Mutex
+	starts  []source.TableStart
+	unknown bool // Begin adopts an existing position
+	adding  bool // no position covers the table
+	rowsErr error
+	scans   int
+}
+
+func (r *rig) withLedger() *reportingSource {
+	s := &reportingSource{Fake: r.source, r: r}
+	r.configure = func(c *Config) { c.Source = s }
+	return s
+}
+
+func (s *reportingSource) rows() (all source.RowSet) {
+	for _, id := range idRange(1, s.r.nextID) {
+		all.Add([]byte(id), time.Time{})
+	}
+	return all
+}
+
+func (s *reportingSource) locked(do func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	do()
+}
+
+func (s *reportingSource) report(start source.TableStart) {
+	s.locked(func() { s.starts = append(s.starts, start) })
+}
+
+func (s *reportingSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	s.Forget()
+	s.report(source.TableStart{Table: outbox, LeftOut: s.rows(), Unknown: s.unknown})
+	return s.Fake.Begin(ctx, first)
+}
+
+func (s *reportingSource) Starts() (starts []source.TableStart) {
+	s.locked(func() { starts, s.starts = s.starts, nil })
+	return starts
+}
+
+func (s *reportingSource) CurrentRows(context.Context) (_ map[string]source.RowSet, err error) {
+	s.locked(func() { s.scans, err = s.scans+1, s.rowsErr })
+	return map[string]source.RowSet{outbox: s.rows()}, err
+}
+
+func (s *reportingSource) Covered(context.Context, source.Position) (tables []string, _ error) {
+	s.locked(func() {
+		if !s.adding {
+			tables = []string{outbox}
+		}
+	})
+	return tables, nil
+}
+
+func (s *reportingSource) expectScans(want int) {
+	s.r.t.Helper()
+	s.locked(func() {
+		if s.scans != want {
+			s.r.t.Errorf("%d scans of the table, want %d", s.scans, want)
+		}
+	})
+}
+
+// exclusionsIn returns the exclusion of each of the ids from 1 to n, or "-" for none.
+func exclusionsIn(t *testing.T, c checkpoint.Checkpoint, table string, n int) []string {
+	t.Helper()
+	l, err := ledger.Parse(c.Ledger)
+	if err != nil {
+		t.Fatal(err)
+	}
+	kinds := make([]string, n)
+	for i, id := range idRange(1, n) {
+		if kinds[i] = string(l.Lookup(table, []byte(id), time.Time{}).Kind); kinds[i] == "" {
+			kinds[i] = "-"
+		}
+	}
+	return kinds
+}
+
+// expectExclusions lets the engine settle and checks the stored ledger for the first ids.
+func (r *rig) expectExclusions(table, want string) {
+	r.t.Helper()
+	time.Sleep(10 * time.Second)
+	c, err := r.store.Load(r.t.Context())
+	if got := strings.Join(exclusionsIn(r.t, c, table, len(strings.Fields(want))), " "); err != nil || got != want {
+		r.t.Errorf("%s has %q, %v; want %q", table, got, err, want)
+	}
+}
+
+// expectNoRowUnaccounted checks that no checkpoint, which a crash could have left, passed an undelivered row without
+// excluding it. Each transaction must have one row. Checkpoints with parked entries are left out.
+func (r *rig) expectNoRowUnaccounted() {
+	r.t.Helper()
+	delivered := strings.Fields(r.topicIDs("t"))
+	for _, c := range r.store.Saves() {
+		passed, _ := strconv.Atoi(strings.TrimPrefix(string(c.Position), "fake:"))
+		for i, kind := range exclusionsIn(r.t, c, outbox, passed) {
+			if id := fmt.Sprint(i + 1); kind == "-" && len(c.Parked) == 0 && !slices.Contains(delivered, id) {
+				r.t.Fatalf("the checkpoint at %s passed row %s without excluding it", c.Position, id)
+			}
+		}
+	}
+}
+
+func (r *rig) insertEach(aggregates ...string) {
+	for _, a := range aggregates {
+		r.insert(a)
+	}
+}
+
+// failSaves makes saves or commits fail for a while after do.
+func (r *rig) failSaves(do func()) {
+	if r.transactions == nil {
+		r.store.FailSave(errors.New("disk full"))
+	} else {
+		r.sink().FailCommit(errors.New("no response"), false)
+	}
+	do()
+	time.Sleep(5 * time.Second)
+	r.store.FailSave(nil)
+}
+
+func TestLedgerRecordsEverySkip(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		r.onReject = parking.Skip
+		r.insert("before the start")
+		r.start()
+		want := "left_out"
+		insert := func() {
+			for range checkpoint.MaxSkipped / 2 {
+				r.insertEach("unroutable", "a")
+				want += " skipped -"
+			}
+		}
+		insert()
+		r.expectExclusions(outbox, want)
+		r.failSaves(insert)
+		r.expectExclusions(outbox, want)
+		insert()
+		r.source.LoseLease(false)
+		r.expectExclusions(outbox, want+" -")
+		r.expectNoRowUnaccounted()
+		s.expectScans(0)
+		_ = r.shutDown()
+	})
+}
+
+func TestLedgerRecordsSkipCommands(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.withLedger()
+		r.hold = true
+		r.start()
+		r.insertEach("a", "unroutable", "a")
+		r.expectExclusions(outbox, "- - -")
+		if err := r.skip("2"); err != nil {
+			t.Fatal(err)
+		}
+		r.expectExclusions(outbox, "- skipped -")
+		r.source.FailAt(4, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
+			Err: &source.SkippableError{ID: "log:7", Table: "public.other", Reason: "statement_logged", Behind: "fake:4"}})
+		r.insert("unreadable")
+		time.Sleep(time.Second)
+		if err := r.skip("log:7"); err != nil {
+			t.Fatal(err)
+		}
+		r.expectExclusions(outbox, "gap skipped gap gap -")
+		r.expectExclusions("public.other", "gap")
+		r.expectNoRowUnaccounted()
+		_ = r.shutDown()
+	})
+}
+
+func TestLedgerRecordsParkedEventsThatAreGivenUp(t *testing.T) {
+	inBothModesWithParking(t, func(t *testing.T, r *rig) {
+		r.withLedger()
+		log := r.deadLetters.(*fakeLog)
+		drop := func() error {
+			_, err := r.engine.Drop(t.Context(), "t/bad", func(int, error) {})
+			return err
+		}
+		r.start()
+		r.insertEach("bad", "a", "bad")
+		r.expectExclusions(outbox, "- - -")
+		log.blocked.Store(true)
+		if err := drop(); err == nil || r.savedEntries() != "t/bad:2" {
+			t.Errorf("a drop without the letters: %v, parked %q", err, r.savedEntries())
+		}
+		log.blocked.Store(false)
+		if err := drop(); err != nil {
+			t.Fatal(err)
+		}
+		r.expectExclusions(outbox, "skipped - skipped -")
+
+		r.insertEach("bad", "bad")
+		time.Sleep(10 * time.Second)
+		r.fixed.Store(true)
+		if n, err := r.engine.Release(t.Context(), "t/bad", "4", func(int, error) {}); n != 1 || err != nil {
+			t.Fatal(n, err)
+		}
+		r.expectExclusions(outbox, "skipped - skipped skipped - -")
+
+		r.fixed.Store(false)
+		r.insertEach("bad", "bad")
+		time.Sleep(10 * time.Second)
+		log.truncated.Store(true)
+		if err := drop(); err != nil {
+			t.Fatal(err)
+		}
+		r.expectExclusions(outbox, "skipped gap skipped skipped gap gap skipped -")
+		r.expectNoRowUnaccounted()
+		_ = r.shutDown()
+	})
+}
+
+func TestLedgerDescribesOnlyTheFirstStartThatFinished(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		r.store.Put(checkpoint.Checkpoint{Name: "test"}) // an intent
+		r.store.FailSave(errors.New("disk full"))
+		r.insert("a")
+		r.start()
+		s.report(source.TableStart{Table: "public.abandoned"})
+		r.insert("a")
+		r.store.FailSave(nil)
+		r.expectExclusions(outbox, "left_out left_out -")
+		r.expectExclusions("public.abandoned", "unverified")
+		r.expectNoRowUnaccounted()
+		_ = r.shutDown()
+	})
+}
+
+func TestStartOfAddedTableSurvivesFailedSave(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		r.start()
+		r.insert("a")
+		time.Sleep(5 * time.Second)
+		r.failSaves(func() {
+			s.report(source.TableStart{Table: "public.more", LeftOut: s.rows()})
+			r.insert("a")
+		})
+		r.expectExclusions("public.more", "left_out -")
+		_ = r.shutDown()
+	})
+}
+
+// A version without a ledger may have added the table in the meantime, and left out other rows.
+func TestUnsavedStartDoesNotVouchForAnotherInstance(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		r.start()
+		r.source.LoseLease(true)
+		s.report(source.TableStart{Table: "public.more"})
+		time.Sleep(time.Second)
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", SavedAt: time.Now()})
+		r.source.FreeLease()
+		r.insert("a")
+		r.expectExclusions("public.more", "unverified")
+		r.expectExclusions(outbox, "unverified")
+		_ = r.shutDown()
+	})
+}
+
+func TestFailureToSealDoesNotStopPublishing(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		s.unknown, s.rowsErr = true, errors.New("timeout")
+		r.insert("a")
+		r.start()
+		r.insert("a")
+		reconnect := func() {
+			time.Sleep(10 * time.Second)
+			r.source.BreakStream(errors.New("connection reset"))
+		}
+		reconnect()
+		r.expectExclusions(outbox, "unverified unverified unverified")
+		r.expectVisible("while unsealed", 2)
+		s.expectScans(1)
+
+		s.locked(func() { s.rowsErr = nil })
+		time.Sleep(sealRetryInterval)
+		reconnect()
+		r.expectExclusions(outbox, "unverified unverified -")
+		time.Sleep(sealRetryInterval)
+		reconnect()
+		r.expectExclusions(outbox, "unverified unverified -")
+		s.expectScans(2)
+		_ = r.shutDown()
+	})
+}
+
+// Logical messages have a table name, but no rows.
+func TestExclusionWithoutTableIsNotRetried(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		var l ledger.Ledger
+		l.Start(source.TableStart{Table: outbox})
+		l.Skip("prefix", nil)
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Ledger: l.Encode()})
+		r.start()
+		time.Sleep(2 * sealRetryInterval)
+		r.source.BreakStream(errors.New("connection reset"))
+		r.expectExclusions(outbox, "-")
+		s.expectScans(1)
+		_ = r.shutDown()
+	})
+}
+
+func TestAdoptsOnlyCoveredTablesOnRequest(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		s := r.withLedger()
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Ledger: `{"of":"a later version"}`})
+		r.insert("a")
+		r.start()
+		r.expectExclusions(outbox, "unverified unverified")
+		_ = r.shutDown()
+
+		r.configure = func(c *Config) { c.Source, c.AdoptTables = s, true }
+		s.adding = true
+		r.start()
+		r.expectExclusions(outbox, "unverified unverified")
+		s.locked(func() { s.adding = false })
+		r.source.BreakStream(source.ErrReopen)
+		r.expectExclusions(outbox, "unverified -")
+		r.insert("a")
+		r.source.BreakStream(source.ErrReopen)
+		r.expectExclusions(outbox, "unverified - -")
+		s.expectScans(1)
+		_ = r.shutDown()
+	})
+}
+
+// judgingSource fails the test if the engine passes it a position.
+type judgingSource struct {
+	*sourcetest.Fake
+	t *testing.T
+}
+
+func (s judgingSource) Judge(_ context.Context, at source.Position) error {
+	s.t.Errorf("the source was asked to validate %s", at)
+	return nil
+}
+
+func TestUnfinishedCommandIsRefused(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		for _, c := range []struct {
+			position   source.Position
+			recovering bool
+		}{{"recovery1?x", false}, {"teardown1?x", false}, {"teardown1?x", true}} {
+			r.configure = func(cfg *Config) { cfg.Source, cfg.Recovering = judgingSource{r.source, t}, c.recovering }
+			r.store.Put(checkpoint.Checkpoint{Name: "test", Position: c.position})
+			r.start()
+			if err := r.wait(); !fault.Is(err, fault.CodeUnfinished) || len(r.sinks) > 0 || len(r.store.Saves()) > 0 {
+				t.Errorf("%+v: %v, after %d sinks and %d saves", c, err, len(r.sinks), len(r.store.Saves()))
+			}
+		}
+		r.configure = func(cfg *Config) { cfg.Recovering = true }
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "recovery1?x"})
+		r.start()
+		if err := r.wait(); !fault.Is(err, fault.CodeCheckpointUnreadable) { // from the fake's Open
+			t.Errorf("a recovery's position did not reach the source: %v", err)
+		}
+	})
+}

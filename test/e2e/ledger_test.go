@@ -1,0 +1,199 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/file"
+	"github.com/outboxd/outboxd/checkpoint/topic"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// ledgerFixture writes rows whose event type is the exclusion that they should end up with, or "none".
+type ledgerFixture struct {
+	*fixture
+	schema, typeColumn, columns string
+	store                       checkpoint.Store
+}
+
+func newLedgerFixture(f *fixture) ledgerFixture {
+	l := ledgerFixture{fixture: f, schema: "public", typeColumn: "event_type", columns: "aggregate_type, aggregate_id, event_type, payload"}
+	if f.shape != harness.Plain {
+		l.typeColumn, l.columns = "type", "aggregatetype, aggregateid, type, payload, id"
+	}
+	if !f.isPostgres() {
+		l.schema = f.queryString("SELECT DATABASE()")
+	}
+	l.store = file.New(filepath.Join(f.dir, checkpointFile), f.env["OUTBOXD_NAME"])
+	if f.store == inTopic {
+		l.store = topic.Open(topic.Config{Conn: connection.Config{Brokers: harness.Brokers(f.t)}, Topic: f.checkpointTopic(), Name: f.env["OUTBOXD_NAME"]}, zap.NewNop())
+	}
+	f.t.Cleanup(func() { _ = l.store.Close() })
+	return l
+}
+
+// insert commits n rows. Those of the aggregate "poison" exceed the size limit.
+func (l ledgerFixture) insert(table, aggregate string, kind ledger.Kind, n int) {
+	l.t.Helper()
+	rows := make([]string, n)
+	for i := range rows {
+		l.nextSeq++
+		fill, id := "", ""
+		if aggregate == "poison" && i != 1 { // the second is only held back
+			fill = strings.Repeat("x", 9000)
+		}
+		switch l.shape {
+		case harness.Debezium:
+			id = fmt.Sprintf(", '00000000-0000-4000-8000-%012d'", l.nextSeq)
+		case harness.Binary:
+			id = fmt.Sprintf(", 0xff%030x", l.nextSeq)
+		}
+		rows[i] = fmt.Sprintf(`('%s', '%s', '%s', '{"seq": %d, "fill": "%s"}'%s)`, l.types[0], aggregate, cmp.Or(kind, "none"), l.nextSeq, fill, id)
+	}
+	l.exec("INSERT INTO " + table + " (" + l.columns + ") VALUES " + strings.Join(rows, ", "))
+}
+
+// mismatch describes a row whose exclusion in the stored ledger is not the expected one, or returns "".
+func (l ledgerFixture) mismatch(table string) string {
+	saved, err := l.store.Load(l.t.Context())
+	if err != nil {
+		return err.Error()
+	}
+	stored, err := ledger.Parse(saved.Ledger)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	rows, err := l.db.SQL().QueryContext(l.t.Context(), "SELECT id, "+l.typeColumn+" FROM "+table)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var id []byte
+		var want ledger.Kind
+		if err := rows.Scan(&id, &want); err != nil {
+			l.t.Fatal(err)
+		}
+		if got := cmp.Or(stored.Lookup(l.schema+"."+table, id, time.Time{}).Kind, "none"); got != want {
+			return fmt.Sprintf("row %q of %s is %s, want %s", id, table, got, want)
+		}
+	}
+	if err := rows.Err(); err != nil {
+		l.t.Fatal(err)
+	}
+	return ""
+}
+
+func (l ledgerFixture) waitLedger(table, after string) {
+	l.t.Helper()
+	var last string
+	harness.Eventually(l.t, "the ledger is right after "+after, func() bool {
+		found := l.mismatch(table)
+		if found != last && found != "" {
+			l.t.Log(found)
+		}
+		last = found
+		return found == ""
+	})
+}
+
+func (l ledgerFixture) endOfLog() string {
+	switch l.service {
+	case "postgres":
+		return l.queryString("SELECT pg_current_wal_lsn()::text")
+	case "mysql":
+		return l.queryString("SELECT @@gtid_executed")
+	}
+	return l.queryString(`SELECT GROUP_CONCAT(variable_value ORDER BY variable_name SEPARATOR ':') FROM information_schema.session_status
+		WHERE variable_name LIKE 'binlog_snapshot%'`)
+}
+
+// Every way of passing a row without publishing it leaves exactly that row in the ledger, under its raw id.
+func TestLedgerRecordsEveryExclusion(t *testing.T) {
+	eachParallel(t, []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}, {"mariadb", inFile, harness.Plain}}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withName()
+		if v.isPostgres() {
+			f.exactlyOnce()
+		}
+		f.withDeadLetter()
+		f.withTopics()
+		f.env["OUTBOXD_START"], f.env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "now", "8KiB"
+		if v.shape != harness.Plain {
+			f.env["OUTBOXD_PAYLOAD_FORMAT"] = "cloudevents"
+		}
+		l := newLedgerFixture(f)
+		l.insert("outbox", "old", ledger.LeftOut, 600) // with text ids, too many for the checkpoint record
+		if v.service == "mysql" {
+			f.run(0, "setup", "--start", "now")
+			l.waitLedger("outbox", "setup")
+		}
+		p := f.startActive()
+		l.insert("outbox", "good", "", 2)
+		l.waitLedger("outbox", "the first start")
+
+		entry := f.topics[0] + "/poison"
+		l.insert("outbox", "poison", ledger.Skipped, 3)
+		harness.Eventually(t, "three events are parked", func() bool { return f.parkedList()[entry] == 3 })
+		f.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+		p.Kill()
+		l.waitLedger("outbox", "a drop")
+
+		f.exec(map[bool]string{true: "CREATE TABLE more (LIKE outbox INCLUDING ALL); ALTER TABLE more OWNER TO cdc", false: "CREATE TABLE more LIKE outbox"}[v.isPostgres()])
+		l.insert("more", "old", ledger.LeftOut, 2)
+		f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_ON_REJECT"] = "outbox,more", "skip"
+		p = f.startActive()
+		l.waitLedger("more", "adding it")
+		l.insert("more", "good", "", 1)
+		for range 3 {
+			l.insert("outbox", "poison", ledger.Skipped, 1)
+			l.insert("outbox", "good", "", 1)
+		}
+		f.tail.WaitEvents(t, 6)
+		l.waitLedger("outbox", "skips")
+		l.waitLedger("more", "skips")
+		harness.Eventually(t, "the table is added", func() bool { return !strings.Contains(f.run(0, "checkpoint", "show"), "adding tables") })
+		p.Stop(t)
+
+		f.exec("UPDATE outbox SET " + l.typeColumn + " = 'gap' WHERE " + l.typeColumn + " = 'none'")
+		l.insert("outbox", "missed", ledger.Gap, 2)
+		if out := f.run(0, "checkpoint", "set", "--to", l.endOfLog(), "--yes", "--reason", "why"); !strings.Contains(out, `3 rows ("checkpoint set: why")`) {
+			t.Errorf("checkpoint set printed no gap for the added table:\n%s", out)
+		}
+		l.insert("outbox", "good", "", 1)
+		p = f.startActive()
+		f.tail.WaitEvents(t, 7)
+		p.Stop(t)
+		l.waitLedger("outbox", "checkpoint set")
+	})
+}
+
+// If the dead letters are gone, a drop cannot tell which rows it gives up.
+func TestDropWithoutLettersRecordsGap(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("mysql")).withName()
+	deadLetters := f.withDeadLetter()
+	f.withTopics()
+	f.env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "8KiB"
+	l := newLedgerFixture(f)
+	p := f.startActive()
+	l.insert("outbox", "poison", ledger.Gap, 2)
+	entry := f.topics[0] + "/poison"
+	harness.Eventually(t, "both events are parked", func() bool { return f.parkedList()[entry] == 2 })
+	p.Stop(t)
+	harness.DeleteTopicsLater(t, deadLetters+"-new")
+	p = f.startActive("OUTBOXD_DEAD_LETTER_TOPIC=" + deadLetters + "-new")
+	f.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+	l.insert("outbox", "good", "", 1)
+	f.tail.WaitEvents(t, 1)
+	p.Stop(t)
+	l.waitLedger("outbox", "the drop")
+}
