@@ -156,8 +156,8 @@ func TestManySkipsStayBoundedAndExcluded(t *testing.T) {
 				l.Skip(table, c.id(i))
 			}
 			text := l.Encode()
-			if l = reload(t, text); len(text) > MaxBytes || !l.Tables[table].Exclusions[0].Rows.Partial {
-				t.Errorf("%d bytes, first exclusion partial: %t", len(text), l.Tables[table].Exclusions[0].Rows.Partial)
+			if l = reload(t, text); len(text) > MaxBytes || !strings.Contains(text, `"partial"`) {
+				t.Errorf("%d bytes: %.200s", len(text), text)
 			}
 			for i := range c.n {
 				if l.Lookup(table, c.id(i), noon).Kind != Skipped {

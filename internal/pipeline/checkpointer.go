@@ -33,7 +33,7 @@ type checkpointer struct {
 	status       *statusBoard
 	parked       *parking.Registry
 	skipped      skipLog
-	recorder     *recorder
+	recorder     *ledgerRecorder
 
 	settled   cursor                  // where the next stream starts; not updated during a session
 	last      checkpoint.Checkpoint   // last saved or loaded

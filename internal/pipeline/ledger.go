@@ -21,12 +21,12 @@ const (
 	sealRetryInterval = 10 * time.Minute
 )
 
-// recorder maintains the ledger. A caller records an exclusion before it lets the position or the parked entries pass
+// ledgerRecorder maintains the ledger. A caller records an exclusion before it lets the position or the parked entries pass
 // the rows, and a checkpoint reads the ledger after those two. So the checkpoint that passes a row also excludes it.
 // An exclusion may be saved earlier than necessary, which only keeps a row from being proven delivered.
 //
 // It is safe for concurrent use, but only the supervisor between sessions and the reader during one may call Seal.
-type recorder struct {
+type ledgerRecorder struct {
 	source sourceCapabilities
 	store  checkpoint.Store
 	log    *zap.Logger
@@ -44,10 +44,10 @@ type recorder struct {
 	hopeless bool     // none of those is configured
 }
 
-var _ parking.Recorder = (*recorder)(nil)
+var _ parking.Recorder = (*ledgerRecorder)(nil)
 
 // reset empties the ledger for a first start. It discards the starts of an attempt that did not finish.
-func (r *recorder) reset() {
+func (r *ledgerRecorder) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
@@ -56,7 +56,7 @@ func (r *recorder) reset() {
 
 // load replaces the ledger with that of a checkpoint. Unsaved skips are forgotten, because their events are read again.
 // own means that no other process has saved since this one did.
-func (r *recorder) load(text string, own bool) {
+func (r *ledgerRecorder) load(text string, own bool) {
 	l, err := ledger.Parse(text)
 	if err != nil {
 		r.log.Warn("discarding the checkpoint's ledger, which a later version may have saved; publishing is not affected, but existing rows can no longer be proven delivered", zap.Error(err))
@@ -79,13 +79,13 @@ func (r *recorder) load(text string, own bool) {
 }
 
 // encode returns the ledger for a checkpoint whose position and parked entries are already determined.
-func (r *recorder) encode() string {
+func (r *ledgerRecorder) encode() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.encodeLocked()
 }
 
-func (r *recorder) encodeLocked() string {
+func (r *ledgerRecorder) encodeLocked() string {
 	r.takeStartsLocked()
 	if r.stale {
 		r.text, r.stale = r.ledger.EncodeFor(r.store), false
@@ -93,7 +93,7 @@ func (r *recorder) encodeLocked() string {
 	return r.text
 }
 
-func (r *recorder) takeStartsLocked() {
+func (r *ledgerRecorder) takeStartsLocked() {
 	if r.source.starts == nil {
 		return
 	}
@@ -104,7 +104,7 @@ func (r *recorder) takeStartsLocked() {
 }
 
 // saved notes that a checkpoint with that ledger is stored.
-func (r *recorder) saved(text string) {
+func (r *ledgerRecorder) saved(text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.stale && text == r.text {
@@ -113,14 +113,14 @@ func (r *recorder) saved(text string) {
 }
 
 // Skip implements parking.Recorder.
-func (r *recorder) Skip(table string, id []byte) {
+func (r *ledgerRecorder) Skip(table string, id []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stale = r.ledger.Skip(table, id) || r.stale
 }
 
 // Update implements parking.Recorder.
-func (r *recorder) Update(change func(*ledger.Ledger)) {
+func (r *ledgerRecorder) Update(change func(*ledger.Ledger)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
@@ -130,7 +130,7 @@ func (r *recorder) Update(change func(*ledger.Ledger)) {
 
 // adopt starts the record of each table that has none and whose rows at accounts for. Any other table is still being
 // added, or its snapshot is unfinished.
-func (r *recorder) adopt(ctx context.Context, at source.Position) {
+func (r *ledgerRecorder) adopt(ctx context.Context, at source.Position) {
 	if r.source.scanner == nil || r.source.starts == nil {
 		return
 	}
@@ -154,7 +154,7 @@ func (r *recorder) adopt(ctx context.Context, at source.Position) {
 }
 
 // Seal implements parking.Recorder.
-func (r *recorder) Seal(ctx context.Context) {
+func (r *ledgerRecorder) Seal(ctx context.Context) {
 	starts, due := r.sealDue()
 	if !due {
 		return
@@ -183,7 +183,7 @@ func (r *recorder) Seal(ctx context.Context) {
 }
 
 // sealDue reports whether an attempt to seal could succeed where the last one did not, and returns r.starts.
-func (r *recorder) sealDue() (starts int, due bool) {
+func (r *ledgerRecorder) sealDue() (starts int, due bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.encodeLocked() // takes the starts, and may widen a set

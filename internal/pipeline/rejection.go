@@ -25,7 +25,7 @@ type rejectionHandler struct {
 	parked       *parking.Registry
 	history      rejectionHistory
 	skipped      *skipLog
-	recorder     *recorder
+	recorder     *ledgerRecorder
 	previousStop *checkpoint.Refused // where an earlier session stopped; already counted as rejected
 
 	stoppedAt *checkpoint.Refused // the supervisor reads it after the reader has returned
@@ -83,6 +83,9 @@ func (h *rejectionHandler) resolve(ctx context.Context, ex *exception) error {
 		ex.known = refusal.Message
 	}
 	event := identify(ex.row, ex.known, refusal)
+	if skipRequested && event.ID == "" { // an unroutable row's refusal is not kept with the decision
+		event.ID = previous.ID
+	}
 	h.cfg.Hooks.RejectedEvent(*ex.row, event, ex.message)
 	switch {
 	case skipRequested:
