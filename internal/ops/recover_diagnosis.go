@@ -154,8 +154,9 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 	return nil
 }
 
-// sinceMargin is how long before the last checkpoint the suggested --since lies.
-const sinceMargin = time.Hour
+// sinceMargin is how long before the last checkpoint the suggested --since lies. It allows for lag, and for a creation
+// time that is stored in a local time zone.
+const sinceMargin = 24 * time.Hour
 
 // doubtFix names the flags that let the operator proceed despite doubts.
 func (r *recoverer) doubtFix(g *gap) string {

@@ -210,11 +210,12 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 
 		// Retention has removed the records of delivered rows.
 		f.exec("UPDATE outbox SET created_at = '2020-01-01 00:00:00'")
+		expired := len(f.committedEvents())
 		harness.DeleteRecords(t, f.topics...)
 		f.commit(25)
 		f.losePosition()
 		f.requireRecoverRefuses(2, "decision_needed", "retention")
-		f.recoverJSON(0, map[string]int{"fromTable": 25, "beforeSince": 50}, "--since", "1d")
+		f.recoverJSON(0, map[string]int{"fromTable": 25, "beforeSince": expired}, "--since", "1d")
 		if n := len(harness.Records(t, f.topics...)); n != 25 {
 			t.Errorf("%d records, want the 25 of the gap", n)
 		}
@@ -235,12 +236,13 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain}).exactlyOnce().withTopics()
 	f.commit(10)
+	f.exec("UPDATE outbox SET created_at = '2020-01-01'")
 	leftOut := f.committedEvents()
 	p := f.startActive("OUTBOXD_START=now")
 	f.commit(100)
 	blocks := codeBlocks(t, "moving.md", "Upgrading or replacing Postgres", "sh")
 	drainedAt := time.Now().UTC().Format(time.RFC3339)
-	f.pasteShell(strings.Replace(blocks[0], "--wait", "--wait --from-id 11", 1))
+	f.pasteShell(blocks[0])
 	p.Stop(t)
 
 	dump := f.queryString("SELECT json_agg(o)::text FROM outbox o")
@@ -268,6 +270,29 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	f.commit(5)
 	f.losePosition()
 	f.recoverJSON(0, map[string]int{"fromTable": 5, "leftOut": 10})
+}
+
+// The first release does not record which rows its first start left out.
+func TestRecoverWithoutLedger(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.commit(10)
+	leftOut := f.committedEvents()
+	p := f.startActive("OUTBOXD_START=now")
+	f.commit(20)
+	f.tail.WaitEvents(t, 20)
+	p.Stop(t)
+	f.forgetLedger()
+	f.commit(30)
+	f.losePosition()
+	f.requireRecoverRefuses(2, "decision_needed", "10 rows", "left out on purpose")
+	f.recoverJSON(0, map[string]int{"fromTable": 30, "maybeLeftOut": 10}, "--accept-gap", "they predate the connector")
+	f.requireDelivered("accepted", without(f.committedEvents(), leftOut), 0)
+
+	f.losePosition()
+	f.recoverJSON(0, map[string]int{"fromTable": 0, "leftOut": 10})
+	f.recoverJSON(0, map[string]int{"fromTable": 10}, "--all-missing", "--allow-reorder")
+	f.tail.WaitEvents(t, 60)
 }
 
 // checkpoint set leaves a gap that later events overtake.
@@ -315,7 +340,9 @@ func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
 	eachExclusive(t, bothSources(1), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
 		f := newFixture(t, v)
-		if !v.isPostgres() {
+		if v.isPostgres() { // at least once, a rejection by the broker would cause duplicates
+			f.env["OUTBOXD_KAFKA_MAX_MESSAGE_BYTES"] = "20000"
+		} else {
 			f.exactlyOnce()
 		}
 		f.withLimitedTopics().withDeadLetter()
@@ -338,6 +365,7 @@ func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
 		f.recoverJSON(0, map[string]int{"parked": 2, "skipped": 2, "fromTable": 30})
 
 		f.setSizeLimit("1000000")
+		delete(f.env, "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES")
 		p = f.startActive()
 		if parked := f.parkedList(); len(parked) != 1 || parked[entry("parked")] != 2 {
 			t.Errorf("parked entries = %v, want two events of one aggregate", parked)
