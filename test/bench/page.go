@@ -42,6 +42,9 @@ var workloads = []workload{
 	{"start", "Start", "", startColumns},
 	{"steady-1000", "Steady", "", latencyColumns},
 	{"steady-5000", "Steady", "", latencyColumns},
+	{"recover-postgres", "RecoverPostgres", "", scanColumns},
+	{"recover-mysql", "RecoverMySQL", "", scanColumns},
+	{"recover-growth", "RecoverGrowth", "", scanColumns},
 	{"maintenance-postgres", "Maintenance", "", maintenanceColumns},
 	{"maintenance-mysql", "Maintenance", "", maintenanceColumns},
 	{"idle", "Idle", "", idleColumns},
@@ -53,7 +56,7 @@ var workloads = []workload{
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
 	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd},
-	{byMaintaining, byOutboxd}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
+	{byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
 // updatePage replaces the marked table of each workload that has samples. The prose and the

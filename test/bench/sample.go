@@ -12,15 +12,17 @@ import (
 
 // Program labels, as shown in the tables.
 const (
-	byOutboxd      = "outboxd"
-	byRerun        = "outboxd rerun"    // a second run in the same round, to show the noise
-	byBaseline     = "outboxd baseline" // the binary given with -baseline
-	byExactlyOnce  = "outboxd, exactly once"
-	byMaintaining  = "outboxd, purging and marking"
-	byDebezium     = "Debezium"
-	byRawReader    = "raw reader"          // reads the same log and discards it
-	byProducerPerf = "ProducerPerformance" // writes as many records without reading a log
-	heapSuffix     = ", heap "             // joins byDebezium and any heap size but the first
+	byOutboxd       = "outboxd"
+	byRerun         = "outboxd rerun"    // a second run in the same round, to show the noise
+	byBaseline      = "outboxd baseline" // the binary given with -baseline
+	byExactlyOnce   = "outboxd, exactly once"
+	byRecover       = "recover"
+	byRecoverBudget = "1.5 × verify + snapshot"
+	byMaintaining   = "outboxd, purging and marking"
+	byDebezium      = "Debezium"
+	byRawReader     = "raw reader"          // reads the same log and discards it
+	byProducerPerf  = "ProducerPerformance" // writes as many records without reading a log
+	heapSuffix      = ", heap "             // joins byDebezium and any heap size but the first
 )
 
 // Sample is the result of one run of one program. Unmeasured fields are zero.

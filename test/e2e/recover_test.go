@@ -3,6 +3,8 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -270,6 +272,25 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	f.commit(5)
 	f.losePosition()
 	f.recoverJSON(0, map[string]int{"fromTable": 5, "leftOut": 10})
+}
+
+// forgetLedger changes the checkpoint file as a save by the first release would.
+func (f *fixture) forgetLedger() {
+	f.t.Helper()
+	path, fields := filepath.Join(f.dir, checkpointFile), map[string]json.RawMessage{}
+	data, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(data, &fields)
+	}
+	delete(fields, "ledger")
+	delete(fields, "ledger_checksum")
+	if err == nil {
+		data, _ = json.Marshal(fields)
+		err = os.WriteFile(path, data, 0o600)
+	}
+	if err != nil {
+		f.t.Fatal(err)
+	}
 }
 
 // The first release does not record which rows its first start left out.

@@ -15,6 +15,15 @@ func (p *Process) PID() int { return p.cmd.Process.Pid }
 // PeakMemory returns the peak resident set size of the running process, in bytes.
 func (p *Process) PeakMemory(t testing.TB) int64 { t.Helper(); return p.memory(t, "VmHWM:") }
 
+// PeakMemory returns the peak resident set size of a process, or 0 if the process has exited.
+func PeakMemory(pid int) int64 {
+	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(data), "VmHWM:")
+	var kib int64
+	_, _ = fmt.Sscan(rest, &kib)
+	return kib << 10
+}
+
 // Memory returns the current resident set size, in bytes.
 func (p *Process) Memory(t testing.TB) int64 { t.Helper(); return p.memory(t, "VmRSS:") }
 
