@@ -1,0 +1,191 @@
+package e2e
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/outboxd/outboxd/test/checker"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// relayTable is one of the table shapes in docs/polling-relay.md, with the SQL that its poller uses.
+type relayTable struct {
+	section, pending, claim, sent string
+}
+
+var (
+	relayTimestamp = relayTable{"A timestamp column", "published_at IS NULL", "", "published_at = now()"}
+	relayStatus    = relayTable{"A status column", "status = 'pending'", "status = 'processing'", "status = 'processed', processed_at = now()"}
+)
+
+// relayPoller is a polling relay that writes the same records as outboxd.
+type relayPoller struct {
+	relayTable
+	db    *sql.DB
+	kafka *kgo.Client
+}
+
+// claimRows returns the records of the oldest pending rows.
+func (p *relayPoller) claimRows(ctx context.Context, limit int) (records []*kgo.Record, _ error) {
+	rows, err := p.db.QueryContext(ctx, fmt.Sprintf("SELECT id, aggregate_type, aggregate_id, event_type, payload FROM outbox WHERE %s ORDER BY id LIMIT %d", p.pending, limit))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		var id, kind, key, event, payload []byte
+		if err := rows.Scan(&id, &kind, &key, &event, &payload); err != nil {
+			return nil, err
+		}
+		records = append(records, &kgo.Record{Topic: "outbox.event." + string(kind), Key: key, Value: payload,
+			Headers: []kgo.RecordHeader{{Key: "id", Value: id}, {Key: "eventType", Value: event}, {Key: "aggregateType", Value: kind}}})
+	}
+	if err := rows.Err(); err != nil {
+		return nil, err
+	}
+	return records, p.update(ctx, p.claim, records)
+}
+
+func (p *relayPoller) update(ctx context.Context, assignment string, records []*kgo.Record) error {
+	if assignment == "" {
+		return nil
+	}
+	for _, r := range records { // one at a time, to lock nothing else
+		if _, err := p.db.ExecContext(ctx, "UPDATE outbox SET "+assignment+" WHERE id = "+string(r.Headers[0].Value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *relayPoller) poll(ctx context.Context) error {
+	records, err := p.claimRows(ctx, 20)
+	if err == nil {
+		err = p.kafka.ProduceSync(ctx, records...).FirstErr()
+	}
+	if err == nil {
+		err = p.update(ctx, p.sent, records)
+	}
+	return err
+}
+
+// start polls until the returned function is called, which waits for the current batch.
+func (p *relayPoller) start(t *testing.T) (stop func()) {
+	stopped := make(chan struct{})
+	var polling sync.WaitGroup
+	polling.Go(func() {
+		for {
+			if err := p.poll(context.Background()); err != nil {
+				t.Errorf("poller: %v", err)
+				return
+			}
+			select {
+			case <-stopped:
+				return
+			case <-time.After(20 * time.Millisecond):
+			}
+		}
+	})
+	stop = sync.OnceFunc(func() { close(stopped); polling.Wait() })
+	t.Cleanup(stop)
+	return stop
+}
+
+var quotedExport = regexp.MustCompile(`(?m)^export (\w+)="(.*)"\n`)
+
+// pasteRelayShell is pasteShell for a block whose exports may contain spaces.
+func (f *fixture) pasteRelayShell(block string) *harness.Process {
+	f.t.Helper()
+	for _, m := range quotedExport.FindAllStringSubmatch(block, -1) {
+		f.env[m[1]] = m[2]
+	}
+	return f.pasteShell(quotedExport.ReplaceAllString(block, ""))
+}
+
+// TestPollingRelayGuide goes from a poller to outboxd, back, and forward again, while the application keeps writing.
+func TestPollingRelayGuide(t *testing.T) {
+	eachParallel(t, markingDatabases, func(t *testing.T, v variant) {
+		for _, table := range []relayTable{relayTimestamp, relayStatus} {
+			t.Run(table.section, func(t *testing.T) {
+				t.Parallel()
+				f := newFixture(t, v)
+				if (table == relayStatus) == (v.service == "mysql") { // each database and each shape has both modes
+					f.exactlyOnce()
+				}
+				followRelayGuide(t, f.withTopics(), table)
+			})
+		}
+	})
+}
+
+func followRelayGuide(t *testing.T, f *fixture, table relayTable) {
+	const page = "polling-relay.md"
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(kafka.Close)
+	poller := &relayPoller{table, f.db.SQL(), kafka}
+	unmarked, duplicates := "published_at IS NULL", 0
+	var leftOut []checker.Event
+	if table == relayStatus {
+		unmarked = "status <> 'processed' OR processed_at IS NULL"
+		f.exec("ALTER TABLE outbox DROP published_at, ADD status VARCHAR(20) NOT NULL DEFAULT 'pending', ADD processed_at TIMESTAMP(3) NULL")
+		f.commitEvent("obsolete", 10)
+		leftOut = f.committedEvents()
+		f.commitEvent("wanted", 10)
+		f.exec("UPDATE outbox SET status = 'failed', event_type = CASE aggregate_id WHEN 'wanted' THEN 'OrderPlaced' ELSE event_type END")
+	}
+	if f.isPostgres() {
+		f.exec("REVOKE UPDATE ON outbox FROM cdc")
+	}
+	writers := f.startLoad(100)
+	stopPoller := poller.start(t)
+	f.waitRecords(50)
+
+	f.execScript(strings.Replace(codeBlocks(t, page, "", "sql")[0], "TO outboxd", "TO "+f.markingUser(), 1))
+	stopPoller()
+	harness.Eventually(t, "rows are pending", func() bool { return f.markingCount(table.pending) >= 10 })
+	if table == relayStatus { // the poller dies in the middle of a batch
+		duplicates = 2
+		claimed, err := poller.claimRows(t.Context(), 2*duplicates)
+		if err == nil {
+			err = kafka.ProduceSync(t.Context(), claimed[:duplicates]...).FirstErr()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.execScript(codeBlocks(t, page, table.section, "sql")[0])
+	}
+	forward := func() *harness.Process {
+		p := f.pasteRelayShell(codeBlocks(t, page, table.section, "sh")[0])
+		p.WaitActive(t)
+		f.waitResumed()
+		return p
+	}
+	p := forward()
+
+	p.Stop(t)
+	f.pasteRelayShell(codeBlocks(t, page, "Going back", "sh")[0])
+	stopPoller = poller.start(t)
+	f.waitResumed()
+
+	stopPoller()
+	p = forward()
+	f.stopLoad(writers)
+	want := without(f.committedEvents(), leftOut)
+	f.tail.WaitEvents(t, len(want))
+	p.Stop(t)
+	checker.Require(t, f.compare("polling relay", want), duplicates)
+	if n := f.markingCount(unmarked); n != len(leftOut) || table == relayStatus && f.markingCount("status = 'failed' AND aggregate_id = 'obsolete'") != 1 {
+		t.Errorf("%d rows are not marked, want %d", n, len(leftOut))
+	}
+}
