@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/faultproxy"
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -149,14 +150,16 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 		proxy.Heal()
 		harness.Eventually(t, "the missing grant is logged with its fix", func() bool { return countWarnings(p, "GRANT ") > 0 })
 		publish()
+		open := f.insertUncommitted() // the application's transactions must not get in the way
 		f.exec("GRANT UPDATE ON outbox TO " + f.markingUser())
 		f.waitUnmarked(p, "marking has caught up", "1 = 0")
+		_ = open.Rollback()
 		if n, _ := p.Metric("outboxd_mark_errors_total"); n < 2 || countWarnings(p, "cannot mark delivered rows") != 2 {
 			t.Errorf("%v errors, want each cause logged once\n%s", n, p.Log())
 		}
 
 		f.exec("ALTER TABLE outbox ADD CONSTRAINT stuck CHECK (aggregate_id <> 'stuck' OR published_at IS NULL)")
-		f.run(0, "pause")
+		f.run(0, "pause", "--yes")
 		f.commitEvent("stuck", 10)
 		f.commitEvent("locked", 10)
 		f.commitInOneTx(20)
@@ -168,7 +171,7 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 		if _, err := lock.ExecContext(t.Context(), "UPDATE outbox SET retry_count = 1 WHERE id = "+f.queryString("SELECT id FROM outbox WHERE aggregate_id = 'locked'")); err != nil {
 			t.Fatal(err)
 		}
-		f.run(0, "resume")
+		f.run(0, "resume", "--yes")
 		f.waitUnmarked(p, "the other rows are marked", "aggregate_id IN ('stuck', 'locked')")
 		_ = lock.Rollback()
 		f.exec("ALTER TABLE outbox DROP CONSTRAINT stuck")
@@ -188,12 +191,17 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 	eachMarkingMode(t, allDatabases(0), func(t *testing.T, f *fixture) {
 		f.withMarking().smallWindow().withTopics()
 		const kills = 2
+		marked := f.table
+		marked.Name = "(SELECT * FROM outbox WHERE published_at IS NOT NULL) marked"
 		p := f.startActive()
 		writers := f.startLoad(300)
 		for range kills {
 			f.waitRecords(150)
 			f.waitSaves(1)
 			p.Kill()
+			if r := checker.Check(f.db.CommittedEvents(t, marked), harness.Records(t, f.topics...)); r.Missing.Count > 0 {
+				t.Errorf("marked rows are not in Kafka: %v", r.Missing)
+			}
 			p = f.startActive()
 		}
 		f.waitRecords(150)
@@ -201,7 +209,7 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 		f.waitDelivered()
 		waitMarkingMetric(t, p, "outboxd_unsaved_events", 0)
 		p.Kill()
-		f.exec("UPDATE outbox SET published_at = NULL WHERE payload LIKE '%1%'") // as if the kill had come earlier
+		f.exec("UPDATE outbox SET published_at = NULL WHERE " + f.table.AggregateType + " = '" + f.types[0] + "'") // as if marking had lagged
 		p = f.startActive()
 		f.waitUnmarked(p, "every row is marked", "1 = 0")
 		f.finish(p, "marking and kills", (kills+1)*maxDuplicates)
