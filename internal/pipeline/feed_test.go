@@ -16,14 +16,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// recorder is a DeliveryReceiver.
-type recorder struct {
+// fakeReceiver is a DeliveryReceiver.
+type fakeReceiver struct {
 	mu     sync.Mutex
 	ids    []string
 	missed bool
 }
 
-func (c *recorder) Delivered(events []EventID) {
+func (c *fakeReceiver) Delivered(events []EventID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range events {
@@ -31,14 +31,14 @@ func (c *recorder) Delivered(events []EventID) {
 	}
 }
 
-func (c *recorder) Missed() {
+func (c *fakeReceiver) Missed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.missed = true
 }
 
 // expect checks what was reported since its previous call.
-func (c *recorder) expect(t *testing.T, label, ids string, missed bool) {
+func (c *fakeReceiver) expect(t *testing.T, label, ids string, missed bool) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,8 +48,8 @@ func (c *recorder) expect(t *testing.T, label, ids string, missed bool) {
 	c.ids, c.missed = nil, false
 }
 
-func (r *rig) startWithFeed() *recorder {
-	c := &recorder{}
+func (r *rig) startWithFeed() *fakeReceiver {
+	c := &fakeReceiver{}
 	r.receiver = c
 	r.start()
 	return c
@@ -165,7 +165,7 @@ func TestFeedYieldsEachLeaseOnceAndTheLatestCheckpoint(t *testing.T) {
 
 func TestDeliveryLog(t *testing.T) {
 	t.Parallel()
-	got := &recorder{}
+	got := &fakeReceiver{}
 	l := &deliveryLog{receiver: got}
 	event := func(id string) []EventID { return []EventID{{ID: []byte(id)}} }
 	save := func(at cursor) {
