@@ -30,13 +30,13 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 	if err != nil {
 		return nil, err
 	}
+	if id := pgsql.Quote(t.id.Name); !t.column(t.id.Name).Indexed {
+		return nil, maintain.NoIDIndexError(t.name.String(), id, fmt.Sprintf("CREATE INDEX ON %s (%s);", t.name, id))
+	}
 	m := &marker{table: t, assignment: a, grants: t.grants("SELECT, UPDATE (" + strings.Join(a.Columns, ", ") + ")")}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.
 	if _, err := t.query(ctx, "EXPLAIN "+m.update("xmin IS NOT NULL")); err != nil {
 		return nil, m.explain(err)
-	}
-	if id := pgsql.Quote(t.id.Name); !t.column(t.id.Name).Indexed {
-		return nil, maintain.NoIDIndexError(t.name.String(), id, fmt.Sprintf("CREATE INDEX ON %s (%s);", t.name, id))
 	}
 	return m, nil
 }

@@ -3,6 +3,7 @@ package maintenance
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -54,12 +55,12 @@ func (t *table) relations(ctx context.Context) (map[uint32]*relation, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(rows) == 0 {
-		return nil, fmt.Errorf("table %s was dropped", t.name)
-	}
 	byOID := make(map[uint32]*relation, len(rows))
 	for i := range rows {
 		byOID[rows[i].OID] = &rows[i]
+	}
+	if root := byOID[t.oid]; root == nil || root.Schema != t.name.Schema || root.Name != t.name.Name {
+		return nil, errors.New("the table was dropped or renamed")
 	}
 	return byOID, nil
 }

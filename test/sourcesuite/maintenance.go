@@ -1,0 +1,258 @@
+package sourcesuite
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Maintenance runs the scenarios that every source.Maintainer must pass.
+func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
+	for name, scenario := range map[string]func(Maintained){
+		"paging": pagesThroughOldRows, "delete": deletesExactlyTheListedRows, "archive": archivesAtomically,
+		"mark": marksOnce, "assignments": validatesAssignments, "partitions": dropsOnlyProvenPartitions,
+		"identity": func(m Maintained) {
+			other := create(m.T)
+			for _, db := range []Maintained{m, other} {
+				db.Run("CREATE TABLE outbox (id bigint PRIMARY KEY)")
+			}
+			_, err := m.Maintain(other.URL("cdc"))
+			m.Refused(err, fault.CodeConfig, "another server or database")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			scenario(create(t))
+		})
+	}
+}
+
+func (m Maintained) timeType() string { return m.Pick("timestamptz", "datetime(3)") }
+
+func pagesThroughOldRows(m Maintained) {
+	// 2,400 old rows, a NULL time, a young row, and an old row after it.
+	var values []string
+	for i := range 2400 {
+		values = append(values, fmt.Sprintf("(%d, 'k%d', %s)", i, i*7919%2400, daysAgo(20-i/1200)))
+	}
+	values = append(values, "(2400, 'null', NULL)", "(2401, 'young', "+daysAgo(1)+")", "(2402, 'late', "+daysAgo(10)+")")
+	for _, c := range []struct {
+		key, index string
+		quick      int
+		resumable  bool
+	}{
+		{"id", "", 2400, true}, {"created_at, id", "", 2401, true}, {"name", "created_at", 2401, true}, {"name", "", 2401, false},
+	} {
+		inserted := strings.Join(values, ", ")
+		if strings.Contains(c.key, "created_at") {
+			inserted = strings.Replace(inserted, "NULL", daysAgo(0), 1)
+		}
+		m.Run("DROP TABLE IF EXISTS outbox", "CREATE TABLE outbox (id bigint, name varchar(20), created_at "+m.timeType()+", PRIMARY KEY ("+c.key+"))", "INSERT INTO outbox VALUES "+inserted)
+		if c.index != "" {
+			m.Run("CREATE INDEX by_age ON outbox (" + c.index + ")")
+		}
+		table := m.OpenGranted()
+		all, _ := m.Scan(table, source.CandidateQuery{})
+		old, _ := m.Scan(table, source.CandidateQuery{OlderThan: 7 * day})
+		q := source.CandidateQuery{OlderThan: 7 * day, StopAtYoung: true}
+		quick, last := m.Scan(table, q)
+		distinct := map[string]bool{}
+		for _, r := range quick {
+			distinct[string(r.ID)] = true
+		}
+		if len(all) != 2403 || len(old) != 2401 || len(quick) != c.quick || len(distinct) != c.quick || last.Resumable != c.resumable {
+			m.T.Fatalf("%+v: %d rows, %d old, %d (%d distinct) before a young one, resumable %t", c, len(all), len(old), len(quick), len(distinct), last.Resumable)
+		}
+		if got := old[0].Created.Format("'2006-01-02'"); got != daysAgo(20) {
+			m.T.Errorf("%+v: created %s, want %s", c, got, daysAgo(20))
+		}
+		if q.After = last.Next; c.resumable {
+			m.Run("UPDATE outbox SET created_at = " + daysAgo(9) + " WHERE id = 2401")
+			m.ExpectRows(m.Open(), q, map[int]string{2400: "2401 2402", 2401: "2401"}[c.quick])
+		}
+	}
+	m.Run("ALTER TABLE outbox DROP COLUMN created_at")
+	_, err := m.Open().Candidates(m.T.Context(), source.CandidateQuery{OlderThan: day, Limit: 1})
+	m.Refused(err, fault.CodeTableUnusable, "no creation time column")
+}
+
+func deletesExactlyTheListedRows(m Maintained) {
+	m.Run("CREATE TABLE outbox (seq bigint, part varchar(9), id varchar(9), created_at "+m.timeType()+", PRIMARY KEY (seq, part))",
+		fmt.Sprintf("INSERT INTO outbox VALUES (10, 'x''y', 'same', %s), (20, 'x', 'same', %s), (30, 'x', 'locked', %[1]s), (40, 'x', 'reused', %[1]s)", daysAgo(9), daysAgo(0)))
+	table := m.Open()
+	_, err := table.Deleter(m.T.Context(), "")
+	m.Apply(m.Refused(err, fault.CodeGrantMissing, "purge"))
+	d, err := table.Deleter(m.T.Context(), "")
+	m.Must(err)
+	rows := m.ExpectRows(table, source.CandidateQuery{OlderThan: 7 * day, Limit: 2}, "locked reused same")
+
+	m.Run("DELETE FROM outbox WHERE seq = 40", "INSERT INTO outbox VALUES (40, 'x', 'new', "+daysAgo(9)+")")
+	tx := m.Hold("SELECT 1 FROM outbox WHERE seq = 30 AND part = 'x' FOR UPDATE", "INSERT INTO outbox VALUES (11, 'x', 'open', NULL)")
+	m.Delete(d, rows, 1)
+	m.Must(tx.Commit())
+	m.Expect("SELECT seq FROM outbox ORDER BY 1", "11 20 30 40")
+
+	tx = m.Hold(m.Pick("LOCK TABLE outbox", "LOCK TABLES outbox WRITE"))
+	if _, err := d.Delete(m.T.Context(), rows); !errors.Is(err, source.ErrLockTimeout) {
+		m.T.Errorf("got %v, want a lock timeout", err)
+	}
+	_, err = tx.Exec(m.Pick("SELECT", "UNLOCK TABLES"))
+	m.Must(errors.Join(err, tx.Rollback()))
+	m.Delete(d, rows, 1)
+	m.Expect("SELECT seq FROM outbox ORDER BY 1", "11 20 40")
+}
+
+func archivesAtomically(m Maintained) {
+	m.Run("CREATE TABLE outbox (id bigint PRIMARY KEY, payload text, created_at "+m.timeType()+")", "INSERT INTO outbox VALUES (1, 'a', NULL), (2, 'b', NULL)")
+	table := m.OpenGranted()
+	refusal := func(name string) error {
+		_, err := table.Deleter(m.T.Context(), name)
+		return err
+	}
+	m.Refused(refusal("outbox"), fault.CodeTableUnusable, "is an outbox table")
+	m.Refused(refusal("a; b"), fault.CodeTableUnusable, "not a valid name")
+	m.Apply(m.Refused(refusal("copy"), fault.CodeTableUnusable, "does not exist"))
+	m.Must(refusal("copy"))
+	m.Run(m.Pick("ALTER TABLE copy SET UNLOGGED", "ALTER TABLE copy ENGINE = MyISAM"))
+	m.Refused(refusal("copy"), fault.CodeTableUnusable, m.Pick("logged", "MyISAM"))
+
+	m.Run("CREATE TABLE old_rows (note text, created_at date, id bigint PRIMARY KEY)", "INSERT INTO old_rows (id) VALUES (2)")
+	if err := refusal("old_rows"); strings.Contains(err.Error(), "no privilege") { // MySQL hides the table
+		m.Apply(fault.As(err).Fix)
+	}
+	m.Apply(m.Refused(refusal("old_rows"), fault.CodeTableUnusable, "lacks columns"))
+	if err := refusal("old_rows"); err != nil {
+		m.Apply(m.Refused(err, fault.CodeGrantMissing, "outbox"))
+	}
+	d, err := table.Deleter(m.T.Context(), "old_rows")
+	m.Must(err)
+	rows := m.ExpectRows(table, source.CandidateQuery{}, "1 2")
+	_, err = d.Delete(m.T.Context(), rows)
+	m.Refused(err, fault.CodeTableUnusable, "rejects a row")
+	m.Expect("SELECT id FROM outbox ORDER BY 1", "1 2")
+	m.Expect("SELECT id FROM old_rows", "2")
+
+	m.Run("DELETE FROM old_rows")
+	m.Delete(d, rows, 2)
+	m.Expect("SELECT concat(id, payload) FROM old_rows ORDER BY id", "1a 2b")
+	m.Expect("SELECT id FROM outbox", "")
+}
+
+func marksOnce(m Maintained) {
+	for _, c := range []struct {
+		idType  string
+		literal func(id string) string
+	}{
+		{"varchar(9)", func(id string) string {
+			return "'" + strings.NewReplacer("'", "''", `\`, m.Pick(`\`, `\\`)).Replace(id) + "'"
+		}},
+		{m.Pick("bytea", "varbinary(9)"), func(id string) string { return fmt.Sprintf(m.Pick(`'\x%x'`, "x'%x'"), id) }},
+	} {
+		const odd = `'"\,{`
+		row := func(id, status string) string {
+			return fmt.Sprintf("INSERT INTO outbox (id, status) VALUES (%s, '%s')", c.literal(id), status)
+		}
+		m.Run("DROP TABLE IF EXISTS outbox", "CREATE TABLE outbox (id "+c.idType+" PRIMARY KEY, status varchar(20) NOT NULL, done_at "+m.timeType()+", n int DEFAULT 0)",
+			row(odd, "pending"), row("locked", "failed"), row("other", "pending"))
+		table := m.Open()
+		const assignment = "STATUS = 'a, (b''', done_at = now(), n = coalesce(n, 0) + 1"
+		marker, err := table.Marker(m.T.Context(), assignment, nil)
+		if err != nil || c.idType == "varchar(9)" { // MySQL keeps the privileges of a dropped table
+			m.Apply(m.Refused(err, fault.CodeGrantMissing, "mark"))
+			marker, err = table.Marker(m.T.Context(), assignment, nil)
+		}
+		m.Must(err)
+		mark := func(want string) {
+			m.T.Helper()
+			r, err := marker.Mark(m.T.Context(), [][]byte{[]byte(odd), []byte("locked"), []byte("open")})
+			if got := fmt.Sprintf("%d %s %s", r.Marked, r.Locked, r.Missing); got != want || err != nil {
+				m.T.Fatalf("%s: marked, locked and missing are %s, want %s; error %v", c.idType, got, want, err)
+			}
+		}
+		tx := m.Hold("SELECT 1 FROM outbox WHERE id = "+c.literal("locked")+" FOR UPDATE", row("open", "pending"))
+		mark("1 [locked] [open]")
+		m.ExpectRows(table, source.CandidateQuery{Unmarked: marker}, "locked other")
+		m.Must(tx.Commit())
+		mark("2 [] []")
+		mark("0 [] []")
+		m.ExpectRows(table, source.CandidateQuery{Unmarked: marker}, "other")
+		m.Expect("SELECT concat(status, n) FROM outbox WHERE done_at IS NOT NULL", "a, (b'1 a, (b'1 a, (b'1")
+	}
+}
+
+func validatesAssignments(m Maintained) {
+	m.Run("CREATE TABLE outbox (seq bigint, shard int, id bigint, payload text, created_at " + m.timeType() + ", done_at " + m.timeType() + ", seen_at " + m.timeType() +
+		" NOT NULL, PRIMARY KEY (seq, shard)) PARTITION BY HASH (shard)")
+	m.Run(m.Pick("CREATE TABLE p PARTITION OF outbox FOR VALUES WITH (MODULUS 1, REMAINDER 0)", "DO 0"))
+	refusal := func(assignment string) error {
+		_, err := m.Open().Marker(m.T.Context(), assignment, []string{"payload"})
+		return err
+	}
+	for assignment, want := range map[string]string{
+		"payload = ''": "record", "id = 1": "record", "seq = 1": "key", "shard = 1": "partition column", "created_at = now()": "creation time",
+		"absent = 1": "does not have", "seen_at = now()": "does not distinguish", "done_at = now() WHERE true": "WHERE",
+	} {
+		m.Refused(refusal(assignment), fault.CodeConfig, want)
+	}
+	m.Apply(m.Refused(refusal("done_at = now()"), fault.CodeTableUnusable, "no index"))
+	m.Apply(m.Refused(refusal("done_at = now()"), fault.CodeGrantMissing, "mark"))
+	m.Must(refusal("done_at = now()"))
+	m.Refused(refusal("done_at = now(1, 2"), fault.CodeConfig, "parentheses")
+	m.Refused(refusal("done_at = abs(1, 2)"), fault.CodeConfig, "cannot be applied")
+}
+
+func dropsOnlyProvenPartitions(m Maintained) {
+	bounds := []string{daysAgo(30), daysAgo(20), daysAgo(10), daysAgo(-5)}
+	m.Run(m.Pick("CREATE TABLE outbox (id bigint, created_at timestamptz, PRIMARY KEY (id, created_at)) PARTITION BY RANGE (created_at)",
+		fmt.Sprintf(`CREATE TABLE outbox (id bigint, created_at datetime, PRIMARY KEY (id, created_at)) PARTITION BY RANGE (to_days(created_at)) (
+			PARTITION p1 VALUES LESS THAN (to_days(%s)), PARTITION p2 VALUES LESS THAN (to_days(%s)), PARTITION p3 VALUES LESS THAN (to_days(%s)),
+			PARTITION p4 VALUES LESS THAN MAXVALUE)`, bounds[1], bounds[2], bounds[3])))
+	for i, upper := range append(bounds[1:], "MAXVALUE") {
+		m.Run(m.Pick(fmt.Sprintf("CREATE TABLE p%d PARTITION OF outbox FOR VALUES FROM (%s) TO (%s)", i+1, bounds[i], upper), "DO 0"))
+	}
+	m.Run(fmt.Sprintf("INSERT INTO outbox VALUES (1, %s), (2, %[1]s), (3, %s)", daysAgo(25), daysAgo(8)))
+	table := m.OpenGranted()
+	partitions := m.ExpectDroppable(table, 7*day, "p1 p2")
+	m.ExpectDroppable(table, 15*day, "p1")
+	digest := func(want string) (d source.Digest) {
+		for _, r := range m.ExpectRows(table, source.CandidateQuery{Partition: partitions[0].Name, OlderThan: 7 * day}, want) {
+			d.Add(r)
+		}
+		return d
+	}
+	drop := func(p source.Partition, d source.Digest, want error) {
+		m.T.Helper()
+		if err := table.DropPartition(m.T.Context(), p, d); !errors.Is(err, want) {
+			m.T.Fatalf("drop %s: got %v, want %v", p.Name, err, want)
+		}
+	}
+	proven := digest("1 2")
+	fix := m.Refused(table.DropPartition(m.T.Context(), partitions[0], proven), fault.CodeGrantMissing, "drop")
+	m.Apply(m.Pick("ALTER TABLE p1 OWNER TO norights; ALTER TABLE p2 OWNER TO norights", fix))
+	table = m.Open() // MySQL reads database privileges when a session starts
+
+	m.Run("UPDATE outbox SET id = 4 WHERE id = 2")
+	drop(partitions[0], proven, source.ErrPartitionChanged)
+	drop(partitions[0], source.Digest{}, source.ErrPartitionChanged)
+	proven = digest("1 4")
+	tx := m.Hold("INSERT INTO outbox VALUES (5, " + daysAgo(0) + ")")
+	drop(partitions[0], proven, source.ErrLockTimeout)
+	m.Must(tx.Commit())
+	drop(partitions[0], proven, nil)
+	drop(partitions[0], proven, source.ErrPartitionChanged)
+	drop(partitions[1], source.Digest{}, nil)
+	m.Expect("SELECT id FROM outbox ORDER BY 1", "3 5")
+	m.ExpectDroppable(table, 0, "")
+
+	m.Run("DROP TABLE outbox")
+	m.Apply(m.Pick(`CREATE TABLE outbox (id bigserial PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF outbox FOR VALUES FROM (0) TO (10); `+
+		`CREATE TABLE p2 PARTITION OF outbox FOR VALUES FROM (10) TO (20); CREATE TABLE p3 PARTITION OF outbox FOR VALUES FROM (20) TO (30); CREATE TABLE rest PARTITION OF outbox DEFAULT`,
+		`CREATE TABLE outbox (id bigint AUTO_INCREMENT PRIMARY KEY) PARTITION BY RANGE (id) (
+			PARTITION p1 VALUES LESS THAN (10), PARTITION p2 VALUES LESS THAN (20), PARTITION p3 VALUES LESS THAN (30))`))
+	m.Run("INSERT INTO outbox VALUES (15)")
+	m.ExpectDroppable(m.OpenGranted(), 0, "p1")
+}
