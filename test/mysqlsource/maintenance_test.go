@@ -48,6 +48,22 @@ func TestMaintenanceRefusesAnotherServerAndTableWithoutKey(t *testing.T) {
 	m.Must(err)
 }
 
+func TestMaintenanceKeepsTheCounterOfADroppedPartition(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
+		m := maintained(t, server)
+		m.Run(`CREATE TABLE outbox (id bigint AUTO_INCREMENT, created_at datetime, PRIMARY KEY (id, created_at))
+			PARTITION BY RANGE COLUMNS (created_at) (PARTITION old VALUES LESS THAN ('2021-01-01'), PARTITION new VALUES LESS THAN (MAXVALUE))`,
+			"INSERT INTO outbox VALUES (1, now()), (7, '2020-01-01')", "DELETE FROM outbox WHERE id = 7")
+		table := m.OpenGranted()
+		old := m.ExpectDroppable(table, 0, "old")[0]
+		m.Apply(m.Refused(table.DropPartition(t.Context(), old, source.Digest{}), fault.CodeGrantMissing, "drop"))
+		m.Must(m.Open().DropPartition(t.Context(), old, source.Digest{}))
+		m.Run("FLUSH LOCAL TABLES outbox", "INSERT INTO outbox (created_at) VALUES (now())")
+		m.Expect("SELECT id FROM outbox ORDER BY 1", "1 8")
+	})
+}
+
 // West of UTC, a DATETIME in local time looks older than it is.
 func TestMaintenanceUsesTheServersTimeZone(t *testing.T) {
 	t.Parallel()

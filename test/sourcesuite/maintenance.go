@@ -15,6 +15,7 @@ func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
 	for name, scenario := range map[string]func(Maintained){
 		"paging": pagesThroughOldRows, "delete": deletesExactlyTheListedRows, "archive": archivesAtomically,
 		"mark": marksOnce, "assignments": validatesAssignments, "partitions": dropsOnlyProvenPartitions,
+		"open inserts": passesUncommittedInserts,
 		"identity": func(m Maintained) {
 			other := create(m.T)
 			for _, db := range []Maintained{m, other} {
@@ -104,6 +105,39 @@ func deletesExactlyTheListedRows(m Maintained) {
 	m.Must(errors.Join(err, tx.Rollback()))
 	m.Delete(d, rows, 1)
 	m.Expect("SELECT seq FROM outbox ORDER BY 1", "11 20 40")
+}
+
+// A scan of a small table seems cheaper than lookups, and would wait for the application's transactions.
+func passesUncommittedInserts(m Maintained) {
+	for i, definition := range []string{
+		"(id bigint, n int, done int, PRIMARY KEY (id))",
+		"(id varchar(9), n int, done int, PRIMARY KEY (id))",
+		"(id bigint, n int, done int, PRIMARY KEY (id, n))" + m.Pick("", " PARTITION BY HASH (n) PARTITIONS 2"),
+		"(id bigint, n int, done int, PRIMARY KEY (n)" + m.Pick("); CREATE INDEX ON outbox (id)", ", KEY (id))"),
+	} {
+		m.Run("DROP TABLE IF EXISTS outbox, copy", "CREATE TABLE outbox "+definition, "CREATE TABLE copy (id varchar(9), n int, done int)")
+		table := m.OpenGranted()
+		m.Run(strings.Replace(table.Grants()[0], "DELETE", "UPDATE", 1), strings.NewReplacer("SELECT, DELETE", "INSERT", "outbox", "copy").Replace(table.Grants()[0]))
+		marker, err := table.Marker(m.T.Context(), "done = 1", nil)
+		m.Must(err)
+		d, err := table.Deleter(m.T.Context(), "copy")
+		m.Must(err)
+		for _, count := range []int{1, 3, 40, 1500} {
+			var values []string
+			var ids [][]byte
+			for id := 2; id <= 2*count; id += 2 {
+				values, ids = append(values, fmt.Sprintf("(%d, %[1]d, 0)", id)), append(ids, fmt.Append(nil, id))
+			}
+			m.Run("INSERT INTO outbox VALUES " + strings.Join(values, ", "))
+			tx := m.Hold("INSERT INTO outbox VALUES (1, 1, 0), (3, 3, 0), (9999, 9999, 0)")
+			if r, err := marker.Mark(m.T.Context(), ids); r.Marked != count || err != nil {
+				m.T.Fatalf("table %d: marked %d of %d rows; error %v", i, r.Marked, count, err)
+			}
+			rows, _ := m.Scan(table, source.CandidateQuery{})
+			m.Delete(d, rows, count)
+			m.Must(tx.Rollback())
+		}
+	}
 }
 
 func archivesAtomically(m Maintained) {

@@ -43,9 +43,14 @@ func (d *deleter) lock(where string) string {
 	return fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s%s", d.fingerprint(), quoteNames(d.key.Columns), d.through(d.key), where, d.forUpdate)
 }
 
-// delete uses the syntax for several tables, because only that accepts an index hint.
+// delete must look up each row. MySQL follows the optimizer hint, and MariaDB sql_safe_updates. The syntax for several
+// tables would accept FORCE INDEX, but may then scan the whole index.
 func (d *deleter) delete(where string) string {
-	return fmt.Sprintf("DELETE %s FROM %s WHERE %s", d.name, d.through(d.key), where)
+	hint := ""
+	if target := sqltext.QuoteName(d.name.Name) + " " + sqltext.QuoteName(d.key.Name); !d.server.MariaDB && !strings.Contains(target, "*/") {
+		hint = "/*+ INDEX(" + target + ") */ "
+	}
+	return fmt.Sprintf("DELETE %sFROM %s WHERE %s%s", hint, d.name, where, noLimit)
 }
 
 func (d *deleter) Delete(ctx context.Context, rows []source.Candidate) (deleted int, err error) {

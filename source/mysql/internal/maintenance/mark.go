@@ -66,7 +66,7 @@ func (t *table) protected(c column, mapped []string) string {
 }
 
 func (m *marker) update(where string) string {
-	return fmt.Sprintf("UPDATE %s SET %s WHERE %s AND %s", m.byID, m.assignment.Set, where, m.assignment.Unmarked)
+	return fmt.Sprintf("UPDATE %s SET %s WHERE %s AND %s%s", m.byID, m.assignment.Set, where, m.assignment.Unmarked, noLimit)
 }
 
 func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, error) {

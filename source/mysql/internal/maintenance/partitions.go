@@ -120,5 +120,18 @@ func (t *table) dropIfUnchanged(ctx context.Context, p source.Partition, proven 
 	if (source.Digest{Rows: int64(parseUint(rows[0][0])), Sum: parseUint(rows[0][1])}) != proven {
 		return source.ErrPartitionChanged
 	}
+	if err := t.preserveCounter(ctx); err != nil {
+		return err
+	}
 	return t.exec(ctx, fmt.Sprintf("ALTER TABLE %s DROP PARTITION %s", t.name, name))
+}
+
+// preserveCounter stores the AUTO_INCREMENT counter in every partition. The server derives it from the partitions that
+// remain, so it would otherwise issue the ids of a dropped partition again, and consumers would discard those events.
+func (t *table) preserveCounter(ctx context.Context) error {
+	next, err := t.q.TableProperty(ctx, t.name, "CAST(AUTO_INCREMENT AS CHAR)")
+	if err != nil || next == "" {
+		return err
+	}
+	return t.exec(ctx, fmt.Sprintf("ALTER TABLE %s AUTO_INCREMENT = %s, ALGORITHM = INPLACE", t.name, next))
 }

@@ -22,10 +22,15 @@ import (
 // settings extend those of every client.Session. Only MariaDB executes a /*M! comment.
 var settings = []string{
 	"SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
-	"SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, sql_safe_updates = 0" + // a second is the shortest timeout
+	"SET innodb_lock_wait_timeout = 1, lock_wait_timeout = 1" + // a second is the shortest timeout
+		", sql_safe_updates = 1" + // MariaDB then deletes by index even if a table scan seems cheaper
 		", sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO'" + // a value is stored unchanged or not at all
+		" /*!80003 , information_schema_stats_expiry = 0 */" + // the AUTO_INCREMENT counter is current; MariaDB ignores this
 		" /*M!100318 , in_predicate_conversion_threshold = 0 */", // a long IN list stays an index lookup
 }
+
+// noLimit satisfies sql_safe_updates in a statement that matches no row.
+const noLimit = " LIMIT 4294967295"
 
 // The wait_timeout within a transaction and outside one. A frozen process must not keep its locks.
 const (
