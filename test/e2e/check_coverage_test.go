@@ -31,6 +31,7 @@ var fixTests = map[string]string{
 	"kafka.config":  "", // settings are validated when they are loaded
 
 	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
+	"table.maintenance": "TestCheckPrintsMaintenanceGrants", "table.purge": "TestCheckPrintsMaintenanceGrants", "table.mark": "TestCheckPrintsMaintenanceGrants",
 }
 
 // Every check ID has a test for its fix. The IDs are the string literals of that form in all files that import package
