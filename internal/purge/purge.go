@@ -106,6 +106,17 @@ func deletable(rows []source.Candidate, kept Counts, reason func(*source.Candida
 	return proven
 }
 
+// newDeleter returns a table's Deleter, after checking that its rows can be listed by age.
+func newDeleter(ctx context.Context, table source.MaintainedTable, age time.Duration, archive string) (deleter source.Deleter, err error) {
+	err = retryLocks(ctx, table, func() (err error) {
+		if deleter, err = table.Deleter(ctx, archive); err == nil {
+			_, err = table.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
+		}
+		return err
+	})
+	return deleter, err
+}
+
 // readWindow joins pages until enough returns true for the number of rows so far, or the scan is done.
 func readWindow(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, enough func(rows int) bool) (window source.CandidatePage, err error) {
 	q.Limit = pageSize

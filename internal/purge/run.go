@@ -98,14 +98,7 @@ func (r *run) prepare(ctx context.Context, session source.Maintenance) error {
 			continue
 		}
 		t := &target{MaintainedTable: table, result: TableResult{Table: table.Table().String(), Kept: Counts{}}}
-		err = retryLocks(ctx, table, func() (err error) {
-			if t.deleter, err = table.Deleter(ctx, r.ArchiveTo); err == nil {
-				// This fails if the table has no creation time.
-				_, err = table.Candidates(ctx, source.CandidateQuery{OlderThan: r.OlderThan, Limit: 1})
-			}
-			return err
-		})
-		if err != nil {
+		if t.deleter, err = newDeleter(ctx, table, r.OlderThan, r.ArchiveTo); err != nil {
 			return err
 		}
 		r.tables = append(r.tables, t)
@@ -126,7 +119,7 @@ func (r *run) prove(ctx context.Context) (Evidence, error) {
 				nil, "the checkpoint does not record which rows of %s were left unpublished, so none is proven delivered; nothing was deleted", name)
 		}
 	}
-	r.validated = true
+	r.validated, r.announced = true, false
 	return evidence, nil
 }
 
@@ -138,7 +131,7 @@ func (r *run) validate(ctx context.Context) (err error) {
 	return err
 }
 
-// announce precedes every change.
+// announce precedes every change. It is repeated after each proof, so the stored time follows every deleted event's delivery.
 func (r *run) announce(ctx context.Context) error {
 	if r.announced {
 		return nil

@@ -2,6 +2,7 @@ package purge
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,7 +17,7 @@ const (
 	workerWindow = 50_000
 	windowTime   = time.Second
 	// sessionLifetime bounds how long a change to a table's definition goes unnoticed.
-	sessionLifetime = time.Minute
+	sessionLifetime = 5 * time.Minute
 	// announceInterval bounds the error of the stored purge time.
 	announceInterval = time.Minute
 	// passTimeout ends a listing or a window's deletions when the server has stopped responding.
@@ -151,6 +152,9 @@ func (w *Worker) list(ctx context.Context) (windows []window, rows int, err erro
 		q := source.CandidateQuery{OlderThan: w.age, StopAtYoung: s == &t.schedule.tail, After: s.after}
 		page, err := readWindow(ctx, t, q, func(n int) bool { return rows+n >= workerWindow || time.Since(began) >= windowTime })
 		if err != nil {
+			if !errors.Is(err, source.ErrLockTimeout) {
+				*t.schedule = *newSchedule(w.age) // a change to the table may have invalidated the cursors
+			}
 			return nil, 0, err
 		}
 		windows, rows = append(windows, window{page, t, s, began, time.Since(began)}), rows+len(page.Rows)
@@ -219,11 +223,7 @@ func (w *Worker) openSession(ctx context.Context) error {
 	w.session, w.openedAt = session, time.Now()
 	for _, table := range session.Tables() {
 		t := &workerTable{MaintainedTable: table, name: table.Table().String()}
-		err := retryLocks(ctx, table, func() (err error) {
-			t.deleter, err = table.Deleter(ctx, "")
-			return err
-		})
-		if err != nil {
+		if t.deleter, err = newDeleter(ctx, table, w.age, ""); err != nil {
 			return err
 		}
 		if w.schedules[t.name] == nil {
