@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,6 +25,7 @@ type fakeDB struct {
 	source.MaintainedTable
 	t          *testing.T
 	rows       map[int]*fakeRow // by id
+	maxID      int
 	unrecorded bool
 	unordered  bool
 	deleteErr  error
@@ -32,6 +34,7 @@ type fakeDB struct {
 	announced               bool
 	listed, proofs, deletes int
 	drops                   []source.Digest
+	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
 }
 
 type fakeRow struct {
@@ -43,7 +46,7 @@ type fakeRow struct {
 }
 
 func newFakeDB(t *testing.T, statuses ...proof.Status) *fakeDB {
-	db := &fakeDB{t: t, rows: map[int]*fakeRow{}}
+	db := &fakeDB{t: t, rows: map[int]*fakeRow{}, maxID: len(statuses) + 20}
 	for i, status := range statuses {
 		db.rows[i+1] = &fakeRow{status: status}
 	}
@@ -81,15 +84,19 @@ func (db *fakeDB) Table() *source.Table                                    { ret
 func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
 
 func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+	db.turns.Add(1)
 	after, _ := strconv.Atoi(q.After)
 	page := source.CandidatePage{Next: q.After}
-	for _, id := range db.ids() {
+	for id := after + 1; id <= db.maxID; id++ {
 		row := db.rows[id]
+		if row == nil {
+			continue
+		}
 		young := q.OlderThan > 0 && time.Since(row.created) < q.OlderThan
-		if id > after && young && q.StopAtYoung && !db.unordered {
+		if young && q.StopAtYoung && !db.unordered {
 			break
 		}
-		if id <= after || young {
+		if young {
 			continue
 		}
 		if len(page.Rows) == q.Limit {
@@ -235,6 +242,7 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 
 // workerTest runs a Worker on a fake clock. The test reads the fake only after runFor.
 type workerTest struct {
+	db               *fakeDB
 	logs             *observer.ObservedLogs
 	kept             Counts
 	purged, failures int
@@ -242,7 +250,7 @@ type workerTest struct {
 
 func startWorker(t *testing.T, db *fakeDB, age time.Duration) *workerTest {
 	core, logs := observer.New(zap.InfoLevel)
-	w := &workerTest{logs: logs}
+	w := &workerTest{db: db, logs: logs}
 	worker := newWorker(db.connector(), age, Hooks{
 		Purged: func(_ string, n int) { w.purged += n }, Kept: func(_ string, kept Counts) { w.kept = kept },
 		Failed: func() { w.failures++ }, Succeeded: func() {},
@@ -252,7 +260,8 @@ func startWorker(t *testing.T, db *fakeDB, age time.Duration) *workerTest {
 	return w
 }
 
-func (*workerTest) runFor(d time.Duration) {
+func (w *workerTest) runFor(d time.Duration) {
+	w.db.turns.Add(1)
 	time.Sleep(d)
 	synctest.Wait()
 }
