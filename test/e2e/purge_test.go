@@ -145,13 +145,15 @@ func TestPurgeNeedsBoundaryWithoutLedger(t *testing.T) {
 		second := f.queryString("SELECT min(id) FROM outbox WHERE aggregate_id = 'second'")
 		f.requirePurge(5, rowCounts{"unverified": 8, "pending": 2}, "--from-id", second)
 
-		// The next start begins a ledger, which proves the rows from then on.
-		p = f.startActive()
-		f.tail.WaitEvents(t, 11)
-		f.waitPurgeable()
+		// Continuous purging begins a ledger, which proves the rows from then on.
+		p = f.startActive("OUTBOXD_PURGE_AFTER=1s")
 		f.commitOld("recorded", 6)
 		f.tail.WaitEvents(t, 17)
+		harness.Eventually(t, "the new rows are purged", func() bool { n, _ := p.Metric("outboxd_rows_purged_total"); return n >= 6 })
 		p.Stop(t)
+		if n := countWarnings(p, "--since"); n != 1 {
+			t.Errorf("%d warnings about unverified rows, want 1", n)
+		}
 		if out := f.run(0, "purge", "--older-than", "1d", "--yes"); !strings.Contains(out, "unverified") || !strings.Contains(out, "--since") {
 			t.Errorf("purge printed %s", out)
 		}
@@ -234,10 +236,10 @@ func TestPurgeDropsPartitionsAndGivesWayToLocks(t *testing.T) {
 		}
 		f.requireRows("archive", rowCounts{"pending": 2, "locked": 1})
 
-		commit("may", 1, "2020-05-16") // the connector is unaffected
+		commit("may", 1, "2020-05-16") // the connector is unaffected, and the id is a new one
 		f.tail.WaitEvents(t, 25)
 		p.Stop(t)
-		f.requirePurgeError(2, []string{"--yes", "--archive-to", "missing"}, "table_missing", "missing")
+		f.requirePurgeError(2, []string{"--yes", "--archive-to", "missing"}, "table_unusable", "CREATE TABLE")
 		f.env["OUTBOXD_MAINTENANCE_URL"] = newPurgeDecoy(f)
 		f.requirePurgeError(2, []string{"--yes"}, "config_invalid", "OUTBOXD_MAINTENANCE_URL")
 		f.requireRows("outbox", rowCounts{"may": 1, "young": 1})
