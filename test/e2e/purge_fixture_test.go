@@ -3,15 +3,10 @@ package e2e
 import (
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
-	"testing"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -214,23 +209,4 @@ func (f *fixture) purgeLogEnd() string {
 		f.t.Fatalf("SHOW MASTER STATUS: %v", rows.Err())
 	}
 	return file + ":" + offset
-}
-
-// purgeRecords deletes all records of a topic, as retention would.
-func purgeRecords(t *testing.T, topic string) {
-	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	admin := kadm.NewClient(client)
-	ends, err := admin.ListEndOffsets(t.Context(), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-	deleted, err := admin.DeleteRecords(t.Context(), ends.Offsets())
-	if err = errors.Join(err, deleted.Error()); err != nil {
-		t.Fatal(err)
-	}
 }

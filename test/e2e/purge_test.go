@@ -59,9 +59,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		f.commitOld("expired", 10)
 		f.tail.WaitEvents(t, 51)
 		p.Stop(t)
-		for _, topic := range f.topics {
-			purgeRecords(t, topic)
-		}
+		harness.DeleteRecords(t, f.topics...)
 		f.purgeCommit(late)
 		f.commitOld("pending", 4)
 		kept["pending"] = 5
@@ -72,7 +70,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		f.tail.WaitEvents(t, 56)
 		p.Stop(t)
 		if v.service == "mysql" { // without the letters, any row may be a parked one
-			purgeRecords(t, deadLetters)
+			harness.DeleteRecords(t, deadLetters)
 			if got := f.requirePurge(0, rowCounts{"parked": 15}); !strings.Contains(got.Note, "/parked") {
 				t.Errorf("the note does not name the entry: %q", got.Note)
 			}

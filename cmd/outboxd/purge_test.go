@@ -1,0 +1,46 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/purge"
+)
+
+func TestPurgeRejectsInvalidFlags(t *testing.T) {
+	t.Parallel()
+	for flags, want := range map[string]string{
+		"--yes":                               "--older-than AGE is required",
+		"--older-than 7":                      "is not an age",
+		"--older-than=-1h":                    "is not an age",
+		"--older-than 7d":                     "pass --yes",
+		"--older-than 7d --batch-size 0":      "--batch-size must be between",
+		"--older-than 7d --archive-to= --yes": "--archive-to needs a table name",
+		"--older-than 7d --table= --yes":      "--table needs a table name",
+		"--older-than 7d --table c":           "is not in OUTBOXD_TABLES",
+		"--older-than 7d --since never":       "neither a time",
+		"--older-than 7d --from-id 5":         "--from-id needs --table",
+	} {
+		code, _, stderr := run(t, env(t, "OUTBOXD_TABLES=a,b"), append([]string{"purge"}, strings.Fields(flags)...)...)
+		if found, _ := lastLine(t, stderr)["found"].(string); code != 2 || !strings.Contains(found, want) {
+			t.Errorf("%s: exit %d, %q; want %q", flags, code, found, want)
+		}
+	}
+}
+
+func TestPurgeTextOfDryRun(t *testing.T) {
+	t.Parallel()
+	got := purgeText([]*purge.TableResult{{
+		Table: "public.outbox", Deleted: 1, Kept: purge.Counts{"pending": 2, "left_out": 1},
+		Partitions: []purge.PartitionResult{{Name: "m1", Dropped: true}, {Name: "m2", Reason: "it is open"}},
+	}}, purge.Options{DryRun: true})
+	const want = `public.outbox: would delete 1 row, would keep 3 old rows
+  1 left_out: left out at the first start
+  2 pending: not delivered yet
+  would drop partition m1
+  would keep partition m2: it is open
+`
+	if got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
