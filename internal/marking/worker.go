@@ -162,9 +162,4 @@ func (l *failureLog) report(kind, message, fix string, err error, fields ...zap.
 	l.worker.cfg.Log.Warn(message+"; publishing continues and marking is retried", append(fields, zap.Error(err), zap.String("fix", fix))...)
 }
 
-// reset reports whether there was a failure since the previous call.
-func (l *failureLog) reset() bool {
-	failed := len(l.logged) > 0
-	clear(l.logged)
-	return failed
-}
+func (l *failureLog) reset() { clear(l.logged) }

@@ -41,6 +41,7 @@ func NewFeed(c *Config, receiver DeliveryReceiver) *Feed {
 	return f
 }
 
+// feedingStore reports saves to a Feed. It must forward every optional interface of a Store.
 type feedingStore struct {
 	checkpoint.Store
 	feed *Feed
@@ -52,6 +53,14 @@ func (s feedingStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 		s.feed.saved(c)
 	}
 	return err
+}
+
+// LedgerLimit implements checkpoint.LedgerLimiter.
+func (s feedingStore) LedgerLimit() int {
+	if limiter, ok := s.Store.(checkpoint.LedgerLimiter); ok {
+		return limiter.LedgerLimit()
+	}
+	return 0
 }
 
 // Leases yields each lease once, when the engine first becomes active under it. It keeps only the latest.

@@ -267,5 +267,12 @@ func TestRefusesInvalidAssignments(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(f.dir, checkpointFile)); !os.IsNotExist(err) {
 			t.Errorf("a refused start left a checkpoint: %v", err)
 		}
+
+		proxy := f.withProxy() // the database is down when the process starts
+		proxy.Refuse()
+		p := f.start("OUTBOXD_MARK_DELIVERED=sent_at = now()")
+		p.WaitLog(t, "will try again", 0)
+		proxy.Heal()
+		requireExit(t, p, 2, "config_invalid", "sent_at")
 	})
 }
