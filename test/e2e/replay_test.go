@@ -145,6 +145,7 @@ func TestReplay(t *testing.T) {
 		if !slices.Equal(result.NotSent, []string{parkedID}) || !slices.Equal(result.NotFound, []string{"999999"}) {
 			t.Errorf("not sent %q, not found %q", result.NotSent, result.NotFound)
 		}
+		requireExit(t, f.runProcess(1, "replay", "--dry-run", "--id", "999999"), 1, "replay_incomplete", "999999")
 		f.requireReplay(1, 1, nil, "--aggregate", hostile, "--aggregate", "a' OR 'a' = 'a")
 		for _, id := range []string{"2 OR 1=1", "2'); DELETE FROM outbox; --"} {
 			if bad := harness.Start(t, f.commandWithArgs("replay", "--yes", "--id", id)); bad.Wait(t) == 0 || strings.Contains(bad.Log(), `"unexpected"`) {
