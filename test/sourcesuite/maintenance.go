@@ -115,7 +115,7 @@ func passesUncommittedInserts(m Maintained) {
 		"(id bigint, n int, done int, PRIMARY KEY (id, n))" + m.Pick("", " PARTITION BY HASH (n) PARTITIONS 2"),
 		"(id bigint, n int, done int, PRIMARY KEY (n)" + m.Pick("); CREATE INDEX ON outbox (id)", ", KEY (id))"),
 	} {
-		m.Run("DROP TABLE IF EXISTS outbox, copy", "CREATE TABLE outbox "+definition, "CREATE TABLE copy (id varchar(9), n int, done int)")
+		m.Run("DROP TABLE IF EXISTS outbox, copy", "CREATE TABLE outbox "+definition, "CREATE TABLE copy (id text, n int, done int)")
 		table := m.OpenGranted()
 		m.Run(strings.Replace(table.Grants()[0], "DELETE", "UPDATE", 1), strings.NewReplacer("SELECT, DELETE", "INSERT", "outbox", "copy").Replace(table.Grants()[0]))
 		marker, err := table.Marker(m.T.Context(), "done = 1", nil)
