@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/harness"
@@ -106,6 +107,22 @@ func (l ledgerFixture) waitLedger(table, after string) {
 	})
 }
 
+func (l ledgerFixture) waitParked(p *harness.Process, events float64) {
+	l.t.Helper()
+	harness.Eventually(l.t, "the events are parked", func() bool {
+		n, _ := p.Metric("outboxd_parked_events")
+		return n == events
+	})
+}
+
+func (l ledgerFixture) dropParked(p *harness.Process, events float64) {
+	l.t.Helper()
+	l.waitParked(p, events)
+	for entry := range l.parkedList() {
+		l.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+	}
+}
+
 func (l ledgerFixture) endOfLog() string {
 	switch l.service {
 	case "postgres":
@@ -140,14 +157,12 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		l.insert("outbox", "good", "", 2)
 		l.waitLedger("outbox", "the first start")
 
-		entry := f.topics[0] + "/poison"
 		l.insert("outbox", "poison", ledger.Skipped, 3)
-		harness.Eventually(t, "three events are parked", func() bool { return f.parkedList()[entry] == 3 })
-		f.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+		l.dropParked(p, 3)
 		p.Kill()
 		l.waitLedger("outbox", "a drop")
 
-		f.exec(map[bool]string{true: "CREATE TABLE more (LIKE outbox INCLUDING ALL); ALTER TABLE more OWNER TO cdc", false: "CREATE TABLE more LIKE outbox"}[v.isPostgres()])
+		f.addTable()
 		l.insert("more", "old", ledger.LeftOut, 2)
 		f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_ON_REJECT"] = "outbox,more", "skip"
 		p = f.startActive()
@@ -160,7 +175,10 @@ func TestLedgerRecordsEveryExclusion(t *testing.T) {
 		f.tail.WaitEvents(t, 6)
 		l.waitLedger("outbox", "skips")
 		l.waitLedger("more", "skips")
-		harness.Eventually(t, "the table is added", func() bool { return !strings.Contains(f.run(0, "checkpoint", "show"), "adding tables") })
+		harness.Eventually(t, "the table is added", func() bool {
+			saved, err := l.store.Load(t.Context())
+			return err == nil && !strings.Contains(components.DescribePosition(saved.Position), "adding tables")
+		})
 		p.Stop(t)
 
 		f.exec("UPDATE outbox SET " + l.typeColumn + " = 'gap' WHERE " + l.typeColumn + " = 'none'")
@@ -186,12 +204,11 @@ func TestDropWithoutLettersRecordsGap(t *testing.T) {
 	l := newLedgerFixture(f)
 	p := f.startActive()
 	l.insert("outbox", "poison", ledger.Gap, 2)
-	entry := f.topics[0] + "/poison"
-	harness.Eventually(t, "both events are parked", func() bool { return f.parkedList()[entry] == 2 })
+	l.waitParked(p, 2)
 	p.Stop(t)
 	harness.DeleteTopicsLater(t, deadLetters+"-new")
 	p = f.startActive("OUTBOXD_DEAD_LETTER_TOPIC=" + deadLetters + "-new")
-	f.run(0, "parked", "drop", entry, "--yes", "--reason", "test")
+	l.dropParked(p, 2)
 	l.insert("outbox", "good", "", 1)
 	f.tail.WaitEvents(t, 1)
 	p.Stop(t)
