@@ -82,23 +82,24 @@ func (d *deleter) deleteChunk(ctx context.Context, rows []source.Candidate) (int
 	if err != nil {
 		return 0, err
 	}
-	keys, columns := keys[:0], d.columnsNamed(d.key.Columns)
+	var unchanged []string
+	columns := d.columnsNamed(d.key.Columns)
 	for _, row := range locked {
 		key := literals(columns, row[1:])
 		if listed, ok := fingerprints[key]; ok && listed == parseUint(row[0]) { // otherwise the key was used again
-			keys = append(keys, key)
+			unchanged = append(unchanged, key)
 		}
 	}
-	if len(keys) == 0 {
+	if len(unchanged) == 0 {
 		return 0, nil
 	}
-	where := d.hasKey(keys)
+	where := d.hasKey(unchanged)
 	if d.archive != nil {
-		if err := d.archive.copy(ctx, where, len(keys)); err != nil {
+		if err := d.archive.copy(ctx, where, len(unchanged)); err != nil {
 			return 0, err
 		}
 	}
-	return len(keys), d.exec(ctx, d.delete(where))
+	return len(unchanged), d.exec(ctx, d.delete(where))
 }
 
 // hasKey returns the condition for the rows with these values of source.Candidate.Key.
