@@ -69,7 +69,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		recent.Delivered(topic, n)
 	}
 	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
-	if conn.workers, err = newWorkers(c, &cfg, conn.metrics, log); err != nil {
+	if conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log); err != nil {
 		return nil, err
 	}
 	conn.engine = pipeline.New(cfg)

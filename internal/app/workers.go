@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/proof"
 	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/sink"
@@ -31,12 +30,12 @@ type workers struct {
 
 	purger    *purge.Worker   // nil unless rows are purged
 	marker    *marking.Worker // nil unless rows are marked
-	prover    *proof.Prover   // the marker's
+	prover    *sweepProver    // the marker's
 	validated bool            // the assignment needs no further validation before publishing
 }
 
 // newWorkers returns nil if no worker is configured. Otherwise it modifies engine.
-func newWorkers(c *config.Config, engine *pipeline.Config, m *metrics.Metrics, log *zap.Logger) (_ *workers, err error) {
+func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipeline.Status, m *metrics.Metrics, log *zap.Logger) (_ *workers, err error) {
 	if c.Maintenance.MarkDelivered == "" && c.Maintenance.PurgeAfter == nil {
 		return nil, nil //nolint:nilnil // documented
 	}
@@ -55,7 +54,7 @@ func newWorkers(c *config.Config, engine *pipeline.Config, m *metrics.Metrics, l
 	engine.AdoptTables = true
 	w.feed = pipeline.NewFeed(engine, receiver)
 	if w.marker != nil {
-		if w.prover, err = proof.ForWorker(c, w.feed.NextSaved, log); err != nil {
+		if w.prover, err = newSweepProver(c, w.feed, status, log); err != nil {
 			return nil, err
 		}
 	}
@@ -102,7 +101,9 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	if w.config.Sink == "stdout" {
 		w.log.Warn("OUTBOXD_SINK is stdout, so rows are marked or purged as delivered once their events are printed")
 	}
-	if w.marker != nil { // before a first start creates anything, and on a standby too
+	if w.marker != nil {
+		defer func() { _ = w.prover.scanning.Close() }() // it only reads
+		// Validate before a first start creates anything, and on a standby too.
 		if w.validated, err = w.marker.Validate(running); err != nil {
 			return err
 		}
@@ -157,18 +158,7 @@ func (w *workers) runDuring(running, finishing context.Context, lease source.Lea
 		defer time.AfterFunc(markingGrace, stopMarking).Stop()
 	}
 	active.Wait()
-	if stopping && w.marker != nil {
-		w.finishMarking(finishing)
+	if stopping && w.marker != nil { // so that a poller can take over without duplicates
+		w.marker.Finish(finishing, w.prover.scanning)
 	}
-}
-
-// finishMarking marks what the final checkpoint covers, so that a poller can take over without duplicates.
-func (w *workers) finishMarking(ctx context.Context) {
-	prover, err := proof.ForCommand(w.config, w.log)
-	if err != nil {
-		w.log.Warn("cannot finish marking", zap.Error(err))
-		return
-	}
-	defer func() { _ = prover.Close() }() // it only reads
-	w.marker.Finish(ctx, prover)
 }

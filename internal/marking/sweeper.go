@@ -93,6 +93,9 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			rows = rows[:0]
 		}
 	}
+	if counts[string(proof.Pending)] > 0 && s.awaitSave != nil { // their ids may have been missed already
+		s.worker.queue.requestSweep()
+	}
 	delivered := counts[string(proof.Delivered)]
 	delete(counts, string(proof.Delivered))
 	if delivered > 0 || len(counts) > 0 {
