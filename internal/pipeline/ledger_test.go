@@ -113,7 +113,7 @@ func (r *rig) expectExclusions(table, want string) {
 	r.t.Helper()
 	time.Sleep(10 * time.Second)
 	c, err := r.store.Load(r.t.Context())
-	if got := strings.Join(exclusionsIn(r.t, c, table, len(strings.Fields(want))), " "); err != nil || got != want {
+	if got := strings.Join(exclusionsIn(r.t, c, table, strings.Count(want, ",")+1), ","); err != nil || got != want {
 		r.t.Errorf("%s has %q, %v; want %q", table, got, err, want)
 	}
 }
@@ -161,7 +161,7 @@ func TestLedgerRecordsEverySkip(t *testing.T) {
 		insert := func() {
 			for range checkpoint.MaxSkipped / 2 {
 				r.insertEach("unroutable", "a")
-				want += " skipped -"
+				want += ",skipped,-"
 			}
 		}
 		insert()
@@ -170,7 +170,7 @@ func TestLedgerRecordsEverySkip(t *testing.T) {
 		r.expectExclusions(outbox, want)
 		insert()
 		r.source.LoseLease(false)
-		r.expectExclusions(outbox, want+" -")
+		r.expectExclusions(outbox, want+",-")
 		r.expectNoRowUnaccounted()
 		s.expectScans(0)
 		_ = r.shutDown()
@@ -183,11 +183,11 @@ func TestLedgerRecordsSkipCommands(t *testing.T) {
 		r.hold = true
 		r.start()
 		r.insertEach("a", "unroutable", "a")
-		r.expectExclusions(outbox, "- - -")
+		r.expectExclusions(outbox, "-,-,-")
 		if err := r.skip("2"); err != nil {
 			t.Fatal(err)
 		}
-		r.expectExclusions(outbox, "- skipped -")
+		r.expectExclusions(outbox, "-,skipped,-")
 		r.source.FailAt(4, &fault.Error{Code: fault.CodeStatementLogged, Exit: fault.ExitRefused, Found: "text",
 			Err: &source.SkippableError{ID: "log:7", Table: "public.other", Reason: "statement_logged", Behind: "fake:4"}})
 		r.insert("unreadable")
@@ -195,7 +195,7 @@ func TestLedgerRecordsSkipCommands(t *testing.T) {
 		if err := r.skip("log:7"); err != nil {
 			t.Fatal(err)
 		}
-		r.expectExclusions(outbox, "gap skipped gap gap -")
+		r.expectExclusions(outbox, "gap,skipped,gap,gap,-")
 		r.expectExclusions("public.other", "gap")
 		r.expectNoRowUnaccounted()
 		_ = r.shutDown()
@@ -212,7 +212,7 @@ func TestLedgerRecordsParkedEventsThatAreGivenUp(t *testing.T) {
 		}
 		r.start()
 		r.insertEach("bad", "a", "bad")
-		r.expectExclusions(outbox, "- - -")
+		r.expectExclusions(outbox, "-,-,-")
 		log.blocked.Store(true)
 		if err := drop(); err == nil || r.savedEntries() != "t/bad:2" {
 			t.Errorf("a drop without the letters: %v, parked %q", err, r.savedEntries())
@@ -221,7 +221,7 @@ func TestLedgerRecordsParkedEventsThatAreGivenUp(t *testing.T) {
 		if err := drop(); err != nil {
 			t.Fatal(err)
 		}
-		r.expectExclusions(outbox, "skipped - skipped -")
+		r.expectExclusions(outbox, "skipped,-,skipped,-")
 
 		r.insertEach("bad", "bad")
 		time.Sleep(10 * time.Second)
@@ -229,7 +229,7 @@ func TestLedgerRecordsParkedEventsThatAreGivenUp(t *testing.T) {
 		if n, err := r.engine.Release(t.Context(), "t/bad", "4", func(int, error) {}); n != 1 || err != nil {
 			t.Fatal(n, err)
 		}
-		r.expectExclusions(outbox, "skipped - skipped skipped - -")
+		r.expectExclusions(outbox, "skipped,-,skipped,skipped,-,-")
 
 		r.fixed.Store(false)
 		r.insertEach("bad", "bad")
@@ -238,7 +238,7 @@ func TestLedgerRecordsParkedEventsThatAreGivenUp(t *testing.T) {
 		if err := drop(); err != nil {
 			t.Fatal(err)
 		}
-		r.expectExclusions(outbox, "skipped gap skipped skipped gap gap skipped -")
+		r.expectExclusions(outbox, "skipped,gap,skipped,skipped,gap,gap,skipped,-")
 		r.expectNoRowUnaccounted()
 		_ = r.shutDown()
 	})
@@ -254,7 +254,7 @@ func TestLedgerDescribesOnlyTheFirstStartThatFinished(t *testing.T) {
 		s.report(source.TableStart{Table: "public.abandoned"})
 		r.insert("a")
 		r.store.FailSave(nil)
-		r.expectExclusions(outbox, "left_out left_out -")
+		r.expectExclusions(outbox, "left_out,left_out,-")
 		r.expectExclusions("public.abandoned", "unverified")
 		r.expectNoRowUnaccounted()
 		_ = r.shutDown()
@@ -271,7 +271,7 @@ func TestStartOfAddedTableSurvivesFailedSave(t *testing.T) {
 			s.report(source.TableStart{Table: "public.more", LeftOut: s.rows()})
 			r.insert("a")
 		})
-		r.expectExclusions("public.more", "left_out -")
+		r.expectExclusions("public.more", "left_out,-")
 		_ = r.shutDown()
 	})
 }
@@ -305,17 +305,17 @@ func TestFailureToSealDoesNotStopPublishing(t *testing.T) {
 			r.source.BreakStream(errors.New("connection reset"))
 		}
 		reconnect()
-		r.expectExclusions(outbox, "unverified unverified unverified")
+		r.expectExclusions(outbox, "unverified,unverified,unverified")
 		r.expectVisible("while unsealed", 2)
 		s.expectScans(1)
 
 		s.locked(func() { s.rowsErr = nil })
 		time.Sleep(sealRetryInterval)
 		reconnect()
-		r.expectExclusions(outbox, "unverified unverified -")
+		r.expectExclusions(outbox, "unverified,unverified,-")
 		time.Sleep(sealRetryInterval)
 		reconnect()
-		r.expectExclusions(outbox, "unverified unverified -")
+		r.expectExclusions(outbox, "unverified,unverified,-")
 		s.expectScans(2)
 		_ = r.shutDown()
 	})
@@ -344,19 +344,19 @@ func TestAdoptsOnlyCoveredTablesOnRequest(t *testing.T) {
 		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", Ledger: `{"of":"a later version"}`})
 		r.insert("a")
 		r.start()
-		r.expectExclusions(outbox, "unverified unverified")
+		r.expectExclusions(outbox, "unverified,unverified")
 		_ = r.shutDown()
 
 		r.configure = func(c *Config) { c.Source, c.AdoptTables = s, true }
 		s.adding = true
 		r.start()
-		r.expectExclusions(outbox, "unverified unverified")
+		r.expectExclusions(outbox, "unverified,unverified")
 		s.locked(func() { s.adding = false })
 		r.source.BreakStream(source.ErrReopen)
-		r.expectExclusions(outbox, "unverified -")
+		r.expectExclusions(outbox, "unverified,-")
 		r.insert("a")
 		r.source.BreakStream(source.ErrReopen)
-		r.expectExclusions(outbox, "unverified - -")
+		r.expectExclusions(outbox, "unverified,-,-")
 		s.expectScans(1)
 		_ = r.shutDown()
 	})
