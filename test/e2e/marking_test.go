@@ -186,7 +186,8 @@ func TestMarkingFailuresDoNotStopPublishing(t *testing.T) {
 	})
 }
 
-// The last kill is followed by no further writes, so the sweep must complete on an idle database.
+// A standby takes over after the first kills. The last one is followed by no further writes,
+// so the sweep must complete on an idle database.
 func TestMarksEveryRowWhenKilled(t *testing.T) {
 	eachMarkingMode(t, allDatabases(0), func(t *testing.T, f *fixture) {
 		f.withMarking().smallWindow().withTopics()
@@ -196,13 +197,16 @@ func TestMarksEveryRowWhenKilled(t *testing.T) {
 		p := f.startActive()
 		writers := f.startLoad(300)
 		for range kills {
+			standby := f.start()
+			f.waitState(standby, "standby")
 			f.waitRecords(150)
 			f.waitSaves(1)
 			p.Kill()
 			if r := checker.Check(f.db.CommittedEvents(t, marked), harness.Records(t, f.topics...)); r.Missing.Count > 0 {
 				t.Errorf("marked rows are not in Kafka: %v", r.Missing)
 			}
-			p = f.startActive()
+			p = standby
+			p.WaitActive(t)
 		}
 		f.waitRecords(150)
 		f.stopLoad(writers)
