@@ -94,20 +94,14 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 		harness.Ctl(t, "kill", v.service)
 		replica.Promote(t)
 		proxy.Cut()
-		code := "diverged"
+		code, command := "diverged", "recover"
 		if v.service != "mysql" {
-			code = "foreign"
+			code, command = "foreign", "recover --new-server"
 		}
-		requireExit(t, p, 3, code, "checkpoint set --to", "failover")
-		lines := p.Lines()
-		fix, _ := lines[len(lines)-1].Fields["fix"].(string)
-		match := setCommand.FindStringSubmatch(fix)
-		if match == nil {
-			t.Fatalf("no recovery command in %s", fix)
-		}
+		requireExit(t, p, 3, code, "`outboxd "+command+"`", "failover")
 		f.db = replica
 		f.commit(50)
-		f.run(0, "checkpoint", "set", "--yes", "--to", match[1])
+		f.run(0, append(strings.Fields(command), "--yes", "--accept-gap", "lost in the failover")...)
 		p = f.startActive()
 		f.commit(50)
 		f.tail.WaitEvents(t, 220)
@@ -135,7 +129,7 @@ func TestFailoverStopsWithFilePosition(t *testing.T) {
 		if v.service != "mysql" {
 			code = "position_lost"
 		}
-		requireExit(t, p, 3, code, "checkpoint delete")
+		requireExit(t, p, 3, code, "outboxd recover")
 	})
 }
 
@@ -178,6 +172,6 @@ func TestSwitchoverStopsWithFilePosition(t *testing.T) {
 		if v.service != "mysql" {
 			code = "position_lost"
 		}
-		requireExit(t, newFixture(t, v).withTopics().switchOver("OUTBOXD_MYSQL_POSITION=file"), 3, code, "checkpoint delete")
+		requireExit(t, newFixture(t, v).withTopics().switchOver("OUTBOXD_MYSQL_POSITION=file"), 3, code, "outboxd recover")
 	})
 }

@@ -86,12 +86,11 @@ func TestHeldInstanceYieldsLease(t *testing.T) {
 
 // lossCase is a way to lose the position while the connector is stopped, and the matching recovery.
 type lossCase struct {
-	name     string
-	variant  variant
-	code     string
-	lossless bool // no event is missing after the recovery
-	lose     func(f *fixture)
-	recover  func(f *fixture, summary string)
+	name    string
+	variant variant
+	code    string
+	lose    func(f *fixture)
+	recover func(f *fixture, summary string)
 }
 
 // run requires that the printed recovery command works while the process is held, which means that it has released the
@@ -101,17 +100,13 @@ func (l lossCase) run(t *testing.T) {
 	f.enableCommands()
 	f.env["OUTBOXD_ON_STOP"], f.env["OUTBOXD_START"] = "hold", "now"
 	f.deliverAndStop(50)
-	before, gap := f.committedEvents(), []checker.Event(nil)
 	f.commit(20)
-	if !l.lossless {
-		gap = without(f.committedEvents(), before)
-	}
 	l.lose(f)
 	p := f.start()
 	l.recover(f, f.waitHeld(p, l.code))
 	p.WaitActive(t)
 	f.commit(50)
-	expected := without(f.committedEvents(), gap)
+	expected := f.committedEvents()
 	f.tail.WaitEvents(t, len(expected))
 	p.Stop(t)
 	checker.Require(t, f.compare("held: "+l.name, expected), 0)
@@ -120,18 +115,18 @@ func (l lossCase) run(t *testing.T) {
 func TestHoldsAtLostPosition(t *testing.T) {
 	t.Parallel()
 	for _, l := range []lossCase{
-		{"slot dropped", variant{"postgres", inTopic, harness.Plain}, "position_lost", true, func(f *fixture) {
+		{"slot dropped", variant{"postgres", inTopic, harness.Plain}, "position_lost", func(f *fixture) {
 			f.callOnSlots("pg_drop_replication_slot(slot_name)")
 		}, recoverByCommand},
-		{"slot moved", on("postgres"), "position_lost", true, func(f *fixture) {
+		{"slot moved", on("postgres"), "position_lost", func(f *fixture) {
 			f.callOnSlots("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 		}, recoverByCommand},
-		{"publication altered", on("postgres"), "publication_lost", true, func(f *fixture) {
+		{"publication altered", on("postgres"), "publication_lost", func(f *fixture) {
 			name := f.db.(*harness.Postgres).Name + "_outbox"
 			f.exec("ALTER PUBLICATION " + name + " DROP TABLE outbox")
 			f.exec("ALTER PUBLICATION " + name + " ADD TABLE outbox")
 		}, recoverByCommand},
-		{"checkpoint corrupt", on("postgres"), "checkpoint_unreadable", true, func(f *fixture) {
+		{"checkpoint corrupt", on("postgres"), "checkpoint_unreadable", func(f *fixture) {
 			if err := os.WriteFile(filepath.Join(f.dir, checkpointFile), []byte("{"), 0o600); err != nil {
 				f.t.Fatal(err)
 			}
@@ -147,7 +142,7 @@ func TestHoldsAtLostPosition(t *testing.T) {
 func TestHoldsAtPurgedBinlog(t *testing.T) {
 	t.Parallel()
 	harness.Exclusive(t, "mysql")
-	lossCase{"log purged", on("mysql"), "position_lost", false, func(f *fixture) { f.db.(*harness.MySQL).PurgeLogs(f.t) }, recoverBySet}.run(t)
+	lossCase{"log purged", on("mysql"), "position_lost", func(f *fixture) { f.db.(*harness.MySQL).PurgeLogs(f.t) }, recoverByCommand}.run(t)
 }
 
 // recoverByCommand runs recover, and requires that the status recommends it.

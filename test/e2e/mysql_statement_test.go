@@ -79,18 +79,18 @@ func (f *fixture) insertAsStatement() {
 }
 
 // A position after the statement would also skip the rest of an interrupted snapshot.
-func TestLoggedStatementRequiresSnapshotRestart(t *testing.T) {
+func TestLoggedStatementInSnapshotRequiresRecovery(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mariadb")).smallWindow()
 	f.startAndStallInSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
 	f.insertAsStatement()
 	p := f.start()
-	requireExit(t, p, 4, "statement_logged", "outboxd checkpoint delete", "OUTBOXD_START=snapshot")
+	requireExit(t, p, 4, "statement_logged", "`outboxd recover`")
 	if skipCommand.MatchString(p.Log()) {
 		t.Fatal("the fix skips the rest of the snapshot")
 	}
-	f.run(0, "checkpoint", "delete", "--yes")
 	harness.CreateTopics(t, partitions, f.topics[1])
 	f.tail = harness.NewTail(t, f.topics...)
-	f.finish(f.start("OUTBOXD_START=snapshot"), "a restarted snapshot", 4000)
+	f.run(0, "recover", "--yes")
+	f.finish(f.start(), "a recovered snapshot", 0)
 }

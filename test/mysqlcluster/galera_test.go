@@ -64,12 +64,12 @@ func TestGaleraStopsWhereGTIDsDiffer(t *testing.T) {
 	c.insert(b, 10)
 	proxy.Refuse()
 	proxy.Cut()
-	c.wantExit(p, 3, "diverged", proxy.Addr(), "`outboxd checkpoint set --to oldest`")
+	c.wantExit(p, 3, "diverged", proxy.Addr(), "`outboxd recover`")
 	if r := c.check(addrs, "checkpoint.place"); r.Status != preflight.Fail {
 		t.Errorf("check: %+v", r)
 	}
 
-	// Both printed fixes work: the original node, or the other node's whole binlog.
+	// The original node works. Without Kafka there is no recovery, but the other node's whole binlog can be read.
 	proxy.Heal()
 	c.wantEvents(c.start(addrs), 11)
 	proxy.Refuse()

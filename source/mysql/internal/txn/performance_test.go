@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlogtest"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -65,6 +66,18 @@ func TestDecompressionAllocations(t *testing.T) {
 		}); allocs > c.most {
 			t.Errorf("%s: %.1f allocations for a transaction", name, allocs)
 		}
+	}
+}
+
+// Purging and marking cost nothing per row: their row events are not decoded, which these truncated ones show.
+func TestMaintenanceAllocations(t *testing.T) {
+	l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+	d.onUpdate = source.UpdateIgnore
+	rows := binlogtest.InsertBody(77, 4, wire{0xff})
+	log := []wire{l.AnonymousGTID(), l.Query("BEGIN"), l.OutboxMap(), l.Event(binlog.EventUpdateRows, rows), l.OutboxMap(), l.Event(binlog.EventDeleteRows, rows), l.XID()}
+	mustFeed(t, d, log...)
+	if allocs := testing.AllocsPerRun(100, func() { mustFeed(t, d, log...) }); allocs > 0 || !d.Idle() {
+		t.Errorf("%.1f allocations for a transaction; idle: %t", allocs, d.Idle())
 	}
 }
 
