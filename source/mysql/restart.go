@@ -46,20 +46,20 @@ func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Re
 		added, _ := s.tables.Diff(adopted)
 		at.Tables, at.Renamed = s.tables.Encode(), adopted.Renamed
 		return source.Restart{From: at.Encode(), Complete: complete && len(added) == 0}, nil
-	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged):
-		from, err := s.findRemainder(ctx, at, fault.Is(err, fault.CodePositionLost))
+	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged), fault.Is(err, fault.CodeForeign):
+		from, err := s.findRemainder(ctx, at, fault.As(err).Code)
 		return source.Restart{From: from}, err
 	}
 	return source.Restart{}, unlessUnreadable(err)
 }
 
 // findRemainder returns a valid position at the part of the binlog that follows lost, or "".
-func (s *Source) findRemainder(ctx context.Context, lost position.Position, purged bool) (source.Position, error) {
+func (s *Source) findRemainder(ctx context.Context, lost position.Position, code string) (source.Position, error) {
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return "", err
 	}
-	from, found, err := position.Remainder{Client: s.client, Locator: s.locator}.Find(ctx, q, lost, purged)
+	from, found, err := position.Remainder{Client: s.client, Locator: s.locator}.Find(ctx, q, lost, code)
 	q.Disconnect()
 	if err != nil || !found {
 		return "", err

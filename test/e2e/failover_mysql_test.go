@@ -82,6 +82,7 @@ func (f *fixture) prepareXA(xid string) {
 // The connector does not follow a replica that lacks published transactions. The printed recovery command works.
 func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
+		v.shape = harness.Plain // rows that are recovered from the table need an order
 		f := newFixture(t, v).withTopics()
 		primary, replica, proxy := f.withReplica()
 		p := f.startActive()

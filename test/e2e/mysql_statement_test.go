@@ -92,5 +92,5 @@ func TestLoggedStatementInSnapshotRequiresRecovery(t *testing.T) {
 	harness.CreateTopics(t, partitions, f.topics[1])
 	f.tail = harness.NewTail(t, f.topics...)
 	f.run(0, "recover", "--yes")
-	f.finish(f.start(), "a recovered snapshot", 0)
+	f.finish(f.startActive(), "a recovered snapshot", 0)
 }

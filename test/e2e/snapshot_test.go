@@ -45,7 +45,7 @@ func TestSnapshotRestartsAfterLostPosition(t *testing.T) {
 		harness.CreateTopics(t, partitions, f.topics[1])
 		f.tail = harness.NewTail(t, f.topics...)
 		f.run(0, "recover", "--yes")
-		f.finish(f.start("OUTBOXD_START=snapshot"), "a recovered snapshot", 0)
+		f.finish(f.startActive("OUTBOXD_START=snapshot"), "a recovered snapshot", 0)
 	})
 }
 

@@ -103,6 +103,18 @@ func TestRestartsAfterLostTransactions(t *testing.T) {
 		d.write(t, true, "2")
 		sourcesuite.RequireUnread(t, s, planRestart(t, s, otherGTIDs.do(t, d, at)).From, "2")
 	})
+	t.Run("mariadb", func(t *testing.T) {
+		t.Parallel()
+		exclusive(t, "mariadb")
+		d := newDatabase(t, "mariadb", smallTable)
+		s := newSource(t, d.config())
+		first := begin(t, s)
+		d.session(t, "SET SESSION server_id = 4242").exec(t, "INSERT INTO outbox (id) VALUES (1)") // as if replicated
+		at := expectIDs(t, s, first, "1")
+		d.write(t, true, "2")
+		at = withField(t, withField(t, at, "gtids", "0-4242-1000000"), "last", "0-4242-1000000")
+		sourcesuite.RequireUnread(t, s, planRestart(t, s, at).From, "2")
+	})
 	t.Run("mysql-nogtid", func(t *testing.T) {
 		t.Parallel()
 		exclusive(t, "mysql-nogtid")

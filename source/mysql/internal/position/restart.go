@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 )
@@ -22,8 +25,11 @@ type Remainder struct {
 }
 
 // Find returns the earliest position after which no transaction is known to be delivered, or false if it cannot tell.
-// The result is not validated.
-func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, purged bool) (from Position, found bool, err error) {
+// code is that of the fault which rejected lost. The result is not validated.
+func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, code string) (from Position, found bool, err error) {
+	if code == fault.CodeForeign && (!lost.MariaDB || !q.Server().MariaDB) {
+		return from, false, nil
+	}
 	r.Locator.ForceFile, r.Locator.RequireGTIDs = !lost.ByGTID, false // a position keeps its kind
 	files, err := q.BinlogFiles(ctx)
 	if err != nil {
@@ -38,7 +44,9 @@ func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, p
 	hasFile := func(name string) bool {
 		return slices.ContainsFunc(files, func(f client.BinlogFile) bool { return f.Name == name })
 	}
-	switch {
+	switch purged := code == fault.CodePositionLost; {
+	case code == fault.CodeForeign:
+		return r.findPromotion(ctx, q, lost, files)
 	case lost.UsesMySQLGTIDs():
 		return r.findByGTIDs(ctx, q, lost, oldest, end, purged)
 	case purged && lost.XAFile != "" && !hasFile(lost.XAFile) && hasFile(lost.File):
@@ -63,7 +71,7 @@ func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, p
 
 // findByGTIDs skips the transactions that were purged, and those of lost that the server has executed.
 func (r Remainder) findByGTIDs(ctx context.Context, q *client.Session, lost, oldest Position, end binlog.Coordinates, purged bool) (Position, bool, error) {
-	common, err := q.QueryValue(ctx, "SELECT GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))", lost.GTIDs, lost.GTIDs)
+	common, err := q.QueryValue(ctx, "SELECT GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))", lost.GTIDs, lost.GTIDs) //nolint:dupword // the intersection
 	if err != nil {
 		return oldest, false, fmt.Errorf("compare GTIDs: %w", err)
 	}
@@ -77,6 +85,41 @@ func (r Remainder) findByGTIDs(ctx context.Context, q *client.Session, lost, old
 	}
 	oldest.GTIDs = unionGTIDs(oldest.GTIDs, strings.ReplaceAll(common, "\n", ""))
 	return oldest, true, nil
+}
+
+// findPromotion handles a MariaDB replica that was promoted before it had all of lost, which its GTIDs cannot
+// distinguish from another server. Its own transactions follow the last one that it has from the former primary.
+func (r Remainder) findPromotion(ctx context.Context, q *client.Session, lost Position, files []client.BinlogFile) (from Position, found bool, err error) {
+	last, err := mysql.ParseMariadbGTID(lost.LastGTID)
+	if lost.LastGTID == "" || err != nil || fmt.Sprint(last.ServerID) == q.Server().ID {
+		return from, false, nil //nolint:nilerr // nothing identifies a former primary
+	}
+	logged, err := binlogState(ctx, q)
+	shared := *last
+	if shared.SequenceNumber = logged[origin{last.DomainID, last.ServerID}]; err != nil || shared.SequenceNumber == 0 || shared.SequenceNumber >= last.SequenceNumber {
+		return from, false, err
+	}
+	file, err := Validator{r.Client}.fileContaining(ctx, files, shared)
+	if err != nil || file == "" {
+		return from, false, err
+	}
+	var start binlog.Coordinates
+	err = r.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, before binlog.Coordinates) error {
+		g, _, _, err := binlog.ParseMariaDBGTID(e)
+		if g == shared {
+			start = binlog.Coordinates{File: before.File, Offset: binlog.NextOffset(before.Offset, e) - uint64(e.Size)}
+			return client.ErrStopScan
+		}
+		return err
+	}, binlog.EventMariaGTID)
+	if err != nil || start.File == "" {
+		return from, false, err
+	}
+	if start.Offset, err = r.Client.TransactionEnd(ctx, start, nil); err != nil {
+		return from, false, err
+	}
+	from, err = r.Locator.Resolve(ctx, q, start.String())
+	return from, err == nil, err
 }
 
 // startsAfter reports whether the first transaction between the start of file and end, if there is one, is known to

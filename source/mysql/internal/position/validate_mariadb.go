@@ -106,19 +106,32 @@ func (v Validator) timestampsMatch(ctx context.Context, at Position) (same bool,
 // origin identifies a sequence of MariaDB GTIDs.
 type origin struct{ domain, server uint32 }
 
-// loggedGTIDs returns the stored GTIDs that the server has logged, or nil if it lacks one. A domain that the server
-// does not list is ignored: it was deleted (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or has been idle since the binlog
-// began.
-func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Position) (known []string, err error) {
+// binlogState returns the last sequence number that the server has logged for each origin.
+func binlogState(ctx context.Context, q *client.Session) (map[origin]uint64, error) {
 	text, err := q.QueryGTIDs(ctx, "@@global.gtid_binlog_state")
 	if err != nil {
 		return nil, fmt.Errorf("query the server's GTIDs: %w", err)
 	}
-	logged, domains := map[origin]uint64{}, map[uint32]bool{} // the state has an entry per domain and server
+	logged := map[origin]uint64{}
 	for entry := range strings.SplitSeq(text, ",") {
 		if g, err := mysql.ParseMariadbGTID(strings.TrimSpace(entry)); err == nil {
-			logged[origin{g.DomainID, g.ServerID}], domains[g.DomainID] = g.SequenceNumber, true
+			logged[origin{g.DomainID, g.ServerID}] = g.SequenceNumber
 		}
+	}
+	return logged, nil
+}
+
+// loggedGTIDs returns the stored GTIDs that the server has logged, or nil if it lacks one. A domain that the server
+// does not list is ignored: it was deleted (FLUSH BINARY LOGS DELETE_DOMAIN_ID), or has been idle since the binlog
+// began.
+func (v Validator) loggedGTIDs(ctx context.Context, q *client.Session, at Position) (known []string, err error) {
+	logged, err := binlogState(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	domains := map[uint32]bool{}
+	for o := range logged {
+		domains[o.domain] = true
 	}
 	for entry := range strings.SplitSeq(at.GTIDs, ",") {
 		g, err := mysql.ParseMariadbGTID(entry)
