@@ -82,7 +82,6 @@ func (f *fixture) prepareXA(xid string) {
 // The connector does not follow a replica that lacks published transactions. The printed recovery command works.
 func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 	eachExclusive(t, gtidVariants(), func(t *testing.T, v variant) {
-		v.shape = harness.Plain // rows that are recovered from the table need an order
 		f := newFixture(t, v).withTopics()
 		primary, replica, proxy := f.withReplica()
 		p := f.startActive()
@@ -98,6 +97,7 @@ func TestFailoverStopsIfReplicaLacksTransactions(t *testing.T) {
 		code, command := "diverged", "recover"
 		if v.service != "mysql" {
 			code, command = "foreign", "recover --new-server"
+			f.env["OUTBOXD_SNAPSHOT_ORDER_BY"] = "JSON_VALUE(payload, '$.seq') + 0" // for rows that are recovered from the table
 		}
 		requireExit(t, p, 3, code, "`outboxd "+command+"`", "failover")
 		f.db = replica
