@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	purgeAfter = 3 * time.Second
-	// maxLag is the most that purging and marking may trail the load and still count as keeping up.
+	maintenanceRate = 5000 // events per second
+	purgeAfter      = 3 * time.Second
+	// maxLag is the most that purging and marking may trail the load and still count as keeping up. A row waits for
+	// up to two passes, each of which waits for a checkpoint.
 	maxLag = 3 * time.Second
 )
 
@@ -58,13 +60,13 @@ func measureMaintenance(b *testing.B, service string, maintain bool) Sample {
 	p := c.start(b, b.TempDir(), prefix)
 	defer stop(b, p)
 	c.ready(b, p)
-	s := c.measureLatency(b, p, prefix, workloadName, steadyLoad{5000, 10, measured, insertPlain})
+	s := c.measureLatency(b, p, prefix, workloadName, steadyLoad{maintenanceRate, 10, measured, insertPlain})
 	if maintain {
-		delivered := time.Now()
-		waitNoRows(b, db, "published_at IS NULL")
-		s.MarkLag = time.Since(delivered).Seconds()
-		waitNoRows(b, db, "true")
-		s.PurgeLag = max(time.Since(delivered)-purgeAfter, time.Millisecond).Seconds()
+		var rows, unmarked float64
+		if err := db.SQL().QueryRowContext(b.Context(), "SELECT count(*), count(*) - count(published_at) FROM outbox").Scan(&rows, &unmarked); err != nil {
+			b.Fatal(err)
+		}
+		s.MarkLag, s.PurgeLag = unmarked/maintenanceRate, max(0, rows/maintenanceRate-purgeAfter.Seconds())
 		if failures, _ := p.Metric("outboxd_purge_errors_total"); failures > 0 {
 			b.Errorf("purging failed %v times:\n%s", failures, p.Log())
 		}
@@ -81,18 +83,4 @@ func insertPlain(ctx context.Context, db *sql.DB, kind string, writer, from, per
 	}
 	_, err := db.ExecContext(ctx, "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES "+strings.Join(rows, ", "))
 	return err
-}
-
-func waitNoRows(b *testing.B, db harness.Database, condition string) {
-	b.Helper()
-	harness.Eventually(b, "no row has "+condition, func() bool {
-		var found bool
-		if err := db.SQL().QueryRowContext(b.Context(), "SELECT EXISTS (SELECT 1 FROM outbox WHERE "+condition+")").Scan(&found); err != nil {
-			b.Fatal(err)
-		}
-		if found {
-			time.Sleep(50 * time.Millisecond) // the query competes with the work that it waits for
-		}
-		return !found
-	})
 }

@@ -49,7 +49,7 @@ type Sample struct {
 	P99 float64 `json:"p99_ms,omitempty"`
 	Max float64 `json:"max_ms,omitempty"`
 
-	// Seconds from the last event's delivery until every row is marked, and until every row is deleted, less its age.
+	// The rows that wait to be marked or purged when the load ends, in seconds of that load.
 	MarkLag  float64 `json:"mark_lag_s,omitempty"`
 	PurgeLag float64 `json:"purge_lag_s,omitempty"`
 

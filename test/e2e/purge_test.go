@@ -283,6 +283,7 @@ func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 		if !v.isPostgres() {
 			f.exactlyOnce()
 		}
+		f.enableCommands()
 		f.withTopics().createArchive()
 		p := f.startActive()
 		f.commitBacklog(1000)
@@ -304,8 +305,23 @@ func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 		}
 		p = f.startActive()
 		f.tail.WaitEvents(t, len(all))
-		p.Stop(t)
 		checker.Require(t, f.compare("purge", all), 0)
+
+		// The proof is exact beside a busy connector, and beside a paused one.
+		_, consumed := f.tail.Counts()
+		l := f.startLoad(200)
+		f.waitRecords(50)
+		deleted := f.purge(flags...).Deleted
+		f.stopLoad(l)
+		f.tail.WaitEvents(t, consumed+deleted-50+len(f.committedEvents()))
+		f.run(0, "pause", "--yes", "--reason", "test")
+		f.waitState(p, "paused")
+		old := len(f.committedEvents())
+		f.commitBacklog(20)
+		if f.requirePurge(old, rowCounts{"pending": 20}, flags...); deleted < 100 {
+			t.Errorf("%d rows were deleted beside the busy connector, want at least 100", deleted)
+		}
+		p.Stop(t)
 	})
 }
 
