@@ -16,6 +16,11 @@ const (
 	// A window ends at workerWindow rows or after windowTime, so that one long scan does not hold up the others.
 	workerWindow = 50_000
 	windowTime   = time.Second
+	// Deleting a window in one burst would delay the application's commits and their delivery. The batches are small,
+	// and pauses spread them over up to spreadTime, which is short enough for one window per checkpoint.
+	workerBatchSize = 200
+	batchPause      = 20 * time.Millisecond
+	spreadTime      = 500 * time.Millisecond
 	// sessionLifetime bounds how long a change to a table's definition goes unnoticed.
 	sessionLifetime = 5 * time.Minute
 	// announceInterval bounds the error of the stored purge time.
@@ -179,10 +184,14 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 		}
 		w.announcedAt = time.Now()
 	}
-	err := deleteRows(ctx, t, t.deleter, rows, DefaultBatchSize, func(deleted, left int) {
+	remaining, pause := len(rows), min(batchPause, spreadTime/time.Duration(len(rows)/workerBatchSize+1))
+	err := deleteRows(ctx, t, t.deleter, rows, workerBatchSize, func(deleted, left int) {
 		w.hooks.Purged(t.name, deleted)
 		if left > 0 {
 			kept[Locked] += int64(left)
+		}
+		if remaining -= deleted + left; remaining > 0 {
+			_ = retry.Sleep(ctx, pause) // the next batch reports a cancellation
 		}
 	})
 	if err != nil {
