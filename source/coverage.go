@@ -26,6 +26,8 @@ type TableStart struct {
 	// Unknown is set instead of LeftOut if the position was not created together with a view of the table, as when an
 	// existing slot is adopted. Earlier rows may or may not have been published.
 	Unknown bool
+	// Supplement is set if the table started earlier, and LeftOut has only rows that were left out since.
+	Supplement bool
 }
 
 // LogScanner is an optional interface of a Source. It needs no lease and does not disturb an active reader.

@@ -106,7 +106,8 @@ func recoveryPlanText(r *ops.Recovery) string {
 		why string
 	}{
 		{rows.Parked, "parked"}, {rows.Skipped, "skipped or dropped"}, {rows.LeftOut, "left out on purpose"}, {rows.Compacted, "compacted"},
-		{rows.TooOld, "created before --since"}, {rows.Expired, "may have expired"}, {rows.Unrecorded, "may have been left out on purpose"},
+		{rows.TooOld, "created before --since"}, {rows.Abandoned, "created before --since, but MISSING: use an earlier time unless another cluster has them"},
+		{rows.Expired, "may have expired"}, {rows.Unrecorded, "may have been left out on purpose"},
 	} {
 		if kept.n > 0 {
 			row("stays out", "%d %s", kept.n, kept.why)

@@ -29,7 +29,9 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 
 // Start records a table's start position. A table that is added again keeps its earlier exclusions.
 func (l *Ledger) Start(start source.TableStart) {
-	l.Table(start.Table).Recorded = true
+	if !start.Supplement {
+		l.Table(start.Table).Recorded = true
+	}
 	switch {
 	case start.Unknown:
 		l.Exclude(start.Table, Unverified, "", unknownRows())

@@ -165,13 +165,8 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	if err := save(intent.Position()); err != nil {
 		return err
 	}
-	defer func() {
-		after := "unfinished"
-		if r.result.Position != "" {
-			after = string(r.result.Position)
-		}
-		audit(r.log, "recover", fmt.Sprintf("%s in %s: %d events published", r.cfg.Name, r.cfg.Checkpoint, r.result.Published), before, after, r.auditReason())
-	}()
+	total := g.selector.Counts.FromTable + g.selector.Counts.FromLog
+	audit(r.log, "recover", r.cfg.Name+" in "+r.cfg.Checkpoint.String(), before, fmt.Sprintf("a new position and %d missing events", total), r.auditReason())
 
 	from, err := r.newSource(lease, g)
 	if err != nil {
@@ -188,7 +183,6 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 			return err
 		}
 	}
-	total := g.selector.Counts.FromTable + g.selector.Counts.FromLog
 	err = r.Publish(ctx, from, r.store, func(delivered int64) {
 		r.result.Published = delivered
 		r.Progress("published", delivered, max(total, delivered))

@@ -91,7 +91,7 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Er
 	f := fault.As(err)
 	switch {
 	case err == nil, errors.Is(err, source.ErrAdvanced):
-		return nil, nil
+		return nil, nil //nolint:nilerr // an instance that has advanced has a valid position
 	case !isUnreadableLog(err):
 		return nil, err
 	case f.Code == fault.CodeForeign && !r.NewServer:
@@ -154,17 +154,13 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 	return nil
 }
 
-// sinceMargin is how long before the last checkpoint the suggested --since lies. It allows for lag, and for a creation
-// time that is stored in a local time zone.
-const sinceMargin = 24 * time.Hour
-
 // doubtFix names the flags that let the operator proceed despite doubts.
 func (r *recoverer) doubtFix(g *gap) string {
 	fix, since := "Nothing was changed. ", "TIME"
 	if !r.intent.SavedAt.IsZero() {
-		since = r.intent.SavedAt.Add(-sinceMargin).UTC().Format(time.RFC3339)
+		since = r.intent.SavedAt.Add(-recovery.Margin).UTC().Format(time.RFC3339)
 	}
-	if g.timed || g.tableRows == 0 {
+	if g.timed || g.tablesWithRows == 0 {
 		fix += "If the gap began after a known time, `outboxd recover --since " + since + "` publishes every row from then on that Kafka lacks; allow for lag and long transactions. "
 	} else {
 		fix += "The rows have no creation time, so --since cannot be used. "
@@ -188,6 +184,8 @@ func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ erro
 		"the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
 	add(!r.stored.saved && r.stored.damage == "" && !complete,
 		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+	add(rows.Unrecorded > 0 && (!complete || g.hadGaps || !r.stored.saved),
+		"%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
 	if complete && !g.hadGaps {
 		return doubts, nil // the log has everything
 	}
@@ -198,11 +196,10 @@ func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ erro
 	purging := r.cfg.Maintenance.PurgeAfter != nil
 	add(g.Extra.Count > 0 && !purging && g.NewestExtra.After(purgedAt),
 		"%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, events of the gap may be gone too", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
-	add(g.tableRows == 0 && len(r.cfg.Tables) > 0 && !purging && purgedAt.IsZero(),
-		"the outbox is empty: if the application deletes its rows, the events of the gap are gone")
+	add(g.tablesWithRows < len(r.cfg.Tables) && !purging,
+		"an outbox table is empty: if the application deletes its rows, their events in the gap are gone")
 	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
 	add(rows.Expired > 0, "%d rows are not in Kafka, but retention, compaction or the deletion of a topic may have removed them after delivery", rows.Expired)
-	add(rows.Unrecorded > 0, "%d rows are not in Kafka, and the checkpoint does not record whether they were left out on purpose", rows.Unrecorded)
 	add(g.Reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", g.Reused.Count, g.Reused.ID, g.Reused.Topic)
 	return doubts, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/internal/recovery"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/internal/verify"
@@ -28,10 +29,10 @@ type gap struct {
 	needsOwner bool // only the maintenance user may repair the publication
 	hadGaps    bool // the ledger records a gap
 
-	tableRows int64
-	tied      bool   // some rows of a table have equal ranks
-	timed     bool   // some rows have a creation time
-	lastTx    string // of the rows in the log
+	tablesWithRows int
+	tied           bool   // some rows of a table have equal ranks
+	timed          bool   // some rows have a creation time
+	lastTx         string // of the rows in the log
 }
 
 // errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
@@ -116,6 +117,7 @@ func (r *recoverer) selectRows(cmp *verify.Comparison, g *gap, rules recovery.Ru
 	g.selector = recovery.NewSelector(rules, g.plan)
 	g.Gap, err = cmp.FindGap(verify.GapOptions{
 		SavedAt: rules.Intent.SavedAt, ReusedIDs: rules.Intent.ReusedIDs, PreferTable: preferTable, Tied: g.tied,
+		SharedIDs: len(r.cfg.Tables) > 1, Overrun: g.hadGaps || rules.Intent.Holes || r.AllMissing || rules.Intent.Complete,
 		Delivered: g.selector.Delivered, Absent: g.selector.Absent,
 	})
 	if err == nil {
@@ -132,11 +134,13 @@ func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.C
 	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
 		for i := range rows {
 			row := &rows[i]
-			g.tableRows++
+			if row.Table != previous.Table {
+				g.tablesWithRows++
+			}
 			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
 			previous, g.timed = *row, g.timed || !row.Made.IsZero()
-			e, _, err := v.eventOf(row) // a rejected row has no record, and the engine handles it
-			if err == nil {
+			e, _, err := v.eventOf(row)      // a rejected row has no record, and the engine handles it
+			if e.At = row.Made; err == nil { // a commit time may be that of an update
 				err = cmp.AddEvent(&e)
 			}
 			if err != nil {
@@ -146,7 +150,7 @@ func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.C
 		}
 		return nil
 	})
-	if err == nil && !r.Since.IsZero() && g.tableRows > 0 && !g.timed {
+	if err == nil && !r.Since.IsZero() && g.tablesWithRows > 0 && !g.timed {
 		return fault.Config(fault.CodeConfig, "Name the column in OUTBOXD_COLUMN_TIMESTAMP, or use --accept-gap REASON, with --all-missing to publish doubtful rows too.", nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}
@@ -179,7 +183,10 @@ func (r *recoverer) addLogRows(ctx context.Context, v *verifier, cmp *verify.Com
 		}
 		return nil
 	})
-	if isUnreadableLog(err) {
+	switch {
+	case errors.Is(err, source.ErrAdvanced):
+		return fault.Config(fault.CodeLeaseHeld, "Stop that instance, even for a dry run.", nil, "an instance is active")
+	case isUnreadableLog(err):
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
 	return unreachable(err, databaseUnreachable, databaseFix)
@@ -228,7 +235,10 @@ func (r *recoverer) readDeadLetters(ctx context.Context, rules *recovery.Rules) 
 	if _, err := components.NewDeadLetters(r.cfg).ParkedEvents(ctx, r.stored.checkpoint.Parked, rules.Parked.Add); err != nil {
 		return err
 	}
-	recorded := func(table string) bool { return r.ledger.Tables[table] != nil && r.ledger.Tables[table].Recorded }
+	recorded := func(table string) bool {
+		t := r.ledger.Tables[table]
+		return t != nil && t.Recorded && !slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted })
+	}
 	if rules.Intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
 		return nil
 	}

@@ -10,7 +10,9 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/internal/proof"
+	"github.com/outboxd/outboxd/internal/recovery"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -73,6 +75,9 @@ func (t *teardown) scanLog(ctx context.Context, r *TeardownReport) error {
 	covered, err := log.Covered(ctx, p.Checkpoint.Position)
 	if err == nil && len(covered) < len(t.Config.Tables) {
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
+	}
+	if l, parseErr := ledger.Parse(p.Checkpoint.Ledger); parseErr == nil && recovery.HasGaps(l, covered) {
+		r.Unknown = cmp.Or(r.Unknown, "a part of the log was passed over, and `outboxd recover` has not examined it")
 	}
 	return err
 }

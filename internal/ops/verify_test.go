@@ -30,9 +30,9 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 			}
 			c := configtest.Load(t, env...)
 			v, err := newVerifier(c, VerifyOptions{}, zap.NewNop())
-	if err != nil {
-		t.Fatal(err)
-	}
+			if err != nil {
+				t.Fatal(err)
+			}
 			router, err := components.NewRouter(c)
 			if err != nil {
 				t.Fatal(err)

@@ -48,7 +48,9 @@ type Counts struct {
 	Skipped   int64 `json:"skipped"`
 	LeftOut   int64 `json:"leftOut"` // at the first start, or by an earlier recovery
 	Compacted int64 `json:"compacted"`
+	// TooOld rows precede Rules.Since. Abandoned ones do too, and nothing suggests that Kafka ever had them.
 	TooOld    int64 `json:"beforeSince"`
+	Abandoned int64 `json:"missingBeforeSince"`
 	// Expired rows may have been delivered and then removed by Kafka. Unrecorded ones may have been left out on purpose.
 	Expired    int64 `json:"maybeExpired"`
 	Unrecorded int64 `json:"maybeLeftOut"`
@@ -130,23 +132,35 @@ func (s *Selector) classify(row *verify.Absence) (count *int64, withheld *source
 		return &c.Skipped, nil
 	case m.Listed && m.Kind == ledger.LeftOut && !s.AllMissing && !row.InLog: // the set may include rows that run would still publish
 		return &c.LeftOut, nil
-	case row.Kind == verify.Compacted:
+	case row.InLog && row.Kind == verify.Compacted:
 		return &c.Compacted, nil
 	case row.InLog:
 		return &c.FromLog, nil
 	}
 	t := s.table(row.Table)
-	if s.Lettered.Contains(row.Table, row.ID) {
-		return &c.Skipped, &t.unverified
+	switch {
+	case s.Lettered.Contains(row.Table, row.ID):
+		s.Ledger.Skip(row.Table, row.ID)
+		return &c.Skipped, nil
+	case row.Kind == verify.Compacted && m.Kind == "" && (s.Intent.Complete || s.longBeforeCheckpoint(row)):
+		return &c.Compacted, nil
+	case row.Kind == verify.Compacted: // its key has a later record, but the row itself may never have been published
+		return &c.Compacted, &t.unverified
 	}
 	doubt := s.doubt(row, m, t)
-	if withheld = &t.gap; doubt != nil || m.Accepted && m.Kind == ledger.Unverified {
+	if withheld = &t.gap; doubt != nil || m.Accepted && m.Kind == ledger.Unverified || m.Kind == "" && row.PredatesTopic {
 		withheld = &t.unverified
 	}
-	selected, overridden := !row.Created.Before(s.Since) || row.Created.IsZero(), s.AllMissing || !s.Since.IsZero()
+	created := row.Created
+	if doubt == nil {
+		created = row.Latest
+	}
+	selected, overridden := !created.Before(s.Since) || created.IsZero(), s.AllMissing || !s.Since.IsZero()
 	switch {
 	case s.Intent.Complete && m.Kind == "" && (!overridden || !selected || doubt != nil):
 		return &c.Delivered, nil // it precedes a valid position and is not excluded
+	case !selected && doubt == nil && !m.Accepted:
+		return &c.Abandoned, withheld
 	case !selected:
 		return &c.TooOld, withheld
 	case overridden:
@@ -161,9 +175,17 @@ func (s *Selector) classify(row *verify.Absence) (count *int64, withheld *source
 	return &c.FromTable, nil
 }
 
+// Margin is how long before the last checkpoint a row of the gap is assumed to be created at most, where a guess is
+// needed. It allows for lag, long transactions and a creation time in a local time zone.
+const Margin = 24 * time.Hour
+
+func (s *Selector) longBeforeCheckpoint(row *verify.Absence) bool {
+	return !row.Created.IsZero() && row.Created.Add(Margin).Before(s.Intent.SavedAt)
+}
+
 // doubt returns the counter for the reason that a row may not belong to the gap, or nil if it does.
 func (s *Selector) doubt(row *verify.Absence, m ledger.Match, t *tableState) *int64 {
-	afterCheckpoint := !s.Intent.SavedAt.IsZero() && row.Created.After(s.Intent.SavedAt)
+	afterCheckpoint := !s.Intent.SavedAt.IsZero() && row.Earliest.After(s.Intent.SavedAt)
 	switch {
 	case row.Kind != verify.Missing:
 		return &s.Counts.Expired

@@ -26,6 +26,7 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 		kind                   verify.Kind // default: Missing
 		legacy, complete       bool
 		inLog, recent, lastRow bool
+		west, predatesTopic    bool
 		want                   Counts
 		wantLedger             ledger.Kind // of the row after the recovery
 	}{
@@ -33,16 +34,19 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 		{name: "in the log", inLog: true, rules: Rules{Since: saved}, want: Counts{FromLog: 1}},
 		{name: "parked", rules: Rules{AllMissing: true, Parked: idsOf("5")}, want: Counts{Parked: 1}},
 		{name: "skipped", exclusions: listed(ledger.Skipped, false), rules: Rules{AllMissing: true}, inLog: true, want: Counts{Skipped: 1}, wantLedger: ledger.Skipped},
-		{name: "dropped without a ledger", legacy: true, rules: Rules{Since: before, Lettered: idsOf("5")}, want: Counts{Skipped: 1}, wantLedger: ledger.Unverified},
+		{name: "dropped without a ledger", legacy: true, rules: Rules{Since: before, Lettered: idsOf("5")}, want: Counts{Skipped: 1}, wantLedger: ledger.Skipped},
 		{name: "left out", exclusions: listed(ledger.LeftOut, false), rules: Rules{Since: before}, want: Counts{LeftOut: 1}, wantLedger: ledger.LeftOut},
 		{name: "listed as left out, but in the log", exclusions: listed(ledger.LeftOut, false), inLog: true, want: Counts{FromLog: 1}, wantLedger: ledger.LeftOut},
 		{name: "left out, on request", exclusions: listed(ledger.LeftOut, false), rules: Rules{AllMissing: true}, want: Counts{FromTable: 1}},
 		{name: "maybe left out", exclusions: bounded, want: Counts{Unrecorded: 1}, wantLedger: ledger.LeftOut},
 		{name: "within the bounds, but after the checkpoint", exclusions: bounded, recent: true, want: Counts{FromTable: 1}, wantLedger: ledger.LeftOut},
-		{name: "compacted", kind: verify.Compacted, rules: Rules{AllMissing: true}, want: Counts{Compacted: 1}},
+		{name: "compacted", kind: verify.Compacted, rules: Rules{AllMissing: true}, want: Counts{Compacted: 1}, wantLedger: ledger.Unverified},
+		{name: "compacted before a valid position", kind: verify.Compacted, complete: true, want: Counts{Compacted: 1}},
+		{name: "missing, and after since in its time zone", west: true, rules: Rules{Since: saved}, want: Counts{FromTable: 1}},
+		{name: "delivered to another cluster", predatesTopic: true, rules: Rules{Since: saved}, want: Counts{Abandoned: 1}, wantLedger: ledger.Unverified},
 		{name: "expired", kind: verify.Expired, want: Counts{Expired: 1}, wantLedger: ledger.Unverified},
 		{name: "expired, since", kind: verify.Expired, rules: Rules{Since: before}, want: Counts{FromTable: 1}},
-		{name: "missing, before since", rules: Rules{Since: saved}, want: Counts{TooOld: 1}, wantLedger: ledger.Gap},
+		{name: "missing, before since", rules: Rules{Since: saved}, want: Counts{Abandoned: 1}, wantLedger: ledger.Gap},
 		{name: "accepted earlier", exclusions: listed(ledger.Gap, true), want: Counts{LeftOut: 1}, wantLedger: ledger.Gap},
 		{name: "accepted earlier, since", exclusions: listed(ledger.Gap, true), rules: Rules{Since: before}, want: Counts{FromTable: 1}},
 		{name: "no ledger, before a delivered row", legacy: true, want: Counts{Unrecorded: 1}, wantLedger: ledger.Unverified},
@@ -60,6 +64,9 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 			}
 			if tc.recent {
 				row.Created = saved.Add(time.Second)
+			}
+			if row.Earliest, row.Latest, row.PredatesTopic = row.Created, row.Created, tc.predatesTopic; tc.west {
+				row.Latest = row.Created.Add(5 * time.Hour)
 			}
 			if tc.lastRow {
 				row.Rank = 7

@@ -12,6 +12,10 @@ import (
 type Absence struct {
 	Origin
 	Kind Kind // Missing, Compacted, Expired or Undecided
+	// Earliest and Latest bound the true creation time, which may be stored in a local time zone. They are zero if it is unknown.
+	Earliest, Latest time.Time
+	// PredatesTopic means that the topic has no record as old as the row, as after a move to another cluster.
+	PredatesTopic bool
 }
 
 // GapOptions configures FindGap.
@@ -21,6 +25,11 @@ type GapOptions struct {
 	// ReusedIDs means that a record with a row's id and key, but another value, is a different event. Otherwise the row
 	// was updated after its delivery.
 	ReusedIDs bool
+	// SharedIDs means that several tables may have equal ids in one topic.
+	SharedIDs bool
+	// Overrun means that the connector may have published beyond the gap. A record then counts as later than a row unless
+	// it is known to be earlier.
+	Overrun bool
 	// PreferTable reports a row that is in both the table and the log as a row of the table.
 	PreferTable bool
 	// Tied means that some rows of a table have equal ranks. Otherwise no memory is spent on finding them.
@@ -65,6 +74,9 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	defer f.byKey.close()
 	err := c.join(f.matchGroup)
 	if err == nil && f.absent > 0 {
+		if f.ahead, f.behind = f.zone.offsets(); !o.SavedAt.IsZero() {
+			c.progress.SavedAt = o.SavedAt.Add(f.ahead) // on the rows' clock
+		}
 		err = f.byKey.eachShard(f.classifyShard)
 	}
 	return f.gap, err
@@ -78,6 +90,37 @@ type gapFinder struct {
 	byKey  *spill
 	absent int64
 	gap    Gap
+
+	zone          zoneEstimate
+	ahead, behind time.Duration // of the creation times, relative to UTC
+}
+
+// zoneEstimate finds the offset of a creation time column from UTC. A record's timestamp is no earlier than its row's
+// true creation time, and for some record it is only slightly later.
+type zoneEstimate struct {
+	leastDelay time.Duration
+	any        bool
+}
+
+// The offsets of time zones.
+const (
+	maxEast  = 14 * time.Hour
+	maxWest  = 12 * time.Hour
+	zoneStep = 15 * time.Minute
+)
+
+func (z *zoneEstimate) observe(created, recorded int64) {
+	delay := time.Duration(recorded-created) * time.Microsecond
+	if created != 0 && delay >= -maxEast-zoneStep && delay < maxWest+zoneStep && (!z.any || delay < z.leastDelay) {
+		z.leastDelay, z.any = delay, true
+	}
+}
+
+func (z *zoneEstimate) offsets() (ahead, behind time.Duration) {
+	if z.leastDelay < -zoneStep/2 {
+		return -z.leastDelay.Round(zoneStep), 0
+	}
+	return max(0, -z.leastDelay), max(0, z.leastDelay.Round(zoneStep))
 }
 
 // A candidate is one row of a group, with the records that it may have produced.
@@ -120,10 +163,15 @@ func (f *gapFinder) matchGroup(g *group) error {
 		r := &rows[i]
 		sameKey := func(x observed) bool { return bytes.Equal(x.key, r.key) }
 		switch r.delivered = slices.ContainsFunc(g.records, r.produced) || slices.ContainsFunc(g.replays, r.produced); {
-		case r.delivered || !slices.ContainsFunc(extra, sameKey):
-		case f.ReusedIDs, r.inLog, !f.SavedAt.IsZero() && r.created > f.SavedAt.UnixMicro(): // an update does not explain it
-			f.gap.Reused.add(topic, g.id)
-		default:
+		case r.delivered:
+			if len(g.records) > 0 && !r.inLog {
+				f.zone.observe(r.created, g.records[0].at)
+			}
+		case f.ReusedIDs, r.inLog, !f.SavedAt.IsZero() && r.created > f.SavedAt.UnixMicro(): // an update does not explain a difference
+			if slices.ContainsFunc(extra, sameKey) || len(extra) > 0 && (f.ReusedIDs || !f.SharedIDs) {
+				f.gap.Reused.add(topic, g.id)
+			}
+		case slices.ContainsFunc(extra, sameKey):
 			r.delivered, extra = true, slices.DeleteFunc(extra, sameKey)
 		}
 		if slices.ContainsFunc(rows[:i], func(o candidate) bool { return o.table == r.table && o.delivered != r.delivered }) {
@@ -185,7 +233,11 @@ type series struct {
 	table int64
 }
 
-const logSeries = -2
+// Pseudo-tables of a series.
+const (
+	logSeries    = -2
+	recordSeries = -3 // the records without a row, ranked by time
+)
 
 func seriesOf(key topicKey, table int64, inLog bool) series {
 	if inLog {
@@ -197,20 +249,25 @@ func seriesOf(key topicKey, table int64, inLog bool) series {
 // lastRanks returns the highest delivered rank of each series. Records without a row are ranked by their numeric id.
 func lastRanks(each entries) (map[series]int64, error) {
 	last := map[series]int64{}
+	raise := func(s series, rank int64) {
+		if highest, ok := last[s]; !ok || rank > highest {
+			last[s] = rank
+		}
+	}
 	err := each(func(b []byte) error {
 		r := entry{b}
 		kind, topic, id := r.readInt(), r.readInt(), r.readBytes()
 		if kind != isSuccessor {
 			return nil
 		}
-		key, _ := topicKey{topic, string(r.readBytes())}, r.readInt()
+		key, at := topicKey{topic, string(r.readBytes())}, r.readInt()
 		table, rank, ranked := r.readInt(), r.readInt(), true
 		if table == noTable {
+			raise(series{key, recordSeries}, at)
 			rank, ranked = numericID(id)
 		}
-		s := seriesOf(key, table, r.readInt() == 1)
-		if highest, ok := last[s]; ranked && (!ok || rank > highest) {
-			last[s] = rank
+		if ranked {
+			raise(seriesOf(key, table, r.readInt() == 1), rank)
 		}
 		return nil
 	})
@@ -238,8 +295,10 @@ func (f *gapFinder) classifyShard(each entries) error {
 		}
 		a := absentEvent{topic: r.readInt(), id: r.readBytes(), expected: readExpected(&r)}
 		key := topicKey{a.topic, string(a.key)}
-		overtaken := f.overtaken(&a, key, last)
-		publish, err := f.Absent(Absence{f.originOf(&a.origin), f.kindOf(&a, byKey[key], overtaken)})
+		row := f.absenceOf(&a)
+		overtaken := f.overtaken(&a, row.Earliest, key, last)
+		row.Kind = f.kindOf(&a, byKey[key], overtaken)
+		publish, err := f.Absent(row)
 		if !publish || len(a.key) == 0 {
 			return err
 		}
@@ -256,25 +315,46 @@ func (f *gapFinder) classifyShard(each entries) error {
 	})
 }
 
+// absenceOf returns a row without its Kind. It also corrects the times of a that are compared with other clocks.
+func (f *gapFinder) absenceOf(a *absentEvent) Absence {
+	row := Absence{Origin: f.originOf(&a.origin)}
+	if a.inLog || a.created == 0 {
+		return row
+	}
+	row.Earliest, row.Latest = row.Created.Add(-f.ahead), row.Created.Add(f.behind)
+	if a.stamp != 0 {
+		a.stamp = min(a.stamp, row.Earliest.UnixMicro())
+	}
+	var topic retained
+	for _, e := range f.extents[f.names[a.topic]] {
+		topic.add(e.retained)
+	}
+	row.PredatesTopic = !topic.any || row.Earliest.Before(topic.oldest)
+	return row
+}
+
 // overtaken reports whether Kafka holds a later event of the row's key. The log follows all other rows.
-func (f *gapFinder) overtaken(a *absentEvent, key topicKey, last map[series]int64) bool {
+func (f *gapFinder) overtaken(a *absentEvent, created time.Time, key topicKey, last map[series]int64) bool {
 	rank, delivered := last[series{key, logSeries}]
 	if a.inLog || delivered {
 		return delivered && (!a.inLog || rank > a.rank)
 	}
-	if rank, delivered = last[series{key, a.table}]; delivered && rank > a.rank {
+	if rank, delivered = last[series{key, a.table}]; delivered && (rank > a.rank || rank == a.rank && f.Overrun) {
 		return true
 	}
 	id, numeric := numericID(a.id)
-	rank, delivered = last[series{key, noTable}]
-	return numeric && delivered && rank > id && !f.ReusedIDs
+	if rank, delivered = last[series{key, noTable}]; numeric && delivered {
+		return rank > id && !f.ReusedIDs
+	}
+	at, delivered := last[series{key, recordSeries}]
+	return delivered && f.Overrun && at >= micros(created)
 }
 
 func (f *gapFinder) kindOf(a *absentEvent, s successors, overtaken bool) Kind {
 	all := f.extents[f.names[a.topic]]
 	compacting := len(all) > 0 && all[0].Cleanup == Compacting && a.mayBeRemoved(all)
 	switch {
-	case a.inLog && overtaken && compacting:
+	case overtaken && compacting && (a.inLog || s.records.covers(a) == yes):
 		return Compacted
 	case a.inLog:
 		return Missing

@@ -11,16 +11,16 @@ import (
 
 // gapRow is a row of the aggregate "k", ranked by its numeric id unless tied is set. Its value defaults to its id.
 type gapRow struct {
-	id, value, table string
-	created          time.Duration // after noon
-	inLog, tied      bool
-	tombstone        bool
+	id, value, table, key string
+	created               time.Duration // after noon
+	inLog, tied           bool
+	tombstone             bool
 }
 
 func (r gapRow) event() *Event {
 	rank, _ := strconv.ParseInt(r.id, 10, 64)
 	at := noon.Add(r.created)
-	e := &Event{Topic: "t", ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.id + r.value), At: at, Timestamp: at,
+	e := &Event{Topic: "t", ID: []byte(r.id), Key: []byte("k" + r.key), Value: []byte(r.id + r.value), At: at, Timestamp: at,
 		Origin: Origin{Table: "outbox" + r.table, ID: []byte(r.id), Created: at, Rank: rank, InLog: r.inLog}}
 	if r.tied {
 		e.Origin.Rank = 0
@@ -56,6 +56,10 @@ func TestFindGap(t *testing.T) {
 		{name: "two tables share an id", rows: []gapRow{{id: "1"}, {id: "1", value: "b", table: "2"}}, records: []gapRow{{id: "1"}}, want: map[string]Kind{"1": delivered, "1 of outbox2": Missing}},
 		{name: "tied", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, options: GapOptions{Tied: true}, want: map[string]Kind{"a": Missing, "b": Missing}, ambiguous: 1},
 		{name: "tied with a delivered row", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{Tied: true}, want: map[string]Kind{"a": delivered, "b": Missing}},
+		{name: "tied with a row delivered after the gap", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": delivered, "b": Missing}, overtaken: 1},
+		{name: "overtaken by a purged row", rows: []gapRow{{id: "a"}}, records: []gapRow{{id: "b", created: time.Hour}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": Missing}, overtaken: 1, extra: 1},
+		{name: "id reused by another aggregate", rows: []gapRow{{id: "1"}}, records: []gapRow{{id: "1", key: "other"}}, options: GapOptions{ReusedIDs: true}, want: map[string]Kind{"1": Missing}, reused: 1, extra: 1},
+		{name: "compacted east of UTC", rows: []gapRow{{id: "1", created: 2 * time.Hour}, {id: "2", created: 2 * time.Hour}}, records: []gapRow{{id: "2"}}, extent: compacted, options: GapOptions{SavedAt: noon.Add(time.Minute)}, want: map[string]Kind{"1": Compacted, "2": delivered}},
 		{name: "only a replay remains", rows: []gapRow{{id: "1"}}, replays: []gapRow{{id: "1"}, {id: "7"}}, want: map[string]Kind{"1": delivered}},
 		{name: "expired", rows: []gapRow{{id: "1"}, {id: "2", created: 2 * time.Hour}}, extent: Extent{Start: 5, End: 5, RetainedSince: noon.Add(time.Minute)}, options: GapOptions{SavedAt: noon.Add(time.Hour)}, want: map[string]Kind{"1": Expired, "2": Missing}},
 		{name: "records deleted by hand", rows: []gapRow{{id: "1"}}, extent: Extent{Start: 5, End: 5, RetainedSince: noon.Add(-time.Hour)}, want: map[string]Kind{"1": Undecided}},
@@ -106,6 +110,20 @@ func newGapComparison(t *testing.T, extent Extent, rows, records, replays []gapR
 		must(t, c.AddRecord(&Record{Topic: "t", Offset: int64(i), ID: e.ID, Key: e.Key, Value: e.Value, At: e.At, Replay: i >= len(records)}))
 	}
 	return c
+}
+
+func TestFindGapEstimatesTimeZone(t *testing.T) {
+	t.Parallel()
+	for _, offset := range []time.Duration{0, 5*time.Hour + 30*time.Minute, -5 * time.Hour} {
+		rows := []gapRow{{id: "1", created: offset}, {id: "2", created: offset}, {id: "3", created: offset + time.Hour}}
+		c := newGapComparison(t, Extent{}, rows, []gapRow{{id: "1", created: time.Second}, {id: "2", created: 40 * time.Minute}}, nil)
+		var got Absence
+		_, err := c.FindGap(GapOptions{Delivered: func(Origin) error { return nil }, Absent: func(a Absence) (bool, error) { got = a; return true, nil }})
+		must(t, err)
+		if truth := noon.Add(time.Hour); !got.Earliest.Equal(truth.Add(min(offset, 0))) || !got.Latest.Equal(truth.Add(max(offset, 0))) {
+			t.Errorf("offset %s: created between %s and %s, which should be the stored time and %s", offset, got.Earliest, got.Latest, truth)
+		}
+	}
 }
 
 func TestFindGapRefusesPartlyDeliveredDuplicateIDs(t *testing.T) {

@@ -84,7 +84,7 @@ func (s *snapshotter) reportOmitted(ctx context.Context, view *client.Session, c
 	for _, t := range cursor.Tables {
 		r := idReader{session: view, name: cursorName(t), scope: remainingRows(t, "")}
 		if rows := s.rows.describe(ctx, r, cursor.Where, false); ctx.Err() == nil {
-			s.starts.Add(source.TableStart{Table: publicName(view.Server().BinlogName(r.name)), LeftOut: rows})
+			s.starts.Add(source.TableStart{Table: publicName(view.Server().BinlogName(r.name)), LeftOut: rows, Supplement: true})
 		}
 	}
 }

@@ -96,7 +96,7 @@ func (d rowDescriber) omittedOnResume(ctx context.Context, view *catalog.Conn, c
 		if err != nil {
 			return nil, err
 		}
-		starts = append(starts, source.TableStart{Table: eventTableName(tableOf(t)), LeftOut: rows})
+		starts = append(starts, source.TableStart{Table: eventTableName(tableOf(t)), LeftOut: rows, Supplement: true})
 	}
 	return starts, nil
 }

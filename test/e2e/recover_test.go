@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
@@ -243,7 +242,6 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	p := f.startActive("OUTBOXD_START=now")
 	f.commit(100)
 	blocks := codeBlocks(t, "moving.md", "Upgrading or replacing Postgres", "sh")
-	drainedAt := time.Now().UTC().Format(time.RFC3339)
 	f.pasteShell(blocks[0])
 	p.Stop(t)
 
@@ -260,7 +258,7 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	requireExit(t, f.start(), 3, "foreign", "--new-server")
 	f.requireRecoverRefuses(3, "foreign", "OUTBOXD_SOURCE_URL", "--new-server")
 
-	p = f.pasteShell(strings.NewReplacer("postgres://outboxd:secret@green:5432/shop", f.db.URL("cdc"), "2026-11-30T12:00:00Z", drainedAt).Replace(blocks[1]))
+	p = f.pasteShell(strings.Replace(blocks[1], "postgres://outboxd:secret@green:5432/shop", f.db.URL("cdc"), 1))
 	f.commit(50)
 	f.tail.WaitEvents(t, 200)
 	p.Stop(t)
@@ -274,6 +272,34 @@ func TestMovingToAnotherPostgres(t *testing.T) {
 	f.commit(5)
 	f.losePosition()
 	f.recoverJSON(0, map[string]int{"fromTable": 5, "leftOut": 10})
+}
+
+// The rows of a second table are deleted by the application, so nothing shows what its part of the gap held.
+func TestRecoverAsksAboutEmptyTable(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.exec("CREATE TABLE more (LIKE outbox INCLUDING ALL); ALTER TABLE more OWNER TO cdc")
+	f.env["OUTBOXD_TABLES"] = "outbox,more"
+	f.deliverAndStop(10)
+	f.losePosition()
+	f.requireRecoverRefuses(2, "decision_needed", "is empty")
+}
+
+// The slot still has the log, but the parked entries were lost with the checkpoint.
+func TestRecoverAsksAboutForgottenParkedEvents(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withLimitedTopics()
+	f.withDeadLetter()
+	p := f.startActive()
+	f.commitEvent("a", 30000)
+	harness.Eventually(t, "the event is parked", func() bool { return len(f.parkedList()) == 1 })
+	p.Stop(t)
+	f.run(0, "checkpoint", "delete", "--parked", "--yes")
+	f.commitEvent("a", 1)
+	f.requireRecoverRefuses(2, "decision_needed", "parked")
+	f.setSizeLimit("1000000")
+	f.recoverJSON(0, map[string]int{"fromTable": 1, "fromLog": 1}, "--all-missing")
+	f.requireDelivered("without a checkpoint", f.committedEvents(), 0)
 }
 
 // forgetLedger changes the checkpoint file as a save by the first release would.
@@ -332,6 +358,7 @@ func TestRecoverNeedsPermissionToReorder(t *testing.T) {
 		f.tail.WaitEvents(t, 11)
 		p.Stop(t)
 
+		requireExit(t, f.runProcess(2, "teardown", "--yes"), 2, "decision_needed", "passed over")
 		f.requireRecoverRefuses(2, "decision_needed", "--allow-reorder", "1 missing")
 		f.recoverJSON(0, map[string]int{"fromTable": 2}, "--allow-reorder")
 		f.tail.WaitEvents(t, 13)
