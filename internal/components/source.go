@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -55,6 +56,14 @@ func MaintenanceLogin(c *config.Config) config.Login {
 	return c.Source.Login
 }
 
+// idleInterval is short if a worker waits for the checkpoint to reach the end of the log. Otherwise it is 0, the default.
+func idleInterval(c *config.Config) time.Duration {
+	if c.Maintenance.PurgeAfter != nil || c.Maintenance.MarkDelivered != "" {
+		return time.Second
+	}
+	return 0
+}
+
 func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	tables := make([]mysql.TableName, len(c.Tables))
 	for i, t := range c.Tables {
@@ -63,7 +72,7 @@ func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	return mysql.Config{
 		URL: credentials.URL, User: credentials.User, Password: credentials.Password, Name: c.Name, Tables: tables,
 		ServerID: c.MySQL.ServerID, Place: mysql.PositionMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
-		New:      source.Start(c.Start),
+		New: source.Start(c.Start), IdleInterval: idleInterval(c),
 		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c)},
 	}
 }
@@ -78,7 +87,7 @@ func postgresConfig(c *config.Config, credentials config.Login) postgres.Config 
 		Slot: c.Postgres.Slot, Publication: c.Postgres.Publication, AutoSetup: c.AutoSetup,
 		MessagePrefix: c.Postgres.MessagePrefix,
 		Failover:      c.Postgres.Failover, OnUpdate: source.OnUpdate(c.OnUpdate),
-		New:      source.Start(c.Start),
+		New: source.Start(c.Start), IdleInterval: idleInterval(c),
 		Snapshot: postgres.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c)},
 	}
 }

@@ -30,6 +30,9 @@ type Config struct {
 	Hold int64
 	// Silence is how long the server may send nothing, not even a heartbeat, before the stream fails. The default is 9 s.
 	Silence time.Duration
+	// IdleInterval is how often a stream reports its position while the log advances without outbox rows.
+	// The default is a minute.
+	IdleInterval time.Duration
 	// New says what happens to the existing rows of a table that is added after the first start.
 	New source.Start
 	// Snapshot configures the initial snapshot.

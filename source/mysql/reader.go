@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,7 @@ type binlogReader struct {
 	imports *importLog
 	// stopAtImport makes a dump fail where rows were moved into a table, which a stream reports to imports.
 	stopAtImport bool
+	idleInterval time.Duration // Config.IdleInterval
 }
 
 func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
@@ -100,7 +102,7 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	if o.lease != nil {
 		d.holdsLease = o.lease.Valid
 	}
-	p := &producer{client: r.client, dump: d, idleInterval: idleInterval}
+	p := &producer{client: r.client, dump: d, idleInterval: cmp.Or(r.idleInterval, idleInterval)}
 	if o.eager {
 		p.idleInterval = time.Second
 	}

@@ -62,6 +62,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	s.reader = binlogReader{client: c, log: log, imports: &importLog{rows: rows}, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
+	s.reader.idleInterval = cfg.IdleInterval
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, rows: rows, starts: new(leftout.Queue)}
 	return s, nil
 }

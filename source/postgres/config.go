@@ -1,6 +1,8 @@
 package postgres
 
 import (
+	"time"
+
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -29,6 +31,9 @@ type Config struct {
 	// OnUpdate says how to handle an UPDATE of an outbox row. It applies only if the publication
 	// includes updates, which one created by outboxd does not.
 	OnUpdate source.OnUpdate
+	// IdleInterval is how often a stream reports its position while the log advances without outbox rows.
+	// The default is a minute.
+	IdleInterval time.Duration
 	// New says what to do with the existing rows of a table that the checkpoint does not cover yet.
 	New source.Start
 	// Snapshot configures the initial snapshot and the snapshots of tables that are added later.

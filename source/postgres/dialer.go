@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"time"
 
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -10,9 +11,10 @@ import (
 
 // dialer opens a connector's connections. It is a plain value, so each goroutine keeps its own copy.
 type dialer struct {
-	client   client.Client
-	objects  catalog.Objects
-	messages bool // whether to request logical messages
+	client       client.Client
+	objects      catalog.Objects
+	messages     bool          // whether to request logical messages
+	idleInterval time.Duration // Config.IdleInterval
 }
 
 func (d dialer) connect(ctx context.Context, params map[string]string) (*catalog.Conn, error) {
@@ -30,7 +32,7 @@ func (d dialer) connectForReading(ctx context.Context) (*catalog.Conn, error) {
 }
 
 func (d dialer) connectReplication(ctx context.Context) (*replconn.Conn, error) {
-	return replconn.Connect(ctx, d.client, replconn.Options{Slot: d.objects.Slot, Publication: d.objects.Publication, Messages: d.messages})
+	return replconn.Connect(ctx, d.client, replconn.Options{Slot: d.objects.Slot, Publication: d.objects.Publication, Messages: d.messages, IdleInterval: d.idleInterval})
 }
 
 // forScan returns a dialer whose sessions an instance does not mistake for stale ones of its own.

@@ -23,6 +23,8 @@ type Options struct {
 	Slot, Publication string
 	// Messages requests logical messages in addition to rows.
 	Messages bool
+	// IdleInterval, if not 0, shortens the time for which progress without outbox rows goes unreported.
+	IdleInterval time.Duration
 }
 
 // Conn is a replication connection. It is not safe for concurrent use.

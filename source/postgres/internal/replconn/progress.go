@@ -105,6 +105,8 @@ func (r *receiver) idleProgressDue() bool {
 	case r.readLSN-r.deliveredLSN >= IdleBytes:
 		r.burstAt = now
 		return true
+	case r.idleInterval > 0 && now.Sub(r.deliveredAt) >= r.idleInterval:
+		return true
 	case now.Sub(r.burstAt) < idleInterval:
 		// The server releases the WAL of a burst (advances restart_lsn) only when an LSN after its next
 		// running-transactions record is confirmed. It writes such a record every 15 seconds.

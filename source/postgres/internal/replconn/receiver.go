@@ -43,6 +43,7 @@ type receiver struct {
 	// Progress.
 	startLSN          pglogrepl.LSN
 	untilLSN          pglogrepl.LSN
+	idleInterval      time.Duration // Options.IdleInterval
 	readLSN           pglogrepl.LSN // always between transactions
 	deliveredLSN      pglogrepl.LSN
 	deliveredAt       time.Time
@@ -64,7 +65,7 @@ func newReceiver(l *link, cfg StreamConfig) *receiver {
 		link: l, log: cfg.Decoder.Logger, slot: start.Slot, decoder: pgoutput.NewDecoder(cfg.Decoder), walEnd: cfg.WALEnd,
 		buf: buffer{data: make([]byte, bufferBytes)}, pacer: pacerOf(l.conn), resumedAt: now,
 		startLSN: start.LSN, untilLSN: cfg.Until, readLSN: start.LSN, deliveredLSN: start.LSN, deliveredAt: now, urgentLSN: start.LSN, burstAt: now,
-		reportedLSN: cfg.Confirmed, statusTimer: time.NewTimer(StatusInterval),
+		idleInterval: cfg.idleInterval, reportedLSN: cfg.Confirmed, statusTimer: time.NewTimer(StatusInterval),
 	}
 }
 

@@ -31,6 +31,8 @@ type StreamConfig struct {
 	Until pglogrepl.LSN
 	// Abort, if not nil, delivers an error for Next to return.
 	Abort <-chan error
+
+	idleInterval time.Duration // Options.IdleInterval
 }
 
 // Stream reads batches from a replication connection. Its methods only signal the receiver, which
@@ -69,6 +71,7 @@ func (c *Conn) Stream(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take over the replication connection: %w", err)
 	}
+	cfg.idleInterval = c.opts.IdleInterval
 	return startStream(hijacked, cfg)
 }
 
