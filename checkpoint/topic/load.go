@@ -235,9 +235,7 @@ func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, v *r
 	return c, v, nil
 }
 
-const recoverCheckpoint = "To resume from the oldest position that the database still has, which may publish duplicates, run " +
-	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB). " +
-	"As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."
+const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, run `outboxd recover`."
 
 func (s *Store) unreadableFault(kind string, cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,

@@ -26,6 +26,7 @@ var jsonOutputs = map[string]string{
 	"parked release, drop":        "id events",
 	"pause, resume, skip":         "state position note",
 	"purge":                       "dryRun complete kept tables",
+	"recover":                     "needed overtaken",
 	"replay":                      "replayable notSent",
 	"teardown":                    "resumed objects",
 	"skip without an instance":    "tx row behind",

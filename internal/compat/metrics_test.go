@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -22,6 +24,10 @@ func scrape() string {
 	m := metrics.New("orders", "v1", "commit", func() pipeline.Status { return status }, time.Now)
 	m.Certificate(func() (time.Time, bool) { return now, true })
 	m.Retried("reason")
+	m.Marking(func() marking.Stats { return marking.Stats{} })
+	purging := m.PurgeHooks("orders")
+	purging.Purged("table", 1)
+	purging.Kept("table", purge.Counts{"parked": 1})
 	hooks := m.Hooks()
 	hooks.Delivered("table", "topic", 1)
 	hooks.Restart("reason")

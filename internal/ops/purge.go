@@ -46,6 +46,9 @@ func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logge
 		}
 		return true, validateBoundary(c, o.Boundary, t)
 	}
+	if !o.DryRun { // the audit line has the result, so a purge that is killed leaves only this
+		log.Info("purge started", zap.String("actor", Actor()), zap.String("options", describePurgeOptions(o)), zap.String("reason", o.Reason))
+	}
 	results, err := purge.Run(ctx, purge.NewConnector(c, prover, log), o.Options)
 	if !o.DryRun && (err == nil || PurgeChanged(results)) {
 		audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)

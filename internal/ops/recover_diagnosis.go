@@ -94,11 +94,17 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Er
 		return nil, nil //nolint:nilerr // an instance that has advanced has a valid position
 	case !isUnreadableLog(err):
 		return nil, err
-	case f.Code == fault.CodeForeign && !r.NewServer:
+	case isForeign(f) && !r.NewServer:
 		return nil, fault.Position(f.Code, "Nothing was changed, and nothing is lost if a setting is wrong: check OUTBOXD_SOURCE_URL, OUTBOXD_NAME and OUTBOXD_CHECKPOINT. "+
 			"If this server replaces the checkpoint's, after an upgrade or a move, run `outboxd recover --new-server`.", f.Err, "%s", f.Found)
 	}
 	return f, nil
+}
+
+// isForeign reports whether f says that the checkpoint is another server's. With MySQL's GTIDs that has the code
+// diverged, and the code foreign in its cause. f may be nil.
+func isForeign(f *fault.Error) bool {
+	return f != nil && (f.Code == fault.CodeForeign || f.Code == fault.CodeDiverged && fault.Is(f.Err, fault.CodeForeign))
 }
 
 // isUnreadableLog reports whether err means that the log does not supply some rows.
@@ -179,13 +185,16 @@ func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ erro
 			doubts = append(doubts, fmt.Sprintf(format, args...))
 		}
 	}
-	rows, complete := g.selector.Counts, g.selector.Intent.Complete
+	rows, complete, otherHistory := g.selector.Counts, g.complete, g.selector.Intent.ReusedIDs
 	add(r.stored.damage == "unreadable" || r.failure != nil && r.failure.Code == fault.CodeCheckpointUnreadable,
 		"the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
 	add(!r.stored.saved && r.stored.damage == "" && !complete,
 		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
 	add(rows.Unrecorded > 0 && (!complete || g.hadGaps || !r.stored.saved),
 		"%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
+	add(g.Reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", g.Reused.Count, g.Reused.ID, g.Reused.Topic)
+	add(otherHistory && g.Extra.Count > 0,
+		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
 	if complete && !g.hadGaps {
 		return doubts, nil // the log has everything
 	}
@@ -194,12 +203,11 @@ func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ erro
 		return nil, unreachable(err, brokersUnreachable, brokersFix)
 	}
 	purging := r.cfg.Maintenance.PurgeAfter != nil
-	add(g.Extra.Count > 0 && !purging && g.NewestExtra.After(purgedAt),
+	add(g.Extra.Count > 0 && !otherHistory && !purging && g.NewestExtra.After(purgedAt),
 		"%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, events of the gap may be gone too", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
 	add(g.tablesWithRows < len(r.cfg.Tables) && !purging,
 		"an outbox table is empty: if the application deletes its rows, their events in the gap are gone")
 	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
 	add(rows.Expired > 0, "%d rows are not in Kafka, but retention, compaction or the deletion of a topic may have removed them after delivery", rows.Expired)
-	add(g.Reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", g.Reused.Count, g.Reused.ID, g.Reused.Topic)
 	return doubts, nil
 }

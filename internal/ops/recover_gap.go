@@ -27,6 +27,7 @@ type gap struct {
 	selector   *recovery.Selector
 	changes    []string
 	needsOwner bool // only the maintenance user may repair the publication
+	complete   bool // the log holds every row after the lost position
 	hadGaps    bool // the ledger records a gap
 
 	tablesWithRows int
@@ -40,8 +41,8 @@ var errLogUnreadable = errors.New("the remaining log cannot be read")
 
 // findGap plans the new position and compares. The caller closes the result's plan.
 func (r *recoverer) findGap(ctx context.Context) (*gap, error) {
-	foreign := r.failure != nil && r.failure.Code == fault.CodeForeign
-	g, err := r.compare(ctx, !foreign)
+	// A promoted MariaDB replica is foreign, yet its binlog continues the checkpoint's.
+	g, err := r.compare(ctx, !isForeign(r.failure) || r.cfg.Source.MySQL())
 	if errors.Is(err, errLogUnreadable) {
 		r.log.Info("using only the tables", zap.Error(err))
 		return r.compare(ctx, false)
@@ -61,11 +62,11 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 	if err != nil {
 		return nil, unreachable(err, databaseUnreachable, databaseFix)
 	}
-	rules := recovery.Rules{Since: r.Since, AllMissing: r.AllMissing, Intent: r.intent, Ledger: r.ledger}
+	rules := recovery.Rules{Since: r.Since, AllMissing: r.AllMissing, Intent: r.intent, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != ""}
 	intent := &rules.Intent
 	intent.Start, intent.Holes = restart.From, intent.Holes || restart.Holes
 	intent.Complete = restart.Complete && (intent.Complete || !r.resumed)
-	intent.ReusedIDs = intent.ReusedIDs || r.failure != nil && r.failure.Code == fault.CodeDiverged
+	intent.ReusedIDs = intent.ReusedIDs || r.failure != nil && r.failure.Code == fault.CodeDiverged && !isForeign(r.failure)
 
 	v, err := newVerifier(r.cfg, VerifyOptions{Progress: r.Progress}, r.log)
 	if err != nil {
@@ -76,7 +77,7 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 		return nil, err
 	}
 	defer cmp.Close()
-	g := &gap{changes: restart.Changes, needsOwner: needsOwner, hadGaps: recovery.HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
+	g := &gap{changes: restart.Changes, needsOwner: needsOwner, complete: intent.Complete, hadGaps: recovery.HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
 	if err := r.addTableRows(ctx, v, cmp, g); err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func (t *teardown) findUndelivered(ctx context.Context, r *TeardownReport, slot 
 		return unreachable(err, "the log could not be scanned for undelivered events", "Nothing was removed. Try again, or pass --abandon to proceed without the count.")
 	case f == nil:
 		r.Unknown = cmp.Or(r.Unknown, err.Error())
-	case f.Code == fault.CodeForeign:
+	case isForeign(f):
 		return err
 	default:
 		r.Unknown = cmp.Or(r.Unknown, f.Found)

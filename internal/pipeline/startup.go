@@ -244,7 +244,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	}
 	if s.checkpoints.settled.pos != "" {
 		return fault.Position(fault.CodePositionLost,
-			"Find out who deleted the checkpoint, then restart. OUTBOXD_START determines where outboxd begins.",
+			"Find out who deleted the checkpoint. `outboxd recover` publishes the rows that Kafka lacks; a plain restart begins as OUTBOXD_START says.",
 			nil, "the checkpoint of %q was deleted while this instance was running", cfg.Name)
 	}
 	savesIntent := cfg.Start != source.StartResume && !intentSaved

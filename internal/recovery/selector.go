@@ -16,6 +16,9 @@ type Rules struct {
 	// AllMissing also publishes doubtful rows and those that were left out at the start or by an earlier recovery.
 	AllMissing bool
 
+	// Filtered means that a snapshot filter is configured, so rows may have been left out anywhere in a table.
+	Filtered bool
+
 	Intent Intent
 	Ledger *ledger.Ledger
 	// Parked holds the events of the parked entries. Lettered holds other events that were once parked, for the tables
@@ -193,7 +196,7 @@ func (s *Selector) doubt(row *verify.Absence, m ledger.Match, t *tableState) *in
 		return nil
 	case !m.Listed && (m.Accepted || m.Kind == ledger.LeftOut || m.Kind == ledger.Skipped):
 		return &s.Counts.Unrecorded
-	case !afterCheckpoint && s.predatesLedger(row) && (!t.anyDelivered || row.Rank <= t.lastDelivered):
+	case !afterCheckpoint && s.predatesLedger(row) && (s.Filtered || !t.anyDelivered || row.Rank <= t.lastDelivered):
 		return &s.Counts.Unrecorded // a row that was left out precedes the delivered ones; a row of the gap rarely does
 	}
 	return nil

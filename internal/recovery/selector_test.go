@@ -51,6 +51,7 @@ func TestSelectorDecidesAndRecords(t *testing.T) {
 		{name: "accepted earlier, since", exclusions: listed(ledger.Gap, true), rules: Rules{Since: before}, want: Counts{FromTable: 1}},
 		{name: "no ledger, before a delivered row", legacy: true, want: Counts{Unrecorded: 1}, wantLedger: ledger.Unverified},
 		{name: "no ledger, after the delivered rows", legacy: true, lastRow: true, want: Counts{FromTable: 1}},
+		{name: "no ledger, with a snapshot filter", legacy: true, lastRow: true, rules: Rules{Filtered: true}, want: Counts{Unrecorded: 1}, wantLedger: ledger.Unverified},
 		{name: "no ledger, after the checkpoint", legacy: true, recent: true, want: Counts{FromTable: 1}},
 		{name: "valid position", complete: true, kind: verify.Expired, want: Counts{Delivered: 1}},
 		{name: "valid position, recorded gap", complete: true, exclusions: listed(ledger.Gap, false), want: Counts{FromTable: 1}},

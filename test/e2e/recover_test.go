@@ -302,6 +302,19 @@ func TestRecoverAsksAboutForgottenParkedEvents(t *testing.T) {
 	f.requireDelivered("without a checkpoint", f.committedEvents(), 0)
 }
 
+// With GTIDs, another MySQL server's error has the code diverged.
+func TestRecoverRefusesUnrelatedMySQL(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("mysql")).withTopics()
+	f.env["OUTBOXD_NAME"] = harness.Unique("moved-")
+	f.deliverAndStop(5)
+	harness.Exclusive(t, "mysql")
+	other := harness.NewDatabase(t, "mysql")
+	other.CreateOutbox(t, f.shape)
+	f.env["OUTBOXD_SOURCE_URL"] = other.URL("cdc")
+	requireExit(t, f.runProcess(3, "recover", "--since", "1d", "--yes"), 3, "diverged", "--new-server")
+}
+
 // forgetLedger changes the checkpoint file as a save by the first release would.
 func (f *fixture) forgetLedger() {
 	f.t.Helper()
