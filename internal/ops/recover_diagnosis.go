@@ -91,7 +91,7 @@ func (r *recoverer) validate(ctx context.Context, at source.Position) (*fault.Er
 	f := fault.As(err)
 	switch {
 	case err == nil, errors.Is(err, source.ErrAdvanced):
-		return nil, nil //nolint:nilerr // an instance that has advanced has a valid position
+		return nil, nil
 	case !isUnreadableLog(err):
 		return nil, err
 	case isForeign(f) && !r.NewServer:
@@ -118,7 +118,7 @@ func (r *recoverer) cause(ctx context.Context) (string, error) {
 	case r.resumed:
 		return "an earlier recovery has not finished", nil
 	case r.failure != nil:
-		return r.failure.Error(), nil
+		return r.failure.Error(), nil //nolint:nilerr // the failure is what will be repaired
 	case r.stored.damage != "":
 		return fmt.Sprintf("the checkpoint in %s is %s", r.cfg.Checkpoint, r.stored.damage), nil
 	case !r.stored.saved:

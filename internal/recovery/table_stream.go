@@ -60,7 +60,7 @@ func (*tableStream) Confirm(source.Position) {}
 
 func (t *tableStream) Close(context.Context) error {
 	t.cancel()
-	for range t.batches { //nolint:revive // wait for the goroutine, which uses the Plan
+	for range t.batches { // wait for the goroutine, which uses the Plan
 	}
 	return nil
 }
