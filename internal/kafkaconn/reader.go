@@ -15,9 +15,12 @@ import (
 
 const (
 	readTimeout     = 30 * time.Second
-	fetchBytes      = 4 << 20
 	fetchAttempts   = 5
 	emptyFetchDelay = 100 * time.Millisecond
+
+	// A fetch is decompressed as a whole, so its size is adapted to yield about decodedBytes.
+	decodedBytes                                  = 8 << 20
+	minFetchBytes, firstFetchBytes, maxFetchBytes = 32 << 10, 256 << 10, 4 << 20
 
 	throttledBytes  = 1 << 20         // most bytes to request after a throttled fetch
 	throttleTimeout = 5 * time.Minute // a batch larger than the quota's whole window is never served
@@ -220,7 +223,7 @@ type partitionReader struct {
 func (r *partitionReader) run(ctx context.Context) error {
 	request := FetchRequest{
 		Topic: r.extent.Topic, Partition: r.extent.Partition, Offset: r.extent.from,
-		MaxBytes: fetchBytes, MaxWait: 500 * time.Millisecond, Isolation: sarama.ReadCommitted,
+		MaxBytes: firstFetchBytes, MaxWait: 500 * time.Millisecond, Isolation: sarama.ReadCommitted,
 	}
 	var emptySince time.Time // zero after a response with data
 	lastServed := time.Now()
@@ -242,7 +245,7 @@ func (r *partitionReader) run(ctx context.Context) error {
 		lastServed = time.Now()
 		switch {
 		case result.Next > request.Offset:
-			request.Offset, request.MaxBytes, emptySince = result.Next, fetchBytes, time.Time{}
+			request.Offset, request.MaxBytes, emptySince = result.Next, nextFetchBytes(request.MaxBytes, result), time.Time{}
 		case result.Truncated:
 			if request.MaxBytes >= 1<<30 {
 				return fmt.Errorf("the batch at offset %d is larger than 1 GiB", request.Offset)
@@ -259,6 +262,19 @@ func (r *partitionReader) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// nextFetchBytes returns the size of the fetch after one of the given size.
+func nextFetchBytes(requested int32, result FetchResult) int32 {
+	const recordOverhead = 300 // sarama's structures for a record with a few headers
+	decoded := int64(1)
+	for _, b := range result.Batches {
+		for _, r := range b.Records {
+			decoded += int64(recordOverhead + len(r.Key) + len(r.Value))
+		}
+	}
+	fitting := int64(requested) * decodedBytes / decoded
+	return int32(max(minFetchBytes, min(fitting, 2*int64(requested), maxFetchBytes)))
 }
 
 // visitCommitted visits the records from an offset on, skipping control batches and aborted transactions.

@@ -55,3 +55,18 @@ func TestReadFailsWhenResponsesStayEmpty(t *testing.T) {
 		}
 	})
 }
+
+// Records that compress well must not make memory grow with the topic.
+func TestFetchSizeFollowsDecodedSize(t *testing.T) {
+	t.Parallel()
+	for ratio, want := range map[int]int32{1: maxFetchBytes, 32: decodedBytes / 32, 1000: minFetchBytes} {
+		size := int32(firstFetchBytes)
+		for range 6 {
+			batch := &sarama.RecordBatch{Records: []*sarama.Record{{Value: make([]byte, min(int(size)*ratio, 64<<20))}}}
+			size = nextFetchBytes(size, FetchResult{Batches: []*sarama.RecordBatch{batch}})
+		}
+		if size > want || size < want-want/100 {
+			t.Errorf("with compression ratio %d, the fetch size settles at %d, want %d", ratio, size, want)
+		}
+	}
+}
