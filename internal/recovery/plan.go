@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"io"
 	"os"
 	"slices"
 	"sort"
@@ -30,23 +31,26 @@ const (
 	entryBytes  = len(planEntry{})
 	pageEntries = 64
 	bucketCount = 256
+	cacheBytes  = 24 << 20
 )
 
 // Plan maps rows to actions. It lives in temporary files, because a table may have any number of rows; memory holds
-// only one hash for each page of 64 entries. Call Add for all rows, then Seal, then Lookup.
+// cacheBytes of them, and one hash for each page of the rest. Call Add for all rows, then Seal, then Lookup.
 // It is not safe for concurrent use.
 type Plan struct {
-	dir     string
-	seeds   [2]maphash.Seed
-	buckets [bucketCount]bucket // by the first byte of the hash
-	scratch []byte
-	page    [pageEntries * entryBytes]byte
+	dir        string
+	seeds      [2]maphash.Seed
+	buckets    [bucketCount]bucket // by the first byte of the hash
+	cacheLimit int
+	scratch    []byte
+	page       [pageEntries * entryBytes]byte
 }
 
 type bucket struct {
 	file   *os.File // nil while empty
 	writer *bufio.Writer
 	firsts []planEntry // of each page, once sealed
+	sorted io.ReaderAt // the file, or its contents
 	size   int
 }
 
@@ -56,7 +60,7 @@ func NewPlan(dir string) (*Plan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a temporary directory: %w", err)
 	}
-	return &Plan{dir: dir, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}, nil
+	return &Plan{dir: dir, cacheLimit: cacheBytes, seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}}, nil
 }
 
 // Close removes the files.
@@ -103,9 +107,11 @@ func compareEntries(a, b planEntry) int { return bytes.Compare(a[:], b[:]) }
 
 // Seal sorts the files.
 func (p *Plan) Seal() error {
+	size := 0
 	for i := range p.buckets {
 		if b := &p.buckets[i]; b.file != nil {
-			if err := b.seal(); err != nil {
+			size += b.size
+			if err := b.seal(size <= p.cacheLimit); err != nil {
 				return fmt.Errorf("sort a temporary file: %w", err)
 			}
 		}
@@ -113,7 +119,7 @@ func (p *Plan) Seal() error {
 	return nil
 }
 
-func (b *bucket) seal() error {
+func (b *bucket) seal(cache bool) error {
 	data := make([]byte, b.size)
 	err := b.writer.Flush()
 	if _, readErr := b.file.ReadAt(data, 0); err != nil || readErr != nil {
@@ -130,7 +136,10 @@ func (b *bucket) seal() error {
 			b.firsts = append(b.firsts, e)
 		}
 	}
-	b.writer = nil
+	if b.writer, b.sorted = nil, b.file; cache {
+		b.sorted = bytes.NewReader(data)
+		return nil
+	}
 	_, err = b.file.WriteAt(data, 0)
 	return err
 }
@@ -145,7 +154,7 @@ func (p *Plan) Lookup(table string, id []byte) (Action, error) {
 	}
 	offset := (after - 1) * len(p.page)
 	page := p.page[:min(len(p.page), b.size-offset)]
-	if _, err := b.file.ReadAt(page, int64(offset)); err != nil {
+	if _, err := b.sorted.ReadAt(page, int64(offset)); err != nil {
 		return Unknown, fmt.Errorf("read a temporary file: %w", err)
 	}
 	entry := func(i int) []byte { return page[i*entryBytes:][:entryBytes] }

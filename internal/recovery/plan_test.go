@@ -25,6 +25,7 @@ func TestPlanReturnsGreatestAction(t *testing.T) {
 	t.Parallel()
 	const rows = 30000 // several pages in each bucket
 	p := newPlan(t)
+	p.cacheLimit = rows * entryBytes / 2 // so that some buckets stay in their files
 	for i := range rows {
 		for action := FromTable; action <= Action(i%4); action++ {
 			must(t, p.Add("a", []byte(strconv.Itoa(i)), action))
