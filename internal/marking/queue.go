@@ -12,7 +12,10 @@ import (
 const (
 	// batchSize is the number of rows in one UPDATE. On MySQL the connector reads each UPDATE back from the binlog, so a
 	// larger one would delay the events after it.
-	batchSize = 1000
+	batchSize = 200
+	// A checkpoint releases many batches at once. Up to pacedRows, a pause after each spreads them out.
+	batchPause = 20 * time.Millisecond
+	pacedRows  = 8000
 	// linger is how long an incomplete batch waits for more rows.
 	linger = 250 * time.Millisecond
 	// maxFresh and maxRetried bound the ids that await their first attempt and a later one.

@@ -78,6 +78,9 @@ func (u *updater) run(ctx context.Context, stop <-chan struct{}) {
 		case u.attempt(ctx, b):
 			pause.Reset()
 			lastUsed, wakeUp = time.Now(), time.After(0)
+			if backlog, _ := u.queue.state(); backlog <= pacedRows {
+				wakeUp, added = time.After(batchPause), nil
+			}
 		default:
 			lastUsed, wakeUp, added = time.Now(), time.After(pause.Next()), nil
 		}

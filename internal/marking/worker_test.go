@@ -211,7 +211,7 @@ func TestMarksInFewStatementsAndDoesNotPoll(t *testing.T) {
 		for range 50 {
 			r.deliver(110, fakeRow{})
 		}
-		if n := r.statementsDuring(time.Second); n > 7 {
+		if n := r.statementsDuring(time.Second); n > 5500/batchSize+2 {
 			t.Errorf("%d statements for 5,500 rows", n)
 		}
 		r.expectUnmarked("delivered", 0)

@@ -1,6 +1,7 @@
 package proof
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/source"
 )
 
 // commandWait covers two saves at the default checkpoint interval.
@@ -29,9 +31,17 @@ func ForWorker(c *config.Config, next NextSaved, log *zap.Logger) (*Prover, erro
 	if err != nil {
 		return nil, err
 	}
-	cfg.Next = next
+	if cfg.Next = next; c.Source.MySQL() {
+		cfg.Log = streamedBinlog{cfg.Log}
+	}
 	return New(cfg), nil
 }
+
+// streamedBinlog does not validate the positions of a running engine. Its stream stops before any gap in the binlog,
+// and with GTIDs each validation would make the server read its current file again.
+type streamedBinlog struct{ Log }
+
+func (streamedBinlog) Judge(context.Context, source.Position) error { return nil }
 
 func configure(c *config.Config, log *zap.Logger) (Config, error) {
 	// The source would repeat the warnings of a start at every validation.

@@ -17,10 +17,12 @@ const (
 	workerWindow = 50_000
 	windowTime   = time.Second
 	// Deleting a window in one burst would delay the application's commits and their delivery. The batches are small,
-	// and pauses spread them over up to spreadTime, which is short enough for one window per checkpoint.
+	// and pauses spread them over up to spreadTime, or catchUpTime if more rows are waiting. Under load that also makes
+	// passes rarer, each of which opens several connections for its proof.
 	workerBatchSize = 200
-	batchPause      = 20 * time.Millisecond
-	spreadTime      = 500 * time.Millisecond
+	batchPause      = 40 * time.Millisecond
+	spreadTime      = 4 * time.Second
+	catchUpTime     = 500 * time.Millisecond
 	// sessionLifetime bounds how long a change to a table's definition goes unnoticed.
 	sessionLifetime = 5 * time.Minute
 	// announceInterval bounds the error of the stored purge time.
@@ -184,7 +186,11 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 		}
 		w.announcedAt = time.Now()
 	}
-	remaining, pause := len(rows), min(batchPause, spreadTime/time.Duration(len(rows)/workerBatchSize+1))
+	spread := spreadTime
+	if !win.Done {
+		spread = catchUpTime
+	}
+	remaining, pause := len(rows), min(batchPause, spread/time.Duration(len(rows)/workerBatchSize+1))
 	err := deleteRows(ctx, t, t.deleter, rows, workerBatchSize, func(deleted, left int) {
 		w.hooks.Purged(t.name, deleted)
 		if left > 0 {

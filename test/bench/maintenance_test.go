@@ -16,12 +16,13 @@ const (
 	maintenanceRate = 5000 // events per second
 	purgeAfter      = 3 * time.Second
 	// maxLag is the most that purging and marking may trail the load and still count as keeping up. A row waits for
-	// up to two passes, each of which waits for a checkpoint.
-	maxLag = 3 * time.Second
+	// up to two passes, each of which takes about five seconds.
+	maxLag          = 10 * time.Second
+	maintenanceTime = 3 * measured // long enough to tell a constant lag from a growing one
 )
 
 // BenchmarkMaintenance measures latency at 5,000 events per second without and with continuous purging and marking.
-// Each round takes about a minute.
+// Each round takes over two minutes.
 func BenchmarkMaintenance(b *testing.B) {
 	warmed.Do(func() { warmBroker(b) })
 	for _, service := range []string{"postgres", "mysql"} {
@@ -60,7 +61,7 @@ func measureMaintenance(b *testing.B, service string, maintain bool) Sample {
 	p := c.start(b, b.TempDir(), prefix)
 	defer stop(b, p)
 	c.ready(b, p)
-	s := c.measureLatency(b, p, prefix, workloadName, steadyLoad{maintenanceRate, 10, measured, insertPlain})
+	s := c.measureLatency(b, p, prefix, workloadName, steadyLoad{maintenanceRate, 10, maintenanceTime, insertPlain})
 	if maintain {
 		var rows, unmarked float64
 		if err := db.SQL().QueryRowContext(b.Context(), "SELECT count(*), count(*) - count(published_at) FROM outbox").Scan(&rows, &unmarked); err != nil {
