@@ -235,7 +235,9 @@ func (s *Store) decode(kind string, value []byte) (c checkpoint.Checkpoint, v *r
 	return c, v, nil
 }
 
-const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, run `outboxd recover`."
+const recoverCheckpoint = "To publish the rows that Kafka lacks and continue, run `outboxd recover`. " +
+	"`outboxd checkpoint set --to slot` (Postgres) or `outboxd checkpoint set --to oldest` (MySQL, MariaDB) resumes without comparing, and may publish duplicates. " +
+	"As a last resort, `outboxd checkpoint delete` starts over as OUTBOXD_START says, which can skip events."
 
 func (s *Store) unreadableFault(kind string, cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,

@@ -111,7 +111,7 @@ func TestMissingPositionRecordStopsStartup(t *testing.T) {
 		f.deliverAndStop(50)
 		harness.Produce(t, f.checkpointTopic(), f.recordKey("place"), nil)
 		f.commit(50)
-		f.requirePositionLost(f.checkpointTopic(), "outboxd checkpoint delete")
+		f.requirePositionLost(f.checkpointTopic(), "outboxd recover", "outboxd checkpoint delete")
 		f.run(3, "checkpoint", "show")
 		f.run(0, "checkpoint", "delete", "--yes")
 		if out := f.run(0, "checkpoint", "show"); !strings.Contains(out, "no checkpoint has been saved") {
