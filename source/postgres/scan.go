@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -104,7 +105,7 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	switch {
 	case err != nil:
 	case state == nil:
-		err = fmt.Errorf("slot %q was dropped while it was being read", slot)
+		err = droppedSlotError(ctx, stream, slot)
 	case state.Confirmed > pos.LSN:
 		err = source.ErrAdvanced
 	default:
@@ -112,6 +113,20 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	}
 	closeScan(ctx, stream)
 	return nil, err
+}
+
+// droppedSlotError returns the stream's error, because the server drops a temporary slot as soon as decoding fails.
+func droppedSlotError(ctx context.Context, stream *replconn.Stream, slot string) error {
+	ctx, cancel := context.WithTimeout(ctx, replconn.StatusInterval)
+	defer cancel()
+	for {
+		switch _, err := stream.Next(ctx); {
+		case fault.As(err) != nil:
+			return err
+		case err != nil:
+			return fmt.Errorf("slot %q was dropped while it was being read: %v", slot, err) //nolint:errorlint // the caller must not reopen it
+		}
+	}
 }
 
 // chooseScanSlot prepares c.repl for a scan and returns the name of the slot that it will read.
