@@ -200,7 +200,12 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	if c.Ledger, err = r.closeGaps(ctx, c); err != nil {
 		return err
 	}
-	return save(c.Position)
+	if err := save(c.Position); err != nil || r.result.Vanished == 0 || r.AcceptGap != "" {
+		return err
+	}
+	return &fault.Error{Code: fault.CodeVerifyDiffers, Exit: fault.ExitFailure,
+		Found: fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
+		Fix:   "Those events are not in Kafka; insert them again from a backup or from the application's data. `outboxd run` continues from the new position."}
 }
 
 func (r *recoverer) newSource(lease source.Lease, g *gap) (*recovery.Source, error) {

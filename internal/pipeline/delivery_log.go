@@ -18,7 +18,7 @@ type EventID struct {
 	ID    []byte
 }
 
-// DeliveryReceiver is told which events are delivered. Its methods are called from any goroutine. They must not block
+// DeliveryReceiver receives the ids of delivered events. Its methods are called from any goroutine. They must not block
 // or call the engine.
 type DeliveryReceiver interface {
 	// Delivered receives events that the sink has acknowledged and that a saved checkpoint covers. It may keep them.

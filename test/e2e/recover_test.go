@@ -444,3 +444,22 @@ func TestRecoverRespectsParkedAndRejectedEvents(t *testing.T) {
 		f.requireDelivered("released after the recovery", want, 0)
 	})
 }
+
+// An open transaction delays the new slot, and a row of the gap is deleted meanwhile.
+func TestRecoverFailsIfRowsVanish(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.deliverAndStop(5)
+	f.commitEvent("kept", 1)
+	f.commitEvent("deleted", 1)
+	f.losePosition()
+	blocker := f.insertUncommitted()
+	p := harness.Start(t, f.commandWithArgs("recover", "--yes"))
+	p.WaitLog(t, `"action":"recover"`, 0)
+	f.exec("DELETE FROM outbox WHERE aggregate_id = 'deleted'")
+	if err := blocker.Rollback(); err != nil {
+		t.Fatal(err)
+	}
+	requireExit(t, p, 1, "verify_differs", "1 of the missing rows")
+	f.finish(f.startActive(), "a row vanished", 0)
+}
