@@ -1,0 +1,42 @@
+package debezium
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+)
+
+// Cutover describes a Postgres connector whose slot outboxd cannot read, because its plugin is not pgoutput.
+// outboxd replaces it through a new slot; docs/debezium-cutover.md has the procedure.
+type Cutover struct {
+	Plugin string // the connector's plugin.name
+	Slot   string // the connector's slot.name
+}
+
+// Settings returns the variables that select the new slot, for the outboxd connector called name.
+// The slot's default name is avoided, because connectors often name their slot after themselves.
+func (c *Cutover) Settings(name string) []Setting {
+	slot := cmp.Or(strings.ReplaceAll(name, "-", "_"), "outboxd") + "_pgoutput"
+	return []Setting{
+		{"OUTBOXD_POSTGRES_SLOT", slot},
+		{"OUTBOXD_POSTGRES_PUBLICATION", slot},
+		{"OUTBOXD_START", "resume"}, // a first start at the end of the WAL would skip what Debezium has not published
+	}
+}
+
+// Steps returns the procedure for an operator. command is the import-debezium command
+// line with its inputs, quoted for a shell. envFile is the env file's path, if it is known.
+func (c *Cutover) Steps(command, envFile string) string {
+	env := "--env-file " + cmdline.ShellQuote(cmp.Or(envFile, "outboxd.env"))
+	return fmt.Sprintf(`The connector uses %s, but outboxd reads only pgoutput and needs a new slot. The application can keep writing.
+1. While the connector is running, create the publication and the new slot:
+     %s %s --prepare
+2. Let the connector catch up, then stop it (PUT /connectors/NAME/stop).
+3. Take over its position. This checks that no event is missed, and drops its slot %q:
+     %[2]s %[3]s --apply
+4. Start outboxd. After a clean stop, only the connector's last transaction is duplicated:
+     outboxd run %[3]s
+`, c.Plugin, command, env, c.Slot)
+}
