@@ -1,0 +1,188 @@
+// Package connectconfig reads the configuration of a Kafka Connect connector, a Connect
+// worker or Debezium Server from the files in which people keep them. It undoes the
+// quoting of each form and does not interpret the options. It executes nothing, reads
+// no other file, and never quotes an option's value in an error.
+package connectconfig
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Config is the configuration of a connector or a worker.
+type Config struct {
+	Form    string // the form of the file, for messages
+	Name    string // the connector's name; "": the file has none
+	Server  bool   // Debezium Server; its properties are renamed to connector options
+	Options map[string]string
+
+	// Variables lists, by option, the expressions that a shell, Compose, Helm or Quarkus
+	// replaces before the connector sees the value, as they appear in Options. Any other
+	// ${…} in a value reaches the connector as it is.
+	Variables map[string][]string
+
+	Notes []string // warnings about the file
+
+	label string // the Compose service or Kubernetes resource, if there is no Name
+}
+
+// AmbiguousError reports a file with several connectors of which none can be preferred.
+type AmbiguousError struct{ Names []string }
+
+func (e *AmbiguousError) Error() string {
+	return fmt.Sprintf("the file has %d connectors: %s", len(e.Names), strings.Join(e.Names, ", "))
+}
+
+// Read returns the connector in file. If there are several, it returns the one called
+// name or, if name is empty, the only one that uses the Outbox Event Router.
+func Read(file []byte, name string) (*Config, error) {
+	r := &reader{}
+	if err := r.readFile(file); err != nil {
+		return nil, err
+	}
+	found := r.finish(r.connectors)
+	if len(found) == 0 {
+		return nil, fmt.Errorf("%s: no connector found: %s", r.form, cmp.Or(r.hint, "connector.class is not set"))
+	}
+	if name != "" {
+		named := filter(found, func(c *Config) bool { return cmp.Or(c.Name, c.label) == name })
+		if len(named) == 0 {
+			return nil, fmt.Errorf("no connector is called %q; the file has %s", name, strings.Join(names(found), ", "))
+		}
+		if len(named) > 1 {
+			return nil, fmt.Errorf("the file has %d different configurations of connector %q; pass a file with only one", len(named), name)
+		}
+		return named[0], nil
+	}
+	if outbox := filter(found, usesRouter); len(outbox) > 0 {
+		found = outbox
+	}
+	if len(found) > 1 {
+		return nil, &AmbiguousError{names(found)}
+	}
+	return found[0], nil
+}
+
+// ReadWorker returns the Kafka Connect worker in file. The options have the names of
+// the worker's properties and include the defaults of the Debezium image or of Strimzi.
+func ReadWorker(file []byte) (*Config, error) {
+	r := &reader{wantWorker: true}
+	if err := r.readFile(file); err != nil {
+		return nil, err
+	}
+	found := r.finish(r.workers)
+	if len(found) == 0 {
+		return nil, fmt.Errorf("%s: no Kafka Connect worker found: expected its properties, its environment variables, a Compose service or a KafkaConnect resource", r.form)
+	}
+	for _, other := range found[1:] {
+		if !maps.Equal(sharedOptions(found[0]), sharedOptions(other)) {
+			return nil, fmt.Errorf("the file has %d different workers (%s); pass a file with only the one that runs the connector", len(found), strings.Join(names(found), ", "))
+		}
+	}
+	return found[0], nil
+}
+
+// sharedOptions returns the options on which the workers of one cluster agree.
+func sharedOptions(worker *Config) map[string]string {
+	options := maps.Clone(worker.Options)
+	maps.DeleteFunc(options, func(option, _ string) bool { return strings.HasPrefix(option, "rest.") || option == "listeners" })
+	return options
+}
+
+func usesRouter(c *Config) bool {
+	for option, value := range c.Options {
+		if strings.HasPrefix(option, "transforms.") && strings.HasSuffix(strings.TrimSpace(value), "EventRouter") {
+			return true
+		}
+	}
+	return false
+}
+
+func filter(configs []*Config, keep func(*Config) bool) []*Config {
+	return slices.DeleteFunc(slices.Clone(configs), func(c *Config) bool { return !keep(c) })
+}
+
+func names(configs []*Config) []string {
+	list := make([]string, len(configs))
+	for i, c := range configs {
+		list[i] = cmp.Or(c.Name, c.label, "(no name)")
+	}
+	return list
+}
+
+// A reader collects the configurations in a file. Forms nest: a Compose file can hold a
+// script that holds JSON.
+type reader struct {
+	variables
+	wantWorker          bool
+	form                string // of the outermost text
+	depth               int
+	connectors, workers []*Config
+	hint                string // why no connector was found
+}
+
+const maxDepth = 5
+
+func (r *reader) readFile(file []byte) error {
+	text, err := decodeText(file)
+	if err != nil {
+		return err
+	}
+	if strings.TrimSpace(text) == "" {
+		return errors.New("the file is empty")
+	}
+	return r.read(text, detect(text))
+}
+
+func (r *reader) read(text string, f form) error {
+	if r.depth == maxDepth {
+		return errors.New("the configuration is nested too deeply")
+	}
+	r.form = cmp.Or(r.form, f.name)
+	r.depth++
+	defer func() { r.depth-- }()
+	if err := f.read(r, text); err != nil {
+		return fmt.Errorf("%s: %w", f.name, err)
+	}
+	return nil
+}
+
+// addConnector adds a Kafka Connect connector. Its name option overrides name.
+func (r *reader) addConnector(name string, options map[string]string) {
+	name = cmp.Or(options["name"], name)
+	delete(options, "name")
+	r.connectors = append(r.connectors, &Config{Name: strings.TrimSpace(name), Options: options})
+}
+
+// finish restores the variables in configs and drops duplicates, such as those of a
+// script that either creates or updates a connector.
+func (r *reader) finish(configs []*Config) []*Config {
+	var unique []*Config
+	for _, c := range configs {
+		options := map[string]string{}
+		c.Form, c.Variables = r.form, map[string][]string{}
+		c.Name, _ = r.restore(c.Name)
+		c.label, _ = r.restore(c.label)
+		for option, value := range c.Options {
+			option, _ = r.restore(option)
+			value, expressions := r.restore(value)
+			if options[option] = value; len(expressions) > 0 {
+				c.Variables[option] = expressions
+			}
+		}
+		c.Options = options
+		i := slices.IndexFunc(unique, func(u *Config) bool {
+			return (u.Name == c.Name || u.Name == "" || c.Name == "") && maps.Equal(u.Options, c.Options)
+		})
+		if i < 0 {
+			unique = append(unique, c)
+		} else if unique[i].Name == "" {
+			unique[i].Name = c.Name
+		}
+	}
+	return unique
+}

@@ -1,0 +1,174 @@
+package connectconfig
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// object is a JSON object or a YAML mapping.
+type object = map[string]any
+
+// asObject returns value if it is an object, or nil.
+func asObject(value any) object {
+	o, _ := value.(object)
+	return o
+}
+
+// member returns the value at path, or nil.
+func member(value any, path ...string) any {
+	for _, name := range path {
+		value = asObject(value)[name]
+	}
+	return value
+}
+
+// textAt returns the scalar at path, or "".
+func textAt(value any, path ...string) string {
+	switch value := member(value, path...).(type) {
+	case nil, object, []any:
+		return ""
+	default:
+		return fmt.Sprint(value)
+	}
+}
+
+// readDocument reads a decoded JSON or YAML document.
+func (r *reader) readDocument(document any) error {
+	if services, ok := member(document, "services").(object); ok {
+		r.interpolateCompose(services)
+	}
+	return r.search(document, "", "")
+}
+
+func (r *reader) interpolateCompose(value any) any {
+	switch value := value.(type) {
+	case string:
+		return r.interpolate(value, composeSyntax)
+	case object:
+		for name, v := range value {
+			value[name] = r.interpolateCompose(v)
+		}
+	case []any:
+		for i, v := range value {
+			value[i] = r.interpolateCompose(v)
+		}
+	}
+	return value
+}
+
+// search finds configurations at any depth, which covers lists of resources, the
+// responses of Connect's REST API and ConfigMaps. value is the member key of an
+// object, and name is that object's name.
+func (r *reader) search(value any, key, name string) error {
+	switch value := value.(type) {
+	case string:
+		if r.embeds(value) {
+			if err := r.read(value, detect(value)); err != nil {
+				return fmt.Errorf("in the text of %s: %w", key, err)
+			}
+		}
+	case []any:
+		for _, element := range value {
+			if err := r.search(element, key, ""); err != nil {
+				return err
+			}
+		}
+	case object:
+		if found, err := r.readObject(value, key, name); found || err != nil {
+			return err
+		}
+		name = cmp.Or(textAt(value, "name"), textAt(value, "metadata", "name"))
+		for _, key := range slices.Sorted(maps.Keys(value)) {
+			if err := r.search(value[key], key, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// readObject adds the configuration that o is, and reports whether there is nothing more in o.
+func (r *reader) readObject(o object, key, name string) (bool, error) {
+	spec, resource := o["spec"], textAt(o, "metadata", "name")
+	switch kind := textAt(o, "kind"); {
+	case kind == "KafkaConnector":
+		options, err := flatten(member(spec, "config"))
+		options["connector.class"] = cmp.Or(textAt(spec, "class"), options["connector.class"])
+		if tasks := textAt(spec, "tasksMax"); tasks != "" {
+			options["tasks.max"] = tasks
+		}
+		delete(options, "name") // Strimzi uses the resource's
+		r.addConnector(resource, options)
+		return true, err
+	case kind == "KafkaConnect":
+		return true, r.addStrimziWorker(resource, spec)
+	case kind == "DebeziumServer":
+		r.hint = "a DebeziumServer resource is not read; pass the ConfigMap that the operator creates from it"
+		return true, nil
+	case kind == "ConfigMap":
+		r.addEnvironment(resource, "", r.environment(o["data"]))
+	case o["connector.class"] != nil:
+		options, err := flatten(o)
+		r.addConnector(name, options)
+		return true, err
+	case o["environment"] != nil: // a Compose service
+		r.addEnvironment(key, textAt(o, "image"), r.environment(o["environment"]))
+	case o["env"] != nil: // a Kubernetes container
+		r.addEnvironment(textAt(o, "name"), textAt(o, "image"), r.environment(o["env"]))
+	}
+	return false, nil
+}
+
+// flatten returns the members of an object as options. Lists are joined with commas.
+func flatten(value any) (map[string]string, error) {
+	options := map[string]string{}
+	o := asObject(value)
+	for _, option := range slices.Sorted(maps.Keys(o)) {
+		if o[option] == nil {
+			continue
+		}
+		list, ok := o[option].([]any)
+		if !ok {
+			list = []any{o[option]}
+		}
+		texts := make([]string, len(list))
+		for i, element := range list {
+			switch element.(type) {
+			case object, map[any]any, []any:
+				return options, fmt.Errorf("%q is not a string, a number or a boolean", option)
+			}
+			texts[i] = textAt(element)
+		}
+		options[option] = strings.Join(texts, ",")
+	}
+	return options, nil
+}
+
+// environment returns a container's variables, from a mapping or from a list of
+// NAME=VALUE strings or of objects with a name and a value.
+func (r *reader) environment(value any) map[string]string {
+	env := map[string]string{}
+	set := func(name, value string, inFile bool) {
+		if env[name] = value; !inFile {
+			env[name] = r.mark("${" + name + "}")
+		}
+	}
+	switch value := value.(type) {
+	case object:
+		for name, v := range value {
+			set(name, textAt(v), v != nil)
+		}
+	case []any:
+		for _, entry := range value {
+			if assignment, ok := entry.(string); ok {
+				set(strings.Cut(assignment, "="))
+			} else {
+				set(textAt(entry, "name"), kubernetesVariable.ReplaceAllStringFunc(textAt(entry, "value"), r.mark), member(entry, "valueFrom") == nil)
+			}
+		}
+	}
+	return env
+}

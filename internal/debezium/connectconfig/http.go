@@ -1,0 +1,61 @@
+package connectconfig
+
+import (
+	"net/url"
+	"regexp"
+	"strings"
+)
+
+var (
+	httpBody  = regexp.MustCompile(`(?ms)^\s*\{\s*["/].*?(?:^(?:###|>|GET |DELETE )|\z)`)
+	configURL = regexp.MustCompile(`/connectors/([^/\s]+)/config/?$`)
+)
+
+// readHTTP reads the request files of editors' HTTP clients.
+func (r *reader) readHTTP(text string) error {
+	requests := hasHTTPRequest.FindAllStringSubmatchIndex(text, -1)
+	for i, request := range requests {
+		start, end := request[1], len(text)
+		if i+1 < len(requests) {
+			end = requests[i+1][0]
+		}
+		at := httpBody.FindStringIndex(text[start:end])
+		if at == nil {
+			continue
+		}
+		body := text[start+at[0] : start+at[1]]
+		if body = body[:strings.LastIndexByte(body, '}')+1]; !r.embeds(body) {
+			continue
+		}
+		first := len(r.connectors)
+		if err := r.readJSON(atLine(lineAt(text, start+at[0]), r.markTemplates(body))); err != nil {
+			return err
+		}
+		r.nameConnectors(first, nameInURL(text[request[2]:request[3]]))
+	}
+	return nil
+}
+
+// atLine pads text so that errors report the line numbers of the enclosing file.
+func atLine(line int, text string) string { return strings.Repeat("\n", max(line-1, 0)) + text }
+
+// nameInURL returns NAME from the URL of PUT /connectors/NAME/config, or "".
+func nameInURL(address string) string {
+	m := configURL.FindStringSubmatch(address)
+	if m == nil {
+		return ""
+	}
+	if name, err := url.PathUnescape(m[1]); err == nil {
+		return name
+	}
+	return m[1]
+}
+
+// nameConnectors names the unnamed connectors from index first on.
+func (r *reader) nameConnectors(first int, name string) {
+	for _, c := range r.connectors[first:] {
+		if c.Name == "" && !c.Server {
+			c.Name = name
+		}
+	}
+}

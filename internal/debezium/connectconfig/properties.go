@@ -1,0 +1,137 @@
+package connectconfig
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+)
+
+var (
+	// envAssignment matches a line of an env file, which has no escapes.
+	envAssignment = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
+	wholeVariable = regexp.MustCompile(`^"?\$([A-Z_][A-Z0-9_]*)"?$`)
+)
+
+// readProperties reads Java properties, an env file, or a mixture of the two.
+func (r *reader) readProperties(text string) error {
+	properties, env := map[string]string{}, map[string]string{}
+	if err := r.parseProperties(text, properties, env); err != nil {
+		return err
+	}
+	switch {
+	case properties["connector.class"] != "":
+		r.addConnector("", properties)
+	case isWorker(properties):
+		r.workers = append(r.workers, &Config{Options: properties})
+	default:
+		r.addSettings(properties, env)
+	}
+	return nil
+}
+
+// parseProperties adds the lines of text to properties and env.
+func (r *reader) parseProperties(text string, properties, env map[string]string) error {
+	lines := strings.Split(text, "\n")
+	for n := 0; n < len(lines); n++ {
+		line := strings.TrimSpace(lines[n])
+		if line == "" || line[0] == '#' || line[0] == '!' {
+			continue
+		}
+		if m := envAssignment.FindStringSubmatch(line); m != nil {
+			env[m[1]] = r.envValue(strings.TrimSpace(m[2]))
+			continue
+		}
+		first := n + 1
+		for continues(line) && n+1 < len(lines) {
+			n++
+			line = line[:len(line)-1] + strings.TrimSpace(lines[n])
+		}
+		name, value, err := splitProperty(line)
+		if err != nil {
+			return fmt.Errorf("line %d: %w", first, err)
+		}
+		properties[name] = value
+	}
+	return nil
+}
+
+// addSettings adds what properties and the environment, which overrides them, configure together.
+func (r *reader) addSettings(properties, env map[string]string) {
+	for name, value := range env {
+		if property, ok := serverProperty(name); ok {
+			delete(properties, "%prod."+property)
+			properties[property] = value
+			delete(env, name)
+		}
+	}
+	r.addServer("", properties)
+	r.addEnvironment("", "", env)
+}
+
+func (r *reader) envValue(value string) string {
+	if m := wholeVariable.FindStringSubmatch(value); m != nil {
+		return r.mark("${" + m[1] + "}")
+	}
+	if n := len(value); n > 1 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
+		return value[1 : n-1]
+	}
+	return value
+}
+
+// splitProperty splits a logical line as java.util.Properties does.
+func splitProperty(line string) (name, value string, err error) {
+	end := 0
+	for end < len(line) && !strings.ContainsRune("=: \t", rune(line[end])) {
+		if line[end] == '\\' {
+			end++
+		}
+		end++
+	}
+	if end >= len(line) {
+		return "", "", errors.New("expected KEY=VALUE")
+	}
+	if line[0] == '"' {
+		return "", "", errors.New("the name is in quotes; if this is JSON, the opening brace is missing")
+	}
+	value = strings.TrimLeft(line[end:], " \t")
+	if value != "" && (value[0] == '=' || value[0] == ':') {
+		value = value[1:]
+	}
+	if name, err = unescape(line[:end]); err != nil {
+		return "", "", err
+	}
+	value, err = unescape(strings.TrimSpace(value))
+	return name, value, err
+}
+
+// continues reports whether line ends with an unescaped backslash.
+func continues(line string) bool { return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1 }
+
+var (
+	propertyEscape = regexp.MustCompile(`(?:\\u[0-9a-fA-F]{4})+|\\.`)
+	controlEscapes = map[string]string{`\t`: "\t", `\n`: "\n", `\r`: "\r", `\f`: "\f"}
+)
+
+func unescape(text string) (unescaped string, err error) {
+	unescaped = propertyEscape.ReplaceAllStringFunc(text, func(escape string) string {
+		if control, ok := controlEscapes[escape]; ok {
+			return control
+		}
+		if escape[1] != 'u' {
+			return escape[1:]
+		}
+		var units []uint16
+		for _, digits := range strings.Split(escape, `\u`)[1:] {
+			unit, parseErr := strconv.ParseUint(digits, 16, 16)
+			if parseErr != nil {
+				err = errors.New(`\u must be followed by four hex digits`)
+			}
+			units = append(units, uint16(unit))
+		}
+		return string(utf16.Decode(units))
+	})
+	return unescaped, err
+}

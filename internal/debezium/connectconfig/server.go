@@ -1,0 +1,76 @@
+package connectconfig
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// serverNames maps Debezium Server's property prefixes to connector options. The first match wins.
+var serverNames = []struct{ server, option string }{
+	{"debezium.source.", ""}, {"quarkus.debezium.", ""},
+	{"debezium.transforms", "transforms"}, {"debezium.predicates", "predicates"},
+	{"debezium.format.key.", "key.converter."}, {"debezium.format.value.", "value.converter."}, {"debezium.format.header.", "header.converter."},
+	{"debezium.sink.kafka.producer.", "producer.override."},
+}
+
+var serverFormats = map[string]string{
+	"json": jsonConverter, "jsonbytearray": jsonConverter, "simplestring": "StringConverter", "binary": "BinaryDataConverter",
+	"avro": "AvroConverter", "protobuf": "ProtobufConverter", "cloudevents": "CloudEventsConverter",
+}
+
+// serverProperty returns the property of Debezium Server that an environment variable sets.
+func serverProperty(variable string) (string, bool) {
+	property := variable
+	if !strings.Contains(variable, ".") {
+		property = strings.ToLower(strings.ReplaceAll(variable, "_", "."))
+	}
+	return property, strings.HasPrefix(property, "debezium.") || strings.HasPrefix(property, "quarkus.")
+}
+
+// addServer adds the Debezium Server that properties configure, if any.
+func (r *reader) addServer(label string, properties map[string]string) {
+	options := map[string]string{}
+	shared := map[string]string{} // options for all three converters
+	for _, name := range slices.Sorted(maps.Keys(properties)) {
+		value := properties[name]
+		// Of Quarkus's profiles, only prod is active in a deployment.
+		if active, ok := strings.CutPrefix(name, "%prod."); ok {
+			name = active
+		} else if _, overridden := properties["%prod."+name]; overridden || strings.HasPrefix(name, "%") {
+			continue
+		}
+		value = r.interpolate(value, quarkusSyntax)
+		option := serverOption(name)
+		switch part, isFormat := strings.CutPrefix(name, "debezium.format."); {
+		case isFormat && (part == "key" || part == "value" || part == "header"):
+			options[part+".converter"] = cmp.Or(serverFormats[strings.ToLower(value)], value)
+		case isFormat && option == name:
+			shared[part] = value
+		default:
+			options[option] = value
+		}
+	}
+	if options["connector.class"] == "" {
+		return
+	}
+	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
+		for option, value := range shared {
+			option = converter + "." + option
+			options[option] = cmp.Or(options[option], value)
+		}
+		options[converter] = cmp.Or(options[converter+".class"], options[converter], jsonConverter)
+	}
+	delete(options, "name") // Debezium Server names its engine itself
+	r.connectors = append(r.connectors, &Config{Server: true, Options: options, label: label})
+}
+
+func serverOption(property string) string {
+	for _, n := range serverNames {
+		if rest, ok := strings.CutPrefix(property, n.server); ok {
+			return n.option + rest
+		}
+	}
+	return property
+}

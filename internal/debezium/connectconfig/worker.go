@@ -1,0 +1,124 @@
+package connectconfig
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+const jsonConverter = "org.apache.kafka.connect.json.JsonConverter"
+
+// debeziumImageOptions are the properties that the debezium/connect image takes from
+// variables without the CONNECT_ prefix, with their defaults. The image overwrites
+// the prefixed variables with them.
+var debeziumImageOptions = []struct{ option, fallback string }{
+	{"bootstrap.servers", ""}, {"group.id", "1"},
+	{"config.storage.topic", ""}, {"offset.storage.topic", ""}, {"status.storage.topic", ""},
+	{"key.converter", jsonConverter}, {"value.converter", jsonConverter},
+}
+
+// confluentName decodes a variable's name as Confluent's images do.
+var confluentName = strings.NewReplacer("___", "-", "__", "_", "_", ".")
+
+// addEnvironment adds the worker or the Debezium Server that env configures, if any.
+func (r *reader) addEnvironment(label, image string, env map[string]string) {
+	properties := map[string]string{}
+	worker := &Config{label: label, Options: map[string]string{}}
+	for name, value := range env {
+		if option, ok := strings.CutPrefix(name, "CONNECT_"); ok {
+			worker.Options[confluentName.Replace(strings.ToLower(option))] = value
+		} else if property, ok := serverProperty(name); ok {
+			properties[property] = value
+		}
+	}
+	r.addServer(label, properties)
+	switch {
+	case env["BOOTSTRAP_SERVERS"] != "" && (env["OFFSET_STORAGE_TOPIC"] != "" || env["KEY_CONVERTER"] != "" || env["VALUE_CONVERTER"] != ""),
+		strings.Contains(image, "debezium/connect"):
+		applyDebeziumImage(worker, env)
+	case !isWorker(worker.Options):
+		return
+	}
+	r.workers = append(r.workers, worker)
+}
+
+func isWorker(options map[string]string) bool {
+	return options["connector.class"] == "" && cmp.Or(options["bootstrap.servers"], options["key.converter"], options["value.converter"]) != ""
+}
+
+func applyDebeziumImage(worker *Config, env map[string]string) {
+	for _, o := range debeziumImageOptions {
+		name := strings.ToUpper(strings.ReplaceAll(o.option, ".", "_"))
+		value := cmp.Or(env[name], o.fallback)
+		if value == "" {
+			continue
+		}
+		if prefixed := worker.Options[o.option]; prefixed != "" && prefixed != value {
+			worker.Notes = append(worker.Notes, fmt.Sprintf("CONNECT_%s has no effect: the Debezium image uses %[1]s or its default", name))
+		}
+		worker.Options[o.option] = value
+	}
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		if strings.HasPrefix(name, "KEY_CONVERTER_") || strings.HasPrefix(name, "VALUE_CONVERTER_") {
+			worker.Notes = append(worker.Notes, fmt.Sprintf("%s has no effect: the Debezium image reads only CONNECT_%[1]s", name))
+		}
+	}
+}
+
+// addStrimziWorker adds the worker that Strimzi creates from the spec of a KafkaConnect resource.
+func (r *reader) addStrimziWorker(name string, spec any) error {
+	config, err := flatten(member(spec, "config"))
+	options := map[string]string{
+		"key.converter": jsonConverter, "value.converter": jsonConverter,
+		"offset.storage.topic": cmp.Or(textAt(spec, "offsetStorageTopic"), "connect-cluster-offsets"),
+	}
+	maps.Copy(options, config)
+	options["bootstrap.servers"] = textAt(spec, "bootstrapServers")
+	for option, value := range r.strimziSecurity(spec) {
+		options[option], options["producer."+option] = value, value
+	}
+	r.workers = append(r.workers, &Config{label: name, Options: options})
+	return err
+}
+
+func (r *reader) strimziSecurity(spec any) map[string]string {
+	secret := func(reference any, key string) string {
+		return r.mark("${secret:" + textAt(reference, "secretName") + "/" + cmp.Or(textAt(reference, key), textAt(reference, "pattern")) + "}")
+	}
+	options := map[string]string{}
+	saslProtocol := "SASL_PLAINTEXT"
+	if member(spec, "tls") != nil {
+		options["security.protocol"], saslProtocol = "SSL", "SASL_SSL"
+	}
+	if trusted, _ := member(spec, "tls", "trustedCertificates").([]any); len(trusted) > 0 {
+		options["ssl.truststore.type"], options["ssl.truststore.certificates"] = "PEM", secret(trusted[0], "certificate")
+	}
+	authentication := member(spec, "authentication")
+	switch kind := textAt(authentication, "type"); kind {
+	case "":
+	case "tls":
+		pair := member(authentication, "certificateAndKey")
+		options["ssl.keystore.type"] = "PEM"
+		options["ssl.keystore.certificate.chain"], options["ssl.keystore.key"] = secret(pair, "certificate"), secret(pair, "key")
+	case "plain", "scram-sha-256", "scram-sha-512":
+		module := "scram.ScramLoginModule"
+		if kind == "plain" {
+			module = "plain.PlainLoginModule"
+		}
+		options["security.protocol"], options["sasl.mechanism"] = saslProtocol, strings.ToUpper(kind)
+		options["sasl.jaas.config"] = fmt.Sprintf(`org.apache.kafka.common.security.%s required username="%s" password="%s";`,
+			module, textAt(authentication, "username"), secret(member(authentication, "passwordSecret"), "password"))
+	case "oauth":
+		options["security.protocol"], options["sasl.mechanism"] = saslProtocol, "OAUTHBEARER"
+	default: // custom
+		if textAt(authentication, "sasl") == "true" {
+			options["security.protocol"] = saslProtocol
+		}
+		for option := range asObject(member(authentication, "config")) {
+			options[option] = textAt(authentication, "config", option)
+		}
+	}
+	return options
+}
