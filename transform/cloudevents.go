@@ -26,6 +26,17 @@ func (p *plan) ceType(row *source.Row) []byte {
 	return p.tableName
 }
 
+// ceSubject returns the CloudEvents subject attribute, which may be empty, and the column that determines its encoding.
+func (p *plan) ceSubject(e *event) (column int, subject []byte) {
+	switch {
+	case p.memberKey:
+		return p.key, e.key
+	case p.aggregateID >= 0:
+		return p.aggregateID, e.row.Values[p.aggregateID].Data
+	}
+	return noColumn, nil
+}
+
 // isAttributeLiteral reports whether a JSON value is valid as a CloudEvents attribute: a string,
 // a boolean, null or a 32-bit integer. Any other value must be written as a string.
 func isAttributeLiteral(value []byte) bool {
@@ -67,10 +78,8 @@ func (r *Router) addCloudEventHeaders(e *event) {
 	add("ce_id", r.printable(p.id, e.row.Values[p.id].Data))
 	add("ce_source", p.ceSource)
 	add("ce_type", p.ceType(e.row))
-	if c := p.aggregateID; c >= 0 && len(e.row.Values[c].Data) > 0 { // CloudEvents forbids an empty subject
-		add("ce_subject", r.printable(c, e.row.Values[c].Data))
-	} else if p.keyPath != nil && len(e.key) > 0 {
-		add("ce_subject", e.key)
+	if c, subject := p.ceSubject(e); len(subject) > 0 { // CloudEvents forbids an empty subject
+		add("ce_subject", r.printable(c, subject))
 	}
 	from := len(r.arena.b)
 	r.arena.b = e.at.UTC().AppendFormat(r.arena.b, timeLayout)
@@ -104,10 +113,8 @@ func (r *Router) appendCloudEventData(b []byte, e *event) []byte {
 			b = appendString(b, value, false)
 		}
 	}
-	if c := p.aggregateID; c >= 0 && len(e.row.Values[c].Data) > 0 {
-		text(`,"subject":`, c, e.row.Values[c].Data)
-	} else if p.keyPath != nil && len(e.key) > 0 {
-		text(`,"subject":`, p.key, e.key)
+	if c, subject := p.ceSubject(e); len(subject) > 0 {
+		text(`,"subject":`, c, subject)
 	}
 	if len(e.key) > 0 {
 		text(`,"partitionkey":`, p.keyColumn(e), e.key)

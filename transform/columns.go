@@ -9,15 +9,20 @@ import (
 )
 
 // None as Columns.AggregateID keys every event by its ID, without a warning.
+// As Columns.AggregateType or Columns.EventType it leaves the role unused.
 const None = "none"
 
-// Columns maps each role to a column name, which is case-sensitive. An empty name
-// selects the conventional column, matched case-insensitively.
+// Columns maps each role to a field. An empty field selects the conventional column.
+//
+// A field is a column name, optionally followed by a JSONPath of member names and by decoders, as in id|uuid,
+// headers:$.tenant or body:$.data|base64. The decoders are uuid (16 bytes to text), base64, json (the text is JSON)
+// and classname (without its namespace). A path may also follow a decoder. Before a path, "payload" stands for the
+// payload's column whatever its name, and a path alone selects from the payload itself.
+//
+// A name matches a column exactly or, failing that, regardless of case and underscores.
 type Columns struct {
 	ID string // id or event_id; required
-	// AggregateID defaults to aggregate_id or aggregateid; without such a column the
-	// event ID is the key. It may also be "payload:" followed by a JSONPath of member
-	// names, such as $.order.id.
+	// AggregateID defaults to aggregate_id or aggregateid; without such a column the event ID is the key.
 	AggregateID   string
 	AggregateType string // aggregate_type or aggregatetype; optional
 	EventType     string // event_type or type; optional
@@ -26,44 +31,54 @@ type Columns struct {
 	Headers       string // a JSON object whose members become headers; "": none
 	Trace         string // traceparent or tracingspancontext; used only for the traceparent header
 	SchemaVersion string // integer version of the value schema; "": none
+	// RowID is the column that identifies a row. It defaults to ID's column or, if ID is a JSON member, to id or event_id.
+	RowID string
 }
 
 // A role is a purpose that a column serves, such as the event ID.
 type role struct {
 	label        string // in messages
 	variable     string
-	configured   string   // configured column name, or ""
+	configured   string   // configured field, or ""
 	conventional []string // conventional column names
 	required     bool
+	composite    bool // a member may be an object or array
 }
 
 func (r *rules) id() role {
-	return role{"event id", r.variable("COLUMN_ID"), r.cfg.Columns.ID, []string{"id", "event_id"}, true}
+	return role{label: "event id", variable: r.variable("COLUMN_ID"), configured: r.cfg.Columns.ID, conventional: []string{"id", "event_id"}, required: true}
 }
 
 func (r *rules) aggregateID() role {
-	return role{"aggregate id", r.variable("COLUMN_AGGREGATE_ID"), r.cfg.Columns.AggregateID, []string{"aggregate_id", "aggregateid"}, false}
+	return role{label: "aggregate id", variable: r.variable("COLUMN_AGGREGATE_ID"), configured: r.cfg.Columns.AggregateID, conventional: []string{"aggregate_id", "aggregateid"}}
 }
 
 func (r *rules) aggregateType() role {
-	return role{"aggregate type", r.variable("COLUMN_AGGREGATE_TYPE"), r.cfg.Columns.AggregateType, []string{"aggregate_type", "aggregatetype"}, false}
+	return role{label: "aggregate type", variable: r.variable("COLUMN_AGGREGATE_TYPE"), configured: r.cfg.Columns.AggregateType, conventional: []string{"aggregate_type", "aggregatetype"}}
 }
 
 func (r *rules) eventType() role {
-	return role{"event type", r.variable("COLUMN_EVENT_TYPE"), r.cfg.Columns.EventType, []string{"event_type", "type"}, false}
+	return role{label: "event type", variable: r.variable("COLUMN_EVENT_TYPE"), configured: r.cfg.Columns.EventType, conventional: []string{"event_type", "type"}}
 }
 
 func (r *rules) payload() role {
-	return role{"payload", r.variable("COLUMN_PAYLOAD"), r.cfg.Columns.Payload, []string{"payload"}, true}
+	return role{label: "payload", variable: r.variable("COLUMN_PAYLOAD"), configured: r.cfg.Columns.Payload, conventional: []string{"payload"}, required: true, composite: true}
 }
 
 func (r *rules) trace() role {
-	return role{"trace", r.variable("COLUMN_TRACE"), r.cfg.Columns.Trace, []string{"traceparent", "tracingspancontext"}, true}
+	return role{label: "trace", variable: r.variable("COLUMN_TRACE"), configured: r.cfg.Columns.Trace, conventional: []string{"traceparent", "tracingspancontext"}, required: true}
 }
 
 // optionalRole returns a role that has no conventional column and is unused unless configured.
 func (r *rules) optionalRole(what, variable, setting string) role {
 	return role{label: what, variable: r.variable(variable), configured: setting}
+}
+
+// compositeRole is an optionalRole whose value may be a JSON object or array.
+func (r *rules) compositeRole(what, variable, setting string) role {
+	of := r.optionalRole(what, variable, setting)
+	of.composite = true
+	return of
 }
 
 // noColumn is the column index of a role that has no column.
@@ -80,7 +95,7 @@ func (r *rules) checkColumnTypes(p *plan, bad *problems) {
 		}
 	}
 	check(p.timestamp, "timestamp", "COLUMN_TIMESTAMP", "dates, times or numbers", source.Time, source.Number, source.Text)
-	check(p.headersColumn, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text)
+	check(p.headersColumn, "headers", "COLUMN_HEADERS", "JSON or text", source.JSON, source.Text, source.Bytes)
 	check(p.version, "schema version", "COLUMN_SCHEMA_VERSION", "integers", source.Number)
 	if p.payload >= 0 && p.table.Columns[p.payload].Type == "oid" {
 		quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
@@ -89,43 +104,4 @@ func (r *rules) checkColumnTypes(p *plan, bad *problems) {
 			fmt.Sprintf("Have the application store the payload in the row (Hibernate: remove @Lob and map it as byte[]), and convert the column, which locks the table: ALTER TABLE %s.%s ALTER %s TYPE bytea USING lo_get(%[3]s);",
 				quote(p.table.Schema), quote(p.table.Name), quote(name)))
 	}
-}
-
-// findColumn returns the index of the role's column, or noColumn. It records a problem if a
-// configured or required column is missing, or if two columns match.
-func findColumn(table *source.Table, of role, bad *problems) int {
-	if of.configured != "" {
-		i := table.Column(of.configured)
-		if i < 0 {
-			bad.add(fmt.Sprintf("table %s has no column %q for the %s; its columns are %s", table, of.configured, of.label, columnList(table)),
-				fmt.Sprintf("Set %s to one of them.", of.variable))
-			return noColumn
-		}
-		return i
-	}
-	found := noColumn
-	for i := range table.Columns {
-		if !slices.ContainsFunc(of.conventional, func(name string) bool { return strings.EqualFold(name, table.Columns[i].Name) }) {
-			continue
-		}
-		if found >= 0 {
-			bad.add(fmt.Sprintf("table %s has two columns for the %s: %s and %s", table, of.label, table.Columns[found].Name, table.Columns[i].Name),
-				fmt.Sprintf("Set %s to the one to use.", of.variable))
-			return noColumn
-		}
-		found = i
-	}
-	if found < 0 && of.required {
-		bad.add(fmt.Sprintf("table %s has no column for the %s (%s); its columns are %s", table, of.label, strings.Join(of.conventional, ", "), columnList(table)),
-			fmt.Sprintf("Set %s to one of them.", of.variable))
-	}
-	return found
-}
-
-func columnList(table *source.Table) string {
-	names := make([]string, len(table.Columns))
-	for i := range table.Columns {
-		names[i] = table.Columns[i].Name
-	}
-	return strings.Join(names, ", ")
 }

@@ -22,7 +22,7 @@ func TestDescribeRejectsUnusableTable(t *testing.T) {
 		{"two event types", Config{}, []string{"id bigint", "type text", "event_type text", "payload jsonb"}, []string{"type and event_type", "OUTBOXD_COLUMN_EVENT_TYPE"}},
 		{"names that differ only in case", Config{}, []string{"id bigint", "payload json", "Payload json"}, []string{"payload and Payload", "OUTBOXD_COLUMN_PAYLOAD"}},
 		{"configured column missing", Config{Columns: Columns{AggregateID: "order"}}, []string{"id bigint", "payload jsonb"}, []string{`"order"`, "id, payload", "OUTBOXD_COLUMN_AGGREGATE_ID"}},
-		{"configured column in the wrong case", Config{Columns: Columns{Payload: "PAYLOAD"}}, []string{"id bigint", "payload jsonb"}, []string{`"PAYLOAD"`, "OUTBOXD_COLUMN_PAYLOAD"}},
+		{"configured column that resembles two", Config{Columns: Columns{Payload: "BODY"}}, []string{"id bigint", "body jsonb", "Body text"}, []string{"body and Body", "OUTBOXD_COLUMN_PAYLOAD"}},
 		{"header without column", Config{Headers: []Header{{Name: "id"}, {Name: "eventType"}}}, []string{"id bigint", "payload jsonb"}, []string{"eventType", "OUTBOXD_COLUMN_EVENT_TYPE", "OUTBOXD_HEADERS"}},
 		{"topic without column", Config{Topic: "x.{aggregate_type}"}, []string{"id bigint", "payload jsonb"}, []string{"{aggregate_type}", "x.{aggregate_type}", "OUTBOXD_COLUMN_AGGREGATE_TYPE"}},
 		{"topic with unknown column", Config{Topic: "x.{column:tenant}"}, []string{"id bigint", "payload jsonb"}, []string{"{column:tenant}", "id, payload", "OUTBOXD_TOPIC"}},

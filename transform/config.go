@@ -38,7 +38,12 @@ type Config struct {
 	// Route replaces Topic unless it is zero.
 	Route         Route
 	PayloadFormat Format
-	KeyFormat     Format // raw, connect-json, connect-json-schema
+	// Subject is the template of the schema's subject in FormatAvro and FormatJSONSchema. It has
+	// Topic's placeholders and {topic}. "" means {topic}-value.
+	Subject string
+	// Schemas encodes values in those formats. If it is nil, the value is the payload, for the caller to encode.
+	Schemas   SchemaEncoder
+	KeyFormat Format // raw, connect-json, connect-json-schema
 	// ExpandJSON treats text that holds a JSON object or array as JSON, in formats
 	// that distinguish JSON from a string.
 	ExpandJSON bool
@@ -69,7 +74,7 @@ type rules struct {
 	topic   template  // nil: the table's default
 	rewrite *rewriter // nil: use the template
 	headers []Header  // nil: the default list
-	keyPath *jsonPath // selects the key within the payload; nil: the key is a column
+	subject template  // nil: the format has no schema
 }
 
 // variable returns the full name of a variable, for errors.
@@ -118,13 +123,16 @@ func newRules(cfg Config, bad *problems) *rules {
 	if cfg.ExpandJSON && cfg.PayloadFormat == FormatConnectJSONSchema {
 		invalid("EXPAND_JSON", "", errors.New("cannot be used with schemas, because outboxd does not infer a schema from the payload"), "Unset %s, or set "+r.variable("PAYLOAD_FORMAT")+" to connect-json or raw.")
 	}
-	if text, ok := strings.CutPrefix(cfg.Columns.AggregateID, keyPathPrefix); ok {
-		m, err := parsePath(text)
-		if err != nil {
-			invalid("COLUMN_AGGREGATE_ID", cfg.Columns.AggregateID, fmt.Errorf("the path %w", err),
-				"Set %s to a column, or to a path such as payload:$.name, payload:$.outer.inner or payload:$['a name'].")
+	if text := cfg.Columns.AggregateID; strings.HasPrefix(text, payloadAlias+":") { // other fields may be column names
+		if _, err := parseField(text); err != nil {
+			invalid("COLUMN_AGGREGATE_ID", text, err, "Set %s to a column, or to a path such as payload:$.name, payload:$.outer.inner or payload:$['a name'].")
 		}
-		r.keyPath = m
+	}
+	if cfg.PayloadFormat.usesRegistry() {
+		var err error
+		if r.subject, err = parseSubject(cfg.Subject); err != nil {
+			invalid("SCHEMA_SUBJECT", cfg.Subject, err, "Use text and {topic}, {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME} in %s.")
+		}
 	}
 	return r
 }

@@ -17,7 +17,7 @@ const maxShownID = 64
 
 // reject returns the error that rejects row. It includes the event ID if there is one.
 func (p *plan) reject(row *source.Row, reason, detail, fix string) error {
-	id, event := bytesOf(&row.Values[p.id]), ""
+	id, event := bytesOf(&row.Values[p.rowID]), ""
 	if id != nil {
 		text := cmdline.EventID(id)
 		event = fmt.Sprintf(", event %q", text[:min(len(text), maxShownID)])
@@ -40,28 +40,42 @@ func (p *plan) rejectAbsent(row *source.Row, column int) error {
 		"Generated and unpublished columns are not replicated. Publish the column, or select another with OUTBOXD_COLUMN_….")
 }
 
-// rejectNullKey rejects a row without a key. reason describes what was found.
+// rejectNullKey rejects a row without a key. reason describes what was found, if the key is derived.
 func (p *plan) rejectNullKey(row *source.Row, reason string) error {
 	fix := fmt.Sprintf("Set %s to null to publish such events without a key.", p.rules.variable("ON_NULL_KEY"))
 	if p.key != p.id {
 		fix = fmt.Sprintf("Set %s to id to use the event id as the key, or to null to publish without a key.", p.rules.variable("ON_NULL_KEY"))
 	}
-	what := fmt.Sprintf("key column %q", p.columnName(p.key))
-	if p.keyPath != nil {
-		what = fmt.Sprintf("key %s of column %q", p.keyPath.text, p.columnName(p.key))
+	if p.derivedAt(p.key) == nil {
+		return p.reject(row, ReasonNullKey, fmt.Sprintf("key column %q is NULL", p.columnName(p.key)), fix)
 	}
-	return p.reject(row, ReasonNullKey, what+" is "+reason, fix)
+	path := strings.TrimPrefix(p.columnName(p.key), p.derivedAt(p.key).column+":")
+	return p.reject(row, ReasonNullKey, fmt.Sprintf("key %s of column %q is %s", path, p.columnName(p.storedColumn(p.key)), reason), fix)
+}
+
+// rejectField rejects a row whose derived column has no value. reason describes what was found.
+func (p *plan) rejectField(row *source.Row, column int, reason string) error {
+	return p.reject(row, ReasonBadValue, fmt.Sprintf("field %s is %s", p.columnName(column), reason),
+		"Correct the variable or preset that names this field; `outboxd config` shows them.")
 }
 
 func (p *plan) rejectNullPayload(row *source.Row) error {
-	return p.reject(row, ReasonNullPayload, fmt.Sprintf("payload column %q is NULL", p.columnName(p.payload)),
+	return p.reject(row, ReasonNullPayload, fmt.Sprintf("payload column %q is %s", p.columnName(p.payload), p.nullText(p.payload)),
 		fmt.Sprintf("Set %s to true to publish a tombstone instead.", p.rules.variable("TOMBSTONE_ON_EMPTY")))
+}
+
+// nullText describes a column without a value.
+func (p *plan) nullText(column int) string {
+	if p.isMember(column) {
+		return "missing or null"
+	}
+	return isSQLNull
 }
 
 func (p *plan) rejectUnroutable(row *source.Row, column int) error {
 	found := "is empty"
 	if row.Values[column].State == source.Null {
-		found = "is NULL"
+		found = "is " + p.nullText(column)
 	}
 	return p.reject(row, ReasonUnroutable, fmt.Sprintf("column %q %s, but topic %s requires it", p.columnName(column), found, p.template),
 		fmt.Sprintf("Set %s to a template without that column.", p.rules.variable("TOPIC")))
@@ -102,24 +116,23 @@ func (b problems) fault(code string) *fault.Error {
 
 // annotateRejection attaches the row's topic and key, as far as they can be determined, to a
 // rejection. The caller needs them to hold back later events of the same aggregate.
-func (r *Router) annotateRejection(row *source.Row, err error) error {
+func (r *Router) annotateRejection(row *source.Row, err error) {
 	p := r.plan
 	var rejected *sink.Refusal
-	if !errors.As(err, &rejected) || len(row.Values) != len(p.table.Columns) {
-		return err
+	if !errors.As(err, &rejected) {
+		return
 	}
 	m := &sink.Message{ID: rejected.ID, Table: p.label}
 	if topic, bad := r.topicOf(row); bad < 0 {
 		m.Topic = topic
 	}
-	key, _ := p.keyOf(row)
+	key := bytesOf(&row.Values[p.key])
 	byID := key == nil && p.rules.cfg.NullKey == NullKeyID
 	if byID {
-		key = rejected.ID
+		key = bytesOf(&row.Values[p.id])
 	}
 	if m.Key = key; r.encodeKeyAndValue(m, &event{row: row, key: key, byID: byID}) != nil {
 		m.Key = nil
 	}
 	rejected.Message = m
-	return err
 }

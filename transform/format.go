@@ -21,6 +21,8 @@ const (
 	FormatConnect           Format = "connect"             // as SimpleHeaderConverter writes it; headers only
 	FormatConnectJSON       Format = "connect-json"        // as JsonConverter writes it without schemas
 	FormatConnectJSONSchema Format = "connect-json-schema" // as JsonConverter writes it with schemas
+	FormatAvro              Format = "avro"                // Avro in Confluent's wire format; values only
+	FormatJSONSchema        Format = "json-schema"         // validated JSON in Confluent's wire format; values only
 )
 
 func (f Format) hasEnvelope() bool {
@@ -32,6 +34,9 @@ func (f Format) hasEnvelope() bool {
 }
 
 func (f Format) isRaw() bool { return f == "" || f == FormatRaw }
+
+// hasRoles reports whether a value in this format may depend on more than the payload.
+func (f Format) hasRoles() bool { return !f.isRaw() && !f.usesRegistry() }
 
 const timeLayout = "2006-01-02T15:04:05.000000Z"
 
@@ -135,6 +140,9 @@ func (r *rules) connectType(p *plan, column int, schemas bool, bad *problems) co
 		return connectType{typ: "string", encoding: asText, escapePairs: true}
 	}
 	c := &p.table.Columns[column]
+	if p.derivedAt(column) != nil && c.Kind == source.JSON && !schemas { // the json decoder
+		return connectType{typ: "string", encoding: asJSON}
+	}
 	t, ok := connectTypeOf(c, r.cfg.mysql())
 	if !ok && (schemas || t.typ == "") {
 		bad.add(fmt.Sprintf("column %q of table %s is %s, which has no supported Kafka Connect schema", c.Name, p.name, c.Type),
@@ -262,10 +270,10 @@ func (p *plan) isJSON(payload []byte) bool {
 	return false
 }
 
-// expands reports whether ExpandJSON is set and the payload is a JSON object or
-// array. Like Debezium, it does not expand scalars.
+// expands reports whether the payload is a JSON object or array, and either ExpandJSON
+// is set or the payload is a JSON member. Like Debezium, it does not expand scalars.
 func (p *plan) expands(payload []byte) bool {
-	if !p.rules.cfg.ExpandJSON || !p.textPayload {
+	if !p.textPayload || !p.rules.cfg.ExpandJSON && (!p.isMember(p.payload) || p.format == FormatConnectJSONSchema) {
 		return false
 	}
 	trimmed := bytes.TrimLeft(payload, " \t\r\n")

@@ -91,7 +91,7 @@ func (r *rules) bindHeaders(p *plan, bad *problems) {
 		case "aggregateType":
 			column, of = p.aggregateType, r.aggregateType()
 		case "traceparent":
-			if column = findColumn(p.table, r.trace(), bad); column < 0 {
+			if column = p.find(r.trace(), bad); column < 0 {
 				continue // find recorded the problem
 			}
 			p.trace = column
@@ -106,7 +106,7 @@ func (r *rules) bindHeaders(p *plan, bad *problems) {
 			r.addHeader(p, boundHeader{name: h.outputName(), column: column}, "HEADERS", bad)
 		case r.headers != nil:
 			bad.add(fmt.Sprintf("table %s has no column for the header %s (%s); its columns are %s",
-				p.name, h.Name, strings.Join(of.conventional, ", "), columnList(p.table)),
+				p.name, h.Name, strings.Join(of.conventional, ", "), columnList(p.stored)),
 				fmt.Sprintf("Set %s to one of them, or remove %s from %s.", of.variable, h.Name, r.variable("HEADERS")))
 		}
 	}

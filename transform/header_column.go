@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -58,7 +59,7 @@ func eachMember(text []byte, each func(name, value []byte)) (reason string) {
 func (r *Router) addJSONHeaders(row *source.Row) error {
 	p := r.plan
 	v := &row.Values[p.headersColumn]
-	if v.State != source.Present {
+	if v.State != source.Present || meansNoHeaders(v.Data) {
 		return nil
 	}
 	fixed := len(r.headers)
@@ -84,6 +85,15 @@ func (r *Router) addJSONHeaders(row *source.Row) error {
 			"Unset "+p.rules.variable("COLUMN_HEADERS")+".")
 	}
 	return nil
+}
+
+// meansNoHeaders reports whether text is blank, JSON's null, or [], which is how PHP writes an empty map.
+func meansNoHeaders(text []byte) bool {
+	text = bytes.TrimSpace(text)
+	if inner, ok := bytes.CutPrefix(text, []byte("[")); ok {
+		return string(bytes.TrimSpace(inner)) == "]"
+	}
+	return len(text) == 0 || string(text) == "null"
 }
 
 // eachProperty calls each for every entry of a java.util.Properties text, the format of

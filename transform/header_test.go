@@ -45,7 +45,6 @@ func TestHeadersFromJSONColumn(t *testing.T) {
 		{`{"a":1`, "invalid JSON"},
 		{`{"a":1} x`, "invalid JSON"},
 		{`{a:1}`, "invalid JSON"},
-		{``, "invalid JSON"},
 	} {
 		r := newRouter(t, Config{Columns: Columns{AggregateID: None, Headers: "headers"}})
 		got, err := r.Route([]source.Row{newRow(table, "7", "{}", c.value)}, nil)
@@ -58,7 +57,7 @@ func TestHeadersFromJSONColumn(t *testing.T) {
 			t.Errorf("%v: %s, want %s", c.value, headersOf(got[0]), c.want)
 		}
 	}
-	for _, typ := range []string{"bytea", "bigint", "timestamp"} {
+	for _, typ := range []string{"bigint", "timestamp"} {
 		_, err := newRouter(t, Config{Columns: Columns{Headers: "headers"}}).Describe(newTable("public", "outbox", "id bigint", "payload jsonb", "headers "+typ))
 		if !fault.Is(err, fault.CodeTableUnusable) {
 			t.Errorf("%s: %v", typ, err)

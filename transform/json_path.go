@@ -9,25 +9,20 @@ import (
 	"unicode/utf8"
 )
 
-// keyPathPrefix is the prefix that marks Columns.AggregateID as a JSONPath.
-const keyPathPrefix = "payload:"
-
 // A jsonPath selects a nested member of a JSON document.
 type jsonPath struct {
-	text  string // as configured
 	names []string
 }
 
-// parsePath parses a JSONPath of member names: $.a.b, $['a name'], $["a name"].
-func parsePath(text string) (*jsonPath, error) {
-	p := &jsonPath{text: text}
+// cutPath consumes a JSONPath of member names, up to a | or the end: $.a.b, $['a name'], $["a name"].
+func cutPath(text string) (p *jsonPath, rest string, err error) {
+	p = &jsonPath{}
 	rest, ok := strings.CutPrefix(text, "$")
 	if !ok || !utf8.ValidString(text) {
-		return nil, errors.New("does not begin with $")
+		return nil, "", errors.New("does not begin with $")
 	}
-	for rest != "" {
+	for rest != "" && rest[0] != '|' {
 		var name string
-		var err error
 		switch {
 		case strings.HasPrefix(rest, "['"), strings.HasPrefix(rest, `["`):
 			name, rest, err = bracketed(rest)
@@ -40,14 +35,14 @@ func parsePath(text string) (*jsonPath, error) {
 			err = errors.New("has an unsupported selector: only .name and ['name'] are allowed")
 		}
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		p.names = append(p.names, name)
 	}
 	if len(p.names) == 0 {
-		return nil, errors.New("selects no member")
+		return nil, "", errors.New("selects no member")
 	}
-	return p, nil
+	return p, rest, nil
 }
 
 // shorthand consumes an unquoted name.
@@ -90,7 +85,7 @@ func bracketed(s string) (name, rest string, err error) {
 	return "", "", errors.New("has an unterminated bracket or quote")
 }
 
-// Reasons why a path yields no key. Each completes the sentence "the key is …".
+// Reasons why a path yields no value. Each completes the sentence "the field is …".
 const (
 	isMissing = "missing"
 	isNull    = "null"
@@ -99,22 +94,24 @@ const (
 	isInvalid = "unreadable because the column is not valid JSON"
 )
 
-// find returns the scalar at the path: a string unescaped, a number or boolean
-// verbatim. The result aliases text where possible. If it is nil, reason says
-// why. The last of several duplicate members wins, as in Postgres and MySQL.
-func (p *jsonPath) find(text []byte) (value []byte, reason string) {
+// find returns the value at the path: a string unescaped, anything else verbatim.
+// If scalar is set, an object or array is no value. The result aliases text where
+// possible. If it is nil, reason says why. The last of several duplicate members
+// wins, as in Postgres and MySQL.
+func (p *jsonPath) find(text []byte, scalar bool) (value []byte, reason string) {
 	s := scanner{text: text, names: p.names}
 	f, ok := s.value(0)
 	s.skipSpace()
 	switch {
 	case !ok || s.pos < len(text):
 		return nil, isInvalid
+	case !scalar && (f.reason == isObject || f.reason == isArray):
 	case f.reason != "":
 		return nil, f.reason
 	case text[f.from] == '"':
 		return unquote(text[f.from:f.to]), ""
 	}
-	return text[f.from:f.to], ""
+	return text[f.from:f.to:f.to], ""
 }
 
 // unquote decodes a valid JSON string literal.

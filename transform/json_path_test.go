@@ -16,7 +16,7 @@ import (
 
 func newPath(t testing.TB, text string) *jsonPath {
 	t.Helper()
-	p, err := parsePath(text)
+	p, _, err := cutPath(text)
 	if err != nil {
 		t.Fatal(text, err)
 	}
@@ -57,7 +57,7 @@ func TestParsePath(t *testing.T) {
 		"$['a\nb']":             nil,
 		"$.a\xff":               nil,
 	} {
-		p, err := parsePath(text)
+		p, _, err := cutPath(text)
 		if (err == nil) != (want != nil) || err == nil && !slices.Equal(p.names, want) {
 			t.Errorf("%q: %v, %v; want %q", text, p, err, want)
 		}
@@ -105,7 +105,7 @@ func TestFind(t *testing.T) {
 		{"$.a", `{"a":1,"b":` + strings.Repeat("[", maxDepth-1) + strings.Repeat("]", maxDepth-1) + "}", "1", ""},
 		{"$.a", `{"a":1,"b":` + strings.Repeat("[", maxDepth) + strings.Repeat("]", maxDepth) + "}", "", isInvalid},
 	} {
-		got, reason := newPath(t, c.path).find([]byte(c.text))
+		got, reason := newPath(t, c.path).find([]byte(c.text), true)
 		if string(got) != c.want || reason != c.instead || (got == nil) != (reason != "") {
 			t.Errorf("%s in %.60s: %q, %q", c.path, c.text, got, reason)
 		}
@@ -117,7 +117,7 @@ func TestFindDoesNotAllocate(t *testing.T) {
 	text := []byte(`{"id":17,"items":[{"sku":"a\u0062"},null,true],"order":{"id":"o-4711"}}`)
 	p := newPath(t, "$.order.id")
 	var got []byte
-	if n := testing.AllocsPerRun(100, func() { got, _ = p.find(text) }); n != 0 || string(got) != "o-4711" {
+	if n := testing.AllocsPerRun(100, func() { got, _ = p.find(text, true) }); n != 0 || string(got) != "o-4711" {
 		t.Errorf("%.1f allocations, %q", n, got)
 	}
 }
@@ -128,7 +128,7 @@ func BenchmarkFind(b *testing.B) {
 	b.SetBytes(int64(len(text)))
 	b.ReportAllocs()
 	for b.Loop() {
-		p.find(text)
+		p.find(text, true)
 	}
 }
 
@@ -143,10 +143,10 @@ func FuzzFind(f *testing.F) {
 	p := newPath(f, "$.a.b")
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if !utf8.Valid(text) {
-			p.find(text) // must not panic; encoding/json alters such text
+			p.find(text, true) // must not panic; encoding/json alters such text
 			return
 		}
-		got, reason := p.find(text)
+		got, reason := p.find(text, true)
 		if valid := json.Valid(text); valid == (reason == isInvalid) {
 			t.Fatalf("%q is JSON: %t; found %q, %q", text, valid, got, reason)
 		} else if !valid {
@@ -192,7 +192,7 @@ func FuzzParsePath(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		p, err := parsePath(s)
+		p, _, err := cutPath(s)
 		if err != nil {
 			return
 		}
@@ -205,7 +205,7 @@ func FuzzParsePath(f *testing.F) {
 			}
 			fmt.Fprintf(&again, "[%s]", quoted)
 		}
-		if p2, err := parsePath(again.String()); err != nil || !slices.Equal(p2.names, p.names) {
+		if p2, _, err := cutPath(again.String()); err != nil || !slices.Equal(p2.names, p.names) {
 			t.Fatalf("%q: %q, written %s and read %v, %v", s, p.names, &again, p2, err)
 		}
 	})
@@ -254,10 +254,10 @@ func TestKeyFromPayload(t *testing.T) {
 	}
 }
 
-func TestKeyPathRequiresJSONOrTextColumn(t *testing.T) {
+func TestKeyPathRequiresColumnThatCanHoldJSON(t *testing.T) {
 	t.Parallel()
 	r := newRouter(t, Config{Columns: Columns{AggregateID: "payload:$.a['b']"}})
-	for typ, ok := range map[string]bool{"json": true, "jsonb": true, "text": true, "bytea": false, "integer": false, "timestamp": false} {
+	for typ, ok := range map[string]bool{"json": true, "jsonb": true, "text": true, "bytea": true, "integer": false, "timestamp": false} {
 		m, err := r.Describe(newTable("public", "outbox", "id bigint", "aggregate_id text", "payload "+typ))
 		switch {
 		case ok && (err != nil || m.AggregateID != "payload:$.a['b']" || m.Warning != ""):

@@ -19,7 +19,7 @@ const offPath = -1
 
 const maxDepth = 10000
 
-// A match is the byte range of a scalar, or the reason there is none.
+// A match is the byte range of a value, and the reason if that is not a scalar.
 type match struct {
 	reason   string
 	from, to int
@@ -34,15 +34,15 @@ func (s *scanner) value(level int) (f match, ok bool) {
 	case '{':
 		f, ok = s.object(level)
 		if level == len(s.names) {
-			f.reason = isObject
+			f = match{isObject, from, s.pos}
 		}
 		return f, ok
 	case '[':
-		f.reason = isMissing
+		f.reason, ok = isMissing, s.array()
 		if level == len(s.names) {
-			f.reason = isArray
+			f = match{isArray, from, s.pos}
 		}
-		return f, s.array()
+		return f, ok
 	case '"':
 		ok = s.string()
 	case 't':

@@ -23,12 +23,18 @@ const (
 // Placement adds a column to the record, as Debezium's
 // table.fields.additional.placement does.
 type Placement struct {
-	Column string // case-sensitive
+	Column string // a field, as in Columns
 	Place  Place
-	Alias  string // header key or field name; "": Column
+	Alias  string // header key or field name; "": the name of the column or JSON member
 }
 
-func (p Placement) outputName() string { return cmp.Or(p.Alias, p.Column) }
+func (p Placement) outputName() string {
+	f, err := parseField(p.Column)
+	if err != nil {
+		return cmp.Or(p.Alias, p.Column)
+	}
+	return cmp.Or(p.Alias, f.memberName(), f.column)
+}
 
 func checkPlacement(list []Placement, f Format) error {
 	partition := false
@@ -66,12 +72,15 @@ func isExtension(name string) bool {
 // bindPlacement binds the additional columns and returns those that go in the envelope.
 func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 	for _, at := range r.cfg.Placement {
-		column := p.table.Column(at.Column)
-		if column < 0 {
+		if f, _ := parseField(at.Column); p.stored.Column(at.Column) < 0 && f.column != "" && !r.hasPlaced(p, f) {
 			if !r.cfg.IgnoreMissing {
-				bad.add(fmt.Sprintf("table %s has no column %q, which is placed as %s; its columns are %s", p.name, at.Column, at.Place, columnList(p.table)),
+				bad.add(fmt.Sprintf("table %s has no column %q, which is placed as %s; its columns are %s", p.name, f.column, at.Place, columnList(p.stored)),
 					fmt.Sprintf("Correct %s, or set %s to ignore.", r.variable("COLUMN_PLACEMENT"), r.variable("ON_MISSING_COLUMN")))
 			}
+			continue
+		}
+		column := p.find(r.compositeRole(string(at.Place), "COLUMN_PLACEMENT", at.Column), bad)
+		if column < 0 {
 			continue
 		}
 		switch at.Place {
@@ -88,6 +97,13 @@ func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 		}
 	}
 	return envelope
+}
+
+// hasPlaced reports whether the table has the column of a placed field. With IgnoreMissing the name must match
+// exactly, because a looser match would add to the records of an existing connector.
+func (r *rules) hasPlaced(p *plan, f field) bool {
+	return p.stored.Column(f.column) >= 0 || f.column == payloadAlias && f.selectsMember() ||
+		!r.cfg.IgnoreMissing && len(columnsNamed(p.stored, []string{f.column}, similar)) > 0
 }
 
 // pinPartition sets m's partition from the row. If the column is NULL, the key selects the partition.

@@ -1,6 +1,7 @@
 package transform
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -8,12 +9,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Mapping describes how a table's rows are converted: the column for each role
+// Mapping describes how a table's rows are converted: the field for each role
 // ("" if there is none), the topic template and the headers.
 type Mapping struct {
 	Table         string
 	ID            string
-	AggregateID   string // "": the event id is the key; or payload:PATH
+	AggregateID   string // "": the event id is the key
 	AggregateType string
 	EventType     string
 	Payload       string
@@ -21,31 +22,41 @@ type Mapping struct {
 	Topic         string
 	Headers       []string // header keys as sent
 	Warning       string   // for the operator; may be empty
+	// RowID is the column whose value is sink.Message.ID. If it is "", the table has none, and that value is the event ID.
+	RowID string `json:"-"`
+	// TimestampColumn is the column of Timestamp, or "" if that is not a column alone.
+	TimestampColumn string `json:"-"`
 }
 
 // A plan is a Config bound to one version of a table. Columns are indexes, or noColumn.
 type plan struct {
-	rules         *rules
-	table         *source.Table
-	name          string // schema.table
-	label         string // name, or the table's alias
-	tableName     []byte
-	id            int
-	key           int       // the ID column if there is no aggregate ID
-	keyPath       *jsonPath // selects the key within the key column; nil: the whole value
-	aggregateID   int
-	aggregateType int
-	eventType     int
-	payload       int
-	timestamp     int
-	zone          *time.Location // for timestamp values without a zone
-	version       int            // schema version column
-	textPayload   bool           // the payload is text, so it can be blank
-	used          []int          // columns that must not be absent from a row
+	rules          *rules
+	stored         *source.Table
+	table          *source.Table // stored, followed by the derived columns
+	derived        []derivedColumn
+	anyCase        bool   // conventional names also match in camelCase and PascalCase
+	name           string // schema.table
+	label          string // name, or the table's alias
+	tableName      []byte
+	id             int
+	rowID          int
+	key            int  // the ID column if there is no aggregate ID
+	memberKey      bool // the aggregate ID is a JSON member
+	aggregateID    int
+	aggregateType  int
+	eventType      int
+	payload        int
+	payloadMissing bool
+	timestamp      int
+	zone           *time.Location // for timestamp values without a zone
+	version        int            // schema version column
+	textPayload    bool           // the payload is text, so it can be blank
+	used           []int          // columns that must not be absent from a row
 
 	topic         []boundPart
 	constantTopic string // the topic, if it depends on no column
 	template      string
+	subject       []boundPart
 	routeBy       int // the column that is rewritten into the topic; noColumn: use the template
 
 	headers       []boundHeader
@@ -67,35 +78,46 @@ type plan struct {
 	warning     string
 }
 
-// compile binds the rules to table.
+// compile binds the rules to table. It looks for camelCase and PascalCase names only if the table is otherwise
+// unusable, so that a connector that was set up without them keeps its records.
 func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
+	if p, err := r.bind(table, false); err == nil {
+		p.warnOfUnusedEventType()
+		return p, nil
+	}
+	return r.bind(table, true)
+}
+
+func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	var bad problems
 	c := &r.cfg.Columns
-	p := &plan{rules: r, table: table, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name), aggregateID: noColumn, routeBy: noColumn, trace: noColumn, partition: noColumn}
+	p := &plan{rules: r, stored: table, table: table, anyCase: anyCase, name: table.String(), label: r.cfg.Alias, tableName: []byte(table.Name),
+		payload: noColumn, aggregateID: noColumn, routeBy: noColumn, trace: noColumn, partition: noColumn}
 	if p.label == "" {
 		p.label = p.name
 	}
-	p.id = findColumn(table, r.id(), &bad)
-	p.aggregateType = findColumn(table, r.aggregateType(), &bad)
-	p.eventType = findColumn(table, r.eventType(), &bad)
-	p.payload = findColumn(table, r.payload(), &bad)
-	p.timestamp = findColumn(table, r.optionalRole("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
-	p.headersColumn = findColumn(table, r.optionalRole("headers", "COLUMN_HEADERS", c.Headers), &bad)
-	p.version = findColumn(table, r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
-	switch {
-	case r.keyPath != nil:
-		p.keyPath = r.keyPath
-		r.checkKeyPathColumn(p, &bad)
-	case c.AggregateID != None:
-		p.aggregateID = findColumn(table, r.aggregateID(), &bad)
+	var payloadProblems problems
+	p.payload = p.find(r.payload(), &payloadProblems) // first, because other fields may refer to it
+	p.payloadMissing = p.payload < 0
+	p.id = p.find(r.id(), &bad)
+	p.rowID = p.findRowID(&bad)
+	p.aggregateType = p.findOptional(r.aggregateType(), &bad)
+	p.eventType = p.findOptional(r.eventType(), &bad)
+	bad = append(bad, payloadProblems...)
+	p.timestamp = p.find(r.optionalRole("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
+	p.headersColumn = p.find(r.compositeRole("headers", "COLUMN_HEADERS", c.Headers), &bad)
+	p.version = p.find(r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
+	if c.AggregateID != None {
+		p.aggregateID = p.find(r.aggregateID(), &bad)
 	}
 	r.checkColumnTypes(p, &bad)
 	if len(bad) == 0 { // otherwise a missing column would be reported twice
-		p.textPayload = table.Columns[p.payload].Kind != source.Bytes
+		p.textPayload = p.table.Columns[p.payload].Kind != source.Bytes
 		p.ceSource = []byte(r.ceSource(p))
 		p.bindKey(&bad)
 		r.bindZone(p)
 		r.bindTopic(p, &bad)
+		r.bindSubject(p, &bad)
 		r.bindHeaders(p, &bad)
 		r.bindFormat(p, r.bindPlacement(p, &bad), &bad)
 	}
@@ -109,15 +131,15 @@ func (r *rules) compile(table *source.Table) (*plan, *fault.Error) {
 	} else if p.format == FormatCloudEventsJSON {
 		p.headerCap++
 	}
-	p.needsArena = len(p.members) > 0 || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
+	p.needsArena = len(p.members) > 0 || len(p.derived) > 0 || p.format.usesRegistry() || p.format == FormatCloudEvents || !r.cfg.KeyFormat.isRaw() || !r.cfg.HeaderFormat.isRaw() ||
 		slices.ContainsFunc(p.headers, func(h boundHeader) bool { return h.column == headerPosition })
 	return p, nil
 }
 
 // collectUsedColumns fills p.used with the columns that the plan reads.
 func (p *plan) collectUsedColumns() {
-	p.used = []int{p.id, p.key, p.payload}
-	for _, t := range p.topic {
+	p.used = []int{p.id, p.rowID, p.key, p.payload}
+	for _, t := range slices.Concat(p.topic, p.subject) {
 		p.used = append(p.used, t.column)
 	}
 	for _, h := range p.headers {
@@ -127,8 +149,13 @@ func (p *plan) collectUsedColumns() {
 		p.used = append(p.used, m.column)
 	}
 	p.used = append(p.used, p.routeBy, p.timestamp, p.headersColumn, p.trace, p.partition, p.version)
-	if p.format != FormatRaw && p.format != "" {
+	if p.format.hasRoles() {
 		p.used = append(p.used, p.aggregateID, p.aggregateType, p.eventType)
+	}
+	for i := 0; i < len(p.used); i++ {
+		if d := p.derivedAt(p.used[i]); d != nil {
+			p.used = append(p.used, d.from)
+		}
 	}
 	p.used = slices.DeleteFunc(p.used, func(c int) bool { return c < 0 })
 	slices.Sort(p.used)
@@ -137,7 +164,7 @@ func (p *plan) collectUsedColumns() {
 
 // aggregateColumn returns the source of the envelope's aggregateId field.
 func (p *plan) aggregateColumn() int {
-	if p.keyPath != nil {
+	if p.memberKey {
 		return memberKey
 	}
 	return p.aggregateID
@@ -164,8 +191,11 @@ func (p *plan) mapping() Mapping {
 		Table: p.name, ID: p.columnName(p.id), AggregateID: p.columnName(p.aggregateID), AggregateType: p.columnName(p.aggregateType),
 		EventType: p.columnName(p.eventType), Payload: p.columnName(p.payload), Timestamp: p.columnName(p.timestamp), Topic: p.template, Warning: p.warning,
 	}
-	if p.keyPath != nil {
-		m.AggregateID = keyPathPrefix + p.keyPath.text
+	if p.derivedAt(p.rowID) == nil {
+		m.RowID = p.columnName(p.rowID)
+	}
+	if p.derivedAt(p.timestamp) == nil {
+		m.TimestampColumn = m.Timestamp
 	}
 	for _, h := range p.headers {
 		m.Headers = append(m.Headers, h.name)
@@ -174,6 +204,14 @@ func (p *plan) mapping() Mapping {
 		m.Headers = append(m.Headers, "members of "+p.columnName(p.headersColumn))
 	}
 	return m
+}
+
+// warn adds a warning for the operator.
+func (p *plan) warn(format string, args ...any) {
+	if p.warning != "" {
+		p.warning += "; "
+	}
+	p.warning += fmt.Sprintf(format, args...)
 }
 
 // columnName returns the name of column i, or "" for noColumn.

@@ -11,5 +11,5 @@ const (
 	ReasonBadTimestamp  = "bad_timestamp"  // the timestamp column is not a valid time
 	ReasonBadPartition  = "bad_partition"  // the partition column is not a valid partition number
 	ReasonBadHeaders    = "bad_headers"    // the headers column is not a JSON object
-	ReasonBadValue      = "bad_value"      // the format cannot represent a value
+	ReasonBadValue      = "bad_value"      // a field cannot be decoded, or the format cannot represent a value
 )

@@ -3,8 +3,9 @@
 //
 // A Config is compiled once for each version of a table into a plan, which binds
 // the roles (plan.go), the topic template (topic.go), the headers (header.go)
-// and the value format (format.go) to column indexes. Routing a row only executes
-// the plan. Raw keys, values and header values alias the row's bytes, topic names
+// and the value format (format.go) to column indexes. A JSON member or a decoded
+// value is an additional column (derive.go). Routing a row only executes the
+// plan. Raw keys, values and header values alias the row's bytes, topic names
 // are interned, and a batch shares one slab of headers and one arena for encoded
 // values, so allocation is per batch rather than per row.
 package transform
@@ -39,6 +40,7 @@ type Router struct {
 	headerNames map[string]string // interned header names
 	topicBuf    []byte            // scratch for a topic name
 	headers     []sink.Header     // of the current row
+	derived     derivedRow        // the current row, if its plan has derived columns
 	arena       arena
 }
 
@@ -104,8 +106,8 @@ func (r *Router) Route(rows []source.Row, dst []sink.Message) ([]sink.Message, e
 		r.headers = slab[len(slab):]
 		dst = dst[:len(dst)+1]
 		m := &dst[len(dst)-1]
-		if err := r.fill(m, row); err != nil {
-			return dst[:len(dst)-1], r.annotateRejection(row, err)
+		if err := r.routeRow(m, row); err != nil {
+			return dst[:len(dst)-1], err
 		}
 		n := len(r.headers)
 		m.Headers = r.headers[:n:n]
@@ -148,21 +150,34 @@ func (r *Router) selectPlan(table *source.Table) *fault.Error {
 	return nil
 }
 
-// fill builds the message for row, except for the headers, which it leaves in r.headers.
-func (r *Router) fill(m *sink.Message, row *source.Row) error {
+// routeRow builds the message for row, except for the headers, which it leaves in r.headers.
+func (r *Router) routeRow(m *sink.Message, row *source.Row) (err error) {
 	p := r.plan
-	if len(row.Values) != len(p.table.Columns) {
+	if len(row.Values) != len(p.stored.Columns) {
 		return rejection(row, nil, "", ReasonShapeMismatch,
-			fmt.Sprintf("the row has %d values, but its table has %d columns", len(row.Values), len(p.table.Columns)),
+			fmt.Sprintf("the row has %d values, but its table has %d columns", len(row.Values), len(p.stored.Columns)),
 			"This is a bug in outboxd. Please report it with the table's definition.")
 	}
+	if len(p.derived) > 0 {
+		row, err = r.derive(row)
+	}
+	if err == nil {
+		err = r.fill(m, row)
+	}
+	if err != nil {
+		r.annotateRejection(row, err)
+	}
+	return err
+}
+
+func (r *Router) fill(m *sink.Message, row *source.Row) error {
+	p := r.plan
 	for _, c := range p.used {
 		if row.Values[c].State == source.Absent {
 			return p.rejectAbsent(row, c)
 		}
 	}
 	cfg := &p.rules.cfg
-	id := bytesOf(&row.Values[p.id])
 	payload := bytesOf(&row.Values[p.payload])
 	if cfg.TombstoneOnEmpty {
 		if p.textPayload && len(bytes.TrimSpace(payload)) == 0 {
@@ -171,13 +186,13 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 	} else if payload == nil {
 		return p.rejectNullPayload(row)
 	}
-	key, reason := p.keyOf(row)
+	key := bytesOf(&row.Values[p.key])
 	byID := key == nil && cfg.NullKey == NullKeyID
 	if byID {
-		key = id
+		key = bytesOf(&row.Values[p.id])
 	}
 	if key == nil && cfg.NullKey != NullKeyNull {
-		return p.rejectNullKey(row, reason)
+		return p.rejectNullKey(row, r.derived.keyReason)
 	}
 	topic, bad := r.topicOf(row)
 	if bad >= 0 {
@@ -194,12 +209,17 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 	if err := r.fillHeaders(&e); err != nil {
 		return err
 	}
-	*m = sink.Message{Topic: topic, Key: key, Value: payload, Timestamp: e.at, Table: p.label, ID: id}
+	*m = sink.Message{Topic: topic, Key: key, Value: payload, Timestamp: e.at, Table: p.label, ID: bytesOf(&row.Values[p.rowID])}
 	if err := r.encodeKeyAndValue(m, &e); err != nil {
 		return err
 	}
 	if p.partition >= 0 {
-		return p.pinPartition(m, row)
+		if err := p.pinPartition(m, row); err != nil {
+			return err
+		}
+	}
+	if p.subject != nil {
+		return r.encodeWithSchema(m, row)
 	}
 	return nil
 }
@@ -239,7 +259,7 @@ func (r *Router) encodeKeyAndValue(m *sink.Message, e *event) error {
 
 // arenaEstimate estimates the arena space that row needs. An underestimate only costs a copy.
 func (p *plan) arenaEstimate(row *source.Row) int {
-	cfg, rowBytes, n := &p.rules.cfg, 0, 0
+	cfg, rowBytes, n := &p.rules.cfg, 0, p.decodedBytes(row)
 	for _, c := range p.used {
 		if c < len(row.Values) {
 			rowBytes += len(row.Values[c].Data)
@@ -250,6 +270,9 @@ func (p *plan) arenaEstimate(row *source.Row) int {
 		for i := range p.members {
 			n += len(p.members[i].prefix)
 		}
+	}
+	if p.subject != nil {
+		n += rowBytes + 16
 	}
 	if !cfg.KeyFormat.isRaw() {
 		n += len(p.keyPrefixes[0]) + 64

@@ -35,6 +35,11 @@ func (t template) String() string {
 // parseTemplate parses a topic template. Literals may contain only characters that
 // are valid in a Kafka topic name.
 func parseTemplate(s string) (template, error) {
+	return parseParts(s, "a topic name", notInTopic, validPlaceholder)
+}
+
+// parseParts parses a template of what.
+func parseParts(s, what string, forbidden func(rune) bool, known func(placeholder string) bool) (template, error) {
 	if s == "" {
 		return nil, errors.New("is empty")
 	}
@@ -45,9 +50,9 @@ func parseTemplate(s string) (template, error) {
 			if n < 0 {
 				n = len(s)
 			}
-			if i := strings.IndexFunc(s[:n], notInTopic); i >= 0 {
+			if i := strings.IndexFunc(s[:n], forbidden); i >= 0 {
 				_, size := utf8.DecodeRuneInString(s[i:])
-				return nil, fmt.Errorf("%q cannot be part of a topic name", s[i:i+size])
+				return nil, fmt.Errorf("%q cannot be part of %s", s[i:i+size], what)
 			}
 			t, s = append(t, part{literal: s[:n]}), s[n:]
 			continue
@@ -56,7 +61,7 @@ func parseTemplate(s string) (template, error) {
 		if !closed {
 			return nil, errors.New("unmatched {")
 		}
-		if !validPlaceholder(name) {
+		if !known(name) {
 			return nil, fmt.Errorf("unknown placeholder {%s}", name)
 		}
 		t, s = append(t, part{placeholder: name}), rest
@@ -102,7 +107,7 @@ func (r *rules) bindTopic(p *plan, bad *problems) {
 	}
 	p.template = t.String()
 	for _, part := range t {
-		b := r.bindPart(p, part, bad)
+		b := r.bindPart(p, part, "TOPIC", "topic "+p.template, bad)
 		if last := len(p.topic) - 1; b.column < 0 && last >= 0 && p.topic[last].column < 0 {
 			p.topic[last].text += b.text
 		} else {
@@ -117,23 +122,22 @@ func (r *rules) bindTopic(p *plan, bad *problems) {
 func (r *rules) bindRoute(p *plan, bad *problems) {
 	p.template = r.rewrite.text
 	if p.routeBy = p.aggregateType; r.rewrite.by != "" {
-		p.routeBy = findColumn(p.table, r.optionalRole("route", "TOPIC_ROUTE_BY", r.rewrite.by), bad)
+		p.routeBy = p.find(r.optionalRole("route", "TOPIC_ROUTE_BY", r.rewrite.by), bad)
 		return
 	}
 	if p.routeBy < 0 {
-		bad.add(fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s", p.name, columnList(p.table)),
+		bad.add(fmt.Sprintf("table %s has no aggregate type column to derive the topic from; its columns are %s", p.name, columnList(p.stored)),
 			fmt.Sprintf("Set %s to one of them.", r.variable("TOPIC_ROUTE_BY")))
 	}
 }
 
-// bindPart binds one part. A placeholder that the table has no value for is a problem.
-func (r *rules) bindPart(p *plan, part part, bad *problems) boundPart {
+// bindPart binds one part of the template in variable, which messages call what. A placeholder that the table has no value for is a problem.
+func (r *rules) bindPart(p *plan, part part, variable, what string, bad *problems) boundPart {
 	b := boundPart{text: part.literal, column: noColumn}
-	topic := r.variable("TOPIC")
-	fix := "Use another placeholder in " + topic + "."
-	role := func(column int, variable string) {
+	fix := "Use another placeholder in " + r.variable(variable) + "."
+	role := func(column int, roleVariable string) {
 		b.column = column
-		fix = fmt.Sprintf("Set %s to one of them, or use another placeholder in %s.", r.variable(variable), topic)
+		fix = fmt.Sprintf("Set %s to one of them, or use another placeholder in %s.", r.variable(roleVariable), r.variable(variable))
 	}
 	switch name := part.placeholder; name {
 	case "":
@@ -147,10 +151,11 @@ func (r *rules) bindPart(p *plan, part part, bad *problems) boundPart {
 	case "event_type":
 		role(p.eventType, "COLUMN_EVENT_TYPE")
 	default:
-		b.column = p.table.Column(strings.TrimPrefix(name, "column:"))
+		b.column = p.find(r.optionalRole("placeholder {"+name+"} in "+what, variable, strings.TrimPrefix(name, "column:")), bad)
+		return b
 	}
 	if b.column < 0 && b.text == "" {
-		bad.add(fmt.Sprintf("table %s has no value for {%s} in topic %s; its columns are %s", p.name, part.placeholder, p.template, columnList(p.table)), fix)
+		bad.add(fmt.Sprintf("table %s has no value for {%s} in %s; its columns are %s", p.name, part.placeholder, what, columnList(p.stored)), fix)
 	}
 	return b
 }

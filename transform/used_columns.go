@@ -15,7 +15,7 @@ func (r *Router) UsedColumns(table *source.Table) ([]string, error) {
 	}
 	var names []string
 	for i, c := range table.Columns {
-		if slices.Contains(p.used, i) || i == p.aggregateID || i == p.aggregateType || i == p.eventType {
+		if slices.Contains(p.used, i) || i == p.storedColumn(p.aggregateType) || i == p.storedColumn(p.eventType) {
 			names = append(names, c.Name)
 		}
 	}

@@ -30,7 +30,7 @@ func IDColumns(c *config.Config) func(*source.Table) (id, created string, err er
 			return "", "", err
 		}
 		m, err := router.Describe(t)
-		return m.ID, m.Timestamp, err
+		return m.RowID, m.TimestampColumn, err
 	}
 }
 
@@ -56,17 +56,22 @@ func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
 }
 
 // NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
+// It leaves payloads unencoded in the formats that need a schema registry.
 func NewRouter(c *config.Config) (*transform.Router, error) {
+	return newRouter(c, func(config.Event) transform.SchemaEncoder { return nil })
+}
+
+func newRouter(c *config.Config, schemas func(config.Event) transform.SchemaEncoder) (*transform.Router, error) {
 	tables := make([]transform.Table, len(c.TableOverrides))
 	for i, a := range c.TableOverrides {
-		own := eventConfig(c, a.Event)
+		own := eventConfig(c, a.Event, schemas(a.Event))
 		own.Alias, own.Variables = a.Table.Alias, a.Table.VariablePrefix()
 		tables[i] = transform.Table{Schema: a.Table.Schema, Name: a.Table.Name, Config: own}
 	}
-	return transform.New(eventConfig(c, c.Event), tables...)
+	return transform.New(eventConfig(c, c.Event, schemas(c.Event)), tables...)
 }
 
-func eventConfig(c *config.Config, e config.Event) transform.Config {
+func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncoder) transform.Config {
 	headers := make([]transform.Header, len(e.Headers))
 	for i, h := range e.Headers {
 		headers[i] = transform.Header(h)
@@ -80,6 +85,7 @@ func eventConfig(c *config.Config, e config.Event) transform.Config {
 		Placement: placement, IgnoreMissing: e.OnMissingColumn == "ignore",
 		Topic: e.Topic, Route: transform.Route(e.Route),
 		PayloadFormat: transform.Format(e.PayloadFormat), KeyFormat: transform.Format(e.KeyFormat), ExpandJSON: e.ExpandJSON,
+		Subject: e.Schema.Subject, Schemas: schemas,
 		TombstoneOnEmpty: e.TombstoneOnEmpty, NullKey: transform.NullKey(e.OnNullKey),
 		Name: c.Name, Connector: c.Source.Scheme, TopicPrefix: c.TopicPrefix,
 	}

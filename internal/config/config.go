@@ -43,8 +43,9 @@ type Config struct {
 	TableOverrides  []TableOverride
 	TopicPrefix     string // Debezium's topic.prefix; empty: Name
 
-	Sink  string // kafka, stdout
-	Kafka Kafka
+	Sink     string // kafka, stdout
+	Kafka    Kafka
+	Registry Registry
 
 	HTTPAddr  string   // empty: HTTP is disabled
 	HTTPHosts []string // accepted Host headers, in addition to IP addresses and localhost
@@ -137,7 +138,8 @@ type Event struct {
 	OnMissingColumn  string // fail, ignore
 	Topic            string // template
 	Route            Route  // replaces Topic unless zero
-	PayloadFormat    string // raw, envelope, cloudevents, cloudevents-json, connect-json, connect-json-schema
+	PayloadFormat    string // raw, envelope, cloudevents, cloudevents-json, connect-json, connect-json-schema, avro, json-schema
+	Schema           Schema // for avro and json-schema
 	KeyFormat        string // raw, connect-json, connect-json-schema
 	ExpandJSON       bool   // treat text that holds a JSON object or array as JSON
 	TombstoneOnEmpty bool   // NULL or blank payload becomes a tombstone
@@ -151,12 +153,10 @@ type TableOverride struct {
 	Event
 }
 
-// Columns maps each role to a column name. An empty name selects the conventional
-// column, or no column for Timestamp, Headers and SchemaVersion. AggregateID may
-// also be None, or "payload:" followed by a JSONPath.
+// Columns maps each role to a field, as transform.Columns does.
 type Columns struct {
 	ID, AggregateID, AggregateType, EventType, Payload string
-	Timestamp, Headers, Trace, SchemaVersion           string
+	Timestamp, Headers, Trace, SchemaVersion, RowID    string
 }
 
 // Placement adds a column to the record as a header, envelope field or partition.

@@ -7,21 +7,23 @@ import (
 )
 
 func eventVariables() []Variable {
-	return []Variable{
-		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID.",
+	return append([]Variable{
+		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID. Like the other columns, it may be a [field](records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
 			kind: column(func(c *Config) *string { return &c.Columns.ID })},
+		{Name: "OUTBOXD_COLUMN_ROW_ID", Unset: "the event ID's column; for an ID in a JSON member, `id` or `event_id`", Description: "Column that identifies a row in messages and commands, and for purging and marking.",
+			kind: describedText("a column name", func(c *Config) *string { return &c.Columns.RowID })},
 		{Name: "OUTBOXD_COLUMN_AGGREGATE_ID", Unset: "`aggregate_id` or `aggregateid`",
 			Description: "Column that holds the record key, or a JSONPath of member names into the payload, such as `payload:$.order_id` or `payload:$.order['the id']`. A member that is not a string, number or boolean counts as NULL. If the table has no such column, the event ID is the key and a warning is logged; `none` silences it.",
-			kind: kind{"a column name, payload:$.member, or none", func(c *Config, v string) error {
+			kind: kind{"a field, or none", func(c *Config, v string) error {
 				if strings.HasPrefix(v, "payload:") && !memberPath.MatchString(v) {
 					return errors.New("has an unsupported JSONPath: use only .name and ['name']")
 				}
 				c.Columns.AggregateID = v
 				return nil
 			}}},
-		{Name: "OUTBOXD_COLUMN_AGGREGATE_TYPE", Unset: "`aggregate_type` or `aggregatetype`", Description: "Column that holds the aggregate type.",
+		{Name: "OUTBOXD_COLUMN_AGGREGATE_TYPE", Unset: "`aggregate_type` or `aggregatetype`", Description: "Column that holds the aggregate type, or `none`.",
 			kind: column(func(c *Config) *string { return &c.Columns.AggregateType })},
-		{Name: "OUTBOXD_COLUMN_EVENT_TYPE", Unset: "`event_type` or `type`", Description: "Column that holds the event type.",
+		{Name: "OUTBOXD_COLUMN_EVENT_TYPE", Unset: "`event_type` or `type`", Description: "Column that holds the event type, or `none`.",
 			kind: column(func(c *Config) *string { return &c.Columns.EventType })},
 		{Name: "OUTBOXD_COLUMN_PAYLOAD", Unset: "`payload`", Description: "Column that holds the record value.",
 			kind: column(func(c *Config) *string { return &c.Columns.Payload })},
@@ -54,8 +56,8 @@ func eventVariables() []Variable {
 			kind: text(func(c *Config) *string { return &c.Route.Regex })},
 		{Name: "OUTBOXD_TOPIC_ROUTE_REPLACEMENT", Unset: "`outbox.event.${routedByValue}`", Description: "Replacement for the match, in Java syntax: `$1`, `${name}`, and `\\` to escape a character.",
 			kind: text(func(c *Config) *string { return &c.Route.Replacement })},
-		{Name: "OUTBOXD_PAYLOAD_FORMAT", Default: "raw", Description: "Encoding of the record value. `raw`: the payload bytes. `envelope`: a JSON object with the ID, types, time and payload. `cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. `connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas.",
-			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema"})},
+		{Name: "OUTBOXD_PAYLOAD_FORMAT", Default: "raw", Description: "Encoding of the record value. `raw`: the payload bytes. `envelope`: a JSON object with the ID, types, time and payload. `cloudevents`, `cloudevents-json`: CloudEvents 1.0 in binary or structured mode. `connect-json`, `connect-json-schema`: Kafka Connect's JsonConverter without or with schemas. `avro`, `json-schema`: the JSON payload encoded with a schema from the [Schema Registry](schema-registry.md).",
+			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro", "json-schema"})},
 		{Name: "OUTBOXD_KEY_FORMAT", Default: "raw", Description: "Encoding of the record key, which determines the partition. `raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
 			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"})},
 		{Name: "OUTBOXD_EXPAND_JSON", Default: "false", Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`.",
@@ -67,5 +69,5 @@ func eventVariables() []Variable {
 			kind:        boolean(func(c *Config) *bool { return &c.TombstoneOnEmpty })},
 		{Name: "OUTBOXD_ON_NULL_KEY", Default: "reject", Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
 			kind: choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"})},
-	}
+	}, schemaVariables()...)
 }

@@ -10,7 +10,7 @@ import (
 
 // memberPath matches a JSONPath into the payload. Package transform validates the
 // contents of quoted names.
-var memberPath = regexp.MustCompile(`^payload:\$(\.[^.\[\]'"\s]+|\['([^'\\]|\\.)*'\]|\["([^"\\]|\\.)*"\])+$`)
+var memberPath = regexp.MustCompile(`^payload:\$(\.[^.\[\]'"\s]+|\['([^'\\]|\\.)*'\]|\["([^"\\]|\\.)*"\])+(\|.+)?$`)
 
 // The built-in headers. Each of headerGroups expands to several headers.
 var (
@@ -61,6 +61,9 @@ func parsePlacement(s string) ([]Placement, error) {
 		parts := strings.Split(p, ":")
 		for i := range parts {
 			parts[i] = strings.TrimSpace(parts[i])
+		}
+		if len(parts) > 2 && strings.HasPrefix(parts[1], "$") { // the field's path
+			parts = slices.Replace(parts, 0, 2, parts[0]+":"+parts[1])
 		}
 		switch {
 		case len(parts) < 2 || len(parts) > 3 || parts[0] == "":

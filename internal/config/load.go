@@ -43,6 +43,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkMaintenance()
 	l.checkTokens()
 	l.checkSecurity(vars)
+	l.checkRegistry(vars)
 	l.checkUnknown(vars)
 	return l.c, l.warnings, l.problems.fault()
 }

@@ -59,7 +59,7 @@ func TestDefaults(t *testing.T) {
 		Checkpoint: Checkpoint{Topic: "outboxd.checkpoints", Interval: time.Second, MaxEvents: 10000},
 		Event: Event{
 			Headers: []Header{{"id", "id"}, {"eventType", "eventType"}, {"aggregateType", "aggregateType"}}, HeaderFormat: "raw",
-			Topic: "outbox.event.{aggregate_type}", PayloadFormat: "raw", KeyFormat: "raw", OnMissingColumn: "fail", OnNullKey: "reject",
+			Topic: "outbox.event.{aggregate_type}", PayloadFormat: "raw", KeyFormat: "raw", OnMissingColumn: "fail", OnNullKey: "reject", Schema: Schema{Subject: "{topic}-value"},
 		},
 		Sink: "kafka",
 		Kafka: Kafka{Brokers: []string{"k1:9092"}, Compression: "lz4", Linger: 5 * time.Millisecond, BatchBytes: 1 << 20,
@@ -81,7 +81,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 		"OUTBOXD_COLUMN_ID=eid", "OUTBOXD_COLUMN_AGGREGATE_ID=payload:$.order['the id']", "OUTBOXD_COLUMN_AGGREGATE_TYPE=at", "OUTBOXD_COLUMN_EVENT_TYPE=et", "OUTBOXD_COLUMN_PAYLOAD=body",
 		"OUTBOXD_COLUMN_TIMESTAMP=ts", "OUTBOXD_COLUMN_HEADERS=h", "OUTBOXD_COLUMN_TRACE=tr", "OUTBOXD_COLUMN_SCHEMA_VERSION=v", "OUTBOXD_COLUMN_PLACEMENT=a:header, b : envelope : B,c:partition", "OUTBOXD_ON_MISSING_COLUMN=ignore",
 		"OUTBOXD_HEADER_FORMAT=connect", "OUTBOXD_EXPAND_JSON=true", "OUTBOXD_TOPIC_PREFIX=dbz",
-		"OUTBOXD_HEADERS=id:ID, eventType", "OUTBOXD_TOPIC=e.{column:region}.{table}", "OUTBOXD_TOMBSTONE_ON_EMPTY=true", "OUTBOXD_ON_NULL_KEY=null",
+		"OUTBOXD_HEADERS=id:ID, eventType", "OUTBOXD_TOPIC=e.{column:region}.{table}", "OUTBOXD_TOMBSTONE_ON_EMPTY=true", "OUTBOXD_ON_NULL_KEY=null", "OUTBOXD_COLUMN_ROW_ID=seq", "OUTBOXD_SCHEMA_SUBJECT=s", "OUTBOXD_SCHEMA_VERSION=2",
 		"OUTBOXD_KAFKA_BROKERS=a:1,[::1]:2,[::2],a:1", "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS=a:1,[::1]:2,[::2],a:1", "OUTBOXD_KAFKA_COMPRESSION=zstd", "OUTBOXD_KAFKA_LINGER=0",
 		"OUTBOXD_KAFKA_BATCH_BYTES=512KiB", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=2MB", "OUTBOXD_KAFKA_CREATE_TOPICS=true", "OUTBOXD_KAFKA_TOPIC_PARTITIONS=12",
 		"OUTBOXD_KAFKA_TOPIC_REPLICATION=3", "OUTBOXD_POSTGRES_SLOT=s_1", "OUTBOXD_POSTGRES_FAILOVER_SLOT=true", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_POSTGRES_MESSAGE_PREFIX=Events 1", "OUTBOXD_SNAPSHOT_ORDER_BY=created_at, id", "OUTBOXD_POSTGRES_PUBLICATION=My Pub", "OUTBOXD_AUTO_SETUP=false",
@@ -110,8 +110,8 @@ func TestLoadsEveryVariable(t *testing.T) {
 		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", HTTPHosts: []string{"relay.example", "outboxd"},
 		Checkpoint: Checkpoint{Path: "/var/lib/outboxd/a:b", Interval: 250 * time.Millisecond, MaxEvents: 5},
 		Event: Event{
-			Columns: Columns{"eid", "payload:$.order['the id']", "at", "et", "body", "ts", "h", "tr", "v"},
-			Headers: []Header{{"id", "ID"}, {"eventType", "eventType"}}, HeaderFormat: "connect", Topic: "e.{column:region}.{table}", TombstoneOnEmpty: true, OnNullKey: "null",
+			Columns: Columns{"eid", "payload:$.order['the id']", "at", "et", "body", "ts", "h", "tr", "v", "seq"},
+			Headers: []Header{{"id", "ID"}, {"eventType", "eventType"}}, HeaderFormat: "connect", Topic: "e.{column:region}.{table}", TombstoneOnEmpty: true, OnNullKey: "null", Schema: Schema{"s", 2},
 			Placement: []Placement{{"a", "header", ""}, {"b", "envelope", "B"}, {"c", "partition", ""}}, OnMissingColumn: "ignore", ExpandJSON: true,
 			PayloadFormat: "envelope", KeyFormat: "connect-json",
 		},

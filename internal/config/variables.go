@@ -35,6 +35,7 @@ func Sections() []Section {
 		{"Connector", connectorVariables()},
 		{"Source database", sourceVariables()},
 		{"Event mapping", eventVariables()},
+		{"Schema Registry", registryVariables()},
 		{"Purging and marking", maintenanceVariables()},
 		{"Sink", sinkVariables()},
 		{"Kafka TLS and SASL", securityVariables()},

@@ -1,0 +1,221 @@
+package transform
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// A derivedColumn is a field that has steps. The plan appends it to its table, and the router appends its value to
+// each row, so the rest of the package treats it like a stored column.
+type derivedColumn struct {
+	field
+	from   int  // the column that the first step reads
+	scalar bool // an object or array counts as NULL
+}
+
+// derivedAt returns the definition of a column, or nil if it is stored.
+func (p *plan) derivedAt(column int) *derivedColumn {
+	if i := column - len(p.stored.Columns); i >= 0 {
+		return &p.derived[i]
+	}
+	return nil
+}
+
+// storedColumn returns the stored column that a column is read from.
+func (p *plan) storedColumn(column int) int {
+	for d := p.derivedAt(column); d != nil; d = p.derivedAt(column) {
+		column = d.from
+	}
+	return column
+}
+
+// isMember reports whether a column is a JSON member of another.
+func (p *plan) isMember(column int) bool {
+	d := p.derivedAt(column)
+	return d != nil && d.selectsMember()
+}
+
+// addDerived appends d to the plan's table under the name text, and returns its index.
+func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) int {
+	for i := range p.derived {
+		if column := len(p.stored.Columns) + i; p.table.Columns[column].Name == text && p.derived[i].scalar == d.scalar {
+			return column
+		}
+	}
+	c := p.table.Columns[d.from]
+	var steps []step
+	for _, s := range d.steps {
+		if c.Kind != source.Text && c.Kind != source.JSON && c.Kind != source.Bytes {
+			bad.add(fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", of.label, text, c.Name, p.name, c.Type),
+				fmt.Sprintf("Set %s to another column, or to this one alone.", of.variable))
+			return noColumn
+		}
+		switch {
+		case s.decoder == decodeUUID && c.Kind != source.Bytes:
+			continue // already text, so one setting fits a BINARY(16) and a uuid column
+		case s.decoder == decodeBase64:
+			c.Kind, c.Type = source.Bytes, "bytea"
+		case s.decoder == decodeJSON:
+			c.Kind, c.Type = source.JSON, "json"
+		default:
+			c.Kind, c.Type = source.Text, "text"
+		}
+		steps = append(steps, s)
+	}
+	if d.steps = steps; len(steps) == 0 {
+		return d.from
+	}
+	c.Name, c.NotNull = text, c.NotNull && !d.selectsMember()
+	table := *p.table
+	table.Columns = append(slices.Clip(table.Columns), c)
+	p.table, p.derived = &table, append(p.derived, d)
+	return len(table.Columns) - 1
+}
+
+// decodedBytes returns the arena space that row's decoded values need at most.
+func (p *plan) decodedBytes(row *source.Row) (n int) {
+	for i := range p.derived {
+		for _, s := range p.derived[i].steps {
+			if from := p.storedColumn(p.derived[i].from); s.decoder == decodeBase64 && from < len(row.Values) {
+				n += len(row.Values[from].Data)
+			} else if s.decoder == decodeUUID {
+				n += uuidLength
+			}
+		}
+	}
+	return n
+}
+
+// A derivedRow is a row followed by the values of its plan's derived columns.
+type derivedRow struct {
+	source.Row
+	keyReason string // why the key is NULL, if it is derived
+}
+
+// derive returns row with its derived values, which is valid until the next call. A value that cannot be derived is
+// NULL, so that even a rejected row has its other values.
+func (r *Router) derive(row *source.Row) (_ *source.Row, err error) {
+	p, out := r.plan, &r.derived
+	values := append(out.Values[:0], row.Values...)
+	for range p.derived {
+		values = append(values, source.Value{State: source.Null})
+	}
+	out.Row = *row
+	out.Values = values
+	failed, why := noColumn, ""
+	for _, column := range p.used {
+		d := p.derivedAt(column)
+		if d == nil {
+			continue
+		}
+		data, reason := r.applySteps(d, bytesOf(&values[d.from]))
+		switch {
+		case data != nil:
+			values[column] = source.Value{State: source.Present, Data: data}
+		case values[p.storedColumn(column)].State == source.Absent: // fill rejects the row
+		case failed == noColumn && p.isFailure(column, reason):
+			failed, why = column, reason
+		}
+		if column == p.key {
+			out.keyReason = reason
+		}
+	}
+	if failed != noColumn {
+		err = p.rejectField(&out.Row, failed, why)
+	}
+	return &out.Row, err
+}
+
+// isFailure reports whether a derived column without a value rejects the row, instead of counting as NULL.
+func (p *plan) isFailure(column int, reason string) bool {
+	switch {
+	case reason == isNotBase64, reason == isNotUUID:
+		return true
+	case column == p.id:
+		return p.isMember(column)
+	case column == p.key: // OUTBOXD_ON_NULL_KEY decides
+		return false
+	}
+	return reason == isInvalid
+}
+
+// Reasons why a field has no value, in addition to those of a path.
+const (
+	isSQLNull   = "NULL"
+	isBlank     = "missing because the column is empty"
+	isNotBase64 = "not valid base64"
+	isNotUUID   = "not a UUID of 16 bytes"
+)
+
+// applySteps returns d's value, or nil and the reason. The value aliases data or the arena.
+func (r *Router) applySteps(d *derivedColumn, data []byte) (value []byte, reason string) {
+	if data == nil {
+		return nil, isSQLNull
+	}
+	for i, s := range d.steps {
+		switch {
+		case (s.path != nil || s.decoder == decodeJSON) && len(bytes.TrimSpace(data)) == 0:
+			return nil, isBlank
+		case s.path != nil:
+			data, reason = s.path.find(data, d.scalar && i == len(d.steps)-1)
+		case s.decoder == decodeJSON && !validJSON(data):
+			return nil, isInvalid
+		case s.decoder == decodeBase64:
+			data, reason = r.arena.decodeBase64(data)
+		case s.decoder == decodeUUID:
+			data, reason = r.arena.formatUUID(data)
+		case s.decoder == decodeClassName:
+			data = className(data)
+		}
+		if data == nil {
+			return nil, reason
+		}
+	}
+	return data, ""
+}
+
+// decodeBase64 accepts the standard and the URL alphabet, with or without padding and line breaks.
+func (a *arena) decodeBase64(text []byte) (value []byte, reason string) {
+	encoding := base64.RawStdEncoding
+	if bytes.ContainsAny(text, "-_") {
+		encoding = base64.RawURLEncoding
+	}
+	b, err := encoding.AppendDecode(a.b, bytes.TrimRight(text, "=\r\n"))
+	if err != nil {
+		return nil, isNotBase64
+	}
+	from := len(a.b)
+	a.b = b
+	return a.since(from), ""
+}
+
+const uuidLength = 36
+
+// formatUUID converts 16 bytes in network order to the text form. It passes that form through.
+func (a *arena) formatUUID(id []byte) (value []byte, reason string) {
+	if len(id) == uuidLength && bytes.Count(id, []byte("-")) == 4 {
+		return id, ""
+	}
+	if len(id) != 16 {
+		return nil, isNotUUID
+	}
+	from := len(a.b)
+	for _, n := range []int{4, 2, 2, 2} {
+		a.b, id = append(hex.AppendEncode(a.b, id[:n]), '-'), id[n:]
+	}
+	a.b = hex.AppendEncode(a.b, id)
+	return a.since(from), ""
+}
+
+// className removes the namespace from a PHP, Java, .NET or Ruby class name, and .NET's assembly and type arguments.
+func className(name []byte) []byte {
+	if end := bytes.IndexAny(name, ",`"); end >= 0 {
+		name = name[:end:end]
+	}
+	return name[bytes.LastIndexAny(name, `\/.:$+`)+1:]
+}
