@@ -29,6 +29,8 @@ type process struct {
 	envFile, reason string
 	json, yes       bool
 
+	envFileWarnings []config.Warning // set by readEnvFile
+
 	cfg *config.Config // set by loadConfig
 	log *zap.Logger
 }
@@ -63,11 +65,12 @@ func (p *process) untilSignal(ctx context.Context) (context.Context, context.Can
 }
 
 // readEnvFile returns the entries of --env-file, if it is set.
-func (p *process) readEnvFile() ([]string, error) {
+func (p *process) readEnvFile() (vars []string, err error) {
 	if p.envFile == "" {
 		return nil, nil
 	}
-	return config.ReadEnvFile(p.envFile)
+	vars, p.envFileWarnings, err = config.ReadEnvFile(p.envFile)
+	return vars, err
 }
 
 // loadConfig reads the configuration and applies its log settings.
@@ -79,10 +82,15 @@ func (p *process) loadConfig() error {
 	}
 	cfg, warnings, err := config.Load(p.environ, defaults...)
 	p.cfg, p.log = cfg, p.newLogger(cfg.LogLevel, cfg.LogFormat)
+	p.logWarnings(p.envFileWarnings)
+	p.logWarnings(warnings)
+	return err
+}
+
+func (p *process) logWarnings(warnings []config.Warning) {
 	for _, w := range warnings {
 		p.log.Warn("configuration", zap.String("variable", w.Name), zap.String("found", w.Text))
 	}
-	return err
 }
 
 // enableAuditLog lowers the log level to info, so that the audit line of a change is always written.

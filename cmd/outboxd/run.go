@@ -31,6 +31,7 @@ func (p *process) runConnector(cmd *cobra.Command, _ []string) error {
 	}
 	cfg, _, _ := config.Load(p.environ, defaults...) // for the log settings; outboxd.New reports warnings and errors
 	p.log = p.newLogger(cfg.LogLevel, cfg.LogFormat)
+	p.logWarnings(p.envFileWarnings)
 	v := readVersion()
 	connector, err := outboxd.New(outboxd.Config{
 		Env: p.environ, Defaults: defaults, Logger: p.log, Stdout: p.dataOutput(), Version: v.Version, Commit: v.Commit,

@@ -3,25 +3,71 @@ package cmdline
 import (
 	"errors"
 	"math"
-	"strconv"
+	"regexp"
 	"strings"
 	"time"
 )
 
-// ParseDuration is like time.ParseDuration, but also accepts a leading number of days, as in 7d or 1d12h.
+// ErrMonths is the error for a duration in M, which means minutes to some programs and months to others.
+var ErrMonths = errors.New("M can mean minutes or months: write m for minutes, or a number of days such as 30d")
+
+var (
+	errDuration = errors.New("invalid duration")
+
+	durationTerm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?) ?([A-Za-zµ]+) ?`)
+	isoDuration  = regexp.MustCompile(`^p([0-9.]+w)?([0-9.]+d)?(?:t((?:[0-9.]+[hms])+))?$`)
+
+	durationUnits = []struct {
+		names string
+		unit  time.Duration
+	}{
+		{"w week weeks", 7 * 24 * time.Hour}, {"d day days", 24 * time.Hour}, {"h hr hrs hour hours", time.Hour},
+		{"m min mins minute minutes", time.Minute}, {"s sec secs second seconds", time.Second},
+		{"ms msec millis millisecond milliseconds", time.Millisecond}, {"us µs", time.Microsecond}, {"ns", time.Nanosecond},
+	}
+)
+
+// ParseDuration is like time.ParseDuration, but also accepts days and weeks (1d12h), units that are capitalized or
+// spelled out (30 seconds), and ISO 8601 (PT30S).
 func ParseDuration(text string) (time.Duration, error) {
-	const day = 24 * time.Hour
-	digits, rest, ok := strings.Cut(text, "d")
-	if !ok {
-		return time.ParseDuration(text)
+	if d, err := time.ParseDuration(text); err == nil {
+		return d, nil
 	}
-	days, err := strconv.ParseUint(digits, 10, 16)
-	var d time.Duration
-	if err == nil && rest != "" {
-		d, err = time.ParseDuration(rest)
+	if m := isoDuration.FindStringSubmatch(strings.ToLower(text)); m != nil {
+		text = m[1] + m[2] + m[3]
 	}
-	if err != nil || d < 0 || d > math.MaxInt64-time.Duration(days)*day {
-		return 0, errors.New("invalid duration")
+	var total time.Duration
+	for {
+		m := durationTerm.FindStringSubmatch(text)
+		if m == nil {
+			return 0, errDuration
+		}
+		d, err := parseTerm(m[1], m[2])
+		if err != nil {
+			return 0, err
+		}
+		if d > math.MaxInt64-total {
+			return 0, errDuration
+		}
+		if total, text = total+d, text[len(m[0]):]; text == "" {
+			return total, nil
+		}
 	}
-	return time.Duration(days)*day + d, nil
+}
+
+func parseTerm(number, unit string) (time.Duration, error) {
+	if unit == "M" {
+		return 0, ErrMonths
+	}
+	for _, u := range durationUnits {
+		if !strings.Contains(" "+u.names+" ", " "+strings.ToLower(unit)+" ") {
+			continue
+		}
+		base := min(u.unit, time.Second) // the fraction is exact in this unit
+		d, err := time.ParseDuration(number + base.String()[1:])
+		if factor := u.unit / base; err == nil && d <= math.MaxInt64/factor {
+			return d * factor, nil
+		}
+	}
+	return 0, errDuration
 }

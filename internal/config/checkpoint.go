@@ -27,7 +27,7 @@ func validTopic(s string) bool { return topicName.MatchString(s) && s != "." && 
 // set parses kafka:TOPIC or file:PATH.
 func (c *Checkpoint) set(v string) error {
 	store, where, _ := strings.Cut(v, ":")
-	switch {
+	switch store = foldName(store); {
 	case store == "kafka" && validTopic(where):
 		c.Topic, c.Path = where, ""
 	case store == "kafka":

@@ -3,10 +3,12 @@ package config
 import (
 	"bufio"
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
+	"unicode/utf16"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
@@ -15,23 +17,50 @@ import (
 var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 // ReadEnvFile returns the entries of an env file, for Load. The error is a *fault.Error.
-func ReadEnvFile(path string) ([]string, error) {
+func ReadEnvFile(path string) ([]string, []Warning, error) {
 	data, err := boundedfile.Read(path, boundedfile.Config)
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
+		return nil, nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
-	vars, err := ParseEnvFile(bytes.NewReader(data))
+	vars, warnings, err := parseEnvFile(bytes.NewReader(decodeUTF16(data)))
 	if err != nil {
-		return nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
+		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
 	}
-	return vars, nil
+	return vars, warnings, nil
+}
+
+// decodeUTF16 converts a file that starts with a UTF-16 byte order mark, as Windows PowerShell writes it, to UTF-8.
+func decodeUTF16(data []byte) []byte {
+	var order binary.ByteOrder
+	switch {
+	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
+		order = binary.LittleEndian
+	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
+		order = binary.BigEndian
+	default:
+		return data
+	}
+	units := make([]uint16, len(data)/2)
+	for i := range units {
+		units[i] = order.Uint16(data[2*i:])
+	}
+	return []byte(string(utf16.Decode(units)))
 }
 
 // ParseEnvFile parses KEY=VALUE lines. It skips blank lines and # comments, and
 // strips a leading "export " and one pair of single or double quotes around the
 // value. Nothing is expanded. Errors never include a value.
 func ParseEnvFile(r io.Reader) ([]string, error) {
+	vars, _, err := parseEnvFile(r)
+	return vars, err
+}
+
+// quotedWithComment matches a quoted value that a comment follows.
+var quotedWithComment = regexp.MustCompile(`^("[^"]*"|'[^']*')\s+#`)
+
+func parseEnvFile(r io.Reader) ([]string, []Warning, error) {
 	var vars []string
+	var warnings []Warning
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 1<<20)
 	for n := 1; lines.Scan(); n++ {
@@ -43,23 +72,31 @@ func ParseEnvFile(r io.Reader) ([]string, error) {
 		name, value, ok := strings.Cut(line, "=")
 		name = strings.TrimSpace(name)
 		if !ok || !envName.MatchString(name) {
-			return nil, fmt.Errorf("line %d is not KEY=VALUE", n)
+			return nil, nil, fmt.Errorf("line %d is not KEY=VALUE", n)
 		}
+		comment := inlineComment.MatchString("=" + value) // a value may start with #
 		value = strings.TrimSpace(value)
 		if value != "" && (value[0] == '"' || value[0] == '\'') {
-			q := value[0]
-			if len(value) < 2 || value[len(value)-1] != q {
-				return nil, fmt.Errorf("line %d: the value of %s has an unterminated quote", n, name)
+			switch m := quotedWithComment.FindStringSubmatch(value); {
+			case len(value) >= 2 && value[len(value)-1] == value[0]:
+				comment = m != nil
+			case m != nil:
+				value, comment = m[1], false
+			default:
+				return nil, nil, fmt.Errorf("line %d: the value of %s has an unterminated quote", n, name)
 			}
 			value = value[1 : len(value)-1]
 		}
+		if comment && strings.HasPrefix(name, Prefix) {
+			warnings = append(warnings, Warning{Name: name, Text: fmt.Sprintf("on line %d of the env file %s; move the comment to its own line, or quote the value", n, commentInValue)})
+		}
 		if strings.ContainsRune(value, 0) {
-			return nil, fmt.Errorf("line %d: the value of %s contains a NUL byte", n, name)
+			return nil, nil, fmt.Errorf("line %d: the value of %s contains a NUL byte", n, name)
 		}
 		vars = append(vars, name+"="+value)
 	}
 	if err := lines.Err(); err != nil {
-		return nil, fmt.Errorf("read line: %w", err)
+		return nil, nil, fmt.Errorf("read line: %w", err)
 	}
-	return vars, nil
+	return vars, warnings, nil
 }

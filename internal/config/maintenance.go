@@ -27,10 +27,7 @@ func maintenanceVariables() []Variable {
 }
 
 func setMaintenanceURL(c *Config, v string) error {
-	a, err := parseURL(v)
-	if errors.Is(err, errURLChars) { // its advice names the source's password variable
-		return errors.New("cannot be parsed: percent-encode % / ? # @ and : in the user and password")
-	}
+	a, err := parseLoginURL(v)
 	if err == nil {
 		c.Maintenance.Login.URL = a.String()
 	}
@@ -62,7 +59,7 @@ func setMarkDelivered(c *Config, v string) error {
 	case strings.HasSuffix(v, ";"):
 		return errors.New("must not end with a semicolon")
 	case v[0] == '\'', v[0] == '"' && strings.IndexByte(v[1:], '"') == len(v)-2:
-		return errors.New("is enclosed in quotes, which docker run --env-file does not remove")
+		return errQuoted
 	}
 	c.Maintenance.MarkDelivered = v
 	return nil

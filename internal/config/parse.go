@@ -1,9 +1,10 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"math"
+	"math/big"
 	"regexp"
 	"slices"
 	"strconv"
@@ -62,15 +63,26 @@ func checked(expected string, field func(*Config) *string, valid func(string) bo
 	}}
 }
 
-// choice accepts one of the given words.
+var nameSeparators = strings.NewReplacer("-", "", "_", "")
+
+// foldName returns a keyword in lower case, without padding, - and _.
+func foldName(s string) string { return nameSeparators.Replace(strings.ToLower(strings.TrimSpace(s))) }
+
+// choice accepts one of the given words, in any case and with _ for -.
 func choice(field func(*Config) *string, expected []string) kind {
 	return kind{strings.Join(expected, ", "), func(c *Config, v string) error {
-		if !slices.Contains(expected, v) {
+		i := slices.IndexFunc(expected, func(word string) bool { return foldName(word) == foldName(v) })
+		if i < 0 {
 			return errors.New("is not a valid choice")
 		}
-		*field(c) = v
+		*field(c) = expected[i]
 		return nil
 	}}
+}
+
+// withSynonyms also accepts the keys of synonyms, which are in lower case, for their values.
+func (k kind) withSynonyms(synonyms map[string]string) kind {
+	return kind{k.expected, func(c *Config, v string) error { return k.set(c, cmp.Or(synonyms[foldName(v)], v)) }}
 }
 
 // fixedChoice is a choice whose value is validated but not stored.
@@ -80,12 +92,23 @@ func fixedChoice(expected []string) kind {
 
 func boolean(field func(*Config) *bool) kind {
 	return kind{"true, false", func(c *Config, v string) error {
-		if v != "true" && v != "false" {
+		on, ok := parseBool(v)
+		if !ok {
 			return errors.New("is neither true nor false")
 		}
-		*field(c) = v == "true"
+		*field(c) = on
 		return nil
 	}}
+}
+
+func parseBool(s string) (value, ok bool) {
+	switch strings.ToLower(strings.TrimSpace(s)) {
+	case "true", "t", "yes", "y", "on", "1", "enabled":
+		return true, true
+	case "false", "f", "no", "n", "off", "0", "disabled":
+		return false, true
+	}
+	return false, false
 }
 
 func duration(field func(*Config) *time.Duration, lowest time.Duration) kind {
@@ -125,7 +148,7 @@ func integer(field func(*Config) *int, limit, unset int) kind {
 		expected += fmt.Sprintf(", or %d", unset)
 	}
 	return kind{expected, func(c *Config, v string) error {
-		n, err := strconv.Atoi(v)
+		n, err := strconv.Atoi(strings.TrimSpace(v))
 		if err != nil {
 			return errNotInteger
 		}
@@ -140,7 +163,7 @@ func integer(field func(*Config) *int, limit, unset int) kind {
 // positiveUint32 accepts 1 to most.
 func positiveUint32(field func(*Config) *uint32, limit uint32) kind {
 	return kind{fmt.Sprintf("an integer from 1 to %d", limit), func(c *Config, v string) error {
-		n, err := strconv.ParseUint(v, 10, 64)
+		n, err := strconv.ParseUint(strings.TrimSpace(v), 10, 64)
 		switch {
 		case err != nil && !errors.Is(err, strconv.ErrRange):
 			return errNotInteger
@@ -153,47 +176,54 @@ func positiveUint32(field func(*Config) *uint32, limit uint32) kind {
 }
 
 func parseDuration(s string) (time.Duration, error) {
+	s = strings.TrimSpace(s)
 	if _, err := strconv.ParseFloat(s, 64); err == nil && s != "0" {
 		return 0, errors.New("is a number without a unit")
 	}
 	d, err := cmdline.ParseDuration(s)
-	if err != nil {
+	switch {
+	case errors.Is(err, cmdline.ErrMonths):
+		return 0, fmt.Errorf("is ambiguous: %w", err)
+	case err != nil:
 		return 0, errors.New("is not a duration")
 	}
 	return d, nil
 }
 
-var sizeUnits = []struct {
-	suffix string
-	bytes  int64
-}{
-	{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10},
-	{"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1}, {"", 1},
-}
-
-// parseSize parses a byte count with an optional unit.
-func parseSize(s string) (int64, error) {
-	for _, u := range sizeUnits {
-		digits, ok := strings.CutSuffix(s, u.suffix)
-		if !ok {
-			continue
-		}
-		n, err := strconv.ParseUint(digits, 10, 63)
-		switch {
-		case errors.Is(err, strconv.ErrRange) || err == nil && n > uint64(math.MaxInt64/u.bytes):
-			return 0, errRange
-		case err != nil:
-			return 0, errors.New("is not a size")
-		}
-		return int64(n) * u.bytes, nil
+var (
+	sizeSyntax = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]*)$`)
+	sizeUnits  = map[string]int64{
+		"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9,
+		"ki": 1 << 10, "kib": 1 << 10, "mi": 1 << 20, "mib": 1 << 20, "gi": 1 << 30, "gib": 1 << 30,
 	}
-	return 0, errors.New("is not a size")
+)
+
+// parseSize parses a byte count with an optional unit. A fraction of a byte is dropped.
+func parseSize(s string) (int64, error) {
+	m := sizeSyntax.FindStringSubmatch(strings.TrimSpace(s))
+	if m == nil {
+		return 0, errors.New("is not a size")
+	}
+	number, suffix := m[1], strings.ToLower(m[2])
+	unit := sizeUnits[suffix]
+	switch {
+	case unit == 0 && sizeUnits[suffix+"i"] != 0: // decimal in Kubernetes, binary in Docker and Java
+		return 0, fmt.Errorf("is ambiguous: write %[1]s%[2]siB for powers of 1024 or %[1]s%[2]sB for powers of 1000", number, strings.ToUpper(suffix))
+	case unit == 0, unit == 1 && strings.Contains(number, "."):
+		return 0, errors.New("is not a size")
+	}
+	size, _ := new(big.Rat).SetString(number) // sizeSyntax matched
+	n := new(big.Int).Mul(size.Num(), big.NewInt(unit))
+	if !n.Quo(n, size.Denom()).IsInt64() {
+		return 0, errRange
+	}
+	return n.Int64(), nil
 }
 
 func shortSize(n int64) string {
-	for _, u := range sizeUnits[:3] {
-		if n >= u.bytes && n%u.bytes == 0 {
-			return strconv.FormatInt(n/u.bytes, 10) + u.suffix
+	for _, suffix := range []string{"GiB", "MiB", "KiB"} {
+		if unit := sizeUnits[strings.ToLower(suffix)]; n >= unit && n%unit == 0 {
+			return strconv.FormatInt(n/unit, 10) + suffix
 		}
 	}
 	return strconv.FormatInt(n, 10) + "B"
@@ -204,31 +234,6 @@ func shortDuration(d time.Duration) string {
 		return "0"
 	}
 	return d.String()
-}
-
-// parseBrokers parses a broker list. The port defaults to 9092.
-func parseBrokers(s string) ([]string, error) {
-	var brokers []string
-	for b := range strings.SplitSeq(s, ",") {
-		b = strings.TrimSpace(b)
-		if strings.Contains(b, "://") {
-			return nil, errors.New("must not include a listener name or scheme")
-		}
-		host, port, err := splitHostPort(b)
-		if err != nil {
-			return nil, err
-		}
-		if port == "" {
-			port = "9092"
-		}
-		if strings.Contains(host, ":") {
-			host = "[" + host + "]"
-		}
-		if b = host + ":" + port; !slices.Contains(brokers, b) {
-			brokers = append(brokers, b)
-		}
-	}
-	return brokers, nil
 }
 
 var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_])?$`)

@@ -32,12 +32,13 @@ func TestParseSize(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]int64{
 		"0": 0, "17": 17, "17B": 17, "1KB": 1000, "1KiB": 1024, "16MiB": 16 << 20, "2MB": 2e6, "3GB": 3e9, "1GiB": 1 << 30, "9223372036854775807": 1<<63 - 1,
+		"16Mi": 16 << 20, "1Gi": 1 << 30, "1.5MiB": 3 << 19, " 1 MiB ": 1 << 20, "1mib": 1 << 20, "10kB": 10000,
 	} {
 		if got, err := parseSize(in); got != want || err != nil {
 			t.Errorf("%s: %d, %v", in, got, err)
 		}
 	}
-	for _, in := range []string{"", "B", "-1", "1.5MiB", "1 MiB", "1mib", "1M", "0x10", "1_000", "+1", "9223372036854775808", "9007199254740992KiB"} {
+	for _, in := range []string{"", "B", "-1", "1.5", "1,5MiB", "1M", "16m", "0x10", "1_000", "+1", "9223372036854775808", "9007199254740992KiB"} {
 		if got, err := parseSize(in); err == nil {
 			t.Errorf("%q parsed as %d", in, got)
 		}
@@ -132,7 +133,8 @@ func FuzzParseEnvFile(f *testing.F) {
 
 func FuzzParseURL(f *testing.F) {
 	for _, s := range []string{"postgres://u:p@h/d?sslmode=require", "postgres://u:p%40@a:1,[::1]:2/d?password=x",
-		"mysql://u:p@a,[::1]:2/d?ssl-mode=required&ssl-ca=%2Fca", "mariadb:///d?socket=/s"} {
+		"mysql://u:p@a,[::1]:2/d?ssl-mode=required&ssl-ca=%2Fca", "mariadb:///d?socket=/s",
+		"jdbc:postgresql://h/d?user=u&password=p&ssl=true", "host=h dbname=d password='a b'", "u:p@tcp(h:1)/d?tls=true"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

@@ -43,12 +43,13 @@ const (
 func securityVariables() []Variable {
 	file := func(field func(*Config) *string) kind { return describedText("the path of a PEM file", field) }
 	return []Variable{
-		{Name: "OUTBOXD_KAFKA_TLS", Default: "off", Description: "Connect to the brokers with TLS 1.2 or later. Broker certificates are always verified.",
+		{Name: kafkaTLS, Default: "off", Description: "Connect to the brokers with TLS 1.2 or later. Broker certificates are always verified. An `SSL://` or `SASL_SSL://` prefix in `OUTBOXD_KAFKA_BROKERS` turns it on.",
 			kind: kind{"on, off", func(c *Config, v string) error {
-				if v != "on" && v != "off" && v != "true" && v != "false" {
+				on, ok := parseBool(v)
+				if !ok {
 					return errors.New("is neither on nor off")
 				}
-				c.Kafka.Security.TLS = v == "on" || v == "true"
+				c.Kafka.Security.TLS = on
 				return nil
 			}}},
 		{Name: "OUTBOXD_KAFKA_TLS_CA_FILE", Unset: "the system's root CAs", Description: "CA certificates for verifying the brokers. All TLS files are reread for each connection.",
@@ -115,6 +116,7 @@ func parseExtensions(s string) (map[string]string, error) {
 
 // checkSecurity sets the Kafka secrets and checks that the TLS and SASL settings are consistent.
 func (l *loader) checkSecurity(vars []Variable) {
+	l.applyListeners(vars)
 	s := &l.c.Kafka.Security
 	s.Password, s.OAuth.ClientSecret = l.secretOf(saslPrefix+"PASSWORD"), l.secretOf(saslPrefix+"OAUTH_CLIENT_SECRET")
 	set := func(name string) bool { _, ok := l.settings[name]; return ok }

@@ -59,7 +59,7 @@ func (t Table) String() string {
 
 // parseTables parses the value of OUTBOXD_TABLES.
 func parseTables(s string, rules identifierRules) ([]Table, error) {
-	if strings.Trim(s, " \t") == None {
+	if word := strings.Trim(s, " \t"); word == None || rules.fold && lowerASCII(word) == None {
 		return nil, nil
 	}
 	var tables []Table

@@ -18,6 +18,7 @@ const (
 
 // checkUnknown reports the variables that start with Prefix but are not defined.
 func (l *loader) checkUnknown(vars []Variable) {
+	l.checkValues(vars)
 	known := knownNames(vars)
 	names := map[string]string{}
 	for _, lv := range slices.Backward(l.levels) {
@@ -25,7 +26,7 @@ func (l *loader) checkUnknown(vars []Variable) {
 	}
 	strict := true
 	if s, ok := l.settings["OUTBOXD_STRICT_ENV"]; ok {
-		strict = s.value == "true"
+		strict, _ = parseBool(s.value)
 	}
 	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
 		return slices.Contains(known, name) || isServiceLink(name, names)

@@ -2,7 +2,6 @@ package config
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
@@ -15,138 +14,174 @@ const (
 	urlSyntax         = postgresURLSyntax + ", mysql://user@host[:port][,host[:port]]/database[?ssl-mode=…]"
 )
 
-// address is a parsed database URL.
+// address is a parsed database URL or connection string, translated to the URL that the sources accept.
 type address struct {
 	scheme   string
-	user     string // as written, percent-encoded
+	user     string // percent-encoded
 	password string
 	hosts    string
-	path     string // as written
-	query    []string
+	path     string   // percent-encoded
+	query    []string // percent-encoded name=value pairs
 	database string
+	schema   string // of tables without one; Postgres only
 }
 
-var errURLChars = errors.New("cannot be parsed: percent-encode % / ? # @ and : in the user and password, or set OUTBOXD_SOURCE_PASSWORD")
+// dialect is the family of drivers that an address was written for. Some parameters differ between them.
+type dialect int
 
-// parseURL parses a database URL. Unlike net/url, it accepts a list of hosts with
-// ports. Errors never include credentials.
+const (
+	nativeURL dialect = iota // postgres://, mysql:// or mariadb://
+	jdbcURL
+	otherDriver
+)
+
+const percentEncode = "cannot be parsed: percent-encode % / ? # @ and : in the user and password"
+
+var (
+	errURLChars = errors.New(percentEncode + ", or set OUTBOXD_SOURCE_PASSWORD")
+	errNoHost   = errors.New("has no host")
+
+	urlScheme = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+:._-]*)://`)
+	// strayPassword matches a password that a wrong separator made part of another value.
+	strayPassword = regexp.MustCompile(`(?i)[;?&,(\s](password|pwd)=`)
+)
+
+// parseURL parses a database URL, a libpq key=value string or a Go MySQL DSN. Unlike net/url, it accepts a list of
+// hosts with ports. Errors never include credentials, and after one only the scheme is set.
 func parseURL(s string) (address, error) {
 	var a address
-	scheme, rest, ok := strings.Cut(s, "://")
-	if !ok {
-		return a, errors.New("is not a URL")
-	}
-	a.scheme = strings.ToLower(scheme)
-	switch a.scheme {
-	case "postgres", "postgresql":
-		a.scheme = "postgres"
-	case "mysql", "mariadb":
-	default:
-		return a, errors.New("has an unsupported scheme")
-	}
-	if strings.Contains(rest, "#") {
-		return a, errURLChars
-	}
-	rest, query, _ := strings.Cut(rest, "?")
-	authority, path, _ := strings.Cut(rest, "/")
-	a.path = path
-	if at := strings.LastIndexByte(authority, '@'); at >= 0 {
-		userinfo := authority[:at]
-		a.hosts = authority[at+1:]
-		user, password, _ := strings.Cut(userinfo, ":")
-		var err error
-		if _, err = url.PathUnescape(user); err != nil {
-			return a, errURLChars
-		}
-		if a.password, err = url.PathUnescape(password); err != nil {
-			return a, errURLChars
-		}
-		a.user = user
-	} else {
-		a.hosts = authority
-	}
-	if err := checkHosts(a.hosts); err != nil {
-		return a, err
-	}
-	database, err := url.PathUnescape(path)
-	if err != nil || strings.Contains(path, "/") || strings.Contains(path, "@") {
-		return a, errURLChars
-	}
-	a.database = database
-	if a.scheme == "postgres" {
-		err = a.parsePostgresQuery(query)
-	} else if a.database != "" {
-		err = a.parseMySQLQuery(query)
-	}
-	if err == nil && a.database == "" {
+	err := a.parse(strings.Trim(strings.TrimLeft(s, "\ufeff \t\r\n"), "\r\n"))
+	switch {
+	case err != nil:
+	case a.database == "":
 		err = errors.New("has no database name")
+	case strayPassword.MatchString(unescapeLeniently(a.String())):
+		err = errors.New("has a password inside another value: start the parameters with ? and separate them with &")
+	}
+	if err != nil {
+		return address{scheme: a.scheme}, err
+	}
+	return a, nil
+}
+
+// parseLoginURL is parseURL for a URL to which OUTBOXD_SOURCE_PASSWORD does not apply.
+func parseLoginURL(s string) (address, error) {
+	a, err := parseURL(s)
+	if errors.Is(err, errURLChars) {
+		err = errors.New(percentEncode)
 	}
 	return a, err
 }
 
-var sslModes = []string{"DISABLED", "PREFERRED", "REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY"}
-
-// parseMySQLQuery validates the parameters that source/mysql supports. It opens no files.
-func (a *address) parseMySQLQuery(query string) error {
-	if strings.Contains(query, "@") {
-		return errURLChars // the text before the @ may be part of a password
+func (a *address) parse(s string) error {
+	var prefix string
+	d := otherDriver
+	if m := urlScheme.FindStringSubmatch(s); m != nil {
+		prefix = m[0]
+		a.scheme, d = parseScheme(m[1])
 	}
-	given := map[string]string{}
-	for p := range strings.SplitSeq(query, "&") {
-		if p == "" {
-			continue
-		}
-		name, value, ok := strings.Cut(p, "=")
-		text, err := url.QueryUnescape(value)
-		_, duplicate := given[name]
-		switch {
-		case !ok || err != nil:
-			return errors.New("has a malformed parameter")
-		case !slices.Contains([]string{"ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "socket"}, name):
-			return fmt.Errorf("has the unknown parameter %q; the parameters are ssl-mode, ssl-ca, ssl-cert, ssl-key and socket", name)
-		case duplicate || text == "":
-			return fmt.Errorf("has the parameter %s twice, or without a value", name)
-		case name == "ssl-mode" && !slices.Contains(sslModes, strings.ToUpper(text)):
-			return fmt.Errorf("has an invalid ssl-mode; use one of %s", strings.Join(sslModes, ", "))
-		}
-		given[name] = text
-		a.query = append(a.query, p)
+	if a.scheme != "postgres" || d != nativeURL { // there, trailing spaces can be part of the password or the derived name
+		s = strings.TrimSpace(s)
 	}
 	switch {
-	case a.hosts == "" && given["socket"] == "":
-		return errors.New("has no host")
-	case (given["ssl-cert"] == "") != (given["ssl-key"] == ""):
-		return errors.New("must set ssl-cert and ssl-key together")
+	case isQuoted(s):
+		return errQuoted
+	case a.scheme == "" && keywordStart.MatchString(s):
+		return a.parseKeywords(s)
+	case a.scheme == "" && goDSN.MatchString(s):
+		a.scheme = "mysql"
+		return a.parseGoDSN(s, false)
+	case a.scheme == "" && prefix != "":
+		return errors.New("has an unsupported scheme")
+	case a.scheme == "":
+		return unknownForm(s)
+	case a.scheme != "postgres" && goDSN.MatchString(s[len(prefix):]): // as golang-migrate writes it
+		return a.parseGoDSN(s[len(prefix):], true)
 	}
-	return nil
+	return a.parseAfterScheme(s[len(prefix):], d)
 }
 
-// parsePostgresQuery keeps the libpq parameters, moving a password to a.password.
-func (a *address) parsePostgresQuery(query string) error {
-	host := false
-	for p := range strings.SplitSeq(query, "&") {
-		if p == "" {
-			continue
-		}
-		name, value, ok := strings.Cut(p, "=")
-		text, err := url.QueryUnescape(value)
-		if !ok || err != nil {
-			return errors.New("has a malformed parameter")
-		}
-		switch name {
-		case "password":
-			a.password = text
-			continue
-		case "dbname":
-			a.database = text
-		case "host", "hostaddr":
-			host = true
-		}
-		a.query = append(a.query, p)
+var (
+	// schemeWrappers precede the database's name in a scheme such as jdbc:aws-wrapper:postgresql.
+	schemeWrappers = []string{"jdbc", "r2dbc", "pool", "vertx-reactive", "aws-wrapper", "p6spy", "otel"}
+	// transportSuffix matches a suffix that, unlike a driver's name, changes how to connect.
+	transportSuffix = regexp.MustCompile(`ssl|tls|srv|ssh|unix`)
+)
+
+// parseScheme returns postgres, mysql, mariadb, or "" for an unsupported scheme.
+func parseScheme(text string) (string, dialect) {
+	text = strings.ToLower(text)
+	words := strings.Split(text, ":")
+	d := otherDriver
+	switch {
+	case words[0] == "jdbc":
+		d = jdbcURL
+	case slices.Contains([]string{"postgres", "postgresql", "mysql", "mariadb"}, text):
+		d = nativeURL
 	}
-	if a.hosts == "" && !host {
-		return errors.New("has no host")
+	for len(words) > 1 && slices.Contains(schemeWrappers, words[0]) {
+		words = words[1:]
 	}
+	name, driver, _ := strings.Cut(words[0], "+") // later words select a failover mode, such as loadbalance
+	if transportSuffix.MatchString(driver) || len(words) > 1 && d != jdbcURL {
+		return "", d
+	}
+	switch name {
+	case "postgres", "postgresql", "pgsql", "psql", "postgis", "pgx", "pgx5":
+		return "postgres", d
+	case "mysql", "mysql2", "trilogy":
+		return "mysql", d
+	case "mariadb":
+		return name, d
+	}
+	return "", d
+}
+
+func (a *address) parseAfterScheme(s string, d dialect) error {
+	rest, query, _ := strings.Cut(s, "?")
+	if strings.Contains(rest, "#") || d != jdbcURL && strings.Contains(query, "#") {
+		return errURLChars
+	}
+	authority, path, _ := strings.Cut(rest, "/")
+	a.hosts, a.path = authority, path
+	var err error
+	if at := strings.LastIndexByte(authority, '@'); at >= 0 {
+		a.hosts = authority[at+1:]
+		if err := a.setUserinfo(authority[:at]); err != nil {
+			return err
+		}
+	}
+	if a.database, err = url.PathUnescape(path); err != nil || strings.ContainsAny(path, "/@") {
+		return errURLChars
+	}
+	if err := checkHosts(a.hosts); err != nil {
+		if strings.Contains(query, "@") && d != jdbcURL { // the ? is part of the password
+			return errURLChars
+		}
+		return err
+	}
+	if a.scheme != "postgres" && a.database == "" {
+		return nil // reported by parseURL; the query may be part of a password
+	}
+	params, err := parseQuery(query, d)
+	switch {
+	case err != nil:
+		return err
+	case a.scheme == "postgres":
+		return a.setPostgresParameters(params, d)
+	}
+	return a.setMySQLParameters(params, d)
+}
+
+// setUserinfo parses a percent-encoded user[:password].
+func (a *address) setUserinfo(userinfo string) error {
+	user, password, _ := strings.Cut(userinfo, ":")
+	_, errUser := url.PathUnescape(user)
+	password, errPassword := url.PathUnescape(password)
+	if errUser != nil || errPassword != nil {
+		return errURLChars
+	}
+	a.user, a.password = user, password
 	return nil
 }
 

@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
@@ -89,7 +90,7 @@ func connectorVariables() []Variable {
 func sourceVariables() []Variable {
 	return []Variable{
 		{Name: "OUTBOXD_SOURCE_URL", Unset: "required", Secret: true,
-			Description: "Database URL. `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
+			Description: "Database URL, JDBC URL or connection string; see the forms for [Postgres](postgres.md#connection-strings) and [MySQL](mysql.md#connection-strings). `postgres://` accepts libpq parameters. `mysql://` and its synonym `mariadb://` accept `socket`, the file paths `ssl-ca`, `ssl-cert` and `ssl-key`, and `ssl-mode`: `DISABLED`, `PREFERRED` (the default), `REQUIRED`, `VERIFY_CA` (the default with `ssl-ca`) or `VERIFY_IDENTITY`.",
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
 				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.MaskedURL = a.scheme, a.database, a.String(), a.masked()
@@ -125,7 +126,7 @@ func sourceVariables() []Variable {
 			kind: boolean(func(c *Config) *bool { return &c.AutoSetup })},
 		{Name: "OUTBOXD_SETUP_URL", Unset: "the source URL", Secret: true, Description: "Database URL used only by `setup`, for a user with more privileges. Postgres only, because `setup` creates nothing in MySQL.",
 			kind: kind{postgresURLSyntax, func(c *Config, v string) error {
-				a, err := parseURL(v)
+				a, err := parseLoginURL(v)
 				c.SetupURL.URL = a.String()
 				return err
 			}}},
@@ -137,7 +138,7 @@ func sinkVariables() []Variable {
 	return []Variable{
 		{Name: "OUTBOXD_SINK", Default: "kafka", Description: "Where to publish. `stdout` writes JSON lines.",
 			kind: choice(func(c *Config) *string { return &c.Sink }, []string{"kafka", "stdout"})},
-		{Name: "OUTBOXD_KAFKA_BROKERS", Unset: "required with the Kafka sink", Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS", Description: "Bootstrap brokers. The port defaults to 9092.",
+		{Name: kafkaBrokers, Unset: "required with the Kafka sink", Alias: "OUTBOXD_KAFKA_BOOTSTRAP_SERVERS", Description: "Bootstrap brokers. The port defaults to 9092. A listener prefix such as `PLAINTEXT://` is accepted: one with `SSL` or `TLS` in its name turns TLS on, and one with `SASL` requires a mechanism.",
 			kind: kind{"host[:port][,…]", func(c *Config, v string) (err error) { c.Kafka.Brokers, err = parseBrokers(v); return err }}},
 		{Name: "OUTBOXD_KAFKA_COMPRESSION", Default: "lz4", Description: "Compression codec for record batches.",
 			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"})},
@@ -182,8 +183,12 @@ func httpAndLogVariables() []Variable {
 	return []Variable{
 		{Name: "OUTBOXD_HTTP_ADDR", Default: "127.0.0.1:8080", Description: "Listen address for `/livez`, `/readyz`, `/metrics`, `/status` and the status page at `/`.",
 			kind: kind{"[host]:port, or off", func(c *Config, v string) error {
-				if v == "off" {
+				v = strings.TrimSpace(v)
+				if on, ok := parseBool(v); ok && !on && v != "0" || foldName(v) == None {
 					return nil
+				}
+				if _, err := strconv.ParseUint(v, 10, 16); err == nil {
+					return fmt.Errorf("is ambiguous: write :%[1]s to listen on every interface, or 127.0.0.1:%[1]s for this machine only", v)
 				}
 				_, port, err := net.SplitHostPort(v)
 				if err != nil {
@@ -211,9 +216,11 @@ func httpAndLogVariables() []Variable {
 		{Name: "OUTBOXD_HIDE_KEYS", Default: "false", Description: "Hide the keys of recent and parked events on the status page and in `/status`.",
 			kind: boolean(func(c *Config) *bool { return &c.HideKeys })},
 		{Name: "OUTBOXD_LOG_LEVEL", Default: "info", Description: "Minimum log level.",
-			kind: choice(func(c *Config) *string { return &c.LogLevel }, []string{"debug", "info", "warn", "error"})},
+			kind: choice(func(c *Config) *string { return &c.LogLevel }, []string{"debug", "info", "warn", "error"}).withSynonyms(map[string]string{
+				"trace": "debug", "verbose": "debug", "information": "info", "notice": "info", "warning": "warn",
+				"err": "error", "severe": "error", "critical": "error", "fatal": "error"})},
 		{Name: "OUTBOXD_LOG_FORMAT", Unset: "`console` on a terminal, otherwise `json`", Description: "Log format. Logs go to stderr.",
-			kind: choice(func(c *Config) *string { return &c.LogFormat }, []string{"json", "console"})},
+			kind: choice(func(c *Config) *string { return &c.LogFormat }, []string{"json", "console"}).withSynonyms(map[string]string{"text": "console", "plain": "console", "pretty": "console"})},
 	}
 }
 

@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"strings"
 	"time"
 	_ "time/tzdata" // the container image has no zoneinfo files
 )
@@ -9,13 +10,16 @@ import (
 // timeZone accepts an IANA zone name or a fixed offset from UTC.
 func timeZone(field func(*Config) **time.Location) kind {
 	return kind{"UTC, an IANA name like Asia/Tokyo, or an offset like +09:00", func(c *Config, v string) error {
+		if v = strings.TrimSpace(v); strings.EqualFold(v, "UTC") || v == "Z" {
+			v = "UTC"
+		}
 		if at, err := time.Parse("-07:00", v); err == nil {
 			_, offset := at.Zone()
 			*field(c) = time.FixedZone(v, offset)
 			return nil
 		}
 		zone, err := time.LoadLocation(v)
-		if err != nil || v == "Local" { // Local would differ between hosts
+		if err != nil || v == "Local" || v == "" { // Local would differ between hosts
 			return errors.New("is not a known time zone")
 		}
 		*field(c) = zone

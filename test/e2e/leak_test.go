@@ -36,7 +36,7 @@ func TestFailuresLeakNoSecrets(t *testing.T) {
 		"rejected by Postgres":       {pg, []string{canaryURL(pg, "")}},
 		"rejected by MySQL":          {my, []string{canaryURL(my, "")}},
 		"a database without TLS":     {pg, []string{canaryURL(pg, "?sslmode=verify-full&sslpassword="+url.QueryEscape(canarySecret))}},
-		"no such parameter":          {my, []string{canaryURL(my, "?password="+url.QueryEscape(canarySecret))}},
+		"no such parameter":          {my, []string{canaryURL(my, "?passphrase="+url.QueryEscape(canarySecret))}},
 		"malformed URL":              {pg, []string{"OUTBOXD_SOURCE_URL=postgres://cdc:" + canarySecret + "@127.0.0.1:port/shop"}},
 		"no scheme":                  {pg, []string{"OUTBOXD_SOURCE_URL=cdc:" + canarySecret + "@127.0.0.1/shop"}},
 		"separate password variable": {my, []string{"OUTBOXD_SOURCE_PASSWORD=" + canarySecret}},

@@ -1,0 +1,143 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// A parameter is one setting in a URL's query or in a key=value string.
+type parameter struct {
+	name, value string // decoded
+	text        string // name=value, percent-encoded
+}
+
+func newParameter(name, value string) parameter {
+	return parameter{name, value, name + "=" + escape(value)}
+}
+
+// escape percent-encodes s for any part of a URL. A space is %20, because libpq does not decode +.
+func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
+
+func unescapeLeniently(s string) string {
+	if plain, err := url.PathUnescape(s); err == nil {
+		return plain
+	}
+	return s
+}
+
+func parseQuery(query string, d dialect) ([]parameter, error) {
+	var params []parameter
+	for text := range strings.SplitSeq(query, "&") {
+		if text = strings.TrimPrefix(text, "amp;"); text == "" { // copied from XML
+			continue
+		}
+		if text == "ssl" && d == jdbcURL {
+			text = "ssl=true"
+		}
+		name, encoded, ok := strings.Cut(text, "=")
+		value, err := url.QueryUnescape(encoded)
+		switch {
+		case strings.Contains(name, "@"): // the text before the @ may be part of a password
+			return nil, errURLChars
+		case !ok || err != nil:
+			return nil, errors.New("has a malformed parameter: write name=value, and percent-encode % and & in the value")
+		case d == nativeURL:
+			params = append(params, parameter{name, value, text})
+		default:
+			params = append(params, newParameter(name, value))
+		}
+	}
+	return params, nil
+}
+
+// tlsLevel orders the TLS modes of both databases from weakest to strongest.
+type tlsLevel int
+
+const (
+	tlsUnspecified tlsLevel = iota
+	tlsDisabled
+	tlsAllowed
+	tlsPreferred
+	tlsRequired
+	tlsVerifyCA
+	tlsVerifyIdentity
+)
+
+// tlsLevels has each driver's names for the modes, in the form that foldName returns.
+var tlsLevels = map[string]tlsLevel{
+	"disable": tlsDisabled, "disabled": tlsDisabled,
+	"allow":  tlsAllowed,
+	"prefer": tlsPreferred, "preferred": tlsPreferred,
+	"require": tlsRequired, "required": tlsRequired, "noverify": tlsRequired, "skipverify": tlsRequired, "trust": tlsRequired,
+	"verifyca":   tlsVerifyCA,
+	"verifyfull": tlsVerifyIdentity, "verifyidentity": tlsVerifyIdentity,
+}
+
+// tlsRequest collects what a URL's parameters say about TLS.
+type tlsRequest struct {
+	mode, minimum     tlsLevel
+	modeBy, minimumBy string // the parameters that set them
+}
+
+// atLeast records that p demands the given level.
+func (r *tlsRequest) atLeast(level tlsLevel, p parameter) {
+	if level > r.minimum {
+		r.minimum, r.minimumBy = level, p.name
+	}
+}
+
+// atLeastIf is atLeast for a boolean parameter, which demands nothing if it is false.
+func (r *tlsRequest) atLeastIf(level tlsLevel, p parameter) error {
+	on, err := p.boolean()
+	if on {
+		r.atLeast(level, p)
+	}
+	return err
+}
+
+// accept handles Prisma's sslaccept.
+func (r *tlsRequest) accept(p parameter) error {
+	switch foldName(p.value) {
+	case "strict":
+		r.atLeast(tlsVerifyIdentity, p)
+	case "acceptinvalidcerts":
+	default:
+		return fmt.Errorf("has an invalid %s; use strict or accept_invalid_certs", p.name)
+	}
+	return nil
+}
+
+// level returns the strongest level that any parameter demands.
+func (r *tlsRequest) level() (tlsLevel, error) {
+	if r.mode == tlsDisabled && r.minimum >= tlsRequired {
+		return 0, fmt.Errorf("is ambiguous: %s turns TLS off, but %s requires it", r.modeBy, r.minimumBy)
+	}
+	return max(r.mode, r.minimum), nil
+}
+
+func (p parameter) boolean() (bool, error) {
+	on, ok := parseBool(p.value)
+	if !ok {
+		return false, fmt.Errorf("has the parameter %s, which is neither true nor false", p.name)
+	}
+	return on, nil
+}
+
+// isOneOf reports whether p has one of the space-separated names, ignoring case, - and _.
+func (p parameter) isOneOf(names string) bool {
+	return slices.ContainsFunc(strings.Fields(names), func(name string) bool { return foldName(name) == foldName(p.name) })
+}
+
+// poolParameters configure an application's connection pool or statement cache, with either database.
+const poolParameters = `connection_limit pool_timeout socket_timeout max_connection_lifetime max_idle_connection_lifetime
+	statement_cache_size prepared_statement_cache_size pgbouncer pool pool_size max_overflow pool_recycle pool_pre_ping
+	pool_max_conns pool_min_conns pool_min_idle_conns pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conn_idle_time
+	pool_health_check_period conn_max_age reaping_frequency checkout_timeout prepared_statements reconnect encoding charset
+	serverVersion initialSize maxSize maxIdleTime tcpKeepAlive tcpNoDelay`
+
+func hasParameter(params []parameter, names string) bool {
+	return slices.ContainsFunc(params, func(p parameter) bool { return p.isOneOf(names) })
+}
