@@ -66,6 +66,7 @@ type Source struct {
 	Login
 	MaskedURL string // the URL with each secret replaced by ***
 	Database  string // from the URL
+	Schema    string // from the URL; that of the tables listed without one
 }
 
 // MySQL reports whether the source is MySQL or MariaDB.

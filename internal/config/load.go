@@ -44,6 +44,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkTokens()
 	l.checkSecurity(vars)
 	l.checkRegistry(vars)
+	l.checkValues(vars)
 	l.checkUnknown(vars)
 	return l.c, l.warnings, l.problems.fault()
 }
@@ -208,7 +209,7 @@ func mask(v *Variable, value string) string {
 	if !v.Secret || value == "" {
 		return value
 	}
-	if a, err := parseURL(value); err == nil {
+	if a, err := parseURL(value); err == nil && strings.HasSuffix(v.Name, "_URL") {
 		return a.masked()
 	}
 	return "***"

@@ -19,6 +19,7 @@ const maxMySQLIdentifierRunes = 64
 // identifierRules describes how a database interprets identifiers.
 type identifierRules struct {
 	defaultSchema string // schema of an unqualified table; empty: resolved by the server
+	qualify       bool   // the server does not know defaultSchema, so it is added to the table
 	fold          bool   // unquoted names are lower-cased
 	checkLength   func(name string) error
 }
@@ -32,7 +33,7 @@ func identifierRulesFor(s Source) identifierRules {
 			return nil
 		}}
 	}
-	return identifierRules{fold: true, checkLength: func(name string) error {
+	return identifierRules{defaultSchema: s.Schema, qualify: true, fold: true, checkLength: func(name string) error {
 		if len(name) > maxPostgresIdentifierBytes {
 			return fmt.Errorf("has a name of %d bytes, the limit is %d", len(name), maxPostgresIdentifierBytes)
 		}
@@ -91,6 +92,9 @@ func parseTables(s string, rules identifierRules) ([]Table, error) {
 			return nil, fmt.Errorf("lists %s twice", t)
 		}
 		seen[qualified] = true
+		if rules.qualify {
+			t = qualified
+		}
 		t.Alias = alias
 		tables = append(tables, t)
 		if rest == "" {

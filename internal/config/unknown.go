@@ -18,7 +18,6 @@ const (
 
 // checkUnknown reports the variables that start with Prefix but are not defined.
 func (l *loader) checkUnknown(vars []Variable) {
-	l.checkValues(vars)
 	known := knownNames(vars)
 	names := map[string]string{}
 	for _, lv := range slices.Backward(l.levels) {

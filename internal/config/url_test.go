@@ -130,3 +130,27 @@ func TestNamesTheCauseOfABadConnectionString(t *testing.T) {
 		}
 	}
 }
+
+func TestURLSchemaQualifiesTables(t *testing.T) {
+	t.Parallel()
+	for query, want := range map[string]string{
+		"schema=public":             "[public.outbox b.events] shop-outbox",
+		"schema=Sales":              "[Sales.outbox b.events] shop-sales-outbox",
+		"currentSchema=Sales":       "[sales.outbox b.events] shop-sales-outbox",
+		"currentSchema=sales,other": "[outbox b.events] shop-outbox",
+		"search_path=sales":         "[outbox b.events] shop-outbox",
+	} {
+		c, _, err := Load(with("OUTBOXD_SOURCE_URL=postgres://h/shop?"+query, "OUTBOXD_TABLES=outbox,b.events"))
+		if got := fmt.Sprint(c.Tables, " ", c.Name); got != want || err != nil {
+			t.Errorf("%s: %s, %v", query, got, err)
+		}
+	}
+}
+
+func TestPasswordThatLooksLikeAConnectionStringIsMasked(t *testing.T) {
+	t.Parallel()
+	c, _, _ := Load(with("OUTBOXD_SOURCE_PASSWORD=a@(b)/c"))
+	if shown := value(c, "OUTBOXD_SOURCE_PASSWORD").Value; shown != "***" {
+		t.Errorf("shown as %s", shown)
+	}
+}

@@ -94,13 +94,14 @@ func sourceVariables() []Variable {
 			kind: kind{urlSyntax, func(c *Config, v string) error {
 				a, err := parseURL(v)
 				c.Source.Scheme, c.Source.Database, c.Source.URL, c.Source.MaskedURL = a.scheme, a.database, a.String(), a.masked()
+				c.Source.Schema = a.schema
 				return err
 			}}},
 		{Name: "OUTBOXD_SOURCE_USER", Unset: "from the URL", Description: "Overrides the user in the URL. Not percent-encoded.",
 			kind: text(func(c *Config) *string { return &c.Source.User })},
 		{Name: "OUTBOXD_SOURCE_PASSWORD", Unset: "from the URL", Secret: true, Description: "Overrides the password in the URL. Not percent-encoded. A password file is reread for each connection.",
 			kind: secretText()},
-		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case. MySQL uses names as written, and the schema defaults to the URL's database.",
+		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, and the schema defaults to the URL's database.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err
