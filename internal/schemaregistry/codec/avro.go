@@ -1,0 +1,71 @@
+package codec
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+	"unicode/utf8"
+)
+
+func compileAvro(schema string, references []Reference) (Codec, error) {
+	root, err := parseAvro(schema, references)
+	if err != nil {
+		return nil, err
+	}
+	if root.kind == kindString || root.kind == kindBytes {
+		return avroOpaque{isString: root.kind == kindString, hasLength: root.kind == kindString}, nil
+	}
+	if root.kind == kindUnion {
+		others := slices.DeleteFunc(slices.Clone(root.branches), func(n *node) bool { return n.kind == kindNull })
+		if len(others) == 1 && (others[0].kind == kindString || others[0].kind == kindBytes) {
+			index := binary.AppendVarint(nil, int64(slices.Index(root.branches, others[0])))
+			return avroOpaque{branch: index, isString: others[0].kind == kindString, hasLength: true}, nil
+		}
+	}
+	return avroCodec{root}, nil
+}
+
+// avroOpaque is the codec for a schema that is just a string or bytes, optional or not. The payload
+// is the value and need not be JSON.
+type avroOpaque struct {
+	branch    []byte // the encoded union index, if any
+	isString  bool
+	hasLength bool // Confluent's serializers omit the length if the whole schema is bytes
+}
+
+func (c avroOpaque) Append(dst, payload []byte) ([]byte, error) {
+	if c.isString && !utf8.Valid(payload) {
+		return dst, &MismatchError{rootPath, "expected string, found bytes that are not UTF-8"}
+	}
+	dst = append(dst, c.branch...)
+	if c.hasLength {
+		return appendBytes(dst, payload), nil
+	}
+	return append(dst, payload...), nil
+}
+
+// avroCodec converts JSON to Avro's binary encoding.
+type avroCodec struct{ root *node }
+
+var encoders = sync.Pool{New: func() any { return new(encoder) }}
+
+func (c avroCodec) Append(dst, payload []byte) ([]byte, error) {
+	e := encoders.Get().(*encoder)
+	out, mismatch := e.encode(dst, c.root, payload)
+	if e.out = nil; e.release() {
+		encoders.Put(e)
+	}
+	if mismatch != nil {
+		return dst, mismatch
+	}
+	if c.root.kind == kindDecimal && c.root.size == 0 { // bytes; see avroOpaque.hasLength
+		_, n := binary.Varint(out[len(dst):])
+		out = slices.Delete(out, len(dst), len(dst)+n)
+	}
+	return out, nil
+}
+
+// appendBytes appends an Avro string or bytes value.
+func appendBytes[T string | []byte](dst []byte, value T) []byte {
+	return append(binary.AppendVarint(dst, int64(len(value))), value...)
+}

@@ -1,0 +1,147 @@
+package codec
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// hiddenDefault is the field property to which hideDefaults moves a default.
+const hiddenDefault = "outboxd.default"
+
+// hideDefaults keeps a schema's field defaults from the parser, which rejects invalid ones. Registries
+// accept them, and a null default for a string is common. Such a field is treated as having none.
+func hideDefaults(schema string) (string, error) {
+	tree, err := jsonschema.UnmarshalJSON(strings.NewReader(schema)) // keeps numbers exact
+	if err != nil {
+		return "", err
+	}
+	var visit func(v any, isField bool)
+	visit = func(v any, isField bool) {
+		switch v := v.(type) {
+		case []any:
+			for _, item := range v {
+				visit(item, isField)
+			}
+		case map[string]any:
+			if value, ok := v["default"]; ok && isField {
+				v[hiddenDefault] = value
+				delete(v, "default")
+			}
+			for _, key := range []string{"type", "items", "values", "fields"} {
+				visit(v[key], key == "fields")
+			}
+		}
+	}
+	visit(tree, false)
+	text, err := json.Marshal(tree)
+	return string(text), err
+}
+
+// resolveAbsent sets the value of the field for when it is omitted: its default, or else null if its
+// type allows that. A default that depends on itself is invalid.
+func (f *field) resolveAbsent() {
+	if f.resolved {
+		return
+	}
+	f.resolved = true
+	absent, ok := appendDefault(nil, f.node, f.defaultValue)
+	if !ok {
+		absent, ok = appendDefault(nil, f.node, nil)
+	}
+	f.absent, f.optional = absent, ok
+}
+
+// appendDefault appends a default value. Unlike a payload, it is in the form that the Avro
+// specification prescribes, which ignores logical types.
+func appendDefault(dst []byte, n *node, value any) ([]byte, bool) {
+	if n.base == kindUnion {
+		for i, branch := range n.branches {
+			if out, ok := appendDefault(binary.AppendVarint(dst, int64(i)), branch, value); ok {
+				return out, true
+			}
+		}
+		return dst, false
+	}
+	switch v := value.(type) {
+	case nil:
+		return dst, n.base == kindNull
+	case bool:
+		return appendBoolean(dst, v), n.base == kindBoolean
+	case int64:
+		if n.base == kindLong || n.base == kindInt && v == int64(int32(v)) {
+			return binary.AppendVarint(dst, v), true
+		}
+		return appendDefault(dst, n, float64(v))
+	case json.Number:
+		f, err := v.Float64()
+		return appendFloat(dst, n, f), n.isFloat() && err == nil
+	case float64:
+		if (n.base == kindInt || n.base == kindLong) && v == math.Trunc(v) && math.Abs(v) <= math.MaxInt32 {
+			return binary.AppendVarint(dst, int64(v)), true
+		}
+		return appendFloat(dst, n, v), n.isFloat()
+	case string:
+		return appendDefaultString(dst, n, v)
+	case []any:
+		ok := n.base == kindArray
+		dst = appendBlockStart(dst, len(v))
+		for i := 0; ok && i < len(v); i++ {
+			dst, ok = appendDefault(dst, n.element, v[i])
+		}
+		return append(dst, 0), ok
+	case map[string]any:
+		return appendDefaultObject(dst, n, v)
+	}
+	return dst, false
+}
+
+func appendDefaultString(dst []byte, n *node, value string) ([]byte, bool) {
+	switch n.base {
+	case kindString:
+		return appendBytes(dst, value), true
+	case kindEnum:
+		i, ok := n.index[value]
+		return binary.AppendVarint(dst, int64(i)), ok
+	case kindFloat, kindDouble:
+		f, ok := nonFinite[value]
+		return appendFloat(dst, n, f), ok
+	case kindBytes, kindFixed:
+		var raw []byte
+		for _, r := range value { // one code point per byte
+			if r > math.MaxUint8 {
+				return dst, false
+			}
+			raw = append(raw, byte(r))
+		}
+		return appendBinary(dst, n, raw), n.base == kindBytes || len(raw) == n.size
+	}
+	return dst, false
+}
+
+func appendDefaultObject(dst []byte, n *node, members map[string]any) ([]byte, bool) {
+	ok := n.base == kindRecord || n.base == kindMap
+	if n.base == kindMap {
+		keys := slices.Sorted(maps.Keys(members))
+		dst = appendBlockStart(dst, len(keys))
+		for i := 0; ok && i < len(keys); i++ {
+			dst, ok = appendDefault(appendBytes(dst, keys[i]), n.element, members[keys[i]])
+		}
+		return append(dst, 0), ok
+	}
+	for i := 0; ok && i < len(n.fields); i++ {
+		f := &n.fields[i]
+		if value, present := members[f.name]; present {
+			dst, ok = appendDefault(dst, f.node, value)
+		} else {
+			f.resolveAbsent()
+			dst, ok = append(dst, f.absent...), f.optional
+		}
+	}
+	return dst, ok
+}

@@ -1,0 +1,137 @@
+package codec
+
+import (
+	"bytes"
+	"math"
+	"strings"
+	"time"
+)
+
+const secondsPerDay = 24 * 60 * 60
+
+// parseTemporal converts text to the number that Avro stores for a date, time or timestamp type.
+// If it cannot, problem describes the text.
+func parseTemporal(n *node, text []byte) (v int64, problem string) {
+	s := timeScanner{text: text}
+	var seconds, nanos int64
+	switch n.kind {
+	case kindDate:
+		if seconds = s.date(); !s.done() {
+			return 0, "a string that is not a date such as 2006-01-02"
+		}
+		return seconds / secondsPerDay, ""
+	case kindTime:
+		if seconds, nanos = s.clock(); !s.done() {
+			return 0, "a string that is not a time such as 15:04:05"
+		}
+	case kindLocalTimestamp:
+		if seconds, nanos = s.dateTime(); !s.done() {
+			return 0, "a string that is not a time without an offset, such as 2006-01-02T15:04:05"
+		}
+	default:
+		seconds, nanos = s.dateTime()
+		if seconds -= s.offset(); !s.done() {
+			return 0, "a string that is not a time with an offset, such as 2006-01-02T15:04:05Z"
+		}
+	}
+	if s.belowNanos || nanos%int64(n.unit) != 0 {
+		return 0, "a time with more fractional digits"
+	}
+	if n.unit == time.Nanosecond { // the other units cover all four-digit years
+		if at := time.Unix(seconds, nanos); at.Before(time.Unix(0, math.MinInt64)) || at.After(time.Unix(0, math.MaxInt64)) {
+			return 0, "a time that is out of range"
+		}
+	}
+	return seconds*int64(time.Second/n.unit) + nanos/int64(n.unit), ""
+}
+
+// timeScanner reads RFC 3339 and the variants that databases and Java print: a space for the T, no
+// seconds, and offsets such as +02 or +0200. Unlike time.Parse, it neither allocates nor truncates.
+type timeScanner struct {
+	text       []byte
+	bad        bool
+	belowNanos bool // the fraction has a nonzero digit after the ninth
+}
+
+func (s *timeScanner) done() bool { return !s.bad && len(s.text) == 0 }
+
+// accept consumes the next byte if it is in set.
+func (s *timeScanner) accept(set string) bool {
+	if len(s.text) == 0 || strings.IndexByte(set, s.text[0]) < 0 {
+		return false
+	}
+	s.text = s.text[1:]
+	return true
+}
+
+func (s *timeScanner) expect(set string) {
+	if !s.accept(set) {
+		s.bad = true
+	}
+}
+
+// number consumes width digits with a value of at most limit.
+func (s *timeScanner) number(width int, limit int64) (v int64) {
+	digits, _ := cutDigits(s.text[:min(width, len(s.text))])
+	for _, digit := range digits {
+		v = 10*v + int64(digit-'0')
+	}
+	s.text, s.bad = s.text[len(digits):], s.bad || len(digits) < width || v > limit
+	return v
+}
+
+// date returns the Unix time of a date's midnight.
+func (s *timeScanner) date() int64 {
+	year := s.number(4, 9999)
+	s.expect("-")
+	month := time.Month(s.number(2, 12))
+	s.expect("-")
+	at := time.Date(int(year), month, int(s.number(2, 31)), 0, 0, 0, 0, time.UTC)
+	s.bad = s.bad || at.Month() != month // time.Date carries a day that does not exist into another month
+	return at.Unix()
+}
+
+// clock returns the time since midnight.
+func (s *timeScanner) clock() (seconds, nanos int64) {
+	seconds = 3600 * s.number(2, 23)
+	s.expect(":")
+	if seconds += 60 * s.number(2, 59); !s.accept(":") {
+		return seconds, 0
+	}
+	if seconds += s.number(2, 59); !s.accept(".") {
+		return seconds, 0
+	}
+	var digits []byte
+	digits, s.text = cutDigits(s.text)
+	s.bad, s.belowNanos = s.bad || len(digits) == 0, len(bytes.TrimRight(digits, "0")) > 9
+	for i := range 9 {
+		if nanos *= 10; i < len(digits) {
+			nanos += int64(digits[i] - '0')
+		}
+	}
+	return seconds, nanos
+}
+
+func (s *timeScanner) dateTime() (seconds, nanos int64) {
+	midnight := s.date()
+	s.expect("Tt ")
+	seconds, nanos = s.clock()
+	return midnight + seconds, nanos
+}
+
+// offset returns the seconds east of UTC.
+func (s *timeScanner) offset() int64 {
+	if s.accept("Zz") {
+		return 0
+	}
+	sign := int64(-1)
+	if !s.accept("-") {
+		sign = 1
+		s.expect("+")
+	}
+	seconds := 3600 * s.number(2, 23)
+	if s.accept(":") || len(s.text) > 0 {
+		seconds += 60 * s.number(2, 59)
+	}
+	return sign * seconds
+}

@@ -1,0 +1,185 @@
+package codec
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// rootURL identifies the schema being compiled. Relative references resolve against it.
+const rootURL = "registry:///(schema)"
+
+// maxNumberSize limits a number's length and exponent. The validator computes with exact fractions,
+// which is slow for huge numbers and panics for the largest.
+const maxNumberSize = 1000
+
+// jsonCodec validates payloads against a JSON Schema.
+type jsonCodec struct {
+	schema   *jsonschema.Schema
+	declared map[string]bool // property names in the schema and its references
+}
+
+func compileJSONSchema(schema string, references []Reference) (Codec, error) {
+	c := jsonCodec{declared: make(map[string]bool)}
+	loader := referenceLoader{byName: make(map[string]any), byID: make(map[string]any)}
+	texts := make(map[string]string)
+	for _, r := range references {
+		if text, ok := texts[r.Name]; ok && text != r.Schema {
+			return nil, fmt.Errorf("unsupported JSON Schema: two different references are named %q", r.Name)
+		}
+		texts[r.Name] = r.Schema
+		tree, err := jsonschema.UnmarshalJSON(strings.NewReader(r.Schema))
+		if err != nil {
+			return nil, fmt.Errorf("invalid JSON Schema in the reference %q: %w", r.Name, err)
+		}
+		loader.add(r.Name, tree)
+		c.declare(tree)
+	}
+	tree, err := jsonschema.UnmarshalJSON(strings.NewReader(schema))
+	if err != nil {
+		return nil, fmt.Errorf("invalid JSON Schema: %w", err)
+	}
+	c.declare(tree)
+
+	compiler := jsonschema.NewCompiler()
+	compiler.DefaultDraft(jsonschema.Draft7)
+	compiler.UseLoader(loader) // the default loader reads files
+	if err = compiler.AddResource(rootURL, tree); err == nil {
+		c.schema, err = compiler.Compile(rootURL)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid JSON Schema: %s", strings.Join(strings.Fields(err.Error()), " ")) // on one line
+	}
+	return c, nil
+}
+
+// declare collects the property names in a schema.
+func (c jsonCodec) declare(tree any) {
+	switch v := tree.(type) {
+	case []any:
+		for _, item := range v {
+			c.declare(item)
+		}
+	case map[string]any:
+		properties, _ := v["properties"].(map[string]any)
+		for name := range properties {
+			c.declared[name] = true
+		}
+		for _, member := range v {
+			c.declare(member)
+		}
+	}
+}
+
+// referenceLoader resolves URLs to a schema's registered references, and to nothing else.
+type referenceLoader struct{ byName, byID map[string]any }
+
+func (l referenceLoader) add(name string, tree any) {
+	l.byName[strings.TrimSuffix(name, "#")] = tree
+	object, _ := tree.(map[string]any)
+	if id, ok := object["$id"].(string); ok {
+		l.byID[strings.TrimSuffix(id, "#")] = tree
+	}
+}
+
+// Load implements jsonschema.URLLoader. address is already resolved against the $id of the referring
+// schema, so a relative name matches its end. The longest such name wins.
+func (l referenceLoader) Load(address string) (any, error) {
+	if tree, ok := l.byName[address]; ok {
+		return tree, nil
+	}
+	if tree, ok := l.byID[address]; ok {
+		return tree, nil
+	}
+	if unescaped, err := url.PathUnescape(address); err == nil {
+		address = unescaped
+	}
+	var found any
+	longest := 0
+	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
+		if suffix := path.Clean("/" + name); len(suffix) > longest && strings.HasSuffix(address, suffix) {
+			found, longest = l.byName[name], len(suffix)
+		}
+	}
+	if longest == 0 {
+		return nil, errors.New("it is not among the schema's references in the registry")
+	}
+	return found, nil
+}
+
+var documents = sync.Pool{New: func() any { return new(document) }}
+
+func (c jsonCodec) Append(dst, payload []byte) ([]byte, error) {
+	d := documents.Get().(*document)
+	mismatch := c.validate(d, payload)
+	if d.release() {
+		documents.Put(d)
+	}
+	if mismatch != nil {
+		return dst, mismatch
+	}
+	return append(dst, payload...), nil
+}
+
+func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
+	if mismatch := d.parse(payload); mismatch != nil {
+		return mismatch
+	}
+	for i, t := range d.tokens {
+		if t.kind == '0' && isHuge(d.text(i)) {
+			return c.mismatch(d, i, "", fmt.Sprintf("the number's length or exponent exceeds %d", maxNumberSize))
+		}
+	}
+	err := c.schema.Validate(d.tree(0))
+	if err == nil {
+		return nil
+	}
+	var invalid *jsonschema.ValidationError
+	if !errors.As(err, &invalid) {
+		return &MismatchError{rootPath, "does not fit the schema"}
+	}
+	return c.explain(d, invalid)
+}
+
+func isHuge(number []byte) bool {
+	var exponent int64
+	if at := bytes.IndexAny(number, "eE"); at >= 0 {
+		exponent, _ = parseExponent(number[at:])
+	}
+	return len(number) > maxNumberSize || max(exponent, -exponent) > maxNumberSize
+}
+
+// tree returns token i in the form that the validator takes.
+func (d *document) tree(i int) any {
+	switch kind := d.tokens[i].kind; kind {
+	case '"':
+		return string(d.text(i))
+	case '0':
+		return json.Number(d.text(i))
+	case 't', 'f':
+		return kind == 't'
+	case '[':
+		items := make([]any, 0, d.children(i))
+		for item := i + 1; item < d.next(i); item = d.next(item) {
+			items = append(items, d.tree(item))
+		}
+		return items
+	case '{':
+		members := make(map[string]any, d.children(i)/2)
+		for key := i + 1; key < d.next(i); key = d.next(key + 1) {
+			name := string(d.text(key))
+			members[name] = d.tree(key + 1)
+		}
+		return members
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package codec
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// checkValidation expects the error want or, if that is empty, the unchanged payload.
+func checkValidation(t *testing.T, c Codec, payload, want string) {
+	t.Helper()
+	for range 10 { // the validator visits members in random order
+		out, err := appendAfterHeader(t, c, payload)
+		if want == "" && (err != nil || string(out) != payload) || want != "" && (err == nil || err.Error() != want) {
+			t.Errorf("%.200s:\n got %q, %v\nwant %s", payload, out, err, want)
+			return
+		}
+	}
+}
+
+func TestJSONSchemaValues(t *testing.T) {
+	const variants = `{"oneOf":[{"type":"null"},{"type":"object","properties":{"a":{"type":"integer"}},"required":["a"]}]}`
+	for _, c := range []struct{ schema, value, want string }{
+		{`{"type":"number"}`, ` 1.50 `, ""},
+		{`{"type":"integer"}`, `"secret"`, "field $.v: expected integer, found a string"},
+		{`{"maximum":9007199254740992}`, `9007199254740993`, "field $.v: expected at most 9007199254740992"},
+		{`{"minimum":0.5}`, `0`, "field $.v: expected at least 0.5"},
+		{`{"minimum":0}`, `1e99999999`, "field $.v: the number's length or exponent exceeds 1000"},
+		{`{"enum":["a"]}`, `"secret"`, "field $.v: expected one of the values of its enum"},
+		{`{"const":"\n"}`, `"\u000a"`, ""},
+		{`{"format":"date-time"}`, `"secret"`, "field $.v: expected the format date-time"},
+		{`{"pattern":"^a"}`, `"secret"`, `field $.v: expected a match for the pattern "^a"`},
+		{`{"maxLength":1}`, `"secret"`, "field $.v: expected a length of at most 1"},
+		{`{"uniqueItems":true}`, `[1,1]`, "field $.v: violates the schema's uniqueItems"},
+		{`{"required":["a b"]}`, `{}`, `field $.v["a b"]: a required field is missing`},
+		{`{"additionalProperties":false}`, `{"z":1,"extra":1}`, "field $.v.extra: the schema has no such field"},
+		{`{"additionalProperties":false}`, `{"ann@example.com":1}`, "field $.v.*: the schema has no such field"},
+		{`{"additionalProperties":{"type":"null"}}`, `{"secret":1,"other":1}`, "field $.v.*: expected null, found a number"},
+		{`{"propertyNames":{"maxLength":1}}`, `{"secret":1}`, "field $.v: violates the schema's propertyNames"},
+		{`{"items":{"properties":{"b":{"type":"null"},"a":{"type":"null"}}}}`, `[{},{"b":1,"a":1}]`, "field $.v[1].a: expected null, found a number"},
+		{`{"items":[{"type":"null"}]}`, `[1]`, "field $.v[0]: expected null, found a number"}, // draft 7
+		{variants, `1`, "field $.v: expected null or object, found a number"},
+		{variants, `{}`, "field $.v.a: a required field is missing"},
+		{variants, `{"a":""}`, "field $.v.a: expected integer, found a string"},
+		{`{"oneOf":[true,true]}`, `1`, "field $.v: fits more than one alternative of oneOf"},
+		{`{"$ref":"#"}`, `{"v":{"v":[]}}`, "field $.v.v.v: expected object, found an array"},
+	} {
+		checkValidation(t, mustCompile(t, JSONSchema, `{"type":"object","properties":{"v":`+c.schema+`}}`), `{"v":`+c.value+"}\n", c.want)
+	}
+}
+
+func TestJSONSchemaDrafts(t *testing.T) {
+	for _, c := range []struct{ draft, keywords, payload, want string }{
+		{"http://json-schema.org/draft-04/schema#", `"minimum":1,"exclusiveMinimum":true`, `1`, "payload: expected more than 1"},
+		{"http://json-schema.org/draft-06/schema#", `"exclusiveMaximum":1`, `1`, "payload: expected less than 1"},
+		{"https://json-schema.org/draft/2019-09/schema", `"unevaluatedProperties":false`, `{"a":1}`, "field $.a: the schema has no such field"},
+		{"https://json-schema.org/draft/2020-12/schema", `"prefixItems":[{"type":"null"}]`, `[1]`, "field $[0]: expected null, found a number"},
+	} {
+		checkValidation(t, mustCompile(t, JSONSchema, fmt.Sprintf(`{"$schema":%q,%s}`, c.draft, c.keywords)), c.payload, c.want)
+	}
+}
+
+func TestJSONSchemaReferences(t *testing.T) {
+	id := Reference{"id.json", `{"definitions":{"id":{"type":"integer"}}}`}
+	const customer = `{"properties":{"id":{"$ref":"id.json#/definitions/id"}}}`
+	for _, base := range []string{"", `"$id":"https://schemas.invalid/shop/order.json",`} {
+		for _, name := range []string{"customer.json", "shop.Customer", "./a/id.json.v2", "../customer.json", "my customer", "https://schemas.invalid/customer.json"} {
+			schema := fmt.Sprintf(`{%s"properties":{"customer":{"$ref":%q}}}`, base, name)
+			c := mustCompile(t, JSONSchema, schema, id, Reference{name, customer}, id)
+			checkValidation(t, c, `{"customer":{"id":1}}`, "")
+			checkValidation(t, c, `{"customer":{"id":""}}`, "field $.customer.id: expected integer, found a string")
+		}
+	}
+	if _, err := Compile(JSONSchema, `true`, []Reference{id, {id.Name, `false`}}); err == nil {
+		t.Error("two schemas with one name were accepted")
+	}
+}
+
+func TestJSONSchemaLoadsOnlyReferences(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a schema was fetched") }))
+	defer server.Close()
+	file := filepath.Join(t.TempDir(), "schema.json")
+	if err := os.WriteFile(file, []byte(`{}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, keyword := range []string{"$ref", "$schema"} {
+		for _, target := range []string{server.URL + "/schema.json", "file://" + file} {
+			_, err := Compile(JSONSchema, fmt.Sprintf(`{%q:%q}`, keyword, target), nil)
+			if err == nil || !strings.Contains(err.Error(), "not among the schema's references") {
+				t.Errorf("%s %s: got %v", keyword, target, err)
+			}
+		}
+	}
+}
