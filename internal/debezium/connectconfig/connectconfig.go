@@ -27,7 +27,7 @@ type Config struct {
 
 	Notes []string // warnings about the file
 
-	label string // the Compose service or Kubernetes resource, if there is no Name
+	label string // identifies the configuration within its file
 }
 
 // AmbiguousError reports a file with several connectors of which none can be preferred.
@@ -49,20 +49,17 @@ func Read(file []byte, name string) (*Config, error) {
 		return nil, fmt.Errorf("%s: no connector found: %s", r.form, cmp.Or(r.hint, "connector.class is not set"))
 	}
 	if name != "" {
-		named := filter(found, func(c *Config) bool { return cmp.Or(c.Name, c.label) == name })
+		named := filter(found, func(c *Config) bool { return c.Name == name || c.label == name })
 		if len(named) == 0 {
-			return nil, fmt.Errorf("no connector is called %q; the file has %s", name, strings.Join(names(found), ", "))
+			return nil, fmt.Errorf("no connector is called %q; the file has %s", name, strings.Join(labels(found), ", "))
 		}
-		if len(named) > 1 {
-			return nil, fmt.Errorf("the file has %d different configurations of connector %q; pass a file with only one", len(named), name)
-		}
-		return named[0], nil
+		found = named
 	}
 	if outbox := filter(found, usesRouter); len(outbox) > 0 {
 		found = outbox
 	}
 	if len(found) > 1 {
-		return nil, &AmbiguousError{names(found)}
+		return nil, &AmbiguousError{labels(found)}
 	}
 	return found[0], nil
 }
@@ -80,7 +77,7 @@ func ReadWorker(file []byte) (*Config, error) {
 	}
 	for _, other := range found[1:] {
 		if !maps.Equal(sharedOptions(found[0]), sharedOptions(other)) {
-			return nil, fmt.Errorf("the file has %d different workers (%s); pass a file with only the one that runs the connector", len(found), strings.Join(names(found), ", "))
+			return nil, fmt.Errorf("the file has %d different workers (%s); pass a file with only the one that runs the connector", len(found), strings.Join(labels(found), ", "))
 		}
 	}
 	return found[0], nil
@@ -106,10 +103,10 @@ func filter(configs []*Config, keep func(*Config) bool) []*Config {
 	return slices.DeleteFunc(slices.Clone(configs), func(c *Config) bool { return !keep(c) })
 }
 
-func names(configs []*Config) []string {
+func labels(configs []*Config) []string {
 	list := make([]string, len(configs))
 	for i, c := range configs {
-		list[i] = cmp.Or(c.Name, c.label, "(no name)")
+		list[i] = c.label
 	}
 	return list
 }
@@ -184,5 +181,21 @@ func (r *reader) finish(configs []*Config) []*Config {
 			unique[i].Name = c.Name
 		}
 	}
+	assignLabels(unique)
 	return unique
+}
+
+// assignLabels labels configs by name, and adds the position in the file to a name that
+// is missing or not unique.
+func assignLabels(configs []*Config) {
+	count := map[string]int{}
+	for _, c := range configs {
+		c.label = cmp.Or(c.Name, c.label)
+		count[c.label]++
+	}
+	for i, c := range configs {
+		if c.label == "" || count[c.label] > 1 {
+			c.label = fmt.Sprintf("%s@%d", cmp.Or(c.label, "unnamed"), i+1)
+		}
+	}
 }

@@ -40,10 +40,11 @@ var sameConnector = map[string]string{
 	"JSON array":          "[" + namedJSON + "]",
 	"properties":          "! a\nname orders\nconnector.class : \\u0050g\ndatabase.port=5432\\\n   001\nroute=a.${routedByValue}",
 	"Strimzi":             "# a\n---\nkind: Secret\n---\n" + strimziDoc + "---\n",
+	"Helm wrapper":        "{{- if .Values.on }}\n" + strimziDoc + "labels:\n  {{- include \"a.labels\" . | nindent 2 }}\n{{- end }}\n",
 	"kubectl get":         "apiVersion: v1\nkind: List\nitems:\n  -\n" + indent(strimziDoc),
 	"plain YAML":          "name: orders\nconfig:\n  connector.class: Pg\n  database.port: 5432001\n  route: a.${routedByValue}",
 	"ConfigMap":           "kind: ConfigMap\ndata:\n  c.json: |\n" + indent(namedJSON),
-	"Compose command":     "services:\n  init:\n    command: |\n" + indent("curl -d '"+strings.ReplaceAll(namedJSON, "$", "$$")+"' c:8083/connectors"),
+	"Compose command":     "name: shop\nservices:\n  init:\n    command: |\n" + indent("curl -d '"+strings.ReplaceAll(namedJSON, "$", "$$")+"' c:8083/connectors"),
 	"curl":                "curl -X POST \\\n  -d'" + namedJSON + "' c:8083/connectors",
 	"curl with a URL":     "curl c/connectors/other/config\ncurl -X PUT c/connectors/orders/config --json '" + flatJSON + "'",
 	"double quotes":       `curl -d "` + strings.NewReplacer(`"`, `\"`, `$`, `\$`).Replace(namedJSON) + `"`,
@@ -107,6 +108,7 @@ func TestValues(t *testing.T) {
 		{"environment over properties", server + "DEBEZIUM_SOURCE_V=\"a\\b\"\ndebezium.source.v=p", `a\b`, nil},
 		{"exported", "set -e\nexport " + serverEnv + `export DEBEZIUM_SOURCE_V="$A"'$${b}'`, "${A}${b}", []string{"${A}"}},
 		{"exported twice", "export " + serverEnv + "if x; then DEBEZIUM_SOURCE_V=a; else DEBEZIUM_SOURCE_V=b; fi", "${DEBEZIUM_SOURCE_V}", []string{"${DEBEZIUM_SOURCE_V}"}},
+		{"application.yaml", "debezium:\n  sink: {type: kafka}\n  source:\n    connector: {class: Pg}\n    v: {~: $$a, w: b}", "$a", nil},
 		{"docker run", "docker run -e DEBEZIUM_SOURCE_V=a -e " + serverEnv, "a", nil},
 		{"properties written in parts", "cat >f <<EOF\n" + server + "EOF\ncat >>f <<EOF\ndebezium.source.v=\\$\\${a}$B\nEOF\n", "${a}${B}", []string{"${B}"}},
 		{"Compose, then Quarkus", compose + "DEBEZIUM_SOURCE_V=$$$${a}$B", "${a}${B}", []string{"${B}"}},
@@ -158,6 +160,13 @@ func TestSelectsConnector(t *testing.T) {
 	if e, ok := errors.AsType[*AmbiguousError](err); !ok || strings.Join(e.Names, ",") != "a,b" {
 		t.Errorf("two outbox connectors: %v", err)
 	}
+	twice := []byte(outbox("a") + strings.Replace(outbox("a"), "Pg", "MySql", 1))
+	if _, err := Read(twice, "a"); err == nil || !strings.Contains(err.Error(), "a@1, a@2") {
+		t.Errorf("one name twice: %v", err)
+	}
+	if c, err := Read(twice, "a@2"); err != nil || c.Name != "a" || c.Options["connector.class"] != "MySql" {
+		t.Errorf("by position: %+v, %v", c, err)
+	}
 	if _, err := Read(file, "c"); err == nil || !strings.Contains(err.Error(), "sink, a, b") {
 		t.Errorf("unknown name: %v", err)
 	}
@@ -166,26 +175,36 @@ func TestSelectsConnector(t *testing.T) {
 	}
 }
 
+func TestNotesEditsByScript(t *testing.T) {
+	t.Parallel()
+	for filter, want := range map[string]int{"sed s/a/b/": 1, `jq '.config["a"] = "b"'`: 1, "jq .config": 0} {
+		if c, err := Read([]byte("echo '"+namedJSON+"' | "+filter), ""); err != nil || len(c.Notes) != want {
+			t.Errorf("%s: %+v, %v", filter, c, err)
+		}
+	}
+}
+
 var invalidFiles = map[string]string{
-	" \n":                                               "the file is empty",
-	"PK\x03\x04\x00":                                    "not text",
-	"{\n\"a\": \"hunter2\"\n\"b\": 1}":                  "JSON: line 3: expected a comma",
-	"/* a\nb */ {\n\"a\": hunter2}":                     "JSON: line 3: expected a value",
-	"{\"a\": \"hunter2\\.\"}":                           "JSON: line 1: invalid escape",
-	"{\"a\": \"hunter2\n}":                              "JSON: line 1: a string has no closing quote",
-	"{\n\"a\": \"hunter2\"":                             "JSON: line 2: the text ends",
-	`{"connector.class":"Pg","a":{}}`:                   `JSON: "a" is not a string`,
-	`{"a": "hunter2"}`:                                  "JSON: no connector found",
-	"a=b\nhunter2":                                      "properties: line 2: expected KEY=VALUE",
-	"a=hunter2\\u12":                                    "properties: line 1: \\u",
-	"spec:\n  a: *hunter2":                              "YAML: a value starts with *",
-	"spec:\n  a: b\n  c: hunter2: d":                    "YAML: line 3: mapping values",
-	"spec:\n  {{- if .Values.a }}\n":                    "YAML: line 2: the file is a template",
-	"#!/bin/sh\ncurl -d 'hunter2":                       "shell script: line 2: a quote is not closed",
-	"#!/bin/sh\nhunter2 (a)":                            "shell script: line 2: syntax error",
-	"curl -d @connector.json":                           "if it sends a file, pass that file",
-	"\ncurl -d '{\n\"connector.class\": hunter2}'":      "shell script: JSON: line 3: expected a value",
-	"CREATE SOURCE CONNECTOR c WITH (\n'a' 'hunter2');": "ksqlDB: line 2: expected 'option' = 'value'",
+	" \n":                              "the file is empty",
+	"PK\x03\x04\x00":                   "not text",
+	"{\n\"a\": \"hunter2\"\n\"b\": 1}": "JSON: line 3: expected a comma",
+	"/* a\nb */ {\n\"a\": hunter2}":    "JSON: line 3: expected a value",
+	"{\"a\": \"hunter2\\.\"}":          "JSON: line 1: invalid escape",
+	"{\"a\": \"hunter2\n}":             "JSON: line 1: a string has no closing quote",
+	"{\n\"a\": \"hunter2\"":            "JSON: line 2: the text ends",
+	`{"connector.class":"Pg","a":{}}`:  `JSON: "a" is not a string`,
+	`{"a": "hunter2"}`:                 "JSON: no connector found",
+	"a=b\nhunter2":                     "properties: line 2: expected KEY=VALUE",
+	"a=hunter2\\u12":                   "properties: line 1: \\u",
+	"spec:\n  a: *hunter2":             "YAML: a value starts with *",
+	"spec:\n  a: b\n  c: hunter2: d":   "YAML: line 3: mapping values",
+	"spec:\n  {{- if .Values.a }}\n":   "YAML: line 2: the file is a template",
+	"{{ if .a }}\nkind: a\n{{ else }}\nspec: b\n{{ end }}": "YAML: line 3: the file is a template",
+	"#!/bin/sh\ncurl -d 'hunter2":                          "shell script: line 2: a quote is not closed",
+	"#!/bin/sh\nhunter2 (a)":                               "shell script: line 2: syntax error",
+	"curl -d @connector.json":                              "if it sends a file, pass that file",
+	"\ncurl -d '{\n\"connector.class\": hunter2}'":         "shell script: JSON: line 3: expected a value",
+	"CREATE SOURCE CONNECTOR c WITH (\n'a' 'hunter2');":    "ksqlDB: line 2: expected 'option' = 'value'",
 }
 
 func TestErrorsNameTheCauseButNoValue(t *testing.T) {

@@ -33,7 +33,8 @@ type form struct {
 
 var (
 	startsAsJSON   = regexp.MustCompile(`^(?:\s|//.*\n|#.*\n|/\*(?s:.*?)\*/)*(?:\{\s*(?:[^{\s]|$)|\[\s*[{\]/])`)
-	startsAsYAML   = regexp.MustCompile(`^(?:\s|#.*\n|\{\{.*\n)*(?:---|- |[\w.-]+:[ \t]*(?:#.*)?\n|(?:apiVersion|kind|version):\s)`)
+	startsAsYAML   = regexp.MustCompile(`^(?:\s|#.*\n|\{\{.*\n)*(?:---|- |[\w.-]+:[ \t]*(?:[&#].*)?\n|(?:apiVersion|kind|version):\s)`)
+	startsWithKey  = regexp.MustCompile(`^(?:\s|#.*\n)*[\w.-]+:\s`) // YAML, or properties with colons
 	hasYAMLBlock   = regexp.MustCompile(`(?m)^[\w-]+:[ \t]*(?:[&#].*)?\n(?:\s*#.*\n)*\s*[ -]`)
 	hasCommand     = regexp.MustCompile(`(?m)^[ \t]*(?:\$ |sudo )?(?:curl|wget|http|export|set|cat|echo|printf|docker|podman|kubectl|exec)(?:\.exe)?[ \t]+[^=:\s]|\$\(curl\s`)
 	hasHTTPRequest = regexp.MustCompile(`(?m)^(?:POST|PUT)[ \t]+(\S+).*$`)
@@ -43,22 +44,19 @@ var (
 // detect returns the form of text. File names say too little, and stdin has none.
 func detect(text string) form {
 	shell := form{"shell script", (*reader).readShell}
-	yaml := form{"YAML", (*reader).readYAML}
 	switch {
 	case strings.HasPrefix(strings.TrimSpace(text), "#!"):
 		return shell
 	case startsAsJSON.MatchString(text):
 		return form{"JSON", (*reader).readJSON}
-	case startsAsYAML.MatchString(text):
-		return yaml
+	case startsAsYAML.MatchString(text), startsWithKey.MatchString(text) && hasYAMLBlock.MatchString(text):
+		return form{"YAML", (*reader).readYAML}
 	case hasHTTPRequest.MatchString(text):
 		return form{"HTTP request", (*reader).readHTTP}
-	case hasCommand.MatchString(text) && !strings.HasPrefix(text, "name:"): // a Compose file can start with its name
+	case hasCommand.MatchString(text):
 		return shell
 	case hasKSQL.MatchString(text):
 		return form{"ksqlDB", (*reader).readKSQL}
-	case hasYAMLBlock.MatchString(text):
-		return yaml
 	}
 	return form{"properties", (*reader).readProperties}
 }

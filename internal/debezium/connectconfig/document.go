@@ -109,17 +109,35 @@ func (r *reader) readObject(o object, key, name string) (bool, error) {
 		r.hint = "a DebeziumServer resource is not read; pass the ConfigMap that the operator creates from it"
 		return true, nil
 	case kind == "ConfigMap":
-		r.addEnvironment(resource, "", r.environment(o["data"]))
+		r.addContainer(container{name: resource, env: r.environment(o["data"])})
+	case member(o, "debezium", "sink") != nil: // Debezium Server's application.yaml
+		properties := object{}
+		joinKeys(properties, "debezium", o["debezium"])
+		options, err := flatten(properties)
+		r.addServer("", options)
+		return true, err
 	case o["connector.class"] != nil:
 		options, err := flatten(o)
 		r.addConnector(name, options)
 		return true, err
 	case o["environment"] != nil: // a Compose service
-		r.addEnvironment(key, textAt(o, "image"), r.environment(o["environment"]))
+		r.addContainer(container{key, textAt(o, "image"), r.environment(o["environment"]), o["env_file"] != nil || o["extends"] != nil})
 	case o["env"] != nil: // a Kubernetes container
-		r.addEnvironment(textAt(o, "name"), textAt(o, "image"), r.environment(o["env"]))
+		r.addContainer(container{textAt(o, "name"), textAt(o, "image"), r.environment(o["env"]), o["envFrom"] != nil})
 	}
 	return false, nil
+}
+
+// joinKeys adds the leaves of value to flat, under their paths. As in Quarkus, the key ~
+// stands for the path itself.
+func joinKeys(flat object, path string, value any) {
+	o, ok := value.(object)
+	if !ok {
+		flat[strings.TrimSuffix(path, ".~")] = value
+	}
+	for key, v := range o {
+		joinKeys(flat, path+"."+key, v)
+	}
 }
 
 // flatten returns the members of an object as options. Lists are joined with commas.

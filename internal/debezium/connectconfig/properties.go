@@ -68,7 +68,7 @@ func (r *reader) addSettings(properties, env map[string]string) {
 		}
 	}
 	r.addServer("", properties)
-	r.addEnvironment("", "", env)
+	r.addContainer(container{env: env})
 }
 
 func (r *reader) envValue(value string) string {

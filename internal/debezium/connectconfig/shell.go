@@ -23,6 +23,7 @@ var (
 	shellSetting = regexp.MustCompile(`(?s)^(?:-D|--env=)?([A-Z][A-Z0-9_]*|(?:debezium|quarkus)\.[\w.-]+)=(.*)$`)
 	serverLine   = regexp.MustCompile(`(?m)^\s*debezium\.[\w.-]+\s*=`)
 	dataFlag     = regexp.MustCompile(`^(?:-d|--(?:data|data-raw|data-binary|json|post-data|body-data)=)\s*\{`)
+	editsText    = regexp.MustCompile(`\bsed\s|\bjq\s.*(?:--arg|[\]"+|]\s*=[^=])`)
 	quotedToken  = regexp.MustCompile("`[^`]*`|\"[^\"]*\"|: .*")
 )
 
@@ -43,6 +44,11 @@ func (r *reader) readShell(text string) error {
 	}
 	r.nameConnectors(first, s.connectorName(file))
 	r.addSettings(s.properties, s.env)
+	if editsText.MatchString(text) {
+		for _, c := range r.connectors[first:] {
+			c.Notes = append(c.Notes, "the script runs sed or jq; any change that they make to the configuration was not applied")
+		}
+	}
 	r.hint = "the script has no JSON with connector.class; if it sends a file, pass that file"
 	return nil
 }

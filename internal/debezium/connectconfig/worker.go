@@ -22,45 +22,71 @@ var debeziumImageOptions = []struct{ option, fallback string }{
 // confluentName decodes a variable's name as Confluent's images do.
 var confluentName = strings.NewReplacer("___", "-", "__", "_", "_", ".")
 
-// addEnvironment adds the worker or the Debezium Server that env configures, if any.
-func (r *reader) addEnvironment(label, image string, env map[string]string) {
+// A container is a Compose service, a Kubernetes container or an env file.
+type container struct {
+	name, image string
+	env         map[string]string
+	incomplete  bool // more variables are in another file
+}
+
+// addContainer adds the worker or the Debezium Server that c runs, if any.
+func (r *reader) addContainer(c container) {
 	properties := map[string]string{}
-	worker := &Config{label: label, Options: map[string]string{}}
-	for name, value := range env {
+	worker := &Config{label: c.name, Options: map[string]string{}}
+	for name, value := range c.env {
 		if option, ok := strings.CutPrefix(name, "CONNECT_"); ok {
 			worker.Options[confluentName.Replace(strings.ToLower(option))] = value
 		} else if property, ok := serverProperty(name); ok {
 			properties[property] = value
 		}
 	}
-	r.addServer(label, properties)
-	switch {
-	case env["BOOTSTRAP_SERVERS"] != "" && (env["OFFSET_STORAGE_TOPIC"] != "" || env["KEY_CONVERTER"] != "" || env["VALUE_CONVERTER"] != ""),
-		strings.Contains(image, "debezium/connect"):
-		applyDebeziumImage(worker, env)
-	case !isWorker(worker.Options):
+	first := len(r.connectors)
+	r.addServer(c.name, properties)
+	if c.incomplete {
+		worker.Notes = []string{"the container takes more variables from another file, which was not read"}
+		for _, server := range r.connectors[first:] {
+			server.Notes = worker.Notes
+		}
+	}
+	if c.runsDebeziumImage() {
+		applyDebeziumImage(worker, c)
+	} else if !isWorker(worker.Options) {
 		return
 	}
 	r.workers = append(r.workers, worker)
+}
+
+// runsDebeziumImage recognizes debezium/connect and, by their variables, images built from it.
+func (c container) runsDebeziumImage() bool {
+	if strings.Contains(c.image, "debezium/connect") {
+		return true
+	}
+	return !strings.Contains(c.image, "confluentinc/") && c.env["BOOTSTRAP_SERVERS"] != "" &&
+		cmp.Or(c.env["OFFSET_STORAGE_TOPIC"], c.env["KEY_CONVERTER"], c.env["VALUE_CONVERTER"]) != ""
 }
 
 func isWorker(options map[string]string) bool {
 	return options["connector.class"] == "" && cmp.Or(options["bootstrap.servers"], options["key.converter"], options["value.converter"]) != ""
 }
 
-func applyDebeziumImage(worker *Config, env map[string]string) {
+func applyDebeziumImage(worker *Config, c container) {
 	for _, o := range debeziumImageOptions {
 		name := strings.ToUpper(strings.ReplaceAll(o.option, ".", "_"))
-		value := cmp.Or(env[name], o.fallback)
-		if value == "" {
-			continue
+		value := c.env[name]
+		if value == "" && !c.incomplete {
+			value = o.fallback
+		}
+		if o.fallback == jsonConverter && c.env["APICURIO_REGISTRY"] != "" {
+			value = "io.apicurio.registry.utils.converter.AvroConverter"
 		}
 		if prefixed := worker.Options[o.option]; prefixed != "" && prefixed != value {
 			worker.Notes = append(worker.Notes, fmt.Sprintf("CONNECT_%s has no effect: the Debezium image uses %[1]s or its default", name))
 		}
-		worker.Options[o.option] = value
+		if worker.Options[o.option] = value; value == "" {
+			delete(worker.Options, o.option)
+		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(env)) {
+	for _, name := range slices.Sorted(maps.Keys(c.env)) {
 		if strings.HasPrefix(name, "KEY_CONVERTER_") || strings.HasPrefix(name, "VALUE_CONVERTER_") {
 			worker.Notes = append(worker.Notes, fmt.Sprintf("%s has no effect: the Debezium image reads only CONNECT_%[1]s", name))
 		}

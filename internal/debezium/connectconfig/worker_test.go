@@ -28,10 +28,19 @@ var workers = []struct {
 		"bootstrap.servers": "${KAFKA:-k:9092}", "key.converter": "String", "value.converter": jsonConverter,
 		"key.converter.schemas.enable": "", "value.converter.schemas.enable": "false",
 	}, 2},
+	{"defaults that another file may override", `services:
+  connect:
+    image: debezium/connect
+    env_file: connect.env
+    environment: [KEY_CONVERTER=String]
+`, options{"key.converter": "String", "value.converter": ""}, 1},
+	{"Apicurio", "BOOTSTRAP_SERVERS=k:9092\nKEY_CONVERTER=String\nAPICURIO_REGISTRY=r", options{"key.converter": "io.apicurio.registry.utils.converter.AvroConverter"}, 0},
 	{"two workers of one cluster", `x-env: &env
   CONNECT_KEY_CONVERTER: String
 services:
   a:
+    command: |
+      echo starting
     environment: {<<: *env, CONNECT_REST_PORT: 1}
   b:
     environment: {<<: *env, CONNECT_REST_PORT: 2}

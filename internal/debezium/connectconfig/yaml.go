@@ -13,6 +13,8 @@ import (
 var (
 	templateAction    = regexp.MustCompile(`\{\{[^{}\n]*\}\}`)
 	templateStatement = regexp.MustCompile(`(?m)^[ \t]*\{\{[^{}\n]*\}\}[ \t]*$`)
+	templateLabels    = regexp.MustCompile(`(?m)^[ \t]*\{\{-? *include "[^"]*[lL]abels"[^{}\n]*\}\}[ \t]*$`)
+	templateSwitch    = regexp.MustCompile(`^\s*(\{\{-? *if [^{}\n]*\}\})(?s:.*)\n(\{\{-? *end *-?\}\})\s*$`)
 	yamlPosition      = regexp.MustCompile(`line \d+: .*`)
 )
 
@@ -22,6 +24,11 @@ func (r *reader) markTemplates(text string) string {
 
 // readYAML reads one or more YAML documents.
 func (r *reader) readYAML(text string) error {
+	// Of a Helm template's statements, only these two cannot change an option.
+	text = templateLabels.ReplaceAllString(text, "")
+	if at := templateSwitch.FindStringSubmatchIndex(text); at != nil {
+		text = text[:at[2]] + text[at[3]:at[4]]
+	}
 	if at := templateStatement.FindStringIndex(text); at != nil {
 		return fmt.Errorf("line %d: the file is a template; pass the rendered file, such as the output of helm template", lineAt(text, at[0]))
 	}
@@ -51,7 +58,10 @@ func keepText(node *yaml.Node) {
 	if node.Kind == yaml.ScalarNode && node.Tag != "!!null" && node.Tag != "!!merge" {
 		node.Tag = "!!str"
 	}
-	for _, child := range node.Content {
+	for i, child := range node.Content {
+		if node.Kind == yaml.MappingNode && i%2 == 0 && child.Tag == "!!null" {
+			child.Tag = "!!str"
+		}
 		keepText(child)
 	}
 }
