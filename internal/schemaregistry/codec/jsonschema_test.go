@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
 // checkValidation expects the error want or, if that is empty, the unchanged payload.
@@ -95,4 +97,25 @@ func TestJSONSchemaLoadsOnlyReferences(t *testing.T) {
 			}
 		}
 	}
+}
+
+// FuzzJSONSchema checks that Append accepts only what the validator accepts from encoding/json.
+func FuzzJSONSchema(f *testing.F) {
+	f.Add(`{"a":[1.5e2,"x",{"a":[]}],"b":null}`)
+	f.Add(`{"a":[{"long name":{"c":-1}}],"c":{"d":true}}`)
+	c := mustCompile(f, JSONSchema, `{"type":"object","propertyNames":{"maxLength":3},"additionalProperties":{"type":"null"},
+		"properties":{"a":{"uniqueItems":true,"items":{"oneOf":[{"type":"number","minimum":0},{"type":"string"},{"$ref":"#"}]}}}}`)
+	f.Fuzz(func(t *testing.T, payload string) {
+		out, err := appendAfterHeader(t, c, payload)
+		if err != nil {
+			return
+		}
+		value, err := jsonschema.UnmarshalJSON(strings.NewReader(payload))
+		if err == nil {
+			err = c.(jsonCodec).schema.Validate(value)
+		}
+		if err != nil || string(out) != payload {
+			t.Fatalf("Append returned %q: %v", out, err)
+		}
+	})
 }
