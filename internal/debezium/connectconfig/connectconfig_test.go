@@ -143,6 +143,14 @@ debezium.format.key.schemas.enable=true`), "")
 	}
 }
 
+func TestPropertiesHaveNoEnvSyntax(t *testing.T) {
+	t.Parallel()
+	got, err := Properties([]byte("PASSWORD=\"$A\\tb\"\r\nuser: relay"))
+	if err != nil || !maps.Equal(got, options{"PASSWORD": "\"$A\tb\"", "user": "relay"}) {
+		t.Errorf("%q, %v", got, err)
+	}
+}
+
 func TestSelectsConnector(t *testing.T) {
 	t.Parallel()
 	const sink = `{"name": "sink", "connector.class": "Sink"}`

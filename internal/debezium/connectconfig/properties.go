@@ -15,6 +15,17 @@ var (
 	wholeVariable = regexp.MustCompile(`^"?\$([A-Z_][A-Z0-9_]*)"?$`)
 )
 
+// Properties parses a plain Java properties file, such as one that Connect's file
+// config provider reads.
+func Properties(file []byte) (map[string]string, error) {
+	text, err := decodeText(file)
+	if err != nil {
+		return nil, err
+	}
+	properties := map[string]string{}
+	return properties, new(reader).parseProperties(text, properties, nil)
+}
+
 // readProperties reads Java properties, an env file, or a mixture of the two.
 func (r *reader) readProperties(text string) error {
 	properties, env := map[string]string{}, map[string]string{}
@@ -32,7 +43,7 @@ func (r *reader) readProperties(text string) error {
 	return nil
 }
 
-// parseProperties adds the lines of text to properties and env.
+// parseProperties adds the lines of text to properties and, unless it is nil, env.
 func (r *reader) parseProperties(text string, properties, env map[string]string) error {
 	lines := strings.Split(text, "\n")
 	for n := 0; n < len(lines); n++ {
@@ -40,7 +51,7 @@ func (r *reader) parseProperties(text string, properties, env map[string]string)
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
-		if m := envAssignment.FindStringSubmatch(line); m != nil {
+		if m := envAssignment.FindStringSubmatch(line); m != nil && env != nil {
 			env[m[1]] = r.envValue(strings.TrimSpace(m[2]))
 			continue
 		}

@@ -42,10 +42,10 @@ func (r *reader) addServer(label string, properties map[string]string) {
 			continue
 		}
 		value = r.interpolate(value, quarkusSyntax)
-		option := serverOption(name)
+		option := ServerOption(name)
 		switch part, isFormat := strings.CutPrefix(name, "debezium.format."); {
-		case isFormat && (part == "key" || part == "value" || part == "header"):
-			options[part+".converter"] = cmp.Or(serverFormats[strings.ToLower(value)], value)
+		case isFormat && option == part+".converter":
+			options[option] = cmp.Or(serverFormats[strings.ToLower(value)], value)
 		case isFormat && option == name:
 			shared[part] = value
 		default:
@@ -66,7 +66,12 @@ func (r *reader) addServer(label string, properties map[string]string) {
 	r.connectors = append(r.connectors, &Config{Server: true, Options: options, label: label})
 }
 
-func serverOption(property string) string {
+// ServerOption returns the connector option that a property of Debezium Server sets,
+// or the property itself if there is none.
+func ServerOption(property string) string {
+	if part, ok := strings.CutPrefix(property, "debezium.format."); ok && (part == "key" || part == "value" || part == "header") {
+		return part + ".converter"
+	}
 	for _, n := range serverNames {
 		if rest, ok := strings.CutPrefix(property, n.server); ok {
 			return n.option + rest
