@@ -38,6 +38,7 @@ const (
 	CodeDiverged             = "diverged"              // the server's history forked before the saved position
 	CodeCheckpointUnreadable = "checkpoint_unreadable" // the stored checkpoint is corrupt
 	CodeSchemaUnknown        = "schema_unknown"        // neither the log nor the catalog can name a row's columns
+	CodeSchemaUnavailable    = "schema_unavailable"    // the Schema Registry cannot be read, or lacks a schema that events wait for
 	CodeEventRefused         = "event_refused"         // an event was rejected
 	CodeStatementLogged      = "statement_logged"      // an insert was logged as a statement, without its rows
 	CodeLeaseHeld            = "lease_held"            // the command cannot run while an instance is active

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/outboxd/outboxd/fault"
 )
 
 // defaultStallLimit makes a stall visible within a minute.
@@ -36,6 +38,9 @@ func (l Limits) readiness(r Report, now time.Time) readiness {
 	switch r.State {
 	case active:
 		result.Role, result.Ready, result.Reason = active, true, blockerText(r)
+		if f := fault.As(r.SchemaErr); f != nil {
+			result.Reason = "waiting for a schema: " + f.Found
+		}
 		if s := l.stall(r, now); s != nil {
 			result.Ready, result.Reason = false, s.reason
 		}
@@ -113,6 +118,9 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 		return s
 	}
 	if d, exceeded := idle(l.Source, r.BatchPendingSince); exceeded && !r.BatchPendingSince.IsZero() { // even if heartbeats arrive
+		if f := fault.As(r.SchemaErr); f != nil {
+			return &stall{"a schema is not available", fmt.Sprintf("waiting for a schema for %s: %s", d, f.Found), sentences(f.Fix, recoveryNote)}
+		}
 		return &stall{
 			"a batch has not reached the sink",
 			fmt.Sprintf("a batch read %s ago has not reached the sink", d),

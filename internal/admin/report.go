@@ -35,6 +35,7 @@ type Report struct {
 
 	Positions Positions
 
+	SchemaErr  error          // why the next event cannot be encoded yet; nil unless it waits for a schema
 	Blocker    string         // what the events in flight are waiting for, if the sink reports it
 	BlockerFix string         // what the operator can do about it
 	Oldest     *InFlightEvent // the event in flight that reached the sink first, or nil

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -103,7 +104,7 @@ func (l Limits) status(r Report, now time.Time) Status {
 		Name: r.Name, Version: r.Version, State: r.State, Since: r.Since,
 		Ready: ready.Ready, Role: ready.Role, Holder: r.Holder, Blocked: ready.Reason,
 		Positions: r.Positions, UnsavedEvents: r.UnsavedEvents, LagSeconds: r.Lag.Seconds(), CaughtUp: r.CaughtUp,
-		Error: newFailure(r.Err), Snapshot: r.Snapshot, Source: newSource(r, now),
+		Error: newFailure(cmp.Or(r.Err, r.SchemaErr)), Snapshot: r.Snapshot, Source: newSource(r, now),
 		Paused: r.Paused, StoppedAt: r.StoppedAt, RetryAt: r.RetryAt,
 	}
 	s.Sentence = strings.Join(s.Lines(now), " ")

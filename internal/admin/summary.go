@@ -59,7 +59,7 @@ func summarizePaused(r Report) summary {
 }
 
 func summarizeActive(r Report, stalled *stall) summary {
-	switch {
+	switch schema := fault.As(r.SchemaErr); {
 	case stalled != nil:
 		return summary{"Publishing is stalled: " + stalled.cause + ".", sentences(stalled.reason), stalled.fix}
 	case r.SaveErr != nil:
@@ -67,6 +67,8 @@ func summarizeActive(r Report, stalled *stall) summary {
 			"Publishing, but the checkpoint cannot be saved.",
 			sentences("Last error: "+r.SaveErr.Error(), "Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."), "Fix the checkpoint store.",
 		}
+	case schema != nil:
+		return summary{"Waiting for a schema from the Schema Registry.", sentences(schema.Found), sentences(schema.Fix, recoveryNote)}
 	case r.Blocker != "":
 		return summary{fmt.Sprintf("Waiting for the sink to accept %s.", plural(r.InFlightEvents, "event")), sentences(r.Blocker), sentences(r.BlockerFix, recoveryNote)}
 	}
@@ -158,6 +160,9 @@ var rejectionPredicates = map[string]string{
 	"absent_value":     "lacks a column in the log",
 	"missing_column":   "lacks a configured column",
 	"policy_violation": "violates a broker policy",
+	"schema_mismatch":  "does not fit its schema",
+	"unknown_subject":  "needs a schema that is not registered",
+	"bad_schema":       "needs a schema that cannot be used",
 }
 
 func rejectionCause(e *RejectedEvent, limit int) string {

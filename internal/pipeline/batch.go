@@ -13,12 +13,15 @@ type batch struct {
 	source.Batch
 	removed  int            // rows removed from the front; At still counts them
 	messages []sink.Message // one per row, up to the first unroutable row
-	routeErr error          // why Rows[len(messages)] is unroutable
+	routeErr error          // why Rows[len(messages)] has no message
 }
 
 func (b *batch) route(route routeFunc) {
 	b.messages, b.routeErr = route(b.Rows, make([]sink.Message, 0, len(b.Rows)))
 }
+
+// undecided reports whether routing stopped at a row without rejecting it.
+func (b *batch) undecided() bool { return b.routeErr != nil && asRefusal(b.routeErr) == nil }
 
 // removeFirst removes n rows from the front.
 func (b *batch) removeFirst(n int) {

@@ -47,7 +47,7 @@ type command struct {
 // The next session executes it before reading anything, so the decision is durable before it takes
 // effect. At most one is pending.
 //
-// An operation interrupts only the reader's wait for a batch. The reader runs operations in
+// An operation interrupts only the reader's wait for a batch or a schema. The reader runs operations in
 // order, between batches.
 type commandQueue struct {
 	status *statusBoard

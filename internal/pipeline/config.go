@@ -12,7 +12,7 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// Config configures an Engine. DeadLetters, Transactions and Hooks are optional.
+// Config configures an Engine. Schemas, DeadLetters, Transactions and Hooks are optional.
 type Config struct {
 	Name   string
 	Source source.Source
@@ -20,8 +20,9 @@ type Config struct {
 	OpenSink func(ctx context.Context) (sink.Sink, error)
 	Store    checkpoint.Store
 	// Route appends one message per row to dst. At an unroutable row it returns the messages so
-	// far and an error that wraps a *sink.Refusal.
+	// far and an error that wraps a *sink.Refusal. No other error rejects the row.
 	Route    func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+	Schemas  *Schemas // nil if Route needs none
 	Start    source.Start
 	OnReject parking.Policy
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
@@ -51,6 +52,16 @@ type Config struct {
 	Log   *zap.Logger
 
 	feed *Feed // set by NewFeed; may be nil
+}
+
+// Schemas supplies the schemas with which Route encodes payloads. Route never waits for one; it returns an error instead.
+type Schemas struct {
+	// RowsRead is called before rows are routed that may be newer than the cached schemas.
+	RowsRead func()
+	// Fetch gets what Route lacked when it returned cause. A *fault.Error says what the row still waits for.
+	Fetch func(ctx context.Context, cause error) error
+	// RouteUnencoded is like Route but leaves the payloads as they are, so it needs no schema.
+	RouteUnencoded func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
 }
 
 // Transactions configures exactly-once delivery, in which the checkpoint is written inside the

@@ -32,7 +32,7 @@ func New(c Config) *Engine {
 	recorder := &ledgerRecorder{source: capabilities, store: c.Store, log: c.Log, ledger: &ledger.Ledger{}}
 	e.parker = parking.New(parking.Config{
 		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,
-		Route: c.Route, Recorder: recorder, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
+		Route: c.routeParked, Recorder: recorder, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,
 	}, e.parked)
 	e.supervisor = &supervisor{
 		cfg: &e.Config, source: capabilities, status: e.status, commands: e.commands, parker: e.parker,

@@ -20,6 +20,9 @@ type reader struct {
 	publisher  *publisher
 	commands   *commandQueue
 	status     *statusBoard
+	schemas    *schemaWaiter
+
+	unfinished *batch // what remains of a batch that needed a schema
 }
 
 // run forwards batches until ctx ends or an error occurs. Calls to the sink use the publishing
@@ -44,7 +47,7 @@ func (r *reader) run(ctx, publishing context.Context) error {
 }
 
 // forward is the path of one batch: read, route, validate, publish. next interrupts only the wait
-// for the batch.
+// for the batch or for a schema.
 func (r *reader) forward(ctx, next context.Context) error {
 	b, err := r.read(ctx, next)
 	if err != nil {
@@ -58,6 +61,9 @@ func (r *reader) forward(ctx, next context.Context) error {
 			return err
 		}
 	}
+	if b.undecided() {
+		return r.postpone(ctx, b)
+	}
 	if err := r.publisher.publish(ctx, &b); err != nil {
 		return err
 	}
@@ -65,8 +71,26 @@ func (r *reader) forward(ctx, next context.Context) error {
 	return nil
 }
 
+// postpone publishes the rows of b that have a message, and leaves the rest to the next call of read.
+func (r *reader) postpone(ctx context.Context, b batch) error {
+	n := len(b.messages)
+	if err := r.publisher.publishBefore(ctx, &b, n); err != nil {
+		return err
+	}
+	b.removeFirst(n)
+	r.unfinished = &b
+	return nil
+}
+
 // read returns the next batch, without the rows that an earlier session delivered.
 func (r *reader) read(ctx, next context.Context) (batch, error) {
+	if b := r.unfinished; b != nil {
+		if err := r.schemas.await(next, b.routeErr); err != nil {
+			return batch{}, err
+		}
+		r.unfinished = nil
+		return *b, nil
+	}
 	received, err := r.stream.Next(next)
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -75,6 +99,7 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 		return batch{}, inSource.wrap(fmt.Errorf("read: %w", err))
 	}
 	r.status.batchReceived()
+	r.schemas.rowsRead()
 	b := batch{Batch: received}
 	err = r.partial.skipDelivered(&b)
 	return b, err
@@ -88,6 +113,7 @@ func (r *reader) runOperations(ctx context.Context) {
 			return
 		}
 		r.status.setReadingSuspended(true)
+		r.schemas.rowsRead() // a release must see a schema that was just corrected
 		n, err := cmd.operation(ctx, r.publisher)
 		r.status.setReadingSuspended(false)
 		if errors.Is(err, parking.ErrUnfinished) {

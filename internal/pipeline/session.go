@@ -65,13 +65,14 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 	tracker := newTracker(limits, start)
 	tracker.delivered = cfg.feed.sessionStarted(s.lease, s.checkpoints.last)
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
-	partial := &partialTx{delivered: start.partial, route: cfg.Route, exactlyOnce: exactlyOnce}
+	partial := &partialTx{delivered: start.partial, route: cfg.routeUnencoded(), exactlyOnce: exactlyOnce}
 	publisher := &publisher{sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
 	return &session{
 		cfg: cfg, states: s.states, parker: s.parker, lease: s.lease, stream: stream, sink: s.sink, tracker: tracker, start: start,
 		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
 		reader: &reader{
 			stream: stream.Stream, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
+			schemas: newSchemaWaiter(cfg, s.status),
 			rejections: &rejectionHandler{
 				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked,
 				history: s.rejections, skipped: &s.checkpoints.skipped, recorder: s.checkpoints.recorder, previousStop: s.stoppedAt,

@@ -26,6 +26,8 @@ type Status struct {
 	Blocker    string // what blocks the events in flight, if the sink knows
 	BlockerFix string // what the operator can do about Waits
 
+	SchemaErr error // why the next event cannot be encoded yet; nil unless it waits for a schema
+
 	OldestInFlight *sink.Unanswered // oldest event in flight, or nil
 
 	InFlightEvents int       // read but not acknowledged

@@ -61,6 +61,7 @@ func (b *statusBoard) detachStream() {
 	b.update(func(s *Status) {
 		b.fillFromStream(s)
 		b.stream, b.readSuspendedAt, s.BatchReceivedAt = nil, time.Time{}, time.Time{}
+		s.SchemaErr = nil
 	})
 }
 
@@ -77,6 +78,15 @@ func (b *statusBoard) batchPublished(pos source.Position, caughtUp bool) {
 		s.CaughtUp = caughtUp
 		if pos != "" {
 			s.Read = pos
+		}
+	})
+}
+
+// setSchemaErr marks the start of a wait for a schema, or with nil its end.
+func (b *statusBoard) setSchemaErr(err error) {
+	b.update(func(s *Status) {
+		if s.SchemaErr = err; err != nil && s.CaughtUp {
+			s.CaughtUp, s.CaughtUpAt = false, s.BatchReceivedAt
 		}
 	})
 }

@@ -21,7 +21,7 @@ type exception struct {
 	pos     source.Position // after the row; "" inside a transaction
 }
 
-// firstException returns the first exception in b, or nil if all of b can be published.
+// firstException returns the first exception in b, or nil if all of its messages can be published.
 // It is on the hot path and allocates only for an exception.
 func (h *rejectionHandler) firstException(b *batch) *exception {
 	var rejected map[uint32]*rejection // in the current transaction
@@ -30,6 +30,8 @@ func (h *rejectionHandler) firstException(b *batch) *exception {
 		var m *sink.Message
 		if i < len(b.messages) {
 			m = &b.messages[i]
+		} else if b.undecided() {
+			return nil
 		}
 		var previous *rejection
 		if len(h.history) > 0 {

@@ -43,8 +43,8 @@ type Config struct {
 	Policy      Policy
 	Hold        bool // the engine is held, instead of exiting, when it stops at an event
 	ExactlyOnce bool
-	// Route is applied again to a row that was unroutable when it was parked.
-	Route      func(rows []source.Row, dst []sink.Message) ([]sink.Message, error)
+	// Route is applied again to a row that was unroutable when it was parked. Only a *sink.Refusal rejects it.
+	Route      func(ctx context.Context, row source.Row) (*sink.Message, error)
 	Recorder   Recorder
 	OnRejected func(reason string) // counts a rejected event
 	OnParked   func(n int)         // counts acknowledged letters

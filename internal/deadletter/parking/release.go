@@ -14,7 +14,6 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
 )
 
 // ReleaseBatchSize is the maximum number of letters that a release reads and publishes together.
@@ -116,7 +115,7 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 		r.parker.cfg.Recorder.Seal(ctx)
 		return nil
 	}
-	m, rejection := r.message(l)
+	m, rejection := r.message(ctx, l)
 	if r.entry.Whole {
 		if target := r.parker.registry.aggregateEntry(cmp.Or(m, l.Partial)); target != nil {
 			return r.move(ctx, l, m, target)
@@ -140,14 +139,13 @@ func (r *release) releaseLetter(ctx context.Context, l *Letter) error {
 
 // message returns the message for l, routing its row if necessary, and the reason it is still
 // rejected, if any. The message is nil if the row is still unroutable.
-func (r *release) message(l *Letter) (*sink.Message, error) {
+func (r *release) message(ctx context.Context, l *Letter) (*sink.Message, error) {
 	m := l.Message
 	if m == nil {
-		routed, err := r.parker.cfg.Route([]source.Row{l.Row}, nil)
-		if err != nil {
+		var err error
+		if m, err = r.parker.cfg.Route(ctx, l.Row); err != nil {
 			return nil, err
 		}
-		m = &routed[0]
 	}
 	if refusal := r.publisher.Validate(m); refusal != nil {
 		return m, refusal

@@ -139,7 +139,7 @@ func (w *topicWatcher) recordRelease(entry checkpoint.Parked, n int, err error) 
 	switch f := fault.As(err); {
 	case err == nil:
 		w.parker.cfg.Logger.Info("topic now exists; released its parked events", fields...)
-	case f == nil || f.Code == fault.CodeWrongState:
+	case f == nil || f.Code == fault.CodeWrongState || f.Code == fault.CodeSchemaUnavailable:
 		w.parker.cfg.Logger.Info("topic now exists; the release of its parked events will be retried", fields...)
 		return
 	case n == 0 && !slices.ContainsFunc(w.parker.registry.Entries(), func(e checkpoint.Parked) bool { return e.ID == entry.ID }):
