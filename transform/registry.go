@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"unicode"
 
 	"github.com/outboxd/outboxd/sink"
@@ -13,7 +14,8 @@ import (
 // SchemaEncoder encodes payloads in FormatAvro and FormatJSONSchema.
 type SchemaEncoder interface {
 	// AppendEncoded appends the record value for payload, using the schema registered for subject. A *sink.Refusal
-	// rejects the row. Router.Route returns any other error as it is, and the row may then be routed again.
+	// rejects the row, and its TopicWide means that it applies to the whole subject. Router.Route returns any other
+	// error as it is, and the row may then be routed again.
 	AppendEncoded(dst []byte, subject string, payload []byte) ([]byte, error)
 }
 
@@ -53,13 +55,23 @@ func (r *Router) encodeWithSchema(m *sink.Message, row *source.Row) error {
 	b, err := p.rules.cfg.Schemas.AppendEncoded(r.arena.b, subject, m.Value)
 	if err != nil {
 		if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
-			return p.reject(row, refusal.Reason, refusal.Detail, refusal.Fix)
+			return p.rejectBySchema(row, refusal)
 		}
 		return err
 	}
 	r.arena.b = b
 	m.Value = r.arena.since(from)
 	return nil
+}
+
+// rejectBySchema adds the row's identity to an encoder's refusal.
+func (p *plan) rejectBySchema(row *source.Row, cause *sink.Refusal) error {
+	err := p.reject(row, cause.Reason, cause.Detail, cause.Fix)
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+		// A subject that depends on a column may be one of several in its topic.
+		refusal.TopicWide = cause.TopicWide && !slices.ContainsFunc(p.subject, func(part boundPart) bool { return part.column >= 0 })
+	}
+	return err
 }
 
 func (r *Router) subjectOf(row *source.Row, topic string) (string, error) {

@@ -118,7 +118,7 @@ func differenceError(r verify.Report, against, allowDuplicates bool) error {
 	case len(found) == 0:
 		return nil
 	case code == fault.CodeVerifyUndecided:
-		err.Found = fmt.Sprintf("no differences were found, but %d events have no record and may be lost", r.Counts[verify.Undecided])
+		err.Found = fmt.Sprintf("no differences were found, but %d events could not be checked and may be lost", r.Counts[verify.Undecided])
 		err.Fix = "See the reason listed with each event. While outboxd is running, `outboxd verify --wait` waits for it to catch up. A created_at column in the table resolves the remaining cases."
 	default:
 		err.Found = "differences: " + strings.Join(found, ", ")

@@ -28,6 +28,7 @@ type Options struct {
 	Version, Commit string
 
 	metrics *metrics.Metrics // counts the sink's retries; may be nil
+	oldRows bool             // the rows may predate the current version of their schema
 }
 
 // Connector is an engine together with its checkpoint store, metrics, HTTP server and background workers.

@@ -5,15 +5,24 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/source"
 )
 
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source is a
 // components.Database. It opens no connection, and the caller closes store.
 func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
-	router, err := components.NewRouter(c)
+	router, err := components.NewEncodingRouter(c, schemaregistry.Options{RejectAfter: c.Kafka.RejectAfter, EarlierVersions: o.oldRows, Log: o.Log.Named("registry")})
 	if err != nil {
 		return pipeline.Config{}, err
+	}
+	var schemas *pipeline.Schemas
+	if c.UsesRegistry() {
+		unencoded, err := components.NewRouter(c)
+		if err != nil {
+			return pipeline.Config{}, err
+		}
+		schemas = &pipeline.Schemas{RowsRead: router.Schemas.RowsRead, Fetch: router.Schemas.Fetch, RouteUnencoded: unencoded.Route}
 	}
 	validate, err := components.TableValidator(c, logMapping(o.Log))
 	if err != nil {
@@ -30,7 +39,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		return pipeline.Config{}, err
 	}
 	return pipeline.Config{
-		Name: c.Name, Source: db, Route: router.Route, OpenSink: open, Store: store,
+		Name: c.Name, Source: db, Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
 		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,

@@ -17,7 +17,7 @@ import (
 // PublishRecovery runs an engine on a recovery's source until the saved position is no longer an intent. If ctx ends
 // first, the engine drains. progress receives the number of delivered events.
 func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store components.Store, progress func(int64), log *zap.Logger) error {
-	cfg, err := EngineConfig(c, store, Options{Log: log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))})
+	cfg, err := EngineConfig(c, store, Options{Log: log.WithOptions(zap.IncreaseLevel(zap.WarnLevel)), oldRows: true})
 	if err != nil {
 		return err
 	}

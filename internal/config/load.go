@@ -209,6 +209,9 @@ func mask(v *Variable, value string) string {
 	if !v.Secret || value == "" {
 		return value
 	}
+	if v.Name == registryURL {
+		return maskRegistryURLs(value)
+	}
 	if a, err := parseURL(value); err == nil && strings.HasSuffix(v.Name, "_URL") {
 		return a.masked()
 	}

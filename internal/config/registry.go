@@ -2,12 +2,19 @@ package config
 
 import (
 	"errors"
+	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 )
 
 // Registry holds the connection settings of the Schema Registry.
 type Registry struct {
-	URL string // empty: none
+	URLs     []string // without credentials; empty: none
+	User     string   // empty: no authentication
+	Password Secret   // called for each request; may be nil
+
+	CAFile, CertFile, KeyFile string // PEM; each may be empty
 }
 
 // Schema selects the registered schema of a table's payloads.
@@ -16,11 +23,76 @@ type Schema struct {
 	Version int    // 0: the latest
 }
 
+const (
+	registryPrefix = "OUTBOXD_SCHEMA_REGISTRY_"
+	registryURL    = registryPrefix + "URL"
+)
+
+// UsesRegistry reports whether the payload format needs a Schema Registry.
+func (e *Event) UsesRegistry() bool {
+	return e.PayloadFormat == "avro" || e.PayloadFormat == "json-schema"
+}
+
+// UsesRegistry reports whether the payload format of any table needs a Schema Registry.
+func (c *Config) UsesRegistry() bool {
+	return c.Event.UsesRegistry() || slices.ContainsFunc(c.TableOverrides, func(t TableOverride) bool { return t.UsesRegistry() })
+}
+
 func registryVariables() []Variable {
+	file := func(field func(*Config) *string) kind { return describedText("the path of a PEM file", field) }
 	return []Variable{
-		{Name: "OUTBOXD_SCHEMA_REGISTRY_URL", Unset: "required by `avro` and `json-schema`", Secret: true, Description: "Base URL of a registry with Confluent's API.",
-			kind: text(func(c *Config) *string { return &c.Registry.URL })},
+		{Name: registryURL, Unset: "required by `avro` and `json-schema`", Secret: true, Description: "Base URL of a registry with Confluent's API. Several are tried in order.",
+			kind: kind{"http[s]://[user:password@]host[:port][/path][,…]", func(c *Config, v string) (err error) {
+				c.Registry.URLs, _, err = parseRegistryURLs(v)
+				return err
+			}}},
+		{Name: registryPrefix + "USER", Alias: registryPrefix + "USERNAME", Unset: "the user in the URL", Description: "User or API key for basic authentication.",
+			kind: checked("a name without a colon", func(c *Config) *string { return &c.Registry.User }, func(s string) bool { return !strings.Contains(s, ":") })},
+		{Name: registryPrefix + "PASSWORD", Unset: "the password in the URL", Secret: true, Description: "Password or API secret. A password file is reread for each request.",
+			kind: secretText()},
+		{Name: registryPrefix + "TLS_CA_FILE", Unset: "the system's root CAs", Description: "CA certificates for verifying the registry. All TLS files are reread for each request.",
+			kind: file(func(c *Config) *string { return &c.Registry.CAFile })},
+		{Name: registryPrefix + "TLS_CERT_FILE", Unset: "no client certificate", Description: "Client certificate and any intermediates, for mutual TLS.",
+			kind: file(func(c *Config) *string { return &c.Registry.CertFile })},
+		{Name: registryPrefix + "TLS_KEY_FILE", Unset: "no client certificate", Description: "Private key of the client certificate, without a passphrase.",
+			kind: file(func(c *Config) *string { return &c.Registry.KeyFile })},
 	}
+}
+
+// parseRegistryURLs returns a list's URLs without their credentials, which may be nil. Errors never include them.
+func parseRegistryURLs(list string) (urls []string, login *url.Userinfo, _ error) {
+	for text := range strings.SplitSeq(list, ",") {
+		text = strings.TrimSpace(text)
+		u, err := url.Parse(text)
+		switch {
+		case strings.Contains(list, "@") && (err != nil || u.Host == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")):
+			return nil, nil, errors.New("cannot be parsed: start it with http:// or https://, and percent-encode % / ? # @ and , in the password or set " + registryPrefix + "PASSWORD")
+		case !strings.Contains(text, "://"):
+			return nil, nil, errors.New("does not start with http:// or https://")
+		case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
+			return nil, nil, errors.New("is not an HTTP URL")
+		case strings.ContainsAny(text, "?#"):
+			return nil, nil, errors.New("has a query or a fragment")
+		case u.User != nil && login != nil && u.User.String() != login.String():
+			return nil, nil, errors.New("has URLs with different credentials")
+		case u.User != nil:
+			login, u.User = u.User, nil
+		}
+		urls = append(urls, strings.TrimRight(u.String(), "/"))
+	}
+	return urls, login, nil
+}
+
+// maskRegistryURLs returns a list of URLs with any credentials replaced by ***.
+func maskRegistryURLs(list string) string {
+	urls, login, err := parseRegistryURLs(list)
+	switch {
+	case err != nil:
+		return "***"
+	case login == nil:
+		return list
+	}
+	return strings.ReplaceAll(strings.Join(urls, ","), "://", "://***@")
 }
 
 // schemaVariables returns the event variables that select a schema.
@@ -31,7 +103,7 @@ func schemaVariables() []Variable {
 		{Name: "OUTBOXD_SCHEMA_VERSION", Default: "latest", Description: "Version of that subject to use.",
 			kind: kind{"latest, or a version number", func(c *Config, v string) error {
 				n, err := strconv.ParseUint(v, 10, 31)
-				if v != "latest" && (err != nil || n == 0) {
+				if !strings.EqualFold(v, "latest") && (err != nil || n == 0) {
 					return errors.New("is not a version")
 				}
 				c.Schema.Version = int(n)
@@ -40,16 +112,51 @@ func schemaVariables() []Variable {
 	}
 }
 
-// checkRegistry checks that the formats that need a registry have one.
+// checkRegistry sets the registry's credentials and checks that its settings are complete.
 func (l *loader) checkRegistry(vars []Variable) {
-	events := []Event{l.c.Event}
-	for _, t := range l.c.TableOverrides {
-		events = append(events, t.Event)
-	}
-	const name = "OUTBOXD_SCHEMA_REGISTRY_URL"
-	for _, e := range events {
-		if (e.PayloadFormat == "avro" || e.PayloadFormat == "json-schema") && l.c.Registry.URL == "" && !l.hasProblem(vars, name) {
-			l.reject(name, "is required by the payload format "+e.PayloadFormat, "")
+	r := &l.c.Registry
+	r.Password = l.secretOf(registryPrefix + "PASSWORD")
+	switch {
+	case l.hasProblem(vars, registryURL):
+		return
+	case len(r.URLs) == 0:
+		if l.c.UsesRegistry() {
+			l.reject(registryURL, "is required by the payload formats avro and json-schema", "")
 		}
+		return
+	}
+	given := l.settings[registryURL]
+	if _, login, _ := parseRegistryURLs(given.value); login != nil {
+		if r.User == "" {
+			r.User = login.Username()
+		}
+		if r.Password == nil {
+			r.Password = registryPassword(given.secret)
+		}
+	}
+	if r.Password != nil && r.User == "" && !l.hasProblem(vars, registryPrefix+"USER") {
+		l.reject(registryPrefix+"USER", "is required with a password", "")
+	}
+	if (r.CertFile == "") != (r.KeyFile == "") {
+		l.reject(registryPrefix+"TLS_CERT_FILE", "and "+registryPrefix+"TLS_KEY_FILE must be set together", "")
+	}
+	if r.CAFile+r.CertFile != "" && slices.ContainsFunc(r.URLs, func(u string) bool { return !strings.HasPrefix(u, "https:") }) {
+		l.reject(given.name, "uses http://, but TLS files are set for the registry", "https://…")
+	}
+}
+
+// registryPassword returns the password in a list of URLs, which may be a file that is rotated.
+func registryPassword(list Secret) Secret {
+	return func() (string, error) {
+		text, err := list()
+		if err != nil {
+			return "", err
+		}
+		_, login, err := parseRegistryURLs(text)
+		if err != nil {
+			return "", errors.New(registryURL + " " + err.Error())
+		}
+		password, _ := login.Password()
+		return password, nil
 	}
 }

@@ -46,6 +46,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if c.Sink == "kafka" {
 		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
 	}
+	results = append(results, checkRegistry(ctx, c)...)
 	var reader components.Database
 	if readable {
 		reader = db

@@ -8,8 +8,12 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -26,7 +30,7 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 	if !ok {
 		return nil
 	}
-	router, err := components.NewRouter(c)
+	router, err := components.NewEncodingRouter(c, schemaregistry.Options{Log: zap.NewNop()})
 	if err != nil {
 		return nil // Check has already reported it
 	}
@@ -35,13 +39,16 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 	var results []preflight.Result
 	for _, row := range rows {
 		row.Tx.CommitAt = now // the default record timestamp
-		messages, err := router.Route([]source.Row{row}, nil)
+		message, err := router.Message(ctx, row)
 		if err != nil {
 			results = append(results, rejectedPreview(row.Table, err))
 			continue
 		}
-		m := &messages[0]
+		m := &message
 		results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("the newest row of %s would be: %s", row.Table, preview(m, now, payload))})
+		if schema := router.Schemas.Describe(m.Value); schema != "" {
+			results[len(results)-1].Found += "; the value is encoded with " + schema
+		}
 		if m.Timestamp.After(now.Add(maxClockSkew)) {
 			results = append(results, futureTimestamp(row.Table, m.Timestamp.Sub(now)))
 		}
@@ -80,6 +87,8 @@ func rejectedPreview(t *source.Table, err error) preflight.Result {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
 		r.Found = fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
 		r.Fix = []string{refusal.Fix}
+	} else if f := fault.As(err); f != nil {
+		r.Status, r.Found, r.Fix = preflight.Fail, fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, f.Found), []string{f.Fix}
 	}
 	return r
 }

@@ -72,7 +72,7 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmp, err := verify.New(verify.Options{Dir: r.Dir})
+	cmp, err := verify.New(verify.Options{Dir: r.Dir, Encode: v.encodeFunc(ctx)})
 	if err != nil {
 		return nil, err
 	}

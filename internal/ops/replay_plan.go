@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/proof"
+	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -33,6 +34,7 @@ type replayPlan struct {
 	ids, aggregates requestedIDs
 	rows            *replayRouter
 	plainKeys       *transform.Router
+	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
 
 	guard   *replayGuard // set once the view of the rows is fixed
 	ties    replayTies
@@ -56,6 +58,9 @@ func newReplayPlan(c *config.Config, o ReplayOptions, log *zap.Logger) (p *repla
 		}
 	}
 	if p.rows, err = newReplayRouter(c); err != nil {
+		return nil, err
+	}
+	if p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()}); err != nil {
 		return nil, err
 	}
 	p.plainKeys, err = aggregateRouter(c)
@@ -86,7 +91,7 @@ func (p *replayPlan) build(ctx context.Context) error {
 				return err
 			}
 		}
-		return p.add(&row)
+		return p.add(ctx, &row)
 	})
 	p.report.NotFound = append(append(p.report.NotFound, p.ids.missing()...), p.aggregates.missing()...)
 	return err
@@ -146,7 +151,7 @@ func (p *replayPlan) selects(row *replayRow) bool {
 }
 
 // add holds a selected row back, or validates its record and appends it to the spool.
-func (p *replayPlan) add(row *replayRow) error {
+func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
 	p.report.Selected++
 	status := p.guard.status(row)
 	if status != proof.Delivered && status != proof.Unverified {
@@ -154,6 +159,9 @@ func (p *replayPlan) add(row *replayRow) error {
 		return nil
 	}
 	if err := p.ties.add(row); err != nil {
+		return err
+	}
+	if err := p.encode(ctx, row); err != nil {
 		return err
 	}
 	m := &row.message
@@ -184,6 +192,20 @@ func (p *replayPlan) add(row *replayRow) error {
 		return nil
 	}
 	return p.spool.add(m)
+}
+
+// encode gives a row its final value, or its refusal, if that depends on a schema.
+func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
+	if row.refusal != nil || !p.cfg.UsesRegistry() {
+		return nil
+	}
+	m, err := p.encoder.Message(ctx, row.Row)
+	if refusal, rejected := errors.AsType[*sink.Refusal](err); rejected {
+		row.refusal = refusal
+		return nil
+	}
+	row.message = m
+	return err
 }
 
 const maxHeldExamples = 5

@@ -95,7 +95,7 @@ func (v *verifier) progress(what string, total int64) {
 
 // compareTables compares the outbox tables with the topics their rows go to.
 func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err error) {
-	cmp, err := verify.New(verify.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: v.unbounded()})
+	cmp, err := verify.New(verify.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: v.unbounded(), Encode: v.encodeFunc(ctx)})
 	if err != nil {
 		return report, err
 	}
@@ -123,7 +123,7 @@ func (v *verifier) compareTables(ctx context.Context) (report verify.Report, err
 		ids := [][]byte{[]byte(s.ID)}
 		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // it may also be text that looks like hexadecimal
 			if id, err := hex.DecodeString(text); err == nil {
-				ids = append(ids, idEncodings(id)...)
+				ids = append(ids, id)
 			}
 		}
 		for _, id := range ids {
@@ -214,6 +214,7 @@ func (v *verifier) eventOf(listed *source.Listed) (e verify.Event, rejection str
 		return e, rejection, nil
 	}
 	e.Value, e.PartitionHash, e.Timestamp = verify.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
+	e.NeedsSchema = f.needsSchema && m.Value != nil
 	if !listed.Made.IsZero() && listed.Made.Before(e.Timestamp) { // the row was updated since
 		e.Timestamp = listed.Made
 	}
@@ -305,11 +306,6 @@ func (v *verifier) addParked(ctx context.Context, cmp *verify.Comparison) error 
 		if id == nil {
 			return nil
 		}
-		for _, id := range idEncodings(id) {
-			if err := cmp.AddParked(string(topic), id); err != nil {
-				return err
-			}
-		}
-		return nil
+		return cmp.AddParked(string(topic), id)
 	})
 }

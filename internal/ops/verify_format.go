@@ -1,11 +1,14 @@
 package ops
 
 import (
-	"encoding/base64"
+	"context"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -13,14 +16,15 @@ import (
 
 // recordFormat describes a table's records well enough to compare them with its rows.
 type recordFormat struct {
-	id        verify.ID // location of the event id
-	position  verify.ID // location of the log position
-	timeField string    // field of the value that holds the commit time, which a table cannot supply
-	err       error     // set if the id cannot be located
+	id          verify.ID // location of the event id
+	position    verify.ID // location of the log position
+	timeField   string    // field of the value that holds the commit time, which a table cannot supply
+	needsSchema bool      // the value is in the Schema Registry's wire format
+	err         error     // set if the id cannot be located
 }
 
 func newRecordFormat(e config.Event, where string) *recordFormat {
-	f := &recordFormat{timeField: map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat], position: verify.Header("position")}
+	f := &recordFormat{timeField: map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat], position: verify.Header("position"), needsSchema: e.UsesRegistry()}
 	for _, h := range e.Headers {
 		if h.Name == "position" {
 			f.position = verify.Header(h.Alias)
@@ -33,6 +37,8 @@ func newRecordFormat(e config.Event, where string) *recordFormat {
 	}
 	if f.id, f.err = verify.ParseID(where); f.err != nil {
 		f.err = fault.Config(fault.CodeConfig, "Use header:NAME or json:$.path.", nil, "--id %s %v", where, f.err)
+	} else if e.PayloadFormat == "avro" && strings.HasPrefix(where, "json:") {
+		f.err = fault.Config(fault.CodeConfig, "Use --id header:NAME.", nil, "--id %s cannot be read from an Avro value", where)
 	}
 	return f
 }
@@ -73,16 +79,24 @@ func (v *verifier) parseRecord(r *kafkaconn.Record) *verify.Record {
 	}
 	out := &verify.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, At: r.Timestamp, Key: r.Key, Value: r.Value}
 	_, out.Replay = r.Header(verify.ReplayHeader)
+	var body []byte
+	out.SchemaID, body = schemaregistry.SplitValue(r.Value)
 	for _, f := range formats {
 		if f.err != nil {
 			continue
 		}
-		if out.ID = f.id.Extract(r.Header, r.Value); out.ID != nil {
+		if out.ID = f.id.Extract(r.Header, body); out.ID != nil {
 			out.Value, out.Position = verify.RemoveMember(r.Value, f.timeField), string(f.position.Extract(r.Header, nil))
 			break
 		}
 	}
 	return out
+}
+
+// encodeFunc returns the function that encodes a payload with the schema of its record.
+func (v *verifier) encodeFunc(ctx context.Context) verify.EncodeFunc {
+	schemas := schemaregistry.NewByID(components.Registry(v.cfg))
+	return func(id int, payload []byte) ([]byte, string, error) { return schemas.Encode(ctx, id, payload) }
 }
 
 func headerOf(m *sink.Message) func(string) ([]byte, bool) {
@@ -94,9 +108,4 @@ func headerOf(m *sink.Message) func(string) ([]byte, bool) {
 		}
 		return nil, false
 	}
-}
-
-// idEncodings returns the forms that an event id can have in a record: raw, or base64 in some formats.
-func idEncodings(id []byte) [][]byte {
-	return [][]byte{id, base64.StdEncoding.AppendEncode(nil, id)}
 }

@@ -7,5 +7,6 @@
 // key to check their order. A large file is processed in several passes, and a large
 // aggregate is sorted on disk, so memory hardly grows with the input.
 //
-// Keys and values are compared by hash; payloads are never written to disk.
+// Keys and values are compared by hash. Only a payload that needs a schema is written to
+// disk, to an unlinked file, because its encoding is unknown until its record is read.
 package verify

@@ -15,6 +15,7 @@ type expected struct {
 	at, stamp        int64
 	exact, tombstone bool
 	tx, position     string
+	payload          payloadRef
 	origin
 }
 
@@ -38,16 +39,17 @@ type observed struct {
 	partition, offset int64
 	at                int64
 	position          string
+	schemaID          int64  // 0 if it has none, or once matchSchemas has matched it
+	unusableSchema    string // why the value cannot be compared
 }
 
 // A group holds the events and records that share a topic and ID.
 type group struct {
-	topic     int64
-	id        []byte
-	events    []expected
-	records   []observed
-	replays   []observed
-	exemption Kind // Parked or Skipped if no record is expected
+	topic   int64
+	id      []byte
+	events  []expected
+	records []observed
+	replays []observed
 }
 
 // Compare runs the comparison. Nothing may be added afterwards.
@@ -55,6 +57,9 @@ func (c *Comparison) Compare() (Report, error) {
 	absent := newSpill(c.dir, "absent")
 	defer absent.close()
 	if err := c.join(func(g *group) error { return c.compareGroup(g, absent) }); err != nil {
+		return c.report, err
+	}
+	if err := c.unmatched.eachShard(func(each entries) error { return c.applyExemptions(each, absent) }); err != nil {
 		return c.report, err
 	}
 	if err := absent.eachShard(c.reportUnmatched); err != nil {
@@ -86,6 +91,9 @@ func (c *Comparison) join(visit func(*group) error) error {
 		})
 		for _, g := range groups {
 			if err == nil {
+				err = c.matchSchemas(g)
+			}
+			if err == nil {
 				err = visit(g)
 			}
 		}
@@ -101,20 +109,16 @@ func (g *group) add(kind int64, r *entry) {
 		g.records = append(g.records, readObserved(r))
 	case isReplay:
 		g.replays = append(g.replays, readObserved(r))
-	case isParked:
-		g.exemption = Parked
-	case isSkipped:
-		g.exemption = Skipped
 	}
 }
 
 func readObserved(r *entry) observed {
-	return observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes())}
+	return observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes()), schemaID: r.readInt()}
 }
 
 func readExpected(r *entry) expected {
 	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1,
-		tx: string(r.readBytes()), position: string(r.readBytes()),
+		tx: string(r.readBytes()), position: string(r.readBytes()), payload: payloadRef{r.readInt(), r.readInt()},
 		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1}}
 }
 
@@ -128,6 +132,8 @@ func (w *expected) write(e *entry) {
 	e.bool(w.tombstone)
 	e.string(w.tx)
 	e.string(w.position)
+	e.int(w.payload.offset)
+	e.int(w.payload.size)
 	e.int(w.table)
 	e.int(w.created)
 	e.int(w.rank)
@@ -161,11 +167,14 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 	for i := range g.records {
 		f := &g.records[i]
 		if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.digest, f.digest) }) {
-			what := "the value differs"
-			if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.key, f.key) }) {
+			kind, what := Altered, "the value differs"
+			switch {
+			case !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.key, f.key) }):
 				what = "the key differs"
+			case f.unusableSchema != "":
+				kind, what = Undecided, "the value cannot be compared: "+f.unusableSchema
 			}
-			if err := example(Altered, f, what); err != nil {
+			if err := example(kind, f, what); err != nil {
 				return err
 			}
 		}
@@ -193,18 +202,7 @@ func (c *Comparison) compareGroup(g *group, absent *spill) error {
 			c.report.Matched++
 			continue
 		}
-		if g.exemption != "" {
-			if err := c.addFinding(Finding{Kind: g.exemption, Topic: topic, ID: printable(g.id), Partition: -1, Offset: -1}); err != nil {
-				return err
-			}
-			continue
-		}
-		e := entry{}
-		e.int(isEvent)
-		e.int(g.topic)
-		e.bytes(g.id)
-		w.write(&e)
-		if err := absent.add(w.key, e.b); err != nil {
+		if err := c.addUnmatched(g, &w); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,8 @@ type Event struct {
 	ID    []byte
 	Key   []byte // nil: a null key
 	Value []byte // nil: a tombstone
+	// NeedsSchema means that Value is a payload, which each record encodes with the schema that it names.
+	NeedsSchema bool
 	// PartitionHash modulo the partition count is the record's partition; -1: unknown.
 	PartitionHash int64
 	// At is the row's commit time if Exact, and otherwise its creation time; zero: unknown.
@@ -40,6 +42,7 @@ type Record struct {
 	ID        []byte
 	Key       []byte
 	Value     []byte
+	SchemaID  int    // that Value names; 0: none
 	Position  string // the position header; "": none
 	At        time.Time
 	Replay    bool // written by outboxd replay, so it is neither a duplicate nor out of order
@@ -63,7 +66,7 @@ type Kind string
 // The kinds. Missing, duplicate, out-of-order and altered events are discrepancies; Undecided may be one.
 const (
 	Missing    Kind = "missing"      // in the table but not in the topic, with no explanation
-	Undecided  Kind = "undecided"    // not in the topic, with an explanation that cannot be confirmed
+	Undecided  Kind = "undecided"    // not in the topic, with an explanation that cannot be confirmed; or its record's schema is gone
 	Duplicate  Kind = "repeated"     // published more than once
 	OutOfOrder Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
 	Altered    Kind = "altered"      // the key or value differs

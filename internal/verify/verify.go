@@ -23,17 +23,21 @@ type Options struct {
 	// OtherRelay means that the events are another relay's records. The relays may cover
 	// different periods, so entries outside their common range are not discrepancies.
 	OtherRelay bool
+	// Encode is required if an event has NeedsSchema.
+	Encode EncodeFunc
 }
 
 // Comparison collects events and records and then compares them. It is not safe for concurrent use.
 type Comparison struct {
-	opts   Options
-	dir    string
-	joins  *spill
-	orders *spill
-	index  map[string]int64 // of names
-	names  []string         // of topics and tables
-	report Report
+	opts      Options
+	dir       string
+	joins     *spill
+	orders    *spill
+	unmatched *spill // events without a record, and their exemptions
+	payloads  payloadFile
+	index     map[string]int64 // of names
+	names     []string         // of topics and tables
+	report    Report
 
 	progress Progress
 	excluded func(Origin) bool // nil: no row is
@@ -78,7 +82,7 @@ func New(opts Options) (*Comparison, error) {
 	}
 	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
-	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
+	c.joins, c.orders, c.unmatched = newSpill(dir, "id"), newSpill(dir, "key"), newSpill(dir, "row")
 	return c, nil
 }
 
@@ -86,6 +90,8 @@ func New(opts Options) (*Comparison, error) {
 func (c *Comparison) Close() {
 	c.joins.close()
 	c.orders.close()
+	c.unmatched.close()
+	c.payloads.close()
 	_ = os.RemoveAll(c.dir)
 }
 
@@ -106,6 +112,12 @@ func (c *Comparison) AddEvent(e *Event) error {
 	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
 		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position,
 		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), rank: e.Origin.Rank, inLog: e.Origin.InLog}}
+	if e.NeedsSchema {
+		var err error
+		if event.payload, err = c.payloads.add(c.dir, e.Key, e.Value); err != nil {
+			return err
+		}
+	}
 	event.write(w)
 	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
 }
@@ -142,23 +154,12 @@ func (c *Comparison) AddRecord(r *Record) error {
 	w.int(r.Offset)
 	w.int(micros(r.At))
 	w.string(r.Position)
+	w.int(int64(r.SchemaID))
 	return c.joins.add(c.joinKey(r.Topic, r.ID), w.b)
-}
-
-// AddParked adds an event that is in the dead-letter topic.
-func (c *Comparison) AddParked(topic string, id []byte) error {
-	w := c.newEntry(isParked, topic, id)
-	return c.joins.add(c.joinKey(topic, id), w.b)
 }
 
 // SetUnreadDeadLetters records that the dead-letter topic could not be read.
 func (c *Comparison) SetUnreadDeadLetters(topic string) { c.report.UnreadDeadLetters = topic }
-
-// AddSkipped adds an event that was skipped deliberately.
-func (c *Comparison) AddSkipped(topic string, id []byte) error {
-	w := c.newEntry(isSkipped, topic, id)
-	return c.joins.add(c.joinKey(topic, id), w.b)
-}
 
 // SetExcluded sets the function that reports whether a row was left unpublished deliberately.
 func (c *Comparison) SetExcluded(excluded func(Origin) bool) { c.excluded = excluded }

@@ -1,0 +1,40 @@
+package schemaregistry
+
+import (
+	"context"
+	"fmt"
+)
+
+// ByID encodes payloads with the schemas that existing records name. It is not safe for concurrent use.
+type ByID struct {
+	client *Client
+	known  map[int]lookup
+}
+
+type lookup struct {
+	schema *schema
+	err    error
+}
+
+// NewByID returns a ByID with an empty cache.
+func NewByID(client *Client) *ByID { return &ByID{client: client, known: map[int]lookup{}} }
+
+// Encode returns the record value that payload has with a schema, or nil if it does not fit. If the schema is missing
+// or invalid, unusable says so. An error means that the registry could not be read.
+func (b *ByID) Encode(ctx context.Context, id int, payload []byte) (value []byte, unusable string, err error) {
+	l, ok := b.known[id]
+	if !ok {
+		if l.schema, l.err = b.client.byID(ctx, id); l.err != nil && !isFinal(l.err) {
+			return nil, "", l.err
+		}
+		if len(b.known) >= maxCached {
+			clear(b.known)
+		}
+		b.known[id] = l
+	}
+	if l.err != nil {
+		return nil, fmt.Sprintf("schema id %d cannot be used: %.500s", id, l.err), nil
+	}
+	value, _ = l.schema.appendValue(nil, payload)
+	return value, "", nil
+}

@@ -1,0 +1,191 @@
+package schemaregistry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/sink"
+)
+
+const (
+	// refreshInterval is how long a schema is used before the registry is queried for a newer one.
+	refreshInterval = 30 * time.Second
+	// refreshTimeout limits that query, because events that the cached schema can encode wait for it.
+	refreshTimeout = 2 * time.Second
+	// minFetchInterval limits the requests for one subject while its payloads are being rejected.
+	minFetchInterval = 100 * time.Millisecond
+	maxCached        = 4096
+)
+
+// Options configure a Cache.
+type Options struct {
+	// RejectAfter is how long events wait for a subject that is missing or unusable.
+	RejectAfter time.Duration
+	// EarlierVersions encodes a payload that does not fit the selected version with the newest earlier one that it fits.
+	// It is meant for old rows.
+	EarlierVersions bool
+	Log             *zap.Logger
+}
+
+// Cache holds the schemas of a router's Encoders. It is not safe for concurrent use.
+type Cache struct {
+	client  *Client
+	options Options
+	entries map[selector]*entry
+
+	rowsReadAt   time.Time // the rows being encoded were committed before this
+	refreshAfter time.Time // set by a failed refresh, so that an outage delays events once and not for each subject
+}
+
+// selector identifies an entry.
+type selector struct {
+	subject string
+	kind    string // codec.Avro or codec.JSONSchema
+	version int    // 0: the latest
+}
+
+// entry is the registry's last response for a selector. Exactly one of schema and problem is set.
+type entry struct {
+	requestedAt time.Time
+	refreshAt   time.Time
+
+	schema       *schema
+	earlier      []*schema // for Options.EarlierVersions
+	earlierKnown bool
+
+	problem      *sink.Refusal
+	problemSince time.Time
+	problemFinal bool // it has lasted for Options.RejectAfter
+}
+
+// NewCache returns an empty cache.
+func NewCache(client *Client, o Options) *Cache {
+	return &Cache{client: client, options: o, entries: map[selector]*entry{}}
+}
+
+// RowsRead announces rows that may be newer than the cached schemas. Without it, each subject is fetched only once.
+func (c *Cache) RowsRead() { c.rowsReadAt = time.Now() }
+
+// Describe names the cached schema that a record value is encoded with, or returns "".
+func (c *Cache) Describe(value []byte) string {
+	id, _ := SplitValue(value)
+	var names []string // subjects with equal schemas share the id
+	for s, e := range c.entries {
+		if e.schema != nil && e.schema.id == id {
+			names = append(names, s.describe(e.schema))
+		}
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", which is also ")
+}
+
+// fetchNeeded is an Encoder's error for a payload that it can neither encode nor reject yet.
+type fetchNeeded struct {
+	selector
+	purpose purpose
+}
+
+type purpose int
+
+const (
+	toDecide  purpose = iota // the payload waits for the response
+	toRefresh                // the cached schema is used if there is no response
+	toFallBack
+)
+
+func (e *fetchNeeded) Error() string {
+	return fmt.Sprintf("the schema of subject %.300q must be fetched", e.subject)
+}
+
+// Fetch gets what an Encoder lacked when it returned cause, which may be wrapped. After nil, the row can be routed
+// again. A *fault.Error says what the row still waits for, and Fetch may then be retried. If cause is any other error,
+// Fetch returns it.
+func (c *Cache) Fetch(ctx context.Context, cause error) error {
+	need, ok := errors.AsType[*fetchNeeded](cause)
+	if !ok {
+		return cause
+	}
+	e := c.entries[need.selector]
+	switch {
+	case e == nil:
+	case need.purpose == toRefresh:
+		return c.refresh(ctx, need.selector, e)
+	case need.purpose == toFallBack:
+		var err error
+		e.earlier, err = c.client.versionsBefore(ctx, need.subject, e.schema.version)
+		e.earlierKnown = err == nil
+		return err
+	default:
+		if err := retry.Sleep(ctx, time.Until(e.requestedAt.Add(minFetchInterval))); err != nil {
+			return err
+		}
+	}
+	e, err := c.load(ctx, need.selector)
+	if err != nil || e.problem == nil || e.problemFinal {
+		return err
+	}
+	return unavailable(fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).", e.problem.Fix, c.options.RejectAfter), nil, "%s", e.problem.Detail)
+}
+
+// refresh looks for a newer schema, and keeps the cached one if the registry does not respond.
+func (c *Cache) refresh(ctx context.Context, s selector, e *entry) error {
+	limited, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	_, err := c.load(limited, s)
+	if f := fault.As(err); f != nil && ctx.Err() == nil {
+		c.options.Log.Warn("cannot check for a newer schema; using the cached one", zap.String("found", f.Found), zap.String("fix", f.Fix))
+		// This subject waits longer than the others, in case only its requests fail.
+		c.refreshAfter, e.refreshAt = time.Now().Add(refreshInterval), time.Now().Add(2*refreshInterval)
+		return nil
+	}
+	return err
+}
+
+// load queries the registry and replaces the entry of s. After an error the entry is unchanged.
+func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
+	old := c.entries[s]
+	if old == nil {
+		old = &entry{}
+	}
+	now := time.Now()
+	found, err := c.client.version(ctx, s.subject, s.version, old.schema)
+	if err != nil && !isFinal(err) {
+		return nil, err
+	}
+	e := &entry{requestedAt: now, refreshAt: now.Add(refreshInterval), problem: s.problem(found, err)}
+	if e.problem != nil {
+		if e.problemSince = now; old.problem != nil {
+			e.problemSince = old.problemSince
+		}
+		e.problemFinal = now.Sub(e.problemSince) >= c.options.RejectAfter
+	} else if e.schema = found; found == old.schema {
+		e.earlier, e.earlierKnown = old.earlier, old.earlierKnown
+	} else {
+		c.options.Log.Info("using schema", zap.String("subject", s.subject), zap.Int("version", found.version), zap.Int("id", found.id))
+	}
+	if c.entries[s] == nil && len(c.entries) >= maxCached {
+		c.evictOldest()
+	}
+	c.entries[s] = e
+	return e, nil
+}
+
+// evictOldest removes the entry that was requested longest ago. Entries in use are refreshed, so it is an idle one.
+func (c *Cache) evictOldest() {
+	var oldest selector
+	var at time.Time
+	for s, e := range c.entries {
+		if at.IsZero() || e.requestedAt.Before(at) {
+			oldest, at = s, e.requestedAt
+		}
+	}
+	delete(c.entries, oldest)
+}
