@@ -32,7 +32,7 @@ func (p Position) Kind() string {
 	return ""
 }
 
-// Unfinished returns a fault if p is the intent of a recovery or a teardown, from which no stream can be opened.
+// Unfinished returns a fault if p is the intent of a recovery, a teardown or a cutover, from which no stream can be opened.
 // Those commands store such a position before they change the server, and an older version rejects it as foreign.
 func (p Position) Unfinished() error {
 	switch p.Kind() {
@@ -41,6 +41,9 @@ func (p Position) Unfinished() error {
 			"a recovery was started and has not finished, so events may still be missing from Kafka")
 	case TeardownKind:
 		return fault.Position(fault.CodeUnfinished, "Run `outboxd teardown` again to remove the rest.", nil, "a teardown was started and has not finished")
+	case CutoverKind:
+		return fault.Position(fault.CodeUnfinished, "Stop the Debezium connector, then run `outboxd import-debezium` with --apply.", nil,
+			"the cutover from Debezium has not finished, and starting now could skip or duplicate events")
 	}
 	return nil
 }
@@ -49,6 +52,7 @@ func (p Position) Unfinished() error {
 const (
 	RecoveryKind = "recovery"
 	TeardownKind = "teardown"
+	CutoverKind  = "cutover"
 )
 
 // Start selects where a connector without a checkpoint begins.

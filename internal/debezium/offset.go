@@ -13,7 +13,9 @@ type Offset struct {
 	Completed bool   `json:"snapshot_completed,omitempty"`
 	LSN       uint64 `json:"lsn,omitempty"`
 	LSNCommit uint64 `json:"lsn_commit,omitempty"`
-	Micros    int64  `json:"ts_usec,omitempty"` // Postgres
+	TxID      int64  `json:"txId,omitempty"`
+	Message   string `json:"messageType,omitempty"` // of the record at LSN, such as BEGIN or INSERT
+	Micros    int64  `json:"ts_usec,omitempty"`     // Postgres
 	File      string `json:"file,omitempty"`
 	Pos       uint64 `json:"pos,omitempty"`
 	GTIDs     string `json:"gtids,omitempty"`

@@ -42,7 +42,7 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		return err
 	}
 	switch c.Position.Kind() {
-	case source.TeardownKind:
+	case source.TeardownKind, source.CutoverKind:
 		return c.Position.Unfinished()
 	case source.RecoveryKind:
 		if r.intent, err = recovery.ParseIntent(c.Position); err != nil {

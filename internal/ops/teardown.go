@@ -263,6 +263,9 @@ func lastPosition(stored source.Position) source.Position {
 		last, _ := url.QueryUnescape(escaped) // empty after an error
 		return source.Position(last)
 	}
+	if stored.Kind() == source.CutoverKind {
+		return preparedPosition(stored)
+	}
 	if stored.Unfinished() != nil {
 		intent, _ := recovery.ParseIntent(stored) // an unreadable one names no position
 		return cmp.Or(intent.Start, intent.Lost)

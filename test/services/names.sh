@@ -3,7 +3,7 @@
 # Every port is in the block of 100 that starts at BASE. The last one, 99, belongs to test/harness.
 BASE=$((20000 + ${OUTBOXD_TEST_PORT_OFFSET:-0}))
 declare -A PORTS=(
-  [postgres]=0 [postgres-timestamps]=1 [postgres-replica]=2 [postgres-standby]=3 [postgres13]=4
+  [postgres]=0 [postgres-timestamps]=1 [postgres-replica]=2 [postgres-standby]=3 [postgres13]=4 [postgres-decoderbufs]=5
   [mysql]=10 [mysql-nogtid]=11 [mysql-nobinlog]=12 [mysql-standby]=13 [mysql57]=14
   [mysql-group1]=15 [mysql-group2]=16 [mysql-group3]=17
   [mariadb]=20 [mariadb-defaults]=21 [mariadb-standby]=22
@@ -28,6 +28,7 @@ MARIADB_VERSION=${OUTBOXD_TEST_MARIADB_VERSION:-11.8}
 version() {
   case $1 in
   postgres13) echo 13 ;;
+  postgres-decoderbufs) echo 15 ;;
   postgres*) echo "$POSTGRES_VERSION" ;;
   mysql57) echo 5.7 ;;
   mysql-group?) echo 8.0 ;;

@@ -9,6 +9,16 @@ postgres_fetch() { # NAME
   local release; release=$(postgres_release "$1")
   [ -n "$release" ] || fail "OUTBOXD_TEST_POSTGRES_VERSION is $POSTGRES_VERSION; use one of: ${!POSTGRES_RELEASES[*]}"
   cached "$CACHE/postgres-$release" conda_fetch "$CACHE/postgres-$release" "postgresql=$release"
+  [ "$1" != postgres-decoderbufs ] || cached "$DECODERBUFS" decoderbufs_fetch
+}
+
+# Debian's build of the plugin loads into any server of the same major version. Only it and its one library are kept.
+DECODERBUFS=$CACHE/decoderbufs-2.1-bookworm
+decoderbufs_fetch() {
+  local root=$DECODERBUFS/root
+  debian_fetch "$root" bookworm 2.1 postgresql-15-decoderbufs
+  cp "$root/usr/lib/postgresql/15/lib/decoderbufs.so" "$root"/usr/lib/*-linux-gnu*/libprotobuf-c.so.1 "$DECODERBUFS/"
+  rm -rf "$root"
 }
 
 postgres_start() { # NAME
@@ -16,6 +26,7 @@ postgres_start() { # NAME
   cd "$data"
   case $1 in
   postgres-timestamps) more+=' -c track_commit_timestamp=on' ;; # outboxd verify reads them
+  postgres-decoderbufs) local -x LD_LIBRARY_PATH=$DECODERBUFS; more+=" -c dynamic_library_path='\$libdir:$DECODERBUFS'" ;;
   postgres-replica) more='' ;; # PostgreSQL's default, which ALTER SYSTEM may change
   postgres-standby) postgres_copy "$1" || return 1; more+=" $(postgres_follow)" ;;
   esac

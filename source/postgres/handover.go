@@ -1,0 +1,176 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source/postgres/internal/advice"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+)
+
+// Handover continues the work of a reader whose slot has another output plugin. All slots of a database see the same
+// commits at the same LSNs, so the connector's slot can resume where that reader stopped, provided that it is old enough.
+type Handover struct {
+	// Source is the connector's source.
+	Source *Source
+	// Slot is the other reader's slot.
+	Slot string
+}
+
+// ReaderProgress is what the other reader has published. The zero value stands for its slot's confirmed position.
+type ReaderProgress struct {
+	// Published is an LSN before which every committed transaction has been published.
+	Published uint64
+	// XID is the next transaction. Its changes before Change have been published, and so has one row at Change if ChangeIsInsert.
+	XID            uint32
+	Change         uint64
+	ChangeIsInsert bool
+	// TrustSlot is set if the reader confirms WAL past Published when that contains no events.
+	TrustSlot bool
+}
+
+// SlotExists reports whether the other reader's slot exists in the connector's database.
+func (h Handover) SlotExists(ctx context.Context) (bool, error) {
+	db, err := h.Source.dialer.connect(ctx, nil)
+	if err != nil {
+		return false, err
+	}
+	defer db.Close()
+	var exists bool
+	err = db.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND database = current_database())", h.Slot).Scan(&exists)
+	return exists, client.Wrap(err, "look up slot %q", h.Slot)
+}
+
+const catchUpFix = "Nothing was changed, and nothing is lost. Resume the connector, wait until it has published a new event, stop it, and run this command again."
+
+// Start returns the LSN from which the connector's slot continues without a gap, and whether the other reader may have
+// published events after it. Start fails if the reader is running, or if events may lie between the two slots.
+func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn string, overlaps bool, err error) {
+	db, err := h.Source.dialer.connect(ctx, nil)
+	if err != nil {
+		return "", false, err
+	}
+	defer db.Close()
+	switch own, err := db.ReadSlot(ctx); {
+	case err != nil:
+		return "", false, err
+	case own == nil:
+		return "", false, fault.Config(fault.CodeSetupNeeded, "Nothing was changed. Run this command with --prepare instead of --apply, while the connector is running.", nil,
+			"the new slot %q does not exist", db.Slot)
+	}
+	first, err := h.Source.confirmedLSN(ctx, "")
+	if err != nil {
+		return "", false, err
+	}
+	old, err := h.awaitInactive(ctx, db)
+	if err != nil {
+		return "", false, err
+	}
+	published := pglogrepl.LSN(progress.Published)
+	if published == 0 || progress.TrustSlot {
+		published = max(published, old.Confirmed)
+	}
+	if published >= first {
+		return published.String(), true, nil
+	}
+	// The reader's position moves only with an event, so it never reaches the new slot while the outbox is idle.
+	gap := fmt.Sprintf("the connector stopped at %s, before the new slot begins at %s", published, first)
+	if old.Confirmed > published {
+		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, nil, "%s, and its slot was moved to %s, so the WAL in between cannot be checked for events", gap, old.Confirmed)
+	}
+	switch n, err := h.countUnpublished(ctx, db, progress, published, first); {
+	case err != nil:
+		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, err, "%s, and the WAL in between could not be checked for events", gap)
+	case n > 0:
+		return "", false, fault.Config(fault.CodeUnfinished, catchUpFix, nil, "%s, and may not have published the events in between (%d)", gap, n)
+	}
+	return first.String(), false, nil
+}
+
+// awaitInactive returns the other reader's slot. It allows for a walsender that is still exiting.
+func (h Handover) awaitInactive(ctx context.Context, db *catalog.Conn) (*catalog.Slot, error) {
+	for deadline := time.Now().Add(client.WalsenderExitTime); ; {
+		switch slot, err := db.ReadNamedSlot(ctx, h.Slot); {
+		case err != nil:
+			return nil, err
+		case slot == nil:
+			return nil, fmt.Errorf("slot %q was dropped just now", h.Slot)
+		case slot.ActivePID == 0:
+			return slot, nil
+		case time.Now().After(deadline):
+			return nil, fault.Config(fault.CodeNameTaken, "Nothing was changed. Stop the connector and run this command again.", nil,
+				"the connector is still running: slot %q is in use by pid %d (application %q)", h.Slot, slot.ActivePID, slot.ActiveApp)
+		}
+		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// maxDecodedChanges bounds the temporary space that countUnpublished uses on the server.
+const maxDecodedChanges = 100000
+
+// countUnpublished counts the events that were committed between from and to, except for those that progress covers.
+// pgoutput cannot decode WAL that is older than its publication, so it decodes a temporary copy of the other
+// reader's slot with test_decoding, which ships with PostgreSQL. The copy ends with db's session.
+func (h Handover) countUnpublished(ctx context.Context, db *catalog.Conn, progress ReaderProgress, from, to pglogrepl.LSN) (int64, error) {
+	tables, err := h.Source.resolveTables(ctx, db)
+	if err != nil {
+		return 0, err
+	}
+	names := make([]string, len(tables))
+	for i, t := range tables {
+		names[i] = t.String()
+	}
+	var slot string
+	err = db.QueryRow(ctx, "SELECT slot_name FROM pg_copy_logical_replication_slot($1, 'outboxd_handover_' || pg_backend_pid(), true, 'test_decoding')", h.Slot).Scan(&slot)
+	if err != nil {
+		return 0, client.Wrap(err, "copy slot %q", h.Slot)
+	}
+	var decoded, unpublished int64
+	err = db.QueryRow(ctx, `
+		WITH prefixes AS (
+			SELECT format('table %I.%I: INSERT:', n.nspname, c.relname) AS prefix
+			FROM unnest($4::text[]::regclass[]) t
+			JOIN pg_class c ON c.oid = t OR c.oid IN (SELECT relid FROM pg_partition_tree(t))
+			JOIN pg_namespace n ON n.oid = c.relnamespace
+			UNION ALL SELECT 'message:' WHERE $5
+		), changes AS (
+			SELECT lsn, xid::text::bigint AS xid,
+			       EXISTS (SELECT FROM prefixes WHERE substr(data, 1, octet_length(prefix)) = convert_to(prefix, getdatabaseencoding())) AS event
+			FROM pg_logical_slot_peek_binary_changes($1, $2::text::pg_lsn, $3, 'skip-empty-xacts', 'on')
+		), transactions AS (
+			SELECT count(*) AS decoded, max(lsn) AS end_lsn,
+			       count(*) FILTER (WHERE event AND (xid <> $7 OR lsn >= $8::text::pg_lsn))
+			       - coalesce(bool_or(event AND xid = $7 AND lsn = $8::text::pg_lsn AND $9), false)::int AS events
+			FROM changes GROUP BY xid
+		)
+		SELECT coalesce(sum(decoded), 0)::bigint, coalesce(sum(events) FILTER (WHERE end_lsn > $6::text::pg_lsn), 0)::bigint FROM transactions`,
+		slot, to.String(), maxDecodedChanges, names, h.Source.cfg.MessagePrefix != "",
+		from.String(), int64(progress.XID), pglogrepl.LSN(progress.Change).String(), progress.ChangeIsInsert).Scan(&decoded, &unpublished)
+	if err == nil && unpublished == 0 && decoded >= maxDecodedChanges {
+		return 0, fmt.Errorf("it has more than %d changes", maxDecodedChanges)
+	}
+	return unpublished, client.Wrap(err, "decode a copy of slot %q", h.Slot)
+}
+
+// DropSlot drops the other reader's slot, which would otherwise retain WAL until the disk is full.
+func (h Handover) DropSlot(ctx context.Context) error {
+	db, err := h.Source.dialer.connect(ctx, nil)
+	if err == nil {
+		defer db.Close()
+		_, err = db.Exec(ctx, "SELECT pg_drop_replication_slot($1)", h.Slot)
+	}
+	if err == nil {
+		return nil
+	}
+	return &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Err: err,
+		Found: fmt.Sprintf("the checkpoint was saved, but slot %q was not dropped and retains WAL", h.Slot),
+		Fix:   "Make sure that the connector is stopped, then run this command again, or: " + advice.DropSlotSQL(h.Slot)}
+}
