@@ -2,7 +2,6 @@ package transform
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -45,7 +44,7 @@ type Config struct {
 	Schemas   SchemaEncoder
 	KeyFormat Format // raw, connect-json, connect-json-schema
 	// ExpandJSON treats text that holds a JSON object or array as JSON, in formats
-	// that distinguish JSON from a string.
+	// that distinguish JSON from a string. FormatConnectJSONSchema infers its schema.
 	ExpandJSON bool
 	// TombstoneOnEmpty turns a NULL or blank text payload into a tombstone.
 	// Otherwise NULL is rejected and the empty string is a zero-length value.
@@ -119,9 +118,6 @@ func newRules(cfg Config, bad *problems) *rules {
 	case "", NullKeyReject, NullKeyID, NullKeyNull:
 	default:
 		bad.add(fmt.Sprintf("%s has the unknown value %q", r.variable("ON_NULL_KEY"), cfg.NullKey), fmt.Sprintf("Set %s to reject, id or null.", r.variable("ON_NULL_KEY")))
-	}
-	if cfg.ExpandJSON && cfg.PayloadFormat == FormatConnectJSONSchema {
-		invalid("EXPAND_JSON", "", errors.New("cannot be used with schemas, because outboxd does not infer a schema from the payload"), "Unset %s, or set "+r.variable("PAYLOAD_FORMAT")+" to connect-json or raw.")
 	}
 	if text := cfg.Columns.AggregateID; strings.HasPrefix(text, payloadAlias+":") { // other fields may be column names
 		if _, err := parseField(text); err != nil {

@@ -46,6 +46,7 @@ type member struct {
 	prefix string // separator and quoted name that precede the value
 	column int    // a column index or one of the constants below
 	typ    connectType
+	schema string // in a value with schemas
 }
 
 // Sources of a member other than a column.
@@ -114,10 +115,11 @@ func (r *rules) bindConnect(p *plan, envelope []member, bad *problems) {
 		envelope[i].typ = r.connectType(p, envelope[i].column, schemas, bad)
 	}
 	if len(envelope) == 0 {
-		p.members = []member{payload}
 		if schemas {
-			p.valuePrefix = `{"schema":` + payload.typ.schema(!p.table.Columns[p.payload].NotNull, "") + `,"payload":`
+			payload.schema = payload.typ.schema(!p.table.Columns[p.payload].NotNull, "")
+			p.valuePrefix = `{"schema":` + payload.schema + `,"payload":`
 		}
+		p.members = []member{payload}
 		return
 	}
 	p.setMembers(append([]member{payload}, envelope...), bad)
@@ -128,6 +130,7 @@ func (r *rules) bindConnect(p *plan, envelope []member, bad *problems) {
 	fields := make([]string, len(p.members))
 	for i, m := range p.members {
 		fields[i] = m.typ.schema(!p.table.Columns[m.column].NotNull, m.name)
+		p.members[i].schema = fields[i]
 	}
 	prefix := strings.Join([]string{r.topicPrefix(), p.table.Schema, p.table.Name, ""}, ".")
 	p.valuePrefix = `{"schema":{"type":"struct","fields":[` + strings.Join(fields, ",") + `],"optional":false,"name":` + strings.TrimSuffix(quoted(prefix), `"`)
@@ -163,12 +166,11 @@ type event struct {
 // appendValue appends the record value. bad is the column that could not be encoded, or -1.
 func (r *Router) appendValue(b []byte, e *event) (out []byte, bad int) {
 	p := r.plan
-	b = append(b, p.valuePrefix...)
-	switch p.format {
-	case FormatEnvelope:
-		b = append(b, '{')
-	case FormatConnectJSON, FormatConnectJSONSchema:
+	if p.format == FormatConnectJSON || p.format == FormatConnectJSONSchema {
 		return r.appendConnectValue(b, e)
+	}
+	if b = append(b, p.valuePrefix...); p.format == FormatEnvelope {
+		b = append(b, '{')
 	}
 	for i := range p.members {
 		m := &p.members[i]
@@ -180,9 +182,30 @@ func (r *Router) appendValue(b []byte, e *event) (out []byte, bad int) {
 	return append(b, '}'), -1
 }
 
-// appendConnectValue appends the rest of a JsonConverter value after its constant prefix.
+// appendConnectPrefix appends p.valuePrefix, with the inferred schema if the payload is expanded.
+// expanded is the payload as JSON, or nil if it is encoded as its column's type.
+func (p *plan) appendConnectPrefix(b, payload []byte) (out, expanded []byte) {
+	if !p.expands(payload) {
+		return append(b, p.valuePrefix...), nil
+	}
+	if p.format == FormatConnectJSON {
+		return b, payload
+	}
+	x := expand(payload, p.columnName(p.payload))
+	if x == nil {
+		return append(b, p.valuePrefix...), nil
+	}
+	before, after, _ := strings.Cut(p.valuePrefix, p.members[0].schema)
+	if b = append(append(b, before...), x.schema...); p.braces {
+		b = append(b, `,"field":"payload"`...)
+	}
+	return append(append(b, '}'), after...), x.value
+}
+
+// appendConnectValue appends a JsonConverter value.
 func (r *Router) appendConnectValue(b []byte, e *event) (out []byte, bad int) {
 	p := r.plan
+	b, expanded := p.appendConnectPrefix(b, e.payload)
 	if p.namedSchema {
 		if c := p.schemaNameColumn(); c >= 0 {
 			from := len(b)
@@ -201,8 +224,8 @@ func (r *Router) appendConnectValue(b []byte, e *event) (out []byte, bad int) {
 	for i := range p.members {
 		m := &p.members[i]
 		b = append(b, m.prefix...)
-		if m.column == p.payload && i == 0 && p.expands(e.payload) {
-			b = append(b, e.payload...)
+		if i == 0 && expanded != nil {
+			b = append(b, expanded...)
 			continue
 		}
 		var ok bool

@@ -191,7 +191,6 @@ func TestFormatsRejectUnsupportedValues(t *testing.T) {
 		{Config{PayloadFormat: FormatConnectJSONSchema, Placement: []Placement{{"list", PlaceEnvelope, ""}}}, `column "list" of table public.outbox is text[], which has no supported`},
 		{Config{HeaderFormat: FormatConnectJSONSchema, Placement: []Placement{{"list", PlaceHeader, ""}}}, `column "list"`},
 		{Config{KeyFormat: FormatConnectJSON, Columns: Columns{AggregateID: "price"}}, `column "price"`},
-		{Config{PayloadFormat: FormatConnectJSONSchema, ExpandJSON: true}, "OUTBOXD_EXPAND_JSON"},
 		{Config{Columns: Columns{SchemaVersion: "list"}}, "OUTBOXD_COLUMN_SCHEMA_VERSION"},
 	} {
 		r, err := New(c.cfg)

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -208,6 +209,50 @@ func expansionCases() (all []parityCase) {
 		all = append(all, parityCase{name: "expanded identically " + text, input: row("table.expand.json.payload=true", col("payload", "text", text)).with("string", "json", "simple")})
 	}
 	return all
+}
+
+// inferenceCases covers table.expand.json.payload with schemas, for which outboxd infers the schema as Debezium does.
+func inferenceCases() (all []parityCase) {
+	const expand = "table.expand.json.payload=true "
+	equal := []string{
+		`{"id": 1, "amount": 10.50}`, `{}`, `{"z":1,"a":{"y":{},"b":true}}`, "{\n\t\"a\" : [ 1 , 2 ] ,\r\n\"b\" : { } }\n",
+		`{"a":2147483647,"b":2147483648,"c":-2147483648,"d":-2147483649,"e":9223372036854775807,"f":-0,"g":-0.0}`,
+		`{"a":1.0,"b":1e2,"c":1E-7,"d":0.001,"e":0.00099,"f":9999999.5,"g":10000000.0,"h":0.1000,"i":1.7976931348623157e308,"j":0e9}`,
+		`{"s":"é € 😀 <>&'/ \u00e9\u20AC\ud83d\ude00\udc00 \"\\\/\b\f\n\r\t \u0000\u000a\u001f\u0022\u005c\u007f\u2028"}`, `{"é 😀\n\u0041":{" ":{"a.b":{}}}}`,
+		`{"tags":["a","b"],"ns":[1,null,2],"big":[3000000000],"xs":[0.5,2.50],"flags":[null,true]}`,
+		`{"lines":[{"sku":"a","qty":1,"tax":{"rate":0.2}},null,{"sku":"b","qty":2,"tax":{"rate":0.1}}]}`,
+		`{"lines":[{"a":1,"b":"x"},{"a":2}]}`, `{"lines":[{"xs":[{"a":1},{}]},{"xs":[{"a":2},{}]}]}`, `{"lines":[{"a":null},{"a":"x"}]}`, `{"lines":[{"a":[]},{"a":[1]}]}`, `{"a":[[1],[],[2,3]]}`, `{"a":[[{"b":{"c":{"d":1}}," ":{"e":{}}}]]}`,
+		// These remain strings.
+		`{"":1}`, `{"a":[1,"x"]}`, `{"a":[1,2.5]}`, `{"a":[1,3000000000]}`, `{"a":[null]}`, `{"a":[[],[1]]}`, `{"a":[{},1]}`, ` {"a":1}`, `{"a":1`, `"hello"`, `42`, `null`, ``, `plain text`,
+	}
+	for _, text := range equal {
+		all = append(all,
+			parityCase{name: "inferred " + text, input: row(expand, col("payload", "jsonb", text)).with("string", "json-schema", "simple")},
+			parityCase{name: "inferred in an envelope " + text, input: row(expand+"table.field.event.payload=body table.fields.additional.placement=type:envelope:eventType", col("body", "text!", text)).with("string", "json-schema", "simple")})
+	}
+	const int32Field = `{"type":"int32","optional":true,"field":"a"}`
+	for text, want := range map[string]string{
+		`{"a":1,"b":null,"c":[]}`:              `"fields":[` + int32Field + `],"optional":true,"name":"payload"},"payload":{"a":1,"b":null,"c":[]}}`,
+		`{"n":12345678901234567891}`:           `"payload":{"n":12345678901234567891}}`,
+		`{"n":12345678901234567.89}`:           `"payload":{"n":12345678901234567.89}}`,
+		`{"n":1e400}`:                          `"payload":{"n":1e400}}`,
+		`{"xs":[{"a":1},null,{}]}`:             `"payload":{"xs":[{"a":1},null,{"a":null}]}}`,
+		`[{"a":1}]`:                            `"payload":[{"a":1}]}`,
+		`[]`:                                   `"payload":[]}`,
+		`{"xs":[{"p":1},{"p":2.5}]}`:           `"payload":{"xs":[{"p":1},{"p":2.5}]}}`,
+		`{"xs":[{"k":{"a":1}},{"k":{"b":2}}]}`: `"payload":{"xs":[{"k":{"a":1,"b":null}},{"k":{"a":null,"b":2}}]}}`,
+		`{"xs":[{"a":1},{"a":"x"}]}`:           `"payload":"{\"xs\":[{\"a\":1},{\"a\":\"x\"}]}"}`,
+		`{"a":1,"a":2}`:                        `"payload":"{\"a\":1,\"a\":2}"}`,
+		`{"a":1} x`:                            `"payload":"{\"a\":1} x"}`,
+	} {
+		want = strconv.Quote(want)
+		all = append(all, parityCase{name: "inferred " + text, input: row(expand, col("payload", "text", text)).with("string", "json-schema", "simple"), deviation: "inferred", want: want[1:]})
+	}
+	return append(all,
+		parityCase{name: "inferred with a version", input: row(expand+"table.fields.additional.placement=type:envelope table.field.event.schema.version=ver", col("ver", "integer!", "3")).with("string", "json-schema", "simple")},
+		parityCase{name: "inferred from bytes", input: row(expand, col("payload", "bytea", `{"a":1}`)).with("string", "json-schema", "simple")},
+		parityCase{name: "inferred tombstone", input: row(expand+"route.tombstone.on.empty.payload=true", col("payload", "jsonb", null)).with("string", "json-schema", "simple")},
+	)
 }
 
 func otherCases() []parityCase {

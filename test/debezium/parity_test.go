@@ -33,6 +33,7 @@ var deviations = map[string]string{
 	"missing column":     "Debezium fails at the first event; outboxd fails at startup and lists the columns",
 	"two headers":        "a name used twice produces two headers; outboxd sends one if the column is the same, and otherwise fails at startup",
 	"expanded":           "Debezium parses the payload, infers a schema and reformats it, or fails; outboxd sends the server's text",
+	"inferred":           "with schemas, Debezium drops nulls, empty arrays, digits and nested members, or fails; outboxd keeps them, or sends the payload as a string",
 	"schema name":        "Debezium reuses the first aggregate type's schema name; outboxd names each schema after its own type",
 	"bad placement":      "Debezium throws a NullPointerException at the first event; outboxd fails at startup",
 	"run id":             "Debezium adds a fourth context header with a random run id; outboxd sends the three constant ones",
@@ -218,7 +219,7 @@ func formatMessage(m sink.Message, err error) string {
 
 // Records must be equal byte for byte, except for the listed deviations, each of which must occur.
 func TestRecordsMatchEventRouter(t *testing.T) {
-	cases := slices.Concat(payloadCases(), keyCases(), headerCases(), envelopeCases(), timestampCases(), partitionCases(), routeCases(), expansionCases(), otherCases())
+	cases := slices.Concat(payloadCases(), keyCases(), headerCases(), envelopeCases(), timestampCases(), partitionCases(), routeCases(), expansionCases(), inferenceCases(), otherCases())
 	inputs := make([]routerInput, len(cases))
 	for i, c := range cases {
 		inputs[i] = c.input
