@@ -15,9 +15,10 @@ const None = "none"
 // Columns maps each role to a field. An empty field selects the conventional column.
 //
 // A field is a column name, optionally followed by a JSONPath of member names and by decoders, as in id|uuid,
-// headers:$.tenant or body:$.data|base64. The decoders are uuid (16 bytes to text), base64, json (the text is JSON)
-// and classname (without its namespace). A path may also follow a decoder. Before a path, "payload" stands for the
-// payload's column whatever its name, and a path alone selects from the payload itself.
+// headers:$.tenant or body:$.data|base64. The decoders are uuid (16 bytes to text), base64, json (the text is JSON),
+// classname (without its namespace), unquote (the contents of a JSON string; any other value unchanged) and verbatim
+// (the preceding member as written, even a string or null). A path may also follow a decoder. Before a path, "payload"
+// stands for the payload's column whatever its name, and a path alone selects from the payload itself.
 //
 // A name matches a column exactly or, failing that, regardless of case and underscores.
 type Columns struct {

@@ -3,6 +3,7 @@ package transform
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -19,6 +20,7 @@ const (
 
 // Config controls how rows are converted. The zero value selects every default.
 type Config struct {
+	Filter  Filter
 	Columns Columns
 	// TimestampZone is the zone of Columns.Timestamp values that have none. If nil, UTC is assumed.
 	TimestampZone *time.Location
@@ -70,10 +72,11 @@ func (c *Config) mysql() bool { return c.Connector == "mysql" || c.Connector == 
 // rules is a validated Config.
 type rules struct {
 	cfg     Config
-	topic   template  // nil: the table's default
-	rewrite *rewriter // nil: use the template
-	headers []Header  // nil: the default list
-	subject template  // nil: the format has no schema
+	filter  *regexp.Regexp // nil: every row is an event
+	topic   template       // nil: the table's default
+	rewrite *rewriter      // nil: use the template
+	headers []Header       // nil: the default list
+	subject template       // nil: the format has no schema
 }
 
 // variable returns the full name of a variable, for errors.
@@ -89,6 +92,7 @@ func newRules(cfg Config, bad *problems) *rules {
 		}
 		bad.add(fmt.Sprintf("%s%s: %v", r.variable(variable), value, err), fmt.Sprintf(fix, r.variable(variable)))
 	}
+	r.compileFilter(bad)
 	if cfg.Topic != "" && cfg.Topic != defaultTopic {
 		t, err := parseTemplate(cfg.Topic)
 		if err != nil {

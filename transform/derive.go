@@ -50,17 +50,18 @@ func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) 
 	c := p.table.Columns[d.from]
 	var steps []step
 	for _, s := range d.steps {
+		if s.decoder == decodeUUID && c.Kind != source.Bytes {
+			continue // one setting fits a BINARY(16) column and any other
+		}
 		if c.Kind != source.Text && c.Kind != source.JSON && c.Kind != source.Bytes {
 			bad.add(fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", of.label, text, c.Name, p.name, c.Type),
 				fmt.Sprintf("Set %s to another column, or to this one alone.", of.variable))
 			return noColumn
 		}
-		switch {
-		case s.decoder == decodeUUID && c.Kind != source.Bytes:
-			continue // already text, so one setting fits a BINARY(16) and a uuid column
-		case s.decoder == decodeBase64:
+		switch s.decoder {
+		case decodeBase64:
 			c.Kind, c.Type = source.Bytes, "bytea"
-		case s.decoder == decodeJSON:
+		case decodeJSON, decodeVerbatim:
 			c.Kind, c.Type = source.JSON, "json"
 		default:
 			c.Kind, c.Type = source.Text, "text"
@@ -171,6 +172,10 @@ func (r *Router) applySteps(d *derivedColumn, data []byte) (value []byte, reason
 			data, reason = r.arena.formatUUID(data)
 		case s.decoder == decodeClassName:
 			data = className(data)
+		case s.decoder == decodeUnquote:
+			if text := bytes.TrimSpace(data); bytes.HasPrefix(text, []byte(`"`)) && validJSON(text) {
+				data = unquote(text)
+			}
 		}
 		if data == nil {
 			return nil, reason

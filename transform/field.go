@@ -27,9 +27,11 @@ const (
 	decodeBase64    = "base64"
 	decodeJSON      = "json"
 	decodeClassName = "classname"
+	decodeUnquote   = "unquote"
+	decodeVerbatim  = "verbatim"
 )
 
-const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |json or |classname"
+const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |json, |classname, |unquote or |verbatim"
 
 // parseField parses COLUMN[:$.path][|STEP]… or $.path[|STEP]….
 func parseField(text string) (field, error) {
@@ -53,7 +55,13 @@ func parseField(text string) (field, error) {
 			s.decoder, _, _ = strings.Cut(rest, "|")
 			rest = rest[len(s.decoder):]
 			switch s.decoder {
-			case decodeUUID, decodeBase64, decodeJSON, decodeClassName:
+			case decodeUUID, decodeBase64, decodeJSON, decodeClassName, decodeUnquote:
+			case decodeVerbatim:
+				last := len(f.steps) - 1
+				if last < 0 || f.steps[last].path == nil {
+					return f, errors.New("verbatim must follow a JSON member")
+				}
+				f.steps[last].path.verbatim = true
 			default:
 				return f, fmt.Errorf("unknown decoder %q", s.decoder)
 			}

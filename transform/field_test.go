@@ -194,3 +194,53 @@ func TestFieldsDoNotAllocatePerRow(t *testing.T) {
 		t.Errorf("%.0f allocations for %d messages, the first %+v", n, len(dst), first)
 	}
 }
+
+func TestVerbatimAndUnquote(t *testing.T) {
+	t.Parallel()
+	table := newTable("public", "o", "id bigint", "payload text")
+	for _, c := range [][3]string{
+		{"payload:$.v|verbatim", `{"v":"a\"b"}`, `"a\"b"`},
+		{"payload:$.v|verbatim", `{"v": null }`, `null`},
+		{"payload:$.v|verbatim", `{"v":{"a": 1}}`, `{"a": 1}`},
+		{"payload:$.v|verbatim", `{}`, "missing"},
+		{"payload|verbatim", `{}`, "verbatim must follow a JSON member"},
+		{"payload|unquote", `"{\"a\":1}"`, `{"a":1}`},
+		{"payload|unquote", `{"a":1}`, `{"a":1}`},
+		{"payload|unquote", `"open`, `"open`},
+	} {
+		got := summarize(t, Config{Topic: "t", Headers: []Header{{Name: None}}, Columns: Columns{Payload: c[0]}}, newRow(table, "1", c[1]))
+		if value, routed := strings.CutPrefix(got, "t 1 "); routed && value != c[2] || !strings.Contains(got, c[2]) {
+			t.Errorf("%s of %s: %s, want %s", c[0], c[1], got, c[2])
+		}
+	}
+}
+
+func TestRouteByTableName(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Route: Route{By: "{table}", Regex: "queue_(.*)", Replacement: "$1"}}
+	for name, want := range map[string]string{"queue_orders": "orders 1", "other": "other 1", "queue_": "the topic of table public.queue_ would be empty"} {
+		if got := summarize(t, cfg, newRow(newTable("public", name, "id bigint", "payload text"), "1", "x")); !strings.Contains(got, want) {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func TestBinaryIDsGetAHint(t *testing.T) {
+	t.Parallel()
+	table := newTable("shop", "o", "id binary(16)", "aggregate_id binary(16)", "payload text")
+	table.Columns[0].Kind, table.Columns[1].Kind = source.Bytes, source.Bytes
+	for _, c := range []struct {
+		cfg     Config
+		id, key bool
+	}{
+		{Config{}, true, true},
+		{Config{Columns: Columns{ID: "id|uuid"}}, false, true},
+		{Config{Columns: Columns{ID: "id", AggregateID: "aggregate_id"}}, false, false},
+		{Config{HeaderFormat: FormatConnect, KeyFormat: FormatConnectJSON}, false, false},
+	} {
+		m, err := newRouter(t, c.cfg).Describe(table)
+		if err != nil || strings.Contains(m.Warning, "OUTBOXD_COLUMN_ID='id|uuid'") != c.id || strings.Contains(m.Warning, "OUTBOXD_COLUMN_AGGREGATE_ID='aggregate_id|uuid'") != c.key {
+			t.Errorf("%+v: %q, %v", c.cfg.Columns, m.Warning, err)
+		}
+	}
+}

@@ -11,7 +11,8 @@ import (
 
 // A jsonPath selects a nested member of a JSON document.
 type jsonPath struct {
-	names []string
+	names    []string
+	verbatim bool // a string keeps its quotes, and null is a value
 }
 
 // cutPath consumes a JSONPath of member names, up to a | or the end: $.a.b, $['a name'], $["a name"].
@@ -105,10 +106,12 @@ func (p *jsonPath) find(text []byte, scalar bool) (value []byte, reason string) 
 	switch {
 	case !ok || s.pos < len(text):
 		return nil, isInvalid
+	case p.verbatim && f.reason == isNull:
+		return []byte("null"), ""
 	case !scalar && (f.reason == isObject || f.reason == isArray):
 	case f.reason != "":
 		return nil, f.reason
-	case text[f.from] == '"':
+	case text[f.from] == '"' && !p.verbatim:
 		return unquote(text[f.from:f.to]), ""
 	}
 	return text[f.from:f.to:f.to], ""

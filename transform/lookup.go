@@ -91,6 +91,8 @@ func (p *plan) findRowID(bad *problems) int {
 		return p.findNamed(of.configured, of, bad)
 	case !p.isMember(p.id):
 		return p.storedColumn(p.id)
+	case p.stored.Schema == "": // a logical message, which always has an id member, possibly NULL
+		return p.id
 	}
 	for _, name := range p.rules.id().conventional {
 		if found := columnsNamed(p.stored, []string{name}, similar); len(found) == 1 {
@@ -110,6 +112,18 @@ func (p *plan) warnOfUnusedEventType() {
 		p.warn("column %q of table %s is not used as the event type, because that would change the records; set %s=%[1]s to publish it, or to none",
 			p.columnName(found[0]), p.name, of.variable)
 	}
+}
+
+// warnOfBinaryUUIDs names the settings that publish BINARY(16) ids as text. The Connect formats have their own encoding.
+func (p *plan) warnOfBinaryUUIDs() {
+	hint := func(column int, of role, format Format, effect string) {
+		if column >= 0 && of.configured == "" && format.isRaw() && p.table.Columns[column].Type == "binary(16)" {
+			p.warn("the %s of table %s is published as 16 raw bytes; if it is a UUID, set %s='%s|uuid' for its text form%s, or %[3]s=%[4]s to keep the bytes",
+				of.label, p.name, of.variable, p.columnName(column), effect)
+		}
+	}
+	hint(p.id, p.rules.id(), p.rules.cfg.HeaderFormat, "")
+	hint(p.aggregateID, p.rules.aggregateID(), p.rules.cfg.KeyFormat, " (which changes the keys and their partitions)")
 }
 
 func columnsNamed(table *source.Table, names []string, equal func(a, b string) bool) (found []int) {

@@ -21,6 +21,7 @@ type Mapping struct {
 	Timestamp     string `json:",omitempty"` // "": the commit time
 	Topic         string
 	Headers       []string // header keys as sent
+	Filter        string   `json:",omitempty"` // describes the rows that are published; "": all
 	Warning       string   // for the operator; may be empty
 	// RowID is the column whose value is sink.Message.ID. If it is "", the table has none, and that value is the event ID.
 	RowID string `json:"-"`
@@ -58,6 +59,8 @@ type plan struct {
 	template      string
 	subject       []boundPart
 	routeBy       int // the column that is rewritten into the topic; noColumn: use the template
+
+	filterBy int // the column that the filter tests
 
 	headers       []boundHeader
 	headerCap     int // headers to preallocate per row; grows to the most seen
@@ -107,6 +110,7 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 	p.timestamp = p.find(r.optionalRole("timestamp", "COLUMN_TIMESTAMP", c.Timestamp), &bad)
 	p.headersColumn = p.find(r.compositeRole("headers", "COLUMN_HEADERS", c.Headers), &bad)
 	p.version = p.find(r.optionalRole("schema version", "COLUMN_SCHEMA_VERSION", c.SchemaVersion), &bad)
+	p.filterBy = p.find(r.optionalRole("filter", "FILTER_BY", r.cfg.Filter.By), &bad)
 	if c.AggregateID != None {
 		p.aggregateID = p.find(r.aggregateID(), &bad)
 	}
@@ -115,6 +119,7 @@ func (r *rules) bind(table *source.Table, anyCase bool) (*plan, *fault.Error) {
 		p.textPayload = p.table.Columns[p.payload].Kind != source.Bytes
 		p.ceSource = []byte(r.ceSource(p))
 		p.bindKey(&bad)
+		p.warnOfBinaryUUIDs()
 		r.bindZone(p)
 		r.bindTopic(p, &bad)
 		r.bindSubject(p, &bad)
@@ -148,7 +153,7 @@ func (p *plan) collectUsedColumns() {
 	for _, m := range p.members {
 		p.used = append(p.used, m.column)
 	}
-	p.used = append(p.used, p.routeBy, p.timestamp, p.headersColumn, p.trace, p.partition, p.version)
+	p.used = append(p.used, p.filterBy, p.routeBy, p.timestamp, p.headersColumn, p.trace, p.partition, p.version)
 	if p.format.hasRoles() {
 		p.used = append(p.used, p.aggregateID, p.aggregateType, p.eventType)
 	}
@@ -196,6 +201,9 @@ func (p *plan) mapping() Mapping {
 	}
 	if p.derivedAt(p.timestamp) == nil {
 		m.TimestampColumn = m.Timestamp
+	}
+	if p.filterBy >= 0 {
+		m.Filter = fmt.Sprintf("%s matches %s", p.columnName(p.filterBy), p.rules.cfg.Filter.Regex)
 	}
 	for _, h := range p.headers {
 		m.Headers = append(m.Headers, h.name)

@@ -11,12 +11,13 @@ import (
 // Route derives the topic as Debezium does, by applying a regular expression and a
 // replacement to a column's value. The zero value disables it.
 type Route struct {
-	By          string // column; "": the aggregate type column
+	By          string // a field, or {table} for the table's name; "": the aggregate type column
 	Regex       string // RE2 syntax; "": (?<routedByValue>.*)
 	Replacement string // with Java's $1 and ${name}; "": outbox.event.${routedByValue}
 }
 
 const (
+	routeByTable       = "{table}"
 	defaultRegex       = "(?<routedByValue>.*)"
 	defaultReplacement = "outbox.event.${routedByValue}"
 )

@@ -39,7 +39,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		return pipeline.Config{}, err
 	}
 	return pipeline.Config{
-		Name: c.Name, Source: db, Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
+		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
 		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,

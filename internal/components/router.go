@@ -15,6 +15,7 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 	}
 	return func(t *source.Table) error {
 		m, err := router.Describe(t)
+		suggestPreset(c, t, &m, err)
 		if err == nil {
 			report(m)
 		}
@@ -83,7 +84,7 @@ func eventConfig(c *config.Config, e config.Event, schemas transform.SchemaEncod
 	return transform.Config{
 		Columns: transform.Columns(e.Columns), TimestampZone: e.TimestampZone, Headers: headers, HeaderFormat: transform.Format(e.HeaderFormat),
 		Placement: placement, IgnoreMissing: e.OnMissingColumn == "ignore",
-		Topic: e.Topic, Route: transform.Route(e.Route),
+		Topic: e.Topic, Route: transform.Route(e.Route), Filter: transform.Filter(e.Filter),
 		PayloadFormat: transform.Format(e.PayloadFormat), KeyFormat: transform.Format(e.KeyFormat), ExpandJSON: e.ExpandJSON,
 		Subject: e.Schema.Subject, Schemas: schemas,
 		TombstoneOnEmpty: e.TombstoneOnEmpty, NullKey: transform.NullKey(e.OnNullKey),

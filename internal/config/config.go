@@ -131,6 +131,8 @@ type Checkpoint struct {
 
 // Event configures how a row is converted to a record.
 type Event struct {
+	Preset           string // the name of the preset that supplied defaults, None, or empty
+	Filter           Filter
 	Columns          Columns
 	TimestampZone    *time.Location // of timestamp values without a zone; nil: UTC is assumed
 	Headers          []Header

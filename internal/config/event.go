@@ -8,6 +8,7 @@ import (
 
 func eventVariables() []Variable {
 	return append([]Variable{
+		presetVariable(),
 		{Name: "OUTBOXD_COLUMN_ID", Unset: "`id` or `event_id`", Description: "Column that holds the event ID. Like the other columns, it may be a [field](records.md#fields): a JSON member or a decoded value, such as `id|uuid` or `headers:$.id`.",
 			kind: column(func(c *Config) *string { return &c.Columns.ID })},
 		{Name: "OUTBOXD_COLUMN_ROW_ID", Unset: "the event ID's column; for an ID in a JSON member, `id` or `event_id`", Description: "Column that identifies a row in messages and commands, and for purging and marking.",
@@ -49,8 +50,8 @@ func eventVariables() []Variable {
 		{Name: "OUTBOXD_TOPIC", Default: "outbox.event.{aggregate_type}",
 			Description: "Topic name template. If the table has no aggregate type column, the default is `outbox.event.{table}`.",
 			kind: kind{"text with {aggregate_type}, {event_type}, {schema}, {table}, {column:NAME}",
-				func(c *Config, v string) error { c.Topic = v; return checkTopic(v) }}},
-		{Name: "OUTBOXD_TOPIC_ROUTE_BY", Unset: "the aggregate type column", Description: "Column whose value is rewritten into the topic name, as in Debezium. The `OUTBOXD_TOPIC_ROUTE_` variables are an alternative to `OUTBOXD_TOPIC`.",
+				func(c *Config, v string) (err error) { c.Topic, err = parseTopic(v); return err }}},
+		{Name: "OUTBOXD_TOPIC_ROUTE_BY", Unset: "the aggregate type column", Description: "Column whose value is rewritten into the topic name, as in Debezium, or `{table}` to rewrite the table's name. The `OUTBOXD_TOPIC_ROUTE_` variables are an alternative to `OUTBOXD_TOPIC`.",
 			kind: column(func(c *Config) *string { return &c.Route.By })},
 		{Name: "OUTBOXD_TOPIC_ROUTE_REGEX", Unset: "`(?<routedByValue>.*)`", Description: "RE2 pattern that must match the whole value. A value that does not match is used as the topic unchanged. Java-only syntax is an error.",
 			kind: text(func(c *Config) *string { return &c.Route.Regex })},
@@ -60,13 +61,17 @@ func eventVariables() []Variable {
 			kind: choice(func(c *Config) *string { return &c.PayloadFormat }, []string{"raw", "envelope", "cloudevents", "cloudevents-json", "connect-json", "connect-json-schema", "avro", "json-schema"})},
 		{Name: "OUTBOXD_KEY_FORMAT", Default: "raw", Description: "Encoding of the record key, which determines the partition. `raw`: the aggregate ID as text, like StringConverter, or the bytes of a `bytea` or `BINARY` column. The others match JsonConverter.",
 			kind: choice(func(c *Config) *string { return &c.KeyFormat }, []string{"raw", "connect-json", "connect-json-schema"})},
-		{Name: "OUTBOXD_EXPAND_JSON", Default: "false", Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`.",
+		{Name: "OUTBOXD_EXPAND_JSON", Default: "false", Description: "Treat a text payload that is a JSON object or array as JSON rather than as a string, without reformatting it. Applies to `envelope`, `cloudevents`, `cloudevents-json` and `connect-json`. With `connect-json-schema`, its schema is inferred as Debezium does.",
 			kind: boolean(func(c *Config) *bool { return &c.ExpandJSON })},
 		{Name: "OUTBOXD_TOPIC_PREFIX", Unset: "the connector name", Description: "Debezium's `topic.prefix`, used in the `debezium-context` headers and in schema names. It cannot be set per table.",
 			kind: text(func(c *Config) *string { return &c.TopicPrefix })},
 		{Name: "OUTBOXD_TOMBSTONE_ON_EMPTY", Default: "false",
 			Description: "Publish a NULL or blank text payload as a tombstone. If `false`, NULL is rejected and `''` is a zero-length value.",
 			kind:        boolean(func(c *Config) *bool { return &c.TombstoneOnEmpty })},
+		{Name: "OUTBOXD_FILTER_BY", Unset: "none: every row is an event", Description: "Column that decides whether a row is an event. Other rows are not published, verified, recovered or replayed. It must not change after the insert. A filter cannot be combined with purging or marking.",
+			kind: optionalColumn(func(c *Config) *string { return &c.Filter.By })},
+		{Name: "OUTBOXD_FILTER_REGEX", Unset: "required with `OUTBOXD_FILTER_BY`", Description: "RE2 pattern that must match that column's whole value. NULL counts as the empty string.",
+			kind: text(func(c *Config) *string { return &c.Filter.Regex })},
 		{Name: "OUTBOXD_ON_NULL_KEY", Default: "reject", Description: "What to do if the aggregate ID is NULL: `reject` the event, use the event `id` as the key, or send a `null` key.",
 			kind: choice(func(c *Config) *string { return &c.OnNullKey }, []string{"reject", "id", "null"})},
 	}, schemaVariables()...)

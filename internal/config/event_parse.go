@@ -18,15 +18,24 @@ var (
 	headerGroups = []string{"traceparent", "debezium-context"}
 )
 
+// keyword returns the one of words that s spells in any case, or else s.
+func keyword(s string, words ...string) string {
+	if i := slices.IndexFunc(words, func(word string) bool { return foldName(word) == foldName(s) }); i >= 0 {
+		return words[i]
+	}
+	return s
+}
+
 // parseHeaders parses NAME[:ALIAS][,…] or "none".
 func parseHeaders(s string) ([]Header, error) {
-	if s == None {
+	if keyword(s, None) == None {
 		return []Header{{Name: None}}, nil
 	}
 	var headers []Header
 	seen := map[string]bool{}
 	for p := range strings.SplitSeq(s, ",") {
 		name, alias, renamed := strings.Cut(strings.TrimSpace(p), ":")
+		name = keyword(name, slices.Concat(headerNames, headerGroups)...)
 		if !renamed {
 			alias = name
 		}
@@ -53,7 +62,7 @@ func validHeaderName(s string) bool {
 
 // parsePlacement parses COLUMN:PLACEMENT[:ALIAS][,…] or "none".
 func parsePlacement(s string) ([]Placement, error) {
-	if s == None {
+	if keyword(s, None) == None {
 		return nil, nil
 	}
 	var list []Placement
@@ -64,6 +73,9 @@ func parsePlacement(s string) ([]Placement, error) {
 		}
 		if len(parts) > 2 && strings.HasPrefix(parts[1], "$") { // the field's path
 			parts = slices.Replace(parts, 0, 2, parts[0]+":"+parts[1])
+		}
+		if len(parts) > 1 {
+			parts[1] = keyword(parts[1], "header", "envelope", "partition")
 		}
 		switch {
 		case len(parts) < 2 || len(parts) > 3 || parts[0] == "":
@@ -84,23 +96,25 @@ func parsePlacement(s string) ([]Placement, error) {
 
 var placeholders = []string{"aggregate_type", "event_type", "schema", "table"}
 
-// checkTopic validates the syntax of a topic template. Expanded names are validated per event.
-func checkTopic(s string) error {
-	for rest := s; ; {
-		open := strings.IndexAny(rest, "{}")
+// parseTopic validates the syntax of a topic template, and returns it with its placeholders in lower case.
+// Expanded names are validated per event.
+func parseTopic(s string) (string, error) {
+	var b strings.Builder
+	for {
+		open := strings.IndexAny(s, "{}")
 		if open < 0 {
-			break
+			return b.String() + s, nil
 		}
-		end := strings.IndexByte(rest[open:], '}')
-		if rest[open] == '}' || end < 0 {
-			return errors.New("has an unmatched brace")
+		name, rest, closed := strings.Cut(s[open+1:], "}")
+		if s[open] == '}' || !closed {
+			return "", errors.New("has an unmatched brace")
 		}
-		name := rest[open+1 : open+end]
-		column, isColumn := strings.CutPrefix(name, "column:")
-		if !slices.Contains(placeholders, name) && (!isColumn || column == "") {
-			return fmt.Errorf("has the unknown placeholder {%s}", name)
+		if word, field, _ := strings.Cut(name, ":"); strings.EqualFold(word, "column") && field != "" {
+			name = "column:" + field
+		} else if name = keyword(name, placeholders...); !slices.Contains(placeholders, name) {
+			return "", fmt.Errorf("has the unknown placeholder {%s}", name)
 		}
-		rest = rest[open+end+1:]
+		b.WriteString(s[:open] + "{" + name + "}")
+		s = rest
 	}
-	return nil
 }

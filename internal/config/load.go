@@ -12,7 +12,7 @@ const fileSuffix = "_FILE"
 type Value struct {
 	Name   string `json:"name"`
 	Value  string `json:"value"`  // masked; empty: none
-	Origin string `json:"origin"` // default, environment, env-file, file:PATH, derived
+	Origin string `json:"origin"` // default, environment, env-file, file:PATH, preset:NAME, derived
 	Unset  string `json:"unset,omitempty"`
 }
 
@@ -41,59 +41,13 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkExactlyOnce()
 	l.checkDeadLetter()
 	l.checkMaintenance()
+	l.checkFilters()
 	l.checkTokens()
 	l.checkSecurity(vars)
 	l.checkRegistry(vars)
 	l.checkValues(vars)
 	l.checkUnknown(vars)
 	return l.c, l.warnings, l.problems.fault()
-}
-
-// loadTableOverrides loads the overrides of each table that has an alias. It returns their
-// variable definitions, a renamed copy of the event section for each table.
-func (l *loader) loadTableOverrides() []Variable {
-	var vars []Variable
-	for _, t := range l.c.Tables {
-		if t.Alias == "" {
-			continue
-		}
-		e := l.c.Event
-		topic, route := false, false
-		for _, v := range eventVariables() {
-			if v.Name == "OUTBOXD_TOPIC_PREFIX" { // cannot be overridden per table
-				continue
-			}
-			global := v.Name
-			v.Name = t.VariablePrefix() + strings.TrimPrefix(global, Prefix)
-			vars = append(vars, v)
-			s, ok := l.find(&v)
-			if !ok {
-				continue
-			}
-			l.recordValue(&v, s)
-			switch {
-			case global == "OUTBOXD_TOPIC":
-				topic = true
-			case strings.HasPrefix(global, "OUTBOXD_TOPIC_ROUTE_") && !route:
-				route, e.Route = true, Route{}
-			}
-			c := Config{Event: e}
-			if err := v.set(&c, s.value); err != nil {
-				l.rejectValue(&v, s, err)
-				continue
-			}
-			e = c.Event
-			l.settings[v.Name] = s
-		}
-		switch {
-		case topic && route:
-			l.rejectTopicConflict(t.VariablePrefix())
-		case topic:
-			e.Route = Route{}
-		}
-		l.c.TableOverrides = append(l.c.TableOverrides, TableOverride{Table: t, Event: e})
-	}
-	return vars
 }
 
 // A level is one source of variables: the environment or the env file.
@@ -133,6 +87,9 @@ type loader struct {
 func (l *loader) load(v *Variable) {
 	s, ok := l.find(v)
 	if !ok {
+		s, ok = l.presetSetting(l.c.Preset, v.Name, Prefix)
+	}
+	if !ok {
 		if v.Default != "" {
 			// Parsing the documented default keeps the docs and the behavior in sync.
 			if err := v.set(l.c, v.Default); err != nil {
@@ -142,8 +99,13 @@ func (l *loader) load(v *Variable) {
 		l.recordValue(v, setting{value: v.Default, origin: "default"})
 		return
 	}
+	l.apply(l.c, v, s)
+}
+
+// apply sets v in c and records the setting.
+func (l *loader) apply(c *Config, v *Variable, s setting) {
 	l.recordValue(v, s)
-	if err := v.set(l.c, s.value); err != nil {
+	if err := v.set(c, s.value); err != nil {
 		l.rejectValue(v, s, err)
 		return
 	}

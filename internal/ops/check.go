@@ -180,6 +180,9 @@ func mappingResult(m transform.Mapping) preflight.Result {
 	r := preflight.Result{Status: preflight.OK, ID: "table.mapping"}
 	r.Found = fmt.Sprintf("%s: id %q, key %q, value %q, topic %s, headers %s", m.Table, m.ID, cmp.Or(m.AggregateID, m.ID), m.Payload,
 		m.Topic, cmp.Or(strings.Join(m.Headers, ","), "none"))
+	if m.Filter != "" {
+		r.Found += ", only rows whose " + m.Filter
+	}
 	if m.Warning != "" {
 		r.Status, r.Fix = preflight.Warn, []string{m.Warning}
 	}

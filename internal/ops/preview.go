@@ -38,6 +38,10 @@ func previews(ctx context.Context, c *config.Config, db components.Database, pay
 	now := time.Now()
 	var results []preflight.Result
 	for _, row := range rows {
+		if !router.Selects(&row) {
+			results = append(results, preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("not shown: the newest row of %s does not match OUTBOXD_FILTER_REGEX", row.Table)})
+			continue
+		}
 		row.Tx.CommitAt = now // the default record timestamp
 		message, err := router.Message(ctx, row)
 		if err != nil {

@@ -135,6 +135,9 @@ func (r *recoverer) addTableRows(ctx context.Context, v *verifier, cmp *verify.C
 	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
 		for i := range rows {
 			row := &rows[i]
+			if !v.router.Selects(&row.Row) {
+				continue
+			}
 			if row.Table != previous.Table {
 				g.tablesWithRows++
 			}
@@ -171,12 +174,15 @@ func (r *recoverer) addLogRows(ctx context.Context, v *verifier, cmp *verify.Com
 	v.done = 0
 	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
 		for _, row := range rows {
+			if g.lastTx = row.Tx.ID; !v.router.Selects(&row) {
+				continue
+			}
 			rank++
 			e, _, err := v.eventOf(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
 			if err != nil {
 				return err
 			}
-			g.lastTx, e.Origin.InLog = row.Tx.ID, true
+			e.Origin.InLog = true
 			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}

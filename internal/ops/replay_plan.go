@@ -112,6 +112,9 @@ func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*
 	}
 	return lister.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
+			if !p.plainKeys.Selects(&listed[i].Row) {
+				continue
+			}
 			if err := visit(&listed[i]); err != nil {
 				return err
 			}

@@ -173,6 +173,9 @@ func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *verif
 }
 
 func (v *verifier) addRow(listed *source.Listed, cmp *verify.Comparison) error {
+	if !v.router.Selects(&listed.Row) {
+		return nil
+	}
 	e, rejection, err := v.eventOf(listed)
 	switch {
 	case err != nil:

@@ -25,6 +25,8 @@ type Config struct {
 	Schemas  *Schemas // nil if Route needs none
 	Start    source.Start
 	OnReject parking.Policy
+	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
+	Filter func(*source.Row) bool
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool

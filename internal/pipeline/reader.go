@@ -14,6 +14,7 @@ import (
 // the queued releases and drops.
 type reader struct {
 	stream     source.Stream
+	filter     func(*source.Row) bool // may be nil
 	route      routeFunc
 	partial    *partialTx
 	rejections *rejectionHandler
@@ -101,7 +102,9 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 	r.status.batchReceived()
 	r.schemas.rowsRead()
 	b := batch{Batch: received}
-	err = r.partial.skipDelivered(&b)
+	if err = r.partial.skipDelivered(&b); err == nil && r.filter != nil {
+		b.filter(r.filter)
+	}
 	return b, err
 }
 

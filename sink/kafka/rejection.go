@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -28,6 +29,15 @@ const (
 )
 
 const topicNameFix = "Change OUTBOXD_TOPIC, or the column it uses, so that the name has 1 to 249 characters from a-z A-Z 0-9 . _ - and is not . or .. alone."
+
+// topicFix returns the fix for an invalid topic name.
+func topicFix(name string) string {
+	if !strings.ContainsAny(name, `\$+,`) && !strings.Contains(name, "::") {
+		return topicNameFix
+	}
+	return "If the name contains a class name, remove its namespace with |classname: OUTBOXD_TOPIC='outbox.event.{column:aggregate_type|classname}', " +
+		"which is what OUTBOXD_PRESET=laravel sets. " + topicNameFix
+}
 
 // A timestamp outside this range, in milliseconds, is a mistake in the row or is rejected by every
 // broker. Any two within it are close enough to share a batch.
@@ -54,7 +64,7 @@ type validator struct {
 func (v *validator) validate(m *sink.Message) *sink.Refusal {
 	if m.Topic != v.validTopic || m.Topic == "" {
 		if err := checkTopicName(m.Topic); err != nil {
-			return &sink.Refusal{Reason: ReasonBadTopic, Detail: err.Error(), Fix: topicNameFix}
+			return &sink.Refusal{Reason: ReasonBadTopic, Detail: err.Error(), Fix: topicFix(m.Topic)}
 		}
 		v.validTopic = m.Topic
 	}

@@ -93,3 +93,12 @@ func TestTooLargeDetailRoundsUnlessSizesWouldLookEqual(t *testing.T) {
 		}
 	}
 }
+
+func TestClassNameInTopicSuggestsClassname(t *testing.T) {
+	t.Parallel()
+	for topic, want := range map[string]bool{`outbox.event.App\Models\Order`: true, "Admin::User": true, "a.Events$Placed": true, "two words": false} {
+		if r := Validate(Config{}, &sink.Message{Topic: topic}); r == nil || strings.Contains(r.Fix, "|classname") != want {
+			t.Errorf("%s: %+v", topic, r)
+		}
+	}
+}

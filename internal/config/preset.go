@@ -1,0 +1,45 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/preset"
+)
+
+const presetOrigin = "preset:"
+
+// presetVariable must be loaded before the other event variables.
+func presetVariable() Variable {
+	return Variable{Name: "OUTBOXD_PRESET", Unset: "none",
+		Description: "Defaults for the variables below that fit a [framework's outbox table](frameworks.md). Any variable that you set takes precedence. `none` also turns off the suggestion of a preset.",
+		kind:        choice(func(c *Config) *string { return &c.Preset }, append(preset.Names(), None))}
+}
+
+func (s setting) fromPreset() bool { return strings.HasPrefix(s.origin, presetOrigin) }
+
+// presetSetting returns the named preset's value for an event variable. prefixes are those of the variables that apply,
+// the most specific first. A topic template and a route are alternatives, so setting one displaces the preset's other.
+func (l *loader) presetSetting(name, variable string, prefixes ...string) (setting, bool) {
+	value, ok := preset.Named(name).Settings[strings.TrimPrefix(variable, Prefix)]
+	if !ok {
+		return setting{}, false
+	}
+	for _, prefix := range prefixes {
+		if topic, route := l.topicStyle(prefix); topic || route {
+			ok = !(topic && isRouteVariable(variable) || route && variable == Prefix+"TOPIC")
+			break
+		}
+	}
+	return setting{name: variable, value: value, origin: presetOrigin + name}, ok
+}
+
+// topicStyle reports whether a topic template and a route are set with the given prefix.
+func (l *loader) topicStyle(prefix string) (topic, route bool) {
+	isSet := func(name string) bool {
+		return slices.ContainsFunc(l.levels, func(lv level) bool { return lv.vars[prefix+name] != "" })
+	}
+	return isSet("TOPIC"), isSet("TOPIC_ROUTE_BY") || isSet("TOPIC_ROUTE_REGEX") || isSet("TOPIC_ROUTE_REPLACEMENT")
+}
+
+func isRouteVariable(name string) bool { return strings.HasPrefix(name, Prefix+"TOPIC_ROUTE_") }

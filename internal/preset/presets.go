@@ -1,0 +1,172 @@
+// Package preset holds the event settings for the outbox tables of common frameworks, and recognizes those tables.
+//
+// A preset is only data: every value is one that a user could set. To add a framework, add an entry to All, a case to
+// test/e2e/preset_test.go and a section to docs/frameworks.md.
+package preset
+
+import "slices"
+
+// Preset supplies the defaults for one framework's outbox table.
+type Preset struct {
+	Name      string // the value of OUTBOXD_PRESET
+	Framework string
+	// Columns identify the framework's table, ignoring case and underscores. They are empty if it has only the
+	// conventional ones.
+	Columns []string
+	// TableHas is part of the table's name. It distinguishes presets that have the same Columns.
+	TableHas string
+	// Settings maps event variables, without the OUTBOXD_ prefix, to their values.
+	Settings map[string]string
+}
+
+// All returns the presets, sorted by name.
+func All() []Preset {
+	return []Preset{
+		{
+			Name: "active-outbox", Framework: "Rails active_outbox",
+			Columns: []string{"identifier", "event", "payload", "aggregate", "aggregate_identifier"},
+			Settings: map[string]string{
+				"COLUMN_ID":             "identifier",
+				"COLUMN_AGGREGATE_ID":   "aggregate_identifier",
+				"COLUMN_AGGREGATE_TYPE": "aggregate",
+				"COLUMN_EVENT_TYPE":     "event",
+				"COLUMN_PAYLOAD":        "payload|unquote|json", // on MySQL the document is stored as a JSON string
+				"TOPIC":                 "outbox.event.{column:aggregate|classname}",
+			},
+		},
+		{
+			Name: "cap", Framework: "DotNetCore.CAP",
+			Columns: []string{"Id", "Name", "Content", "Retries", "Added", "StatusName"},
+			Settings: map[string]string{
+				"COLUMN_AGGREGATE_ID": "Content:$.Headers['cap-kafka-key']",
+				"ON_NULL_KEY":         "id",
+				"COLUMN_PAYLOAD":      "Content:$.Value|verbatim",
+				"COLUMN_HEADERS":      "Content:$.Headers",
+				"HEADERS":             "id:cap-msg-id",
+				"TOPIC":               "{column:Name}",
+			},
+		},
+		{
+			Name: "django", Framework: "django-outbox-pattern",
+			Columns: []string{"id", "destination", "body", "headers", "added"},
+			Settings: map[string]string{
+				"COLUMN_PAYLOAD":          "body",
+				"COLUMN_HEADERS":          "headers",
+				"TOPIC_ROUTE_BY":          "destination",
+				"TOPIC_ROUTE_REGEX":       `.*/([^/]+)`,
+				"TOPIC_ROUTE_REPLACEMENT": "$1",
+			},
+		},
+		{
+			Name: "efcore", Framework: "Entity Framework Core",
+			Columns:  []string{"Id", "Type", "Content"},
+			Settings: map[string]string{"COLUMN_PAYLOAD": "Content"},
+		},
+		{
+			Name: "eventuate", Framework: "Eventuate Tram",
+			Columns: []string{"id", "destination", "headers", "payload", "published"},
+			Settings: map[string]string{
+				"COLUMN_ID":           "headers:$.ID",
+				"COLUMN_AGGREGATE_ID": "headers:$.PARTITION_ID",
+				"ON_NULL_KEY":         "id",
+				"PAYLOAD_FORMAT":      "connect-json",
+				"COLUMN_PLACEMENT":    "headers|json:envelope:headers",
+				"TOPIC":               "{column:destination}",
+			},
+		},
+		{
+			Name: "hibernate", Framework: "Hibernate",
+			Settings: map[string]string{"COLUMN_ID": "id|uuid", "COLUMN_AGGREGATE_ID": "aggregate_id|uuid"},
+		},
+		{
+			Name: "laravel", Framework: "Laravel",
+			Settings: map[string]string{"TOPIC": "outbox.event.{column:aggregate_type|classname}"},
+		},
+		{
+			Name: "masstransit", Framework: "MassTransit",
+			Columns: []string{"SequenceNumber", "MessageId", "MessageType", "Body", "OutboxId"},
+			Settings: map[string]string{
+				"COLUMN_ID":               "MessageId",
+				"COLUMN_ROW_ID":           "SequenceNumber",
+				"COLUMN_PAYLOAD":          "Body:$.message",
+				"COLUMN_HEADERS":          "Body:$.headers",
+				"HEADERS":                 "id:MessageId",
+				"COLUMN_PLACEMENT":        "CorrelationId:header:CorrelationId,ConversationId:header:ConversationId,InitiatorId:header:InitiatorId",
+				"TOPIC_ROUTE_BY":          "MessageType",
+				"TOPIC_ROUTE_REGEX":       `urn:message:([^:;]+):([^;]+).*`,
+				"TOPIC_ROUTE_REPLACEMENT": "$1.$2",
+			},
+		},
+		{
+			Name: "modulith", Framework: "Spring Modulith",
+			Columns: []string{"id", "listener_id", "event_type", "serialized_event"},
+			Settings: map[string]string{
+				"FILTER_BY":               "listener_id", // an event has one row for each listener
+				"FILTER_REGEX":            `(?i).*externaliz[^.(]*\(.*`,
+				"COLUMN_PAYLOAD":          "serialized_event",
+				"HEADERS":                 "id,eventType:__TypeId__",
+				"TOPIC_ROUTE_BY":          "event_type",
+				"TOPIC_ROUTE_REGEX":       `.*\.([^.]+)\.(?:[^.]*\$)?([^.$]+)`,
+				"TOPIC_ROUTE_REPLACEMENT": "$1.$2",
+			},
+		},
+		{
+			Name: "prisma", Framework: "Prisma",
+			Settings: map[string]string{"COLUMN_EVENT_TYPE": "eventType"},
+		},
+		{
+			Name: "quarkus", Framework: "Quarkus",
+			Settings: map[string]string{"COLUMN_ID": "id|uuid"},
+		},
+		{
+			Name: "symfony", Framework: "Symfony Messenger",
+			Columns:  []string{"id", "body", "headers", "queue_name"},
+			Settings: map[string]string{"COLUMN_PAYLOAD": "body", "COLUMN_HEADERS": "headers", "TOPIC": "{column:queue_name}"},
+		},
+		{
+			Name: "watermill", Framework: "Watermill",
+			Columns: []string{"offset", "uuid", "payload", "metadata"},
+			Settings: map[string]string{
+				"COLUMN_ID":               "uuid",
+				"COLUMN_ROW_ID":           "offset",
+				"TOMBSTONE_ON_EMPTY":      "true",
+				"COLUMN_HEADERS":          "metadata",
+				"HEADERS":                 "id:_watermill_message_uuid",
+				"TOPIC_ROUTE_BY":          "{table}",
+				"TOPIC_ROUTE_REGEX":       `watermill_(.+)`,
+				"TOPIC_ROUTE_REPLACEMENT": "$1",
+			},
+		},
+		{
+			Name: "watermill-forwarder", Framework: "Watermill's Forwarder",
+			Columns: []string{"offset", "uuid", "payload", "metadata"}, TableHas: "forwarder",
+			Settings: map[string]string{
+				"COLUMN_ID":          "payload:$.uuid",
+				"COLUMN_ROW_ID":      "offset",
+				"TOMBSTONE_ON_EMPTY": "true",
+				"COLUMN_PAYLOAD":     "payload:$.payload|base64",
+				"COLUMN_HEADERS":     "payload:$.metadata",
+				"HEADERS":            "id:_watermill_message_uuid",
+				"TOPIC":              "{column:payload:$.destination_topic}",
+			},
+		},
+	}
+}
+
+// Names returns the names of all presets.
+func Names() []string {
+	var names []string
+	for _, p := range All() {
+		names = append(names, p.Name)
+	}
+	return names
+}
+
+// Named returns the preset called name, or the zero Preset.
+func Named(name string) Preset {
+	all := All()
+	if i := slices.IndexFunc(all, func(p Preset) bool { return p.Name == name }); i >= 0 {
+		return all[i]
+	}
+	return Preset{}
+}
