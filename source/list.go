@@ -22,14 +22,15 @@ type Lister interface {
 type Listing struct {
 	Since, Until time.Time
 	FromID, ToID string
-	// IDs selects rows by id, written as for FromID. Where is an SQL condition.
+	// IDs selects rows by id, written as for FromID: a binary id as 0x… or as a UUID. It does not restrict a table
+	// without an id column. Where is an SQL condition.
 	IDs   []string
 	Where string
 	// Ordered lists each table's rows in the order of a snapshot, and sets Listed.Rank. Rows whose order is ambiguous
 	// are not an error.
 	Ordered bool
 	// Columns returns a table's id column and creation time column.
-	// If the latter is "", the source looks for it under its usual names.
+	// The former is "" if no column identifies a row. If the latter is "", the source looks for it under its usual names.
 	Columns func(*Table) (id, created string, err error)
 }
 

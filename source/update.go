@@ -16,15 +16,24 @@ const (
 	UpdateStop   OnUpdate = "stop"
 )
 
-// pollingColumns are columns that a polling relay typically updates.
-var pollingColumns = []string{"status", "state", "attempts", "retry_count", "retries", "processed", "processed_at", "published", "published_at", "sent", "sent_at", "delivered_at", "dispatched_at", "locked_at", "locked_by", "last_error"}
+// pollingColumns are the columns that a polling relay typically updates, in lower case and without underscores.
+var pollingColumns = []string{
+	"status", "state", "statusname", "attempts", "retrycount", "retries", "lasterror", "lockedat", "lockedby",
+	"processed", "processedat", "processedatutc", "processedon", "processedonutc", "processeddate", "isprocessed",
+	"published", "publishedat", "publishedon", "ispublished", "sent", "sentat", "deliveredat", "dispatchedat",
+	"completiondate", "acked", "outboxid",
+}
+
+func isPollingColumn(c Column) bool {
+	return slices.Contains(pollingColumns, strings.ReplaceAll(strings.ToLower(c.Name), "_", ""))
+}
 
 // For returns the policy for t. The default is to ignore updates if t has a polling relay's columns, and otherwise to warn.
 func (o OnUpdate) For(t *Table) OnUpdate {
 	switch {
 	case o != "":
 		return o
-	case slices.ContainsFunc(t.Columns, func(c Column) bool { return slices.Contains(pollingColumns, strings.ToLower(c.Name)) }):
+	case slices.ContainsFunc(t.Columns, isPollingColumn):
 		return UpdateIgnore
 	}
 	return UpdateWarn

@@ -25,25 +25,24 @@ const (
 // Config selects what a Recorder keeps.
 type Config struct {
 	HideKeys, ShowPayloads bool
-	// TypeColumn returns the name of a table's event type column, or "". It is called once for each version of a table.
-	TypeColumn func(*source.Table) string
+	// Identify returns a row's id and event type, either of which may be nil. Calls do not overlap. It may be nil.
+	Identify func(*source.Row) (id, eventType []byte)
 }
 
 // Recorder keeps recent activity. It is safe for concurrent use.
 type Recorder struct {
 	cfg Config
 
-	mu          sync.Mutex
-	topics      map[string]uint64
-	events      [maxEvents]event // a ring
-	added       int              // number of events ever added to the ring
-	typeColumns map[*source.Table]int
-	lines       []admin.LogLine // oldest first
+	mu     sync.Mutex
+	topics map[string]uint64
+	events [maxEvents]event // a ring
+	added  int              // number of events ever added to the ring
+	lines  []admin.LogLine  // oldest first
 }
 
 // New returns an empty Recorder.
 func New(c Config) *Recorder {
-	return &Recorder{cfg: c, topics: map[string]uint64{}, typeColumns: map[*source.Table]int{}}
+	return &Recorder{cfg: c, topics: map[string]uint64{}}
 }
 
 // Delivered counts n events delivered to a topic.

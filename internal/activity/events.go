@@ -10,9 +10,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
-// maxTables bounds Recorder.typeColumns. Every reconnect creates new table versions.
-const maxTables = 64
-
 // event is a truncated copy of a message. Every batch is recorded, so the buffers are reused and converted to text
 // only in Snapshot.
 type event struct {
@@ -103,32 +100,20 @@ func (r *Recorder) add(row *source.Row, now time.Time) *event {
 
 func (r *Recorder) fill(e *event, row *source.Row, m *sink.Message) {
 	e.topic, e.size, e.rejected, e.routed = m.Topic, m.Size(), "", true
-	e.id, e.eventType = copyPrefix(e.id, m.ID), e.eventType[:0]
-	if i := r.typeColumn(row.Table); i >= 0 && i < len(row.Values) && row.Values[i].State == source.Present {
-		e.eventType = copyPrefix(e.eventType, row.Values[i].Data)
+	var id, eventType []byte
+	if r.cfg.Identify != nil {
+		id, eventType = r.cfg.Identify(row)
 	}
+	if id == nil {
+		id = m.ID
+	}
+	e.id, e.eventType = copyPrefix(e.id, id), copyPrefix(e.eventType, eventType)
 	if !r.cfg.HideKeys {
 		e.key = copyPrefix(e.key, m.Key)
 	}
 	if r.cfg.ShowPayloads {
 		e.payload = copyPrefix(e.payload, m.Value)
 	}
-}
-
-// typeColumn returns the index of a table's event type column, or -1.
-func (r *Recorder) typeColumn(t *source.Table) int {
-	i, known := r.typeColumns[t]
-	if known {
-		return i
-	}
-	if i = -1; r.cfg.TypeColumn != nil {
-		i = t.Column(r.cfg.TypeColumn(t))
-	}
-	if len(r.typeColumns) == maxTables {
-		clear(r.typeColumns)
-	}
-	r.typeColumns[t] = i
-	return i
 }
 
 // copyPrefix copies the displayable prefix of b into buf, plus one byte that reveals a truncation. It preserves nil.

@@ -17,7 +17,7 @@ var (
 	errRouting = errors.New("rejected")
 )
 
-func kindColumn(*source.Table) string { return "kind" }
+func identify(row *source.Row) (id, eventType []byte) { return nil, row.Values[1].Data }
 
 // batch returns n rows of one transaction and their messages. The ids are the row numbers.
 func batch(tx string, n int) (rows []source.Row, messages []sink.Message) {
@@ -53,7 +53,7 @@ func TestKeepsTheLastEvents(t *testing.T) {
 	t.Parallel()
 	rows, messages := batch("0/1", 3*maxEvents)
 	for _, size := range []int{1, maxEvents, len(rows)} {
-		r := New(Config{TypeColumn: kindColumn})
+		r := New(Config{Identify: identify})
 		for i := 0; i < len(rows); i += size {
 			route(t, r, rows[i:i+size], messages[i:i+size])
 		}
@@ -87,7 +87,7 @@ func TestRejectedEventIsListedOnce(t *testing.T) {
 
 func TestRowWithoutAMessageIsListed(t *testing.T) {
 	t.Parallel()
-	r := New(Config{TypeColumn: kindColumn, ShowPayloads: true})
+	r := New(Config{Identify: identify, ShowPayloads: true})
 	rows, messages := batch("0/1", 2)
 	for range 2 {
 		route(t, r, rows, messages[:1])
@@ -132,7 +132,7 @@ func TestKeysAndPayloadsFollowTheConfig(t *testing.T) {
 
 func TestRecordingDoesNotAllocate(t *testing.T) {
 	rows, messages := batch("0/1", 3*maxEvents)
-	r := New(Config{ShowPayloads: true, TypeColumn: kindColumn})
+	r := New(Config{ShowPayloads: true, Identify: identify})
 	watched := r.Watch(func(rows []source.Row, _ []sink.Message) ([]sink.Message, error) { return messages[:len(rows)], nil })
 	allocs := testing.AllocsPerRun(100, func() {
 		_, _ = watched(rows, nil)

@@ -17,7 +17,6 @@ import (
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/sink"
-	"github.com/outboxd/outboxd/source"
 )
 
 // Options are the inputs of a connector that are not settings.
@@ -49,10 +48,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads, TypeColumn: func(t *source.Table) string {
-		mapping, _ := router.Describe(t) // routing reports an unusable table
-		return mapping.EventType
-	}})
+	recent := activity.New(activity.Config{HideKeys: c.HideKeys, ShowPayloads: c.ShowPayloads, Identify: router.Identify})
 	log := o.Log.WithOptions(zap.WrapCore(recent.Core)).With(zap.String("name", c.Name))
 	conn := &Connector{config: c, version: o.Version, log: log, store: components.NewStore(c, log), activity: recent}
 	conn.metrics = metrics.New(c.Name, o.Version, o.Commit, conn.Status, time.Now)

@@ -103,6 +103,11 @@ func (w *workers) runWith(ctx context.Context, stop <-chan struct{}, engine *pip
 	}
 	if w.marker != nil {
 		defer func() { _ = w.prover.scanning.Close() }() // it only reads
+	}
+	if err := components.CheckMaintenanceURL(running, w.config, w.log); err != nil {
+		return err
+	}
+	if w.marker != nil {
 		// Validate before a first start creates anything, and on a standby too.
 		if w.validated, err = w.marker.Validate(running); err != nil {
 			return err

@@ -1,7 +1,9 @@
 package cmdline
 
 import (
+	"encoding/hex"
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 )
@@ -15,8 +17,34 @@ func EventID[T ~string | ~[]byte](id T) string {
 	return fmt.Sprintf("0x%x", []byte(id))
 }
 
-// SameEvent reports whether two IDs, each raw or formatted by EventID, identify the same event.
-func SameEvent(a, b string) bool { return EventID(a) == EventID(b) }
+// SameEvent reports whether two IDs, each raw or as an operator types it, identify the same event.
+func SameEvent(a, b string) bool {
+	spells := func(text, id string) bool {
+		raw, ok := BinaryID(text)
+		return ok && (string(raw) == id || EventID(raw) == id)
+	}
+	return EventID(a) == EventID(b) || spells(a, b) || spells(b, a)
+}
+
+// BinaryID returns the bytes that an ID of the form 0x… or a UUID stands for in a binary column.
+func BinaryID(text string) ([]byte, bool) {
+	if digits, ok := strings.CutPrefix(text, "0x"); ok {
+		raw, err := hex.DecodeString(digits)
+		return raw, err == nil && len(raw) > 0
+	}
+	return UUIDBytes(text)
+}
+
+var uuidText = regexp.MustCompile(`^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$`)
+
+// UUIDBytes returns the 16 bytes of a UUID in its usual text form.
+func UUIDBytes(text string) ([]byte, bool) {
+	if !uuidText.MatchString(text) {
+		return nil, false
+	}
+	raw, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+	return raw, err == nil
+}
 
 // SkipCommand returns the command that skips the event, without its optional flags.
 func SkipCommand(id string) string { return "outboxd skip --id " + ShellQuote(EventID(id)) }

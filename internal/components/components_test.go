@@ -44,7 +44,7 @@ func TestMySQLConfig(t *testing.T) {
 	if p, err := got.Password(); err != nil || p != "secret" {
 		t.Errorf("password %q, %v", p, err)
 	}
-	got.Password, got.Snapshot.Aggregate = nil, nil
+	got.Password, got.Snapshot.Aggregate, got.Snapshot.Timestamp = nil, nil, nil
 	want := mysql.Config{
 		URL: "mysql://relay@127.0.0.1:1/shop", User: "other", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,

@@ -35,27 +35,6 @@ func IDColumns(c *config.Config) func(*source.Table) (id, created string, err er
 	}
 }
 
-// aggregateColumns returns a function that lists the columns identifying a row's aggregate. The list is empty if every
-// event is its own aggregate. The second result is false if the aggregate comes from the payload or the table is invalid.
-func aggregateColumns(c *config.Config) func(*source.Table) ([]string, bool) {
-	return func(t *source.Table) ([]string, bool) {
-		router, err := NewRouter(c)
-		if err != nil {
-			return nil, false
-		}
-		m, err := router.Describe(t)
-		switch {
-		case err != nil || m.AggregateID != "" && t.Column(m.AggregateID) < 0:
-			return nil, false
-		case m.AggregateID == "":
-			return nil, true
-		case m.AggregateType == "":
-			return []string{m.AggregateID}, true
-		}
-		return []string{m.AggregateType, m.AggregateID}, true
-	}
-}
-
 // NewRouter returns a router for the configured tables. A router is not safe for concurrent use.
 // It leaves payloads unencoded in the formats that need a schema registry.
 func NewRouter(c *config.Config) (*transform.Router, error) {

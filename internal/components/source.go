@@ -73,7 +73,7 @@ func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 		URL: credentials.URL, User: credentials.User, Password: credentials.Password, Name: c.Name, Tables: tables,
 		ServerID: c.MySQL.ServerID, Place: mysql.PositionMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
 		New: source.Start(c.Start), IdleInterval: idleInterval(c),
-		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c)},
+		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
 }
 
@@ -88,7 +88,7 @@ func postgresConfig(c *config.Config, credentials config.Login) postgres.Config 
 		MessagePrefix: c.Postgres.MessagePrefix,
 		Failover:      c.Postgres.Failover, OnUpdate: source.OnUpdate(c.OnUpdate),
 		New: source.Start(c.Start), IdleInterval: idleInterval(c),
-		Snapshot: postgres.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c)},
+		Snapshot: postgres.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
 }
 

@@ -240,7 +240,7 @@ type replayRow struct {
 type replayTable struct {
 	*source.Table
 	name           string
-	idColumn       int
+	idColumn       int    // -1: the event id identifies the row
 	keyedByID      bool   // each event is its own aggregate
 	positionHeader string // "" if its records have none
 }
@@ -264,7 +264,7 @@ func (r *replayRouter) route(l *source.Listed) (replayRow, error) {
 			return replayRow{}, err
 		}
 		r.table = &replayTable{
-			Table: l.Table, name: l.Table.String(), idColumn: l.Table.Column(mapping.ID),
+			Table: l.Table, name: l.Table.String(), idColumn: l.Table.Column(mapping.RowID),
 			keyedByID: mapping.AggregateID == "", positionHeader: positionHeader(r.cfg, l.Table),
 		}
 	}
@@ -273,7 +273,11 @@ func (r *replayRouter) route(l *source.Listed) (replayRow, error) {
 	if rejected {
 		err = nil
 	}
-	return replayRow{Listed: l, table: r.table, id: l.Values[r.table.idColumn].Data, message: m, refusal: refusal}, err
+	id := m.ID
+	if i := r.table.idColumn; i >= 0 {
+		id = l.Values[i].Data
+	}
+	return replayRow{Listed: l, table: r.table, id: id, message: m, refusal: refusal}, err
 }
 
 // routeOne returns a row's message or, with an error, as much of it as is known.

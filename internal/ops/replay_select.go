@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
@@ -16,7 +17,7 @@ import (
 // may ignore case or convert '1 OR 2' to the number 1.
 type requestedIDs struct {
 	given []string
-	byRaw map[string]string // each value, and the bytes that it spells in hexadecimal, to the value
+	byRaw map[string]string // each value, and the bytes that it spells in hexadecimal or as a UUID, to the value
 	found map[string]bool
 }
 
@@ -27,18 +28,11 @@ func newRequestedIDs(values []string) requestedIDs {
 			continue
 		}
 		r.given, r.byRaw[v] = append(r.given, v), v
-		if raw, ok := hexID(v); ok {
+		if raw, ok := cmdline.BinaryID(v); ok {
 			r.byRaw[string(raw)] = v
 		}
 	}
 	return r
-}
-
-// hexID decodes an id of the form 0x….
-func hexID(text string) ([]byte, bool) {
-	digits, ok := strings.CutPrefix(text, "0x")
-	raw, err := hex.DecodeString(digits)
-	return raw, ok && err == nil && len(raw) > 0
 }
 
 // admits reports whether id was requested. If nothing was, it admits every id.
@@ -108,18 +102,18 @@ var (
 
 // plainLiteral returns value as an SQL literal for the column, or "" if it would need escaping or might not fit the type.
 func plainLiteral(column source.Column, value string, mysql bool) string {
-	raw, isHex := hexID(value)
+	raw, spellsBytes := cmdline.BinaryID(value)
 	switch {
 	case column.Kind == source.Bytes:
 		forms := []string{hex.EncodeToString([]byte(value))}
-		if isHex {
+		if spellsBytes {
 			forms = append(forms, hex.EncodeToString(raw))
 		}
 		if mysql {
 			return "x'" + strings.Join(forms, "', x'") + "'"
 		}
 		return "decode('" + strings.Join(forms, "', 'hex'), decode('") + "', 'hex')"
-	case isHex:
+	case spellsBytes && strings.HasPrefix(value, "0x"):
 	case column.Kind == source.Number && plainInteger.MatchString(value):
 		return value
 	case column.Type == "uuid" && plainUUID.MatchString(value), textType.MatchString(column.Type) && plainText.MatchString(value):

@@ -2,11 +2,11 @@ package purge
 
 import (
 	"bytes"
-	"encoding/hex"
 	"math/big"
 	"strings"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -28,7 +28,8 @@ func (b Boundary) includes(row *source.Candidate) bool {
 }
 
 // atLeast reports whether id is at or after bound. Integers compare by value. Other ids compare bytewise, and only if
-// their lengths are equal, which orders UUIDv7 and ULID values by time. A binary bound is written as 0x….
+// their lengths are equal, which orders UUIDv7 and ULID values by time. A binary bound is written as 0x… or
+// as a UUID.
 func atLeast(id []byte, bound string) bool {
 	var x, y big.Int
 	if _, ok := x.SetString(string(id), 10); ok {
@@ -36,10 +37,8 @@ func atLeast(id []byte, bound string) bool {
 			return x.Cmp(&y) >= 0
 		}
 	}
-	if digits, ok := strings.CutPrefix(bound, "0x"); ok {
-		if raw, err := hex.DecodeString(digits); err == nil && len(raw) == len(id) {
-			return bytes.Compare(id, raw) >= 0
-		}
+	if raw, ok := cmdline.BinaryID(bound); ok && len(raw) == len(id) {
+		return bytes.Compare(id, raw) >= 0
 	}
 	// The letter case of a UUID or ULID carries no meaning, but may in another id. Both orders must agree.
 	text := string(id)

@@ -85,7 +85,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if err != nil {
 		return nil, err
 	}
-	return &logStream{log: log, at: at, plan: s.Plan, ids: idReader{columns: s.Columns}, lastTx: s.LastTx}, nil
+	return &logStream{log: log, at: at, plan: s.Plan, ids: idReader{source: s}, lastTx: s.LastTx}, nil
 }
 
 // finalStream yields the position that ends the recovery, unless that is empty, and then nothing.
@@ -105,22 +105,29 @@ func (*finalStream) Close(context.Context) error { return nil }
 
 // idReader extracts the table name and the id of rows.
 type idReader struct {
-	columns func(*source.Table) (id, created string, err error)
-	table   *source.Table
-	name    string
-	column  int
+	source *Source
+	table  *source.Table
+	name   string
+	column int
 }
 
 func (r *idReader) read(row *source.Row) (table string, id []byte, err error) {
 	if row.Table != r.table {
-		name, _, err := r.columns(row.Table)
+		name, _, err := r.source.Columns(row.Table)
 		if err != nil {
 			return "", nil, err
 		}
 		r.table, r.name, r.column = row.Table, row.Table.String(), row.Table.Column(name)
 	}
 	if r.column >= 0 {
-		id = row.Values[r.column].Data
+		return r.name, row.Values[r.column].Data, nil
 	}
-	return r.name, id, nil
+	// The event id identifies the row. The engine handles a rejection.
+	messages, err := r.source.Route([]source.Row{*row}, nil)
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
+		return r.name, refusal.ID, nil
+	} else if err != nil {
+		return "", nil, err
+	}
+	return r.name, messages[0].ID, nil
 }

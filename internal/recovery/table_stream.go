@@ -73,7 +73,7 @@ func (s *Source) CheckOrder(ctx context.Context, start source.Position) error {
 
 // selectRows calls visit for each row to publish from the tables.
 func (s *Source) selectRows(ctx context.Context, start source.Position, visit func(row *source.Listed, table string, id []byte) error) error {
-	ids, ties := idReader{columns: s.Columns}, tieChecker{source: s}
+	ids, ties := idReader{source: s}, tieChecker{source: s}
 	var logged RowIDs
 	s.planned.Store(0)
 	return s.DB.List(ctx, source.Listing{Ordered: true, Columns: s.Columns}, func(rows []source.Listed) (err error) {
@@ -113,7 +113,7 @@ func (s *Source) loggedRows(ctx context.Context, start source.Position) (RowIDs,
 	if err != nil {
 		return nil, err
 	}
-	logged, ids := RowIDs{}, idReader{columns: s.Columns}
+	logged, ids := RowIDs{}, idReader{source: s}
 	return logged, s.DB.Unread(ctx, start, mark, func(rows []source.Row) error {
 		for i := range rows {
 			table, id, err := ids.read(&rows[i])

@@ -67,6 +67,8 @@ type Snapshot struct {
 	// Aggregate returns the columns that identify a row's aggregate. It returns none if each row is its own
 	// aggregate, and known is false if no column identifies it. It may be nil.
 	Aggregate func(*source.Table) (columns []string, known bool)
+	// Timestamp returns the column that the records take their time from, or "". It may be nil.
+	Timestamp func(*source.Table) string
 }
 
 // TableName is an unquoted table name.

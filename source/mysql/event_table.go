@@ -2,13 +2,13 @@ package mysql
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"regexp"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -20,7 +20,8 @@ import (
 type eventTable struct {
 	*source.Table
 	columns     []binlog.ColumnDefinition
-	id, created string // created is "" if the table has no such column
+	id, created string // each is "" if the table has no such column
+	unix        bool   // created holds a Unix time
 }
 
 // describeEvents reads a table's definition. choose is as source.Listing.Columns.
@@ -35,14 +36,16 @@ func describeEvents(ctx context.Context, q *client.Session, name sqltext.TableNa
 	if t.id, t.created, err = choose(t.Table); err != nil {
 		return t, err
 	}
-	var timestamps []string
-	for _, c := range t.columns {
-		if c.IsTimestamp() {
-			timestamps = append(timestamps, c.Name)
-		}
-	}
-	t.created = snapshot.CreationColumn(timestamps, t.created)
+	t.created, t.unix = snapshot.CreationColumn(t.Table, t.created)
 	return t, nil
+}
+
+// createdSQL returns an SQL expression for the creation time. The table must have one.
+func (t eventTable) createdSQL() string {
+	if t.unix {
+		return sqltext.FromMicros(snapshot.UnixMicros(sqltext.QuoteName(t.created)))
+	}
+	return sqltext.QuoteName(t.created)
 }
 
 // createdMicros returns an SQL expression for the creation time in Unix microseconds.
@@ -50,20 +53,23 @@ func (t eventTable) createdMicros() string {
 	if t.created == "" {
 		return "NULL"
 	}
-	return microsOf(sqltext.QuoteName(t.created))
+	return microsOf(t.createdSQL())
 }
 
 func microsOf(timestamp string) string {
 	return fmt.Sprintf("CAST(TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', %s) AS CHAR)", timestamp)
 }
 
-// idColumn returns the index of the id column.
-func (t eventTable) idColumn() (int, error) {
-	i := t.Column(t.id)
-	if i < 0 {
-		return 0, fault.Config(fault.CodeTableUnusable, "name it in OUTBOXD_COLUMN_ID", nil, "table %s has no id column", t.Table)
+// idBound returns the literal for comparing the id column with id.
+func (t eventTable) idBound(id string) string {
+	column := t.columns[t.Column(t.id)]
+	if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind() == source.Bytes && column.Octets == len(raw) {
+		return literal(column, raw)
 	}
-	return i, nil
+	if unquotedLiteral.MatchString(id) {
+		return id
+	}
+	return sqltext.QuoteString([]byte(id))
 }
 
 // idFilter selects rows by their exact ids. Its condition lets the server use an index, but may select more, because
@@ -78,11 +84,8 @@ var numberLiteral = regexp.MustCompile(`^-?[0-9]+(\.[0-9]+)?$`)
 
 // newIDFilter fails if strict is set and an id does not fit a numeric column. It may belong to another table otherwise.
 func newIDFilter(t eventTable, ids []string, strict bool) (f idFilter, err error) {
-	if len(ids) == 0 {
+	if f.column = t.Column(t.id); len(ids) == 0 || f.column < 0 {
 		return f, nil
-	}
-	if f.column, err = t.idColumn(); err != nil {
-		return f, err
 	}
 	column := t.columns[f.column]
 	f.values = map[string]bool{}
@@ -96,14 +99,13 @@ func newIDFilter(t eventTable, ids []string, strict bool) (f idFilter, err error
 			if numberLiteral.MatchString(id) {
 				add(id)
 			} else if strict {
-				return f, fault.Config(fault.CodeConfig, "write the ids as the table has them", nil, "%q is not a number, as the ids of %s are", id, t.Table)
+				return f, fault.Config(fault.CodeConfig, "write the ids as that column has them; select by any other value with --where", nil,
+					"%q is not a number, as the ids of %s are (column %q)", id, t.Table, column.Name)
 			}
 		case source.Bytes:
 			add(id)
-			if digits, ok := strings.CutPrefix(id, "0x"); ok {
-				if value, err := hex.DecodeString(digits); err == nil {
-					add(string(value))
-				}
+			if raw, ok := cmdline.BinaryID(id); ok {
+				add(string(raw))
 			}
 		default:
 			if utf8.ValidString(id) {

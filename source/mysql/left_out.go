@@ -115,7 +115,7 @@ type idReader struct {
 
 	// Set by prepare.
 	table     eventTable
-	column    int    // of the id
+	column    int    // of the id, or -1
 	indexHint string // for Scan
 }
 
@@ -125,8 +125,8 @@ func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id,
 	if r.table, err = describeEvents(ctx, r.session, r.name, columns); err != nil {
 		return err
 	}
-	if r.column, err = r.table.idColumn(); err != nil || !uncommitted {
-		return err
+	if r.column = r.table.Column(r.table.id); !uncommitted {
+		return nil
 	}
 	// Without a view, a scan of a secondary index misses a row that an update moves within it.
 	indexes, err := r.session.Indexes(ctx, r.name)
@@ -140,12 +140,20 @@ func (r *idReader) prepare(ctx context.Context, columns func(*source.Table) (id,
 	return err
 }
 
+func (r idReader) HasIDs() bool { return r.column >= 0 }
+
+func (r idReader) hasIntegerIDs() bool { return r.HasIDs() && r.table.columns[r.column].IsInteger() }
+
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
 	if r.scope != "" {
 		condition = r.scope + " AND (" + cmp.Or(condition, "TRUE") + "\n)"
 	}
-	query := fmt.Sprintf("%s, %s FROM %s%s%s", selectList(r.table.columns[r.column:r.column+1]), r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
-	if r.table.columns[r.column].IsInteger() {
+	id := "NULL"
+	if r.HasIDs() {
+		id = selectList(r.table.columns[r.column : r.column+1])
+	}
+	query := fmt.Sprintf("%s, %s FROM %s%s%s", id, r.table.createdMicros(), r.name, r.indexHint, snapshot.WhereClause(condition))
+	if r.hasIntegerIDs() {
 		query += " ORDER BY " + sqltext.QuoteName(r.table.id)
 	}
 	return r.query(ctx, query, limit, func(row [][]byte) error {
@@ -156,7 +164,7 @@ func (r idReader) Scan(ctx context.Context, condition string, limit time.Duratio
 }
 
 func (r idReader) MaxID(ctx context.Context, limit time.Duration) (id *int64, err error) {
-	if !r.table.columns[r.column].IsInteger() {
+	if !r.hasIntegerIDs() {
 		return nil, nil
 	}
 	err = r.query(ctx, fmt.Sprintf("MAX(%s) FROM %s", sqltext.QuoteName(r.table.id), r.name), limit, func(row [][]byte) error {
@@ -172,7 +180,7 @@ func (r idReader) MaxCreated(ctx context.Context, limit time.Duration) (created 
 	if r.table.created == "" {
 		return created, nil
 	}
-	err = r.query(ctx, microsOf("MAX("+sqltext.QuoteName(r.table.created)+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
+	err = r.query(ctx, microsOf("MAX("+r.table.createdSQL()+")")+" FROM "+r.name.String(), limit, func(row [][]byte) (err error) {
 		created, err = r.parseMicros(row[0])
 		return err
 	})

@@ -130,29 +130,27 @@ var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
 func (l tableLister) condition(t eventTable, ids idFilter) (string, error) {
 	what := l.what
 	if t.created == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
-		return "", fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name the column in OUTBOXD_COLUMN_TIMESTAMP", nil,
+		return "", fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
 			"table %s has no creation time column", l.name)
 	}
+	if t.id == "" && what.FromID+what.ToID != "" {
+		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
+	}
 	var all []string
-	bound := func(column, operator, value string) {
-		if value == "" {
-			return
+	for _, b := range []struct {
+		operator string
+		time     time.Time
+	}{{" >= ", what.Since}, {" < ", what.Until}} {
+		if !b.time.IsZero() {
+			all = append(all, t.createdSQL()+b.operator+sqltext.QuoteString([]byte(b.time.UTC().Format(timestampLayout))))
 		}
-		if !unquotedLiteral.MatchString(value) {
-			value = sqltext.QuoteString([]byte(value))
-		}
-		all = append(all, sqltext.QuoteName(column)+" "+operator+" "+value)
 	}
-	format := func(t time.Time) string {
-		if t.IsZero() {
-			return ""
-		}
-		return t.UTC().Format(timestampLayout)
+	if what.FromID != "" {
+		all = append(all, sqltext.QuoteName(t.id)+" >= "+t.idBound(what.FromID))
 	}
-	bound(t.created, ">=", format(what.Since))
-	bound(t.created, "<", format(what.Until))
-	bound(t.id, ">=", what.FromID)
-	bound(t.id, "<=", what.ToID)
+	if what.ToID != "" {
+		all = append(all, sqltext.QuoteName(t.id)+" <= "+t.idBound(what.ToID))
+	}
 	if ids.condition != "" {
 		all = append(all, ids.condition)
 	}

@@ -43,6 +43,15 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
 			return nil, err
 		}
+		if o := plans[i].order; o.Unchecked != nil {
+			tied, err := s.exists(ctx, q, t, snapshot.WhereClause(s.cfg.Where)+snapshot.TiesClause(o.Unchecked))
+			if err != nil {
+				return nil, err
+			}
+			if tied {
+				o.WarnOfTies(s.log, t.String())
+			}
+		}
 	}
 	return plans, nil
 }
@@ -51,25 +60,33 @@ const sqlQuotes = "'\"`"
 
 // tableInfo returns what is needed to choose a table's sort order.
 func (cfg Snapshot) tableInfo(server *client.Server, t sqltext.TableName, schema tableSchema) snapshot.TableInfo {
-	return snapshot.TableInfo{Name: t.String(), Columns: sortColumns(schema.columns), Key: sortColumns(schema.key), Aggregate: func() (quoted []string, known bool) {
+	table := server.SourceTable(t, schema.columns)
+	info := snapshot.TableInfo{Name: t.String(), Columns: sortColumns(schema.columns), Key: sortColumns(schema.key), Aggregate: func() (quoted []string, known bool) {
 		if cfg.Aggregate == nil {
 			return nil, false
 		}
-		names, known := cfg.Aggregate(server.SourceTable(t, schema.columns))
+		names, known := cfg.Aggregate(table)
 		for _, name := range names {
 			quoted = append(quoted, sqltext.QuoteName(name))
 		}
 		return quoted, known
 	}}
+	if cfg.Timestamp != nil {
+		info.Timestamp = cfg.Timestamp(table)
+	}
+	return info
 }
 
 func sortColumns(definitions []binlog.ColumnDefinition) []snapshot.Column {
 	columns := make([]snapshot.Column, len(definitions))
 	for i, d := range definitions {
-		c := snapshot.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name)}
+		c := snapshot.Column{Name: d.Name, Expr: sqltext.QuoteName(d.Name), NotNull: d.NotNull}
 		switch {
 		case d.IsInteger():
 			c.Type = snapshot.Integer
+			if !d.NotNull { // a sort key must be comparable, which NULL is not
+				c.Expr = "COALESCE(" + c.Expr + ", 0)"
+			}
 		case d.IsTimestamp():
 			c.Type = snapshot.Timestamp
 		case d.DataType == "date":
@@ -113,10 +130,9 @@ func (s *snapshotter) verifyOrder(ctx context.Context, q *client.Session, p tabl
 		_, err := s.exists(ctx, q, p.name, filter) // validates the condition
 		return err
 	}
-	unique := strings.Join(o.Unique, ", ")
-	found, err := s.exists(ctx, q, p.name, filter+" GROUP BY "+unique+" HAVING COUNT(*) > 1")
+	found, err := s.exists(ctx, q, p.name, filter+snapshot.TiesClause(o.Unique))
 	if err == nil && found {
-		err = snapshot.OrderError(p.name.String(), "it has no integer key, and some of its rows are equal in "+unique)
+		err = snapshot.OrderError(p.name.String(), "it has no integer key, and some of its rows are equal in "+strings.Join(o.Unique, ", "))
 	}
 	return err
 }

@@ -3,7 +3,6 @@ package postgres
 import (
 	"bytes"
 	"context"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -15,8 +14,9 @@ import (
 // eventColumns is a table with the columns that hold an event's id and creation time.
 type eventColumns struct {
 	table   *source.Table
-	id      source.Column
-	created int // index in table.Columns, or -1
+	id      source.Column // zero if there is none
+	created int           // index in table.Columns, or -1
+	unix    bool          // created holds a Unix time
 }
 
 // findEventColumns describes t. choose is as source.Listing.Columns.
@@ -29,17 +29,12 @@ func findEventColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table, choo
 	if err != nil {
 		return eventColumns{}, err
 	}
-	found := eventColumns{table: table, id: source.Column{Name: id}}
-	var timestamps []string
-	for _, c := range table.Columns {
-		if c.Name == id {
-			found.id = c
-		}
-		if strings.HasPrefix(c.Type, "timestamp") {
-			timestamps = append(timestamps, c.Name)
-		}
+	found := eventColumns{table: table}
+	if i := table.Column(id); i >= 0 {
+		found.id = table.Columns[i]
 	}
-	found.created = table.Column(snapshot.CreationColumn(timestamps, created))
+	created, found.unix = snapshot.CreationColumn(table, created)
+	found.created = table.Column(created)
 	return found, nil
 }
 
@@ -47,7 +42,11 @@ func (c eventColumns) createdSQL() string {
 	if c.created < 0 {
 		return "NULL::timestamptz"
 	}
-	return pgsql.Quote(c.table.Columns[c.created].Name)
+	column := pgsql.Quote(c.table.Columns[c.created].Name)
+	if c.unix {
+		return pgsql.FromMicros(snapshot.UnixMicros(column))
+	}
+	return column
 }
 
 // parseTimestamp parses a timestamp with or without a time zone as a session prints it, in UTC. It returns the zero

@@ -130,8 +130,14 @@ type idReader struct {
 	eventColumns
 }
 
+func (r idReader) HasIDs() bool { return r.id.Name != "" }
+
 func (r idReader) Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error {
-	query := "SELECT " + pgsql.Quote(r.id.Name) + ", " + r.createdSQL() + " FROM " + r.from + snapshot.WhereClause(condition)
+	id := "NULL"
+	if r.HasIDs() {
+		id = pgsql.Quote(r.id.Name)
+	}
+	query := "SELECT " + id + ", " + r.createdSQL() + " FROM " + r.from + snapshot.WhereClause(condition)
 	if r.id.Kind == source.Number {
 		query += " ORDER BY 1"
 	}

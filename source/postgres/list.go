@@ -63,13 +63,16 @@ type tableList struct {
 	// Set by prepare.
 	eventColumns
 	order snapshot.Order
-	query string // selects the table's columns, xmin, the commit time and order.RankBy
+	query string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
 }
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
 func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
 	if l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns); err != nil {
 		return err
+	}
+	if l.id.Name == "" && l.listing.FromID+l.listing.ToID != "" {
+		return snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 	if l.listing.Ordered {
 		info, err := cfg.tableInfo(ctx, l.db, l.name)
@@ -91,7 +94,7 @@ func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
 	if err := l.checkWhere(ctx, from); err != nil {
 		return err
 	}
-	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed}, l.order.RankBy())
+	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
 	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + listCondition(l.listing, l.id, rowTime) + l.order.Clause()
 	if strings.ContainsRune(l.query, 0) {
 		return l.rejected(errors.New("a value contains a NUL byte"))
@@ -111,7 +114,7 @@ func (l *tableList) timeExpressions(ctx context.Context) (committed, rowTime str
 		return committed, "coalesce(" + committed + ", " + l.createdSQL() + ")", nil
 	}
 	if l.created < 0 && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
-		return "", "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name the column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for future rows", nil,
+		return "", "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or set track_commit_timestamp = on for future rows", nil,
 			"table %s has no creation time column", l.name)
 	}
 	return "NULL", l.createdSQL(), nil
@@ -148,14 +151,12 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	n := len(l.table.Columns)
 	row := source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(values[n])}}}
-	if l.created >= 0 {
-		row.Made = parseTimestamp(values[l.created])
-	}
+	row.Made = parseTimestamp(values[n+2])
 	row.Tx.CommitAt = row.Made
 	if row.Exact = values[n+1] != nil; row.Exact {
 		row.Tx.CommitAt = parseTimestamp(values[n+1])
 	}
-	if row.Rank, err = buf.Rank(values[n+2:]); err != nil {
+	if row.Rank, err = buf.Rank(values[n+3:]); err != nil {
 		return err
 	}
 	return buf.Add(values[:n], row)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -25,12 +27,12 @@ func listCondition(listing source.Listing, id source.Column, timeExpr string) st
 		}
 	}
 	if listing.FromID != "" {
-		conditions = append(conditions, pgsql.Quote(id.Name)+" >= "+idLiteral(id, listing.FromID))
+		conditions = append(conditions, pgsql.Quote(id.Name)+" >= "+idBound(id, listing.FromID))
 	}
 	if listing.ToID != "" {
-		conditions = append(conditions, pgsql.Quote(id.Name)+" <= "+idLiteral(id, listing.ToID))
+		conditions = append(conditions, pgsql.Quote(id.Name)+" <= "+idBound(id, listing.ToID))
 	}
-	if len(listing.IDs) > 0 {
+	if len(listing.IDs) > 0 && id.Name != "" {
 		conditions = append(conditions, idCondition(id, listing.IDs))
 	}
 	if listing.Where != "" {
@@ -46,11 +48,22 @@ func idCondition(column source.Column, ids []string) string {
 		if canHold(column, id) {
 			literals = append(literals, idLiteral(column, id))
 		}
+		if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind == source.Bytes {
+			literals = append(literals, fmt.Sprintf(`'\x%x'`, raw))
+		}
 	}
 	if len(literals) == 0 {
 		return "false"
 	}
 	return pgsql.Quote(column.Name) + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+// idBound is idLiteral for a comparison. A bytea column may hold UUIDs as 16 bytes or as text.
+func idBound(column source.Column, id string) string {
+	if raw, ok := cmdline.UUIDBytes(id); ok && column.Kind == source.Bytes {
+		return fmt.Sprintf(`CASE WHEN length(%s) = 16 THEN bytea '\x%x' ELSE %s END`, pgsql.Quote(column.Name), raw, pgsql.Literal(id))
+	}
+	return idLiteral(column, id)
 }
 
 // idLiteral returns an untyped literal. A binary id may be written as 0x….
@@ -79,7 +92,7 @@ func canHold(column source.Column, id string) bool {
 func requireValidIDs(ids []string, lists []*tableList) error {
 	for _, id := range ids {
 		if len(lists) > 0 && !slices.ContainsFunc(lists, func(l *tableList) bool { return canHold(l.id, id) }) {
-			return fault.Config(fault.CodeConfig, "write the id as the table has it", nil,
+			return fault.Config(fault.CodeConfig, "write the id as that column has it; select by any other value with --where", nil,
 				"%q is not a valid id: column %q of table %s has type %s", id, lists[0].id.Name, lists[0].name, lists[0].id.Type)
 		}
 	}

@@ -46,6 +46,18 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 	return maintenance.Open(ctx, db, cfg)
 }
 
+// CheckMaintenanceURL connects once, and returns a fault if the server rejects a parameter of the URL, which no retry
+// can fix. It leaves other errors to Maintain.
+func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
+	db, err := s.dialer.connect(ctx, nil)
+	if err == nil {
+		db.Close()
+	} else if client.RejectedParameter(err) {
+		return maintain.AboutMaintenanceURL(err)
+	}
+	return nil
+}
+
 // requireSameDatabase tests whether reader sees an advisory lock that db holds. Such a lock belongs to one database of
 // one running server. The system identifier would not do: a restored backup or a promoted clone has the same.
 func requireSameDatabase(ctx context.Context, db *catalog.Conn, reader source.Source) error {

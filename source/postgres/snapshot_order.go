@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
@@ -35,6 +36,15 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {
 			return nil, err
 		}
+		if o := orders[i]; o.Unchecked != nil {
+			tied, err := s.cfg.exists(ctx, db, t, "SELECT FROM "+from+snapshot.WhereClause(s.cfg.Where)+snapshot.TiesClause(o.Unchecked))
+			if err != nil {
+				return nil, err
+			}
+			if tied {
+				o.WarnOfTies(s.log, t.String())
+			}
+		}
 	}
 	return orders, nil
 }
@@ -44,10 +54,21 @@ const sqlQuotes = `'"`
 
 func (c Snapshot) tableInfo(ctx context.Context, db *catalog.Conn, t pgsql.Table) (snapshot.TableInfo, error) {
 	columns, key, err := db.ColumnsAndKey(ctx, t)
-	return snapshot.TableInfo{
+	if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	table, _, err := db.Describe(ctx, t)
+	if err != nil {
+		return snapshot.TableInfo{}, err
+	}
+	info := snapshot.TableInfo{
 		Name: t.String(), Columns: sortColumns(columns), Key: sortColumns(key),
-		Aggregate: func() ([]string, bool) { return c.aggregateColumns(ctx, db, t) },
-	}, err
+		Aggregate: func() ([]string, bool) { return c.aggregateColumns(table) },
+	}
+	if c.Timestamp != nil {
+		info.Timestamp = c.Timestamp(table)
+	}
+	return info, nil
 }
 
 func anyPartial(orders []snapshot.Order) bool {
@@ -57,10 +78,15 @@ func anyPartial(orders []snapshot.Order) bool {
 func sortColumns(columns []catalog.Column) []snapshot.Column {
 	out := make([]snapshot.Column, len(columns))
 	for i, c := range columns {
-		out[i] = snapshot.Column{Name: c.Name, Expr: pgsql.Quote(c.Name)}
+		out[i] = snapshot.Column{Name: c.Name, Expr: pgsql.Quote(c.Name), NotNull: c.NotNull}
 		switch c.BaseType {
 		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.NumericOID:
 			out[i].Type = snapshot.Integer
+			if !c.NotNull {
+				out[i].Expr = fmt.Sprintf("coalesce(%s, 0)", out[i].Expr)
+			}
+		case pgtype.XID8OID:
+			out[i].Type = snapshot.TransactionID
 		case pgtype.DateOID:
 			out[i].Type = snapshot.Date
 		case pgtype.TimestampOID, pgtype.TimestamptzOID:
@@ -73,11 +99,9 @@ func sortColumns(columns []catalog.Column) []snapshot.Column {
 	return out
 }
 
-// aggregateColumns implements snapshot.TableInfo.Aggregate. On error it reports the aggregate as
-// unknown, which restricts ChooseOrder to orders that do not depend on it.
-func (c Snapshot) aggregateColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table) (columns []string, known bool) {
-	table, _, err := db.Describe(ctx, t)
-	if err != nil || c.Aggregate == nil {
+// aggregateColumns implements snapshot.TableInfo.Aggregate.
+func (c Snapshot) aggregateColumns(table *source.Table) (columns []string, known bool) {
+	if c.Aggregate == nil {
 		return nil, false
 	}
 	names, known := c.Aggregate(table)
@@ -99,16 +123,20 @@ func (c Snapshot) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Tab
 		query += keyword + " ((" + strings.Join(o.By, ") IS NULL OR (") + ") IS NULL)"
 		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
 	case len(o.Unique) > 0:
-		unique := strings.Join(o.Unique, ", ")
-		query += " GROUP BY " + unique + " HAVING count(*) > 1"
-		violation = "it has no integer key, and some rows have the same " + unique
+		query += snapshot.TiesClause(o.Unique)
+		violation = "it has no integer key, and some rows have the same " + strings.Join(o.Unique, ", ")
 	}
-	var found bool
-	if err := db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&found); err != nil {
-		return c.explain(db, t, err)
-	}
+	found, err := c.exists(ctx, db, t, query)
 	if found && violation != "" {
 		return snapshot.OrderError(t.String(), violation)
 	}
-	return nil
+	return err
+}
+
+// exists reports whether a query of t returns a row.
+func (c Snapshot) exists(ctx context.Context, db *catalog.Conn, t pgsql.Table, query string) (found bool, err error) {
+	if err := db.QueryRow(ctx, "SELECT EXISTS ("+query+")").Scan(&found); err != nil {
+		return false, c.explain(db, t, err)
+	}
+	return found, nil
 }

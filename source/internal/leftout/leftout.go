@@ -21,6 +21,8 @@ const (
 // Reader queries one table in a fixed view, regardless of any row filter of the log. The server must end each query
 // after limit, and a failed query must leave the view usable.
 type Reader interface {
+	// HasIDs reports whether a column identifies the rows. If none does, Scan passes nil ids.
+	HasIDs() bool
 	// Scan visits the rows that satisfy an SQL condition, or all rows if it is "". Integer ids come in ascending order.
 	// The arguments are as for source.RowSet.Add, and id is valid only during the call.
 	Scan(ctx context.Context, condition string, limit time.Duration, visit func(id []byte, created time.Time)) error
@@ -49,6 +51,9 @@ func Describe(ctx context.Context, r Reader, table, filter string, log *zap.Logg
 			log.Warn("cannot list the table's existing rows; purge, marking and recover treat the rows that may be among them as not delivered",
 				zap.String("table", table), zap.Bool("bounded", !set.Unbounded()), zap.Error(err))
 		}
+	}
+	if !r.HasIDs() && !set.Empty() {
+		return source.RowSet{Partial: true, MaxCreated: set.MaxCreated}
 	}
 	if set.Partial && filter != "" {
 		// After an error the list is incomplete, which only leaves more rows in doubt.

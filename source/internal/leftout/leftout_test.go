@@ -17,6 +17,8 @@ type slowTable struct {
 	maxCreated time.Time
 }
 
+func (slowTable) HasIDs() bool { return true }
+
 func (slowTable) Scan(_ context.Context, condition string, _ time.Duration, visit func([]byte, time.Time)) error {
 	if condition == "selected" {
 		visit([]byte("2"), time.Unix(2, 0))
@@ -60,5 +62,31 @@ func TestQueueKeepsTheLastAttempt(t *testing.T) {
 	q.Add(source.TableStart{Table: "a"})
 	if starts := q.Take(); len(starts) != 2 || starts[1].Table != "a" || starts[1].Unknown || len(q.Take()) > 0 {
 		t.Errorf("%+v", starts)
+	}
+}
+
+// anonymousTable has no id column, and one row for each creation time.
+type anonymousTable struct {
+	slowTable
+	created []time.Time
+}
+
+func (anonymousTable) HasIDs() bool { return false }
+
+func (a anonymousTable) Scan(_ context.Context, _ string, _ time.Duration, visit func([]byte, time.Time)) error {
+	for _, at := range a.created {
+		visit(nil, at)
+	}
+	return nil
+}
+
+func TestRowsWithoutIDsAreBoundedByTime(t *testing.T) {
+	t.Parallel()
+	if set := Describe(t.Context(), anonymousTable{}, "outbox", "", zap.NewNop()); !set.Empty() {
+		t.Errorf("an empty table has the rows %+v", set)
+	}
+	set := Describe(t.Context(), anonymousTable{created: []time.Time{time.Unix(2, 0), time.Unix(1, 0)}}, "outbox", "", zap.NewNop())
+	if set.Contains([]byte("a"), time.Unix(2, 0)) != source.MaybeMember || set.Contains([]byte("a"), time.Unix(3, 0)) != source.NotMember {
+		t.Errorf("set %+v", set)
 	}
 }

@@ -23,7 +23,7 @@ func ReadOnlyError() error {
 
 // NoCreationColumnError reports that the age of a table's rows is unknown.
 func NoCreationColumnError(table string) error {
-	return fault.Config(fault.CodeTableUnusable, "name a timestamp column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows", nil,
+	return fault.Config(fault.CodeTableUnusable, "name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP, or use an age of 0s to purge all delivered rows", nil,
 		"table %s has no creation time column, so the age of its rows is unknown; nothing was deleted", table)
 }
 

@@ -17,6 +17,12 @@ const (
 	listBytes = 1 << 20
 )
 
+// NoRowIDError reports that an action, such as "purging", is impossible because no column identifies a table's rows.
+func NoRowIDError(table, action string) error {
+	return fault.Config(fault.CodeTableUnusable, "set OUTBOXD_COLUMN_ROW_ID to a unique column, such as the primary key", nil,
+		"the event id of table %s is a JSON member, and %s needs a column that identifies each row; nothing was changed", table, action)
+}
+
 // ListBuffer collects one table's query results for source.Lister.
 type ListBuffer struct {
 	Table  *source.Table

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 )
 
@@ -18,13 +20,15 @@ const (
 	Integer
 	Timestamp
 	Date
+	TransactionID // Postgres xid8
 )
 
 // Column is a column that may be part of a sort order.
 type Column struct {
-	Name string
-	Expr string // SQL expression that sorts by the column
-	Type ColumnType
+	Name    string
+	Expr    string // SQL expression that sorts by the column
+	Type    ColumnType
+	NotNull bool
 }
 
 // TableInfo is what ChooseOrder needs to know about a table.
@@ -35,6 +39,8 @@ type TableInfo struct {
 	// Aggregate returns the quoted columns that identify a row's aggregate. It returns no columns if
 	// each row is its own aggregate, and known is false if no column identifies it.
 	Aggregate func() (columns []string, known bool)
+	// Timestamp is the column of OUTBOXD_COLUMN_TIMESTAMP, or "".
+	Timestamp string
 }
 
 // Order is the sort order of one table's snapshot.
@@ -51,7 +57,10 @@ type Order struct {
 	Custom bool
 	// Partial is set if the table has no key, so rows can tie.
 	Partial bool
-	// CreationColumn is the name of the creation time column if By starts with it.
+	// Unchecked lists expressions in which rows of one aggregate must not be equal, if no column identifies the
+	// aggregate. The source should warn if any rows are.
+	Unchecked []string
+	// CreationColumn is the name of the creation time column if By starts with it and it is a timestamp.
 	CreationColumn string
 }
 
@@ -79,17 +88,45 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	if known && len(aggregate) == 0 {
 		return Order{By: appendKey(nil, t.Key)}, nil
 	}
-	if created, ok := creationTime(t.Columns); ok {
-		o := Order{By: appendKey([]string{created.Expr}, t.Key), Decisive: 1, CreationColumn: created.Name}
-		if known {
-			o.Unique = append(slices.Clone(aggregate), created.Expr)
-		}
-		return o, nil
+	if len(t.Key) == 2 && t.Key[0].Type == TransactionID && t.Key[1].Type == Integer { // as in Watermill
+		return Order{By: appendKey([]string{t.Key[1].Expr}, t.Key), Decisive: 2}, nil
+	}
+	if times := columnSet(t.Columns).sortTimes(t.Timestamp); times != nil {
+		return orderByTime(times, t.Key, aggregate, known), nil
 	}
 	if !known {
-		return Order{}, OrderError(t.Name, "it has no integer key and no creation time, and its aggregate IDs are in the payload")
+		return Order{}, OrderError(t.Name, "it has no integer key and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
 	}
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
+}
+
+func orderByTime(times, key []Column, aggregate []string, known bool) Order {
+	o := Order{Decisive: len(times)}
+	if times[0].Type == Timestamp {
+		o.CreationColumn = times[0].Name
+	}
+	for _, c := range times {
+		o.By = append(o.By, c.Expr)
+	}
+	if known {
+		o.Unique = slices.Concat(aggregate, o.By)
+	} else {
+		o.Unchecked = slices.Clone(o.By)
+	}
+	o.By = appendKey(o.By, key)
+	return o
+}
+
+// TiesClause returns the clause that selects groups of rows that are equal in all the expressions.
+func TiesClause(expressions []string) string {
+	return " GROUP BY " + strings.Join(expressions, ", ") + " HAVING count(*) > 1"
+}
+
+// WarnOfTies reports that some rows of a table are equal in o.Unchecked.
+func (o Order) WarnOfTies(log *zap.Logger, table string) {
+	log.Warn("some existing rows have the same creation time; the snapshot sorts them by key, which may not be their commit order",
+		zap.String("table", table), zap.Strings("order", o.By),
+		zap.String("fix", "if one aggregate can have such rows, set OUTBOXD_SNAPSHOT_ORDER_BY before the first start"))
 }
 
 // ListingOrder is ChooseOrder for source.Listing.Ordered. If the table has no usable order, all its rows tie, and By
@@ -143,39 +180,6 @@ func appendKey(by []string, key []Column) []string {
 		}
 	}
 	return by
-}
-
-func creationTime(columns []Column) (Column, bool) {
-	var timestamps []string
-	for _, c := range columns {
-		if c.Type == Timestamp {
-			timestamps = append(timestamps, c.Name)
-		}
-	}
-	name := CreationColumn(timestamps, "")
-	if name == "" {
-		return Column{}, false
-	}
-	return columns[slices.IndexFunc(columns, func(c Column) bool { return c.Name == name })], true
-}
-
-// creationNames are the usual names of a creation time column, best first, in lower case and without underscores.
-var creationNames = []string{"createdat", "createdon", "created", "occurredat", "occurredon", "insertedat", "recordedat", "eventtime", "timestamp"}
-
-// CreationColumn picks the creation time from the names of a table's timestamp columns: preferred if
-// it is among them, otherwise one with a conventional name, otherwise "".
-func CreationColumn(timestamps []string, preferred string) string {
-	if slices.Contains(timestamps, preferred) {
-		return preferred
-	}
-	for _, usual := range creationNames {
-		for _, name := range timestamps {
-			if strings.ReplaceAll(strings.ToLower(name), "_", "") == usual {
-				return name
-			}
-		}
-	}
-	return ""
 }
 
 // parseOrderBy splits a list of SQL expressions at its top-level commas. It rejects a descending

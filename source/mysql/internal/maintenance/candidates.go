@@ -88,7 +88,7 @@ func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []
 
 // read reads by keyset. Its cursor has the literals of s.order.
 func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.Entry, bool, error) {
-	where, created := sqltext.QuoteName(s.order[0])+" IS NOT NULL", "NULL"
+	where := sqltext.QuoteName(s.order[0]) + " IS NOT NULL"
 	if after != "" {
 		values := strings.Split(after, "\x00")
 		if len(values) != len(s.order) {
@@ -96,11 +96,8 @@ func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.En
 		}
 		where = following(s.order, values)
 	}
-	if s.created.Name != "" {
-		created = micros(s.created.quoted())
-	}
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s, %s, %s, %s, %s, %s FROM %s WHERE %s ORDER BY %[6]s LIMIT %[9]d",
-		s.id.quoted(), s.fingerprint(), created, s.unmarked, quoteNames(s.key.Columns), quoteNames(s.order), s.from, where, limit))
+		s.id.quoted(), s.fingerprint(), s.createdMicros(), s.unmarked, quoteNames(s.key.Columns), quoteNames(s.order), s.from, where, limit))
 	if err != nil {
 		return nil, false, err
 	}

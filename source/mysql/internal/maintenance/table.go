@@ -25,7 +25,8 @@ type table struct {
 	columns      []column
 	indexes      []client.Index
 	key          client.Index // the primary key or an equivalent
-	id, created  column       // created has no name if there is no such column
+	id, created  column       // each has no name if there is no such column
+	unix         bool         // created holds a Unix time
 	partitioning string       // the partition and subpartition expressions
 }
 
@@ -96,18 +97,16 @@ func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableN
 		return nil, fmt.Errorf("read the partitions of %s: %w", name, err)
 	}
 	var definitions []binlog.ColumnDefinition
-	var timestamps []string
 	for _, c := range t.columns {
-		if definitions = append(definitions, c.ColumnDefinition); c.IsTimestamp() {
-			timestamps = append(timestamps, c.Name)
-		}
+		definitions = append(definitions, c.ColumnDefinition)
 	}
 	t.described = s.server.SourceTable(s.server.BinlogName(name), definitions)
 	id, created, err := cfg.Columns(t.described)
 	if err != nil {
 		return nil, err
 	}
-	t.id, t.created = t.column(id), t.column(snapshot.CreationColumn(timestamps, created))
+	created, t.unix = snapshot.CreationColumn(t.described, created)
+	t.id, t.created = t.column(id), t.column(created)
 	for _, x := range t.indexes {
 		if x.Unique && x.WholeColumns && !slices.ContainsFunc(x.Columns, t.isInexact) {
 			t.key = x
@@ -124,6 +123,9 @@ func (t *table) isInexact(name string) bool {
 
 // requireKey fails for a table whose rows can be neither paged through nor told apart.
 func (t *table) requireKey() error {
+	if t.id.Name == "" {
+		return snapshot.NoRowIDError(t.name.String(), "purging or marking")
+	}
 	if t.key.Name != "" {
 		return nil
 	}
@@ -152,9 +154,20 @@ func (t *table) indexOn(c column) client.Index {
 func (t *table) fingerprint() string {
 	parts := "CAST(" + t.id.quoted() + " AS BINARY)"
 	if t.created.Name != "" {
-		parts += ", " + micros(t.created.quoted())
+		parts += ", " + t.createdMicros()
 	}
 	return "CRC32(CONCAT_WS(' ', " + parts + "))"
+}
+
+// createdMicros is the expression for source.Candidate.Created.
+func (t *table) createdMicros() string {
+	switch {
+	case t.created.Name == "":
+		return "NULL"
+	case t.unix:
+		return micros(sqltext.FromMicros(snapshot.UnixMicros(t.created.quoted())))
+	}
+	return micros(t.created.quoted())
 }
 
 func micros(expression string) string {
@@ -165,7 +178,7 @@ func micros(expression string) string {
 // local time, so it gets the earlier of the two, by which no row appears older than it is.
 func (t *table) now(ctx context.Context, c column) (time.Time, error) {
 	now := "NOW(6)"
-	if c.DataType != "timestamp" {
+	if c.DataType != "timestamp" && c.isTime() {
 		now = "LEAST(NOW(6), CONVERT_TZ(NOW(6), '+00:00', @@global.time_zone))"
 	}
 	rows, err := t.query(ctx, "SELECT "+micros(now))

@@ -65,7 +65,7 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 	}
 	tlsRequired := c.TLSConfig != nil && !slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
 	var pg *pgconn.PgError
-	badParameter := errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601")
+	badParameter := errors.As(err, &pg) && RejectedParameter(err)
 	switch denied := PermissionDenied(err) && !badParameter; {
 	case denied && replication:
 		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("as a superuser: ALTER ROLE %s REPLICATION", pgsql.Quote(c.User)), cause,
@@ -85,6 +85,12 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 			"the server rejects a parameter of the source URL")
 	}
 	return explain(err)
+}
+
+// RejectedParameter reports whether a connection failed because the server rejects a startup parameter.
+func RejectedParameter(err error) bool {
+	var pg *pgconn.PgError
+	return errors.As(err, &pg) && (pg.File == "guc.c" || pg.Code == "42704" || pg.Code == "42601")
 }
 
 // TooOld reports an unsupported server version.

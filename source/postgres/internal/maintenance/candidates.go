@@ -39,6 +39,9 @@ type scan struct {
 }
 
 func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+	if err := t.requireID(); err != nil {
+		return source.CandidatePage{}, err
+	}
 	s := scan{table: t, unmarked: "true", grants: t.Grants()}
 	if q.Unmarked != nil {
 		m, ok := q.Unmarked.(*marker)
@@ -161,14 +164,11 @@ func (s *scan) readPages(ctx context.Context, after string, limit int) ([]mainta
 }
 
 func (s *scan) read(ctx context.Context, where string, order []string, limit int) ([]maintain.Entry, error) {
-	created, passes := "NULL", "true"
-	if s.created != "" {
-		created = micros(pgsql.Quote(s.created))
-	}
+	passes := "true"
 	if s.rowFilter != "" {
 		passes = "(" + s.rowFilter + ")"
 	}
-	list := append([]string{"tableoid", "ctid", "xmin", pgsql.Quote(s.id.Name), s.fingerprint(), created, s.unmarked, passes}, order...)
+	list := append([]string{"tableoid", "ctid", "xmin", pgsql.Quote(s.id.Name), s.fingerprint(), s.createdMicros(), s.unmarked, passes}, order...)
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s ORDER BY %s LIMIT %d", strings.Join(list, ", "), s.from(), where, strings.Join(order, ", "), limit))
 	if err != nil || len(rows) == 0 {
 		return nil, err

@@ -17,6 +17,9 @@ type deleter struct {
 }
 
 func (t *table) Deleter(ctx context.Context, archiveName string) (source.Deleter, error) {
+	if err := t.requireID(); err != nil {
+		return nil, err
+	}
 	d := &deleter{table: t}
 	if archiveName != "" {
 		var err error

@@ -22,6 +22,9 @@ type marker struct {
 }
 
 func (t *table) Marker(ctx context.Context, assignment string, mapped []string) (source.Marker, error) {
+	if err := t.requireID(); err != nil {
+		return nil, err
+	}
 	columns := make([]maintain.Column, len(t.columns))
 	for i, c := range t.columns {
 		columns[i] = maintain.Column{Name: c.Name, Quoted: pgsql.Quote(c.Name), StartsNull: c.StartsNull, Protected: t.protected(c, mapped)}

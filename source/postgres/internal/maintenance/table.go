@@ -29,6 +29,7 @@ type table struct {
 	key         []string
 	id          source.Column
 	created     string // "" if there is no such column
+	unix        bool   // created holds a Unix time
 	rowFilter   string // of the publication; "" if there is none
 
 	usesSchema  bool // the role has USAGE on it
@@ -113,16 +114,11 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, erro
 	if err != nil {
 		return nil, err
 	}
-	var timestamps []string
-	for _, c := range t.described.Columns {
-		if c.Name == id {
-			t.id = c
-		}
-		if strings.HasPrefix(c.Type, "timestamp") {
-			timestamps = append(timestamps, c.Name)
-		}
+	if i := t.described.Column(id); i >= 0 {
+		t.id = t.described.Columns[i]
 	}
-	t.created, t.history = snapshot.CreationColumn(timestamps, created), newHistory(t)
+	t.created, t.unix = snapshot.CreationColumn(t.described, created)
+	t.history = newHistory(t)
 	return t, nil
 }
 
@@ -149,6 +145,25 @@ func (t *table) fingerprint() string {
 	return `hashtextextended(coalesce(` + pgsql.Quote(t.id.Name) + `::text, '') COLLATE "C", 0)`
 }
 
+// requireID fails for a table whose rows cannot be matched with delivered events.
+func (t *table) requireID() error {
+	if t.id.Name == "" {
+		return snapshot.NoRowIDError(t.name.String(), "purging or marking")
+	}
+	return nil
+}
+
+// createdMicros is the expression for source.Candidate.Created.
+func (t *table) createdMicros() string {
+	switch {
+	case t.created == "":
+		return "NULL"
+	case t.unix:
+		return micros(pgsql.FromMicros(snapshot.UnixMicros(pgsql.Quote(t.created))))
+	}
+	return micros(pgsql.Quote(t.created))
+}
+
 // micros converts a time to microseconds since the Unix epoch, and infinity to NULL.
 func micros(expression string) string {
 	return fmt.Sprintf("CASE WHEN isfinite(%s) THEN (extract(epoch FROM %[1]s) * 1000000)::bigint END", expression)
@@ -158,7 +173,7 @@ func micros(expression string) string {
 // local time, so it gets the earlier of the two, by which no row appears older than it is.
 func (t *table) now(ctx context.Context, c column) (time.Time, error) {
 	now := "now()"
-	if c.Base != pgtype.TimestamptzOID {
+	if c.Base != pgtype.TimestamptzOID && c.isTime() {
 		now = "least(now() AT TIME ZONE 'UTC', localtimestamp)"
 	}
 	rows, err := t.query(ctx, t.useDefaultZone(), "SELECT "+micros(now))
