@@ -26,6 +26,9 @@ type PurgeOptions struct {
 // Purge deletes the old rows that are proven delivered. It needs no lease. After an error, the results say what was
 // deleted until then.
 func Purge(ctx context.Context, c *config.Config, o PurgeOptions, log *zap.Logger) ([]*purge.TableResult, error) {
+	if err := c.RefuseFilter("outboxd purge"); err != nil {
+		return nil, err
+	}
 	prover, err := proof.ForCommand(c, log)
 	if err != nil {
 		return nil, err
