@@ -1,0 +1,55 @@
+package frameworks
+
+import (
+	"bytes"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The functions in this file build a program outside the checkout and return its command line. They download the runtime
+// and the libraries if necessary.
+
+func goProgram(t *testing.T, name string) []string {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), name)
+	output(t, "go", "-C", name, "build", "-o", binary)
+	return []string{binary}
+}
+
+func javaProgram(t *testing.T, name string) []string {
+	t.Helper()
+	tool, classes := output(t, "../services/ctl", "tool", name), t.TempDir()
+	sources, err := filepath.Glob(name + "/*.java")
+	if err != nil {
+		t.Fatal(err)
+	}
+	libs := tool + "/libs/*"
+	output(t, tool+"/bin/javac", append([]string{"-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libs, "-d", classes}, sources...)...)
+	return []string{ // the options shorten the start
+		tool + "/bin/java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", classes + ":" + libs, "com.example.order.Main",
+	}
+}
+
+func phpProgram(t *testing.T, name string) []string {
+	t.Helper()
+	script, err := filepath.Abs(name + "/main.php")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return []string{output(t, "../services/ctl", "tool", name) + "/bin/php", script}
+}
+
+// output runs a command and returns its standard output. It stops the test if the command fails.
+func output(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.Command(name, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return strings.TrimSpace(string(out))
+}
