@@ -2,6 +2,7 @@ package frameworks
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/harness"
@@ -65,7 +66,7 @@ func TestSpringModulith(t *testing.T) {
 
 func TestSymfonyMessenger(t *testing.T) {
 	t.Parallel()
-	program := phpProgram(t, "symfony")
+	program := script(t, "symfony", "php", "main.php")
 	for _, serializer := range []string{"json", "php"} {
 		t.Run(serializer, func(t *testing.T) {
 			t.Parallel()
@@ -84,4 +85,15 @@ func TestSymfonyMessenger(t *testing.T) {
 			s.run(t)
 		})
 	}
+}
+
+func TestDjangoOutboxPattern(t *testing.T) {
+	t.Parallel()
+	db := harness.NewPostgres(t, "postgres")
+	host, port, _ := strings.Cut(db.Addr(), ":")
+	scenario{
+		db: db, topic: harness.Unique("orders_"), program: script(t, "django", "python", "main.py"),
+		env:   map[string]string{"PGHOST": host, "PGPORT": port, "PGDATABASE": db.Name, "PGUSER": "cdc", "PGPASSWORD": "cdc-pw"},
+		table: "published", preset: "django", key: "body:$.customer", snapshot: true,
+	}.run(t)
 }

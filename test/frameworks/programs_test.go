@@ -32,13 +32,13 @@ func javaProgram(t *testing.T, name string) []string {
 	}
 }
 
-func phpProgram(t *testing.T, name string) []string {
+func script(t *testing.T, name, interpreter, file string) []string {
 	t.Helper()
-	script, err := filepath.Abs(name + "/main.php")
+	path, err := filepath.Abs(filepath.Join(name, file))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return []string{output(t, "../services/ctl", "tool", name) + "/bin/php", script}
+	return []string{output(t, "../services/ctl", "tool", name) + "/bin/" + interpreter, path}
 }
 
 // output runs a command and returns its standard output. It stops the test if the command fails.

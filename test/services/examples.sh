@@ -25,6 +25,7 @@ example_tool() {
 framework_tool() {
   local program=$checkout/test/frameworks/$1 pins root install=example_java
   case $1 in
+  django) pins=$(cat - "$program/requirements.txt" <<<"$PYTHON_VERSION $MYPY_VERSION") install=example_python ;;
   symfony) pins="$PHP_SERIES ${SYMFONY_PACKAGES[*]}" install=framework_symfony ;;
   *) pins=$(cat - "$program/pom.xml" <<<"${JAVA_ROOT##*/}") ;;
   esac
@@ -38,7 +39,7 @@ example_python() { # ROOT EXAMPLE
   cached "$runtime" conda_fetch "$runtime" "python=$PYTHON_VERSION"
   "$runtime/run/python" -m venv "$1"
   "$1/bin/pip" install -q --no-cache-dir --only-binary :all: -r "$2/requirements.txt" "mypy==$MYPY_VERSION" ||
-    fail "pip could not fetch the libraries of examples/python"
+    fail "pip could not fetch the libraries of ${2#"$checkout"/}"
 }
 
 example_node() { # ROOT EXAMPLE
