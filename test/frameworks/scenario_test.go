@@ -19,7 +19,10 @@ var orders = []string{
 	"alice:book", "bob:lamp", `alice:27" screen`, `carol:back\slash`, "bob:crème brûlée", "alice:<🎁> & card", "carol:pen", "bob:ink",
 }
 
-var customers = regexp.MustCompile("alice|bob|carol")
+var (
+	customers  = regexp.MustCompile("alice|bob|carol")
+	suggestion = regexp.MustCompile("OUTBOXD_PRESET=[a-z-]+")
+)
 
 // scenario is a framework's program with outboxd between its producer and its consumer.
 type scenario struct {
@@ -47,10 +50,6 @@ func (s scenario) run(t *testing.T) {
 		"OUTBOXD_KAFKA_BROKERS": brokers,
 		"OUTBOXD_CHECKPOINT":    "kafka:" + name + ".checkpoints",
 		"OUTBOXD_TABLES":        s.table,
-		"OUTBOXD_PRESET":        s.preset,
-	}
-	if s.key != "" {
-		connector["OUTBOXD_COLUMN_AGGREGATE_ID"] = s.key
 	}
 	existing := 0
 	if s.snapshot {
@@ -58,6 +57,11 @@ func (s scenario) run(t *testing.T) {
 	}
 
 	sent := s.call(t, "produce", orders[:existing]...)
+	s.requireSuggestion(t, connector)
+	connector["OUTBOXD_PRESET"] = s.preset
+	if s.key != "" {
+		connector["OUTBOXD_COLUMN_AGGREGATE_ID"] = s.key
+	}
 	outboxd := harness.Start(t, harness.Command{Env: connector})
 	outboxd.WaitActive(t)
 	sent += s.call(t, "produce", orders[existing:]...)
@@ -91,6 +95,16 @@ func (s scenario) run(t *testing.T) {
 		if string(r.Key) != key {
 			t.Errorf("the key of %s is %q, want %q", r.Value, r.Key, key)
 		}
+	}
+}
+
+// requireSuggestion requires that check names the preset, which the connector does not have yet.
+func (s scenario) requireSuggestion(t *testing.T, connector map[string]string) {
+	t.Helper()
+	check := harness.Start(t, harness.Command{Args: []string{"check"}, Env: connector})
+	check.Wait(t)
+	if got := suggestion.FindString(check.Stdout()); got != "OUTBOXD_PRESET="+s.preset {
+		t.Errorf("check suggests %q, want the preset %s:\n%s", got, s.preset, check.Stdout())
 	}
 }
 
