@@ -10,15 +10,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
 type importOptions struct {
+	importInput
 	out                               string
-	apply, back                       bool
+	prepare, apply, back              bool
 	offset, offsetsTopic, offsetsFile string // in order of precedence
 }
 
@@ -28,63 +28,74 @@ func newImportDebeziumCommand(p *process) *cobra.Command {
 		Use:   "import-debezium FILE",
 		Short: "Convert a Debezium connector's configuration and offset",
 		Long: `Convert a Debezium connector's configuration to an env file and, with --apply,
-its offset to a checkpoint. FILE is the connector's JSON or the properties file
-of Debezium Server.`,
-		Example: `  outboxd import-debezium connector.json --out outboxd.env
+its offset to a checkpoint. FILE is the connector's JSON or properties, a Strimzi
+resource, a script that registers it, the configuration of Debezium Server, or -
+for stdin. Nothing in it is executed. Changes of behavior are listed on stderr.`,
+		Example: `  outboxd import-debezium connector.json --worker-config compose.yaml --out outboxd.env
   outboxd import-debezium connector.json --env-file outboxd.env --apply
   outboxd import-debezium connector.json --env-file outboxd.env --back`,
 		Args: maxArgs(1),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := p.untilSignal(cmd.Context())
 			defer cancel()
-			return p.importDebezium(ctx, cmd.Flags().Arg(0), o)
+			o.file = cmd.Flags().Arg(0)
+			return p.importDebezium(ctx, o)
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.out, "out", "", "write the env file to `FILE`, with mode 0600, instead of stdout")
+	f.StringVar(&o.workerConfig, "worker-config", "", "take converters, brokers and Kafka security from the Connect worker's `FILE`")
+	f.StringArrayVar(&o.set, "set", nil, "override an option of the connector or worker with `OPTION=VALUE`, or remove it with OPTION=; repeatable")
+	f.BoolVar(&o.resolve, "resolve", false, "resolve placeholders such as ${DB_NAME} and ${file:PATH:KEY} from this environment and its files")
+	f.StringVar(&o.connector, "connector", "", "`NAME` of the connector to take from a file with several")
+	f.BoolVar(&o.prepare, "prepare", false, "create the pgoutput slot for a connector that uses another plugin; leave the connector running")
 	f.BoolVar(&o.apply, "apply", false, "save the connector's offset as the checkpoint; stop the connector first")
 	f.StringVar(&o.offset, "offset", "", "use this offset, in `JSON`, instead of the stored one")
-	f.StringVar(&o.offsetsTopic, "offsets-topic", "", "Kafka Connect's offsets `TOPIC` (default: the connector's own, or connect-offsets)")
+	f.StringVar(&o.offsetsTopic, "offsets-topic", "", "Kafka Connect's offsets `TOPIC` (default: the connector's or the worker's, or connect-offsets)")
 	f.StringVar(&o.offsetsFile, "offsets-file", "", "Debezium Server's offsets `FILE` (default: from its properties)")
 	f.BoolVar(&o.back, "back", false, "print outboxd's position as the body of Kafka Connect's PATCH /connectors/NAME/offsets")
 	p.addYesFlag(cmd)
 	return cmd
 }
 
-func (p *process) importDebezium(ctx context.Context, path string, o importOptions) error {
-	if path == "" {
-		return usageError("import-debezium: FILE is required: the connector's JSON or the properties of Debezium Server")
+func (p *process) importDebezium(ctx context.Context, o importOptions) error {
+	if o.prepare && (o.apply || o.back) {
+		return usageError("import-debezium: --prepare cannot be combined with --apply or --back")
 	}
-	text, err := boundedfile.Read(path, boundedfile.Config)
+	imported, err := p.convertConnector(o.importInput)
 	if err != nil {
-		return usageError("import-debezium: %v", err)
+		return err
 	}
-	imported, err := debezium.Read(text)
-	if err != nil {
-		return usageError("import-debezium: %s: %v", path, err)
-	}
+	convertOnly := !o.prepare && !o.apply && !o.back
 	if o.out != "" {
 		err = writePrivate(o.out, []byte(imported.EnvFile()))
-	} else if !o.apply && !o.back {
+	} else if convertOnly {
 		_, err = fmt.Fprint(p.dataOutput(), imported.EnvFile())
 	}
 	if err != nil {
 		return fmt.Errorf("write the env file: %w", err)
 	}
-	if len(imported.Unsupported) > 0 && p.envFile == "" { // an env file holds the operator's decisions about these options
-		options := make([]string, len(imported.Unsupported))
-		for i, r := range imported.Unsupported {
-			options[i] = r.Option + " " + r.Reason
-		}
-		return fault.Config(fault.CodeConfig, "Resolve each one in the connector's file or in the env file.", nil, "unsupported options: %s", strings.Join(options, "; "))
+	if convertOnly || p.envFile == "" {
+		p.logNotes("import", imported.Warnings)
 	}
-	if !o.apply && !o.back {
+	if len(imported.Unsupported) > 0 && p.envFile == "" {
+		return unsupportedError(imported.Unsupported)
+	}
+	if convertOnly {
+		p.logNotes("unsupported", imported.Unsupported) // the env file holds the operator's decisions about them
+		if imported.Cutover != nil {
+			fmt.Fprint(escaped(p.stderr), imported.Cutover.Steps(o.command(), o.out))
+		}
 		return nil
 	}
 	if err := p.loadImportedConfig(imported); err != nil {
 		return err
 	}
+	imported.TopicPrefix = cmp.Or(imported.TopicPrefix, p.cfg.TopicPrefix) // the operator may have filled in a placeholder
 	p.enableAuditLog()
+	if o.prepare || imported.Cutover != nil {
+		return p.cutOver(ctx, imported, o)
+	}
 	if !o.back {
 		return p.applyOffset(ctx, imported, o)
 	}
@@ -93,6 +104,14 @@ func (p *process) importDebezium(ctx context.Context, path string, o importOptio
 		return err
 	}
 	return p.printJSON(offset.PatchRequest(imported.TopicPrefix))
+}
+
+func unsupportedError(notes []debezium.Note) error {
+	options := make([]string, len(notes))
+	for i, n := range notes {
+		options[i] = n.Option + " " + n.Reason
+	}
+	return fault.Config(fault.CodeConfig, "Resolve each one with --set, --worker-config or --resolve, or in the env file.", nil, "unsupported options: %s", strings.Join(options, "; "))
 }
 
 // writePrivate writes a file with mode 0600, even if it exists with another mode.

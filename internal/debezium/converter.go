@@ -1,45 +1,114 @@
 package debezium
 
-import "strings"
+import (
+	"strings"
+)
 
-const jsonConverter = "org.apache.kafka.connect.json.JsonConverter"
-
-// importConverters imports the key, value and header formats, and returns the value format.
-func (i *Import) importConverters() (value string) {
-	raw := map[string]string{"StringConverter": "raw", "BinaryDataConverter": "raw", "ByteArrayConverter": "raw", "ByteBufferConverter": "raw"}
-	i.importConverter("key.converter", "KEY_FORMAT", raw)
-	// StringConverter prints non-text headers much like SimpleHeaderConverter, Connect's default.
-	i.importConverter("header.converter", "HEADER_FORMAT", map[string]string{"SimpleHeaderConverter": "connect", "StringConverter": "connect", "": "connect"})
-	return i.importConverter("value.converter", "PAYLOAD_FORMAT", raw)
+// A converter is the class that serializes one part of a record.
+type converter struct {
+	option string // that names the class, and is the prefix of its options
+	class  string // without the package
 }
 
-func (i *Import) importConverter(option, setting string, formats map[string]string) (format string) {
-	class := simpleClassName(i.take(option, ""))
-	schemas := i.takeBool(option+".schemas.enable", true)
-	format, known := formats[class]
+// converterOf returns the converter of a record's key, value or header. Kafka Connect takes the
+// class and its options from the same place: the connector if it names a class, or else the worker.
+func (i *Import) converterOf(part string) converter {
+	option := part + ".converter"
+	if !i.has(option) && i.hasWorker {
+		for _, o := range i.withPrefix(option + ".") {
+			if i.used[o] = true; !i.overridden[o] {
+				i.ignoreAndWarn(o, "has no effect, because the connector does not set "+option+": Kafka Connect uses the worker's converter with the worker's options")
+			}
+		}
+		option = worker + option
+	}
+	return converter{option, simpleClassName(i.take(option, ""))}
+}
+
+// importConverters imports the key, value and header formats.
+func (m *mapping) importConverters() {
+	key, value, header := m.converterOf("key"), m.converterOf("value"), m.converterOf("header")
+	m.keyFormat, m.valueFormat, m.headerFormat = m.formatOfKey(key), m.formatOfValue(value), m.formatOfHeaders(header)
+	m.setEvent("KEY_FORMAT", m.keyFormat, key.option)
+	m.setEvent("HEADER_FORMAT", m.headerFormat, header.option)
+	m.setEvent("PAYLOAD_FORMAT", m.valueFormat, value.option)
+	if strings.HasPrefix(m.keyFormat, "connect-json") {
+		m.warn(key.option, "a row whose key column is NULL is sent without a key, where JsonConverter writes a JSON null")
+	}
+}
+
+func (m *mapping) formatOfKey(c converter) string {
+	if delegate, ok := m.delegateOf(c); ok && m.format(delegate) != "raw" {
+		m.reject(c.option, "writes a binary key as it is and any other through its delegate: name the converter that fits the key column with "+setFlag(c.option, "CLASS"))
+		return ""
+	}
+	return m.format(c)
+}
+
+func (m *mapping) formatOfValue(c converter) string {
+	delegate, ok := m.delegateOf(c)
 	switch {
-	case known:
-	case class == "JsonConverter" && schemas:
-		format = "connect-json-schema"
-	case class == "JsonConverter":
-		format = "connect-json"
-	case class == "":
-		i.reject(option, "is inherited from the worker: copy it and "+option+".schemas.enable from the worker's configuration into this file")
-	case class == "CloudEventsConverter":
-		i.reject(option, "writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
-	case option == "value.converter":
-		i.reject(option, class+" is not supported: have the application serialize the payload into a binary column, which is published unchanged")
-	default:
-		i.reject(option, class+" is not supported")
-	}
-	if format == "" {
-		i.markUsed(option + ".")
-	}
-	for o := range i.options {
-		if strings.HasPrefix(o, option+".delegate.") {
-			i.ignore(o, "applies to heartbeats, which outboxd does not publish")
+	case ok && (m.expand || m.hasEnvelope()): // the value is not binary
+		c = delegate
+	case ok:
+		for _, option := range m.withPrefix(c.option + ".delegate.") {
+			m.ignore(option, "applies to heartbeats, which outboxd does not publish")
+		}
+		if delegate.class != "StringConverter" {
+			m.warn(c.option, "is assumed to receive a binary payload column; a text or JSON column goes through the delegate, so in that case pass "+setFlag(c.option, delegate.class))
 		}
 	}
-	i.set(setting, format)
-	return format
+	if c.class == "AvroConverter" {
+		return m.importAvro(c)
+	}
+	return m.format(c)
+}
+
+func (m *mapping) formatOfHeaders(c converter) string {
+	switch c.class {
+	case "", "SimpleHeaderConverter", "StringConverter": // which print a column's value alike
+		return "connect"
+	case "JsonConverter":
+		return m.format(c)
+	}
+	return m.refuseConverter(c, c.class+" is not supported")
+}
+
+// delegateOf returns the converter that BinaryDataConverter uses for values that are not binary.
+func (m *mapping) delegateOf(c converter) (converter, bool) {
+	option := c.option + ".delegate.converter.type"
+	if c.class != "BinaryDataConverter" && c.class != "ByteBufferConverter" || !m.has(option) {
+		return converter{}, false
+	}
+	return converter{option, simpleClassName(m.take(option, ""))}, true
+}
+
+// format returns the format that matches a converter of keys or values. It refuses the converter and returns "" if there is none.
+func (m *mapping) format(c converter) string {
+	switch c.class {
+	case "StringConverter":
+		if option := m.first(c.option+".converter.encoding", c.option+".encoding"); m.has(option) && !m.is(option, "utf8", "utf-8") {
+			m.reject(option, "is not UTF-8, the only encoding that outboxd writes")
+		}
+		return "raw"
+	case "BinaryDataConverter", "ByteArrayConverter", "ByteBufferConverter":
+		return "raw"
+	case "JsonConverter":
+		if m.takeBool(c.option+".schemas.enable", true) {
+			return "connect-json-schema"
+		}
+		return "connect-json"
+	case "":
+		return m.refuseConverter(c, "is inherited from the worker, and the import does not guess it: pass the worker's configuration with --worker-config FILE, or its values, such as "+
+			setFlag(c.option, "JsonConverter")+" "+setFlag(c.option+".schemas.enable", "true")+" (the defaults of the Debezium image) or "+setFlag(c.option, "StringConverter"))
+	case "CloudEventsConverter":
+		return m.refuseConverter(c, "writes Debezium-specific CloudEvents: use OUTBOXD_PAYLOAD_FORMAT=cloudevents or cloudevents-json instead")
+	}
+	return m.refuseConverter(c, c.class+" is not supported: have the application serialize it into a binary column, which is published unchanged")
+}
+
+func (m *mapping) refuseConverter(c converter, reason string) (format string) {
+	m.reject(c.option, reason)
+	m.markUsed(c.option + ".")
+	return ""
 }

@@ -2,12 +2,13 @@
 // connector that uses the Outbox Event Router. Every option is mapped to a setting,
 // ignored with a reason, or reported as unsupported; none is silently dropped.
 //
-// parse.go reads the configuration file formats. source.go, router.go and
-// converter.go map options to settings, and options.go classifies the rest.
-// docs/debezium.md describes how each option affects records.
+// Package connectconfig reads the file formats. Convert lists the steps of the
+// translation, each of which has its own file. docs/debezium.md describes how each
+// option affects records.
 package debezium
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -17,152 +18,116 @@ import (
 // Setting is an outboxd variable and its value.
 type Setting struct{ Name, Value string }
 
-// Note explains why an option is ignored, in whole or in part, or unsupported.
+// Note explains what the import does with an option. It never contains a secret.
 type Note struct{ Option, Reason string }
 
 // Import is a connector's configuration translated to outboxd settings.
 type Import struct {
 	Kind               string // postgres, mysql, mariadb
 	Name               string // connector name in the offset keys; "": match any
-	TopicPrefix        string
-	OffsetsTopic       string // connector-specific offsets topic; "": the worker's
-	OffsetsFile        string // Debezium Server's offsets file; "": none
+	TopicPrefix        string // "": not known
+	OffsetsTopic       string // the connector's or the worker's offsets topic; "": not known
+	OffsetsFile        string // offsets file of Debezium Server or a standalone worker; "": none
 	Settings           []Setting
-	Ignored            []Note
-	Unsupported        []Note // unsupported options, which must be resolved before migrating
-	DriverAdvancesSlot bool   // Postgres: the driver confirms WAL without events, so the slot may be past the offset
+	Ignored            []Note   // options that outboxd does not need
+	Warnings           []Note   // changes of behavior, assumptions, and options that Debezium ignores too
+	Unsupported        []Note   // unsupported options, which must be resolved before migrating
+	DriverAdvancesSlot bool     // Postgres: the driver confirms WAL without events, so the slot may be past the offset
+	Cutover            *Cutover // Postgres: not nil if the connector's slot cannot be reused
 
-	server      bool // Debezium Server, not Kafka Connect
-	options     map[string]string
-	used        map[string]bool
-	isReference map[string]bool // options whose value is a ${…} reference
+	configuration
+	used       map[string]bool
+	unresolved map[string]bool     // options that are needed but contain a placeholder
+	origins    map[string][]string // by variable, the options it was derived from
+	deferred   []Setting           // variables that the operator supplies later, with stand-ins for validation
+	carried    []Setting           // variables whose values contain a placeholder
 }
 
-// Read translates a connector's JSON (flat or nested under "config"), a standalone
-// worker's connector properties, or Debezium Server's properties.
-func Read(file []byte) (*Import, error) {
-	i := &Import{options: map[string]string{}, used: map[string]bool{}, isReference: map[string]bool{}}
-	if err := i.read(file); err != nil {
+// Read translates a connector's configuration on its own.
+func Read(file []byte) (*Import, error) { return Convert(Input{Connector: file}) }
+
+// Convert translates a connector's configuration. It returns an error if the input is
+// not an outbox connector, and reports all other problems in Unsupported.
+func Convert(in Input) (*Import, error) {
+	i := &Import{used: map[string]bool{}, unresolved: map[string]bool{}, origins: map[string][]string{}}
+	if err := i.load(in); err != nil {
 		return nil, err
 	}
-	class := i.take("connector.class", "")
-	switch {
-	case strings.HasSuffix(class, "PostgresConnector"):
-		i.Kind = "postgres"
-	case strings.HasSuffix(class, "MySqlConnector"):
-		i.Kind = "mysql"
-	case strings.HasSuffix(class, "MariaDbConnector"):
-		i.Kind = "mariadb"
-	default:
-		return nil, fmt.Errorf("connector.class %q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", class)
+	if err := i.importKind(); err != nil {
+		return nil, err
 	}
-	router, err := i.findRouter()
+	chain, err := i.readChain()
 	if err != nil {
 		return nil, err
 	}
-	i.TopicPrefix = i.take("topic.prefix", i.take("database.server.name", ""))
-	if name := connectorName(i.Name); name != "" {
-		i.set("NAME", name)
-	} else { // Debezium Server uses the same engine name in every deployment
-		i.set("NAME", connectorName(i.TopicPrefix))
-	}
-	i.importSource(i.tables(i.tableFilter(router)))
-	i.importRouter(router)
+	i.importNames()
+	tables := i.outboxTables(chain)
+	i.importSource(tables)
+	i.importRouters(chain, tables)
 	i.importProducer()
-	i.set("TOPIC_PREFIX", i.TopicPrefix)
-	i.OffsetsTopic = i.take("offsets.storage.topic", i.take("offset.storage.topic", ""))
-	i.OffsetsFile = i.take("offset.storage.file.filename", "")
-	i.classifyRemaining()
-	byOption := func(a, b Note) int { return strings.Compare(a.Option, b.Option) }
-	slices.SortFunc(i.Ignored, byOption)
-	slices.SortFunc(i.Unsupported, byOption)
+	i.importTopicCreation()
+	i.locateOffsets()
+	i.listChanges()
+	i.classifyRemaining(routerPrefixes(chain))
+	i.validate()
+	for _, notes := range [][]Note{i.Ignored, i.Warnings, i.Unsupported} {
+		slices.SortStableFunc(notes, func(a, b Note) int { return strings.Compare(a.Option, b.Option) })
+	}
 	return i, nil
+}
+
+func (i *Import) importKind() error {
+	class := i.take("connector.class", "")
+	switch strings.TrimSuffix(simpleClassName(class), "Connector") { // Kafka Connect accepts both aliases
+	case "Postgres":
+		i.Kind = "postgres"
+	case "MySql":
+		i.Kind = "mysql"
+	case "MariaDb":
+		i.Kind = "mariadb"
+	default:
+		return fmt.Errorf("connector.class %q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", class)
+	}
+	return nil
+}
+
+// simpleClassName strips the package from a class name. Kafka Connect accepts either form.
+func simpleClassName(class string) string { return class[strings.LastIndexByte(class, '.')+1:] }
+
+func (i *Import) importNames() {
+	prefix := i.first("topic.prefix", "database.server.name")
+	i.TopicPrefix = i.peek(prefix)
+	if !i.server { // Debezium Server uses the same engine name in every deployment
+		i.used["name"] = true
+		if i.Name = i.peek("name"); i.Name == "" && i.has("name") {
+			i.warn("name", "contains a placeholder, so outboxd is named after the topic prefix, and the offset is found by that prefix alone")
+		}
+	}
+	i.set("NAME", i.outboxdName(), "name")
+	i.copyOption("TOPIC_PREFIX", prefix, "")
 }
 
 var notInName = regexp.MustCompile(`[^a-z0-9-]+`)
 
-func connectorName(name string) string {
-	name = strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "-")
-	return strings.TrimRight(name[:min(len(name), 40)], "-")
-}
-
-// take marks option as used and returns its value, or fallback if it has none. A value
-// that cannot be written as a setting is reported as unsupported.
-func (i *Import) take(option, fallback string) string {
-	i.used[option] = true
-	value := i.options[option]
-	var reason string
-	switch {
-	case value == "":
-		return fallback
-	case i.isReference[option]:
-		reason = "is a reference, which outboxd does not resolve: replace it with the value"
-	case strings.ContainsAny(value, "\r\n\x00"):
-		reason = "has more than one line"
-	default:
-		return value
+// outboxdName returns the value of OUTBOXD_NAME, or "" to let outboxd derive it.
+func (i *Import) outboxdName() string {
+	clean := func(name string) string {
+		name = strings.Trim(notInName.ReplaceAllString(strings.ToLower(name), "-"), "-")
+		return strings.TrimRight(name[:min(len(name), 40)], "-")
 	}
-	delete(i.options, option)
-	i.reject(option, reason)
-	return fallback
+	return cmp.Or(clean(i.Name), clean(i.TopicPrefix))
 }
 
-// takeBool is like take, for a boolean option, which it parses as Java does.
-func (i *Import) takeBool(option string, fallback bool) bool {
-	if v := i.take(option, ""); v != "" {
-		return strings.EqualFold(v, "true")
-	}
-	return fallback
-}
-
-// markUsed marks all options with prefix as used, when another option's note covers them.
-func (i *Import) markUsed(prefix string) {
-	for option := range i.options {
-		if strings.HasPrefix(option, prefix) {
-			i.used[option] = true
-		}
+// locateOffsets finds where the connector's offset is stored.
+func (i *Import) locateOffsets() {
+	topic := i.first("offsets.storage.topic", worker+"offset.storage.topic", "offset.storage.topic")
+	file := i.first(worker+"offset.storage.file.filename", "offset.storage.file.filename")
+	i.used[topic], i.used[file] = true, true
+	i.OffsetsTopic = i.peek(topic)
+	if !i.has(worker + "offset.storage.topic") { // a distributed worker has no offsets file
+		i.OffsetsFile = i.peek(file)
 	}
 }
 
-func (i *Import) set(name, value string) {
-	if value != "" {
-		i.Settings = append(i.Settings, Setting{"OUTBOXD_" + name, value})
-	}
-}
-
-func (i *Import) ignore(option, reason string) {
-	i.used[option] = true
-	i.Ignored = append(i.Ignored, Note{option, reason})
-}
-
-func (i *Import) reject(option, reason string) {
-	i.used[option] = true
-	i.Unsupported = append(i.Unsupported, Note{option, reason})
-}
-
-// EnvFile renders the import as a file for --env-file.
-func (i *Import) EnvFile() string {
-	var b strings.Builder
-	comment := func(what string, n Note) {
-		b.WriteString("# " + strings.Join(strings.Fields(what+n.Option+": "+n.Reason), " ") + "\n") // an option name may contain newlines
-	}
-	b.WriteString("# Generated from a Debezium connector configuration. It may contain a password.\n")
-	for _, n := range i.Unsupported {
-		comment("REFUSED ", n)
-	}
-	for _, s := range i.Settings {
-		value := s.Value
-		if strings.ContainsAny(value, "\"'# \t") {
-			quote := `'`
-			if strings.Contains(value, "'") {
-				quote = `"`
-			}
-			value = quote + value + quote
-		}
-		fmt.Fprintf(&b, "%s=%s\n", s.Name, value)
-	}
-	for _, n := range i.Ignored {
-		comment("ignored ", n)
-	}
-	return b.String()
-}
+// isVersion1 reports whether the configuration lacks topic.prefix, which Debezium 2 and later require.
+func (i *Import) isVersion1() bool { return !i.has("topic.prefix") && i.has("database.server.name") }

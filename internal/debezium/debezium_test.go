@@ -85,7 +85,7 @@ func TestMapsOptionsToSettings(t *testing.T) {
 		{options{smt + "table.fields.additional.error.on.missing": "false"}, []string{"OUTBOXD_ON_MISSING_COLUMN=ignore"}},
 		{options{smt + "table.field.additional.missing": "error"}, []string{"-OUTBOXD_ON_MISSING_COLUMN"}},
 		{options{smt + "table.expand.json.payload": true, "value.converter.schemas.enable": false}, []string{"OUTBOXD_EXPAND_JSON=true", "OUTBOXD_PAYLOAD_FORMAT=connect-json"}},
-		{options{smt + "table.expand.json.payload": "true", "value.converter": "a.StringConverter"}, []string{"-OUTBOXD_EXPAND_JSON", "OUTBOXD_PAYLOAD_FORMAT=raw"}},
+		{options{smt + "table.expand.json.payload": "true"}, []string{"OUTBOXD_EXPAND_JSON=true", "OUTBOXD_PAYLOAD_FORMAT=connect-json-schema"}},
 		{options{smt + "table.op.invalid.behavior": "fatal"}, []string{"OUTBOXD_ON_UPDATE=stop"}},
 		{options{smt + "table.op.invalid.behavior": "error"}, []string{"OUTBOXD_ON_UPDATE=warn"}},
 		{options{smt + "route.by.field": "kind"}, []string{"OUTBOXD_TOPIC_ROUTE_BY=kind"}},
@@ -131,32 +131,27 @@ func TestReportsUnsupportedOptions(t *testing.T) {
 		options     options
 		option, why string
 	}{
-		{options{"plugin.name": nil}, "plugin.name", "setup --start now"},
-		{options{"plugin.name": "decoderbufs"}, "plugin.name", "setup --start now"},
-		{options{"value.converter": "io.confluent.connect.avro.AvroConverter", "value.converter.schema.registry.url": "http://r"}, "value.converter", "AvroConverter"},
+		{options{"value.converter": "io.confluent.connect.avro.AvroConverter"}, "value.converter", "schema.registry.url"},
 		{options{"key.converter": nil}, "key.converter", "inherited from the worker"},
 		{options{"value.converter": nil}, "value.converter", "inherited from the worker"},
 		{options{"key.converter": "org.apache.kafka.connect.converters.LongConverter"}, "key.converter", "LongConverter"},
 		{options{"value.converter": "io.debezium.converters.CloudEventsConverter"}, "value.converter", "cloudevents"},
 		{options{"transforms": "outbox,x", "transforms.x.type": "a.B", "transforms.x.c": "1"}, "transforms.x.type", "a.B"},
-		{options{"transforms": "outbox,more", "transforms.more.type": "io.debezium.transforms.outbox.EventRouter", "transforms.more.route.by.field": "x"}, "transforms.more.type", "second router"},
 		{options{smt + "route.topic.regex": "(?=a).*"}, smt + "route.topic.regex", "look-ahead"},
 		{options{smt + "route.topic.regex": "[a-z&&[^x]]+"}, smt + "route.topic.regex", "intersection"}, // RE2 would interpret it differently
-		{options{smt + "route.topic.replacement": "$7"}, smt + "route.topic.regex", "replacement"},
-		{options{smt + "table.expand.json.payload": "true"}, smt + "table.expand.json.payload", "schemas.enable=false"},
+		{options{smt + "route.topic.replacement": "$7"}, smt + "route.topic.replacement", "valid group"},
+		{options{smt + "table.expand.json.payload": "true", "value.converter": "StringConverter"}, smt + "table.expand.json.payload", "Struct{"},
 		{options{smt + "table.fields.additional.placement": "type:envelope", "value.converter": "StringConverter"}, smt + "table.fields.additional.placement", "JsonConverter"},
 		{options{"table.include.list": "public.out.*"}, "table.include.list", "pattern"},
-		{options{"table.include.list": nil}, "table.include.list", "list each"},
+		{options{"table.include.list": nil}, "table.include.list", "is not set"},
 		{options{"table.include.list": "public.outbox,public.customers", smt + "predicate": "p", "predicates": "p", "predicates.p.type": "TopicNameMatches", "predicates.p.pattern": `.*\.outbox`}, "table.include.list", "public.customers"},
 		{options{smt + "predicate": "p", "predicates": "p", "predicates.p.type": "a.HasHeaderKey"}, "predicates.p.type", "HasHeaderKey"},
 		{options{"database.hostname": "${env:HOST}", "database.user": "x"}, "database.hostname", "reference"},
 		{options{"topic.prefix": "a\nOUTBOXD_ON_REJECT=skip"}, "topic.prefix", "more than one line"},
-		{options{"decimal.handling.mode": "string"}, "decimal.handling.mode", "decimal numbers"},
-		{options{"binary.handling.mode": "base64"}, "binary.handling.mode", "binary columns"},
+		{options{"decimal.handling.mode": "string", smt + "table.fields.additional.placement": "paid:envelope"}, "decimal.handling.mode", "decimal numbers"},
+		{options{"binary.handling.mode": "hex"}, "binary.handling.mode", "binary columns"},
 		{options{"producer.override.partitioner.class": "a.B"}, "producer.override.partitioner.class", "aggregates would move"},
 		{options{"column.mask.hash.SHA-256.with.salt.x": "a.b.c"}, "column.mask.hash.SHA-256.with.salt.x", "stored values"},
-		{options{"frobnicate": "1"}, "frobnicate", "not known"},
-		{options{"a\nOUTBOXD_ON_REJECT=skip\n": "1"}, "a\nOUTBOXD_ON_REJECT=skip\n", "not known"},
 	} {
 		i := tc.options.read(t)
 		if len(i.Unsupported) != 1 || i.Unsupported[0].Option != tc.option || !strings.Contains(i.Unsupported[0].Reason, tc.why) {
@@ -185,10 +180,10 @@ func TestRejectsFilesThatAreNotOutboxConnectors(t *testing.T) {
 	for text, reason := range map[string]string{
 		`{"connector.class": "io.debezium.connector.mysql.MySqlConnector"}`: "not an outbox relay",
 		`{"connector.class": "x.OracleConnector"}`:                          "OracleConnector",
-		`{"connector.class": {"a": 1}}`:                                     "not a string or a number",
+		`{"connector.class": {"a": 1}}`:                                     "not a string",
 		`{`:                                                                 "JSON",
 		`connector`:                                                         "KEY=VALUE",
-		``:                                                                  "connector.class",
+		``:                                                                  "empty",
 	} {
 		if _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), reason) {
 			t.Errorf("%s: %v", text, err)

@@ -1,27 +1,9 @@
 package debezium
 
 import (
-	"fmt"
-	"maps"
-	"slices"
 	"strings"
+	"unicode"
 )
-
-// encodingOptions lists the options that control column encoding, with the values that match outboxd's output.
-var encodingOptions = []struct {
-	option, same string // same is a comma-separated list
-	of           string
-}{
-	{"decimal.handling.mode", "precise", "decimal numbers"},
-	{"binary.handling.mode", "bytes", "binary columns (including the payload)"},
-	{"time.precision.mode", "adaptive,adaptive_time_microseconds", "dates and times"},
-	{"interval.handling.mode", "numeric", "intervals"},
-	{"hstore.handling.mode", "json", "hstore"},
-	{"bigint.unsigned.handling.mode", "long", "BIGINT UNSIGNED"},
-	{"key.converter.decimal.format", "base64", "decimal numbers"},
-	{"value.converter.decimal.format", "base64", "decimal numbers"},
-	{"header.converter.decimal.format", "base64", "decimal numbers"},
-}
 
 // An optionGroup gives one reason for all options that start with one of its prefixes.
 type optionGroup struct {
@@ -32,10 +14,8 @@ type optionGroup struct {
 // reasonFor returns the reason of the first group that matches option, or "".
 func reasonFor(groups []optionGroup, option string) string {
 	for _, g := range groups {
-		for prefix := range strings.FieldsSeq(g.prefixes) {
-			if strings.HasPrefix(option, prefix) {
-				return g.reason
-			}
+		if hasAnyPrefix(option, g.prefixes) {
+			return g.reason
 		}
 	}
 	return ""
@@ -44,10 +24,8 @@ func reasonFor(groups []optionGroup, option string) string {
 // unsupported lists the options that change what is published or how the database is accessed.
 var unsupported = []optionGroup{
 	{"converters post.processors column.mask. column.truncate.", "modifies columns before routing, but outboxd publishes the stored values"},
-	{"column.propagate.source.type datatype.propagate.source.type", "adds schema parameters that outboxd does not write: remove it if consumers do not read schemas"},
 	{"table.exclude.list table.blacklist", "exclusion lists are not supported: list each outbox table in OUTBOXD_TABLES"},
 	{"message.prefix.include.list", "captures logical decoding messages: to publish them as events, set OUTBOXD_POSTGRES_MESSAGE_PREFIX"},
-	{"producer.override.partitioner.class", "outboxd supports only the Java client's default partitioner, so aggregates would move to other partitions"},
 	{"database.connection.factory.class", "uses custom authentication: outboxd supports passwords and client certificates"},
 	{"database.sslpassword", "the client key has a passphrase: provide a key without one"},
 	{"database.sslfactory", "is a Java class: use sslmode, sslrootcert, sslcert and sslkey in OUTBOXD_SOURCE_URL"},
@@ -57,16 +35,18 @@ var unsupported = []optionGroup{
 
 // unneeded lists the options that outboxd can safely ignore. Longer prefixes come before shorter ones that overlap.
 var unneeded = []optionGroup{
+	{"table.whitelist", "table.include.list takes precedence"},
+	{"database.server.name", "topic.prefix replaced it"},
 	{"tasks.max task.id", "outboxd also reads the log with a single task"},
 	{"config.action.reload connector.plugin. executor.", "applies only to Kafka Connect"},
 	{"key.converter. value.converter. header.converter.", "is not needed to produce the same output"},
 	{"snapshot.", "the import resumes from the connector's position; for an initial snapshot, set OUTBOXD_START=snapshot"},
 	{"incremental.snapshot. legacy.snapshot. streaming.delay.ms", "the import resumes from the connector's position"},
 	{"schema.history. database.history. include.schema.", "outboxd keeps no schema history"},
-	{"ddl. table.ignore.builtin", "outboxd does not parse DDL"},
+	{"ddl. table.ignore.builtin resolve.create.table.", "outboxd does not parse DDL"},
 	{"include.query", "outboxd does not read SQL statements"},
-	{"database.include.list database.exclude.list database.whitelist schema.include.list schema.exclude.list schema.whitelist guardrail.", "OUTBOXD_TABLES selects the tables"},
-	{"column.include.list column.exclude.list include.unknown.datatypes", "outboxd uses only the columns that a record needs"},
+	{"database.include.list database.exclude.list database.whitelist database.blacklist schema.include.list schema.exclude.list schema.whitelist schema.blacklist guardrail.", "OUTBOXD_TABLES selects the tables"},
+	{"column.include.list column.exclude.list column.whitelist column.blacklist include.unknown.datatypes", "outboxd uses only the columns that a record needs"},
 	{"message.key.columns", "the router sets the key"},
 	{"message.prefix.exclude.list", "outboxd ignores logical decoding messages by default"},
 	{"heartbeat. topic.heartbeat.", "outboxd advances its position automatically while the table is idle"},
@@ -79,7 +59,7 @@ var unneeded = []optionGroup{
 	{"lsn.flush. flush.lsn.source", "outboxd confirms the LSN of its saved checkpoint"},
 	{"status.update.interval.ms", "outboxd uses its own interval"},
 	{"xmin.fetch.interval.ms", "applies only to Debezium's offsets"},
-	{"offset.", "the position is stored in OUTBOXD_CHECKPOINT"},
+	{"offset. offsets.", "the position is stored in OUTBOXD_CHECKPOINT"},
 	{"log.position.", "outboxd validates its position before reading"},
 	{"gtid.", "outboxd reads all of the server's transactions"},
 	{"max.batch.size max.queue.size queue.provider. memory.management.", "see OUTBOXD_BUFFER_EVENTS and OUTBOXD_BUFFER_BYTES"},
@@ -88,11 +68,12 @@ var unneeded = []optionGroup{
 	{"errors.", "OUTBOXD_ON_REJECT handles events that cannot be published; transient errors are retried indefinitely"},
 	{"retriable. custom.retriable.exception", "transient errors are retried indefinitely"},
 	{"event. inconsistent.schema.handling.mode", "a decoding error always stops outboxd"},
-	{"producer.override.", "see OUTBOXD_KAFKA_LINGER, _BATCH_BYTES, _TLS and _SASL_…"},
+	{"producer.override.", "is not needed; see OUTBOXD_KAFKA_LINGER and OUTBOXD_KAFKA_BATCH_BYTES"},
+	{"admin.override. consumer.override.", "outboxd uses the producer's settings for all its Kafka connections"},
 	{"driver.", "outboxd uses a different driver"},
 	{"connect. connection. use.nongraceful.disconnect", "outboxd uses its own timeouts"},
 	{"database. binlog.", "outboxd uses its own session settings"},
-	{"provide.transaction.metadata transaction.metadata.factory", "the position header identifies the transaction"},
+	{"provide.transaction.metadata transaction.metadata.factory", "outboxd publishes no transaction topic"},
 	{"signal.", "outboxd uses commands instead of signals; see docs/runbooks.md"},
 	{"notification.", "outboxd sends no notifications; see /status and the log"},
 	{"openlineage.", "outboxd does not report lineage; see /metrics"},
@@ -112,35 +93,29 @@ var unneeded = []optionGroup{
 	{"quarkus.", "applies only to Quarkus"},
 }
 
-// classifyRemaining reports each option that has not been used as ignored or unsupported.
-func (i *Import) classifyRemaining() {
+// classifyRemaining reports each of the connector's options that has not been used.
+func (i *Import) classifyRemaining(routers []string) {
 	if sink := i.take("debezium.sink.type", "kafka"); sink != "kafka" {
 		i.reject("debezium.sink.type", "is "+sink+", but outboxd publishes to Kafka")
 	}
-	for _, option := range slices.Sorted(maps.Keys(i.options)) {
-		value := i.options[option]
-		if i.used[option] || value == "" {
-			continue
-		}
-		for _, d := range encodingOptions {
-			if d.option != option {
-				continue
-			}
-			if slices.Contains(strings.Split(d.same, ","), strings.ToLower(value)) {
-				i.ignore(option, "outboxd encodes "+d.of+" the same way")
-			} else {
-				i.reject(option, fmt.Sprintf("encodes %s differently from outboxd: remove it if no such column is published, or if consumers accept Debezium's default", d.of))
-			}
-		}
-		if i.used[option] {
-			continue
-		}
-		if reason := reasonFor(unsupported, option); reason != "" {
-			i.reject(option, reason)
-		} else if reason = reasonFor(unneeded, option); reason != "" {
+	for _, option := range i.withPrefix("") {
+		refusal, reason := reasonFor(unsupported, option), reasonFor(unneeded, option)
+		switch {
+		case i.used[option], strings.HasPrefix(option, worker), i.overridden[option] && i.used[worker+option]:
+		case isComment(option):
+		case refusal != "":
+			i.reject(option, refusal)
+		case hasAnyPrefix(option, "database. driver.") && strings.Contains(strings.ToLower(option), "ssl") && !strings.HasPrefix(option, "database.history."):
+			i.ignoreAndWarn(option, "is not imported: check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
+		case reason != "" && !isMisspelled(option):
 			i.ignore(option, reason)
-		} else {
-			i.reject(option, "is not known to this version of outboxd: check what it does, and remove it from the file if it is not needed")
+		default:
+			i.warnUnknown(option, routers)
 		}
 	}
+}
+
+// isComment reports whether an option is a comment in JSON, such as "//" or "_comment".
+func isComment(option string) bool {
+	return strings.IndexFunc(option, unicode.IsLetter) != 0 || strings.HasPrefix(option, "comment")
 }

@@ -1,10 +1,6 @@
 package debezium
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,167 +8,173 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
-const eventRouter = "io.debezium.transforms.outbox.EventRouter"
+// A mapping translates one route, which together with the converters determines the records.
+type mapping struct {
+	*Import
+	route
+	scope string // the prefix of per-table variables, after OUTBOXD_; "": all tables
 
-// findRouter returns the prefix of the Outbox Event Router's options.
-func (i *Import) findRouter() (prefix string, err error) {
-	for name := range strings.SplitSeq(i.take("transforms", ""), ",") {
-		if name = strings.TrimSpace(name); name == "" {
+	expand                               bool
+	placed                               []placement
+	keyFormat, valueFormat, headerFormat string // "": refused
+}
+
+// importRouters imports the event mapping of the tables.
+func (i *Import) importRouters(chain []step, tables []table) {
+	if len(tables) == 0 { // already refused, but the other settings are still useful
+		tables = []table{{route: route{router: routerPrefixes(chain)[0]}}}
+	}
+	for _, t := range tables {
+		m := mapping{Import: i, route: t.route}
+		if t.alias != "" {
+			m.scope = "TABLE_" + strings.ToUpper(t.alias) + "_"
+		}
+		m.importRouter()
+		if t.alias == "" {
+			break
+		}
+	}
+	i.importInvalidOperation(tables)
+	for _, s := range chain {
+		if slices.ContainsFunc(tables, func(t table) bool { return t.route.router == s.prefix }) {
 			continue
 		}
-		option := "transforms." + name + "."
-		switch class := i.take(option+"type", ""); {
-		case class != eventRouter && class != simpleClassName(eventRouter):
-			i.reject(option+"type", class+" is not supported: the Outbox Event Router is the only transformation that outboxd implements")
-			i.markUsed(option)
-		case prefix != "":
-			i.reject(option+"type", "is a second router: remove it, and configure its tables with aliases in OUTBOXD_TABLES")
-			i.markUsed(option)
-		default:
-			prefix = option
+		if i.markUsed(s.prefix); !i.isRejected(s.prefix + "type") {
+			i.ignore(s.prefix+"type", "the settings include any effect that it has on events")
 		}
 	}
-	if prefix == "" {
-		return "", errors.New("the connector is not an outbox relay: it does not use " + eventRouter)
-	}
-	return prefix, nil
 }
 
-// simpleClassName strips the package from a class name. Kafka Connect accepts either form.
-func simpleClassName(class string) string { return class[strings.LastIndexByte(class, '.')+1:] }
-
-// tableFilter returns a function that reports whether the router's predicate accepts a table's changes.
-func (i *Import) tableFilter(router string) func(table string) bool {
-	all := func(string) bool { return true }
-	name, negate := i.take(router+"predicate", ""), i.takeBool(router+"negate", false)
-	if name == "" {
-		return all
-	}
-	i.ignore(router+"predicate", "OUTBOXD_TABLES lists the tables that it matches, and outboxd publishes no heartbeats")
-	option := "predicates." + name + "."
-	switch class := simpleClassName(i.take(option+"type", "")); {
-	case class == "TopicNameMatches":
-		pattern, err := regexp.Compile(`^(?:` + i.take(option+"pattern", "") + `)$`)
-		if err != nil {
-			i.reject(option+"pattern", fmt.Sprintf("is not valid RE2 syntax: %v", err))
-			return all
+// importInvalidOperation imports the handling of updates, which outboxd sets for all tables.
+func (i *Import) importInvalidOperation(tables []table) {
+	var onUpdate string
+	for _, t := range tables {
+		option := t.route.router + "table.op.invalid.behavior"
+		if i.takeChoice(option, "warn", "error", "fatal") == "fatal" {
+			onUpdate = "stop"
+		} else if i.has(option) && onUpdate == "" {
+			onUpdate = "warn"
 		}
-		return func(table string) bool { return pattern.MatchString(i.TopicPrefix+"."+table) != negate }
-	case class != "RecordIsTombstone" || !negate:
-		i.reject(option+"type", class+" filters the router's records in a way that outboxd cannot evaluate")
 	}
-	return all
+	i.set("ON_UPDATE", onUpdate)
 }
 
-// importRouter imports the Outbox Event Router's options and the converters, which together determine the records.
-func (i *Import) importRouter(router string) {
-	text := func(option string) string { return strings.TrimSpace(i.take(router+option, "")) }
-	for _, m := range [][3]string{ // Debezium's defaults are set explicitly, because outboxd would also match other column names
-		{"table.field.event.id", "COLUMN_ID", "id"}, {"table.field.event.key", "COLUMN_AGGREGATE_ID", "aggregateid"}, {"table.field.event.payload", "COLUMN_PAYLOAD", "payload"},
-		{"table.field.event.schema.version", "COLUMN_SCHEMA_VERSION", ""}, {"route.by.field", "TOPIC_ROUTE_BY", ""},
-	} {
-		i.set(m[1], cmp.Or(text(m[0]), m[2]))
+// setEvent is like set, for a variable of the event mapping.
+func (m *mapping) setEvent(name, value string, from ...string) { m.set(m.scope+name, value, from...) }
+
+// copyRouterOption is like copyOption, for an option of the router.
+func (m *mapping) copyRouterOption(name, option, fallback string) {
+	m.copyOption(m.scope+name, m.router+option, fallback)
+}
+
+func (m *mapping) importRouter() {
+	m.expand = m.takeBool(m.router+"table.expand.json.payload", false)
+	m.placed = m.readPlacement()
+	m.importConverters()
+	m.importColumns()
+	m.importTopic()
+	m.importHeaders()
+	m.importPlacement()
+	m.importExpandJSON()
+	m.checkEncodings()
+	// Debezium 3.6 replaced the second option by the first.
+	ignoreMissing := m.takeChoice(m.router+"table.field.additional.missing", "error", "ignore") == "ignore"
+	if !m.takeBool(m.router+"table.fields.additional.error.on.missing", true) || ignoreMissing {
+		m.setEvent("ON_MISSING_COLUMN", "ignore")
 	}
-	if column := text("table.field.event.timestamp"); i.server && column != "" {
-		i.ignore(router+"table.field.event.timestamp", "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
+	if option := m.router + "route.tombstone.on.empty.payload"; m.takeBool(option, false) {
+		m.setEvent("TOMBSTONE_ON_EMPTY", "true")
 	} else {
-		i.set("COLUMN_TIMESTAMP", column)
+		m.warn(option, "is off, so outboxd rejects an event with a NULL payload, which Debezium publishes; OUTBOXD_TOMBSTONE_ON_EMPTY=true publishes a tombstone")
 	}
-	i.importRoute(router, text("route.topic.regex"), text("route.topic.replacement"))
-	value := i.importConverters()
-	i.importPlacement(router, text("table.fields.additional.placement"), value)
-	i.importExpandJSON(router, value)
-	if text("table.field.additional.missing") == "ignore" || text("table.fields.additional.error.on.missing") == "false" {
-		i.set("ON_MISSING_COLUMN", "ignore")
-	}
-	if i.takeBool(router+"route.tombstone.on.empty.payload", false) {
-		i.set("TOMBSTONE_ON_EMPTY", "true")
-	}
-	i.set("ON_UPDATE", map[string]string{"warn": "warn", "error": "warn", "fatal": "stop"}[strings.ToLower(text("table.op.invalid.behavior"))])
-	i.set("ON_NULL_KEY", "null")
-	headers := []string{"id"}
-	if i.traced(router) {
-		i.set("COLUMN_TRACE", text("tracing.span.context.field"))
-		headers = slices.Insert(headers, 0, "traceparent")
-	}
-	if i.takeBool("extended.headers.enabled", true) {
-		headers = slices.Insert(headers, 0, "debezium-context") // Debezium sends these first
-	}
-	i.set("HEADERS", strings.Join(headers, ","))
+	m.setEvent("ON_NULL_KEY", "null")
 	for _, n := range []Note{
 		{"plugin.version", "applies only to Kafka Connect"},
-		{"table.field.event.type", "has had no effect since Debezium 1.5"},
 		{"table.json.payload.null.behavior", "outboxd publishes the payload unchanged, including null members"},
 		{"table.json.payload.empty.array.behavior", "outboxd publishes the payload unchanged, including empty arrays"},
 		{"tracing.operation.name", "outboxd propagates the trace context but creates no spans"},
 		{"tracing.with.context.field.only", "outboxd propagates the trace context but creates no spans"},
 	} {
-		if text(n.Option) != "" {
-			i.ignore(router+n.Option, n.Reason)
+		if m.has(m.router + n.Option) {
+			m.ignore(m.router+n.Option, n.Reason)
 		}
+	}
+	if option := m.router + "table.field.event.type"; m.has(option) {
+		m.ignoreAndWarn(option, "has had no effect since Debezium 1.2; table.fields.additional.placement publishes the event type")
 	}
 }
 
-// traced reports whether any tracing option is set. Debezium traces whenever
-// OpenTelemetry is on the class path, which the configuration does not otherwise reveal.
-func (i *Import) traced(router string) bool {
-	for option, value := range i.options {
-		if strings.HasPrefix(option, router+"tracing.") && value != "" {
-			return true
-		}
-	}
-	return false
-}
-
-// importRoute imports the topic pattern and replacement, which package transform validates.
-func (i *Import) importRoute(router, regex, replacement string) {
-	if regex+replacement == "" {
-		return
-	}
-	if _, err := transform.New(transform.Config{Route: transform.Route{Regex: regex, Replacement: replacement}}); err != nil {
-		i.reject(router+"route.topic.regex", fault.As(err).Found+"; rewrite it, or set OUTBOXD_TOPIC")
-		return
-	}
-	i.set("TOPIC_ROUTE_REGEX", regex)
-	i.set("TOPIC_ROUTE_REPLACEMENT", replacement)
-}
-
-func (i *Import) importPlacement(router, list, value string) {
-	option := router + "table.fields.additional.placement"
-	var placed []string
-	for p := range strings.SplitSeq(list, ",") {
-		parts := strings.Split(p, ":")
-		for n := range parts {
-			parts[n] = strings.TrimSpace(parts[n])
-		}
-		if len(parts) > 1 {
-			parts[1] = strings.ToLower(parts[1])
-		}
-		switch {
-		case len(parts) > 1 && parts[1] == "partition" && i.server:
-			i.ignore(option, "Debezium Server partitions by key, so "+parts[0]+":partition is omitted")
-			continue
-		case len(parts) > 1 && parts[1] == "envelope" && value == "raw":
-			i.reject(option, "places columns in an envelope, which this value.converter writes as a Java object's toString: outboxd supports envelopes only with JsonConverter")
-			return
-		}
-		placed = append(placed, strings.Join(parts, ":"))
-	}
-	i.set("COLUMN_PLACEMENT", strings.Join(placed, ","))
-}
-
-// importExpandJSON imports table.expand.json.payload, which matters only in formats that would quote the payload.
-func (i *Import) importExpandJSON(router, value string) {
-	option := router + "table.expand.json.payload"
-	if !i.takeBool(option, false) {
-		return
-	}
-	switch value {
-	case "connect-json":
-		i.set("EXPAND_JSON", "true")
-	case "connect-json-schema":
-		i.reject(option, "infers a schema from each payload, which outboxd does not do: it requires value.converter.schemas.enable=false")
+// importColumns sets Debezium's default columns explicitly, because outboxd would also match other names.
+func (m *mapping) importColumns() {
+	m.copyRouterOption("COLUMN_ID", "table.field.event.id", "id")
+	key := m.keyOption()
+	m.setEvent("COLUMN_AGGREGATE_ID", m.take(key, "aggregateid"), key)
+	m.copyRouterOption("COLUMN_PAYLOAD", "table.field.event.payload", "payload")
+	m.copyRouterOption("COLUMN_SCHEMA_VERSION", "table.field.event.schema.version", "")
+	m.copyRouterOption("TOPIC_ROUTE_BY", "route.by.field", "")
+	switch option := m.router + "table.field.event.timestamp"; {
+	case !m.has(option):
+		m.warn(option, "is not set, so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
+	case m.server:
+		m.ignoreAndWarn(option, "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
 	default:
-		i.ignore(option, "outboxd publishes the payload text unchanged")
+		m.copyOption(m.scope+"COLUMN_TIMESTAMP", option, "")
+	}
+}
+
+// keyOption returns the option that names the key column. Debezium 1 falls back to table.field.event.payload.id.
+func (m *mapping) keyOption() string {
+	key, fallback := m.router+"table.field.event.key", m.router+"table.field.event.payload.id"
+	switch {
+	case !m.has(fallback):
+	case !m.isVersion1():
+		m.ignoreAndWarn(fallback, "has had no effect since Debezium 2.0; table.field.event.key selects the key")
+	case !m.has(key):
+		return fallback
+	case m.take(fallback, "") != m.take(key, ""):
+		m.warn(fallback, "is no longer the key of a row whose key column is NULL: outboxd sends such a row without a key")
+	}
+	return key
+}
+
+// importTopic imports the topic pattern and replacement, which package transform validates.
+func (m *mapping) importTopic() {
+	regex, replacement := m.router+"route.topic.regex", m.router+"route.topic.replacement"
+	if m.renamed {
+		m.setEvent("TOPIC_ROUTE_REPLACEMENT", m.topic.replacement(), regex, replacement)
+		return
+	}
+	check := func(option, replaceWith string) bool {
+		_, err := transform.New(transform.Config{Route: transform.Route{Regex: m.take(regex, ""), Replacement: replaceWith}})
+		if err != nil {
+			_, problem, _ := strings.Cut(fault.As(err).Found, ": ") // after the variable's name
+			m.reject(option, "cannot be used: "+problem+"; rewrite it with --set, or set OUTBOXD_TOPIC")
+		}
+		return err == nil
+	}
+	replaceWith := m.take(replacement, "")
+	if check(regex, "topic") && check(replacement, replaceWith) || m.anyUnresolved([]string{regex, replacement}) {
+		m.copyOption(m.scope+"TOPIC_ROUTE_REGEX", regex, "")
+		m.copyOption(m.scope+"TOPIC_ROUTE_REPLACEMENT", replacement, "")
+	}
+}
+
+// importExpandJSON imports table.expand.json.payload.
+func (m *mapping) importExpandJSON() {
+	option := m.router + "table.expand.json.payload"
+	if !m.expand || m.valueFormat == "" {
+		return
+	}
+	switch m.valueFormat {
+	case "connect-json", "connect-json-schema":
+		m.setEvent("EXPAND_JSON", "true", option)
+		m.warn(option, "outboxd publishes the stored JSON text: it keeps the spacing, the digits of numbers, and the null members and empty arrays that Debezium drops")
+		if adjust := m.router + "field.name.adjustment.mode"; m.takeChoice(adjust, "none", "avro", "avro_unicode") != "none" {
+			m.reject(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass "+setFlag(adjust, "none"))
+		}
+	case "avro":
+		m.reject(option, "makes AvroConverter infer and register a schema for each payload, while outboxd encodes every payload with the subject's latest schema: if that suits the consumers, pass "+setFlag(option, "false"))
+	default:
+		m.reject(option, "makes this value.converter write Struct{a=1} instead of JSON, or fail: to publish the payload's JSON text, pass "+setFlag(option, "false"))
 	}
 }

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
+)
+
+// importInput is what import-debezium converts.
+type importInput struct {
+	file, connector, workerConfig string
+	set                           []string
+	resolve                       bool
+}
+
+const stdinPath = "-"
+
+// convertConnector reads and translates the input. Every error is a usage error.
+func (p *process) convertConnector(o importInput) (*debezium.Import, error) {
+	switch {
+	case o.file == "":
+		return nil, usageError("import-debezium: FILE is required: the connector's configuration, or - for stdin")
+	case o.file == stdinPath && o.workerConfig == stdinPath:
+		return nil, usageError("import-debezium: FILE and --worker-config cannot both be stdin")
+	}
+	in := debezium.Input{Name: o.connector}
+	for _, assignment := range o.set {
+		option, value, ok := strings.Cut(assignment, "=")
+		if !ok || strings.TrimSpace(option) == "" {
+			return nil, usageError("import-debezium: --set takes OPTION=VALUE")
+		}
+		in.Set = append(in.Set, debezium.Setting{Name: option, Value: value})
+	}
+	var err error
+	if in.Connector, err = p.readFileOrStdin(o.file); err != nil {
+		return nil, usageError("import-debezium: %v", err)
+	}
+	if o.workerConfig != "" {
+		if in.Worker, err = p.readFileOrStdin(o.workerConfig); err != nil {
+			return nil, usageError("import-debezium: --worker-config: %v", err)
+		}
+	}
+	if o.resolve {
+		in.Resolver = &debezium.Resolver{Environ: p.environ, ReadFile: func(path string) ([]byte, error) { return boundedfile.Read(path, boundedfile.Config) }}
+	}
+	imported, err := debezium.Convert(in)
+	if ambiguous := new(connectconfig.AmbiguousError); errors.As(err, &ambiguous) {
+		return nil, usageError("import-debezium: %s: %v; choose one with --connector NAME", o.file, err)
+	}
+	if err != nil {
+		return nil, usageError("import-debezium: %s: %v", o.file, err)
+	}
+	return imported, nil
+}
+
+func (p *process) readFileOrStdin(path string) ([]byte, error) {
+	if path != stdinPath {
+		return boundedfile.Read(path, boundedfile.Config)
+	}
+	data, err := io.ReadAll(io.LimitReader(p.stdin, boundedfile.Config.Bytes()+1))
+	if err == nil && int64(len(data)) > boundedfile.Config.Bytes() {
+		err = fmt.Errorf("%w; the limit is %d MiB", boundedfile.ErrTooLarge, boundedfile.Config)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read stdin: %w", err)
+	}
+	return data, nil
+}
+
+// mayBeSecret matches the --set flags that are not repeated on stderr. With --env-file they are not needed.
+var mayBeSecret = regexp.MustCompile(`(?i)^[^=]*(password|secret|token|jaas|user\.info|url|ssl)[^=]*=`)
+
+// command returns the command line that converts the same input, quoted for a shell.
+func (o importInput) command() string {
+	words := []string{"outboxd import-debezium", cmdline.ShellQuote(o.file)}
+	if o.connector != "" {
+		words = append(words, "--connector", cmdline.ShellQuote(o.connector))
+	}
+	if o.workerConfig != "" {
+		words = append(words, "--worker-config", cmdline.ShellQuote(o.workerConfig))
+	}
+	for _, assignment := range o.set {
+		if !mayBeSecret.MatchString(assignment) {
+			words = append(words, "--set", cmdline.ShellQuote(assignment))
+		}
+	}
+	if o.resolve {
+		words = append(words, "--resolve")
+	}
+	return strings.Join(words, " ")
+}
+
+// logNotes writes one warning for each note.
+func (p *process) logNotes(message string, notes []debezium.Note) {
+	for _, n := range notes {
+		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
+	}
+}

@@ -1,0 +1,64 @@
+package debezium
+
+import "strings"
+
+// importAvro imports Confluent's AvroConverter for values, and returns the payload format. The
+// converter registers the payload column's type, a string or bytes, as the subject's schema,
+// so encoding with the subject's latest schema gives the same bytes.
+func (m *mapping) importAvro(c converter) string {
+	prefix := c.option + "."
+	if strings.Contains(m.peek(c.option), "apicurio") || len(m.withPrefix(prefix+"apicurio.")) > 0 && !m.has(prefix+"schema.registry.url") {
+		return m.refuseConverter(c, "is Apicurio's AvroConverter, but outboxd writes only the wire format of Confluent's")
+	}
+	if class := m.peek(c.option); class != c.class && class != "io.confluent.connect.avro.AvroConverter" {
+		return m.refuseConverter(c, class+" is not supported: outboxd writes only the wire format of Confluent's AvroConverter")
+	}
+	if !m.has(prefix + "schema.registry.url") {
+		return m.refuseConverter(c, "is AvroConverter without a registry: pass "+setFlag(prefix+"schema.registry.url", "URL"))
+	}
+	if option := prefix + "value.subject.name.strategy"; simpleClassName(m.take(option, "TopicNameStrategy")) != "TopicNameStrategy" {
+		m.reject(option, "names subjects after records, which outboxd does not do: set OUTBOXD_SCHEMA_SUBJECT")
+	}
+	for _, option := range []string{prefix + "use.schema.id", prefix + "use.latest.with.metadata", prefix + "value.schema.id.serializer", prefix + "context.name.strategy"} {
+		if m.has(option) {
+			m.reject(option, "selects or sends the schema in a way that outboxd does not: see OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION")
+		}
+	}
+	m.warn(c.option, "outboxd registers no schema and encodes with the latest one of the subject TOPIC-value: register it before the first event of a new topic")
+	if !m.used[prefix+"schema.registry.url"] { // once for all tables
+		m.importRegistry(prefix)
+	}
+	return "avro"
+}
+
+func (i *Import) importRegistry(prefix string) {
+	option := prefix + "schema.registry.url"
+	urls := i.takeList(option)
+	if len(urls) > 1 {
+		i.warn(option, "has several URLs, of which outboxd uses the first")
+	}
+	if len(urls) > 0 {
+		i.set("SCHEMA_REGISTRY_URL", urls[0], option)
+	}
+	const advice = "set OUTBOXD_SCHEMA_REGISTRY_USER, and OUTBOXD_SCHEMA_REGISTRY_PASSWORD or OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE"
+	switch source := i.first(prefix+"basic.auth.credentials.source", prefix+"schema.registry.basic.auth.credentials.source"); i.takeChoice(source, "URL", "USER_INFO", "SASL_INHERIT") {
+	case "USER_INFO":
+		option := i.first(prefix+"basic.auth.user.info", prefix+"schema.registry.basic.auth.user.info")
+		info, open := i.lookup(option)
+		if user, password, ok := strings.Cut(strings.TrimSpace(info), ":"); ok && len(open) == 0 {
+			i.setCredential("SCHEMA_REGISTRY_USER", user, option, nil, advice)
+			i.setCredential("SCHEMA_REGISTRY_PASSWORD", password, option, nil, advice)
+		} else {
+			i.ignoreAndWarn(option, "is a reference or is missing: "+advice)
+		}
+	case "SASL_INHERIT":
+		i.warn(source, "reuses the Kafka credentials: "+advice)
+	}
+	for _, option := range i.withPrefix(prefix + "bearer.auth.") {
+		i.reject(option, "is for bearer authentication, but outboxd supports basic authentication and client certificates for the registry")
+	}
+	if stores := i.withPrefix(prefix + "schema.registry.ssl."); len(stores) > 0 {
+		i.markUsed(prefix + "schema.registry.ssl.")
+		i.warn(prefix+"schema.registry.ssl.*", "is not imported: give outboxd PEM files in OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _TLS_CERT_FILE and _TLS_KEY_FILE")
+	}
+}

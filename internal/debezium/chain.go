@@ -1,0 +1,151 @@
+package debezium
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const eventRouter = "io.debezium.transforms.outbox.EventRouter"
+
+// A step is one transformation of the connector's chain.
+type step struct {
+	prefix string // of its options
+	class  string
+}
+
+func (s step) isRouter() bool {
+	return s.class == eventRouter || s.class == simpleClassName(eventRouter)
+}
+
+// A route is what the chain does with the rows of one table.
+type route struct {
+	router      string // the prefix of the options of the router that handles them; "": none does
+	filtered    bool   // the records are dropped
+	topic       topicShape
+	renamed     bool     // a later step changed the router's topic
+	dropHeaders []string // removed by a later step
+}
+
+// readChain returns the connector's transformations in order.
+func (i *Import) readChain() (chain []step, err error) {
+	for _, name := range i.takeList("transforms") {
+		prefix := "transforms." + name + "."
+		chain = append(chain, step{prefix, i.take(prefix+"type", "")})
+	}
+	if len(routerPrefixes(chain)) == 0 {
+		return nil, errors.New("the connector is not an outbox relay: it does not use " + eventRouter)
+	}
+	return chain, nil
+}
+
+func routerPrefixes(chain []step) (prefixes []string) {
+	for _, s := range chain {
+		if s.isRouter() {
+			prefixes = append(prefixes, s.prefix)
+		}
+	}
+	return prefixes
+}
+
+// trace follows a table's inserts through the chain.
+func (i *Import) trace(chain []step, table string) route {
+	r := route{topic: topicShape{prefix: i.TopicPrefix + "." + table, fixed: true}}
+	for _, s := range chain {
+		if r.filtered || s.isRouter() && r.router != "" || !i.applies(s, r) { // a router passes on a record that is already routed
+			continue
+		}
+		switch class := strings.TrimPrefix(s.class, "org.apache.kafka.connect.transforms."); {
+		case s.isRouter():
+			r.router, r.topic = s.prefix, i.routedTopic(s.prefix)
+		case class == "Filter" && !i.has(s.prefix+"condition"): // Kafka's, not Debezium's
+			r.filtered = true
+		case class == "RegexRouter":
+			i.renameTopic(&r, s)
+		case class == "DropHeaders" && r.router != "":
+			r.dropHeaders = append(r.dropHeaders, i.takeList(s.prefix+"headers")...)
+		case simpleClassName(class) == "ExtractNewRecordState" && r.router != "" && !i.has(s.prefix+"add.headers"):
+			i.warn(s.prefix+"type", "ExtractNewRecordState has no effect after the router, except that it may drop tombstones")
+		case simpleClassName(class) == "ExtractNewRecordState" && r.router == "" && i.routesLater(chain, s, r):
+			i.reject(s.prefix+"type", "unwraps the rows before the router, which then passes them on unrouted: to publish them as outbox events, pass "+withoutStep(chain, s))
+		case r.router != "" || i.routesLater(chain, s, r):
+			i.reject(s.prefix+"type", s.class+" is not supported: if consumers do not depend on it, pass "+withoutStep(chain, s))
+		}
+	}
+	return r
+}
+
+// routesLater reports whether a router after s receives the records.
+func (i *Import) routesLater(chain []step, s step, r route) bool {
+	return slices.ContainsFunc(chain[slices.Index(chain, s):], func(later step) bool { return later.isRouter() && i.applies(later, r) })
+}
+
+// withoutStep returns the flag that removes a step from the chain.
+func withoutStep(chain []step, omit step) string {
+	var names []string
+	for _, s := range chain {
+		if s != omit {
+			names = append(names, strings.TrimSuffix(strings.TrimPrefix(s.prefix, "transforms."), "."))
+		}
+	}
+	return setFlag("transforms", strings.Join(names, ","))
+}
+
+// applies reports whether a step's predicate accepts the records of r.
+func (i *Import) applies(s step, r route) bool {
+	name, negate := i.take(s.prefix+"predicate", ""), i.takeBool(s.prefix+"negate", false)
+	if name == "" {
+		return true
+	}
+	i.ignore(s.prefix+"predicate", "is evaluated for each table by the import")
+	prefix := "predicates." + name + "."
+	switch class := simpleClassName(i.take(prefix+"type", "")); {
+	case class == "TopicNameMatches":
+		if r.router == "" && (i.has("topic.delimiter") || !i.hasDefaultTopicNames()) {
+			i.reject(prefix+"pattern", "cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
+		} else if matches, known := i.topicMatches(prefix+"pattern", r.topic); known {
+			return matches != negate
+		}
+	case class == "RecordIsTombstone" && (r.router == "" || !i.takeBool(r.router+"route.tombstone.on.empty.payload", false)):
+		return negate // an insert is not a tombstone
+	default:
+		i.reject(prefix+"type", class+" filters records in a way that outboxd cannot evaluate")
+	}
+	return s.isRouter() // already refused; this keeps the most settings
+}
+
+func (i *Import) hasDefaultTopicNames() bool {
+	return slices.Contains([]string{"", "SchemaTopicNamingStrategy", "DefaultTopicNamingStrategy"}, simpleClassName(i.peek("topic.naming.strategy")))
+}
+
+// topicMatches reports whether the pattern in option matches the topics of a shape. If that
+// depends on the row, or the pattern is invalid, it refuses the option and known is false.
+func (i *Import) topicMatches(option string, topic topicShape) (matches, known bool) {
+	pattern := i.take(option, "")
+	matches, known, err := topic.matches(pattern)
+	switch {
+	case err != nil:
+		i.reject(option, fmt.Sprintf("is not valid RE2 syntax: %v", err))
+	case !known && strings.Contains(pattern, "heartbeat") && !strings.Contains(pattern, "|"):
+		i.warn(option, "is assumed to match only heartbeat topics, not the topic of any event")
+		return false, true
+	case !known:
+		i.reject(option, "matches some of the router's topics but not others, and outboxd treats all events of a table alike")
+	}
+	return matches, known
+}
+
+// renameTopic applies a RegexRouter.
+func (i *Import) renameTopic(r *route, s step) {
+	replacement := i.take(s.prefix+"replacement", "")
+	if matches, _ := i.topicMatches(s.prefix+"regex", r.topic); !matches {
+		return
+	}
+	renamed, ok := r.topic.replace(i.take(s.prefix+"regex", ""), replacement)
+	if !ok {
+		i.reject(s.prefix+"replacement", "cannot be combined with the router's route.topic.regex and route.topic.replacement: express the final topic with those two")
+		return
+	}
+	r.topic, r.renamed = renamed, r.router != ""
+}

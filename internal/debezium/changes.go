@@ -1,0 +1,35 @@
+package debezium
+
+import "strings"
+
+// listChanges warns about what the connector does, apart from publishing events, that outboxd does differently or not at all.
+func (i *Import) listChanges() {
+	const rejectChoices = "a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
+	for _, c := range []struct {
+		option  string
+		applies bool
+		change  string
+	}{
+		{"errors.tolerance", i.is("errors.tolerance", "all"), "the connector drops events that it cannot publish, but " + rejectChoices},
+		{"event.processing.failure.handling.mode", i.is("event.processing.failure.handling.mode", "warn", "skip", "ignore"), "a change that cannot be decoded now stops the stream instead of being skipped"},
+		{"provide.transaction.metadata", i.is("provide.transaction.metadata", "true"), "the transaction topic ends: to identify each event's transaction, add position to OUTBOXD_HEADERS"},
+		{"heartbeat.interval.ms", i.has("heartbeat.interval.ms") && !i.is("heartbeat.interval.ms", "0"), "the heartbeat topic ends: monitor /metrics instead"},
+		{"heartbeat.action.query", i.has("heartbeat.action.query"), "is no longer run, because outboxd advances its position without it"},
+		{"include.schema.changes", i.Kind != "postgres" && !i.is("include.schema.changes", "false"), "the schema change topic ends"},
+		{"snapshot.mode", i.is("snapshot.mode", "always", "when_needed"), "outboxd never takes a snapshot on its own: if its position is lost, it stops and offers `outboxd recover`"},
+		{"snapshot.mode", i.is("snapshot.mode", "initial_only"), "the connector stops after its snapshot, but outboxd streams"},
+		{"signal.data.collection", i.has("signal.data.collection"), "signals are no longer read: use outboxd's commands"},
+		{"notification.enabled.channels", i.has("notification.enabled.channels"), "notifications end: see /status and the log"},
+		{"database.initial.statements", i.has("database.initial.statements"), "is no longer run"},
+	} {
+		if c.applies {
+			i.warn(c.option, c.change)
+		}
+	}
+	const skipped = "skipped.operations"
+	for operation := range strings.SplitSeq(i.peek(skipped), ",") {
+		if strings.TrimSpace(operation) == "c" {
+			i.reject(skipped, "skips inserts, so the connector publishes no new events, but outboxd would")
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package debezium
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A typeMode is an option that selects the encoding of one kind of column.
+type typeMode struct {
+	option string
+	same   []string // the values that match outboxd's output, starting with Debezium's default
+	of     string
+}
+
+var typeModes = []typeMode{
+	{"decimal.handling.mode", []string{"precise"}, "decimal numbers"},
+	{"time.precision.mode", []string{"adaptive", "adaptive_time_microseconds"}, "dates and times"},
+	{"interval.handling.mode", []string{"numeric"}, "intervals"},
+	{"hstore.handling.mode", []string{"json"}, "hstore values"},
+	{"bigint.unsigned.handling.mode", []string{"long"}, "BIGINT UNSIGNED values"},
+}
+
+// labelColumn matches the names of columns that hold identifiers and labels, not quantities or times.
+var labelColumn = regexp.MustCompile(`(^|_)(?i:u?u?id)$|[a-z]I[dD]$|(?i:(aggregate|event|trace|span|correlation|causation|saga|tenant|user|message)id|type|key|name|topic|source|subject|context|traceparent|tracestate|headers|metadata)$`)
+
+// checkEncodings checks the options that change how columns are encoded.
+func (m *mapping) checkEncodings() {
+	for _, mode := range typeModes {
+		m.checkTypeMode(mode)
+	}
+	for _, part := range []string{"key", "value", "header"} {
+		if c := m.converterOf(part); c.class == "JsonConverter" {
+			m.checkTypeMode(typeMode{c.option + ".decimal.format", []string{"base64"}, "decimal numbers"})
+		}
+	}
+	m.checkBinaryMode()
+	m.checkSchemaOptions()
+}
+
+// checkTypeMode accepts a mode that outboxd lacks if no published column appears to have the type.
+// The import does not connect to the database, so it has only the columns' names.
+func (m *mapping) checkTypeMode(mode typeMode) {
+	if !m.has(mode.option) {
+		return
+	}
+	value := strings.ToLower(m.take(mode.option, ""))
+	if slices.Contains(mode.same, value) {
+		m.ignore(mode.option, "outboxd encodes "+mode.of+" the same way")
+		return
+	}
+	published := []string{m.take(m.router+"table.field.event.id", "id"), m.take(m.keyOption(), "aggregateid")}
+	var doubtful []string
+	for _, p := range m.placed {
+		switch {
+		case p.place == "partition":
+		case p.place == "header" && m.headerFormat == "connect" && mode.option == "decimal.handling.mode" && value == "string": // the same text
+		case labelColumn.MatchString(p.column):
+			published = append(published, p.column)
+		default:
+			doubtful = append(doubtful, p.column)
+		}
+	}
+	// Debezium's unsigned mode applies to integers, which identifiers often are.
+	if mode.option == "bigint.unsigned.handling.mode" && (m.keyFormat != "raw" || m.headerFormat != "connect" || m.hasEnvelope()) {
+		doubtful = slices.Concat(published, doubtful)
+	}
+	if len(doubtful) > 0 {
+		m.reject(mode.option, fmt.Sprintf("encodes %s differently from outboxd: if these columns hold none, or if consumers accept Debezium's default, pass %s: %s",
+			mode.of, setFlag(mode.option, mode.same[0]), strings.Join(doubtful, ", ")))
+		return
+	}
+	m.ignoreAndWarn(mode.option, fmt.Sprintf("is assumed to have no effect, because it applies only to %s, and the records have the payload and these columns: %s", mode.of, strings.Join(published, ", ")))
+}
+
+// checkBinaryMode checks binary.handling.mode, which also applies to the payload.
+func (m *mapping) checkBinaryMode() {
+	const option = "binary.handling.mode"
+	switch mode := m.takeChoice(option, "bytes", "base64", "base64-url-safe", "hex"); {
+	case !m.has(option):
+	case mode == "bytes", mode == "base64" && m.keyFormat == "connect-json" && m.valueFormat == "connect-json" && m.headerFormat != "connect-json-schema":
+		m.ignore(option, "outboxd encodes binary columns the same way")
+	default:
+		m.reject(option, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass "+setFlag(option, "bytes"))
+	}
+}
+
+var avroName = regexp.MustCompile(`^[A-Za-z_][\w.]*$`)
+
+// checkSchemaOptions checks the options that change only the schemas that a converter writes.
+func (m *mapping) checkSchemaOptions() {
+	hasSchemas := slices.Contains([]string{m.keyFormat, m.valueFormat, m.headerFormat}, "connect-json-schema")
+	for _, option := range []string{"column.propagate.source.type", "datatype.propagate.source.type"} {
+		switch {
+		case !m.has(option):
+		case hasSchemas:
+			m.reject(option, "adds schema parameters that outboxd does not write: if consumers do not read them, pass "+setFlag(option, ""))
+		default:
+			m.ignore(option, "applies only to schemas, which these converters do not write")
+		}
+	}
+	const adjust = "schema.name.adjustment.mode"
+	if m.has(adjust) && !m.is(adjust, "none") && m.valueFormat == "connect-json-schema" && m.hasEnvelope() && !avroName.MatchString(m.TopicPrefix) {
+		m.reject(adjust, "changes topic.prefix in the envelope's schema name, which outboxd does not do: if consumers do not read the name, pass "+setFlag(adjust, "none"))
+	}
+}

@@ -1,0 +1,108 @@
+package debezium
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
+)
+
+// Input is everything that a translation depends on.
+type Input struct {
+	Connector []byte    // in any form that package connectconfig reads
+	Name      string    // the connector to take from a file with several; "": the only outbox connector
+	Worker    []byte    // the Kafka Connect worker's configuration; nil: not known
+	Set       []Setting // options that override both; an empty value removes the option
+	Resolver  *Resolver // nil: placeholders are not resolved
+}
+
+// worker is the prefix that distinguishes a worker's option from the connector's, also in notes.
+const worker = "worker "
+
+// A configuration holds the options of a connector and its worker.
+type configuration struct {
+	options    map[string]string
+	variables  map[string][]string // see connectconfig.Config.Variables
+	overridden map[string]bool     // options from Input.Set, whose values are literal
+	server     bool                // Debezium Server, not Kafka Connect
+	hasWorker  bool
+	resolver   *Resolver
+}
+
+func (i *Import) load(in Input) error {
+	connector, err := connectconfig.Read(in.Connector, in.Name)
+	if err != nil {
+		return err
+	}
+	i.configuration = configuration{
+		options: map[string]string{}, variables: map[string][]string{}, overridden: map[string]bool{},
+		server: connector.Server, hasWorker: in.Worker != nil, resolver: in.Resolver,
+	}
+	i.add("", connector)
+	i.options["name"] = connector.Name
+	if in.Worker != nil {
+		if i.server {
+			return errors.New("--worker-config does not apply to Debezium Server, which has no worker")
+		}
+		w, err := connectconfig.ReadWorker(in.Worker)
+		if err != nil {
+			return fmt.Errorf("--worker-config: %w", err)
+		}
+		i.add(worker, w)
+	}
+	for _, s := range in.Set {
+		i.override(strings.TrimSpace(s.Name), s.Value)
+	}
+	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
+		if schemas := converter + ".schemas.enable"; connector.Options[converter] == "" && simpleClassName(i.options[converter]) == "JsonConverter" && i.has(schemas) && !i.overridden[schemas] {
+			i.reject(schemas, "had no effect, because the file does not set "+converter+": pass the worker's value, true unless it is set, with "+setFlag(schemas, "VALUE"))
+		}
+	}
+	return nil
+}
+
+func (i *Import) add(prefix string, c *connectconfig.Config) {
+	for option, value := range c.Options {
+		i.options[prefix+option], i.variables[prefix+option] = value, c.Variables[option]
+	}
+	for _, note := range c.Notes {
+		i.warn(prefix+"configuration", note)
+	}
+}
+
+// override sets an option for both the connector and the worker, so that the operator need not know which has it.
+func (i *Import) override(option, value string) {
+	if i.server {
+		option = connectconfig.ServerOption(option)
+	}
+	client, isProducer := strings.CutPrefix(option, "producer.")
+	if client = strings.TrimPrefix(client, "override."); isProducer || hasAnyPrefix(client, "bootstrap.servers security.protocol sasl. ssl.") {
+		option = producerOverride + client
+	}
+	for _, o := range []string{option, worker + option} {
+		i.options[o], i.overridden[o] = value, true
+	}
+}
+
+// withPrefix returns the names of the options that start with prefix and have a value, in order.
+func (c *configuration) withPrefix(prefix string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.options)), func(option string) bool {
+		return !strings.HasPrefix(option, prefix) || !c.has(option)
+	})
+}
+
+// has reports whether option has a value.
+func (c *configuration) has(option string) bool { return strings.TrimSpace(c.options[option]) != "" }
+
+// first returns the first option that has a value, or else the first option.
+func (c *configuration) first(options ...string) string {
+	return options[max(slices.IndexFunc(options, c.has), 0)]
+}
+
+// hasAnyPrefix reports whether s starts with one of the space-separated prefixes.
+func hasAnyPrefix(s, prefixes string) bool {
+	return slices.ContainsFunc(strings.Fields(prefixes), func(prefix string) bool { return strings.HasPrefix(s, prefix) })
+}

@@ -1,0 +1,160 @@
+package debezium
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/debezium/connectconfig"
+)
+
+// Resolver supplies the values of placeholders.
+type Resolver struct {
+	Environ  []string // NAME=VALUE
+	ReadFile func(path string) ([]byte, error)
+}
+
+// A placeholder is a part of an option's value that stands for something else.
+type placeholder struct {
+	text string
+	err  error // why it was not resolved; nil if there is no Resolver
+}
+
+const (
+	// Config provider references, and the templates of envsubst, Helm, Jinja and Kubernetes.
+	delimited = `\$\{(?:\$\{[^{}]*\}|[^{}])+\}|\{\{[^{}]+\}\}|\$\([A-Za-z_]\w*\)|#\{[\w.]+\}#?`
+	// Forms that could be part of a password.
+	undelimited = `\B\$[A-Z][A-Z0-9_]+\b|%[A-Z][A-Z0-9_]{2,}%|\b__[A-Z][A-Z0-9_]*__\b|^<[\w .-]+>$`
+
+	placeholderSyntax       = delimited + `|` + undelimited
+	secretPlaceholderSyntax = delimited + `|^(?:` + undelimited + `)$`
+)
+
+var (
+	isSecret    = regexp.MustCompile(`password$|secret$|user\.info$`)
+	groupSyntax = regexp.MustCompile(`^\$\{([A-Za-z][A-Za-z0-9]*)\}$`)
+	// variableSyntax matches $NAME, $(NAME), ${NAME}, and ${NAME:-default} or Quarkus's ${NAME:default}.
+	variableSyntax = regexp.MustCompile(`^\$[{(]?([A-Za-z_][\w.]*)(?:(:[-=?]?|-)(.*))?[})]$|^\$(\w+)$`)
+	// providerSyntax matches ${provider:[path:]key}.
+	providerSyntax = regexp.MustCompile(`^\$\{([a-z][\w.-]*):(?:([^}]*?):)?([^}]*)\}$`)
+)
+
+// lookup returns the value of option with its placeholders resolved, and those that remain.
+func (c *configuration) lookup(option string) (value string, open []placeholder) {
+	value = c.options[option]
+	if c.overridden[option] || !strings.ContainsAny(value, "${%<_") {
+		return value, nil
+	}
+	syntax := placeholderSyntax
+	if isSecret.MatchString(option) {
+		syntax = secretPlaceholderSyntax
+	}
+	for _, expression := range c.variables[option] {
+		syntax = regexp.QuoteMeta(expression) + "|" + syntax
+	}
+	pattern, err := regexp.Compile(syntax)
+	if err != nil { // an expression is not UTF-8
+		return value, []placeholder{{text: c.variables[option][0]}}
+	}
+	value = pattern.ReplaceAllStringFunc(value, func(text string) string {
+		isVariable := slices.Contains(c.variables[option], text)
+		if !isVariable && c.isGroup(option, text) {
+			return text
+		}
+		p := placeholder{text: text}
+		if c.resolver != nil {
+			var resolved string
+			if resolved, p.err = c.resolve(text, isVariable); p.err == nil {
+				return resolved
+			}
+		}
+		open = append(open, p)
+		return text
+	})
+	return value, open
+}
+
+// isGroup reports whether text, in a regular expression's replacement, is meant as a named group.
+func (c *configuration) isGroup(option, text string) bool {
+	prefix, isReplacement := strings.CutSuffix(option, "replacement")
+	m := groupSyntax.FindStringSubmatch(text)
+	return isReplacement && m != nil && (strings.ToUpper(m[1]) != m[1] || strings.Contains(c.options[prefix+"regex"], "<"+m[1]+">"))
+}
+
+var errUnknownSyntax = errors.New("only environment variables and the env, file and directory providers can be resolved")
+
+func (c *configuration) resolve(text string, isVariable bool) (string, error) {
+	if m := providerSyntax.FindStringSubmatch(text); m != nil && !isVariable {
+		return c.resolveProvider(m[1], m[2], m[3])
+	}
+	m := variableSyntax.FindStringSubmatch(text)
+	if m == nil || strings.HasPrefix(text, "${secret:") { // a Kubernetes secret of a Strimzi resource
+		return "", errUnknownSyntax
+	}
+	name, operator, fallback := cmp.Or(m[1], m[4]), m[2], m[3]
+	value, err := c.resolver.variable(name)
+	if err != nil && c.server { // Quarkus also finds db.host in DB_HOST
+		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(name), "_"))
+	}
+	switch {
+	case operator == "" || operator == ":?" || value != "" || err == nil && operator == "-":
+		return value, err
+	case variableSyntax.MatchString(fallback):
+		return c.resolve(fallback, true)
+	case strings.Contains(fallback, "${"):
+		return "", err
+	}
+	return fallback, nil
+}
+
+// resolveProvider resolves a reference as Kafka's config providers do. Without the
+// worker's configuration, a provider is recognized by its conventional name.
+func (c *configuration) resolveProvider(provider, path, key string) (string, error) {
+	switch cmp.Or(simpleClassName(strings.TrimSpace(c.options[worker+"config.providers."+provider+".class"])), provider) {
+	case "env", "EnvVarConfigProvider":
+		return c.resolver.variable(key)
+	case "dir", "directory", "DirectoryConfigProvider":
+		content, err := c.resolver.ReadFile(filepath.Join(path, key))
+		return strings.TrimRight(string(content), "\r\n"), err
+	case "file", "FileConfigProvider":
+		content, err := c.resolver.ReadFile(path)
+		if err != nil {
+			return "", err
+		}
+		properties, err := connectconfig.Properties(content)
+		value, found := properties[key]
+		if err == nil && !found {
+			err = fmt.Errorf("%s has no property %s", path, key)
+		}
+		return value, err
+	}
+	return "", errUnknownSyntax
+}
+
+func (r *Resolver) variable(name string) (string, error) {
+	for _, entry := range slices.Backward(r.Environ) {
+		if value, found := strings.CutPrefix(entry, name+"="); found {
+			return value, nil
+		}
+	}
+	return "", fmt.Errorf("%s is not set", name)
+}
+
+// describePlaceholder returns the reason for refusing an option that contains p.
+func (c *configuration) describePlaceholder(option string, p placeholder) string {
+	set := setFlag(option, "VALUE")
+	if m := variableSyntax.FindStringSubmatch(p.text); m != nil && m[3] != "" && (c.server || !providerSyntax.MatchString(p.text)) {
+		p.text = "${" + m[1] + "}" // its default may hold a secret, in a URL for example
+	}
+	switch {
+	case p.text == "${routedByValue}" && strings.HasSuffix(option, "replacement"):
+		return "has an unescaped ${routedByValue}, which the shell, Compose or Quarkus replaces before Debezium sees it: pass the value that the running connector has with " + set
+	case p.err != nil:
+		return fmt.Sprintf("has the reference %s, which cannot be resolved (%v): pass %s", p.text, p.err, set)
+	}
+	return fmt.Sprintf("has the reference %s: pass --resolve to look it up, or %s", p.text, set)
+}

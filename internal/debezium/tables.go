@@ -1,0 +1,163 @@
+package debezium
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// A table is an outbox table and the way its events become records.
+type table struct {
+	name  string // schema.table
+	route route
+	alias string // for per-table variables; "": all tables have the same route
+}
+
+func (i *Import) tableListOption() string {
+	return i.first("table.include.list", "table.whitelist") // the latter before Debezium 1.3
+}
+
+// outboxTables returns the captured tables whose rows the connector publishes as events.
+func (i *Import) outboxTables(chain []step) []table {
+	option := i.tableListOption()
+	captured := i.capturedTables(option)
+	var tables []table
+	var others []string
+	for _, name := range captured {
+		r := i.trace(chain, name)
+		switch use := i.auxiliaryUse(name, r); {
+		case use != "" && len(captured) > 1:
+			i.warn(option, fmt.Sprintf("%s is omitted: %s, and the table is no longer needed", name, use))
+		case r.filtered:
+			i.warn(option, name+" is omitted: the connector's filter drops all its records")
+		case r.router == "":
+			others = append(others, name)
+		default:
+			tables = append(tables, table{name: name, route: r})
+		}
+	}
+	switch {
+	case len(others) > 0:
+		i.reject(option, fmt.Sprintf("has tables that do not go through the router (%s): keep a separate connector for them, with its own slot or server ID, and pass %s",
+			strings.Join(others, ", "), setFlag(option, cmp.Or(strings.Join(tableNames(tables), ","), "SCHEMA.TABLE"))))
+	case len(tables) == 0:
+		i.reject(option, "has no outbox table: pass "+setFlag(option, "SCHEMA.TABLE"))
+	}
+	assignAliases(tables)
+	return tables
+}
+
+func tableNames(tables []table) []string {
+	names := make([]string, len(tables))
+	for n, t := range tables {
+		names[n] = t.name
+	}
+	return names
+}
+
+// capturedTables returns the names that the table list matches.
+func (i *Import) capturedTables(option string) (names []string) {
+	if !i.has(option) {
+		i.reject(option, "is not set, so the connector captures every table: name the outbox tables with "+setFlag(option, "SCHEMA.TABLE"))
+	}
+	patterns := i.takeList(option)
+	if i.unresolved[option] {
+		return nil
+	}
+	for _, pattern := range patterns {
+		matches, ok := i.expandTablePattern(pattern)
+		switch {
+		case !ok:
+			i.reject(option, fmt.Sprintf("has the pattern %q, but outboxd needs table names with their schemas: list the tables that it matches with %s", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
+		case len(matches) > 1:
+			i.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
+		}
+		for _, name := range matches {
+			if filter := i.excludedBy(name); filter != "" {
+				i.warn(option, fmt.Sprintf("%s is omitted: %s excludes it", name, filter))
+			} else if !slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(name, other) }) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// schemaFilter returns the name of the option that includes or excludes schemas, which MySQL calls databases.
+func (i *Import) schemaFilter(kind string) string {
+	if i.Kind == "postgres" {
+		return "schema." + kind + ".list"
+	}
+	return "database." + kind + ".list"
+}
+
+// excludedBy returns the schema filter that keeps the connector from capturing a table, or "".
+func (i *Import) excludedBy(name string) string {
+	schema, _, _ := strings.Cut(name, ".")
+	for _, kind := range []string{"include", "exclude"} {
+		option := i.schemaFilter(kind)
+		list := strings.Join(strings.FieldsFunc(i.peek(option), func(r rune) bool { return r == ',' || unicode.IsSpace(r) }), "|")
+		if filter, err := regexp.Compile(`(?i)^(?:` + list + `)$`); list != "" && err == nil && filter.MatchString(schema) == (kind == "exclude") {
+			return option
+		}
+	}
+	return ""
+}
+
+var writtenTable = regexp.MustCompile("(?i)\\b(?:into|update)\\s+([\\w$.\"`-]+)")
+
+// auxiliaryUse describes the purpose of a table that only serves Debezium, or returns "". A table that
+// the heartbeat query writes to may be a real outbox, so its name or its route must confirm that it is not.
+func (i *Import) auxiliaryUse(name string, r route) string {
+	_, short, _ := strings.Cut(name, ".")
+	isTable := func(other string) bool {
+		other = strings.NewReplacer(`"`, "", "`", "").Replace(strings.TrimSpace(other))
+		return strings.EqualFold(other, name) || strings.EqualFold(other, short)
+	}
+	if slices.ContainsFunc(strings.Split(i.peek("signal.data.collection"), ","), isTable) {
+		return "outboxd uses commands instead of signals"
+	}
+	written := slices.ContainsFunc(writtenTable.FindAllStringSubmatch(i.options["heartbeat.action.query"], -1), func(m []string) bool { return isTable(m[1]) })
+	if written && (r.router == "" || strings.Contains(strings.ToLower(short), "heartbeat")) {
+		return "outboxd advances its position without heartbeats"
+	}
+	return ""
+}
+
+// assignAliases gives each table an alias, unless all have the same route.
+func assignAliases(tables []table) {
+	if !slices.ContainsFunc(tables, func(t table) bool { return !reflect.DeepEqual(t.route, tables[0].route) }) {
+		return
+	}
+	for n := range tables {
+		_, short, _ := strings.Cut(tables[n].name, ".")
+		alias := notInVariable.ReplaceAllString(strings.ToUpper(short), "_")
+		tables[n].alias = strings.ToLower(fmt.Sprintf("%.32s_%d", alias, n+1))
+	}
+}
+
+// importTables sets OUTBOXD_TABLES.
+func (i *Import) importTables(tables []table) {
+	option := i.tableListOption()
+	if i.unresolved[option] {
+		i.copyOption("TABLES", option, "")
+		return
+	}
+	list := tableNames(tables)
+	for n, t := range tables {
+		if lower := strings.ToLower(t.name); lower != t.name {
+			i.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
+			if schema, name, _ := strings.Cut(t.name, "."); i.Kind == "postgres" {
+				list[n] = fmt.Sprintf("%q.%q", schema, name)
+			}
+		}
+		if t.alias != "" {
+			list[n] = t.alias + "=" + list[n]
+		}
+	}
+	i.set("TABLES", strings.Join(list, ","), option)
+}
