@@ -27,6 +27,7 @@ type backlog struct {
 	workload   string
 	n          int
 	events     []checker.Event // expected events; nil skips the comparison
+	exact      bool            // a record whose bytes differ from its event fails the benchmark
 	partitions int32           // of the topic
 }
 
@@ -206,17 +207,20 @@ func (l *backlog) drain(b *testing.B, c *contender) Sample {
 	s.Allocations, _ = p.Metric("go_memstats_mallocs_total")
 	stop(b, p)
 	if l.events != nil {
-		s.compare(b, l.events, harness.RecordsAt(b, c.isolation, topic))
+		if r := s.compare(b, l.events, harness.RecordsAt(b, c.isolation, topic)); l.exact && r.WrongBytes.Count > 0 {
+			b.Fatalf("%s published other bytes: %v", c.program, r.WrongBytes)
+		}
 	}
 	return s
 }
 
 // compare counts the differences between events and records, ignoring the topic name.
-func (s *Sample) compare(b *testing.B, events []checker.Event, records []checker.Record) {
+func (s *Sample) compare(b *testing.B, events []checker.Event, records []checker.Record) *checker.Report {
 	b.Helper()
 	for i := range records {
 		records[i].Topic = events[0].Topic
 	}
 	r := checker.Check(events, records)
 	s.Missing, s.Duplicates, s.Reordered = r.Missing.Count, r.Duplicates.Count, r.Inversions.Count
+	return r
 }

@@ -39,6 +39,7 @@ var workloads = []workload{
 	{"postgres-backlog", "PostgresBacklog", "Postgres backlog", backlogColumns},
 	{"postgres-backlog-single", "PostgresSingleBacklog", "Postgres backlog, one event per transaction", backlogColumns},
 	{"mysql-backlog", "MySQLBacklog", "MySQL backlog", backlogColumns},
+	{"avro-backlog", "AvroBacklog", "Avro backlog", backlogColumns},
 	{"start", "Start", "", startColumns},
 	{"steady-1000", "Steady", "", latencyColumns},
 	{"steady-5000", "Steady", "", latencyColumns},
@@ -56,7 +57,7 @@ var workloads = []workload{
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
 	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd},
-	{byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
+	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
 // updatePage replaces the marked table of each workload that has samples. The prose and the

@@ -16,6 +16,7 @@ const (
 	byRerun         = "outboxd rerun"    // a second run in the same round, to show the noise
 	byBaseline      = "outboxd baseline" // the binary given with -baseline
 	byExactlyOnce   = "outboxd, exactly once"
+	byAvro          = "outboxd, Avro"
 	byRecover       = "recover"
 	byRecoverBudget = "1.5 × verify + snapshot"
 	byMaintaining   = "outboxd, purging and marking"
