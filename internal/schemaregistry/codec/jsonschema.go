@@ -25,11 +25,12 @@ const maxNumberSize = 1000
 // jsonCodec validates payloads against a JSON Schema.
 type jsonCodec struct {
 	schema   *jsonschema.Schema
+	limit    *stepLimit
 	declared map[string]bool // property names in the schema and its references
 }
 
 func compileJSONSchema(schema string, references []Reference) (Codec, error) {
-	c := jsonCodec{declared: make(map[string]bool)}
+	c := jsonCodec{limit: new(stepLimit), declared: make(map[string]bool)}
 	loader := referenceLoader{byName: make(map[string]any), byID: make(map[string]any)}
 	texts := make(map[string]string)
 	for _, r := range references {
@@ -52,6 +53,7 @@ func compileJSONSchema(schema string, references []Reference) (Codec, error) {
 
 	compiler := jsonschema.NewCompiler()
 	compiler.DefaultDraft(jsonschema.Draft7)
+	c.limit.install(compiler)
 	compiler.UseLoader(loader) // the default loader reads files
 	if err = compiler.AddResource(rootURL, tree); err == nil {
 		c.schema, err = compiler.Compile(rootURL)
@@ -139,9 +141,12 @@ func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
 			return c.mismatch(d, i, "", fmt.Sprintf("the number's length or exponent exceeds %d", maxNumberSize))
 		}
 	}
-	err := c.schema.Validate(d.tree(0))
+	err := c.limit.run(c.schema, d)
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, errTooManySteps) {
+		return &MismatchError{rootPath, err.Error()}
 	}
 	var invalid *jsonschema.ValidationError
 	if !errors.As(err, &invalid) {

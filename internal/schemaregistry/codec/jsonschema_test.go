@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -103,8 +104,14 @@ func TestJSONSchemaLoadsOnlyReferences(t *testing.T) {
 func FuzzJSONSchema(f *testing.F) {
 	f.Add(`{"a":[1.5e2,"x",{"a":[]}],"b":null}`)
 	f.Add(`{"a":[{"long name":{"c":-1}}],"c":{"d":true}}`)
-	c := mustCompile(f, JSONSchema, `{"type":"object","propertyNames":{"maxLength":3},"additionalProperties":{"type":"null"},
-		"properties":{"a":{"uniqueItems":true,"items":{"oneOf":[{"type":"number","minimum":0},{"type":"string"},{"$ref":"#"}]}}}}`)
+	const schema = `{"type":"object","propertyNames":{"maxLength":3},"additionalProperties":{"type":"null"},
+		"properties":{"a":{"uniqueItems":true,"items":{"oneOf":[{"type":"number","minimum":0},{"type":"string"},{"$ref":"#"}]}}}}`
+	tree, err := jsonschema.UnmarshalJSON(strings.NewReader(schema))
+	compiler := jsonschema.NewCompiler()
+	if err = errors.Join(err, compiler.AddResource(rootURL, tree)); err != nil {
+		f.Fatal(err)
+	}
+	c, library := mustCompile(f, JSONSchema, schema), compiler.MustCompile(rootURL)
 	f.Fuzz(func(t *testing.T, payload string) {
 		out, err := appendAfterHeader(t, c, payload)
 		if err != nil {
@@ -112,10 +119,23 @@ func FuzzJSONSchema(f *testing.F) {
 		}
 		value, err := jsonschema.UnmarshalJSON(strings.NewReader(payload))
 		if err == nil {
-			err = c.(jsonCodec).schema.Validate(value)
+			err = library.Validate(value)
 		}
 		if err != nil || string(out) != payload {
 			t.Fatalf("Append returned %q: %v", out, err)
 		}
 	})
+}
+
+func TestJSONSchemaBoundsNestedAlternatives(t *testing.T) {
+	// The validator descends into both alternatives at every level.
+	const alternatives = `"oneOf":[{"properties":{"op":{"const":"+"},"arg":{"$ref":"#"}}},{"properties":{"op":{"const":"-"},"arg":{"$ref":"#"}}}]`
+	nest := func(depth int) string {
+		return strings.Repeat(`{"op":"-","arg":`, depth) + `{"op":"+"}` + strings.Repeat("}", depth)
+	}
+	for _, draft := range []string{"", `"$schema":"https://json-schema.org/draft/2020-12/schema",`} {
+		c := mustCompile(t, JSONSchema, "{"+draft+alternatives+"}")
+		checkEncoding(t, c, nest(60), "payload: too many nested alternatives to validate")
+		checkValidation(t, c, nest(5), "")
+	}
 }

@@ -1,0 +1,50 @@
+package codec
+
+import (
+	"errors"
+	"sync"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// stepsPerToken is the number of subschemas that may be applied per token, beyond baseBudget.
+const stepsPerToken = 256
+
+var errTooManySteps = errors.New("too many nested alternatives to validate")
+
+// A stepLimit ends a validation that would take exponential time, as that of a deep payload against
+// a recursive oneOf does. The validator cannot be canceled, so the limit is a keyword of every
+// subschema, and panics.
+type stepLimit struct {
+	mu   sync.Mutex
+	left int
+}
+
+// install must be called before the compiler is used.
+func (l *stepLimit) install(compiler *jsonschema.Compiler) {
+	compiler.AssertVocabs()
+	compiler.RegisterVocabulary(&jsonschema.Vocabulary{
+		URL:     "urn:outboxd:step-limit",
+		Compile: func(*jsonschema.CompilerContext, map[string]any) (jsonschema.SchemaExt, error) { return l, nil },
+	})
+}
+
+// Validate implements jsonschema.SchemaExt.
+func (l *stepLimit) Validate(*jsonschema.ValidatorContext, any) {
+	if l.left--; l.left < 0 {
+		panic(l)
+	}
+}
+
+// run returns the result of validating d against schema, or errTooManySteps.
+func (l *stepLimit) run(schema *jsonschema.Schema, d *document) (err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer func() {
+		if l.left < 0 && recover() != nil {
+			err = errTooManySteps
+		}
+	}()
+	l.left = baseBudget + stepsPerToken*len(d.tokens)
+	return schema.Validate(d.tree(0))
+}
