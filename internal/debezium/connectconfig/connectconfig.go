@@ -132,7 +132,17 @@ func (r *reader) readFile(file []byte) error {
 	if strings.TrimSpace(text) == "" {
 		return errors.New("the file is empty")
 	}
-	return r.read(text, detect(text))
+	if m := codeFence.FindStringSubmatch(text); m != nil {
+		text = m[1] + m[2]
+	}
+	err = r.read(text, detect(text))
+	if at := strings.IndexAny(text, "\u00a0“”"); at >= 0 { // pasted from a web page or a chat
+		r.hint = fmt.Sprintf("line %d has a non-breaking space or a typographic quote", lineAt(text, at))
+		if err != nil {
+			return fmt.Errorf("%w (%s)", err, r.hint)
+		}
+	}
+	return err
 }
 
 func (r *reader) read(text string, f form) error {

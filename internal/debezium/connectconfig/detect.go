@@ -26,6 +26,9 @@ func decodeText(file []byte) (string, error) {
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(string(file), "\ufeff")), nil
 }
 
+// codeFence matches a file that is one Markdown code block.
+var codeFence = regexp.MustCompile("^(\\s*)```\\w*(\n[^`]*)```\\s*$")
+
 type form struct {
 	name string
 	read func(*reader, string) error
