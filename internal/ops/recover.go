@@ -215,7 +215,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*recovery.Source, err
 	}
 	replaced := g.selector.Intent.Start == ""
 	return &recovery.Source{
-		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route,
+		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route, Selects: router.Selects,
 		ReadTables: replaced || g.selector.Counts.FromTable > 0, Replaced: replaced, LastTx: g.lastTx,
 	}, nil
 }

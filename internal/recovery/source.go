@@ -28,6 +28,7 @@ type Source struct {
 	Plan    *Plan
 	Columns func(*source.Table) (id, created string, err error)
 	Route   func([]source.Row, []sink.Message) ([]sink.Message, error) // not the engine's, which runs concurrently
+	Selects func(*source.Row) bool                                     // reports whether a row is an event; nil: every row is
 
 	// ReadTables is false if the tables are known to have nothing to publish.
 	ReadTables bool

@@ -84,6 +84,9 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit fu
 		}
 		for i := range rows {
 			row := &rows[i]
+			if s.Selects != nil && !s.Selects(&row.Row) {
+				continue
+			}
 			table, id, err := ids.read(&row.Row)
 			if err != nil {
 				return err
