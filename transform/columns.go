@@ -18,7 +18,8 @@ const None = "none"
 // headers:$.tenant or body:$.data|base64. The decoders are uuid (16 bytes to text), base64, json (the text is JSON),
 // classname (without its namespace), unquote (the contents of a JSON string; any other value unchanged) and verbatim
 // (the preceding member as written, even a string or null). A path may also follow a decoder. Before a path, "payload"
-// stands for the payload's column whatever its name, and a path alone selects from the payload itself.
+// stands for the payload's column whatever its name, and a path alone selects from the payload itself. tobase64 turns
+// a binary value into text, and leaves any other unchanged.
 //
 // A name matches a column exactly or, failing that, regardless of case and underscores.
 type Columns struct {

@@ -50,8 +50,8 @@ func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) 
 	c := p.table.Columns[d.from]
 	var steps []step
 	for _, s := range d.steps {
-		if s.decoder == decodeUUID && c.Kind != source.Bytes {
-			continue // one setting fits a BINARY(16) column and any other
+		if (s.decoder == decodeUUID || s.decoder == encodeBase64) && c.Kind != source.Bytes {
+			continue // one setting fits a binary column and any other
 		}
 		if c.Kind != source.Text && c.Kind != source.JSON && c.Kind != source.Bytes {
 			bad.add(fmt.Sprintf("cannot read the %s %s from column %q of table %s: its type is %s, not JSON, text or binary", of.label, text, c.Name, p.name, c.Type),
@@ -84,6 +84,8 @@ func (p *plan) decodedBytes(row *source.Row) (n int) {
 		for _, s := range p.derived[i].steps {
 			if from := p.storedColumn(p.derived[i].from); s.decoder == decodeBase64 && from < len(row.Values) {
 				n += len(row.Values[from].Data)
+			} else if s.decoder == encodeBase64 && from < len(row.Values) {
+				n += base64.StdEncoding.EncodedLen(len(row.Values[from].Data))
 			} else if s.decoder == decodeUUID {
 				n += uuidLength
 			}
@@ -168,6 +170,10 @@ func (r *Router) applySteps(d *derivedColumn, data []byte) (value []byte, reason
 			return nil, isInvalid
 		case s.decoder == decodeBase64:
 			data, reason = r.arena.decodeBase64(data)
+		case s.decoder == encodeBase64:
+			from := len(r.arena.b)
+			r.arena.b = base64.StdEncoding.AppendEncode(r.arena.b, data)
+			data = r.arena.since(from)
 		case s.decoder == decodeUUID:
 			data, reason = r.arena.formatUUID(data)
 		case s.decoder == decodeClassName:

@@ -25,13 +25,14 @@ type step struct {
 const (
 	decodeUUID      = "uuid"
 	decodeBase64    = "base64"
+	encodeBase64    = "tobase64"
 	decodeJSON      = "json"
 	decodeClassName = "classname"
 	decodeUnquote   = "unquote"
 	decodeVerbatim  = "verbatim"
 )
 
-const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |json, |classname, |unquote or |verbatim"
+const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |tobase64, |json, |classname, |unquote or |verbatim"
 
 // parseField parses COLUMN[:$.path][|STEP]… or $.path[|STEP]….
 func parseField(text string) (field, error) {
@@ -55,7 +56,7 @@ func parseField(text string) (field, error) {
 			s.decoder, _, _ = strings.Cut(rest, "|")
 			rest = rest[len(s.decoder):]
 			switch s.decoder {
-			case decodeUUID, decodeBase64, decodeJSON, decodeClassName, decodeUnquote:
+			case decodeUUID, decodeBase64, encodeBase64, decodeJSON, decodeClassName, decodeUnquote:
 			case decodeVerbatim:
 				last := len(f.steps) - 1
 				if last < 0 || f.steps[last].path == nil {

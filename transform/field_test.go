@@ -49,6 +49,8 @@ func TestEveryRoleCanBeAField(t *testing.T) {
 			`outbox.event.orders 7 {"a":"b"} id=` + textUUID},
 		"path after a decoder": {Config{Headers: []Header{{Name: None}}, Columns: Columns{AggregateID: "Body:$.wrapped|base64|$.order", Payload: "meta_data:$.type"}},
 			`outbox.event.o 8 Placed`},
+		"tobase64 encodes only bytes": {Config{Headers: []Header{{Name: None}}, Columns: Columns{AggregateID: "meta_data:$.key|tobase64", Payload: "id|tobase64"}},
+			`outbox.event.o k-1 ASNFZ4mrze8BI0VniavN7w==`},
 		"placement": {Config{PayloadFormat: FormatConnectJSON, Headers: []Header{{Name: None}}, Columns: Columns{AggregateID: "id|uuid", Payload: "meta_data:$.type"},
 			Placement: []Placement{{Column: "Body:$.h|json", Place: PlaceEnvelope}, {Column: "meta_data:$.to", Place: PlaceHeader}}},
 			`outbox.event.o ` + textUUID + ` {"payload":"Placed","h":{"a":"b"}} to=orders`},

@@ -74,16 +74,26 @@ func (m *mapping) checkTypeMode(mode typeMode) {
 	m.ignoreAndWarn(mode.option, fmt.Sprintf("is assumed to have no effect, because it applies only to %s, and the records have the payload and these columns: %s", mode.of, strings.Join(published, ", ")))
 }
 
-// checkBinaryMode checks binary.handling.mode, which also applies to the payload.
+const binaryMode = "binary.handling.mode"
+
+// checkBinaryMode checks binary.handling.mode, which also applies to the payload. In headers and
+// envelopes, base64 is what outboxd writes anyway, unless a schema reveals the column's type.
 func (m *mapping) checkBinaryMode() {
-	const option = "binary.handling.mode"
-	switch mode := m.takeChoice(option, "bytes", "base64", "base64-url-safe", "hex"); {
-	case !m.has(option):
-	case mode == "bytes", mode == "base64" && m.keyFormat == "connect-json" && m.valueFormat == "connect-json" && m.headerFormat != "connect-json-schema":
-		m.ignore(option, "outboxd encodes binary columns the same way")
-	default:
-		m.reject(option, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass "+setFlag(option, "bytes"))
+	typed := m.headerFormat == "connect-json-schema" || m.valueFormat == "connect-json-schema" && m.hasEnvelope()
+	switch mode := m.takeChoice(binaryMode, "bytes", "base64", "base64-url-safe", "hex"); {
+	case mode == "bytes" && m.has(binaryMode):
+		m.ignore(binaryMode, "outboxd encodes binary columns the same way")
+	case mode != "bytes" && (mode != "base64" || typed):
+		m.reject(binaryMode, "encodes binary columns (including the payload) differently from outboxd: if no such column is published, pass "+setFlag(binaryMode, "bytes"))
 	}
+}
+
+// encoded returns the field that gives a key or payload column the encoding of binary.handling.mode.
+func (m *mapping) encoded(column, format string) string {
+	if m.is(binaryMode, "base64") && format != "connect-json" { // which writes bytes in base64 anyway
+		return column + "|tobase64"
+	}
+	return column
 }
 
 var avroName = regexp.MustCompile(`^[A-Za-z_][\w.]*$`)

@@ -101,7 +101,7 @@ func (c *configuration) resolve(text string, isVariable bool) (string, error) {
 		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(name), "_"))
 	}
 	switch {
-	case operator == "" || operator == ":?" || value != "" || err == nil && operator == "-":
+	case operator == "" || operator == ":?" || err == nil:
 		return value, err
 	case variableSyntax.MatchString(fallback):
 		return c.resolve(fallback, true)
@@ -137,7 +137,9 @@ func (c *configuration) resolveProvider(provider, path, key string) (string, err
 
 func (r *Resolver) variable(name string) (string, error) {
 	for _, entry := range slices.Backward(r.Environ) {
-		if value, found := strings.CutPrefix(entry, name+"="); found {
+		if value, found := strings.CutPrefix(entry, name+"="); found && value == "" {
+			return "", fmt.Errorf("%s is empty", name) // which would silently select the option's default
+		} else if found {
 			return value, nil
 		}
 	}

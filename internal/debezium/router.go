@@ -107,9 +107,9 @@ func (m *mapping) importRouter() {
 // importColumns sets Debezium's default columns explicitly, because outboxd would also match other names.
 func (m *mapping) importColumns() {
 	m.copyRouterOption("COLUMN_ID", "table.field.event.id", "id")
-	key := m.keyOption()
-	m.setEvent("COLUMN_AGGREGATE_ID", m.take(key, "aggregateid"), key)
-	m.copyRouterOption("COLUMN_PAYLOAD", "table.field.event.payload", "payload")
+	key, payload := m.keyOption(), m.router+"table.field.event.payload"
+	m.setEvent("COLUMN_AGGREGATE_ID", m.encoded(m.take(key, "aggregateid"), m.keyFormat), key)
+	m.setEvent("COLUMN_PAYLOAD", m.encoded(m.take(payload, "payload"), m.valueFormat), payload)
 	m.copyRouterOption("COLUMN_SCHEMA_VERSION", "table.field.event.schema.version", "")
 	m.copyRouterOption("TOPIC_ROUTE_BY", "route.by.field", "")
 	switch option := m.router + "table.field.event.timestamp"; {
