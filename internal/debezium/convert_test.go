@@ -285,6 +285,7 @@ func TestEncodings(t *testing.T) {
 
 func TestSlot(t *testing.T) {
 	t.Parallel()
+	conversion{options: options{"plugin.name": "pgouptut"}, refuses: notes{"plugin.name": "must be one of"}}.run(t)
 	conversion{options: options{"slot.drop.on.stop": "TRUE"}, refuses: notes{"slot.drop.on.stop": "drops the slot"}}.run(t)
 	i := conversion{options: options{"plugin.name": nil, "publication.name": "p"}, want: []string{"OUTBOXD_POSTGRES_SLOT=orders_pgoutput", "OUTBOXD_START=resume"}}.run(t)
 	if i.Cutover == nil || *i.Cutover != (Cutover{Plugin: "decoderbufs", Slot: "dbz"}) {

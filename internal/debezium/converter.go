@@ -16,7 +16,8 @@ func (i *Import) converterOf(part string) converter {
 	option := part + ".converter"
 	if !i.has(option) && i.hasWorker {
 		for _, o := range i.withPrefix(option + ".") {
-			if i.used[o] = true; !i.overridden[o] {
+			i.used[o] = true
+			if !i.overridden[o] {
 				i.ignoreAndWarn(o, "has no effect, because the connector does not set "+option+": Kafka Connect uses the worker's converter with the worker's options")
 			}
 		}

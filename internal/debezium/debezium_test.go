@@ -248,6 +248,7 @@ quarkus.log.level=INFO
 		{"options that Debezium Server ignores", "debezium.transforms.outbox.table.field.event.timestamp=at\ndebezium.transforms.outbox.table.fields.additional.placement=a:header,p:partition", []string{"-OUTBOXD_COLUMN_TIMESTAMP", "OUTBOXD_COLUMN_PLACEMENT=a:header"}, ""},
 		{"credentials from the environment", "debezium.source.database.user=${DB_USER}", []string{"-OUTBOXD_SOURCE_USER"}, ""},
 		{"port from the environment", "debezium.source.database.port=${PORT:3306}", nil, "database.port"},
+		{"a group that Quarkus would replace", "debezium.transforms.outbox.route.topic.replacement=ev.${routedByValue}", []string{"-OUTBOXD_TOPIC_ROUTE_REPLACEMENT"}, smt + "route.topic.replacement"},
 		{"another sink", "debezium.sink.type=redis", nil, "debezium.sink.type"},
 		{"another format", "debezium.format.key=avro", nil, "key.converter"},
 	} {

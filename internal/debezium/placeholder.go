@@ -137,9 +137,10 @@ func (c *configuration) resolveProvider(provider, path, key string) (string, err
 
 func (r *Resolver) variable(name string) (string, error) {
 	for _, entry := range slices.Backward(r.Environ) {
-		if value, found := strings.CutPrefix(entry, name+"="); found && value == "" {
-			return "", fmt.Errorf("%s is empty", name) // which would silently select the option's default
-		} else if found {
+		switch value, found := strings.CutPrefix(entry, name+"="); {
+		case found && value == "": // which would silently select the option's default
+			return "", fmt.Errorf("%s is empty", name)
+		case found:
 			return value, nil
 		}
 	}

@@ -90,7 +90,8 @@ func (m *mapping) importHeaders() {
 	// Debezium traces whenever OpenTelemetry is on the class path, which only a tracing option reveals.
 	if tracing := m.withPrefix(m.router + "tracing."); len(tracing) > 0 {
 		column := m.router + "tracing.span.context.field"
-		if m.used[column] = true; !slices.Contains(m.dropHeaders, "traceparent") {
+		m.used[column] = true
+		if !slices.Contains(m.dropHeaders, "traceparent") {
 			m.copyOption(m.scope+"COLUMN_TRACE", column, "")
 			m.warn(tracing[0], "outboxd copies the row's trace context to the headers and creates no span")
 			headers = append(headers, "traceparent")

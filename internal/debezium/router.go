@@ -39,7 +39,8 @@ func (i *Import) importRouters(chain []step, tables []table) {
 		if slices.ContainsFunc(tables, func(t table) bool { return t.route.router == s.prefix }) {
 			continue
 		}
-		if i.markUsed(s.prefix); !i.isRejected(s.prefix + "type") {
+		i.markUsed(s.prefix)
+		if !i.isRejected(s.prefix + "type") {
 			i.ignore(s.prefix+"type", "the settings include any effect that it has on events")
 		}
 	}
@@ -168,7 +169,7 @@ func (m *mapping) importExpandJSON() {
 	switch m.valueFormat {
 	case "connect-json", "connect-json-schema":
 		m.setEvent("EXPAND_JSON", "true", option)
-		m.warn(option, "outboxd publishes the stored JSON text: it keeps the spacing, the digits of numbers, and the null members and empty arrays that Debezium drops")
+		m.warn(option, "the JSON may differ: outboxd keeps the null members, empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
 		if adjust := m.router + "field.name.adjustment.mode"; m.takeChoice(adjust, "none", "avro", "avro_unicode") != "none" {
 			m.reject(adjust, "renames the payload's members, which outboxd does not do: if they are all valid Avro names, pass "+setFlag(adjust, "none"))
 		}

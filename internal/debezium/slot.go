@@ -13,7 +13,8 @@ func (i *Import) importSlot() {
 			"Reconfiguring the connector drops it too: pause writes to the outbox, let the connector catch up, set the option to false, and resume writes once it is running again")
 	}
 	i.DriverAdvancesSlot = i.is("lsn.flush.mode", "connector_and_driver")
-	if plugin := strings.ToLower(i.take("plugin.name", "decoderbufs")); plugin == "pgoutput" || i.unresolved["plugin.name"] {
+	plugin := i.takeChoice("plugin.name", "decoderbufs", "pgoutput", "wal2json", "wal2json_rds", "wal2json_streaming", "wal2json_rds_streaming")
+	if plugin == "pgoutput" || i.isRejected("plugin.name") {
 		i.copyOption("POSTGRES_SLOT", "slot.name", "debezium")
 		i.copyOption("POSTGRES_PUBLICATION", "publication.name", "dbz_publication")
 	} else {

@@ -11,7 +11,8 @@ func (i *Import) importTopicCreation() {
 		replication = prefix + "default.replication.factor"
 		groups      = prefix + "groups"
 	)
-	if i.used[prefix+"enable"] = true; i.has(prefix+"enable") && !i.overridden[prefix+"enable"] {
+	i.used[prefix+"enable"] = true
+	if i.has(prefix+"enable") && !i.overridden[prefix+"enable"] {
 		i.ignoreAndWarn(prefix+"enable", "is a worker's option, so it has no effect in the connector's configuration")
 	}
 	if i.server || !i.has(partitions) && !i.has(replication) || !i.takeBool(worker+prefix+"enable", true) {

@@ -20,6 +20,9 @@ func TestImportedSettingsLoad(t *testing.T) {
 			"transforms.o.tracing.span.context.field": "ctx", "transforms.o.table.op.invalid.behavior": "fatal", "exactly.once.support": "required", "producer.override.max.request.size": "2097152"}`,
 		`{"name": "b", "connector.class": "MySqlConnector", "table.include.list": "my-shop.Outbox", "database.server.id": 5432001, "database.ssl.mode": "required", "database.password": "'quoted'", ` + common +
 			`"value.converter.schemas.enable": false, "transforms.o.table.expand.json.payload": true, "transforms.o.table.field.event.timestamp": "at", "header.converter": "JsonConverter"}`,
+		`{"name": "c", "connector.class": "PostgresConnector", "table.include.list": "public.(a|b)", "binary.handling.mode": "base64", ` + strings.Replace(common, `"o",`, `"o,p,drop",`, 1) +
+			`"transforms.o.predicate": "a", "predicates.a.type": "TopicNameMatches", "predicates.a.pattern": ".*a", "transforms.o.table.expand.json.payload": true,
+			"transforms.p.type": "EventRouter", "transforms.p.route.topic.replacement": "b", "transforms.drop.type": "DropHeaders", "transforms.drop.headers": "id"}`,
 	} {
 		i, err := debezium.Read([]byte(connector))
 		if err != nil || len(i.Unsupported) > 0 {
