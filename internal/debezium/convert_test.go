@@ -108,7 +108,8 @@ func TestValidatesTheResult(t *testing.T) {
 		"server ID":   {options: mysql.with(options{"database.server.id": "0"}), refuses: notes{"database.server.id": "OUTBOXD_MYSQL_SERVER_ID"}},
 		"placement":   {options: options{smt + placementOption: "a:footer"}, refuses: notes{smt + placementOption: "footer"}},
 		"port":        {options: options{"database.port": "db"}, refuses: notes{"database.port": "port number"}},
-		"no database": {options: options{"database.dbname": nil}, refuses: notes{"database.dbname": "is required"}},
+		"no database": {options: options{"database.dbname": nil}, want: []string{"-OUTBOXD_SOURCE_URL"}, warns: notes{"database.dbname": "OUTBOXD_SOURCE_URL"}},
+		"no tables":   {options: mysql.with(options{"table.include.list": nil}), refuses: notes{"table.include.list": "is not set"}},
 		"replication": {options: options{"topic.creation.default.replication.factor": "0"}, refuses: notes{"topic.creation.default.replication.factor": "invalid"}},
 	})
 }

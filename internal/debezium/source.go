@@ -29,28 +29,28 @@ func (i *Import) importSource(tables []table) {
 }
 
 func (i *Import) importURL(tables []table) {
-	required := func(option string) string {
-		if !i.has(option) {
-			i.reject(option, "is required: pass "+setFlag(option, "VALUE"))
-		}
-		return i.take(option, "")
+	if !i.has("database.hostname") {
+		i.reject("database.hostname", "is required: pass "+setFlag("database.hostname", "HOST"))
 	}
-	host := strings.Trim(required("database.hostname"), "[]")
-	var database, port string
+	host, database := strings.Trim(i.take("database.hostname", ""), "[]"), i.take("database.dbname", "")
+	var port string
 	var query url.Values
 	from := []string{"database.hostname", "database.port", "database.dbname"}
 	if i.Kind == "postgres" {
-		database, port = required("database.dbname"), i.take("database.port", "5432")
-		query = i.postgresTLS(&from)
+		port, query = i.take("database.port", "5432"), i.postgresTLS(&from)
 	} else {
-		database, port = i.take("database.dbname", ""), i.take("database.port", "3306")
+		port, query = i.take("database.port", "3306"), i.mysqlTLS(&from)
 		if database == "" && len(tables) > 0 {
 			database, _, _ = strings.Cut(tables[0].name, ".")
 		}
-		query = i.mysqlTLS(&from)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		i.reject("database.port", "is not a port number")
+	}
+	if database == "" {
+		i.deferSetting("SOURCE_URL", i.Kind+"://localhost/database")
+		i.warn("database.dbname", "is not set: pass it with --set, or set OUTBOXD_SOURCE_URL")
+		return
 	}
 	u := url.URL{Scheme: i.Kind, Host: net.JoinHostPort(host, port), Path: "/" + database, RawQuery: query.Encode()}
 	text := u.String()
