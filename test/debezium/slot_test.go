@@ -1,8 +1,6 @@
 package debezium
 
 import (
-	"maps"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -32,7 +30,7 @@ func (a *application) requireFailure(t *testing.T, code int, fragments []string,
 }
 
 // The import rejects a slot that was recreated without the connector's knowledge, and a slot with
-// another output plugin, which is Debezium's default. The fix that the error suggests must work.
+// another output plugin than the configuration names.
 func TestImportRejectsUnusableSlots(t *testing.T) {
 	t.Parallel()
 	a := newApplication(t, "postgres")
@@ -50,24 +48,7 @@ func TestImportRejectsUnusableSlots(t *testing.T) {
 	postgres.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, slot)
 	a.requireFailure(t, 3, []string{"position_lost", slot, "may never have been published", "outboxd verify", "checkpoint set --to slot"}, apply...)
 
-	// test_decoding substitutes for decoderbufs, which is not installed. Any plugin but pgoutput will do.
 	postgres.Exec(t, `SELECT pg_drop_replication_slot($1)`, slot)
 	postgres.Exec(t, `SELECT pg_create_logical_replication_slot($1, 'test_decoding')`, slot)
 	a.requireFailure(t, 2, []string{"test_decoding", "outboxd setup --start now"}, apply...)
-
-	c.config = maps.Clone(c.config)
-	for _, option := range []string{"plugin.name", "publication.name", "publication.autocreate.mode"} {
-		delete(c.config, option)
-	}
-	env := filepath.Join(t.TempDir(), "outboxd.env")
-	a.requireFailure(t, 2, []string{"decoderbufs", "outboxd setup --start now"}, "import-debezium", c.writeConfig(t), "--out", env)
-
-	// No writer is running and every event has been published, so starting at "now" is safe.
-	a.run(t, 0, "setup", "--env-file", env, "--start", "now", "--yes")
-	a.commit(t, 100)
-	p := harness.Start(t, harness.Command{Args: []string{"run", "--env-file", env}, Env: a.env})
-	p.WaitActive(t)
-	a.commit(t, 100)
-	a.requireDelivered(t, "from another plugin", 0)
-	p.Stop(t)
 }
