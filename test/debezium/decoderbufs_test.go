@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/load"
 )
@@ -35,7 +36,7 @@ func newSlotCutover(t *testing.T) *slotCutover {
 	var steps [][]string
 	for line := range strings.Lines(log) {
 		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "outboxd "); ok {
-			steps = append(steps, strings.Fields(command))
+			steps = append(steps, strings.Fields(strings.ReplaceAll(command, "'", ""))) // no argument has a space
 		}
 	}
 	if len(steps) != 3 {
@@ -78,7 +79,7 @@ func TestDecoderbufsCutoverUnderLoad(t *testing.T) {
 	s.requireFailure(t, 2, []string{"still running"}, s.apply...)
 	s.requireSlots(t, "decoderbufs,pgoutput")
 
-	s.waitRecords(t, 300)
+	s.tail.WaitEvents(t, len(s.db.CommittedEvents(t, checker.Debezium))+100) // Debezium has caught up
 	c.stop(t)
 	if output := s.run(t, 0, s.apply...).Stdout(); !strings.Contains(output, "expected duplicates: the last transaction that Debezium saved") {
 		t.Errorf("the output does not announce the duplicates: %s", output)

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,7 +53,8 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 			if i := read(config); len(config) < 60 || len(i.Unsupported) > 0 {
 				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Unsupported)
 			}
-			for _, n := range read(others).Unsupported {
+			changed := read(others)
+			for _, n := range slices.Concat(changed.Unsupported, changed.Warnings) {
 				if strings.Contains(n.Reason, "not known") {
 					t.Errorf("%s %s", n.Option, n.Reason)
 				}

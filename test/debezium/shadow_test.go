@@ -52,7 +52,7 @@ func recent(ago time.Duration) string {
 }
 
 // insert commits n rows in small transactions, cycling through the aggregate types, and returns their ids.
-func insert(t *testing.T, db harness.Database, kinds []string, n int, payloads []any) (ids []string) {
+func insert(t *testing.T, db harness.Database, table string, kinds []string, n int, payloads []any) (ids []string) {
 	t.Helper()
 	placeholders := make([]string, len(columnValues)+3)
 	for i := range placeholders {
@@ -61,7 +61,7 @@ func insert(t *testing.T, db harness.Database, kinds []string, n int, payloads [
 			placeholders[i] = fmt.Sprintf("$%d", i+1)
 		}
 	}
-	statement := "INSERT INTO outbox VALUES (" + strings.Join(placeholders, ", ") + ")"
+	statement := "INSERT INTO " + table + " VALUES (" + strings.Join(placeholders, ", ") + ")"
 	for done := 0; done < n; {
 		tx, err := db.SQL().BeginTx(t.Context(), nil)
 		if err != nil {
@@ -263,7 +263,7 @@ func TestShadowRunMatchesConnector(t *testing.T) {
 				router + "table.fields.additional.placement": "type:envelope:eventType,tenant:envelope,big:envelope,small:envelope,flag:envelope,price:envelope,ratio:envelope,made:envelope,bin:envelope",
 			})
 			const rows, few = 300, 10
-			ids := insert(t, db, kinds, rows, samplePayloads)
+			ids := insert(t, db, "outbox", kinds, rows, samplePayloads)
 			both := []*shadowRun{strs, structs}
 			for _, r := range both {
 				r.tail.WaitRecords(t, 2*rows)
@@ -272,13 +272,13 @@ func TestShadowRunMatchesConnector(t *testing.T) {
 			if code := p.Wait(t); code != 0 {
 				t.Errorf("verify --against: exit code %d\n%s", code, p.Stdout()+p.Log())
 			}
-			debeziumOnly := insert(t, db, kinds, few, []any{nil})
+			debeziumOnly := insert(t, db, "outbox", kinds, few, []any{nil})
 			const moved = "ffffffff-0000-4000-8000-000000000000" // Debezium treats a primary key update as an insert
 			if _, err := db.SQL().ExecContext(t.Context(), "UPDATE outbox SET id = '"+moved+"' WHERE id = '"+ids[0]+"'"); err != nil {
 				t.Fatal(err)
 			}
 			debeziumOnly = append(debeziumOnly, moved)
-			insert(t, db, kinds, few, samplePayloads)
+			insert(t, db, "outbox", kinds, few, samplePayloads)
 			for _, r := range both {
 				r.tail.WaitRecords(t, 2*rows+3*few+1)
 			}
