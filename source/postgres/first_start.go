@@ -136,7 +136,7 @@ func (s *Source) inspectFirstStart(ctx context.Context, db *catalog.Conn, first 
 	case slot != nil:
 		return slot, validate.SlotUsable(db.Objects, slot, database)
 	case first.Mode == source.StartResume:
-		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and this is a first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+advice.Recover, nil,
+		return nil, fault.Position(fault.CodePositionLost, advice.CheckNames+"and outboxd replaces Debezium, follow the steps that `outboxd import-debezium` prints; for any other first start, set OUTBOXD_START to auto, now or snapshot; otherwise "+advice.Recover, nil,
 			"OUTBOXD_START is resume, but there is neither a checkpoint nor slot %q", db.Slot)
 	}
 	return nil, rejectRenamedTable(ctx, db, s.tables, s.cfg.Name)

@@ -242,7 +242,7 @@ func (s *Source) confirmedLSN(ctx context.Context, limit string) (pglogrepl.LSN,
 	case err != nil:
 		return 0, client.Wrap(err, "look up slot %q", db.Slot)
 	case plugin != "pgoutput":
-		return 0, fault.Config(fault.CodeNameTaken, "Pause writes to the outbox, let the other relay publish the remaining events, stop it, and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
+		return 0, fault.Config(fault.CodeNameTaken, "If it is Debezium's, run `outboxd import-debezium` with that plugin.name and follow the steps that it prints. Otherwise pause writes to the outbox, let the other relay publish the remaining events, stop it, and run `outboxd setup --start now` with another OUTBOXD_POSTGRES_SLOT before writes resume.", nil,
 			"slot %q uses the plugin %q, but outboxd reads only pgoutput", db.Slot, plugin)
 	case pastLimit:
 		return 0, fault.Position(fault.CodePositionLost, "compare the rows committed since then with the topics, for example with `outboxd verify --since 24h`, and insert the missing ones again; then `outboxd checkpoint set --to slot` resumes from the slot anyway", nil,

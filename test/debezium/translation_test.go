@@ -95,6 +95,13 @@ var translations = []translation{
 		topics: map[string]string{"outbox": "outbox.event.KIND"},
 	},
 	{
+		name: "binary payload as text",
+		options: `binary.handling.mode=base64
+			transforms.outbox.table.field.event.payload=bin
+			transforms.outbox.route.tombstone.on.empty.payload=true`,
+		topics: map[string]string{"outbox": "outbox.event.KIND"},
+	},
+	{
 		name: "delegate converter and unwrapping after the router",
 		options: `value.converter=io.debezium.converters.BinaryDataConverter
 			value.converter.delegate.converter.type=org.apache.kafka.connect.json.JsonConverter
