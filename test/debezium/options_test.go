@@ -25,7 +25,7 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 			result := request(t, http.MethodPut, "/connector-plugins/io.debezium.connector."+class+"/config/validate", config)
 			config["database.hostname"] = "db" // set only now, because validation would connect to it
 			if strings.HasPrefix(class, "postgresql") {
-				config["plugin.name"] = "pgoutput"
+				config["plugin.name"], config["database.dbname"] = "pgoutput", "shop"
 			}
 			others := maps.Clone(config)
 			options, _ := result["configs"].([]any)
@@ -52,6 +52,11 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 			}
 			if i := read(config); len(config) < 60 || len(i.Unsupported) > 0 {
 				t.Errorf("%d options with default values; unsupported: %q", len(config), i.Unsupported)
+			}
+			for _, filter := range []string{"schema.include.list", "database.include.list"} {
+				if others[filter] != nil {
+					others[filter] = "shop" // so that the table reaches the router
+				}
 			}
 			changed := read(others)
 			for _, n := range slices.Concat(changed.Unsupported, changed.Warnings) {
