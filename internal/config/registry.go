@@ -46,8 +46,14 @@ func registryVariables() []Variable {
 				c.Registry.URLs, _, err = parseRegistryURLs(v)
 				return err
 			}}},
-		{Name: registryPrefix + "USER", Alias: registryPrefix + "USERNAME", Unset: "the user in the URL", Description: "User or API key for basic authentication.",
-			kind: checked("a name without a colon", func(c *Config) *string { return &c.Registry.User }, func(s string) bool { return !strings.Contains(s, ":") })},
+		{Name: registryPrefix + "USER", Unset: "the user in the URL", Secret: true, Description: "User or API key for basic authentication.",
+			kind: kind{"a name", func(c *Config, v string) error {
+				if strings.Contains(v, ":") {
+					return errors.New("has a colon: put the part after it in " + registryPrefix + "PASSWORD")
+				}
+				c.Registry.User = v
+				return nil
+			}}},
 		{Name: registryPrefix + "PASSWORD", Unset: "the password in the URL", Secret: true, Description: "Password or API secret. A password file is reread for each request.",
 			kind: secretText()},
 		{Name: registryPrefix + "TLS_CA_FILE", Unset: "the system's root CAs", Description: "CA certificates for verifying the registry. All TLS files are reread for each request.",
