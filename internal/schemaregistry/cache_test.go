@@ -240,6 +240,10 @@ func TestUnusableSchemasAreRejected(t *testing.T) {
 	r.match(r.encode(r.cache.Encoder(codec.JSONSchema, 0), "s", `{}`), "00000000017b7d")
 	r.SeedSchema("s", 2, 7, sr.Schema{Type: sr.TypeProtobuf, Schema: `syntax = "proto3"; message M {}`})
 	r.expect(`{}`, `bad_schema: …"PROTOBUF" is not supported`)
+	encrypted := record("a")
+	encrypted.SchemaRuleSet = &sr.SchemaRuleSet{DomainRules: []sr.SchemaRule{{Name: "pii", Type: "ENCRYPT"}}}
+	r.SeedSchema("s", 3, 8, encrypted)
+	r.expect(`{"a":1}`, "bad_schema: …would publish those fields unencrypted")
 }
 
 func TestReferencesAreResolved(t *testing.T) {

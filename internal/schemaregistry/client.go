@@ -39,13 +39,9 @@ func (c *Client) Ping(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = api.SupportedTypes(ctx)
-	if response, ok := errors.AsType[*sr.ResponseError](err); ok && (response.StatusCode == http.StatusNotFound || response.StatusCode == http.StatusForbidden) {
-		// Not every registry has that endpoint, or lets every user read it.
-		_, err = api.Subjects(ctx)
-		if response, ok = errors.AsType[*sr.ResponseError](err); ok && response.StatusCode == http.StatusForbidden {
-			return nil // the user may still read its own subjects
-		}
+	_, err = api.Subjects(ctx)
+	if response, ok := errors.AsType[*sr.ResponseError](err); ok && response.StatusCode == http.StatusForbidden {
+		_, err = api.SupportedTypes(ctx) // the user may be limited to its own subjects
 	}
 	if err != nil {
 		return c.requestFailed("", err)
@@ -73,11 +69,15 @@ func (c *Client) version(ctx context.Context, subject string, version int, known
 	switch {
 	case err != nil:
 		return nil, c.lookupFailed(fmt.Sprintf("subject %.300q", subject), err)
+	case found.SchemaRuleSet != nil && slices.ContainsFunc(found.SchemaRuleSet.DomainRules, encrypts):
+		return nil, &unusableError{errors.New("it has an encryption rule, and outboxd would publish those fields unencrypted")}
 	case known != nil && known.id == found.ID && known.version == found.Version && known.text == found.Schema.Schema:
 		return known, nil
 	}
 	return c.compile(ctx, api, found)
 }
+
+func encrypts(r sr.SchemaRule) bool { return r.Type == "ENCRYPT" && !r.Disabled }
 
 func isControl(b byte) bool { return b < ' ' || b == 0x7f }
 

@@ -70,7 +70,7 @@ func (c *Client) requestFailed(what string, err error) *fault.Error {
 		case code == http.StatusUnauthorized:
 			return failed("authentication failed ("+status+")", "Check OUTBOXD_SCHEMA_REGISTRY_USER and OUTBOXD_SCHEMA_REGISTRY_PASSWORD.")
 		case code == http.StatusForbidden:
-			return failed("access is denied ("+status+")", "Grant the registry user read access to the subject and to those that it refers to.")
+			return failed("access is denied ("+status+")", "Check OUTBOXD_SCHEMA_REGISTRY_USER and OUTBOXD_SCHEMA_REGISTRY_PASSWORD, and grant that user read access to the subjects.")
 		case code == http.StatusTooManyRequests || code == http.StatusRequestTimeout || code >= http.StatusInternalServerError:
 			return failed(status, "Check the registry's health and its log.")
 		}

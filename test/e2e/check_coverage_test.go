@@ -30,6 +30,8 @@ var fixTests = map[string]string{
 	"kafka.version": "", // the fix is newer brokers
 	"kafka.config":  "", // settings are validated when they are loaded
 
+	"registry.reachable": "TestCheckTestsTheRegistry",
+
 	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
 	"table.maintenance": "TestCheckPrintsMaintenanceGrants", "table.purge": "TestCheckPrintsMaintenanceGrants", "table.mark": "TestCheckPrintsMaintenanceGrants",
 }
@@ -53,7 +55,7 @@ func TestEveryCheckHasAFixTest(t *testing.T) {
 		case strings.HasSuffix(path, "_test.go"):
 			tests += string(text)
 		case strings.Contains(string(text), "outboxd/preflight\""):
-			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
+			for _, m := range regexp.MustCompile(`"((?:pg|mysql|kafka|checkpoint|table|record|registry)\.[a-z_.]+)"`).FindAllStringSubmatch(string(text), -1) {
 				ids[m[1]] = true
 			}
 		}

@@ -9,6 +9,7 @@ declare -A PORTS=(
   [mariadb]=20 [mariadb-defaults]=21 [mariadb-standby]=22
   [mariadb-galera1]=23 [mariadb-galera2]=24 [mariadb-galera3]=25 # and 10 and 20 higher
   [kafka]=50 [kafka39]=52 [connect]=54 [kafka-secure]=60         # a broker's controller has the next port
+  [registry]=56
   [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
 )
 declare -A SECURE_PORTS=([SSL]=62 [MTLS]=63 [SASL_SSL]=64 [SASL_PLAINTEXT]=65)
@@ -18,7 +19,7 @@ CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 is an alias for all three
 check_name() { [ "$1" = kafka3 ] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: unknown service $1; use one of: ${SERVICES[*]} kafka3"; }
 
 # kind NAME: the prefix of the functions that run the service.
-kind() { case $1 in kafka*) echo kafka ;; connect) echo connect ;; postgres*) echo postgres ;; *) echo mysql ;; esac; }
+kind() { case $1 in kafka*) echo kafka ;; connect | registry) echo "$1" ;; postgres*) echo postgres ;; *) echo mysql ;; esac; }
 
 POSTGRES_VERSION=${OUTBOXD_TEST_POSTGRES_VERSION:-18}
 MYSQL_VERSION=${OUTBOXD_TEST_MYSQL_VERSION:-8.4}
@@ -38,6 +39,7 @@ version() {
   kafka39) echo 3.9.2 ;;
   kafka*) echo 4.4.0 ;;
   connect) echo 4.3.1 ;;
+  registry) echo 2.3.1.Final ;;
   esac
 }
 
@@ -54,6 +56,7 @@ address() {
   case $1 in
   kafka*) echo "$at" ;;
   connect) echo "http://$at" ;;
+  registry) echo "http://$at/apis/ccompat/v6" ;;
   postgres*) echo "postgres://postgres@$at/postgres" ;;
   *) echo "mysql://root@$at/" ;;
   esac
