@@ -34,7 +34,8 @@ func (r *reader) addContainer(c container) {
 	properties := map[string]string{}
 	worker := &Config{label: c.name, Options: map[string]string{}}
 	for name, value := range c.env {
-		if option, ok := strings.CutPrefix(name, "CONNECT_"); ok {
+		// ksqlDB's image configures its embedded worker with KSQL_CONNECT_ variables.
+		if option, ok := strings.CutPrefix(strings.TrimPrefix(name, "KSQL_"), "CONNECT_"); ok {
 			worker.Options[confluentName.Replace(strings.ToLower(option))] = value
 		} else if property, ok := serverProperty(name); ok {
 			properties[property] = value

@@ -12,6 +12,7 @@ var workers = []struct {
 }{
 	{"properties", "bootstrap.servers=k:9092\nkey.converter=String", options{"bootstrap.servers": "k:9092", "key.converter": "String", "value.converter": ""}, 0},
 	{"Confluent env file", "CONNECT_KEY_CONVERTER=String\nCONNECT_A__B___C=d", options{"key.converter": "String", "a_b-c": "d", "value.converter": ""}, 0},
+	{"worker in ksqlDB", "KSQL_BOOTSTRAP_SERVERS=other:9092\nKSQL_CONNECT_KEY_CONVERTER=String", options{"key.converter": "String", "bootstrap.servers": ""}, 0},
 	{"docker run", "docker run -e BOOTSTRAP_SERVERS=k:9092 -e OFFSET_STORAGE_TOPIC=o debezium/connect", options{"offset.storage.topic": "o", "key.converter": jsonConverter}, 0},
 	{"Debezium image", `services:
   ui:
