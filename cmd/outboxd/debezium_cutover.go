@@ -10,10 +10,16 @@ import (
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
+// needsNewSlot reports whether outboxd replaces the connector's slot by another. It does not if the
+// operator has configured the connector's own slot, which must then be reused and never dropped.
+func (p *process) needsNewSlot(imported *debezium.Import) bool {
+	return imported.Cutover != nil && imported.Cutover.Slot != p.cfg.Postgres.Slot
+}
+
 // cutOver runs import-debezium's --prepare, --apply or --back for a connector whose slot outboxd cannot read.
 func (p *process) cutOver(ctx context.Context, imported *debezium.Import, o importOptions) error {
-	if imported.Cutover == nil {
-		return usageError("import-debezium: --prepare is only for a Postgres connector whose plugin.name is not pgoutput; stop this one and use --apply")
+	if !p.needsNewSlot(imported) {
+		return usageError("import-debezium: --prepare is only for a Postgres connector whose plugin.name is not pgoutput, and whose slot.name differs from OUTBOXD_POSTGRES_SLOT; otherwise stop the connector and use --apply")
 	}
 	cutover, err := p.editor("import-debezium").NewCutover(imported.Cutover.Slot)
 	if err != nil {

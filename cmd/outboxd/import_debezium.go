@@ -93,7 +93,7 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	}
 	imported.TopicPrefix = cmp.Or(imported.TopicPrefix, p.cfg.TopicPrefix) // the operator may have filled in a placeholder
 	p.enableAuditLog()
-	if o.prepare || imported.Cutover != nil {
+	if o.prepare || p.needsNewSlot(imported) {
 		return p.cutOver(ctx, imported, o)
 	}
 	if !o.back {

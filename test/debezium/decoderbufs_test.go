@@ -46,6 +46,10 @@ func newSlotCutover(t *testing.T) *slotCutover {
 	return s
 }
 
+func (s *slotCutover) newSlot() string {
+	return strings.ReplaceAll(s.connector.name, "-", "_") + "_pgoutput"
+}
+
 // requireSlots checks the plugins of the database's slots.
 func (s *slotCutover) requireSlots(t *testing.T, want string) {
 	t.Helper()
@@ -90,7 +94,7 @@ func TestDecoderbufsCutoverUnderLoad(t *testing.T) {
 	s.waitRecords(t, 600)
 	p.Stop(t)
 
-	slot := strings.ReplaceAll(c.name, "-", "_") + "_pgoutput"
+	slot := s.newSlot()
 	s.requireFailure(t, 2, []string{"would skip events", "slot.name=" + slot}, "import-debezium", s.file, "--back", "--env-file", s.envFile)
 	maps.Copy(c.config, map[string]string{"plugin.name": "pgoutput", "slot.name": slot, "publication.name": slot, "publication.autocreate.mode": "disabled"})
 	c.request(t, http.MethodPut, "/config", c.config)
@@ -138,6 +142,7 @@ func TestDecoderbufsCutoverAfterEarlyStop(t *testing.T) {
 	if output := s.run(t, 0, s.apply...).Stdout(); !strings.Contains(output, "expected duplicates: none") {
 		t.Errorf("the output announces duplicates: %s", output)
 	}
+	s.run(t, 0, slices.Concat(s.apply, []string{"--set", "slot.name=" + s.newSlot(), "--offsets-topic", "no-such-topic"})...) // outboxd's own slot is never dropped
 	s.requireSlots(t, "pgoutput")
 	p := s.startOutboxd(t)
 	s.commit(t, 50)
