@@ -22,7 +22,10 @@ func ReadEnvFile(path string) ([]string, []Warning, error) {
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig, "Pass --env-file the path of a readable file of KEY=VALUE lines.", err, "env file")
 	}
-	vars, warnings, err := parseEnvFile(bytes.NewReader(decodeUTF16(data)))
+	if data = decodeUTF16(data); !bytes.ContainsRune(data, '\n') { // lines may end in a carriage return alone
+		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
+	}
+	vars, warnings, err := parseEnvFile(bytes.NewReader(data))
 	if err != nil {
 		return nil, nil, fault.Config(fault.CodeConfig, "Write one KEY=VALUE per line.", err, "env file %q", path)
 	}

@@ -79,7 +79,7 @@ func TestReadEnvFileReportsCommentsByLine(t *testing.T) {
 	for _, b := range []byte(text) {
 		utf16 = append(utf16, b, 0)
 	}
-	for _, content := range [][]byte{[]byte(text), utf16} {
+	for _, content := range [][]byte{[]byte(text), utf16, []byte(strings.ReplaceAll(text, "\n", ""))} {
 		path := filepath.Join(t.TempDir(), "env")
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)

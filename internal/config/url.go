@@ -138,6 +138,9 @@ func parseScheme(text string) (string, dialect) {
 }
 
 func (a *address) parseAfterScheme(s string, d dialect) error {
+	if strings.Contains(s, " #") || strings.Contains(s, "\t#") {
+		return errors.New("contains a comment; move it to its own line, or percent-encode a # that is part of the URL")
+	}
 	rest, query, _ := strings.Cut(s, "?")
 	if strings.Contains(rest, "#") || d != jdbcURL && strings.Contains(query, "#") {
 		return errURLChars

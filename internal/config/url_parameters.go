@@ -40,7 +40,7 @@ func parseQuery(query string, d dialect) ([]parameter, error) {
 		name, encoded, ok := strings.Cut(text, "=")
 		value, err := url.QueryUnescape(encoded)
 		switch {
-		case strings.Contains(name, "@"): // the text before the @ may be part of a password
+		case strings.ContainsAny(name, "@#"): // it may be the rest of a password
 			return nil, errURLChars
 		case !ok || err != nil:
 			return nil, errors.New("has a malformed parameter: write name=value, and percent-encode % and & in the value")

@@ -90,6 +90,8 @@ func TestNamesTheCauseOfABadConnectionString(t *testing.T) {
 	t.Parallel()
 	for in, cause := range map[string]string{
 		`"postgres://u:hunter2@h/d"`:                                "enclosed in quotes",
+		"jdbc:postgresql://h/d?currentSchema=a # hunter2":           "contains a comment",
+		"jdbc:postgresql://h/d?password=a&#hunter2=b":               "percent-encode",
 		"postgres://u:hunter2/x@h/d":                                "percent-encode",
 		"postgres://u:hunter2?x@h/d":                                "percent-encode",
 		"mysql://u:1/hunter2?x@h/d":                                 "percent-encode",

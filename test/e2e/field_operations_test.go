@@ -96,6 +96,9 @@ func (c fieldTable) test(t *testing.T) {
 	}
 	p := f.startActive()
 	requireEvents(1, 2, 3)
+	if n := countWarnings(p, "same creation time"); n != 0 {
+		t.Errorf("%d warnings of equal times", n)
+	}
 	c.insert(f, start, 4, "NULL")
 	requireExit(t, p, 4, "event_refused")
 	f.run(0, "skip", "--id", typed(4), "--reason", "test", "--yes")
@@ -138,4 +141,21 @@ func (c fieldTable) remaining() int {
 		return 4
 	}
 	return 2
+}
+
+// The server cannot tell whether rows with equal times share an aggregate that is a JSON member.
+func TestSnapshotWarnsOfEqualTimesWhenTheKeyIsAMember(t *testing.T) {
+	eachParallel(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
+		c := fieldTable{v.service, "char(32)", "bigint", "creation_time", []string{"COLUMN_ID=pk", "COLUMN_AGGREGATE_ID=meta:$.key"}, nil}
+		f := newFixture(t, v).withTopics()
+		c.create(f)
+		c.insert(f, time.Now(), 1, "'{}'")
+		c.insert(f, time.Now(), 2, "'{}'")
+		f.exec("UPDATE outbox SET creation_time = 1")
+		p := f.startActive("OUTBOXD_START=snapshot")
+		f.tail.WaitRecords(t, 2)
+		if n := countWarnings(p, "same creation time"); n != 1 {
+			t.Errorf("%d warnings of equal times, want 1", n)
+		}
+	})
 }

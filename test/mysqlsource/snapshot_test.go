@@ -179,6 +179,7 @@ func TestSnapshotOrder(t *testing.T) {
 		"a time that may be NULL": {uuid + `, createdAt DATETIME(6))`, uuids(func(i int) string {
 			return fmt.Sprintf("'x', NULLIF('2026-11-30 12:00:0%d', '2026-11-30 12:00:01')", i)
 		}), mysql.Snapshot{Aggregate: aggregate}, inTime, ""},
+		"a number that may be NULL":                   {uuid + `, creation_time BIGINT)`, uuids(func(i int) string { return fmt.Sprintf("'x', NULLIF(%d, 1) * 4", i) }), mysql.Snapshot{Aggregate: unknown}, inTime, ""},
 		"two events of an aggregate at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(int) string { return "'x', '2026-11-30'" }), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
 		"events of other aggregates at one time":      {uuid + `, created_at DATETIME NOT NULL)`, uuids(func(i int) string { return fmt.Sprintf("'%d', '2026-11-30'", i) }), mysql.Snapshot{Aggregate: aggregate}, inKey, ""},
 		"only a uuid":                                 {uuid + `)`, uuids(one), mysql.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},

@@ -243,6 +243,7 @@ func TestSnapshotOrder(t *testing.T) {
 	}{
 		"uuid and a time":                               {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() + i * interval '1 s' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
 		"a time that may be NULL":                       {`(id uuid PRIMARY KEY, aggregate_id text, "createdAt" timestamp)`, rows + `'x', CASE WHEN i > 1 THEN now() + i * interval '1 s' END FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byTime, ""},
+		"a number that may be NULL":                     {`(id uuid PRIMARY KEY, aggregate_id text, creation_time bigint)`, rows + `'x', nullif(i, 1) * 4 FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: unknown}, byTime, ""},
 		"two events of an aggregate with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `'x', now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
 		"events of other aggregates with the same time": {`(id uuid PRIMARY KEY, aggregate_id text, created_at timestamptz NOT NULL)`, rows + `i, now() FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, byKey, ""},
 		"uuid only":                                   {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate}, nil, fault.CodeSnapshotOrder},
@@ -258,6 +259,7 @@ func TestSnapshotOrder(t *testing.T) {
 		"descending":                                  {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "aggregate_id DESC"}, nil, fault.CodeConfig},
 		"no such column in the order":                 {`(id uuid PRIMARY KEY, aggregate_id text)`, rows + `i FROM generate_series(1, 3) i`, postgres.Snapshot{Aggregate: aggregate, OrderBy: "nothing"}, nil, fault.CodeConfig},
 		"invalid condition":                           {`(id bigint PRIMARY KEY, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(1, 3) i`, postgres.Snapshot{Where: "id >"}, nil, fault.CodeConfig},
+		"transaction and offset":                      {`(id bigint, aggregate_id text, tx xid8, created_at timestamp, PRIMARY KEY (tx, id))`, `INSERT INTO outbox SELECT i, 'x', pg_current_xact_id(), now() FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 		"unique index as key":                         {`(id bigint NOT NULL UNIQUE, aggregate_id text)`, `INSERT INTO outbox SELECT i, 'x' FROM generate_series(3, 1, -1) i`, postgres.Snapshot{Aggregate: aggregate}, sourcesuite.Numbers(1, 3), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
