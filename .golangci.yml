@@ -299,6 +299,12 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/transform$
             - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/cmdline$
+            - github.com/outboxd/outboxd/internal/config$
+            - github.com/outboxd/outboxd/internal/debezium/connectconfig$
+            - go.yaml.in/yaml/v3$
+            - golang.org/x/text
+            - mvdan.cc/sh/v3/syntax$ # the parser only: scripts are never executed
         decoders: # wire formats only
           list-mode: lax
           files: ["${config-path}/source/mysql/internal/binlog/**", "${config-path}/source/postgres/internal/pgoutput/**"]
@@ -347,7 +353,7 @@ linters:
           list-mode: lax
           files: ["$all", "!${config-path}/test/**", "!${config-path}/cmd/outboxd-msk-token/**", "!${config-path}/deploy/**"]
           deny:
-            - { pkg: github.com/twmb, desc: "franz-go and kfake are for the module in test/" }
+            - { pkg: github.com/twmb/franz-go/pkg/k, desc: "franz-go's Kafka client and kfake are for the module in test/" }
             - { pkg: github.com/outboxd/outboxd/test, desc: "the product does not import its tests" }
             - { pkg: log$, desc: "a zap logger is passed in" }
             - { pkg: log/slog, desc: "a zap logger is passed in" }
