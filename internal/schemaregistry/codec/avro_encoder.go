@@ -21,6 +21,7 @@ type encoder struct {
 	out     []byte
 	failure failure
 	budget  int
+	ignored int   // counts the null members that the schema lacks
 	slots   []int // a stack with the value token of each field of the open records, or 0
 	digits  []byte
 	raw     []byte
@@ -37,7 +38,7 @@ func (e *encoder) encode(dst []byte, root *node, payload []byte) ([]byte, *Misma
 	if mismatch := e.parse(payload); mismatch != nil {
 		return nil, mismatch
 	}
-	e.out, e.budget = dst, baseBudget+budgetPerByte*len(payload)
+	e.out, e.budget, e.ignored = dst, baseBudget+budgetPerByte*len(payload), 0
 	ok := e.value(root, 0)
 	if e.budget < 0 { // a branch that ran out of budget may have been the right one
 		return nil, &MismatchError{rootPath, `too many union branches to try; name each branch, as in {"TYPE": value}`}
@@ -112,11 +113,16 @@ func (e *encoder) record(n *node, i int) bool {
 	return ok
 }
 
-// matchFields assigns each member of an object to the slot of its field.
+// matchFields assigns each member of an object to the slot of its field. A null member needs no field:
+// it holds no information, and Debezium leaves it out of the schemas that it derives.
 func (e *encoder) matchFields(n *node, i int, slots []int) bool {
 	for key := i + 1; key < e.next(i); key = e.next(key + 1) {
 		e.budget--
 		f, ok := n.index[string(e.text(key))]
+		if !ok && e.tokens[key+1].kind == 'n' {
+			e.ignored++
+			continue
+		}
 		if !ok {
 			return e.fail(nil, key+1, reasonUnknown)
 		}

@@ -139,9 +139,9 @@ func agrees(decoded, written any) bool {
 	switch d := decoded.(type) {
 	case map[string]any:
 		members, ok := written.(map[string]any)
-		for name := range members {
+		for name, value := range members {
 			_, present := d[name]
-			ok = ok && present
+			ok = ok && (present || value == nil)
 		}
 		for name, value := range d {
 			ok = ok && agrees(value, members[name])

@@ -85,36 +85,45 @@ func (e *encoder) classify(i int) class {
 // names the branch, as in Avro's JSON encoding.
 //
 // Two records with the same fields are often different events, so the first is not simply taken.
-// If several fit, exactly one must need no defaults.
+// The branch that ignores the fewest null members wins. Among equal records, exactly one must need no defaults.
 func (e *encoder) union(n *node, i int) bool {
-	start := len(e.out)
+	start, ignoredBefore := len(e.out), e.ignored
 	closest, progress := failure{token: i, expected: n}, 0 // of the branch that got furthest
-	fitting, complete := 0, 0                              // numbers of records
-	for _, b := range n.candidates[e.classify(i)] {
+	fitting, complete, fewest := 0, 0, 0                   // numbers of records, and of the members that each ignores
+	candidates := n.candidates[e.classify(i)]
+	for _, b := range candidates {
 		branch := n.branches[b]
-		if fitting > 0 && branch.kind != kindRecord {
+		if fitting > 0 && fewest == 0 && branch.kind != kindRecord {
 			break
 		}
 		end, budget := len(e.out), e.budget
-		if e.out = binary.AppendVarint(e.out, int64(b)); !e.value(branch, i) {
+		e.out, e.ignored = binary.AppendVarint(e.out, int64(b)), ignoredBefore
+		if !e.value(branch, i) {
 			if spent := budget - e.budget; spent > progress {
 				closest, progress = e.failure, spent
 			}
 			e.out = e.out[:end]
 			continue
 		}
-		if branch.kind != kindRecord {
-			return true
-		}
-		fitting++
-		if e.children(i) == 2*len(branch.fields) {
-			complete++
-			e.out = slices.Delete(e.out, start, end) // replaces an earlier record
-		} else if fitting > 1 {
+		switch ignored := e.ignored - ignoredBefore; {
+		case fitting == 0 || ignored < fewest:
+			e.out = slices.Delete(e.out, start, end)
+			if branch.kind != kindRecord || len(candidates) == 1 {
+				return true
+			}
+			fitting, complete, fewest = 1, 0, ignored
+			if e.hasAllFields(branch, i) {
+				complete = 1
+			}
+		case ignored > fewest || branch.kind != kindRecord:
 			e.out = e.out[:end]
+		case e.hasAllFields(branch, i):
+			fitting, complete, e.out = fitting+1, complete+1, slices.Delete(e.out, start, end)
+		default:
+			fitting, e.out = fitting+1, e.out[:end]
 		}
 	}
-	if fitting == 1 || complete == 1 {
+	if e.ignored = ignoredBefore + fewest; fitting == 1 || complete == 1 {
 		return true
 	}
 	e.out = e.out[:start]
@@ -130,4 +139,15 @@ func (e *encoder) union(n *node, i int) bool {
 	}
 	e.failure = closest
 	return false
+}
+
+// hasAllFields reports whether object i, which fits the record n, needs none of its defaults.
+func (e *encoder) hasAllFields(n *node, i int) bool {
+	missing := len(n.fields)
+	for key := i + 1; key < e.next(i); key = e.next(key + 1) {
+		if _, ok := n.index[string(e.text(key))]; ok {
+			missing--
+		}
+	}
+	return missing == 0
 }
