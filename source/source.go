@@ -137,7 +137,7 @@ type Batch struct {
 	// batch (I3); such a piece contains rows of that transaction only.
 	Position Position
 	// At returns the resume point after the first n rows, or "" if that is not a commit boundary.
-	// It is called only when a row is rejected, and may be nil.
+	// It is called only when a row is rejected or needs a schema, and may be nil.
 	At func(n int) Position
 	// CaughtUp is true if the batch reaches the end of the log as the server last reported it.
 	CaughtUp bool

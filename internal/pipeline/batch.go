@@ -16,8 +16,9 @@ type batch struct {
 	routeErr error          // why Rows[len(messages)] has no message
 }
 
+// route routes the rows that have no message yet.
 func (b *batch) route(route routeFunc) {
-	b.messages, b.routeErr = route(b.Rows, make([]sink.Message, 0, len(b.Rows)))
+	b.messages, b.routeErr = route(b.Rows[len(b.messages):], append(make([]sink.Message, 0, len(b.Rows)), b.messages...))
 }
 
 // undecided reports whether routing stopped at a row without rejecting it.

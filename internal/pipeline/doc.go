@@ -10,7 +10,7 @@
 // Start reading at reader.forward, which is the normal path of a batch. With exactly-once
 // delivery the sink's Commit replaces Save, and makes events and checkpoint visible together.
 //
-// Route does no I/O. If it lacks a schema, the reader publishes the rows before that one, waits in
+// Route does no I/O. If it lacks a schema, the reader publishes the earlier transactions, waits in
 // schemaWaiter.await and routes the rest again. To the source this is ordinary back-pressure.
 //
 // # Goroutines

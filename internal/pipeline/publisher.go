@@ -64,17 +64,6 @@ func (p *publisher) publish(ctx context.Context, b *batch) error {
 	return p.dispatch(p.send, t, messages, func(err error) { p.settle(t, rows, messages, err) })
 }
 
-// publishBefore publishes the rows of b before row i.
-func (p *publisher) publishBefore(ctx context.Context, b *batch, i int) error {
-	// I3: the transaction of row i is incomplete. The transactions before it get their own
-	// position, so that they are not resent at every restart.
-	boundary, pos := b.boundaryBefore(i)
-	if err := p.publish(ctx, b.slice(0, boundary, pos)); err != nil {
-		return err
-	}
-	return p.publish(ctx, b.slice(boundary, i, ""))
-}
-
 // track waits for buffer space and registers b, which has at least one row, with the tracker.
 func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
 	rows, messages := b.Rows, b.messages

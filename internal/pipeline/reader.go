@@ -72,10 +72,11 @@ func (r *reader) forward(ctx, next context.Context) error {
 	return nil
 }
 
-// postpone publishes the rows of b that have a message, and leaves the rest to the next call of read.
+// postpone publishes the transactions of b that are fully routed, and leaves the rest to the next call of read.
+// Publishing part of one would make exactly-once delivery commit that part during an outage.
 func (r *reader) postpone(ctx context.Context, b batch) error {
-	n := len(b.messages)
-	if err := r.publisher.publishBefore(ctx, &b, n); err != nil {
+	n, pos := b.boundaryBefore(len(b.messages))
+	if err := r.publisher.publish(ctx, b.slice(0, n, pos)); err != nil {
 		return err
 	}
 	b.removeFirst(n)

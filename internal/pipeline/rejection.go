@@ -34,7 +34,13 @@ type rejectionHandler struct {
 // handle publishes the rows before ex, deals with ex, and removes all of them from b.
 func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) error {
 	i := ex.index
-	if err := h.publisher.publishBefore(ctx, b, i); err != nil {
+	// I3: the transaction of row i is incomplete. The transactions before it get their own
+	// position, so that they are not resent at every restart.
+	boundary, pos := b.boundaryBefore(i)
+	if err := h.publisher.publish(ctx, b.slice(0, boundary, pos)); err != nil {
+		return err
+	}
+	if err := h.publisher.publish(ctx, b.slice(boundary, i, "")); err != nil {
 		return err
 	}
 	ex.row, ex.pos = &b.Rows[i], b.positionAfter(i+1)

@@ -28,7 +28,7 @@ func (r *rig) withSchemas() *fakeSchemas {
 		out, err := route(rows, dst)
 		for i, m := range out {
 			switch {
-			case string(m.Key) != "new":
+			case i < len(dst), string(m.Key) != "new":
 			case !s.fetched.Load():
 				return out[:i], errFetch
 			case s.mismatch.Load():
@@ -76,7 +76,7 @@ func TestSchemaOutageWaitsUnderEveryPolicy(t *testing.T) {
 				r.insert("a", "new", "a")
 				r.insert("b")
 				pass(time.Hour)
-				r.expectVisible("during the outage", 1, 2)
+				r.expectVisible("during the outage", 1) // not part of a transaction
 				s := r.engine.Status()
 				if s.State != Active || !fault.Is(s.SchemaErr, fault.CodeSchemaUnavailable) || s.CaughtUp || s.Lag(time.Now()) < time.Hour {
 					t.Errorf("status during the outage: %+v", s)
@@ -91,6 +91,28 @@ func TestSchemaOutageWaitsUnderEveryPolicy(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The fetch for a later row may find a version that an earlier one no longer fits.
+func TestRowsAreNotEncodedAgainAfterAFetch(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		schemas := r.withSchemas()
+		route := r.route
+		r.route = func(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
+			out, err := route(rows, dst)
+			for i := len(dst); i < len(out); i++ {
+				if string(out[i].Key) == "old" && schemas.fetched.Load() {
+					return out[:i], &sink.Refusal{Reason: "schema_mismatch", ID: out[i].ID}
+				}
+			}
+			return out, err
+		}
+		r.start()
+		r.insert("old", "new")
+		pass(time.Minute)
+		r.expectVisible("both rows", 1, 2)
+		r.requireCleanStop()
+	})
 }
 
 func TestPauseAndStopInterruptTheWaitForASchema(t *testing.T) {
