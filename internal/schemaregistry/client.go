@@ -2,51 +2,47 @@ package schemaregistry
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
-	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/schemaregistry/codec"
 )
 
 const (
-	requestTimeout   = 10 * time.Second // for each URL
-	maxResponseBytes = 16 << 20
-	maxReferences    = 1000 // of one schema, direct or not
-	maxSubjectBytes  = 1000
+	maxReferences   = 1000 // of one schema, direct or not
+	maxSubjectBytes = 1000
 )
 
 // Client reads schemas. It keeps no connection, and rereads the password and the TLS files for each lookup.
+// It is not safe for concurrent use.
 type Client struct {
-	URLs     []string               // without credentials; they are tried in order until one responds
+	URLs     []string               // without credentials; the next one is used when one fails
 	User     string                 // empty: no authentication
 	Password func() (string, error) // may be nil
 
 	CAFile, CertFile, KeyFile string // PEM; each may be empty
+
+	current int // index of the URL in use
 }
 
 // Ping checks that a registry responds and accepts the credentials.
 func (c *Client) Ping(ctx context.Context) error {
-	api, err := c.open()
-	if err != nil {
-		return err
-	}
-	_, err = api.Subjects(ctx)
-	if response, ok := errors.AsType[*sr.ResponseError](err); ok && response.StatusCode == http.StatusForbidden {
-		_, err = api.SupportedTypes(ctx) // the user may be limited to its own subjects
-	}
-	if err != nil {
-		return c.requestFailed("", err)
-	}
-	return nil
+	_, err := query(ctx, c, func(api *sr.Client) ([]string, error) {
+		subjects, err := api.Subjects(ctx)
+		if response, ok := errors.AsType[*sr.ResponseError](err); ok && response.StatusCode == http.StatusForbidden {
+			_, err = api.SupportedTypes(ctx) // the user may be limited to its own subjects
+		}
+		if err != nil {
+			return nil, c.requestFailed("", err)
+		}
+		return subjects, nil
+	})
+	return err
 }
 
 // version returns a version of a subject, or its latest if version is 0. It returns known, which may be nil, if that is
@@ -55,26 +51,30 @@ func (c *Client) version(ctx context.Context, subject string, version int, known
 	if subject == "" || subject == "." || subject == ".." || len(subject) > maxSubjectBytes || !utf8.ValidString(subject) || slices.ContainsFunc([]byte(subject), isControl) {
 		return nil, errNotFound // the request would be invalid, which would look like an outage
 	}
-	api, err := c.open()
-	if err != nil {
-		return nil, err
-	}
 	if version == 0 {
 		version = -1
 	}
+	return query(ctx, c, func(api *sr.Client) (*schema, error) {
+		found, err := readVersion(ctx, api, subject, version)
+		switch {
+		case err != nil:
+			return nil, c.lookupFailed(fmt.Sprintf("subject %.300q", subject), err)
+		case found.SchemaRuleSet != nil && slices.ContainsFunc(found.SchemaRuleSet.DomainRules, encrypts):
+			return nil, &unusableError{errors.New("it has an encryption rule, and outboxd would publish those fields unencrypted")}
+		case known != nil && known.id == found.ID && known.version == found.Version && known.text == found.Schema.Schema:
+			return known, nil
+		}
+		return c.compile(ctx, api, found)
+	})
+}
+
+// readVersion fails for a response that is JSON but not a schema, such as a proxy's.
+func readVersion(ctx context.Context, api *sr.Client, subject string, version int) (sr.SubjectSchema, error) {
 	found, err := api.SchemaByVersion(ctx, subject, version)
 	if err == nil && (found.ID <= 0 || found.Schema.Schema == "") {
 		err = errNoSchema
 	}
-	switch {
-	case err != nil:
-		return nil, c.lookupFailed(fmt.Sprintf("subject %.300q", subject), err)
-	case found.SchemaRuleSet != nil && slices.ContainsFunc(found.SchemaRuleSet.DomainRules, encrypts):
-		return nil, &unusableError{errors.New("it has an encryption rule, and outboxd would publish those fields unencrypted")}
-	case known != nil && known.id == found.ID && known.version == found.Version && known.text == found.Schema.Schema:
-		return known, nil
-	}
-	return c.compile(ctx, api, found)
+	return found, err
 }
 
 func encrypts(r sr.SchemaRule) bool { return r.Type == "ENCRYPT" && !r.Disabled }
@@ -83,13 +83,15 @@ func isControl(b byte) bool { return b < ' ' || b == 0x7f }
 
 // versionsBefore returns the usable versions of a subject that precede version and are not deleted, newest first.
 func (c *Client) versionsBefore(ctx context.Context, subject string, version int) ([]*schema, error) {
-	api, err := c.open()
+	numbers, err := query(ctx, c, func(api *sr.Client) ([]int, error) {
+		numbers, err := api.SubjectVersions(ctx, subject)
+		if err != nil {
+			return nil, c.requestFailed(fmt.Sprintf("the versions of subject %.300q", subject), err)
+		}
+		return numbers, nil
+	})
 	if err != nil {
 		return nil, err
-	}
-	numbers, err := api.SubjectVersions(ctx, subject)
-	if err != nil {
-		return nil, c.requestFailed(fmt.Sprintf("the versions of subject %.300q", subject), err)
 	}
 	slices.Sort(numbers)
 	var earlier []*schema
@@ -112,18 +114,16 @@ func (c *Client) byID(ctx context.Context, id int) (*schema, error) {
 	if id <= 0 || id != int(int32(id)) {
 		return nil, errNotFound
 	}
-	api, err := c.open()
-	if err != nil {
-		return nil, err
-	}
-	found, err := api.SchemaByID(ctx, id)
-	if err == nil && found.Schema == "" {
-		err = errNoSchema
-	}
-	if err != nil {
-		return nil, c.lookupFailed(fmt.Sprintf("schema id %d", id), err)
-	}
-	return c.compile(ctx, api, sr.SubjectSchema{ID: id, Schema: found})
+	return query(ctx, c, func(api *sr.Client) (*schema, error) {
+		found, err := api.SchemaByID(ctx, id)
+		if err == nil && found.Schema == "" {
+			err = errNoSchema
+		}
+		if err != nil {
+			return nil, c.lookupFailed(fmt.Sprintf("schema id %d", id), err)
+		}
+		return c.compile(ctx, api, sr.SubjectSchema{ID: id, Schema: found})
+	})
 }
 
 // compile reads the schemas that s refers to, and builds its codec.
@@ -140,7 +140,7 @@ func (c *Client) compile(ctx context.Context, api *sr.Client, s sr.SubjectSchema
 				return &unusableError{fmt.Errorf("it refers to more than %d schemas", maxReferences)}
 			}
 			what := fmt.Sprintf("version %d of subject %.300q", r.Version, r.Subject)
-			found, err := api.SchemaByVersion(sr.WithParams(ctx, sr.ShowDeleted), r.Subject, r.Version)
+			found, err := readVersion(sr.WithParams(ctx, sr.ShowDeleted), api, r.Subject, r.Version)
 			if err != nil {
 				if err = c.lookupFailed(what, err); errors.Is(err, errNotFound) {
 					return &unusableError{fmt.Errorf("it refers to %s, which does not exist", what)}
@@ -162,57 +162,4 @@ func (c *Client) compile(ctx context.Context, api *sr.Client, s sr.SubjectSchema
 		return nil, &unusableError{err}
 	}
 	return &schema{id: s.ID, version: s.Version, kind: s.Type.String(), text: s.Schema.Schema, codec: compiled}, nil
-}
-
-// open returns a client with the current password and certificates. It does not connect.
-func (c *Client) open() (*sr.Client, error) {
-	conf, err := c.tlsConfig()
-	if err != nil {
-		return nil, unavailable("Point OUTBOXD_SCHEMA_REGISTRY_TLS_CA_FILE, _CERT_FILE and _KEY_FILE at readable PEM files. A key must not have a passphrase.", err,
-			"cannot load the TLS files for the Schema Registry")
-	}
-	transport := limitedTransport{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf, DisableKeepAlives: true}}
-	options := []sr.ClientOpt{sr.URLs(slices.Clone(c.URLs)...), sr.UserAgent("outboxd"), sr.HTTPClient(&http.Client{Transport: transport, Timeout: requestTimeout})}
-	if c.User != "" {
-		password := ""
-		if c.Password != nil {
-			if password, err = c.Password(); err != nil {
-				return nil, unavailable("Check OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE.", err, "cannot load the password for the Schema Registry")
-			}
-		}
-		options = append(options, sr.BasicAuth(c.User, password))
-	}
-	return sr.NewClient(options...)
-}
-
-func (c *Client) tlsConfig() (*tls.Config, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if c.CAFile != "" {
-		pem, err := boundedfile.Read(c.CAFile, boundedfile.PEM)
-		if err != nil {
-			return nil, err
-		}
-		if conf.RootCAs = x509.NewCertPool(); !conf.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("file %q contains no PEM certificate", c.CAFile)
-		}
-	}
-	if c.CertFile != "" {
-		cert, err := boundedfile.KeyPair(c.CertFile, c.KeyFile)
-		if err != nil {
-			return nil, err
-		}
-		conf.Certificates = []tls.Certificate{cert}
-	}
-	return conf, nil
-}
-
-// limitedTransport bounds the size of responses, which the library reads into memory.
-type limitedTransport struct{ http.RoundTripper }
-
-func (t limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	response, err := t.RoundTripper.RoundTrip(r)
-	if err == nil {
-		response.Body = http.MaxBytesReader(nil, response.Body, maxResponseBytes)
-	}
-	return response, err
 }

@@ -1,6 +1,7 @@
 package schemaregistry
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/sr/srfake"
@@ -83,6 +85,73 @@ func TestNextURLIsTriedIfOneIsDown(t *testing.T) {
 	requireFault(t, (&Client{URLs: []string{strings.Replace(registry.URL(), "http:", "https:", 1)}}).Ping(t.Context()), "does not use TLS")
 }
 
+func TestNextURLIsTriedIfOneFails(t *testing.T) {
+	t.Parallel()
+	registry := srfake.New()
+	t.Cleanup(registry.Close)
+	registry.SeedSchema("s", 1, 1, record("a"))
+	for name, respond := range map[string]func(w http.ResponseWriter){
+		"503":  func(w http.ResponseWriter) { w.WriteHeader(http.StatusServiceUnavailable) },
+		"404":  func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) },
+		"HTML": func(w http.ResponseWriter) { _, _ = io.WriteString(w, "<html>") },
+		"truncated": func(w http.ResponseWriter) {
+			w.Header().Set("Content-Length", "100")
+			_, _ = io.WriteString(w, `{"id":1,`)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			broken := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w) }))
+			defer broken.Close()
+			_, err := (&Client{URLs: []string{broken.URL}}).version(t.Context(), "s", 0, nil)
+			requireFault(t, err)
+			if _, err := (&Client{URLs: []string{broken.URL, registry.URL()}}).version(t.Context(), "s", 0, nil); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// A refresh gives up before a request times out, so it never gets past a URL that does not respond.
+func TestLookupStartsAfterTheURLThatFailed(t *testing.T) {
+	t.Parallel()
+	registry := srfake.New()
+	defer registry.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	var requests atomic.Int64
+	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		requests.Add(1)
+		cancel()
+		panic(http.ErrAbortHandler)
+	}))
+	defer silent.Close()
+	c := Client{URLs: []string{silent.URL, registry.URL()}}
+	requireFault(t, c.Ping(ctx))
+	if err := c.Ping(t.Context()); err != nil || requests.Load() != 1 {
+		t.Errorf("%d requests to the first URL: %v", requests.Load(), err)
+	}
+}
+
+func TestRedirectDoesNotLeaveTLS(t *testing.T) {
+	t.Parallel()
+	plain := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("an unencrypted request, with credentials: %t", r.Header.Get("Authorization") != "")
+	}))
+	defer plain.Close()
+	server := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusFound))
+	defer server.Close()
+	c := Client{URLs: []string{server.URL}, User: "key", CAFile: writePEM(t, "CERTIFICATE", server.Certificate().Raw)}
+	requireFault(t, c.Ping(t.Context()), "HTTP 302", "base URL")
+}
+
+func writePEM(t *testing.T, kind string, der []byte) (path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "file.pem")
+	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
 func TestMutualTLS(t *testing.T) {
 	t.Parallel()
 	registry := srfake.New()
@@ -91,18 +160,11 @@ func TestMutualTLS(t *testing.T) {
 	server.TLS, server.Config.ErrorLog = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}, log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
-	write := func(kind string, der []byte) string {
-		path := filepath.Join(t.TempDir(), "file.pem")
-		if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
 	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	certFile, keyFile := write("CERTIFICATE", server.Certificate().Raw), write("PRIVATE KEY", key)
+	certFile, keyFile := writePEM(t, "CERTIFICATE", server.Certificate().Raw), writePEM(t, "PRIVATE KEY", key)
 
 	c := Client{URLs: []string{server.URL}}
 	requireFault(t, c.Ping(t.Context()), "unknown authority", "TLS_CA_FILE")
