@@ -18,7 +18,9 @@ import (
 const (
 	// refreshInterval is how long a schema is used before the registry is queried for a newer one.
 	refreshInterval = 30 * time.Second
-	// refreshTimeout limits that query, because events that the cached schema can encode wait for it.
+	// maxRefreshInterval limits how far refreshDelay extends that.
+	maxRefreshInterval = 10 * time.Minute
+	// refreshTimeout limits a refresh, because events that the cached schema can encode wait for it.
 	refreshTimeout = 2 * time.Second
 	// minFetchInterval limits the requests for one subject while its payloads are being rejected.
 	minFetchInterval = 100 * time.Millisecond
@@ -62,8 +64,8 @@ type entry struct {
 	earlierKnown bool
 
 	problem      *sink.Refusal
-	problemSince time.Time
-	problemFinal bool // it has lasted for Options.RejectAfter
+	problemSince time.Time // zero after a failed request
+	problemFinal bool      // it has lasted for Options.RejectAfter
 }
 
 // NewCache returns an empty cache.
@@ -96,9 +98,9 @@ type fetchNeeded struct {
 type purpose int
 
 const (
-	toDecide  purpose = iota // the payload waits for the response
-	toRefresh                // the cached schema is used if there is no response
-	toFallBack
+	toDecide   purpose = iota // the payload waits for the response
+	toRefresh                 // the cached schema is used if there is no response
+	toFallBack                // the earlier versions are needed
 )
 
 func (e *fetchNeeded) Error() string {
@@ -118,7 +120,7 @@ func (c *Cache) Fetch(ctx context.Context, cause error) error {
 	case e == nil:
 	case need.purpose == toRefresh:
 		return c.refresh(ctx, need.selector, e)
-	case need.purpose == toFallBack:
+	case need.purpose == toFallBack && e.schema != nil:
 		var err error
 		e.earlier, err = c.client.versionsBefore(ctx, need.subject, e.schema.version)
 		e.earlierKnown = err == nil
@@ -149,7 +151,7 @@ func (c *Cache) refresh(ctx context.Context, s selector, e *entry) error {
 	return err
 }
 
-// load queries the registry and replaces the entry of s. After an error the entry is unchanged.
+// load queries the registry and replaces the entry of s. After an error the entry keeps its schema or problem.
 func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
 	old := c.entries[s]
 	if old == nil {
@@ -158,11 +160,14 @@ func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
 	now := time.Now()
 	found, err := c.client.version(ctx, s.subject, s.version, old.schema)
 	if err != nil && !isFinal(err) {
+		if !old.problemFinal && ctx.Err() == nil { // nobody can register a schema during an outage, so the wait restarts
+			old.problemSince = time.Time{}
+		}
 		return nil, err
 	}
-	e := &entry{requestedAt: now, refreshAt: now.Add(refreshInterval), problem: s.problem(found, err)}
+	e := &entry{requestedAt: now, refreshAt: now.Add(c.refreshDelay(time.Since(now))), problem: s.problem(found, err)}
 	if e.problem != nil {
-		if e.problemSince = now; old.problem != nil {
+		if e.problemSince = now; !old.problemSince.IsZero() {
 			e.problemSince = old.problemSince
 		}
 		e.problemFinal = now.Sub(e.problemSince) >= c.options.RejectAfter
@@ -176,6 +181,12 @@ func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
 	}
 	c.entries[s] = e
 	return e, nil
+}
+
+// refreshDelay returns how long to use a schema whose lookup lasted took. Publishing waits for each refresh, so those
+// of all subjects should take at most a tenth of the time.
+func (c *Cache) refreshDelay(took time.Duration) time.Duration {
+	return min(max(refreshInterval, 10*took*time.Duration(len(c.entries))), maxRefreshInterval)
 }
 
 // evictOldest removes the entry that was requested longest ago. Entries in use are refreshed, so it is an idle one.

@@ -62,7 +62,7 @@ func (r *rig) register(subject string, s sr.Schema) {
 
 func (r *rig) softDelete(subject string, version int) {
 	r.t.Helper()
-	api, err := r.cache.client.open()
+	api, err := sr.NewClient(sr.URLs(r.URL()))
 	if err == nil {
 		err = api.DeleteSchema(r.t.Context(), subject, version, sr.SoftDelete)
 	}
@@ -111,7 +111,10 @@ func (r *rig) match(got, want string) {
 func (r *rig) age(d time.Duration) {
 	r.cache.refreshAfter = r.cache.refreshAfter.Add(-d)
 	for _, e := range r.cache.entries {
-		e.requestedAt, e.refreshAt, e.problemSince = e.requestedAt.Add(-d), e.refreshAt.Add(-d), e.problemSince.Add(-d)
+		e.requestedAt, e.refreshAt = e.requestedAt.Add(-d), e.refreshAt.Add(-d)
+		if !e.problemSince.IsZero() {
+			e.problemSince = e.problemSince.Add(-d)
+		}
 	}
 }
 
@@ -223,6 +226,38 @@ func TestMissingSubjectWaitsBeforeItIsRejected(t *testing.T) {
 	r.expect(`{"a":1}`, "000000000102")
 }
 
+// Nobody can register the subject while the registry is down, and a registry that is starting may not know it yet.
+func TestOutageRestartsTheWaitForAMissingSubject(t *testing.T) {
+	r := newRig(t, Options{RejectAfter: time.Hour})
+	r.expect(`{"a":1}`, `waits: subject "s" is not in the Schema Registry`)
+	r.failure.Store(503)
+	r.expect(`{"a":1}`, "waits: …HTTP 503 Service Unavailable")
+	r.age(time.Hour)
+	r.failure.Store(0)
+	r.expect(`{"a":1}`, `waits: subject "s" is not in the Schema Registry`)
+	r.age(time.Hour)
+	r.expect(`{"a":1}`, "unknown_subject: …")
+}
+
+func TestManySubjectsAreRefreshedLessOften(t *testing.T) {
+	r := newRig(t, Options{})
+	r.register("s", record("a"))
+	r.Intercept(func(http.ResponseWriter, *http.Request) bool {
+		time.Sleep(20 * time.Millisecond) // so that refreshing all subjects takes most of refreshInterval
+		return false
+	})
+	for i := range 1000 {
+		r.encode(r.cache.Encoder(codec.Avro, 0), fmt.Sprint("\n", i), `1`) // invalid, so there is no request
+	}
+	r.expect(`{"a":1}`, "000000000102")
+	r.age(refreshInterval)
+	r.expect(`{"a":1}`, "000000000102")
+	r.expectRequests(1)
+	r.age(maxRefreshInterval)
+	r.expect(`{"a":1}`, "000000000102")
+	r.expectRequests(1)
+}
+
 func TestSubjectThatCannotBeRequestedIsMissing(t *testing.T) {
 	r := newRig(t, Options{})
 	for _, subject := range []string{"..", ".", "a\nb", "\xff", strings.Repeat("x", 10000)} {
@@ -253,17 +288,19 @@ func TestReferencesAreResolved(t *testing.T) {
 	r.register("money", sr.Schema{Schema: `{"type":"record","name":"Money","fields":[{"name":"c","type":"Currency"}]}`, References: []sr.SchemaReference{currency}})
 	r.register("s", sr.Schema{Schema: `{"type":"record","name":"R","fields":[{"name":"m","type":"Money"},{"name":"c","type":"Currency"}]}`,
 		References: []sr.SchemaReference{{Name: "Money", Subject: "money", Version: 1}, currency}})
-	var down atomic.Bool
+	var status atomic.Int64
 	r.Intercept(func(w http.ResponseWriter, req *http.Request) bool {
-		fails := down.Load() && strings.Contains(req.URL.Path, "currency")
+		fails := status.Load() != 0 && strings.Contains(req.URL.Path, "currency")
 		if fails {
-			w.WriteHeader(http.StatusBadGateway)
+			http.Error(w, `{"status":"maintenance"}`, int(status.Load()))
 		}
 		return fails
 	})
-	down.Store(true)
-	r.expect(`{"m":{"c":"USD"},"c":"EUR"}`, `waits: cannot read version 1 of subject "currency"…`)
-	down.Store(false)
+	for _, failure := range []int64{http.StatusBadGateway, http.StatusOK} {
+		status.Store(failure)
+		r.expect(`{"m":{"c":"USD"},"c":"EUR"}`, `waits: cannot read version 1 of subject "currency"…`)
+	}
+	status.Store(0)
 	r.expect(`{"m":{"c":"USD"},"c":"EUR"}`, "00000000030200")
 }
 
