@@ -40,7 +40,7 @@ func (b *batch) positionAfter(n int) source.Position {
 	switch {
 	case n == len(b.Rows):
 		return b.Position
-	case b.At == nil || n == 0:
+	case b.At == nil || b.removed+n == 0:
 		return ""
 	}
 	return b.At(b.removed + n)

@@ -62,3 +62,21 @@ func TestFilterKeepsCommitBoundaryBeforeRejectedRow(t *testing.T) {
 		r.expectVisible("events before the rejected row", 1)
 	})
 }
+
+// The delivered rows of a transaction are counted from the position, so that must not precede a filtered transaction.
+func TestFilterResumesAfterLeadingFilteredTransaction(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.filterOut()
+		r.source.Together = 10
+		r.insert("other")
+		r.insert("a", "unroutable", "b")
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0", SavedAt: time.Now()})
+		for range 2 {
+			r.start()
+			if err := r.wait(); fault.ExitCode(err) != fault.ExitRefused || r.savedPosition() != "fake:1" {
+				t.Errorf("saved %s, %v", r.savedPosition(), err)
+			}
+		}
+		r.expectVisible("events before the rejected row", 2)
+	})
+}
