@@ -112,7 +112,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(proof.Pending): "not delivered yet",
 	purge.Reason(proof.Parked):  "in the dead-letter topic; see `outboxd parked list`",
 	purge.Reason(proof.Skipped): "skipped, or dropped while parked",
-	purge.Reason(proof.LeftOut): "left out at the first start",
+	purge.Reason(proof.LeftOut): "left out at the first start, or older than a change of the row filter or row id",
 	purge.Reason(proof.Gap):     "in the table when a part of the log was passed over",
 	purge.Unverified:            "older than the record of unpublished rows; to delete them, pass --since TIME or --from-id ID",
 	source.DoubtFiltered:        "may have been omitted by the publication's row filter",

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
 )
 
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source is a
@@ -24,7 +25,11 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		}
 		schemas = &pipeline.Schemas{RowsRead: router.Schemas.RowsRead, Fetch: router.Schemas.Fetch, RouteUnencoded: unencoded.Route}
 	}
-	validate, err := components.TableValidator(c, logMapping(o.Log))
+	mappings, report := &components.Mappings{}, logMapping(o.Log)
+	validate, err := components.TableValidator(c, func(m transform.Mapping) {
+		mappings.Add(m)
+		report(m)
+	})
 	if err != nil {
 		return pipeline.Config{}, err
 	}
@@ -39,7 +44,8 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 		return pipeline.Config{}, err
 	}
 	return pipeline.Config{
-		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
+		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Mappings: mappings.Current,
+		Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
 		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),
 		BufferEvents: c.BufferEvents, BufferBytes: c.BufferBytes,

@@ -16,7 +16,7 @@ type Kind string
 
 // The kinds of exclusions.
 const (
-	LeftOut    Kind = "left_out"   // omitted when the table started, by OUTBOXD_START=now or a snapshot filter
+	LeftOut    Kind = "left_out"   // omitted by OUTBOXD_START=now or a snapshot filter, or possibly under an earlier Mapping
 	Skipped    Kind = "skipped"    // skipped, or dropped while parked
 	Gap        Kind = "gap"        // in the table when a part of the log was passed over; some may have been delivered
 	Unverified Kind = "unverified" // older than the ledger, or than Kafka's retention when recover compared them
@@ -37,6 +37,7 @@ type Table struct {
 	// Recorded is set if Exclusions accounts for all earlier rows. Otherwise every row is Unverified.
 	Recorded   bool        `json:"recorded,omitempty"`
 	Exclusions []Exclusion `json:"exclusions,omitempty"`
+	Mapping
 }
 
 // Ledger holds the records of a connector's tables. The zero value has none.

@@ -117,8 +117,15 @@ func listUnmarked(ctx context.Context, db *database, name, after string) (source
 
 func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[string]int) error {
 	began := time.Now()
+	t, err := db.table(ctx, table) // open since the rows were listed
+	if err != nil {
+		return err
+	}
 	p, err := s.prove(ctx, table)
 	if err != nil {
+		return err
+	}
+	if err := p.CheckMapping(t.Table()); err != nil {
 		return err
 	}
 	var ids [][]byte

@@ -67,6 +67,7 @@ func (e Editor) SetCheckpoint(ctx context.Context, text string) (checkpoint.Chec
 // setPosition stores the position given by text. It applies record to the ledger, unless the position stays the same.
 func (e Editor) setPosition(ctx context.Context, text string, record func(l *ledger.Ledger, tables []string)) (saved checkpoint.Checkpoint, err error) {
 	c := e.Config
+	e.mappings = &components.Mappings{}
 	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		current, err := inspectStore(ctx, s, c)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 )
@@ -26,6 +27,7 @@ func (e Editor) updateLedger(ctx context.Context, db source.Source, s checkpoint
 	}
 	current := e.currentRows(ctx, db)
 	change(l, slices.Sorted(maps.Keys(current)))
+	l.Remap(e.mappings.Current(), len(c.Parked) > 0)
 	l.Seal(current)
 	c.Ledger = l.EncodeFor(s)
 }
@@ -47,12 +49,13 @@ func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]so
 
 // firstLedger returns the ledger for the position that db.Begin has just returned.
 // The connector seals it when it starts, if that is necessary.
-func firstLedger(db source.Source, s checkpoint.Store) string {
+func firstLedger(db source.Source, mappings *components.Mappings, s checkpoint.Store) string {
 	var l ledger.Ledger
 	if reporter, ok := db.(source.StartReporter); ok {
 		for _, start := range reporter.Starts() {
 			l.Start(start)
 		}
 	}
+	l.FillMappings(mappings.Current())
 	return l.EncodeFor(s)
 }

@@ -20,14 +20,15 @@ type Editor struct {
 	Reason string // for the audit log
 	Log    *zap.Logger
 
-	db components.Database // nil means the configured source
+	db       components.Database  // nil means the configured source
+	mappings *components.Mappings // filled by withStore for updateLedger; may be nil
 }
 
 // withStore calls do with the connector's source and store, while holding the lease.
 func (e Editor) withStore(ctx context.Context, do func(context.Context, components.Database, components.Store) error) (err error) {
 	db := e.db
 	if db == nil {
-		if db, err = components.NewSource(e.Config, e.Config.Source.Login, nil, e.Log); err != nil {
+		if db, err = components.NewSource(e.Config, e.Config.Source.Login, e.mappings.Collector(e.Config), e.Log); err != nil {
 			return err
 		}
 	}

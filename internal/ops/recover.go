@@ -69,11 +69,12 @@ func Recover(ctx context.Context, c *config.Config, o RecoverOptions, log *zap.L
 		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
 			"recover compares the table with Kafka, but the sink is %s", c.Sink)
 	}
-	db, err := components.NewSource(c, c.Source.Login, nil, log)
+	mappings := &components.Mappings{}
+	db, err := components.NewSource(c, c.Source.Login, mappings.Collector(c), log)
 	if err != nil {
 		return nil, err
 	}
-	r := &recoverer{RecoverOptions: o, cfg: c, log: log, source: db, store: components.NewStore(c, log), result: &Recovery{Name: c.Name, DryRun: o.DryRun}}
+	r := &recoverer{RecoverOptions: o, cfg: c, log: log, source: db, mappings: mappings, store: components.NewStore(c, log), result: &Recovery{Name: c.Name, DryRun: o.DryRun}}
 	defer func() { err = errors.Join(err, r.store.Close()) }()
 	var ok bool
 	if r.db, ok = db.(recovery.Database); !ok {
@@ -85,12 +86,13 @@ func Recover(ctx context.Context, c *config.Config, o RecoverOptions, log *zap.L
 // recoverer is one attempt of Recover.
 type recoverer struct {
 	RecoverOptions
-	cfg    *config.Config
-	log    *zap.Logger
-	source components.Database
-	db     recovery.Database // the same source
-	store  components.Store
-	result *Recovery
+	cfg      *config.Config
+	log      *zap.Logger
+	source   components.Database
+	db       recovery.Database // the same source
+	mappings *components.Mappings
+	store    components.Store
+	result   *Recovery
 
 	diagnosis
 }
@@ -154,6 +156,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	intent, before := g.selector.Intent, r.stored.String()
 	g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
 	c := r.stored.checkpoint
+	r.ledger.Remap(r.mappings.Current(), len(c.Parked) > 0)
 	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
 	save := func(at source.Position) error {
 		if !lease.Valid() {

@@ -99,7 +99,7 @@ func (g *replayGuard) explain(row *replayRow, status proof.Status) string {
 	case proof.Skipped:
 		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"
 	case proof.LeftOut:
-		return "left out at the first start; `outboxd recover` leaves them out too, so insert them again to publish them"
+		return "left out at the first start, or older than a change of the row filter or row id; `outboxd recover` leaves them out too, so insert them again to publish them"
 	}
 	return "in a gap, so they may never have been published; `outboxd recover` publishes those that Kafka lacks"
 }

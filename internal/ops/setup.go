@@ -34,9 +34,9 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 	}
 	allowed := *c
 	allowed.AutoSetup = true // OUTBOXD_AUTO_SETUP restricts only run
-	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log}
+	s := setup{c: &allowed, autoSetup: c.AutoSetup, log: log, mappings: &components.Mappings{}}
 	var err error
-	if s.connector, err = components.NewSource(s.c, c.Source.Login, nil, log); err != nil {
+	if s.connector, err = components.NewSource(s.c, c.Source.Login, s.mappings.Collector(c), log); err != nil {
 		return nil, err
 	}
 	s.admin = s.connector
@@ -58,6 +58,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 type setup struct {
 	c         *config.Config
 	autoSetup bool // the configured OUTBOXD_AUTO_SETUP
+	mappings  *components.Mappings
 	log       *zap.Logger
 	connector components.Database // authenticated as the connector's user
 	admin     components.Database // authenticated by OUTBOXD_SETUP_URL, if set
@@ -224,7 +225,7 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		}
 		return fmt.Errorf("create the first position: %w", err)
 	}
-	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, Ledger: firstLedger(s.connector, st), SavedAt: time.Now().UTC()}); err != nil {
+	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, Ledger: firstLedger(s.connector, s.mappings, st), SavedAt: time.Now().UTC()}); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
 	what := "position " + components.DescribePosition(pos)

@@ -16,6 +16,7 @@ import (
 // SkipEvent records in the checkpoint that the next start skips the rejected event, and why.
 func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Refused, err error) {
 	c := e.Config
+	e.mappings = &components.Mappings{}
 	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
 		saved, err := loadCheckpoint(ctx, s, c)
 		switch {

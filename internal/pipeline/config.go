@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -27,6 +28,8 @@ type Config struct {
 	OnReject parking.Policy
 	// Filter reports whether a row is an event. Other rows are passed over without being routed. It may be nil.
 	Filter func(*source.Row) bool
+	// Mappings returns the tables' mappings for the ledger, once the lease is held. It may be nil.
+	Mappings func() map[string]ledger.Mapping
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool

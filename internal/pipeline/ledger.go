@@ -27,9 +27,10 @@ const (
 //
 // It is safe for concurrent use, but only the supervisor between sessions and the reader during one may call Seal.
 type ledgerRecorder struct {
-	source sourceCapabilities
-	store  checkpoint.Store
-	log    *zap.Logger
+	source   sourceCapabilities
+	store    checkpoint.Store
+	mappings func() map[string]ledger.Mapping // may be nil
+	log      *zap.Logger
 
 	mu      sync.Mutex
 	ledger  *ledger.Ledger
@@ -88,6 +89,9 @@ func (r *ledgerRecorder) encode() string {
 func (r *ledgerRecorder) encodeLocked() string {
 	r.takeStartsLocked()
 	if r.stale {
+		if r.mappings != nil {
+			r.ledger.FillMappings(r.mappings())
+		}
 		r.text, r.stale = r.ledger.EncodeFor(r.store), false
 	}
 	return r.text
@@ -150,6 +154,21 @@ func (r *ledgerRecorder) adopt(ctx context.Context, at source.Position) {
 			r.stale = true
 			r.log.Info("starting the table's ledger; its existing rows are older than the ledger and count as unverified", zap.String("table", name))
 		}
+	}
+}
+
+// remap records the current mappings. It must be saved before any row is read with them.
+func (r *ledgerRecorder) remap(parked bool) {
+	if r.mappings == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.takeStartsLocked()
+	r.stale = true
+	if tables := r.ledger.Remap(r.mappings(), parked); len(tables) > 0 {
+		r.log.Warn("the row filter was removed or the row id column changed, so the existing rows can no longer be proven delivered and are neither purged nor marked; publishing is not affected",
+			zap.Strings("tables", tables))
 	}
 }
 

@@ -47,13 +47,14 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	return newStreamHandle(stream), nil
 }
 
-// updateLedger adopts tables, seals exclusions and saves the result, which an idle stream would not. It runs after the
-// stream is open, so that an instance with an unusable position neither scans tables nor saves.
+// updateLedger adopts tables, records their mappings, seals exclusions and saves the result, which an idle stream would
+// not. It runs after the stream is open, so that an instance with an unusable position neither scans tables nor saves.
 func (s *supervisor) updateLedger(ctx context.Context) error {
 	k := s.checkpoints
 	if s.cfg.AdoptTables {
 		k.recorder.adopt(ctx, k.settled.pos)
 	}
+	k.recorder.remap(len(k.parked.Entries()) > 0)
 	k.recorder.Seal(ctx)
 	switch {
 	case k.recorder.encode() == k.last.Ledger:

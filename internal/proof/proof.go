@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Status is what is known about a row's event. The values appear in JSON output and as metric labels.
@@ -25,7 +27,7 @@ const (
 	Pending    Status = "pending"    // after the checkpoint, in a partly delivered transaction, or in an unfinished snapshot
 	Parked     Status = "parked"     // waits in the dead-letter topic
 	Skipped    Status = "skipped"    // skipped, or dropped while parked
-	LeftOut    Status = "left_out"   // omitted when the table started
+	LeftOut    Status = "left_out"   // omitted when the table started, or possibly under an earlier mapping
 	Gap        Status = "gap"        // in the table when a part of the log was passed over
 	Unverified Status = "unverified" // older than the ledger, with no other reason to doubt it
 )
@@ -44,6 +46,7 @@ type Proof struct {
 	parked  eventSet
 	skipped eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
 	ledger  *ledger.Ledger
+	columns func(*source.Table) (id, created string, err error)
 }
 
 // Status returns the status of a row. id is the raw value of its id column, and created is as source.Listed.Made.
@@ -78,6 +81,26 @@ func (p *Proof) Covers(table string) bool { return slices.Contains(p.covered, ta
 func (p *Proof) Recorded(table string) bool {
 	t := p.ledger.Tables[table]
 	return t != nil && t.Recorded
+}
+
+// CheckMapping returns a fault if Status could report an unpublished row of t as Delivered, because the connector has
+// run with other settings. Whoever changes delivered rows must call it first.
+func (p *Proof) CheckMapping(t *source.Table) error {
+	const restart = "If the setting has changed for good, restart the connector first; it then keeps the existing rows and proves later ones."
+	record := p.ledger.Tables[t.String()]
+	switch {
+	case record == nil || record.Mapping == ledger.Mapping{}:
+		return nil
+	case record.Filtered:
+		return fault.Config(fault.CodeConfig, "Let the application remove its own rows. "+restart, nil,
+			"the connector last ran with OUTBOXD_FILTER_BY or a preset that sets it, so any row of %s may be unpublished; the table was not changed", t)
+	}
+	id, _, err := p.columns(t)
+	if err != nil || id == record.RowID {
+		return err
+	}
+	return fault.Config(fault.CodeConfig, "Use the connector's OUTBOXD_COLUMN_ROW_ID, OUTBOXD_COLUMN_ID and OUTBOXD_PRESET. "+restart, nil,
+		"the checkpoint identifies the unpublished rows of %s by %q, but the row id is now %q; the table was not changed", t, record.RowID, id)
 }
 
 // Obstacle explains why every row of the table counts as Pending or Parked. It returns "" if that is not the case.

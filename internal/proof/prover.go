@@ -167,7 +167,7 @@ func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {
 
 // proveAt builds the proof that rests on saved.
 func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark string) (*Proof, error) {
-	proof := &Proof{Checkpoint: saved}
+	proof := &Proof{Checkpoint: saved, columns: p.cfg.Columns}
 	// The scan comes first because a running instance soon releases the log at the position.
 	passed, err := p.cfg.Log.Passed(saved.Position, mark)
 	if err == nil && !passed {

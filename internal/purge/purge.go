@@ -65,6 +65,7 @@ type Evidence interface {
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
+	CheckMapping(*source.Table) error
 }
 
 // Connector gives access to the connector whose rows are purged.

@@ -78,6 +78,7 @@ func (db *fakeDB) Status(_ string, id []byte, _ time.Time) proof.Status    { ret
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
+func (db *fakeDB) CheckMapping(*source.Table) error                        { return nil }
 func (db *fakeDB) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{db} }
 func (db *fakeDB) Close()                                                  {}
 func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }

@@ -113,6 +113,9 @@ func (r *run) prove(ctx context.Context) (Evidence, error) {
 		return nil, err
 	}
 	for _, t := range r.tables {
+		if err := evidence.CheckMapping(t.Table()); err != nil {
+			return nil, err
+		}
 		if name := t.result.Table; evidence.Covers(name) && !evidence.Recorded(name) && r.Boundary.IsZero() {
 			return nil, fault.Config(fault.CodeDecisionNeeded,
 				"Pass --since TIME or --from-id ID to state that every row from there on was left to this connector, with no gap since. Older rows are kept. `outboxd verify` with the same flag checks that statement while Kafka still has the records.",

@@ -174,6 +174,11 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 	ctx, cancel := context.WithTimeout(ctx, passTimeout)
 	defer cancel()
 	t, kept := win.table, Counts{}
+	if len(win.Rows) > 0 {
+		if err := evidence.CheckMapping(t.Table()); err != nil {
+			return err
+		}
+	}
 	rows := deletable(win.Rows, kept, func(row *source.Candidate) Reason {
 		return reasonToKeep(evidence.Status(t.name, row.ID, row.Created), row)
 	})

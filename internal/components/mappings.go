@@ -1,0 +1,54 @@
+package components
+
+import (
+	"cmp"
+	"maps"
+	"sync"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// Mappings collects the tables' mappings for the ledger. A source validates its tables when it acquires the lease, so
+// they are complete from then on. A nil *Mappings collects nothing. It is safe for concurrent use.
+type Mappings struct {
+	mu     sync.Mutex
+	tables map[string]ledger.Mapping
+}
+
+// Add records a table's mapping.
+func (s *Mappings) Add(m transform.Mapping) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.tables == nil {
+		s.tables = map[string]ledger.Mapping{}
+	}
+	s.tables[m.Table] = ledger.Mapping{RowID: cmp.Or(m.RowID, m.ID), Filtered: m.Filter != ""}
+}
+
+// Collector returns a validate function for NewSource that adds each usable table and rejects none.
+func (s *Mappings) Collector(c *config.Config) func(*source.Table) error {
+	if s == nil {
+		return nil
+	}
+	return func(t *source.Table) error {
+		if router, err := NewRouter(c); err == nil {
+			if m, err := router.Describe(t); err == nil {
+				s.Add(m)
+			}
+		}
+		return nil
+	}
+}
+
+// Current returns the mappings by table.
+func (s *Mappings) Current() map[string]ledger.Mapping {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.tables)
+}

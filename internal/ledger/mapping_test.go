@@ -1,0 +1,47 @@
+package ledger
+
+import (
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+func TestRemapExcludesRowsThatCannotBeIdentified(t *testing.T) {
+	byID, bySeq, filtered := Mapping{RowID: "id"}, Mapping{RowID: "seq"}, Mapping{RowID: "id", Filtered: true}
+	skip := func(l *Ledger) { l.Skip("t", []byte("7")) }
+	for name, c := range map[string]struct {
+		from, to Mapping
+		record   func(*Ledger)
+		parked   bool
+		want     Kind
+	}{
+		"same mapping":            {from: byID, to: byID, record: skip, parked: true},
+		"no recorded mapping":     {to: bySeq, record: skip},
+		"filter added":            {from: byID, to: filtered, record: skip},
+		"filter removed":          {from: filtered, to: byID, want: LeftOut},
+		"row id, all delivered":   {from: byID, to: bySeq},
+		"row id after a skip":     {from: byID, to: bySeq, record: skip, want: LeftOut},
+		"row id with parked rows": {from: byID, to: bySeq, parked: true, want: LeftOut},
+		"row id with an open gap": {from: byID, to: bySeq, record: func(l *Ledger) { l.Gap("test") }, want: Gap},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := &Ledger{Tables: map[string]*Table{"t": {Recorded: true, Mapping: c.from}}}
+			if c.record != nil {
+				c.record(l)
+			}
+			l, err := Parse(l.Encode())
+			if err != nil {
+				t.Fatal(err)
+			}
+			l.Remap(map[string]Mapping{"t": c.to}, c.parked)
+			var existing source.RowSet
+			existing.Add([]byte("1"), time.Time{})
+			l.Seal(map[string]source.RowSet{"t": existing})
+			old, later := l.Lookup("t", []byte("1"), time.Time{}), l.Lookup("t", []byte("2"), time.Time{})
+			if old.Kind != c.want || later.Kind != "" || l.Tables["t"].Mapping != c.to {
+				t.Errorf("an existing row is %q, a later one %q, in %s", old.Kind, later.Kind, l.Encode())
+			}
+		})
+	}
+}
