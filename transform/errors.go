@@ -81,8 +81,16 @@ func (p *plan) rejectUnroutable(row *source.Row, column int) error {
 		fmt.Sprintf("Set %s to a template without that column.", p.rules.variable("TOPIC")))
 }
 
+// shown quotes the start of a value for an error. It withholds a JSON member, which may be part of a payload.
+func (p *plan) shown(row *source.Row, column, limit int) string {
+	if p.readsMember(column) {
+		return "a value"
+	}
+	return fmt.Sprintf("%.*q", limit, row.Values[column].Data)
+}
+
 func (p *plan) rejectTimestamp(row *source.Row) error {
-	return p.reject(row, ReasonBadTimestamp, fmt.Sprintf("timestamp column %q holds %.40q, which is not a valid time", p.columnName(p.timestamp), row.Values[p.timestamp].Data),
+	return p.reject(row, ReasonBadTimestamp, fmt.Sprintf("timestamp column %q holds %s, which is not a valid time", p.columnName(p.timestamp), p.shown(row, p.timestamp, 40)),
 		fmt.Sprintf("Unset %s to use the commit time. Updating the row does not change the insert in the log.", p.rules.variable("COLUMN_TIMESTAMP")))
 }
 

@@ -76,6 +76,7 @@ func TestFieldWithoutValueRejectsRowAndKeepsItsAggregate(t *testing.T) {
 		{Columns{ID: "other|uuid", RowID: "id"}, secret, ReasonBadValue, "other|uuid is not a UUID"},
 		{Columns{EventType: "other:$.t"}, secret, ReasonBadValue, "not valid JSON"},
 		{Columns{Payload: "other|json"}, secret, ReasonBadValue, "not valid JSON"},
+		{Columns{Timestamp: "other:$.at"}, `{"at":"` + secret + `"}`, ReasonBadTimestamp, `"other:$.at" holds a value`},
 		{Columns{ID: "other:$.id"}, `{}`, ReasonBadValue, "other:$.id is missing"},
 		{Columns{ID: "other:$.id"}, `{"id":{}}`, ReasonBadValue, "other:$.id is an object"},
 		{Columns{Payload: "other:$.data"}, `{}`, ReasonNullPayload, `"other:$.data" is missing or null`},

@@ -114,7 +114,7 @@ func (p *plan) pinPartition(m *sink.Message, row *source.Row) error {
 	}
 	n, err := strconv.ParseInt(string(v.Data), 10, 32)
 	if err != nil || n < 0 {
-		return p.reject(row, ReasonBadPartition, fmt.Sprintf("partition column %q holds %.20q, which is not a valid partition number", p.columnName(p.partition), v.Data),
+		return p.reject(row, ReasonBadPartition, fmt.Sprintf("partition column %q holds %s, which is not a valid partition number", p.columnName(p.partition), p.shown(row, p.partition, 20)),
 			"Remove the column from "+p.rules.variable("COLUMN_PLACEMENT")+".")
 	}
 	m.Pinned, m.Partition = true, int32(n)
