@@ -42,8 +42,8 @@ var (
 	errNoHost   = errors.New("has no host")
 
 	urlScheme = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+:._-]*)://`)
-	// strayPassword matches a password that a wrong separator made part of another value.
-	strayPassword = regexp.MustCompile(`(?i)[;?&,(\s](password|pwd)=`)
+	// strayPassword matches a password that a wrong separator or a nested URL made part of another value.
+	strayPassword = regexp.MustCompile(`(?i)[;?&,(\s](password|pwd)=|=\w+://[^/&]*:[^/&]*@`)
 )
 
 // parseURL parses a database URL, a libpq key=value string or a Go MySQL DSN. Unlike net/url, it accepts a list of

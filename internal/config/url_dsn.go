@@ -74,8 +74,8 @@ func splitKeywords(s string) ([]parameter, error) {
 	var params []parameter
 	for afterPassword := false; s != ""; {
 		m := keywordPair.FindStringSubmatch(s)
-		if m == nil {
-			return nil, errors.New("is not a list of key=value: put a value that has spaces in single quotes")
+		if m == nil || m[3] != "" && m[0] != s && strings.HasSuffix(m[0], "'") { // text directly after the closing quote
+			return nil, errors.New("is not a list of key=value: put a value that has spaces in single quotes, and write a quote in it as \\'")
 		}
 		name, space, quoted, bare := m[1], m[2], m[3], m[4]
 		p := newParameter(name, backslash.ReplaceAllString(quoted+bare, "$1"))

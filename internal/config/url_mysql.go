@@ -36,7 +36,7 @@ var (
 func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 	tls := mysqlTLS{verifiesByDefault: d == jdbcURL && a.scheme == "mariadb"}
 	given := map[string]string{}
-	for _, p := range params {
+	for i, p := range params {
 		name := mysqlNames[foldName(p.name)]
 		if name == "ssl-cert" && hasParameter(params, "sslaccept") && !hasParameter(params, "ssl-key") {
 			name = "ssl-ca" // as in Prisma
@@ -46,7 +46,7 @@ func (a *address) setMySQLParameters(params []parameter, d dialect) error {
 		case name != "user" && name != "password" && strings.Contains(p.text, "@"):
 			return errURLChars // the text before the @ may be part of a password
 		case name == "":
-			if err := tls.set(p); err != nil {
+			if err := tls.set(p, followsPassword(params, i)); err != nil {
 				return err
 			}
 			continue
@@ -93,7 +93,7 @@ type mysqlTLS struct {
 }
 
 // set handles a parameter that source/mysql has no synonym for.
-func (t *mysqlTLS) set(p parameter) (err error) {
+func (t *mysqlTLS) set(p parameter, afterPassword bool) (err error) {
 	on, isBool := parseBool(p.value)
 	switch {
 	case p.isOneOf(poolParameters), p.isOneOf(mysqlClientParameters):
@@ -114,6 +114,8 @@ func (t *mysqlTLS) set(p parameter) (err error) {
 	case p.isOneOf("sslaccept"):
 		err = t.accept(p)
 	case p.isOneOf("enabledTLSProtocols tlsVersions") && strings.Contains(p.value, "1.2"): // outboxd's minimum
+	case afterPassword:
+		err = errAfterPassword
 	case strings.Contains(strings.ToLower(p.name), "store"):
 		err = fmt.Errorf("has the parameter %q, but outboxd reads no Java key stores; export PEM files and set ssl-ca, ssl-cert and ssl-key", p.name)
 	default:

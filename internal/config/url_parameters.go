@@ -14,6 +14,13 @@ type parameter struct {
 	text        string // name=value, percent-encoded
 }
 
+var errAfterPassword = errors.New("has an unknown parameter after the password: percent-encode & in the password, or move the password to the end")
+
+// followsPassword reports whether the name of params[i] could be the rest of a password that contains an &.
+func followsPassword(params []parameter, i int) bool {
+	return i > 0 && params[i-1].isOneOf("password sslpassword")
+}
+
 func newParameter(name, value string) parameter {
 	return parameter{name, value, name + "=" + escape(value)}
 }

@@ -29,7 +29,7 @@ var (
 	}
 
 	// secretParameter matches a name that is no server setting, and whose value must not be displayed.
-	secretParameter = regexp.MustCompile(`(?i)^[^.]*(password|passwd|pwd|secret|token|api_?key)$`)
+	secretParameter = regexp.MustCompile(`(?i)^[^.]*(password|passwd|\bpass|pwd|secret|token|api_?key)$`)
 )
 
 // setPostgresParameters translates other drivers' parameters to libpq's. It keeps those that it does not know,
@@ -37,7 +37,7 @@ var (
 func (a *address) setPostgresParameters(params []parameter, d dialect) error {
 	has := func(names string) bool { return hasParameter(params, names) }
 	var tls tlsRequest
-	for _, p := range params {
+	for i, p := range params {
 		if name := libpqNames[strings.ToLower(p.name)]; name != "" && name != p.name {
 			p = newParameter(name, p.value)
 		}
@@ -50,7 +50,9 @@ func (a *address) setPostgresParameters(params []parameter, d dialect) error {
 		case name == "schema":
 			a.schema = p.value
 		case name == "currentschema":
-			a.schema = soleSchema(p.value)
+			if a.schema = soleSchema(p.value); a.schema == "" && p.value != "" {
+				a.query = append(a.query, newParameter("search_path", p.value).text)
+			}
 		case p.isOneOf("sslmode"):
 			err = a.setSSLMode(&tls, p)
 		case p.text == "ssl=true" && d == nativeURL: // libpq's synonym of sslmode=require
@@ -78,6 +80,8 @@ func (a *address) setPostgresParameters(params []parameter, d dialect) error {
 		case name == "gssencmode", p.isOneOf(poolParameters), p.isOneOf(postgresClientParameters):
 		case name != "sslpassword" && secretParameter.MatchString(name):
 			err = fmt.Errorf("has the unknown parameter %q", p.name)
+		case d == jdbcURL && followsPassword(params, i) && !p.isOneOf(libpqKeywords): // pgJDBC passes on no server settings
+			err = errAfterPassword
 		default:
 			if p.name == "dbname" {
 				a.database = p.value
