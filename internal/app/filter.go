@@ -8,22 +8,34 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
+// suspiciousRows is the number of a table's rows after which a filter that has matched none is probably wrong.
+const suspiciousRows = 20
+
 // newFilter returns the engine's row filter, or nil if no table has one. It logs the first row of each table that it
-// leaves out, so that a filter that matches nothing is noticed.
+// leaves out, and warns if it seems to match nothing.
 func newFilter(c *config.Config, router *transform.Router, log *zap.Logger) func(*source.Row) bool {
 	if !c.Filters() {
 		return nil
 	}
-	logged := map[[2]string]bool{}
+	type counts struct{ matched, leftOut int }
+	tables := map[[2]string]counts{}
 	return func(row *source.Row) bool {
-		if router.Selects(row) {
-			return true
+		table, selected := [2]string{row.Table.Schema, row.Table.Name}, router.Selects(row)
+		n := tables[table]
+		if selected {
+			n.matched++
+		} else {
+			n.leftOut++
 		}
-		if table := [2]string{row.Table.Schema, row.Table.Name}; !logged[table] {
-			logged[table] = true
+		tables[table] = n
+		switch {
+		case !selected && n.leftOut == 1:
 			log.Info("a row does not match OUTBOXD_FILTER_REGEX and is not published; further such rows are not logged",
 				zap.Stringer("table", row.Table), zap.String("transaction", row.Tx.ID), zap.Uint32("row", row.Index))
+		case n == counts{leftOut: suspiciousRows}:
+			log.Warn("no row of the table has matched the filter since the start, so none was published", zap.Stringer("table", row.Table), zap.Int("rows", n.leftOut),
+				zap.String("fix", "If some of these rows are events, correct OUTBOXD_FILTER_BY or OUTBOXD_FILTER_REGEX; `outboxd config` shows a preset's values."))
 		}
-		return false
+		return selected
 	}
 }
