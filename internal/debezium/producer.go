@@ -1,6 +1,7 @@
 package debezium
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,6 +20,13 @@ type client []string
 // producer is the configuration of the connector's producer.
 var producer = client{producerOverride, worker + "producer."}
 
+// otherClients are the Kafka clients besides the producer, in the order in which their options stand in for its own.
+var otherClients = []struct{ brokers, prefix string }{
+	{worker + "bootstrap.servers", worker},
+	{"schema.history.internal.kafka.bootstrap.servers", "schema.history.internal.producer."},
+	{"database.history.kafka.bootstrap.servers", "database.history.producer."},
+}
+
 // clientOption returns the option that determines a property of c. An empty option hides those after it.
 func (i *Import) clientOption(c client, property string) string {
 	for _, prefix := range c {
@@ -31,7 +39,8 @@ func (i *Import) clientOption(c client, property string) string {
 
 // importProducer imports the Kafka producer options.
 func (i *Import) importProducer() {
-	i.importSecurity(i.importBrokers())
+	i.importBrokers()
+	i.importSecurity(i.securityClient())
 	size := i.clientOption(producer, "max.request.size")
 	if n, err := strconv.Atoi(i.take(size, "")); err == nil && n > maxMessageBytes {
 		i.set("KAFKA_MAX_MESSAGE_BYTES", strconv.Itoa(maxMessageBytes), size)
@@ -48,10 +57,12 @@ func (i *Import) importProducer() {
 
 var listenerName = regexp.MustCompile(`^[\w.%-]*://`) // which the Java client ignores
 
-// importBrokers imports the bootstrap servers. It returns the configuration that holds their security settings.
-func (i *Import) importBrokers() client {
-	own := i.clientOption(producer, "bootstrap.servers")
-	option := i.first(own, worker+"bootstrap.servers", "schema.history.internal.kafka.bootstrap.servers", "database.history.kafka.bootstrap.servers")
+// importBrokers imports the bootstrap servers.
+func (i *Import) importBrokers() {
+	option := i.clientOption(producer, "bootstrap.servers")
+	for _, other := range otherClients {
+		option = i.first(option, other.brokers)
+	}
 	if i.peek(option) == "" {
 		i.deferSetting("KAFKA_BROKERS", "localhost:9092")
 		if i.has(option) {
@@ -66,14 +77,24 @@ func (i *Import) importBrokers() client {
 		}
 		i.set("KAFKA_BROKERS", strings.Join(brokers, ","), option)
 	}
-	// Another client's security settings apply if it connects to the same brokers.
-	switch {
-	case i.has(own) && !i.overridden[own]:
-		return producer
-	case i.hasWorker:
-		return slices.Concat(producer, client{worker})
+}
+
+// securityClient returns the configuration that holds the security settings for the producer's
+// brokers: its own, followed by that of each other client that connects to the same brokers.
+func (i *Import) securityClient() client {
+	own := i.clientOption(producer, "bootstrap.servers")
+	var brokers string // according to the files, because an override is another address of the same cluster
+	if !i.overridden[own] {
+		brokers = strings.TrimSpace(i.options[own])
 	}
-	return slices.Concat(producer, client{"schema.history.internal.producer.", "database.history.producer."})
+	c := slices.Clone(producer)
+	for _, other := range otherClients {
+		theirs := strings.TrimSpace(i.options[other.brokers])
+		if brokers = cmp.Or(brokers, theirs); theirs == brokers {
+			c = append(c, other.prefix)
+		}
+	}
+	return c
 }
 
 // checkProducerPlugins refuses producer options that change records or their partitions.
@@ -104,7 +125,10 @@ func (i *Import) importDelivery() {
 	switch {
 	case i.takeChoice(workerOption, "disabled", "preparing", "enabled") == "enabled" || required:
 		i.set("DELIVERY", "exactly-once", option, workerOption)
-	case i.has(option) && !i.hasWorker && !i.server:
-		i.ignoreAndWarn(option, "depends on the worker's configuration: pass --worker-config or, to enable it, set OUTBOXD_DELIVERY=exactly-once")
+	case !i.hasWorker && !i.server && !i.has(workerOption):
+		const reason = "depends on the worker's configuration, so outboxd delivers at least once: pass --worker-config, or set OUTBOXD_DELIVERY=exactly-once"
+		if i.warn(option, reason); i.has(option) {
+			i.ignore(option, reason)
+		}
 	}
 }

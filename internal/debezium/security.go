@@ -12,6 +12,9 @@ import (
 func (i *Import) importSecurity(c client) {
 	option := i.clientOption(c, "security.protocol")
 	protocol := i.takeChoice(option, "PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
+	if !i.has(option) && !i.server && !i.has(worker+"bootstrap.servers") { // a managed worker's file has neither
+		i.reportUnknownProtocol(option)
+	}
 	tls := strings.HasSuffix(protocol, "SSL")
 	if tls {
 		i.set("KAFKA_TLS", "on", option)
@@ -23,6 +26,16 @@ func (i *Import) importSecurity(c client) {
 			i.warn(option, "sends the credentials without TLS, so OUTBOXD_KAFKA_ALLOW_PLAINTEXT is set")
 		}
 	}
+}
+
+// reportUnknownProtocol keeps the import from dropping TLS and SASL silently when only the worker knows about them.
+func (i *Import) reportUnknownProtocol(option string) {
+	advice := "pass the worker's configuration with --worker-config FILE, or its protocol, such as " + setFlag("security.protocol", "SASL_SSL")
+	if given := slices.Concat(i.withPrefix(producerOverride+"sasl."), i.withPrefix(producerOverride+"ssl.")); len(given) > 0 {
+		i.reject(option, "is inherited from the worker, and decides whether "+given[0]+" applies: "+advice)
+		return
+	}
+	i.warn(option, "is not set, so outboxd connects without TLS or SASL: if the worker uses them, "+advice)
 }
 
 func (i *Import) importTLS(c client) {
