@@ -137,14 +137,21 @@ type login struct {
 	open   []placeholder
 }
 
+// jaasPlaceholder stands for any placeholder while a login is parsed.
+const jaasPlaceholder = "${…}"
+
 var (
-	jaasEntry  = regexp.MustCompile(`([\w.-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))`)
+	// jaasEntry also matches comments, so that no entry inside them is matched.
+	jaasEntry  = regexp.MustCompile(`//.*|/\*(?s:.*?)\*/|([\w.-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))`)
 	jaasEscape = regexp.MustCompile(`\\(.)`)
 )
 
 func (i *Import) takeLogin(option string) login {
 	i.used[option] = true
 	text, open := i.lookup(option)
+	for n := range open { // a placeholder may contain spaces and quotes, which would split it
+		text, open[n].text = strings.ReplaceAll(text, open[n].text, jaasPlaceholder), jaasPlaceholder
+	}
 	l := login{option, map[string]string{}, open}
 	for _, m := range jaasEntry.FindAllStringSubmatch(text, -1) {
 		l.values[m[1]] = jaasEscape.ReplaceAllString(m[2]+m[3], "$1") + m[4]
