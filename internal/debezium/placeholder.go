@@ -39,6 +39,8 @@ var (
 	groupSyntax = regexp.MustCompile(`^\$\{([A-Za-z][A-Za-z0-9]*)\}$`)
 	// variableSyntax matches $NAME, $(NAME), ${NAME}, and ${NAME:-default} or Quarkus's ${NAME:default}.
 	variableSyntax = regexp.MustCompile(`^\$[{(]?([A-Za-z_][\w.]*)(?:(:[-=?]?|-)(.*))?[})]$|^\$(\w+)$`)
+	// quarkusSyntax matches ${name} and ${name:default}, but not the operators of a Compose file around it.
+	quarkusSyntax = regexp.MustCompile(`^\$\{([\w.-]+)(:([^-+=?].*)?)?\}$`)
 	// providerSyntax matches ${provider:[path:]key}.
 	providerSyntax = regexp.MustCompile(`^\$\{([a-z][\w.-]*):(?:([^}]*?):)?([^}]*)\}$`)
 )
@@ -85,30 +87,58 @@ func (c *configuration) isGroup(option, text string) bool {
 	return isReplacement && m != nil && (strings.ToUpper(m[1]) != m[1] || strings.Contains(c.options[prefix+"regex"], "<"+m[1]+">"))
 }
 
-var errUnknownSyntax = errors.New("only environment variables and the env, file and directory providers can be resolved")
+var errUnknownSyntax = errors.New("only environment variables, their defaults and the env, file and directory providers can be resolved")
 
 func (c *configuration) resolve(text string, isVariable bool) (string, error) {
 	if m := providerSyntax.FindStringSubmatch(text); m != nil && !isVariable {
 		return c.resolveProvider(m[1], m[2], m[3])
 	}
-	m := variableSyntax.FindStringSubmatch(text)
-	if m == nil || strings.HasPrefix(text, "${secret:") { // a Kubernetes secret of a Strimzi resource
+	v, ok := c.parseVariable(text, isVariable)
+	if !ok {
 		return "", errUnknownSyntax
 	}
-	name, operator, fallback := cmp.Or(m[1], m[4]), m[2], m[3]
-	value, err := c.resolver.variable(name)
-	if err != nil && c.server { // Quarkus also finds db.host in DB_HOST
-		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(name), "_"))
+	value, err := c.resolver.variable(v.name)
+	if err != nil && c.server { // Quarkus also finds db.host in DB_HOST, and then in its own file
+		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(v.name), "_"))
+		if err != nil && c.has(connectconfig.ServerOption(v.name)) {
+			return "", fmt.Errorf("%s is another property of the file", v.name)
+		}
 	}
 	switch {
-	case operator == "" || operator == ":?" || err == nil:
+	case !v.hasDefault || err == nil:
 		return value, err
-	case variableSyntax.MatchString(fallback):
-		return c.resolve(fallback, true)
-	case strings.Contains(fallback, "${"):
+	case variableSyntax.MatchString(v.fallback):
+		return c.resolve(v.fallback, true)
+	case strings.Contains(v.fallback, "${"):
 		return "", err
 	}
-	return fallback, nil
+	return v.fallback, nil
+}
+
+// A variable is a placeholder that names an environment variable.
+type variable struct {
+	name, fallback string
+	hasDefault     bool
+}
+
+// parseVariable returns false unless text is a variable with at most a default. What - and : mean depends on
+// who replaces it: Quarkus, a shell or Compose if isVariable is set, and otherwise an unknown program.
+func (c *configuration) parseVariable(text string, isVariable bool) (variable, bool) {
+	if m := quarkusSyntax.FindStringSubmatch(text); m != nil && c.server {
+		return variable{m[1], m[3], m[2] != ""}, true
+	}
+	m := variableSyntax.FindStringSubmatch(text)
+	if m == nil {
+		return variable{}, false
+	}
+	name, operator, fallback := cmp.Or(m[1], m[4]), m[2], m[3]
+	switch {
+	case operator == ":" && (isVariable || strings.HasPrefix(fallback, "+")): // a substring, an alternative value or a Strimzi secret
+		return variable{}, false
+	case operator == "-" && !isVariable && name != strings.ToUpper(name): // a name such as db-host
+		return variable{}, false
+	}
+	return variable{name, fallback, operator != "" && operator != ":?"}, true
 }
 
 // resolveProvider resolves a reference as Kafka's config providers do. Without the
@@ -151,7 +181,7 @@ func (r *Resolver) variable(name string) (string, error) {
 func (c *configuration) describePlaceholder(option string, p placeholder) string {
 	set := setFlag(option, "VALUE")
 	if m := variableSyntax.FindStringSubmatch(p.text); m != nil && m[3] != "" && (c.server || !providerSyntax.MatchString(p.text)) {
-		p.text = "${" + m[1] + "}" // its default may hold a secret, in a URL for example
+		p.text = "${" + m[1] + m[2] + "…}" // its default may hold a secret, in a URL for example
 	}
 	switch {
 	case p.text == "${routedByValue}" && strings.HasSuffix(option, "replacement"):
