@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/outboxd/outboxd/internal/config"
 )
@@ -64,7 +65,7 @@ var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ", "\x00", " ")
 
 func writeSetting(b *strings.Builder, name, value string) {
 	value = lineBreaks.Replace(value) // only an unresolved value can have them
-	if strings.ContainsAny(value, "\"'# \t") {
+	if strings.ContainsAny(value, `"'#`) || strings.ContainsFunc(value, unicode.IsSpace) {
 		quote := `'`
 		if strings.Contains(value, "'") {
 			quote = `"`
