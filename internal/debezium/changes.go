@@ -4,7 +4,10 @@ import "strings"
 
 // listChanges warns about what the connector does, apart from publishing events, that outboxd does differently or not at all.
 func (i *Import) listChanges() {
-	const rejectChoices = "a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
+	const (
+		rejectChoices = "a bad event now stops the stream: choose OUTBOXD_ON_REJECT=stop, dead-letter (park it and its aggregate) or skip (drop it)"
+		gtidFilter    = "no longer filters transactions: outboxd publishes the rows that originate on every server"
+	)
 	for _, c := range []struct {
 		option  string
 		applies bool
@@ -20,6 +23,9 @@ func (i *Import) listChanges() {
 		{"snapshot.mode", i.is("snapshot.mode", "initial_only"), "the connector stops after its snapshot, but outboxd streams"},
 		{"signal.data.collection", i.has("signal.data.collection"), "signals are no longer read: use outboxd's commands"},
 		{"notification.enabled.channels", i.has("notification.enabled.channels"), "notifications end: see /status and the log"},
+		{"gtid.source.includes", i.has("gtid.source.includes"), gtidFilter},
+		{"gtid.source.excludes", i.has("gtid.source.excludes"), gtidFilter},
+		{"slot.stream.params", i.has("slot.stream.params"), "is not passed to the plugin, so outboxd also publishes any rows that it filters"},
 		{"database.initial.statements", i.has("database.initial.statements"), "is no longer run"},
 	} {
 		if c.applies {

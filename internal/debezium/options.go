@@ -1,6 +1,7 @@
 package debezium
 
 import (
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -93,6 +94,9 @@ var unneeded = []optionGroup{
 	{"quarkus.", "applies only to Quarkus"},
 }
 
+// driverSecurity matches the JDBC drivers' options for encrypting the connection and authenticating the server.
+var driverSecurity = regexp.MustCompile(`^(?:database|driver)\.(?i:.*(?:ssl|tls|certificate)|gssEncMode|channelBinding|requireAuth)`)
+
 // classifyRemaining reports each of the connector's options that has not been used.
 func (i *Import) classifyRemaining(routers []string) {
 	if sink := i.take("debezium.sink.type", "kafka"); sink != "kafka" {
@@ -105,7 +109,7 @@ func (i *Import) classifyRemaining(routers []string) {
 		case isComment(option):
 		case refusal != "":
 			i.reject(option, refusal)
-		case hasAnyPrefix(option, "database. driver.") && strings.Contains(strings.ToLower(option), "ssl") && !strings.HasPrefix(option, "database.history."):
+		case driverSecurity.MatchString(option) && !strings.HasPrefix(option, "database.history."):
 			i.ignoreAndWarn(option, "is not imported: check the TLS mode in OUTBOXD_SOURCE_URL, which by default uses TLS only if the server offers it")
 		case reason != "" && !isMisspelled(option):
 			i.ignore(option, reason)

@@ -82,6 +82,9 @@ func (m *mapping) importRouter() {
 	ignoreMissing := m.takeChoice(m.router+"table.field.additional.missing", "error", "ignore") == "ignore"
 	if !m.takeBool(m.router+"table.fields.additional.error.on.missing", true) || ignoreMissing {
 		m.setEvent("ON_MISSING_COLUMN", "ignore")
+		if filter := m.first("column.include.list", "column.exclude.list", "column.whitelist", "column.blacklist"); m.has(filter) && len(m.placed) > 0 {
+			m.warn(filter, "no longer hides columns: remove those that it excludes from OUTBOXD_COLUMN_PLACEMENT, or they are published")
+		}
 	}
 	if option := m.router + "route.tombstone.on.empty.payload"; m.takeBool(option, false) {
 		m.setEvent("TOMBSTONE_ON_EMPTY", "true")

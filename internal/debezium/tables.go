@@ -89,10 +89,11 @@ func (i *Import) capturedTables(option string) (names []string) {
 
 // schemaFilter returns the name of the option that includes or excludes schemas, which MySQL calls databases.
 func (i *Import) schemaFilter(kind string) string {
+	prefix := "database."
 	if i.Kind == "postgres" {
-		return "schema." + kind + ".list"
+		prefix = "schema."
 	}
-	return "database." + kind + ".list"
+	return i.first(prefix+kind+".list", prefix+map[string]string{"include": "whitelist", "exclude": "blacklist"}[kind]) // the latter before Debezium 1.3
 }
 
 // excludedBy returns the schema filter that keeps the connector from capturing a table, or "".

@@ -106,7 +106,11 @@ func (r *reader) addStrimziWorker(name string, spec any) error {
 	for option, value := range r.strimziSecurity(spec) {
 		options[option], options["producer."+option] = value, value
 	}
-	r.workers = append(r.workers, &Config{label: name, Options: options})
+	worker := &Config{label: name, Options: options}
+	if member(spec, "tracing") != nil {
+		worker.Notes = []string{"tracing adds a trace header to every record, which outboxd does only from a column: see OUTBOXD_COLUMN_TRACE"}
+	}
+	r.workers = append(r.workers, worker)
 	return err
 }
 
