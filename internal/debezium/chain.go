@@ -102,7 +102,7 @@ func (i *Import) applies(s step, r route) bool {
 	prefix := "predicates." + name + "."
 	switch class := simpleClassName(i.take(prefix+"type", "")); {
 	case class == "TopicNameMatches":
-		if r.router == "" && (i.has("topic.delimiter") || !i.hasDefaultTopicNames()) {
+		if r.router == "" && !i.hasDefaultTopicNames() {
 			i.reject(prefix+"pattern", "cannot be evaluated, because topic.naming.strategy or topic.delimiter changes the tables' topics")
 		} else if matches, known := i.topicMatches(prefix+"pattern", r.topic); known {
 			return matches != negate
@@ -116,6 +116,9 @@ func (i *Import) applies(s step, r route) bool {
 }
 
 func (i *Import) hasDefaultTopicNames() bool {
+	if i.has("topic.delimiter") && !i.is("topic.delimiter", ".") {
+		return false
+	}
 	return slices.Contains([]string{"", "SchemaTopicNamingStrategy", "DefaultTopicNamingStrategy"}, simpleClassName(i.peek("topic.naming.strategy")))
 }
 

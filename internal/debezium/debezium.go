@@ -78,12 +78,12 @@ func Convert(in Input) (*Import, error) {
 
 func (i *Import) importKind() error {
 	class := i.take("connector.class", "")
-	switch strings.TrimSuffix(simpleClassName(class), "Connector") { // Kafka Connect accepts both aliases
-	case "Postgres":
+	switch name := strings.TrimSuffix(class, "Connector"); { // Kafka Connect accepts both aliases, and a subclass usually keeps the suffix
+	case strings.HasSuffix(name, "Postgres"):
 		i.Kind = "postgres"
-	case "MySql":
+	case strings.HasSuffix(name, "MySql"):
 		i.Kind = "mysql"
-	case "MariaDb":
+	case strings.HasSuffix(name, "MariaDb"):
 		i.Kind = "mariadb"
 	default:
 		return fmt.Errorf("connector.class %q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", class)

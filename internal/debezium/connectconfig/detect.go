@@ -44,6 +44,9 @@ var (
 	hasKSQL        = regexp.MustCompile(`(?im)^\s*CREATE\s+(?:SOURCE|SINK)\s+CONNECTOR\s`)
 )
 
+// continuedProperty matches a property over several lines, which may start with a command's name, such as SQL's set.
+var continuedProperty = regexp.MustCompile(`(?m)^[ \t]*[\w%-]+\.[\w.-]+[ \t]*[=:](?:.*\\[ \t]*\n)+.*`)
+
 // detect returns the form of text. File names say too little, and stdin has none.
 func detect(text string) form {
 	shell := form{"shell script", (*reader).readShell}
@@ -56,7 +59,7 @@ func detect(text string) form {
 		return form{"YAML", (*reader).readYAML}
 	case hasHTTPRequest.MatchString(text):
 		return form{"HTTP request", (*reader).readHTTP}
-	case hasCommand.MatchString(text):
+	case hasCommand.MatchString(continuedProperty.ReplaceAllString(text, "")):
 		return shell
 	case hasKSQL.MatchString(text):
 		return form{"ksqlDB", (*reader).readKSQL}
