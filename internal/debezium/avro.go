@@ -33,13 +33,7 @@ func (m *mapping) importAvro(c converter) string {
 
 func (i *Import) importRegistry(prefix string) {
 	option := prefix + "schema.registry.url"
-	urls := i.takeList(option)
-	if len(urls) > 1 {
-		i.warn(option, "has several URLs, of which outboxd uses the first")
-	}
-	if len(urls) > 0 {
-		i.set("SCHEMA_REGISTRY_URL", urls[0], option)
-	}
+	i.set("SCHEMA_REGISTRY_URL", strings.Join(i.takeList(option), ","), option)
 	const advice = "set OUTBOXD_SCHEMA_REGISTRY_USER, and OUTBOXD_SCHEMA_REGISTRY_PASSWORD or OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE"
 	switch source := i.first(prefix+"basic.auth.credentials.source", prefix+"schema.registry.basic.auth.credentials.source"); i.takeChoice(source, "URL", "USER_INFO", "SASL_INHERIT") {
 	case "USER_INFO":
