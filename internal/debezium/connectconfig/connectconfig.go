@@ -15,7 +15,6 @@ import (
 
 // Config is the configuration of a connector or a worker.
 type Config struct {
-	Form    string // the form of the file, for messages
 	Name    string // the connector's name; "": the file has none
 	Server  bool   // Debezium Server; its properties are renamed to connector options
 	Options map[string]string
@@ -171,7 +170,7 @@ func (r *reader) finish(configs []*Config) []*Config {
 	var unique []*Config
 	for _, c := range configs {
 		options := map[string]string{}
-		c.Form, c.Variables = r.form, map[string][]string{}
+		c.Variables = map[string][]string{}
 		c.Name, _ = r.restore(c.Name)
 		c.label, _ = r.restore(c.label)
 		for option, value := range c.Options {
