@@ -150,6 +150,7 @@ func TestKafkaSecurity(t *testing.T) {
 		login = `a.ScramLoginModule required username="relay" password="` + secret + `\"; x";`
 	)
 	sasl := options{p + "security.protocol": "sasl_ssl", p + "sasl.mechanism": "SCRAM-SHA-512"}
+	history := mysql.with(options{"schema.history.internal.kafka.bootstrap.servers": "h:1", "schema.history.internal.producer.security.protocol": "SSL"})
 	runAll(t, map[string]conversion{
 		"SCRAM": {options: sasl.with(options{p + "sasl.jaas.config": login}),
 			want: []string{"OUTBOXD_KAFKA_TLS=on", "OUTBOXD_KAFKA_SASL_MECHANISM=SCRAM-SHA-512", "OUTBOXD_KAFKA_SASL_USERNAME=relay", `OUTBOXD_KAFKA_SASL_PASSWORD='hunter2"; x'`}},
@@ -160,8 +161,19 @@ func TestKafkaSecurity(t *testing.T) {
 			want: []string{"-OUTBOXD_KAFKA_TLS", "OUTBOXD_KAFKA_ALLOW_PLAINTEXT=true", "OUTBOXD_KAFKA_SASL_PASSWORD=b"}},
 		"another cluster does not get the worker's login": {options: options{p + "bootstrap.servers": "other:1"}, worker: base + "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN",
 			want: []string{"OUTBOXD_KAFKA_BROKERS=other:1", "-OUTBOXD_KAFKA_TLS", "-OUTBOXD_KAFKA_SASL_MECHANISM"}},
-		"the schema history's cluster": {options: mysql.with(options{"schema.history.internal.kafka.bootstrap.servers": "h:1", "schema.history.internal.producer.security.protocol": "SSL"}),
-			want: []string{"OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_KAFKA_TLS=on"}},
+		"the schema history's cluster":          {options: history, want: []string{"OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_KAFKA_TLS=on"}},
+		"a managed worker has no brokers":       {options: history, worker: "key.converter=StringConverter", want: []string{"OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_KAFKA_TLS=on"}},
+		"another address for them":              {options: history, worker: "key.converter=StringConverter", set: []string{"bootstrap.servers=o:1"}, want: []string{"OUTBOXD_KAFKA_TLS=on"}},
+		"the history on the producer's brokers": {options: history.with(options{p + "bootstrap.servers": "h:1"}), want: []string{"OUTBOXD_KAFKA_TLS=on"}},
+		"the history on other brokers":          {options: history, worker: base, want: []string{"OUTBOXD_KAFKA_BROKERS=k:9093", "-OUTBOXD_KAFKA_TLS"}},
+		"the worker is not known":               {warns: notes{p + "security.protocol": "without TLS or SASL", "exactly.once.support": "at least once"}},
+		"a managed worker hides its security":   {worker: "key.converter=StringConverter", warns: notes{p + "security.protocol": "without TLS or SASL"}},
+		"a login without its protocol":          {options: options{p + "sasl.jaas.config": login}, refuses: notes{p + "security.protocol": "--worker-config"}},
+		"a store without its protocol":          {options: options{p + "ssl.keystore.location": "k.pem"}, refuses: notes{p + "security.protocol": "--worker-config"}},
+		"comments in the login": {options: sasl.with(options{p + "sasl.jaas.config": "m required username=a password=\"b//c\"\n// username=old\n/* password=old */;"}),
+			want: []string{"OUTBOXD_KAFKA_SASL_USERNAME=a", "OUTBOXD_KAFKA_SASL_PASSWORD=b//c"}},
+		"references with spaces and quotes": {options: sasl.with(options{p + "sasl.jaas.config": `m required username={{ .user }} password="{{ index . "pw" }}";`}),
+			want: []string{"-OUTBOXD_KAFKA_SASL_USERNAME", "-OUTBOXD_KAFKA_SASL_PASSWORD"}, warns: notes{p + "sasl.jaas.config": "is a reference"}},
 		"OAuth": {options: sasl.with(options{p + "sasl.mechanism": "OAUTHBEARER", p + "sasl.oauthbearer.token.endpoint.url": "https://idp/token",
 			p + "sasl.jaas.config": `m required clientId="c" clientSecret="` + secret + `" scope="s" extension_logicalCluster="l";`}),
 			want: []string{"OUTBOXD_KAFKA_SASL_OAUTH_TOKEN_URL=https://idp/token", "OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_ID=c", "OUTBOXD_KAFKA_SASL_OAUTH_CLIENT_SECRET=hunter2",
@@ -271,7 +283,7 @@ func TestEncodings(t *testing.T) {
 		"delegated payload":       {options: binary.with(options{smt + "table.expand.json.payload": true}), want: []string{"OUTBOXD_PAYLOAD_FORMAT=connect-json", "OUTBOXD_EXPAND_JSON=true"}},
 		"two columns, one header": {options: options{smt + placementOption: "type:header:id"}, refuses: notes{smt + placementOption: "header id"}},
 		"Avro": {options: avro.with(options{v + ".basic.auth.credentials.source": "USER_INFO", v + ".basic.auth.user.info": "u:" + secret}),
-			want:  []string{"OUTBOXD_PAYLOAD_FORMAT=avro", "OUTBOXD_SCHEMA_REGISTRY_URL=https://r", "OUTBOXD_SCHEMA_REGISTRY_USER=u", "OUTBOXD_SCHEMA_REGISTRY_PASSWORD=hunter2"},
+			want:  []string{"OUTBOXD_PAYLOAD_FORMAT=avro", "OUTBOXD_SCHEMA_REGISTRY_URL=https://r,https://s", "OUTBOXD_SCHEMA_REGISTRY_USER=u", "OUTBOXD_SCHEMA_REGISTRY_PASSWORD=hunter2"},
 			warns: notes{v: "registers no schema"}},
 		"Avro, expanded":   {options: avro.with(options{smt + "table.expand.json.payload": true}), refuses: notes{smt + "table.expand.json.payload": "infer"}},
 		"Avro envelope":    {options: avro.with(options{smt + placementOption: "type:envelope"}), refuses: notes{smt + placementOption: "Avro record"}},
@@ -361,9 +373,71 @@ func TestResolvesPlaceholders(t *testing.T) {
 			options: options{"database.hostname": "$HOST", "database.port": "${file:/db.properties:port}", "database.dbname": "${EMPTY:-${MISSING:-d}}", "database.password": "${vault:/secrets:password}",
 				smt + "route.topic.replacement": "${STAGE}.${routedByValue}"},
 			want: []string{"OUTBOXD_SOURCE_URL=postgres://h:6432/d", "OUTBOXD_SOURCE_PASSWORD=hunter2", "OUTBOXD_KAFKA_BROKERS=h:1", "OUTBOXD_TOPIC_ROUTE_REPLACEMENT=prod.${routedByValue}"}},
+		"expressions that are not defaults": {resolver: resolver, options: options{"slot.name": "${slot-name}", "database.dbname": "${HOST:+d}", "publication.name": "${STAGE-p}"},
+			want: []string{"OUTBOXD_POSTGRES_PUBLICATION=prod"}, refuses: notes{"slot.name": "cannot be resolved", "database.dbname": "cannot be resolved"}},
 		"missing values": {resolver: resolver,
 			options: options{"slot.name": "${SLOT}", "database.port": "${file:/db.properties:other}", "database.dbname": "${aws:db:name}", "publication.name": "${EMPTY}", "database.password": "${file:/gone:pw}"},
 			want:    []string{"-OUTBOXD_SOURCE_PASSWORD"}, warns: notes{"database.password": "could not be resolved"},
 			refuses: notes{"slot.name": "SLOT is not set", "database.port": "no property other", "database.dbname": "providers", "publication.name": "EMPTY is empty"}},
 	})
+}
+
+func TestResolvesVariablesAsTheirFormDoes(t *testing.T) {
+	t.Parallel()
+	const (
+		server = "debezium.source.connector.class=PostgresConnector\ndebezium.transforms=o\ndebezium.transforms.o.type=EventRouter\napp.prefix=prod\ndebezium.source.topic.prefix=%s"
+		script = `curl -d "{\"connector.class\": \"PostgresConnector\", \"transforms\": \"o\", \"transforms.o.type\": \"EventRouter\", \"topic.prefix\": \"%s\"}"`
+	)
+	for _, c := range []struct{ form, expression, want string }{
+		{server, "${my-stage}", "prod"},
+		{server, "${my-other}", ""},
+		{server, "${UNSET:dev}", "dev"},
+		{server, "${UNSET:-dev}", "dev"},
+		{server, "${app.prefix:dev}", ""}, // Quarkus takes it from the file, not from the default
+		{script, "${unset-dev}", "dev"},
+		{script, "${MY_STAGE:0:1}", ""},
+	} {
+		i, err := Convert(Input{Connector: fmt.Appendf(nil, c.form, c.expression), Resolver: &Resolver{Environ: []string{"MY_STAGE=prod"}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i.TopicPrefix != c.want || i.isRejected("topic.prefix") != (c.want == "") {
+			t.Errorf("%s gives %q, want %q; refused %q", c.expression, i.TopicPrefix, c.want, i.Unsupported)
+		}
+	}
+}
+
+func TestPasswordsSurviveTheEnvFile(t *testing.T) {
+	t.Parallel()
+	for _, password := range []string{`a"b'c #d`, `'a' #"`, "#a", "$a$$b", `a\`, "a\u00a0", "\va"} {
+		entries, err := config.ParseEnvFile(strings.NewReader(conversion{options: options{"database.password": password}}.run(t).EnvFile()))
+		if err != nil || !slices.Contains(entries, "OUTBOXD_SOURCE_PASSWORD="+password) {
+			t.Errorf("%q is not in %q: %v", password, entries, err)
+		}
+	}
+}
+
+func TestWarnsAboutOptionsThatEnd(t *testing.T) {
+	t.Parallel()
+	runAll(t, map[string]conversion{
+		"GTID sources": {options: mysql.with(options{"gtid.source.excludes": "a.*"}), warns: notes{"gtid.source.excludes": "every server"}},
+		"origins":      {options: options{"slot.stream.params": "origin=none"}, warns: notes{"slot.stream.params": "filters"}},
+		"columns": {options: options{"column.exclude.list": "public.outbox.email", smt + placementOption: "email:header", smt + "table.field.additional.missing": "ignore"},
+			warns: notes{"column.exclude.list": "OUTBOXD_COLUMN_PLACEMENT"}},
+		"Strimzi's tracing":        {worker: "kind: KafkaConnect\nspec:\n  bootstrapServers: k\n  tracing: {type: opentelemetry}", warns: notes{"worker configuration": "trace header"}},
+		"schemas, by the old name": {options: options{"table.include.list": "a.o,b.o", "schema.whitelist": "a"}, want: []string{"OUTBOXD_TABLES=a.o"}},
+		"encryption":               {options: options{"driver.gssEncMode": "require", "database.channelBinding": "require"}, warns: notes{"driver.gssEncMode": "TLS", "database.channelBinding": "TLS"}},
+	})
+}
+
+func TestAcceptsHarmlessVariations(t *testing.T) {
+	t.Parallel()
+	runAll(t, map[string]conversion{
+		"a subclass":            {options: options{"connector.class": "com.acme.AuditedPostgresConnector"}, want: []string{"OUTBOXD_POSTGRES_SLOT=dbz"}},
+		"the default delimiter": {options: predicate("outbox", ".*outbox").with(options{"topic.delimiter": "."}), want: []string{"OUTBOXD_TABLES=public.outbox"}},
+	})
+	properties := "connector.class=PostgresConnector\ntransforms=o\ntransforms.o.type=EventRouter\nheartbeat.action.query=update pulse \\\n  set at = now()\n"
+	if _, err := Read([]byte(properties)); err != nil {
+		t.Errorf("a continuation line that resembles a command: %v", err)
+	}
 }
