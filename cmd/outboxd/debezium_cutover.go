@@ -21,6 +21,9 @@ func (p *process) cutOver(ctx context.Context, imported *debezium.Import, o impo
 	if !p.needsNewSlot(imported) {
 		return usageError("import-debezium: --prepare is only for a Postgres connector whose plugin.name is not pgoutput, and whose slot.name differs from OUTBOXD_POSTGRES_SLOT; otherwise stop the connector and use --apply")
 	}
+	if err := imported.CheckSlotUnshared(p.cfg.Tables); err != nil && !o.back {
+		return err
+	}
 	cutover, err := p.editor("import-debezium").NewCutover(imported.Cutover.Slot)
 	if err != nil {
 		return err
@@ -76,7 +79,7 @@ func (p *process) applyCutover(ctx context.Context, cutover *ops.Cutover, import
 	}
 	slot := imported.Cutover.Slot
 	question := fmt.Sprintf("Resume %q from %s, and drop the connector's slot %q? Expected duplicates: %s.", p.cfg.Name, lsn, slot, duplicates)
-	if err := p.requireConfirmation("import-debezium --apply", question); err != nil {
+	if err := p.confirmApply(imported, question); err != nil {
 		return err
 	}
 	saved, err := cutover.Apply(ctx, lsn)

@@ -49,7 +49,7 @@ for stdin. Nothing in it is executed. Changes of behavior are listed on stderr.`
 	f.BoolVar(&o.resolve, "resolve", false, "resolve placeholders such as ${DB_NAME} and ${file:PATH:KEY} from this environment and its files")
 	f.StringVar(&o.connector, "connector", "", "`NAME` of the connector to take from a file with several")
 	f.BoolVar(&o.prepare, "prepare", false, "create the pgoutput slot for a connector that uses another plugin; leave the connector running")
-	f.BoolVar(&o.apply, "apply", false, "save the connector's offset as the checkpoint; stop the connector first")
+	f.BoolVar(&o.apply, "apply", false, "save the connector's offset as the checkpoint, and drop its slot if --prepare replaced it; stop the connector first")
 	f.StringVar(&o.offset, "offset", "", "use this offset, in `JSON`, instead of the stored one")
 	f.StringVar(&o.offsetsTopic, "offsets-topic", "", "Kafka Connect's offsets `TOPIC` (default: the connector's or the worker's, or connect-offsets)")
 	f.StringVar(&o.offsetsFile, "offsets-file", "", "Debezium Server's offsets `FILE` (default: from its properties)")
@@ -145,7 +145,7 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 		return err
 	}
 	question := fmt.Sprintf("Resume %q from %s? The Debezium connector must be stopped. Expected duplicates: %s.", p.cfg.Name, position, duplicates)
-	if err := p.requireConfirmation("import-debezium --apply", question); err != nil {
+	if err := p.confirmApply(imported, question); err != nil {
 		return err
 	}
 	c, err := p.editor("import-debezium").TakeOver(ctx, position)
@@ -153,6 +153,14 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 		return err
 	}
 	return p.print(checkpointText(c, p.cfg.Checkpoint.String()) + "expected duplicates: " + duplicates + "\n")
+}
+
+// confirmApply asks for confirmation of --apply. Its warning is logged, so that it also appears with --yes.
+func (p *process) confirmApply(imported *debezium.Import, question string) error {
+	if warning := imported.SharedSlotWarning(p.cfg.Tables); warning != "" {
+		p.logNotes("import", []debezium.Note{{Option: "table.include.list", Reason: warning}})
+	}
+	return p.requireConfirmation("import-debezium --apply", question)
 }
 
 // debeziumPosition returns the connector's position and a description of the events that will be published twice.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -54,4 +55,21 @@ func TestImportRefusesIncompleteInput(t *testing.T) {
 	}
 	_, stdout, _ := run(t, nil, "import-debezium", two, "--connector", "b")
 	requireParts(t, stdout, "OUTBOXD_TOPIC_PREFIX=store\n")
+}
+
+// The refusal comes before any connection, and --env-file does not override it as it does other refusals.
+func TestCutoverKeepsASlotThatOtherTablesNeed(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(nil) // neither a database nor a broker
+	defer server.Close()
+	address := server.Listener.Addr().String()
+	env := writeFile(t, "OUTBOXD_SOURCE_URL=postgres://relay@"+address+"/shop\nOUTBOXD_KAFKA_BROKERS="+address+"\nOUTBOXD_TABLES=public.outbox\n")
+	file := writeFile(t, strings.Replace(importedConnector, "public.outbox", "public.outbox,public.orders", 1))
+	for _, flag := range []string{"--prepare", "--apply"} {
+		code, _, stderr := run(t, nil, "import-debezium", file, "--env-file", env, flag, "--yes")
+		if code != 2 {
+			t.Errorf("%s: exit %d, %s", flag, code, stderr)
+		}
+		requireParts(t, stderr, "also captures public.orders", "--set 'table.include.list=public.outbox'")
+	}
 }

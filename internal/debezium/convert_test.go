@@ -441,3 +441,34 @@ func TestAcceptsHarmlessVariations(t *testing.T) {
 		t.Errorf("a continuation line that resembles a command: %v", err)
 	}
 }
+
+func TestSharedSlot(t *testing.T) {
+	t.Parallel()
+	const list = "table.include.list"
+	narrowed := []string{list + "=public.outbox"}
+	published := []config.Table{{Name: "Outbox"}}
+	for name, c := range map[string]struct {
+		conversion
+		refused bool
+		warning string
+	}{
+		"only the outbox":  {},
+		"a second outbox":  {conversion{options: options{list: "public.outbox,public.b"}}, true, "public.b"},
+		"left out by flag": {conversion{options: options{list: "public.outbox,public.b"}, set: narrowed}, false, "public.b"},
+		"an open pattern":  {conversion{options: options{list: "public.*"}, set: narrowed}, false, `"public.*"`},
+		"no list":          {conversion{options: options{list: nil}, refuses: notes{list: "is not set"}}, true, "any other table"},
+		"tables without records": {conversion: conversion{options: predicate("x", ".*audit").with(options{list: "public.outbox,public.audit,public.sig,b.c",
+			"transforms": "x,outbox", "transforms.x.type": "Filter", "signal.data.collection": "public.sig", "schema.exclude.list": "b"})}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.options = options{"plugin.name": nil}.with(c.options)
+			i := c.run(t)
+			if err := i.CheckSlotUnshared(published); (err != nil) != c.refused {
+				t.Errorf("CheckSlotUnshared: %v", err)
+			}
+			if warning := i.SharedSlotWarning(published); !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
+				t.Errorf("warning %q", warning)
+			}
+		})
+	}
+}

@@ -41,6 +41,9 @@ type Import struct {
 	origins    map[string][]string // by variable, the options it was derived from
 	deferred   []Setting           // variables that the operator supplies later, with stand-ins for validation
 	carried    []Setting           // variables whose values contain a placeholder
+
+	fileTableList string   // the table list before any override
+	filtered      []string // the captured tables whose records the chain drops
 }
 
 // Read translates a connector's configuration on its own.

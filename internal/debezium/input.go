@@ -53,6 +53,7 @@ func (i *Import) load(in Input) error {
 		}
 		i.add(worker, w)
 	}
+	i.fileTableList = i.tableList()
 	for _, s := range in.Set {
 		i.override(strings.TrimSpace(s.Name), s.Value)
 	}

@@ -33,6 +33,7 @@ func (i *Import) outboxTables(chain []step) []table {
 		case use != "" && len(captured) > 1:
 			i.warn(option, fmt.Sprintf("%s is omitted: %s, and the table is no longer needed", name, use))
 		case r.filtered:
+			i.filtered = append(i.filtered, name)
 			i.warn(option, name+" is omitted: the connector's filter drops all its records")
 		case r.router == "":
 			others = append(others, name)

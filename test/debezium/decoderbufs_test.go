@@ -139,7 +139,16 @@ func TestDecoderbufsCutoverAfterEarlyStop(t *testing.T) {
 	postgres.Exec(t, "CREATE TABLE outbox_archive AS SELECT 'table public.outbox: INSERT:' AS note")
 	s.run(t, 0, s.prepare...)
 	s.commit(t, 50)
-	if output := s.run(t, 0, s.apply...).Stdout(); !strings.Contains(output, "expected duplicates: none") {
+	c.config["table.include.list"] = "public.outbox,public.outbox_archive" // the slot also has changes that outboxd does not publish
+	shared := slices.Clone(s.apply)
+	shared[1] = c.writeConfig(t)
+	s.requireFailure(t, 2, []string{"also captures public.outbox_archive", "table.include.list=public.outbox"}, shared...)
+	s.requireSlots(t, "decoderbufs,pgoutput")
+	applied := s.run(t, 0, append(shared, "--set", "table.include.list=public.outbox")...)
+	if !strings.Contains(applied.Log(), "also captures public.outbox_archive") {
+		t.Errorf("no warning about the other table: %s", applied.Log())
+	}
+	if output := applied.Stdout(); !strings.Contains(output, "expected duplicates: none") {
 		t.Errorf("the output announces duplicates: %s", output)
 	}
 	s.run(t, 0, slices.Concat(s.apply, []string{"--set", "slot.name=" + s.newSlot(), "--offsets-topic", "no-such-topic"})...) // outboxd's own slot is never dropped
