@@ -15,9 +15,9 @@ import (
 )
 
 // Handover continues the work of a reader whose slot has another output plugin. All slots of a database see the same
-// commits at the same LSNs, so the connector's slot can resume where that reader stopped, provided that it is old enough.
+// commits at the same LSNs, so Source's slot can resume where that reader stopped, provided that it is old enough.
 type Handover struct {
-	// Source is the connector's source.
+	// Source is the source that takes over.
 	Source *Source
 	// Slot is the other reader's slot.
 	Slot string
@@ -35,7 +35,7 @@ type ReaderProgress struct {
 	TrustSlot bool
 }
 
-// SlotExists reports whether the other reader's slot exists in the connector's database.
+// SlotExists reports whether the other reader's slot exists in Source's database.
 func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 	db, err := h.Source.dialer.connect(ctx, nil)
 	if err != nil {
@@ -49,7 +49,7 @@ func (h Handover) SlotExists(ctx context.Context) (bool, error) {
 
 const catchUpFix = "Nothing was changed, and nothing is lost. Resume the connector, wait until it has published a new event, stop it, and run this command again."
 
-// Start returns the LSN from which the connector's slot continues without a gap, and whether the other reader may have
+// Start returns the LSN from which Source's slot continues without a gap, and whether the other reader may have
 // published events after it. Start fails if the reader is running, or if events may lie between the two slots.
 func (h Handover) Start(ctx context.Context, progress ReaderProgress) (lsn string, overlaps bool, err error) {
 	db, err := h.Source.dialer.connect(ctx, nil)
