@@ -437,7 +437,7 @@ func TestAcceptsHarmlessVariations(t *testing.T) {
 		"the default delimiter": {options: predicate("outbox", ".*outbox").with(options{"topic.delimiter": "."}), want: []string{"OUTBOXD_TABLES=public.outbox"}},
 	})
 	properties := "connector.class=PostgresConnector\ntransforms=o\ntransforms.o.type=EventRouter\nheartbeat.action.query=update pulse \\\n  set at = now()\n"
-	if _, err := Read([]byte(properties)); err != nil {
+	if _, err := Convert(Input{Connector: []byte(properties)}); err != nil {
 		t.Errorf("a continuation line that resembles a command: %v", err)
 	}
 }

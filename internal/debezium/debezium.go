@@ -46,9 +46,6 @@ type Import struct {
 	filtered      []string // the captured tables whose records the chain drops
 }
 
-// Read translates a connector's configuration on its own.
-func Read(file []byte) (*Import, error) { return Convert(Input{Connector: file}) }
-
 // Convert translates a connector's configuration. It returns an error if the input is
 // not an outbox connector, and reports all other problems in Unsupported.
 func Convert(in Input) (*Import, error) {

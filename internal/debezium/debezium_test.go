@@ -32,7 +32,7 @@ func (o options) read(t *testing.T) *Import {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i, err := Read(text)
+	i, err := Convert(Input{Connector: text})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +185,7 @@ func TestRejectsFilesThatAreNotOutboxConnectors(t *testing.T) {
 		`connector`:                                                         "KEY=VALUE",
 		``:                                                                  "empty",
 	} {
-		if _, err := Read([]byte(text)); err == nil || !strings.Contains(err.Error(), reason) {
+		if _, err := Convert(Input{Connector: []byte(text)}); err == nil || !strings.Contains(err.Error(), reason) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -194,7 +194,7 @@ func TestRejectsFilesThatAreNotOutboxConnectors(t *testing.T) {
 // A standalone worker's connector file uses Java properties syntax.
 func TestStandaloneProperties(t *testing.T) {
 	t.Parallel()
-	i, err := Read([]byte("name=Orders\r\n" + `! of a standalone worker
+	i, err := Convert(Input{Connector: []byte("name=Orders\r\n" + `! of a standalone worker
 connector.class: io.debezium.connector.postgresql.PostgresConnector
 database.hostname db
 database.dbname=shop
@@ -208,7 +208,7 @@ transforms.outbox.type=io.debezium.transforms.outbox.EventRouter
 transforms.outbox.route.topic.regex=(.*)\\.(\\w+)
 transforms.outbox.route.topic.replacement=ev.$2
 transforms.outbox.table.field.event.key=sch\u00fcssel
-`))
+`)})
 	if err != nil || len(i.Unsupported) > 0 {
 		t.Fatal(err, i)
 	}
@@ -252,7 +252,7 @@ quarkus.log.level=INFO
 		{"another sink", "debezium.sink.type=redis", nil, "debezium.sink.type"},
 		{"another format", "debezium.format.key=avro", nil, "key.converter"},
 	} {
-		i, err := Read([]byte(common + tc.more))
+		i, err := Convert(Input{Connector: []byte(common + tc.more)})
 		if err != nil {
 			t.Errorf("%s: %v", tc.name, err)
 			continue

@@ -24,7 +24,7 @@ func TestImportedSettingsLoad(t *testing.T) {
 			`"transforms.o.predicate": "a", "predicates.a.type": "TopicNameMatches", "predicates.a.pattern": ".*a", "transforms.o.table.expand.json.payload": true,
 			"transforms.p.type": "EventRouter", "transforms.p.route.topic.replacement": "b", "transforms.drop.type": "DropHeaders", "transforms.drop.headers": "id"}`,
 	} {
-		i, err := debezium.Read([]byte(connector))
+		i, err := debezium.Convert(debezium.Input{Connector: []byte(connector)})
 		if err != nil || len(i.Unsupported) > 0 {
 			t.Fatal(err, i)
 		}
