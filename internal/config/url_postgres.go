@@ -50,9 +50,7 @@ func (a *address) setPostgresParameters(params []parameter, d dialect) error {
 		case name == "schema":
 			a.schema = p.value
 		case name == "currentschema":
-			if a.schema = soleSchema(p.value); a.schema == "" && p.value != "" {
-				a.query = append(a.query, newParameter("search_path", p.value).text)
-			}
+			a.schema = soleSchema(p.value)
 		case p.isOneOf("sslmode"):
 			err = a.setSSLMode(&tls, p)
 		case p.text == "ssl=true" && d == nativeURL: // libpq's synonym of sslmode=require

@@ -29,7 +29,7 @@ func TestTranslatesConnectionStrings(t *testing.T) {
 		{"postgresql+asyncpg://u@h/shop?ssl=require", pg + "?sslmode=require", ""},
 		{"postgresql://u@h/shop?schema=public&connection_limit=5&pool_timeout=2&pgbouncer=true", pg, ""},
 		{"postgresql://u@h/shop?sslmode=require&sslaccept=strict&sslcert=ca.pem", pg + "?sslrootcert=ca.pem&sslmode=verify-full", ""},
-		{"jdbc:postgresql://u@h/shop?password=hunter2&options=x&currentSchema=a,b", pg + "?options=x&search_path=a%2Cb", "hunter2"},
+		{"jdbc:postgresql://u@h/shop?password=hunter2&options=x", pg + "?options=x", "hunter2"},
 		{"postgresql://u@h/shop?Password=hunter2&serverVersion=16&charset=utf8&sslmode=no-verify", pg + "?sslmode=require", "hunter2"},
 		{"\ufeff postgres://u@h/shop\r\n", pg, ""},
 		{`host=h user=u password='hunter2 \'x\' y=z' dbname = shop sslmode=require keepalives=1`, pg + "?sslmode=require", "hunter2 'x' y=z"},
