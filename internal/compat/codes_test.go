@@ -59,7 +59,7 @@ func findCodeConstants(found entries, src *module) {
 }
 
 // checkID needs another prefix when `outboxd check` gets a new group of checks.
-var checkID = regexp.MustCompile(`^(checkpoint|kafka|mysql|pg|record|table)\.[a-z0-9_.]+$`)
+var checkID = regexp.MustCompile(`^(checkpoint|kafka|mysql|pg|record|registry|table)\.[a-z0-9_.]+$`)
 
 // findCheckIDs records the ids in the packages that import the type of a check's result.
 func findCheckIDs(t *testing.T, found entries, src *module) {
