@@ -104,7 +104,8 @@ type derivedRow struct {
 // NULL, so that even a rejected row has its other values.
 func (r *Router) derive(row *source.Row) (_ *source.Row, err error) {
 	p, out := r.plan, &r.derived
-	values := append(out.Values[:0], row.Values...)
+	values := out.Values[:0]
+	values = append(values, row.Values...)
 	for range p.derived {
 		values = append(values, source.Value{State: source.Null})
 	}

@@ -142,8 +142,9 @@ func TestInvalidFieldIsReportedWithItsVariable(t *testing.T) {
 func TestColumnNamedLikeAFieldIsThatColumn(t *testing.T) {
 	t.Parallel()
 	table := newTable("public", "o", "id bigint", "a|uuid text", "a text", "none text", "payload text")
-	got := summarize(t, Config{Columns: Columns{AggregateID: "a|uuid", EventType: None}}, newRow(table, "1", "k", "x", "t", "v"))
-	if got != "outbox.event.o k v id=1 eventType=t" {
+	got := summarize(t, Config{Columns: Columns{AggregateID: "a|uuid", EventType: None}, Placement: []Placement{{Column: "a|uuid", Place: PlaceHeader}}},
+		newRow(table, "1", "k", "x", "t", "v"))
+	if got != "outbox.event.o k v id=1 eventType=t a|uuid=k" {
 		t.Error(got)
 	}
 }

@@ -83,6 +83,9 @@ func (r *rules) bindPlacement(p *plan, bad *problems) (envelope []member) {
 		if column < 0 {
 			continue
 		}
+		if p.stored.Column(at.Column) >= 0 { // even if its name looks like a field
+			at.Alias = cmp.Or(at.Alias, at.Column)
+		}
 		switch at.Place {
 		case PlaceHeader:
 			r.addHeader(p, boundHeader{name: at.outputName(), column: column}, "COLUMN_PLACEMENT", bad)

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrMonths is the error for a duration in M, which means minutes to some programs and months to others.
-var ErrMonths = errors.New("M can mean minutes or months: write m for minutes, or a number of days such as 30d")
+var ErrMonths = errors.New("the unit M can mean minutes or months: write m for minutes, or a number of days such as 30d")
 
 var (
 	errDuration = errors.New("invalid duration")
@@ -65,8 +65,8 @@ func parseTerm(number, unit string) (time.Duration, error) {
 		}
 		base := min(u.unit, time.Second) // the fraction is exact in this unit
 		d, err := time.ParseDuration(number + base.String()[1:])
-		if factor := u.unit / base; err == nil && d <= math.MaxInt64/factor {
-			return d * factor, nil
+		if factor := int64(u.unit / base); err == nil && int64(d) <= math.MaxInt64/factor {
+			return time.Duration(int64(d) * factor), nil
 		}
 	}
 	return 0, errDuration

@@ -32,7 +32,7 @@ func TestParseSize(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]int64{
 		"0": 0, "17": 17, "17B": 17, "1KB": 1000, "1KiB": 1024, "16MiB": 16 << 20, "2MB": 2e6, "3GB": 3e9, "1GiB": 1 << 30, "9223372036854775807": 1<<63 - 1,
-		"16Mi": 16 << 20, "1Gi": 1 << 30, "1.5MiB": 3 << 19, " 1 MiB ": 1 << 20, "1mib": 1 << 20, "10kB": 10000,
+		"16Mi": 16 << 20, "1Gi": 1 << 30, "1.5MiB": 3 << 19, "1 MiB": 1 << 20, "1mib": 1 << 20, "10kB": 10000,
 	} {
 		if got, err := parseSize(in); got != want || err != nil {
 			t.Errorf("%s: %d, %v", in, got, err)

@@ -127,7 +127,7 @@ func (l *loader) checkRegistry(vars []Variable) {
 		return
 	case len(r.URLs) == 0:
 		if l.c.UsesRegistry() {
-			l.reject(registryURL, "is required by the payload formats avro and json-schema", "")
+			l.reject(registryURL, "is required if OUTBOXD_PAYLOAD_FORMAT is avro or json-schema", "")
 		}
 		return
 	}

@@ -200,7 +200,7 @@ func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
 // encode gives a row its final value, or its refusal, if that depends on a schema.
 func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
 	if row.refusal != nil || !p.cfg.UsesRegistry() {
-		return nil
+		return nil //nolint:nilerr // the row keeps its refusal
 	}
 	m, err := p.encoder.Message(ctx, row.Row)
 	if refusal, rejected := errors.AsType[*sink.Refusal](err); rejected {

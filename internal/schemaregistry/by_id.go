@@ -33,7 +33,7 @@ func (b *ByID) Encode(ctx context.Context, id int, payload []byte) (value []byte
 		b.known[id] = l
 	}
 	if l.err != nil {
-		return nil, fmt.Sprintf("schema id %d cannot be used: %.500s", id, l.err), nil
+		return nil, fmt.Sprintf("schema id %d cannot be used: %.500s", id, l.err), nil //nolint:nilerr // an unusable schema is a result, not a failure
 	}
 	value, _ = l.schema.appendValue(nil, payload)
 	return value, "", nil

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"io"
-	"log"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -16,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/sr/srfake"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
 )
@@ -157,7 +157,7 @@ func TestMutualTLS(t *testing.T) {
 	registry := srfake.New()
 	defer registry.Close()
 	server := httptest.NewUnstartedServer(registry.Handler())
-	server.TLS, server.Config.ErrorLog = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}, log.New(io.Discard, "", 0)
+	server.TLS, server.Config.ErrorLog = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}, zap.NewStdLog(zap.NewNop())
 	server.StartTLS()
 	defer server.Close()
 	key, err := x509.MarshalPKCS8PrivateKey(server.TLS.Certificates[0].PrivateKey)

@@ -42,7 +42,7 @@ func newSlotCutover(t *testing.T) *slotCutover {
 	if len(steps) != 3 {
 		t.Fatalf("want three commands in:\n%s", log)
 	}
-	s.prepare, s.apply, s.start = steps[0], append(steps[1], "--yes"), steps[2]
+	s.prepare, s.apply, s.start = steps[0], slices.Concat(steps[1], []string{"--yes"}), steps[2]
 	return s
 }
 

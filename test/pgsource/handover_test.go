@@ -44,7 +44,7 @@ func TestHandoverFindsEventsBetweenSlots(t *testing.T) {
 		err := d.SQL().QueryRowContext(t.Context(), `
 			SELECT xid::text::bigint, (lsn - '0/0')::bigint, (greatest(lsn, commit) - '0/0')::bigint
 			FROM (SELECT *, max(lsn) FILTER (WHERE data LIKE 'COMMIT%') OVER (ORDER BY ordinality) AS commit
-			      FROM pg_logical_slot_peek_changes($1, NULL, NULL, 'skip-empty-xacts', 'on') WITH ORDINALITY) c
+			      FROM pg_logical_slot_peek_changes($1, NULL::pg_lsn, NULL, 'skip-empty-xacts', 'on') WITH ORDINALITY) c
 			WHERE data LIKE $2 ORDER BY ordinality LIMIT 1`, old, pattern).Scan(&p.XID, &p.Change, &p.Published)
 		if err != nil {
 			t.Fatal(err)

@@ -49,7 +49,7 @@ func (r *reader) readKSQL(text string) error {
 
 func ksqlUnquote(token string) (text string, quoted bool) {
 	quote := token[:1]
-	if len(token) < 2 || !strings.Contains("'\"`", quote) {
+	if len(token) < 2 || !strings.ContainsAny(quote, "'\"`") {
 		return token, false
 	}
 	return strings.ReplaceAll(token[1:len(token)-1], quote+quote, quote), true
