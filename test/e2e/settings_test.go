@@ -14,10 +14,10 @@ func TestInvalidSettingsStopStartup(t *testing.T) {
 	for _, setting := range []string{
 		// invalid values
 		"OUTBOXD_NAME=Shop", "OUTBOXD_NAME=a_b", "OUTBOXD_NAME=" + strings.Repeat("x", 41),
-		"OUTBOXD_SOURCE_URL=localhost:5432/shop", "OUTBOXD_SOURCE_URL=oracle://h/db", "OUTBOXD_SOURCE_URL=postgres://h:notaport/db",
-		"OUTBOXD_SOURCE_URL=mysql://h", "OUTBOXD_SOURCE_URL=mysql://h/db?sslmode=require", "OUTBOXD_SOURCE_URL=mysql://h/db?ssl-mode=SOMETIMES",
+		"OUTBOXD_SOURCE_URL=localhost:5432/shop", "OUTBOXD_SOURCE_URL=oracle://127.0.0.1:1/db", "OUTBOXD_SOURCE_URL=postgres://127.0.0.1:notaport/db",
+		"OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1", "OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1/db?sslmode=maybe", "OUTBOXD_SOURCE_URL=mysql://127.0.0.1:1/db?ssl-mode=SOMETIMES",
 		"OUTBOXD_ON_UPDATE=publish", "OUTBOXD_MYSQL_POSITION=lsn", "OUTBOXD_MYSQL_SERVER_ID=-1",
-		"OUTBOXD_SOURCE_URL=mysql://h/db?sslmode=require", "OUTBOXD_CHECKPOINT=kafka:a/b", "OUTBOXD_ON_UPDATE=skip", "OUTBOXD_HTTP_HOSTS=a:80",
+		"OUTBOXD_CHECKPOINT=kafka:a/b", "OUTBOXD_ON_UPDATE=skip", "OUTBOXD_HTTP_HOSTS=a:80",
 		"OUTBOXD_MYSQL_SERVER_ID=1", "OUTBOXD_COLUMN_AGGREGATE_ID=payload:order_id",
 		"OUTBOXD_TABLES=a..b", `OUTBOXD_TABLES="open`, "OUTBOXD_TABLES=,",
 		"OUTBOXD_START=yesterday", "OUTBOXD_SINK=kafak", "OUTBOXD_CHECKPOINT=/var/lib/outboxd", "OUTBOXD_CHECKPOINT=file:",
@@ -28,7 +28,7 @@ func TestInvalidSettingsStopStartup(t *testing.T) {
 		"OUTBOXD_KAFKA_BROKERS=kafka:port", "OUTBOXD_KAFKA_COMPRESSION=lz5", "OUTBOXD_KAFKA_LINGER=5", "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES=big",
 		"OUTBOXD_KAFKA_TOPIC_PARTITIONS=0", "OUTBOXD_KAFKA_PARTITIONER=random", "OUTBOXD_TOPIC=a {nonsense} b", "OUTBOXD_HEADERS=id,nonsense",
 		"OUTBOXD_ON_NULL_KEY=drop", "OUTBOXD_DRAIN_TIMEOUT=soon", "OUTBOXD_START_TIMEOUT=10", "OUTBOXD_HTTP_ADDR=8080",
-		"OUTBOXD_LOG_LEVEL=verbose", "OUTBOXD_LOG_FORMAT=xml", "OUTBOXD_POSTGRES_SLOT=My-Slot",
+		"OUTBOXD_LOG_LEVEL=loud", "OUTBOXD_LOG_FORMAT=xml", "OUTBOXD_POSTGRES_SLOT=My-Slot",
 		"OUTBOXD_PAYLOAD_FORMAT=protobuf", "OUTBOXD_COLUMN_PLACEMENT=tenant:footer", "OUTBOXD_TABLE_ORDERS_COLUMN_ID=x",
 		"OUTBOXD_DELIVERY=exactly-twice", "OUTBOXD_TRANSACTION_TIMEOUT=10ms",
 		// unsupported values are rejected, not ignored
