@@ -44,7 +44,7 @@ func TestImportRecognizesEveryOption(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				i, err := imports.Read(text)
+				i, err := imports.Convert(imports.Input{Connector: text})
 				if err != nil {
 					t.Fatal(err)
 				}
