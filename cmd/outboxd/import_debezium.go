@@ -158,7 +158,7 @@ func (p *process) applyOffset(ctx context.Context, imported *debezium.Import, o 
 // confirmApply asks for confirmation of --apply. Its warning is logged, so that it also appears with --yes.
 func (p *process) confirmApply(imported *debezium.Import, question string) error {
 	if warning := imported.SharedSlotWarning(p.cfg.Tables); warning != "" {
-		p.logNotes("import", []debezium.Note{{Option: "table.include.list", Reason: warning}})
+		p.logNotes("import", []debezium.Note{{Option: debezium.TableListOption, Reason: warning}})
 	}
 	return p.requireConfirmation("import-debezium --apply", question)
 }

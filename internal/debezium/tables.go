@@ -17,8 +17,11 @@ type table struct {
 	alias string // for per-table variables; "": all tables have the same route
 }
 
+// TableListOption is the option that lists a connector's tables.
+const TableListOption = "table.include.list"
+
 func (i *Import) tableListOption() string {
-	return i.first("table.include.list", "table.whitelist") // the latter before Debezium 1.3
+	return i.first(TableListOption, "table.whitelist") // the latter before Debezium 1.3
 }
 
 // outboxTables returns the captured tables whose rows the connector publishes as events.

@@ -7,6 +7,15 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+func TestMappingFormatIsStable(t *testing.T) {
+	t.Parallel()
+	const stored = `{"tables":{"t":{"recorded":true,"row_id":"seq","filtered":true}}}`
+	l := reload(t, stored)
+	if got := l.Table("t").Mapping; got != (Mapping{RowID: "seq", Filtered: true}) || l.Encode() != stored {
+		t.Errorf("read as %+v, encoded as %s", got, l.Encode())
+	}
+}
+
 func TestRemapExcludesRowsThatCannotBeIdentified(t *testing.T) {
 	byID, bySeq, filtered := Mapping{RowID: "id"}, Mapping{RowID: "seq"}, Mapping{RowID: "id", Filtered: true}
 	skip := func(l *Ledger) { l.Skip("t", []byte("7")) }
