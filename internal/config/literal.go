@@ -15,6 +15,7 @@ var (
 	// inlineComment does not match the Postgres operators #> and #-.
 	inlineComment = regexp.MustCompile(`(^|\s)#([^>-]|$)`)
 	credentials   = regexp.MustCompile(`(^|://)([^:@/,]*):[^/].*@`)
+	secretInQuery = regexp.MustCompile(`(?i)([?&][^=&]*(?:secret|pass|token|key|assertion)[^=&]*=)[^&]*`)
 )
 
 const (
@@ -67,11 +68,12 @@ func (l *loader) checkValue(v *Variable, s setting) {
 	}
 }
 
-// maskCredentials hides a password in an address that must not have one, and is therefore not a secret.
+// maskCredentials hides credentials in an address that should not have any, and is therefore not a secret.
 func (l *loader) maskCredentials(v *Variable) {
 	hide := func(name string, value *string) {
 		if slices.Contains(v.names(), name) {
 			*value = credentials.ReplaceAllString(*value, "$1$2:***@")
+			*value = secretInQuery.ReplaceAllString(*value, "$1***")
 		}
 	}
 	for i := range l.problems {

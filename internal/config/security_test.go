@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -101,6 +102,16 @@ func TestKafkaPasswordFileIsReread(t *testing.T) {
 		write(password)
 		if got, err := c.Kafka.Security.Password(); err != nil || got != password {
 			t.Errorf("got %q, %v, want %q", got, err, password)
+		}
+	}
+}
+
+func TestSecretInTokenURLQueryIsMasked(t *testing.T) {
+	t.Parallel()
+	for _, scheme := range []string{"https", "htps"} {
+		c, _, err := Load(kafkaAt("127.0.0.1", "SASL_MECHANISM=OAUTHBEARER", "SASL_OAUTH_TOKEN_URL="+scheme+"://127.0.0.1/t?client_secret=s3cret&p=a&apiKey=s3cret"))
+		if shown := fmt.Sprint(c.Values(), err); strings.Contains(shown, "s3cret") || !strings.Contains(shown, "/t?client_secret=***&p=a&apiKey=***") {
+			t.Errorf("%s: %v", scheme, err)
 		}
 	}
 }
