@@ -29,6 +29,7 @@ type fakeDB struct {
 	unrecorded bool
 	unordered  bool
 	deleteErr  error
+	mappingErr error
 	dropErrs   []error // of the next calls
 
 	announced               bool
@@ -78,7 +79,7 @@ func (db *fakeDB) Status(_ string, id []byte, _ time.Time) proof.Status    { ret
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
-func (db *fakeDB) CheckMapping(*source.Table) error                        { return nil }
+func (db *fakeDB) CheckMapping(*source.Table) error                        { return db.mappingErr }
 func (db *fakeDB) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{db} }
 func (db *fakeDB) Close()                                                  {}
 func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }
@@ -300,6 +301,18 @@ func TestWorkerRereadsUnorderedTable(t *testing.T) {
 		w := startWorker(t, db, 2*time.Second)
 		if w.runFor(3 * time.Second); !slices.Equal(db.ids(), []int{2}) || !maps.Equal(w.kept, Counts{"skipped": 1}) {
 			t.Errorf("rows %v, kept %v", db.ids(), w.kept)
+		}
+	})
+}
+
+func TestWorkerKeepsRowsProvenUnderAnotherMapping(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Delivered)
+		db.mappingErr = errors.New("the row id has changed")
+		w := startWorker(t, db, 0)
+		if w.runFor(time.Minute); !slices.Equal(db.ids(), []int{1}) || w.failures == 0 {
+			t.Errorf("rows %v, %d failures", db.ids(), w.failures)
 		}
 	})
 }

@@ -1,11 +1,8 @@
 package examples
 
 import (
-	"bytes"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/outboxd/outboxd/test/harness"
@@ -19,23 +16,23 @@ func build(t *testing.T, language string) programs {
 	t.Helper()
 	source, out := filepath.Join(checkout(t), "examples", language), t.TempDir()
 	if language == "go" {
-		output(t, "go", "-C", source, "build", "-o", out, "./...")
+		harness.Output(t, "go", "-C", source, "build", "-o", out, "./...")
 		return programs{[]string{out + "/producer"}, []string{out + "/consumer"}}
 	}
-	tool := output(t, filepath.Join(checkout(t), "test/services/ctl"), "tool", language)
+	tool := harness.Output(t, filepath.Join(checkout(t), "test/services/ctl"), "tool", language)
 	runtime := filepath.Join(tool, "bin", language)
 	switch language {
 	case "python":
 		return programs{[]string{runtime, source + "/producer.py"}, []string{runtime, source + "/consumer.py"}}
 	case "java":
 		libs := tool + "/libs/*"
-		output(t, tool+"/bin/javac", "-cp", libs, "-d", out, source+"/Producer.java", source+"/Consumer.java")
+		harness.Output(t, tool+"/bin/javac", "-cp", libs, "-d", out, source+"/Producer.java", source+"/Consumer.java")
 		java := func(class string) []string { // the options shorten the start
 			return []string{runtime, "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", out + ":" + libs, class}
 		}
 		return programs{java("Producer"), java("Consumer")}
 	case "node": // Node finds node_modules only beside the source, so a copy is run
-		output(t, "cp", source+"/producer.ts", source+"/consumer.ts", source+"/package.json", out)
+		harness.Output(t, "cp", source+"/producer.ts", source+"/consumer.ts", source+"/package.json", out)
 		if err := os.Symlink(tool+"/node_modules", out+"/node_modules"); err != nil {
 			t.Fatal(err)
 		}
@@ -58,17 +55,4 @@ func checkout(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return root
-}
-
-// output runs a command and returns its standard output. It stops the test if the command fails.
-func output(t *testing.T, name string, args ...string) string {
-	t.Helper()
-	var stderr bytes.Buffer
-	cmd := exec.Command(name, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
-	}
-	return strings.TrimSpace(string(out))
 }

@@ -1,11 +1,10 @@
 package frameworks
 
 import (
-	"bytes"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/test/harness"
 )
 
 // The functions in this file build a program outside the checkout and return its command line. They download the runtime
@@ -14,19 +13,19 @@ import (
 func goProgram(t *testing.T, name string) []string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), name)
-	output(t, "go", "-C", name, "build", "-o", binary)
+	harness.Output(t, "go", "-C", name, "build", "-o", binary)
 	return []string{binary}
 }
 
 func javaProgram(t *testing.T, name string) []string {
 	t.Helper()
-	tool, classes := output(t, "../services/ctl", "tool", name), t.TempDir()
+	tool, classes := harness.Output(t, "../services/ctl", "tool", name), t.TempDir()
 	sources, err := filepath.Glob(name + "/*.java")
 	if err != nil {
 		t.Fatal(err)
 	}
 	libs := tool + "/libs/*"
-	output(t, tool+"/bin/javac", append([]string{"-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libs, "-d", classes}, sources...)...)
+	harness.Output(t, tool+"/bin/javac", append([]string{"-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libs, "-d", classes}, sources...)...)
 	return []string{ // the options shorten the start
 		tool + "/bin/java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", classes + ":" + libs, "com.example.order.Main",
 	}
@@ -38,18 +37,5 @@ func script(t *testing.T, name, interpreter, file string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return []string{output(t, "../services/ctl", "tool", name) + "/bin/" + interpreter, path}
-}
-
-// output runs a command and returns its standard output. It stops the test if the command fails.
-func output(t *testing.T, name string, args ...string) string {
-	t.Helper()
-	var stderr bytes.Buffer
-	cmd := exec.Command(name, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		t.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
-	}
-	return strings.TrimSpace(string(out))
+	return []string{harness.Output(t, "../services/ctl", "tool", name) + "/bin/" + interpreter, path}
 }
