@@ -11,7 +11,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 CTL := test/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules apidiff bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -61,6 +61,11 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
+
+FUZZ ?= .
+FUZZTIME ?= 2m
+fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
+	@test/fuzz '$(FUZZTIME)' '$(FUZZ)'
 
 apidiff: ## fails when a public package breaks programs written against the release
 	@.ci/apidiff
