@@ -16,10 +16,10 @@ var warmed sync.Once
 // Otherwise the compiler would take CPU from whichever contender runs first.
 func warmBroker(b *testing.B) {
 	b.Helper()
-	const clients, duration = 4, 30 * time.Second
+	const clients = 4
 	topic := harness.Unique("warm-")
 	harness.CreateTopics(b, partitions, topic)
-	until := time.Now().Add(duration)
+	until := time.Now().Add(*warmFor)
 	var all sync.WaitGroup
 	for range clients {
 		client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0))
