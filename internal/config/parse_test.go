@@ -134,7 +134,8 @@ func FuzzParseEnvFile(f *testing.F) {
 func FuzzParseURL(f *testing.F) {
 	for _, s := range []string{"postgres://u:p@h/d?sslmode=require", "postgres://u:p%40@a:1,[::1]:2/d?password=x",
 		"mysql://u:p@a,[::1]:2/d?ssl-mode=required&ssl-ca=%2Fca", "mariadb:///d?socket=/s",
-		"jdbc:postgresql://h/d?user=u&password=p&ssl=true", "host=h dbname=d password='a b'", "u:p@tcp(h:1)/d?tls=true"} {
+		"jdbc:postgresql://h/d?user=u&password=p&ssl=true", "host=h dbname=d password='a b'", "u:p@tcp(h:1)/d?tls=true",
+		"host=h?port=1 dbname=d", "host='h#' dbname=d"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

@@ -218,7 +218,7 @@ func splitHostPort(s string) (host, port string, err error) {
 	} else {
 		s = ""
 	}
-	if host == "" || strings.ContainsAny(host, " \t/@\"") {
+	if host == "" || strings.ContainsAny(host, " \t/@\"?#") {
 		return "", "", bad
 	}
 	if s != "" {
