@@ -37,7 +37,6 @@ func BenchmarkAvroBacklog(b *testing.B) {
 
 	fillPostgres(b, db, backlogShape{n: *events, perTx: 10})
 	plain := newBacklog(b, "avro-backlog", db)
-	plain.exact = true
 	encoded := asAvro(b, *plain)
 	for round := range *rounds {
 		for _, c := range raw {

@@ -9,9 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/load"
@@ -27,21 +24,19 @@ type backlog struct {
 	workload   string
 	n          int
 	events     []checker.Event // expected events; nil skips the comparison
-	exact      bool            // a record whose bytes differ from its event fails the benchmark
 	partitions int32           // of the topic
+	prefix     string          // of topics that all runs share; if empty, each run gets new ones
 }
 
 // BenchmarkPostgresBacklog publishes 500,000 events that were committed ten per transaction.
 func BenchmarkPostgresBacklog(b *testing.B) {
 	all := newContenders(b, newPostgres(b))
-	exactly := *all[0]
-	exactly.relay, exactly.program, exactly.isolation = outboxd{"OUTBOXD_DELIVERY": "exactly-once", "OUTBOXD_START": "now"}, byExactlyOnce, checker.Committed // resumes from the slot
-	postgresBacklog(b, "postgres-backlog", 10, slices.Insert(all, 1, &exactly))
+	postgresBacklog(b, "postgres-backlog", slices.Insert(all, 1, all[0].exactlyOnce(nil)), backlogShape{n: *events, perTx: 10})
 }
 
 // BenchmarkPostgresSingleBacklog publishes a backlog with one event per transaction.
 func BenchmarkPostgresSingleBacklog(b *testing.B) {
-	postgresBacklog(b, "postgres-backlog-single", 1, withoutRerun(newContenders(b, newPostgres(b))))
+	postgresBacklog(b, "postgres-backlog-single", withoutRerun(newContenders(b, newPostgres(b))), backlogShape{n: *events, perTx: 1})
 }
 
 func newPostgres(b *testing.B) *harness.Postgres {
@@ -51,15 +46,15 @@ func newPostgres(b *testing.B) *harness.Postgres {
 	return db
 }
 
-func postgresBacklog(b *testing.B, workloadName string, perTx int, all []*contender) {
+func postgresBacklog(b *testing.B, workloadName string, all []*contender, shape backlogShape) {
 	b.Helper()
 	db := all[0].db.(*harness.Postgres)
-	fillPostgres(b, db, backlogShape{n: *events, perTx: perTx})
+	fillPostgres(b, db, shape)
 	waitModes := []int{waitLowWater, waitSleep}
 	newBacklog(b, workloadName, db).runRounds(b, all, func() time.Duration {
 		fastest := time.Duration(math.MaxInt64)
 		for _, waitMode := range waitModes {
-			if took := readRaw(b, all[0], *events, waitMode); took < fastest {
+			if took := readRaw(b, all[0], shape.n, waitMode); took < fastest {
 				fastest, waitModes = took, []int{waitMode} // later rounds use only the faster mode
 			}
 		}
@@ -89,7 +84,7 @@ func (l *backlog) runRounds(b *testing.B, contenders []*contender, raw func() ti
 	b.Helper()
 	for round := range *rounds {
 		record(b, round, Sample{Workload: l.workload, Program: byRawReader, Events: l.n, Elapsed: raw().Seconds()})
-		if l.workload == "postgres-backlog" {
+		if l.workload == "postgres-backlog" && !*skipDebezium {
 			s := produce(b, l.n)
 			s.Workload = l.workload
 			record(b, round, s)
@@ -132,8 +127,12 @@ func insertMarker(b *testing.B, db harness.Database) {
 // backlogShape describes the events that fillPostgres commits.
 type backlogShape struct {
 	n, perTx   int
-	aggregates int // 0 selects the default
+	aggregates int    // 0 selects the default
+	payload    string // an SQL expression of the event's number n; the default is smallPayload
 }
+
+// smallPayload is 300 bytes of JSON.
+const smallPayload = "jsonb_build_object('seq', n, 'amount', n / 4.0, 'fill', repeat('x', 250))"
 
 func fillPostgres(b *testing.B, db *harness.Postgres, s backlogShape) {
 	b.Helper()
@@ -141,12 +140,12 @@ func fillPostgres(b *testing.B, db *harness.Postgres, s backlogShape) {
 	db.Exec(b, fmt.Sprintf(`DO $$ BEGIN
 		SET synchronous_commit = off;
 		FOR i IN 0..%[1]d BY %[2]d LOOP
-			INSERT INTO outbox SELECT gen_random_uuid(), '%[3]s', 'agg-' || n %% %[4]d, 'created', jsonb_build_object('seq', n, 'amount', n / 4.0, 'fill', repeat('x', 250))
+			INSERT INTO outbox SELECT gen_random_uuid(), '%[3]s', 'agg-' || n %% %[4]d, 'created', %[5]s
 				FROM generate_series(i, least(i + %[2]d, %[1]d + 1) - 1) n;
 			COMMIT;
 		END LOOP;
 		RESET synchronous_commit; -- a latency benchmark may reuse this session
-		END $$`, s.n-1, s.perTx, backlogType, s.aggregates))
+		END $$`, s.n-1, s.perTx, backlogType, s.aggregates, cmp.Or(s.payload, smallPayload)))
 }
 
 // fillMySQL commits n events, ten per transaction.
@@ -161,66 +160,4 @@ func fillMySQL(b *testing.B, db *harness.MySQL, n int) {
 			IF i %% 10 = 0 THEN COMMIT; START TRANSACTION; END IF;
 		END WHILE; COMMIT; END`, backlogType, aggregates))
 	db.Exec(b, "CALL fill(?)", n)
-}
-
-// drain starts a contender and measures it until the whole backlog is in its topic.
-func (l *backlog) drain(b *testing.B, c *contender) Sample {
-	b.Helper()
-	prefix := harness.Unique("bench-") + "."
-	topic := prefix + backlogType
-	harness.CreateTopics(b, l.partitions, topic, prefix+markerType)
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...))
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer client.Close()
-	admin := kadm.NewClient(client)
-
-	s := c.sample(l.workload)
-	s.Events = l.n
-	began := time.Now()
-	p := c.restart(b, prefix)
-	var begin, last time.Time
-	var seen int64
-	var boot, cpu time.Duration
-	for idle := time.Now(); seen < int64(s.Events) || time.Since(last) < 300*time.Millisecond; time.Sleep(10 * time.Millisecond) {
-		ends, err := admin.ListEndOffsets(b.Context(), topic)
-		if err != nil {
-			b.Fatal(err)
-		}
-		now, used := time.Now(), harness.CPU(p.PID())
-		var all int64
-		ends.Each(func(o kadm.ListedOffset) { all += o.Offset })
-		switch {
-		case all > seen:
-			if seen == 0 {
-				begin, boot, s.Before = now, used, int(all)
-			}
-			seen, last, cpu, idle = all, now, used, now
-		case !p.Running() || now.Sub(idle) > harness.Patience:
-			b.Fatalf("%s stalled at %d of %d events:\n%s", c.program, seen, s.Events, p.Log())
-		}
-	}
-	s.Start, s.Elapsed = begin.Sub(began).Seconds(), last.Sub(begin).Seconds()
-	s.StartCPU, s.CPU = boot.Seconds(), (cpu - boot).Seconds()
-	s.PeakRSS = float64(p.PeakMemory(b)) / (1 << 20)
-	s.Allocations, _ = p.Metric("go_memstats_mallocs_total")
-	stop(b, p)
-	if l.events != nil {
-		if r := s.compare(b, l.events, harness.RecordsAt(b, c.isolation, topic)); l.exact && r.WrongBytes.Count > 0 {
-			b.Fatalf("%s published other bytes: %v", c.program, r.WrongBytes)
-		}
-	}
-	return s
-}
-
-// compare counts the differences between events and records, ignoring the topic name.
-func (s *Sample) compare(b *testing.B, events []checker.Event, records []checker.Record) *checker.Report {
-	b.Helper()
-	for i := range records {
-		records[i].Topic = events[0].Topic
-	}
-	r := checker.Check(events, records)
-	s.Missing, s.Duplicates, s.Reordered = r.Missing.Count, r.Duplicates.Count, r.Inversions.Count
-	return r
 }

@@ -19,6 +19,15 @@ type debezium struct {
 	heap string // maximum JVM heap, such as 512m; Connect's default is 2g
 	// lowLatency tunes for latency instead of throughput.
 	lowLatency bool
+	// worker and connector override the settings below.
+	worker, connector map[string]string
+}
+
+// pipelinedProducer allows five requests in flight, where Kafka Connect defaults to one, and lets the kernel size the
+// socket's buffer. Idempotence keeps the order.
+var pipelinedProducer = map[string]string{
+	"producer.override.enable.idempotence": "true", "producer.override.max.in.flight.requests.per.connection": "5",
+	"producer.override.send.buffer.bytes": "-1",
 }
 
 func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
@@ -28,11 +37,11 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		poll, linger = "5", "0"
 	}
 	brokers := strings.Join(harness.Brokers(b), ",")
-	writeProperties(b, dir, "worker.properties", map[string]string{
+	writeProperties(b, dir, "worker.properties", merged(map[string]string{
 		"bootstrap.servers": brokers, "listeners": "http://" + harness.FreeAddr(b), "plugin.discovery": "service_load",
 		"key.converter": converter, "value.converter": converter, "offset.storage.file.filename": "offsets",
 		"connector.client.config.override.policy": "All",
-	})
+	}, d.worker))
 	writeProperties(b, dir, "connector.properties", merged(map[string]string{
 		"name": "outbox", "tasks.max": "1", "topic.prefix": "bench", "snapshot.mode": "no_data", "tombstones.on.delete": "false",
 		"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter",
@@ -41,7 +50,7 @@ func (d debezium) start(b *testing.B, db harness.Database, name, dir, prefix str
 		"max.batch.size": "8192", "max.queue.size": "32768", "poll.interval.ms": poll,
 		"producer.override.acks": "all", "producer.override.linger.ms": linger, "producer.override.batch.size": "262144",
 		"producer.override.buffer.memory": "67108864", "producer.override.compression.type": "lz4",
-	}, connectorProperties(b, db, name)))
+	}, connectorProperties(b, db, name), d.connector))
 	writeProperties(b, dir, "log4j2.properties", map[string]string{
 		"rootLogger.level": "WARN", "rootLogger.appenderRef.o.ref": "o",
 		"logger.c.name": "io.debezium.pipeline.ChangeEventSourceCoordinator", "logger.c.level": "INFO",

@@ -24,7 +24,7 @@ const (
 // BenchmarkMaintenance measures latency at 5,000 events per second without and with continuous purging and marking.
 // Each round takes over two minutes.
 func BenchmarkMaintenance(b *testing.B) {
-	warmed.Do(func() { warmBroker(b) })
+	warmBroker(b)
 	for _, service := range []string{"postgres", "mysql"} {
 		var samples []Sample
 		for round := range *rounds {

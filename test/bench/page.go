@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -25,6 +26,7 @@ var (
 		{"events/s", rate}, {"CPU s per million events", cpuPerMillion}, {"including startup", cpuWithStartup},
 		{"peak RSS, MiB", peakRSS}, {"allocations per event", allocations},
 	}
+	snapshotColumns    = []column{{"events/s", rate}, {"CPU s per million events", cpuPerMillion}, {"peak RSS, MiB", peakRSS}, {"allocations per event", allocations}}
 	latencyColumns     = []column{{"p50, ms", p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS}}
 	maintenanceColumns = []column{
 		{"events/s", rate}, {"p50, ms", p50}, {"p99, ms", p99}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS},
@@ -40,6 +42,10 @@ var workloads = []workload{
 	{"postgres-backlog-single", "PostgresSingleBacklog", "Postgres backlog, one event per transaction", backlogColumns},
 	{"mysql-backlog", "MySQLBacklog", "MySQL backlog", backlogColumns},
 	{"avro-backlog", "AvroBacklog", "Avro backlog", backlogColumns},
+	{"production", "Production", "Production", backlogColumns},
+	{"large-payloads", "LargePayloads", "16 KiB payloads", backlogColumns},
+	{"partitions", "Partitions", "Partitions", backlogColumns},
+	{"snapshot", "Snapshot", "Snapshot", snapshotColumns},
 	{"start", "Start", "", startColumns},
 	{"steady-1000", "Steady", "", latencyColumns},
 	{"steady-5000", "Steady", "", latencyColumns},
@@ -56,7 +62,8 @@ var workloads = []workload{
 
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
-	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byOutboxd},
+	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
+	{byManyPartitions, byFewPartitions}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
@@ -102,7 +109,7 @@ func (w workload) table(samples []Sample) string {
 	}
 	for _, program := range programs(samples, w.name) {
 		runs, errorCounts := filterSamples(samples, w.name, program), ""
-		if program != byRawReader && program != byProducerPerf {
+		if !slices.Contains([]string{byRawReader, byProducerPerf, byCopy, byOrderedCopy}, program) {
 			errorCounts = deliveryErrors(runs)
 		}
 		writeRow(program, errorCounts, func(f figure) string { return spreadOf(runs, f).text(formatNumber) })
@@ -128,8 +135,7 @@ func (w workload) caption(samples []Sample) string {
 			server = ", " + s.Server
 		}
 		if s.Program == byDebezium {
-			size, _, _ := strings.Cut(s.Heap, ",")
-			heap = ", Debezium heap " + size
+			heap = ", Debezium heap " + s.Heap
 		}
 	}
 	return fmt.Sprintf("`make bench WORK=%s` on %s%s%s.", w.benchmark, machine, server, heap)

@@ -19,7 +19,7 @@ func backlogRounds() []Sample {
 			{Program: byOutboxd, Elapsed: 2.5 * busy, CPU: 2 * busy, PeakRSS: 40, Duplicates: i},
 			{Program: byDebezium, Elapsed: 12.5 * busy, CPU: 20 * busy, StartCPU: 10 * busy, PeakRSS: 800},
 		} {
-			s.Workload, s.Round, s.Events, s.Machine, s.Server, s.Heap = "postgres-backlog", i+1, 500_000, "2 cores", "PostgreSQL 17", "512m,2g"
+			s.Workload, s.Round, s.Events, s.Machine, s.Server, s.Heap = "postgres-backlog", i+1, 500_000, "2 cores", "PostgreSQL 17", "512m"
 			all = append(all, s)
 		}
 	}

@@ -26,7 +26,7 @@ type contender struct {
 	program   string
 	db        harness.Database
 	name      string
-	dir       string            // the relay's state at the saved position
+	dir       string            // the relay's state at the saved position; empty if it has none
 	server    string            // database name and version
 	isolation checker.Isolation // for reading its records
 }
@@ -34,7 +34,7 @@ type contender struct {
 // newContender runs a relay until it has published one event, and saves its position.
 func newContender(b *testing.B, db harness.Database, program string, r relay) *contender {
 	b.Helper()
-	warmed.Do(func() { warmBroker(b) })
+	warmBroker(b)
 	c := &contender{relay: r, program: program, db: db, name: harness.Unique("bench_"), dir: b.TempDir(), server: serverVersion(b, db)}
 	prefix := harness.Unique("enter-") + "."
 	harness.CreateTopics(b, 1, prefix+markerType)
@@ -72,8 +72,20 @@ func (c *contender) rerun() *contender {
 	return &clone
 }
 
+// exactlyOnce returns a copy of an outboxd contender that has the given settings and delivers exactly once.
+func (c *contender) exactlyOnce(settings outboxd) *contender {
+	clone := *c
+	clone.relay = kafkaCheckpoint{merged(settings, outboxd{"OUTBOXD_DELIVERY": "exactly-once"})}
+	clone.program, clone.isolation = byExactlyOnce, checker.Committed
+	return &clone
+}
+
 func (c *contender) sample(workloadName string) Sample {
-	return Sample{Workload: workloadName, Program: c.program, Server: c.server}
+	s := Sample{Workload: workloadName, Program: c.program, Server: c.server}
+	if d, ok := c.relay.(debezium); ok {
+		s.Heap = d.heap
+	}
+	return s
 }
 
 // serverVersion returns the name and version of a database server.
@@ -100,6 +112,9 @@ func (c *contender) start(b *testing.B, dir, prefix string) *harness.Process {
 func (c *contender) restart(b *testing.B, prefix string) *harness.Process {
 	b.Helper()
 	dir := b.TempDir()
+	if c.dir == "" {
+		return c.start(b, dir, prefix)
+	}
 	if err := os.CopyFS(dir, os.DirFS(c.dir)); err != nil {
 		b.Fatal(err)
 	}
@@ -138,17 +153,26 @@ func (o outboxd) command(b *testing.B, db harness.Database, name, dir, prefix st
 		"OUTBOXD_SOURCE_URL": source, "OUTBOXD_NAME": strings.ReplaceAll(name, "_", "-"), "OUTBOXD_KAFKA_BROKERS": strings.Join(harness.Brokers(b), ","),
 		"OUTBOXD_CHECKPOINT": "file:outboxd.checkpoint", "OUTBOXD_TOPIC": prefix + "{aggregate_type}",
 	}
-	if o["OUTBOXD_DELIVERY"] != "" { // exactly-once needs a checkpoint topic
-		env["OUTBOXD_CHECKPOINT"] = "kafka:" + prefix + "checkpoints"
-		harness.DeleteTopicsLater(b, prefix+"checkpoints")
-	}
-	for name, value := range o {
-		env[name] = value
-	}
-	return harness.Command{Dir: dir, Env: env}
+	return harness.Command{Dir: dir, Env: merged(env, o)}
 }
 
 func (outboxd) ready(b *testing.B, p *harness.Process) { b.Helper(); p.WaitActive(b) }
+
+// kafkaCheckpoint is outboxd with its checkpoint in a new topic. It resumes from a copy of the checkpoint file.
+type kafkaCheckpoint struct{ outboxd }
+
+func (o kafkaCheckpoint) start(b *testing.B, db harness.Database, name, dir, prefix string) *harness.Process {
+	b.Helper()
+	run := o.command(b, db, name, dir, prefix)
+	copying := run
+	copying.Args = []string{"checkpoint", "copy", "--from", run.Env["OUTBOXD_CHECKPOINT"]}
+	run.Env["OUTBOXD_CHECKPOINT"], run.Env["OUTBOXD_START"] = "kafka:"+prefix+"checkpoints", "resume"
+	harness.DeleteTopicsLater(b, prefix+"checkpoints")
+	if p := harness.Start(b, copying); p.Wait(b) != 0 {
+		b.Fatalf("copy the checkpoint:\n%s%s", p.Stdout(), p.Log())
+	}
+	return harness.Start(b, run)
+}
 
 // baseline is another build of outboxd.
 type baseline struct{ outboxd }

@@ -12,18 +12,22 @@ import (
 
 // Program labels, as shown in the tables.
 const (
-	byOutboxd       = "outboxd"
-	byRerun         = "outboxd rerun"    // a second run in the same round, to show the noise
-	byBaseline      = "outboxd baseline" // the binary given with -baseline
-	byExactlyOnce   = "outboxd, exactly once"
-	byAvro          = "outboxd, Avro"
-	byRecover       = "recover"
-	byRecoverBudget = "1.5 × verify + snapshot"
-	byMaintaining   = "outboxd, purging and marking"
-	byDebezium      = "Debezium"
-	byRawReader     = "raw reader"          // reads the same log and discards it
-	byProducerPerf  = "ProducerPerformance" // writes as many records without reading a log
-	heapSuffix      = ", heap "             // joins byDebezium and any heap size but the first
+	byOutboxd        = "outboxd"
+	byRerun          = "outboxd rerun"    // a second run in the same round, to show the noise
+	byBaseline       = "outboxd baseline" // the binary given with -baseline
+	byExactlyOnce    = "outboxd, exactly once"
+	byAvro           = "outboxd, Avro"
+	byRecover        = "recover"
+	byRecoverBudget  = "1.5 × verify + snapshot"
+	byMaintaining    = "outboxd, purging and marking"
+	byFewPartitions  = "6 partitions"
+	byManyPartitions = "1,000 partitions"
+	byCopy           = "COPY"
+	byOrderedCopy    = "COPY, ordered"
+	byDebezium       = "Debezium"
+	byRawReader      = "raw reader"          // reads the same log and discards it
+	byProducerPerf   = "ProducerPerformance" // writes as many records without reading a log
+	heapSuffix       = ", heap "             // joins byDebezium and any heap size but the first
 )
 
 // Sample is the result of one run of one program. Unmeasured fields are zero.
@@ -33,7 +37,7 @@ type Sample struct {
 	Round    int    `json:"round"` // starts at 1; ratios compare samples of the same round
 	Machine  string `json:"machine"`
 	Server   string `json:"server,omitempty"` // database name and version
-	Heap     string `json:"heap,omitempty"`   // Debezium's heap sizes, separated by commas
+	Heap     string `json:"heap,omitempty"`   // Debezium's maximum heap size
 	Events   int    `json:"events,omitempty"`
 	Before   int    `json:"before,omitempty"` // events already in Kafka when timing began
 

@@ -10,19 +10,26 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-var warmed sync.Once
+// warmed holds the clusters that are warm, by their first broker.
+var warmed = make(map[string]bool)
 
 // warmBroker sends small requests until the broker's JVM has compiled their code paths.
-// Otherwise the compiler would take CPU from whichever contender runs first.
-func warmBroker(b *testing.B) {
+// Otherwise the compiler would take CPU from whichever contender runs first. It warms each cluster once.
+func warmBroker(b *testing.B, options ...kgo.Opt) {
 	b.Helper()
+	brokers := harness.Brokers(b)
+	if warmed[brokers[0]] || *warmFor == 0 {
+		return
+	}
+	warmed[brokers[0]] = true
 	const clients = 4
 	topic := harness.Unique("warm-")
 	harness.CreateTopics(b, partitions, topic)
+	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0)}, options...)
 	until := time.Now().Add(*warmFor)
 	var all sync.WaitGroup
 	for range clients {
-		client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0))
+		client, err := kgo.NewClient(options...)
 		if err != nil {
 			b.Fatal(err)
 		}

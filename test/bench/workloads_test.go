@@ -91,23 +91,20 @@ func BenchmarkForeignMySQL(b *testing.B) {
 func BenchmarkGrowth(b *testing.B) {
 	for _, c := range []struct {
 		events, aggregates int
-		partitions         []int32 // one run for each count
+		partitions         int32
 	}{
-		{100_000, 10_000, []int32{6}},
-		{3_000_000, 10_000, []int32{6}},
-		{500_000, 10, []int32{6}},
-		{1_000_000, 1_000_000, []int32{6}},
-		{500_000, 10_000, []int32{1, 100, 1000}},
+		{100_000, 10_000, 6},
+		{3_000_000, 10_000, 6},
+		{500_000, 10, 6},
+		{1_000_000, 1_000_000, 6},
+		{500_000, 10_000, 1},
 	} {
 		db := newPostgres(b)
 		relay := newContender(b, db, byOutboxd, outboxd{})
-		n := c.events * *events / 500_000
-		fillPostgres(b, db, backlogShape{n: n, perTx: 10, aggregates: c.aggregates})
-		for _, partitions := range c.partitions {
-			l := &backlog{workload: "growth", n: n, partitions: partitions}
-			s := l.drain(b, relay)
-			s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(n)), formatNumber(float64(c.aggregates)), partitions)
-			record(b, 0, s)
-		}
+		l := &backlog{workload: "growth", n: c.events * *events / 500_000, partitions: c.partitions}
+		fillPostgres(b, db, backlogShape{n: l.n, perTx: 10, aggregates: c.aggregates})
+		s := l.drain(b, relay)
+		s.Program = fmt.Sprintf("%s / %s / %d", formatNumber(float64(l.n)), formatNumber(float64(c.aggregates)), c.partitions)
+		record(b, 0, s)
 	}
 }
