@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"time"
 )
@@ -18,16 +19,19 @@ import (
 // and receiver share a host, and so its CPUs, pacedConn keeps that queue filled: the window is small
 // (dial), arriving packets wake no thread (detachFromNetpoller), and reads lag by a few milliseconds (wait).
 //
-// Only the receiver uses a pacedConn after the first call to record. Before that pgconn may read
-// from a second goroutine, so Read modifies no field until bulk mode starts. A nil *pacedConn never waits.
+// Only the receiver uses a pacedConn after the call to pacerOf. Before that pgconn may read
+// from a second goroutine, so Read modifies no field until then. A nil *pacedConn never waits.
 type pacedConn struct {
 	net.Conn
 	local      bool // the server's address belongs to this host
 	bulk       bool
-	backlogged bool   // the server rarely waits for new WAL, so events are already late
-	filled     bool   // the last bulk read filled its buffer, so the next one does not wait
-	buf        []byte // read-ahead space for TLS, which requests a few bytes at a time
-	buffered   []byte // the unread part of buf
+	backlogged bool // the server rarely waits for new WAL, so events are already late
+	filled     bool // the last bulk read filled its buffer, so the next one does not wait
+
+	// With TLS, which requests only a few hundred bytes at a time.
+	buf      []byte // read-ahead space
+	buffered []byte // the unread part of buf
+	draining bool   // Read fails instead of refilling buf
 
 	// The current measurement period.
 	since             time.Time
@@ -39,7 +43,7 @@ const (
 	backlogDelay     = 10 * time.Millisecond // long enough to fill the window and queue as much again
 	transactionDelay = 50 * time.Microsecond // lets the rest of a transaction arrive
 	windowBytes      = 48 << 10              // SO_RCVBUF; the kernel doubles it for overhead
-	readAheadBytes   = 64 << 10              // smaller bulk reads go through buf
+	readAheadBytes   = 128 << 10             // more than the window of a local connection
 
 	// Bulk mode starts at either of these rates per second, measured over ratePeriod.
 	bulkBytes      = 5 << 20
@@ -86,37 +90,59 @@ func withPacing(conn net.Conn, local bool) (net.Conn, error) {
 	return &pacedConn{Conn: conn, local: local}, nil
 }
 
-// pacerOf returns the pacedConn under conn, or nil.
+// pacerOf returns the pacedConn under conn, or nil. If conn uses TLS, it starts reading ahead.
 func pacerOf(conn net.Conn) *pacedConn {
-	if t, ok := conn.(*tls.Conn); ok {
+	t, secure := conn.(*tls.Conn)
+	if secure {
 		conn = t.NetConn()
 	}
 	p, _ := conn.(*pacedConn)
+	if p != nil && secure {
+		p.buf = make([]byte, readAheadBytes)
+	}
 	return p
 }
 
 func (p *pacedConn) Read(b []byte) (int, error) {
-	if len(p.buffered) == 0 {
-		if !p.bulk {
-			return p.Conn.Read(b)
-		}
-		if len(b) >= readAheadBytes {
-			n, err := p.Conn.Read(b)
-			p.filled = n == len(b)
-			return n, err
-		}
-		if p.buf == nil {
-			p.buf = make([]byte, readAheadBytes)
-		}
-		n, err := p.Conn.Read(p.buf)
+	switch {
+	case p.buf == nil:
+		return p.readSocket(b)
+	case len(p.buffered) > 0:
+	case p.draining:
+		return 0, os.ErrDeadlineExceeded // the only kind of error after which TLS can continue
+	default:
+		n, err := p.readSocket(p.buf)
 		if err != nil {
 			return 0, err
 		}
-		p.buffered, p.filled = p.buf[:n], n == len(p.buf)
+		p.buffered = p.buf[:n]
 	}
 	n := copy(b, p.buffered)
 	p.buffered = p.buffered[n:]
 	return n, nil
+}
+
+func (p *pacedConn) readSocket(b []byte) (int, error) {
+	n, err := p.Conn.Read(b)
+	if p.bulk {
+		p.filled = n == len(b)
+	}
+	return n, err
+}
+
+// readAll reads from conn, which is p or TLS over p, and returns as much of what has arrived as fits in b. TLS alone
+// would return one record, and the server sends each message as a record.
+func (p *pacedConn) readAll(conn net.Conn, b []byte) (int, error) {
+	n, err := conn.Read(b)
+	if err != nil || p == nil || p.buf == nil {
+		return n, err
+	}
+	p.draining = true
+	for more := 0; err == nil && n < len(b); n += more {
+		more, err = conn.Read(b[n:])
+	}
+	p.draining = false
+	return n, nil // TLS reports a real error again at the next call
 }
 
 // wait sleeps before a bulk read. It also sleeps briefly inside a transaction, whose remaining messages
@@ -125,7 +151,7 @@ func (p *pacedConn) wait(lastSent time.Time, inTransaction bool) {
 	switch {
 	case p == nil || len(p.buffered) > 0:
 	case inTransaction && !p.bulk:
-		time.Sleep(transactionDelay)
+		sleepBriefly(transactionDelay)
 	default:
 		time.Sleep(p.delay(time.Since(lastSent)))
 	}
@@ -142,8 +168,6 @@ func (p *pacedConn) delay(age time.Duration) time.Duration {
 	}
 	return bulkDelay
 }
-
-func (p *pacedConn) hasBuffered() bool { return p != nil && len(p.buffered) > 0 }
 
 // record counts received data and updates the mode once per ratePeriod.
 func (p *pacedConn) record(bytes, keepalives int, now time.Time) {

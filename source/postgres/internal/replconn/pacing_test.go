@@ -2,6 +2,7 @@ package replconn
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http/httptest"
@@ -106,6 +107,54 @@ func TestStreamInBulk(t *testing.T) {
 			_ = theirs.Close()
 			<-s.ended
 		})
+	}
+}
+
+// gatheredConn holds back what is written while gather is set, so that several TLS records arrive together.
+type gatheredConn struct {
+	net.Conn
+	gather  bool
+	pending []byte
+}
+
+func (c *gatheredConn) Write(b []byte) (int, error) {
+	if !c.gather {
+		return c.Conn.Write(b)
+	}
+	c.pending = append(c.pending, b...)
+	return len(b), nil
+}
+
+// One read returns every complete TLS record that has arrived, and does not wait for the rest of an incomplete one.
+func TestReadMergesTLSRecords(t *testing.T) {
+	t.Parallel()
+	https := httptest.NewTLSServer(nil)
+	defer https.Close()
+	ours, theirs := loopbackPair(t, false)
+	gathered := &gatheredConn{Conn: theirs}
+	server := tls.Server(gathered, &tls.Config{Certificates: https.TLS.Certificates})
+	client := tls.Client(ours, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // the test's self-signed certificate
+	accepted := make(chan error, 1)
+	go func() { accepted <- server.Handshake() }()
+	if err := errors.Join(client.Handshake(), <-accepted, client.SetReadDeadline(time.Now().Add(time.Minute))); err != nil {
+		t.Fatal(err)
+	}
+	const records, size = 50, 100
+	gathered.gather = true
+	for range records {
+		_, _ = server.Write(make([]byte, size))
+	}
+	p, cut := pacerOf(client), len(gathered.pending)-10
+	for _, c := range []struct {
+		arrives []byte
+		want    int
+	}{{gathered.pending[:cut], (records - 1) * size}, {gathered.pending[cut:], size}} {
+		if _, err := theirs.Write(c.arrives); err != nil {
+			t.Fatal(err)
+		}
+		if n, err := p.readAll(client, make([]byte, bufferBytes)); n != c.want || err != nil {
+			t.Fatalf("read %d bytes, want %d; %v", n, c.want, err)
+		}
 	}
 }
 

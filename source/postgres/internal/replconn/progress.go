@@ -40,17 +40,29 @@ func (r *receiver) flush() error {
 	}
 }
 
-// deliver waits for Next to take b, and keeps the session alive meanwhile.
+// deliver passes b to Next.
 func (r *receiver) deliver(b source.Batch, lsn pglogrepl.LSN) error {
+	select {
+	case r.batches <- b: // Next is usually waiting, and then no timer is needed
+	default:
+		if err := r.awaitNext(b); err != nil {
+			return err
+		}
+	}
+	now := time.Now()
+	r.deliveredLSN, r.deliveredAt, r.resumedAt = max(r.deliveredLSN, lsn), now, now
+	r.readLSN = max(r.readLSN, r.deliveredLSN) // the last keepalive may predate the batch
+	r.deliveredCaughtUp = b.CaughtUp
+	r.decoder.Delivered(r.deliveredLSN)
+	return nil
+}
+
+// awaitNext waits for Next to take b, and keeps the session alive meanwhile.
+func (r *receiver) awaitNext(b source.Batch) error {
 	for {
 		r.statusTimer.Reset(time.Until(r.reportedAt.Add(StatusInterval)))
 		select {
 		case r.batches <- b:
-			now := time.Now()
-			r.deliveredLSN, r.deliveredAt, r.resumedAt = max(r.deliveredLSN, lsn), now, now
-			r.readLSN = max(r.readLSN, r.deliveredLSN) // the last keepalive may predate the batch
-			r.deliveredCaughtUp = b.CaughtUp
-			r.decoder.Delivered(r.deliveredLSN)
 			return nil
 		case <-r.statusTimer.C:
 		case <-r.wake:

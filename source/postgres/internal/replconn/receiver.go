@@ -207,7 +207,8 @@ func (r *receiver) read() error {
 		return nil
 	default:
 	}
-	n, err := r.readPaced(r.buf.free())
+	r.pacer.wait(time.UnixMicro(r.sendTime+pgoutput.Epoch), r.decoder.InTransaction())
+	n, err := r.pacer.readAll(r.conn, r.buf.free())
 	now := time.Now()
 	r.pacer.record(n, r.keepalives, now)
 	r.keepalives = 0
@@ -227,22 +228,6 @@ func (r *receiver) read() error {
 		return errors.New("read the stream: the server closed the connection")
 	}
 	return fmt.Errorf("read the stream: %w", err)
-}
-
-// readPaced reads into b after the pacer's delay. TLS returns one record per call, and the server
-// sends each message as a record, so it keeps reading while the pacer has bytes buffered.
-func (r *receiver) readPaced(b []byte) (int, error) {
-	plaintext := r.conn == net.Conn(r.pacer) // with TLS, the delay inside a transaction would apply to every message
-	r.pacer.wait(time.UnixMicro(r.sendTime+pgoutput.Epoch), plaintext && r.decoder.InTransaction())
-	n, err := r.conn.Read(b)
-	for err == nil && r.pacer.hasBuffered() && n < len(b) {
-		var more int
-		if more, err = r.conn.Read(b[n:]); more == 0 {
-			break
-		}
-		n += more
-	}
-	return n, err
 }
 
 func (r *receiver) checkSilence() error {

@@ -42,6 +42,12 @@ func limitReceiveWindow(_, _ string, c syscall.RawConn) error {
 	})
 }
 
+// sleepBriefly blocks the thread. An otherwise idle Go process rounds time.Sleep up to a millisecond.
+func sleepBriefly(d time.Duration) {
+	duration := unix.NsecToTimespec(int64(d))
+	_ = unix.Nanosleep(&duration, nil) // a signal only shortens it
+}
+
 // detachFromNetpoller returns a socket for tcp's connection and closes tcp.
 func detachFromNetpoller(tcp *net.TCPConn) (net.Conn, error) {
 	defer func() { _ = tcp.Close() }()

@@ -5,6 +5,7 @@ package replconn
 import (
 	"net"
 	"syscall"
+	"time"
 )
 
 // Socket tuning is implemented only for Linux.
@@ -12,3 +13,5 @@ import (
 func limitReceiveWindow(_, _ string, _ syscall.RawConn) error { return nil }
 
 func detachFromNetpoller(conn *net.TCPConn) (net.Conn, error) { return conn, nil }
+
+func sleepBriefly(d time.Duration) { time.Sleep(d) }
