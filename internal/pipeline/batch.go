@@ -1,6 +1,8 @@
 package pipeline
 
 import (
+	"sync"
+
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -14,20 +16,52 @@ type batch struct {
 	removed  int            // rows removed from the front; At still counts them
 	messages []sink.Message // one per row, up to the first unroutable row
 	routeErr error          // why Rows[len(messages)] has no message
+
+	buffer *messageBuffer // if not nil, it backs messages, and the batch is recycled once it is acknowledged
+}
+
+// messageBuffer is reusable memory for the messages of a batch.
+type messageBuffer struct{ messages []sink.Message }
+
+// recycler reuses the memory of acknowledged batches, which saves most of the garbage collector's work. It is safe for
+// concurrent use.
+type recycler struct{ buffers sync.Pool }
+
+// adopt makes b, which is not routed yet, recyclable.
+func (r *recycler) adopt(b *batch) {
+	b.buffer, _ = r.buffers.Get().(*messageBuffer)
+	if n := len(b.Rows); b.buffer == nil || cap(b.buffer.messages) < n {
+		b.buffer = &messageBuffer{make([]sink.Message, n+n/8)}
+	}
+	b.messages = b.buffer.messages[:0]
+}
+
+// recycle takes back the first n messages of buffer, and calls the source's Recycle function, which may be nil.
+func (r *recycler) recycle(buffer *messageBuffer, n int, recycleRows func()) {
+	clear(buffer.messages[:n])
+	r.buffers.Put(buffer)
+	if recycleRows != nil {
+		recycleRows()
+	}
 }
 
 // route routes the rows that have no message yet.
 func (b *batch) route(route routeFunc) {
-	b.messages, b.routeErr = route(b.Rows[len(b.messages):], append(make([]sink.Message, 0, len(b.Rows)), b.messages...))
+	dst := b.messages
+	if b.buffer == nil {
+		dst = append(make([]sink.Message, 0, len(b.Rows)), dst...)
+	}
+	b.messages, b.routeErr = route(b.Rows[len(dst):], dst)
 }
 
 // undecided reports whether routing stopped at a row without rejecting it.
 func (b *batch) undecided() bool { return b.routeErr != nil && asRefusal(b.routeErr) == nil }
 
-// removeFirst removes n rows from the front.
+// removeFirst removes n rows from the front. They may still be in use, so the batch is no longer recyclable.
 func (b *batch) removeFirst(n int) {
 	b.Rows, b.messages = b.Rows[n:], b.messages[min(n, len(b.messages)):]
 	b.removed += n
+	b.buffer = nil
 }
 
 // slice returns the routed rows from i up to j as a batch that ends at pos.

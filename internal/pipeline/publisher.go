@@ -26,6 +26,7 @@ type publisher struct {
 	status     *statusBoard
 	partial    *partialTx
 	eventBytes func(size int) // may be nil
+	recycler   *recycler      // nil if the sink may keep messages after acknowledging them
 
 	send      sendFunc
 	sendAlone sendFunc // for one message that may be rejected, while nothing else is in flight
@@ -61,7 +62,13 @@ func (p *publisher) publish(ctx context.Context, b *batch) error {
 	if err != nil {
 		return err
 	}
-	return p.dispatch(p.send, t, messages, func(err error) { p.settle(t, rows, messages, err) })
+	buffer, recycleRows := b.buffer, b.Recycle
+	return p.dispatch(p.send, t, messages, func(err error) {
+		p.settle(t, rows, messages, err)
+		if err == nil && buffer != nil { // an error may refer to its message
+			p.recycler.recycle(buffer, len(messages), recycleRows)
+		}
+	})
 }
 
 // track waits for buffer space and registers b, which has at least one row, with the tracker.

@@ -30,6 +30,7 @@ type reader struct {
 // context instead of ctx, so that they continue during a drain.
 func (r *reader) run(ctx, publishing context.Context) error {
 	r.publisher.bind(publishing)
+	defer r.publisher.tracker.drain()
 	for {
 		r.runOperations(ctx)
 		next, cancel := r.commands.interruptOnOperation(ctx)
@@ -105,6 +106,9 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 	b := batch{Batch: received}
 	if err = r.partial.skipDelivered(&b); err == nil && r.filter != nil {
 		b.filter(r.filter)
+	}
+	if r.publisher.recycler != nil && len(b.Rows) > 0 {
+		r.publisher.recycler.adopt(&b)
 	}
 	return b, err
 }

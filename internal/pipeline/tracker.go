@@ -51,7 +51,7 @@ type tracker struct {
 	limits    limits
 	delivered *deliveryLog  // may be nil
 	room      chan struct{} // signals the adding goroutine: a ticket finished or a save succeeded
-	changed   chan struct{} // signals the saving goroutine: progress may have changed
+	changed   chan struct{} // signals the saving goroutine: it may have something to do
 
 	mu    sync.Mutex
 	queue []*ticket // queue[head:] follows the settled prefix, oldest first
@@ -77,6 +77,26 @@ type tracker struct {
 
 	err    error // first failure
 	failed int   // tickets
+
+	draining bool // no more tickets are added
+}
+
+// saveState is the part of the progress that decides when the next save is due, and whether a hold is over.
+type saveState struct {
+	partial                             checkpoint.Done
+	dirty, urgent                       bool
+	anyRows, streamRows, windowHalfFull bool
+}
+
+func (k *tracker) saveState() saveState {
+	return saveState{k.settled.partial, k.dirty(), k.urgent, k.savable > 0, k.savable > k.replayed, k.savable*2 >= k.limits.unsaved}
+}
+
+// drain makes every further result signal the saving goroutine, which then waits for the last one.
+func (k *tracker) drain() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.draining = true
 }
 
 func newTracker(l limits, start cursor) *tracker {
@@ -160,6 +180,7 @@ func (k *tracker) dirty() bool {
 // queue, so the prefix never passes it (I1).
 func (k *tracker) settle(t *ticket, err error) {
 	k.mu.Lock()
+	before := k.saveState()
 	t.messages = nil
 	if err == nil {
 		t.settled = true
@@ -173,24 +194,27 @@ func (k *tracker) settle(t *ticket, err error) {
 	for k.head < len(k.queue) && k.queue[k.head].settled {
 		k.advance(k.pop())
 	}
-	k.releaseAndUnlock(t)
+	// Most acknowledgements only add to a save that is already scheduled, which is not worth a wakeup.
+	k.releaseAndUnlock(t, err != nil || k.draining || k.saveState() != before)
 }
 
 // withdraw undoes the addition of t, which must be the only ticket in flight.
 func (k *tracker) withdraw(t *ticket) {
 	k.mu.Lock()
 	k.queue, k.head = k.queue[:0], 0
-	k.releaseAndUnlock(t)
+	k.releaseAndUnlock(t, true)
 }
 
-// releaseAndUnlock frees the buffer space of t and wakes both waiting goroutines.
-func (k *tracker) releaseAndUnlock(t *ticket) {
+// releaseAndUnlock frees the buffer space of t and wakes the adding goroutine, and the saving one if changed is set.
+func (k *tracker) releaseAndUnlock(t *ticket, changed bool) {
 	k.rows -= t.rows
 	k.bytes -= t.bytes
 	k.open--
 	k.mu.Unlock()
 	signal(k.room)
-	signal(k.changed)
+	if changed {
+		signal(k.changed)
+	}
 }
 
 func (k *tracker) pop() *ticket {

@@ -218,3 +218,35 @@ func TestTrackerNeedsSaveAfterLateReplayTicket(t *testing.T) {
 		t.Errorf("after the save: %+v", p)
 	}
 }
+
+// An acknowledgement wakes the session only if it can change when the next save is due, or end a drain.
+func TestTrackerSignalsOnlyChangesThatMatter(t *testing.T) {
+	t.Parallel()
+	k := newTracker(limits{events: 100, bytes: 100, unsaved: 20}, cursor{pos: "p0"})
+	expect := func(what string, next *ticket, result error, want bool) {
+		t.Helper()
+		if err := k.add(t.Context(), next); err != nil {
+			t.Fatal(err)
+		}
+		k.settle(next, result)
+		if got := len(k.changed) > 0; got != want {
+			t.Fatalf("%s: signaled %t, want %t", what, got, want)
+		}
+		if want {
+			<-k.changed
+		}
+	}
+	expect("first unsaved row", &ticket{pos: "p1", rows: 1}, nil, true)
+	expect("another row", &ticket{pos: "p2", rows: 1}, nil, false)
+	expect("urgent position", &ticket{pos: "p3", rows: 1, urgent: true}, nil, true)
+	expect("half of the window", &ticket{pos: "p4", rows: 7}, nil, true)
+	k.markSaved(k.progress())
+	expect("first row after a save", &ticket{pos: "p5", rows: 1}, nil, true)
+	expect("another row", &ticket{pos: "p6", rows: 1}, nil, false)
+	expect("failure", &ticket{pos: "p7", rows: 1}, errLeaseLost, true)
+
+	k = newTracker(k.limits, cursor{pos: "p0"})
+	k.drain()
+	expect("first row of a drain", &ticket{pos: "p1", rows: 1}, nil, true)
+	expect("another row of a drain", &ticket{pos: "p2", rows: 1}, nil, true)
+}

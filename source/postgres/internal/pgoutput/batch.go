@@ -4,6 +4,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/rowmem"
 )
 
 // Batch limits. A larger transaction is delivered in pieces.
@@ -12,12 +13,10 @@ const (
 	batchBytes = 256 << 10
 )
 
-// Allocation sizes. Rows, values, transactions and row data are carved from larger blocks.
+// Allocation sizes. Rows and transactions are carved from larger slices.
 const (
-	arenaBytes = 128 << 10
-	rowSlab    = 128
-	valueSlab  = 1024
-	txSlab     = 64
+	rowSlab = 128
+	txSlab  = 64
 )
 
 // batchBuilder buffers rows until they are taken as a batch.
@@ -28,8 +27,7 @@ type batchBuilder struct {
 	committed int           // rows[:committed] belong to committed transactions
 	lsn       pglogrepl.LSN // end of the last of those transactions, or 0 if there is none
 
-	arena  []byte
-	values []source.Value
+	memory rowmem.Allocator
 	txs    []source.Tx
 }
 
@@ -48,14 +46,7 @@ func (b *batchBuilder) newTx() *source.Tx {
 	return tx
 }
 
-func (b *batchBuilder) newValues(n int) []source.Value {
-	if len(b.values) < n {
-		b.values = make([]source.Value, max(valueSlab, n))
-	}
-	v := b.values[:n:n]
-	b.values = b.values[n:]
-	return v
-}
+func (b *batchBuilder) newValues(n int) []source.Value { return b.memory.Values(n, len(b.rows)) }
 
 // retain adds a row's data to the batch, copying it unless it is owned.
 func (b *batchBuilder) retain(data []byte, owned bool) []byte {
@@ -63,12 +54,7 @@ func (b *batchBuilder) retain(data []byte, owned bool) []byte {
 	if owned {
 		return data
 	}
-	if cap(b.arena)-len(b.arena) < len(data) {
-		b.arena = make([]byte, 0, max(arenaBytes, len(data)))
-	}
-	start := len(b.arena)
-	b.arena = append(b.arena, data...)
-	return b.arena[start:len(b.arena):len(b.arena)]
+	return b.memory.Copy(data, len(b.rows))
 }
 
 func (b *batchBuilder) commit(end pglogrepl.LSN) {
@@ -92,9 +78,12 @@ func (b *batchBuilder) take(prefix string) (batch source.Batch, lsn pglogrepl.LS
 	default:
 		return batch, 0, false
 	}
+	if len(batch.Rows) > 0 {
+		batch.Recycle = b.memory.Lend(len(batch.Rows))
+	}
 	rest := b.rows[len(batch.Rows):]
-	if need := len(b.rows); cap(rest) < need { // expect the next batch to be as large as this one
-		rest = append(make([]source.Row, 0, max(rowSlab, need)), rest...)
+	if need := len(b.rows); cap(rest) < need { // expect the next batch to be about as large as this one
+		rest = append(make([]source.Row, 0, max(rowSlab, need+need/8)), rest...)
 	}
 	b.rows = rest
 	b.bytes, b.committed, b.lsn, b.commits = 0, 0, 0, make([]commitPoint, 0, len(b.commits))

@@ -1,0 +1,132 @@
+// Package rowmem allocates the memory of rows, and reuses it when their batches are recycled.
+package rowmem
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Block sizes.
+const (
+	blockBytes  = 128 << 10
+	blockValues = 1024
+)
+
+// block is memory that rows of several batches share. It returns to its pool when its last user releases it. If a
+// batch is never recycled, that does not happen, and the garbage collector frees the block.
+type block struct {
+	data   []byte // a block has either data or values
+	values []source.Value
+	pool   *sync.Pool
+	users  atomic.Int32 // batches, and the allocator
+}
+
+func (b *block) release() {
+	if b.users.Add(-1) == 0 {
+		clear(b.values) // they may refer to a large row
+		b.pool.Put(b)
+	}
+}
+
+// Allocator carves the data and values of rows from blocks, and tracks which batches use which blocks.
+// Each allocation is for the row with the given index among those that are not in a batch yet.
+// The zero value is ready to use. Only the functions that Lend returns are safe for concurrent use.
+type Allocator struct {
+	dataPool, valuePool sync.Pool
+
+	data   []byte // the unused parts of the current blocks
+	values []source.Value
+
+	held    []heldBlock
+	recycle func() // releases each of held; nil if held has changed
+}
+
+// heldBlock is a block that the next batch may use.
+type heldBlock struct {
+	*block
+	rows int // only rows before this index use it; stillFilling for a current block
+}
+
+const stillFilling = math.MaxInt
+
+// Copy returns a copy of data.
+func (a *Allocator) Copy(data []byte, row int) []byte {
+	n := len(data)
+	if n > blockBytes/2 { // it would waste much of a block
+		return append([]byte(nil), data...)[:n:n]
+	}
+	if len(a.data) < n || a.data == nil {
+		b := a.nextBlock(&a.dataPool, row)
+		if b.data == nil {
+			b.data = make([]byte, blockBytes)
+		}
+		a.data = b.data
+	}
+	out := a.data[:n:n]
+	a.data = a.data[copy(out, data):]
+	return out
+}
+
+// Values returns n zero values.
+func (a *Allocator) Values(n, row int) []source.Value {
+	if n > blockValues {
+		return make([]source.Value, n)
+	}
+	if len(a.values) < n {
+		b := a.nextBlock(&a.valuePool, row)
+		if b.values == nil {
+			b.values = make([]source.Value, blockValues)
+		}
+		a.values = b.values
+	}
+	out := a.values[:n:n]
+	a.values = a.values[n:]
+	return out
+}
+
+// nextBlock replaces the current block of pool. A new block has no memory yet.
+func (a *Allocator) nextBlock(pool *sync.Pool, row int) *block {
+	for i := range a.held {
+		if h := &a.held[i]; h.pool == pool {
+			h.rows = min(h.rows, row)
+		}
+	}
+	b, _ := pool.Get().(*block)
+	if b == nil {
+		b = &block{pool: pool}
+	}
+	b.users.Store(1)
+	a.held, a.recycle = append(a.held, heldBlock{b, stillFilling}), nil
+	return b
+}
+
+// Lend makes a batch of the first n rows a user of their blocks, and returns its Recycle function.
+func (a *Allocator) Lend(n int) (recycle func()) {
+	if a.recycle == nil {
+		blocks := append([]heldBlock(nil), a.held...)
+		a.recycle = func() {
+			for _, b := range blocks {
+				b.release()
+			}
+		}
+	}
+	recycle = a.recycle
+	kept := a.held[:0]
+	for _, h := range a.held {
+		if h.rows <= n { // the batch takes the allocator's place as a user
+			a.recycle = nil
+			continue
+		}
+		h.users.Add(1)
+		if h.rows != stillFilling {
+			h.rows -= n
+		}
+		kept = append(kept, h)
+	}
+	clear(a.held[len(kept):])
+	a.held = kept
+	return recycle
+}
