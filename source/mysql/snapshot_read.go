@@ -47,6 +47,7 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 		head += fmt.Sprintf(" FORCE INDEX (%s)", sqltext.QuoteName(index))
 		tail += fmt.Sprintf(" LIMIT %d", chunkRows)
 	}
+	literals := make([][]byte, len(t.Order)) // scratch space
 	for width := len(table.Columns); ; {
 		rows := 0
 		err := r.view.QuerySorted(ctx, head+" WHERE "+remainingRows(t, where)+tail, func(columns []client.ResultColumn, row [][]byte) (err error) {
@@ -54,7 +55,10 @@ func (r viewReader) ReadTable(ctx context.Context, t snapshot.Table, where strin
 			if t.After, err = sortKey(name, t.Order, columns[width:], row[width:]); err != nil {
 				return err
 			}
-			return w.Add(row[:width], t.After)
+			for i, literal := range t.After {
+				literals[i] = append(literals[i][:0], literal...)
+			}
+			return w.Add(row[:width], literals)
 		})
 		switch {
 		case w.Closed(): // the statement may have been killed

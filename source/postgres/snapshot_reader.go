@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,8 +15,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// fetchRows is the number of rows requested per FETCH. They are processed as they arrive.
-const fetchRows = 5000
+// cursorName is the name of the server-side cursor.
+const cursorName = "outboxd"
 
 // viewReader implements snapshot.Reader with a server-side cursor.
 type viewReader struct {
@@ -41,14 +42,16 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 	}
 	w.Begin(table, keyColumns, pgoutput.DecodeText)
 
-	order, width := expressionList(t.Order), len(table.Columns)
-	_, err = queryText(ctx, db, fmt.Sprintf("CLOSE ALL; DECLARE outboxd NO SCROLL CURSOR FOR SELECT %s FROM %s WHERE %s ORDER BY %s",
-		strings.Join(append(quotedColumns(table), order), ", "), from, unreadRows(t, where), order))
-	for more := true; more && err == nil; {
-		more = false
-		err = forEachRow(ctx, db, fmt.Sprintf("FETCH %d FROM outboxd", fetchRows), func(row [][]byte) error {
-			more = true
-			return w.Add(row[:width], toStrings(row[width:]))
+	selected, sortIndexes := selectList(table, t.Order)
+	_, err = queryText(ctx, db, fmt.Sprintf("CLOSE ALL; DECLARE %s NO SCROLL CURSOR FOR SELECT %s FROM %s WHERE %s ORDER BY %s",
+		cursorName, strings.Join(selected, ", "), from, unreadRows(t, where), expressionList(t.Order)))
+	if err == nil {
+		sortKey := make([][]byte, len(sortIndexes))
+		err = readCursor(ctx, db.PgConn(), cursorName, func(row [][]byte) error {
+			for i, column := range sortIndexes {
+				sortKey[i] = row[column]
+			}
+			return w.Add(row[:len(table.Columns)], sortKey)
 		})
 	}
 	if err == nil || errors.Is(err, snapshot.ErrClosed) {
@@ -57,10 +60,24 @@ func (r *viewReader) ReadTable(ctx context.Context, t snapshot.Table, where stri
 	return r.cfg.explain(db, name, err)
 }
 
+// selectList returns the table's columns, followed by the sort expressions that are not among them, and the index of
+// each sort expression in that list.
+func selectList(table *source.Table, order []string) (list []string, indexes []int) {
+	list = quotedColumns(table)
+	for _, by := range order {
+		i := slices.Index(list, by)
+		if i < 0 {
+			i, list = len(list), append(list, "("+by+")")
+		}
+		indexes = append(indexes, i)
+	}
+	return list, indexes
+}
+
 func (*viewReader) TableName(t snapshot.Table) string { return tableOf(t).String() }
 
-// Interrupt lets the current FETCH finish. After a second (a long sort, or a dead server) it gives up
-// the view: when the context is canceled, pgx cancels the statement and closes the connection.
+// Interrupt lets the requested chunks arrive. After a second (a long sort, or a dead server) it gives up
+// the view: canceling the context cancels the statement and closes the connection.
 func (*viewReader) Interrupt(_ context.Context, wait func(time.Duration) bool) { wait(time.Second) }
 
 func (r *viewReader) Finish() { r.view.db.Close() }

@@ -3,9 +3,12 @@ package pgsource
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -393,4 +396,52 @@ func TestSnapshotOutlastsStatementTimeout(t *testing.T) {
 	if _, err := sourcesuite.TryBegin(t, newSource(t, c), source.StartSnapshot); err != nil {
 		t.Error(err)
 	}
+}
+
+// The server sends rows as it reads them, without collecting a chunk first.
+func TestSnapshotWritesNoTemporaryFiles(t *testing.T) {
+	t.Parallel()
+	const n = 7500 // a whole number of chunks
+	d := keyed(t)
+	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT repeat('a', 200) FROM generate_series(1, $1::int)`, n)
+	d.Exec(t, `ANALYZE outbox`)
+	d.Exec(t, `ALTER DATABASE `+d.Name+` SET work_mem = '256kB'`)
+	d.Exec(t, `ALTER DATABASE `+d.Name+` SET temp_file_limit = 0`)
+	s := newSource(t, d.config())
+	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(n)
+	sourcesuite.Same(t, "all rows", sourcesuite.IDs(r.Rows), sourcesuite.Numbers(1, n))
+	r.Close()
+}
+
+// The requests that are in flight fail too, but only because the transaction is aborted.
+func TestSnapshotReportsErrorAtLaterRow(t *testing.T) {
+	t.Parallel()
+	d := keyed(t)
+	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT CASE i WHEN 4000 THEN 'a' ELSE '1' END FROM generate_series(1, 9000) i`)
+	d.Exec(t, `ANALYZE outbox`)
+	c := d.config()
+	c.Snapshot.Where = "aggregate_id::int IS NOT NULL"
+	s := newSource(t, c)
+	err := sourcesuite.Read(t, s, beginSnapshot(t, s)).UntilError()
+	if pg := new(pgconn.PgError); !fault.Is(err, fault.CodeConfig) || !errors.As(err, &pg) || pg.Code != "22P02" {
+		t.Errorf("got %v, want a configuration error caused by the invalid integer", err)
+	}
+}
+
+// A statement that outlives its stream would keep its locks and block vacuum.
+func TestClosingSnapshotCancelsLongStatement(t *testing.T) {
+	t.Parallel()
+	d := keyed(t)
+	d.Exec(t, `INSERT INTO outbox (aggregate_id) SELECT 'a' FROM generate_series(1, 3000)`)
+	d.Exec(t, `ANALYZE outbox`)
+	c := d.config()
+	c.Snapshot.Where = "pg_sleep(CASE id WHEN 2000 THEN 3600 ELSE 0 END)::text IS NOT NULL"
+	s := newSource(t, c)
+	r := sourcesuite.Read(t, s, beginSnapshot(t, s)).Until(1000)
+	sleeping := func() bool {
+		return d.Int(t, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'`) > 0
+	}
+	harness.Eventually(t, "the statement sleeps", sleeping)
+	r.Close()
+	harness.Eventually(t, "the statement has ended", func() bool { return !sleeping() })
 }

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 
@@ -11,46 +12,58 @@ import (
 // Batch limits and allocation sizes, the same as for the log.
 const (
 	batchRows  = 1000
-	batchBytes = 512 << 10
-	arenaBytes = 256 << 10
-	valueSlab  = 4096
+	batchBytes = 256 << 10
+	arenaBytes = 128 << 10
+	valueSlab  = 1024
 )
 
-// Decoder converts a column's text in a query result to its value. It may modify text in place.
+// Decoder converts the text of a source.Bytes column in a query result to its value. It may modify text in place.
 // A nil Decoder leaves the text unchanged.
 type Decoder func(column source.Column, text []byte) ([]byte, error)
 
-func (decode Decoder) value(table *source.Table, column int, text []byte) (source.Value, error) {
-	if decode != nil {
-		var err error
-		if text, err = decode(table.Columns[column], text); err != nil {
-			return source.Value{}, fmt.Errorf("table %s: column %q: %w", table, table.Columns[column].Name, err)
+// apply decodes the values of a row in place.
+func (decode Decoder) apply(table *source.Table, values []source.Value) (err error) {
+	if decode == nil {
+		return nil
+	}
+	for i := range values {
+		if c, v := &table.Columns[i], &values[i]; c.Kind == source.Bytes && v.State == source.Present {
+			if v.Data, err = decode(*c, v.Data); err != nil {
+				return fmt.Errorf("table %s: column %q: %w", table, c.Name, err)
+			}
 		}
 	}
-	return source.Value{Data: text, State: source.Present}, nil
+	return nil
 }
 
 // batcher groups the rows of a cursor's first table into batches.
 type batcher struct {
 	cursor   *Cursor // where reading of the table started or resumed
 	position func(*Cursor) source.Position
-	txID     string
 	table    *source.Table
 	decode   Decoder
 
-	read    int64    // rows read since cursor, including skipped ones
-	lastKey []string // sort key of the last row read
+	read    int64     // rows read since cursor, including skipped ones
+	lastKey packedKey // sort key of the last row read
+	nextKey packedKey // scratch space
+
+	// txs[i] is the Tx of row i of every batch. They are equal and never modified. Each row of a batch has its own, so
+	// that the rows before a rejected one can be checkpointed.
+	txs []source.Tx
 
 	// The batch being built.
-	rows     []source.Row
-	sortKeys [][]string // parallel to rows
-	counts   []int64    // the value of read at each of rows
-	bytes    int
+	rows  []source.Row
+	marks rowMarks
+	bytes int
 
 	// Unused parts of the current allocations.
 	arena  []byte
 	values []source.Value
-	txs    []source.Tx
+}
+
+func newBatcher(cursor *Cursor, position func(*Cursor) source.Position, txID string) *batcher {
+	tx := source.Tx{CommitAt: cursor.At, ID: txID, Loose: true}
+	return &batcher{cursor: cursor, position: position, txs: slices.Repeat([]source.Tx{tx}, batchRows)}
 }
 
 // done returns the number of rows read from all tables, including by earlier processes.
@@ -58,77 +71,80 @@ func (b *batcher) done() int64 { return b.cursor.Done + b.read }
 
 // add takes one row, or only counts it if skip is set. If the preceding rows fill a batch, add
 // returns that batch. Positions fall only between rows with different sort keys (I3).
-func (b *batcher) add(columns [][]byte, sortKey []string, skip bool) (*source.Batch, error) {
+func (b *batcher) add(columns, sortKey [][]byte, skip bool) (*source.Batch, error) {
+	key := appendPacked(b.nextKey[:0], sortKey)
 	var full *source.Batch
 	if len(b.rows) >= batchRows || b.bytes >= batchBytes {
 		batch := b.cut("")
-		if !slices.Equal(sortKey, b.lastKey) {
-			batch.Position = b.position(b.cursor.advance(b.lastKey, b.read))
+		if !bytes.Equal(key, b.lastKey) {
+			batch.Position = b.position(b.cursor.advance(b.lastKey.values(), b.read))
 		}
 		full = &batch
 	}
-	b.lastKey = sortKey
+	b.lastKey, b.nextKey = key, b.lastKey
 	b.read++
 	if skip {
 		return full, nil
 	}
-	return full, b.appendRow(columns, sortKey)
+	return full, b.appendRow(columns)
 }
 
-func (b *batcher) appendRow(columns [][]byte, sortKey []string) (err error) {
-	if len(b.values) < len(columns) {
-		b.values = make([]source.Value, max(valueSlab, len(columns)))
-	}
-	values := b.values[:len(columns):len(columns)]
-	b.values = b.values[len(columns):]
+func (b *batcher) appendRow(columns [][]byte) error {
 	size := 0
 	for _, v := range columns {
 		size += len(v)
 	}
-	if size > arenaBytes {
-		if err := heaplimit.Check(2 * int64(size)); err != nil { // the driver's buffer and the copy
-			return err
-		}
+	values, data, err := b.allocate(len(columns), size)
+	if err != nil {
+		return err
 	}
-	b.bytes += size
 	for i, v := range columns {
 		if v == nil {
-			values[i] = source.Value{State: source.Null}
-		} else if values[i], err = b.decode.value(b.table, i, b.copy(v)); err != nil {
-			return err
+			values[i].State = source.Null
+			continue
 		}
+		n := copy(data, v)
+		values[i], data = source.Value{Data: data[:n:n], State: source.Present}, data[n:]
 	}
-	if len(b.txs) == 0 {
-		b.txs = make([]source.Tx, batchRows)
+	if err := b.decode.apply(b.table, values); err != nil {
+		return err
 	}
-	// Each row gets its own Tx, so that the rows before a rejected one can be checkpointed.
-	tx := &b.txs[0]
-	b.txs = b.txs[1:]
-	*tx = source.Tx{CommitAt: b.cursor.At, ID: b.txID, Loose: true}
-	b.rows = append(b.rows, source.Row{Table: b.table, Tx: tx, Index: uint32(b.done() - 1), Size: uint32(size), Values: values})
-	b.sortKeys = append(b.sortKeys, sortKey)
-	b.counts = append(b.counts, b.read)
+	b.rows = append(b.rows, source.Row{Table: b.table, Tx: &b.txs[len(b.rows)], Index: uint32(b.done() - 1), Size: uint32(size), Values: values})
+	b.marks.add(b.lastKey, b.read)
+	b.bytes += size
 	return nil
 }
 
-func (b *batcher) copy(v []byte) []byte {
-	if cap(b.arena)-len(b.arena) < len(v) {
-		b.arena = make([]byte, 0, max(arenaBytes, len(v)))
+// allocate returns the memory for a row's values and their data. data is never nil.
+func (b *batcher) allocate(columns, size int) (values []source.Value, data []byte, err error) {
+	if size > arenaBytes {
+		if err := heaplimit.Check(2 * int64(size)); err != nil { // the driver's buffer and the copy
+			return nil, nil, err
+		}
 	}
-	start := len(b.arena)
-	b.arena = append(b.arena, v...)
-	return b.arena[start:len(b.arena):len(b.arena)]
+	if len(b.arena) < size || b.arena == nil {
+		b.arena = make([]byte, max(arenaBytes, size))
+	}
+	if len(b.values) < columns {
+		b.values = make([]source.Value, max(valueSlab, columns))
+	}
+	values, b.values = b.values[:columns:columns], b.values[columns:]
+	data, b.arena = b.arena[:size], b.arena[size:]
+	return values, data, nil
 }
 
 // cut returns the buffered rows as a batch.
 func (b *batcher) cut(pos source.Position) source.Batch {
-	rows, keys, counts := b.rows, b.sortKeys, b.counts
-	b.rows, b.sortKeys, b.counts, b.bytes = nil, nil, nil, 0
+	rows, m := b.rows, b.marks
+	// Expect the next batch to be about as large as this one.
+	n := min(len(rows)+len(rows)/16+1, batchRows)
+	b.rows, b.bytes = make([]source.Row, 0, n), 0
+	b.marks = rowMarks{keys: make([]byte, 0, len(m.keys)+len(m.keys)/8), marks: make([]rowMark, 0, n)}
 	return source.Batch{Rows: rows, Position: pos, At: func(n int) source.Position {
-		if n < 1 || n >= len(rows) || slices.Equal(keys[n-1], keys[n]) {
+		if n < 1 || n >= len(m.marks) || bytes.Equal(m.key(n-1), m.key(n)) {
 			return ""
 		}
-		return b.position(b.cursor.advance(keys[n-1], counts[n-1]))
+		return b.position(b.cursor.advance(m.key(n-1).values(), m.marks[n-1].read))
 	}}
 }
 

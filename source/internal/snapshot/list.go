@@ -56,15 +56,18 @@ func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
 }
 
 // Add appends row, after setting its table and copying its values from columns, where nil means NULL.
-func (l *ListBuffer) Add(columns [][]byte, row source.Listed) (err error) {
+func (l *ListBuffer) Add(columns [][]byte, row source.Listed) error {
 	row.Table, row.Values = l.Table, make([]source.Value, len(columns))
 	for i, v := range columns {
 		l.bytes += len(v)
 		if v == nil {
 			row.Values[i].State = source.Null
-		} else if row.Values[i], err = l.Decode.value(l.Table, i, append(make([]byte, 0, len(v)), v...)); err != nil {
-			return err
+		} else {
+			row.Values[i] = source.Value{Data: append(make([]byte, 0, len(v)), v...), State: source.Present}
 		}
+	}
+	if err := l.Decode.apply(l.Table, row.Values); err != nil {
+		return err
 	}
 	l.rows = append(l.rows, row)
 	if len(l.rows) < listRows && l.bytes < listBytes {

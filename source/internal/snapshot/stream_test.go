@@ -3,7 +3,6 @@ package snapshot
 import (
 	"context"
 	"errors"
-	"runtime/debug"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -11,7 +10,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -25,8 +23,8 @@ func (r *fakeReader) ReadTable(ctx context.Context, t Table, _ string, w *Writer
 	w.Begin(&source.Table{Name: t.Name}, []int{0}, nil)
 	last, _ := strconv.Atoi(t.Through[0])
 	for i := 1; i <= last; i++ {
-		id := strconv.Itoa(i)
-		if err := w.Add([][]byte{[]byte(id)}, []string{id}); err != nil {
+		id := [][]byte{[]byte(strconv.Itoa(i))}
+		if err := w.Add(id, id); err != nil {
 			return err
 		}
 	}
@@ -128,20 +126,4 @@ func TestStreamReportsLogFailureDuringSnapshot(t *testing.T) {
 			t.Errorf("Close = %v, finished = %t; want the view left open", err, r.finished)
 		}
 	})
-}
-
-func TestBatcherRejectsRowOverMemoryLimit(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(30 << 20))
-	b := batcher{cursor: &Cursor{Tables: make([]Table, 1)}, table: addedTable, position: func(*Cursor) source.Position { return at(1) }}
-	row := [][]byte{[]byte("1"), nil, make([]byte, 1<<20)}
-	if _, err := b.add(row, nil, false); err != nil {
-		t.Fatal(err)
-	}
-	if batch, _ := b.finish(); batch.Rows[0].Size != 1<<20+1 {
-		t.Errorf("Size = %d, want 1 MiB + 1", batch.Rows[0].Size)
-	}
-	row[2] = make([]byte, 8<<20)
-	if _, err := b.add(row, nil, false); !fault.Is(err, fault.CodeConfig) {
-		t.Errorf("8 MiB row with a 30 MiB limit: %v, want a configuration error", err)
-	}
 }

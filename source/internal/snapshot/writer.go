@@ -28,7 +28,7 @@ type Writer struct {
 func (w *Writer) run(ctx context.Context) error {
 	start := time.Now()
 	for c := w.cfg.Cursor; c != nil; {
-		w.batcher = &batcher{cursor: c, position: w.cfg.Position, txID: w.cfg.TxID}
+		w.batcher = newBatcher(c, w.cfg.Position, w.cfg.TxID)
 		if err := w.cfg.Reader.ReadTable(ctx, c.Tables[0], c.Where, w); err != nil {
 			return err
 		}
@@ -53,8 +53,8 @@ func (w *Writer) Begin(table *source.Table, keyColumns []int, decode Decoder) {
 }
 
 // Add takes one row: the text of its columns, where nil means NULL, and the values of the table's
-// sort expressions. It copies columns and keeps sortKey. It blocks while a full batch awaits Next.
-func (w *Writer) Add(columns [][]byte, sortKey []string) error {
+// sort expressions. It copies both. It blocks while a full batch awaits Next.
+func (w *Writer) Add(columns, sortKey [][]byte) error {
 	w.lastReceived.Store(time.Now())
 	full, err := w.batcher.add(columns, sortKey, w.isLate(columns))
 	if err != nil || full == nil {
