@@ -107,6 +107,16 @@ func (l *backlog) measure(b *testing.B, c *contender, prefix string, topic *prog
 	return s
 }
 
+// newClient returns a Kafka client, which the caller must close.
+func newClient(b *testing.B, options ...kgo.Opt) *kgo.Client {
+	b.Helper()
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(harness.Brokers(b)...)}, options...)...)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return client
+}
+
 // progress reports how far a topic has grown.
 type progress struct {
 	client *kgo.Client
@@ -116,10 +126,7 @@ type progress struct {
 
 func newProgress(b *testing.B, topic string, partitions int32) *progress {
 	b.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...))
-	if err != nil {
-		b.Fatal(err)
-	}
+	client := newClient(b)
 	ends, err := kadm.NewClient(client).ListEndOffsets(b.Context(), topic)
 	if err == nil {
 		err = ends.Error()

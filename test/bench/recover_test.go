@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -115,10 +114,7 @@ func timeCommand(b *testing.B, c harness.Command, args ...string) Sample {
 // timeSnapshot runs a connector from its first start until its topic has n records.
 func timeSnapshot(b *testing.B, c harness.Command, n int) Sample {
 	b.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(b)...))
-	if err != nil {
-		b.Fatal(err)
-	}
+	client := newClient(b)
 	defer client.Close()
 	began, p := time.Now(), harness.Start(b, c)
 	s := watchUntil(began, p, func() bool {

@@ -25,14 +25,11 @@ func warmBroker(b *testing.B, options ...kgo.Opt) {
 	const clients = 4
 	topic := harness.Unique("warm-")
 	harness.CreateTopics(b, partitions, topic)
-	options = append([]kgo.Opt{kgo.SeedBrokers(brokers...), kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0)}, options...)
+	options = append([]kgo.Opt{kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0)}, options...)
 	until := time.Now().Add(*warmFor)
 	var all sync.WaitGroup
 	for range clients {
-		client, err := kgo.NewClient(options...)
-		if err != nil {
-			b.Fatal(err)
-		}
+		client := newClient(b, options...)
 		defer client.Close()
 		all.Go(func() {
 			for time.Now().Before(until) {

@@ -37,18 +37,14 @@ java_command() {
 # Cluster members and the secure broker have an extra listener, PROXIED. It advertises an address
 # on which a test can start a proxy.
 kafka_settings() { # NAME
-  local node=1 at voters proxied='' m
+  local node=1 at voters='' proxied='' m peers=("$1")
   case $1 in
-  kafka3-*) node=${1#kafka3-} ;;
+  kafka3-*) node=${1: -1} peers=("${CLUSTER[@]}"); cat "$here/kafka/cluster.properties" ;;
+  kafka-tls?) node=${1: -1} peers=("${TLS_CLUSTER[@]}"); cat "$here/kafka/tls.properties"; echo "ssl.keystore.location=$RUN/kafka-tls/broker.pem" ;;
   kafka39) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
   esac
   at=PLAINTEXT://127.0.0.1:$(port "$1")
-  voters=1@127.0.0.1:$(controller_port "$1")
-  if [ "$1" = "kafka3-$node" ]; then
-    cat "$here/kafka/cluster.properties"
-    voters=
-    for m in "${CLUSTER[@]}"; do voters+=${voters:+,}${m#kafka3-}@127.0.0.1:$(controller_port "$m"); done
-  fi
+  for m in "${!peers[@]}"; do voters+=${voters:+,}$((m + 1))@127.0.0.1:$(controller_port "${peers[m]}"); done
   if [ "$1" = kafka-secure ]; then
     cat "$here/kafka/secure.properties"
     echo "ssl.keystore.location=$RUN/$1/certificates/broker.pem"
@@ -56,7 +52,7 @@ kafka_settings() { # NAME
     for m in SSL MTLS SASL_SSL SASL_PLAINTEXT; do at+=,$m://127.0.0.1:$((BASE + SECURE_PORTS[$m])); done
   fi
   echo "node.id=$node"
-  case $1 in kafka3-* | kafka-secure) proxied=$(proxied_port "$1") ;; esac
+  case $1 in kafka3-* | kafka-tls? | kafka-secure) proxied=$(proxied_port "$1") ;; esac
   echo "listeners=$at,CONTROLLER://127.0.0.1:$(controller_port "$1")${proxied:+,PROXIED://127.0.0.1:$proxied}"
   echo "advertised.listeners=$at${proxied:+,PROXIED://127.0.0.1:$(proxy_port "$1")}"
   echo "controller.quorum.voters=$voters"
@@ -86,6 +82,7 @@ kafka_start() {
   local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options
   [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
   [ "$1" != kafka-secure ] || kafka_policy "$1" || return 1
+  [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
   case $1 in kafka3-*) heap=256m ;; esac
   cp "$here/kafka/log4j2.properties" "$dir/"
   { cat "$here/kafka/server.properties"; kafka_settings "$1"; } >"$conf"

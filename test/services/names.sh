@@ -13,12 +13,14 @@ declare -A PORTS=(
   [kafka]=50 [kafka39]=52 [connect]=54 [kafka-secure]=60         # a broker's controller has the next port
   [registry]=56
   [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
+  [kafka-tls1]=73 [kafka-tls2]=83 [kafka-tls3]=93
 )
 declare -A SECURE_PORTS=([SSL]=62 [MTLS]=63 [SASL_SSL]=64 [SASL_PLAINTEXT]=65)
 mapfile -t SERVICES < <(printf '%s\n' "${!PORTS[@]}" | LC_ALL=C sort)
 CLUSTER=(kafka3-1 kafka3-2 kafka3-3) # kafka3 is an alias for all three
+TLS_CLUSTER=(kafka-tls1 kafka-tls2 kafka-tls3) # and kafka-tls for these
 
-check_name() { [ "$1" = kafka3 ] || [ "$1" = patroni ] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: unknown service $1; use one of: ${SERVICES[*]} kafka3 patroni"; }
+check_name() { [[ $1 =~ ^(kafka3|kafka-tls|patroni)$ ]] || [ -n "${PORTS[${1:-none}]:-}" ] || fail "ctl: unknown service $1; use one of: ${SERVICES[*]} kafka3 kafka-tls patroni"; }
 
 # kind NAME: the prefix of the functions that run the service.
 kind() { case $1 in kafka*) echo kafka ;; connect | registry | etcd) echo "$1" ;; patroni?) echo patroni ;; postgres*) echo postgres ;; *) echo mysql ;; esac; }
@@ -50,8 +52,8 @@ first_port() { echo $((BASE + PORTS[$1])); }
 port() { if [ -e "$RUN/$1/moved" ]; then echo $((BASE + PORTS[$1] + 2)); else first_port "$1"; fi; }
 controller_port() { echo $((BASE + PORTS[$1] + 1)); }
 # A PROXIED listener binds one port and advertises another, where a test puts its proxy.
-proxied_port() { echo $((BASE + PORTS[$1] + 6)); }
-proxy_port() { echo $((BASE + PORTS[$1] + 7)); }
+proxied_port() { case $1 in kafka-tls?) echo $((BASE + PORTS[$1] + 2)) ;; *) echo $((BASE + PORTS[$1] + 6)) ;; esac; }
+proxy_port() { case $1 in kafka-tls?) echo $((BASE + PORTS[$1] + 5)) ;; *) echo $((BASE + PORTS[$1] + 7)) ;; esac; }
 proxy_pair() { echo "127.0.0.1:$(proxy_port "$1")=127.0.0.1:$(proxied_port "$1")"; }
 
 address() {
@@ -77,6 +79,9 @@ print_env() {
   cat <<ENV
 OUTBOXD_TEST_KAFKA3=$(address kafka3-1),$(address kafka3-2),$(address kafka3-3)
 OUTBOXD_TEST_KAFKA3_PROXIED=$(proxy_pair kafka3-1),$(proxy_pair kafka3-2),$(proxy_pair kafka3-3)
+OUTBOXD_TEST_KAFKA_TLS=$(address kafka-tls1),$(address kafka-tls2),$(address kafka-tls3)
+OUTBOXD_TEST_KAFKA_TLS_PROXIED=$(proxy_pair kafka-tls1),$(proxy_pair kafka-tls2),$(proxy_pair kafka-tls3)
+OUTBOXD_TEST_KAFKA_TLS_CERTIFICATES=$RUN/kafka-tls
 OUTBOXD_TEST_KAFKA_SECURE_PROXIED=$(proxy_pair kafka-secure)
 OUTBOXD_TEST_KAFKA_SECURE_CERTIFICATES=$RUN/kafka-secure/certificates
 OUTBOXD_TEST_KAFKA_LIBS=$(kafka_folder kafka)/libs
