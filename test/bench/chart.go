@@ -5,42 +5,52 @@ import (
 	"strings"
 )
 
-// chart draws backlog throughput as SVG: a bar for each median and a line for its range.
-// It returns "" if no backlog was measured with Debezium.
-func chart(samples []Sample) string {
-	const bar, gap, left, width = 18, 26, 150, 520
-	colors := map[string]string{byRawReader: "#9aa5b1", byOutboxd: "#1f7a5c", byDebezium: "#c8553d"}
-	longest := 0.0
-	for _, s := range samples {
-		if colors[s.Program] != "" {
-			longest = max(longest, rate(s))
-		}
-	}
+// chart draws the rates of the page's summary as SVG: a bar for each median, a line for its range, and a dashed line at 1.
+func chart(page string) string {
+	const pitch, bar, left, width = 24, 16, 230, 400
 	var body strings.Builder
-	y := 10
-	for _, w := range workloads {
-		if w.chartTitle == "" || len(filterSamples(samples, w.name, byDebezium)) == 0 {
+	y := 8
+	for _, panel := range []struct {
+		title    string
+		debezium bool
+		color    string
+	}{
+		{"outboxd's rate as a multiple of Debezium's", true, "#2e9470"},
+		{"outboxd's rate relative to a baseline", false, "#6b9ac4"},
+	} {
+		var labels []string
+		var ratios []spread
+		longest := 1.0
+		for _, h := range headlines {
+			s := h.ratio(page, rateColumn)
+			if s.median == 0 || (h.base == byDebezium) != panel.debezium {
+				continue
+			}
+			if !panel.debezium {
+				h.title += " / " + h.base
+			}
+			labels, ratios, longest = append(labels, h.title), append(ratios, s), max(longest, s.high)
+		}
+		if len(ratios) == 0 {
 			continue
 		}
-		fmt.Fprintf(&body, `<text x="0" y="%d" font-weight="bold">%s</text>`+"\n", y+12, w.chartTitle)
-		y += 20
-		for _, program := range []string{byRawReader, byOutboxd, byDebezium} {
-			s := spreadOf(filterSamples(samples, w.name, program), rate)
-			at := func(v float64) float64 { return left + v/longest*width }
-			middle := float64(y) + bar/2
-			fmt.Fprintf(&body, `<text x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+13, program)
-			fmt.Fprintf(&body, `<rect x="%d" y="%d" width="%.0f" height="%d" fill="%s"/>`, left, y, at(s.median)-left, bar-2, colors[program])
-			fmt.Fprintf(&body, `<line x1="%.0f" x2="%.0f" y1="%.0f" y2="%.0f" stroke="#222"/>`, at(s.low), at(s.high), middle-1, middle-1)
-			fmt.Fprintf(&body, `<text x="%.0f" y="%d">%s</text>`+"\n", at(s.high)+6, y+13, formatNumber(s.median))
-			y += bar
+		at := func(v float64) float64 { return left + v/longest*width }
+		fmt.Fprintf(&body, `<text x="10" y="%d" font-weight="bold">%s</text>`+"\n", y+14, panel.title)
+		y += pitch + 4
+		top := y - 4
+		for i, s := range ratios {
+			fmt.Fprintf(&body, `<text x="%d" y="%d" text-anchor="end">%s</text>`, left-8, y+12, labels[i])
+			fmt.Fprintf(&body, `<rect x="%d" y="%d" width="%.0f" height="%d" fill="%s"/>`, left, y, at(s.median)-left, bar, panel.color)
+			fmt.Fprintf(&body, `<line x1="%.0f" x2="%.0f" y1="%d" y2="%[3]d" stroke="#222"/>`, at(s.low), at(s.high), y+bar/2)
+			fmt.Fprintf(&body, `<text x="%d" y="%d" font-weight="bold">%s</text>`+"\n", left+width+12, y+12, formatMultiple(s.median))
+			y += pitch
 		}
-		y += gap - bar
-	}
-	if body.Len() == 0 {
-		return ""
+		fmt.Fprintf(&body, `<line x1="%.0f" x2="%.0[1]f" y1="%d" y2="%d" stroke="#555" stroke-dasharray="3 3"/>`, at(1), top, y-4)
+		fmt.Fprintf(&body, `<text x="%.0f" y="%d" text-anchor="middle" fill="#555">1×</text>`+"\n", at(1), y+9)
+		y += 18
 	}
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">
-<title>Events per second</title><rect width="100%%" height="100%%" fill="#fff"/>
+<title>Relative rates of outboxd</title><rect width="100%%" height="100%%" fill="#fff"/>
 %s</svg>
-`, left+width+80, y+6, body.String())
+`, left+width+70, y, body.String())
 }

@@ -18,9 +18,18 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// BenchmarkSteady measures commit-to-consumer latency at 1,000 events per second (one per
-// transaction) and at 5,000 (ten per transaction).
+// BenchmarkSteady measures commit-to-consumer latency at 1,000 events per second, one per transaction.
 func BenchmarkSteady(b *testing.B) {
+	steadyRounds(b, "steady-1000", steadyLoad{1000, 1, measured, insert})
+}
+
+// BenchmarkHighRate does the same at 5,000 events per second, ten per transaction.
+func BenchmarkHighRate(b *testing.B) {
+	steadyRounds(b, "steady-5000", steadyLoad{5000, 10, measured, insert})
+}
+
+func steadyRounds(b *testing.B, workloadName string, l steadyLoad) {
+	b.Helper()
 	one := func(program string, r relay) *contender {
 		return newContender(b, newPostgres(b), program, r) // separate databases, so that one run's load is not another's backlog
 	}
@@ -29,37 +38,32 @@ func BenchmarkSteady(b *testing.B) {
 		contenders = append(contenders, one(byDebezium+heap.suffix, debezium{heap: heap.size, lowLatency: true}))
 	}
 	contenders = append(contenders, contenders[0].rerun())
-	contenders[0].steady(b) // discarded: the first run on new servers is slower
+	contenders[0].steady(b, workloadName, l) // discarded: the first run on new servers is slower
 	for round := range *rounds {
 		for _, c := range contenders {
-			for _, s := range c.steady(b) {
-				record(b, round, s)
-			}
+			record(b, round, c.steady(b, workloadName, l))
 		}
 	}
 }
 
 const (
 	writers  = 8
-	warmUp   = 3 * time.Second // at each rate; not measured
+	warmUp   = 3 * time.Second // not measured
 	measured = 10 * time.Second
 )
 
-// steady resumes the relay, warms it up with a backlog, and measures it at both rates.
-func (c *contender) steady(b *testing.B) []Sample {
+// steady resumes the relay, warms it up with a backlog, and measures it under the load.
+func (c *contender) steady(b *testing.B, workloadName string, l steadyLoad) Sample {
 	b.Helper()
 	prefix := harness.Unique("steady-") + "."
-	harness.CreateTopics(b, partitions, prefix+backlogType, prefix+markerType, prefix+"steady-1000", prefix+"steady-5000")
+	harness.CreateTopics(b, partitions, prefix+backlogType, prefix+markerType, prefix+workloadName)
 	fillPostgres(b, c.db.(*harness.Postgres), backlogShape{n: min(*events, 100_000), perTx: 10})
 	p := c.start(b, c.dir, prefix)
 	defer stop(b, p)
 	c.ready(b, p)
 	insertMarker(b, c.db)
 	harness.NewTail(b, prefix+markerType).WaitRecords(b, 1)
-	return []Sample{
-		c.measureLatency(b, p, prefix, "steady-1000", steadyLoad{1000, 1, measured, insert}),
-		c.measureLatency(b, p, prefix, "steady-5000", steadyLoad{5000, 10, measured, insert}),
-	}
+	return c.measureLatency(b, p, prefix, workloadName, l)
 }
 
 // steadyLoad is a fixed rate of events.

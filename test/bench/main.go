@@ -41,10 +41,8 @@ func write(results, dir string) error {
 	if err != nil {
 		return fmt.Errorf("update %s: %w", file, err)
 	}
-	if svg := chart(samples); svg != "" {
-		if err := os.WriteFile(filepath.Join(dir, "performance.svg"), []byte(svg), 0o644); err != nil {
-			return err
-		}
+	if err := os.WriteFile(filepath.Join(dir, "performance.svg"), []byte(chart(page)), 0o644); err != nil {
+		return err
 	}
 	return os.WriteFile(file, []byte(page), 0o644)
 }

@@ -15,49 +15,58 @@ type column struct {
 
 // workload describes one table of docs/performance.md.
 type workload struct {
-	name       string // matches Sample.Workload and the table's marker
-	benchmark  string // without the prefix "Benchmark"
-	chartTitle string // set for backlogs, which are charted and checked for delivery errors
-	columns    []column
+	name      string // matches Sample.Workload and the table's marker
+	benchmark string // without the prefix "Benchmark"
+	readBack  bool   // the table shows delivery errors
+	columns   []column
 }
+
+// The columns that the summary reads.
+const (
+	rateColumn       = "events/s"
+	totalCPUColumn   = "including startup"
+	cpuPercentColumn = "CPU, % of a core"
+	peakRSSColumn    = "peak RSS, MiB"
+	p50Column        = "p50, ms"
+)
 
 var (
 	backlogColumns = []column{
-		{"events/s", rate}, {"CPU s per million events", cpuPerMillion}, {"including startup", cpuWithStartup},
-		{"peak RSS, MiB", peakRSS}, {"allocations per event", allocations},
+		{rateColumn, rate}, {"CPU s per million events", cpuPerMillion}, {totalCPUColumn, cpuWithStartup},
+		{peakRSSColumn, peakRSS}, {"allocations per event", allocations},
 	}
-	snapshotColumns    = []column{{"events/s", rate}, {"CPU s per million events", cpuPerMillion}, {"peak RSS, MiB", peakRSS}, {"allocations per event", allocations}}
-	latencyColumns     = []column{{"p50, ms", p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS}}
+	snapshotColumns    = []column{{rateColumn, rate}, {"CPU s per million events", cpuPerMillion}, {peakRSSColumn, peakRSS}, {"allocations per event", allocations}}
+	latencyColumns     = []column{{p50Column, p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS}}
 	maintenanceColumns = []column{
-		{"events/s", rate}, {"p50, ms", p50}, {"p99, ms", p99}, {"CPU, % of a core", cpuPercent}, {"peak RSS, MiB", peakRSS},
+		{rateColumn, rate}, {p50Column, p50}, {"p99, ms", p99}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS},
 		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }}, {"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
 	}
-	idleColumns  = []column{{"CPU, % of a core", cpuPercent}, {"RSS, MiB", rss}}
+	idleColumns  = []column{{cpuPercentColumn, cpuPercent}, {"RSS, MiB", rss}}
 	startColumns = []column{{"seconds", startupTime}, {"CPU s", func(s Sample) float64 { return s.StartCPU }}}
-	scanColumns  = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {"peak RSS, MiB", peakRSS}}
+	scanColumns  = []column{{"seconds", func(s Sample) float64 { return s.Elapsed }}, {"CPU s", func(s Sample) float64 { return s.CPU }}, {peakRSSColumn, peakRSS}}
 )
 
 var workloads = []workload{
-	{"postgres-backlog", "PostgresBacklog", "Postgres backlog", backlogColumns},
-	{"postgres-backlog-single", "PostgresSingleBacklog", "Postgres backlog, one event per transaction", backlogColumns},
-	{"mysql-backlog", "MySQLBacklog", "MySQL backlog", backlogColumns},
-	{"avro-backlog", "AvroBacklog", "Avro backlog", backlogColumns},
-	{"production", "Production", "Production", backlogColumns},
-	{"large-payloads", "LargePayloads", "16 KiB payloads", backlogColumns},
-	{"partitions", "Partitions", "Partitions", backlogColumns},
-	{"snapshot", "Snapshot", "Snapshot", snapshotColumns},
-	{"start", "Start", "", startColumns},
-	{"steady-1000", "Steady", "", latencyColumns},
-	{"steady-5000", "Steady", "", latencyColumns},
-	{"recover-postgres", "RecoverPostgres", "", scanColumns},
-	{"recover-mysql", "RecoverMySQL", "", scanColumns},
-	{"recover-growth", "RecoverGrowth", "", scanColumns},
-	{"maintenance-postgres", "Maintenance", "", maintenanceColumns},
-	{"maintenance-mysql", "Maintenance", "", maintenanceColumns},
-	{"idle", "Idle", "", idleColumns},
-	{"foreign-postgres", "Idle", "", idleColumns},
-	{"foreign-mysql", "ForeignMySQL", "", scanColumns},
-	{"growth", "Growth", "", backlogColumns},
+	{"postgres-backlog", "PostgresBacklog", true, backlogColumns},
+	{"postgres-backlog-single", "PostgresSingleBacklog", true, backlogColumns},
+	{"mysql-backlog", "MySQLBacklog", true, backlogColumns},
+	{"avro-backlog", "AvroBacklog", true, backlogColumns},
+	{"production", "Production", true, backlogColumns},
+	{"large-payloads", "LargePayloads", true, backlogColumns},
+	{"partitions", "Partitions", true, backlogColumns},
+	{"snapshot", "Snapshot", true, snapshotColumns},
+	{"start", "Start", false, startColumns},
+	{"steady-1000", "Steady", false, latencyColumns},
+	{"steady-5000", "HighRate", false, latencyColumns},
+	{"recover-postgres", "RecoverPostgres", false, scanColumns},
+	{"recover-mysql", "RecoverMySQL", false, scanColumns},
+	{"recover-growth", "RecoverGrowth", false, scanColumns},
+	{"maintenance-postgres", "Maintenance", false, maintenanceColumns},
+	{"maintenance-mysql", "Maintenance", false, maintenanceColumns},
+	{"idle", "Idle", false, idleColumns},
+	{"foreign-postgres", "Idle", false, idleColumns},
+	{"foreign-mysql", "ForeignMySQL", false, scanColumns},
+	{"growth", "Growth", false, backlogColumns},
 }
 
 // ratioRows lists the pairs of programs that get a row of ratios.
@@ -67,23 +76,38 @@ var ratioRows = [][2]string{
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
 
-// updatePage replaces the marked table of each workload that has samples. The prose and the
+func ratioLabel(program, base string) string { return "*" + program + " / " + base + "*" }
+
+// updatePage replaces the marked table of each workload that has samples, and the summary. The prose and the
 // other tables are kept, so a partial run does not discard earlier results.
 func updatePage(page string, samples []Sample) (string, error) {
-	const end = "<!-- /bench -->"
 	for _, w := range workloads {
 		if len(programs(samples, w.name)) == 0 {
 			continue
 		}
-		begin := "<!-- bench:" + w.name + " -->\n"
-		before, rest, _ := strings.Cut(page, begin)
-		old, after, found := strings.Cut(rest, end)
-		if !found || strings.Contains(old, "<!-- bench:") {
-			return "", fmt.Errorf("the page has no markers for the table %s", w.name)
+		var err error
+		if page, err = replaceSection(page, w.name, w.table(samples)+"\n"+w.caption(samples)+"\n"); err != nil {
+			return "", err
 		}
-		page = before + begin + w.table(samples) + "\n" + w.caption(samples) + "\n" + end + after
 	}
-	return page, nil
+	return replaceSection(page, "summary", summary(page))
+}
+
+func replaceSection(page, name, text string) (string, error) {
+	before, _, after, found := cutSection(page, name)
+	if !found {
+		return "", fmt.Errorf("the page has no markers for the table %s", name)
+	}
+	return before + text + after, nil
+}
+
+// cutSection slices the page around the text between a table's markers.
+func cutSection(page, name string) (before, section, after string, found bool) {
+	const end = "<!-- /bench -->"
+	begin := "<!-- bench:" + name + " -->\n"
+	before, rest, _ := strings.Cut(page, begin)
+	section, after, found = strings.Cut(rest, end)
+	return before + begin, section, end + after, found && !strings.Contains(section, "<!-- bench:")
 }
 
 func (w workload) table(samples []Sample) string {
@@ -91,8 +115,7 @@ func (w workload) table(samples []Sample) string {
 	for _, c := range w.columns {
 		header = append(header, c.name)
 	}
-	checked := w.chartTitle != ""
-	if checked {
+	if w.readBack {
 		header = append(header, "missing, duplicated, reordered")
 	}
 	var b strings.Builder
@@ -102,7 +125,7 @@ func (w workload) table(samples []Sample) string {
 		for _, c := range w.columns {
 			row = append(row, cell(c.figure))
 		}
-		if checked {
+		if w.readBack {
 			row = append(row, errorCounts)
 		}
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
@@ -117,7 +140,7 @@ func (w workload) table(samples []Sample) string {
 	for _, pair := range ratioRows {
 		runs, base := filterSamples(samples, w.name, pair[0]), filterSamples(samples, w.name, pair[1])
 		if len(runs) > 0 && len(base) > 0 {
-			writeRow("*"+pair[0]+" / "+pair[1]+"*", "", func(f figure) string { return ratio(runs, base, f).text(formatRatio) })
+			writeRow(ratioLabel(pair[0], pair[1]), "", func(f figure) string { return ratio(runs, base, f).text(formatRatio) })
 		}
 	}
 	return b.String()

@@ -32,7 +32,7 @@ func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 		before = "intro\n<!-- bench:postgres-backlog -->\n"
 		after  = "<!-- /bench -->\nprose\n<!-- bench:idle -->\nearlier results\n<!-- /bench -->\n"
 	)
-	page, err := updatePage(before+"stale\n"+after, backlogRounds())
+	page, err := updatePage(section("summary", "")+before+"stale\n"+after, backlogRounds())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestUpdatePageReplacesOnlyMeasuredTables(t *testing.T) {
 			t.Errorf("missing %q in\n%s", want, page)
 		}
 	}
-	if _, err := updatePage(before+"<!-- bench:idle -->\n<!-- /bench -->\n", backlogRounds()); err == nil {
+	if _, err := updatePage(section("summary", "")+before+"<!-- bench:idle -->\n<!-- /bench -->\n", backlogRounds()); err == nil {
 		t.Error("updatePage accepted a table without an end marker")
 	}
 }
@@ -71,15 +71,57 @@ func TestWriteUpdatesEveryTableOfTheManual(t *testing.T) {
 	if got := strings.Count(string(page), "a test machine"); err != nil || got != len(workloads) {
 		t.Errorf("updated %d of %d tables: %v", got, len(workloads), err)
 	}
-	if _, err := os.Stat(filepath.Join(dir, "performance.svg")); err == nil {
-		t.Error("an empty chart was written")
+	if _, err := os.Stat(filepath.Join(dir, "performance.svg")); err != nil {
+		t.Error(err)
 	}
 }
 
-func TestChartDrawsMedians(t *testing.T) {
+func section(name, text string) string {
+	return "<!-- bench:" + name + " -->\n" + text + "<!-- /bench -->\n"
+}
+
+// twoRuns returns a page that was updated with the Postgres backlog, and later with two other workloads alone.
+func twoRuns(t *testing.T) string {
+	t.Helper()
+	page := section("summary", "") + section("postgres-backlog", "") + section("partitions", "") + section("steady-1000", "")
+	later := []Sample{
+		{Workload: "steady-1000", Program: byOutboxd, Elapsed: 10, CPU: 1, P50: 2, PeakRSS: 30},
+		{Workload: "steady-1000", Program: byDebezium, Elapsed: 10, CPU: 8, P50: 9},
+	}
+	for round, took := range []float64{2, 1, 1.25} {
+		later = append(later,
+			Sample{Workload: "partitions", Program: byFewPartitions, Round: round, Events: 1000, Elapsed: 1, CPU: 1, PeakRSS: 41},
+			Sample{Workload: "partitions", Program: byManyPartitions, Round: round, Events: 1000, Elapsed: took, CPU: took, PeakRSS: 1044})
+	}
+	for _, samples := range [][]Sample{backlogRounds(), later} {
+		var err error
+		if page, err = updatePage(page, samples); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return page
+}
+
+func TestSummaryCoversEarlierRuns(t *testing.T) {
 	t.Parallel()
-	svg := chart(backlogRounds())
-	for _, want := range []string{`width="473"`, ">227,000<", ">182,000<", ">36,400<"} {
+	_, got, _, _ := cutSection(twoRuns(t), "summary")
+	for _, want := range []string{
+		"| Postgres backlog | Debezium | **5×** the rate | 1/15 | 40 MiB |\n",
+		"| Postgres backlog | raw reader | **0.8×** the rate |  | 40 MiB |\n",
+		"| 1,000 partitions | 6 partitions | **0.8×** the rate | 1.3× | 1040 MiB |\n",
+		"| Steady 1,000 events/s | Debezium | **1/4.5** the median latency | 1/8 | 30 MiB |\n",
+		"| Postgres snapshot | COPY | not measured |  |  |\n",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("missing %q in\n%s", want, got)
+		}
+	}
+}
+
+func TestChartDrawsMediansAndRanges(t *testing.T) {
+	t.Parallel()
+	svg := chart(twoRuns(t))
+	for _, want := range []string{`width="400"`, ">5×<", ">1,000 partitions / 6 partitions<", `width="320"`, `x1="430" x2="630"`} {
 		if !strings.Contains(svg, want) {
 			t.Errorf("missing %s in\n%s", want, svg)
 		}
