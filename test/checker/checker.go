@@ -55,7 +55,7 @@ func Check(events []Event, records []Record) *Report {
 	for i := range records {
 		rec := &records[i]
 		r.checkPartition(rec)
-		e := byID[eventID{rec.Topic, string(rec.id())}]
+		e := byID[eventID{rec.Topic, string(rec.ID())}]
 		if e == nil {
 			r.Phantom.add("%s: no committed row has this id", rec)
 			continue
@@ -170,8 +170,8 @@ func formatHeaders(hs []Header) string {
 	return s
 }
 
-// id returns the event ID from the "id" or "ce_id" header.
-func (rec *Record) id() []byte {
+// ID returns the event ID from the "id" or "ce_id" header.
+func (rec *Record) ID() []byte {
 	for _, h := range rec.Headers {
 		if h.Name == "id" || h.Name == "ce_id" {
 			return h.Value
@@ -181,7 +181,7 @@ func (rec *Record) id() []byte {
 }
 
 func (rec *Record) String() string {
-	return fmt.Sprintf("%s/%d@%d key %q id %q", rec.Topic, rec.Partition, rec.Offset, rec.Key, rec.id())
+	return fmt.Sprintf("%s/%d@%d key %q id %q", rec.Topic, rec.Partition, rec.Offset, rec.Key, rec.ID())
 }
 
 func (e *Event) String() string {

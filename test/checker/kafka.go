@@ -64,7 +64,7 @@ func ReadTopics(ctx context.Context, brokers []string, level Isolation, topics .
 				return
 			}
 			if !r.Attrs.IsControl() {
-				records = append(records, record(r, partitions[r.Topic]))
+				records = append(records, NewRecord(r, partitions[r.Topic]))
 			}
 		})
 	}
@@ -114,7 +114,8 @@ func listOffsets(ctx context.Context, list func(context.Context, ...string) (kad
 	}
 }
 
-func record(r *kgo.Record, partitions int32) Record {
+// NewRecord converts a consumed record of a topic that has the given number of partitions.
+func NewRecord(r *kgo.Record, partitions int32) Record {
 	rec := Record{
 		Topic: r.Topic, Partition: r.Partition, Partitions: partitions, Offset: r.Offset,
 		Key: r.Key, Value: r.Value, Timestamp: r.Timestamp,

@@ -13,14 +13,10 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// callOnSlots calls a SQL function for each of the database's slots. It retries, because a slot may stay active briefly
-// after the connector stops.
+// callOnSlots calls a SQL function for each of the database's slots.
 func (f *fixture) callOnSlots(call string) {
 	f.t.Helper()
-	harness.Eventually(f.t, call, func() bool {
-		_, err := f.db.SQL().ExecContext(f.t.Context(), "SELECT "+call+" FROM pg_replication_slots WHERE database = current_database()")
-		return err == nil
-	})
+	f.db.(*harness.Postgres).CallOnSlots(f.t, call)
 }
 
 // queryString runs a query that returns one value, as the administrator.
@@ -111,15 +107,4 @@ func (f *fixture) insertUncommitted() *sql.Tx {
 }
 
 // losePosition drops the connector's slot or purges the server's binlogs.
-func (f *fixture) losePosition() {
-	f.t.Helper()
-	if m, ok := f.db.(*harness.MySQL); ok {
-		m.PurgeLogs(f.t)
-		return
-	}
-	harness.Eventually(f.t, "the slot is dropped", func() bool {
-		f.db.KillLogReaders(f.t)
-		_, err := f.db.SQL().ExecContext(f.t.Context(), "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
-		return err == nil
-	})
-}
+func (f *fixture) losePosition() { f.t.Helper(); f.db.LosePosition(f.t) }

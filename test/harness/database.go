@@ -51,6 +51,8 @@ type Database interface {
 	CommittedEvents(t testing.TB, table checker.Table) []checker.Event
 	// KillLogReaders terminates this database's replication connections and returns how many there were.
 	KillLogReaders(t testing.TB) int
+	// LosePosition drops the database's slots or purges the server's binlogs.
+	LosePosition(t testing.TB)
 }
 
 // NewDatabase creates a database on one of the services listed in test/services/README.md.

@@ -182,6 +182,9 @@ type Tail struct {
 	records int
 	ids     map[string]struct{}
 	fetched chan struct{} // closed and replaced after each fetch
+
+	partitions int32            // of each topic; 0 unless the Tail keeps records
+	kept       []checker.Record // since the last Take
 }
 
 // NewTail starts a Tail that runs until the end of the test.
@@ -193,6 +196,12 @@ func NewTail(t testing.TB, topics ...string) *Tail {
 // NewTailAt is like NewTail with the given isolation level.
 func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	t.Helper()
+	return NewRecordingTail(t, level, 0, topics...)
+}
+
+// NewRecordingTail is like NewTailAt, and keeps the records for Take. Each topic has the given number of partitions.
+func NewRecordingTail(t testing.TB, level checker.Isolation, partitions int32, topics ...string) *Tail {
+	t.Helper()
 	isolation := kgo.ReadUncommitted()
 	if level == checker.Committed {
 		isolation = kgo.ReadCommitted()
@@ -203,7 +212,7 @@ func NewTailAt(t testing.TB, level checker.Isolation, topics ...string) *Tail {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tail := &Tail{ids: make(map[string]struct{}), fetched: make(chan struct{})}
+	tail := &Tail{ids: make(map[string]struct{}), fetched: make(chan struct{}), partitions: partitions}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -224,6 +233,9 @@ func (tail *Tail) count(fetches kgo.Fetches) {
 	defer tail.mu.Unlock()
 	fetches.EachRecord(func(r *kgo.Record) {
 		tail.records++
+		if tail.partitions > 0 {
+			tail.kept = append(tail.kept, checker.NewRecord(r, tail.partitions))
+		}
 		for _, h := range r.Headers {
 			if h.Key == "id" {
 				tail.ids[r.Topic+"\x00"+string(h.Value)] = struct{}{}
@@ -239,6 +251,23 @@ func (tail *Tail) Counts() (records, events int) {
 	tail.mu.Lock()
 	defer tail.mu.Unlock()
 	return tail.records, len(tail.ids)
+}
+
+// Has reports whether the event has been consumed.
+func (tail *Tail) Has(e checker.Event) bool {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	_, ok := tail.ids[e.Topic+"\x00"+string(e.ID)]
+	return ok
+}
+
+// Take returns the records that a recording Tail has consumed since the last call.
+func (tail *Tail) Take() []checker.Record {
+	tail.mu.Lock()
+	defer tail.mu.Unlock()
+	records := tail.kept
+	tail.kept = nil
+	return records
 }
 
 // WaitRecords waits until a total of n records has been consumed.

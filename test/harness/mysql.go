@@ -208,6 +208,9 @@ func (m *MySQL) PurgeLogs(t testing.TB) {
 	m.PurgeLogsTo(t, newest)
 }
 
+// LosePosition implements Database.
+func (m *MySQL) LosePosition(t testing.TB) { t.Helper(); m.PurgeLogs(t) }
+
 // PurgeLogsTo deletes the binlogs before file. It retries, because the server keeps a binlog that is being read and is
 // slow to notice that a reader has disconnected.
 func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
@@ -222,6 +225,9 @@ func (m *MySQL) PurgeLogsTo(t testing.TB, file string) {
 
 // remove drops the account and the database, and kills the account's connections.
 func (m *MySQL) remove(t testing.TB) {
+	if isDisposable(t, m.service) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	db := m.open(t, "")

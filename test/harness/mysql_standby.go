@@ -67,25 +67,45 @@ func (m *MySQL) createTablesSQL(t testing.TB) (statements []string) {
 // startReplicationSQL returns the statements that make a new server replicate from the end of m's binlog.
 func (m *MySQL) startReplicationSQL(t testing.TB) []string {
 	t.Helper()
+	if m.isMariaDB() {
+		return append([]string{"RESET MASTER", fmt.Sprintf("SET GLOBAL gtid_slave_pos = '%s'", m.queryString(t, "SELECT @@global.gtid_binlog_pos"))}, m.followSQL(t)...)
+	}
+	reset := "RESET MASTER"
+	if AtLeast(t, m.service, "8.4") {
+		reset = "RESET BINARY LOGS AND GTIDS"
+	}
+	return append([]string{reset, fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.queryString(t, "SELECT @@global.gtid_executed"))}, m.followSQL(t)...)
+}
+
+// followSQL returns the statements that make a server a read-only replica of m's, from the GTIDs that it has.
+func (m *MySQL) followSQL(t testing.TB) []string {
+	t.Helper()
 	host, port, err := net.SplitHostPort(m.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if m.isMariaDB() {
 		return []string{
-			"RESET MASTER", fmt.Sprintf("SET GLOBAL gtid_slave_pos = '%s'", m.queryString(t, "SELECT @@global.gtid_binlog_pos")),
 			fmt.Sprintf("CHANGE MASTER TO MASTER_HOST = '%s', MASTER_PORT = %s, MASTER_USER = '%s', MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_SSL = 0", host, port, m.admin),
 			"START SLAVE", "SET GLOBAL read_only = ON",
 		}
 	}
-	reset := "RESET MASTER"
-	if AtLeast(t, m.service, "8.4") {
-		reset = "RESET BINARY LOGS AND GTIDS"
-	}
 	return []string{
-		reset, fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", m.queryString(t, "SELECT @@global.gtid_executed")),
-		fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '%s', SOURCE_PORT = %s, SOURCE_USER = '%s', SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, GET_SOURCE_PUBLIC_KEY = 1", host, port, m.admin),
+		fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '%s', SOURCE_PORT = %s, SOURCE_USER = '%s', SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, GET_SOURCE_PUBLIC_KEY = 1", host, port, m.admin),
 		"START REPLICA", "SET GLOBAL read_only = ON",
+	}
+}
+
+// RebuildStandby replaces the data of a stopped MySQL server, such as the former primary, with a copy of m's, and starts
+// it as m's replica. It is never writable. MariaDB is not supported.
+func (m *MySQL) RebuildStandby(t testing.TB, standby *MySQL) {
+	t.Helper()
+	copyData(t, m.service, standby.service, "auto.cnf", "*.pid") // auto.cnf holds the server's UUID
+	Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--read-only")
+	Ctl(t, "start", standby.service)
+	Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "")
+	for _, statement := range m.followSQL(t) {
+		standby.Exec(t, statement)
 	}
 }
 

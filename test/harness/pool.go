@@ -29,7 +29,7 @@ func Exclusive(t testing.TB, services ...string) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			if !t.Failed() && pool.put(s) {
+			if !t.Failed() && !s.disposable && pool.put(s) {
 				return
 			}
 			if err := s.discard(); err != nil {
@@ -42,7 +42,24 @@ func Exclusive(t testing.TB, services ...string) {
 				Setenv(t, variable(name), address)
 			}
 		}
+		if pair := s.variables[variable(service)+"_PROXIED"]; pair != "" {
+			Setenv(t, variable(service)+"_PROXIED", pair)
+		}
 	}
+}
+
+// Disposable is like Exclusive, but the servers are discarded afterwards, so the test may leave them in any state.
+func Disposable(t testing.TB, services ...string) {
+	t.Helper()
+	Exclusive(t, services...)
+	for _, service := range services {
+		exclusive.all(t)[service].disposable = true
+	}
+}
+
+func isDisposable(t testing.TB, service string) bool {
+	s := exclusive.all(t)[service]
+	return s != nil && s.disposable
 }
 
 var (
@@ -57,6 +74,8 @@ type server struct {
 	dir       string            // data and logs
 	env       []string          // points ctl at the block and the directory
 	variables map[string]string // the addresses in the block
+
+	disposable bool // no later test gets it
 }
 
 // The blocks of ports, as offsets from test/services/names.sh's base. Lower offsets are for the shared servers,

@@ -135,6 +135,23 @@ func (p *Postgres) KillLogReaders(t testing.TB) int {
 		WHERE database = current_database() AND active_pid IS NOT NULL`))
 }
 
+// LosePosition implements Database.
+func (p *Postgres) LosePosition(t testing.TB) {
+	t.Helper()
+	p.CallOnSlots(t, "pg_drop_replication_slot(slot_name)")
+}
+
+// CallOnSlots calls a SQL function for each of the database's slots. It terminates their readers first, and retries
+// because a slot stays active briefly afterwards.
+func (p *Postgres) CallOnSlots(t testing.TB, call string) {
+	t.Helper()
+	Eventually(t, call, func() bool {
+		p.KillLogReaders(t)
+		_, err := p.db.ExecContext(t.Context(), "SELECT "+call+" FROM pg_replication_slots WHERE database = current_database()")
+		return err == nil
+	})
+}
+
 // RetainedWAL returns how many bytes of WAL this database's slots have not confirmed.
 func (p *Postgres) RetainedWAL(t testing.TB) int64 {
 	t.Helper()
@@ -160,6 +177,9 @@ func (p *Postgres) connect(t testing.TB, u *url.URL) *pgx.Conn {
 
 // remove drops the database's slots and the database.
 func (p *Postgres) remove(t testing.TB) {
+	if isDisposable(t, p.service) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, p.admin.String())

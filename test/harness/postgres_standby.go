@@ -2,6 +2,7 @@ package harness
 
 import (
 	"database/sql"
+	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -20,7 +21,9 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	}
 	t.Cleanup(func() {
 		Ctl(t, "discard", service)
-		p.DropStandbySlot(t)
+		if !isDisposable(t, p.service) {
+			p.DropStandbySlot(t)
+		}
 	})
 	Ctl(t, "start", service)
 	s := &Postgres{Name: p.Name, service: service, admin: admin}
@@ -29,6 +32,26 @@ func (p *Postgres) Standby(t testing.TB) *Postgres {
 	}
 	t.Cleanup(func() { _ = s.db.Close() })
 	return s
+}
+
+// RebuildStandby replaces the data of a stopped server, such as the former primary, with a copy of p's, and starts it as
+// p's standby.
+func (p *Postgres) RebuildStandby(t testing.TB, standby *Postgres) {
+	t.Helper()
+	p.DropStandbySlot(t)
+	p.Exec(t, `SELECT pg_create_physical_replication_slot('standby', true)`)
+	dir := copyData(t, p.service, standby.service, "postmaster.pid", "pg_replslot/*")
+	appendFile(t, filepath.Join(dir, "standby.signal"), "")
+	appendFile(t, filepath.Join(dir, "postgresql.auto.conf"), fmt.Sprintf(`
+primary_conninfo = 'host=%s port=%s user=postgres dbname=postgres application_name=standby'
+primary_slot_name = 'standby'
+hot_standby_feedback = on
+wal_receiver_status_interval = 1s
+`, p.admin.Hostname(), p.admin.Port()))
+	if AtLeast(t, p.service, "17") {
+		appendFile(t, filepath.Join(dir, "postgresql.auto.conf"), "sync_replication_slots = on\n")
+	}
+	Ctl(t, "start", standby.service)
 }
 
 // DropStandbySlot drops the standby's physical slot, so that it receives no more WAL.

@@ -26,6 +26,7 @@ type Command struct {
 	Dir    string            // working directory; defaults to a new one
 	User   uint32            // user ID; 0 means the test's user
 	Memory uint64            // cgroup limit in bytes, or 0 for none; approximated by GOMEMLIMIT without cgroups
+	OnLine func(Line)        // called for each line of the log, which a failed test then does not print
 }
 
 // Process is a started binary. It is killed at the end of the test.
@@ -37,6 +38,7 @@ type Process struct {
 	stdout   bytes.Buffer
 	done     chan struct{} // closed once the process has exited and its output has been read
 	canaries canaries
+	onLine   func(Line)
 
 	mu       sync.Mutex
 	log      []Line
@@ -56,7 +58,7 @@ type Line struct {
 // its secrets or a payload.
 func Start(t testing.TB, c Command) *Process {
 	t.Helper()
-	p := &Process{Dir: c.Dir, done: make(chan struct{}), newLine: make(chan struct{})}
+	p := &Process{Dir: c.Dir, onLine: c.OnLine, done: make(chan struct{}), newLine: make(chan struct{})}
 	if p.Dir == "" {
 		p.Dir = t.TempDir()
 	}
@@ -113,7 +115,7 @@ func Start(t testing.TB, c Command) *Process {
 		if report := p.raceReport(); report != "" {
 			t.Errorf("the binary has a data race:\n%s", report)
 		}
-		if t.Failed() {
+		if t.Failed() && c.OnLine == nil {
 			t.Logf("log of process %d:\n%s", p.cmd.Process.Pid, p.Log())
 		}
 	})
@@ -172,6 +174,9 @@ func (p *Process) add(text string) {
 	if json.Unmarshal([]byte(text), &line.Fields) == nil {
 		line.Level, _ = line.Fields["level"].(string)
 		line.Msg, _ = line.Fields["msg"].(string)
+	}
+	if p.onLine != nil {
+		p.onLine(line)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

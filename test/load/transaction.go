@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Table describes how to insert into an outbox table.
@@ -97,6 +98,9 @@ func (l *Load) transaction(ctx context.Context, random *rand.Rand, n int) (commi
 			return false, fmt.Errorf("insert: %w", err)
 		}
 		n -= rows
+	}
+	if l.cfg.LongTransactions > 0 && random.IntN(50) == 0 {
+		pause(ctx, time.Duration(random.Int64N(int64(l.cfg.LongTransactions))))
 	}
 	if !l.cfg.SingleTransaction && random.IntN(5) == 0 {
 		return false, raw.Rollback()

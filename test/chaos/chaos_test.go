@@ -1,0 +1,125 @@
+// Package chaos injects seeded mixes of faults into real servers while outboxd publishes. See docs/chaos.md.
+//
+// A run is a series of rounds. A round starts the writers, injects overlapping faults, ends them, repairs any stop as an
+// operator would, and then compares the new rows with Kafka. One goroutine does all of this, so the seed determines the
+// order of the steps.
+package chaos
+
+import (
+	"flag"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/test/faultproxy"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+var (
+	seedFlag     = flag.Uint64("seed", 0, "selects the faults, their order and their timing (default: random)")
+	durationFlag = flag.Duration("duration", 30*time.Second, "no round starts after this time")
+	databaseFlag = flag.String("database", "postgres,mysql", "the databases, which run at the same time")
+	faultsFlag   = flag.String("faults", "", "a regular expression that selects kinds of faults (default: all)")
+	logsFlag     = flag.String("logs", "../../bin/chaos", "the directory for each run's history and outboxd's logs")
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+func TestChaos(t *testing.T) {
+	seed := *seedFlag
+	if seed == 0 {
+		seed = 1 + rand.Uint64N(1_000_000)
+	}
+	for service := range strings.SplitSeq(*databaseFlag, ",") {
+		t.Run(service, func(t *testing.T) {
+			t.Parallel()
+			r := newRun(t, service, seed)
+			defer r.printSummary()
+			for end := time.Now().Add(*durationFlag); time.Now().Before(end); {
+				r.playRound()
+			}
+			r.finish()
+		})
+	}
+}
+
+// broker is the single broker that has a listener for a proxy. outboxd uses that listener, without authentication.
+const broker = "kafka-secure"
+
+// run is the state of one run on one database.
+type run struct {
+	t       *testing.T
+	seed    uint64
+	history *history
+	deck    *deck
+
+	primary, standby harness.Database
+	kafkaProxy       *faultproxy.Proxy
+	writers          writers
+	// The resident host's processes live through the whole run, so that a leak shows. Those of the transient host are
+	// killed, restarted and reconfigured.
+	resident, transient *host
+	connectors          []*connector
+
+	round   round
+	checked int64           // rows up to this id were checked in earlier rounds
+	undone  map[string]bool // ids of the rows that a failover lost
+	totals  totals
+}
+
+func newRun(t *testing.T, service string, seed uint64) *run {
+	if service != "postgres" && service != "mysql" {
+		t.Fatalf("-database %s: want postgres or mysql", service)
+	}
+	if service == "postgres" && !harness.AtLeast(t, service, "17") {
+		t.Fatal("failover slots need Postgres 17 or later")
+	}
+	r := &run{t: t, seed: seed, deck: newDeck(t, service, seed), undone: map[string]bool{}, totals: newTotals()}
+	r.history = newHistory(t, service, seed)
+	harness.Disposable(t, broker, service)
+	harness.Setenv(t, "OUTBOXD_TEST_KAFKA", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE"))
+	advertised, upstream, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
+	r.kafkaProxy = newProxy(t, advertised, upstream)
+	r.createDatabase(service)
+	r.resident, r.transient = r.newHost("resident"), r.newHost("transient")
+	r.connectors = []*connector{r.newConnector(atLeastOnce), r.newConnector(exactlyOnce)}
+	for _, c := range r.connectors {
+		r.start(c.resident)
+		c.resident.process.WaitActive(t)
+		r.start(c.transient)
+		c.transient.process.WaitReady(t)
+	}
+	return r
+}
+
+func newProxy(t *testing.T, addr, target string) *faultproxy.Proxy {
+	t.Helper()
+	proxy, err := faultproxy.Listen(addr, target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(proxy.Close)
+	return proxy
+}
+
+// finish checks the whole run.
+func (r *run) finish() {
+	r.checkResources()
+	for _, c := range r.connectors {
+		r.verify(c)
+		c.transient.process.Stop(r.t)
+		c.resident.process.Stop(r.t)
+		r.checkTopics(c)
+	}
+}
+
+// fail ends the run. The log gets the status and the goroutines of every instance.
+func (r *run) fail(format string, args ...any) {
+	r.t.Helper()
+	r.history.printf("FAILURE: "+format, args...)
+	for _, in := range r.instances() {
+		in.dump(r.history)
+	}
+	r.t.Fatalf("round %d failed; the log is %s. Repeat with: %s", r.round.number, r.history.path, r.repeatCommand())
+}

@@ -1,0 +1,136 @@
+package chaos
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/test/faultproxy"
+	"github.com/outboxd/outboxd/test/harness"
+)
+
+// failOver kills the primary under load. The standby has everything that was published: on Postgres because of
+// synchronized_standby_slots, and on MySQL because outboxd's links are stalled first.
+func (r *run) failOver(*rand.Rand) func() {
+	r.waitForStandby()
+	r.justifyUnsyncedSlots()
+	if r.mysql() != nil {
+		r.eachDatabaseLink(func(p *faultproxy.Proxy) { p.Stall(faultproxy.ToClient) })
+		time.Sleep(300 * time.Millisecond) // transactions reach the binlog before they count as executed
+		r.waitForStandby()
+	}
+	harness.Ctl(r.t, "kill", r.primary.Service())
+	r.eachDatabaseLink(func(p *faultproxy.Proxy) { p.Cut(); p.Heal() })
+	r.stopWriters()
+	r.promote()
+	r.startWriters()
+	return r.rebuildStandby
+}
+
+// switchOver follows the documented steps. A former MySQL primary stays up, read-only, until it is rebuilt.
+func (r *run) switchOver(*rand.Rand) func() {
+	r.stopWriters()
+	former := r.primary.Service()
+	if r.mysql() != nil {
+		r.exec("SET GLOBAL read_only = ON")
+	}
+	r.waitForStandby()
+	r.justifyUnsyncedSlots()
+	if r.postgres() != nil {
+		harness.Ctl(r.t, "stop", former)
+	}
+	r.promote()
+	r.startWriters()
+	return func() {
+		if r.mysql() != nil {
+			harness.Ctl(r.t, "kill", former)
+		}
+		r.rebuildStandby()
+	}
+}
+
+// failOverToLaggingStandby loses the last transactions, which Kafka may already hold.
+func (r *run) failOverToLaggingStandby(random *rand.Rand) func() {
+	r.justify("diverged", "position_lost")
+	r.waitForStandby()
+	if pg := r.postgres(); pg != nil {
+		r.setPostgres("synchronized_standby_slots", "")
+		pg.DropStandbySlot(r.t)
+	} else {
+		r.standby.(*harness.MySQL).StopReplication(r.t)
+	}
+	r.insert(0)
+	time.Sleep(between(random, 0, 2*time.Second))
+	r.stopWriters()
+	before, last := r.newRows(), r.checked
+	harness.Ctl(r.t, "kill", r.primary.Service())
+	r.promote()
+
+	kept := map[string]bool{}
+	for _, e := range r.newRows() {
+		kept[string(e.ID)] = true
+	}
+	for _, e := range before {
+		if !kept[string(e.ID)] {
+			r.undone[string(e.ID)] = true
+		}
+		last = max(last, rowID(e.ID))
+	}
+	r.detail("%d rows are lost", len(before)-len(kept))
+	if r.postgres() != nil { // the ids of the lost rows are not reused
+		r.exec(fmt.Sprintf("SELECT setval('outbox_id_seq', %d)", last+1))
+	} else {
+		r.exec(fmt.Sprintf("ALTER TABLE outbox AUTO_INCREMENT = %d", last+1))
+	}
+	r.startWriters()
+	return r.rebuildStandby
+}
+
+func rowID(id []byte) int64 {
+	n, _ := strconv.ParseInt(string(id), 10, 64)
+	return n
+}
+
+// justifyUnsyncedSlots allows position_lost unless a Postgres standby has a usable copy of every slot.
+func (r *run) justifyUnsyncedSlots() {
+	standby, ok := r.standby.(*harness.Postgres)
+	if !ok {
+		return
+	}
+	n := standby.Int(r.t, "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary AND invalidation_reason IS NULL")
+	if int(n) < len(r.connectors) {
+		r.detail("the standby has only %d of the slots", n)
+		r.justify("position_lost")
+	}
+}
+
+func (r *run) waitForStandby() {
+	discard(r.connect())
+	if pg := r.postgres(); pg != nil {
+		pg.WaitForStandby(r.t, r.standby.(*harness.Postgres))
+	} else {
+		r.mysql().WaitForStandby(r.t, r.standby.(*harness.MySQL))
+	}
+}
+
+func (r *run) promote() {
+	r.primary, r.standby = r.standby, r.primary
+	r.detail("promote %s", r.primary.Service())
+	if pg := r.postgres(); pg != nil {
+		pg.Promote(r.t)
+		r.setPostgres("synchronized_standby_slots", "")
+	} else {
+		r.mysql().Promote(r.t)
+	}
+}
+
+func (r *run) rebuildStandby() {
+	discard(r.connect())
+	if pg := r.postgres(); pg != nil {
+		pg.RebuildStandby(r.t, r.standby.(*harness.Postgres))
+		r.setPostgres("synchronized_standby_slots", "standby")
+	} else {
+		r.mysql().RebuildStandby(r.t, r.standby.(*harness.MySQL))
+	}
+}

@@ -1,0 +1,85 @@
+package chaos
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+// resource is something that a process can leak.
+type resource struct {
+	name  string
+	slack float64 // growth that is not a leak
+}
+
+var resources = [...]resource{{"goroutines", 2}, {"descriptors", 2}, {"heap MiB", 2}, {"anonymous RSS MiB", 6}}
+
+// sample is a resident instance's use of resources at the end of a round, when it is idle.
+type sample struct {
+	state  string // active or standby
+	values [len(resources)]float64
+}
+
+func (in *instance) sample(t *testing.T) {
+	metric := func(name string) float64 {
+		value, ok := in.process.Metric(name)
+		if !ok {
+			t.Errorf("%s has no metric %s", in.name, name)
+		}
+		return value
+	}
+	const mib = 1 << 20
+	in.samples = append(in.samples, sample{in.status().State, [...]float64{
+		metric("go_goroutines"), metric("process_open_fds"), metric("go_memstats_heap_alloc_bytes") / mib, float64(in.process.AnonymousMemory(t)) / mib,
+	}})
+}
+
+// trend holds the samples of one resource in one state, from the first and the last third of those samples.
+type trend struct {
+	resource
+	early, late []float64 // sorted
+}
+
+// trends returns nil if there are too few samples in the state.
+func (in *instance) trends(state string) (trends []trend) {
+	samples := slices.DeleteFunc(slices.Clone(in.samples), func(s sample) bool { return s.state != state })
+	n := len(samples) / 3
+	if n == 0 {
+		return nil
+	}
+	for i, res := range resources {
+		tr := trend{resource: res}
+		for j := range n {
+			tr.early, tr.late = append(tr.early, samples[j].values[i]), append(tr.late, samples[len(samples)-1-j].values[i])
+		}
+		slices.Sort(tr.early)
+		slices.Sort(tr.late)
+		trends = append(trends, tr)
+	}
+	return trends
+}
+
+// grows reports whether every late sample exceeds every early one. Garbage and connections come and go, but a leak
+// raises the minimum. Fewer than three samples could all be from before the first use of a buffer or a connection.
+func (tr trend) grows() bool {
+	return len(tr.early) >= 3 && tr.late[0] > tr.early[len(tr.early)-1]+tr.slack
+}
+
+func (tr trend) String() string {
+	span := func(v []float64) string { return fmt.Sprintf("%.3g-%.3g", v[0], v[len(v)-1]) }
+	return fmt.Sprintf("%s %s → %s", tr.name, span(tr.early), span(tr.late))
+}
+
+var sampledStates = []string{"active", "standby"}
+
+func (r *run) checkResources() {
+	for _, in := range r.resident.instances {
+		for _, state := range sampledStates {
+			for _, tr := range in.trends(state) {
+				if tr.grows() {
+					r.t.Errorf("%s leaks while %s: %v", in.name, state, tr)
+				}
+			}
+		}
+	}
+}
