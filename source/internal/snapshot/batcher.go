@@ -7,14 +7,13 @@ import (
 
 	"github.com/outboxd/outboxd/internal/heaplimit"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/rowmem"
 )
 
-// Batch limits and allocation sizes, the same as for the log.
+// Batch limits, the same as for the log.
 const (
 	batchRows  = 1000
 	batchBytes = 256 << 10
-	arenaBytes = 128 << 10
-	valueSlab  = 1024
 )
 
 // Decoder converts the text of a source.Bytes column in a query result to its value. It may modify text in place.
@@ -52,13 +51,10 @@ type batcher struct {
 	txs []source.Tx
 
 	// The batch being built.
-	rows  []source.Row
-	marks rowMarks
-	bytes int
-
-	// Unused parts of the current allocations.
-	arena  []byte
-	values []source.Value
+	rows   []source.Row
+	marks  rowMarks
+	bytes  int
+	memory rowmem.Allocator
 }
 
 func newBatcher(cursor *Cursor, position func(*Cursor) source.Position, txID string) *batcher {
@@ -94,17 +90,18 @@ func (b *batcher) appendRow(columns [][]byte) error {
 	for _, v := range columns {
 		size += len(v)
 	}
-	values, data, err := b.allocate(len(columns), size)
-	if err != nil {
-		return err
+	if size > batchBytes {
+		if err := heaplimit.Check(2 * int64(size)); err != nil { // the driver's buffer and the copy
+			return err
+		}
 	}
+	values := b.memory.Values(len(columns), len(b.rows))
 	for i, v := range columns {
 		if v == nil {
 			values[i].State = source.Null
-			continue
+		} else {
+			values[i].Data, values[i].State = b.memory.Copy(v, len(b.rows)), source.Present
 		}
-		n := copy(data, v)
-		values[i], data = source.Value{Data: data[:n:n], State: source.Present}, data[n:]
 	}
 	if err := b.decode.apply(b.table, values); err != nil {
 		return err
@@ -115,24 +112,6 @@ func (b *batcher) appendRow(columns [][]byte) error {
 	return nil
 }
 
-// allocate returns the memory for a row's values and their data. data is never nil.
-func (b *batcher) allocate(columns, size int) (values []source.Value, data []byte, err error) {
-	if size > arenaBytes {
-		if err := heaplimit.Check(2 * int64(size)); err != nil { // the driver's buffer and the copy
-			return nil, nil, err
-		}
-	}
-	if len(b.arena) < size || b.arena == nil {
-		b.arena = make([]byte, max(arenaBytes, size))
-	}
-	if len(b.values) < columns {
-		b.values = make([]source.Value, max(valueSlab, columns))
-	}
-	values, b.values = b.values[:columns:columns], b.values[columns:]
-	data, b.arena = b.arena[:size], b.arena[size:]
-	return values, data, nil
-}
-
 // cut returns the buffered rows as a batch.
 func (b *batcher) cut(pos source.Position) source.Batch {
 	rows, m := b.rows, b.marks
@@ -140,12 +119,16 @@ func (b *batcher) cut(pos source.Position) source.Batch {
 	n := min(len(rows)+len(rows)/16+1, batchRows)
 	b.rows, b.bytes = make([]source.Row, 0, n), 0
 	b.marks = rowMarks{keys: make([]byte, 0, len(m.keys)+len(m.keys)/8), marks: make([]rowMark, 0, n)}
-	return source.Batch{Rows: rows, Position: pos, At: func(n int) source.Position {
+	batch := source.Batch{Rows: rows, Position: pos, At: func(n int) source.Position {
 		if n < 1 || n >= len(m.marks) || bytes.Equal(m.key(n-1), m.key(n)) {
 			return ""
 		}
 		return b.position(b.cursor.advance(m.key(n-1).values(), m.marks[n-1].read))
 	}}
+	if len(rows) > 0 {
+		batch.Recycle = b.memory.Lend(len(rows))
+	}
+	return batch
 }
 
 // finish returns the table's last batch, which may be empty, and the cursor after it.

@@ -1,6 +1,8 @@
 package snapshot
 
 import (
+	"bytes"
+	"math/rand/v2"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -69,6 +71,41 @@ func TestBatcherDoesNotAllocatePerRow(t *testing.T) {
 	})
 	if allocations > rows/25 {
 		t.Errorf("%v allocations for %d rows", allocations, rows)
+	}
+}
+
+// A batch stays intact until it is recycled, although it shares blocks with its neighbors and its rows span blocks.
+func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
+	const rows = 20_000
+	column := func(row uint32, i int) []byte { return bytes.Repeat([]byte{byte(row)}, int(row)*(i+1)%701) }
+	random, b := rand.New(rand.NewPCG(1, 2)), testBatcher(3)
+	var open []*source.Batch
+	addresses := map[*source.Value]bool{}
+	for n := range uint32(rows) {
+		full, err := b.add([][]byte{column(n, 0), column(n, 1), column(n, 2)}, nil, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if full != nil {
+			open = append(open, full)
+		}
+		if len(open) <= 3 {
+			continue
+		}
+		next := random.IntN(len(open))
+		for _, row := range open[next].Rows {
+			addresses[&row.Values[0]] = true
+			for i, v := range row.Values {
+				if !bytes.Equal(v.Data, column(row.Index, i)) {
+					t.Fatalf("column %d of row %d was overwritten", i, row.Index)
+				}
+			}
+		}
+		open[next].Recycle()
+		open = slices.Delete(open, next, next+1)
+	}
+	if len(addresses) > rows*2/3 {
+		t.Errorf("%d rows used %d different addresses, so little memory was reused", rows, len(addresses))
 	}
 }
 
