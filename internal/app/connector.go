@@ -66,6 +66,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 		recent.Delivered(topic, n)
 	}
 	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
+	cfg.RecycleBatches = c.Sink == "kafka" // a custom sink owns its messages
 	if conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log); err != nil {
 		return nil, err
 	}

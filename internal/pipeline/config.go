@@ -39,6 +39,9 @@ type Config struct {
 	AdoptTables bool
 	// Recovering allows positions of source.RecoveryKind, which Source must understand.
 	Recovering bool
+	// RecycleBatches reuses the memory of rows and messages once they are acknowledged. Neither the sink nor Route may
+	// refer to them after that.
+	RecycleBatches bool
 	// DeadLetters stores parked events. It may be nil only if nothing can be parked.
 	DeadLetters      parking.Log
 	MaxParkedEntries int // maximum number of parked entries

@@ -67,6 +67,9 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 	partial := &partialTx{delivered: start.partial, route: cfg.routeUnencoded(), exactlyOnce: exactlyOnce}
 	publisher := &publisher{sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
+	if cfg.RecycleBatches {
+		publisher.recycler = &recycler{}
+	}
 	return &session{
 		cfg: cfg, states: s.states, parker: s.parker, lease: s.lease, stream: stream, sink: s.sink, tracker: tracker, start: start,
 		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
