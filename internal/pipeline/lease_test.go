@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 )
 
 // I9: nothing is sent or saved without the lease. No other instance was active, so there are no
@@ -203,5 +205,41 @@ func TestBrieflyDoubtedLeaseCausesNoDuplicates(t *testing.T) {
 			t.Errorf("%d sinks", n)
 		}
 		_ = r.shutDown()
+	})
+}
+
+// freezingStore runs afterLoad once, as if the process had been frozen while it loaded the checkpoint.
+type freezingStore struct {
+	checkpoint.Store
+	afterLoad func()
+}
+
+func (s *freezingStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
+	c, err := s.Store.Load(ctx)
+	if run := s.afterLoad; run != nil {
+		s.afterLoad = nil
+		run()
+	}
+	return c, err
+}
+
+// The successor has confirmed a later position, so the checkpoint that was loaded looks lost.
+func TestLeaseLostDuringStartupIsNotALostPosition(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:0"})
+		r.configure = func(c *Config) {
+			c.Store = &freezingStore{c.Store, func() {
+				r.source.LoseLease(true)
+				r.source.FailOpen(fault.Position(fault.CodePositionLost, "", nil, "the slot is after the checkpoint"))
+			}}
+		}
+		r.start()
+		time.Sleep(time.Minute)
+		if state := r.state(); state != Standby {
+			t.Errorf("state %s, want %s", state, Standby)
+		}
+		if err := r.shutDown(); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -33,6 +33,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		return nil, err
 	}
 	s.checkpoints.discardUnfinishedParking()
+	if !s.lease.Valid() { // Open would disconnect the successor's stream
+		return nil, inLease.wrap(errLeaseLost)
+	}
 	stream, err := s.cfg.Source.Open(attempt, s.checkpoints.settled.pos)
 	if err != nil {
 		return nil, inSource.wrap(fmt.Errorf("open stream: %w", err))

@@ -164,6 +164,10 @@ func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
 // ctx when the drain is aborted. progressed reports whether the settled position advanced.
 func (s *supervisor) runSession(ctx, attempt context.Context) (progressed bool, err error) {
 	stream, err := s.openStream(ctx, attempt)
+	if fault.ExitCode(err) == fault.ExitPosition && s.lease != nil && isLost(s.lease) {
+		// The checkpoint may be stale: a successor can have saved and confirmed a later one since it was loaded.
+		err = inLease.wrap(errLeaseLost)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -203,12 +207,16 @@ func (s *supervisor) collect(ctx context.Context, session *session, err error) {
 // the delivered rows of that event's transaction, so that a restart does not resend them.
 func (s *supervisor) saveStoppedAt(ctx context.Context, event *checkpoint.Refused) {
 	s.stoppedAt = event
-	if event == nil || !s.lease.Valid() {
+	if event == nil {
 		return
 	}
-	c := s.checkpoints.current()
-	c.Refused = event
-	if err := s.checkpoints.saveNow(ctx, c, s.sink); err != nil {
+	err := errLeaseLost
+	if s.lease.Valid() {
+		c := s.checkpoints.current()
+		c.Refused = event
+		err = s.checkpoints.saveNow(ctx, c, s.sink)
+	}
+	if err != nil {
 		s.cfg.Log.Warn("could not save the position of the rejected event; the next start may resend earlier events of its transaction", zap.Error(err))
 	}
 }
