@@ -21,6 +21,11 @@ func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, 
 	if err != nil {
 		return err
 	}
+	return RunRecovery(ctx, cfg, from, progress)
+}
+
+// RunRecovery is PublishRecovery for an engine that is already configured.
+func RunRecovery(ctx context.Context, cfg pipeline.Config, from source.Source, progress func(int64)) error {
 	cfg.Source, cfg.Recovering, cfg.IgnorePause, cfg.HoldOnStop = from, true, true, false
 	engine := pipeline.New(cfg)
 	finished := func(s pipeline.Status) bool { return s.Saved != "" && s.Saved.Kind() != source.RecoveryKind }
@@ -41,7 +46,7 @@ func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, 
 		}
 	}
 	close(stop)
-	err = <-result
+	err := <-result
 	s := engine.Status()
 	progress(int64(s.EventsDelivered))
 	switch {

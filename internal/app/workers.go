@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/marking"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/internal/proof"
 	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/sink"
@@ -59,9 +60,12 @@ func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipelin
 		}
 	}
 	if c.Maintenance.PurgeAfter != nil {
-		if w.purger, err = purge.NewWorker(c, w.feed.NextSaved, m.PurgeHooks(c.Name), log.Named("purge")); err != nil {
+		log := log.Named("purge")
+		prover, err := proof.ForWorker(c, w.feed.NextSaved, log)
+		if err != nil {
 			return nil, err
 		}
+		w.purger = purge.NewWorker(purge.NewConnector(c, prover, log), *c.Maintenance.PurgeAfter, m.PurgeHooks(c.Name), log)
 	}
 	return w, nil
 }

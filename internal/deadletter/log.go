@@ -24,9 +24,16 @@ const (
 
 var errNoTopic = errors.New("does not exist")
 
+// Cluster is the part of kafkaconn.Cluster that a Log uses.
+type Cluster interface {
+	Extents(ctx context.Context, topics []string, since time.Time) (extents []kafkaconn.Extent, missing []string, err error)
+	Read(ctx context.Context, extents []kafkaconn.Extent, visit func(*kafkaconn.Record) error) error
+	Grant(operations, resource, name string) string
+}
+
 // Config configures a Log.
 type Config struct {
-	Conn     kafkaconn.Cluster
+	Conn     Cluster
 	Topic    string
 	Name     string // of the connector
 	MaxBytes int    // limit on the key, value and headers of one record

@@ -32,12 +32,3 @@ func NewConnector(c *config.Config, prover *proof.Prover, log *zap.Logger) Conne
 		},
 	}
 }
-
-// NewWorker returns the worker for OUTBOXD_PURGE_AFTER, which must be set. It does not connect.
-func NewWorker(c *config.Config, next proof.NextSaved, hooks Hooks, log *zap.Logger) (*Worker, error) {
-	prover, err := proof.ForWorker(c, next, log)
-	if err != nil {
-		return nil, err
-	}
-	return newWorker(NewConnector(c, prover, log), *c.Maintenance.PurgeAfter, hooks, log), nil
-}

@@ -253,7 +253,7 @@ type workerTest struct {
 func startWorker(t *testing.T, db *fakeDB, age time.Duration) *workerTest {
 	core, logs := observer.New(zap.InfoLevel)
 	w := &workerTest{db: db, logs: logs}
-	worker := newWorker(db.connector(), age, Hooks{
+	worker := NewWorker(db.connector(), age, Hooks{
 		Purged: func(_ string, n int) { w.purged += n }, Kept: func(_ string, kept Counts) { w.kept = kept },
 		Failed: func() { w.failures++ }, Succeeded: func() {},
 	}, zap.New(core))

@@ -63,7 +63,8 @@ type workerTable struct {
 	schedule *schedule
 }
 
-func newWorker(c Connector, age time.Duration, hooks Hooks, log *zap.Logger) *Worker {
+// NewWorker returns a Worker that purges the rows older than age. It does not connect.
+func NewWorker(c Connector, age time.Duration, hooks Hooks, log *zap.Logger) *Worker {
 	return &Worker{connector: c, age: age, hooks: hooks, log: log, warned: map[string]bool{}}
 }
 

@@ -3,6 +3,7 @@ package retry
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -15,12 +16,14 @@ type Backoff struct{ delays backoff.ExponentialBackOff }
 
 // NewBackoff returns a Backoff whose nominal delay starts at first and stops growing at limit.
 func NewBackoff(first, limit time.Duration) Backoff {
-	// 3/4 of the nominal delay, plus or minus a third, spans its upper half.
-	return Backoff{backoff.ExponentialBackOff{InitialInterval: first * 3 / 4, MaxInterval: limit * 3 / 4, RandomizationFactor: 1.0 / 3, Multiplier: 2}}
+	return Backoff{backoff.ExponentialBackOff{InitialInterval: first, MaxInterval: limit, Multiplier: 2}}
 }
 
-// Next returns the next delay.
-func (b *Backoff) Next() time.Duration { return b.delays.NextBackOff() }
+// Next returns the next delay. The jitter is a hash of the current time, so it is repeatable under a fake clock.
+func (b *Backoff) Next() time.Duration {
+	nominal := b.delays.NextBackOff()
+	return nominal - time.Duration(rand.NewPCG(0, uint64(time.Now().UnixNano())).Uint64()%uint64(nominal/2+1))
+}
 
 // Reset starts again from the first delay.
 func (b *Backoff) Reset() { b.delays.Reset() }

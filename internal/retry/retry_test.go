@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -19,6 +20,24 @@ func TestDelaysDoubleUpToTheLimit(t *testing.T) {
 		}
 		b.Reset()
 	}
+}
+
+func TestJitterDependsOnlyOnTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := NewBackoff(time.Second, time.Second), NewBackoff(time.Second, time.Second)
+		tenths := map[time.Duration]bool{}
+		for range 100 {
+			d := a.Next()
+			if other := b.Next(); other != d {
+				t.Fatalf("delays %v and %v at the same time", d, other)
+			}
+			tenths[d.Truncate(100*time.Millisecond)] = true
+			time.Sleep(time.Microsecond)
+		}
+		if len(tenths) < 5 {
+			t.Errorf("delays a microsecond apart cover only %v", tenths)
+		}
+	})
 }
 
 func TestWaitEndsWithItsContext(t *testing.T) {
