@@ -173,7 +173,6 @@ func (c Config) adminSarama(ctx context.Context) *sarama.Config {
 func (c Config) producerSarama(ctx context.Context) (*sarama.Config, sarama.CompressionCodec, error) {
 	conf := c.adminSarama(ctx)
 	conf.Metadata.RefreshFrequency = c.Refresh
-	conf.Net.MaxOpenRequests = producer.MaxRequestsInFlight + 1 // at this limit AsyncProduce would block holding the broker's lock
 	var codec sarama.CompressionCodec
 	if err := codec.UnmarshalText([]byte(strings.ToLower(c.Compression))); err != nil {
 		return nil, 0, fault.Config(fault.CodeConfig, "Use none, gzip, snappy, lz4 or zstd.", nil, "OUTBOXD_KAFKA_COMPRESSION: unknown codec %q", c.Compression)

@@ -70,7 +70,7 @@ func open(ctx context.Context, disconnect func(), cfg Config, log *zap.Logger) (
 		return nil, err
 	}
 	p := producer.New(cfg.producerConfig(codec), log)
-	kafkaconn.GateWrites(conf, p.Stopped(), p.MaySend) // sarama can delay a request while it dials or is throttled
+	kafkaconn.GateWrites(conf, p.Stopped(), p.MaySend) // a request can be delayed by dialing or reauthentication
 	seed, err := cfg.cluster().ConnectAny(conf)        // unlike NewClient, it reports each broker's error
 	if err != nil {
 		return nil, err

@@ -20,8 +20,8 @@ var requiredAPIs = [...]struct {
 	name           string
 	oldest, newest int16
 }{
-	{0, "Produce", 3, producer.ProduceVersion}, // 3: headers and sequence numbers
-	{3, "Metadata", 4, 11},                     // 4: lookups that do not create the topic
+	{0, "Produce", kafkaconn.MinProduceVersion, producer.ProduceVersion},
+	{3, "Metadata", 4, 11}, // 4: lookups that do not create the topic
 	{22, "InitProducerId", 0, 4},
 }
 

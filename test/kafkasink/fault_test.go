@@ -314,37 +314,37 @@ func TestCloseGivesUpOnSilentBroker(t *testing.T) {
 	}
 }
 
-// sarama delays a throttled request. Close must neither wait for it nor let it be sent.
-func TestCloseDropsThrottledRequest(t *testing.T) {
+// A broker that enforces a quota asks for a pause. Close must neither wait for its end nor send the retry.
+func TestThrottleDelaysRequestsButNotClose(t *testing.T) {
+	const pause = 500 * time.Millisecond // far longer than the first retry's delay
 	cluster := fake(t, kfake.NumBrokers(1))
-	var requests atomic.Int32
+	arrivals := make(chan time.Time, 10)
+	throttle := pause
 	cluster.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		cluster.KeepControl()
-		requests.Add(1)
+		arrivals <- time.Now()
 		response := notEnoughReplicas(r.(*kmsg.ProduceRequest))
-		response.ThrottleMillis = 4000
+		response.ThrottleMillis, throttle = int32(throttle.Milliseconds()), time.Hour
 		return response, nil, true
 	})
 	s := open(t, kafka.Config{Brokers: cluster.ListenAddrs()}, zap.NewNop())
 	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 1))
-	harness.Eventually(t, "the first request", func() bool { return requests.Load() == 1 })
-	harness.Eventually(t, "sarama is delaying the retry", func() bool {
-		stacks := make([]byte, 1<<20)
-		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("waitIfThrottled"))
+	harness.Eventually(t, "two failed attempts", func() bool {
+		oldest, _ := s.Oldest()
+		return oldest.Tries >= 2
 	})
+	if first, second := <-arrivals, <-arrivals; second.Sub(first) < pause {
+		t.Errorf("the retry came after %v, before the pause was over", second.Sub(first))
+	}
 	if err := s.Close(testContext(t)); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
 	if err := a.all(t)[0]; err == nil {
 		t.Fatal("the batch was acknowledged")
 	}
-	harness.Eventually(t, "the end of the throttle", func() bool {
-		stacks := make([]byte, 1<<22)
-		return !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("waitIfThrottled"))
-	})
-	if n := requests.Load(); n != 1 {
-		t.Fatalf("%d requests reached the broker, want the one before Close", n)
+	if n := len(arrivals); n > 0 {
+		t.Fatalf("%d more requests reached the broker, want none", n)
 	}
 }
 

@@ -5,9 +5,18 @@ import (
 	"time"
 )
 
-// maxBufferedBytes bounds the records that are queued or in flight for responsive brokers.
-// More does not raise throughput and costs memory.
-const maxBufferedBytes = 2 << 20
+// The buffer holds the records that are queued or in flight for responsive brokers. With few partitions,
+// more than the minimum does not raise throughput and costs memory. Many need more to fill their batches.
+const (
+	minBufferBytes       = 2 << 20
+	maxBufferBytes       = 3 << 20
+	partitionBufferBytes = 8 << 10
+)
+
+// bufferLimit returns the size of the buffer. p.mu is held.
+func (p *Producer) bufferLimit() int {
+	return min(max(minBufferBytes, p.partitions.count*partitionBufferBytes), maxBufferBytes)
+}
 
 // stuckAfter is how long a broker may go without responding before it counts as stuck.
 const stuckAfter = time.Second
@@ -17,9 +26,6 @@ const stuckAfter = time.Second
 // its messages are sent once the guard allows it.
 func (p *Producer) WaitForRoom(ctx context.Context) {
 	for p.full() && p.MaySend() {
-		p.mu.Lock()
-		p.wakeSenders() // lingering is pointless while nothing can be added
-		p.mu.Unlock()
 		timer := time.NewTimer(stuckAfter / 4) // no event signals that a broker is stuck
 		select {
 		case <-p.roomFreed:
@@ -38,7 +44,7 @@ func (p *Producer) WaitForRoom(ctx context.Context) {
 func (p *Producer) full() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bufferedBytes < maxBufferedBytes {
+	if p.bufferedBytes < p.bufferLimit() {
 		return false
 	}
 	now, responsive := time.Now(), false
@@ -57,10 +63,10 @@ func (p *Producer) full() bool {
 			}
 		}
 	}
-	return moving >= maxBufferedBytes
+	return moving >= p.bufferLimit()
 }
 
-// stuck reports whether the broker has stopped responding. Producer.mu is held.
+// stuck reports whether the broker has stopped responding, or will accept nothing for as long. Producer.mu is held.
 func (s *sender) stuck(now time.Time) bool {
-	return s.down || !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
+	return s.down || s.throttledUntil.Sub(now) > stuckAfter || !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
 }

@@ -15,7 +15,7 @@ func TestWaitForRoomReturnsWhenGuardForbidsSending(t *testing.T) {
 		p := newTestProducer()
 		maySend := true
 		p.SetGuard(func() bool { return maySend })
-		p.bufferedBytes = maxBufferedBytes
+		p.bufferedBytes = minBufferBytes
 		returned := make(chan struct{})
 		go func() {
 			p.WaitForRoom(t.Context())
@@ -45,7 +45,7 @@ func TestRecordsOfMissingTopicDoNotFillBuffer(t *testing.T) {
 	t.Parallel()
 	p := newTestProducer()
 	p.missing["missing"] = nil
-	m := sink.Message{Topic: "missing", Value: make([]byte, maxBufferedBytes)}
+	m := sink.Message{Topic: "missing", Value: make([]byte, minBufferBytes)}
 	p.Publish(t.Context(), []sink.Message{m}, &Request{Done: func(error) {}}, nil)
 	if p.full() {
 		t.Error("the buffer is full")

@@ -163,7 +163,7 @@ func (p *Producer) reportLeaderless(err error) {
 }
 
 // renewID gives the partition a new producer ID if the broker has lost the state of the old one.
-// A batch in doubt is reencoded and resent, and may be a duplicate.
+// A batch in doubt is resent with it, and may be a duplicate.
 func (p *Producer) renewID(part *partition) error {
 	p.mu.Lock()
 	needed := part.needsNewID
@@ -183,7 +183,7 @@ func (p *Producer) renewID(part *partition) error {
 	}
 	part.id, part.sequence, part.needsNewID = id, 0, false
 	if b != nil {
-		b.encoded, b.inDoubt = p.encoder.encode(part, b.records, b.buffers), false
+		b.id, b.sequence, b.inDoubt = id, 0, false
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package producer is an idempotent Kafka producer built on sarama's client and connections.
+// Package producer is an idempotent Kafka producer that uses sarama's client for metadata.
 // sarama's AsyncProducer is not used, because it lets later batches of a partition overtake a
 // failed one, and fails the batches of other partitions with it.
 //
@@ -9,7 +9,7 @@
 //
 // A partition has at most one batch in flight. That batch is resent with the same bytes and
 // sequence number until its outcome is known, so nothing can overtake it and the broker can
-// drop duplicates. One mutex guards all state. sarama's callbacks only pass responses on.
+// drop duplicates. One mutex guards all state; encoding and I/O happen outside it.
 // See docs/adr/0005-own-produce-path.md.
 package producer
 
@@ -85,10 +85,12 @@ type Producer struct {
 	brokerBackoff    map[int32]*backoff // by ID, for brokers whose connection failed
 	clusterBackoff   backoff            // while no broker responds
 	open             map[*Request]struct{}
-	bufferedBytes    int // in partition queues and in flight
-	inFlight         int // Produce requests without a response
-	unwritten        int // those of them that sarama has not written yet
-	encoder          encoder
+	bufferedBytes    int // in partition queues and batches, by topics.EncodedSize
+	queuedBytes      int // the part of it in queues
+	lastPublish      time.Time
+	urgent           bool       // see SetUrgent
+	inFlight         int        // Produce requests without a response
+	unwritten        int        // those of them that are not written yet
 	stalledPartition *partition // its leader responds but accepts nothing
 }
 
@@ -137,7 +139,6 @@ func New(cfg Config, log *zap.Logger) *Producer {
 		senders:       map[*sarama.Broker]*sender{},
 		brokerBackoff: map[int32]*backoff{},
 		open:          map[*Request]struct{}{},
-		encoder:       encoder{codec: cfg.Codec, transactional: cfg.TransactionalID != ""},
 	}
 }
 
@@ -233,10 +234,22 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 	}
 	r.remaining = len(msgs)
 	p.open[r] = struct{}{}
-	err = p.enqueue(msgs, r)
-	p.mu.Unlock()
-	if err != nil {
+	if err = p.enqueue(msgs, r); err != nil {
+		p.mu.Unlock()
 		p.fail(r, err)
+		return
+	}
+	p.lastPublish = time.Now()
+	var direct *sender
+	var batches []*batch
+	for _, s := range p.senders {
+		if b := s.dispatch(p.lastPublish, direct == nil); len(b) > 0 {
+			direct, batches = s, b
+		}
+	}
+	p.mu.Unlock()
+	if direct != nil {
+		direct.send(batches)
 	}
 }
 
@@ -260,31 +273,39 @@ func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 	return nil
 }
 
-// enqueueRecord appends a record to its partition's queue. p.mu is held.
+// enqueueRecord appends a record to its partition's queue. The caller must then dispatch or wake the senders. p.mu is held.
 func (p *Producer) enqueueRecord(r record) {
 	part := p.partitions.choose(r.message)
 	if part.queue == nil {
 		part.queue = make([]record, 0, part.queueHint)
 	}
-	size := r.message.Size()
+	size := topics.EncodedSize(r.message)
 	part.queue = append(part.queue, r)
 	part.queueBytes += size
+	p.queuedBytes += size
 	p.bufferedBytes += size
-	p.schedule(part)
+	p.markReady(part)
 }
 
 // schedule hands a partition with something to send to its sender, or to the leader finder. p.mu is held.
 func (p *Producer) schedule(part *partition) {
+	if s := p.markReady(part); s != nil {
+		s.wake.notify()
+	}
+}
+
+// markReady is schedule without waking the sender. It returns the sender if the partition became ready.
+func (p *Producer) markReady(part *partition) *sender {
 	if part.scheduled || part.empty() || (part.batch != nil && !part.batch.due) {
-		return
+		return nil
 	}
 	if part.sender == nil {
 		p.leaderNeeded.notify()
-		return
+		return nil
 	}
 	part.scheduled = true
 	part.sender.ready = append(part.sender.ready, part)
-	part.sender.wake.notify()
+	return part.sender
 }
 
 // Flush waits until every request is acknowledged and its callback has returned.

@@ -1,12 +1,10 @@
 package producer
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/retry"
@@ -44,6 +42,7 @@ const stateRetention = 12 * time.Hour
 
 // completions collects the callbacks to run after p.mu is released.
 type completions struct {
+	sender       *sender // received the response, and is dispatched afterwards
 	acknowledged []func(error)
 	rejected     func(error) // of an isolated request; the producer continues
 	rejection    error
@@ -51,11 +50,20 @@ type completions struct {
 	failure      error
 }
 
+// response is the outcome of one Produce request. Unless err is set, each batch holds its own result.
+type response struct {
+	batches  []*batch
+	throttle time.Duration
+	err      error
+}
+
 func (p *Producer) handleResponse(s *sender, r response) {
+	defer s.unanswered.Done()
 	if r.err != nil {
 		p.retire(s, r.err)
 	}
-	var c completions
+	c := completions{sender: s}
+	now := time.Now()
 	p.mu.Lock()
 	if r.err == nil {
 		delete(p.brokerBackoff, s.broker.ID())
@@ -63,21 +71,32 @@ func (p *Producer) handleResponse(s *sender, r response) {
 	}
 	for _, b := range r.batches {
 		b.inFlight = false
-		if r.err != nil && (time.Since(b.encoded.MaxTimestamp) > stateRetention || time.Since(b.created) > stateRetention) {
-			p.reportPossibleDuplicates(b, r.err, &c)
+		if r.err != nil {
+			b.result = r.err
+			if now.Sub(b.newestTimestamp()) > stateRetention || now.Sub(b.created) > stateRetention {
+				p.reportPossibleDuplicates(b, r.err, &c)
+			}
 		}
-		p.handleBatch(b, r, &c)
+		p.handleBatch(b, b.result, &c)
 	}
 	p.inFlight--
 	s.inFlight--
 	s.waitingSince = time.Time{}
 	if s.inFlight > 0 {
-		s.waitingSince = time.Now()
-	} else if len(s.ready) > 0 {
-		s.wake.notify() // it may be lingering
+		s.waitingSince = now
+	}
+	if r.throttle > 0 {
+		s.throttledUntil = now.Add(r.throttle)
+	}
+	var next []*batch
+	if c.failure == nil {
+		next = s.dispatch(now, true)
 	}
 	p.requestEnded.notify()
 	p.mu.Unlock()
+	if len(next) > 0 {
+		s.send(next)
+	}
 	for _, done := range c.acknowledged {
 		p.runCallback(done, nil)
 	}
@@ -88,17 +107,9 @@ func (p *Producer) handleResponse(s *sender, r response) {
 }
 
 // handleBatch acts on one batch's part of a response. p.mu is held, as for the rest of this file.
-func (p *Producer) handleBatch(b *batch, r response, c *completions) {
-	err := r.err
+func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 	if err == nil {
-		switch block := r.body.GetBlock(b.partition.topic, b.partition.index); {
-		case block == nil:
-			err = errors.New("the broker's response omits the partition")
-		case block.Err != sarama.ErrNoError:
-			err = block.Err
-		default:
-			b.setOffsets(block.Offset)
-		}
+		b.setOffsets(b.baseOffset)
 	}
 	next := classify(err)
 	b.inDoubt = b.inDoubt || mayHaveAppended(next, err)
@@ -162,11 +173,11 @@ func (p *Producer) acknowledge(b *batch, c *completions) {
 			}
 		}
 	}
-	p.release(b)
+	p.release(b, c)
 }
 
 // release frees a batch that will not be resent, and lets its partition continue.
-func (p *Producer) release(b *batch) {
+func (p *Producer) release(b *batch, c *completions) {
 	part := b.partition
 	part.batch, part.leaderBackoff = nil, backoff{}
 	if p.stalledPartition == part {
@@ -175,11 +186,10 @@ func (p *Producer) release(b *batch) {
 	}
 	p.bufferedBytes -= b.bytes
 	p.roomFreed.notify()
-	p.encoder.recycle(b)
-	if len(part.queue) > 0 {
-		p.schedule(part)
-	} else {
+	if len(part.queue) == 0 {
 		p.partitionDrained.notify()
+	} else if s := p.markReady(part); s != nil && s != c.sender {
+		s.wake.notify()
 	}
 }
 
@@ -244,7 +254,7 @@ func (p *Producer) reject(b *batch, err error, c *completions) {
 		err = p.cfg.Reject(err, r.message)
 		if r.request.Isolated && !b.inDoubt && markRecoverable(err) { // in doubt, its sequence number may be used
 			c.rejected, c.rejection = p.takeCallback(r.request), err
-			p.release(b)
+			p.release(b, c)
 		} else {
 			c.failed, c.failure = r.request, err
 		}
@@ -256,18 +266,18 @@ func (p *Producer) reject(b *batch, err error, c *completions) {
 func (p *Producer) split(b *batch, tooLarge bool) {
 	part := b.partition
 	first, rest := b.records[:len(b.records)/2], b.records[len(b.records)/2:]
-	bytes, encodedBytes := 0, 0
+	bytes := 0
 	for _, r := range first {
-		bytes += r.message.Size()
-		encodedBytes += topics.EncodedSize(r.message)
+		bytes += topics.EncodedSize(r.message)
 	}
 	if tooLarge {
-		part.batchLimit = encodedBytes // otherwise every later batch would be rejected once
+		part.batchLimit = bytes // otherwise every later batch would be rejected once
 	}
 	part.queue = slices.Concat(rest, part.queue)
 	part.queueBytes += b.bytes - bytes
-	half := p.newBatch(part, first, bytes, encodedBytes)
-	half.due, half.created, half.rejectedSince = true, b.created, b.rejectedSince
+	p.queuedBytes += b.bytes - bytes
+	half := part.newBatch(first, bytes, b.created)
+	half.due, half.rejectedSince = true, b.rejectedSince
 	part.batch = half
 	p.schedule(part)
 }

@@ -56,15 +56,6 @@ func TestClassifyProduceErrors(t *testing.T) {
 	}
 }
 
-// responseWith returns a response with an error code for partition 0 of topic t, or a connection error.
-func responseWith(err error) response {
-	code := sarama.KError(0)
-	if !errors.As(err, &code) {
-		return response{err: err}
-	}
-	return response{body: &sarama.ProduceResponse{Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{"t": {0: {Err: code}}}}}
-}
-
 // Earlier waiting does not count, and a connection error restarts the period.
 func TestRejectAfterCountsFromFirstRejection(t *testing.T) {
 	t.Parallel()
@@ -74,7 +65,7 @@ func TestRejectAfterCountsFromFirstRejection(t *testing.T) {
 		b := &batch{partition: part, records: []record{{&sink.Message{Topic: "t"}, &Request{}}}, created: time.Now()}
 		rejected := func(err error) bool {
 			var o completions
-			p.handleBatch(b, responseWith(err), &o)
+			p.handleBatch(b, err, &o)
 			part.retryTimer.Stop()
 			return o.failure != nil
 		}
@@ -115,10 +106,10 @@ func TestIsolatedRejectionStopsProducerAfterDoubt(t *testing.T) {
 		part := &partition{topic: "t"}
 		r := &Request{Isolated: true, remaining: 1}
 		p.open[r] = struct{}{}
-		b := &batch{partition: part, records: []record{{&sink.Message{Topic: "t"}, r}}, created: time.Now(), buffers: &buffers{}}
+		b := &batch{partition: part, records: []record{{&sink.Message{Topic: "t"}, r}}, created: time.Now()}
 		var o completions
 		for _, err := range []error{c.first, sarama.ErrInvalidTimestamp} {
-			p.handleBatch(b, responseWith(err), &o)
+			p.handleBatch(b, err, &o)
 			part.retryTimer.Stop()
 		}
 		if continues := o.rejection != nil && o.failure == nil; continues != c.continues {
@@ -137,9 +128,10 @@ func TestRejectionClearsStall(t *testing.T) {
 			r := &Request{Isolated: true, remaining: 1}
 			p.open[r] = struct{}{}
 			part := &partition{topic: "t"}
-			b := &batch{partition: part, records: []record{{&sink.Message{}, r}}, buffers: &buffers{}}
-			for b.buffers != nil && b.retries.attempts <= 2*stalledAttempts {
-				p.handleBatch(b, responseWith(err), &completions{})
+			b := &batch{partition: part, records: []record{{&sink.Message{}, r}}}
+			part.batch = b
+			for part.batch != nil && b.retries.attempts <= 2*stalledAttempts {
+				p.handleBatch(b, err, &completions{})
 				part.retryTimer.Stop()
 				time.Sleep(6 * time.Second)
 			}

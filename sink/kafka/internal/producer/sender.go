@@ -2,49 +2,53 @@ package producer
 
 import (
 	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
 const (
-	// MaxRequestsInFlight is per broker. Concurrent requests never share a partition, so order is safe.
-	MaxRequestsInFlight = 5
-	// ProduceVersion is that of Kafka 2.1, lowered to what the broker supports. Later versions add
-	// nothing that is used here, and from 9 on sarama makes twice as many passes over each batch.
+	// ProduceVersion is that of Kafka 2.1, lowered to what the broker supports. Later versions add nothing that is used here.
 	ProduceVersion = 7
 
-	produceTimeout      = 10 * time.Second
+	maxRequestsInFlight = 5 // per broker. Concurrent requests never share a partition, so order is safe.
 	defaultRequestBytes = 8 << 20
 	requestOverhead     = 1 << 10                // upper bound on a request's header and own fields
 	partitionOverhead   = 14                     // in a request, besides the topic's name and the batch
 	guardPollInterval   = 100 * time.Millisecond // while the guard forbids sending
+
+	// directBytes bounds the requests that are written without waking the sender's goroutine, which
+	// would cost more than the request. They fit in an idle socket's buffer, so the write does not block.
+	directBytes = 8 << 10
 )
 
-// sender produces to one broker. One goroutine builds and writes requests, and another handles responses.
+// sender produces to one broker over its own connection. One goroutine writes requests, and another reads responses.
 type sender struct {
-	producer    *Producer
-	broker      *sarama.Broker
-	wake        signal
-	slots       chan struct{} // one element per request in flight
-	responses   chan response
-	lingerTimer *time.Timer
+	producer   *Producer
+	broker     *sarama.Broker
+	wake       signal
+	timer      *time.Timer
+	sent       chan []*batch  // requests that await a response, in order
+	unanswered sync.WaitGroup // counts inFlight
 
 	// Guarded by Producer.mu.
-	ready        []*partition // have something to send and nothing in flight
-	down         bool         // the connection failed
-	inFlight     int
-	waitingSince time.Time // the later of the first outstanding request and the last response; zero: idle
-}
-
-// response is the outcome of one Produce request.
-type response struct {
-	batches []*batch
-	body    *sarama.ProduceResponse
-	err     error
+	conn           *kafkaconn.ProduceConn // nil until the first request; set by run
+	ready          []*partition           // have something to send and nothing in flight, longest waiting first
+	down           bool                   // the connection failed
+	writing        bool                   // a goroutine is between collect and the end of send
+	inFlight       int
+	recent         traffic
+	timerDue       time.Time // zero: timer is not running
+	throttledUntil time.Time // the broker enforces a quota
+	waitingSince   time.Time // the later of the first outstanding request and the last response; zero: idle
 }
 
 // senderFor returns the broker's sender, starting one if necessary. p.mu is held.
@@ -52,215 +56,223 @@ func (p *Producer) senderFor(b *sarama.Broker) *sender {
 	if s := p.senders[b]; s != nil && !s.down {
 		return s
 	}
-	s := &sender{
-		producer: p, broker: b, wake: newSignal(), lingerTimer: time.NewTimer(0),
-		slots: make(chan struct{}, MaxRequestsInFlight), responses: make(chan response, MaxRequestsInFlight),
-	}
+	s := &sender{producer: p, broker: b, wake: newSignal(), timer: time.NewTimer(0), sent: make(chan []*batch, maxRequestsInFlight)}
 	p.senders[b] = s
 	p.roomFreed.notify()
 	p.workers.Go(s.run)
 	return s
 }
 
-// wakeSenders makes every sender reevaluate whether to send. p.mu is held.
+// wakeSenders makes every sender with something to send reevaluate whether to. p.mu is held.
 func (p *Producer) wakeSenders() {
 	for _, s := range p.senders {
-		s.wake.notify()
+		if len(s.ready) > 0 {
+			s.wake.notify()
+		}
 	}
 }
 
 // run sends until the producer stops or the connection fails, then waits for the outstanding responses.
 func (s *sender) run() {
-	received := make(chan struct{})
-	go func() {
-		defer close(received)
-		for r := range s.responses {
-			s.producer.handleResponse(s, r)
-			<-s.slots
-		}
-	}()
-	s.sendLoop()
-	for range MaxRequestsInFlight {
-		s.slots <- struct{}{}
-	}
-	close(s.responses)
-	<-received
-}
-
-func (s *sender) sendLoop() {
-	stopped := s.producer.stopped
-	var recent traffic
+	p := s.producer
 	for {
-		select {
-		case <-s.wake:
-		case <-stopped:
-			return
+		p.mu.Lock()
+		var batches []*batch
+		now, exit := time.Now(), s.down || p.Err() != nil
+		if next, due := s.due(now); due {
+			batches = s.collect(next, now)
 		}
-		for {
-			if !s.linger(recent) {
-				return
-			}
-			select {
-			case s.slots <- struct{}{}:
-			case <-stopped:
-				return
-			}
-			batches, down := s.collect()
-			if len(batches) == 0 {
-				<-s.slots
-				if down {
-					return
-				}
-				break
-			}
-			recent.add(batches)
+		p.mu.Unlock()
+		if len(batches) > 0 {
 			s.send(batches)
+			continue
 		}
-	}
-}
-
-// traffic summarizes a sender's recent requests.
-type traffic struct {
-	lastRequest time.Time
-	records     float64 // decaying sum over about four requests
-}
-
-func (t *traffic) add(batches []*batch) {
-	t.lastRequest, t.records = time.Now(), t.records*3/4
-	for _, b := range batches {
-		t.records += float64(len(b.records))
-	}
-}
-
-const (
-	// busyRecords is the traffic from which an idle sender lingers. Below it, lingering
-	// would add more latency than a request takes, and save little.
-	busyRecords = 100
-	// A record older than backlogAge is part of a backlog and may linger backlogFactor times as
-	// long. The delay is negligible there, and the broker gets fewer, larger batches.
-	backlogAge    = time.Second
-	backlogFactor = 4
-)
-
-// linger waits for more records, until at most Linger after the last request. Under light traffic it
-// waits only while a request is in flight. It reports false if the producer stopped.
-func (s *sender) linger(recent traffic) bool {
-	p := s.producer
-	for {
-		bytes, backlog, idle, full := s.lingerState()
-		limit := p.cfg.Linger
-		if backlog {
-			limit *= backlogFactor
+		if exit {
+			break
 		}
-		left := time.Until(recent.lastRequest.Add(limit))
-		if left <= 0 || full || bytes >= p.cfg.BatchBytes || idle && recent.records < busyRecords {
-			return true
-		}
-		s.lingerTimer.Reset(left)
 		select {
-		case <-s.lingerTimer.C:
 		case <-s.wake:
+		case <-s.timer.C:
 		case <-p.stopped:
-			return false
 		}
 	}
+	s.unanswered.Wait()
+	close(s.sent)
+	if s.conn != nil {
+		s.conn.Close()
+	}
 }
 
-// lingerState returns the bytes ready to send, whether the first record is part of a backlog,
-// whether no request is in flight, and whether the buffer is too full for more records to arrive.
-func (s *sender) lingerState() (bytes int, backlog, idle, full bool) {
-	s.producer.mu.Lock()
-	defer s.producer.mu.Unlock()
-	for _, part := range s.ready {
-		bytes += part.queueBytes
+// due returns the next request and reports whether to send it now. If it is due later, it sets the timer. Producer.mu is held.
+func (s *sender) due(now time.Time) (plan, bool) {
+	if len(s.ready) == 0 || s.writing || s.inFlight == maxRequestsInFlight || s.down || s.producer.Err() != nil {
+		return plan{}, false
 	}
-	if len(s.ready) > 0 && len(s.ready[0].queue) > 0 {
-		at := s.ready[0].queue[0].message.Timestamp
-		backlog = !at.IsZero() && time.Since(at) >= backlogAge
+	next := s.plan(now)
+	if next.due.IsZero() && !s.producer.guard() {
+		next.due = now.Add(guardPollInterval)
 	}
-	return bytes, backlog, s.inFlight == 0, s.producer.bufferedBytes >= maxBufferedBytes
+	if !next.due.Equal(s.timerDue) {
+		if s.timerDue = next.due; next.due.IsZero() {
+			s.timer.Stop()
+		} else {
+			s.timer.Reset(next.due.Sub(now))
+		}
+	}
+	return next, next.due.IsZero()
 }
 
-// collect takes one batch from each ready partition, while they fit in a request. It reports down if the sender must exit.
-func (s *sender) collect() (batches []*batch, down bool) {
+// dispatch acts on a change that may have made a request due. If direct is set and the request is small, it
+// returns its batches, which the caller must pass to send after releasing Producer.mu.
+func (s *sender) dispatch(now time.Time, direct bool) []*batch {
+	next, due := s.due(now)
+	switch {
+	case !due:
+	case direct && s.inFlight == 0 && next.bytes <= directBytes && s.conn != nil && !s.conn.Expires():
+		return s.collect(next, now)
+	default:
+		s.wake.notify()
+	}
+	return nil
+}
+
+// collect takes one batch from each of the planned partitions, while they fit in a request. Producer.mu is held.
+func (s *sender) collect(next plan, now time.Time) []*batch {
 	p := s.producer
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if s.down || p.Err() != nil {
-		return nil, true
-	}
-	if len(s.ready) > 0 && !p.guard() {
-		time.AfterFunc(guardPollInterval, s.wake.notify)
-		return nil, false
-	}
 	room, n := cmp.Or(p.cfg.MaxRequestBytes, defaultRequestBytes)-requestOverhead, 0
-	batches = make([]*batch, 0, len(s.ready))
-	for ; n < len(s.ready); n++ {
+	batches := make([]*batch, 0, next.partitions)
+	for ; n < next.partitions; n++ {
 		part := s.ready[n]
 		if part.sender != s {
 			part.scheduled = false
 			p.schedule(part)
+			s.wake.notify() // the request may end up empty while other partitions are ready
 			continue
 		}
 		b := part.batch
 		if b == nil {
-			b = p.cutBatch(part)
+			b = p.cutBatch(part, now)
 		}
-		if room -= partitionOverhead + len(part.topic) + topics.BatchOverhead + b.encodedBytes; room < 0 && len(batches) > 0 {
+		if room -= partitionOverhead + len(part.topic) + topics.BatchOverhead + b.bytes; room < 0 && len(batches) > 0 {
 			b.due = true // it starts the next request
 			break
 		}
 		part.scheduled, b.due, b.inFlight = false, false, true
 		batches = append(batches, b)
 	}
+	s.ready = append(s.ready[:0], s.ready[n:]...)
 	if len(batches) > 0 {
+		s.writing = true
+		s.recent.add(batches, now)
+		s.unanswered.Add(1)
 		p.inFlight++
 		p.unwritten++
 		if s.inFlight++; s.inFlight == 1 {
-			s.waitingSince = time.Now()
+			s.waitingSince = now
 		}
 	}
-	s.ready = append(s.ready[:0], s.ready[n:]...)
-	if len(s.ready) > 0 {
-		s.wake.notify()
-	}
-	return batches, false
+	return batches
 }
 
-// send writes one request. Its slot is released once the response has been handled.
+// send writes one request, on a new connection if it is the first.
 func (s *sender) send(batches []*batch) {
 	p := s.producer
-	request := &sarama.ProduceRequest{RequiredAcks: sarama.WaitForAll, Timeout: int32(produceTimeout.Milliseconds()), Version: ProduceVersion}
-	if p.cfg.TransactionalID != "" {
-		request.TransactionalID = &p.cfg.TransactionalID
-	}
-	for _, b := range batches {
-		request.AddBatch(b.partition.topic, b.partition.index, b.encoded)
-	}
-	err := s.broker.AsyncProduce(request, func(body *sarama.ProduceResponse, err error) {
-		s.responses <- response{batches, body, err} // never blocks: there is room for every slot
+	slices.SortFunc(batches, func(a, b *batch) int {
+		return cmp.Or(strings.Compare(a.partition.topic, b.partition.topic), cmp.Compare(a.partition.index, b.partition.index))
 	})
-	if err != nil {
-		s.responses <- response{batches, nil, err}
+	err := s.connect()
+	if err == nil {
+		e := encoders.Get().(*encoder)
+		e.request = e.appendRequest(s.conn.Begin(e.request), &p.cfg, batches)
+		s.conn.Send(e.request)
+		encoders.Put(e)
+		s.sent <- batches // never blocks: there is room for every request in flight
 	}
 	p.mu.Lock()
 	p.unwritten--
+	s.writing = false
+	s.dispatch(time.Now(), false)
 	p.mu.Unlock()
 	p.requestEnded.notify()
+	if err != nil {
+		p.handleResponse(s, response{batches: batches, err: err})
+	}
+}
+
+// connect opens the connection unless it is open.
+func (s *sender) connect() error {
+	if s.conn != nil {
+		return nil
+	}
+	p := s.producer
+	if _, err := s.broker.Connected(); err != nil { // the leader lookup dialed it, so a dead broker is not dialed twice
+		return err
+	}
+	conn, err := kafkaconn.DialProduce(p.client.Config(), s.broker.Addr(), ProduceVersion)
+	if err != nil {
+		return err
+	}
+	p.mu.Lock()
+	s.conn = conn
+	p.mu.Unlock()
+	p.workers.Go(s.receive)
+	return nil
+}
+
+var errOmitted = errors.New("the broker's response omits the partition")
+
+// receive handles responses until run exits.
+func (s *sender) receive() {
+	for {
+		s.conn.Await()
+		batches, ok := <-s.sent
+		if !ok {
+			return
+		}
+		for _, b := range batches {
+			b.result = errOmitted
+		}
+		throttle, err := s.conn.Receive(func(r kafkaconn.ProduceResult) {
+			if b := findBatch(batches, r.Topic, r.Partition); b != nil {
+				b.result, b.baseOffset = kafkaconn.CodeError(r.Code), r.BaseOffset
+			}
+		})
+		s.producer.handleResponse(s, response{batches, throttle, err})
+	}
+}
+
+// findBatch searches batches, in the order that send gave them, for a partition's. It returns nil if there is none.
+func findBatch(batches []*batch, topic []byte, index int32) *batch {
+	i, found := slices.BinarySearchFunc(batches, index, func(b *batch, index int32) int {
+		switch {
+		case b.partition.topic == string(topic):
+			return cmp.Compare(b.partition.index, index)
+		case b.partition.topic < string(topic):
+			return -1
+		}
+		return 1
+	})
+	if !found {
+		return nil
+	}
+	return batches[i]
 }
 
 // retire takes a sender out of use after a connection error. It closes the connection before
 // the partitions are reassigned from fresh metadata, since their leaders may have moved.
 func (p *Producer) retire(s *sender, err error) {
 	p.mu.Lock()
-	down := s.down
+	down, conn := s.down, s.conn
 	s.down = true
 	p.mu.Unlock()
 	if down {
 		return
 	}
 	p.log.Info("connection to a broker lost", zap.Int32("broker", s.broker.ID()), zap.Error(err))
-	_ = s.broker.Close() // so that its next user reconnects
+	if conn != nil {
+		conn.Close()
+	}
+	_ = s.broker.Close() // sarama's connection is probably dead too; its next user reconnects
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.detachPartitions(s)

@@ -36,7 +36,7 @@ func (p *Producer) fail(r *Request, err error) {
 	p.runCallback(done, err)
 }
 
-// writeGrace is far longer than sarama needs to write a request to an open connection.
+// writeGrace is far longer than it takes to write a request to an open connection.
 const writeGrace = 200 * time.Millisecond
 
 // Close stops the producer and waits, until ctx ends, for the responses to requests in flight.
@@ -80,8 +80,8 @@ func (p *Producer) Close(ctx context.Context) error {
 	return err
 }
 
-// awaitResponses waits until no written request lacks a response. A request that sarama still
-// holds after Stop, because it is dialing or throttled, will never be written.
+// awaitResponses waits until no written request lacks a response. A request that is still
+// waiting for a connection or for reauthentication after Stop will never be written.
 func (p *Producer) awaitResponses(ctx context.Context) error {
 	var graceOver <-chan time.Time
 	for {

@@ -85,6 +85,7 @@ func (p *Producer) addTopic(topic string, count int) error {
 	for _, r := range held {
 		p.enqueueRecord(r)
 	}
+	p.wakeSenders()
 	p.roomFreed.notify()
 	go p.refreshLimit(topic)
 	return nil

@@ -52,6 +52,8 @@ type Manager struct {
 	added     []partition  // its partitions
 	epochs    leaderEpochs // last observed, for every partition that has been in a transaction
 	repairing bool         // the current producer epoch was obtained with repairTimeout
+
+	checkpointTargets []sink.Message // the partitions of the last commit's checkpoint records
 }
 
 // NewManager returns a manager for p. Call Init before using it.
@@ -134,6 +136,11 @@ func (m *Manager) Commit(ctx context.Context, checkpoint func() []sink.Message) 
 func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
+	m.producer.SetUrgent(true)
+	defer m.producer.SetUrgent(false)
+	if err := m.enlist(ctx, m.checkpointTargets); err != nil { // while the last events are in flight, to save a round trip
+		return err
+	}
 	if err := m.producer.Flush(ctx); err != nil {
 		return err
 	}
@@ -141,6 +148,12 @@ func (m *Manager) writeCheckpoint(ctx context.Context, checkpoint func() []sink.
 		return err
 	}
 	records := checkpoint()
+	m.checkpointTargets = m.checkpointTargets[:0]
+	for i := range records {
+		if r := &records[i]; r.Pinned {
+			m.checkpointTargets = append(m.checkpointTargets, sink.Message{Topic: r.Topic, Pinned: true, Partition: r.Partition})
+		}
+	}
 	last := &records[len(records)-1]
 	last.Headers = append(last.Headers, m.epochs.header(m.cfg.Header))
 	result := make(chan error, 1)

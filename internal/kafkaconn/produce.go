@@ -1,0 +1,235 @@
+package kafkaconn
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+)
+
+// MinProduceVersion is the first version of Produce with headers and sequence numbers.
+const MinProduceVersion = 3
+
+// ProduceConn is a connection for pipelined Produce requests, whose bodies the caller encodes.
+// One goroutine at a time calls Begin and Send, and one other calls Await and Receive. After the
+// first error it is closed, and only responses that had already been read are still returned.
+type ProduceConn struct {
+	conn    net.Conn
+	version int16
+	expires bool
+	timeout time.Duration
+
+	sent uint32 // correlation ID of the next request
+
+	reader   *bufio.Reader
+	received uint32 // correlation ID of the next response
+	response []byte
+	readErr  error
+
+	mu           sync.Mutex
+	err          error // why the connection was closed
+	outstanding  int
+	waitingSince time.Time   // the later of the first outstanding request and the last response
+	watchdog     *time.Timer // nil: not running. It is cheaper than a deadline for each request.
+}
+
+// DialProduce connects to a broker with a configuration from SaramaConfig, and selects
+// the newest version of Produce, up to maxVersion, that the broker supports.
+func DialProduce(conf *sarama.Config, address string, maxVersion int16) (*ProduceConn, error) {
+	raw, err := conf.Net.Proxy.Dialer.Dial("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	c := &ProduceConn{conn: raw, expires: !raw.(*conn).reauthAt.IsZero(), timeout: conf.Net.ReadTimeout, reader: bufio.NewReader(raw)}
+	if err = raw.SetDeadline(time.Now().Add(c.timeout)); err == nil {
+		c.version, err = produceVersion(raw, maxVersion)
+	}
+	if err == nil {
+		err = raw.SetDeadline(time.Time{})
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func produceVersion(c net.Conn, maxVersion int16) (int16, error) {
+	d, err := roundTrip(c, apiVersions, 0, nil)
+	if err != nil {
+		return 0, err
+	}
+	if code := d.int16(); code != 0 {
+		return 0, fmt.Errorf("request API versions: the broker returned error code %d", code)
+	}
+	for n := d.int32(); n > 0 && !d.truncated; n-- {
+		key, oldest, newest := d.int16(), d.int16(), d.int16()
+		if version := min(newest, maxVersion); key == apiProduce && version >= max(oldest, MinProduceVersion) {
+			return version, nil
+		}
+	}
+	if d.truncated {
+		return 0, io.ErrUnexpectedEOF
+	}
+	return 0, sarama.ErrUnsupportedVersion
+}
+
+// Expires reports whether the SASL session expires. Send then sometimes renews it, which can take seconds.
+func (c *ProduceConn) Expires() bool { return c.expires }
+
+// Begin overwrites buf with the header of the next request. The caller appends the body.
+func (c *ProduceConn) Begin(buf []byte) []byte {
+	buf = append(buf[:0], 0, 0, 0, 0) // Send fills in the size
+	buf = binary.BigEndian.AppendUint16(buf, apiProduce)
+	buf = binary.BigEndian.AppendUint16(buf, uint16(c.version))
+	buf = binary.BigEndian.AppendUint32(buf, c.sent)
+	return appendString(buf, ClientID)
+}
+
+// Send writes a request. Receive reports a failure, in place of the response.
+func (c *ProduceConn) Send(request []byte) {
+	binary.BigEndian.PutUint32(request, uint32(len(request)-4))
+	c.sent++
+	c.mu.Lock()
+	if c.outstanding++; c.outstanding == 1 {
+		c.waitingSince = time.Now()
+	}
+	failed := c.err != nil
+	if c.watchdog == nil && !failed {
+		c.watchdog = time.AfterFunc(c.timeout, c.checkProgress)
+	}
+	c.mu.Unlock()
+	if failed {
+		return
+	}
+	_, err := c.conn.Write(request)
+	if err == nil && c.expires {
+		err = c.conn.SetDeadline(time.Time{}) // reauthentication leaves one
+	}
+	if err != nil {
+		_ = c.fail(err)
+	}
+}
+
+// checkProgress is the watchdog's callback.
+func (c *ProduceConn) checkProgress() {
+	c.mu.Lock()
+	left, idle := c.timeout-time.Since(c.waitingSince), c.outstanding == 0 || c.err != nil
+	if idle {
+		c.watchdog = nil
+	} else if left > 0 {
+		c.watchdog.Reset(left)
+	}
+	c.mu.Unlock()
+	if !idle && left <= 0 {
+		_ = c.fail(fmt.Errorf("no response within %v: %w", c.timeout, os.ErrDeadlineExceeded))
+	}
+}
+
+// Await blocks until a response begins or the connection fails, even if no request is outstanding. A
+// goroutine that waits here need not be woken for each request. If the session expires, Await
+// returns immediately, because reauthentication reads from the connection itself.
+func (c *ProduceConn) Await() {
+	if c.expires || c.readErr != nil {
+		return
+	}
+	if _, err := c.reader.Peek(1); err != nil {
+		c.readErr = c.fail(err)
+	}
+}
+
+// ProduceResult is a broker's response for one partition.
+type ProduceResult struct {
+	Topic      []byte // valid only during the callback
+	Partition  int32
+	Code       sarama.KError
+	BaseOffset int64
+}
+
+// Receive reads the response to the oldest outstanding request, whose Send must have returned, and calls
+// each for every partition in it. It returns for how long the broker asks the client to send nothing.
+// After an error, the results passed to each are void.
+func (c *ProduceConn) Receive(each func(ProduceResult)) (throttle time.Duration, err error) {
+	if c.readErr != nil {
+		return 0, c.readErr
+	}
+	if err = c.readResponse(); err == nil {
+		throttle, err = decodeProduceResponse(c.response, c.version, each)
+	}
+	if err != nil {
+		c.readErr = c.fail(err)
+		return 0, c.readErr
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.outstanding--; c.outstanding > 0 {
+		c.waitingSince = time.Now()
+	}
+	return throttle, nil
+}
+
+func (c *ProduceConn) readResponse() error {
+	header, err := c.reader.Peek(8)
+	if err != nil {
+		return err
+	}
+	size := int32(binary.BigEndian.Uint32(header))
+	if size < 4 || size > sarama.MaxResponseSize || binary.BigEndian.Uint32(header[4:]) != c.received {
+		return errors.New("the broker's response does not match the request")
+	}
+	c.received++
+	_, _ = c.reader.Discard(len(header)) // cannot fail after Peek
+	c.response = slices.Grow(c.response[:0], int(size-4))[:size-4]
+	_, err = io.ReadFull(c.reader, c.response)
+	return err
+}
+
+// decodeProduceResponse decodes versions 3 to 7.
+func decodeProduceResponse(body []byte, version int16, each func(ProduceResult)) (throttle time.Duration, err error) {
+	d := decoder{b: body}
+	for topics := d.int32(); topics > 0 && !d.truncated; topics-- {
+		topic := d.next(int(d.int16()))
+		for partitions := d.int32(); partitions > 0 && !d.truncated; partitions-- {
+			r := ProduceResult{Topic: topic, Partition: int32(d.int32()), Code: sarama.KError(d.int16()), BaseOffset: d.int64()}
+			d.int64() // log append time
+			if version >= 5 {
+				d.int64() // log start offset
+			}
+			each(r)
+		}
+	}
+	throttle = time.Duration(d.int32()) * time.Millisecond
+	if d.truncated || len(d.b) > 0 {
+		return 0, errors.New("the broker's response is malformed")
+	}
+	return throttle, nil
+}
+
+// fail closes the connection and returns the first cause.
+func (c *ProduceConn) fail(cause error) error {
+	c.mu.Lock()
+	first := c.err == nil
+	if first {
+		c.err = cause
+		if c.watchdog != nil {
+			c.watchdog.Stop()
+		}
+	}
+	cause = c.err
+	c.mu.Unlock()
+	if first {
+		_ = c.conn.Close()
+	}
+	return cause
+}
+
+// Close closes the connection. It may be called from any goroutine.
+func (c *ProduceConn) Close() { _ = c.fail(net.ErrClosed) }

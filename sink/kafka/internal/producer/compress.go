@@ -1,0 +1,92 @@
+package producer
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+	"sync"
+
+	"github.com/IBM/sarama"
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/snappy/xerial"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+)
+
+// compressor compresses the records of one batch: beginCompressed, any number of compressSome, then compressRest.
+type compressor struct {
+	lz4  *lz4.Compressor
+	gzip *gzip.Writer
+}
+
+const (
+	// lz4FrameHeader declares what the Java client does: independent blocks of up to blockBytes,
+	// and no content checksum, because the batch has its own.
+	lz4FrameHeader  = "\x04\x22\x4d\x18\x60\x40\x82"
+	lz4Uncompressed = 1 << 31 // in a block's size
+	blockBytes      = 64 << 10
+)
+
+// zstdEncoder is shared, because its state takes megabytes for each concurrent use.
+var zstdEncoder = sync.OnceValue(func() *zstd.Encoder {
+	e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(2), zstd.WithWindowSize(1<<20)) // the options are valid
+	return e
+})
+
+func beginCompressed(dst []byte, codec sarama.CompressionCodec) []byte {
+	if codec == sarama.CompressionLZ4 {
+		return append(dst, lz4FrameHeader...)
+	}
+	return dst
+}
+
+// compressSome appends as much of src as the codec can take before it has seen the
+// end, while src is still in the CPU's cache. It moves the rest to the start of src.
+func (c *compressor) compressSome(dst, src []byte, codec sarama.CompressionCodec) (out, rest []byte) {
+	switch codec {
+	case sarama.CompressionNone:
+		return append(dst, src...), src[:0]
+	case sarama.CompressionLZ4:
+		whole := len(src) - len(src)%blockBytes
+		dst = c.appendLZ4Blocks(dst, src[:whole])
+		return dst, append(src[:0], src[whole:]...)
+	}
+	return dst, src
+}
+
+func (c *compressor) compressRest(dst, src []byte, codec sarama.CompressionCodec) []byte {
+	switch codec {
+	case sarama.CompressionLZ4:
+		return append(c.appendLZ4Blocks(dst, src), 0, 0, 0, 0) // the end mark
+	case sarama.CompressionZSTD:
+		return zstdEncoder().EncodeAll(src, dst)
+	case sarama.CompressionSnappy:
+		return append(dst, xerial.Encode(nil, src)...) // it writes its header only to an empty buffer
+	case sarama.CompressionGZIP:
+		if c.gzip == nil {
+			c.gzip = gzip.NewWriter(nil)
+		}
+		out := bytes.NewBuffer(dst)
+		c.gzip.Reset(out)
+		_, _ = c.gzip.Write(src) // writing to a buffer cannot fail
+		_ = c.gzip.Close()
+		return out.Bytes()
+	}
+	return append(dst, src...)
+}
+
+func (c *compressor) appendLZ4Blocks(dst, src []byte) []byte {
+	if c.lz4 == nil {
+		c.lz4 = new(lz4.Compressor)
+	}
+	for block := range slices.Chunk(src, blockBytes) {
+		start, bound := len(dst)+4, lz4.CompressBlockBound(len(block))
+		dst = slices.Grow(dst, 4+bound)
+		if n, err := c.lz4.CompressBlock(block, dst[start:start+bound]); err == nil && n > 0 && n < len(block) {
+			dst = binary.LittleEndian.AppendUint32(dst, uint32(n))[:start+n]
+		} else {
+			dst = append(binary.LittleEndian.AppendUint32(dst, uint32(len(block))|lz4Uncompressed), block...)
+		}
+	}
+	return dst
+}

@@ -1,0 +1,85 @@
+package producer
+
+import "time"
+
+// This file decides when a sender's next request is due and which partitions it serves.
+// Producer.mu is held throughout.
+
+const (
+	// busyRecords is the traffic from which an idle sender lingers. Below it, lingering
+	// would add more latency than a request takes, and save little.
+	busyRecords = 100
+	// A record older than backlogAge is part of a backlog and may linger backlogFactor times as
+	// long. The delay is negligible there, and the broker gets fewer, larger batches.
+	backlogAge    = time.Second
+	backlogFactor = 4
+
+	// A batch costs a broker as much as dozens of records. So in a backlog, many partitions take turns: a
+	// request serves the one in turns that have waited longest, and the others keep filling. For the same
+	// memory, that gives batches almost twice as large as sending all partitions at once.
+	turns             = 8
+	minTurnPartitions = 32
+)
+
+// traffic summarizes a sender's recent requests.
+type traffic struct {
+	lastRequest time.Time
+	records     float64 // decaying sum over about four requests
+}
+
+func (t *traffic) add(batches []*batch, now time.Time) {
+	t.lastRequest, t.records = now, t.records*3/4
+	for _, b := range batches {
+		t.records += float64(len(b.records))
+	}
+}
+
+// plan is a sender's next request.
+type plan struct {
+	partitions int // the first of sender.ready
+	bytes      int
+	due        time.Time // zero: now
+}
+
+// plan returns the next request, given that a partition is ready. It waits for more records until at
+// most Linger after the last request, and under light traffic only while a request is in flight.
+func (s *sender) plan(now time.Time) plan {
+	p := s.producer
+	next, linger := plan{partitions: len(s.ready)}, p.cfg.Linger
+	if queue := s.ready[0].queue; len(queue) > 0 && !queue[0].message.Timestamp.IsZero() && now.Sub(queue[0].message.Timestamp) >= backlogAge {
+		linger *= backlogFactor
+		if filling := now.Sub(p.lastPublish) < linger/2 || p.bufferedBytes >= p.bufferLimit(); filling && !p.urgent {
+			next.partitions = min(next.partitions, max(minTurnPartitions, next.partitions/turns))
+		}
+	}
+	for _, part := range s.ready[:next.partitions] {
+		next.bytes += part.queueBytes
+		if part.batch != nil {
+			next.bytes += part.batch.bytes
+		}
+	}
+	idle := s.inFlight == 0
+	switch {
+	case p.urgent, next.bytes >= p.cfg.BatchBytes, idle && s.recent.records < busyRecords:
+	case p.queuedBytes >= p.bufferLimit()/4*3: // the rest of the buffer fills while the request is in flight
+	case idle && p.bufferedBytes >= p.bufferLimit():
+	default:
+		next.due = s.recent.lastRequest.Add(linger)
+	}
+	if s.throttledUntil.After(next.due) {
+		next.due = s.throttledUntil
+	}
+	if !next.due.After(now) {
+		next.due = time.Time{}
+	}
+	return next
+}
+
+// SetUrgent turns lingering off or on again. It is off while the caller only waits for acknowledgements.
+func (p *Producer) SetUrgent(urgent bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.urgent = urgent; urgent {
+		p.wakeSenders()
+	}
+}

@@ -1,0 +1,46 @@
+package producer
+
+import (
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/sink"
+)
+
+func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
+	t.Parallel()
+	const linger = 5 * time.Millisecond
+	now := time.Now()
+	backlog := func(s *sender) { s.ready[0].queue[0].message.Timestamp = now.Add(-time.Minute) }
+	for _, c := range []struct {
+		name       string
+		set        func(*sender)
+		wait       time.Duration
+		partitions int
+	}{
+		{"heavy traffic", func(*sender) {}, linger, 1000},
+		{"light traffic, idle", func(s *sender) { s.recent.records = 10 }, 0, 1000},
+		{"light traffic, request in flight", func(s *sender) { s.recent.records, s.inFlight = 10, 1 }, linger, 1000},
+		{"linger over", func(s *sender) { s.recent.lastRequest = now.Add(-linger) }, 0, 1000},
+		{"BatchBytes reached", func(s *sender) { s.ready[999].queueBytes, s.inFlight = 1<<20, 1 }, 0, 1000},
+		{"throttled", func(s *sender) { s.throttledUntil, s.producer.urgent = now.Add(time.Second), true }, time.Second, 1000},
+		{"backlog", backlog, backlogFactor * linger, 1000 / turns},
+		{"backlog, few partitions", func(s *sender) { backlog(s); s.ready = s.ready[:6] }, backlogFactor * linger, 6},
+		{"backlog, nothing arrives", func(s *sender) { backlog(s); s.producer.lastPublish = now.Add(-time.Second) }, backlogFactor * linger, 1000},
+		{"backlog, commit", func(s *sender) { backlog(s); s.producer.urgent = true }, 0, 1000},
+		{"backlog, queues nearly full", func(s *sender) { backlog(s); s.producer.queuedBytes, s.inFlight = minBufferBytes-1, 1 }, 0, 1000 / turns},
+		{"backlog, buffer full", func(s *sender) { backlog(s); s.producer.bufferedBytes = minBufferBytes }, 0, 1000 / turns},
+	} {
+		p := newTestProducer()
+		p.cfg.Linger, p.lastPublish = linger, now
+		s := &sender{producer: p, recent: traffic{now, 1000}}
+		for range 1000 {
+			s.ready = append(s.ready, &partition{queueBytes: 100, queue: []record{{message: &sink.Message{Timestamp: now}}}})
+		}
+		c.set(s)
+		next := s.plan(now)
+		if wait := max(0, next.due.Sub(now)); wait != c.wait || next.partitions != c.partitions {
+			t.Errorf("%s: %d partitions after %v, want %d after %v", c.name, next.partitions, wait, c.partitions, c.wait)
+		}
+	}
+}
