@@ -84,10 +84,13 @@ func (l *backlog) runRounds(b *testing.B, contenders []*contender, raw func() ti
 	b.Helper()
 	for round := range *rounds {
 		record(b, round, Sample{Workload: l.workload, Program: byRawReader, Events: l.n, Elapsed: raw().Seconds()})
-		if l.workload == "postgres-backlog" && !*skipDebezium {
-			s := produce(b, l.n)
-			s.Workload = l.workload
-			record(b, round, s)
+		if l.workload == "postgres-backlog" {
+			record(b, round, Sample{Workload: l.workload, Program: byPacedReader, Events: l.n, Elapsed: readRaw(b, contenders[0], l.n, waitAge).Seconds()})
+			if !*skipDebezium {
+				s := produce(b, l.n)
+				s.Workload = l.workload
+				record(b, round, s)
+			}
 		}
 		for _, c := range contenders {
 			record(b, round, l.drain(b, c))

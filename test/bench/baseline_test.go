@@ -23,11 +23,14 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// How the raw reader waits for data. The faster mode depends on the machine.
+// How the raw reader waits for data. The fastest mode depends on the machine.
 const (
 	waitLowWater = iota // until 256 KiB have arrived (SO_RCVLOWAT)
 	waitSleep           // 4 ms before each read, so that the window fills and the server sends large packets
+	waitAge             // as outboxd does: with a small window, until the last message is 10 ms old
 )
+
+const postgresEpoch = 946_684_800_000_000 // 2000-01-01, in microseconds since 1970
 
 // readRaw times reading the n rows after a contender's position, with a large buffer and no
 // decoding. It confirms nothing, so the slot does not advance.
@@ -39,9 +42,9 @@ func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 	if err != nil {
 		b.Fatal(err)
 	}
-	if waitMode == waitSleep {
+	if window := map[int]int{waitSleep: 256 << 10, waitAge: 48 << 10}[waitMode]; window > 0 {
 		config.DialFunc = (&net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
-			return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 256<<10) })
+			return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, window) })
 		}}).DialContext
 	}
 	conn, err := pgconn.ConnectConfig(ctx, config)
@@ -82,9 +85,13 @@ func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 	}
 	buf := make([]byte, 4<<20)
 	var began time.Time
+	var sent int64 // the time of the last message, in microseconds since 2000
 	for seen < n {
-		if waitMode == waitSleep {
+		switch waitMode {
+		case waitSleep:
 			time.Sleep(4 * time.Millisecond)
+		case waitAge:
+			time.Sleep(10*time.Millisecond - time.Since(time.UnixMicro(sent+postgresEpoch)))
 		}
 		got, err := syscall.Read(fd, buf[kept:])
 		if got == 0 || ctx.Err() != nil {
@@ -98,6 +105,7 @@ func readRaw(b *testing.B, c *contender, n, waitMode int) time.Duration {
 				break
 			}
 			if buf[at] == 'd' && buf[at+5] == 'w' && buf[at+30] == 'I' {
+				sent = int64(binary.BigEndian.Uint64(buf[at+22:]))
 				if seen++; began.IsZero() {
 					began = time.Now()
 				}

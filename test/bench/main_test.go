@@ -19,7 +19,7 @@ var (
 	skipDebezium = flag.Bool("alone", false, "skip Debezium and ProducerPerformance")
 	baselinePath = flag.String("baseline", "", "absolute path of another outboxd binary to measure in the same rounds")
 	events       = flag.Int("events", 500_000, "number of events in a backlog")
-	warmFor      = flag.Duration("warm", 30*time.Second, "how long to warm the broker up; 0 for one that has already run a benchmark")
+	warmFor      = flag.Duration("warm", 30*time.Second, "how long to warm each broker up; 0 for one that has already run a benchmark")
 	heap         = flag.String("heap", "512m", "Debezium's maximum heap sizes, such as 512m,2g (Kafka Connect's default is 2g)")
 )
 

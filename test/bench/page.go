@@ -71,7 +71,8 @@ var workloads = []workload{
 
 // ratioRows lists the pairs of programs that get a row of ratios.
 var ratioRows = [][2]string{
-	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byProducerPerf}, {byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
+	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byPacedReader}, {byOutboxd, byProducerPerf},
+	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
 	{byManyPartitions, byFewPartitions}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 }
@@ -132,7 +133,7 @@ func (w workload) table(samples []Sample) string {
 	}
 	for _, program := range programs(samples, w.name) {
 		runs, errorCounts := filterSamples(samples, w.name, program), ""
-		if !slices.Contains([]string{byRawReader, byProducerPerf, byCopy, byOrderedCopy}, program) {
+		if !slices.Contains([]string{byRawReader, byPacedReader, byProducerPerf, byCopy, byOrderedCopy}, program) {
 			errorCounts = deliveryErrors(runs)
 		}
 		writeRow(program, errorCounts, func(f figure) string { return spreadOf(runs, f).text(formatNumber) })

@@ -26,6 +26,7 @@ const (
 	byOrderedCopy    = "COPY, ordered"
 	byDebezium       = "Debezium"
 	byRawReader      = "raw reader"          // reads the same log and discards it
+	byPacedReader    = "paced reader"        // the same, with the pacing of outboxd
 	byProducerPerf   = "ProducerPerformance" // writes as many records without reading a log
 	heapSuffix       = ", heap "             // joins byDebezium and any heap size but the first
 )

@@ -26,7 +26,7 @@ func warmBroker(b *testing.B, options ...kgo.Opt) {
 	topic := harness.Unique("warm-")
 	harness.CreateTopics(b, partitions, topic)
 	options = append([]kgo.Opt{kgo.DefaultProduceTopic(topic), kgo.ConsumeTopics(topic), kgo.ProducerLinger(0)}, options...)
-	until := time.Now().Add(*warmFor)
+	until := time.Now().Add(*warmFor * time.Duration(len(brokers))) // they share the processors
 	var all sync.WaitGroup
 	for range clients {
 		client := newClient(b, options...)
