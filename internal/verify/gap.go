@@ -8,7 +8,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// Absence is a row that has no record.
+// Absence is a row that has no record, or whose record an unfinished resend of earlier events has superseded.
 type Absence struct {
 	Origin
 	Kind Kind // Missing, Compacted, Expired or Undecided
@@ -72,7 +72,10 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	c.progress = Progress{Lost: true, SavedAt: o.SavedAt}
 	f := gapFinder{Comparison: c, GapOptions: o, byKey: newSpill(c.dir, "gap")}
 	defer f.byKey.close()
-	err := c.join(f.matchGroup)
+	var err error
+	if f.superseded, err = f.findSuperseded(); err == nil {
+		err = c.join(f.matchGroup)
+	}
 	if err == nil && f.absent > 0 {
 		if f.ahead, f.behind = f.zone.offsets(); !o.SavedAt.IsZero() {
 			c.progress.SavedAt = o.SavedAt.Add(f.ahead) // on the rows' clock
@@ -90,6 +93,8 @@ type gapFinder struct {
 	byKey  *spill
 	absent int64
 	gap    Gap
+
+	superseded map[topicID]bool // these count as missing although they have a record
 
 	zone          zoneEstimate
 	ahead, behind time.Duration // of the creation times, relative to UTC
@@ -177,6 +182,9 @@ func (f *gapFinder) matchGroup(g *group) error {
 		if slices.ContainsFunc(rows[:i], func(o candidate) bool { return o.table == r.table && o.delivered != r.delivered }) {
 			return fault.Config(fault.CodeTableUnusable, "Nothing was changed. Set OUTBOXD_COLUMN_ID to a unique column, or use `outboxd checkpoint set`.", nil,
 				"several rows of %s have the id %q, and only some of them are in Kafka", f.names[r.table], printable(g.id))
+		}
+		if len(rows) == 1 && f.superseded[topicID{g.topic, string(g.id)}] {
+			r.delivered = false
 		}
 		if err := f.addRow(g, r); err != nil {
 			return err
@@ -354,6 +362,8 @@ func (f *gapFinder) kindOf(a *absentEvent, s successors, overtaken bool) Kind {
 	all := f.extents[f.names[a.topic]]
 	compacting := len(all) > 0 && all[0].Cleanup == Compacting && a.mayBeRemoved(all)
 	switch {
+	case f.superseded[topicID{a.topic, string(a.id)}]:
+		return Missing
 	case overtaken && compacting && (a.inLog || s.records.covers(a) == yes):
 		return Compacted
 	case a.inLog:

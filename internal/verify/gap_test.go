@@ -45,6 +45,11 @@ func TestFindGap(t *testing.T) {
 		overtaken, ambiguous, reused, extra int64
 	}{
 		{name: "gap", rows: []gapRow{{id: "1"}, {id: "2"}}, records: []gapRow{{id: "1"}, {id: "1"}}, want: map[string]Kind{"1": delivered, "2": Missing}},
+		{name: "a resend was cut short", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3", inLog: true}, {id: "4", key: "other"}, {id: "5", inLog: true}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}, {id: "4", key: "other"}, {id: "1"}}, want: map[string]Kind{"1": delivered, "2": Missing, "3 in log": Missing, "4": delivered, "5 in log": Missing}},
+		{name: "two resends were cut short", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}, {id: "1"}, {id: "2"}, {id: "3"}, {id: "2"}}, extent: compacted, want: map[string]Kind{"1": delivered, "2": delivered, "3": Missing}},
+		{name: "a resend was finished", rows: []gapRow{{id: "1"}, {id: "2"}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "1"}, {id: "2"}}, want: map[string]Kind{"1": delivered, "2": delivered}},
+		{name: "a new event follows a resend", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "1"}, {id: "3"}}, want: map[string]Kind{"1": delivered, "2": delivered, "3": delivered}},
+		{name: "a shared id is not a resend", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "1", value: "b", table: "2"}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "1", value: "b"}}, want: map[string]Kind{"1": delivered, "2": delivered, "1 of outbox2": delivered}},
 		{name: "overtaken", rows: []gapRow{{id: "1"}, {id: "2"}}, records: []gapRow{{id: "2"}}, want: map[string]Kind{"1": Missing, "2": delivered}, overtaken: 1},
 		{name: "overtaken by a deleted row", rows: []gapRow{{id: "1"}}, records: []gapRow{{id: "2"}}, want: map[string]Kind{"1": Missing}, overtaken: 1, extra: 1},
 		{name: "the log follows the table", rows: []gapRow{{id: "1"}, {id: "1", inLog: true}, {id: "2"}}, records: []gapRow{{id: "2"}}, want: map[string]Kind{"1 in log": Missing, "2": delivered}},
