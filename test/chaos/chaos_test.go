@@ -66,6 +66,8 @@ type run struct {
 	checked int64           // rows up to this id were checked in earlier rounds
 	undone  map[string]bool // ids of the rows that a failover lost
 	totals  totals
+
+	inCommands time.Duration // spent waiting for the operator's commands
 }
 
 func newRun(t *testing.T, service string, seed uint64) *run {

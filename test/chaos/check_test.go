@@ -11,11 +11,13 @@ import (
 // settle repairs the connectors while the writers continue, then stops the writers and checks the round's rows.
 func (r *run) settle() {
 	start := time.Now()
+	r.logStandbySnapshot()
 	marker := r.insert(0)
 	r.awaitDelivery("a row committed after the faults is delivered", false,
 		slices.DeleteFunc(r.newRows(), func(e checker.Event) bool { return string(e.Key) != marker }))
 	r.totals.slowestReturn = max(r.totals.slowestReturn, time.Since(start))
 	r.stopWriters()
+	r.logStandbySnapshot()
 	rows := r.newRows()
 	r.awaitDelivery("all rows are delivered and checkpointed", true, rows)
 	for _, c := range r.connectors {
@@ -34,12 +36,12 @@ func (r *run) awaitDelivery(what string, idle bool, rows []checker.Event) {
 		pending[c] = c.events(rows)
 	}
 	r.await(what, func() bool {
-		done := r.operate(idle)
+		done := true
 		for _, c := range r.connectors {
 			pending[c] = slices.DeleteFunc(pending[c], c.tail.Has)
 			done = done && len(pending[c]) == 0
 		}
-		return done
+		return r.operate(idle) && done
 	})
 }
 

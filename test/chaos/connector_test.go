@@ -47,6 +47,7 @@ type connector struct {
 	resident, transient *instance
 	rows, duplicates    int
 	limited             bool // its first topic rejects large records
+	acceptGap           bool // its topics have records whose rows a failover lost, and recover has asked about them
 	repairs             int  // in this round
 
 	mu         sync.Mutex // guards what the logs report
@@ -140,6 +141,9 @@ func (c *connector) read(in *instance, line harness.Line) {
 	if line.Fields == nil && c.strayLine == "" {
 		c.strayLine = in.name + ": " + line.Text
 	}
+	if strings.Contains(line.Msg, "they will be sent again") { // an incomplete drain
+		c.mayDuplicate = true
+	}
 	if line.Msg == "active" {
 		c.mayDuplicate = c.mayDuplicate || c.lastHolder != nil && c.lastHolder != in
 		c.lastHolder = in
@@ -159,7 +163,8 @@ type status struct {
 	Ready    bool
 	Sentence string
 	Error    stop
-	Unsaved  int `json:"unsaved_events"`
+	CaughtUp bool `json:"caught_up"`
+	Unsaved  int  `json:"unsaved_events"`
 	InFlight struct {
 		Events int
 	} `json:"in_flight"`

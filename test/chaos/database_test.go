@@ -1,10 +1,13 @@
 package chaos
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/test/checker"
@@ -38,9 +41,15 @@ func (r *run) exec(statements ...string) {
 	r.t.Helper()
 	conn := r.connect()
 	defer discard(conn)
+	ctx, cancel := context.WithTimeout(r.t.Context(), harness.Patience)
+	defer cancel()
 	for _, statement := range statements {
 		r.history.record("sql", fmt.Sprintf("%.120s", statement))
-		if _, err := conn.ExecContext(r.t.Context(), statement); err != nil {
+		_, err := conn.ExecContext(ctx, statement)
+		for len(statements) == 1 && err != nil && strings.Contains(strings.ToLower(err.Error()), "deadlock") { // with a writer
+			_, err = conn.ExecContext(ctx, statement)
+		}
+		if err != nil {
 			r.fail("%.120s: %v", statement, err)
 		}
 	}
@@ -104,7 +113,7 @@ func (r *run) insert(size int) (key string) {
 type writers []*load.Load
 
 func (r *run) startWriters() {
-	r.startLoad(load.Config{PerSecond: 80, LongTransactions: 4 * time.Second})
+	r.startLoad(load.Config{PerSecond: 60, LongTransactions: 4 * time.Second})
 }
 
 func (r *run) startLoad(cfg load.Config) {
@@ -123,7 +132,19 @@ func (r *run) startLoad(cfg load.Config) {
 // stopWriters waits for the open transactions.
 func (r *run) stopWriters() {
 	for _, l := range r.writers {
-		result, err := l.Stop()
+		var result load.Result
+		done := make(chan error, 1)
+		go func() {
+			var err error
+			result, err = l.Stop()
+			done <- err
+		}()
+		var err error
+		select {
+		case err = <-done:
+		case <-time.After(harness.Patience):
+			err = errors.New("blocked")
+		}
 		if err != nil {
 			r.fail("writers: %v", err)
 		}

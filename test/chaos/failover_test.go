@@ -105,6 +105,13 @@ func (r *run) justifyUnsyncedSlots() {
 	}
 }
 
+// logStandbySnapshot lets the slots advance, which a Postgres standby needs before its copies become usable.
+func (r *run) logStandbySnapshot() {
+	if r.postgres() != nil {
+		r.exec("SELECT pg_log_standby_snapshot()")
+	}
+}
+
 func (r *run) waitForStandby() {
 	discard(r.connect())
 	if pg := r.postgres(); pg != nil {

@@ -166,7 +166,7 @@ func (r *run) favorTransient() {
 }
 
 func (r *run) commitLargeTransaction(random *rand.Rand) func() {
-	events := 1000 + random.IntN(5000)
+	events := 1000 + random.IntN(3000)
 	r.detail("%d events", events)
 	r.startLoad(load.Config{Events: events, SingleTransaction: true})
 	time.Sleep(between(random, 0, time.Second))

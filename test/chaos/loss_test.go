@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,16 +40,16 @@ func (r *run) loseBinlog(random *rand.Rand) func() {
 	return nil
 }
 
-// losePublication removes the table from the publications for one row.
+// losePublication removes the table from the publications for one row. One transaction does it all, so that the writers'
+// rows stay published: recover could not restore their order.
 func (r *run) losePublication(*rand.Rand) func() {
 	r.justify("publication_lost")
-	alter := func(change string) {
-		for _, c := range r.connectors {
-			r.exec("ALTER PUBLICATION " + strings.ReplaceAll(c.delivery, "-", "_") + change)
-		}
+	var drop, add []string
+	for _, c := range r.connectors {
+		alter := "ALTER PUBLICATION " + strings.ReplaceAll(c.delivery, "-", "_")
+		drop, add = append(drop, alter+" DROP TABLE outbox"), append(add, alter+" ADD TABLE outbox")
 	}
-	alter(" DROP TABLE outbox")
-	r.insert(0)
-	alter(" ADD TABLE outbox")
+	insert, _ := r.insertSQL(0)
+	r.exec(slices.Concat([]string{"BEGIN"}, drop, []string{insert}, add, []string{"COMMIT"})...)
 	return nil
 }

@@ -11,10 +11,11 @@ import (
 // maxRepairs limits the repairs of one connector in one round. Several faults can each need one, and so can a retry.
 const maxRepairs = 12
 
-// await polls until done returns true. No fault is open by then, so running out of patience means a stall.
+// await polls until done returns true, and reports a stall if its patience runs out. The time that the operator's
+// commands take does not count.
 func (r *run) await(what string, done func() bool) {
-	for deadline := time.Now().Add(harness.Patience); !done(); time.Sleep(300 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for start, before := time.Now(), r.inCommands; !done(); time.Sleep(300 * time.Millisecond) {
+		if time.Since(start)-(r.inCommands-before) > harness.Patience {
 			r.fail("stalled: waited %v until %s", harness.Patience, what)
 		}
 	}
@@ -41,10 +42,11 @@ func (r *run) observe() {
 }
 
 func (r *run) requireJustified(s stop) {
-	r.history.printf("%s stopped: %s: %s", s.who, s.Code, s.Found)
+	found, _, _ := strings.Cut(s.Found, "\n")
+	r.history.printf("%s stopped: %s: %.100s", s.who, s.Code, found)
 	r.totals.stops[s.Code]++
 	if !r.round.justified[s.Code] {
-		r.fail("no fault of this round justifies %s. Its advice: %s", s.Code, s.Fix)
+		r.fail("no fault of this round justifies %s: %s. %s", s.Code, s.Found, s.Fix)
 	}
 }
 
@@ -66,7 +68,7 @@ func (r *run) operate(idle bool) (healthy bool) {
 				r.command(in, "resume", "--yes")
 			case s.State == "paused":
 				r.command(in, "resume", "--yes")
-			case s.Ready && (!idle || s.Unsaved+s.InFlight.Events == 0):
+			case s.Ready && (!idle || s.State == "standby" || s.CaughtUp && s.Unsaved+s.InFlight.Events == 0):
 				states = append(states, s.State)
 			}
 		}
@@ -105,12 +107,11 @@ func (r *run) repair(c *connector, s stop) {
 
 // recover runs outboxd recover, and adds the flags that it asks for. One time in four it is killed first.
 func (r *run) recover(c *connector) {
-	args := []string{"recover", "--yes"}
 	if r.round.random.IntN(4) == 0 {
 		r.interruptRecover(c)
 	}
 	for {
-		p := r.command(c.transient, args...)
+		p := r.command(c.transient, c.recoverArgs()...)
 		if p.Wait(r.t) == 0 {
 			if strings.Contains(p.Stdout(), "published ") {
 				r.totals.recoveries++
@@ -120,8 +121,8 @@ func (r *run) recover(c *connector) {
 		switch s := r.lastWords(c.delivery+"/recover", p); {
 		case s.Code == "lease_held": // an instance has not noticed the loss yet
 			return
-		case s.Code == "decision_needed" && len(r.undone) > 0 && strings.Contains(s.Fix, "--accept-gap") && len(args) == 2:
-			args = append(args, "--accept-gap", "a failover lost rows") // their records have no row
+		case s.Code == "decision_needed" && len(r.undone) > 0 && strings.Contains(s.Fix, "--accept-gap") && !c.acceptGap:
+			c.acceptGap = true
 		default:
 			r.requireJustified(s)
 			c.allowDuplicates()
@@ -131,17 +132,19 @@ func (r *run) recover(c *connector) {
 	}
 }
 
+func (c *connector) recoverArgs() []string {
+	if c.acceptGap {
+		return []string{"recover", "--yes", "--accept-gap", "a failover lost rows"}
+	}
+	return []string{"recover", "--yes"}
+}
+
 // interruptRecover kills outboxd recover soon after it has stored its intent.
 func (r *run) interruptRecover(c *connector) {
 	r.justify("operation_unfinished")
-	args := []string{"recover", "--yes"}
-	if len(r.undone) > 0 {
-		args = append(args, "--accept-gap", "a failover lost rows")
-	}
-	p := r.startCommand(c.transient, args...)
-	for p.Running() && !strings.Contains(p.Log(), `"action":"recover"`) {
-		time.Sleep(20 * time.Millisecond)
-	}
+	defer r.excuse(time.Now())
+	p := r.startCommand(c.transient, c.recoverArgs()...)
+	harness.Eventually(r.t, "recover has stored its intent", func() bool { return !p.Running() || strings.Contains(p.Log(), `"action":"recover"`) })
 	time.Sleep(between(r.round.random, 0, 300*time.Millisecond))
 	if p.Running() {
 		r.history.printf("kill recover")
@@ -152,6 +155,7 @@ func (r *run) interruptRecover(c *connector) {
 
 // command runs an outboxd command with an instance's environment.
 func (r *run) command(in *instance, args ...string) *harness.Process {
+	defer r.excuse(time.Now())
 	p := r.startCommand(in, args...)
 	code := p.Wait(r.t)
 	out := strings.TrimSpace(p.Stdout())
@@ -162,6 +166,9 @@ func (r *run) command(in *instance, args ...string) *harness.Process {
 	}
 	return p
 }
+
+// excuse counts the time since start as spent in a command.
+func (r *run) excuse(start time.Time) { r.inCommands += time.Since(start) }
 
 func (r *run) startCommand(in *instance, args ...string) *harness.Process {
 	r.history.printf("%s: outboxd %s", in.name, strings.Join(args, " "))

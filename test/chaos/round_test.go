@@ -107,6 +107,7 @@ func (r *run) playRound() {
 	r.round = round{number: number, random: rand.New(rand.NewPCG(r.seed, uint64(number))), justified: map[string]bool{}}
 	r.history.printf("round %d", number)
 	r.startWriters()
+	r.logStandbySnapshot()
 	if r.round.random.IntN(2) == 0 {
 		r.favorTransient()
 	}

@@ -138,6 +138,9 @@ func (r *run) restartTransient(settings ...string) {
 	r.transient.signal(syscall.SIGTERM)
 	for _, in := range r.transient.instances {
 		r.await(in.name+" exits after SIGTERM", func() bool { return !in.process.Running() })
+		if in.process.Wait(r.t) > 0 { // -1 if it had not installed its signal handler yet
+			r.lastWords(in.name, in.process)
+		}
 		r.start(in, settings...)
 	}
 }
