@@ -237,6 +237,8 @@ linters:
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/kafkaconn$
             - github.com/IBM/sarama
+            - github.com/klauspost/compress
+            - github.com/pierrec/lz4/v4
             - golang.org/x/oauth2
             - go.uber.org/zap
             - go.uber.org/goleak
