@@ -16,42 +16,59 @@ import (
 	"github.com/outboxd/outboxd/internal/heaplimit"
 )
 
-// gcPercent is the default GOGC at a low allocation rate. It keeps an idle process small.
-const gcPercent = 60
-
-// Under load, the heap may grow by gcHeadroom between collections. The live heap is only a few MiB, so a fixed
-// percentage would run the collector a hundred times a second and spend a quarter of the CPU time on it.
+// The heap may grow by a fixed amount between collections, instead of by a percentage. The live heap is a few MiB, so a
+// percentage would run the collector a hundred times a second under load, and waste memory when many batches are in flight.
 const (
-	gcHeadroom     = 7 << 20
-	gcMaxPercent   = 300                    // GOGC also scales the minimum heap size, and stays in effect until the next collection
-	gcBusyInterval = 250 * time.Millisecond // more frequent collections mean that the process is under load
+	gcHeadroom     = 4 << 20
+	gcBusyHeadroom = 7 << 20
+	gcBusyInterval = 50 * time.Millisecond // more frequent collections get gcBusyHeadroom
+)
+
+// Limits of GOGC. It also scales the minimum heap size, and stays in effect until the next collection.
+const (
+	gcMinPercent     = 25
+	gcMaxPercent     = 60 // keeps an idle process small
+	gcBusyMaxPercent = 300
 )
 
 // gcPercentFor returns GOGC for the live heap size and the time since the previous collection.
 func gcPercentFor(live uint64, since time.Duration) int {
-	if since > gcBusyInterval || live == 0 {
-		return gcPercent
+	headroom, limit := uint64(gcHeadroom), gcMaxPercent
+	switch {
+	case live == 0:
+		return limit
+	case since <= gcBusyInterval:
+		headroom, limit = gcBusyHeadroom, gcBusyMaxPercent
 	}
-	return min(max(gcPercent, int(100*gcHeadroom/live)), gcMaxPercent)
+	return min(max(gcMinPercent, int(100*headroom/live)), limit)
 }
 
-// releaseDelay is the time without a collection after which a period of load is over.
-const releaseDelay = 3 * time.Second
+// A period of load begins when two collections are at most loadInterval apart, and ends after releaseDelay without one.
+const (
+	loadInterval = 250 * time.Millisecond
+	releaseDelay = 3 * time.Second
+)
 
 // adaptGC sets GOGC after each collection. After startup and after each period of load, it also returns the unused heap
 // to the operating system, once no collection has run for quiet. The runtime alone would take minutes to do that.
 func adaptGC(quiet time.Duration) {
 	type sentinel struct{ _ *sentinel } // its cleanup runs after each collection
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	last := time.Now()
-	release := time.AfterFunc(quiet, debug.FreeOSMemory)
+	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/automatic:gc-cycles"}}
+	last, cycles := time.Now(), uint64(0)
+	release := time.AfterFunc(quiet, func() {
+		runtime.GC() // a sync.Pool takes two collections to empty
+		debug.FreeOSMemory()
+	})
 	var collected func(struct{})
 	collected = func(struct{}) {
-		since := time.Since(last)
-		last = last.Add(since)
-		metrics.Read(live)
-		debug.SetGCPercent(gcPercentFor(live[0].Value.Uint64(), since))
-		if pending := release.Stop(); pending || since <= gcBusyInterval {
+		metrics.Read(samples)
+		since := quiet // forced collections are not load
+		if n := samples[1].Value.Uint64(); n > cycles {
+			since = time.Since(last)
+			last, cycles = last.Add(since), n
+		}
+		debug.SetGCPercent(gcPercentFor(samples[0].Value.Uint64(), since))
+		if pending := release.Stop(); pending || since <= loadInterval {
 			release.Reset(quiet)
 		}
 		runtime.AddCleanup(new(sentinel), collected, struct{}{})

@@ -2,7 +2,6 @@ package app
 
 import (
 	"math"
-	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"strings"
@@ -44,10 +43,11 @@ func TestCollectorAdapts(t *testing.T) {
 		want  int
 	}{
 		{4 << 20, 20 * time.Millisecond, 175},
-		{1 << 20, 20 * time.Millisecond, gcMaxPercent},
-		{4 << 20, time.Second, gcPercent},
-		{200 << 20, 20 * time.Millisecond, gcPercent}, // a large live heap gets no extra headroom
-		{0, 0, gcPercent},
+		{1 << 20, 20 * time.Millisecond, gcBusyMaxPercent},
+		{4 << 20, time.Second, gcMaxPercent},
+		{10 << 20, time.Second, 40},
+		{200 << 20, 20 * time.Millisecond, gcMinPercent}, // the collector's work stays proportional to the garbage
+		{0, 0, gcMaxPercent},
 	} {
 		if got := gcPercentFor(c.live, c.since); got != c.want {
 			t.Errorf("%d bytes after %s: %d, want %d", c.live, c.since, got, c.want)
@@ -56,17 +56,18 @@ func TestCollectorAdapts(t *testing.T) {
 
 	before := debug.SetGCPercent(100)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
-	const quiet = 2 * gcBusyInterval
+	const quiet = 2 * loadInterval
 	adaptOnce.Do(func() { adaptGC(quiet) })
 	const percent, forced = "/gc/gogc:percent", "/gc/cycles/forced:gc-cycles"
 	for range 2 {
 		waitUntil(t, "GOGC rises under load", func() bool {
-			runtime.GC()
-			return runtimeMetric(percent) > gcPercent && runtimeMetric(percent) != 100
+			garbage = make([]byte, 4<<20)
+			garbage = nil
+			return runtimeMetric(percent) > gcMaxPercent && runtimeMetric(percent) != 100
 		})
 		loaded := runtimeMetric(forced)
 		waitUntil(t, "the heap is released and GOGC falls", func() bool {
-			return runtimeMetric(forced) > loaded && runtimeMetric(percent) == gcPercent
+			return runtimeMetric(forced) >= loaded+2 && runtimeMetric(percent) <= gcMaxPercent
 		})
 	}
 	released := runtimeMetric(forced)
@@ -75,6 +76,8 @@ func TestCollectorAdapts(t *testing.T) {
 		t.Errorf("the idle process released its heap %d more times", n)
 	}
 }
+
+var garbage []byte
 
 func runtimeMetric(name string) uint64 {
 	sample := []metrics.Sample{{Name: name}}
