@@ -107,7 +107,9 @@ func newProxy(t *testing.T, addr, target string) *faultproxy.Proxy {
 
 // finish checks the whole run.
 func (r *run) finish() {
-	r.checkResources()
+	if leaks, _ := r.leaks(); len(leaks) > 0 {
+		r.t.Errorf("leaks: %s", strings.Join(leaks, "; "))
+	}
 	for _, c := range r.connectors {
 		r.verify(c)
 		c.transient.process.Stop(r.t)

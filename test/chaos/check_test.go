@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -23,6 +24,7 @@ func (r *run) settle() {
 	for _, c := range r.connectors {
 		r.checkRound(c, rows)
 		c.resident.sample(r.t)
+		r.history.record(c.resident.name, fmt.Sprint("resources ", c.resident.samples[len(c.resident.samples)-1]))
 	}
 	for _, e := range rows {
 		r.checked = max(r.checked, rowID(e.ID))

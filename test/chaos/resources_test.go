@@ -38,6 +38,9 @@ func (in *instance) sample(t *testing.T) {
 type trend struct {
 	resource
 	early, late []float64 // sorted
+	// ceiling is the highest early sample in any state. A standby keeps its Kafka connections if it was active before, so
+	// it may use less early than late.
+	ceiling float64
 }
 
 // trends returns nil if there are too few samples in the state.
@@ -54,15 +57,22 @@ func (in *instance) trends(state string) (trends []trend) {
 		}
 		slices.Sort(tr.early)
 		slices.Sort(tr.late)
+		tr.ceiling = tr.early[n-1]
+		for _, s := range in.samples[:len(in.samples)/3] {
+			tr.ceiling = max(tr.ceiling, s.values[i])
+		}
 		trends = append(trends, tr)
 	}
 	return trends
 }
 
+// minSamples is the least size of a third. Fewer samples could all precede the first use of a buffer or a connection.
+const minSamples = 3
+
 // grows reports whether every late sample exceeds every early one. Garbage and connections come and go, but a leak
-// raises the minimum. Fewer than three samples could all be from before the first use of a buffer or a connection.
+// raises the minimum.
 func (tr trend) grows() bool {
-	return len(tr.early) >= 3 && tr.late[0] > tr.early[len(tr.early)-1]+tr.slack
+	return len(tr.early) >= minSamples && tr.late[0] > tr.ceiling+tr.slack
 }
 
 func (tr trend) String() string {
@@ -72,14 +82,37 @@ func (tr trend) String() string {
 
 var sampledStates = []string{"active", "standby"}
 
-func (r *run) checkResources() {
+// leaks describes the resources that grow. conclusive is false if an instance has too few samples in both states.
+func (r *run) leaks() (leaks []string, conclusive bool) {
+	conclusive = true
 	for _, in := range r.resident.instances {
+		most := 0
 		for _, state := range sampledStates {
 			for _, tr := range in.trends(state) {
-				if tr.grows() {
-					r.t.Errorf("%s leaks while %s: %v", in.name, state, tr)
+				if most = max(most, len(tr.early)); tr.grows() {
+					leaks = append(leaks, fmt.Sprintf("%s as %s: %v", in.name, state, tr))
 				}
 			}
+		}
+		conclusive = conclusive && most >= minSamples
+	}
+	return leaks, conclusive
+}
+
+func TestTrendDetectsLeaks(t *testing.T) {
+	for _, c := range []struct {
+		goroutines []float64
+		leaks      bool
+	}{
+		{[]float64{27, 28, 28, 29, 30, 30, 31, 32, 32}, true},
+		{[]float64{27, 28, 27, 29, 27, 28, 40, 27, 45}, false},
+	} {
+		var in instance
+		for _, n := range c.goroutines {
+			in.samples = append(in.samples, sample{state: "active", values: [len(resources)]float64{n}})
+		}
+		if got := in.trends("active")[0].grows(); got != c.leaks {
+			t.Errorf("%v: grows = %v, want %v", c.goroutines, got, c.leaks)
 		}
 	}
 }

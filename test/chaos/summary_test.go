@@ -35,6 +35,14 @@ func (r *run) printSummary() {
 			}
 		}
 	}
+	switch leaks, conclusive := r.leaks(); {
+	case len(leaks) > 0:
+		row("resources", "GROWING: %s", strings.Join(leaks, "; "))
+	case conclusive:
+		row("resources", "flat")
+	default:
+		row("resources", "too few rounds to tell")
+	}
 	result := "passed"
 	if r.t.Failed() {
 		result = "FAILED"
