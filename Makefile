@@ -11,7 +11,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 CTL := test/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules chaos fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -62,6 +62,14 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
 
+SEED ?= 0
+DURATION ?= 30m
+DATABASE ?= postgres,mysql
+FAULTS ?=
+chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and FAULTS select them (docs/chaos.md)
+	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./chaos \
+	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)'
+
 FUZZ ?= .
 FUZZTIME ?= 2m
 fuzz: ## fuzzes every parser for FUZZTIME each; FUZZ=pgoutput selects targets
@@ -71,7 +79,7 @@ apidiff: ## fails when a public package breaks programs written against the rele
 	@.ci/apidiff
 
 # A benchmark of test/bench: WORK=MySQLBacklog. Its results replace the earlier figures for that workload.
-WORK ?= PostgresBacklog|MySQLBacklog|Start|Idle|Foreign|Steady
+WORK ?= PostgresBacklog|MySQLBacklog|Production|LargePayloads|Partitions|Snapshot|Steady|Start|Idle
 # The JVM options of Kafka's own start script. The tests use other options, tuned for a fast start.
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
 bench: build ## outboxd against Debezium and the programs that only read the log, into docs/performance.md; half an hour
