@@ -29,7 +29,8 @@ type Config struct {
 	// Linger is how long a record may wait for others to share its request.
 	// With 0, batches form only while a request is in flight.
 	Linger time.Duration
-	// BatchBytes ends the linger once that many bytes are waiting for a broker. The default is 1 MiB.
+	// BatchBytes ends the linger once that many bytes are waiting for a broker. The sink
+	// buffers twice as much, but from 2 to 16 MiB. The default is 1 MiB.
 	BatchBytes int
 	// MaxMessageBytes limits the uncompressed key, value and headers of a message,
 	// and the size of a partition's batch. The default is 1 MiB.

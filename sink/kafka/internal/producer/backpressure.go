@@ -5,17 +5,16 @@ import (
 	"time"
 )
 
-// The buffer holds the records that are queued or in flight for responsive brokers. With few partitions,
-// more than the minimum does not raise throughput and costs memory. Many need more to fill their batches.
+// Bounds on bufferLimit.
 const (
-	minBufferBytes       = 2 << 20
-	maxBufferBytes       = 3 << 20
-	partitionBufferBytes = 8 << 10
+	minBufferBytes = 2 << 20
+	maxBufferBytes = 16 << 20
 )
 
-// bufferLimit returns the size of the buffer. p.mu is held.
+// bufferLimit bounds the records that are queued or in flight for responsive brokers: one BatchBytes fills while
+// another is in flight. More raises throughput only with many partitions or slow brokers, and costs memory.
 func (p *Producer) bufferLimit() int {
-	return min(max(minBufferBytes, p.partitions.count*partitionBufferBytes), maxBufferBytes)
+	return min(max(minBufferBytes, 2*p.cfg.BatchBytes), maxBufferBytes)
 }
 
 // stuckAfter is how long a broker may go without responding before it counts as stuck.

@@ -54,7 +54,6 @@ type partitioner struct {
 	byTopic   map[string][]*partition
 	lastTopic string
 	last      []*partition // byTopic[lastTopic], to save the lookup for consecutive messages
-	count     int          // of all topics
 	keyless   int          // counts messages without a key
 }
 
@@ -79,7 +78,6 @@ func (t *partitioner) grow(topic string, count int, id ID) {
 	parts := t.byTopic[topic]
 	for i := len(parts); i < count; i++ {
 		parts = append(parts, &partition{topic: topic, index: int32(i), id: id})
-		t.count++
 	}
 	t.byTopic[topic], t.last = parts, nil
 }
