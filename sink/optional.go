@@ -62,3 +62,14 @@ type Committer interface {
 	// and the sink is unusable.
 	Commit(ctx context.Context, records func() []Message) error
 }
+
+// Copier is an optional interface of a Sink that sometimes buffers copies of messages, so that the caller can reuse
+// their memory before they are acknowledged.
+type Copier interface {
+	// Copies reports whether batch should be passed to PublishCopy, which is then called next.
+	Copies(batch []Message) bool
+	// PublishCopy is like Publish, but reports true if the sink no longer uses the batch or its bytes. If an error is a
+	// Refusal of one of these messages, its Message points into done's batch, at the index that the message had.
+	// The other elements of that batch may be zero, and without a Refusal it may be nil.
+	PublishCopy(ctx context.Context, batch []Message, done func(batch []Message, err error)) (released bool)
+}

@@ -149,7 +149,7 @@ func sinkVariables() []Variable {
 			kind: choice(func(c *Config) *string { return &c.Kafka.Compression }, []string{"none", "gzip", "snappy", "lz4", "zstd"})},
 		{Name: "OUTBOXD_KAFKA_LINGER", Default: "5ms", Description: "How long after the previous produce request to wait for more events. It applies only at high event rates or while that request is in flight, and grows up to fourfold during a backlog.",
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.Linger }, 0)},
-		{Name: "OUTBOXD_KAFKA_BATCH_BYTES", Default: "1MiB", Description: "Maximum size of a record batch.",
+		{Name: "OUTBOXD_KAFKA_BATCH_BYTES", Default: "1MiB", Description: "Amount of waiting events at which a produce request no longer lingers. The producer's buffer is twice as large, but from 2MiB to 16MiB; a larger one helps with distant brokers or thousands of partitions.",
 			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit)},
 		{Name: "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES", Default: "1MiB", Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are rejected.",
 			kind: size(func(c *Config) *int { return &c.Kafka.MaxMessageBytes }, 1<<10, limit)},

@@ -23,14 +23,15 @@ var (
 	_ sink.Sink                   = (*Sink)(nil)
 	_ sink.Validator              = (*Sink)(nil)
 	_ sink.Isolator               = (*Sink)(nil)
+	_ sink.Copier                 = (*Sink)(nil)
 	_ sink.Committer              = (*Sink)(nil)
 	_ sink.BlockerReporter        = (*Sink)(nil)
 	_ sink.OldestInFlightReporter = (*Sink)(nil)
 	_ sink.TopicChecker           = (*Sink)(nil)
 )
 
-// Sink publishes to Kafka. One goroutine calls Publish, Try, Judge and Isolate; the other methods
-// may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
+// Sink publishes to Kafka. One goroutine calls Publish, Try, Judge, Isolate, Copies and PublishCopy; the other
+// methods may run concurrently with it. A done callback runs in a goroutine of the sink or within Publish.
 type Sink struct {
 	validator validator
 	topics    *topics.Cache
@@ -112,6 +113,17 @@ func (s *Sink) Publish(ctx context.Context, msgs []sink.Message, done func(error
 // Try implements sink.Isolator. A rejected message uses no sequence number and leaves nothing in a transaction.
 func (s *Sink) Try(ctx context.Context, one []sink.Message, done func(error)) {
 	s.publish(ctx, one, &producer.Request{Done: done, Isolated: true})
+}
+
+// Copies implements sink.Copier. It reports true for small messages while many partitions are under load.
+func (s *Sink) Copies(msgs []sink.Message) bool { return s.producer.Copies(msgs) }
+
+// PublishCopy implements sink.Copier.
+func (s *Sink) PublishCopy(ctx context.Context, msgs []sink.Message, done func([]sink.Message, error)) (released bool) {
+	r := &producer.Request{Copy: true, Batch: msgs}
+	r.Done = func(err error) { done(r.Batch, err) }
+	s.publish(ctx, msgs, r)
+	return r.Copied
 }
 
 func (s *Sink) publish(ctx context.Context, msgs []sink.Message, r *producer.Request) {

@@ -12,9 +12,13 @@ const (
 )
 
 // bufferLimit bounds the records that are queued or in flight for responsive brokers: one BatchBytes fills while
-// another is in flight. More raises throughput only with many partitions or slow brokers, and costs memory.
+// another is in flight. More raises throughput only with many partitions or slow brokers, and costs memory. p.mu is held.
 func (p *Producer) bufferLimit() int {
-	return min(max(minBufferBytes, 2*p.cfg.BatchBytes), maxBufferBytes)
+	limit := min(max(minBufferBytes, 2*p.cfg.BatchBytes), maxBufferBytes)
+	if p.copying { // see record
+		limit *= 2
+	}
+	return limit
 }
 
 // stuckAfter is how long a broker may go without responding before it counts as stuck.

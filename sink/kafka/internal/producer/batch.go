@@ -3,7 +3,6 @@ package producer
 import (
 	"time"
 
-	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
@@ -21,7 +20,8 @@ type batch struct {
 	result     error // of the last attempt
 	baseOffset int64
 
-	due           bool // waiting for its sender, as opposed to in flight or backing off
+	chunks        *chunk // hold copies in records and no others
+	due           bool   // waiting for its sender, as opposed to in flight or backing off
 	inFlight      bool
 	inDoubt       bool // an earlier attempt may have been appended to the log
 	reported      bool // as a possible duplicate
@@ -39,7 +39,7 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 	n, bytes := len(part.queue), part.queueBytes
 	if bytes > limit {
 		for n, bytes = 0, 0; n < len(part.queue); n++ {
-			size := topics.EncodedSize(part.queue[n].message)
+			size := part.queue[n].size()
 			if n > 0 && bytes+size > limit {
 				break
 			}
@@ -51,8 +51,9 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 	part.queueBytes -= bytes
 	p.queuedBytes -= bytes
 	if len(part.queue) == 0 {
-		part.queue, part.queueHint = nil, n+n/4
+		part.queue, part.queueHint, part.batch.chunks = nil, n+n/4, part.chunks
 	}
+	part.chunks = nil // those that the batch shares with the queue are left to the garbage collector
 	return part.batch
 }
 
@@ -60,19 +61,11 @@ func (part *partition) newBatch(records []record, bytes int, created time.Time) 
 	return &batch{partition: part, records: records, bytes: bytes, created: created, id: part.id, sequence: part.sequence}
 }
 
-// timestamp returns the timestamp of one of the batch's messages, in milliseconds.
-func (b *batch) timestamp(m *sink.Message) int64 {
-	if m.Timestamp.IsZero() {
-		return b.created.UnixMilli()
-	}
-	return m.Timestamp.UnixMilli()
-}
-
 // newestTimestamp returns the latest timestamp of the batch's messages.
 func (b *batch) newestTimestamp() time.Time {
 	var newest int64
-	for _, r := range b.records {
-		newest = max(newest, b.timestamp(r.message))
+	for i := range b.records {
+		newest = max(newest, b.records[i].timestamp(b.created))
 	}
 	return time.UnixMilli(newest)
 }

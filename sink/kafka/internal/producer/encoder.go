@@ -62,13 +62,14 @@ func (e *encoder) appendRequest(dst []byte, cfg *Config, batches []*batch) []byt
 func (e *encoder) appendBatch(dst []byte, cfg *Config, b *batch) []byte {
 	start := len(dst)
 	dst = append(dst, make([]byte, topics.BatchOverhead)...)
-	first := b.timestamp(b.records[0].message)
+	first := b.records[0].timestamp(b.created)
 	newest := first
 	dst, e.records = beginCompressed(dst, cfg.Codec), e.records[:0]
-	for i, r := range b.records {
-		at := b.timestamp(r.message)
+	for i := range b.records {
+		r := &b.records[i]
+		at := r.timestamp(b.created)
 		newest = max(newest, at)
-		e.records = appendRecord(e.records, r.message, at-first, int64(i))
+		e.records = appendRecord(e.records, r, at-first, int64(i))
 		if len(e.records) >= blockBytes {
 			dst, e.records = e.compressSome(dst, e.records, cfg.Codec)
 		}
@@ -93,13 +94,31 @@ func (e *encoder) appendBatch(dst []byte, cfg *Config, b *batch) []byte {
 	return dst
 }
 
-func appendRecord(dst []byte, m *sink.Message, timestampDelta, offsetDelta int64) []byte {
-	size := 1 + varintSize(timestampDelta) + varintSize(offsetDelta) + fieldSize(len(m.Key)) + fieldSize(len(m.Value)) + varintSize(int64(len(m.Headers)))
+func appendRecord(dst []byte, r *record, timestampDelta, offsetDelta int64) []byte {
+	if r.message == nil {
+		fields := r.fields()
+		return append(appendRecordHeader(dst, len(fields), timestampDelta, offsetDelta), fields...)
+	}
+	return appendFields(appendRecordHeader(dst, fieldsSize(r.message), timestampDelta, offsetDelta), r.message)
+}
+
+func appendRecordHeader(dst []byte, fieldsSize int, timestampDelta, offsetDelta int64) []byte {
+	dst = binary.AppendVarint(dst, int64(1+varintSize(timestampDelta)+varintSize(offsetDelta)+fieldsSize))
+	dst = append(dst, 0) // no attributes
+	return binary.AppendVarint(binary.AppendVarint(dst, timestampDelta), offsetDelta)
+}
+
+// fieldsSize returns how many bytes appendFields appends.
+func fieldsSize(m *sink.Message) int {
+	size := fieldSize(len(m.Key)) + fieldSize(len(m.Value)) + varintSize(int64(len(m.Headers)))
 	for i := range m.Headers {
 		size += fieldSize(len(m.Headers[i].Name)) + fieldSize(len(m.Headers[i].Value))
 	}
-	dst = append(binary.AppendVarint(dst, int64(size)), 0) // no attributes
-	dst = binary.AppendVarint(binary.AppendVarint(dst, timestampDelta), offsetDelta)
+	return size
+}
+
+// appendFields appends a record's key, value and headers.
+func appendFields(dst []byte, m *sink.Message) []byte {
 	dst = appendField(appendField(dst, m.Key), m.Value)
 	dst = binary.AppendVarint(dst, int64(len(m.Headers)))
 	for i := range m.Headers {

@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"net"
+	"reflect"
 	"testing"
 	"time"
 
@@ -61,9 +63,8 @@ func TestEncoderRepeatsItsBytes(t *testing.T) {
 	}
 }
 
-// Compressed batches are checked with another client and a real broker, in test/kafkasink.
-func TestEncoderMatchesSarama(t *testing.T) {
-	t.Parallel()
+// variedBatch returns a batch with null, empty and large fields, and unordered timestamps.
+func variedBatch() *batch {
 	b := typicalBatch(200)
 	for i, r := range b.records {
 		switch m := r.message; i % 8 {
@@ -79,11 +80,41 @@ func TestEncoderMatchesSarama(t *testing.T) {
 			m.Value = bytes.Repeat([]byte{byte(i)}, 1<<(i/8%18)-i/8%2) // both sides of each varint size
 		}
 	}
+	return b
+}
+
+// Compressed batches are checked with another client and a real broker, in test/kafkasink.
+func TestEncoderMatchesSarama(t *testing.T) {
+	t.Parallel()
+	b := variedBatch()
 	for _, id := range []string{"", "connector"} {
 		got := new(encoder).appendRequest(nil, &Config{TransactionalID: id}, []*batch{b})
 		if want := encodeWithSarama(t, id, b); !bytes.Equal(got, want) {
 			t.Errorf("transactional ID %q: %d bytes that differ from sarama's %d", id, len(got), len(want))
 		}
+	}
+}
+
+func TestCopiesAreEquivalentToMessages(t *testing.T) {
+	t.Parallel()
+	original, copied := variedBatch(), variedBatch()
+	for i := range copied.records {
+		m := original.records[i].message
+		m.ID, m.Table, m.Timestamp = fmt.Append(nil, i), "public.outbox", time.UnixMilli(original.records[i].timestamp(original.created))
+		copied.records[i] = record{copied: copied.partition.copyMessage(m, i)}
+	}
+	for i := range copied.records {
+		r := &copied.records[i]
+		if !reflect.DeepEqual(r.describe("orders"), original.records[i].message) {
+			t.Errorf("message %d is rebuilt differently", i)
+		}
+		if encoded := len(appendRecord(nil, r, math.MinInt64, math.MaxInt32)); encoded > r.size() {
+			t.Errorf("message %d takes %d bytes, more than its bound of %d", i, encoded, r.size())
+		}
+	}
+	e := &encoder{}
+	if !bytes.Equal(e.appendBatch(nil, &Config{}, original), e.appendBatch(nil, &Config{}, copied)) {
+		t.Error("the copies are encoded differently")
 	}
 }
 

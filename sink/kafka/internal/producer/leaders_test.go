@@ -33,7 +33,7 @@ func TestVanishedPartitionStopsProducer(t *testing.T) {
 				var got error
 				r := &Request{Done: func(err error) { got = err }}
 				p.open[r] = struct{}{}
-				part := &partition{topic: "t", queue: []record{{&sink.Message{}, r}}}
+				part := &partition{topic: "t", queue: []record{{message: &sink.Message{}, request: r}}}
 				for _, err := range c.results {
 					p.applyLookup(lookup{part, part.generation}, nil, err)
 					time.Sleep(6 * time.Second)

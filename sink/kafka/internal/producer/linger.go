@@ -46,7 +46,7 @@ type plan struct {
 func (s *sender) plan(now time.Time) plan {
 	p := s.producer
 	next, linger := plan{partitions: len(s.ready)}, p.cfg.Linger
-	if queue := s.ready[0].queue; len(queue) > 0 && !queue[0].message.Timestamp.IsZero() && now.Sub(queue[0].message.Timestamp) >= backlogAge {
+	if queue := s.ready[0].queue; len(queue) > 0 && now.UnixMilli()-queue[0].timestamp(now) >= backlogAge.Milliseconds() {
 		linger *= backlogFactor
 		if filling := now.Sub(p.lastPublish) < linger/2 || p.bufferedBytes >= p.bufferLimit(); filling && !p.urgent {
 			next.partitions = min(next.partitions, max(minTurnPartitions, next.partitions/turns))
@@ -61,6 +61,7 @@ func (s *sender) plan(now time.Time) plan {
 	idle := s.inFlight == 0
 	switch {
 	case p.urgent, next.bytes >= p.cfg.BatchBytes, idle && s.recent.records < busyRecords:
+	case next.bytes >= next.partitions*blockBytes && p.queuedBytes >= minBufferBytes/4: // larger batches would only cost memory
 	case p.queuedBytes >= p.bufferLimit()/4*3: // the rest of the buffer fills while the request is in flight
 	case idle && p.bufferedBytes >= p.bufferLimit():
 	default:

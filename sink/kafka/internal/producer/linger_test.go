@@ -27,6 +27,10 @@ func TestLingersOnlyWhenBatchingPaysOff(t *testing.T) {
 		{"backlog", backlog, backlogFactor * linger, 1000 / turns},
 		{"backlog, few partitions", func(s *sender) { backlog(s); s.ready = s.ready[:6] }, backlogFactor * linger, 6},
 		{"backlog, nothing arrives", func(s *sender) { backlog(s); s.producer.lastPublish = now.Add(-time.Second) }, backlogFactor * linger, 1000},
+		{"backlog, large batches", func(s *sender) {
+			backlog(s)
+			s.ready, s.ready[0].queueBytes, s.producer.queuedBytes = s.ready[:6], minBufferBytes/4, minBufferBytes/4
+		}, 0, 6},
 		{"backlog, commit", func(s *sender) { backlog(s); s.producer.urgent = true }, 0, 1000},
 		{"backlog, queues nearly full", func(s *sender) { backlog(s); s.producer.queuedBytes, s.inFlight = minBufferBytes-1, 1 }, 0, 1000 / turns},
 		{"backlog, buffer full", func(s *sender) { backlog(s); s.producer.bufferedBytes = minBufferBytes }, 0, 1000 / turns},

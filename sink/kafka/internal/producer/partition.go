@@ -16,6 +16,7 @@ type partition struct {
 
 	queue      []record
 	queueBytes int
+	chunks     *chunk // hold copies in queue and no others, newest first
 	queueHint  int    // capacity for the next queue: a little more than the batch that emptied the last one
 	batchLimit int    // in bytes, if the broker rejected batches below MaxMessageBytes; otherwise 0
 	batch      *batch // not yet acknowledged; the queue waits for it
@@ -54,6 +55,7 @@ type partitioner struct {
 	byTopic   map[string][]*partition
 	lastTopic string
 	last      []*partition // byTopic[lastTopic], to save the lookup for consecutive messages
+	count     int          // partitions of all topics
 	keyless   int          // counts messages without a key
 }
 
@@ -78,6 +80,7 @@ func (t *partitioner) grow(topic string, count int, id ID) {
 	parts := t.byTopic[topic]
 	for i := len(parts); i < count; i++ {
 		parts = append(parts, &partition{topic: topic, index: int32(i), id: id})
+		t.count++
 	}
 	t.byTopic[topic], t.last = parts, nil
 }

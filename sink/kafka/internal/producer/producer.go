@@ -85,9 +85,10 @@ type Producer struct {
 	brokerBackoff    map[int32]*backoff // by ID, for brokers whose connection failed
 	clusterBackoff   backoff            // while no broker responds
 	open             map[*Request]struct{}
-	bufferedBytes    int // in partition queues and batches, by topics.EncodedSize
+	bufferedBytes    int // in partition queues and batches, by record.size
 	queuedBytes      int // the part of it in queues
 	lastPublish      time.Time
+	copying          bool       // the last result of Copies
 	urgent           bool       // see SetUrgent
 	inFlight         int        // Produce requests without a response
 	unwritten        int        // those of them that are not written yet
@@ -99,14 +100,12 @@ type Request struct {
 	Done func(error)
 	// Isolated marks a single message whose rejection does not stop the producer. See sink.Isolator.
 	Isolated bool
+	// Copy asks Publish to queue copies of the messages, which Copies must have accepted. Once it has, it sets
+	// Copied and clears Batch. Batch is then recreated for a rejection, and holds only the rejected messages.
+	Copy, Copied bool
+	Batch        []sink.Message
 
-	remaining int
-}
-
-// record is a queued message.
-type record struct {
-	message *sink.Message
-	request *Request
+	messages, remaining int
 }
 
 // ID is a producer ID and epoch. With a sequence number it identifies a batch to the broker.
@@ -232,7 +231,7 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 		r.Done(err)
 		return
 	}
-	r.remaining = len(msgs)
+	r.messages, r.remaining = len(msgs), len(msgs)
 	p.open[r] = struct{}{}
 	if err = p.enqueue(msgs, r); err != nil {
 		p.mu.Unlock()
@@ -262,24 +261,31 @@ func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 			}
 		}
 	}
+	if r.Copy {
+		for i := range msgs {
+			part := p.partitions.choose(&msgs[i])
+			p.enqueueRecord(part, record{request: r, copied: part.copyMessage(&msgs[i], i)})
+		}
+		r.Copied, r.Batch = true, nil
+		return nil
+	}
 	for i := range msgs {
 		m := &msgs[i]
 		if waiting, missing := p.missing[m.Topic]; missing {
-			p.missing[m.Topic] = append(waiting, record{m, r})
+			p.missing[m.Topic] = append(waiting, record{message: m, request: r})
 			continue
 		}
-		p.enqueueRecord(record{m, r})
+		p.enqueueRecord(p.partitions.choose(m), record{message: m, request: r})
 	}
 	return nil
 }
 
 // enqueueRecord appends a record to its partition's queue. The caller must then dispatch or wake the senders. p.mu is held.
-func (p *Producer) enqueueRecord(r record) {
-	part := p.partitions.choose(r.message)
+func (p *Producer) enqueueRecord(part *partition, r record) {
 	if part.queue == nil {
 		part.queue = make([]record, 0, part.queueHint)
 	}
-	size := topics.EncodedSize(r.message)
+	size := r.size()
 	part.queue = append(part.queue, r)
 	part.queueBytes += size
 	p.queuedBytes += size

@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/retry"
-	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
 // Delays between attempts to send a batch or to find a leader.
@@ -147,11 +146,13 @@ func (p *Producer) handleBatch(b *batch, err error, c *completions) {
 // setOffsets sets Message.Behind from the batch's base offset. It does so only for pinned
 // messages, because touching every message is measurably slow.
 func (b *batch) setOffsets(base int64) {
-	if base < 0 || !b.records[0].message.Pinned {
+	if base < 0 || b.records[0].message == nil || !b.records[0].message.Pinned {
 		return
 	}
 	for i := range b.records {
-		b.records[i].message.Behind = base + int64(i) + 1
+		if m := b.records[i].message; m != nil {
+			m.Behind = base + int64(i) + 1
+		}
 	}
 }
 
@@ -185,6 +186,7 @@ func (p *Producer) release(b *batch, c *completions) {
 		p.stalled.Clear()
 	}
 	p.bufferedBytes -= b.bytes
+	b.chunks.recycle()
 	p.roomFreed.notify()
 	if len(part.queue) == 0 {
 		p.partitionDrained.notify()
@@ -247,11 +249,12 @@ func (p *Producer) reject(b *batch, err error, c *completions) {
 	case len(b.records) > 1:
 		p.split(b, IsTooLarge(err))
 	default:
-		r := b.records[0]
+		r := &b.records[0]
+		m := p.rejectedMessage(r, b.partition.topic)
 		if IsTooLarge(err) {
-			p.topics.Limits().RecordRejected(r.message)
+			p.topics.Limits().RecordRejected(m)
 		}
-		err = p.cfg.Reject(err, r.message)
+		err = p.cfg.Reject(err, m)
 		if r.request.Isolated && !b.inDoubt && markRecoverable(err) { // in doubt, its sequence number may be used
 			c.rejected, c.rejection = p.takeCallback(r.request), err
 			p.release(b, c)
@@ -268,7 +271,7 @@ func (p *Producer) split(b *batch, tooLarge bool) {
 	first, rest := b.records[:len(b.records)/2], b.records[len(b.records)/2:]
 	bytes := 0
 	for _, r := range first {
-		bytes += topics.EncodedSize(r.message)
+		bytes += r.size()
 	}
 	if tooLarge {
 		part.batchLimit = bytes // otherwise every later batch would be rejected once

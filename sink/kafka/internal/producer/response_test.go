@@ -62,7 +62,7 @@ func TestRejectAfterCountsFromFirstRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestProducer()
 		part := &partition{topic: "t"}
-		b := &batch{partition: part, records: []record{{&sink.Message{Topic: "t"}, &Request{}}}, created: time.Now()}
+		b := &batch{partition: part, records: []record{{message: &sink.Message{Topic: "t"}, request: &Request{}}}, created: time.Now()}
 		rejected := func(err error) bool {
 			var o completions
 			p.handleBatch(b, err, &o)
@@ -106,7 +106,7 @@ func TestIsolatedRejectionStopsProducerAfterDoubt(t *testing.T) {
 		part := &partition{topic: "t"}
 		r := &Request{Isolated: true, remaining: 1}
 		p.open[r] = struct{}{}
-		b := &batch{partition: part, records: []record{{&sink.Message{Topic: "t"}, r}}, created: time.Now()}
+		b := &batch{partition: part, records: []record{{message: &sink.Message{Topic: "t"}, request: r}}, created: time.Now()}
 		var o completions
 		for _, err := range []error{c.first, sarama.ErrInvalidTimestamp} {
 			p.handleBatch(b, err, &o)
@@ -128,7 +128,7 @@ func TestRejectionClearsStall(t *testing.T) {
 			r := &Request{Isolated: true, remaining: 1}
 			p.open[r] = struct{}{}
 			part := &partition{topic: "t"}
-			b := &batch{partition: part, records: []record{{&sink.Message{}, r}}}
+			b := &batch{partition: part, records: []record{{message: &sink.Message{}, request: r}}}
 			part.batch = b
 			for part.batch != nil && b.retries.attempts <= 2*stalledAttempts {
 				p.handleBatch(b, err, &completions{})

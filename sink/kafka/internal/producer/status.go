@@ -43,9 +43,9 @@ func (p *Producer) reportStall(b *batch, err error) {
 func (p *Producer) Oldest() (sink.Unanswered, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, held := range p.missing {
+	for topic, held := range p.missing {
 		if len(held) > 0 {
-			return held[0].unanswered(-1), true
+			return held[0].unanswered(topic, -1), true
 		}
 	}
 	var oldest *batch
@@ -60,20 +60,20 @@ func (p *Producer) Oldest() (sink.Unanswered, bool) {
 	}
 	switch {
 	case oldest != nil:
-		u := oldest.records[0].unanswered(oldest.partition.index)
+		u := oldest.records[0].unanswered(oldest.partition.topic, oldest.partition.index)
 		u.Since, u.Tries = oldest.created, oldest.retries.attempts
 		if oldest.lastErr != nil {
 			u.Err = oldest.lastErr.Error()
 		}
 		return u, true
 	case leaderless != nil:
-		u := leaderless.queue[0].unanswered(leaderless.index)
+		u := leaderless.queue[0].unanswered(leaderless.topic, leaderless.index)
 		u.Tries = leaderless.leaderBackoff.attempts
 		return u, true
 	}
 	return sink.Unanswered{}, false
 }
 
-func (r record) unanswered(partition int32) sink.Unanswered {
-	return sink.Unanswered{Topic: r.message.Topic, Partition: partition, ID: cmdline.EventID(r.message.ID)}
+func (r *record) unanswered(topic string, partition int32) sink.Unanswered {
+	return sink.Unanswered{Topic: topic, Partition: partition, ID: cmdline.EventID(r.describe(topic).ID)}
 }

@@ -83,7 +83,7 @@ func (p *Producer) addTopic(topic string, count int) error {
 		}
 	}
 	for _, r := range held {
-		p.enqueueRecord(r)
+		p.enqueueRecord(p.partitions.choose(r.message), r)
 	}
 	p.wakeSenders()
 	p.roomFreed.notify()

@@ -30,7 +30,7 @@ func TestInvalidPartitionOfNewlyFoundTopicRejectsWholeRequest(t *testing.T) {
 func TestRejectedHeldRecordStopsProducerBeforeLaterRecordsAreQueued(t *testing.T) {
 	t.Parallel()
 	p := newTestProducer()
-	p.missing["found"] = []record{{&sink.Message{Topic: "found"}, &Request{}}, {&sink.Message{Topic: "found", Pinned: true, Partition: 5}, &Request{}}}
+	p.missing["found"] = []record{{message: &sink.Message{Topic: "found"}, request: &Request{}}, {message: &sink.Message{Topic: "found", Pinned: true, Partition: 5}, request: &Request{}}}
 	rejection := p.addTopic("found", 1)
 	var result error
 	p.Publish(t.Context(), []sink.Message{{Topic: "found"}}, &Request{Done: func(err error) { result = err }}, nil)

@@ -15,13 +15,13 @@ import (
 // Upper bounds on the framing in a record batch (KIP-98).
 const (
 	BatchOverhead  = 61
-	recordOverhead = 21
+	RecordOverhead = 21
 	headerOverhead = 10
 )
 
 // EncodedSize returns an upper bound on the uncompressed size of m in a record batch.
 func EncodedSize(m *sink.Message) int {
-	return m.Size() + recordOverhead + headerOverhead*len(m.Headers)
+	return m.Size() + RecordOverhead + headerOverhead*len(m.Headers)
 }
 
 // Limits holds the largest batch that each topic accepts: its max.message.bytes if that can be

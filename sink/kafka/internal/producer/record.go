@@ -1,0 +1,165 @@
+package producer
+
+import (
+	"encoding/binary"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+)
+
+// record is a queued message, or a copy of one.
+//
+// Messages take twice the memory of their bytes, and the caller can free them only when their whole request is
+// acknowledged. With many partitions, that leaves room for only a few records per batch. Copies take half as much.
+type record struct {
+	message *sink.Message // nil for a copy
+	request *Request
+	copied  []byte
+}
+
+// The layout of a copy: these integers, then the record's fields as in a batch, the event ID as a field, and the table.
+const (
+	copyTimestamp  = 0  // 8 bytes, in milliseconds
+	copyIndex      = 8  // 4 bytes: of the message in its request
+	copyFieldBytes = 12 // 4 bytes
+	copyFields     = 16
+)
+
+const (
+	// Messages are copied only under load, from copyPartitions partitions in use, and up to an average of copyBytes.
+	copyPartitions = 200
+	copyBytes      = 1 << 10
+)
+
+// Copies reports whether msgs should be published with Request.Copy.
+func (p *Producer) Copies(msgs []sink.Message) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.partitions.count < copyPartitions || p.bufferedBytes < minBufferBytes/4 {
+		p.copying = false
+		return false
+	}
+	p.copying = true
+	bytes := 0
+	for i := range msgs {
+		m := &msgs[i]
+		if m.Pinned || (i == 0 || m.Topic != msgs[i-1].Topic) && p.partitions.byTopic[m.Topic] == nil {
+			p.copying = false // it may get an offset, or be held for its topic
+		}
+		bytes += m.Size()
+	}
+	p.copying = p.copying && bytes <= len(msgs)*copyBytes
+	return p.copying
+}
+
+// copyMessage returns a copy of m, the message at index in its request, in the partition's memory.
+func (part *partition) copyMessage(m *sink.Message, index int) []byte {
+	fields := fieldsSize(m)
+	size := copyFields + fields + fieldSize(len(m.ID)) + len(m.Table)
+	at := m.Timestamp
+	if at.IsZero() {
+		at = time.Now()
+	}
+	c := appendInt32(appendInt32(appendInt64(part.allocate(size), at.UnixMilli()), int32(index)), int32(fields))
+	return append(appendField(appendFields(c, m), m.ID), m.Table...)
+}
+
+// chunk is reusable memory for the copies of one partition.
+type chunk struct {
+	next *chunk
+	used int
+	data [2<<10 - 24]byte // with the allocator's header, it fills a size class
+}
+
+var chunks = sync.Pool{New: func() any { return new(chunk) }}
+
+// allocate returns an empty slice with capacity n, for a record that is about to be queued.
+func (part *partition) allocate(n int) []byte {
+	c := part.chunks
+	if n > len(c.data) {
+		return make([]byte, 0, n)
+	}
+	if c == nil || c.used+n > len(c.data) {
+		c = chunks.Get().(*chunk)
+		c.next, part.chunks = part.chunks, c
+	}
+	c.used += n
+	return c.data[c.used-n : c.used-n : c.used]
+}
+
+// recycle frees c, which may be nil, and the chunks after it.
+func (c *chunk) recycle() {
+	for c != nil {
+		next := c.next
+		c.next, c.used = nil, 0
+		chunks.Put(c)
+		c = next
+	}
+}
+
+// fields returns the encoded key, value and headers of a copy.
+func (r *record) fields() []byte {
+	return r.copied[copyFields:][:binary.BigEndian.Uint32(r.copied[copyFieldBytes:])]
+}
+
+// size returns an upper bound on the record's uncompressed size in a batch.
+func (r *record) size() int {
+	if r.message != nil {
+		return topics.EncodedSize(r.message)
+	}
+	return topics.RecordOverhead + len(r.fields())
+}
+
+// timestamp returns the record's timestamp in milliseconds, or that of otherwise if it has none.
+func (r *record) timestamp(otherwise time.Time) int64 {
+	switch {
+	case r.message == nil:
+		return int64(binary.BigEndian.Uint64(r.copied[copyTimestamp:]))
+	case r.message.Timestamp.IsZero():
+		return otherwise.UnixMilli()
+	}
+	return r.message.Timestamp.UnixMilli()
+}
+
+// describe returns the record's message, which it rebuilds from a copy.
+func (r *record) describe(topic string) *sink.Message {
+	if r.message != nil {
+		return r.message
+	}
+	rest := r.copied[copyFields:]
+	varint := func() int {
+		v, n := binary.Varint(rest)
+		rest = rest[n:]
+		return int(v)
+	}
+	field := func() (b []byte) {
+		if n := varint(); n >= 0 {
+			b, rest = rest[:n:n], rest[n:]
+		}
+		return b
+	}
+	m := &sink.Message{Topic: topic, Timestamp: time.UnixMilli(r.timestamp(time.Time{})), Key: field(), Value: field()}
+	for range varint() {
+		name := string(field())
+		m.Headers = append(m.Headers, sink.Header{Name: name, Value: field()})
+	}
+	m.ID = field()
+	m.Table = string(rest)
+	return m
+}
+
+// rejectedMessage returns the message for a rejection of r. For a copy, it is an element of Request.Batch. p.mu is held.
+func (p *Producer) rejectedMessage(r *record, topic string) *sink.Message {
+	m := r.describe(topic)
+	if _, open := p.open[r.request]; r.message != nil || !open { // the callback of a closed request may be reading Batch
+		return m
+	}
+	if r.request.Batch == nil {
+		r.request.Batch = make([]sink.Message, r.request.messages)
+	}
+	restored := &r.request.Batch[binary.BigEndian.Uint32(r.copied[copyIndex:])]
+	*restored = *m
+	return restored
+}
