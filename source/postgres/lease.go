@@ -72,7 +72,7 @@ func (l *leaseSession) TryLock(ctx context.Context) (holder string, sent time.Ti
 	sent = time.Now()
 	var locked bool
 	if err := l.db.QueryRow(ctx, "SELECT pg_try_advisory_lock($1)", l.key).Scan(&locked); err != nil || locked {
-		return "", sent, client.Wrap(err, "acquire the lease")
+		return "", sent, client.Wrap(err, "try the lease")
 	}
 	holder = l.holder(ctx)
 	l.onContended()
