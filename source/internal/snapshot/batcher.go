@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/outboxd/outboxd/internal/heaplimit"
 	"github.com/outboxd/outboxd/source"
@@ -50,16 +51,14 @@ type batcher struct {
 	// that the rows before a rejected one can be checkpointed.
 	txs []source.Tx
 
-	// The batch being built.
-	rows   []source.Row
-	marks  rowMarks
-	bytes  int
+	buf    *batchBuffer // the batch being built
+	spare  sync.Pool    // the buffers of recycled batches
 	memory rowmem.Allocator
 }
 
 func newBatcher(cursor *Cursor, position func(*Cursor) source.Position, txID string) *batcher {
 	tx := source.Tx{CommitAt: cursor.At, ID: txID, Loose: true}
-	return &batcher{cursor: cursor, position: position, txs: slices.Repeat([]source.Tx{tx}, batchRows)}
+	return &batcher{cursor: cursor, position: position, buf: &batchBuffer{}, txs: slices.Repeat([]source.Tx{tx}, batchRows)}
 }
 
 // done returns the number of rows read from all tables, including by earlier processes.
@@ -70,7 +69,7 @@ func (b *batcher) done() int64 { return b.cursor.Done + b.read }
 func (b *batcher) add(columns, sortKey [][]byte, skip bool) (*source.Batch, error) {
 	key := appendPacked(b.nextKey[:0], sortKey)
 	var full *source.Batch
-	if len(b.rows) >= batchRows || b.bytes >= batchBytes {
+	if len(b.buf.rows) >= batchRows || b.buf.bytes >= batchBytes {
 		batch := b.cut("")
 		if !bytes.Equal(key, b.lastKey) {
 			batch.Position = b.position(b.cursor.advance(b.lastKey.values(), b.read))
@@ -95,40 +94,46 @@ func (b *batcher) appendRow(columns [][]byte) error {
 			return err
 		}
 	}
-	values := b.memory.Values(len(columns), len(b.rows))
+	n := len(b.buf.rows)
+	values := b.memory.Values(len(columns), n)
 	for i, v := range columns {
 		if v == nil {
 			values[i].State = source.Null
 		} else {
-			values[i].Data, values[i].State = b.memory.Copy(v, len(b.rows)), source.Present
+			values[i].Data, values[i].State = b.memory.Copy(v, n), source.Present
 		}
 	}
 	if err := b.decode.apply(b.table, values); err != nil {
 		return err
 	}
-	b.rows = append(b.rows, source.Row{Table: b.table, Tx: &b.txs[len(b.rows)], Index: uint32(b.done() - 1), Size: uint32(size), Values: values})
-	b.marks.add(b.lastKey, b.read)
-	b.bytes += size
+	b.buf.add(source.Row{Table: b.table, Tx: &b.txs[n], Index: uint32(b.done() - 1), Size: uint32(size), Values: values}, b.lastKey, b.read)
 	return nil
 }
 
 // cut returns the buffered rows as a batch.
 func (b *batcher) cut(pos source.Position) source.Batch {
-	rows, m := b.rows, b.marks
-	// Expect the next batch to be about as large as this one.
-	n := min(len(rows)+len(rows)/16+1, batchRows)
-	b.rows, b.bytes = make([]source.Row, 0, n), 0
-	b.marks = rowMarks{keys: make([]byte, 0, len(m.keys)+len(m.keys)/8), marks: make([]rowMark, 0, n)}
-	batch := source.Batch{Rows: rows, Position: pos, At: func(n int) source.Position {
-		if n < 1 || n >= len(m.marks) || bytes.Equal(m.key(n-1), m.key(n)) {
-			return ""
-		}
-		return b.position(b.cursor.advance(m.key(n-1).values(), m.marks[n-1].read))
-	}}
-	if len(rows) > 0 {
-		batch.Recycle = b.memory.Lend(len(rows))
+	buf, rows := b.buf, len(b.buf.rows)
+	if rows == 0 {
+		return source.Batch{Position: pos}
 	}
-	return batch
+	if b.buf, _ = b.spare.Get().(*batchBuffer); b.buf == nil {
+		b.buf = buf.newAlike()
+	}
+	recycleValues := b.memory.Lend(rows)
+	return source.Batch{
+		Rows: buf.rows, Position: pos,
+		At: func(n int) source.Position {
+			if n < 1 || n >= rows || bytes.Equal(buf.key(n-1), buf.key(n)) {
+				return ""
+			}
+			return b.position(b.cursor.advance(buf.key(n-1).values(), buf.marks[n-1].read))
+		},
+		Recycle: func() {
+			recycleValues()
+			buf.reset()
+			b.spare.Put(buf)
+		},
+	}
 }
 
 // finish returns the table's last batch, which may be empty, and the cursor after it.

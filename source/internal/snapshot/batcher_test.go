@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
@@ -82,7 +83,7 @@ func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
 	var open []*source.Batch
 	addresses := map[*source.Value]bool{}
 	for n := range uint32(rows) {
-		full, err := b.add([][]byte{column(n, 0), column(n, 1), column(n, 2)}, nil, false)
+		full, err := b.add([][]byte{column(n, 0), column(n, 1), column(n, 2)}, [][]byte{fmt.Append(nil, n)}, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +94,10 @@ func TestRecyclingLeavesOtherBatchesIntact(t *testing.T) {
 			continue
 		}
 		next := random.IntN(len(open))
-		for _, row := range open[next].Rows {
+		for at, row := range open[next].Rows {
+			if got, want := open[next].At(at), fmt.Sprint(row.Index, "|", row.Index-1); at > 0 && string(got) != want {
+				t.Fatalf("position before row %d = %q, want %q", row.Index, got, want)
+			}
 			addresses[&row.Values[0]] = true
 			for i, v := range row.Values {
 				if !bytes.Equal(v.Data, column(row.Index, i)) {

@@ -22,28 +22,3 @@ func (k packedKey) values() (values []string) {
 	}
 	return values
 }
-
-// rowMarks records the progress after each row of a batch.
-type rowMarks struct {
-	keys  []byte // the packed sort keys, one after another
-	marks []rowMark
-}
-
-type rowMark struct {
-	keyEnd int   // offset in keys
-	read   int64 // batcher.read after the row
-}
-
-func (m *rowMarks) add(key packedKey, read int64) {
-	m.keys = append(m.keys, key...)
-	m.marks = append(m.marks, rowMark{len(m.keys), read})
-}
-
-// key returns the sort key of row i.
-func (m *rowMarks) key(i int) packedKey {
-	start := 0
-	if i > 0 {
-		start = m.marks[i-1].keyEnd
-	}
-	return m.keys[start:m.marks[i].keyEnd]
-}
