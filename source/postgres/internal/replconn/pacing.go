@@ -169,6 +169,8 @@ func (p *pacedConn) delay(age time.Duration) time.Duration {
 	return bulkDelay
 }
 
+func (p *pacedConn) inBulk() bool { return p != nil && p.bulk }
+
 // record counts received data and updates the mode once per ratePeriod.
 func (p *pacedConn) record(bytes, keepalives int, now time.Time) {
 	if p == nil {

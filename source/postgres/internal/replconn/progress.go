@@ -2,8 +2,10 @@ package replconn
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -26,81 +28,81 @@ const (
 	idleIntervalAfterBurst = 3 * time.Second
 )
 
-// flush delivers every batch that the decoder has ready.
-func (r *receiver) flush() error {
+// flush queues every batch that the decoder has ready.
+func (r *receiver) flush() {
 	for {
 		b, lsn, ok := r.decoder.Batch()
 		if !ok {
-			return nil
+			return
 		}
 		b.CaughtUp = r.caughtUp()
-		if err := r.deliver(b, lsn); err != nil {
-			return err
-		}
+		r.deliver(b, lsn)
 	}
 }
 
-// deliver passes b to Next.
-func (r *receiver) deliver(b source.Batch, lsn pglogrepl.LSN) error {
-	select {
-	case r.batches <- b: // Next is usually waiting, and then no timer is needed
-	default:
-		if err := r.awaitNext(b); err != nil {
-			return err
-		}
-	}
-	now := time.Now()
-	r.deliveredLSN, r.deliveredAt, r.resumedAt = max(r.deliveredLSN, lsn), now, now
+// deliver queues b for Next.
+func (r *receiver) deliver(b source.Batch, lsn pglogrepl.LSN) {
+	r.ready = append(r.ready, b)
+	r.deliveredLSN, r.deliveredAt = max(r.deliveredLSN, lsn), time.Now()
 	r.readLSN = max(r.readLSN, r.deliveredLSN) // the last keepalive may predate the batch
 	r.deliveredCaughtUp = b.CaughtUp
 	r.decoder.Delivered(r.deliveredLSN)
-	return nil
 }
 
-// awaitNext waits for Next to take b, and keeps the session alive meanwhile.
-func (r *receiver) awaitNext(b source.Batch) error {
+// dequeue removes the first batch, which Next has taken.
+func (r *receiver) dequeue() {
+	r.ready, r.resumedAt = slices.Delete(r.ready, 0, 1), time.Now()
+}
+
+// sendNext receives until a batch is queued, and waits for Next to take it. It keeps the session alive meanwhile.
+func (r *receiver) sendNext() error {
+	for len(r.ready) == 0 {
+		if r.err != nil {
+			return r.err
+		}
+		r.step()
+	}
 	for {
 		r.statusTimer.Reset(time.Until(r.reportedAt.Add(StatusInterval)))
 		select {
-		case r.batches <- b:
+		case r.batches <- r.ready[0]:
+			r.dequeue()
 			return nil
 		case <-r.statusTimer.C:
 		case <-r.wake:
 		case <-r.closing:
-			return r.terminate()
+			return errors.Join(r.terminate(), r.err)
 		}
-		if err := r.sendStatus(); err != nil {
-			return err
+		if err := r.sendStatusIfDue(); err != nil {
+			return errors.Join(err, r.err)
 		}
 	}
 }
 
 // deliverIdleProgress delivers an empty batch if the server is waiting for a confirmation, the WAL
 // has advanced far enough, or the caught-up state has changed (I2).
-func (r *receiver) deliverIdleProgress() error {
+func (r *receiver) deliverIdleProgress() {
 	if !r.decoder.Idle() {
-		return nil
+		return
 	}
 	r.decoder.Delivered(r.readLSN)
 	confirmed := pglogrepl.LSN(r.confirmed.Load())
 	switch {
 	case r.replyRequested && r.readLSN > r.urgentLSN && r.readLSN > confirmed:
 		r.urgentLSN = r.readLSN
-		return r.deliverReadLSN(true)
+		r.deliverReadLSN(true)
 	case r.idleProgressDue():
 		// An urgent batch is saved immediately. A busy server would otherwise accumulate WAL until the next regular save.
-		return r.deliverReadLSN(r.readLSN >= confirmed+2*IdleBytes)
+		r.deliverReadLSN(r.readLSN >= confirmed+2*IdleBytes)
 	case r.senderIdle && r.caughtUp() != r.deliveredCaughtUp:
 		deliveredAt := r.deliveredAt
-		err := r.deliver(source.Batch{CaughtUp: !r.deliveredCaughtUp}, r.deliveredLSN)
+		r.deliver(source.Batch{CaughtUp: !r.deliveredCaughtUp}, r.deliveredLSN)
 		r.deliveredAt = deliveredAt // this batch has no position, so it does not postpone idle progress
-		return err
 	}
-	return nil
 }
 
-func (r *receiver) deliverReadLSN(urgent bool) error {
-	return r.deliver(source.Batch{Position: r.decoder.Position(r.readLSN), CaughtUp: r.caughtUp(), Urgent: urgent}, r.readLSN)
+func (r *receiver) deliverReadLSN(urgent bool) {
+	r.deliver(source.Batch{Position: r.decoder.Position(r.readLSN), CaughtUp: r.caughtUp(), Urgent: urgent}, r.readLSN)
 }
 
 func (r *receiver) caughtUp() bool {
@@ -127,9 +129,12 @@ func (r *receiver) idleProgressDue() bool {
 	return now.Sub(r.deliveredAt) >= idleInterval
 }
 
-func (r *receiver) statusDue() bool {
+func (r *receiver) sendStatusIfDue() error {
 	elapsed := time.Since(r.reportedAt)
-	return pglogrepl.LSN(r.confirmed.Load()) > r.reportedLSN || r.replyRequested && elapsed >= minReplyInterval || elapsed >= StatusInterval
+	if pglogrepl.LSN(r.confirmed.Load()) > r.reportedLSN || r.replyRequested && elapsed >= minReplyInterval || elapsed >= StatusInterval {
+		return r.sendStatus()
+	}
+	return nil
 }
 
 // sendStatus sends a "Standby status update" with the confirmed LSN. It requests a reply, which

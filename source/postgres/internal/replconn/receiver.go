@@ -20,9 +20,8 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
 )
 
-// receiver is the goroutine that owns a Stream's connection. It decodes messages, delivers batches,
-// and sends status updates even while no batch is being taken, so that backpressure never ends the
-// session.
+// receiver owns a Stream's connection. It decodes messages, queues batches and sends status updates.
+// It is not safe for concurrent use.
 //
 // It tracks three LSNs, in descending order: read, delivered to the engine, and confirmed by a saved
 // checkpoint. Only the confirmed LSN is ever reported to the server (I2).
@@ -33,12 +32,16 @@ type receiver struct {
 	decoder *pgoutput.Decoder
 	walEnd  *WALEnd
 
+	ready []source.Batch // delivered, but not taken by Next yet; nothing is read meanwhile
+	err   error          // ends the stream after ready
+
 	// Reading.
 	buf        buffer
 	pacer      *pacedConn // nil on a Unix socket
 	keepalives int        // received since the last read
 	sendTime   int64      // of the last WAL message, in microseconds since pgoutput.Epoch
 	resumedAt  time.Time  // when the last delivery finished; the server's silence counts from here
+	yieldedAt  time.Time  // see yieldInterval
 
 	// Progress.
 	startLSN          pglogrepl.LSN
@@ -69,55 +72,50 @@ func newReceiver(l *link, cfg StreamConfig) *receiver {
 	}
 }
 
-func (r *receiver) run() error {
-	for {
-		if err := r.processMessages(); err != nil {
-			return err
-		}
-		if err := r.deliverIdleProgress(); err != nil {
-			return err
-		}
-		if r.statusDue() {
-			if err := r.sendStatus(); err != nil {
-				return err
-			}
-		}
-		if err := r.read(); err != nil {
-			return err
-		}
+// step queues the next batches or, if there are none, reads once. ready must be empty.
+func (r *receiver) step() {
+	if err := r.processMessages(); err != nil {
+		r.fail(err)
+		return
+	}
+	if len(r.ready) == 0 {
+		r.deliverIdleProgress()
+	}
+	if len(r.ready) > 0 {
+		return
+	}
+	if r.err = r.sendStatusIfDue(); r.err == nil {
+		r.err = r.read()
 	}
 }
 
-// processMessages handles every complete message in the buffer and delivers the resulting batches.
+// processMessages handles the complete messages in the buffer until a batch is full, and delivers the resulting batches.
 func (r *receiver) processMessages() error {
-	for {
+	for !r.decoder.Full() {
 		message, owned, err := r.buf.next()
 		if err != nil {
-			return r.fail(err)
+			return err
 		}
 		if message == nil {
-			return r.flush()
+			break
 		}
 		if err := r.handle(message[0], message[headerBytes:], owned); err != nil {
-			return r.fail(err)
-		}
-		if r.decoder.Full() {
-			if err := r.flush(); err != nil {
-				return err
-			}
+			return err
 		}
 	}
+	r.flush()
+	return nil
 }
 
-// fail delivers what was committed before err, and returns the error that ends the stream.
-func (r *receiver) fail(err error) error {
-	flushErr := r.flush()
+// fail delivers what was committed before err, and ends the stream.
+func (r *receiver) fail(err error) {
+	r.flush()
+	r.err = err
 	// After publish_via_partition_root is turned on, PostgreSQL 14 does not describe the root of a partition
 	// that it has already described in this session. A session that starts later does.
-	if flushErr == nil && errors.Is(err, pgoutput.ErrUnknownRelation) && r.deliveredLSN > r.startLSN {
-		return source.ErrReopen
+	if errors.Is(err, pgoutput.ErrUnknownRelation) && r.deliveredLSN > r.startLSN {
+		r.err = source.ErrReopen
 	}
-	return errors.Join(flushErr, err)
 }
 
 // handle processes one message of the frontend/backend protocol.
@@ -193,7 +191,7 @@ func (r *receiver) publicationMissing(cause error) error {
 		"the publication does not exist at the position of slot %q: the slot is older than the publication, or the publication was dropped", r.slot)
 }
 
-// read waits until bytes arrive, a status update is due, or Confirm or Close is called.
+// read waits until bytes arrive, a status update is due, or the Stream interrupts it.
 func (r *receiver) read() error {
 	deadline := r.reportedAt.Add(StatusInterval)
 	if r.replyRequested {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -116,9 +115,6 @@ func (s *socket) retry(name string, d *direction, do func() (int, error)) (int, 
 
 // wait returns when fd is ready or closed, the deadline changes, or timeout milliseconds have passed.
 func (d *direction) wait(fd, timeout int) error {
-	// A goroutine woken by the last read is queued on this P, and the runtime is slow to take a P
-	// from a thread that blocks in a system call. Let it run first.
-	runtime.Gosched()
 	fds := []unix.PollFd{{Fd: int32(fd), Events: d.event}, {Fd: int32(d.changed), Events: unix.POLLIN}}
 	_, err := unix.Poll(fds, timeout)
 	if fds[1].Revents != 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,25 +36,38 @@ type StreamConfig struct {
 	idleInterval time.Duration // Options.IdleInterval
 }
 
-// Stream reads batches from a replication connection. Its methods only signal the receiver, which
-// runs in a separate goroutine and owns the connection.
+// Stream reads batches from a replication connection.
+//
+// Two goroutines take turns to run its receiver. At low rates the caller of Next does, because passing each batch to
+// another goroutine would wake another thread. A background goroutine does during a bulk transfer, so that decoding
+// and publishing overlap, and while Next is not being called, so that backpressure never ends the session.
 type Stream struct {
 	link     *link
-	receiver *receiver // not to be used until ended is closed
+	receiver *receiver // for the goroutine whose turn it is, and for Close once ended is closed
 	log      *zap.Logger
-	abort    <-chan error
+	aborted  chan error // buffered; receives the error from StreamConfig.Abort
+
+	turn   chan struct{} // buffered; a goroutine that receives from it has the turn
+	recall chan struct{} // buffered; makes the background goroutine queue for a turn now
 
 	closeOnce sync.Once
-	ended     chan struct{} // closed when the receiver has exited
+	ended     chan struct{} // closed when the background goroutine has exited
 	err       error         // valid once ended is closed
 }
+
+// turnInterval is how long the background goroutine leaves the receiver to Next before it queues for a turn.
+const turnInterval = 100 * time.Millisecond
+
+// yieldInterval limits how long Next's caller runs without entering the scheduler. Time in poll(2) counts as running.
+// After 10 ms the runtime would preempt it, and its monitor thread would then wake every 20 µs for a while.
+const yieldInterval = 5 * time.Millisecond
 
 // link is the state that a Stream shares with its receiver.
 type link struct {
 	conn         net.Conn // the Stream only interrupts reads and closes it
 	batches      chan source.Batch
 	confirmed    atomic.Uint64 // LSN of the saved checkpoint
-	wake         chan struct{} // buffered; signals that confirmed has advanced
+	wake         chan struct{} // buffered; see interrupt
 	closing      chan struct{}
 	lastReceived *monotime.Atomic
 	bytes        atomic.Uint64
@@ -83,29 +97,104 @@ func startStream(h *pgconn.HijackedConn, cfg StreamConfig) (*Stream, error) {
 		_ = h.Conn.Close()
 		return nil, fmt.Errorf("read the stream's first messages: %w", err)
 	}
-	s := &Stream{link: l, receiver: r, log: cfg.Decoder.Logger, abort: cfg.Abort, ended: make(chan struct{})}
+	s := &Stream{
+		link: l, receiver: r, log: cfg.Decoder.Logger,
+		aborted: make(chan error, 1), turn: make(chan struct{}, 1), recall: make(chan struct{}, 1), ended: make(chan struct{}),
+	}
 	go func() {
 		defer close(s.ended)
 		// After a fault the connection still works, and Close uses it to report the last checkpoint.
-		if s.err = r.run(); fault.As(s.err) == nil {
+		if s.err = s.receiveInBackground(); fault.As(s.err) == nil {
 			_ = l.conn.Close()
+		}
+	}()
+	go func() {
+		select {
+		case err := <-cfg.Abort:
+			s.aborted <- err
+			s.interrupt()
+		case <-s.ended:
 		}
 	}()
 	return s, nil
 }
 
+// receiveInBackground starts with the turn, and keeps it when it returns.
+func (s *Stream) receiveInBackground() error {
+	r := s.receiver
+	for {
+		if err := r.sendNext(); err != nil {
+			return err
+		}
+		if r.err != nil || r.pacer.inBulk() {
+			// The goroutine that took the batch is queued on this P, and the runtime is slow to take a P
+			// from a thread that blocks in a system call. Let it run first.
+			runtime.Gosched()
+			continue
+		}
+		s.turn <- struct{}{}
+		select {
+		case <-s.recall:
+		case <-s.link.closing:
+		case <-time.After(turnInterval):
+		}
+		<-s.turn
+	}
+}
+
 // Next implements source.Stream.
 func (s *Stream) Next(ctx context.Context) (source.Batch, error) {
 	select {
+	case <-s.turn: // the usual case at low rates, and cheaper than await
+		return s.receive(ctx)
+	default:
+		return s.await(ctx, s.turn)
+	}
+}
+
+// await waits for a result from the background goroutine, or for the turn unless that is nil.
+func (s *Stream) await(ctx context.Context, turn <-chan struct{}) (source.Batch, error) {
+	select {
+	case <-turn:
+		return s.receive(ctx)
 	case b := <-s.link.batches:
 		return b, nil
 	case <-s.ended:
 		return source.Batch{}, s.err
-	case err := <-s.abort:
+	case err := <-s.aborted:
 		return source.Batch{}, err
 	case <-ctx.Done():
 		return source.Batch{}, context.Cause(ctx)
 	}
+}
+
+// receive is Next for a caller that has the turn. It passes the turn on.
+func (s *Stream) receive(ctx context.Context) (source.Batch, error) {
+	r := s.receiver
+	if now := time.Now(); now.Sub(r.yieldedAt) >= yieldInterval {
+		r.yieldedAt = now
+		runtime.Gosched()
+	}
+	stop := context.AfterFunc(ctx, s.interrupt)
+	for len(r.ready) == 0 && r.err == nil && len(s.aborted) == 0 && ctx.Err() == nil {
+		r.step()
+	}
+	stop()
+	if r.err != nil { // the background goroutine ends the stream
+		s.turn <- struct{}{}
+		signal(s.recall)
+		return s.await(ctx, nil)
+	}
+	defer func() { s.turn <- struct{}{} }()
+	switch {
+	case len(s.aborted) > 0:
+		return source.Batch{}, <-s.aborted
+	case len(r.ready) == 0:
+		return source.Batch{}, context.Cause(ctx)
+	}
+	b := r.ready[0]
+	r.dequeue()
+	return b, nil
 }
 
 // Ended returns a channel that is closed when the stream has failed or been closed.
@@ -127,10 +216,20 @@ func (s *Stream) Confirm(pos source.Position) {
 			break
 		}
 	}
+	s.interrupt()
+	signal(s.recall)
+}
+
+func signal(c chan<- struct{}) {
 	select {
-	case s.link.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
+}
+
+// interrupt ends the receiver's current or next wait.
+func (s *Stream) interrupt() {
+	signal(s.link.wake)
 	// The receiver sets its read deadline before it checks wake, so either it sees the signal or
 	// this interrupts its read.
 	s.interruptRead()

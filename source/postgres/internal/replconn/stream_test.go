@@ -3,6 +3,7 @@ package replconn
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 	"net"
 	"runtime"
@@ -160,6 +161,78 @@ func TestStreamReportsOnlyConfirmedLSN(t *testing.T) {
 	})
 }
 
+// At low rates Next reads the connection itself. It still reacts to everything else, and the background goroutine
+// takes over when Next is not called any more.
+func TestNextTakesTurnsWithBackground(t *testing.T) {
+	t.Parallel()
+	errAbort := errors.New("abort")
+	for _, name := range []string{"row", "cancel", "abort", "server closes", "close"} {
+		synctest.Test(t, func(t *testing.T) {
+			ours, theirs := net.Pipe()
+			w, abort, cfg := &walsender{t: t, conn: theirs}, make(chan error, 1), testConfig(0x50, &WALEnd{})
+			go w.listen()
+			cfg.Abort = abort
+			s, err := startStream(&pgconn.HijackedConn{Conn: ours, Frontend: pgproto3.NewFrontend(ours, ours)}, cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer mustClose(t, s)
+			w.row(0x100, 0x130, "1")
+			first := next(t, s, time.Second)
+			synctest.Wait()
+			if len(s.turn) == 0 {
+				t.Fatal("the background goroutine kept the turn at a low rate")
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			result := make(chan error, 1)
+			go func() {
+				_, err := s.Next(ctx)
+				result <- err
+			}()
+			synctest.Wait()
+			s.Confirm(first.Position)
+			synctest.Wait()
+			if _, last := w.statuses(); last != 0x130 || len(result) > 0 {
+				t.Fatalf("reported %#x after confirming 0x130; Next has returned: %t", last, len(result) > 0)
+			}
+
+			var want error
+			switch name {
+			case "row":
+				w.row(0x200, 0x230, "2")
+			case "cancel":
+				want = context.Canceled
+				cancel()
+			case "abort":
+				want = errAbort
+				abort <- errAbort
+			case "server closes":
+				_ = theirs.Close()
+			case "close":
+				mustClose(t, s)
+			}
+			synctest.Wait()
+			if len(result) == 0 {
+				t.Fatalf("%s: Next has not returned", name)
+			}
+			if err := <-result; name == "server closes" || name == "close" {
+				if <-s.Ended(); err == nil {
+					t.Errorf("%s: Next returned no error", name)
+				}
+				return
+			} else if !errors.Is(err, want) {
+				t.Errorf("%s: Next returned %v, want %v", name, err, want)
+			}
+			before, _ := w.statuses()
+			time.Sleep(2*StatusInterval + time.Second)
+			if after, _ := w.statuses(); after < before+2 {
+				t.Errorf("%s: %d status updates in two intervals without a call of Next", name, after-before)
+			}
+		})
+	}
+}
+
 func TestStreamSendsStatusUnderBackpressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -225,6 +298,7 @@ func TestStreamIdleProgress(t *testing.T) {
 		if b := next(t, s, 5*time.Second); b == nil || lsn(t, b.Position) != 0x68+4*IdleBytes {
 			t.Errorf("no progress soon after a burst: %+v", b)
 		}
+		time.Sleep(2 * turnInterval) // until the pipe has a reader again; two blocked writers would stop the fake clock
 		w.send(wiretest.Keepalive(0x70+4*IdleBytes, true))
 		if b := next(t, s, 500*time.Millisecond); b == nil || !b.Urgent {
 			t.Errorf("batch after a reply request = %+v, want an urgent one", b)
@@ -482,7 +556,7 @@ func TestStreamAllocations(t *testing.T) {
 	for _, c := range []struct {
 		transactions, each int
 		limit              float64
-	}{{30, 10, 20}, {300, 1, 30}, {1, 1, 8}} {
+	}{{30, 10, 20}, {300, 1, 30}, {1, 1, 10}} {
 		w, s := startWalsender(t, 0x50)
 		w.send(wiretest.XLogData(0, wiretest.Relation(1, "public", "outbox", wiretest.OutboxColumns...)))
 		var batch wiretest.Message
@@ -494,7 +568,7 @@ func TestStreamAllocations(t *testing.T) {
 			batch = append(batch, wiretest.XLogData(0x100, wiretest.Commit(0x100, 0x130))...)
 		}
 		allocs := testing.AllocsPerRun(100, func() {
-			w.send(batch)
+			go w.send(batch) // a pipe has no buffer, and it may be Next's turn to read
 			if b, err := s.Next(t.Context()); err != nil || len(b.Rows) != c.transactions*c.each {
 				t.Fatalf("%d rows, %v", len(b.Rows), err)
 			}
