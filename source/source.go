@@ -144,8 +144,8 @@ type Batch struct {
 	// Urgent is true if the server is waiting for Position to be confirmed, as during its shutdown.
 	// The engine then saves immediately instead of at the next interval.
 	Urgent bool
-	// Recycle lets the stream reuse the memory of the rows' Values, including their Data. The receiver may call it once,
-	// from any goroutine, when nothing refers to that memory any more. Calling it is optional, and it may be nil.
+	// Recycle lets the stream reuse the memory of Rows, including their Values and Data. Neither Rows nor At may be used
+	// afterwards. The receiver may call it once, from any goroutine. Calling it is optional, and it may be nil.
 	Recycle func()
 }
 

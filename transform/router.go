@@ -85,10 +85,14 @@ func (r *Router) rulesOf(t *source.Table) *rules {
 // names the table, event ID and columns but never includes the payload. The caller
 // may send the preceding messages, but none for later rows (I5).
 //
-// The messages share memory with rows.
+// The messages share memory with rows. If the first unused element of dst has empty Headers with spare capacity, Route
+// stores the batch's headers there.
 func (r *Router) Route(rows []source.Row, dst []sink.Message) ([]sink.Message, error) {
 	dst = slices.Grow(dst, len(rows))
 	var slab []sink.Header
+	if unused := dst[len(dst):cap(dst)]; len(unused) > 0 && len(unused[0].Headers) == 0 {
+		slab, unused[0].Headers = unused[0].Headers, nil
+	}
 	r.arena = arena{} // messages outlive the batch, so each batch has its own
 	for i := range rows {
 		row := &rows[i]

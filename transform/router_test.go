@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -273,6 +275,15 @@ func TestAllocationsPerBatch(t *testing.T) {
 	dst := make([]sink.Message, 0, 100)
 	if n := testing.AllocsPerRun(100, func() { route(dst[:0]) }); n > 1 {
 		t.Errorf("%.1f allocations with dst preallocated, want 1", n)
+	}
+	headers := make([]sink.Header, 0, 100*len(dst[:1][0].Headers))
+	if n := testing.AllocsPerRun(100, func() { route(append(dst[:0], sink.Message{Headers: headers})[:0]) }); n > 0 {
+		t.Errorf("%.1f allocations with space for the headers too, want none", n)
+	}
+	kept := dst[:1][0].Headers
+	want := slices.Clone(kept)
+	if _, err := r.Route(rows[1:], dst[:0]); err != nil || !reflect.DeepEqual(kept, want) {
+		t.Errorf("reusing dst overwrote the headers of an earlier message; %v", err)
 	}
 }
 

@@ -21,23 +21,35 @@ type batch struct {
 }
 
 // messageBuffer is reusable memory for the messages of a batch.
-type messageBuffer struct{ messages []sink.Message }
+type messageBuffer struct {
+	messages []sink.Message
+	headers  []sink.Header
+}
 
 // recycler reuses the memory of acknowledged batches, which saves most of the garbage collector's work. It is safe for
 // concurrent use.
 type recycler struct{ buffers sync.Pool }
 
-// adopt makes b, which is not routed yet, recyclable.
+// adopt makes b, which has rows and is not routed yet, recyclable.
 func (r *recycler) adopt(b *batch) {
 	b.buffer, _ = r.buffers.Get().(*messageBuffer)
 	if n := len(b.Rows); b.buffer == nil || cap(b.buffer.messages) < n {
-		b.buffer = &messageBuffer{make([]sink.Message, n+n/8)}
+		b.buffer = &messageBuffer{messages: make([]sink.Message, n+n/8)}
 	}
+	b.buffer.messages[0].Headers = b.buffer.headers[:0] // see transform.Router.Route
 	b.messages = b.buffer.messages[:0]
 }
 
 // recycle takes back the first n messages of buffer, and calls the source's Recycle function, which may be nil.
 func (r *recycler) recycle(buffer *messageBuffer, n int, recycleRows func()) {
+	headers := 0
+	for i := range n {
+		headers += len(buffer.messages[i].Headers)
+	}
+	if len(buffer.headers) < headers { // enough for a full buffer of such messages
+		buffer.headers = make([]sink.Header, (headers+n-1)/n*len(buffer.messages))
+	}
+	clear(buffer.headers[:headers])
 	clear(buffer.messages[:n])
 	r.buffers.Put(buffer)
 	if recycleRows != nil {
