@@ -231,5 +231,12 @@ func (c *ProduceConn) fail(cause error) error {
 	return cause
 }
 
+// Closed reports whether the connection has failed or was closed. It may be called from any goroutine.
+func (c *ProduceConn) Closed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err != nil
+}
+
 // Close closes the connection. It may be called from any goroutine.
 func (c *ProduceConn) Close() { _ = c.fail(net.ErrClosed) }

@@ -28,6 +28,9 @@ const (
 	// directBytes bounds the requests that are written without waking the sender's goroutine, which
 	// would cost more than the request. They fit in an idle socket's buffer, so the write does not block.
 	directBytes = 8 << 10
+
+	// maxIdle is how long an unused connection is trusted. Azure drops one after four minutes, and brokers after ten.
+	maxIdle = 3 * time.Minute
 )
 
 // sender produces to one broker over its own connection. One goroutine writes requests, and another reads responses.
@@ -36,11 +39,11 @@ type sender struct {
 	broker     *sarama.Broker
 	wake       signal
 	timer      *time.Timer
-	sent       chan []*batch  // requests that await a response, in order
+	sent       chan []*batch  // conn's requests that await a response, in order
 	unanswered sync.WaitGroup // counts inFlight
 
 	// Guarded by Producer.mu.
-	conn           *kafkaconn.ProduceConn // nil until the first request; set by run
+	conn           *kafkaconn.ProduceConn // opened for a request; only run sets it
 	ready          []*partition           // have something to send and nothing in flight, longest waiting first
 	down           bool                   // the connection failed
 	writing        bool                   // a goroutine is between collect and the end of send
@@ -56,7 +59,7 @@ func (p *Producer) senderFor(b *sarama.Broker) *sender {
 	if s := p.senders[b]; s != nil && !s.down {
 		return s
 	}
-	s := &sender{producer: p, broker: b, wake: newSignal(), timer: time.NewTimer(0), sent: make(chan []*batch, maxRequestsInFlight)}
+	s := &sender{producer: p, broker: b, wake: newSignal(), timer: time.NewTimer(0)}
 	p.senders[b] = s
 	p.roomFreed.notify()
 	p.workers.Go(s.run)
@@ -79,11 +82,15 @@ func (s *sender) run() {
 		p.mu.Lock()
 		var batches []*batch
 		now, exit := time.Now(), s.down || p.Err() != nil
+		stale := s.stale(now)
 		if next, due := s.due(now); due {
 			batches = s.collect(next, now)
 		}
 		p.mu.Unlock()
 		if len(batches) > 0 {
+			if stale {
+				s.disconnect()
+			}
 			s.send(batches)
 			continue
 		}
@@ -97,10 +104,7 @@ func (s *sender) run() {
 		}
 	}
 	s.unanswered.Wait()
-	close(s.sent)
-	if s.conn != nil {
-		s.conn.Close()
-	}
+	s.disconnect()
 }
 
 // due returns the next request and reports whether to send it now. If it is due later, it sets the timer. Producer.mu is held.
@@ -128,7 +132,7 @@ func (s *sender) dispatch(now time.Time, direct bool) []*batch {
 	next, due := s.due(now)
 	switch {
 	case !due:
-	case direct && s.inFlight == 0 && next.bytes <= directBytes && s.conn != nil && !s.conn.Expires():
+	case direct && s.inFlight == 0 && next.bytes <= directBytes && s.conn != nil && !s.conn.Expires() && !s.stale(now):
 		return s.collect(next, now)
 	default:
 		s.wake.notify()
@@ -174,7 +178,7 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 	return batches
 }
 
-// send writes one request, on a new connection if it is the first.
+// send writes one request, on a new connection if there is none.
 func (s *sender) send(batches []*batch) {
 	p := s.producer
 	slices.SortFunc(batches, func(a, b *batch) int {
@@ -212,27 +216,46 @@ func (s *sender) connect() error {
 	if err != nil {
 		return err
 	}
+	sent := make(chan []*batch, maxRequestsInFlight)
 	p.mu.Lock()
-	s.conn = conn
+	s.conn, s.sent = conn, sent
 	p.mu.Unlock()
-	p.workers.Go(s.receive)
+	p.workers.Go(func() { s.receive(conn, sent) })
 	return nil
+}
+
+// stale reports whether the connection was closed while idle, or may have been. Replacing it
+// before the next request avoids a retry with an unknown outcome. Producer.mu is held.
+func (s *sender) stale(now time.Time) bool {
+	return s.conn != nil && s.inFlight == 0 && (s.conn.Closed() || now.Sub(s.recent.lastRequest) > maxIdle)
+}
+
+// disconnect closes the connection, if any. No request on it may be outstanding.
+func (s *sender) disconnect() {
+	s.producer.mu.Lock()
+	conn := s.conn
+	s.conn = nil
+	s.producer.mu.Unlock()
+	if conn != nil {
+		close(s.sent)
+		conn.Close()
+	}
 }
 
 var errOmitted = errors.New("the broker's response omits the partition")
 
-// receive handles responses until run exits.
-func (s *sender) receive() {
+// receive handles responses on one connection, until sent is closed.
+func (s *sender) receive(conn *kafkaconn.ProduceConn, sent <-chan []*batch) {
 	for {
-		s.conn.Await()
-		batches, ok := <-s.sent
+		conn.Await()
+		batches, ok := <-sent
 		if !ok {
 			return
 		}
 		for _, b := range batches {
 			b.result = errOmitted
 		}
-		throttle, err := s.conn.Receive(func(r kafkaconn.ProduceResult) {
+		throttle, err := conn.Receive(func(r kafkaconn.ProduceResult) {
 			if b := findBatch(batches, r.Topic, r.Partition); b != nil {
 				b.result, b.baseOffset = kafkaconn.CodeError(r.Code), r.BaseOffset
 			}
