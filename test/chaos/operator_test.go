@@ -125,6 +125,7 @@ func (r *run) recover(c *connector) {
 			c.acceptGap = true
 		default:
 			r.requireJustified(s)
+			r.justify("operation_unfinished")
 			c.allowDuplicates()
 			r.repair(c, s)
 			return
