@@ -239,7 +239,13 @@ func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string)
 // readDeadLetters sets Parked and Lettered. A parked row whose letter is missing is published, which parks it again.
 func (r *recoverer) readDeadLetters(ctx context.Context, rules *recovery.Rules) error {
 	rules.Parked, rules.Lettered = recovery.RowIDs{}, recovery.RowIDs{}
-	if _, err := components.NewDeadLetters(r.cfg).ParkedEvents(ctx, r.stored.checkpoint.Parked, rules.Parked.Add); err != nil {
+	letters := components.NewDeadLetters(r.cfg)
+	entries, err := letters.Extend(ctx, r.stored.checkpoint.Parked)
+	if err != nil {
+		return err
+	}
+	r.stored.checkpoint.Parked = entries // saved with the intent
+	if _, err := letters.ParkedEvents(ctx, entries, rules.Parked.Add); err != nil {
 		return err
 	}
 	recorded := func(table string) bool {

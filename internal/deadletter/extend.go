@@ -1,0 +1,45 @@
+package deadletter
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+)
+
+// Extend returns the entries with Last moved past the letters that were written after their checkpoint was saved.
+// A recovery that parked those events again would make the release publish them twice.
+func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkpoint.Parked, error) {
+	entries = slices.Clone(entries)
+	byID, from := map[string]*checkpoint.Parked{}, int64(math.MaxInt64)
+	for i := range entries {
+		if e := &entries[i]; e.Last > 0 { // otherwise it has no end
+			byID[e.ID], from = e, min(from, e.Last)
+		}
+	}
+	if len(byID) == 0 {
+		return entries, nil
+	}
+	extent, err := l.waitStable(ctx, 0)
+	if errors.Is(err, errNoTopic) {
+		return entries, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, func(r *kafkaconn.Record) error {
+		connector, _ := metadataValue(r.Headers, headerName)
+		id, _ := metadataValue(r.Headers, headerEntry)
+		part, _ := metadataValue(r.Headers, headerPart)
+		number, count, _ := bytes.Cut(part, []byte("/")) // a crash may have left a letter without its last parts
+		if e := byID[string(id)]; e != nil && string(connector) == l.cfg.Name && bytes.Equal(number, count) {
+			e.Last = max(e.Last, r.Offset+1)
+		}
+		return nil
+	})
+	return entries, err
+}
