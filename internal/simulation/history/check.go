@@ -1,0 +1,235 @@
+package history
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Property is a guarantee that Check asserts.
+type Property string
+
+// The properties.
+const (
+	NoLoss         Property = "loss"
+	NoPhantom      Property = "phantom"
+	Order          Property = "order"
+	DuplicateBound Property = "duplicates"
+	SafePurge      Property = "purge"
+	OnePublisher   Property = "publisher"
+	Progress       Property = "progress"
+)
+
+// Violation is a broken guarantee.
+type Violation struct {
+	Property Property
+	Detail   string
+}
+
+func (v Violation) String() string { return string(v.Property) + ": " + v.Detail }
+
+// row is a committed row with everything that was written for it.
+type row struct {
+	*Event
+	excused   bool
+	records   int
+	irregular bool     // a documented exception applies to the duplicates of its key
+	writes    []*Event // records and letters
+}
+
+type checker struct {
+	*History
+	rows       []*row // in commit order
+	byID       map[string]*row
+	violations []Violation
+}
+
+// Check returns the violations in a finished history.
+func Check(h *History) []Violation {
+	c := &checker{History: h, byID: map[string]*row{}}
+	c.replay()
+	c.checkLoss()
+	c.checkOrder()
+	c.checkDuplicates()
+	c.checkPublisher()
+	c.checkProgress()
+	return c.violations
+}
+
+func (c *checker) fail(p Property, format string, args ...any) {
+	c.violations = append(c.violations, Violation{p, fmt.Sprintf(format, args...)})
+}
+
+// replay collects the rows, and checks what must hold at the moment of an event.
+func (c *checker) replay() {
+	for i := range c.Events {
+		e := &c.Events[i]
+		switch r := c.byID[e.ID]; {
+		case e.Kind == Commit:
+			c.byID[e.ID] = &row{Event: e}
+			c.rows = append(c.rows, c.byID[e.ID])
+		case e.Kind == Excuse && r != nil:
+			r.excused = true
+		case e.Kind == Purge && (r == nil || r.records == 0):
+			c.fail(SafePurge, "#%s was purged at %v, before it was delivered", e.ID, e.At)
+		case e.Kind == Recovery:
+			for _, r := range c.rows { // duplicated letters are a replay that becomes visible only at their release
+				r.irregular = r.irregular || len(r.writes)-r.records > 1
+			}
+		case e.Kind != Record && e.Kind != Letter:
+		case r == nil:
+			c.fail(NoPhantom, "#%s was published at %v, but no such row was committed", e.ID, e.At)
+		case e.Kind == Letter:
+			r.writes = append(r.writes, e)
+		case e.Topic != r.Topic || e.Key != r.Key || e.Value != r.Value:
+			c.fail(NoPhantom, "#%s was published as %s/%s %q, but committed as %s/%s %q", e.ID, e.Topic, e.Key, e.Value, r.Topic, r.Key, r.Value)
+		default:
+			r.records++
+			r.writes = append(r.writes, e)
+		}
+	}
+}
+
+func (c *checker) checkLoss() {
+	for _, r := range c.rows {
+		if r.records == 0 && !r.excused {
+			c.fail(NoLoss, "#%s of %s/%s never reached Kafka", r.ID, r.Topic, r.Key)
+		}
+	}
+}
+
+// checkOrder asserts that a key's first copies are in commit order, that event n is followed by n+1 or an earlier
+// event, and that the key's last record is its last event. Excused rows have no place in that sequence. The last two
+// rules have documented exceptions: a late request, and a recovery, which does not finish an interrupted replay.
+func (c *checker) checkOrder() {
+	type sequence struct {
+		rows         []*row
+		newest, last int // numbers of events, from 1
+		irregular    bool
+	}
+	var all []*sequence
+	sequences, number := map[[2]string]*sequence{}, map[string]int{}
+	for _, r := range c.rows {
+		if r.excused || r.Key == "" || r.records == 0 {
+			continue
+		}
+		key := [2]string{r.Topic, r.Key}
+		if sequences[key] == nil {
+			sequences[key] = &sequence{}
+			all = append(all, sequences[key])
+		}
+		s := sequences[key]
+		s.rows, s.irregular = append(s.rows, r), s.irregular || r.irregular || slices.ContainsFunc(r.writes, isLate)
+		number[r.ID] = len(s.rows)
+	}
+	for i := range c.Events {
+		e := &c.Events[i]
+		if e.Kind == Recovery {
+			for _, s := range all {
+				s.last = s.newest
+			}
+		}
+		s, n := sequences[[2]string{e.Topic, e.Key}], number[e.ID]
+		if e.Kind != Record || n == 0 || s == nil {
+			continue
+		}
+		switch {
+		case n > s.newest+1:
+			c.fail(Order, "#%s of %s/%s overtook #%s at %v", e.ID, e.Topic, e.Key, s.rows[s.newest].ID, e.At)
+		case n > s.last+1 && !s.irregular:
+			c.fail(Order, "the duplicates of %s/%s jump over #%s to #%s at %v", e.Topic, e.Key, s.rows[s.last].ID, e.ID, e.At)
+		}
+		s.newest, s.last = max(s.newest, n), n
+	}
+	for _, s := range all {
+		if final := s.rows[len(s.rows)-1]; s.last != len(s.rows) && !s.irregular {
+			c.fail(Order, "the last record of %s/%s is #%s, but its last event is #%s", final.Topic, final.Key, s.rows[s.last-1].ID, final.ID)
+		}
+	}
+}
+
+func isLate(e *Event) bool { return e.Late }
+
+// checkDuplicates asserts that each duplicate has a documented cause, and that no cause exceeds its bound.
+func (c *checker) checkDuplicates() {
+	charged := map[*Event]int{}
+	for _, r := range c.rows {
+		if r.records < 2 {
+			continue
+		}
+		if c.ExactlyOnce {
+			c.fail(DuplicateBound, "#%s has %d records with exactly-once delivery", r.ID, r.records)
+			continue
+		}
+		slices.SortStableFunc(r.writes, func(a, b *Event) int { return cmp.Compare(a.Sent, b.Sent) })
+		parked, explained := r.records < len(r.writes), 0
+		for i, next := range r.writes[1:] {
+			cause := c.interruption(r.writes[i], next)
+			if cause != nil || r.writes[i].Late {
+				explained++
+			}
+			if cause != nil && !parked { // a release has its own allowance, which exceeds any simulated history
+				if charged[cause]++; charged[cause] == c.MaxDuplicates+1 {
+					c.fail(DuplicateBound, "the interruption of %s at %v duplicated more than %d events", cause.Process, cause.At, c.MaxDuplicates)
+				}
+			}
+		}
+		// A release publishes every copy of a letter, so one cause can multiply with another.
+		if explained == 0 || !parked && explained < r.records-1 {
+			c.fail(DuplicateBound, "#%s has %d records, but only %d interruptions could have repeated it", r.ID, r.records, explained)
+		}
+	}
+}
+
+// interruption returns the first Interrupt of the process that made one write, before the next write was sent.
+func (c *checker) interruption(write, next *Event) *Event {
+	for i := range c.Events {
+		if e := &c.Events[i]; e.Kind == Interrupt && e.Process == write.Process && e.At >= write.Sent && e.At <= next.Sent {
+			return e
+		}
+	}
+	return nil
+}
+
+// leaseValidity is how long a process may trust a renewal; see docs/architecture.md.
+const leaseValidity = 10 * time.Second
+
+// checkPublisher asserts that no process sends anything after its lease has expired.
+func (c *checker) checkPublisher() {
+	renewals := map[string][]time.Duration{}
+	for i := range c.Events {
+		switch e := &c.Events[i]; e.Kind {
+		case Renew:
+			renewals[e.Process] = append(renewals[e.Process], e.At)
+		case Record, Letter:
+			if !slices.ContainsFunc(renewals[e.Process], func(at time.Duration) bool { return at <= e.Left && e.Left < at+leaseValidity }) {
+				c.fail(OnePublisher, "%s sent #%s at %v without a lease", e.Process, e.ID, e.Left)
+			}
+		}
+	}
+}
+
+// checkProgress asserts that the connector stops only for a reason, and catches up once the faults have ended.
+func (c *checker) checkProgress() {
+	var mayStop, faultsEnded, caughtUp bool
+	for i := range c.Events {
+		switch e := &c.Events[i]; {
+		case e.Kind == LogLoss, e.Kind == SplitBrain, e.Kind == StaleSave:
+			mayStop = true
+		case e.Kind == LostStop && !mayStop:
+			c.fail(Progress, "%s found its position unusable at %v, although no log was lost", e.Process, e.At)
+			return
+		case e.Kind == Unexpected:
+			c.fail(Progress, "%s failed at %v: %v", e.Process, e.At, e.Detail)
+			return
+		case e.Kind == FaultsEnded:
+			faultsEnded = true
+		case e.Kind == CaughtUp:
+			caughtUp = faultsEnded
+		}
+	}
+	if !caughtUp {
+		c.fail(Progress, "the connector did not catch up after the faults had ended")
+	}
+}

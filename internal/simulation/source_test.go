@@ -1,0 +1,198 @@
+package simulation
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/proof"
+	"github.com/outboxd/outboxd/internal/recovery"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/testdata/bridge"
+)
+
+// modelSource is a process's client of the database. It follows source/postgres.
+type modelSource struct {
+	p        *process
+	db       *database
+	progress bridge.SnapshotProgress
+	starts   []source.TableStart
+
+	// The result of a Begin that created the slot.
+	created      position
+	createdStart source.TableStart
+}
+
+var (
+	_ recovery.Database    = (*modelSource)(nil)
+	_ proof.Log            = (*modelSource)(nil)
+	_ source.StartReporter = (*modelSource)(nil)
+)
+
+func (p *process) newSource() *modelSource { return &modelSource{p: p, db: &p.w.db} }
+
+func (s *modelSource) Begin(ctx context.Context, first source.First) (source.Position, error) {
+	at, start := s.created, s.createdStart
+	err := s.p.call(ctx, opBegin, func() error {
+		switch slot := s.db.slot; {
+		case slot == nil:
+			at, start = s.createSlot(first.Mode)
+		case first.Intended && slot.confirmed == s.created.lsn: // this process failed to save the position
+		case first.Mode == source.StartSnapshot:
+			return fault.Config(fault.CodeStartChoice, "", nil, "a snapshot must create the slot, but it exists")
+		default:
+			at, start = position{lsn: slot.confirmed}, source.TableStart{Table: outbox.String(), Unknown: true}
+			s.p.w.count(s.p.name, slotAdopted)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+	s.created, s.createdStart = at, start
+	s.p.w.locked(func() { s.starts = append(s.starts, start) })
+	return at.encode(), nil
+}
+
+func (s *modelSource) createSlot(mode source.Start) (position, source.TableStart) {
+	at, start := s.db.createSlot(), source.TableStart{Table: outbox.String()}
+	for _, r := range s.db.rows {
+		switch {
+		case !r.inTable():
+		case mode == source.StartSnapshot:
+			table := bridge.SnapshotTable{Schema: outbox.Schema, Name: outbox.Name, Order: []string{"id"}, Through: []string{r.idText()}}
+			at.snapshot = &bridge.SnapshotCursor{At: time.Now().UTC(), Tables: []bridge.SnapshotTable{table}}
+		default:
+			start.LeftOut.Add(r.values[0].Data, r.created)
+			s.p.w.excuse(r, "it predates the first start")
+		}
+	}
+	return at, start
+}
+
+func (s *modelSource) Starts() (starts []source.TableStart) {
+	s.p.w.locked(func() { starts, s.starts = s.starts, nil })
+	return starts
+}
+
+func (s *modelSource) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {
+	var rows source.RowSet
+	err := s.p.call(ctx, opQuery, func() error {
+		for _, r := range s.db.rows {
+			if r.inTable() {
+				rows.Add(r.values[0].Data, r.created)
+			}
+		}
+		return nil
+	})
+	return map[string]source.RowSet{outbox.String(): rows}, err
+}
+
+func (s *modelSource) Judge(ctx context.Context, from source.Position) error {
+	return s.p.call(ctx, opQuery, func() error {
+		_, err := s.db.validate(from)
+		return err
+	})
+}
+
+// Open takes the slot from any other reader, and confirms the position.
+func (s *modelSource) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	var at position
+	log := &logStream{p: s.p, db: s.db}
+	err := s.p.call(ctx, opOpenStream, func() (err error) {
+		if at, err = s.db.validate(from); err == nil {
+			s.db.disconnectReader()
+			s.db.reader, s.db.slot.confirmed, log.lsn = log, at.lsn, at.lsn
+			s.p.w.note(s.p.name, "opens a stream at %s", from)
+		}
+		return err
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case at.snapshot != nil:
+		return s.startSnapshot(at, log), nil
+	}
+	return log, nil
+}
+
+func (s *modelSource) Mark(ctx context.Context) (mark string, err error) {
+	err = s.p.call(ctx, opQuery, func() error {
+		mark = strconv.Itoa(len(s.db.log))
+		return nil
+	})
+	return mark, err
+}
+
+func (s *modelSource) Passed(from source.Position, mark string) (bool, error) {
+	at, err := parsePosition(from)
+	end, _ := strconv.Atoi(mark)
+	return err == nil && at.lsn >= end, err
+}
+
+func (s *modelSource) Covered(_ context.Context, from source.Position) ([]string, error) {
+	at, err := parsePosition(from)
+	if err != nil || at.snapshot != nil {
+		return nil, err
+	}
+	return []string{outbox.String()}, nil
+}
+
+func (s *modelSource) Unread(ctx context.Context, from source.Position, mark string, take func([]source.Row) error) error {
+	var rows []source.Row
+	end, _ := strconv.Atoi(mark)
+	err := s.p.call(ctx, opQuery, func() error {
+		at, err := s.db.validate(from)
+		if fault.As(err) != nil && s.db.slot != nil {
+			return source.ErrAdvanced
+		}
+		for lsn := at.lsn; lsn < end && err == nil; lsn++ {
+			rows = append(rows, s.db.transaction(lsn)...)
+		}
+		return err
+	})
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	return take(rows)
+}
+
+func (s *modelSource) List(ctx context.Context, _ source.Listing, take func([]source.Listed) error) error {
+	var rows []source.Listed
+	err := s.p.call(ctx, opReadTable, func() error {
+		for _, r := range s.db.rows {
+			if r.inTable() {
+				rows = append(rows, source.Listed{Row: r.sourceRow(&source.Tx{CommitAt: r.created}, 0), Made: r.created, Rank: int64(r.id)})
+			}
+		}
+		return nil
+	})
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	return take(rows)
+}
+
+func (s *modelSource) PlanRestart(ctx context.Context, lost source.Position, _ bool) (plan source.Restart, err error) {
+	old, err := parsePosition(lost)
+	if err != nil {
+		return plan, err
+	}
+	err = s.p.call(ctx, opQuery, func() error {
+		if slot := s.db.slot; slot != nil {
+			plan = source.Restart{From: position{lsn: max(old.lsn, slot.confirmed)}.encode(), Complete: old.snapshot == nil && slot.confirmed <= old.lsn}
+		}
+		return nil
+	})
+	return plan, err
+}
+
+func (s *modelSource) Restart(ctx context.Context) (at source.Position, err error) {
+	err = s.p.call(ctx, opRestart, func() error {
+		at = s.db.createSlot().encode()
+		s.p.w.count(s.p.name, slotReplaced)
+		return nil
+	})
+	return at, err
+}
