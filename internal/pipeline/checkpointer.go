@@ -44,7 +44,12 @@ type checkpointer struct {
 
 func (k *checkpointer) saved() cursor { return cursor{k.last.Position, k.last.Done} }
 
-func (k *checkpointer) dirty() bool { return k.settled != k.saved() }
+func (k *checkpointer) dirty() bool { return k.settled != k.saved() || k.parkedChanged() }
+
+// parkedChanged reports whether the parked entries are unsaved. A release changes them without moving the position.
+func (k *checkpointer) parkedChanged() bool {
+	return !slices.EqualFunc(k.durableParked(), k.last.Parked, sameEntry)
+}
 
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
@@ -165,9 +170,9 @@ func (k *checkpointer) claim(ctx context.Context, lease source.Lease) error {
 	return nil
 }
 
-// saveSettled saves the settled position if it has moved.
+// saveSettled saves the settled position and the parked entries if either has changed.
 func (k *checkpointer) saveSettled(ctx context.Context, lease source.Lease) error {
-	if k.settled.pos == k.last.Position {
+	if k.settled.pos == k.last.Position && !k.parkedChanged() {
 		return nil
 	}
 	return inCheckpoint.wrap(k.savePosition(ctx, lease, k.settled.pos))

@@ -338,3 +338,28 @@ func TestReleaseDoesNotEndHold(t *testing.T) {
 		<-r.result
 	})
 }
+
+// The position does not move, so only the parked entries show that there is something to save.
+func TestReleaseThatOutlivesItsLeaseIsSaved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t).withParking()
+		r.start()
+		r.insert("bad", "bad")
+		time.Sleep(5 * time.Second)
+		r.fixed.Store(true)
+		r.sink().Hold()
+		go func() { _, _ = r.release(t.Context(), "t/bad") }()
+		synctest.Wait()
+		r.source.LoseLease(false)
+		time.Sleep(time.Second)
+		r.sink().ReleaseAll()
+		r.expectTopic("after the lease is back", "t", "1")
+		if got := r.savedEntries(); got != "t/bad:1" {
+			t.Errorf("saved entries %q, want the released event gone", got)
+		}
+		if err := r.shutDown(); err != nil {
+			t.Error(err)
+		}
+	})
+}
