@@ -88,9 +88,14 @@ func (db *database) disconnectReader() {
 	db.notify()
 }
 
+func (db *database) dropSlot() {
+	db.slot = nil
+	db.disconnectReader()
+}
+
 // createSlot replaces the slot with one at the end of the log.
 func (db *database) createSlot() position {
-	db.disconnectReader()
+	db.dropSlot()
 	db.commit(nil)
 	db.slot = &slot{confirmed: len(db.log)}
 	return position{lsn: len(db.log)}

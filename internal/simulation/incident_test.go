@@ -62,8 +62,7 @@ func (w *world) prepare(what incident, d *dice) (action func(), happened bool) {
 	case what == purgeRequested:
 		action = w.purgeCommand
 	case what == slotDropped && started:
-		db.slot = nil
-		db.disconnectReader()
+		db.dropSlot()
 		w.record(history.Event{Kind: history.LogLoss})
 	case what == slotAdvanced && started && db.slot != nil && db.lastHolder.command != "recover": // Postgres refuses it while the slot is in use
 		db.disconnectReader()

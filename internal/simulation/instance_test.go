@@ -95,7 +95,7 @@ func (p *process) exit(err error) {
 		p.interrupt(incompleteDrain)
 	case fault.Is(err, fault.CodeStartChoice): // the operator follows the advice
 		if !w.store.exists || w.store.current.Intent() {
-			w.db.slot = nil
+			w.db.dropSlot()
 			w.record(history.Event{Kind: history.LogLoss, Detail: "the operator drops the slot of an interrupted first start"})
 		}
 	case fault.ExitCode(err) == fault.ExitPosition:

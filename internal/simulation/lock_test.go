@@ -14,7 +14,9 @@ var errSessionEnded = errors.New("the server closed the session")
 
 // Acquire runs the real lease protocol on a modelled session.
 func (s *modelSource) Acquire(ctx context.Context, waiting func(string)) (source.Lease, error) {
-	lease, err := bridge.AcquireLease(ctx, &lockSession{p: s.p, terminated: make(chan struct{})}, waiting)
+	session := &lockSession{p: s.p}
+	session.connected, session.disconnect = context.WithCancel(context.Background())
+	lease, err := bridge.AcquireLease(ctx, session, waiting)
 	if err != nil {
 		return nil, err
 	}
@@ -36,9 +38,10 @@ func (l *freezableLease) Valid() bool {
 // lockSession is a database session that can hold the connector's lock.
 type lockSession struct {
 	p          *process
-	lastHeard  time.Time     // by the server
-	cut        bool          // the network drops its packets
-	terminated chan struct{} // closed when the client is told that the session has ended
+	lastHeard  time.Time       // by the server
+	cut        bool            // the network drops its packets
+	connected  context.Context //nolint:containedctx // ends when the client is told that the session has ended
+	disconnect context.CancelFunc
 }
 
 // holds reports whether the session has the lock, which the server frees after a period of silence.
@@ -71,7 +74,7 @@ func (s *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
-	case <-s.terminated:
+	case <-s.connected.Done():
 		return false
 	case <-s.p.ctx.Done():
 		return false
@@ -82,6 +85,9 @@ func (s *lockSession) Idle(ctx context.Context, d time.Duration) bool {
 }
 
 func (s *lockSession) Heartbeat(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.connected, cancel)()
 	cut := false
 	err := s.p.call(ctx, opHeartbeat, func() error {
 		if cut = s.cut; cut || !s.holds() {
@@ -112,5 +118,8 @@ func (s *lockSession) Close() {
 // terminate ends the session on the server. It needs the lock.
 func (s *lockSession) terminate() {
 	s.p.w.db.holder = nil
-	close(s.terminated)
+	s.disconnect()
+	if s.p.frozen() && s.p.frozenUntil.Sub(s.lastHeard) < bridge.LeaseValidity { // it wakes with a lease that looks valid
+		s.p.w.record(history.Event{Kind: history.SplitBrain, Process: s.p.name})
+	}
 }

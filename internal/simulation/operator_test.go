@@ -101,6 +101,13 @@ func (w *world) skipWhileStopped(d *dice) {
 
 func (in *instance) unpark(d *dice, entry checkpoint.Parked) {
 	if d.chance(0.1) || entry.Key == nil && !entry.Whole { // an event without a key can never be released
+		in.w.locked(func() { // the status omits the letters of a release that has yet to be aborted
+			for _, saved := range in.w.store.current.Parked {
+				if saved.ID == entry.ID {
+					entry.Next = min(entry.Next, saved.Next)
+				}
+			}
+		})
 		in.submit(dropped, entry.ID, func(ctx context.Context) error {
 			_, err := in.engine.Drop(ctx, entry.ID, func(int, error) { in.w.excuseLetters(entry) })
 			return err

@@ -97,17 +97,16 @@ func (s *modelSink) attempt(d *dice, r *request) (answered bool) {
 	})
 	time.Sleep(p.latency(d, opProduce))
 	w.locked(func() {
-		if p.fails(d, opProduce) {
-			return
-		}
-		if !r.handled {
-			s.handle(r)
-		}
-		if answered = !p.fails(d, opProduce); !answered {
-			w.count(p.name, ackLost)
-			if r.err == nil && d.chance(0.1) { // a retry could duplicate it, so the sink gives up
-				answered, r.err, r.culprit = true, errProducerUnknown, r.messages[0].batch
+		if !p.fails(d, opProduce) {
+			if !r.handled {
+				s.handle(r)
 			}
+			if answered = !p.fails(d, opProduce); !answered {
+				w.count(p.name, ackLost)
+			}
+		}
+		if !answered && r.err == nil && d.chance(0.1) { // the outcome is unknown and a retry is not safe
+			answered, r.err, r.culprit = true, errProducerUnknown, r.messages[0].batch
 		}
 	})
 	delay := p.latency(d, opProduce)

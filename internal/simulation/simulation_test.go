@@ -16,7 +16,7 @@ import (
 
 const (
 	// fixedHistories take about 30 s of one core, and are enough for every fault to occur.
-	fixedHistories = 5000
+	fixedHistories = 9000
 	fewHistories   = 50
 )
 

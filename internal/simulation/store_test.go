@@ -75,10 +75,11 @@ func (s *modelStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 		number = s.saves
 	})
 	return s.p.callOrAbandon(ctx, opSave, func() error {
-		if number != s.saves {
+		stale, firstStart := w.db.lastHolder != s.p, c.Intent() || w.ExactlyOnce && s.p.command == "run"
+		if number != s.saves || stale && firstStart { // the latter is a limit in docs/guarantees.md
 			return errSuperseded
 		}
-		if w.db.lastHolder != s.p {
+		if stale {
 			w.counts[staleSave]++
 			w.record(history.Event{Kind: history.StaleSave, Process: s.p.name})
 		}

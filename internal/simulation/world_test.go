@@ -79,8 +79,11 @@ func (w *world) run() {
 		w.record(history.Event{Kind: history.FaultsEnded})
 	})
 
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline) && !w.caughtUp(); {
+	for waited := time.Second; waited < patience && !w.caughtUp(); waited += time.Second {
 		time.Sleep(time.Second)
+		if waited%time.Minute == 0 { // even an idle server's log grows, and the next save replaces a stale one
+			w.locked(func() { w.db.commit(nil) })
+		}
 	}
 	w.purgeCommand()
 
@@ -95,7 +98,7 @@ func (w *world) run() {
 	time.Sleep(time.Hour) // late requests arrive, and the goroutines of killed processes end
 
 	// The bound of docs/guarantees.md: both limits, rounded up to a batch and to whole transactions.
-	w.history.MaxDuplicates = w.MaxUnsaved + max(w.BufferEvents, w.largestBatch) + maxTxRows
+	w.locked(func() { w.history.MaxDuplicates = w.MaxUnsaved + max(w.BufferEvents, w.largestBatch) + maxTxRows })
 }
 
 // caughtUp records, and reports, that the connector has nothing left to do.

@@ -73,7 +73,7 @@ func (c *checker) replay() {
 			r.excused = true
 		case e.Kind == Purge && (r == nil || r.records == 0):
 			c.fail(SafePurge, "#%s was purged at %v, before it was delivered", e.ID, e.At)
-		case e.Kind == Recovery:
+		case e.Kind == Recovery, e.Kind == StaleSave:
 			for _, r := range c.rows { // duplicated letters are a replay that becomes visible only at their release
 				r.irregular = r.irregular || len(r.writes)-r.records > 1
 			}
@@ -101,7 +101,7 @@ func (c *checker) checkLoss() {
 
 // checkOrder asserts that a key's first copies are in commit order, that event n is followed by n+1 or an earlier
 // event, and that the key's last record is its last event. Excused rows have no place in that sequence. The last two
-// rules have documented exceptions: a late request, and a recovery, which does not finish an interrupted replay.
+// rules have documented exceptions: a late request, and a recovery or a stale save, which can cut a replay short.
 func (c *checker) checkOrder() {
 	type sequence struct {
 		rows         []*row
@@ -125,7 +125,7 @@ func (c *checker) checkOrder() {
 	}
 	for i := range c.Events {
 		e := &c.Events[i]
-		if e.Kind == Recovery {
+		if e.Kind == Recovery || e.Kind == StaleSave {
 			for _, s := range all {
 				s.last = s.newest
 			}
@@ -166,7 +166,7 @@ func (c *checker) checkDuplicates() {
 		parked, explained := r.records < len(r.writes), 0
 		for i, next := range r.writes[1:] {
 			cause := c.interruption(r.writes[i], next)
-			if cause != nil || r.writes[i].Late {
+			if cause != nil || r.writes[i].Late || c.staleSaveBetween(r.writes[i], next) {
 				explained++
 			}
 			if cause != nil && !parked { // a release has its own allowance, which exceeds any simulated history
@@ -190,6 +190,11 @@ func (c *checker) interruption(write, next *Event) *Event {
 		}
 	}
 	return nil
+}
+
+// staleSaveBetween reports whether the checkpoint moved back between two writes, which has no bound.
+func (c *checker) staleSaveBetween(write, next *Event) bool {
+	return slices.ContainsFunc(c.Events, func(e Event) bool { return e.Kind == StaleSave && e.At >= write.Sent && e.At <= next.Sent })
 }
 
 // leaseValidity is how long a process may trust a renewal; see docs/architecture.md.

@@ -16,8 +16,11 @@ type (
 	SnapshotWriter   = snapshot.Writer
 )
 
-// LeaseIdleTimeout is lease.IdleTimeout.
-const LeaseIdleTimeout = lease.IdleTimeout
+// The constants of package lease.
+const (
+	LeaseIdleTimeout = lease.IdleTimeout
+	LeaseValidity    = lease.Validity
+)
 
 // The functions of both packages.
 var (
