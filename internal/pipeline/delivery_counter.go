@@ -31,6 +31,10 @@ type topicRun struct {
 }
 
 func (c *deliveryCounter) acknowledged(messages []sink.Message, oldestCommit time.Time) {
+	c.add(summarize(messages, oldestCommit))
+}
+
+func summarize(messages []sink.Message, oldestCommit time.Time) delivery {
 	d := delivery{oldestCommit: oldestCommit}
 	for i := 0; i < len(messages); {
 		j := i + 1
@@ -40,6 +44,10 @@ func (c *deliveryCounter) acknowledged(messages []sink.Message, oldestCommit tim
 		d.runs = append(d.runs, topicRun{messages[i].Table, messages[i].Topic, j - i})
 		i = j
 	}
+	return d
+}
+
+func (c *deliveryCounter) add(d delivery) {
 	if !c.exactlyOnce {
 		c.count(d)
 		return

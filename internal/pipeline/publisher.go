@@ -29,7 +29,9 @@ type publisher struct {
 	recycler   *recycler      // nil if the sink may keep messages after acknowledging them
 
 	send      sendFunc
-	sendAlone sendFunc // for one message that may be rejected, while nothing else is in flight
+	sendAlone sendFunc    // for one message that may be rejected, while nothing else is in flight
+	copier    sink.Copier // may be nil
+	sendCopy  copyFunc
 
 	lateRejection atomic.Pointer[rejection] // the event that the sink rejected after accepting it
 }
@@ -43,6 +45,7 @@ func (p *publisher) bind(ctx context.Context) {
 	out, isolator := p.sink.Sink, p.sink.isolator
 	p.send = func(messages []sink.Message, done func(error)) { out.Publish(ctx, messages, done) }
 	p.sendAlone = p.send
+	p.bindCopier(ctx)
 	if isolator != nil {
 		p.sendAlone = func(messages []sink.Message, done func(error)) { isolator.Try(ctx, messages, done) }
 	}
@@ -61,6 +64,9 @@ func (p *publisher) publish(ctx context.Context, b *batch) error {
 	t, err := p.track(ctx, b)
 	if err != nil {
 		return err
+	}
+	if b.buffer != nil && p.copier != nil && p.copier.Copies(messages) {
+		return p.publishCopy(t, b)
 	}
 	buffer, recycleRows := b.buffer, b.Recycle
 	return p.dispatch(p.send, t, messages, func(err error) {
