@@ -54,15 +54,21 @@ func withLease(ctx context.Context, db source.Source, do func(context.Context) e
 	return do(ctx)
 }
 
-// acquireLease fails if another instance still holds the lease after patience.
+// acquireLease fails if one other instance keeps the lease for longer than patience. Held instances take turns with it, so
+// a new holder restarts the wait.
 func acquireLease(ctx context.Context, db source.Source, patience time.Duration) (source.Lease, error) {
-	began := time.Now()
 	acquireCtx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	holder := ""
+	var timer *time.Timer
 	lease, err := db.Acquire(acquireCtx, func(h string) {
+		switch {
+		case timer == nil:
+			timer = time.AfterFunc(patience, func() { giveUp(errLeaseHeld) })
+		case h != holder:
+			timer.Reset(patience)
+		}
 		holder = h
-		time.AfterFunc(patience-time.Since(began), func() { giveUp(errLeaseHeld) })
 	})
 	if err != nil && errors.Is(context.Cause(acquireCtx), errLeaseHeld) {
 		return nil, fault.Config(fault.CodeLeaseHeld, "Stop that instance first. If it is held, just try again: it releases the lease between retries.", nil, "an instance is active (%s)", holder)
