@@ -50,11 +50,11 @@ func (w *world) insert(d *dice, writer int, wide bool) *row {
 // commit needs the lock.
 func (w *world) commit(rows []*row) {
 	w.db.commit(rows)
-	for _, r := range rows {
+	for i, r := range rows {
 		lsn := r.lsn
 		w.record(history.Event{
 			Kind: history.Commit, ID: r.idText(), Topic: topicOf(string(r.values[1].Data)), Key: string(r.values[2].Data), Value: string(r.values[4].Data),
-			Detail: lazyText(func() string { return "at " + strconv.Itoa(lsn) + " " + string(r.defect) }),
+			MidTx: i < len(rows)-1, Detail: lazyText(func() string { return "at " + strconv.Itoa(lsn) + " " + string(r.defect) }),
 		})
 		if r.defect == nullKey {
 			w.excuse(r, "it can never be published")

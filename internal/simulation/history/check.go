@@ -165,8 +165,11 @@ func (c *checker) checkDuplicates() {
 		slices.SortStableFunc(r.writes, func(a, b *Event) int { return cmp.Compare(a.Sent, b.Sent) })
 		parked, explained := r.records < len(r.writes), 0
 		for i, next := range r.writes[1:] {
-			cause := c.interruption(r.writes[i], next)
-			if cause != nil || r.writes[i].Late || c.staleSaveBetween(r.writes[i], next) {
+			cause := c.interruption(r.writes[i], next, r.writes[i].Process)
+			if cause == nil && r.MidTx { // duplicates are rounded up to a transaction, which a later process may have continued
+				cause = c.interruption(r.writes[i], next, "")
+			}
+			if cause != nil || r.writes[i].Late || c.staleSaveBefore(next) {
 				explained++
 			}
 			if cause != nil && !parked { // a release has its own allowance, which exceeds any simulated history
@@ -182,19 +185,19 @@ func (c *checker) checkDuplicates() {
 	}
 }
 
-// interruption returns the first Interrupt of the process that made one write, before the next write was sent.
-func (c *checker) interruption(write, next *Event) *Event {
+// interruption returns the first Interrupt of a process, or of any if that is "", between two writes.
+func (c *checker) interruption(write, next *Event, process string) *Event {
 	for i := range c.Events {
-		if e := &c.Events[i]; e.Kind == Interrupt && e.Process == write.Process && e.At >= write.Sent && e.At <= next.Sent {
+		if e := &c.Events[i]; e.Kind == Interrupt && (process == "" || e.Process == process) && e.At >= write.Sent && e.At <= next.Sent {
 			return e
 		}
 	}
 	return nil
 }
 
-// staleSaveBetween reports whether the checkpoint moved back between two writes, which has no bound.
-func (c *checker) staleSaveBetween(write, next *Event) bool {
-	return slices.ContainsFunc(c.Events, func(e Event) bool { return e.Kind == StaleSave && e.At >= write.Sent && e.At <= next.Sent })
+// staleSaveBefore reports whether the checkpoint has moved back, which causes duplicates at the next load.
+func (c *checker) staleSaveBefore(write *Event) bool {
+	return slices.ContainsFunc(c.Events, func(e Event) bool { return e.Kind == StaleSave && e.At <= write.Sent })
 }
 
 // leaseValidity is how long a process may trust a renewal; see docs/architecture.md.

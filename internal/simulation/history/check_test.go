@@ -9,6 +9,7 @@ import (
 
 // parse builds a history from words such as c1 (commit #1) and r1 (its record). All rows have one key, except #9.
 // Process a writes until the word "b". A record is late after the suffix "!", and altered after "?".
+// A transaction continues after a commit with "+".
 func parse(script string) *History {
 	kinds := map[byte]Kind{'c': Commit, 'r': Record, 'l': Letter, 'p': Purge, 'x': Excuse, 'I': Interrupt, 'L': LogLoss, 'R': Recovery, 'O': StaleSave, 'N': Renew, 'S': LostStop, 'F': FaultsEnded, 'C': CaughtUp, 'U': Unexpected}
 	h, process := &History{MaxDuplicates: 2}, "a"
@@ -24,7 +25,7 @@ func parse(script string) *History {
 			process = word
 		default:
 			at := start + time.Duration(i)
-			e := Event{At: at, Sent: at, Left: at, Kind: kinds[word[0]], Process: process, ID: strings.TrimRight(word[1:], "!?"), Topic: "t", Key: "k", Late: strings.HasSuffix(word, "!")}
+			e := Event{At: at, Sent: at, Left: at, Kind: kinds[word[0]], Process: process, ID: strings.TrimRight(word[1:], "!?+"), MidTx: strings.HasSuffix(word, "+"), Topic: "t", Key: "k", Late: strings.HasSuffix(word, "!")}
 			if e.ID == "9" {
 				e.Key = "other"
 			}
@@ -62,6 +63,7 @@ func TestCheck(t *testing.T) {
 		{"duplicate without a cause", "c1 r1 r1 F C", DuplicateBound},
 		{"cause before the first copy", "c1 I r1 r1 F C", DuplicateBound},
 		{"cause in another process", "c1 r1 b I r1 F C", DuplicateBound},
+		{"transaction continued by another process", "c1+ c2 r1 b I r1 r2 F C", ""},
 		{"two duplicates with one cause", "c1 r1 I r1 r1 F C", DuplicateBound},
 		{"too many duplicates", "c1 c2 c3 r1 r2 r3 I r1 r2 r3 F C", DuplicateBound},
 		{"checkpoint overwritten by a stale save", "c1 r1 O r1 F C", ""},

@@ -13,7 +13,7 @@ type Kind string
 
 // The kinds of events, with the fields that each one sets.
 const (
-	Commit      Kind = "commit"        // the application committed a row: ID, Topic, Key, Value
+	Commit      Kind = "commit"        // the application committed a row: ID, Topic, Key, Value, MidTx
 	Record      Kind = "record"        // an event became visible to consumers: ID, Topic, Key, Value, Process, Sent, Left, Late
 	Letter      Kind = "letter"        // a dead letter became visible: ID, Process, Sent, Left, Late
 	Purge       Kind = "purge"         // a row was deleted: ID
@@ -38,6 +38,8 @@ type Event struct {
 	Process string
 
 	ID, Topic, Key, Value string // Key is empty for a row without an aggregate
+	// MidTx is set if more rows of its transaction follow.
+	MidTx bool
 	// Sent is when Process handed the record to its sink.
 	Sent time.Duration
 	// Left is when the request that carried it left Process.
