@@ -1,14 +1,17 @@
 package simulation
 
 import (
+	"context"
 	"flag"
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"runtime/pprof"
 	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/configtest"
 	"github.com/outboxd/outboxd/internal/simulation/history"
@@ -79,11 +82,14 @@ func historyCount(usual int) int {
 // newEnvironment also limits the test to one core, on which a history is faster and more repeatable.
 func newEnvironment(t *testing.T) environment {
 	t.Setenv("GODEBUG", "tracebacklabels=1") // see simulate
-	cores, gcPercent := runtime.GOMAXPROCS(1), debug.SetGCPercent(800)
+	// A snapshot's buffer pools outlive it by two collections, so a heap goal relative to the live heap would keep growing.
+	cores, gcPercent, limit := runtime.GOMAXPROCS(1), debug.SetGCPercent(-1), debug.SetMemoryLimit(192<<20)
 	t.Cleanup(func() {
 		runtime.GOMAXPROCS(cores)
 		debug.SetGCPercent(gcPercent)
+		debug.SetMemoryLimit(limit)
 	})
+	go watchMemory(t.Context())
 	// A recovery's plan is a temporary file for nearly each row, which on a disk would take most of the time.
 	dir, err := os.MkdirTemp("/dev/shm", "outboxd-simulation-") //nolint:usetesting // t.TempDir is the fallback
 	if err != nil {
@@ -91,6 +97,17 @@ func newEnvironment(t *testing.T) environment {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	return environment{config: configtest.Load(t), tempDir: dir}
+}
+
+// watchMemory ends a history that loops before it exhausts the machine's memory. The tracebacks show its seed.
+func watchMemory(ctx context.Context) {
+	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	for sleep(ctx, 100*time.Millisecond) {
+		if metrics.Read(heap); heap[0].Value.Uint64() > 1<<30 {
+			debug.SetTraceback("all")
+			panic("the simulation uses more than 1 GiB")
+		}
+	}
 }
 
 // simulate plays one history. The traceback of a panic shows the seed as a goroutine label.
