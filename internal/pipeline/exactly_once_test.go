@@ -420,3 +420,26 @@ func TestExactlyOnceReloadsCheckpointAfterAbandonedCommit(t *testing.T) {
 		_ = r.shutDown()
 	})
 }
+
+// Nothing is published during a commit, so slow commits would otherwise follow each other with almost no events.
+func TestExactlyOnceIntervalStartsAfterCommit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newExactlyOnceRig(t)
+		var delay atomic.Int64
+		r.wrapSink = func(s sink.Sink) sink.Sink { return slowCommitSink{s.(*sinktest.Fake), &delay} }
+		r.start()
+		time.Sleep(time.Second)
+		delay.Store(int64(time.Second))
+		r.insert("a")
+		time.Sleep(time.Second / 2)
+		delay.Store(0)
+		time.Sleep(time.Second/2 + r.transactions.Interval/4)
+		r.insert("b")
+		time.Sleep(r.transactions.Interval / 4)
+		r.expectCommitted("within the interval", "1")
+		time.Sleep(r.transactions.Interval)
+		r.expectCommitted("after the interval", "1", "2")
+		_ = r.shutDown()
+	})
+}

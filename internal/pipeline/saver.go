@@ -113,6 +113,9 @@ func (s *saver) commit(ctx context.Context) (r saveResult) {
 func (s *saver) handleResult(r saveResult) {
 	s.cancel()
 	s.result, s.overdue = nil, nil
+	if s.committer != nil { // nothing is published during a commit, so a slow one must not use up the next interval
+		s.lastAttempt = time.Now()
+	}
 	switch {
 	case r.err != nil && s.committer != nil:
 		s.commitErr = fmt.Errorf("commit: %w", r.err)
