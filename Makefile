@@ -11,7 +11,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 CTL := test/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules chaos fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules simulate simulate-bugs chaos fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -61,6 +61,13 @@ test-dist: dist ## unpacks each file of make dist and publishes a row with it
 
 test-rules: ## deploy/prometheus: the alert rules and their tests
 	@promtool=$$($(CTL) tool promtool); cd deploy/prometheus && "$$promtool" check rules rules.yml && "$$promtool" test rules rules_test.yml
+
+simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/simulation.md)
+	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/simulation
+	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -seed {} -histories 10000
+
+simulate-bugs: ## plants ten bugs, one at a time; the simulation must catch each
+	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/simulation -plant
 
 SEED ?= 0
 DURATION ?= 30m
