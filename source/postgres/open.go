@@ -150,8 +150,8 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	return wal, nil
 }
 
-// baseTypeLookup resolves the type of a column that was added after the stream was opened. It runs on
-// the stream's goroutine, so it must finish before the next status update is due.
+// baseTypeLookup resolves the type of a column that was added after the stream was opened. The stream
+// waits for it, so it must finish before the next status update is due.
 func baseTypeLookup(d dialer, log *zap.Logger) func(oid uint32) (uint32, error) {
 	return func(oid uint32) (uint32, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), replconn.StatusInterval)
