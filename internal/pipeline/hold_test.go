@@ -50,6 +50,35 @@ func TestHoldsForEventRejectedByBroker(t *testing.T) {
 	})
 }
 
+// The cause is fixed and a retry sends the event, but the lease is lost before the acknowledgement arrives.
+func TestHeldRetryKeepsItsEventInFlightAfterLostLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Minute)
+		r.fixed.Store(true)
+		r.configureSink = func(f *sinktest.Fake) { f.Hold() }
+		time.Sleep(2 * time.Minute)
+		r.configureSink = nil
+		sending := r.sink()
+		r.source.LoseLease(false)
+		time.Sleep(2 * time.Minute)
+		sending.ReleaseAll()
+		time.Sleep(2 * time.Minute)
+		if r.sink() != sending {
+			t.Error("the event was sent again through a new sink")
+		}
+		if r.expectVisible("after the retry", 1); r.state() != Active {
+			t.Errorf("state %s", r.state())
+		}
+		_ = r.shutDown()
+	})
+}
+
 // The event is validated again at every retry and restart.
 func TestHoldsForEventThatFailsValidation(t *testing.T) {
 	inBothModes(t, func(t *testing.T, r *rig) {
@@ -220,6 +249,23 @@ func TestHeldEngineYieldsToAnotherInstance(t *testing.T) {
 		time.Sleep(time.Minute)
 		if r.expectVisible("after the other instance passed the event", nil...); r.state() != Active {
 			t.Errorf("state %s", r.state())
+		}
+		_ = r.shutDown()
+	})
+}
+
+// The other instance came and went between two retries, and no row follows the event.
+func TestHoldEndsWhenAnotherInstancePassedTheEvent(t *testing.T) {
+	inBothModes(t, func(t *testing.T, r *rig) {
+		r.rejectBadKey()
+		r.hold = true
+		r.start()
+		r.insert("bad")
+		time.Sleep(time.Second)
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:1", SavedAt: time.Now()})
+		time.Sleep(2 * time.Minute)
+		if s := r.engine.Status(); s.State != Active || s.Err != nil || s.StoppedAt != nil {
+			t.Errorf("state %s, %v", s.State, s.Err)
 		}
 		_ = r.shutDown()
 	})

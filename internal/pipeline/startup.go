@@ -163,7 +163,7 @@ func (s *supervisor) finishLeftover(ctx context.Context) error {
 		return nil
 	}
 	s.sink.Guard(s.lease.Valid)
-	for {
+	for before := s.checkpoints.settled; ; {
 		p := leftover.tracker.progress()
 		s.checkpoints.settled = p.cursor
 		switch {
@@ -178,6 +178,9 @@ func (s *supervisor) finishLeftover(ctx context.Context) error {
 			return inSink.wrap(sinkError(p.err, &s.cfg.Hooks))
 		case p.open == 0:
 			s.leftover = nil
+			if p.cursor != before { // while held, the only event in flight is the one that caused the hold
+				s.states.endHold()
+			}
 			return nil
 		}
 		select {
@@ -231,6 +234,9 @@ func (s *supervisor) resumeFrom(ctx context.Context, c checkpoint.Checkpoint) er
 		s.abandonSink(ctx)
 	}
 	s.checkpoints.adopt(c)
+	if s.status.current().StoppedAt != nil && c.Refused == nil { // another instance has passed the event
+		s.states.endHold()
+	}
 	// The checkpoint does not store why an event was rejected. If this process already knows the
 	// event, keep its record unless the checkpoint says to skip it.
 	if event := c.Refused; event != nil && event.Behind == "" && (event.Skip || s.rejections[event.Tx][event.Row] == nil) {

@@ -44,11 +44,21 @@ func (m *stateMachine) enter(state State, err error) {
 	m.commands.stateChanged()
 }
 
+// endHold enters Starting if the engine is held.
+func (m *stateMachine) endHold() {
+	if m.status.heldBy() == nil {
+		return
+	}
+	m.log.Info("hold ended: the cause is fixed")
+	m.status.update(func(s *Status) {
+		s.setState(Starting)
+		s.Err, s.StoppedAt = nil, nil
+	})
+}
+
 // activate enters Active, which ends a hold.
 func (m *stateMachine) activate() {
-	if m.status.heldBy() != nil {
-		m.log.Info("hold ended: the cause is fixed")
-	}
+	m.endHold()
 	m.status.update(func(s *Status) { s.StoppedAt = nil })
 	m.enter(Active, nil)
 	m.commands.complete(cmdResume, nil)

@@ -103,7 +103,9 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 	case held && errors.Is(err, errRejectedLate): // the next session handles the event
 	case held:
 		s.cfg.Log.Debug("retry failed while held", zap.Error(err))
-		s.releaseResources()
+		if s.leftover == nil || s.lease != nil && !isLost(s.lease) { // otherwise the next lease lets the sink finish the event (I9)
+			s.releaseResources()
+		}
 		s.failResume(err)
 		s.waitWhileHeld(attempt)
 	default:
