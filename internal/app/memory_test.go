@@ -61,8 +61,9 @@ func TestCollectorAdapts(t *testing.T) {
 	const percent, forced = "/gc/gogc:percent", "/gc/cycles/forced:gc-cycles"
 	for range 2 {
 		waitUntil(t, "GOGC rises under load", func() bool {
-			garbage = make([]byte, 4<<20)
-			garbage = nil
+			for range 64 {
+				garbage = make([]byte, 64<<10)
+			}
 			return runtimeMetric(percent) > gcMaxPercent && runtimeMetric(percent) != 100
 		})
 		loaded := runtimeMetric(forced)

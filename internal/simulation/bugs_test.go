@@ -13,7 +13,7 @@ import (
 
 var plant = flag.Bool("plant", false, "run the fixed seeds against each planted bug")
 
-// bug is a mistake that the simulation must catch: the replacement of one piece of text in a file of the product.
+// A bug is a mistake that the simulation must catch: the replacement of one piece of text in a file of the product.
 type bug struct{ name, file, correct, wrong string }
 
 var bugs = []bug{

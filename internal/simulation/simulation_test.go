@@ -59,7 +59,8 @@ func TestSimulation(t *testing.T) {
 func TestMostSeedsReplayExactly(t *testing.T) {
 	env, same, n := newEnvironment(t), 0, historyCount(100)
 	for i := range uint64(n) {
-		if seed := *firstSeed + i; simulate(t, env, seed).history.String() == simulate(t, env, seed).history.String() {
+		first, second := simulate(t, env, *firstSeed+i), simulate(t, env, *firstSeed+i)
+		if first.history.String() == second.history.String() {
 			same++
 		}
 	}

@@ -38,6 +38,7 @@ func parse(script string) *History {
 	return h
 }
 
+//nolint:dupword // a repeated word in a script is a duplicate record
 func TestCheck(t *testing.T) {
 	for _, test := range []struct {
 		name, script string

@@ -138,8 +138,10 @@ func (p *pacedConn) readAll(conn net.Conn, b []byte) (int, error) {
 		return n, err
 	}
 	p.draining = true
-	for more := 0; err == nil && n < len(b); n += more {
+	for err == nil && n < len(b) {
+		var more int
 		more, err = conn.Read(b[n:])
+		n += more
 	}
 	p.draining = false
 	return n, nil // TLS reports a real error again at the next call
