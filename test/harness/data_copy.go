@@ -14,7 +14,7 @@ func copyData(t testing.TB, from, to string, omit ...string) string {
 	s := exclusive.all(t)[from]
 	if s == nil {
 		t.Fatalf("copying %s would disturb other tests: call harness.Exclusive first", from)
-		return
+		return ""
 	}
 	source, target := filepath.Join(s.dir, from, "data"), filepath.Join(s.dir, to, "data")
 	if err := os.RemoveAll(target); err != nil {
