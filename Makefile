@@ -64,7 +64,7 @@ test-rules: ## deploy/prometheus: the alert rules and their tests
 
 simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/simulation.md)
 	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/simulation
-	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -seed {} -histories 10000
+	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
 
 simulate-bugs: ## plants ten bugs, one at a time; the simulation must catch each
 	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/simulation -plant

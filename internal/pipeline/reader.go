@@ -42,7 +42,8 @@ func (r *reader) run(ctx, publishing context.Context) error {
 		switch {
 		case !errors.Is(err, errCommand):
 			return err
-		case ctx.Err() != nil:
+		case ctx.Err() != nil, r.publisher.tracker.progress().err != nil: // no operation can run; the session is ending
+			<-ctx.Done()
 			return context.Cause(ctx)
 		}
 	}

@@ -1,0 +1,51 @@
+package pipeline
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// idleStream has no batches. It reports each call of Next to onNext.
+type idleStream struct {
+	source.Stream
+	onNext func()
+}
+
+func (s idleStream) Next(ctx context.Context) (source.Batch, error) {
+	s.onNext()
+	<-ctx.Done()
+	return source.Batch{}, context.Cause(ctx)
+}
+
+// After a failed batch, a queued release interrupts every read but cannot run.
+func TestReaderDoesNotSpinUntilFailedSessionEnds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, end := context.WithCancelCause(t.Context())
+		reads := 0
+		s := New(Config{BufferEvents: 10, BufferBytes: 1 << 20, CheckpointMaxEvents: 10}).supervisor
+		s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
+		session := s.newSession(newStreamHandle(idleStream{onNext: func() {
+			if reads++; reads == 100 {
+				end(errSessionEnded)
+			}
+		}}))
+		failed := &ticket{rows: 1}
+		if err := errors.Join(session.tracker.add(ctx, failed), s.commands.enqueue(&command{kind: cmdOperation})); err != nil {
+			t.Fatal(err)
+		}
+		session.tracker.settle(failed, errLeaseLost)
+
+		result := make(chan error)
+		go func() { result <- session.reader.run(ctx, ctx) }()
+		synctest.Wait()
+		end(errSessionEnded)
+		if err := <-result; !errors.Is(err, errSessionEnded) || reads > 1 {
+			t.Errorf("%d reads, then %v", reads, err)
+		}
+	})
+}
