@@ -57,13 +57,17 @@ func TestHeldRetryKeepsItsEventInFlightAfterLostLease(t *testing.T) {
 		r := newRig(t)
 		r.rejectBadKey()
 		r.hold = true
+		r.wrapSink = func(s sink.Sink) sink.Sink {
+			if r.fixed.Load() {
+				s.(*sinktest.Fake).Hold()
+			}
+			return s
+		}
 		r.start()
 		r.insert("bad")
 		time.Sleep(time.Minute)
 		r.fixed.Store(true)
-		r.configureSink = func(f *sinktest.Fake) { f.Hold() }
 		time.Sleep(2 * time.Minute)
-		r.configureSink = nil
 		sending := r.sink()
 		r.source.LoseLease(false)
 		time.Sleep(2 * time.Minute)

@@ -54,15 +54,15 @@ func (p *process) engineConfig(store checkpoint.Store) pipeline.Config {
 	return c
 }
 
-// keepRunning restarts the instance in one place whenever it ends, as a service manager does.
-func (w *world) keepRunning(ctx context.Context, place int) {
-	d := w.dice("service manager", place)
+// keepRunning restarts one replica whenever it ends, as a service manager does.
+func (w *world) keepRunning(ctx context.Context, replica int) {
+	d := w.dice("service manager", replica)
 	for delay := time.Second; sleep(ctx, d.between(0, delay)); delay = pick(&d, 50*time.Millisecond, time.Second, 5*time.Second) {
-		w.runInstance(place)
+		w.runInstance(replica)
 	}
 }
 
-func (w *world) runInstance(place int) {
+func (w *world) runInstance(replica int) {
 	p, stop := w.newProcess("run"), make(chan struct{})
 	cfg := p.engineConfig(&modelStore{p: p})
 	cfg.RecycleBatches = true
@@ -73,7 +73,7 @@ func (w *world) runInstance(place int) {
 		workers.Go(func() { p.purgeDuringLeases(feed) })
 	}
 	in := &instance{process: p, engine: pipeline.New(cfg), stop: sync.OnceFunc(func() { close(stop) })}
-	w.locked(func() { w.instances[place] = in })
+	w.locked(func() { w.instances[replica] = in })
 	p.exit(in.engine.Run(p.ctx, stop))
 	workers.Wait()
 }

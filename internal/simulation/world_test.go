@@ -32,7 +32,7 @@ type world struct {
 	largestBatch int
 	over         bool
 	processes    []*process
-	instances    []*instance // the latest one in each of the scenario's places
+	instances    []*instance // the latest process of each replica
 	lostStop     bool        // an instance has reported an unusable position, and the operator has not reacted yet
 	history      history.History
 	counts       counts

@@ -100,7 +100,7 @@ func (c *checker) checkLoss() {
 }
 
 // checkOrder asserts that a key's first copies are in commit order, that event n is followed by n+1 or an earlier
-// event, and that the key's last record is its last event. Excused rows have no place in that sequence. The last two
+// event, and that the key's last record is its last event. Excused rows are not part of that sequence. The last two
 // rules have documented exceptions: a late request, and a recovery or a stale save, which can cut a replay short.
 func (c *checker) checkOrder() {
 	type sequence struct {
