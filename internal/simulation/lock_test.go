@@ -40,7 +40,7 @@ type lockSession struct {
 	p          *process
 	lastHeard  time.Time       // by the server
 	cut        bool            // the network drops its packets
-	connected  context.Context //nolint:containedctx // ends when the client is told that the session has ended
+	connected  context.Context //nolint:containedctx // ends when the client learns that the session has ended
 	disconnect context.CancelFunc
 }
 

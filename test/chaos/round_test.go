@@ -111,7 +111,7 @@ func (r *run) playRound() {
 	if r.round.random.IntN(2) == 0 {
 		r.favorTransient()
 	}
-	var now time.Duration // stands still while a step runs, so that slow steps do not shorten the other faults
+	var now time.Duration // is paused while a step runs, so that slow steps do not shorten the other faults
 	for _, s := range r.deck.plan() {
 		if s.ends && !slices.Contains(r.round.open, s.injection) {
 			continue
