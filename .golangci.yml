@@ -159,7 +159,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
-            - github.com/outboxd/outboxd/internal/ledger$
+            - github.com/outboxd/outboxd/internal/delivery/ledger$
             - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
@@ -289,7 +289,7 @@ linters:
             - "${config-path}/internal/cmdline/**"
             - "${config-path}/internal/heaplimit/**"
             - "${config-path}/internal/retry/**"
-            - "${config-path}/internal/verify/**"
+            - "${config-path}/internal/delivery/compare/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$

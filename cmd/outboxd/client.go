@@ -15,8 +15,8 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/admin"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/ops"
 )
 
 const (
@@ -35,7 +35,7 @@ type client struct{ cfg *config.Config }
 
 // post executes an action that changes something. It encodes arguments and decodes result as JSON.
 func (c client) post(ctx context.Context, action, reason string, arguments, result any) error {
-	body, err := json.Marshal(map[string]any{"actor": ops.Actor(), "reason": reason, "arguments": arguments})
+	body, err := json.Marshal(map[string]any{"actor": command.Actor(), "reason": reason, "arguments": arguments})
 	if err != nil {
 		return fmt.Errorf("encode request: %w", err)
 	}

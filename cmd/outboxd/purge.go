@@ -12,14 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/internal/cmdline"
-	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/proof"
-	"github.com/outboxd/outboxd/internal/purge"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/source"
 )
 
 type purgeOptions struct {
-	ops.PurgeOptions
+	purge.CommandOptions
 	olderThan, since, table string
 }
 
@@ -94,9 +93,9 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	}
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	o.Reason, o.Progress = p.reason, func(step string, rows int64) { bar.update(step, rows, 0) }
-	results, err := ops.Purge(ctx, p.cfg, o.PurgeOptions, p.log)
+	results, err := purge.Command(ctx, p.cfg, o.CommandOptions, p.log)
 	bar.finish()
-	if err != nil && (o.DryRun || !ops.PurgeChanged(results)) {
+	if err != nil && (o.DryRun || !purge.Changed(results)) {
 		return err
 	}
 	var deleted, kept int64

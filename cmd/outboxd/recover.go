@@ -11,12 +11,12 @@ import (
 
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/source"
 )
 
 func newRecoverCommand(p *process) *cobra.Command {
-	var o ops.RecoverOptions
+	var o recovery.Options
 	var since string
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -53,12 +53,12 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 	return cmd
 }
 
-func (p *process) recover(ctx context.Context, o ops.RecoverOptions) error {
+func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	p.enableAuditLog()
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	shown := false
 	o.Reason, o.Progress = p.reason, bar.update
-	o.Confirm = func(plan *ops.Recovery) error {
+	o.Confirm = func(plan *recovery.Report) error {
 		bar.finish()
 		out := p.stdout
 		if shown = true; p.json {
@@ -74,7 +74,7 @@ func (p *process) recover(ctx context.Context, o ops.RecoverOptions) error {
 	o.Publish = func(ctx context.Context, from source.Source, store components.Store, progress func(int64)) error {
 		return app.PublishRecovery(ctx, p.cfg, from, store, progress, p.log)
 	}
-	r, err := ops.Recover(ctx, p.cfg, o, p.log)
+	r, err := recovery.Run(ctx, p.cfg, o, p.log)
 	bar.finish()
 	if r == nil {
 		return err
@@ -86,7 +86,7 @@ func (p *process) recover(ctx context.Context, o ops.RecoverOptions) error {
 	return errors.Join(err, p.printResult(r, text))
 }
 
-func recoveryPlanText(r *ops.Recovery) string {
+func recoveryPlanText(r *recovery.Report) string {
 	var b strings.Builder
 	row := func(label, format string, args ...any) {
 		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))
@@ -125,7 +125,7 @@ func recoveryPlanText(r *ops.Recovery) string {
 	return b.String()
 }
 
-func recoveryResultText(r *ops.Recovery, succeeded bool) string {
+func recoveryResultText(r *recovery.Report, succeeded bool) string {
 	switch {
 	case !succeeded:
 		return ""

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/delivery/replay"
 )
 
 type replayOptions struct {
-	ops.ReplayOptions
+	replay.Options
 	since, until string
 }
 
@@ -37,7 +37,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
   outboxd replay --aggregate order-42 --dry-run
   outboxd replay --since 2d --to-topic orders.backfill --rate 500`,
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
-		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.replay(ctx, o.ReplayOptions) }),
+		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.replay(ctx, o.Options) }),
 	}
 	f := cmd.Flags()
 	f.StringArrayVar(&o.IDs, "id", nil, "the event with this `ID` (0x… if binary); repeatable")
@@ -83,7 +83,7 @@ func (o *replayOptions) parse(cmd *cobra.Command) (err error) {
 	return nil
 }
 
-func (p *process) replay(ctx context.Context, o ops.ReplayOptions) error {
+func (p *process) replay(ctx context.Context, o replay.Options) error {
 	if !o.DryRun && !p.stdinTerminal { // fails without --yes, before the table is read
 		if err := p.requireConfirmation("replay", ""); err != nil {
 			return err
@@ -92,11 +92,11 @@ func (p *process) replay(ctx context.Context, o ops.ReplayOptions) error {
 	p.enableAuditLog()
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	o.Reason, o.Progress = p.reason, bar.update
-	o.Confirm = func(r *ops.ReplayReport) error {
+	o.Confirm = func(r *replay.Report) error {
 		bar.finish()
 		return p.requireConfirmation("replay", replayPlanText(r)+fmt.Sprintf("Publish %s again?", plural(int(r.Replayable), "event")))
 	}
-	report, err := ops.Replay(ctx, p.cfg, o, p.log)
+	report, err := replay.Run(ctx, p.cfg, o, p.log)
 	bar.finish()
 	if report == nil {
 		return err
@@ -108,7 +108,7 @@ func (p *process) replay(ctx context.Context, o ops.ReplayOptions) error {
 	return cmp.Or(err, p.printResult(report, replayPlanText(report)+outcome))
 }
 
-func replayPlanText(r *ops.ReplayReport) string {
+func replayPlanText(r *replay.Report) string {
 	var b strings.Builder
 	row := func(label, format string, args ...any) {
 		fmt.Fprintf(&b, "%-10s %s\n", label, fmt.Sprintf(format, args...))

@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/internal/delivery/teardown"
 )
 
 func newTeardownCommand(p *process) *cobra.Command {
-	var o ops.TeardownOptions
+	var o teardown.Options
 	cmd := &cobra.Command{
 		Use:   "teardown",
 		Short: "Remove the connector's slot, publication and checkpoint",
@@ -36,14 +36,16 @@ new connector afterwards.`,
 
 const restartWarning = "An instance that is held, on standby or restarted will start over as a new connector, so remove the deployment too.\n"
 
-func (p *process) teardown(ctx context.Context, o ops.TeardownOptions) error {
+func (p *process) teardown(ctx context.Context, o teardown.Options) error {
 	o.Progress = func(step string) { p.log.Info(step) }
 	if !p.yes {
-		o.Confirm = func(r *ops.TeardownReport) error {
+		o.Confirm = func(r *teardown.Report) error {
 			return p.requireConfirmation("teardown", teardownText(r)+restartWarning+fmt.Sprintf("Remove connector %q?", r.Name))
 		}
 	}
-	report, err := p.editor(p.reason).Teardown(ctx, o)
+	p.enableAuditLog()
+	o.Reason = p.reason
+	report, err := teardown.Run(ctx, p.cfg, o, p.log)
 	if report == nil {
 		return err
 	}
@@ -59,7 +61,7 @@ func (p *process) teardown(ctx context.Context, o ops.TeardownOptions) error {
 	return cmp.Or(err, p.printResult(report, text))
 }
 
-func teardownText(r *ops.TeardownReport) string {
+func teardownText(r *teardown.Report) string {
 	var b strings.Builder
 	row := func(label, format string, args ...any) {
 		fmt.Fprintf(&b, "%-11s %s\n", label, fmt.Sprintf(format, args...))

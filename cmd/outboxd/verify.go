@@ -11,12 +11,12 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
-	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/verify"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
 type verifyOptions struct {
-	ops.VerifyOptions
+	verify.Options
 	since, until, table, out string
 	allowDuplicates          bool
 	wait                     waitFlag
@@ -77,7 +77,7 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	found := &examples{path: o.out}
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	o.Example, o.Progress = found.add, bar.update
-	report, err := p.compare(ctx, o.VerifyOptions, o.wait, found)
+	report, err := p.compare(ctx, o.Options, o.wait, found)
 	bar.finish()
 	if err != nil {
 		return err
@@ -92,20 +92,20 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 }
 
 // differenceError returns an error if the report has differences or undecided events.
-func differenceError(r verify.Report, against, allowDuplicates bool) error {
-	kinds := []verify.Kind{verify.Missing, verify.Altered, verify.OutOfOrder}
+func differenceError(r compare.Report, against, allowDuplicates bool) error {
+	kinds := []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder}
 	if !allowDuplicates {
-		kinds = append(kinds, verify.Duplicate)
+		kinds = append(kinds, compare.Duplicate)
 	}
 	if against {
-		kinds = append(kinds, verify.Extra)
+		kinds = append(kinds, compare.Extra)
 	}
 	code := fault.CodeVerifyUndecided
 	var found []string
-	for _, k := range append(kinds, verify.Undecided) {
+	for _, k := range append(kinds, compare.Undecided) {
 		if n := r.Counts[k]; n > 0 {
 			found = append(found, fmt.Sprintf("%d %s", n, kindLabel(k)))
-			if k != verify.Undecided {
+			if k != compare.Undecided {
 				code = fault.CodeVerifyDiffers
 			}
 		}
@@ -118,7 +118,7 @@ func differenceError(r verify.Report, against, allowDuplicates bool) error {
 	case len(found) == 0:
 		return nil
 	case code == fault.CodeVerifyUndecided:
-		err.Found = fmt.Sprintf("no differences were found, but %d events could not be checked and may be lost", r.Counts[verify.Undecided])
+		err.Found = fmt.Sprintf("no differences were found, but %d events could not be checked and may be lost", r.Counts[compare.Undecided])
 		err.Fix = "See the reason listed with each event. While outboxd is running, `outboxd verify --wait` waits for it to catch up. A created_at column in the table resolves the remaining cases."
 	default:
 		err.Found = "differences: " + strings.Join(found, ", ")

@@ -9,46 +9,46 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/outboxd/outboxd/internal/verify"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
 )
 
 // shownExamples is the number of examples that verify prints.
 const shownExamples = 20
 
-func kindLabel(k verify.Kind) string { return strings.ReplaceAll(string(k), "_", " ") }
+func kindLabel(k compare.Kind) string { return strings.ReplaceAll(string(k), "_", " ") }
 
 // examples keeps the first findings for display, and writes all of them to a file.
 type examples struct {
-	differences, others []verify.Finding
+	differences, others []compare.Finding
 	path                string        // --out; may be empty
 	out                 *json.Encoder // writes to path
 }
 
 // collect runs one comparison, whose examples replace those of an earlier one.
-func (x *examples) collect(compare func() (verify.Report, error)) (verify.Report, error) {
+func (x *examples) collect(run func() (compare.Report, error)) (compare.Report, error) {
 	x.differences, x.others = nil, nil
 	if x.path == "" {
-		return compare()
+		return run()
 	}
 	file, err := os.OpenFile(x.path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return verify.Report{}, usageError("verify: --out: %v", err)
+		return compare.Report{}, usageError("verify: --out: %v", err)
 	}
 	w := bufio.NewWriter(escaped(file))
 	x.out = json.NewEncoder(w)
-	report, err := compare()
+	report, err := run()
 	return report, errors.Join(err, w.Flush(), file.Close())
 }
 
 // shown returns the examples to print, differences first.
-func (x *examples) shown() []verify.Finding {
+func (x *examples) shown() []compare.Finding {
 	return append(slices.Clip(x.differences), x.others[:min(len(x.others), shownExamples-len(x.differences))]...)
 }
 
-func (x *examples) add(e verify.Finding) error {
+func (x *examples) add(e compare.Finding) error {
 	list := &x.others
 	switch e.Kind {
-	case verify.Missing, verify.Undecided, verify.Altered, verify.OutOfOrder, verify.Duplicate, verify.Suspect:
+	case compare.Missing, compare.Undecided, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Suspect:
 		list = &x.differences
 	}
 	if len(*list) < shownExamples {
@@ -63,12 +63,12 @@ func (x *examples) add(e verify.Finding) error {
 	return nil
 }
 
-func verifyText(r verify.Report, shown []verify.Finding, out string) string {
+func verifyText(r compare.Report, shown []compare.Finding, out string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "events    %d\nrecords   %d\nmatched   %d\n", r.Events, r.Records, r.Matched)
-	for _, k := range []verify.Kind{verify.Missing, verify.Altered, verify.OutOfOrder, verify.Duplicate, verify.Undecided, verify.Suspect,
-		verify.Pending, verify.Expired, verify.Compacted, verify.Parked, verify.Skipped, verify.Rejected, verify.Extra} {
-		if n := r.Counts[k]; n > 0 || k == verify.Missing || k == verify.Altered || k == verify.OutOfOrder || k == verify.Duplicate {
+	for _, k := range []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder, compare.Duplicate, compare.Undecided, compare.Suspect,
+		compare.Pending, compare.Expired, compare.Compacted, compare.Parked, compare.Skipped, compare.Rejected, compare.Extra} {
+		if n := r.Counts[k]; n > 0 || k == compare.Missing || k == compare.Altered || k == compare.OutOfOrder || k == compare.Duplicate {
 			fmt.Fprintf(&b, "%-12s %d\n", kindLabel(k), n)
 		}
 	}
@@ -86,10 +86,10 @@ func verifyText(r verify.Report, shown []verify.Finding, out string) string {
 	for _, t := range r.MissingTopics {
 		fmt.Fprintf(&b, "topic %s does not exist\n", t)
 	}
-	if r.UnreadDeadLetters != "" && r.Counts[verify.Missing] > 0 {
+	if r.UnreadDeadLetters != "" && r.Counts[compare.Missing] > 0 {
 		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.UnreadDeadLetters)
 	}
-	if r.Counts[verify.Pending] > 0 && !r.CaughtUp {
+	if r.Counts[compare.Pending] > 0 && !r.CaughtUp {
 		b.WriteString("pending events are not in Kafka yet: before deleting rows, run outboxd verify --wait\n")
 	}
 	for _, t := range r.OpenTransactions {

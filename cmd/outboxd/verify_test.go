@@ -5,25 +5,25 @@ import (
 	"testing"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/verify"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
 )
 
 func TestWhichKindsAreDifferences(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		kind                     verify.Kind
+		kind                     compare.Kind
 		against, allowDuplicates bool
 		differs                  bool
 	}{
-		{verify.Missing, false, true, true},
-		{verify.Altered, false, true, true},
-		{verify.OutOfOrder, false, true, true},
-		{verify.Duplicate, false, false, true},
-		{verify.Duplicate, false, true, false},
-		{verify.Extra, false, false, false},
-		{verify.Extra, true, false, true},
+		{compare.Missing, false, true, true},
+		{compare.Altered, false, true, true},
+		{compare.OutOfOrder, false, true, true},
+		{compare.Duplicate, false, false, true},
+		{compare.Duplicate, false, true, false},
+		{compare.Extra, false, false, false},
+		{compare.Extra, true, false, true},
 	} {
-		err := differenceError(verify.Report{Counts: map[verify.Kind]int64{tc.kind: 2}}, tc.against, tc.allowDuplicates)
+		err := differenceError(compare.Report{Counts: map[compare.Kind]int64{tc.kind: 2}}, tc.against, tc.allowDuplicates)
 		if fault.Is(err, fault.CodeVerifyDiffers) != tc.differs || tc.differs && fault.ExitCode(err) != fault.ExitFailure || !tc.differs && err != nil {
 			t.Errorf("%+v: %v", tc, err)
 		}
@@ -32,11 +32,11 @@ func TestWhichKindsAreDifferences(t *testing.T) {
 
 func TestUndecidedEventsFailWithTheirOwnCode(t *testing.T) {
 	t.Parallel()
-	err := differenceError(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Pending: 1}}, false, true)
+	err := differenceError(compare.Report{Counts: map[compare.Kind]int64{compare.Undecided: 50, compare.Pending: 1}}, false, true)
 	if !fault.Is(err, fault.CodeVerifyUndecided) || fault.ExitCode(err) != fault.ExitFailure || !strings.Contains(err.Error(), "50 events") {
 		t.Errorf("undecided alone: %v", err)
 	}
-	err = differenceError(verify.Report{Counts: map[verify.Kind]int64{verify.Undecided: 50, verify.Missing: 1}}, false, true)
+	err = differenceError(compare.Report{Counts: map[compare.Kind]int64{compare.Undecided: 50, compare.Missing: 1}}, false, true)
 	if !fault.Is(err, fault.CodeVerifyDiffers) || !strings.Contains(err.Error(), "1 missing, 50 undecided") {
 		t.Errorf("with a difference: %v", err)
 	}

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/ops"
-	"github.com/outboxd/outboxd/internal/verify"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
 // defaultWait covers the minute that an idle connector may take to advance its checkpoint.
@@ -38,10 +38,10 @@ func (w *waitFlag) Set(text string) (err error) {
 
 // compare runs the comparison, and with --wait repeats it while events are pending. Each round allows
 // the connector twice as long to publish the rows, so that a constant lag under load is tolerated.
-func (p *process) compare(ctx context.Context, v ops.VerifyOptions, wait waitFlag, found *examples) (verify.Report, error) {
+func (p *process) compare(ctx context.Context, v verify.Options, wait waitFlag, found *examples) (compare.Report, error) {
 	deadline := time.Now().Add(wait.limit)
 	for next := 5 * time.Second; ; next = 2 * v.Wait {
-		report, err := found.collect(func() (verify.Report, error) { return ops.Verify(ctx, p.cfg, v, p.log) })
+		report, err := found.collect(func() (compare.Report, error) { return verify.Run(ctx, p.cfg, v, p.log) })
 		left := time.Until(deadline)
 		if err != nil || !wait.on || !report.Unsettled() || left <= 0 {
 			return report, err
@@ -51,8 +51,8 @@ func (p *process) compare(ctx context.Context, v ops.VerifyOptions, wait waitFla
 	}
 }
 
-func pendingError(r verify.Report, limit time.Duration) error {
+func pendingError(r compare.Report, limit time.Duration) error {
 	return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure,
-		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[verify.Pending]+r.Counts[verify.Rejected], limit),
+		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[compare.Pending]+r.Counts[compare.Rejected], limit),
 		Fix:   "Keep their rows. Run `outboxd status` to see what the connector is waiting for, then `outboxd verify --wait` again."}
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/proof"
 )
 
 // idleCheckInterval is how long a proof waits for a checkpoint before it checks whether the engine is idle.

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/internal/marking"
+	"github.com/outboxd/outboxd/internal/delivery/marking"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/source"
 )
 

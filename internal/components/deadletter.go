@@ -30,3 +30,8 @@ func NewDeadLetters(c *config.Config) *deadletter.Log {
 		},
 	})
 }
+
+// MayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for a missing topic.
+func MayPark(c *config.Config) bool {
+	return Parks(c) || c.Delivery == config.ExactlyOnce
+}

@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/outboxd/outboxd/internal/marking"
+	"github.com/outboxd/outboxd/internal/delivery/marking"
 	"github.com/outboxd/outboxd/internal/pipeline"
 )
 

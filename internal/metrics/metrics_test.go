@@ -18,9 +18,9 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
-	"github.com/outboxd/outboxd/internal/marking"
+	"github.com/outboxd/outboxd/internal/delivery/marking"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/source"
 )
 

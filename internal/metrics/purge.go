@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/outboxd/outboxd/internal/purge"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 )
 
 // PurgeHooks registers the metrics of continuous purging for the named connector, and returns the callbacks that feed

@@ -1,4 +1,4 @@
-// Package ops implements the operator commands that work without a running instance: check, setup, verify,
+// Package ops implements the operator commands that work without a running instance: check, setup, list,
 // checkpoint, skip and import-debezium.
 package ops
 
@@ -15,6 +15,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/preflight"
@@ -35,7 +36,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	results := db.Check(ctx) // fills mappings
 	results = append(results, mappings...)
@@ -110,7 +111,7 @@ func checkStore(ctx context.Context, c *config.Config, db components.Database, l
 // first start instead. db is nil if the database failed its own checks.
 func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, db components.Database) []preflight.Result {
 	const id = "checkpoint.place"
-	saved, err := loadCommitted(ctx, s)
+	saved, err := command.LoadCommitted(ctx, s)
 	switch {
 	case errors.Is(err, checkpoint.ErrOpen):
 		return []preflight.Result{{Status: preflight.Warn, ID: id, Found: err.Error(),
@@ -125,27 +126,10 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 		}
 		return results
 	}
-	if err := validatePosition(ctx, s, db, saved.Position); err != nil {
+	if err := command.ValidatePosition(ctx, s, db, saved.Position); err != nil {
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
 	return []preflight.Result{checkpointResult(id, saved)}
-}
-
-// validatePosition returns the error that a start from the saved position would get. db may be nil.
-func validatePosition(ctx context.Context, s checkpoint.Store, db components.Database, saved source.Position) error {
-	validator, ok := db.(source.PositionValidator)
-	if !ok {
-		return nil
-	}
-	err := validator.Judge(ctx, saved)
-	if err == nil {
-		return nil
-	}
-	// A running instance may have moved on since the checkpoint was loaded.
-	if now, again := s.Load(ctx); errors.Is(again, checkpoint.ErrOpen) || again == nil && now.Position != saved {
-		return nil
-	}
-	return err
 }
 
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.

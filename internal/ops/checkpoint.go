@@ -11,45 +11,20 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
-)
-
-// commandTimeout bounds every command except run and verify.
-const commandTimeout = 30 * time.Second
-
-// A broker that has just started briefly has no partition leaders, so a command retries for loadTimeout.
-const (
-	loadTimeout  = 10 * time.Second
-	pollInterval = 250 * time.Millisecond
-)
-
-// unreachable turns a temporary error, which run would retry indefinitely, into a command's final error.
-// It returns a *fault.Error or a cancellation unchanged.
-func unreachable(err error, found, fix string) error {
-	if err == nil || fault.As(err) != nil || errors.Is(err, context.Canceled) {
-		return err
-	}
-	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err, Found: found, Fix: fix}
-}
-
-// Messages for unreachable.
-const (
-	databaseUnreachable = "the database did not respond"
-	databaseFix         = "Check that the database in OUTBOXD_SOURCE_URL is running and reachable, then try again."
-	brokersUnreachable  = "the brokers did not respond"
-	brokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
 )
 
 // ShowCheckpoint returns the stored checkpoint, if there is one.
 func ShowCheckpoint(ctx context.Context, c *config.Config, log *zap.Logger) (saved checkpoint.Checkpoint, found bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	s := components.NewStore(c, log)
 	defer func() { err = errors.Join(err, s.Close()) }()
-	saved, err = loadCheckpoint(ctx, s, c)
+	saved, err = command.LoadCheckpoint(ctx, s, c)
 	if errors.Is(err, checkpoint.ErrNone) {
 		return saved, false, nil
 	}
@@ -69,11 +44,11 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 	c := e.Config
 	e.mappings = &components.Mappings{}
 	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
-		current, err := inspectStore(ctx, s, c)
+		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
 		}
-		stored := current.checkpoint.Position
+		stored := current.Checkpoint.Position
 		if err := stored.Unfinished(); err != nil {
 			if text == "current" {
 				return err
@@ -84,7 +59,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		if err != nil {
 			return err
 		}
-		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.checkpoint.Paused, Parked: current.checkpoint.Parked, Skipped: current.checkpoint.Skipped, Ledger: current.checkpoint.Ledger}
+		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.Checkpoint.Paused, Parked: current.Checkpoint.Parked, Skipped: current.Checkpoint.Skipped, Ledger: current.Checkpoint.Ledger}
 		if pos != stored || !isValid(ctx, db, stored) {
 			e.updateLedger(ctx, db, s, &saved, record)
 		}
@@ -92,7 +67,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the position: %w", err)
 		}
-		audit(e.Log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), storeContents{checkpoint: saved, saved: true}.String(), e.Reason)
+		command.Audit(e.Log, "checkpoint set", c.Name+" in "+c.Checkpoint.String(), current.String(), command.StoreContents{Checkpoint: saved, Saved: true}.String(), e.Reason)
 		return nil
 	})
 	return saved, err
@@ -108,17 +83,17 @@ func isValid(ctx context.Context, db source.Source, pos source.Position) bool {
 func (e Editor) DeleteCheckpoint(ctx context.Context, parked bool) error {
 	c := e.Config
 	return e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
-		current, err := inspectStore(ctx, s, c)
+		current, err := command.InspectStore(ctx, s, c)
 		if err != nil {
 			return err
 		}
-		if n := len(current.checkpoint.Parked); n > 0 && !parked {
+		if n := len(current.Checkpoint.Parked); n > 0 && !parked {
 			return parkedEntriesError(c, n)
 		}
 		if err := s.Delete(ctx); err != nil {
 			return err
 		}
-		audit(e.Log, "checkpoint delete", c.Name+" in "+c.Checkpoint.String(), current.String(), "none", e.Reason)
+		command.Audit(e.Log, "checkpoint delete", c.Name+" in "+c.Checkpoint.String(), current.String(), "none", e.Reason)
 		return nil
 	})
 }

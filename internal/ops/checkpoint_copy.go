@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 )
@@ -19,7 +20,7 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		return saved, false, fault.Config(fault.CodeConfig, "Pass a different store to --to or --from.", nil, "%s is already the store to copy from", to.Checkpoint)
 	}
 	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) (err error) {
-		if saved, err = loadCheckpoint(ctx, s, from); errors.Is(err, checkpoint.ErrNone) {
+		if saved, err = command.LoadCheckpoint(ctx, s, from); errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Set OUTBOXD_CHECKPOINT or --from to the store that holds the checkpoint.", nil, "there is no checkpoint in %s", from.Checkpoint)
 		} else if err != nil {
 			return err
@@ -40,15 +41,15 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 
 // copyTo saves c in target. An intent has no position, so it can be overwritten without confirmation.
 func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.Config, c checkpoint.Checkpoint, replace bool) (copied bool, _ error) {
-	current, err := inspectStore(ctx, target, to)
-	if err != nil || current.saved && current.checkpoint.Equal(c) && current.checkpoint.Ledger == c.Ledger {
+	current, err := command.InspectStore(ctx, target, to)
+	if err != nil || current.Saved && current.Checkpoint.Equal(c) && current.Checkpoint.Ledger == c.Ledger {
 		return false, err
 	}
-	free := current.damage == "" && (current.checkpoint.Intent() || current.checkpoint.Position == c.Position)
+	free := current.Damage == "" && (current.Checkpoint.Intent() || current.Checkpoint.Position == c.Position)
 	if !free && !replace {
 		return false, fault.Config(fault.CodeConfig, "Nothing was copied. Check which checkpoint is correct; --yes overwrites the target.", nil, "%s already holds a different checkpoint: %s", to.Checkpoint, current)
 	}
-	if current.damage != "" {
+	if current.Damage != "" {
 		if err := target.Delete(ctx); err != nil {
 			return false, err
 		}
@@ -57,6 +58,6 @@ func (e Editor) copyTo(ctx context.Context, target components.Store, to *config.
 		return false, err
 	}
 	object := fmt.Sprintf("%s from %s to %s", e.Config.Name, e.Config.Checkpoint, to.Checkpoint)
-	audit(e.Log, "checkpoint copy", object, current.String(), storeContents{checkpoint: c, saved: true}.String(), e.Reason)
+	command.Audit(e.Log, "checkpoint copy", object, current.String(), command.StoreContents{Checkpoint: c, Saved: true}.String(), e.Reason)
 	return true, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/configtest"
@@ -170,7 +171,7 @@ func TestCopyOverLostPosition(t *testing.T) {
 	e, c := editor(nil, from, "", zap.NewNop()), checkpoint.Checkpoint{Name: from.Name, Position: "here", SavedAt: time.Now()}
 	for code, text := range map[string]string{fault.CodePositionLost: "lost", fault.CodeCheckpointUnreadable: "unreadable"} {
 		s := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: fault.Position(code, "", nil, "broken")}
-		current, err := inspectStore(t.Context(), s, to)
+		current, err := command.InspectStore(t.Context(), s, to)
 		if err != nil || current.String() != text {
 			t.Fatal(current, err)
 		}
@@ -183,7 +184,7 @@ func TestCopyOverLostPosition(t *testing.T) {
 		assertPosition(t, to, "here")
 	}
 	none := &damagedStore{Store: components.NewStore(to, zap.NewNop()), err: errors.New("no response")}
-	if _, err := inspectStore(t.Context(), none, to); err == nil {
+	if _, err := command.InspectStore(t.Context(), none, to); err == nil {
 		t.Error("an unreachable store was treated as empty")
 	}
 }

@@ -10,11 +10,11 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
-// currentRowsTimeout leaves most of commandTimeout for the rest of a command.
+// currentRowsTimeout leaves most of command.Timeout for the rest of a command.
 const currentRowsTimeout = 12 * time.Second
 
 // updateLedger applies change to the ledger of c and seals the new exclusions. change receives the configured tables,

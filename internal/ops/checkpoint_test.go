@@ -13,6 +13,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/configtest"
 	"github.com/outboxd/outboxd/source/sourcetest"
@@ -89,8 +90,8 @@ func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 		after time.Duration
 	}{
 		"no failure":       {flakyStore{}, "kafka:checkpoints", 1, nil, "", 0},
-		"three failures":   {flakyStore{fails: 3, err: leaderless}, "kafka:checkpoints", 4, nil, "", 3 * pollInterval},
-		"permanent outage": {flakyStore{fails: 1000, err: leaderless}, "kafka:checkpoints", 41, leaderless, fault.CodeNotReached, loadTimeout},
+		"three failures":   {flakyStore{fails: 3, err: leaderless}, "kafka:checkpoints", 4, nil, "", 3 * command.PollInterval},
+		"permanent outage": {flakyStore{fails: 1000, err: leaderless}, "kafka:checkpoints", 41, leaderless, fault.CodeNotReached, command.LoadTimeout},
 		"permanent error":  {flakyStore{fails: 1000, err: foreign}, "kafka:checkpoints", 1, foreign, fault.CodeForeign, 0},
 		"nothing saved":    {flakyStore{fails: 1000, err: checkpoint.ErrNone}, "kafka:checkpoints", 1, checkpoint.ErrNone, "", 0},
 		"a file":           {flakyStore{fails: 1000, err: leaderless}, "file:checkpoint", 1, leaderless, "", 0},
@@ -99,7 +100,7 @@ func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 			cfg := configtest.Load(t, "OUTBOXD_CHECKPOINT="+c.url)
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				_, err := loadCheckpoint(t.Context(), &c.store, cfg)
+				_, err := command.LoadCheckpoint(t.Context(), &c.store, cfg)
 				if !errors.Is(err, c.want) || c.code != "" && !fault.Is(err, c.code) || c.store.tries != c.tries || time.Since(began) != c.after {
 					t.Errorf("after %v and %d tries: %v", time.Since(began), c.store.tries, err)
 				}
@@ -110,7 +111,7 @@ func TestLoadRetriesUntilBrokersRespond(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
-		_, err := loadCheckpoint(ctx, &flakyStore{fails: 1000, err: leaderless}, configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"))
+		_, err := command.LoadCheckpoint(ctx, &flakyStore{fails: 1000, err: leaderless}, configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints"))
 		if !fault.Is(err, fault.CodeNotReached) || time.Since(began) != time.Second {
 			t.Errorf("cancelled command: %v after %v", err, time.Since(began))
 		}
@@ -121,7 +122,7 @@ func TestOpenTransactionIsNotReportedAsAnOutage(t *testing.T) {
 	t.Parallel()
 	c := configtest.Load(t, "OUTBOXD_CHECKPOINT=kafka:checkpoints")
 	synctest.Test(t, func(t *testing.T) {
-		_, err := loadCheckpoint(t.Context(), &flakyStore{fails: 1000, err: checkpoint.ErrOpen}, c)
+		_, err := command.LoadCheckpoint(t.Context(), &flakyStore{fails: 1000, err: checkpoint.ErrOpen}, c)
 		if f := fault.As(err); f == nil || f.Code != fault.CodeNotReached || !strings.Contains(f.Fix, "OUTBOXD_TRANSACTION_TIMEOUT") {
 			t.Errorf("got %#v, want advice about the transaction", f)
 		}

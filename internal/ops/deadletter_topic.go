@@ -9,14 +9,9 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka"
 )
 
-// mayPark reports whether the dead-letter topic can be needed. With exactly-once delivery, events also wait there for a missing topic.
-func mayPark(c *config.Config) bool {
-	return components.Parks(c) || c.Delivery == config.ExactlyOnce
-}
-
 // checkDeadLetters checks that events can be parked.
 func checkDeadLetters(ctx context.Context, c *config.Config) []preflight.Result {
-	if !mayPark(c) || kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
+	if !components.MayPark(c) || kafka.CheckFeatures(components.Kafka(c)) != nil { // kafka.Check reports that
 		return nil
 	}
 	results := kafka.CheckDeadLetterTopic(ctx, components.Kafka(c))

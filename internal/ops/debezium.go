@@ -11,11 +11,12 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/debezium"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/ledger"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -74,7 +75,7 @@ func DebeziumSlotLag(ctx context.Context, c *config.Config, o debezium.Offset, l
 		return 0, nil
 	}
 	n, err := slot.Behind(ctx, o.LSNCommit)
-	return n, unreachable(err, databaseUnreachable, databaseFix)
+	return n, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
 // TakeOver is SetCheckpoint for a position up to which another program has published. Whether that program delivered the
@@ -91,7 +92,7 @@ func (e Editor) TakeOver(ctx context.Context, text string) (checkpoint.Checkpoin
 func (e Editor) OffsetForDebezium(ctx context.Context) (o debezium.Offset, err error) {
 	c := e.Config
 	err = e.withStore(ctx, func(ctx context.Context, _ components.Database, s components.Store) error {
-		saved, err := loadCheckpoint(ctx, s, c)
+		saved, err := command.LoadCheckpoint(ctx, s, c)
 		if errors.Is(err, checkpoint.ErrNone) {
 			return fault.Config(fault.CodeConfig, "Check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil, "%q has no checkpoint in %s", c.Name, c.Checkpoint)
 		}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/debezium"
 	"github.com/outboxd/outboxd/source"
@@ -36,19 +36,6 @@ func (e Editor) NewCutover(slot string) (*Cutover, error) {
 	return &Cutover{Editor: e, handover: postgres.Handover{Source: pg, Slot: slot}}, nil
 }
 
-// Between Prepare and Apply the checkpoint is an intent, from which `run` refuses to start. It holds the new slot's first position.
-const cutoverPrefix = source.CutoverKind + "1?from="
-
-// preparedPosition returns the position in a cutover's intent, or "" if there is none.
-func preparedPosition(stored source.Position) source.Position {
-	escaped, ok := strings.CutPrefix(string(stored), cutoverPrefix)
-	if !ok {
-		return ""
-	}
-	first, _ := url.QueryUnescape(escaped) // empty after an error
-	return source.Position(first)
-}
-
 // Prepare creates the publication, the internal topics and the new slot, and returns one line for each. It is idempotent.
 func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 	if err := c.requireOldSlot(ctx, oldSlotFix); err != nil {
@@ -72,19 +59,19 @@ func (c *Cutover) Prepare(ctx context.Context) (lines []string, err error) {
 }
 
 func (c *Cutover) createSlot(ctx context.Context, db components.Database, s components.Store) (created bool, err error) {
-	saved, err := loadCheckpoint(ctx, s, c.Config)
+	saved, err := command.LoadCheckpoint(ctx, s, c.Config)
 	fresh := errors.Is(err, checkpoint.ErrNone)
 	switch {
 	case err != nil && !fresh:
 		return false, err
-	case preparedPosition(saved.Position) != "":
-		return false, c.handover.Source.Judge(ctx, preparedPosition(saved.Position))
+	case command.PreparedPosition(saved.Position) != "":
+		return false, c.handover.Source.Judge(ctx, command.PreparedPosition(saved.Position))
 	case !saved.Intent() && saved.Position.Kind() != source.CutoverKind:
 		return false, fault.Config(fault.CodeNameTaken, "If `outboxd setup --start now` saved it, stop the connector and continue with --apply. Otherwise check OUTBOXD_NAME and OUTBOXD_CHECKPOINT.", nil,
 			"%q already has a checkpoint in %s", c.Config.Name, c.Config.Checkpoint)
 	}
 	saveIntent := func(first source.Position) error {
-		intent := source.Position(cutoverPrefix + url.QueryEscape(string(first)))
+		intent := source.Position(command.CutoverPrefix + url.QueryEscape(string(first)))
 		if err := s.Save(ctx, checkpoint.Checkpoint{Name: c.Config.Name, Position: intent, SavedAt: time.Now().UTC()}); err != nil {
 			return fmt.Errorf("save the intent: %w", err)
 		}
@@ -95,9 +82,9 @@ func (c *Cutover) createSlot(ctx context.Context, db components.Database, s comp
 	}
 	first, err := db.Begin(ctx, source.First{Mode: source.StartNow, Intended: !fresh})
 	if err != nil {
-		return false, unreachable(err, "the new slot was not created", "Creating it waits for all open transactions. Let them end, then run this command again.")
+		return false, command.Unreachable(err, "the new slot was not created", "Creating it waits for all open transactions. Let them end, then run this command again.")
 	}
-	audit(c.Log, "import-debezium --prepare", fmt.Sprintf("slot %q", c.Config.Postgres.Slot), "absent", string(first), "")
+	command.Audit(c.Log, "import-debezium --prepare", fmt.Sprintf("slot %q", c.Config.Postgres.Slot), "absent", string(first), "")
 	return true, saveIntent(first)
 }
 
@@ -111,11 +98,11 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	if err != nil {
 		return "", false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	if first := preparedPosition(saved.Position); first != "" { // the publication must not have changed since
+	if first := command.PreparedPosition(saved.Position); first != "" { // the publication must not have changed since
 		if err := c.handover.Source.Judge(ctx, first); err != nil {
-			return "", false, unreachable(err, databaseUnreachable, databaseFix)
+			return "", false, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 		}
 	}
 	lsn, overlaps, err = c.handover.Start(ctx, postgres.ReaderProgress{
@@ -125,7 +112,7 @@ func (c *Cutover) Plan(ctx context.Context, offset debezium.Offset, driverAdvanc
 	if f := fault.As(err); f != nil && f.Code == fault.CodeUnfinished && !saved.Intent() && saved.Position.Unfinished() == nil {
 		f.Fix = fmt.Sprintf("If outboxd has already taken over, only drop slot %q. Otherwise: %s", c.handover.Slot, f.Fix)
 	}
-	return lsn, overlaps, unreachable(err, databaseUnreachable, databaseFix)
+	return lsn, overlaps, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
 // Apply saves the LSN that Plan returned as the checkpoint, and then drops the connector's slot.
@@ -134,12 +121,12 @@ func (c *Cutover) Apply(ctx context.Context, lsn string) (checkpoint.Checkpoint,
 	if err != nil {
 		return saved, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	if err := c.handover.DropSlot(ctx); err != nil {
 		return saved, err
 	}
-	audit(c.Log, "import-debezium --apply", fmt.Sprintf("slot %q", c.handover.Slot), "present", "dropped", "")
+	command.Audit(c.Log, "import-debezium --apply", fmt.Sprintf("slot %q", c.handover.Slot), "present", "dropped", "")
 	return saved, nil
 }
 
@@ -154,11 +141,11 @@ func (c *Cutover) CheckRollback(ctx context.Context) error {
 const oldSlotFix = "If --apply has already dropped it, the cutover is complete: start `outboxd run`. Otherwise check slot.name and OUTBOXD_SOURCE_URL."
 
 func (c *Cutover) requireOldSlot(ctx context.Context, fix string) error {
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	exists, err := c.handover.SlotExists(ctx)
 	if err == nil && !exists {
 		return fault.Config(fault.CodeConfig, fix, nil, "the connector's slot %q does not exist in this database", c.handover.Slot)
 	}
-	return unreachable(err, databaseUnreachable, databaseFix)
+	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }

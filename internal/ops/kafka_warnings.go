@@ -54,7 +54,7 @@ func kafkaWarnings(ctx context.Context, c *config.Config) (warnings []preflight.
 			warnings = append(warnings, singleReplica(c.Checkpoint.Topic, t)...)
 		}
 	}
-	if mayPark(c) {
+	if components.MayPark(c) {
 		warnings = append(warnings, deadLetterWarnings(ctx, c)...)
 	}
 	return warnings

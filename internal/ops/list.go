@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/retry"
@@ -32,7 +33,7 @@ func List(ctx context.Context, c *config.Config, names []string) ([]TopicListing
 	conn := connection.Config(components.KafkaConn(c))
 	existing, err := whileUnreachable(ctx, func() ([]string, error) { return topic.Names(ctx, conn) })
 	if err != nil {
-		return nil, unreachable(err, brokersUnreachable, brokersFix)
+		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
 	optional := len(names) == 0
 	if optional {
@@ -79,15 +80,15 @@ func listTopic(ctx context.Context, conn connection.Config, name string, optiona
 		}
 		return nil, fault.Config(fault.CodeConfig, "Check --topic and OUTBOXD_KAFKA_BROKERS.", nil, "topic %q does not exist", name)
 	})
-	return TopicListing{name, connectors, unreachable(err, fmt.Sprintf("could not read checkpoint topic %q", name),
+	return TopicListing{name, connectors, command.Unreachable(err, fmt.Sprintf("could not read checkpoint topic %q", name),
 		"Check that the topic's partition has a leader and that the leader is reachable, then try again.")}
 }
 
-// whileUnreachable retries a temporary error for loadTimeout.
+// whileUnreachable retries a temporary error for command.LoadTimeout.
 func whileUnreachable[T any](ctx context.Context, attempt func() (T, error)) (T, error) {
 	for began := time.Now(); ; {
 		result, err := attempt()
-		if err == nil || fault.As(err) != nil || time.Since(began) >= loadTimeout || retry.Sleep(ctx, pollInterval) != nil {
+		if err == nil || fault.As(err) != nil || time.Since(began) >= command.LoadTimeout || retry.Sleep(ctx, command.PollInterval) != nil {
 			return result, err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
@@ -52,7 +53,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 		s.dryRun(o)
 		return s.lines, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	err = s.apply(ctx, o)
 	return s.lines, err
@@ -86,7 +87,7 @@ func (s *setup) dryRun(o SetupOptions) {
 	if s.c.Checkpoint.Topic != "" {
 		s.add("-- checkpoint topic %q: %s", s.c.Checkpoint.Topic, components.CheckpointTopic(s.c).Command())
 	}
-	if mayPark(s.c) {
+	if components.MayPark(s.c) {
 		s.add("-- dead-letter topic %q: %s", s.c.DeadLetterTopic, kafka.CreateCommand(components.Kafka(s.c), s.c.DeadLetterTopic))
 	}
 	for _, command := range s.aclCommands() {
@@ -108,7 +109,7 @@ func (s *setup) aclCommands() (commands []string) {
 	if s.c.Sink == "kafka" {
 		commands = kafka.ACLCommands(components.Kafka(s.c))
 	}
-	if mayPark(s.c) {
+	if components.MayPark(s.c) {
 		operations := "Read Write"
 		if s.autoSetup {
 			operations += " Create"
@@ -126,7 +127,7 @@ func (s *setup) aclCommands() (commands []string) {
 func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	created, err := s.admin.Setup(ctx)
 	if err != nil {
-		return unreachable(fmt.Errorf("set up the source: %w", err), databaseUnreachable, databaseFix)
+		return command.Unreachable(fmt.Errorf("set up the source: %w", err), command.DatabaseUnreachable, command.DatabaseFix)
 	}
 	if s.c.Source.MySQL() {
 		s.add("nothing to create in %s: outboxd only reads its binary log", s.c.Source.Scheme)
@@ -136,7 +137,7 @@ func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	if err := s.checkpointTopic(ctx); err != nil {
 		return err
 	}
-	if mayPark(s.c) {
+	if components.MayPark(s.c) {
 		err := s.topics(ctx, "dead-letter topic", []string{s.c.DeadLetterTopic})
 		if err != nil && components.Parks(s.c) {
 			return err
@@ -176,7 +177,7 @@ func (s *setup) checkpointTopic(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, t.Close()) }()
 	created, err := t.Create(ctx)
 	if err != nil {
-		return unreachable(err, brokersUnreachable, brokersFix)
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
 	s.report(created, "checkpoint topic "+strconv.Quote(s.c.Checkpoint.Topic))
 	return nil
@@ -193,7 +194,7 @@ func (s *setup) topics(ctx context.Context, what string, names []string) error {
 	for _, t := range existing {
 		s.report(false, what+" "+strconv.Quote(t))
 	}
-	return unreachable(err, brokersUnreachable, brokersFix)
+	return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 }
 
 // report adds a line for one object, and an audit line if it was created.
@@ -203,12 +204,12 @@ func (s *setup) report(created bool, what string) {
 		return
 	}
 	s.add("%s created", what)
-	audit(s.log, "setup", what, "absent", "created", "")
+	command.Audit(s.log, "setup", what, "absent", "created", "")
 }
 
 // begin creates the first position as run would. The caller holds the lease.
 func (s *setup) begin(ctx context.Context, st components.Store, mode source.Start) error {
-	saved, err := loadCheckpoint(ctx, st, s.c)
+	saved, err := command.LoadCheckpoint(ctx, st, s.c)
 	intended := err == nil
 	switch {
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
@@ -239,6 +240,6 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		what = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, what)
 	}
 	s.add("%s saved in %s", what, s.c.Checkpoint)
-	audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
+	command.Audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
 	return nil
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 )
 
 // SkipEvent records in the checkpoint that the next start skips the rejected event, and why.
@@ -18,7 +19,7 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 	c := e.Config
 	e.mappings = &components.Mappings{}
 	err = e.withStore(ctx, func(ctx context.Context, db components.Database, s components.Store) error {
-		saved, err := loadCheckpoint(ctx, s, c)
+		saved, err := command.LoadCheckpoint(ctx, s, c)
 		switch {
 		case errors.Is(err, checkpoint.ErrNone), err == nil && saved.Refused == nil:
 			return fault.Config(fault.CodeConfig, "Start the connector. If it rejects an event, its last log line names that event.", nil, "connector %q did not stop at a rejected event", c.Name)
@@ -37,7 +38,7 @@ func (e Editor) SkipEvent(ctx context.Context, id string) (skipped checkpoint.Re
 		if err := s.Save(ctx, saved); err != nil {
 			return fmt.Errorf("save the checkpoint: %w", err)
 		}
-		audit(e.Log, "skip", fmt.Sprintf("event %q of %s in %s", id, skipped.Table, c.Name), "refused: "+skipped.Reason, "skip", e.Reason)
+		command.Audit(e.Log, "skip", fmt.Sprintf("event %q of %s in %s", id, skipped.Table, c.Name), "refused: "+skipped.Reason, "skip", e.Reason)
 		return nil
 	})
 	return skipped, err

@@ -6,7 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/cmdline"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 )
 
 // executeControl executes the pending pause, resume or skip, and returns errPaused if the

@@ -10,7 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 

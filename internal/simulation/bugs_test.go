@@ -31,11 +31,11 @@ var bugs = []bug{
 		"err := h.publisher.tracker.waitIdle(ctx)\n", "err := ctx.Err()\n"},
 	{"a failed release consumes its letters", "internal/pipeline/publisher.go",
 		"if err == nil {\n\t\t\tr.Acknowledged()", "if r.Acknowledged(); err == nil {"},
-	{"the proof misses events that join a parked entry", "internal/proof/parked.go",
+	{"the proof misses events that join a parked entry", "internal/delivery/proof/parked.go",
 		"case e.Last == old.Last && e.Events == old.Events:", "case e.Last >= old.Last:"},
 	{"a snapshot's cursor is one row ahead", "source/internal/snapshot/batcher.go",
 		"b.cursor.advance(b.lastKey.values(), b.read)", "b.cursor.advance(key.values(), b.read)"},
-	{"recover omits rows committed before the new slot", "internal/recovery/table_stream.go",
+	{"recover omits rows committed before the new slot", "internal/delivery/recovery/table_stream.go",
 		"case action != Unknown || !s.Replaced || logged.Contains(table, id):", "default:"},
 }
 

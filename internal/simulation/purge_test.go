@@ -7,9 +7,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/purge"
 	"github.com/outboxd/outboxd/internal/pipeline"
-	"github.com/outboxd/outboxd/internal/proof"
-	"github.com/outboxd/outboxd/internal/purge"
 	"github.com/outboxd/outboxd/internal/simulation/history"
 	"github.com/outboxd/outboxd/source"
 )

@@ -12,14 +12,14 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
-	"github.com/outboxd/outboxd/internal/ledger"
-	"github.com/outboxd/outboxd/internal/recovery"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/simulation/history"
-	"github.com/outboxd/outboxd/internal/verify"
 	"github.com/outboxd/outboxd/source"
 )
 
-// recoverer is `outboxd recover`. It takes the steps of ops.Recover, which needs real connections, and replaces the
+// recoverer is `outboxd recover`. It takes the steps of recovery.Run, which needs real connections, and replaces the
 // comparison of package verify with a set difference. Selecting and publishing the rows is the real code.
 type recoverer struct {
 	*process
@@ -131,7 +131,7 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, allMiss
 	}
 	for _, row := range rows {
 		if !delivered[string(row.ID)] {
-			_, absentErr := r.selector.Absent(verify.Absence{Origin: row, Kind: verify.Missing, Earliest: row.Created, Latest: row.Created})
+			_, absentErr := r.selector.Absent(compare.Absence{Origin: row, Kind: compare.Missing, Earliest: row.Created, Latest: row.Created})
 			err = errors.Join(err, absentErr)
 		}
 	}
@@ -140,10 +140,10 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, allMiss
 }
 
 // listRows returns the rows of the table and of the log after from. A row that is in both counts as a row of the log.
-func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []verify.Origin, err error) {
+func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []compare.Origin, err error) {
 	err = r.db.List(ctx, source.Listing{}, func(rows []source.Listed) error {
 		for _, row := range rows {
-			all = append(all, verify.Origin{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made, Rank: row.Rank})
+			all = append(all, compare.Origin{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made, Rank: row.Rank})
 		}
 		return nil
 	})
@@ -157,8 +157,8 @@ func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []v
 	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
 		for i, row := range rows {
 			id := row.Values[0].Data
-			all = slices.DeleteFunc(all, func(o verify.Origin) bool { return slices.Equal(o.ID, id) })
-			all, r.lastTx = append(all, verify.Origin{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Rank: int64(i), InLog: true}), row.Tx.ID
+			all = slices.DeleteFunc(all, func(o compare.Origin) bool { return slices.Equal(o.ID, id) })
+			all, r.lastTx = append(all, compare.Origin{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Rank: int64(i), InLog: true}), row.Tx.ID
 		}
 		return nil
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint/file"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/test/harness"
 )

@@ -1,0 +1,198 @@
+// Package collect feeds a comparison with the events that outbox rows should have produced and with the records in Kafka.
+// verify and recover share it.
+package collect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// Collector converts rows and records for one comparison. It is not safe for concurrent use.
+type Collector struct {
+	cfg      *config.Config
+	conn     kafkaconn.Cluster
+	progress func(what string, done, total int64) // may be nil
+	reading  string                               // what done counts
+	done     int64
+
+	router    *transform.Router
+	messages  []sink.Message // scratch space
+	table     *source.Table  // of the previous row
+	tableName string
+
+	oldest  time.Time                  // oldest record timestamp among the listed rows
+	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
+	byTopic map[string][]*recordFormat // formats of the rows listed for each topic
+}
+
+// New returns a Collector. idLocation is header:NAME, json:$.path, or "" for where outboxd puts a record's id.
+func New(c *config.Config, idLocation string, progress func(what string, done, total int64)) (_ *Collector, err error) {
+	v := &Collector{cfg: c, progress: progress, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
+	v.formats = []*recordFormat{newRecordFormat(c.Event, idLocation)}
+	for _, a := range c.TableOverrides {
+		v.formats = append(v.formats, newRecordFormat(a.Event, idLocation))
+	}
+	v.router, err = components.NewRouter(c)
+	return v, err
+}
+
+// Count reports that one more of what has been read. total is 0 if unknown.
+func (v *Collector) Count(what string, total int64) {
+	if what != v.reading {
+		v.reading, v.done = what, 0
+	}
+	v.done++
+	if v.progress != nil && (v.done%1000 == 0 || v.done == total) {
+		v.progress(what, v.done, total)
+	}
+}
+
+// Selects reports whether a row is an event.
+func (v *Collector) Selects(row *source.Row) bool { return v.router.Selects(row) }
+
+// Oldest returns the earliest record timestamp that the rows so far can have, or zero.
+func (v *Collector) Oldest() time.Time { return v.oldest }
+
+// CheckIDLocation fails if no table's records have an id that can be located.
+func (v *Collector) CheckIDLocation() error {
+	if slices.ContainsFunc(v.formats, func(f *recordFormat) bool { return f.err == nil }) {
+		return nil
+	}
+	return v.formats[0].err
+}
+
+// AddRow adds the event that a row should have produced.
+func (v *Collector) AddRow(listed *source.Listed, cmp *compare.Comparison) error {
+	if !v.router.Selects(&listed.Row) {
+		return nil
+	}
+	e, rejection, err := v.EventOf(listed)
+	switch {
+	case err != nil:
+		return err
+	case rejection != "":
+		return cmp.AddRejected(e.Origin.Table, e.Origin.ID, rejection)
+	}
+	return cmp.AddEvent(&e)
+}
+
+// EventOf returns the event that a row should have produced. If the mapping rejects the row, it also returns the
+// reason, and the event has only the parts that are known.
+func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, rejection string, err error) {
+	v.messages, err = v.router.Route([]source.Row{listed.Row}, v.messages[:0])
+	var m *sink.Message
+	if refused, ok := errors.AsType[*sink.Refusal](err); ok {
+		m, rejection = cmp.Or(refused.Message, &sink.Message{ID: refused.ID}), refused.Reason
+	} else if err != nil {
+		return e, "", err
+	} else {
+		m = &v.messages[0]
+	}
+	if listed.Table != v.table {
+		v.table, v.tableName = listed.Table, listed.Table.String()
+	}
+	e = compare.Event{ID: m.ID, Key: m.Key, Value: []byte{}, PartitionHash: -1, At: listed.Tx.CommitAt, Exact: listed.Exact, Tx: listed.Tx.ID,
+		Origin: compare.Origin{Table: v.tableName, ID: m.ID, Created: listed.Made, Rank: listed.Rank}}
+	if !kafka.ValidTopicName(m.Topic) {
+		return e, cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic)), nil
+	}
+	f := v.formatOf(listed.Table)
+	if f.err != nil {
+		return e, "", f.err
+	}
+	if e.Topic = m.Topic; !slices.Contains(v.byTopic[m.Topic], f) {
+		v.byTopic[m.Topic] = append(v.byTopic[m.Topic], f)
+	}
+	if rejection != "" {
+		return e, rejection, nil
+	}
+	e.Value, e.PartitionHash, e.Timestamp = compare.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
+	e.NeedsSchema = f.needsSchema && m.Value != nil
+	if !listed.Made.IsZero() && listed.Made.Before(e.Timestamp) { // the row was updated since
+		e.Timestamp = listed.Made
+	}
+	if v.oldest.IsZero() || e.Timestamp.Before(v.oldest) {
+		v.oldest = e.Timestamp
+	}
+	if id := f.id.Extract(headerOf(m), m.Value); id != nil { // nil if --id names a location that only another relay uses
+		e.ID = id // as encoded in the record, where a binary id may be base64
+	}
+	return e, "", nil
+}
+
+// Topics returns the topics of the rows so far.
+func (v *Collector) Topics() []string { return slices.Sorted(maps.Keys(v.byTopic)) }
+
+// partitionHash returns the number that selects a message's partition, or -1 if it has no key.
+func partitionHash(m *sink.Message) int64 {
+	switch {
+	case m.Pinned:
+		return int64(m.Partition)
+	case m.Key == nil:
+		return -1
+	}
+	return int64(kafka.Murmur2(m.Key) & 0x7fffffff)
+}
+
+// AddRecords adds the records in the extents. missing lists the topics that do not exist.
+func (v *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, missing []string, cmp *compare.Comparison) error {
+	ranges := ExtentsOf(extents)
+	v.addCleanup(ctx, ranges)
+	cmp.SetExtents(ranges, missing)
+	var total int64
+	for _, e := range extents {
+		total += e.Records()
+	}
+	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
+		v.Count("records", total)
+		return cmp.AddRecord(v.ParseRecord(r))
+	})
+}
+
+// addCleanup adds each topic's retention and cleanup policy, as far as its settings may be read.
+func (v *Collector) addCleanup(ctx context.Context, extents []compare.Extent) {
+	topics := map[string]kafka.Topic{}
+	for i := range extents {
+		e := &extents[i]
+		t, known := topics[e.Topic]
+		if !known {
+			t, _ = kafka.Inspect(ctx, components.Kafka(v.cfg), e.Topic) // an error leaves the settings unknown
+			topics[e.Topic] = t
+		}
+		if t.Retention > 0 && !t.Bounded {
+			e.RetainedSince = time.Now().Add(-t.Retention)
+		}
+		switch {
+		case t.Compacted:
+			e.Cleanup = compare.Compacting
+		case t.MaxBytes == 0:
+			e.Cleanup = compare.CleanupUnknown
+		}
+	}
+}
+
+// ExtentsOf converts partition ranges for a comparison.
+func ExtentsOf(extents []kafkaconn.Extent) []compare.Extent {
+	out := make([]compare.Extent, len(extents))
+	for i, e := range extents {
+		out[i] = compare.Extent{Topic: e.Topic, Partition: e.Partition, Start: e.Start, End: e.Stable, Partial: e.SkipsOlder(), Open: e.End > e.Stable}
+		if e.SkipsOlder() {
+			out[i].Start = 0 // the older records exist; they were only not read
+		}
+	}
+	return out
+}

@@ -1,0 +1,270 @@
+package compare
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"os"
+	"strconv"
+	"time"
+	"unicode/utf8"
+)
+
+// Options configures a Comparison.
+type Options struct {
+	Dir string // for temporary files; "": the system default
+	// OnFinding is called for each finding, in no particular order.
+	OnFinding func(Finding) error
+	// ReportExtra means that every event of the topics is added, so a record without one is reported.
+	ReportExtra bool
+	// OtherRelay means that the events are another relay's records. The relays may cover
+	// different periods, so entries outside their common range are not discrepancies.
+	OtherRelay bool
+	// Encode is required if an event has NeedsSchema.
+	Encode EncodeFunc
+}
+
+// Comparison collects events and records and then compares them. It is not safe for concurrent use.
+type Comparison struct {
+	opts      Options
+	dir       string
+	joins     *spill
+	orders    *spill
+	unmatched *spill // events without a record, and their exemptions
+	payloads  payloadFile
+	index     map[string]int64 // of names
+	names     []string         // of topics and tables
+	report    Report
+
+	progress Progress
+	excluded func(Origin) bool // nil: no row is
+
+	extents   map[string][]extent // by topic
+	newest    time.Time           // latest event that has a record
+	oldest    time.Time           // earliest event that has a record
+	last      time.Time           // latest record timestamp
+	settledID int64               // highest numeric ID published more than maxOverlap before last
+	highest   int64               // highest numeric id that was published
+	scratch   entry
+	spans     map[spanKey]span // with Against
+}
+
+type extent struct {
+	Extent
+	retained
+	records int64 // number of records read
+}
+
+// retained summarizes the records that remain in a partition or topic.
+type retained struct {
+	oldest   time.Time
+	smallest int64 // lowest numeric ID
+	any, num bool
+}
+
+func (r *retained) add(o retained) {
+	if o.any && (!r.any || o.oldest.Before(r.oldest)) {
+		r.any, r.oldest = true, o.oldest
+	}
+	if o.num && (!r.num || o.smallest < r.smallest) {
+		r.num, r.smallest = true, o.smallest
+	}
+}
+
+// New returns an empty Comparison. The caller must Close it.
+func New(opts Options) (*Comparison, error) {
+	dir, err := os.MkdirTemp(opts.Dir, "outboxd-verify-")
+	if err != nil {
+		return nil, fmt.Errorf("create a temporary directory: %w", err)
+	}
+	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
+	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
+	c.joins, c.orders, c.unmatched = newSpill(dir, "id"), newSpill(dir, "key"), newSpill(dir, "row")
+	return c, nil
+}
+
+// Close removes the temporary files.
+func (c *Comparison) Close() {
+	c.joins.close()
+	c.orders.close()
+	c.unmatched.close()
+	c.payloads.close()
+	_ = os.RemoveAll(c.dir)
+}
+
+// The types of spilled entries.
+const (
+	isEvent = iota
+	isRecord
+	isParked
+	isSkipped
+	isReplay
+	isSuccessor // only in the files of absent events
+)
+
+// AddEvent adds an event.
+func (c *Comparison) AddEvent(e *Event) error {
+	c.report.Events++
+	w := c.newEntry(isEvent, e.Topic, e.ID)
+	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position,
+		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), rank: e.Origin.Rank, inLog: e.Origin.InLog}}
+	if e.NeedsSchema {
+		var err error
+		if event.payload, err = c.payloads.add(c.dir, e.Key, e.Value); err != nil {
+			return err
+		}
+	}
+	event.write(w)
+	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
+}
+
+// AddRecordAsEvent adds another relay's record as an expected event, ordered by its offset.
+func (c *Comparison) AddRecordAsEvent(r *Record) error {
+	if r.Replay {
+		return nil
+	}
+	if r.ID == nil {
+		c.report.NoID++
+		return nil
+	}
+	return c.AddEvent(&Event{Topic: r.Topic, ID: r.ID, Key: r.Key, Value: r.Value, PartitionHash: int64(r.Partition),
+		At: r.At, Position: fmt.Sprintf("partition%d.0:%d#0", r.Partition, r.Offset)})
+}
+
+// AddRecord adds a record. A record without an ID is only counted.
+func (c *Comparison) AddRecord(r *Record) error {
+	c.report.Records++
+	c.noteRecord(r)
+	if r.ID == nil {
+		c.report.NoID++
+		return nil
+	}
+	kind := int64(isRecord)
+	if r.Replay {
+		kind = isReplay
+	}
+	w := c.newEntry(kind, r.Topic, r.ID)
+	w.bytes(digest(r.Key, r.Value))
+	w.bytes(keyHash(r.Key))
+	w.int(int64(r.Partition))
+	w.int(r.Offset)
+	w.int(micros(r.At))
+	w.string(r.Position)
+	w.int(int64(r.SchemaID))
+	return c.joins.add(c.joinKey(r.Topic, r.ID), w.b)
+}
+
+// SetUnreadDeadLetters records that the dead-letter topic could not be read.
+func (c *Comparison) SetUnreadDeadLetters(topic string) { c.report.UnreadDeadLetters = topic }
+
+// SetExcluded sets the function that reports whether a row was left unpublished deliberately.
+func (c *Comparison) SetExcluded(excluded func(Origin) bool) { c.excluded = excluded }
+
+// AddRejected reports a row that the mapping rejects.
+func (c *Comparison) AddRejected(table string, id []byte, why string) error {
+	return c.addFinding(Finding{Kind: Rejected, ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
+}
+
+// SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.
+func (c *Comparison) SetExtents(all []Extent, missing []string) {
+	for _, e := range all {
+		c.extents[e.Topic] = append(c.extents[e.Topic], extent{Extent: e})
+		if e.Open {
+			c.report.OpenTransactions = append(c.report.OpenTransactions, fmt.Sprintf("%s/%d", e.Topic, e.Partition))
+		}
+	}
+	c.report.MissingTopics = missing
+}
+
+// noteRecord tracks the oldest record of each partition and the newest overall.
+func (c *Comparison) noteRecord(r *Record) {
+	if r.At.After(c.last) {
+		c.last = r.At
+	}
+	n, isNumber := numericID(r.ID)
+	for i := range c.extents[r.Topic] {
+		if e := &c.extents[r.Topic][i]; e.Partition == r.Partition {
+			e.records++
+			e.add(retained{any: true, oldest: r.At, num: isNumber, smallest: n})
+		}
+	}
+}
+
+func (c *Comparison) newEntry(kind int64, topic string, id []byte) *entry {
+	w := &c.scratch
+	w.b = w.b[:0]
+	w.int(kind)
+	w.int(c.intern(topic))
+	w.bytes(id)
+	return w
+}
+
+// intern returns the number that represents a topic or table in the temporary files.
+func (c *Comparison) intern(name string) int64 {
+	n, ok := c.index[name]
+	if !ok {
+		n = int64(len(c.names))
+		c.index[name] = n
+		c.names = append(c.names, name)
+	}
+	return n
+}
+
+func (c *Comparison) joinKey(topic string, id []byte) []byte {
+	return append(strconv.AppendInt(nil, c.intern(topic), 10), append([]byte{0}, id...)...)
+}
+
+func (c *Comparison) addFinding(e Finding) error {
+	c.report.Counts[e.Kind]++
+	if c.opts.OnFinding == nil {
+		return nil
+	}
+	return c.opts.OnFinding(e)
+}
+
+// digest hashes a key and a value, distinguishing null from empty.
+func digest(key, value []byte) []byte {
+	h := sha256.New()
+	for _, b := range [][]byte{key, value} {
+		if b == nil {
+			h.Write([]byte{0})
+			continue
+		}
+		h.Write(binary.LittleEndian.AppendUint64([]byte{1}, uint64(len(b))))
+		h.Write(b)
+	}
+	return h.Sum(nil)[:16]
+}
+
+// keyHash returns the hash that represents key in the temporary files.
+func keyHash(key []byte) []byte {
+	if key == nil {
+		return nil
+	}
+	h := sha256.Sum256(key)
+	return h[:12]
+}
+
+func micros(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
+}
+
+func numericID(id []byte) (int64, bool) {
+	n, err := strconv.ParseInt(string(id), 10, 64)
+	return n, err == nil
+}
+
+// printable returns id as text, or in hex if it is not printable.
+func printable(id []byte) string {
+	if utf8.Valid(id) && !bytes.ContainsFunc(id, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+		return string(id)
+	}
+	return "0x" + hex.EncodeToString(id)
+}

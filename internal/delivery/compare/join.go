@@ -1,0 +1,314 @@
+package compare
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// expected and observed are the event side and the record side of the join.
+type expected struct {
+	digest, key      []byte
+	partitionHash    int64
+	at, stamp        int64
+	exact, tombstone bool
+	tx, position     string
+	payload          payloadRef
+	origin
+}
+
+// origin is the spilled form of Origin.
+type origin struct {
+	table, created, rank int64
+	id                   []byte
+	inLog                bool
+}
+
+func (c *Comparison) originOf(o *origin) Origin {
+	out := Origin{Table: c.names[o.table], ID: o.id, Rank: o.rank, InLog: o.inLog}
+	if o.created != 0 {
+		out.Created = time.UnixMicro(o.created).UTC()
+	}
+	return out
+}
+
+type observed struct {
+	digest, key       []byte
+	partition, offset int64
+	at                int64
+	position          string
+	schemaID          int64  // 0 if it has none, or once matchSchemas has matched it
+	unusableSchema    string // why the value cannot be compared
+}
+
+// A group holds the events and records that share a topic and ID.
+type group struct {
+	topic   int64
+	id      []byte
+	events  []expected
+	records []observed
+	replays []observed
+}
+
+// Compare runs the comparison. Nothing may be added afterwards.
+func (c *Comparison) Compare() (Report, error) {
+	absent := newSpill(c.dir, "absent")
+	defer absent.close()
+	if err := c.join(func(g *group) error { return c.compareGroup(g, absent) }); err != nil {
+		return c.report, err
+	}
+	if err := c.unmatched.eachShard(func(each entries) error { return c.applyExemptions(each, absent) }); err != nil {
+		return c.report, err
+	}
+	if err := absent.eachShard(c.reportUnmatched); err != nil {
+		return c.report, err
+	}
+	for n := range parts {
+		if err := c.checkOrder(n); err != nil {
+			return c.report, err
+		}
+	}
+	return c.report, nil
+}
+
+// join calls visit for each group.
+func (c *Comparison) join(visit func(*group) error) error {
+	return c.joins.eachShard(func(each entries) error {
+		groups := map[string]*group{}
+		err := each(func(b []byte) error {
+			r := entry{b}
+			kind, topic, id := r.readInt(), r.readInt(), r.readBytes()
+			key := c.joinKey(c.names[topic], id)
+			g := groups[string(key)]
+			if g == nil {
+				g = &group{topic: topic, id: id}
+				groups[string(key)] = g
+			}
+			g.add(kind, &r)
+			return nil
+		})
+		for _, g := range groups {
+			if err == nil {
+				err = c.matchSchemas(g)
+			}
+			if err == nil {
+				err = visit(g)
+			}
+		}
+		return err
+	})
+}
+
+func (g *group) add(kind int64, r *entry) {
+	switch kind {
+	case isEvent:
+		g.events = append(g.events, readExpected(r))
+	case isRecord:
+		g.records = append(g.records, readObserved(r))
+	case isReplay:
+		g.replays = append(g.replays, readObserved(r))
+	}
+}
+
+func readObserved(r *entry) observed {
+	return observed{digest: r.readBytes(), key: r.readBytes(), partition: r.readInt(), offset: r.readInt(), at: r.readInt(), position: string(r.readBytes()), schemaID: r.readInt()}
+}
+
+func readExpected(r *entry) expected {
+	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1,
+		tx: string(r.readBytes()), position: string(r.readBytes()), payload: payloadRef{r.readInt(), r.readInt()},
+		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1}}
+}
+
+func (w *expected) write(e *entry) {
+	e.bytes(w.digest)
+	e.bytes(w.key)
+	e.int(w.partitionHash)
+	e.int(w.at)
+	e.int(w.stamp)
+	e.bool(w.exact)
+	e.bool(w.tombstone)
+	e.string(w.tx)
+	e.string(w.position)
+	e.int(w.payload.offset)
+	e.int(w.payload.size)
+	e.int(w.table)
+	e.int(w.created)
+	e.int(w.rank)
+	e.bytes(w.id)
+	e.bool(w.inLog)
+}
+
+func (c *Comparison) compareGroup(g *group, absent *spill) error {
+	slices.SortFunc(g.records, func(a, b observed) int {
+		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
+	})
+	topic := c.names[g.topic]
+	example := func(kind Kind, f *observed, detail string) error {
+		return c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
+	}
+	for i := range g.records {
+		if err := c.addSuccessor(absent, g, &g.records[i]); err != nil {
+			return err
+		}
+	}
+	for i := range g.replays {
+		if err := c.addSuccessor(absent, g, &g.replays[i]); err != nil {
+			return err
+		}
+	}
+	if len(g.events) == 0 {
+		return c.spillExtra(g, absent)
+	}
+	matched := min(len(g.events), len(g.records))
+	c.report.Matched += int64(matched)
+	for i := range g.records {
+		f := &g.records[i]
+		if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.digest, f.digest) }) {
+			kind, what := Altered, "the value differs"
+			switch {
+			case !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.key, f.key) }):
+				what = "the key differs"
+			case f.unusableSchema != "":
+				kind, what = Undecided, "the value cannot be compared: "+f.unusableSchema
+			}
+			if err := example(kind, f, what); err != nil {
+				return err
+			}
+		}
+		if i >= len(g.events) {
+			first := g.records[0]
+			if err := example(Duplicate, f, fmt.Sprintf("first at %d/%d", first.partition, first.offset)); err != nil {
+				return err
+			}
+		}
+		if err := c.spillForOrderCheck(g, f, i == 0); err != nil {
+			return err
+		}
+	}
+	if matched > 0 {
+		c.noteMatched(g)
+	}
+	if matched > 0 && c.opts.OtherRelay {
+		if p, ok := parsePosition(g.events[0].position); ok {
+			c.extendSpan(eventSide, g.topic, g.events[0].partitionHash, int64(p.n[1]))
+		}
+		c.extendSpan(recordSide, g.topic, g.records[0].partition, g.records[0].offset)
+	}
+	for _, w := range g.events[matched:] {
+		if slices.ContainsFunc(g.replays, func(f observed) bool { return bytes.Equal(f.digest, w.digest) }) { // the original has expired or was compacted
+			c.report.Matched++
+			continue
+		}
+		if err := c.addUnmatched(g, &w); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteMatched updates the time and ID bounds of the events that have a record.
+func (c *Comparison) noteMatched(g *group) {
+	for _, w := range g.events {
+		if w.at == 0 {
+			continue
+		}
+		at := time.UnixMicro(w.at)
+		if at.After(c.newest) {
+			c.newest = at
+		}
+		if c.oldest.IsZero() || at.Before(c.oldest) {
+			c.oldest = at
+		}
+	}
+	if n, ok := numericID(g.id); ok {
+		c.highest = max(c.highest, n)
+		if time.UnixMicro(g.records[0].at).Before(c.last.Add(-maxOverlap)) {
+			c.settledID = max(c.settledID, n)
+		}
+	}
+}
+
+// spillForOrderCheck writes a matched record to its key's file for the order check.
+func (c *Comparison) spillForOrderCheck(g *group, f *observed, first bool) error {
+	if len(f.key) == 0 { // records without a key have no order
+		return nil
+	}
+	w := g.events[0]
+	e := entry{}
+	e.int(g.topic)
+	e.int(f.partition)
+	e.bytes(f.key)
+	key := slices.Clone(e.b)
+	e.int(f.offset)
+	e.bool(first)
+	e.bytes(g.id)
+	e.string(cmp.Or(w.position, f.position))
+	e.int(w.at)
+	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // an updated row has the update's commit time, not the insert's
+	e.string(w.tx)
+	return c.orders.add(key, e.b)
+}
+
+// maxOverlap bounds how long transactions are assumed to overlap when only creation times
+// are known, and how far apart in time partitions may be while they are read.
+const maxOverlap = time.Minute
+
+// spillExtra defers records without an event until the range of both sides is known.
+func (c *Comparison) spillExtra(g *group, absent *spill) error {
+	if !c.opts.ReportExtra {
+		return nil
+	}
+	for _, f := range g.records {
+		e := entry{}
+		e.int(isRecord)
+		e.int(g.topic)
+		e.bytes(g.id)
+		e.int(f.partition)
+		e.int(f.offset)
+		e.int(f.at)
+		if err := absent.add(g.id, e.b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// spanKey identifies a partition of one of two compared relays. Its span is the offset range that both relays have.
+type spanKey struct {
+	side             int
+	topic, partition int64
+}
+
+// The sides of a spanOf.
+const (
+	eventSide = iota
+	recordSide
+)
+
+type span struct{ first, last int64 }
+
+func (c *Comparison) extendSpan(side int, topic, partition, offset int64) {
+	key := spanKey{side, topic, partition}
+	s, ok := c.spans[key]
+	if !ok {
+		s = span{offset, offset}
+	}
+	c.spans[key] = span{min(s.first, offset), max(s.last, offset)}
+}
+
+// classifyBySpan classifies an entry that only one of two relays has. The other relay may have
+// started later (Expired) or be lagging (Pending).
+func (c *Comparison) classifyBySpan(kind Kind, side int, topic, partition, offset, at int64) Kind {
+	s, ok := c.spans[spanKey{side, topic, partition}]
+	when := time.UnixMicro(at)
+	switch {
+	case ok && offset < s.first, !ok && when.Before(c.oldest):
+		return Expired
+	case ok && offset > s.last, !ok && when.After(c.newest) && !c.newest.IsZero():
+		return Pending
+	}
+	return kind
+}

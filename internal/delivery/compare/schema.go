@@ -1,0 +1,96 @@
+package compare
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"os"
+)
+
+// EncodeFunc returns the record value that a payload has with a schema, or nil if it does not fit. If the schema
+// cannot be used, unusable says why.
+type EncodeFunc func(schemaID int, payload []byte) (value []byte, unusable string, err error)
+
+// A payloadRef locates an event's key and payload in a payloadFile. Its size is 0 if the event needs no schema.
+type payloadRef struct{ offset, size int64 }
+
+// payloadFile keeps payloads until the schemas of their records are known.
+type payloadFile struct {
+	file   *os.File // unlinked, so that even a killed process leaves no payloads behind
+	writer *bufio.Writer
+	size   int64
+}
+
+func (p *payloadFile) add(dir string, key, payload []byte) (_ payloadRef, err error) {
+	if p.file == nil {
+		if p.file, err = os.CreateTemp(dir, "payloads"); err == nil {
+			err = os.Remove(p.file.Name())
+		}
+		if err != nil {
+			return payloadRef{}, fmt.Errorf("create a temporary file: %w", err)
+		}
+		p.writer = bufio.NewWriterSize(p.file, 64<<10)
+	}
+	var e entry
+	e.bool(key == nil)
+	e.bytes(key)
+	e.bytes(payload)
+	if _, err := p.writer.Write(e.b); err != nil {
+		return payloadRef{}, fmt.Errorf("write a temporary file: %w", err)
+	}
+	ref := payloadRef{p.size, int64(len(e.b))}
+	p.size += ref.size
+	return ref, nil
+}
+
+func (p *payloadFile) read(ref payloadRef) (key, payload []byte, _ error) {
+	if err := p.writer.Flush(); err != nil {
+		return nil, nil, fmt.Errorf("write a temporary file: %w", err)
+	}
+	e := entry{make([]byte, ref.size)}
+	if _, err := p.file.ReadAt(e.b, ref.offset); err != nil {
+		return nil, nil, fmt.Errorf("read a temporary file: %w", err)
+	}
+	nullKey, key, payload := e.readInt() == 1, e.readBytes(), e.readBytes()
+	if nullKey {
+		key = nil
+	}
+	return key, payload, nil
+}
+
+func (p *payloadFile) close() {
+	if p.file != nil {
+		_ = p.file.Close()
+	}
+}
+
+// matchSchemas encodes each of a group's payloads with the schema that each record names. A record that equals the
+// result gets the event's digest, so the rest of the comparison need not know about schemas.
+func (c *Comparison) matchSchemas(g *group) error {
+	for i := range g.events {
+		w := &g.events[i]
+		if w.payload.size == 0 || len(g.records)+len(g.replays) == 0 {
+			continue
+		}
+		key, payload, err := c.payloads.read(w.payload)
+		if err != nil {
+			return err
+		}
+		for _, records := range [][]observed{g.records, g.replays} {
+			for j := range records {
+				f := &records[j]
+				if f.schemaID == 0 {
+					continue
+				}
+				var value []byte
+				if value, f.unusableSchema, err = c.opts.Encode(int(f.schemaID), payload); err != nil {
+					return err
+				}
+				if value != nil && bytes.Equal(digest(key, value), f.digest) {
+					f.digest, f.schemaID = w.digest, 0
+				}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,107 @@
+package compare
+
+import "time"
+
+// Event is an event that should be in a topic.
+type Event struct {
+	Topic string
+	ID    []byte
+	Key   []byte // nil: a null key
+	Value []byte // nil: a tombstone
+	// NeedsSchema means that Value is a payload, which each record encodes with the schema that it names.
+	NeedsSchema bool
+	// PartitionHash modulo the partition count is the record's partition; -1: unknown.
+	PartitionHash int64
+	// At is the row's commit time if Exact, and otherwise its creation time; zero: unknown.
+	At    time.Time
+	Exact bool
+	// Timestamp is a lower bound on the record timestamp, which retention uses; zero: unknown.
+	Timestamp time.Time
+	// Tx identifies the row's transaction; "": unknown.
+	Tx string
+	// Position is the log position, the preferred basis for ordering; "": unknown.
+	Position string
+	Origin   Origin
+}
+
+// Origin identifies the row that an event comes from.
+type Origin struct {
+	Table   string
+	ID      []byte    // the value of the id column, which a record may encode differently
+	Created time.Time // zero: unknown
+	// Rank orders the rows of a table, or the rows of the log if InLog is set. Only FindGap uses these two.
+	Rank  int64
+	InLog bool
+}
+
+// Record is a record read from a topic.
+type Record struct {
+	Topic     string
+	Partition int32
+	Offset    int64
+	ID        []byte
+	Key       []byte
+	Value     []byte
+	SchemaID  int    // that Value names; 0: none
+	Position  string // the position header; "": none
+	At        time.Time
+	Replay    bool // written by outboxd replay, so it is neither a duplicate nor out of order
+}
+
+// Extent describes the offset range and retention of one partition.
+type Extent struct {
+	Topic         string
+	Partition     int32
+	Start         int64 // log start offset; above 0, older records were deleted
+	End           int64 // offset after the last record read
+	Partial       bool  // its older records were not read
+	Cleanup       Cleanup
+	Open          bool      // a transaction is open after End
+	RetainedSince time.Time // retention keeps records with this timestamp or later; zero: unknown
+}
+
+// Kind classifies a finding.
+type Kind string
+
+// The kinds. Missing, duplicate, out-of-order and altered events are discrepancies; Undecided may be one.
+const (
+	Missing    Kind = "missing"      // in the table but not in the topic, with no explanation
+	Undecided  Kind = "undecided"    // not in the topic, with an explanation that cannot be confirmed; or its record's schema is gone
+	Duplicate  Kind = "repeated"     // published more than once
+	OutOfOrder Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
+	Altered    Kind = "altered"      // the key or value differs
+	Suspect    Kind = "suspect"      // appears out of order, but concurrent transactions could explain it
+	Expired    Kind = "expired"      // deleted by retention
+	Compacted  Kind = "compacted"    // superseded by a later event of its key on a compacted topic
+	Pending    Kind = "pending"      // not delivered yet
+	Parked     Kind = "parked"       // in the dead-letter topic
+	Skipped    Kind = "skipped"      // skipped deliberately
+	Rejected   Kind = "refused"      // rejected by the mapping
+	Extra      Kind = "extra"        // in the topic, with no matching event
+)
+
+// Finding reports one event or record and its Kind.
+type Finding struct {
+	Kind      Kind   `json:"kind"`
+	Topic     string `json:"topic"`
+	ID        string `json:"id"`
+	Partition int32  `json:"partition"` // -1: there is no record
+	Offset    int64  `json:"offset"`
+	Detail    string `json:"detail,omitempty"`
+}
+
+// Report summarizes a comparison.
+type Report struct {
+	Events            int64            `json:"events"`  // events expected
+	Records           int64            `json:"records"` // records read
+	Matched           int64            `json:"matched"` // events with a record
+	Counts            map[Kind]int64   `json:"counts"`
+	Order             map[string]int64 `json:"order"` // number of aggregates checked with each ordering basis
+	NoID              int64            `json:"noId"`  // records without an id
+	CaughtUp          bool             `json:"caughtUp"`
+	OpenTransactions  []string         `json:"openTransactions,omitempty"` // partitions with an open transaction
+	MissingTopics     []string         `json:"missingTopics,omitempty"`
+	UnreadDeadLetters string           `json:"unreadDeadLetters,omitempty"` // the dead-letter topic, if ACLs prevent reading it
+
+	PositionError string `json:"positionError,omitempty"` // why the connector cannot resume from its checkpoint
+}

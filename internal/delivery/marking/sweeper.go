@@ -1,0 +1,163 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	pageSize = 5000
+	// rowsPerProof spreads the cost of a proof, which may wait for a whole checkpoint interval.
+	rowsPerProof = 20_000
+	// sweepInterval separates sweeps, each of which may read the whole table.
+	sweepInterval = 5 * time.Second
+	// Bounds of the delay after a failed sweep, and between proofs during a snapshot.
+	minSweepDelay = time.Second
+	maxSweepDelay = 30 * time.Second
+)
+
+// sweeper finds the delivered rows that are not marked. It has its own connection, because it waits for checkpoints.
+type sweeper struct {
+	worker *Worker
+	prover Prover
+	emit   func(ctx context.Context, table string, ids [][]byte) error
+	// awaitSave blocks until the engine has replaced a checkpoint. It is nil if the engine has stopped.
+	awaitSave func(ctx context.Context, last checkpoint.Checkpoint) error
+}
+
+// run sweeps on request until ctx ends.
+func (s *sweeper) run(ctx context.Context) {
+	queue, failures, delay := s.worker.queue, failureLog{worker: s.worker}, retry.NewBackoff(minSweepDelay, maxSweepDelay)
+	for {
+		select {
+		case <-queue.sweepDue:
+		case <-ctx.Done():
+			return
+		}
+		if !queue.startSweep() {
+			continue
+		}
+		err := s.sweep(ctx)
+		queue.endSweep(err == nil)
+		pause := sweepInterval
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
+			failures.report("sweep", "cannot search for delivered rows that are not marked", connectFix, err)
+			pause = delay.Next()
+		default:
+			failures.reset()
+			delay.Reset()
+		}
+		if retry.Sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// sweep emits the delivered, unmarked rows of every table. One table's failure does not keep it from the others.
+func (s *sweeper) sweep(ctx context.Context) error {
+	db := &database{cfg: &s.worker.cfg}
+	defer db.close()
+	opening, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	names, err := db.tableNames(opening)
+	for _, name := range names {
+		err = errors.Join(err, s.sweepTable(ctx, db, name))
+	}
+	return err
+}
+
+func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
+	counts := map[string]int{} // by proof.Status or source.Candidate.Doubt
+	var rows []source.Candidate
+	for page := (source.CandidatePage{}); !page.Done; {
+		var err error
+		if page, err = listUnmarked(ctx, db, name, page.Next); err != nil {
+			return err
+		}
+		if rows = append(rows, page.Rows...); len(rows) >= rowsPerProof || page.Done && len(rows) > 0 {
+			if err := s.emitDelivered(ctx, db, name, rows, counts); err != nil {
+				return err
+			}
+			rows = rows[:0]
+		}
+	}
+	if counts[string(proof.Pending)] > 0 && s.awaitSave != nil { // their ids may have been missed already
+		s.worker.queue.requestSweep()
+	}
+	delivered := counts[string(proof.Delivered)]
+	delete(counts, string(proof.Delivered))
+	if delivered > 0 || len(counts) > 0 {
+		s.worker.cfg.Log.Info("checked the unmarked rows", zap.String("table", name), zap.Int("delivered", delivered), zap.Any("not_delivered", counts))
+	}
+	return nil
+}
+
+func listUnmarked(ctx context.Context, db *database, name, after string) (source.CandidatePage, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	t, err := db.table(ctx, name)
+	if err != nil {
+		return source.CandidatePage{}, err
+	}
+	page, err := t.Candidates(ctx, source.CandidateQuery{Unmarked: t.marker, After: after, Limit: pageSize})
+	return page, db.discardAfter(err)
+}
+
+func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[string]int) error {
+	began := time.Now()
+	t, err := db.table(ctx, table) // open since the rows were listed
+	if err != nil {
+		return err
+	}
+	p, err := s.prove(ctx, table)
+	if err != nil {
+		return err
+	}
+	if err := p.CheckMapping(t.Table()); err != nil {
+		return err
+	}
+	var ids [][]byte
+	for _, row := range rows {
+		status := row.Doubt
+		if status == "" {
+			status = string(p.Status(table, row.ID, row.Created))
+		}
+		counts[status]++
+		if status == string(proof.Delivered) && row.ID != nil {
+			ids = append(ids, row.ID)
+		}
+	}
+	err = s.emit(ctx, table, ids)
+	if time.Since(began) > idleTimeout {
+		db.close()
+	}
+	return err
+}
+
+// prove returns a proof that covers table, which requires its snapshot to be finished.
+func (s *sweeper) prove(ctx context.Context, table string) (*proof.Proof, error) {
+	for delay := retry.NewBackoff(minSweepDelay, maxSweepDelay); ; {
+		p, err := s.prover.Prove(ctx)
+		switch {
+		case err != nil || p.Covers(table):
+			return p, err
+		case s.awaitSave == nil:
+			return nil, fmt.Errorf("%s: %s", table, p.Obstacle(table))
+		}
+		if err := errors.Join(s.awaitSave(ctx, p.Checkpoint), delay.Wait(ctx)); err != nil {
+			return nil, err
+		}
+	}
+}

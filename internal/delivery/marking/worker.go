@@ -1,0 +1,165 @@
+// Package marking applies OUTBOXD_MARK_DELIVERED to the rows whose events are delivered.
+//
+// The engine passes the id of each event to [Worker.Delivered] once a saved checkpoint covers it. The ids wait in a
+// bounded queue, and the updater marks them in batches. An idle connector therefore issues no statement.
+//
+// The queue is not durable and drops what does not fit, so that marking can never delay publishing. A sweep makes up
+// for that: it lists the unmarked rows and queues those that package proof shows to be delivered. One runs whenever
+// this instance becomes active, and whenever ids were missed.
+package marking
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+// validateTimeout is the longest that an unresponsive server delays a start.
+const validateTimeout = 10 * time.Second
+
+// Config configures a Worker.
+type Config struct {
+	Assignment string
+	// Open opens a maintenance session.
+	Open func(ctx context.Context) (source.Maintenance, error)
+	// Mapped returns the columns of a table that records depend on.
+	Mapped func(*source.Table) ([]string, error)
+	Log    *zap.Logger
+}
+
+// Prover proves that rows which were visible before the call are delivered.
+type Prover interface {
+	Prove(ctx context.Context) (*proof.Proof, error)
+}
+
+// Stats is a snapshot of a Worker's counters.
+type Stats struct {
+	Marked, Errors uint64
+	Backlog        int  // delivered rows that wait to be marked
+	CatchingUp     bool // a sweep is due or running, so Backlog is incomplete
+}
+
+// Worker marks rows. Validate, Run and Finish must not be called concurrently; the other methods may be.
+type Worker struct {
+	cfg            Config
+	queue          *queue
+	marked, errors atomic.Uint64
+}
+
+var _ pipeline.DeliveryReceiver = (*Worker)(nil)
+
+// New returns a Worker. It does not connect.
+func New(cfg Config) *Worker { return &Worker{cfg: cfg, queue: newQueue()} }
+
+// Delivered implements pipeline.DeliveryReceiver.
+func (w *Worker) Delivered(events []pipeline.EventID) { w.queue.offer(events) }
+
+// Missed implements pipeline.DeliveryReceiver.
+func (w *Worker) Missed() { w.queue.requestSweep() }
+
+// Stats returns the current counters.
+func (w *Worker) Stats() Stats {
+	backlog, catchingUp := w.queue.state()
+	return Stats{Marked: w.marked.Load(), Errors: w.errors.Load(), Backlog: backlog, CatchingUp: catchingUp}
+}
+
+// Validate returns a fault if the assignment is invalid for a table. Any other obstacle, such as an unreachable server
+// or a missing privilege, must not prevent publishing: it makes the result inconclusive, and Run reports it.
+func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, validateTimeout)
+	defer cancel()
+	db := &database{cfg: &w.cfg}
+	defer db.close()
+	names, err := db.tableNames(ctx)
+	conclusive = err == nil
+	for _, name := range names {
+		if _, err := db.table(ctx, name); isInvalidAssignment(err) {
+			return true, err
+		} else if err != nil {
+			conclusive = false
+		}
+	}
+	return conclusive, nil
+}
+
+// Run sweeps once and marks delivered rows until released is closed, which means that the lease has ended. It then
+// makes a last attempt at the queued rows, which stay delivered whoever holds the lease. Canceling ctx cuts that short.
+// next is the source of the checkpoints that prover waits for.
+func (w *Worker) Run(ctx context.Context, released <-chan struct{}, prover Prover, next proof.NextSaved) {
+	w.queue.requestSweep()
+	sweeping, cancel := context.WithCancel(ctx)
+	var sweeps sync.WaitGroup
+	sweeps.Go(func() {
+		s := &sweeper{worker: w, prover: prover, emit: w.queue.put, awaitSave: func(ctx context.Context, last checkpoint.Checkpoint) error {
+			_, err := next(ctx, last)
+			return err
+		}}
+		s.run(sweeping)
+	})
+	u := newUpdater(w)
+	defer u.db.close()
+	u.run(ctx, released)
+	cancel()
+	sweeps.Wait()
+	u.drain(ctx)
+}
+
+// Finish completes a sweep that is still due after the engine has stopped, and warns if delivered rows may remain
+// unmarked. prover must not depend on the engine.
+func (w *Worker) Finish(ctx context.Context, prover Prover) {
+	if w.queue.startSweep() {
+		u := newUpdater(w)
+		defer u.db.close()
+		s := &sweeper{worker: w, prover: prover, emit: func(ctx context.Context, table string, ids [][]byte) error {
+			if err := w.queue.put(ctx, table, ids); err != nil {
+				return err
+			}
+			if !u.drain(ctx) && u.consecutiveFailures >= maxDrainFailures {
+				return errGaveUp
+			}
+			return nil
+		}}
+		err := s.sweep(ctx)
+		w.queue.endSweep(err == nil)
+		if err != nil {
+			w.cfg.Log.Debug("final sweep", zap.Error(err))
+		}
+	}
+	if w.Stats().CatchingUp {
+		w.cfg.Log.Warn("stopped before all delivered rows were marked; no event is lost, but a poller would publish those rows again",
+			zap.String("fix", "Start outboxd again, and wait until outboxd_mark_catching_up and outboxd_mark_backlog_rows are 0."))
+	}
+}
+
+// failureLog counts failures and logs each kind once, until it is reset.
+type failureLog struct {
+	worker *Worker
+	logged map[string]bool
+}
+
+// report records err. kind distinguishes failures that have no error code, and fix is the advice for those.
+func (l *failureLog) report(kind, message, fix string, err error, fields ...zap.Field) {
+	l.worker.errors.Add(1)
+	if f := fault.As(err); f != nil {
+		kind, fix, fields = f.Code, f.Fix, append(fields, zap.String("code", f.Code))
+	}
+	if l.logged[kind] {
+		return
+	}
+	if l.logged == nil {
+		l.logged = map[string]bool{}
+	}
+	l.logged[kind] = true
+	l.worker.cfg.Log.Warn(message+"; publishing continues and marking is retried", append(fields, zap.Error(err), zap.String("fix", fix))...)
+}
+
+func (l *failureLog) reset() { clear(l.logged) }

@@ -1,0 +1,367 @@
+package marking
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/pipeline"
+	"github.com/outboxd/outboxd/source"
+)
+
+var outbox = &source.Table{Schema: "public", Name: "outbox"}
+
+type fakeRow struct {
+	marked, locked, invisible, invalid bool
+	doubt                              string
+}
+
+// rig is a worker with a fake database, whose row with id n is rows[n]. It runs in a synctest bubble.
+type rig struct {
+	source.MaintainedTable // the methods that marking does not call
+	proof.Log
+
+	t        *testing.T
+	worker   *Worker
+	logs     *observer.ObservedLogs
+	released chan struct{}
+	done     sync.WaitGroup
+
+	mu                          sync.Mutex
+	rows                        []fakeRow
+	ledger                      ledger.Ledger
+	inSnapshot                  bool
+	openErr, markerErr, markErr error
+	statements, sessions        int
+}
+
+func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.InfoLevel)
+		r := &rig{t: t, logs: logs}
+		r.ledger.Table(outbox.String()).Recorded = true
+		r.worker = New(Config{Open: r.open, Mapped: func(*source.Table) ([]string, error) { return nil, nil }, Log: zap.New(core)})
+		test(t, r)
+		if r.released != nil {
+			r.release()
+		}
+		if r.sessions != 0 {
+			t.Errorf("%d sessions are still open", r.sessions)
+		}
+	})
+}
+
+func (r *rig) set(change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change()
+}
+
+func (r *rig) open(context.Context) (_ source.Maintenance, err error) {
+	r.set(func() {
+		if r.statements, err = r.statements+1, r.openErr; err == nil {
+			r.sessions++
+		}
+	})
+	return r, err
+}
+
+func (r *rig) Close()                           { r.set(func() { r.sessions-- }) }
+func (r *rig) Tables() []source.MaintainedTable { return []source.MaintainedTable{r} }
+func (r *rig) Table() *source.Table             { return outbox }
+
+func (r *rig) Marker(context.Context, string, []string) (_ source.Marker, err error) {
+	r.set(func() { err = r.markerErr })
+	return fakeMarker{r}, err
+}
+
+func (r *rig) Candidates(_ context.Context, q source.CandidateQuery) (page source.CandidatePage, _ error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.statements++
+	first, _ := strconv.Atoi(q.After)
+	end := min(first+q.Limit, len(r.rows))
+	for i := first; i < end; i++ {
+		if row := r.rows[i]; !row.marked && !row.invisible {
+			page.Rows = append(page.Rows, source.Candidate{ID: fmt.Append(nil, i), Doubt: row.doubt})
+		}
+	}
+	page.Next, page.Done = strconv.Itoa(end), end == len(r.rows)
+	return page, nil
+}
+
+type fakeMarker struct{ r *rig }
+
+func (m fakeMarker) Mark(_ context.Context, ids [][]byte) (result source.MarkResult, _ error) {
+	time.Sleep(time.Millisecond)
+	r := m.r
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.statements++
+	row := func(id []byte) *fakeRow { n, _ := strconv.Atoi(string(id)); return &r.rows[n] }
+	if r.markErr != nil {
+		return result, r.markErr
+	}
+	if slices.ContainsFunc(ids, func(id []byte) bool { return row(id).invalid }) {
+		return result, errors.New("check constraint violated")
+	}
+	for _, id := range ids {
+		switch row := row(id); {
+		case row.invisible:
+			result.Missing = append(result.Missing, id)
+		case row.locked:
+			result.Locked = append(result.Locked, id)
+		case !row.marked:
+			row.marked = true
+			result.Marked++
+		}
+	}
+	return result, nil
+}
+
+func (r *rig) Mark(context.Context) (string, error)         { return "", nil }
+func (r *rig) Passed(source.Position, string) (bool, error) { return true, nil }
+func (r *rig) Judge(context.Context, source.Position) error { return nil }
+
+func (r *rig) Covered(context.Context, source.Position) (tables []string, _ error) {
+	r.set(func() {
+		if !r.inSnapshot {
+			tables = []string{outbox.String()}
+		}
+	})
+	return tables, nil
+}
+
+func (r *rig) next(context.Context, checkpoint.Checkpoint) (c checkpoint.Checkpoint, _ error) {
+	r.set(func() { c = checkpoint.Checkpoint{Position: "fake:1", Ledger: r.ledger.Encode()} })
+	return c, nil
+}
+
+func (r *rig) prover() Prover { return proof.New(proof.Config{Log: r, Next: r.next}) }
+
+func (r *rig) start() {
+	released := make(chan struct{})
+	r.released = released
+	r.done.Go(func() { r.worker.Run(r.t.Context(), released, r.prover(), r.next) })
+	synctest.Wait()
+}
+
+func (r *rig) release() {
+	close(r.released)
+	r.done.Wait()
+	r.released = nil
+}
+
+// insert adds n rows like row and returns their events.
+func (r *rig) insert(n int, row fakeRow) (events []pipeline.EventID) {
+	r.set(func() {
+		for range n {
+			events = append(events, pipeline.EventID{Table: outbox, ID: fmt.Append(nil, len(r.rows))})
+			r.rows = append(r.rows, row)
+		}
+	})
+	return events
+}
+
+func (r *rig) deliver(n int, row fakeRow) { r.worker.Delivered(r.insert(n, row)) }
+
+func (r *rig) expectUnmarked(label string, after time.Duration, want ...int) {
+	r.t.Helper()
+	time.Sleep(after)
+	var got []int
+	r.set(func() {
+		for i, row := range r.rows {
+			if !row.marked {
+				got = append(got, i)
+			}
+		}
+	})
+	if !slices.Equal(got, want) {
+		r.t.Errorf("%s: %d unmarked rows, starting with %v; want %v", label, len(got), got[:min(len(got), 10)], want)
+	}
+}
+
+func (r *rig) statementsDuring(d time.Duration) (n int) {
+	r.set(func() { r.statements = 0 })
+	time.Sleep(d)
+	r.set(func() { n = r.statements })
+	return n
+}
+
+func (r *rig) warnings() int { return r.logs.FilterLevelExact(zap.WarnLevel).Len() }
+
+func TestMarksInFewStatementsAndDoesNotPoll(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.worker.Delivered([]pipeline.EventID{{Table: &source.Table{Name: "logical-message"}, ID: []byte("x")}})
+		for range 50 {
+			r.deliver(110, fakeRow{})
+		}
+		if n := r.statementsDuring(time.Second); n > 5500/batchSize+2 {
+			t.Errorf("%d statements for 5,500 rows", n)
+		}
+		r.expectUnmarked("delivered", 0)
+		if n := r.statementsDuring(time.Hour); n != 0 {
+			t.Errorf("%d statements while idle", n)
+		}
+		r.set(func() {
+			if s := r.worker.Stats(); s != (Stats{Marked: 5500}) || r.sessions != 0 {
+				t.Errorf("stats %+v with %d open sessions", s, r.sessions)
+			}
+		})
+	})
+}
+
+func TestRetriesLockedAndInvisibleRows(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.deliver(1, fakeRow{locked: true})
+		r.deliver(2, fakeRow{invisible: true})
+		r.deliver(1, fakeRow{})
+		r.expectUnmarked("at first", 20*time.Second, 0, 1, 2)
+		r.set(func() { r.rows[1].invisible = false })
+		r.expectUnmarked("one became visible", time.Hour, 0, 2)
+		r.set(func() { r.rows[0].locked = false })
+		r.expectUnmarked("unlocked", time.Minute, 2)
+		if n := r.statementsDuring(time.Hour); n != 0 || r.worker.Stats().Backlog != 0 {
+			t.Errorf("%d statements for a deleted row; stats %+v", n, r.worker.Stats())
+		}
+	})
+}
+
+func TestInvalidRowsDoNotBlockOthers(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.deliver(1, fakeRow{invalid: true})
+		r.deliver(700, fakeRow{})
+		r.deliver(1, fakeRow{invalid: true})
+		r.deliver(2000, fakeRow{})
+		r.expectUnmarked("isolated", 30*time.Second, 0, 701)
+		time.Sleep(time.Hour)
+		r.deliver(10, fakeRow{})
+		r.expectUnmarked("later rows", 20*time.Second, 0, 701)
+		if s := r.worker.Stats(); r.warnings() != 2 || r.logs.FilterFieldKey("id").Len() != 1 || s.Errors == 0 || s.Backlog != 2 {
+			t.Errorf("stats %+v, log %v", s, r.logs.All())
+		}
+		r.set(func() { r.rows[0].invalid, r.rows[701].invalid = false, false })
+		r.expectUnmarked("fixed", 2*time.Minute)
+	})
+}
+
+func TestCatchesUpAfterAnOutageThatOverflowsTheQueue(t *testing.T) {
+	denied := fault.Config(fault.CodeGrantMissing, "GRANT UPDATE", nil, "denied")
+	for name, breakIt := range map[string]func(*rig){
+		"server down": func(r *rig) { r.openErr = errors.New("connection refused") },
+		"privilege":   func(r *rig) { r.markerErr = denied },
+		"trigger":     func(r *rig) { r.markErr = errors.New("updates are forbidden") },
+		"table lock":  func(r *rig) { r.markErr = source.ErrLockTimeout },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRig(t, func(t *testing.T, r *rig) {
+				r.start()
+				r.set(func() { breakIt(r) })
+				for range 12 {
+					r.deliver(maxFresh/10, fakeRow{})
+				}
+				if n := r.statementsDuring(10 * time.Minute); n > 300 {
+					t.Errorf("%d statements in 10 minutes", n)
+				}
+				if s := r.worker.Stats(); s.Backlog > maxFresh+maxRetried+batchSize || !s.CatchingUp || s.Errors == 0 || r.warnings() == 0 || r.warnings() > 2 {
+					t.Errorf("stats %+v, log %v", s, r.logs.All())
+				}
+				r.set(func() { r.openErr, r.markerErr, r.markErr = nil, nil, nil })
+				r.expectUnmarked("recovered", 2*time.Minute)
+				if s := r.worker.Stats(); s.Backlog > 0 || s.CatchingUp || r.logs.FilterMessage("marking works again").Len() != 1 {
+					t.Errorf("stats %+v, log %v", s, r.logs.All())
+				}
+			})
+		})
+	}
+}
+
+func TestSweepMarksOnlyProvenRows(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.insert(2, fakeRow{})
+		r.insert(1, fakeRow{doubt: source.DoubtFiltered})
+		r.insert(rowsPerProof+pageSize, fakeRow{})
+		r.ledger.Skip(outbox.String(), []byte("1"))
+		r.inSnapshot = true
+		r.start()
+		time.Sleep(time.Minute)
+		if s := r.worker.Stats(); s.Marked > 0 || !s.CatchingUp || r.statementsDuring(time.Hour) > 0 {
+			t.Errorf("during the snapshot: %+v", s)
+		}
+		r.set(func() { r.inSnapshot = false })
+		r.expectUnmarked("after the snapshot", time.Minute, 1, 2)
+
+		r.insert(1, fakeRow{})
+		r.worker.Missed()
+		r.expectUnmarked("after a release", time.Minute, 1, 2)
+	})
+}
+
+func TestStopMarksTheQueueAndFinishesTheSweep(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.start()
+		r.insert(1, fakeRow{})
+		r.worker.Missed() // too soon after the first sweep
+		r.deliver(2500, fakeRow{})
+		r.release()
+		r.expectUnmarked("released", 0, 0)
+		r.worker.Finish(t.Context(), r.prover())
+		r.expectUnmarked("finished", 0)
+		if r.warnings() > 0 {
+			t.Errorf("log %v", r.logs.All())
+		}
+	})
+}
+
+func TestStopGivesUpOnAFailingUpdate(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.markErr = errors.New("updates are forbidden")
+		r.start()
+		r.deliver(3*rowsPerProof, fakeRow{})
+		began := time.Now()
+		r.release()
+		r.worker.Finish(t.Context(), r.prover())
+		if time.Since(began) > time.Second || r.logs.FilterMessageSnippet("stopped before all delivered rows were marked").Len() != 1 {
+			t.Errorf("stopped after %s with log %v", time.Since(began), r.logs.All())
+		}
+	})
+}
+
+func TestValidateRefusesOnlyAnInvalidAssignment(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		invalid := fault.Config(fault.CodeConfig, "", nil, "unknown column")
+		for _, c := range []struct {
+			openErr, markerErr, want error
+			conclusive               bool
+		}{
+			{conclusive: true},
+			{markerErr: invalid, want: invalid, conclusive: true},
+			{markerErr: fault.Config(fault.CodeGrantMissing, "", nil, "denied")},
+			{markerErr: source.ErrLockTimeout},
+			{openErr: errors.New("connection refused")},
+			{openErr: fault.Config(fault.CodeConfig, "", nil, "wrong password")},
+		} {
+			r.openErr, r.markerErr = c.openErr, c.markerErr
+			if conclusive, err := r.worker.Validate(t.Context()); conclusive != c.conclusive || !errors.Is(err, c.want) {
+				t.Errorf("%+v: got %t, %v", c, conclusive, err)
+			}
+		}
+	})
+}

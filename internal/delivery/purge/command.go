@@ -1,0 +1,154 @@
+package purge
+
+import (
+	"context"
+	"fmt"
+	"math/big"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
+)
+
+// CommandOptions holds the options of Command, which sets Select and OnceParked itself.
+type CommandOptions struct {
+	Options
+	Table  *config.Table // the only table to purge, or nil for all
+	Reason string        // for the audit log
+}
+
+// Command deletes the old rows that are proven delivered. It needs no lease. After an error, the results say what was
+// deleted until then.
+func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.Logger) ([]*TableResult, error) {
+	if err := c.RefuseFilter("outboxd purge"); err != nil {
+		return nil, err
+	}
+	prover, err := proof.ForCommand(c, log)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = prover.Close() }()
+	if !o.Boundary.IsZero() {
+		if o.OnceParked, err = eventsOnceParked(ctx, c); err != nil {
+			return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		}
+	}
+	selected := 0
+	o.Select = func(t *source.Table) (bool, error) {
+		if o.Table != nil && !namesTable(*o.Table, t, c.Source.MySQL()) {
+			return false, nil
+		}
+		if selected++; selected > 1 && o.Table != nil {
+			return false, fault.Config(fault.CodeConfig, "Write each table of OUTBOXD_TABLES with its schema.", nil, "--table %s matches more than one table", o.Table)
+		}
+		return true, validateBoundary(c, o.Boundary, t)
+	}
+	if !o.DryRun { // the audit line has the result, so a purge that is killed leaves only this
+		log.Info("purge started", zap.String("actor", command.Actor()), zap.String("options", describePurgeOptions(o)), zap.String("reason", o.Reason))
+	}
+	results, err := Run(ctx, NewConnector(c, prover, log), o.Options)
+	if !o.DryRun && (err == nil || Changed(results)) {
+		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
+	}
+	if ctx.Err() != nil && err != nil {
+		return results, &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Found: "the purge was interrupted; only delivered rows were deleted",
+			Fix: "Run the command again to delete the rest."}
+	}
+	return results, command.Unreachable(err, "the purge did not finish; only delivered rows were deleted",
+		"Fix the cause, or check that the database and the brokers are reachable. Then run the command again.")
+}
+
+// namesTable reports whether an entry of OUTBOXD_TABLES refers to t. MySQL may report a name in lower case.
+func namesTable(entry config.Table, t *source.Table, mysql bool) bool {
+	same := func(written, actual string) bool {
+		return written == actual || mysql && strings.ToLower(written) == actual
+	}
+	return same(entry.Name, t.Name) && (entry.Schema == "" || same(entry.Schema, t.Schema))
+}
+
+// validateBoundary rejects an id that cannot be compared with the table's.
+func validateBoundary(c *config.Config, b Boundary, t *source.Table) error {
+	if b.FromID == "" {
+		return nil
+	}
+	id, _, err := components.IDColumns(c)(t)
+	if err != nil {
+		return err
+	}
+	if _, integer := new(big.Int).SetString(b.FromID, 10); !integer && t.Column(id) >= 0 && t.Columns[t.Column(id)].Kind == source.Number {
+		return fault.Config(fault.CodeConfig, "Pass the id of the first row that was left to this connector.", nil, "--from-id %.64q is not an integer, but the ids of %s are", b.FromID, t)
+	}
+	return nil
+}
+
+// eventsOnceParked returns the connector's events in the dead-letter topic, by table.
+func eventsOnceParked(ctx context.Context, c *config.Config) (map[string]*source.IDSet, error) {
+	events := map[string]*source.IDSet{}
+	if c.Sink != "kafka" {
+		return events, nil
+	}
+	err := components.NewDeadLetters(c).AllEvents(ctx, func(table string, id []byte) {
+		if events[table] == nil {
+			events[table] = &source.IDSet{}
+		}
+		events[table].Add(id)
+	})
+	if fault.Is(err, fault.CodeGrantMissing) && !components.MayPark(c) { // a connector that never parks has no ACL for the topic
+		return events, nil
+	}
+	return events, err
+}
+
+// Changed reports whether the results include a deleted row or a dropped partition.
+func Changed(results []*TableResult) bool {
+	for _, r := range results {
+		if r.Deleted > 0 || len(droppedPartitions(r)) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func droppedPartitions(r *TableResult) (names []string) {
+	for _, p := range r.Partitions {
+		if p.Dropped {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+func describePurgeOptions(o CommandOptions) string {
+	text := fmt.Sprintf("rows older than %s", o.OlderThan)
+	if since := o.Boundary.Since; !since.IsZero() {
+		text += ", unverified rows since " + since.UTC().Format("2006-01-02T15:04:05Z")
+	}
+	if o.Boundary.FromID != "" {
+		text += ", unverified rows from id " + o.Boundary.FromID
+	}
+	if o.ArchiveTo != "" {
+		text += ", archive " + o.ArchiveTo
+	}
+	return text
+}
+
+func describePurgeResults(results []*TableResult, err error) string {
+	var parts []string
+	for _, r := range results {
+		part := fmt.Sprintf("%s: %d deleted, %d kept", r.Table, r.Deleted, r.Kept.Total())
+		if dropped := droppedPartitions(r); len(dropped) > 0 {
+			part += ", dropped " + strings.Join(dropped, " ")
+		}
+		parts = append(parts, part)
+	}
+	if err != nil {
+		parts = append(parts, "unfinished")
+	}
+	return strings.Join(parts, "; ")
+}

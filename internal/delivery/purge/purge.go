@@ -1,0 +1,172 @@
+// Package purge deletes outbox rows that are old and proven delivered.
+//
+// It lists a window of candidates, has package proof determine their status, and deletes the delivered ones by key in
+// small transactions. The listing must precede the proof. No state is kept outside the tables, so a purge can be killed
+// and repeated, and several can run at once. [Run] is the command and [Worker] is OUTBOXD_PURGE_AFTER.
+package purge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// DefaultBatchSize is the number of rows that one transaction deletes.
+	DefaultBatchSize = 500
+	// MaxBatchSize keeps a statement within the servers' limits and its locks brief.
+	MaxBatchSize = 10_000
+
+	pageSize = 5000
+	// lockAttempts is how often a statement is tried before its lock timeout is reported.
+	lockAttempts = 3
+	lockPause    = 250 * time.Millisecond
+)
+
+// Reason says why an old row was kept. It is a proof.Status, a source.Candidate.Doubt, or one of the constants.
+type Reason string
+
+// The reasons that do not come from the proof or the source.
+const (
+	NoID   Reason = "no_id"  // the id is NULL, so the event cannot be identified
+	Locked Reason = "locked" // delivered, but another session had locked, changed or deleted the row
+)
+
+// Unverified is the only reason that a Boundary overrides.
+const Unverified = Reason(proof.Unverified)
+
+// Counts holds numbers of kept rows.
+type Counts map[Reason]int64
+
+// Total returns the sum of the counts.
+func (c Counts) Total() (n int64) {
+	for _, count := range c {
+		n += count
+	}
+	return n
+}
+
+func (c Counts) add(other Counts) {
+	for reason, n := range other {
+		c[reason] += n
+	}
+}
+
+// Evidence is the part of a *proof.Proof that purging uses.
+type Evidence interface {
+	Status(table string, id []byte, created time.Time) proof.Status
+	Covers(table string) bool
+	Recorded(table string) bool
+	Obstacle(table string) string
+	CheckMapping(*source.Table) error
+}
+
+// Connector gives access to the connector whose rows are purged.
+type Connector struct {
+	// Open opens a maintenance session.
+	Open func(ctx context.Context) (source.Maintenance, error)
+	// Prove is proof.Prover.Prove.
+	Prove func(ctx context.Context) (Evidence, error)
+	// Announce durably records that rows are being purged, so that recover does not blame the application for their
+	// absence. It is called before the first deletion.
+	Announce func(ctx context.Context) error
+}
+
+// reasonToKeep returns why a row must stay, or "" if it may be deleted.
+func reasonToKeep(status proof.Status, row *source.Candidate) Reason {
+	switch {
+	case row.ID == nil:
+		return NoID
+	case status != proof.Delivered && status != proof.Unverified:
+		return Reason(status)
+	case row.Doubt != "":
+		return Reason(row.Doubt)
+	case status == proof.Unverified:
+		return Unverified
+	}
+	return ""
+}
+
+// deletable removes the rows that must stay from rows, and counts them in kept.
+func deletable(rows []source.Candidate, kept Counts, reason func(*source.Candidate) Reason) []source.Candidate {
+	proven := rows[:0]
+	for i := range rows {
+		if r := reason(&rows[i]); r != "" {
+			kept[r]++
+		} else {
+			proven = append(proven, rows[i])
+		}
+	}
+	return proven
+}
+
+// newDeleter returns a table's Deleter, after checking that its rows can be listed by age.
+func newDeleter(ctx context.Context, table source.MaintainedTable, age time.Duration, archive string) (deleter source.Deleter, err error) {
+	err = retryLocks(ctx, table, func() (err error) {
+		if deleter, err = table.Deleter(ctx, archive); err == nil {
+			_, err = table.Candidates(ctx, source.CandidateQuery{OlderThan: age, Limit: 1})
+		}
+		return err
+	})
+	return deleter, err
+}
+
+// readWindow joins pages until enough returns true for the number of rows so far, or the scan is done.
+func readWindow(ctx context.Context, table source.MaintainedTable, q source.CandidateQuery, enough func(rows int) bool) (window source.CandidatePage, err error) {
+	q.Limit = pageSize
+	for {
+		var page source.CandidatePage
+		err = retryLocks(ctx, table, func() (err error) {
+			page, err = table.Candidates(ctx, q)
+			return err
+		})
+		if err != nil {
+			return window, err
+		}
+		page.Rows = append(window.Rows, page.Rows...)
+		if window, q.After = page, page.Next; window.Done || enough(len(window.Rows)) {
+			return window, nil
+		}
+	}
+}
+
+// deleteRows deletes rows in batches. After each batch it calls done with the numbers of rows deleted and left.
+func deleteRows(ctx context.Context, table source.MaintainedTable, deleter source.Deleter, rows []source.Candidate, batchSize int, done func(deleted, left int)) error {
+	for batch := range slices.Chunk(rows, batchSize) {
+		var deleted int
+		err := retryLocks(ctx, table, func() (err error) {
+			deleted, err = deleter.Delete(ctx, batch)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		done(deleted, max(0, len(batch)-deleted))
+	}
+	return nil
+}
+
+// retryLocks repeats a statement that gives way to a lock. The pause lets the statements that queued behind it run.
+func retryLocks(ctx context.Context, table source.MaintainedTable, statement func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := statement()
+		if !errors.Is(err, source.ErrLockTimeout) {
+			return err
+		}
+		if attempt == lockAttempts {
+			return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err,
+				Found: fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", table.Table(), lockAttempts),
+				Fix:   "No undelivered row was deleted. Purging can continue when that session's transaction has ended."}
+		}
+		if err := retry.Sleep(ctx, lockPause); err != nil {
+			return err
+		}
+	}
+}

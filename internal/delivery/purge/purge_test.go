@@ -1,0 +1,330 @@
+package purge
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
+)
+
+// fakeDB is a session with one table, and the proof for its rows. It fails the test if a row is deleted without a proof
+// that was made after the row was listed.
+type fakeDB struct {
+	source.MaintainedTable
+	t          *testing.T
+	rows       map[int]*fakeRow // by id
+	maxID      int
+	unrecorded bool
+	unordered  bool
+	deleteErr  error
+	mappingErr error
+	dropErrs   []error // of the next calls
+
+	announced               bool
+	listed, proofs, deletes int
+	drops                   []source.Digest
+	turns                   atomic.Int64 // orders a test's reads before a worker's next pass, for the race detector
+}
+
+type fakeRow struct {
+	status         proof.Status
+	doubt          string
+	created        time.Time
+	locks          int // number of deletions that leave the row
+	listed, proven bool
+}
+
+func newFakeDB(t *testing.T, statuses ...proof.Status) *fakeDB {
+	db := &fakeDB{t: t, rows: map[int]*fakeRow{}, maxID: len(statuses) + 20}
+	for i, status := range statuses {
+		db.rows[i+1] = &fakeRow{status: status}
+	}
+	return db
+}
+
+func (db *fakeDB) connector() Connector {
+	return Connector{
+		Open:     func(context.Context) (source.Maintenance, error) { return db, nil },
+		Announce: func(context.Context) error { db.announced = true; return nil },
+		Prove: func(context.Context) (Evidence, error) {
+			db.proofs++
+			for _, row := range db.rows {
+				row.proven = row.listed
+			}
+			return db, nil
+		},
+	}
+}
+
+func (db *fakeDB) ids() []int { return slices.Sorted(maps.Keys(db.rows)) }
+
+func (db *fakeDB) row(id []byte) *fakeRow {
+	n, _ := strconv.Atoi(string(id))
+	return db.rows[n]
+}
+
+func (db *fakeDB) Status(_ string, id []byte, _ time.Time) proof.Status    { return db.row(id).status }
+func (db *fakeDB) Covers(string) bool                                      { return true }
+func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
+func (db *fakeDB) Obstacle(string) string                                  { return "" }
+func (db *fakeDB) CheckMapping(*source.Table) error                        { return db.mappingErr }
+func (db *fakeDB) Tables() []source.MaintainedTable                        { return []source.MaintainedTable{db} }
+func (db *fakeDB) Close()                                                  {}
+func (db *fakeDB) Table() *source.Table                                    { return &source.Table{Name: "outbox"} }
+func (db *fakeDB) Deleter(context.Context, string) (source.Deleter, error) { return db, nil }
+
+func (db *fakeDB) Candidates(_ context.Context, q source.CandidateQuery) (source.CandidatePage, error) {
+	db.turns.Add(1)
+	after, _ := strconv.Atoi(q.After)
+	page := source.CandidatePage{Next: q.After}
+	for id := after + 1; id <= db.maxID; id++ {
+		row := db.rows[id]
+		if row == nil {
+			continue
+		}
+		young := q.OlderThan > 0 && time.Since(row.created) < q.OlderThan
+		if young && q.StopAtYoung && !db.unordered {
+			break
+		}
+		if young {
+			continue
+		}
+		if len(page.Rows) == q.Limit {
+			return page, nil
+		}
+		db.listed++
+		row.listed, page.Next = true, strconv.Itoa(id)
+		page.Rows = append(page.Rows, source.Candidate{ID: []byte(page.Next), Created: row.created, Doubt: row.doubt, Fingerprint: uint64(id)})
+	}
+	page.Done, page.Resumable = true, !db.unordered
+	return page, nil
+}
+
+func (db *fakeDB) Delete(_ context.Context, rows []source.Candidate) (deleted int, err error) {
+	if db.deletes++; db.deleteErr != nil {
+		return 0, db.deleteErr
+	}
+	for _, c := range rows {
+		row := db.row(c.ID)
+		if !row.proven || !db.announced {
+			db.t.Errorf("row %s is deleted before it is proven or the purge is announced", c.ID)
+		}
+		if row.locks--; row.locks < 0 {
+			delete(db.rows, int(c.Fingerprint))
+			deleted++
+		}
+	}
+	return deleted, nil
+}
+
+func (db *fakeDB) Partitions(context.Context, time.Duration) ([]source.Partition, error) {
+	return []source.Partition{{Name: "all"}}, nil
+}
+
+func (db *fakeDB) DropPartition(_ context.Context, _ source.Partition, proven source.Digest) (err error) {
+	if db.drops = append(db.drops, proven); len(db.dropErrs) > 0 {
+		err, db.dropErrs = db.dropErrs[0], db.dropErrs[1:]
+	}
+	return err
+}
+
+func (db *fakeDB) run(o Options) (TableResult, error) {
+	o.BatchSize, o.Select, o.Progress = DefaultBatchSize, func(*source.Table) (bool, error) { return true, nil }, func(string, int64) {}
+	results, err := Run(db.t.Context(), db.connector(), o)
+	return *results[0], err
+}
+
+func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, proof.Unverified, proof.Unverified, proof.Unverified, proof.Unverified, proof.Pending, proof.Parked, proof.Skipped, proof.LeftOut, proof.Gap)
+	db.unrecorded, db.rows[3].doubt = true, source.DoubtAttached
+	if _, err := db.run(Options{}); !fault.Is(err, fault.CodeDecisionNeeded) || db.announced {
+		t.Fatalf("without a boundary: %v", err)
+	}
+	var dropped source.IDSet
+	dropped.Add([]byte("4"))
+	o := Options{DryRun: true, Boundary: Boundary{FromID: "2"}, OnceParked: map[string]*source.IDSet{"outbox": &dropped}}
+	want := Counts{"unverified": 1, "attached": 1, "pending": 1, "parked": 1, "skipped": 2, "left_out": 1, "gap": 1}
+	for _, o.DryRun = range []bool{true, false} {
+		got, err := db.run(o)
+		if err != nil || got.Deleted != 1 || !maps.Equal(got.Kept, want) || db.announced == o.DryRun || (db.rows[2] != nil) != o.DryRun {
+			t.Errorf("dry run %t: %+v, %v; rows %v", o.DryRun, got, err, db.ids())
+		}
+	}
+}
+
+func TestBoundaryIncludes(t *testing.T) {
+	t.Parallel()
+	noon := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	for _, c := range []struct {
+		Boundary
+		id      string
+		created time.Time
+		want    bool
+	}{
+		{Boundary{}, "1", noon, false},
+		{Boundary{Since: noon}, "1", noon, true},
+		{Boundary{Since: noon}, "1", noon.Add(-1), false},
+		{Boundary{Since: noon}, "1", time.Time{}, false},
+		{Boundary{Since: noon, FromID: "2"}, "1", noon, false},
+		{Boundary{FromID: "10"}, "9", noon, false},
+		{Boundary{FromID: "10"}, "18446744073709551615", noon, true},
+		{Boundary{FromID: "order-10"}, "order-9", noon, false},
+		{Boundary{FromID: "0B-0"}, "0a-0", noon, false},
+		{Boundary{FromID: "0B-0"}, "0b-0", noon, true},
+		{Boundary{FromID: "0b-0"}, "0c-0", noon, true},
+		{Boundary{FromID: "0x80ff"}, "\x81\x00", noon, true},
+		{Boundary{FromID: "0x80ff"}, "\x80\xfe", noon, false},
+	} {
+		if got := c.includes(&source.Candidate{ID: []byte(c.id), Created: c.created}); got != c.want {
+			t.Errorf("%+v includes %q at %v: %t", c.Boundary, c.id, c.created, got)
+		}
+	}
+}
+
+func TestEachWindowHasItsOwnProof(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, slices.Repeat([]proof.Status{proof.Delivered}, commandWindow+1)...)
+	if got, err := db.run(Options{}); err != nil || got.Deleted != commandWindow+1 || db.proofs != 2 {
+		t.Errorf("%+v, %v, after %d proofs", got, err, db.proofs)
+	}
+}
+
+func TestLockTimeoutIsReported(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Delivered)
+		db.deleteErr = source.ErrLockTimeout
+		if _, err := db.run(Options{}); !fault.Is(err, fault.CodeNotReached) || db.deletes != lockAttempts {
+			t.Errorf("%v after %d attempts", err, db.deletes)
+		}
+	})
+}
+
+func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
+	t.Parallel()
+	full := source.Digest{Rows: 2, Sum: 3}
+	for name, c := range map[string]struct {
+		second   proof.Status
+		archive  string
+		dropErrs []error
+		drops    []source.Digest
+		dropped  bool
+		deleted  int64
+	}{
+		"proven":            {proof.Delivered, "", nil, []source.Digest{full}, true, 2},
+		"unproven":          {proof.Pending, "", nil, nil, false, 1},
+		"archive":           {proof.Delivered, "archive", nil, []source.Digest{{}}, true, 2},
+		"archive, unproven": {proof.Parked, "archive", nil, nil, false, 1},
+		"changed":           {proof.Delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
+		"too large":         {proof.Delivered, "", slices.Repeat([]error{source.ErrLockTimeout}, 3), []source.Digest{full, full, full, {}}, true, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			db := newFakeDB(t, proof.Delivered, c.second)
+			db.dropErrs = c.dropErrs
+			got, err := db.run(Options{DropPartitions: true, ArchiveTo: c.archive})
+			if err != nil || got.Partitions[0].Dropped != c.dropped || got.Deleted != c.deleted || got.Kept.Total() != 2-c.deleted || !slices.Equal(db.drops, c.drops) {
+				t.Errorf("%s: %+v, %v; drops %v", name, got, err, db.drops)
+			}
+		})
+	}
+}
+
+// workerTest runs a Worker on a fake clock. The test reads the fake only after runFor.
+type workerTest struct {
+	db               *fakeDB
+	logs             *observer.ObservedLogs
+	kept             Counts
+	purged, failures int
+}
+
+func startWorker(t *testing.T, db *fakeDB, age time.Duration) *workerTest {
+	core, logs := observer.New(zap.InfoLevel)
+	w := &workerTest{db: db, logs: logs}
+	worker := NewWorker(db.connector(), age, Hooks{
+		Purged: func(_ string, n int) { w.purged += n }, Kept: func(_ string, kept Counts) { w.kept = kept },
+		Failed: func() { w.failures++ }, Succeeded: func() {},
+	}, zap.New(core))
+	go worker.Run(t.Context())
+	w.runFor(0)
+	return w
+}
+
+func (w *workerTest) runFor(d time.Duration) {
+	w.db.turns.Add(1)
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func TestWorkerFollowsTheTailAndSweeps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Parked, proof.Unverified, proof.Delivered)
+		db.rows[10] = &fakeRow{status: proof.Delivered, created: time.Now().Add(-55 * time.Minute)}
+		db.rows[11] = &fakeRow{status: proof.Delivered, created: db.rows[10].created, locks: 1}
+		db.rows[12] = &fakeRow{status: proof.Delivered, created: time.Now().Add(24 * time.Hour)}
+		db.rows[13] = &fakeRow{status: proof.Delivered, created: db.rows[10].created}
+		w := startWorker(t, db, time.Hour)
+		if !slices.Equal(db.ids(), []int{1, 2, 10, 11, 12, 13}) || !maps.Equal(w.kept, Counts{"parked": 1, "unverified": 1}) {
+			t.Fatalf("at first: rows %v, kept %v", db.ids(), w.kept)
+		}
+		listed, proofs := db.listed, db.proofs
+		if w.runFor(4 * time.Minute); db.listed != listed || db.proofs != proofs {
+			t.Errorf("kept rows were read again: %d rows, %d proofs", db.listed-listed, db.proofs-proofs)
+		}
+		if w.runFor(2 * time.Minute); !slices.Equal(db.ids(), []int{1, 2, 12, 13}) {
+			t.Errorf("after rows have grown old: %v", db.ids())
+		}
+		if w.runFor(time.Hour); !slices.Equal(db.ids(), []int{1, 2, 12}) || w.purged != 4 || w.logs.Len() != 1 {
+			t.Errorf("after a sweep: rows %v, %d purged, log %v", db.ids(), w.purged, w.logs.All())
+		}
+	})
+}
+
+func TestWorkerRereadsUnorderedTable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Delivered, proof.Skipped, proof.Delivered)
+		db.unordered, db.rows[1].created = true, time.Now()
+		w := startWorker(t, db, 2*time.Second)
+		if w.runFor(3 * time.Second); !slices.Equal(db.ids(), []int{2}) || !maps.Equal(w.kept, Counts{"skipped": 1}) {
+			t.Errorf("rows %v, kept %v", db.ids(), w.kept)
+		}
+	})
+}
+
+func TestWorkerKeepsRowsProvenUnderAnotherMapping(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Delivered)
+		db.mappingErr = errors.New("the row id has changed")
+		w := startWorker(t, db, 0)
+		if w.runFor(time.Minute); !slices.Equal(db.ids(), []int{1}) || w.failures == 0 {
+			t.Errorf("rows %v, %d failures", db.ids(), w.failures)
+		}
+	})
+}
+
+func TestWorkerBacksOffAndLogsOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Delivered)
+		db.deleteErr = errors.New("connection reset")
+		w := startWorker(t, db, 0)
+		if w.runFor(5 * time.Minute); w.failures < 5 || w.failures > 30 || w.logs.Len() != 1 {
+			t.Errorf("%d failures, log %v", w.failures, w.logs.All())
+		}
+	})
+}

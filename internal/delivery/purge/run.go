@@ -1,0 +1,294 @@
+package purge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
+)
+
+// commandWindow is the number of rows that one proof serves. It is large because a proof waits for a checkpoint or
+// scans the log, and it bounds the memory of a run at about 40 MB.
+const commandWindow = 100_000
+
+// Options holds the options of Run.
+type Options struct {
+	OlderThan      time.Duration
+	ArchiveTo      string // table that receives the deleted rows, or ""
+	DropPartitions bool
+	BatchSize      int
+	DryRun         bool
+	Boundary       Boundary
+
+	// Select reports whether to purge a table. An error ends the run before anything is changed.
+	Select func(*source.Table) (bool, error)
+	// OnceParked holds, by table, the events in the dead-letter topic. Before the ledger existed, a dropped event left
+	// no other trace, so Boundary does not apply to these.
+	OnceParked map[string]*source.IDSet
+	// Progress is called with the number of rows that have been handled in some step.
+	Progress func(step string, rows int64)
+}
+
+// TableResult is the outcome for one table. In a dry run it says what would happen.
+type TableResult struct {
+	Table      string            `json:"table"`
+	Deleted    int64             `json:"deleted"` // includes the rows of dropped partitions
+	Kept       Counts            `json:"kept"`    // only rows that are old enough
+	Note       string            `json:"note,omitempty"`
+	Partitions []PartitionResult `json:"partitions,omitempty"`
+}
+
+// PartitionResult says whether a partition was dropped, and if not, why.
+type PartitionResult struct {
+	Name    string `json:"name"`
+	Dropped bool   `json:"dropped"`
+	Reason  string `json:"reason,omitempty"`
+}
+
+// Run purges the selected tables once. After an error, the results say what was done until then.
+func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
+	session, err := c.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close()
+	r := &run{Options: o, connector: c}
+	if err := r.prepare(ctx, session); err != nil {
+		return nil, err
+	}
+	var results []*TableResult
+	for _, t := range r.tables {
+		results = append(results, &t.result)
+		if err := r.purgeTable(ctx, t); err != nil {
+			return results, err
+		}
+	}
+	return results, r.validate(ctx)
+}
+
+// run is one call of Run.
+type run struct {
+	Options
+	connector Connector
+	tables    []*target
+
+	validated, announced bool
+	listed, deleted      int64 // in all tables
+}
+
+// target is a table that a run purges.
+type target struct {
+	source.MaintainedTable
+	deleter source.Deleter
+	result  TableResult
+}
+
+// prepare selects the tables and checks the privileges for all of them.
+func (r *run) prepare(ctx context.Context, session source.Maintenance) error {
+	for _, table := range session.Tables() {
+		selected, err := r.Select(table.Table())
+		if err != nil {
+			return err
+		}
+		if !selected {
+			continue
+		}
+		t := &target{MaintainedTable: table, result: TableResult{Table: table.Table().String(), Kept: Counts{}}}
+		if t.deleter, err = newDeleter(ctx, table, r.OlderThan, r.ArchiveTo); err != nil {
+			return err
+		}
+		r.tables = append(r.tables, t)
+	}
+	return nil
+}
+
+// prove returns a proof for the rows listed so far. It fails if any selected table needs a boundary.
+func (r *run) prove(ctx context.Context) (Evidence, error) {
+	evidence, err := r.connector.Prove(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range r.tables {
+		if err := evidence.CheckMapping(t.Table()); err != nil {
+			return nil, err
+		}
+		if name := t.result.Table; evidence.Covers(name) && !evidence.Recorded(name) && r.Boundary.IsZero() {
+			return nil, fault.Config(fault.CodeDecisionNeeded,
+				"Pass --since TIME or --from-id ID to state that every row from there on was left to this connector, with no gap since. Older rows are kept. `outboxd verify` with the same flag checks that statement while Kafka still has the records.",
+				nil, "the checkpoint does not record which rows of %s were left unpublished, so none is proven delivered; nothing was deleted", name)
+		}
+	}
+	r.validated, r.announced = true, false
+	return evidence, nil
+}
+
+// validate reports an unusable checkpoint even if no row has needed a proof.
+func (r *run) validate(ctx context.Context) (err error) {
+	if !r.validated {
+		_, err = r.prove(ctx)
+	}
+	return err
+}
+
+// announce precedes every change. It is repeated after each proof, so the stored time follows every deleted event's delivery.
+func (r *run) announce(ctx context.Context) error {
+	if r.announced {
+		return nil
+	}
+	if err := r.validate(ctx); err != nil {
+		return err
+	}
+	if err := r.connector.Announce(ctx); err != nil {
+		return err
+	}
+	r.announced = true
+	return nil
+}
+
+// scan passes the old, proven rows of a partition, or of the table if that is "", to take. It counts the others in kept.
+func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts, take func([]source.Candidate) error) error {
+	q := source.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
+	for done := false; !done; {
+		window, err := readWindow(ctx, t, q, func(rows int) bool {
+			r.Progress("old rows found", r.listed+int64(rows))
+			return rows >= commandWindow
+		})
+		if err != nil {
+			return err
+		}
+		q.After, done = window.Next, window.Done
+		if r.listed += int64(len(window.Rows)); len(window.Rows) == 0 {
+			continue
+		}
+		evidence, err := r.prove(ctx)
+		if err != nil {
+			return err
+		}
+		if obstacle := evidence.Obstacle(t.result.Table); obstacle != "" {
+			t.result.Note = obstacle
+		}
+		proven := deletable(window.Rows, kept, func(row *source.Candidate) Reason { return r.reasonToKeep(evidence, t.result.Table, row) })
+		if err := take(proven); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidate) Reason {
+	reason := reasonToKeep(evidence.Status(table, row.ID, row.Created), row)
+	switch {
+	case reason != Unverified || !r.Boundary.includes(row):
+		return reason
+	case r.OnceParked[table] != nil && r.OnceParked[table].Contains(row.ID):
+		return Reason(proof.Skipped)
+	}
+	return ""
+}
+
+func (r *run) purgeTable(ctx context.Context, t *target) error {
+	var partitions []source.Partition
+	if r.DropPartitions {
+		err := retryLocks(ctx, t, func() (err error) {
+			partitions, err = t.Partitions(ctx, r.OlderThan)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if len(partitions) == 0 {
+			t.result.Note = "the table is not partitioned, so --drop-partitions has no effect"
+		}
+	}
+	if len(partitions) == 0 {
+		_, err := r.purgeRows(ctx, t, "")
+		return err
+	}
+	for _, p := range partitions {
+		reason, err := r.purgePartition(ctx, t, p)
+		if err != nil {
+			return fmt.Errorf("partition %s: %w", p.Name, err)
+		}
+		t.result.Partitions = append(t.result.Partitions, PartitionResult{Name: p.Name, Dropped: reason == "", Reason: reason})
+	}
+	return nil
+}
+
+// purgeRows deletes the proven rows of a partition, or of the table if that is "". It returns how many old rows remain.
+func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remaining int64, err error) {
+	kept := Counts{}
+	err = r.scan(ctx, t, partition, kept, func(rows []source.Candidate) error {
+		if r.DryRun || len(rows) == 0 {
+			t.result.Deleted += int64(len(rows))
+			return nil
+		}
+		if err := r.announce(ctx); err != nil {
+			return err
+		}
+		return deleteRows(ctx, t, t.deleter, rows, r.BatchSize, func(deleted, left int) {
+			t.result.Deleted += int64(deleted)
+			r.deleted += int64(deleted)
+			if left > 0 {
+				kept[Locked] += int64(left)
+			}
+			r.Progress("rows deleted", r.deleted)
+		})
+	})
+	t.result.Kept.add(kept)
+	return kept.Total(), err
+}
+
+// purgePartition drops a partition, or else deletes its proven rows and returns why it was kept.
+func (r *run) purgePartition(ctx context.Context, t *target, p source.Partition) (reason string, err error) {
+	// A row reaches the archive only in the transaction that deletes it, so a partition with rows is not dropped then.
+	if p.Keep == "" && r.ArchiveTo == "" {
+		var proven source.Digest
+		kept := Counts{}
+		err := r.scan(ctx, t, p.Name, kept, func(rows []source.Candidate) error {
+			for _, row := range rows {
+				proven.Add(row)
+			}
+			return nil
+		})
+		if err != nil {
+			return "", err
+		}
+		if len(kept) == 0 {
+			// A large partition cannot be checked within the time limit of the lock. It is emptied first.
+			if reason, err := r.drop(ctx, t, p, proven); reason == "" || proven.Rows == 0 {
+				return reason, err
+			}
+		}
+	}
+	remaining, err := r.purgeRows(ctx, t, p.Name)
+	switch {
+	case err != nil || p.Keep != "":
+		return p.Keep, err
+	case remaining > 0:
+		return "it holds rows that must be kept", nil
+	}
+	return r.drop(ctx, t, p, source.Digest{})
+}
+
+// drop drops a partition that holds exactly the proven rows, or returns why it did not.
+func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven source.Digest) (reason string, err error) {
+	if !r.DryRun {
+		if err := r.announce(ctx); err != nil {
+			return "", err
+		}
+		err = retryLocks(ctx, t, func() error { return t.DropPartition(ctx, p, proven) })
+	}
+	switch {
+	case errors.Is(err, source.ErrLockTimeout):
+		return "another session was using the table; run the command again", nil
+	case errors.Is(err, source.ErrPartitionChanged):
+		return "it holds rows that are too young, or that changed after they were proven", nil
+	case err == nil:
+		t.result.Deleted += proven.Rows
+	}
+	return "", err
+}

@@ -1,0 +1,265 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+)
+
+// Options holds the options of Run.
+type Options struct {
+	Since        time.Time // see Rules
+	AllMissing   bool      // see Rules
+	AcceptGap    string    // the operator's reason for proceeding although events may be lost
+	AllowReorder bool
+	NewServer    bool // the checkpoint is another server's because the database was moved
+	DryRun       bool
+	Reason       string // for the audit log
+	Dir          string // for temporary files; by default the system's
+
+	// Confirm is called with the plan before anything is changed. An error ends the recovery.
+	Confirm  func(*Report) error
+	Progress func(what string, done, total int64)
+	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
+	// delivered events to progress.
+	Publish func(ctx context.Context, from source.Source, store components.Store, progress func(delivered int64)) error
+}
+
+// Report describes a recovery: first its plan, and then its result too.
+type Report struct {
+	Name   string `json:"name"`
+	DryRun bool   `json:"dryRun"`
+	Needed bool   `json:"needed"` // false if the connector can continue without a gap
+	Cause  string `json:"cause,omitempty"`
+
+	CheckpointAt time.Time        `json:"checkpointSavedAt,omitzero"`
+	Rows         Counts           `json:"rows"`
+	Overtaken    compare.Examples `json:"overtaken"`
+	Doubts       []string         `json:"doubts,omitempty"`  // why the gap may not be filled completely
+	Changes      []string         `json:"changes,omitempty"` // to objects on the server
+
+	Published int64           `json:"published"`
+	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
+	Parked    int             `json:"parkedEntries"`
+	Position  source.Position `json:"position,omitempty"` // where run continues
+}
+
+// Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
+// it had a plan.
+func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *Report, err error) {
+	if c.Sink != "kafka" {
+		return nil, fault.Config(fault.CodeConfig, "Use `outboxd checkpoint set`, or `outboxd checkpoint delete` and OUTBOXD_START=snapshot.", nil,
+			"recover compares the table with Kafka, but the sink is %s", c.Sink)
+	}
+	mappings := &components.Mappings{}
+	db, err := components.NewSource(c, c.Source.Login, mappings.Collector(c), log)
+	if err != nil {
+		return nil, err
+	}
+	r := &recoverer{Options: o, cfg: c, log: log, source: db, mappings: mappings, store: components.NewStore(c, log), result: &Report{Name: c.Name, DryRun: o.DryRun}}
+	defer func() { err = errors.Join(err, r.store.Close()) }()
+	var ok bool
+	if r.db, ok = db.(Database); !ok {
+		return nil, fmt.Errorf("recover: source %s cannot be recovered", c.Source.Scheme)
+	}
+	return r.run(ctx)
+}
+
+// recoverer is one attempt of Run.
+type recoverer struct {
+	Options
+	cfg      *config.Config
+	log      *zap.Logger
+	source   components.Database
+	db       Database // the same source
+	mappings *components.Mappings
+	store    components.Store
+	result   *Report
+
+	diagnosis
+}
+
+func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
+	// An open transaction hides the checkpoint until the lease allows ending it.
+	if _, err := command.LoadCommitted(ctx, r.store); r.DryRun || !errors.Is(err, checkpoint.ErrOpen) {
+		if err := r.diagnose(ctx); err != nil {
+			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+		if !r.result.Needed {
+			return r.result, nil
+		}
+	}
+	var lease source.Lease
+	if !r.DryRun {
+		if lease, err = command.AcquireLease(ctx, r.db, command.LeasePatience); err != nil {
+			return nil, err
+		}
+		defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
+		if err := r.fence(ctx); err != nil {
+			return nil, err
+		}
+		if err := r.diagnose(ctx); err != nil {
+			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+		if !r.result.Needed {
+			return r.result, nil
+		}
+	}
+	g, err := r.findGap(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer g.plan.Close()
+	if err := r.review(ctx, g); err != nil || r.DryRun {
+		return r.result, err
+	}
+	if err := r.Confirm(r.result); err != nil {
+		return nil, err
+	}
+	return r.result, r.execute(ctx, lease, g)
+}
+
+// fence ends the transaction of a previous producer, so that the topics and the checkpoint are final.
+func (r *recoverer) fence(ctx context.Context) error {
+	if r.cfg.Delivery != config.ExactlyOnce {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	s, err := kafka.Open(ctx, components.Kafka(r.cfg), r.log.Named("kafka"))
+	if err != nil {
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	return s.Close(ctx)
+}
+
+// execute saves the intent, replaces the position and publishes the gap.
+func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (err error) {
+	intent, before := g.selector.Intent, r.stored.String()
+	g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
+	c := r.stored.Checkpoint
+	r.ledger.Remap(r.mappings.Current(), len(c.Parked) > 0)
+	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
+	save := func(at source.Position) error {
+		if !lease.Valid() {
+			return Interrupted(errors.New("the lease was lost"))
+		}
+		c.Position, c.SavedAt = at, time.Now().UTC()
+		return command.Unreachable(r.store.Save(ctx, c), "the checkpoint could not be saved", command.BrokersFix)
+	}
+	if err := save(intent.Position()); err != nil {
+		return err
+	}
+	total := g.selector.Counts.FromTable + g.selector.Counts.FromLog
+	command.Audit(r.log, "recover", r.cfg.Name+" in "+r.cfg.Checkpoint.String(), before, fmt.Sprintf("a new position and %d missing events", total), r.auditReason())
+
+	from, err := r.newSource(lease, g)
+	if err != nil {
+		return err
+	}
+	if from.Replaced {
+		if intent.Start, err = r.restart(ctx, g.needsOwner); err == nil {
+			err = save(intent.Position())
+		}
+		if err == nil && g.tied {
+			err = from.CheckOrder(ctx, intent.Start)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	err = r.Publish(ctx, from, r.store, func(delivered int64) {
+		r.result.Published = delivered
+		r.Progress("published", delivered, max(total, delivered))
+	})
+	if err != nil {
+		return err
+	}
+	r.result.Vanished = max(0, g.selector.Counts.FromTable-from.Planned())
+
+	// After a crash here the position is usable, and the next recovery finds nothing missing in the gaps.
+	if c, err = command.LoadCheckpoint(ctx, r.store, r.cfg); err != nil {
+		return err
+	}
+	r.result.Position, r.result.Parked = c.Position, len(c.Parked)
+	if c.Ledger, err = r.closeGaps(ctx, c); err != nil {
+		return err
+	}
+	if err := save(c.Position); err != nil || r.result.Vanished == 0 || r.AcceptGap != "" {
+		return err
+	}
+	return &fault.Error{Code: fault.CodeVerifyDiffers, Exit: fault.ExitFailure,
+		Found: fmt.Sprintf("the recovery finished, but %d of the missing rows were deleted before they could be published", r.result.Vanished),
+		Fix:   "Those events are not in Kafka; insert them again from a backup or from the application's data. `outboxd run` continues from the new position."}
+}
+
+func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
+	router, err := components.NewRouter(r.cfg)
+	if err != nil {
+		return nil, err
+	}
+	replaced := g.selector.Intent.Start == ""
+	return &Source{
+		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route, Selects: router.Selects,
+		ReadTables: replaced || g.selector.Counts.FromTable > 0, Replaced: replaced, LastTx: g.lastTx,
+	}, nil
+}
+
+// restart replaces the objects on the server and returns the new position.
+func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Position, error) {
+	if needsOwner {
+		owner, err := components.NewSource(r.cfg, components.MaintenanceLogin(r.cfg), nil, r.log)
+		if pg, ok := owner.(*postgres.Source); ok && err == nil {
+			err = pg.RepairPublication(ctx)
+		}
+		if err != nil {
+			return "", command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+	}
+	at, err := r.db.Restart(ctx)
+	return at, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+}
+
+// closeGaps returns the ledger of c after the recovery.
+func (r *recoverer) closeGaps(ctx context.Context, c checkpoint.Checkpoint) (string, error) {
+	l, err := ledger.Parse(c.Ledger)
+	if err != nil {
+		return "", err
+	}
+	tables, err := r.db.Covered(ctx, c.Position)
+	CloseGaps(l, tables)
+	return l.EncodeFor(r.store), err
+}
+
+func (r *recoverer) auditReason() string {
+	reason := r.Reason
+	add := func(set bool, text string) {
+		if set && reason != "" {
+			reason += "; "
+		}
+		if set {
+			reason += text
+		}
+	}
+	add(r.AcceptGap != "", "accepted a gap: "+r.AcceptGap)
+	add(!r.Since.IsZero(), "--since "+r.Since.UTC().Format(time.RFC3339))
+	add(r.AllMissing, "--all-missing")
+	add(r.AllowReorder, "--allow-reorder")
+	add(r.NewServer, "--new-server")
+	return reason
+}

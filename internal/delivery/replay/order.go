@@ -1,0 +1,157 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/maphash"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
+)
+
+// The reasons for holding back a row that was itself delivered.
+const (
+	behindPending proof.Status = "behind_pending"
+	behindParked  proof.Status = "behind_parked"
+)
+
+// replayGuard keeps a replay from sending an undelivered event or overtaking one.
+type replayGuard struct {
+	proof        *proof.Proof
+	parked       map[string]bool          // by checkpoint.Parked.ID
+	afterPending map[string]*source.IDSet // by table: the rows that sort after a pending row of their key
+}
+
+// newGuard proves the rows of a view that is already fixed. where is an SQL condition that holds for all rows of the
+// aggregates of interest.
+func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, error) {
+	prover, err := proof.ForCommand(p.cfg, p.log)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = prover.Close() }() // the store was only read
+	g := &replayGuard{parked: map[string]bool{}, afterPending: map[string]*source.IDSet{}}
+	if g.proof, err = prover.Prove(ctx); err != nil {
+		return nil, err
+	}
+	for _, e := range g.proof.Checkpoint.Parked {
+		g.parked[e.ID] = true
+	}
+	if g.proof.PendingEvents == 0 {
+		return g, nil
+	}
+	// A pending row need not match the selectors, and only the server can sort it, so this takes a second listing.
+	rows, err := newReplayRouter(p.cfg)
+	if err != nil {
+		return nil, err
+	}
+	pending, read := replayKeys{}, int64(0)
+	return g, p.list(ctx, source.Listing{Where: where, Ordered: true}, func(l *source.Listed) error {
+		if read++; read%1000 == 0 {
+			p.Progress("finding pending rows", read, 0)
+		}
+		row, err := rows.route(l)
+		switch {
+		case err != nil:
+			return err
+		case !row.ordered() || g.proof.Obstacle(row.table.name) != "":
+		case g.proof.Status(row.table.name, row.id, row.Made) == proof.Pending:
+			pending.add(&row)
+		case pending.contains(&row):
+			if g.afterPending[row.table.name] == nil {
+				g.afterPending[row.table.name] = &source.IDSet{}
+			}
+			g.afterPending[row.table.name].Add(row.id)
+		}
+		return nil
+	})
+}
+
+// status returns the row's proof.Status, or behindPending or behindParked. The row must have its original topic.
+func (g *replayGuard) status(row *replayRow) proof.Status {
+	status := g.proof.Status(row.table.name, row.id, row.Made)
+	m, after := &row.message, g.afterPending[row.table.name]
+	switch {
+	case status != proof.Delivered && status != proof.Unverified:
+	case len(g.parked) > 0 && (g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")] || m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]):
+		return behindParked
+	case after != nil && after.Contains(row.id):
+		return behindPending
+	}
+	return status
+}
+
+// explain says why a row with that status is held back, and what to do.
+func (g *replayGuard) explain(row *replayRow, status proof.Status) string {
+	switch status {
+	case proof.Pending:
+		return cmp.Or(g.proof.Obstacle(row.table.name), "not delivered yet; the connector will publish them")
+	case proof.Parked:
+		return cmp.Or(g.proof.Obstacle(row.table.name), "in the dead-letter topic; see `outboxd parked list`")
+	case behindPending:
+		return "after a pending event of the same key; replay them once the connector has caught up"
+	case behindParked:
+		return "their aggregate or topic is parked; replay them after `outboxd parked release`"
+	case proof.Skipped:
+		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"
+	case proof.LeftOut:
+		return "left out at the first start, or older than a change of the row filter or row id; `outboxd recover` leaves them out too, so insert them again to publish them"
+	}
+	return "in a gap, so they may never have been published; `outboxd recover` publishes those that Kafka lacks"
+}
+
+// ordered reports whether the row may share its key with another, so that its order matters.
+func (r *replayRow) ordered() bool { return r.message.Key != nil && !r.table.keyedByID }
+
+// replayKeys is a set of the rows' keys, distinguished by table and topic. It holds 64-bit hashes; a collision can only
+// hold a row back or refuse a replay.
+type replayKeys map[uint64]struct{}
+
+var replayKeySeed = maphash.MakeSeed()
+
+func replayKey(r *replayRow) uint64 {
+	return maphash.Comparable(replayKeySeed, [...]string{r.table.name, r.message.Topic, string(r.message.Key)})
+}
+
+func (s replayKeys) add(r *replayRow) { s[replayKey(r)] = struct{}{} }
+
+func (s replayKeys) contains(r *replayRow) bool {
+	_, ok := s[replayKey(r)]
+	return ok
+}
+
+// maxTiedKeys bounds the memory for a table whose rows all have the same rank.
+const maxTiedKeys = 1_000_000
+
+// replayTies detects two rows of one key whose order is unknown.
+type replayTies struct {
+	table *replayTable
+	rank  int64
+	keys  replayKeys // of the rows with that rank
+}
+
+// add must be called in the order of the listing, while the row has its original topic.
+func (t *replayTies) add(row *replayRow) error {
+	if !row.ordered() {
+		return nil
+	}
+	if t.table != row.table || t.rank != row.Rank {
+		*t = replayTies{table: row.table, rank: row.Rank, keys: replayKeys{}}
+	}
+	var reason string
+	switch {
+	case t.keys.contains(row):
+		reason = fmt.Sprintf("event %q and another event of its aggregate have no known order", cmdline.EventID(row.id))
+	case len(t.keys) >= maxTiedKeys:
+		reason = fmt.Sprintf("more than %d of them have no known order", maxTiedKeys)
+	default:
+		t.keys.add(row)
+		return nil
+	}
+	return fault.Config(fault.CodeSnapshotOrder, "Nothing was sent. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or replay the events one at a time with --id.", nil,
+		"the rows of table %s cannot be replayed in order: %s", row.table.name, reason)
+}

@@ -1,0 +1,310 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/schemaregistry"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// replayPlan decides which rows are replayed and collects their records.
+type replayPlan struct {
+	Options
+	cfg      *config.Config
+	listed   *config.Config // cfg with only the selected tables
+	log      *zap.Logger
+	producer kafka.Config
+	marker   sink.Header
+
+	ids, aggregates requestedIDs
+	rows            *replayRouter
+	plainKeys       *transform.Router
+	encoder         components.EncodingRouter // only for selected rows, so that the others need no schema
+
+	guard   *replayGuard // set once the view of the rows is fixed
+	ties    replayTies
+	spool   replaySpool
+	targets map[string]replayTarget
+	report  Report
+}
+
+func newReplayPlan(c *config.Config, o Options, log *zap.Logger) (p *replayPlan, err error) {
+	now := time.Now().UTC().Truncate(time.Second)
+	p = &replayPlan{
+		Options: o, cfg: c, listed: c, log: log, producer: replayProducer(c),
+		marker: sink.Header{Name: compare.ReplayHeader, Value: []byte(now.Format(time.RFC3339))},
+		ids:    newRequestedIDs(o.IDs), aggregates: newRequestedIDs(o.Aggregates),
+		spool: replaySpool{dir: o.Dir}, targets: map[string]replayTarget{},
+		report: Report{DryRun: o.DryRun, StartedAt: now, Topics: map[string]int64{}, Held: []Held{}, NotFound: []string{}, NotSent: []string{}},
+	}
+	if o.Table != "" {
+		if p.listed, err = c.WithTable(o.Table); err != nil {
+			return nil, fault.Config(fault.CodeConfig, "Pass a name or an alias from OUTBOXD_TABLES.", nil, "replay: --table %v", err)
+		}
+	}
+	if p.rows, err = newReplayRouter(c); err != nil {
+		return nil, err
+	}
+	if p.encoder, err = components.NewEncodingRouter(c, schemaregistry.Options{EarlierVersions: true, Log: zap.NewNop()}); err != nil {
+		return nil, err
+	}
+	p.plainKeys, err = aggregateRouter(c)
+	return p, err
+}
+
+// build reads the selected rows and fills the spool and the report.
+func (p *replayPlan) build(ctx context.Context) error {
+	ofAggregates, err := p.aggregateCondition(ctx)
+	if err != nil {
+		return err
+	}
+	var read int64
+	what := source.Listing{Since: p.Since, Until: p.Until, IDs: p.IDs, Where: bothConditions(p.Where, ofAggregates), Ordered: true}
+	err = p.list(ctx, what, func(l *source.Listed) (err error) {
+		if read++; read%1000 == 0 {
+			p.Progress("rows", read, 0)
+		}
+		if l.Tx.CommitAt.IsZero() { // an envelope needs a time
+			l.Tx.CommitAt = p.report.StartedAt
+		}
+		row, err := p.rows.route(l)
+		if err != nil || !p.selects(&row) {
+			return err
+		}
+		if p.guard == nil {
+			if p.guard, err = p.newGuard(ctx, ofAggregates); err != nil {
+				return err
+			}
+		}
+		return p.add(ctx, &row)
+	})
+	p.report.NotFound = append(append(p.report.NotFound, p.ids.missing()...), p.aggregates.missing()...)
+	return err
+}
+
+// list passes rows to visit. Each call has its own source, so calls may be nested.
+func (p *replayPlan) list(ctx context.Context, what source.Listing, visit func(*source.Listed) error) error {
+	db, err := components.NewSource(p.listed, p.listed.Source.Login, nil, p.log)
+	if err != nil {
+		return err
+	}
+	lister, ok := db.(source.Lister)
+	if !ok {
+		return fmt.Errorf("replay: source %s cannot list rows", p.cfg.Source.Scheme)
+	}
+	if what.Columns == nil {
+		what.Columns = components.IDColumns(p.cfg)
+	}
+	return lister.List(ctx, what, func(listed []source.Listed) error {
+		for i := range listed {
+			if !p.plainKeys.Selects(&listed[i].Row) {
+				continue
+			}
+			if err := visit(&listed[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// aggregateCondition returns the SQL that narrows a listing to the requested aggregates, or "".
+func (p *replayPlan) aggregateCondition(ctx context.Context) (string, error) {
+	if len(p.Aggregates) == 0 {
+		return "", nil
+	}
+	var tables []*source.Table
+	describe := source.Listing{Where: "1 = 0", Columns: func(t *source.Table) (id, created string, err error) {
+		tables = append(tables, t)
+		return components.IDColumns(p.cfg)(t)
+	}}
+	err := p.list(ctx, describe, func(*source.Listed) error { return nil })
+	return aggregateCondition(p.plainKeys, tables, p.Aggregates, p.cfg.Source.MySQL()), err
+}
+
+// selects reports whether a row has one of the requested ids and belongs to one of the requested aggregates.
+func (p *replayPlan) selects(row *replayRow) bool {
+	if !p.ids.admits(row.id) {
+		return false
+	}
+	if len(p.Aggregates) > 0 {
+		plain, _ := routeOne(p.plainKeys, row.Row) // add reports a rejection
+		if !p.aggregates.admits(plain.Key) {
+			return false
+		}
+		p.aggregates.markFound(plain.Key)
+	}
+	p.ids.markFound(row.id)
+	return true
+}
+
+// add holds a selected row back, or validates its record and appends it to the spool.
+func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
+	p.report.Selected++
+	status := p.guard.status(row)
+	if status != proof.Delivered && status != proof.Unverified {
+		p.hold(row, status)
+		return nil
+	}
+	if err := p.ties.add(row); err != nil {
+		return err
+	}
+	if err := p.encode(ctx, row); err != nil {
+		return err
+	}
+	m := &row.message
+	if p.ToTopic != "" {
+		m.Topic = p.ToTopic
+	}
+	// A table does not record log positions, and a wrong one would mislead a consumer.
+	if i := slices.IndexFunc(m.Headers, func(h sink.Header) bool { return h.Name == row.table.positionHeader }); i >= 0 && row.table.positionHeader != "" {
+		m.Headers = slices.Delete(m.Headers, i, i+1)
+	}
+	m.Headers = append(m.Headers, p.marker)
+	// The record gets the time at which it is sent. With an old timestamp, Kafka could delete it before it is read.
+	m.Timestamp = time.Time{}
+	if row.refusal == nil {
+		row.refusal = kafka.Validate(p.producer, m)
+	}
+	if r := row.refusal; r != nil {
+		return fault.Refused("Nothing was sent. "+r.Fix+" Or leave the event out with --where.", nil,
+			"event %q of %s cannot be replayed: %s", cmdline.EventID(row.id), row.table.name, r.Detail)
+	}
+	p.report.Replayable++
+	p.report.Topics[m.Topic]++
+	p.targets[m.Topic] = p.targets[m.Topic].with(m)
+	if status == proof.Unverified {
+		p.report.Unverified++
+	}
+	if p.DryRun {
+		return nil
+	}
+	return p.spool.add(m)
+}
+
+// encode gives a row its final value, or its refusal, if that depends on a schema.
+func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
+	if row.refusal != nil || !p.cfg.UsesRegistry() {
+		return nil //nolint:nilerr // the row keeps its refusal
+	}
+	m, err := p.encoder.Message(ctx, row.Row)
+	if refusal, rejected := errors.AsType[*sink.Refusal](err); rejected {
+		row.refusal = refusal
+		return nil
+	}
+	row.message = m
+	return err
+}
+
+const maxHeldExamples = 5
+
+func (p *replayPlan) hold(row *replayRow, status proof.Status) {
+	r, id := &p.report, cmdline.EventID(row.id)
+	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(status) })
+	if i < 0 {
+		i, r.Held = len(r.Held), append(r.Held, Held{Reason: string(status), Detail: p.guard.explain(row, status)})
+	}
+	if r.Held[i].Rows++; r.Held[i].Rows <= maxHeldExamples {
+		r.Held[i].Examples = append(r.Held[i].Examples, id)
+	}
+	if len(p.IDs) > 0 {
+		r.NotSent = append(r.NotSent, id)
+	}
+}
+
+// replayRow is a listed row with its record.
+type replayRow struct {
+	*source.Listed
+	table   *replayTable
+	id      []byte
+	message sink.Message  // only the topic and key, as far as they are known, if refusal is set
+	refusal *sink.Refusal // why the router rejects the row, or nil
+}
+
+// replayTable holds the properties of a table that every row needs.
+type replayTable struct {
+	*source.Table
+	name           string
+	idColumn       int    // -1: the event id identifies the row
+	keyedByID      bool   // each event is its own aggregate
+	positionHeader string // "" if its records have none
+}
+
+// replayRouter converts listed rows as the connector would.
+type replayRouter struct {
+	cfg    *config.Config
+	router *transform.Router
+	table  *replayTable // of the previous row
+}
+
+func newReplayRouter(c *config.Config) (*replayRouter, error) {
+	router, err := components.NewRouter(c)
+	return &replayRouter{cfg: c, router: router}, err
+}
+
+func (r *replayRouter) route(l *source.Listed) (replayRow, error) {
+	if r.table == nil || r.table.Table != l.Table {
+		mapping, err := r.router.Describe(l.Table)
+		if err != nil {
+			return replayRow{}, err
+		}
+		r.table = &replayTable{
+			Table: l.Table, name: l.Table.String(), idColumn: l.Table.Column(mapping.RowID),
+			keyedByID: mapping.AggregateID == "", positionHeader: positionHeader(r.cfg, l.Table),
+		}
+	}
+	m, err := routeOne(r.router, l.Row)
+	refusal, rejected := errors.AsType[*sink.Refusal](err)
+	if rejected {
+		err = nil
+	}
+	id := m.ID
+	if i := r.table.idColumn; i >= 0 {
+		id = l.Values[i].Data
+	}
+	return replayRow{Listed: l, table: r.table, id: id, message: m, refusal: refusal}, err
+}
+
+// routeOne returns a row's message or, with an error, as much of it as is known.
+func routeOne(router *transform.Router, row source.Row) (sink.Message, error) {
+	messages, err := router.Route([]source.Row{row}, nil)
+	if err == nil {
+		return messages[0], nil
+	}
+	if refusal, ok := errors.AsType[*sink.Refusal](err); ok && refusal.Message != nil {
+		return *refusal.Message, err
+	}
+	return sink.Message{}, err
+}
+
+// positionHeader returns the name of the header that holds the log position in a table's records, or "".
+func positionHeader(c *config.Config, t *source.Table) string {
+	headers := c.Headers
+	for _, o := range c.TableOverrides {
+		if o.Table.Name == t.Name && (o.Table.Schema == "" || o.Table.Schema == t.Schema) {
+			headers = o.Headers
+			break
+		}
+	}
+	for _, h := range headers {
+		if h.Name == "position" {
+			return h.Alias
+		}
+	}
+	return ""
+}

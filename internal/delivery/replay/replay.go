@@ -1,0 +1,161 @@
+// Package replay is `outboxd replay`: it publishes delivered rows again.
+package replay
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink/kafka"
+)
+
+// Options holds the options of Run. A row must match every selector that is set.
+type Options struct {
+	IDs          []string  // event ids, as cmdline.EventID formats them
+	Aggregates   []string  // aggregate ids, in the same form
+	Since, Until time.Time // zero means unbounded
+	Where        string    // an SQL condition
+	Table        string    // name or alias of one configured table
+
+	ToTopic        string // replaces each event's topic
+	Rate           int    // events per second; 0 means unlimited
+	AllowCompacted bool
+	DryRun         bool
+	Dir            string // for the temporary file; by default the system's
+	Reason         string // for the audit log
+
+	// Confirm, if not nil, is called before the first event is sent. An error cancels the replay.
+	Confirm func(*Report) error
+	// Progress is as in verify.Options, but must not be nil.
+	Progress func(what string, done, total int64)
+}
+
+// Report is the plan of a replay and, once events were sent, its result.
+type Report struct {
+	DryRun     bool             `json:"dryRun"`
+	StartedAt  time.Time        `json:"startedAt"`  // the value of the replay header
+	Selected   int64            `json:"selected"`   // rows that match the selectors
+	Replayable int64            `json:"replayable"` // selected rows that are not held back
+	Unverified int64            `json:"unverified"` // replayable rows that are older than the ledger
+	Sent       int64            `json:"sent"`       // acknowledged by Kafka
+	Topics     map[string]int64 `json:"topics"`     // replayable rows by target
+	Held       []Held           `json:"held"`
+	NotFound   []string         `json:"notFound"` // requested event and aggregate ids that match no row
+	NotSent    []string         `json:"notSent"`  // requested event ids that are held back
+}
+
+// Held counts the selected rows that are held back for one reason.
+type Held struct {
+	Reason   string   `json:"reason"` // a proof.Status, "behind_pending" or "behind_parked"
+	Detail   string   `json:"detail"`
+	Rows     int64    `json:"rows"`
+	Examples []string `json:"examples"` // the first few event ids
+}
+
+// Run publishes delivered rows again. It takes no lease and saves no checkpoint, so it can run beside the connector.
+//
+// It reads the rows once, into a spool. Everything is therefore validated before the first event is sent, exactly the
+// confirmed events are sent, and a slow replay keeps no transaction open in the database.
+// The report is nil if the rows could not be read, and may accompany an error otherwise.
+func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (*Report, error) {
+	if err := validateReplay(c, o.ToTopic); err != nil {
+		return nil, err
+	}
+	plan, err := newReplayPlan(c, o, log)
+	if err != nil {
+		return nil, err
+	}
+	defer plan.spool.close()
+	if err := plan.build(ctx); err != nil {
+		return nil, err
+	}
+	report := &plan.report
+	for _, topic := range slices.Sorted(maps.Keys(report.Topics)) {
+		if err := checkReplayTarget(ctx, plan.producer, topic, plan.targets[topic], o.AllowCompacted); err != nil {
+			return report, err
+		}
+	}
+	if o.DryRun {
+		return report, report.incomplete()
+	}
+	if o.Confirm != nil && report.Replayable > 0 {
+		if err := o.Confirm(report); err != nil {
+			return nil, err
+		}
+	}
+	// The line comes first, so that a replay that is killed leaves one too.
+	command.Audit(log, "replay", c.Name+": "+o.describe(), "", fmt.Sprintf("sending %d of %d events, marked %s",
+		report.Replayable, report.Selected, report.StartedAt.Format(time.RFC3339)), o.Reason)
+	if report.Replayable > 0 {
+		if err := plan.send(ctx); err != nil {
+			return report, err
+		}
+	}
+	return report, report.incomplete()
+}
+
+func validateReplay(c *config.Config, toTopic string) error {
+	const fix = "Pass an event topic to --to-topic."
+	switch {
+	case c.Sink != "kafka":
+		return fault.Config(fault.CodeConfig, "Set OUTBOXD_SINK=kafka and OUTBOXD_KAFKA_BROKERS.", nil, "replay publishes to Kafka, but the sink is %s", c.Sink)
+	case len(c.Tables) == 0:
+		return fault.Config(fault.CodeConfig, "Copy the records from their topic instead.", nil, "replay reads outbox rows, but this connector publishes only logical messages")
+	case toTopic == "":
+	case !kafka.ValidTopicName(toTopic):
+		return fault.Config(fault.CodeConfig, "Use 1 to 249 characters from a-z A-Z 0-9 . _ -", nil, "--to-topic %.300q is not a valid topic name", toTopic)
+	case toTopic == c.Checkpoint.Topic, strings.HasPrefix(toTopic+".", "outboxd.checkpoints."): // also other connectors' default topics
+		return fault.Config(fault.CodeConfig, fix, nil, "%q is a checkpoint topic", toTopic)
+	case toTopic == c.DeadLetterTopic:
+		return fault.Config(fault.CodeConfig, fix, nil, "%q is the dead-letter topic", toTopic)
+	}
+	return nil
+}
+
+// describe returns the selectors and the target for the audit log.
+func (o Options) describe() string {
+	var flags []string
+	add := func(flag string, values ...string) {
+		for _, v := range values {
+			if v != "" {
+				flags = append(flags, fmt.Sprintf("--%s %q", flag, v))
+			}
+		}
+	}
+	add("id", o.IDs...)
+	add("aggregate", o.Aggregates...)
+	if !o.Since.IsZero() {
+		add("since", o.Since.UTC().Format(time.RFC3339))
+	}
+	if !o.Until.IsZero() {
+		add("until", o.Until.UTC().Format(time.RFC3339))
+	}
+	add("where", o.Where)
+	add("table", o.Table)
+	add("to-topic", o.ToTopic)
+	return strings.Join(flags, " ")
+}
+
+// incomplete returns an error if something that was requested by its id is not replayed.
+func (r *Report) incomplete() error {
+	var found []string
+	if len(r.NotFound) > 0 {
+		found = append(found, fmt.Sprintf("no selected row has the id %.100q", r.NotFound))
+	}
+	if len(r.NotSent) > 0 {
+		found = append(found, fmt.Sprintf("the events %.100q are held back", r.NotSent))
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return &fault.Error{Code: fault.CodeReplayIncomplete, Exit: fault.ExitFailure, Found: strings.Join(found, ", and "),
+		Fix: "The other events are not affected. The output says why an event is held back. An id must match exactly (0x… if it is binary), and its row must still exist and match the other selectors."}
+}

@@ -1,0 +1,121 @@
+package replay
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"reflect"
+	"testing"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+func TestReplaySpoolPreservesMessages(t *testing.T) {
+	messages := []sink.Message{
+		{Topic: "tombstone", Key: []byte{}, Headers: []sink.Header{{Name: "null"}, {Name: "empty", Value: []byte{}}}},
+		{Topic: "large", Pinned: true, Value: bytes.Repeat([]byte("x"), spoolMemory), Headers: []sink.Header{}},
+		{Topic: "last", Table: "shop.outbox", ID: []byte{0, 255}, Pinned: true, Partition: 300, Value: []byte{}, Headers: []sink.Header{}},
+	}
+	s := replaySpool{dir: t.TempDir()}
+	defer s.close()
+	for i := range messages {
+		if err := s.add(&messages[i]); err != nil {
+			t.Fatal(err)
+		}
+		if spilled := s.file != nil; spilled != (i > 0) || len(s.tail) >= spoolMemory {
+			t.Errorf("after message %d: file %v, %d bytes in memory", i, spilled, len(s.tail))
+		}
+	}
+	for _, want := range messages {
+		if got, err := s.next(); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("message %q differs, or %v", want.Topic, err)
+		}
+	}
+	if _, err := s.next(); !errors.Is(err, io.EOF) {
+		t.Errorf("after the last message: %v, want EOF", err)
+	}
+}
+
+func TestReplayAggregateCondition(t *testing.T) {
+	table := func(column source.Column) *source.Table {
+		return &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id"}, {Name: "payload"}, column}}
+	}
+	text := table(source.Column{Name: "aggregate_id", Type: "character varying(255)"})
+	number := table(source.Column{Name: "aggregate_id", Type: "bigint", Kind: source.Number})
+	uuid := table(source.Column{Name: "aggregate_id", Type: "uuid"})
+	binary := table(source.Column{Name: "aggregateid", Kind: source.Bytes})
+	router, err := transform.New(transform.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		tables []*source.Table
+		values []string
+		mysql  bool
+		want   string
+	}{
+		{[]*source.Table{text, text}, []string{"order-1", "7"}, false, `"aggregate_id" IN ('order-1', '7')`},
+		{[]*source.Table{text}, []string{"7"}, true, "`aggregate_id` IN ('7')"},
+		{[]*source.Table{number}, []string{"-7"}, false, `"aggregate_id" IN (-7)`},
+		{[]*source.Table{uuid}, []string{"123e4567-e89b-12d3-a456-426614174000"}, false, `"aggregate_id" IN ('123e4567-e89b-12d3-a456-426614174000')`},
+		{[]*source.Table{binary}, []string{"0xFF"}, true, "`aggregateid` IN (x'30784646', x'ff')"},
+		{[]*source.Table{binary}, []string{"'"}, false, `"aggregateid" IN (decode('27', 'hex'))`},
+		{[]*source.Table{text}, []string{"a", "b'"}, false, ""},
+		{[]*source.Table{text}, []string{`b\`}, true, ""},
+		{[]*source.Table{text}, []string{"b\n"}, true, ""},
+		{[]*source.Table{number}, []string{"7 OR true"}, false, ""},
+		{[]*source.Table{uuid}, []string{"7"}, false, ""},
+		{[]*source.Table{text, number}, []string{"7"}, false, ""},
+		{[]*source.Table{table(source.Column{Name: "other"})}, []string{"7"}, false, ""},
+	} {
+		if got := aggregateCondition(router, c.tables, c.values, c.mysql); got != c.want {
+			t.Errorf("condition for %q = %s, want %s", c.values, got, c.want)
+		}
+	}
+}
+
+func TestReplayTies(t *testing.T) {
+	orders, keyedByID := &replayTable{name: "orders"}, &replayTable{name: "log", keyedByID: true}
+	var ties replayTies
+	for i, c := range []struct {
+		table     *replayTable
+		rank      int64
+		topic     string
+		key       []byte
+		ambiguous bool
+	}{
+		{keyedByID, 0, "t", []byte("a"), false},
+		{keyedByID, 0, "t", []byte("a"), false},
+		{orders, 0, "t", []byte("a"), false},
+		{orders, 1, "t", []byte("a"), false},
+		{orders, 1, "u", []byte("a"), false},
+		{orders, 1, "t", nil, false},
+		{orders, 1, "t", nil, false},
+		{orders, 1, "t", []byte("b"), false},
+		{orders, 1, "t", []byte("a"), true},
+	} {
+		err := ties.add(&replayRow{Listed: &source.Listed{Rank: c.rank}, table: c.table, message: sink.Message{Topic: c.topic, Key: c.key}})
+		if fault.Is(err, fault.CodeSnapshotOrder) != c.ambiguous {
+			t.Errorf("row %d: %v", i, err)
+		}
+	}
+}
+
+func TestReplayRejectsInternalTopics(t *testing.T) {
+	c, _, err := config.Load([]string{"OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1/shop", "OUTBOXD_KAFKA_BROKERS=127.0.0.1", "OUTBOXD_CHECKPOINT=kafka:positions"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for topic, valid := range map[string]bool{
+		"orders": true, "outboxd.checkpoints-archive": true,
+		c.Checkpoint.Topic: false, "outboxd.checkpoints.other": false, c.DeadLetterTopic: false, "a b": false,
+	} {
+		if err := validateReplay(c, topic); (err == nil) != valid {
+			t.Errorf("--to-topic %q: %v", topic, err)
+		}
+	}
+}

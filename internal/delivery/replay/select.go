@@ -1,0 +1,131 @@
+package replay
+
+import (
+	"encoding/hex"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/transform"
+)
+
+// requestedIDs holds the values of --id or --aggregate. They are compared byte by byte, because a server's comparison
+// may ignore case or convert '1 OR 2' to the number 1.
+type requestedIDs struct {
+	given []string
+	byRaw map[string]string // each value, and the bytes that it spells in hexadecimal or as a UUID, to the value
+	found map[string]bool
+}
+
+func newRequestedIDs(values []string) requestedIDs {
+	r := requestedIDs{byRaw: map[string]string{}, found: map[string]bool{}}
+	for _, v := range values {
+		if _, duplicate := r.byRaw[v]; duplicate {
+			continue
+		}
+		r.given, r.byRaw[v] = append(r.given, v), v
+		if raw, ok := cmdline.BinaryID(v); ok {
+			r.byRaw[string(raw)] = v
+		}
+	}
+	return r
+}
+
+// admits reports whether id was requested. If nothing was, it admits every id.
+func (r *requestedIDs) admits(id []byte) bool {
+	_, ok := r.byRaw[string(id)]
+	return ok || len(r.given) == 0
+}
+
+func (r *requestedIDs) markFound(id []byte) {
+	if v, ok := r.byRaw[string(id)]; ok {
+		r.found[v] = true
+	}
+}
+
+func (r *requestedIDs) missing() []string {
+	return slices.DeleteFunc(slices.Clone(r.given), func(v string) bool { return r.found[v] })
+}
+
+// aggregateRouter returns a router whose keys are the plain aggregate ids, whatever OUTBOXD_KEY_FORMAT is.
+func aggregateRouter(c *config.Config) (*transform.Router, error) {
+	plain := *c
+	plain.KeyFormat, plain.TableOverrides = string(transform.FormatRaw), slices.Clone(c.TableOverrides)
+	for i := range plain.TableOverrides {
+		plain.TableOverrides[i].KeyFormat = plain.KeyFormat
+	}
+	return components.NewRouter(&plain)
+}
+
+// aggregateCondition returns an SQL condition that holds for at least the rows of the given aggregates in each table.
+// It only saves reading the other rows, and is empty unless one condition is certain to be valid for all the tables.
+func aggregateCondition(router *transform.Router, tables []*source.Table, aggregates []string, mysql bool) (condition string) {
+	for i, t := range tables {
+		mapping, err := router.Describe(t)
+		column := t.Column(mapping.AggregateID)
+		if err != nil || column < 0 {
+			return ""
+		}
+		own := inCondition(t.Columns[column], aggregates, mysql)
+		if i > 0 && own != condition {
+			return ""
+		}
+		condition = own
+	}
+	return condition
+}
+
+func inCondition(column source.Column, values []string, mysql bool) string {
+	literals := make([]string, len(values))
+	for i, v := range values {
+		if literals[i] = plainLiteral(column, v, mysql); literals[i] == "" {
+			return ""
+		}
+	}
+	quote := `"`
+	if mysql {
+		quote = "`"
+	}
+	return quote + strings.ReplaceAll(column.Name, quote, quote+quote) + quote + " IN (" + strings.Join(literals, ", ") + ")"
+}
+
+var (
+	plainInteger = regexp.MustCompile(`^-?[0-9]{1,18}$`)
+	plainUUID    = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	plainText    = regexp.MustCompile(`^[A-Za-z0-9 _.,:;/@#+=|-]+$`) // needs no escaping in any SQL mode or character set
+	textType     = regexp.MustCompile(`^(text|character varying|varchar|character|char)(\(|$)`)
+)
+
+// plainLiteral returns value as an SQL literal for the column, or "" if it would need escaping or might not fit the type.
+func plainLiteral(column source.Column, value string, mysql bool) string {
+	raw, spellsBytes := cmdline.BinaryID(value)
+	switch {
+	case column.Kind == source.Bytes:
+		forms := []string{hex.EncodeToString([]byte(value))}
+		if spellsBytes {
+			forms = append(forms, hex.EncodeToString(raw))
+		}
+		if mysql {
+			return "x'" + strings.Join(forms, "', x'") + "'"
+		}
+		return "decode('" + strings.Join(forms, "', 'hex'), decode('") + "', 'hex')"
+	case spellsBytes && strings.HasPrefix(value, "0x"):
+	case column.Kind == source.Number && plainInteger.MatchString(value):
+		return value
+	case column.Type == "uuid" && plainUUID.MatchString(value), textType.MatchString(column.Type) && plainText.MatchString(value):
+		return "'" + value + "'"
+	}
+	return ""
+}
+
+// bothConditions returns the conjunction of two SQL conditions, either of which may be empty.
+func bothConditions(a, b string) string {
+	if a == "" || b == "" {
+		return a + b
+	}
+	return "(" + a + "\n) AND (" + b + "\n)" // a condition may end in a line comment
+}

@@ -1,0 +1,168 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/sink"
+	"github.com/outboxd/outboxd/sink/kafka"
+)
+
+const (
+	replayBatchEvents = 5000
+	replayBatchBytes  = 2 << 20
+	// replayRejectAfter is short because the targets were checked, so there is little to wait for.
+	replayRejectAfter = 10 * time.Second
+	// replayAckTimeout outlasts a change of partition leaders.
+	replayAckTimeout = time.Minute
+)
+
+// replayProducer returns the settings of an idempotent producer that creates nothing. It has no transactional ID, with
+// which it would fence the connector.
+func replayProducer(c *config.Config) kafka.Config {
+	k := components.Kafka(c)
+	k.TransactionalID, k.CreateTopics, k.ParkRejected, k.CreateDeadLetterTopic = "", false, false, false
+	k.RejectAfter = min(k.RejectAfter, replayRejectAfter)
+	return k
+}
+
+// replayTarget is what the records of a replay require of their topic.
+type replayTarget struct {
+	partitions int32 // that pinned records need
+	keyless    bool
+}
+
+func (t replayTarget) with(m *sink.Message) replayTarget {
+	if m.Pinned {
+		t.partitions = max(t.partitions, m.Partition+1)
+	}
+	t.keyless = t.keyless || m.Key == nil
+	return t
+}
+
+func checkReplayTarget(ctx context.Context, cfg kafka.Config, name string, needs replayTarget, allowCompacted bool) error {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	const nothingSent = "Nothing was sent. "
+	topic, err := kafka.Inspect(ctx, cfg, name)
+	if err != nil && !kafkaconn.Denied(err) {
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	if acl := kafka.CheckACLs(ctx, cfg, "", name, "Write"); acl.Status == preflight.Fail && len(acl.Fix) > 0 {
+		return fault.Config(fault.CodeGrantMissing, nothingSent+acl.Fix[0], nil, "%s", acl.Found)
+	}
+	const replaces = "a replayed event would replace the newest event of its key"
+	const allow = "replay to another topic with --to-topic, or pass --allow-compacted if the selection ends with each key's newest event."
+	switch {
+	case err != nil:
+		return err
+	case topic.Partitions == 0:
+		return fault.Config(fault.CodeSetupNeeded, nothingSent+"Check the name, or create the topic: "+kafka.CreateCommand(cfg, name), nil, "topic %q does not exist", name)
+	case topic.Partitions < needs.partitions:
+		return fault.Refused(nothingSent+"Add partitions: "+kafka.PartitionsCommand(cfg, name, needs.partitions), nil,
+			"an event specifies partition %d, but topic %q has %d partitions", needs.partitions-1, name, topic.Partitions)
+	case topic.Compacted && needs.keyless:
+		return fault.Refused(nothingSent+"Replay to another topic with --to-topic.", nil, "topic %q is compacted, so it rejects the events without a key", name)
+	case allowCompacted:
+	case topic.Compacted:
+		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Either "+allow, nil, "topic %q is compacted: %s", name, replaces)
+	case topic.MaxBytes == 0: // its settings could not be read
+		return fault.Config(fault.CodeDecisionNeeded, nothingSent+"Grant DescribeConfigs on the topic, "+allow, nil,
+			"the cleanup policy of topic %q cannot be read; if it is compacted, %s", name, replaces)
+	}
+	return nil
+}
+
+// send publishes the spool, one batch at a time.
+func (p *replayPlan) send(ctx context.Context) error {
+	opening, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	producer, err := kafka.Open(opening, p.producer, p.log.Named("kafka"))
+	if err != nil {
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	defer func() {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		_ = producer.Close(closing) // every batch is acknowledged, or the replay has already failed
+	}()
+	producer.Guard(func() bool { return true })
+
+	r := &p.report
+	for due := time.Now(); r.Sent < r.Replayable; {
+		batch, err := p.nextBatch()
+		if err == nil {
+			err = retry.Sleep(ctx, time.Until(due))
+		}
+		if err == nil {
+			if p.Rate > 0 { // counted from now, so that a stall is not followed by a burst
+				due = time.Now().Add(time.Duration(len(batch)) * time.Second / time.Duration(p.Rate))
+			}
+			err = publishAndWait(ctx, producer, batch)
+		}
+		if err != nil {
+			return r.interrupted(err, producer)
+		}
+		r.Sent += int64(len(batch))
+		p.Progress("events", r.Sent, r.Replayable)
+	}
+	return nil
+}
+
+// nextBatch returns the next messages of the spool. With a rate, they are those of about a tenth of a second.
+func (p *replayPlan) nextBatch() (batch []sink.Message, _ error) {
+	limit := min(p.report.Replayable-p.report.Sent, replayBatchEvents)
+	if p.Rate > 0 {
+		limit = min(limit, int64(max(1, p.Rate/10)))
+	}
+	for size := 0; int64(len(batch)) < limit && size < replayBatchBytes; {
+		m, err := p.spool.next()
+		if err != nil {
+			return nil, fmt.Errorf("read the temporary file: %w", err)
+		}
+		batch, size = append(batch, m), size+m.Size()
+	}
+	return batch, nil
+}
+
+// publishAndWait returns when Kafka has acknowledged the batch, or after replayAckTimeout.
+func publishAndWait(ctx context.Context, producer sink.Sink, batch []sink.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, replayAckTimeout)
+	defer cancel()
+	done := make(chan error, 1)
+	producer.Publish(ctx, batch, func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// interrupted explains why sending ended early.
+func (r *Report) interrupted(err error, producer sink.BlockerReporter) error {
+	stopped := fmt.Sprintf("the replay stopped after at least %d of %d events", r.Sent, r.Replayable)
+	const again = "No event is lost. The same command sends all selected events again."
+	refusal, rejected := errors.AsType[*sink.Refusal](err)
+	switch {
+	case rejected && refusal.Message != nil:
+		return fault.Refused(again+" "+refusal.Fix, nil, "%s: topic %q rejects event %q: %s", stopped, refusal.Message.Topic, cmdline.EventID(refusal.Message.ID), refusal.Detail)
+	case fault.As(err) != nil:
+		return err
+	case errors.Is(err, context.DeadlineExceeded):
+		what, fix := producer.Waiting()
+		return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Found: stopped + ": " + cmp.Or(what, command.BrokersUnreachable), Fix: again + " " + cmp.Or(fix, command.BrokersFix)}
+	}
+	return &fault.Error{Code: fault.CodeReplayIncomplete, Exit: fault.ExitFailure, Found: stopped, Err: err, Fix: again}
+}

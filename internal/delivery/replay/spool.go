@@ -1,0 +1,113 @@
+package replay
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"io"
+	"os"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/sink"
+)
+
+// spoolMemory is how much of a spool is kept in memory. A smaller replay needs no file.
+const spoolMemory = 4 << 20
+
+// replaySpool is a queue of messages without their timestamps. All calls of add precede the first call of next.
+type replaySpool struct {
+	dir    string
+	file   *os.File // unlinked, so that even a killed process leaves no payloads behind
+	tail   []byte   // follows the file's contents
+	reader *bufio.Reader
+	err    error // the first error of reader
+}
+
+func (s *replaySpool) add(m *sink.Message) error {
+	partition := int64(-1)
+	if m.Pinned {
+		partition = int64(m.Partition)
+	}
+	s.tail = binary.AppendVarint(binary.AppendVarint(s.tail, partition), int64(len(m.Headers)))
+	s.put([]byte(m.Topic), []byte(m.Table), m.ID, m.Key, m.Value)
+	for _, h := range m.Headers {
+		s.put([]byte(h.Name), h.Value)
+	}
+	if len(s.tail) < spoolMemory {
+		return nil
+	}
+	if err := s.flush(); err != nil {
+		return fault.Config(fault.CodeConfig, "Nothing was sent. Pass --temp-dir with a writable directory that has room for the events, or select fewer.", err,
+			"cannot write the selected events to a temporary file")
+	}
+	return nil
+}
+
+// put appends each field after its length, which is -1 for nil.
+func (s *replaySpool) put(fields ...[]byte) {
+	for _, f := range fields {
+		length := int64(len(f))
+		if f == nil {
+			length = -1
+		}
+		s.tail = append(binary.AppendVarint(s.tail, length), f...)
+	}
+}
+
+func (s *replaySpool) flush() (err error) {
+	if s.file == nil {
+		if s.file, err = os.CreateTemp(s.dir, "outboxd-replay-"); err != nil {
+			return err
+		}
+		if err := os.Remove(s.file.Name()); err != nil {
+			return err
+		}
+	}
+	_, err = s.file.Write(s.tail)
+	s.tail = s.tail[:0]
+	return err
+}
+
+// next returns the oldest message that it has not returned yet, or io.EOF.
+func (s *replaySpool) next() (m sink.Message, _ error) {
+	if s.reader == nil {
+		var all io.Reader = bytes.NewReader(s.tail)
+		if s.file != nil {
+			_, s.err = s.file.Seek(0, io.SeekStart)
+			all = io.MultiReader(s.file, all)
+		}
+		s.reader = bufio.NewReaderSize(all, 64<<10)
+	}
+	if partition := s.number(); partition >= 0 {
+		m.Pinned, m.Partition = true, int32(partition)
+	}
+	m.Headers = make([]sink.Header, s.number())
+	m.Topic, m.Table, m.ID, m.Key, m.Value = string(s.field()), string(s.field()), s.field(), s.field(), s.field()
+	for i := range m.Headers {
+		m.Headers[i] = sink.Header{Name: string(s.field()), Value: s.field()}
+	}
+	return m, s.err
+}
+
+func (s *replaySpool) number() (n int64) {
+	if s.err == nil {
+		n, s.err = binary.ReadVarint(s.reader)
+	}
+	return n
+}
+
+func (s *replaySpool) field() []byte {
+	length := s.number()
+	if length < 0 || s.err != nil {
+		return nil
+	}
+	b := make([]byte, length)
+	_, s.err = io.ReadFull(s.reader, b)
+	return b
+}
+
+func (s *replaySpool) close() {
+	if s.file != nil {
+		s.file.Close()
+	}
+}

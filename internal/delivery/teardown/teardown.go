@@ -1,0 +1,280 @@
+// Package teardown is `outboxd teardown`: it removes a connector's slot, publication and checkpoint.
+package teardown
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/postgres"
+)
+
+// Options holds the options of Run.
+type Options struct {
+	Abandon         bool // proceed although events are, or may be, undelivered
+	KeepPublication bool
+	DryRun          bool   // needs no lease
+	Reason          string // for the audit log
+
+	// Confirm, if not nil, is called before anything is removed. An error cancels the teardown.
+	Confirm func(*Report) error
+	// Progress is called at the start of each step. It must not be nil.
+	Progress func(step string)
+}
+
+// Report is the plan of a teardown and, once objects were removed, its result.
+type Report struct {
+	Name     string   `json:"name"`
+	DryRun   bool     `json:"dryRun"`
+	Resumed  bool     `json:"resumed"`            // an earlier teardown was interrupted; its decision stands
+	Pending  int64    `json:"pending"`            // events in the log after the checkpoint
+	Parked   int      `json:"parked"`             // a lower bound
+	Rejected string   `json:"rejected,omitempty"` // id of the event at which publishing stopped
+	Unknown  string   `json:"unknown,omitempty"`  // why more events may be undelivered
+	Objects  []Object `json:"objects"`            // those that exist, in the order of their removal
+}
+
+// Object is a slot, a publication or a checkpoint.
+type Object struct {
+	Kind    string `json:"kind"`
+	Name    string `json:"name"`
+	Removed bool   `json:"removed"`
+	Kept    string `json:"kept,omitempty"` // why it is not removed
+	DropSQL string `json:"dropSQL,omitempty"`
+
+	remove func(context.Context) error
+}
+
+func (o Object) String() string { return fmt.Sprintf("%s %q", o.Kind, o.Name) }
+
+// Removals lists the objects that are not kept. It is empty if nothing of the connector is left.
+func (r *Report) Removals() string {
+	var names []string
+	for _, o := range r.Objects {
+		if o.Kept == "" {
+			names = append(names, o.String())
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// Run removes the connector's slot, its own publication and its checkpoint.
+// The report is nil if they could not be inspected, and may accompany an error otherwise.
+func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (report *Report, err error) {
+	t, err := newTeardown(c, o, log)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, t.store.Close()) }()
+	if o.DryRun {
+		return t.plan(ctx)
+	}
+	connecting, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	if t.lease, err = command.AcquireLease(connecting, t.leaser, 0); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, t.lease)) }()
+	if report, err = t.plan(ctx); err != nil || report.Removals() == "" {
+		return report, err
+	}
+	if o.Confirm != nil {
+		if err := o.Confirm(report); err != nil {
+			return nil, err
+		}
+		if report, err = t.plan(ctx); err != nil { // events may have been committed meanwhile
+			return report, err
+		}
+	}
+	return report, t.apply(ctx, report)
+}
+
+// teardown is one run of Run.
+type teardown struct {
+	Options
+	cfg      *config.Config
+	log      *zap.Logger
+	source   components.Database
+	postgres *postgres.Teardown // nil for MySQL, where a connector has no objects on the server
+	leaser   source.Source      // grants lease
+	lease    source.Lease
+	store    components.Store
+	stored   command.StoreContents // set by plan
+}
+
+func newTeardown(c *config.Config, o Options, log *zap.Logger) (*teardown, error) {
+	db, err := components.NewSource(c, c.Source.Login, nil, log)
+	if err != nil {
+		return nil, err
+	}
+	t := &teardown{Options: o, cfg: c, log: log, source: db, leaser: db}
+	if pg, ok := db.(*postgres.Source); ok {
+		owner, err := components.NewSource(c, components.MaintenanceLogin(c), nil, log)
+		if err != nil {
+			return nil, err
+		}
+		t.postgres = &postgres.Teardown{Source: pg, Owner: owner.(*postgres.Source)}
+		t.leaser = teardownLeaser{db, t.postgres}
+	}
+	t.store = components.NewStore(c, log)
+	return t, nil
+}
+
+// teardownLeaser is a Postgres source whose lease does not require the tables to exist.
+type teardownLeaser struct {
+	source.Source
+	teardown *postgres.Teardown
+}
+
+func (l teardownLeaser) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
+	return l.teardown.Acquire(ctx, waiting)
+}
+
+// plan finds the connector's objects and its undelivered events. It fails if the teardown must not proceed.
+func (t *teardown) plan(ctx context.Context) (*Report, error) {
+	r := &Report{Name: t.cfg.Name, DryRun: t.DryRun, Objects: []Object{}}
+	slot, err := t.findObjects(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if !r.Resumed {
+		if err := t.findUndelivered(ctx, r, slot); err != nil {
+			return nil, err
+		}
+	}
+	if r.Undelivered() != "" && !t.Abandon {
+		return r, r.refusal()
+	}
+	return r, nil
+}
+
+// findObjects sets t.stored and r.Objects. It returns the slot if that is to be dropped.
+func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.Leftover, err error) {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	c := t.cfg
+	if t.stored, err = command.InspectStore(ctx, t.store, c); err != nil {
+		return nil, err
+	}
+	r.Resumed = t.stored.Checkpoint.Position.Kind() == source.TeardownKind
+	if t.postgres != nil {
+		if slot, err = t.findPostgresObjects(ctx, r); err != nil {
+			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+	}
+	if t.hasCheckpoint() {
+		r.Objects = append(r.Objects, Object{Kind: "checkpoint", Name: c.Checkpoint.String(), remove: t.store.Delete})
+	}
+	return slot, nil
+}
+
+func (t *teardown) findPostgresObjects(ctx context.Context, r *Report) (*postgres.Leftover, error) {
+	slot, publication, err := t.postgres.Inspect(ctx, lastPosition(t.stored.Checkpoint.Position))
+	if err != nil {
+		return nil, err
+	}
+	names := t.cfg.Postgres
+	if slot != nil {
+		r.Objects = append(r.Objects, Object{Kind: "slot", Name: names.Slot, Kept: slot.Keep, DropSQL: slot.DropSQL, remove: t.postgres.DropSlot})
+		if slot.Keep != "" {
+			slot = nil
+		}
+	}
+	if publication == nil {
+		return slot, nil
+	}
+	o := Object{Kind: "publication", Name: names.Publication, Kept: publication.Keep, DropSQL: publication.DropSQL, remove: t.postgres.DropPublication}
+	switch {
+	case o.Kept != "":
+	case t.KeepPublication:
+		o.Kept = "--keep-publication was given"
+	default:
+		err = t.postgres.CheckOwner(ctx)
+	}
+	r.Objects = append(r.Objects, o)
+	return slot, err
+}
+
+func (t *teardown) hasCheckpoint() bool { return t.stored.Saved || t.stored.Damage != "" }
+
+// apply removes the objects. The checkpoint becomes the intent first and is deleted last, so that `run` refuses to
+// start in between. Without a checkpoint there is no position that a start could wrongly trust.
+func (t *teardown) apply(ctx context.Context, r *Report) error {
+	if t.hasCheckpoint() && !r.Resumed {
+		old := t.stored.Checkpoint
+		intent := checkpoint.Checkpoint{
+			Name: t.cfg.Name, Position: teardownIntent(lastPosition(old.Position)), SavedAt: time.Now().UTC(),
+			Parked: old.Parked, Skipped: old.Skipped, Ledger: old.Ledger,
+		}
+		if err := t.step(ctx, "saving the intent", func(ctx context.Context) error { return t.store.Save(ctx, intent) }); err != nil {
+			return err
+		}
+	}
+	before := t.stored.String()
+	if abandoned := r.Undelivered(); abandoned != "" {
+		before += "; abandoned: " + abandoned
+	}
+	// The line precedes the removals, so that a teardown that is killed leaves one too.
+	command.Audit(t.log, "teardown", t.cfg.Name, before, "removing "+r.Removals(), t.Reason)
+	for i := range r.Objects {
+		if o := &r.Objects[i]; o.Kept == "" {
+			if err := t.step(ctx, "removing "+o.String(), o.remove); err != nil {
+				return err
+			}
+			o.Removed = true
+		}
+	}
+	return nil
+}
+
+// step makes one change, provided that the lease is still held.
+func (t *teardown) step(ctx context.Context, what string, do func(context.Context) error) error {
+	t.Progress(what)
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	err := errors.New("the lease was lost")
+	if t.lease.Valid() {
+		err = do(ctx)
+	}
+	if err == nil || fault.As(err) != nil {
+		return err
+	}
+	return &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Found: "the teardown stopped while " + what, Err: err,
+		Fix: "Run `outboxd teardown` again to remove the rest."}
+}
+
+// An intent holds the last position, which ties a repeated teardown to the same server and publication.
+const teardownPrefix = source.TeardownKind + "1?from="
+
+func teardownIntent(last source.Position) source.Position {
+	return source.Position(teardownPrefix + url.QueryEscape(string(last)))
+}
+
+// lastPosition returns the source's own position in a stored one, or "" if it has none.
+func lastPosition(stored source.Position) source.Position {
+	if escaped, ok := strings.CutPrefix(string(stored), teardownPrefix); ok {
+		last, _ := url.QueryUnescape(escaped) // empty after an error
+		return source.Position(last)
+	}
+	if stored.Kind() == source.CutoverKind {
+		return command.PreparedPosition(stored)
+	}
+	if stored.Unfinished() != nil {
+		intent, _ := recovery.ParseIntent(stored) // an unreadable one names no position
+		return cmp.Or(intent.Start, intent.Lost)
+	}
+	return stored
+}
