@@ -10,8 +10,8 @@ import (
 // StartReporter is an optional interface of a Source. The engine uses it to record which rows are never published.
 type StartReporter interface {
 	// Starts returns the tables whose start position was found since the previous call, in Begin or while tables were
-	// added. A start is available before any position that covers its table is returned. Starts may be called from any
-	// goroutine and does not block.
+	// added, and the supplements that were found since. A start is available before any position that covers its table
+	// is returned. Starts may be called from any goroutine and does not block.
 	Starts() []TableStart
 	// CurrentRows describes each configured table's rows. Each set includes every row that was committed, or written to
 	// the log as committed, before the call and that still exists. It is unbounded if the table cannot be read.
@@ -27,6 +27,11 @@ type TableStart struct {
 	// existing slot is adopted. Earlier rows may or may not have been published.
 	Unknown bool
 	// Supplement is set if the table started earlier, and LeftOut has only rows that were left out since.
+	//
+	// Together with Unknown, it means that the log has an entry by which rows may have reached the table without being
+	// logged, such as a table swap or a change in MySQL's statement format. Nobody chose to omit those rows. A stream
+	// reports this before it returns a position after the entry, and LogScanner.Unread before it returns. Several such
+	// entries yield one TableStart until it is taken, and an entry that is read again is reported again.
 	Supplement bool
 }
 

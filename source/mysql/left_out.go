@@ -20,7 +20,16 @@ import (
 
 // Starts implements source.StartReporter.
 func (s *Source) Starts() []source.TableStart {
-	return append(s.snapshots.starts.Take(), s.reader.imports.take()...)
+	return append(s.snapshots.starts.Take(), s.reader.unlogged.starts.Take()...)
+}
+
+// unloggedTables collects the tables that may have received rows without row events: through a change in statement
+// format, a table swap, or an imported partition or tablespace. It has a queue of its own, because such a report must
+// not replace a table's pending start.
+type unloggedTables struct{ starts leftout.Queue }
+
+func (u *unloggedTables) add(t sqltext.TableName) {
+	u.starts.Add(source.TableStart{Table: publicName(t), Unknown: true, Supplement: true})
 }
 
 // CurrentRows implements source.StartReporter. The sets include the rows of open transactions.

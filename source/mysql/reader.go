@@ -27,10 +27,11 @@ type binlogReader struct {
 	log     *zap.Logger
 	silence time.Duration
 	decoder txn.Config // without Server
-	imports *importLog
-	// stopAtImport makes a dump fail where rows were moved into a table, which a stream reports to imports.
-	stopAtImport bool
-	idleInterval time.Duration // Config.IdleInterval
+	// unlogged receives the tables that a stream finds to have rows without row events. If reportsUnlogged is set,
+	// auxiliary dumps report them too.
+	unlogged        *unloggedTables
+	reportsUnlogged bool
+	idleInterval    time.Duration // Config.IdleInterval
 }
 
 func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
@@ -70,8 +71,8 @@ func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead f
 	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
 	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) { return r.client.TransactionEnd(ctx, start, onRead) }
 	dec.Lookup.ReadFile = func(name string) error { return r.client.ReadFile(ctx, name, onRead) }
-	if r.stopAtImport {
-		dec.Lookup.Imported = func(t sqltext.TableName, partition string) error { return refuseImport(ctx, r.client, t, partition) }
+	if r.reportsUnlogged {
+		dec.Lookup.Unlogged = r.unlogged.add
 	}
 	dec.Lookup.FindPrepared = func(id string, decided binlog.Coordinates) (*txn.PreparedXA, error) {
 		return finder.find(ctx, id, decided)
@@ -97,9 +98,7 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 		cancel()
 		return nil, err
 	}
-	d.dec.Lookup.Imported = func(t sqltext.TableName, partition string) error {
-		return r.imports.record(streamCtx, r.client, t, partition)
-	}
+	d.dec.Lookup.Unlogged = r.unlogged.add
 	if o.lease != nil {
 		d.holdsLease = o.lease.Valid
 	}

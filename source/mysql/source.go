@@ -59,7 +59,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	s := &Source{cfg: cfg, log: log, client: c, tables: position.TableSet{Names: tables, Server: &c.Server}}
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
 	rows := rowDescriber{columns: cfg.Columns, log: log}
-	s.reader = binlogReader{client: c, log: log, imports: &importLog{rows: rows}, silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
+	s.reader = binlogReader{client: c, log: log, unlogged: new(unloggedTables), silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
 	s.reader.idleInterval = cfg.IdleInterval

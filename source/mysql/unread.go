@@ -119,7 +119,7 @@ func (s *Source) readUnread(ctx context.Context, from source.Position, markText 
 		}
 		reached := func(p txn.Progress) bool { return p.StartVerified && reaches(end)(p) }
 		reader := s.reader.forTables(s.listedTables(start.At))
-		reader.stopAtImport = true
+		reader.reportsUnlogged = true
 		dec, err := reader.readTransactions(ctx, start, reached, func(rows []source.Row, _ source.Position) error { return take(rows) })
 		if err != nil {
 			return err

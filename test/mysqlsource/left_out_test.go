@@ -3,6 +3,7 @@ package mysqlsource
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +12,6 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
@@ -213,31 +213,35 @@ func TestMaintenanceDoesNotDisturbStream(t *testing.T) {
 	})
 }
 
-// Rows that an exchange moves into the table are never published, so they must not count as delivered.
-func TestExchangedRowsAreLeftOut(t *testing.T) {
+// Rows that reach the table without row events are never published, so they must not count as delivered.
+func TestUnloggedRowsAreReported(t *testing.T) {
 	t.Parallel()
 	each(t, flavors, func(t *testing.T, server string) {
 		d := newDatabase(t, server, partitionedTable)
 		d.exec(t, "CREATE TABLE other (id INT PRIMARY KEY, published_at DATETIME NULL)")
+		d.exec(t, "CREATE TABLE ghost LIKE outbox")
 		s := newSource(t, d.reportingConfig())
 		at := begin(t, s)
 		d.leftOut(t, s, "outbox")
-		const exchange = "ALTER TABLE outbox EXCHANGE PARTITION p0 WITH TABLE other"
-		d.exec(t, "INSERT INTO outbox (id) VALUES (1), (11)")
-		d.exec(t, exchange)
-		d.exec(t, "INSERT INTO outbox (id) VALUES (12)")
-		sourcesuite.RequireUnread(t, s, at, "1", "11", "12")
-		if at = expectIDs(t, s, at, "1", "11", "12"); len(s.Starts()) > 0 {
-			t.Error("archiving a partition left rows out")
+		want := []source.TableStart{{Table: d.name + ".outbox", Unknown: true, Supplement: true}}
+		for i, statements := range [][]string{
+			{"INSERT INTO other (id) VALUES (1)", "ALTER TABLE outbox EXCHANGE PARTITION p0 WITH TABLE other"},
+			{"INSERT INTO ghost (id) VALUES (2)", "RENAME TABLE outbox TO old, ghost TO outbox"},
+			{"DROP TABLE outbox", "ALTER TABLE old RENAME TO outbox"},
+		} {
+			for _, statement := range statements {
+				d.exec(t, statement)
+			}
+			id := fmt.Sprint(11 + i)
+			d.exec(t, "INSERT INTO outbox (id) VALUES ("+id+")")
+			sourcesuite.RequireUnread(t, s, at, id)
+			if got := s.Starts(); !reflect.DeepEqual(got, want) {
+				t.Errorf("after scanning %q: %+v", statements, got)
+			}
+			at = expectIDs(t, s, at, id)
+			if got := s.Starts(); !reflect.DeepEqual(got, want) {
+				t.Errorf("after streaming %q: %+v", statements, got)
+			}
 		}
-
-		d.exec(t, "UPDATE other SET id = 2")
-		d.exec(t, exchange)
-		d.exec(t, "INSERT INTO outbox (id) VALUES (13)")
-		if _, err := sourcesuite.Unread(t, s, at); !fault.Is(err, fault.CodePositionLost) {
-			t.Errorf("scan the log: %v", err)
-		}
-		expectIDs(t, s, at, "13")
-		equal(t, members(d.leftOut(t, s, "outbox"), 13), "2", "11", "12", "13")
 	})
 }

@@ -1,6 +1,9 @@
 package sqltext
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // DDL is the effect of a statement on table names and columns. The server has
 // executed the statement, so the parser assumes that it is valid.
@@ -15,7 +18,8 @@ type DDL struct {
 	ChangesColumns bool        // their columns may have changed in any way
 	Modified       []string    // columns that were redefined with the same name and ordinal
 	ImportsRows    bool        // they may have gained rows without row events
-	Exchanged      string      // the partition that they gained them in, if known
+
+	converted bool // the created table was a partition of Altered[0]
 }
 
 // Move is a rename. It is a CREATE if from is zero, and a DROP if to is zero.
@@ -43,6 +47,27 @@ func (d *DDL) Occupies(t TableName) bool {
 		filled = m.to == t || filled && m.from != t
 	}
 	return filled
+}
+
+// Origin returns the earlier name of the table that the statement leaves under the name t, or of the table that it
+// was a partition of. moved is false if the statement gives that name to no table, or to a new one.
+func (d *DDL) Origin(t TableName) (origin TableName, moved bool) {
+	if !d.Occupies(t) {
+		return TableName{}, false
+	}
+	if d.converted {
+		return d.Altered[0], true
+	}
+	for _, m := range slices.Backward(d.Moves) {
+		if m.to != t {
+			continue
+		}
+		if m.from == (TableName{}) {
+			return TableName{}, false
+		}
+		t = m.from
+	}
+	return t, true
 }
 
 type ddlParser struct {
@@ -158,15 +183,12 @@ func (p *ddlParser) clause() (more bool) {
 	p.ImportsRows = p.ImportsRows || verb.IsAny("IMPORT", "EXCHANGE")
 	switch {
 	case p.accept("PARTITION"): // always the last clause; its commas separate partition names
-		if verb.Is("EXCHANGE") {
-			p.Exchanged = p.Next().Text
-		}
 		switch {
 		case p.seek("TABLE") == Token{}:
 		case verb.Is("EXCHANGE"):
 			p.Altered = append(p.Altered, p.table())
 		case verb.Is("CONVERT"):
-			p.Moves = []Move{{to: p.table()}}
+			p.Moves, p.converted = []Move{{to: p.table()}}, true
 		}
 		return false
 	case verb.Is("CONVERT") && p.accept("TABLE"):

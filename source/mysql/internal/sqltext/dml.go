@@ -29,8 +29,8 @@ func DMLTarget(text, schema string) (TableName, bool) {
 	return name, name.Name != "" && !after.IsAny(",", ".", "FROM", "JOIN", "USING")
 }
 
-// createSelectTarget parses the rest of CREATE TABLE name … SELECT. In row format the server logs it without the
-// SELECT.
+// createSelectTarget parses the rest of CREATE TABLE name … SELECT. MySQL also accepts TABLE and VALUES ROW for
+// SELECT. In row format the server logs it without the query.
 func (l *Lexer) createSelectTarget(schema string) (TableName, bool) {
 	t := l.Next()
 	for t.IsAny("OR", "REPLACE", "TEMPORARY") {
@@ -40,8 +40,8 @@ func (l *Lexer) createSelectTarget(schema string) (TableName, bool) {
 		return TableName{}, false
 	}
 	name := l.TableName(schema, "IF", "NOT", "EXISTS")
-	for ; t != (Token{}); t = l.Next() {
-		if t.Is("SELECT") {
+	for t = l.Next(); t != (Token{}); t = l.Next() {
+		if rest := *l; t.IsAny("SELECT", "TABLE") || (t.Is("VALUES") && rest.Next().Is("ROW")) {
 			return name, true
 		}
 	}

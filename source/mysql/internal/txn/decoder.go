@@ -61,8 +61,9 @@ type Lookup struct {
 	TransactionEnd func(start binlog.Coordinates) (uint64, error)
 	// ReadFile has the server read a whole binlog file, on another connection.
 	ReadFile func(name string) error
-	// Imported is called after a statement that may have moved rows into an outbox table. partition may be "".
-	Imported func(t sqltext.TableName, partition string) error
+	// Unlogged is called with the configured name of a table that may have received rows without row events. The
+	// position has not passed the cause yet.
+	Unlogged func(sqltext.TableName)
 	// FindPrepared returns an XA transaction that was prepared before the decoder's start, or nil if it has no outbox rows.
 	FindPrepared func(id string, decided binlog.Coordinates) (*PreparedXA, error)
 }

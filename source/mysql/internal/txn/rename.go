@@ -70,9 +70,7 @@ func (d *Decoder) applyDDL(ddl *sqltext.DDL) error {
 			if ddl.ImportsRows && !d.tx.skipping {
 				d.warn("a partition or tablespace was moved into an outbox table; any rows it contained are not published",
 					"if it was not empty, run `outboxd verify` and insert the missing events again", zap.Stringer("table", o.TableName))
-				if err := d.reportImport(o, ddl); err != nil {
-					return err
-				}
+				d.reportUnlogged(o)
 			}
 		}
 	}
@@ -84,19 +82,35 @@ func (d *Decoder) applyDDL(ddl *sqltext.DDL) error {
 				"%s was replaced by a view at %s, and the binlog has inserts only under the name of the base table", ddl.View, d.cursor.read)
 		}
 	case ddl.Moves != nil || ddl.DroppedSchema != "":
+		d.reportReplaced(ddl)
 		return d.checkLogged(d.tables.applyMoves(ddl))
 	}
 	return nil
 }
 
-func (d *Decoder) reportImport(o *outbox, ddl *sqltext.DDL) error {
-	switch {
-	case d.Lookup.Imported == nil || o.isAlias():
-		return nil
-	case o.TableName != ddl.Altered[0]: // it was exchanged with a partition of another table
-		return d.Lookup.Imported(o.TableName, "")
+// reportReplaced reports each outbox whose name a statement gives to a table that already has rows. It must precede
+// applyMoves.
+func (d *Decoder) reportReplaced(ddl *sqltext.DDL) {
+	for i := range d.tables.outboxes {
+		o := &d.tables.outboxes[i]
+		origin, moved := ddl.Origin(o.TableName)
+		if !moved {
+			continue
+		}
+		// The rows of the outbox itself were read under its other name.
+		returns := slices.ContainsFunc(d.tables.outboxes, func(other outbox) bool {
+			return other.TableName == origin && other.configured() == o.configured()
+		})
+		if !returns {
+			d.reportUnlogged(o)
+		}
 	}
-	return d.Lookup.Imported(o.TableName, ddl.Exchanged)
+}
+
+func (d *Decoder) reportUnlogged(o *outbox) {
+	if d.Lookup.Unlogged != nil {
+		d.Lookup.Unlogged(o.configured())
+	}
 }
 
 // applyMoves applies a statement's creations, renames and drops. It returns the new aliases.

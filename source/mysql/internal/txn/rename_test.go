@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -75,5 +76,41 @@ func TestMissingTableStopsOnlyIfUnexplained(t *testing.T) {
 		if err := d.RunPeriodicChecks(now.Add(presenceInterval)); (err != nil) != stops {
 			t.Errorf("%s: %v", text, err)
 		}
+	}
+}
+
+func TestReportsUnloggedRows(t *testing.T) {
+	t.Parallel()
+	for script, want := range map[string]int{
+		"RENAME TABLE outbox TO old, ghost TO outbox":                1,
+		"RENAME TABLE outbox TO old, a TO b, b TO outbox":            1,
+		"DROP TABLE outbox; ALTER TABLE x RENAME outbox":             1,
+		"RENAME TABLE outbox TO x; RENAME TABLE x TO old, y TO x":    1,
+		"RENAME TABLE outbox TO x; ALTER TABLE x IMPORT TABLESPACE":  1,
+		"ALTER TABLE outbox EXCHANGE PARTITION p WITH TABLE x":       1,
+		"ALTER TABLE x EXCHANGE PARTITION p WITH TABLE outbox":       1,
+		"ALTER TABLE outbox IMPORT PARTITION p TABLESPACE":           1,
+		"ALTER TABLE outbox CONVERT TABLE x TO PARTITION p DEFAULT":  1,
+		"ALTER TABLE x CONVERT PARTITION p TO TABLE outbox":          1,
+		"BEGIN; UPDATE orders SET x = 1; UPDATE orders SET x = 2":    2, // the second has no warning
+		"BEGIN; SELECT shop.place(1)":                                1,
+		"BEGIN; INSERT INTO mysql.rds_heartbeat2 VALUES (1)":         0,
+		"RENAME TABLE outbox TO x, x TO outbox":                      0,
+		"RENAME TABLE outbox TO x; RENAME TABLE x TO outbox":         0,
+		"RENAME TABLE x TO y":                                        0,
+		"DROP TABLE outbox; CREATE TABLE outbox LIKE x":              0,
+		"ALTER TABLE outbox CONVERT PARTITION p TO TABLE x":          0,
+		"ALTER TABLE outbox ADD COLUMN x INT; TRUNCATE TABLE outbox": 0,
+	} {
+		l, d := &binlogtest.Log{Offset: 4}, testDecoder(inFile)
+		var got []string
+		d.Lookup.Unlogged = func(name sqltext.TableName) { got = append(got, name.Name) }
+		for text := range strings.SplitSeq(script, "; ") {
+			if !d.tx.isOpen() {
+				mustFeed(t, d, l.AnonymousGTID())
+			}
+			mustFeed(t, d, l.Query(text))
+		}
+		equal(t, script, got, slices.Repeat([]string{"outbox"}, want)...)
 	}
 }

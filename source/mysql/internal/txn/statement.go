@@ -78,7 +78,7 @@ func (d *Decoder) statement(text, schema string) error {
 	case !tx.isOpen():
 		return binlog.ErrOutsideTransaction
 	case !tx.skipping:
-		d.warnOfStatementFormat(text, schema)
+		d.reportStatementFormat(text, schema)
 	}
 	return nil
 }
@@ -112,9 +112,9 @@ func (d *Decoder) failIfOutboxInsert(text, schema string) {
 	}
 }
 
-// warnOfStatementFormat reports any other change that was logged as a statement. It may write to an outbox table
+// reportStatementFormat reports any other change that was logged as a statement. It may write to an outbox table
 // through a trigger, a function or a view, even if it is a SELECT, and this user may be unable to see those objects.
-func (d *Decoder) warnOfStatementFormat(text, schema string) {
+func (d *Decoder) reportStatementFormat(text, schema string) {
 	l := sqltext.Lexer{Rest: text}
 	verb := l.Verb()
 	if verb == (sqltext.Token{}) || verb.IsAny("CREATE", "ALTER", "DROP") { // of a temporary table
@@ -123,6 +123,9 @@ func (d *Decoder) warnOfStatementFormat(text, schema string) {
 	target, named := sqltext.DMLTarget(text, schema)
 	if named && target.Schema == "mysql" { // such as the heartbeat of RDS; system tables cannot have triggers
 		return
+	}
+	for i := range d.tables.outboxes {
+		d.reportUnlogged(&d.tables.outboxes[i])
 	}
 	w := &d.warnings
 	if now := time.Now(); now.Sub(w.statementsSince) >= warningInterval {
