@@ -178,6 +178,7 @@ linters:
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/heaplimit$
+            - github.com/outboxd/outboxd/internal/creation$
             - go.uber.org/zap
             - go.uber.org/goleak
         source-postgres:
@@ -194,6 +195,7 @@ linters:
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/heaplimit$
+            - github.com/outboxd/outboxd/internal/creation$
             - github.com/outboxd/outboxd/source/postgres
             - golang.org/x/sys/unix$
             - golang.org/x/net/nettest$
@@ -215,6 +217,7 @@ linters:
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/heaplimit$
+            - github.com/outboxd/outboxd/internal/creation$
             - github.com/outboxd/outboxd/source/mysql
             - github.com/go-mysql-org/go-mysql
             - github.com/google/uuid

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
@@ -36,7 +37,7 @@ func describeEvents(ctx context.Context, q *client.Session, name sqltext.TableNa
 	if t.id, t.created, err = choose(t.Table); err != nil {
 		return t, err
 	}
-	t.created, t.unix = snapshot.CreationColumn(t.Table, t.created)
+	t.created, t.unix = creation.Column(t.Table, t.created)
 	return t, nil
 }
 

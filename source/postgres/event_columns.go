@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -33,7 +34,7 @@ func findEventColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table, choo
 	if i := table.Column(id); i >= 0 {
 		found.id = table.Columns[i]
 	}
-	created, found.unix = snapshot.CreationColumn(table, created)
+	created, found.unix = creation.Column(table, created)
 	found.created = table.Column(created)
 	return found, nil
 }

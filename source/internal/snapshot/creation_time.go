@@ -3,25 +3,10 @@ package snapshot
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 )
-
-// The usual names of a creation time column, best first, in lower case and without underscores.
-var (
-	// primaryNames take precedence over OUTBOXD_COLUMN_TIMESTAMP in a sort order, which must follow the commits
-	// even if the records have a business time.
-	primaryNames = []string{"createdat", "createdon", "created", "occurredat", "occurredon", "insertedat", "recordedat", "eventtime", "timestamp"}
-	otherNames   = []string{
-		"createdatutc", "createdonutc", "createdutc", "creationtime", "creationdate", "creationtimestamp", "createdtime", "createddate",
-		"createtime", "createdate", "datecreated", "occurredatutc", "occurredonutc", "occuredon", "addedat", "added",
-	}
-	// relayNames are the creation time in MassTransit and Spring Modulith, but elsewhere a column that a relay sets.
-	relayNames = []string{"senttime", "publicationdate"}
-)
-
-func foldName(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "") }
 
 // columnSet finds a table's creation time.
 type columnSet []Column
@@ -29,7 +14,7 @@ type columnSet []Column
 // named returns the column of that type with the first of the folded names that has one.
 func (s columnSet) named(of ColumnType, names ...string) (Column, bool) {
 	for _, name := range names {
-		if i := slices.IndexFunc(s, func(c Column) bool { return c.Type == of && foldName(c.Name) == name }); i >= 0 {
+		if i := slices.IndexFunc(s, func(c Column) bool { return c.Type == of && creation.Fold(c.Name) == name }); i >= 0 {
 			return s[i], true
 		}
 	}
@@ -43,25 +28,21 @@ func (s columnSet) exactly(of ColumnType, name string) (Column, bool) {
 	return Column{}, false
 }
 
-// creationTime returns the configured column if it is a timestamp, or else a timestamp with a usual name, or else the
-// configured column if it is a number.
-func (s columnSet) creationTime(configured string) (Column, bool) {
-	if c, ok := s.exactly(Timestamp, configured); ok {
-		return c, true
+// usualTime returns the timestamp column that creation.Column finds by its name.
+func (s columnSet) usualTime() (Column, bool) {
+	var times source.Table
+	for _, c := range s {
+		if c.Type == Timestamp {
+			times.Columns = append(times.Columns, source.Column{Name: c.Name, Type: "timestamp", NotNull: c.NotNull})
+		}
 	}
-	if c, ok := s.named(Timestamp, slices.Concat(primaryNames, otherNames)...); ok {
-		return c, true
-	}
-	_, completes := s.named(Timestamp, "completiondate") // then that is what the relay sets
-	if c, ok := s.named(Timestamp, relayNames...); ok && (c.NotNull || completes) {
-		return c, true
-	}
-	return s.exactly(Integer, configured)
+	name, _ := creation.Column(&times, "")
+	return s.exactly(Timestamp, name)
 }
 
 // sortTimes returns the columns that sort rows by creation, or none. A second column breaks ties of the first.
 func (s columnSet) sortTimes(configured string) []Column {
-	primary, hasPrimary := s.named(Timestamp, primaryNames...)
+	primary, hasPrimary := s.named(Timestamp, creation.PrimaryNames...)
 	chosen, isChosen := s.exactly(Timestamp, configured)
 	if !isChosen {
 		chosen, isChosen = s.exactly(Integer, configured)
@@ -74,7 +55,7 @@ func (s columnSet) sortTimes(configured string) []Column {
 	case isChosen:
 		return []Column{chosen}
 	}
-	if c, ok := s.creationTime(""); ok {
+	if c, ok := s.usualTime(); ok {
 		return []Column{c}
 	}
 	// A number sorts correctly whatever its unit, but "created" and "added" may be flags.
@@ -82,23 +63,6 @@ func (s columnSet) sortTimes(configured string) []Column {
 		return []Column{c}
 	}
 	return nil
-}
-
-// CreationColumn returns the column that determines the age of t's rows, or "". configured is the column of
-// OUTBOXD_COLUMN_TIMESTAMP. If unix is set, the column holds a Unix time; see UnixMicros.
-func CreationColumn(t *source.Table, configured string) (name string, unix bool) {
-	columns := make(columnSet, len(t.Columns))
-	for i, c := range t.Columns {
-		columns[i] = Column{Name: c.Name, NotNull: c.NotNull}
-		switch {
-		case strings.HasPrefix(c.Type, "timestamp"), strings.HasPrefix(c.Type, "datetime"):
-			columns[i].Type = Timestamp
-		case c.Kind == source.Number:
-			columns[i].Type = Integer
-		}
-	}
-	c, _ := columns.creationTime(configured)
-	return c.Name, c.Type == Integer
 }
 
 // UnixMicros returns SQL that converts a Unix time to microseconds, which may have a fraction. As for a record's

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -101,7 +102,7 @@ func TestCreationTime(t *testing.T) {
 		if got := strings.Join(o.Unchecked, " "); got != c.order || (err != nil) != (got == "") || err == nil && strings.Join(o.By, " ") != got+" id" {
 			t.Errorf("%s: order %+v, %v; want %q", c.columns, o, err, c.order)
 		}
-		if got, unix := CreationColumn(&table, c.configured); got != c.age || unix != (got != "" && strings.Contains(c.columns, got+":bigint")) {
+		if got, unix := creation.Column(&table, c.configured); got != c.age || unix != (got != "" && strings.Contains(c.columns, got+":bigint")) {
 			t.Errorf("%s: age from %q (Unix time: %t), want %q", c.columns, got, unix, c.age)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -105,7 +106,7 @@ func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableN
 	if err != nil {
 		return nil, err
 	}
-	created, t.unix = snapshot.CreationColumn(t.described, created)
+	created, t.unix = creation.Column(t.described, created)
 	t.id, t.created = t.column(id), t.column(created)
 	for _, x := range t.indexes {
 		if x.Unique && x.WholeColumns && !slices.ContainsFunc(x.Columns, t.isInexact) {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -117,7 +118,7 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, erro
 	if i := t.described.Column(id); i >= 0 {
 		t.id = t.described.Columns[i]
 	}
-	t.created, t.unix = snapshot.CreationColumn(t.described, created)
+	t.created, t.unix = creation.Column(t.described, created)
 	t.history = newHistory(t)
 	return t, nil
 }

@@ -1,0 +1,59 @@
+// Package creation finds the column that holds a row's creation time.
+package creation
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// The usual names of a creation time column, best first, as Fold returns them.
+var (
+	// PrimaryNames take precedence over OUTBOXD_COLUMN_TIMESTAMP in a sort order, which must follow the commits
+	// even if the records have a business time.
+	PrimaryNames = []string{"createdat", "createdon", "created", "occurredat", "occurredon", "insertedat", "recordedat", "eventtime", "timestamp"}
+	otherNames   = []string{
+		"createdatutc", "createdonutc", "createdutc", "creationtime", "creationdate", "creationtimestamp", "createdtime", "createddate",
+		"createtime", "createdate", "datecreated", "occurredatutc", "occurredonutc", "occuredon", "addedat", "added",
+	}
+	// relayNames are the creation time in MassTransit and Spring Modulith, but elsewhere a column that a relay sets.
+	relayNames = []string{"senttime", "publicationdate"}
+)
+
+// Fold returns a column's name in lower case and without underscores.
+func Fold(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "") }
+
+// Column returns the column that determines the age of t's rows, or "": the configured column if it is a timestamp, or
+// else a timestamp with a usual name, or else the configured column if it is a number, which holds a Unix time.
+func Column(t *source.Table, configured string) (name string, unix bool) {
+	chosen := t.Column(configured)
+	if chosen >= 0 && isTimestamp(t.Columns[chosen]) {
+		return configured, false
+	}
+	if c, ok := timestampNamed(t, slices.Concat(PrimaryNames, otherNames)...); ok {
+		return c.Name, false
+	}
+	_, completes := timestampNamed(t, "completiondate") // then that is what the relay sets
+	if c, ok := timestampNamed(t, relayNames...); ok && (c.NotNull || completes) {
+		return c.Name, false
+	}
+	if chosen >= 0 && t.Columns[chosen].Kind == source.Number {
+		return configured, true
+	}
+	return "", false
+}
+
+func isTimestamp(c source.Column) bool {
+	return strings.HasPrefix(c.Type, "timestamp") || strings.HasPrefix(c.Type, "datetime")
+}
+
+// timestampNamed returns the timestamp column with the first of the folded names that has one.
+func timestampNamed(t *source.Table, names ...string) (source.Column, bool) {
+	for _, name := range names {
+		if i := slices.IndexFunc(t.Columns, func(c source.Column) bool { return isTimestamp(c) && Fold(c.Name) == name }); i >= 0 {
+			return t.Columns[i], true
+		}
+	}
+	return source.Column{}, false
+}
