@@ -6,9 +6,11 @@
 package e2e
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,6 +35,7 @@ type fixture struct {
 	level   checker.Isolation // used when reading the topics
 	env     map[string]string // the environment of every outboxd process
 	saves   *harness.Tail     // consumes the checkpoint topic; created by waitSaves
+	loads   []*load.Load      // every load that startLoad has started
 	nextSeq int               // last sequence number given to an event that package load did not write
 }
 
@@ -172,6 +175,7 @@ func (f *fixture) startLoad(perSecond int) *load.Load {
 		f.t.Fatalf("load: %v", err)
 	}
 	f.t.Cleanup(func() { _, _ = l.Stop() })
+	f.loads = append(f.loads, l)
 	return l
 }
 
@@ -183,11 +187,20 @@ func (f *fixture) stopLoad(l *load.Load) {
 	}
 }
 
-// waitRecords waits until n more records have been consumed.
+// waitRecords waits until n more records have been consumed. Unless a load is running, fewer may be left to come, so it
+// then also returns once every event in the table has been consumed.
 func (f *fixture) waitRecords(n int) {
 	f.t.Helper()
-	records, _ := f.tail.Counts()
-	f.tail.WaitRecords(f.t, records+n)
+	before, _ := f.tail.Counts()
+	if slices.ContainsFunc(f.loads, func(l *load.Load) bool { return !l.Stopped() }) {
+		f.tail.WaitRecords(f.t, before+n)
+		return
+	}
+	committed := len(f.committedEvents())
+	harness.Eventually(f.t, fmt.Sprintf("%d more records or all %d events are consumed", n, committed), func() bool {
+		records, events := f.tail.Counts()
+		return records >= before+n || events >= committed
+	})
 }
 
 // waitResumed waits for events that the running load has yet to commit. Unlike waitRecords, it is not satisfied by

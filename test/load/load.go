@@ -112,6 +112,9 @@ func (l *Load) Wait() (Result, error) {
 	}, l.err
 }
 
+// Stopped reports whether Stop has been called.
+func (l *Load) Stopped() bool { return l.stopped.Load() }
+
 // Stop lets the open transactions finish and then stops the load.
 func (l *Load) Stop() (Result, error) {
 	l.stopped.Store(true)
