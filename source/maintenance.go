@@ -27,7 +27,8 @@ type Maintenance interface {
 // ErrLockTimeout means that a statement gave way to another session's lock and changed nothing. It can be retried.
 var ErrLockTimeout = errors.New("timed out waiting for a lock")
 
-// ErrPartitionChanged means that a partition was not dropped, because its rows or bounds are not the expected ones.
+// ErrPartitionChanged means that a partition was not dropped, because its rows or bounds are not the expected ones, or
+// because it has too many rows to compare them under a lock.
 var ErrPartitionChanged = errors.New("the partition has changed since its rows were listed")
 
 // MaintainedTable is an outbox table in a maintenance session.
@@ -45,7 +46,8 @@ type MaintainedTable interface {
 	// Partitions returns the leaf partitions, or none if the table is not partitioned. olderThan is as in CandidateQuery.
 	Partitions(ctx context.Context, olderThan time.Duration) ([]Partition, error)
 	// DropPartition drops a partition that Partitions has returned without a Keep reason. Under a lock, it first checks
-	// that the partition holds exactly the proven rows, and otherwise returns ErrPartitionChanged.
+	// that the partition holds exactly the proven rows, and otherwise returns ErrPartitionChanged. Inserts may have waited
+	// before it returns ErrLockTimeout, so do not repeat the call at once.
 	DropPartition(ctx context.Context, p Partition, proven Digest) error
 	// Grants returns the statements that give the session's user what Candidates and Deleter need.
 	Grants() []string

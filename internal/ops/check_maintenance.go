@@ -41,13 +41,26 @@ func checkMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (r
 	return results
 }
 
+// indexAdvisor is implemented by the tables of the built-in sources.
+type indexAdvisor interface {
+	// MissingAgeIndex returns the CREATE INDEX statement that continuous purging needs, or "".
+	MissingAgeIndex() string
+}
+
 func checkPurge(ctx context.Context, m config.Maintenance, t source.MaintainedTable) preflight.Result {
 	const id = "table.purge"
 	_, err := t.Deleter(ctx, "")
+	createIndex := ""
 	if err == nil && m.PurgeAfter != nil && *m.PurgeAfter > 0 { // requires a creation time column, and matches no row
 		_, err = t.Candidates(ctx, source.CandidateQuery{OlderThan: math.MaxInt64, StopAtYoung: true, Limit: 1})
+		if advisor, ok := t.(indexAdvisor); ok {
+			createIndex = advisor.MissingAgeIndex()
+		}
 	}
 	switch {
+	case err == nil && createIndex != "":
+		return preflight.Result{Status: preflight.Warn, ID: id, Fix: []string{createIndex},
+			Found: fmt.Sprintf("no index orders the rows of %s by age, so each pass of OUTBOXD_PURGE_AFTER reads the whole table", t.Table())}
 	case err == nil:
 		return preflight.Result{Status: preflight.OK, ID: id, Found: fmt.Sprintf("%s can be purged; the user has what this grants: %s", t.Table(), strings.Join(t.Grants(), " "))}
 	case m.PurgeAfter != nil:

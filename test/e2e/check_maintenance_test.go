@@ -42,6 +42,16 @@ func TestCheckPrintsMaintenanceGrants(t *testing.T) {
 			for _, id := range []string{"table.maintenance", "table.purge", "table.mark"} {
 				expectFix(id, "")
 			}
+
+			// Without a key that follows the rows' age, purging needs an index.
+			f.exec("DROP TABLE outbox")
+			f.exec(`CREATE TABLE outbox (id varchar(36) PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, payload text,
+				created_at timestamp NULL, published_at timestamp NULL)`)
+			if service == "postgres" {
+				f.exec("ALTER TABLE outbox OWNER TO cdc")
+			}
+			f.exec(expectFix("table.purge", "CREATE INDEX"))
+			expectFix("table.purge", "")
 			f.exec("ALTER TABLE outbox DROP COLUMN created_at")
 			expectFix("table.purge", "OUTBOXD_COLUMN_TIMESTAMP")
 		})

@@ -35,6 +35,12 @@ func TestMaintenance(t *testing.T) {
 	})
 }
 
+// Of the servers, only this one has performance_schema.
+func TestMaintenanceSeesWhoHoldsTheTable(t *testing.T) {
+	t.Parallel()
+	sourcesuite.GivesWayToAnOpenReader(maintained(t, "mysql-nogtid"))
+}
+
 func TestMaintenanceRefusesAnotherServerAndTableWithoutKey(t *testing.T) {
 	t.Parallel()
 	m, other := maintained(t, "mysql"), harness.NewMySQL(t, "mariadb")

@@ -3,8 +3,10 @@ package sourcesuite
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -15,7 +17,7 @@ func Maintenance(t *testing.T, create func(*testing.T) Maintained) {
 	for name, scenario := range map[string]func(Maintained){
 		"paging": pagesThroughOldRows, "delete": deletesExactlyTheListedRows, "archive": archivesAtomically,
 		"mark": marksOnce, "assignments": validatesAssignments, "partitions": dropsOnlyProvenPartitions,
-		"open inserts": passesUncommittedInserts,
+		"open inserts": passesUncommittedInserts, "open reader": GivesWayToAnOpenReader,
 		"identity": func(m Maintained) {
 			other := create(m.T)
 			for _, db := range []Maintained{m, other} {
@@ -57,6 +59,10 @@ func pagesThroughOldRows(m Maintained) {
 			m.Run("CREATE INDEX by_age ON outbox (" + c.index + ")")
 		}
 		table := m.OpenGranted()
+		advisor, _ := table.(interface{ MissingAgeIndex() string })
+		if advisor == nil || (advisor.MissingAgeIndex() == "") != c.resumable {
+			m.T.Fatalf("%+v: an index must be suggested exactly if a scan cannot be resumed", c)
+		}
 		all, _ := m.Scan(table, source.CandidateQuery{})
 		old, _ := m.Scan(table, source.CandidateQuery{OlderThan: 7 * day})
 		q := source.CandidateQuery{OlderThan: 7 * day, StopAtYoung: true}
@@ -290,3 +296,44 @@ func dropsOnlyProvenPartitions(m Maintained) {
 	m.Run("INSERT INTO outbox VALUES (15)")
 	m.ExpectDroppable(m.OpenGranted(), 0, "p1")
 }
+
+// GivesWayToAnOpenReader checks that dropping a partition does not queue for the table's lock behind a long transaction,
+// because the application's inserts would wait for that request.
+func GivesWayToAnOpenReader(m Maintained) {
+	m.Apply(m.Pick(`CREATE TABLE outbox (id bigserial PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF outbox FOR VALUES FROM (0) TO (10); `+
+		`CREATE TABLE p2 PARTITION OF outbox FOR VALUES FROM (10) TO (MAXVALUE)`,
+		`CREATE TABLE outbox (id bigint AUTO_INCREMENT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p1 VALUES LESS THAN (10), PARTITION p2 VALUES LESS THAN MAXVALUE)`))
+	m.Run("INSERT INTO outbox VALUES (15)")
+	table := m.OpenGranted()
+	old := m.ExpectDroppable(table, 0, "p1")[0]
+	drop := func() error { return m.Open().DropPartition(m.T.Context(), old, source.Digest{}) }
+	fix := m.Refused(drop(), fault.CodeGrantMissing, "drop")
+	m.Apply(m.Pick("ALTER TABLE p1 OWNER TO norights", fix))
+
+	reader := m.Hold("SELECT count(*) FROM outbox")
+	var session string
+	var showsLocks, canPoll bool
+	m.Must(reader.QueryRow(m.Pick("SELECT pg_backend_pid(), true, false",
+		"SELECT connection_id(), @@performance_schema, version() LIKE '%MariaDB%'")).Scan(&session, &showsLocks, &canPoll))
+	if !showsLocks { // the printed grants do not show other sessions
+		m.Apply(grantStatement.FindString(m.Refused(drop(), fault.CodeNotReached, "in use by another session")))
+	}
+
+	waiting := m.Pick("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'relation'",
+		"SELECT count(*) FROM information_schema.PROCESSLIST WHERE state LIKE 'Waiting for table%' AND info LIKE concat('%', database(), '%WRITE')")
+	result := make(chan error, 1)
+	table = m.Open()
+	go func() { result <- table.DropPartition(m.T.Context(), old, source.Digest{}) }()
+	for (showsLocks || canPoll) && len(result) == 0 && !m.T.Failed() {
+		m.Expect(waiting, "0")
+		time.Sleep(50 * time.Millisecond)
+	}
+	err := <-result
+	if m.Refused(err, fault.CodeNotReached, "session "+session+" ("); !errors.Is(err, source.ErrLockTimeout) {
+		m.T.Errorf("got %v, want a lock timeout", err)
+	}
+	m.Must(reader.Commit())
+	m.Must(drop())
+}
+
+var grantStatement = regexp.MustCompile(`GRANT .*;`)

@@ -86,6 +86,17 @@ func (t *table) scanOrder(q source.CandidateQuery) (index client.Index, order []
 	return t.key, key, false
 }
 
+// MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would help.
+func (t *table) MissingAgeIndex() string {
+	if t.created.Name == "" || t.key.Name == "" || t.key.Name != t.indexes[0].Name {
+		return ""
+	}
+	if _, _, byAge := t.scanOrder(source.CandidateQuery{OlderThan: 1, StopAtYoung: true}); byAge {
+		return ""
+	}
+	return fmt.Sprintf("CREATE INDEX by_creation_time ON %s (%s);", t.name, t.created.quoted())
+}
+
 // read reads by keyset. Its cursor has the literals of s.order.
 func (s *scan) read(ctx context.Context, after string, limit int) ([]maintain.Entry, bool, error) {
 	where := sqltext.QuoteName(s.order[0]) + " IS NOT NULL"

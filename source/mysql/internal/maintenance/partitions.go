@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -82,8 +84,12 @@ func (t *table) keep(ctx context.Context, p partition, last bool, olderThan time
 	return "", nil
 }
 
-// compareTimeout limits how long the application waits: the server can only lock the whole table.
-const compareTimeout = 2 * time.Second
+// The server can only lock the whole table, so the application waits while a partition's rows are compared. A trial
+// without the lock shows whether that will be brief.
+const (
+	trialTimeout   = time.Second
+	compareTimeout = 2 * time.Second
+)
 
 // The errors for a statement that exceeded its time limit.
 const (
@@ -95,35 +101,43 @@ func (t *table) DropPartition(ctx context.Context, p source.Partition, proven so
 	if p.Keep != "" {
 		return fmt.Errorf("partition %s cannot be dropped: %s", p.Name, p.Keep)
 	}
-	err := t.bracket(ctx, "LOCK TABLES "+t.name.String()+" WRITE", "UNLOCK TABLES", "UNLOCK TABLES", func() error { return t.dropIfUnchanged(ctx, p, proven) })
-	if code := client.ErrorCode(err); code == mysqlTimeout || code == mariaDBTimeout {
-		return fmt.Errorf("partition %s is too large to compare within %s: %w", p.Name, compareTimeout, source.ErrLockTimeout)
+	if err := t.compare(ctx, p, proven, trialTimeout); err != nil {
+		return t.explainDrop(err)
 	}
-	return t.explain(err, "drop a partition of", []string{t.grant("SELECT, ALTER, DROP", t.name),
-		fmt.Sprintf("GRANT LOCK TABLES ON %s.* TO %s;", sqltext.QuoteName(t.name.Schema), t.account)})
+	return t.withTableLock(ctx, func() error {
+		if err := t.compare(ctx, p, proven, compareTimeout); err != nil {
+			return err
+		}
+		if err := t.preserveCounter(ctx); err != nil {
+			return err
+		}
+		return t.exec(ctx, fmt.Sprintf("ALTER TABLE %s DROP PARTITION %s", t.name, sqltext.QuoteName(p.Name)))
+	})
 }
 
-func (t *table) dropIfUnchanged(ctx context.Context, p source.Partition, proven source.Digest) error {
+// compare returns source.ErrPartitionChanged unless it finds, within the timeout, that p holds exactly the proven rows.
+func (t *table) compare(ctx context.Context, p source.Partition, proven source.Digest, timeout time.Duration) error {
 	all, err := t.partitions(ctx)
 	if i := slices.IndexFunc(all, func(found partition) bool { return found.key() == p.Key }); i < 0 || i == len(all)-1 {
 		return cmp.Or(err, source.ErrPartitionChanged)
 	}
-	limited := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */", compareTimeout.Milliseconds())
+	limited := fmt.Sprintf("SELECT /*+ MAX_EXECUTION_TIME(%d) */", timeout.Milliseconds())
 	if t.server.MariaDB {
-		limited = fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR SELECT", compareTimeout.Seconds())
+		limited = fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR SELECT", timeout.Seconds())
 	}
-	name := sqltext.QuoteName(p.Name)
-	rows, err := t.query(ctx, fmt.Sprintf("%s COUNT(*), SUM(%s) FROM %s PARTITION (%s)", limited, t.fingerprint(), t.name, name))
-	if err != nil {
+	rows, err := t.query(ctx, fmt.Sprintf("%s COUNT(*), SUM(%s) FROM %s PARTITION (%s)", limited, t.fingerprint(), t.name, sqltext.QuoteName(p.Name)))
+	switch code := client.ErrorCode(err); {
+	case code == mysqlTimeout, code == mariaDBTimeout:
+		return maintain.TooLargeError(p.Name)
+	case code == mysql.ER_UNKNOWN_PARTITION: // dropped since it was listed above
+		return source.ErrPartitionChanged
+	case err != nil:
 		return err
 	}
 	if (source.Digest{Rows: int64(parseUint(rows[0][0])), Sum: parseUint(rows[0][1])}) != proven {
 		return source.ErrPartitionChanged
 	}
-	if err := t.preserveCounter(ctx); err != nil {
-		return err
-	}
-	return t.exec(ctx, fmt.Sprintf("ALTER TABLE %s DROP PARTITION %s", t.name, name))
+	return nil
 }
 
 // preserveCounter stores the AUTO_INCREMENT counter in every partition. The server derives it from the partitions that

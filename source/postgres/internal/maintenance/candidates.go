@@ -107,6 +107,15 @@ func (s *scan) ageOrder(q source.CandidateQuery) []string {
 	return nil
 }
 
+// MissingAgeIndex returns the statement that lets a scan stop at the first young row, or "" if none is needed or would help.
+func (t *table) MissingAgeIndex() string {
+	s := scan{table: t}
+	if t.created == "" || s.ageOrder(source.CandidateQuery{OlderThan: 1, StopAtYoung: true}) != nil {
+		return ""
+	}
+	return t.createIndex(t.created)
+}
+
 // readOrdered reads by keyset. Its cursor has the values of order, separated by NUL, which no text contains.
 func (s *scan) readOrdered(ctx context.Context, order []string, after string, limit int) ([]maintain.Entry, bool, error) {
 	where := order[0] + " IS NOT NULL"

@@ -34,7 +34,7 @@ func (t *table) Marker(ctx context.Context, assignment string, mapped []string) 
 		return nil, err
 	}
 	if id := pgsql.Quote(t.id.Name); !t.column(t.id.Name).Indexed {
-		return nil, maintain.NoIDIndexError(t.name.String(), id, fmt.Sprintf("CREATE INDEX ON %s (%s);", t.name, id))
+		return nil, maintain.NoIDIndexError(t.name.String(), id, t.createIndex(t.id.Name))
 	}
 	m := &marker{table: t, assignment: a, grants: t.grants("SELECT, UPDATE (" + strings.Join(a.Columns, ", ") + ")")}
 	// EXPLAIN checks the expressions, the privileges and the replica identity, and fires no trigger.

@@ -123,12 +123,18 @@ func (t *table) DropPartition(ctx context.Context, listed source.Partition, prov
 		return fault.Config(fault.CodeGrantMissing, fmt.Sprintf("use the owner in OUTBOXD_MAINTENANCE_URL, or run GRANT %s TO %s;", pgsql.Quote(p.Owner), role), nil,
 			"role %s may not drop partition %s, which belongs to %s", role, p.quoted(), pgsql.Quote(p.Owner))
 	}
-	if err == nil {
-		err = t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
+	if err != nil {
+		return t.explain(err, "drop a partition of", t.Grants())
 	}
+	holders := func() ([]maintain.Holder, error) { return t.holders(ctx, p) }
+	return maintain.WhenFree(ctx, t.name.String(), holders, func() error { return t.drop(ctx, listed, p, proven) })
+}
+
+func (t *table) drop(ctx context.Context, listed source.Partition, p partition, proven source.Digest) error {
+	err := t.inTransaction(ctx, func() error { return t.dropIfUnchanged(ctx, listed, p, proven) })
 	switch {
 	case client.HasCode(err, "57014") && ctx.Err() == nil:
-		return fmt.Errorf("partition %s is too large to compare within %s: %w", listed.Name, compareTimeout, source.ErrLockTimeout)
+		return maintain.TooLargeError(listed.Name)
 	case client.HasCode(err, "2BP01"):
 		return fault.Config(fault.CodeTableUnusable, "drop the view or foreign key that depends on it, or purge without --drop-partitions", err, "partition %s cannot be dropped", listed.Name)
 	}
@@ -165,8 +171,13 @@ func (t *table) dropIfUnchanged(ctx context.Context, listed source.Partition, p 
 	// server might end by aborting the application. The connector's own sessions give up before the DROP does.
 	rows, err = t.query(ctx, fmt.Sprintf(`SELECT FROM pg_locks JOIN pg_stat_activity USING (pid)
 		WHERE relation = '%d' AND database = datid AND NOT granted AND application_name <> current_setting('application_name')`, p.OID))
-	if err != nil || len(rows) > 0 {
-		return cmp.Or(err, source.ErrLockTimeout)
+	switch {
+	case err != nil:
+		return err
+	case len(rows) > 0 && proven.Rows > 0: // an empty partition is locked too briefly for that
+		return maintain.TooLargeError(listed.Name)
+	case len(rows) > 0:
+		return source.ErrLockTimeout
 	}
 	_, err = t.query(ctx, "SET LOCAL lock_timeout = '750ms'", "DROP TABLE "+p.quoted())
 	return err

@@ -141,6 +141,14 @@ func (t *table) from() string {
 	return "ONLY " + t.name.String()
 }
 
+// createIndex returns the statement that indexes a column. A partitioned table does not allow CONCURRENTLY.
+func (t *table) createIndex(column string) string {
+	if t.partitioned {
+		return fmt.Sprintf("CREATE INDEX ON %s (%s); -- inserts wait for this, unless each partition was first indexed CONCURRENTLY", t.name, pgsql.Quote(column))
+	}
+	return fmt.Sprintf("CREATE INDEX CONCURRENTLY ON %s (%s);", t.name, pgsql.Quote(column))
+}
+
 // fingerprint is the expression for source.Candidate.Fingerprint, as a signed number.
 func (t *table) fingerprint() string {
 	return `hashtextextended(coalesce(` + pgsql.Quote(t.id.Name) + `::text, '') COLLATE "C", 0)`

@@ -1,0 +1,118 @@
+package maintain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// HolderPatience is how long a table's other users get to finish before a drop gives up. Nothing waits meanwhile.
+	HolderPatience = 2 * time.Second
+	// HolderPoll is the time between two looks at them.
+	HolderPoll = 50 * time.Millisecond
+	// briefHold is the longest that a transaction may last for a lock request to be queued behind it.
+	briefHold = 500 * time.Millisecond
+
+	maxNamedHolders = 3
+)
+
+// Holder is another session's transaction that uses a table.
+type Holder struct {
+	Transaction string   // differs between the transactions of one session
+	Session     string   // the id that the server's KILL or pg_terminate_backend takes; "" for a prepared transaction
+	Details     []string // such as the program and the user; empty ones are omitted
+}
+
+func (h Holder) String() string {
+	if h.Session == "" {
+		return "a prepared transaction"
+	}
+	details := slices.DeleteFunc(slices.Clone(h.Details), func(d string) bool { return d == "" })
+	if len(details) == 0 {
+		return "session " + h.Session
+	}
+	return fmt.Sprintf("session %s (%s)", h.Session, strings.Join(details, ", "))
+}
+
+// NameHolders describes the first few sessions.
+func NameHolders(holders []Holder) string {
+	var names []string
+	for _, h := range holders {
+		if name := h.String(); len(names) < maxNamedHolders && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, " and ")
+}
+
+// StillHolding returns the transactions of before that are also in now.
+func StillHolding(before, now []Holder) []Holder {
+	return slices.DeleteFunc(now, func(h Holder) bool {
+		return !slices.ContainsFunc(before, func(b Holder) bool { return b.Transaction == h.Transaction })
+	})
+}
+
+// InUseError reports that a table could not be locked. by names the sessions, and is "" if none is known. fix may be "".
+func InUseError(table, by, fix string) error {
+	if by == "" {
+		by = "another session"
+	}
+	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: source.ErrLockTimeout, Fix: fix,
+		Found: fmt.Sprintf("table %s is in use by %s", table, by)}
+}
+
+// WhenFree calls locked, which takes an exclusive lock on a table, at most once.
+//
+// While a request for such a lock waits, every insert waits behind it. WhenFree therefore first watches the table's
+// holders, and calls locked only when it has seen all of them finish quickly. If it does not, or if locked times out,
+// it returns an InUseError.
+func WhenFree(ctx context.Context, table string, holders func() ([]Holder, error), locked func() error) error {
+	var lasting []Holder
+	for range HolderPatience / briefHold {
+		var err error
+		if lasting, err = lastingHolders(ctx, holders); err != nil {
+			return err
+		}
+		if len(lasting) == 0 {
+			break
+		}
+	}
+	if len(lasting) > 0 {
+		return InUseError(table, NameHolders(lasting), "")
+	}
+	if err := locked(); !errors.Is(err, source.ErrLockTimeout) {
+		return err
+	}
+	lasting, err := lastingHolders(ctx, holders) // one has begun since
+	if err != nil {
+		return err
+	}
+	return InUseError(table, NameHolders(lasting), "")
+}
+
+// lastingHolders returns the current holders that are still there after briefHold.
+func lastingHolders(ctx context.Context, holders func() ([]Holder, error)) ([]Holder, error) {
+	lasting, err := holders()
+	if err != nil {
+		return nil, err
+	}
+	for waited := time.Duration(0); len(lasting) > 0 && waited < briefHold; waited += HolderPoll {
+		if err := retry.Sleep(ctx, HolderPoll); err != nil {
+			return nil, err
+		}
+		now, err := holders()
+		if err != nil {
+			return nil, err
+		}
+		lasting = StillHolding(lasting, now)
+	}
+	return lasting, nil
+}

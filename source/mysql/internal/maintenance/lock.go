@@ -1,0 +1,164 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/maintain"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// mariaDBLockWait is how long MariaDB queues for the table's lock. MySQL cannot wait for less than a second.
+const mariaDBLockWait = 250 * time.Millisecond
+
+// withTableLock runs work while no other session can use the table. Inserts wait behind a request for that lock, so it
+// queues at most once, and not at all if it sees a long transaction in the way.
+func (t *table) withTableLock(ctx context.Context, work func() error) error {
+	if t.server.MariaDB {
+		return t.lockBlindly(ctx, work, "")
+	}
+	enabled, err := t.q.QueryValue(ctx, "SELECT CAST(@@performance_schema AS CHAR)")
+	if err != nil {
+		return fmt.Errorf("list the sessions that use %s: %w", t.name, err)
+	}
+	if enabled != "1" {
+		return t.lockBlindly(ctx, work, "")
+	}
+	name := t.server.BinlogName(t.name)
+	holders := func() ([]maintain.Holder, error) { return t.holders(ctx, metadataLocks, name.Schema, name.Name) }
+	err = maintain.WhenFree(ctx, t.name.String(), holders, func() error {
+		_, err := t.tryLock(ctx, t.lockStatement(), work)
+		return err
+	})
+	if errors.Is(err, errHidden) {
+		return t.lockBlindly(ctx, work, t.metadataLockGrants())
+	}
+	return err
+}
+
+// lockBlindly is withTableLock for a server that does not show who holds a table's lock. The open transactions, if they
+// are visible, then give a hint. grants would show the holders, and is "" if nothing does.
+func (t *table) lockBlindly(ctx context.Context, work func() error, grants string) error {
+	before, err := t.holders(ctx, openTransactions, t.name.Schema)
+	hidden := errors.Is(err, errHidden)
+	if err != nil && !hidden {
+		return err
+	}
+	// suspects returns an error that names the transactions which have been open all along, if there are any.
+	suspects := func() error {
+		if hidden {
+			return nil
+		}
+		now, err := t.holders(ctx, openTransactions, t.name.Schema)
+		if lasting := maintain.StillHolding(before, now); len(lasting) > 0 {
+			return maintain.InUseError(t.name.String(), "another session, probably "+maintain.NameHolders(lasting), "")
+		}
+		return err
+	}
+
+	queued := t.lockStatement()
+	if t.server.MariaDB {
+		if locked, err := t.pollLock(ctx, work); locked || err != nil {
+			return err
+		}
+		if err := suspects(); err != nil {
+			return err
+		}
+		// Short transactions may overlap so that the table is never free. Only a queued request gets its turn then.
+		queued = fmt.Sprintf("SET STATEMENT max_statement_time = %g FOR %s", mariaDBLockWait.Seconds(), queued)
+	}
+	if _, err := t.tryLock(ctx, queued, work); !errors.Is(err, source.ErrLockTimeout) {
+		return err
+	}
+	if err := suspects(); err != nil {
+		return err
+	}
+	fix := ""
+	switch {
+	case grants != "":
+		fix = "To have the session named, and to give way to it without delaying inserts: " + grants
+	case hidden:
+		fix = fmt.Sprintf("To have the session named: GRANT PROCESS ON *.* TO %s;", t.account)
+	}
+	return maintain.InUseError(t.name.String(), "", fix)
+}
+
+// pollLock runs work if the table's lock becomes free within a short time. It never queues, which only MariaDB allows.
+func (t *table) pollLock(ctx context.Context, work func() error) (locked bool, err error) {
+	for range maintain.HolderPatience / maintain.HolderPoll {
+		if locked, err := t.tryLock(ctx, t.lockStatement()+" NOWAIT", work); locked || !errors.Is(err, source.ErrLockTimeout) {
+			return locked, err
+		}
+		if err := retry.Sleep(ctx, maintain.HolderPoll); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+func (t *table) lockStatement() string { return "LOCK TABLES " + t.name.String() + " WRITE" }
+
+// tryLock runs work under the lock that statement takes, and reports whether it got that.
+func (t *table) tryLock(ctx context.Context, statement string, work func() error) (locked bool, err error) {
+	err = t.bracket(ctx, statement, "UNLOCK TABLES", "UNLOCK TABLES", func() error {
+		locked = true
+		return work()
+	})
+	if client.ErrorCode(err) == mariaDBTimeout {
+		err = source.ErrLockTimeout
+	}
+	return locked, t.explainDrop(err)
+}
+
+func (t *table) explainDrop(err error) error {
+	grants := []string{t.grant("SELECT, ALTER, DROP", t.name), fmt.Sprintf("GRANT LOCK TABLES ON %s.* TO %s;", sqltext.QuoteName(t.name.Schema), t.account)}
+	if !t.server.MariaDB {
+		grants = append(grants, t.metadataLockGrants())
+	}
+	return t.explain(err, "drop a partition of", grants)
+}
+
+// metadataLockGrants allows metadataLocks, without showing the statements of other sessions.
+func (t *table) metadataLockGrants() string {
+	return fmt.Sprintf("GRANT SELECT ON performance_schema.metadata_locks TO %s; "+
+		"GRANT SELECT (THREAD_ID, PROCESSLIST_ID, PROCESSLIST_USER, PROCESSLIST_HOST) ON performance_schema.threads TO %[1]s;", t.account)
+}
+
+// These queries select a key of the transaction, and the id, user and host of its session.
+const (
+	// metadataLocks lists the users of one MySQL table.
+	metadataLocks = `SELECT CONCAT_WS(' ', l.OWNER_THREAD_ID, l.OWNER_EVENT_ID, l.OBJECT_INSTANCE_BEGIN),
+			COALESCE(CAST(t.PROCESSLIST_ID AS CHAR), ''), COALESCE(t.PROCESSLIST_USER, ''), COALESCE(t.PROCESSLIST_HOST, '')
+		FROM performance_schema.metadata_locks l LEFT JOIN performance_schema.threads t ON t.THREAD_ID = l.OWNER_THREAD_ID
+		WHERE l.OBJECT_TYPE = 'TABLE' AND l.OBJECT_SCHEMA = ? AND l.OBJECT_NAME = ? AND NOT t.PROCESSLIST_ID <=> CONNECTION_ID()`
+	// openTransactions lists the transactions on any table, beginning with the sessions in one database.
+	openTransactions = `SELECT CONCAT_WS(' ', x.trx_mysql_thread_id, x.trx_started),
+			COALESCE(CAST(p.ID AS CHAR), ''), COALESCE(p.USER, ''), COALESCE(p.HOST, '')
+		FROM information_schema.INNODB_TRX x LEFT JOIN information_schema.PROCESSLIST p ON p.ID = x.trx_mysql_thread_id
+		WHERE x.trx_mysql_thread_id <> CONNECTION_ID() ORDER BY p.DB <=> ? DESC, x.trx_started`
+)
+
+var errHidden = errors.New("the user may not see other sessions")
+
+// holders runs one of the queries above. It returns errHidden if the user lacks the privilege.
+func (t *table) holders(ctx context.Context, query string, args ...any) (holders []maintain.Holder, _ error) {
+	r, err := t.q.Query(ctx, query, args...)
+	if client.IsSelectDenied(err) || client.ErrorCode(err) == mysql.ER_SPECIFIC_ACCESS_DENIED_ERROR {
+		return nil, errHidden
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list the sessions that use %s: %w", t.name, err)
+	}
+	for i := range r.RowNumber() {
+		account := r.Text(i, 2) + "@" + r.Text(i, 3)
+		holders = append(holders, maintain.Holder{Transaction: r.Text(i, 0), Session: r.Text(i, 1), Details: []string{account}})
+	}
+	return holders, nil
+}
