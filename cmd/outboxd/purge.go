@@ -32,9 +32,13 @@ parked and skipped rows are kept, as are rows in a gap and rows that the first
 start left out. The command can run beside the connector, and can be repeated.
 
 Rows that predate the checkpoint's record of unpublished rows are "unverified".
---since or --from-id states that from there on they were left to this connector.`,
+--since or --from-id states that from there on they were left to this connector.
+
+--include-left-out also deletes the rows that the first start left out. outboxd
+never published them, so use it only if something else did, such as a poller.`,
 		Example: `  outboxd purge --older-than 7d --dry-run
-  outboxd purge --older-than 7d --archive-to outbox_archive --yes`,
+  outboxd purge --older-than 7d --archive-to outbox_archive --yes
+  outboxd purge --older-than 30d --rate 2000 --yes`,
 		PreRunE: func(cmd *cobra.Command, _ []string) error { return o.parse(cmd) },
 		RunE:    p.withConfig(func(ctx context.Context, _ string) error { return p.purge(ctx, o) }),
 	}
@@ -44,6 +48,8 @@ Rows that predate the checkpoint's record of unpublished rows are "unverified".
 	f.BoolVar(&o.DropPartitions, "drop-partitions", false, "drop the partitions that hold only old, delivered rows")
 	f.StringVar(&o.table, "table", "", "only this `TABLE` of OUTBOXD_TABLES, by name or alias")
 	f.IntVar(&o.BatchSize, "batch-size", purge.DefaultBatchSize, "`ROWS` to delete in one transaction")
+	f.IntVar(&o.Rate, "rate", 0, "delete at most `N` rows per second (default: no limit)")
+	f.BoolVar(&o.IncludeLeftOut, "include-left-out", false, "also delete left-out rows, which outboxd never published")
 	f.StringVar(&o.since, "since", "", "also delete unverified rows created at or after `TIME`")
 	f.StringVar(&o.Boundary.FromID, "from-id", "", "also delete unverified rows with this `ID` or a higher one")
 	f.BoolVar(&o.DryRun, "dry-run", false, "report what would be deleted, and change nothing")
@@ -61,6 +67,9 @@ func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
 	}
 	if o.BatchSize < 1 || o.BatchSize > purge.MaxBatchSize {
 		return usageError("purge: --batch-size must be between 1 and %d", purge.MaxBatchSize)
+	}
+	if cmd.Flag("rate").Changed && o.Rate < 1 {
+		return usageError("purge: --rate must be at least 1")
 	}
 	// An unset shell variable must not turn archiving off or select every table.
 	for _, name := range []string{"archive-to", "table"} {
@@ -85,7 +94,11 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 		return usageError("purge: --from-id needs --table, because each table has its own ids")
 	}
 	if !o.DryRun {
-		question := fmt.Sprintf("Delete the rows of %s that %q has delivered and that are older than %s?", cmp.Or(o.table, "the outbox tables"), p.cfg.Name, o.olderThan)
+		which := "has delivered"
+		if o.IncludeLeftOut {
+			which = "has delivered, or has left out and never published,"
+		}
+		question := fmt.Sprintf("Delete the rows of %s that %q %s and that are older than %s?", cmp.Or(o.table, "the outbox tables"), p.cfg.Name, which, o.olderThan)
 		if err := p.requireConfirmation("purge", question); err != nil {
 			return err
 		}
@@ -98,12 +111,48 @@ func (p *process) purge(ctx context.Context, o purgeOptions) error {
 	if err != nil && (o.DryRun || !purge.Changed(results)) {
 		return err
 	}
-	var deleted, kept int64
+	total := sumPurge(results)
+	summary := map[string]any{"dryRun": o.DryRun, "complete": err == nil, "deleted": total.deleted, "kept": total.kept, "archive": o.ArchiveTo, "tables": results}
+	return cmp.Or(err, p.printResult(summary, total.verdict(o.DryRun, err == nil)+"\n"+purgeText(results, o.Options)))
+}
+
+// purgeTotal adds up the results of all tables.
+type purgeTotal struct {
+	deleted, kept int64
+	dropped       int
+}
+
+func sumPurge(results []*purge.TableResult) (total purgeTotal) {
 	for _, r := range results {
-		deleted, kept = deleted+r.Deleted, kept+r.Kept.Total()
+		total.deleted += r.Deleted
+		total.kept += r.Kept.Total()
+		for _, partition := range r.Partitions {
+			if partition.Dropped {
+				total.dropped++
+			}
+		}
 	}
-	summary := map[string]any{"dryRun": o.DryRun, "complete": err == nil, "deleted": deleted, "kept": kept, "archive": o.ArchiveTo, "tables": results}
-	return cmp.Or(err, p.printResult(summary, purgeText(results, o.Options)))
+	return total
+}
+
+// verdict returns the first line of the output.
+func (t purgeTotal) verdict(dryRun, complete bool) string {
+	removed, kept := plural(int(t.deleted), "row"), plural(int(t.kept), "old row")
+	if t.dropped > 0 {
+		removed += " and " + plural(t.dropped, "partition")
+	}
+	nothing := t.deleted == 0 && t.dropped == 0
+	switch {
+	case !complete:
+		return fmt.Sprintf("Unfinished: purged %s before an error. No data is at risk.", removed)
+	case nothing && t.kept == 0:
+		return "Nothing to purge: no row is old enough."
+	case nothing:
+		return fmt.Sprintf("Nothing to purge: %s must be kept.", kept)
+	case dryRun:
+		return fmt.Sprintf("Dry run: would purge %s, and keep %s.", removed, kept)
+	}
+	return fmt.Sprintf("Purged %s, and kept %s.", removed, kept)
 }
 
 // keptReasons explains why rows were kept.
@@ -111,14 +160,15 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(proof.Pending): "not delivered yet",
 	purge.Reason(proof.Parked):  "in the dead-letter topic; see `outboxd parked list`",
 	purge.Reason(proof.Skipped): "skipped, or dropped while parked",
-	purge.Reason(proof.LeftOut): "left out at the first start, or older than a change of the row filter or row id",
-	purge.Reason(proof.Gap):     "in the table when a part of the log was passed over",
-	purge.Unverified:            "older than the record of unpublished rows; to delete them, pass --since TIME or --from-id ID",
-	source.DoubtFiltered:        "may have been omitted by the publication's row filter",
-	source.DoubtUnlogged:        "in a table whose inserts the connector does not receive",
-	source.DoubtAttached:        "may have been in a table before it was attached as a partition",
-	purge.NoID:                  "the id is NULL",
-	purge.Locked:                "locked or changed by another session; run the command again",
+	purge.Reason(proof.LeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
+		"outboxd never published them, but if a poller did, --include-left-out deletes them",
+	purge.Reason(proof.Gap): "in the table when a part of the log was passed over",
+	purge.Unverified:        "older than the record of unpublished rows; --since TIME or --from-id ID deletes those after the first start and any gap",
+	source.DoubtFiltered:    "may have been omitted by the publication's row filter",
+	source.DoubtUnlogged:    "in a table whose inserts the connector does not receive",
+	source.DoubtAttached:    "may have been in a table before it was attached as a partition",
+	purge.NoID:              "the id is NULL",
+	purge.Locked:            "locked or changed by another session; run the command again",
 }
 
 func purgeText(results []*purge.TableResult, o purge.Options) string {

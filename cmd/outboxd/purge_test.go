@@ -15,6 +15,7 @@ func TestPurgeRejectsInvalidFlags(t *testing.T) {
 		"--older-than=-1h":                    "is not an age",
 		"--older-than 7d":                     "pass --yes",
 		"--older-than 7d --batch-size 0":      "--batch-size must be between",
+		"--older-than 7d --rate 0":            "--rate must be at least 1",
 		"--older-than 7d --archive-to= --yes": "--archive-to needs a table name",
 		"--older-than 7d --table= --yes":      "--table needs a table name",
 		"--older-than 7d --table c":           "is not in OUTBOXD_TABLES",
@@ -35,12 +36,31 @@ func TestPurgeTextOfDryRun(t *testing.T) {
 		Partitions: []purge.PartitionResult{{Name: "m1", Dropped: true}, {Name: "m2", Reason: "it is open"}},
 	}}, purge.Options{DryRun: true})
 	const want = `public.outbox: would delete 1 row, would keep 3 old rows
-  1 left_out: left out at the first start, or older than a change of the row filter or row id
+  1 left_out: left out at the first start, or older than a change of the row filter or row id; outboxd never published them, but if a poller did, --include-left-out deletes them
   2 pending: not delivered yet
   would drop partition m1
   would keep partition m2: it is open
 `
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestPurgeVerdict(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		total            purgeTotal
+		dryRun, complete bool
+		want             string
+	}{
+		{purgeTotal{}, false, true, "Nothing to purge: no row is old enough."},
+		{purgeTotal{kept: 2}, true, true, "Nothing to purge: 2 old rows must be kept."},
+		{purgeTotal{deleted: 1}, true, true, "Dry run: would purge 1 row, and keep 0 old rows."},
+		{purgeTotal{deleted: 5, kept: 1, dropped: 2}, false, true, "Purged 5 rows and 2 partitions, and kept 1 old row."},
+		{purgeTotal{deleted: 5}, false, false, "Unfinished: purged 5 rows before an error. No data is at risk."},
+	} {
+		if got := c.total.verdict(c.dryRun, c.complete); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }

@@ -188,4 +188,13 @@ func followRelayGuide(t *testing.T, f *fixture, table relayTable) {
 	if n := f.markingCount(unmarked); n != len(leftOut) || table == relayStatus && f.markingCount("status = 'failed' AND aggregate_id = 'obsolete'") != 1 {
 		t.Errorf("%d rows are not marked, want %d", n, len(leftOut))
 	}
+
+	// The poller's rows are purged only on request.
+	if out := f.allowPurge().run(0, "purge", "--older-than", "0s", "--yes"); !strings.Contains(out, "--include-left-out") || f.markingCount("true") == 0 {
+		t.Fatalf("purge printed %s", out)
+	}
+	command := f.runProcess(0, "purge", "--older-than", "0s", "--include-left-out", "--yes")
+	if n := f.markingCount("true"); n != 0 || !strings.Contains(command.Log(), "including left-out rows") {
+		t.Errorf("%d rows remain after\n%s%s", n, command.Stdout(), command.Log())
+	}
 }

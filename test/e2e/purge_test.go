@@ -47,8 +47,8 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		}
 		f.requirePurgeError(2, nil, "config_invalid", "--yes")
 		f.requireRows("outbox", rowCounts{"before": 5, "parked": 3, "dropped": 2, "delivered": 40, "young": 1})
-		command := f.runProcess(0, "purge", "--older-than", "1d", "--yes", "--batch-size", "7", "--reason", "weekly")
-		if out := command.Stdout(); !strings.Contains(out, "deleted 40 rows, kept 10 old rows") || !strings.Contains(out, "3 parked") {
+		command := f.runProcess(0, "purge", "--older-than", "1d", "--yes", "--batch-size", "7", "--rate", "1000", "--reason", "weekly")
+		if out := command.Stdout(); !strings.HasPrefix(out, "Purged 40 rows, and kept 10 old rows.\n") || !strings.Contains(out, "3 parked") {
 			t.Errorf("purge printed %s", out)
 		}
 		if log := command.Log(); strings.Count(log, `"audit"`) != 1 || !strings.Contains(log, "weekly") || !strings.Contains(log, "40 deleted") {
@@ -108,6 +108,9 @@ func TestPurgeKeepsFilteredSnapshotSkipsAndGaps(t *testing.T) {
 		f.tail.WaitEvents(t, 18)
 		p.Stop(t)
 		f.requirePurge(8, rowCounts{"left_out": 5, "skipped": 130, "gap": 7}, "--from-id", "1")
+		if dry := f.purge("--include-left-out", "--dry-run"); dry.Deleted != 5 || !maps.Equal(dry.Kept, rowCounts{"skipped": 130, "gap": 7}) {
+			t.Errorf("with --include-left-out: %+v", dry)
+		}
 
 		if v.isPostgres() { // an unusable position proves nothing
 			p = f.startActive()
@@ -218,16 +221,15 @@ func TestPurgeDropsPartitionsAndGivesWayToLocks(t *testing.T) {
 		}
 		f.requireRows("outbox", rowCounts{"pending": 2, "young": 1})
 
-		// A locked row stays, and so does its partition. The others are archived.
+		// A locked row stays, and its transaction stops the first drop. The others are archived.
 		p = f.startActive()
 		commit("locked", 1, "2020-03-21")
 		f.tail.WaitEvents(t, 24)
 		f.waitPurgeable()
 		id := f.queryString("SELECT id FROM outbox WHERE aggregate_id = 'locked'")
 		lock := f.purgeBegin("SELECT id FROM outbox WHERE id = " + id + " AND created_at = '2020-03-21 12:00:00' FOR UPDATE")
-		if got := f.requirePurge(2, rowCounts{"locked": 1}, "--drop-partitions", "--archive-to", "archive"); slices.Contains(dropped(got), "m3") {
-			t.Fatalf("purge: %+v", got)
-		}
+		f.requirePurge(2, rowCounts{"locked": 1}, "--archive-to", "archive")
+		f.requirePurgeError(1, []string{"--yes", "--drop-partitions"}, "not_reached", "is in use by", "m2 was not dropped")
 		f.purgeCommit(lock)
 		if got := f.requirePurge(1, rowCounts{}, "--drop-partitions", "--archive-to", "archive"); !slices.Contains(dropped(got), "m3") {
 			t.Fatalf("purge: %+v", got)

@@ -56,11 +56,15 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 	if !o.DryRun && (err == nil || Changed(results)) {
 		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
 	}
+	only := "only delivered rows were deleted"
+	if o.IncludeLeftOut {
+		only = "only delivered and left-out rows were deleted"
+	}
 	if ctx.Err() != nil && err != nil {
-		return results, &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Found: "the purge was interrupted; only delivered rows were deleted",
+		return results, &fault.Error{Code: fault.CodeUnfinished, Exit: fault.ExitFailure, Found: "the purge was interrupted; " + only,
 			Fix: "Run the command again to delete the rest."}
 	}
-	return results, command.Unreachable(err, "the purge did not finish; only delivered rows were deleted",
+	return results, command.Unreachable(err, "the purge did not finish; "+only,
 		"Fix the cause, or check that the database and the brokers are reachable. Then run the command again.")
 }
 
@@ -131,6 +135,9 @@ func describePurgeOptions(o CommandOptions) string {
 	}
 	if o.Boundary.FromID != "" {
 		text += ", unverified rows from id " + o.Boundary.FromID
+	}
+	if o.IncludeLeftOut {
+		text += ", including left-out rows"
 	}
 	if o.ArchiveTo != "" {
 		text += ", archive " + o.ArchiveTo

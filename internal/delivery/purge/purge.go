@@ -163,7 +163,7 @@ func retryLocks(ctx context.Context, table source.MaintainedTable, statement fun
 		if attempt == lockAttempts {
 			return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Err: err,
 				Found: fmt.Sprintf("another session holds a lock on %s, and purging gave way %d times", table.Table(), lockAttempts),
-				Fix:   "No undelivered row was deleted. Purging can continue when that session's transaction has ended."}
+				Fix:   "No data is at risk. Purging can continue when that session's transaction has ended."}
 		}
 		if err := retry.Sleep(ctx, lockPause); err != nil {
 			return err

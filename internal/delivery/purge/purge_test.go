@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -229,7 +230,7 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 		"archive":           {proof.Delivered, "archive", nil, []source.Digest{{}}, true, 2},
 		"archive, unproven": {proof.Parked, "archive", nil, nil, false, 1},
 		"changed":           {proof.Delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
-		"too large":         {proof.Delivered, "", slices.Repeat([]error{source.ErrLockTimeout}, 3), []source.Digest{full, full, full, {}}, true, 2},
+		"too large":         {proof.Delivered, "", []error{source.ErrPartitionChanged}, []source.Digest{full, {}}, true, 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			db := newFakeDB(t, proof.Delivered, c.second)
@@ -239,6 +240,51 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 				t.Errorf("%s: %+v, %v; drops %v", name, got, err, db.drops)
 			}
 		})
+	}
+}
+
+func TestDroppingGivesUpAtTheFirstLockTimeout(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, proof.Delivered)
+	db.dropErrs = []error{&fault.Error{Found: "session 4711 is using table outbox", Err: source.ErrLockTimeout}}
+	got, err := db.run(Options{DropPartitions: true})
+	if fault.ExitCode(err) != fault.ExitFailure || !strings.Contains(fault.As(err).Found, "session 4711") {
+		t.Fatalf("got %v, want a failure that names the session", err)
+	}
+	if len(db.drops) != 1 || db.deletes != 0 || got.Partitions[0].Dropped {
+		t.Errorf("%+v after %d drops and %d deletions", got, len(db.drops), db.deletes)
+	}
+}
+
+func TestRateLimitsDeletions(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		rate, batches int
+		took          time.Duration // until the last batch starts
+	}{
+		{0, 2, 0},
+		{5, 1000, 199800 * time.Millisecond},
+		{100, 100, 9900 * time.Millisecond},
+		{10_000, 2, 50 * time.Millisecond},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			db, began := newFakeDB(t, slices.Repeat([]proof.Status{proof.Delivered}, 1000)...), time.Now()
+			got, err := db.run(Options{Rate: c.rate})
+			if err != nil || got.Deleted != 1000 || db.deletes != c.batches || time.Since(began) != c.took {
+				t.Errorf("%+v: %+v, %v; %d batches in %s", c, got, err, db.deletes, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestIncludeLeftOutOverridesOnlyLeftOut(t *testing.T) {
+	t.Parallel()
+	db := newFakeDB(t, proof.LeftOut, proof.LeftOut, proof.Delivered, proof.Unverified, proof.Pending, proof.Parked, proof.Skipped, proof.Gap)
+	db.rows[2].doubt = source.DoubtAttached
+	got, err := db.run(Options{IncludeLeftOut: true})
+	want := Counts{"attached": 1, "unverified": 1, "pending": 1, "parked": 1, "skipped": 1, "gap": 1}
+	if err != nil || !maps.Equal(got.Kept, want) || !slices.Equal(db.ids(), []int{2, 4, 5, 6, 7, 8}) {
+		t.Errorf("%+v, %v; rows %v", got, err, db.ids())
 	}
 }
 
@@ -301,6 +347,29 @@ func TestWorkerRereadsUnorderedTable(t *testing.T) {
 		w := startWorker(t, db, 2*time.Second)
 		if w.runFor(3 * time.Second); !slices.Equal(db.ids(), []int{2}) || !maps.Equal(w.kept, Counts{"skipped": 1}) {
 			t.Errorf("rows %v, kept %v", db.ids(), w.kept)
+		}
+	})
+}
+
+func TestWorkerBacksOffOnIdleUnorderedTable(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFakeDB(t, proof.Skipped, proof.Delivered)
+		db.unordered = true
+		db.rows[2].created = time.Now().Add(-20 * time.Hour)
+		w := startWorker(t, db, 24*time.Hour)
+		if w.runFor(3 * time.Hour); db.proofs > 12 { // each scan finds the skipped row, and needs a proof
+			t.Errorf("the table was read %d times", db.proofs)
+		}
+		for waited := time.Duration(0); db.rows[2] != nil; waited += time.Minute {
+			if w.runFor(time.Minute); waited > 2*time.Hour {
+				t.Fatal("a row that grew old an hour ago is not purged")
+			}
+		}
+		// Once rows grow old again, they are purged promptly.
+		db.rows[4] = &fakeRow{status: proof.Delivered, created: time.Now().Add(-24*time.Hour + time.Minute)}
+		if w.runFor(5 * time.Minute); db.rows[4] != nil {
+			t.Error("the pause did not shrink after a scan had deleted rows")
 		}
 	})
 }

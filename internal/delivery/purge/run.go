@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -21,8 +24,10 @@ type Options struct {
 	ArchiveTo      string // table that receives the deleted rows, or ""
 	DropPartitions bool
 	BatchSize      int
+	Rate           int // rows to delete per second; 0 means unlimited
 	DryRun         bool
 	Boundary       Boundary
+	IncludeLeftOut bool // also delete the rows that are kept only as proof.LeftOut
 
 	// Select reports whether to purge a table. An error ends the run before anything is changed.
 	Select func(*source.Table) (bool, error)
@@ -77,7 +82,8 @@ type run struct {
 	tables    []*target
 
 	validated, announced bool
-	listed, deleted      int64 // in all tables
+	listed, deleted      int64     // in all tables
+	due                  time.Time // when Rate allows the next batch
 }
 
 // target is a table that a run purges.
@@ -118,7 +124,9 @@ func (r *run) prove(ctx context.Context) (Evidence, error) {
 		}
 		if name := t.result.Table; evidence.Covers(name) && !evidence.Recorded(name) && r.Boundary.IsZero() {
 			return nil, fault.Config(fault.CodeDecisionNeeded,
-				"Pass --since TIME or --from-id ID to state that every row from there on was left to this connector, with no gap since. Older rows are kept. `outboxd verify` with the same flag checks that statement while Kafka still has the records.",
+				"No data is at risk. Choose a TIME after this connector's first start and after any gap, and run `outboxd verify --wait --since TIME` "+
+					"while Kafka still has the records. If that passes, run the purge again with the same --since TIME; older rows are kept. "+
+					"Both commands accept --from-id ID instead.",
 				nil, "the checkpoint does not record which rows of %s were left unpublished, so none is proven delivered; nothing was deleted", name)
 		}
 	}
@@ -180,7 +188,11 @@ func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts
 }
 
 func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidate) Reason {
-	reason := reasonToKeep(evidence.Status(table, row.ID, row.Created), row)
+	status := evidence.Status(table, row.ID, row.Created)
+	if status == proof.LeftOut && r.IncludeLeftOut {
+		status = proof.Delivered // a NULL id or a doubt of the source still keeps the row
+	}
+	reason := reasonToKeep(status, row)
 	switch {
 	case reason != Unverified || !r.Boundary.includes(row):
 		return reason
@@ -210,10 +222,12 @@ func (r *run) purgeTable(ctx context.Context, t *target) error {
 	}
 	for _, p := range partitions {
 		reason, err := r.purgePartition(ctx, t, p)
+		if err == nil || reason != "" {
+			t.result.Partitions = append(t.result.Partitions, PartitionResult{Name: p.Name, Dropped: reason == "", Reason: reason})
+		}
 		if err != nil {
 			return fmt.Errorf("partition %s: %w", p.Name, err)
 		}
-		t.result.Partitions = append(t.result.Partitions, PartitionResult{Name: p.Name, Dropped: reason == "", Reason: reason})
 	}
 	return nil
 }
@@ -229,7 +243,28 @@ func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remai
 		if err := r.announce(ctx); err != nil {
 			return err
 		}
-		return deleteRows(ctx, t, t.deleter, rows, r.BatchSize, func(deleted, left int) {
+		return r.deleteAtRate(ctx, t, rows, kept)
+	})
+	t.result.Kept.add(kept)
+	return kept.Total(), err
+}
+
+// deleteAtRate deletes rows in batches, and counts those that stay in kept. With a rate, a batch has the rows of at most
+// a tenth of a second.
+func (r *run) deleteAtRate(ctx context.Context, t *target, rows []source.Candidate, kept Counts) error {
+	size := r.BatchSize
+	if r.Rate > 0 {
+		size = min(size, max(1, r.Rate/10))
+	}
+	for batch := range slices.Chunk(rows, size) {
+		if r.Rate > 0 {
+			if err := retry.Sleep(ctx, time.Until(r.due)); err != nil {
+				return err
+			}
+			// Counted from now, so that a stall is not followed by a burst.
+			r.due = time.Now().Add(time.Duration(len(batch)) * time.Second / time.Duration(r.Rate))
+		}
+		err := deleteRows(ctx, t, t.deleter, batch, size, func(deleted, left int) {
 			t.result.Deleted += int64(deleted)
 			r.deleted += int64(deleted)
 			if left > 0 {
@@ -237,9 +272,11 @@ func (r *run) purgeRows(ctx context.Context, t *target, partition string) (remai
 			}
 			r.Progress("rows deleted", r.deleted)
 		})
-	})
-	t.result.Kept.add(kept)
-	return kept.Total(), err
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // purgePartition drops a partition, or else deletes its proven rows and returns why it was kept.
@@ -259,7 +296,7 @@ func (r *run) purgePartition(ctx context.Context, t *target, p source.Partition)
 		}
 		if len(kept) == 0 {
 			// A large partition cannot be checked within the time limit of the lock. It is emptied first.
-			if reason, err := r.drop(ctx, t, p, proven); reason == "" || proven.Rows == 0 {
+			if reason, err := r.drop(ctx, t, p, proven); err != nil || reason == "" || proven.Rows == 0 {
 				return reason, err
 			}
 		}
@@ -274,21 +311,34 @@ func (r *run) purgePartition(ctx context.Context, t *target, p source.Partition)
 	return r.drop(ctx, t, p, source.Digest{})
 }
 
-// drop drops a partition that holds exactly the proven rows, or returns why it did not.
+// drop drops a partition that holds exactly the proven rows, or returns why it did not. A lock timeout ends the run,
+// because the application's inserts may wait during every further attempt.
 func (r *run) drop(ctx context.Context, t *target, p source.Partition, proven source.Digest) (reason string, err error) {
 	if !r.DryRun {
 		if err := r.announce(ctx); err != nil {
 			return "", err
 		}
-		err = retryLocks(ctx, t, func() error { return t.DropPartition(ctx, p, proven) })
+		err = t.DropPartition(ctx, p, proven)
 	}
 	switch {
 	case errors.Is(err, source.ErrLockTimeout):
-		return "another session was using the table; run the command again", nil
+		return "the table is in use", tableInUse(t, p, err)
 	case errors.Is(err, source.ErrPartitionChanged):
 		return "it holds rows that are too young, or that changed after they were proven", nil
 	case err == nil:
 		t.result.Deleted += proven.Rows
 	}
 	return "", err
+}
+
+// tableInUse explains the lock timeout of a drop. The source's fault, if there is one, names the session.
+func tableInUse(t *target, p source.Partition, err error) error {
+	found, advice := fmt.Sprintf("table %s is in use by another session", t.Table()), ""
+	if f := fault.As(err); f != nil {
+		found, advice = f.Found, f.Fix
+	}
+	const fix = "No data is at risk. Run the command again when that session's transaction has ended, " +
+		"or now without --drop-partitions, which does not lock the table. "
+	return &fault.Error{Code: fault.CodeNotReached, Exit: fault.ExitFailure, Fix: strings.TrimSpace(fix + advice),
+		Found: fmt.Sprintf("%s, so partition %s was not dropped", found, p.Name)}
 }

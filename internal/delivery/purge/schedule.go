@@ -1,6 +1,10 @@
 package purge
 
-import "time"
+import (
+	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+)
 
 // A scan that starts from the first row rests for this many times as long as its queries took.
 const (
@@ -12,11 +16,13 @@ const (
 //
 // The tail follows the rows that are growing old and does not return to those that it has kept. The sweep reads all old
 // rows, much less often, and so finds those that committed out of order or have been released since. If no index orders
-// the table by age, the tail reads all rows too, and there is no sweep.
+// the table by age, the tail reads all rows too, and there is no sweep. Each such scan that finds nothing to delete
+// doubles the pause before the next, until they are as rare as sweeps.
 type schedule struct {
 	tail, sweep scan
 	unordered   bool
-	tailEnd     string // where the tail's previous window ended
+	tailEnd     string        // where the tail's previous window ended
+	idlePause   time.Duration // follows a fruitless scan of an unordered table; 0 after a fruitful one
 }
 
 // scan is the progress of a tail or a sweep.
@@ -26,6 +32,7 @@ type scan struct {
 	after    string        // source.CandidateQuery.After
 	cost     time.Duration // of the queries so far
 	kept     Counts        // so far
+	fruitful bool          // it has found a row that could be deleted, or soon can
 }
 
 func newSchedule(age time.Duration) *schedule {
@@ -48,6 +55,10 @@ func (s *schedule) advance(w window, kept Counts) (total Counts) {
 	current, isTail := w.scan, w.scan == &s.tail
 	current.kept.add(kept)
 	current.cost += w.cost
+	deletedAny := int64(len(w.Rows)) > kept.Total()
+	if deletedAny || kept[Locked] > 0 || kept[Reason(proof.Pending)] > 0 {
+		current.fruitful = true
+	}
 	current.after, current.due = w.Next, time.Now()
 	if isTail {
 		if kept[Locked] > 0 && w.Resumable {
@@ -57,7 +68,7 @@ func (s *schedule) advance(w window, kept Counts) (total Counts) {
 		s.tailEnd = w.Next
 	}
 	if !w.Done {
-		if !isTail && int64(len(w.Rows)) == kept.Total() { // a sweep that finds nothing to delete is in no hurry
+		if readsAll := !isTail || s.unordered; readsAll && !deletedAny { // such a scan is in no hurry
 			current.due = current.due.Add(tailRest * w.cost)
 		}
 		return nil
@@ -67,12 +78,23 @@ func (s *schedule) advance(w window, kept Counts) (total Counts) {
 	case !isTail:
 		total, current.after, rest = current.kept, "", sweepRest*current.cost
 	case !w.Resumable:
-		total, current.after, rest = current.kept, "", tailRest*current.cost
+		total, current.after, rest = current.kept, "", s.unorderedRest()
 		s.tailEnd = ""
 	}
 	if isTail {
 		s.unordered = !w.Resumable
 	}
-	current.due, current.cost, current.kept = w.began.Add(max(current.interval, rest)), 0, Counts{}
+	current.due = w.began.Add(max(current.interval, rest))
+	current.cost, current.kept, current.fruitful = 0, Counts{}, false
 	return total
+}
+
+// unorderedRest returns the pause after the tail has read the whole table.
+func (s *schedule) unorderedRest() time.Duration {
+	if s.tail.fruitful {
+		s.idlePause = 0
+		return tailRest * s.tail.cost
+	}
+	s.idlePause = min(2*max(s.idlePause, s.tail.interval), s.sweep.interval)
+	return max(s.idlePause, sweepRest*s.tail.cost)
 }
