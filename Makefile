@@ -11,7 +11,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 CTL := test/services/ctl
 BINARY := $(CURDIR)/bin/outboxd
 
-.PHONY: help build image sbom completions dist release test-unit test test-extended test-all test-long test-deploy test-dist test-rules simulate simulate-bugs chaos fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
+.PHONY: help build image sbom completions dist release test-unit test test-extended test-histories test-all test-long test-deploy test-dist test-rules simulate simulate-bugs chaos histories fuzz apidiff bench bench-full bench-run demo try lint docs docs-check clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "%-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -47,7 +47,7 @@ test: build ## the main guarantees, on real Kafka, Postgres, MySQL and MariaDB; 
 test-extended: build ## the slowest end-to-end tests, hosted Kafka, the Helm chart and the kustomization
 	@test/run extended
 
-test-all: build test-deploy test-dist ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
+test-all: build test-deploy test-dist test-histories ## also every supported version, clusters, security, Debezium, upgrades, the examples and the browser
 	@test/run all
 
 test-long: ## test-all with real durations and full repetition counts
@@ -76,6 +76,18 @@ FAULTS ?=
 chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and FAULTS select them (docs/chaos.md)
 	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./chaos \
 	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)'
+
+HISTORIES ?= 100
+SERVERS ?= 4
+SHRINK ?= 20
+histories: DATABASE = postgres,mysql,mariadb
+histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES and DATABASE select them (docs/histories.md)
+	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/histories test -count=1 -timeout 0 \
+	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
+	  -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
+
+test-histories: ## the fixed seeds of make histories that CI runs
+	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=3 SHRINK=0
 
 FUZZ ?= .
 FUZZTIME ?= 2m

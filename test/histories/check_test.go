@@ -1,0 +1,139 @@
+package histories
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+type violationKind string
+
+// The kinds of violations. docs/histories.md explains them.
+const (
+	verifyPassesLoss        violationKind = "verify-passes-loss"
+	purgedUndelivered       violationKind = "purged-undelivered"
+	markedUndelivered       violationKind = "marked-undelivered"
+	recoverAbandons         violationKind = "recover-abandons"
+	recoverIgnoresDeletions violationKind = "recover-ignores-deletions"
+	teardownAbandons        violationKind = "teardown-abandons"
+	replaySendsUndelivered  violationKind = "replay-sends-undelivered"
+	replayOmits             violationKind = "replay-omits"
+	replayReorders          violationKind = "replay-reorders"
+	neverDelivered          violationKind = "never-delivered"
+	reordered               violationKind = "reordered"
+	duplicated              violationKind = "duplicated"
+	phantomRecord           violationKind = "phantom-record"
+	insertsBlocked          violationKind = "inserts-blocked"
+
+	verifyRefuses     violationKind = "verify-refuses"
+	recoverRefuses    violationKind = "recover-refuses"
+	replayRefuses     violationKind = "replay-refuses"
+	purgeRefuses      violationKind = "purge-refuses"
+	purgeKeepsLeftOut violationKind = "purge-keeps-left-out"
+	markingRefuses    violationKind = "marking-refuses"
+	teardownRefuses   violationKind = "teardown-refuses"
+	noVerdict         violationKind = "no-verdict"
+	adviceFails       violationKind = "advice-fails"
+	stalled           violationKind = "stalled"
+	crashed           violationKind = "crashed"
+
+	testError violationKind = "test-error" // an action of the history itself failed
+)
+
+type violation struct {
+	kind   violationKind
+	detail string
+	step   int
+}
+
+// confirm returns the suspect events that are still suspect once the model knows all that Kafka has acknowledged.
+func (h *history) confirm(events []*event, suspect func(*event) bool) []*event {
+	h.kafka.apply()
+	if !slices.ContainsFunc(events, suspect) {
+		return nil
+	}
+	h.kafka.sync()
+	return filter(events, suspect)
+}
+
+func (h *history) auditTables() {
+	for _, c := range h.connectors {
+		c.audit()
+	}
+}
+
+// audit reads the table, and requires that Kafka has received every row that outboxd has deleted or marked.
+func (c *connector) audit() {
+	marks := make(map[int]bool)
+	for _, row := range c.app.writers[0].rows("SELECT n, CASE WHEN published_at IS NULL THEN 'new' ELSE 'marked' END FROM " + c.table) {
+		n, err := strconv.Atoi(row[0])
+		c.must(err)
+		marks[n] = row[1] == "marked"
+	}
+	var purged, marked []*event
+	for _, e := range filter(c.events, func(e *event) bool { return e.inTable }) {
+		isMarked, present := marks[e.n]
+		switch {
+		case !present:
+			e.inTable, c.purged = false, true
+			purged = append(purged, e)
+		case isMarked && !e.marked && !e.polled:
+			e.marked, e.rewritten = true, true
+			marked = append(marked, e)
+		}
+	}
+	if wrong := c.confirm(purged, func(e *event) bool { return !e.delivered() && !e.purgeable }); len(wrong) > 0 {
+		c.violate(purgedUndelivered, "outboxd deleted %s", describe(wrong))
+	}
+	if wrong := c.confirm(marked, func(e *event) bool { return !e.delivered() }); len(wrong) > 0 {
+		c.violate(markedUndelivered, "outboxd marked %s", describe(wrong))
+	}
+}
+
+// checkNothingLost requires that the operator's repairs have delivered every event. A row that was passed over or that
+// bypassed the log may stay undelivered, for as long as verify fails.
+func (c *connector) checkNothingLost() {
+	lost := c.confirm(c.events, func(e *event) bool { return e.owed() && !e.passedOver && !e.bypassed && !e.recovered })
+	if len(lost) > 0 {
+		c.violate(neverDelivered, "the operator followed all advice, but Kafka lacks %s", describe(lost))
+	}
+}
+
+// checkRecords requires that the first copies of each key's events arrived in commit order.
+func (h *history) checkRecords() {
+	h.kafka.sync()
+	for _, c := range h.connectors {
+		eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
+			if a.firstOffset < b.firstOffset || a.anyOrder {
+				return
+			}
+			snapshot := a.earlier && b.earlier // the manual promises only the order of the sort key
+			if snapshot || (a.fromTable() && b.fromTable() && c.orderWaived(a, b)) {
+				return
+			}
+			h.violate(reordered, "%s arrived before %s", b, a)
+		})
+	}
+}
+
+// orderWaived reports whether outboxd may publish two rows in either order: because the operator chose a sort key that
+// does not order them, or because nothing in the table contradicts their ids.
+func (c *connector) orderWaived(a, b *event) bool {
+	if c.world.timesDiffer(a, b) {
+		return false
+	}
+	return c.env["OUTBOXD_SNAPSHOT_ORDER_BY"] != "" || c.world.ids == pooledIDs || c.world.ids == cachedIDs
+}
+
+// counterLine matches a line such as "events   12".
+var counterLine = regexp.MustCompile(`^\s*\S+(\s+\d+)?\s*$`)
+
+// checkVerdict requires that a command that judges begins with a sentence.
+func (c *connector) checkVerdict(args []string, r result) {
+	first, _, _ := strings.Cut(r.stdout, "\n")
+	judges := args[0] == "verify" || args[0] == "recover" || args[0] == "purge"
+	if judges && first != "" && counterLine.MatchString(first) {
+		c.violate(noVerdict, "the first line of %s is %q", args[0], first)
+	}
+}

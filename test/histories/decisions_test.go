@@ -1,0 +1,112 @@
+package histories
+
+import (
+	"slices"
+	"strings"
+)
+
+// consent records what a command's flags allow, whether or not it then succeeds.
+func (c *connector) consent(args []string) {
+	has := func(flag string) bool { return slices.Contains(args, flag) }
+	switch args[0] {
+	case "recover":
+		c.applySkipPolicy()
+		if has("--allow-reorder") {
+			c.kafka.sync()
+		}
+		for _, e := range c.events {
+			e.anyOrder = e.anyOrder || (has("--allow-reorder") && !e.delivered())
+			e.mayRepeat = e.mayRepeat || has("--since") || has("--all-missing") || has("--allow-reorder")
+		}
+	case "purge":
+		for _, e := range c.events {
+			e.purgeable = e.purgeable || (e.leftOut && has("--include-left-out"))
+		}
+	}
+}
+
+// succeeded updates the model after a command has exited with 0. before holds the events committed before it began.
+func (c *connector) succeeded(args []string, before []*event) {
+	name := args[0]
+	if name == "parked" || name == "checkpoint" {
+		name += " " + args[1]
+	}
+	switch name {
+	case "recover":
+		c.inDoubt = c.inDoubt || slices.Contains(args, "--since") // earlier rows were not examined
+		c.recovered(slices.Contains(args, "--accept-gap"), before)
+	case "skip":
+		c.excludeRejected(flagValue(args, "--id"), name)
+	case "parked release":
+		c.excludeRejected(flagValue(args, "--skip"), "parked release --skip")
+	case "parked drop":
+		c.kafka.sync()
+		for _, e := range c.events {
+			if e.parked && strings.HasSuffix(args[2], "/"+e.key) {
+				e.exclude(name)
+				e.parked = false
+			}
+		}
+	case "pause", "resume":
+		c.paused = name == "pause"
+	case "checkpoint set":
+		c.kafka.sync()
+		c.unusual, c.gapOpen = true, true
+		c.logUnusable, c.logLost = false, false
+		for _, e := range before {
+			e.passedOver = e.passedOver || !e.delivered()
+		}
+	case "checkpoint delete":
+		c.forgetCheckpoint()
+		c.logBecameUnusable()
+	case "teardown":
+		c.tornDown(slices.Contains(args, "--abandon"), before)
+	}
+}
+
+// excludeRejected excludes the rejected event with an id. After TRUNCATE there can be several, so it takes the first.
+func (c *connector) excludeRejected(id, decision string) {
+	c.kafka.apply()
+	rejected := filter(c.events, func(e *event) bool { return e.id == id && e.oversized && e.owed() })
+	if len(rejected) > 0 {
+		rejected[0].exclude(decision)
+		rejected[0].parked = false
+	}
+}
+
+func (c *connector) recovered(acceptedGap bool, before []*event) {
+	c.kafka.sync()
+	c.logUnusable, c.logLost, c.gapOpen = false, false, false
+	c.inDoubt = c.inDoubt || acceptedGap
+	c.recoveries++
+	for _, e := range before {
+		switch {
+		case !e.owed() || e.inLog() || e.parked:
+		case acceptedGap:
+			e.exclude("recover --accept-gap")
+			c.recovery.abandoned++
+		case !e.bypassed:
+			e.recovered = true
+		}
+	}
+}
+
+// forgetCheckpoint records that the connector no longer knows what it published, parked or omitted.
+func (c *connector) forgetCheckpoint() {
+	c.kafka.sync()
+	c.unusual, c.tampered, c.inDoubt, c.paused = true, true, true, false
+	for _, e := range c.events {
+		e.mayRepeat, e.parked = true, false
+	}
+}
+
+func (c *connector) tornDown(abandoned bool, before []*event) {
+	c.forgetCheckpoint()
+	if owed := filter(before, func(e *event) bool { return e.owed() && !e.bypassed }); len(owed) > 0 && !abandoned {
+		c.violate(teardownAbandons, "teardown succeeded without --abandon, but Kafka lacks %s", describe(owed))
+	}
+	c.logUnusable, c.logLost = false, false
+	for _, e := range c.events {
+		e.exclude("teardown")
+	}
+}

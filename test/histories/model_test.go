@@ -1,0 +1,148 @@
+package histories
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// event is what the checker knows about one inserted row.
+type event struct {
+	n           int // identifies the event in its payload, because ids can be reused
+	owner       *connector
+	id          string
+	topic, key  string
+	transaction int
+	age         time.Duration // by how much created_at is backdated
+	oversized   bool
+
+	// The database.
+	committed    bool
+	inTable      bool
+	deletedByApp bool
+	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
+	marked       bool
+	polled       bool // published and marked by the polling relay, before the first start
+
+	// The log.
+	earlier    bool // committed before the connector's first start
+	bypassed   bool // entered the table without entering the log
+	lost       bool // undelivered when the log became unusable
+	passedOver bool // undelivered at a checkpoint set
+	recovered  bool // lost or passed over, and in the table when recover succeeded
+
+	// The operator's decisions.
+	excluded  string // the decision that it need not be delivered
+	leftOut   bool   // the decision is that of a first start
+	purgeable bool   // left out, and in the table at a purge --include-left-out
+	anyOrder  bool   // it may arrive after later events of its key
+	mayRepeat bool   // it may arrive twice, even with exactly-once delivery
+
+	// Kafka.
+	copies      int
+	retained    int // copies that retention has not deleted
+	firstOffset int64
+	parked      bool // its own connector wrote a dead letter for it, and has not forgotten that
+}
+
+func (e *event) delivered() bool { return e.copies > 0 }
+
+// inKafka reports whether Kafka is sure to have a record of the event. It deletes those with old timestamps by itself.
+func (e *event) inKafka() bool {
+	return e.retained > 0 && (!e.owner.world.timestamps || e.age < retention)
+}
+
+// inLog reports whether the connector can still read the event from the log.
+func (e *event) inLog() bool { return !e.bypassed && !e.lost && !e.passedOver }
+
+// fromTable reports whether the event can only have been published from its row, and so not in commit order.
+func (e *event) fromTable() bool { return e.earlier || !e.inLog() }
+
+// owed reports whether the event has yet to be delivered. Nobody can know of an event that is in neither the table nor
+// the log, so such an event is not owed.
+func (e *event) owed() bool {
+	return e.committed && !e.delivered() && e.excluded == "" && (e.inTable || e.inLog())
+}
+
+// exclude records an operator's decision that the event need not be delivered.
+func (e *event) exclude(decision string) {
+	if !e.delivered() && e.excluded == "" {
+		e.excluded, e.anyOrder = decision, true
+	}
+}
+
+func (e *event) String() string {
+	text := fmt.Sprintf("event %d (id %s, key %s", e.n, e.id, e.key)
+	add := func(applies bool, state string) {
+		if applies {
+			text += ", " + state
+		}
+	}
+	add(e.age > 0, fmt.Sprintf("%.0f days old", e.age.Hours()/24))
+	add(e.oversized, "oversized")
+	add(e.deletedByApp, "deleted by the application")
+	add(e.bypassed, "never in the log")
+	add(e.lost, "log lost")
+	add(e.passedOver, "passed over")
+	add(e.parked, "parked")
+	add(e.excluded != "", "excluded by "+e.excluded)
+	return text + ")"
+}
+
+func filter(events []*event, keep func(*event) bool) (kept []*event) {
+	for _, e := range events {
+		if keep(e) {
+			kept = append(kept, e)
+		}
+	}
+	return kept
+}
+
+func describe(events []*event) string {
+	if len(events) == 1 {
+		return events[0].String()
+	}
+	return fmt.Sprintf("%s and %d more", events[0], len(events)-1)
+}
+
+func summarize(events []*event) string {
+	var parts []string
+	for _, e := range events {
+		parts = append(parts, fmt.Sprintf("%d (id %.8s, %s)", e.n, e.id, e.key))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// eachPair calls visit for every two events of one key, the earlier one first. The application locks a key while it
+// writes, so the order of the inserts is the order of the commits.
+func eachPair(events []*event, visit func(a, b *event)) {
+	byKey := make(map[string][]*event)
+	for _, b := range events {
+		for _, a := range byKey[b.key] {
+			visit(a, b)
+		}
+		byKey[b.key] = append(byKey[b.key], b)
+	}
+}
+
+// timesDiffer reports whether created_at orders two events. On Postgres it is the time of the transaction.
+func (w world) timesDiffer(a, b *event) bool {
+	return w.created != noTime && (w.database != postgres || a.transaction != b.transaction)
+}
+
+// orderKnown reports whether the rows alone show the order of the events of each key, without contradiction.
+func (w world) orderKnown(events []*event) bool {
+	known := true
+	eachPair(events, func(a, b *event) {
+		if w.ids == uuidIDs {
+			serverKnows := w.database == postgres && a.transaction == b.transaction && !a.rewritten && !b.rewritten
+			known = known && (w.timesDiffer(a, b) || serverKnows)
+			return
+		}
+		first, _ := strconv.Atoi(a.id)
+		second, _ := strconv.Atoi(b.id)
+		known = known && first < second && (w.ids == serialIDs || w.created != noTime)
+	})
+	return known
+}

@@ -1,0 +1,100 @@
+package histories
+
+import (
+	"math/rand/v2"
+	"slices"
+)
+
+// recoveryOutcome says how a history's recoveries from a lost log went.
+type recoveryOutcome struct {
+	counted   bool   // the application kept its rows, and their order could be known
+	refusal   string // why one of those recoveries needed a further flag or setting
+	abandoned int    // rows given up with --accept-gap, in any recovery
+}
+
+// recoverStep runs recover whether or not anything is wrong.
+func (c *connector) recoverStep(r *rand.Rand) {
+	c.stop()
+	c.sometimesBusy(r)
+	c.persist(r, "recover")
+}
+
+// recover runs recover. If the log was lost and this is the first attempt, it judges whether a refusal was called for.
+func (c *connector) recover(args []string) result {
+	c.stop()
+	flagless := !slices.ContainsFunc(args[1:], func(arg string) bool { return arg != "--yes" })
+	if !c.logLost || !flagless {
+		return c.command(args...)
+	}
+	c.logLost = false
+	c.kafka.sync()
+	c.audit()
+	missing := filter(c.events, (*event).owed)
+	provable, evidence := c.recoveryProvable(missing), c.evidenceOfDeletions()
+	ordinary := provable && c.recoveryOrdinary(missing)
+
+	result := c.command(args...)
+	refused := result.code == "decision_needed" || result.code == "snapshot_order_needed"
+	c.recovery.counted = c.recovery.counted || provable
+	if refused && provable {
+		c.recovery.refusal = result.found
+		c.detail("this recovery could have been proven")
+	}
+	if refused && ordinary {
+		c.violate(recoverRefuses, "%s", result.found)
+	}
+	if result.exit == 0 && evidence != nil {
+		c.violate(recoverIgnoresDeletions, "recover asked nothing, although events are gone and Kafka shows the deletion of %s", evidence)
+	}
+	return result
+}
+
+// recoveryProvable reports whether the application kept its rows, and the missing ones can be published in order.
+func (c *connector) recoveryProvable(missing []*event) bool {
+	if c.tampered || slices.ContainsFunc(c.events, func(e *event) bool { return e.deletedByApp }) {
+		return false
+	}
+	overtaken := false
+	eachPair(filter(c.events, func(e *event) bool { return e.excluded == "" }), func(a, b *event) {
+		overtaken = overtaken || (a.owed() && (b.delivered() || b.parked && !a.parked))
+	})
+	if c.gapOpen || c.world.ids == pooledIDs || c.world.ids == cachedIDs {
+		missing = filter(c.events, func(e *event) bool { return e.excluded == "" }) // the rows must also show that the missing ones follow the delivered ones
+	}
+	return !overtaken && c.world.orderKnown(missing)
+}
+
+// recoveryOrdinary reports whether nothing but writes, stops and retention preceded the loss, and the missing rows are
+// evidently new. Such a recovery must never need a decision.
+func (c *connector) recoveryOrdinary(missing []*event) bool {
+	if c.unusual || c.doubts() || c.world.connectors > 1 || c.world.created == noTime {
+		return false
+	}
+	return len(missing) > 0 && !slices.ContainsFunc(missing, func(e *event) bool { return e.age > 0 })
+}
+
+// evidenceOfDeletions returns a deleted event whose record Kafka still has, if undelivered events were deleted too. It
+// returns nil where purging could explain the deletion, or the topic has no rows left to compare with.
+func (c *connector) evidenceOfDeletions() *event {
+	gone := slices.ContainsFunc(c.events, func(e *event) bool {
+		return e.lost && e.deletedByApp && !e.delivered() && e.excluded == "" && !e.parked
+	})
+	if !gone || c.purged || c.env["OUTBOXD_PURGE_AFTER"] != "" || c.idsReused || c.tampered || c.recoveries > 0 {
+		return nil
+	}
+	for _, e := range c.events {
+		sameTopic := func(other *event) bool { return other.inTable && other.topic == e.topic }
+		if e.deletedByApp && e.inKafka() && slices.ContainsFunc(c.events, sameTopic) {
+			return e
+		}
+	}
+	return nil
+}
+
+// checkRecovered requires, of a connector that has caught up, the rows that a successful recover had to publish.
+func (c *connector) checkRecovered() {
+	abandoned := c.confirm(c.events, func(e *event) bool { return e.recovered && e.owed() && !e.parked })
+	if len(abandoned) > 0 {
+		c.violate(recoverAbandons, "recover succeeded without --accept-gap, but Kafka lacks %s", describe(abandoned))
+	}
+}

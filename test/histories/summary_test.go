@@ -1,0 +1,99 @@
+package histories
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+)
+
+// Of the histories whose recovery can be proven, this percentage must need no decision. A smaller sample is not judged.
+const (
+	requiredPercent = 95
+	minimumSample   = 100
+)
+
+// summary adds up the histories of a run.
+type summary struct {
+	mu        sync.Mutex
+	began     time.Time
+	histories int
+	failed    int
+	seeds     map[violationKind][]uint64
+	abandoned int
+
+	// A connector cannot tell another's records from those of deleted rows, so shared topics are counted apart.
+	ownTopics, sharedTopics recoveries
+}
+
+type recoveries struct {
+	total   int
+	refused []uint64
+}
+
+func newSummary() *summary {
+	return &summary{began: time.Now(), seeds: make(map[violationKind][]uint64)}
+}
+
+// add counts a history, and returns the kinds of violations that no earlier one had.
+func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.histories++
+	if len(h.violations) > 0 {
+		s.failed++
+	}
+	for _, v := range h.violations {
+		if len(s.seeds[v.kind]) == 0 {
+			newKinds = append(newKinds, v.kind)
+		}
+		s.seeds[v.kind] = append(s.seeds[v.kind], seed)
+	}
+	s.abandoned += h.recovery.abandoned
+	tally := &s.ownTopics
+	if h.world.connectors > 1 {
+		tally = &s.sharedTopics
+	}
+	if h.recovery.counted {
+		tally.total++
+	}
+	if h.recovery.refusal != "" {
+		tally.refused = append(tally.refused, seed)
+		fmt.Printf("seed %d: recover needed a decision: %.200s\n", seed, h.recovery.refusal)
+	}
+	if s.histories%100 == 0 {
+		fmt.Printf("%d histories after %.0f s, %d failed\n", s.histories, time.Since(s.began).Seconds(), s.failed)
+	}
+	return newKinds
+}
+
+func (s *summary) report(t *testing.T) {
+	fmt.Printf("\n%d histories in %.0f s, %d failed\n", s.histories, time.Since(s.began).Seconds(), s.failed)
+	for _, kind := range slices.Sorted(maps.Keys(s.seeds)) {
+		fmt.Printf("  %-26s %4d, %s\n", kind, len(s.seeds[kind]), firstSeeds(s.seeds[kind]))
+	}
+	fmt.Println("Lost logs where the application kept its rows and their order could be known:")
+	fmt.Println("  one connector:  ", s.ownTopics)
+	fmt.Println("  shared topics:  ", s.sharedTopics)
+	fmt.Printf("Rows abandoned by a suggested --accept-gap, in all histories: %d\n", s.abandoned)
+	if own := s.ownTopics; own.total >= minimumSample && own.unaided()*100 < own.total*requiredPercent {
+		t.Errorf("recover --yes needed no further flag in fewer than %d of 100 histories", requiredPercent)
+	}
+}
+
+func (r recoveries) unaided() int { return r.total - len(r.refused) }
+
+func (r recoveries) String() string {
+	text := fmt.Sprintf("recover --yes needed no further flag in %d of %d histories", r.unaided(), r.total)
+	if len(r.refused) > 0 {
+		text += "; it did in " + firstSeeds(r.refused)
+	}
+	return text
+}
+
+func firstSeeds(seeds []uint64) string {
+	sorted := slices.Sorted(slices.Values(seeds))
+	return fmt.Sprint("seeds ", sorted[:min(len(sorted), 12)])
+}

@@ -1,0 +1,127 @@
+package histories
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// scope selects events by their age or their id.
+type scope struct {
+	id     string
+	since  string
+	maxAge time.Duration
+}
+
+var everything = scope{maxAge: 1000 * day}
+
+// randomScope returns a scope whose bound lies well between two periods.
+func (c *connector) randomScope(r *rand.Rand) scope {
+	if c.world.created == noTime {
+		return everything
+	}
+	hourAgo := time.Now().UTC().Add(-time.Hour).Format(time.RFC3339)
+	return pick(r, everything, everything,
+		scope{since: "2h", maxAge: 2 * time.Hour}, scope{since: hourAgo, maxAge: time.Hour}, scope{since: "5d", maxAge: 5 * day})
+}
+
+// scopeOfOne returns the scope of one of the events, so that what verify finds about others cannot hide a wrong answer.
+// It prefers an event whose id is ambiguous.
+func (c *connector) scopeOfOne(events []*event, r *rand.Rand) scope {
+	if c.world.ids == uuidIDs {
+		return everything
+	}
+	ambiguous := filter(events, func(e *event) bool {
+		return slices.ContainsFunc(c.history.events, func(other *event) bool { return other != e && other.committed && other.id == e.id })
+	})
+	if len(ambiguous) > 0 {
+		events = ambiguous
+	}
+	return scope{id: pick(r, events...).id, maxAge: everything.maxAge}
+}
+
+func (s scope) flags() []string {
+	if s.id != "" {
+		return []string{"--from-id", s.id, "--to-id", s.id}
+	}
+	if s.since == "" {
+		return nil
+	}
+	return []string{"--since", s.since}
+}
+
+func (s scope) of(events []*event) []*event {
+	return filter(events, func(e *event) bool { return e.age <= s.maxAge && (s.id == "" || s.id == e.id) })
+}
+
+func (c *connector) verifyStep(r *rand.Rand) {
+	s := c.randomScope(r)
+	if owed := filter(c.events, (*event).owed); len(owed) > 0 && chance(r, 30) {
+		s = c.scopeOfOne(owed, r)
+	}
+	if chance(r, 30) {
+		c.verifyAndFollowAdvice(s)
+	} else {
+		c.verify(s)
+	}
+}
+
+func (c *connector) verifyAndFollowAdvice(s scope) {
+	result := c.verify(s)
+	if result.exit == 0 || result.advice() == nil {
+		return
+	}
+	r := newRandom(c.world.seed)
+	c.follow(result, r)
+	c.repair(r)
+	c.verify(s)
+}
+
+// verify runs verify --wait. Exit code 0 must mean that nothing in scope is owed, and a healthy connector must get it.
+func (c *connector) verify(s scope) result {
+	healthy := c.healthy()
+	wait := "--wait=500ms"
+	if healthy {
+		wait = "--wait=30s"
+	}
+	inScope := s.of(c.events)
+	result := c.command(append([]string{"verify", wait, "--allow-repeats"}, s.flags()...)...)
+	if result.exit != 0 {
+		if healthy {
+			c.violate(verifyRefuses, "everything is delivered or excluded, but: %s", result.found)
+		}
+		return result
+	}
+	if owed := c.unaccounted(inScope); len(owed) > 0 {
+		c.violate(verifyPassesLoss, "verify %sexits with 0, but Kafka lacks %s", strings.Join(append(s.flags(), ""), " "), describe(owed))
+	}
+	return result
+}
+
+// unaccounted returns the events that are neither delivered, excluded nor parked.
+func (c *connector) unaccounted(events []*event) []*event {
+	return c.confirm(events, func(e *event) bool { return e.owed() && !e.parked })
+}
+
+// healthy reports whether verify has nothing to object to.
+func (c *connector) healthy() bool {
+	if !c.caughtUp() || c.doubts() || c.idsReused || c.swappedUnprovable() {
+		return false
+	}
+	// Another connector's open transaction would hide this one's records.
+	if len(c.kafka.open) > 0 {
+		return false
+	}
+	inOrder := true
+	eachPair(filter(c.events, (*event).delivered), func(a, b *event) {
+		repeatedOutOfOrder := a.copies > 1 && a.retained > 0 && a.retained < a.copies
+		inOrder = inOrder && a.firstOffset < b.firstOffset && !repeatedOutOfOrder
+	})
+	return inOrder
+}
+
+// swappedUnprovable reports whether the table was replaced, and Kafka cannot vouch for all of the copy's rows.
+func (c *connector) swappedUnprovable() bool {
+	return c.swapped && slices.ContainsFunc(c.events, func(e *event) bool { return e.inTable && !e.inKafka() })
+}
