@@ -20,6 +20,8 @@ type Lister interface {
 
 // Listing selects the rows to list. A zero bound does not restrict them.
 type Listing struct {
+	// Since and Until are instants. If the zone of the creation time is only assumed, the rows are those that are in
+	// the period in any plausible zone, and the assumption is logged.
 	Since, Until time.Time
 	FromID, ToID string
 	// IDs selects rows by id, written as for FromID: a binary id as 0x… or as a UUID. It does not restrict a table
@@ -36,11 +38,13 @@ type Listing struct {
 
 // Listed is a row returned by a Lister.
 type Listed struct {
-	// Row has its own Tx. Tx.CommitAt is the commit time if Exact is set and otherwise the creation time.
+	// Row has its own Tx. Tx.CommitAt is the commit time if Exact is set. Otherwise it is the instant of the creation
+	// time, converted from the column's configured or assumed zone.
 	// Tx.ID is equal for rows of the same transaction. Either is zero if unknown.
 	Row
 	Exact bool
-	// Made is the value of the creation time column, or zero if unknown.
+	// Made is the value of the creation time column, or zero if unknown. A value without a zone is read as UTC, so
+	// compare Made only with other values of the column, or convert the other side with the table's creation.Clock.
 	// For an updated row, the commit time is that of the update.
 	Made time.Time
 	// Rank never decreases within a table. It is equal for consecutive rows whose commit order the sort order does not

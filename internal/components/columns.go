@@ -1,7 +1,14 @@
 package components
 
 import (
+	"context"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -22,4 +29,32 @@ func timestampColumn(c *config.Config) func(*source.Table) string {
 		_, name, _ := IDColumns(c)(t) // validation reports an unusable table
 		return name
 	}
+}
+
+// timeZone returns a function for the sources' Config.TimeZone.
+func timeZone(c *config.Config) func(*source.Table) *time.Location {
+	return func(t *source.Table) *time.Location {
+		event, _ := c.EventOf(t.Schema, t.Name)
+		return event.TimestampZone
+	}
+}
+
+// CreationClocks returns the clock of each table's creation time, by source.Table.String, and logs the zones that it
+// assumes. A command needs them to compare an instant with source.Listed.Made or source.Candidate.Created:
+//
+//	clock.Instant(row.Made)              // when the row was created, in the configured or the most likely zone
+//	!row.Made.Before(clock.Lower(since)) // it may have been created at since or later
+//	!row.Made.Before(clock.Upper(since)) // it certainly was
+func CreationClocks(ctx context.Context, c *config.Config, credentials config.Login, log *zap.Logger) (map[string]creation.Clock, error) {
+	db, err := NewSource(c, credentials, nil, log)
+	if err != nil {
+		return nil, err
+	}
+	reader, ok := db.(interface {
+		CreationClocks(context.Context) (map[string]creation.Clock, error)
+	})
+	if !ok {
+		return nil, fmt.Errorf("the %s source has no creation times", c.Source.Scheme)
+	}
+	return reader.CreationClocks(ctx)
 }

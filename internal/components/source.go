@@ -38,10 +38,12 @@ func NewSource(c *config.Config, credentials config.Login, validate func(*source
 	case "mysql", "mariadb":
 		cfg := mysqlConfig(c, credentials)
 		cfg.Validate, cfg.Columns = validate, IDColumns(c)
+		cfg.TimeZone = timeZone(c)
 		return mysql.New(cfg, log.Named("mysql"))
 	case "postgres":
 		cfg := postgresConfig(c, credentials)
 		cfg.Validate, cfg.Columns = validate, IDColumns(c)
+		cfg.TimeZone = timeZone(c)
 		return postgres.New(cfg, log.Named("postgres"))
 	default:
 		return nil, fmt.Errorf("unknown source %q", c.Source.Scheme)

@@ -145,7 +145,7 @@ type Event struct {
 	Preset           string // the name of the preset that supplied defaults, None, or empty
 	Filter           Filter
 	Columns          Columns
-	TimestampZone    *time.Location // of timestamp values without a zone; nil: UTC is assumed
+	TimestampZone    *time.Location // of timestamp values without a zone; nil: it is assumed
 	Headers          []Header
 	HeaderFormat     string // raw, connect, connect-json, connect-json-schema
 	Placement        []Placement

@@ -30,7 +30,7 @@ func eventVariables() []Variable {
 			kind: column(func(c *Config) *string { return &c.Columns.Payload })},
 		{Name: "OUTBOXD_COLUMN_TIMESTAMP", Unset: "none: the commit time", Description: "Column that holds the record timestamp: a date, a timestamp, or a Unix time whose unit (s, ms, µs or ns) is inferred from its magnitude. NULL means the commit time.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Timestamp })},
-		{Name: "OUTBOXD_COLUMN_TIMESTAMP_ZONE", Unset: "UTC, with a warning for a column without a zone", Description: "Time zone of `OUTBOXD_COLUMN_TIMESTAMP` values that have none, such as Postgres `timestamp` and MySQL `DATETIME`. It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
+		{Name: "OUTBOXD_COLUMN_TIMESTAMP_ZONE", Unset: "UTC for record timestamps and the server's zone for creation times, with a warning", Description: "Time zone of values that have none, such as Postgres `timestamp` and MySQL `DATETIME`, in `OUTBOXD_COLUMN_TIMESTAMP` and in the creation time that `--since`, `--until` and `--older-than` select by. It does not affect `timestamptz`, MySQL `TIMESTAMP` or numbers.",
 			kind: timeZone(func(c *Config) **time.Location { return &c.TimestampZone })},
 		{Name: "OUTBOXD_COLUMN_HEADERS", Unset: "none", Description: "Column that holds a JSON object whose members become headers. Strings are unquoted, null becomes a null header, and other values are copied as written. A member cannot override a header that outboxd sets.",
 			kind: optionalColumn(func(c *Config) *string { return &c.Columns.Headers })},

@@ -45,6 +45,8 @@ type Config struct {
 	OnUpdate source.OnUpdate
 	// Columns is as in source.Listing. If it is nil, the Source cannot describe rows for source.StartReporter.
 	Columns func(*source.Table) (id, created string, err error)
+	// TimeZone returns the zone of a table's timestamps that have none, or nil if it must be assumed. It may be nil.
+	TimeZone func(*source.Table) *time.Location
 	// Validate, if not nil, is called with each outbox table's current definition before anything is read.
 	// An error prevents the start.
 	Validate func(*source.Table) error

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -35,7 +36,7 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(s.client.Database()))
 	}
 	for _, t := range s.tables.Names {
-		l := tableLister{view: v.Session, name: t, what: what, snapshot: s.cfg.Snapshot, alone: len(s.tables.Names) == 1}
+		l := tableLister{source: s, view: v.Session, name: t, what: what}
 		if err := l.list(ctx, emit); err != nil {
 			return err
 		}
@@ -47,11 +48,10 @@ const fixWhere = "pass one SQL condition on the table's columns to --where, with
 
 // tableLister lists the rows of one table.
 type tableLister struct {
-	view     *client.Session
-	name     sqltext.TableName
-	what     source.Listing
-	snapshot Snapshot
-	alone    bool // no other table is configured
+	source *Source
+	view   *client.Session
+	name   sqltext.TableName
+	what   source.Listing
 }
 
 // list runs a single query, which the server pauses while emit blocks.
@@ -64,11 +64,15 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	if err != nil {
 		return err
 	}
-	ids, err := newIDFilter(t, l.what.IDs, l.alone)
+	ids, err := newIDFilter(t, l.what.IDs, len(l.source.tables.Names) == 1)
 	if err != nil {
 		return err
 	}
-	where, err := l.condition(t, ids)
+	clock, err := l.source.creationClock(ctx, l.view, t, !l.what.Since.IsZero() || !l.what.Until.IsZero())
+	if err != nil {
+		return l.explain(err, snapshot.Order{})
+	}
+	where, err := l.condition(t, ids, clock)
 	if err != nil {
 		return err
 	}
@@ -88,7 +92,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		if err != nil {
 			return err
 		}
-		return buffer.Add(row[:width], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: created}}, Made: created, Rank: rank})
+		return buffer.Add(row[:width], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: clock.Instant(created)}}, Made: created, Rank: rank})
 	}
 	queryCtx, abandon := context.WithCancel(ctx)
 	defer abandon()
@@ -121,13 +125,14 @@ func (l tableLister) order(ctx context.Context) (snapshot.Order, error) {
 	} else if err != nil {
 		return snapshot.Order{}, err
 	}
-	return snapshot.ListingOrder(l.snapshot.tableInfo(l.view.Server(), l.name, schema), l.snapshot.OrderBy, sqlQuotes)
+	cfg := l.source.cfg.Snapshot
+	return snapshot.ListingOrder(cfg.tableInfo(l.view.Server(), l.name, schema), cfg.OrderBy, sqlQuotes)
 }
 
 var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)
 
 // condition returns the SQL condition for the listing, or "". The session's time zone is UTC.
-func (l tableLister) condition(t eventTable, ids idFilter) (string, error) {
+func (l tableLister) condition(t eventTable, ids idFilter, clock creation.Clock) (string, error) {
 	what := l.what
 	if t.created == "" && (!what.Since.IsZero() || !what.Until.IsZero()) {
 		return "", fault.Config(fault.CodeConfig, "omit --since and --until, use --from-id and --to-id if IDs increase, or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP", nil,
@@ -137,13 +142,14 @@ func (l tableLister) condition(t eventTable, ids idFilter) (string, error) {
 		return "", snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
 	}
 	var all []string
-	for _, b := range []struct {
-		operator string
-		time     time.Time
-	}{{" >= ", what.Since}, {" < ", what.Until}} {
-		if !b.time.IsZero() {
-			all = append(all, t.createdSQL()+b.operator+sqltext.QuoteString([]byte(b.time.UTC().Format(timestampLayout))))
-		}
+	addBound := func(operator string, value time.Time) {
+		all = append(all, t.createdSQL()+operator+sqltext.QuoteString([]byte(value.Format(timestampLayout))))
+	}
+	if !what.Since.IsZero() {
+		addBound(" >= ", clock.Lower(what.Since))
+	}
+	if !what.Until.IsZero() {
+		addBound(" < ", clock.Upper(what.Until))
 	}
 	if what.FromID != "" {
 		all = append(all, sqltext.QuoteName(t.id)+" >= "+t.idBound(what.FromID))

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/advice"
@@ -36,7 +37,7 @@ func (s *Source) List(ctx context.Context, listing source.Listing, emit func([]s
 	lists := make([]*tableList, len(tables))
 	for i, t := range tables {
 		lists[i] = &tableList{db: db, name: t, listing: listing}
-		if err := lists[i].prepare(ctx, s.cfg.Snapshot); err != nil {
+		if err := lists[i].prepare(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -62,12 +63,14 @@ type tableList struct {
 
 	// Set by prepare.
 	eventColumns
+	clock creation.Clock
 	order snapshot.Order
 	query string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
 }
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
-func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
+func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
+	cfg := s.cfg.Snapshot
 	if l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns); err != nil {
 		return err
 	}
@@ -83,9 +86,13 @@ func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
 			return err
 		}
 	}
-	committed, rowTime, err := l.timeExpressions(ctx)
+	committed, err := l.commitTimeSQL(ctx)
 	if err != nil {
 		return err
+	}
+	bounded := !l.listing.Since.IsZero() || !l.listing.Until.IsZero()
+	if l.clock, err = s.creationClock(ctx, l.db, l.eventColumns, bounded); err != nil {
+		return l.explain(err)
 	}
 	from, err := l.db.PublishedRows(ctx, l.name, true)
 	if err != nil {
@@ -95,7 +102,7 @@ func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
 		return err
 	}
 	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
-	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + listCondition(l.listing, l.id, rowTime) + l.order.Clause()
+	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + l.condition(committed) + l.order.Clause()
 	if strings.ContainsRune(l.query, 0) {
 		return l.rejected(errors.New("a value contains a NUL byte"))
 	}
@@ -103,22 +110,24 @@ func (l *tableList) prepare(ctx context.Context, cfg Snapshot) (err error) {
 	return l.explain(err)
 }
 
-// timeExpressions returns SQL for a row's commit time, which may be NULL, and for the time that Since and Until select by.
-func (l *tableList) timeExpressions(ctx context.Context) (committed, rowTime string, err error) {
+// untracked is the SQL for a commit time that the server does not track.
+const untracked = "NULL"
+
+// commitTimeSQL returns SQL for a row's commit time, which may be NULL.
+func (l *tableList) commitTimeSQL(ctx context.Context) (string, error) {
 	var tracksCommits bool
 	if err := l.db.QueryRow(ctx, "SELECT current_setting('track_commit_timestamp')::bool").Scan(&tracksCommits); err != nil {
-		return "", "", client.Wrap(err, "read the server's settings")
+		return "", client.Wrap(err, "read the server's settings")
 	}
 	if tracksCommits {
-		const committed = "pg_xact_commit_timestamp(xmin)"
-		return committed, "coalesce(" + committed + ", " + l.createdSQL() + ")", nil
+		return "pg_xact_commit_timestamp(xmin)", nil
 	}
 	if l.created < 0 && (!l.listing.Since.IsZero() || !l.listing.Until.IsZero()) {
-		return "", "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
+		return "", fault.Config(fault.CodeConfig, "omit --since and --until; or use --from-id and --to-id if ids increase; or name a timestamp or number column in OUTBOXD_COLUMN_TIMESTAMP; or, for future rows, "+
 			l.db.Provider().SetAndRestart("track_commit_timestamp", "on"), nil,
 			"table %s has no creation time column", l.name)
 	}
-	return "NULL", l.createdSQL(), nil
+	return untracked, nil
 }
 
 // checkWhere has the server parse the condition without parentheses. The query has it within them, and only a single
@@ -153,7 +162,7 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	n := len(l.table.Columns)
 	row := source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(values[n])}}}
 	row.Made = parseTimestamp(values[n+2])
-	row.Tx.CommitAt = row.Made
+	row.Tx.CommitAt = l.clock.Instant(row.Made)
 	if row.Exact = values[n+1] != nil; row.Exact {
 		row.Tx.CommitAt = parseTimestamp(values[n+1])
 	}

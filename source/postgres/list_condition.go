@@ -15,16 +15,22 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// listCondition returns the WHERE clause for a listing, or "".
-func listCondition(listing source.Listing, id source.Column, timeExpr string) string {
+// condition returns the WHERE clause for the listing, or "". committed is the result of commitTimeSQL.
+func (l *tableList) condition(committed string) string {
+	listing, id := l.listing, l.id
 	var conditions []string
-	for _, b := range []struct {
-		operator string
-		time     time.Time
-	}{{" >= ", listing.Since}, {" < ", listing.Until}} {
-		if !b.time.IsZero() {
-			conditions = append(conditions, timeExpr+b.operator+pgsql.Literal(b.time.UTC().Format("2006-01-02 15:04:05.999999Z07:00")))
+	addBound := func(operator string, instant, value time.Time) {
+		condition := l.createdSQL() + operator + timeLiteral(value)
+		if committed != untracked {
+			condition = "coalesce(" + committed + operator + timeLiteral(instant) + ", " + condition + ")"
 		}
+		conditions = append(conditions, condition)
+	}
+	if !listing.Since.IsZero() {
+		addBound(" >= ", listing.Since, l.clock.Lower(listing.Since))
+	}
+	if !listing.Until.IsZero() {
+		addBound(" < ", listing.Until, l.clock.Upper(listing.Until))
 	}
 	if listing.FromID != "" {
 		conditions = append(conditions, pgsql.Quote(id.Name)+" >= "+idBound(id, listing.FromID))
@@ -39,6 +45,10 @@ func listCondition(listing source.Listing, id source.Column, timeExpr string) st
 		conditions = append(conditions, "("+listing.Where+"\n)") // it may end in a line comment
 	}
 	return snapshot.WhereClause(strings.Join(conditions, " AND "))
+}
+
+func timeLiteral(t time.Time) string {
+	return pgsql.Literal(t.UTC().Format("2006-01-02 15:04:05.999999Z07:00"))
 }
 
 // idCondition omits the ids that the column cannot hold, because they may be another table's.

@@ -99,3 +99,15 @@ func TestListsLargeRowsInOrder(t *testing.T) {
 		equal(t, sourcesuite.IDs(sourcesuite.Read(t, s, at).Until(n + 1).Rows)[:4], "11", "12", "late", "10")
 	})
 }
+
+func TestListConvertsBounds(t *testing.T) {
+	t.Parallel()
+	eachExclusive(t, flavors, func(t *testing.T, server string) {
+		d := backend(server, nil)(t, "id INT AUTO_INCREMENT PRIMARY KEY, created_at DATETIME DEFAULT CURRENT_TIMESTAMP")
+		if _, err := d.SQL.Exec("SET GLOBAL time_zone = '-08:00'"); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _, _ = d.SQL.Exec("SET GLOBAL time_zone = '+00:00'") })
+		sourcesuite.ListConvertsBounds(t, d, "ALTER TABLE outbox MODIFY created_at DATETIME DEFAULT (UTC_TIMESTAMP())")
+	})
+}

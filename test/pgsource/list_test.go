@@ -52,3 +52,12 @@ func TestListTablesWithDifferentIDs(t *testing.T) {
 		t.Errorf("%d rows are left", n)
 	}
 }
+
+func TestListConvertsBounds(t *testing.T) {
+	t.Parallel()
+	d := backend(t, "id serial PRIMARY KEY, created_at timestamp DEFAULT now()")
+	if _, err := d.SQL.Exec(`DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET timezone = -8', current_database()); END $$`); err != nil {
+		t.Fatal(err)
+	}
+	sourcesuite.ListConvertsBounds(t, d, "ALTER TABLE outbox ALTER created_at SET DEFAULT now() AT TIME ZONE 'utc'")
+}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -100,4 +101,53 @@ func ListRanks(t *testing.T, backend Backend) {
 	exec(t, d.SQL, "INSERT INTO outbox VALUES (3, 2), (1, 1), (1, 1)")
 	expect("n", "1=1<3")
 	expect("", "3=1=1")
+}
+
+// ListConvertsBounds lists by time where the creation time has no zone and the server is at -08:00. d has the columns
+// id and created_at, whose default is the server's clock. useUTC makes that default UTC.
+func ListConvertsBounds(t *testing.T, d Subject, useUTC string) {
+	const h = time.Hour
+	now := time.Now().Truncate(time.Second)
+	// write stores rows that are 30 hours, 3 hours and no time old, on a clock with that offset.
+	write := func(offset time.Duration) {
+		exec(t, d.SQL, "DELETE FROM outbox")
+		Fill(t, d.SQL, "INSERT INTO outbox VALUES ", 3, func(i int) string {
+			age := []time.Duration{30 * h, 3 * h, 0}[i-1]
+			return fmt.Sprintf("(%d, '%s')", i, now.UTC().Add(offset-age).Format(time.DateTime))
+		})
+	}
+	expect := func(what string, zone *time.Location, listing source.Listing, want string) []source.Listed {
+		t.Helper()
+		listing.Ordered = true
+		rows, err := List(t, d.New(t, Options{TimeZone: func(*source.Table) *time.Location { return zone }}), listing)
+		if err != nil || Ranked(rows) != want {
+			t.Fatalf("%s: %s, %v; want %s", what, Ranked(rows), err, want)
+		}
+		return rows
+	}
+	since, until := source.Listing{Since: now.Add(-2 * h)}, source.Listing{Until: now.Add(-2 * h)}
+	for _, c := range []struct {
+		what         string
+		offset       time.Duration
+		zone         *time.Location
+		since, until string
+	}{
+		{"the server's zone", -8 * h, nil, "3", "1<2<3"},
+		{"UTC", 0, nil, "2<3", "1<2"},
+		{"a zone that the rows show", 9 * h, nil, "2<3", "1<2<3"},
+		{"a configured zone", 9 * h, time.FixedZone("", 9*3600), "3", "1<2"},
+	} {
+		write(c.offset)
+		expect(c.what, c.zone, since, c.since)
+		expect(c.what, c.zone, until, c.until)
+		newest := expect(c.what, c.zone, source.Listing{}, "1<2<3")[2]
+		if !newest.Made.Equal(now.Add(c.offset)) || !newest.Tx.CommitAt.Equal(now) {
+			t.Errorf("%s: the row of %s has the value %s and the instant %s", c.what, now, newest.Made, newest.Tx.CommitAt)
+		}
+	}
+	write(-11 * h)
+	expect("a zone west of the server's", nil, since, "3")
+	write(0)
+	exec(t, d.SQL, useUTC)
+	expect("a default in UTC", nil, since, "3")
 }

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/test/harness"
@@ -33,6 +34,8 @@ type Options struct {
 	Where, OrderBy string
 	// Columns is the Config field that a source.StartReporter needs.
 	Columns func(*source.Table) (id, created string, err error)
+	// TimeZone is the Config field.
+	TimeZone func(*source.Table) *time.Location
 }
 
 // newProcess returns a source that holds a lease and shares no state with earlier ones.

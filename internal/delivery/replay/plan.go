@@ -73,11 +73,15 @@ func (p *replayPlan) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var read int64
+	var read, outside int64
 	what := source.Listing{Since: p.Since, Until: p.Until, IDs: p.IDs, Where: bothConditions(p.Where, ofAggregates), Ordered: true}
 	err = p.list(ctx, what, func(l *source.Listed) (err error) {
 		if read++; read%1000 == 0 {
 			p.Progress("rows", read, 0)
+		}
+		if !p.inPeriod(l.Tx.CommitAt) {
+			outside++
+			return nil
 		}
 		if l.Tx.CommitAt.IsZero() { // an envelope needs a time
 			l.Tx.CommitAt = p.report.StartedAt
@@ -93,8 +97,18 @@ func (p *replayPlan) build(ctx context.Context) error {
 		}
 		return p.add(ctx, &row)
 	})
+	if outside > 0 {
+		p.log.Warn("some rows are not selected, but would be in the period if their creation time is in another zone than assumed",
+			zap.Int64("rows", outside), zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
+	}
 	p.report.NotFound = append(append(p.report.NotFound, p.ids.missing()...), p.aggregates.missing()...)
 	return err
+}
+
+// inPeriod reports whether a listed row's time is within --since and --until. A listing also has the rows that would
+// be in another plausible zone, and replaying those would send hours of events that nobody asked for.
+func (p *replayPlan) inPeriod(at time.Time) bool {
+	return at.IsZero() || (!at.Before(p.Since) && (p.Until.IsZero() || at.Before(p.Until)))
 }
 
 // list passes rows to visit. Each call has its own source, so calls may be nested.

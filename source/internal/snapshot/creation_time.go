@@ -3,6 +3,7 @@ package snapshot
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
@@ -70,4 +71,21 @@ func (s columnSet) sortTimes(configured string) []Column {
 func UnixMicros(column string) string {
 	return fmt.Sprintf("CASE WHEN %[1]s <= 0 THEN NULL WHEN %[1]s < 1e11 THEN %[1]s * 1000000.0 WHEN %[1]s < 1e14 THEN %[1]s * 1000.0"+
 		" WHEN %[1]s < 1e17 THEN %[1]s WHEN %[1]s < 1e19 THEN %[1]s / 1000.0 END", column)
+}
+
+// NeedsNewest reports whether creation.Evidence.Newest is worth a query. Without time bounds, it only guards against
+// a conversion from the server's zone that the rows contradict.
+func NeedsNewest(e creation.Evidence, bounded bool) bool {
+	_, offset := e.Now.In(e.Zones[0]).Zone()
+	return bounded || offset != 0
+}
+
+// RecentTimes returns a FROM item whose column "created" has creation.Evidence.Newest as its maximum. If the table has
+// an integer id, only the rows with the highest ids are read. The names must be quoted.
+func RecentTimes(table, column, integerID string, now time.Time) string {
+	query := fmt.Sprintf("SELECT %s AS created FROM %s WHERE %[1]s < '%[3]s'", column, table, now.UTC().Add(creation.Horizon).Format(time.DateTime))
+	if integerID != "" {
+		query += " ORDER BY " + integerID + " DESC LIMIT 1000"
+	}
+	return "(" + query + ") recent"
 }

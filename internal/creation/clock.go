@@ -1,0 +1,163 @@
+package creation
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// The extremes of the offsets from UTC that are in use.
+const (
+	westmost = -12 * time.Hour
+	eastmost = 14 * time.Hour
+)
+
+// Clock converts between instants and the values of a creation time column. A value is the column's wall time read as
+// UTC, as in source.Listed.Made and source.Candidate.Created. The zero Clock is that of a column that holds instants.
+//
+// The zone of a column that has none may only be assumed. Instant is then a guess, which is good for display. Whatever
+// decides about a row must use Lower or Upper, which allow for every zone that the evidence leaves open.
+type Clock struct {
+	zone *time.Location // the known or the most likely one; nil means UTC
+	// possible has the zones that an assumed clock may be in. It is empty if the zone is known.
+	possible []*time.Location
+}
+
+// Known returns the clock of a column that is known to be in zone.
+func Known(zone *time.Location) Clock { return Clock{zone: zone} }
+
+// Evidence is what a database shows about a column without a time zone.
+type Evidence struct {
+	// Default is the SQL of the column's default, or "".
+	Default string
+	// Zones has the default zone of the server's sessions, followed by any others that sessions are known to get.
+	Zones []*time.Location
+	// Now is the server's time.
+	Now time.Time
+	// Newest is the latest value before Now plus Horizon, or zero if there is none or the rows were not read.
+	Newest time.Time
+}
+
+// Horizon is how far ahead of UTC a value can be without being postdated.
+const Horizon = eastmost + time.Hour
+
+var (
+	utcDefault   = regexp.MustCompile(`(?i)'(etc/)?(utc|gmt)'|utc_timestamp`)
+	clockDefault = regexp.MustCompile(`(?i)now\(|timestamp\(|current_timestamp|localtimestamp`)
+)
+
+// DefaultsToUTC reports whether the SQL of a column's default yields the time in UTC.
+func DefaultsToUTC(sql string) bool { return utcDefault.MatchString(sql) }
+
+// Assume returns the clock of a column whose zone is not configured. It is the server's zone, unless the newest row
+// would then be in the future. But applications commonly write UTC whatever the server's zone, or their own local time.
+func Assume(e Evidence) Clock {
+	usual := append(slices.Clone(e.Zones), time.UTC)
+	c := Clock{zone: usual[0], possible: usual}
+	contradicted := false
+	if !e.Newest.IsZero() {
+		// No row is from the future, so the zone is at least this far east. Nothing rules out that it is exactly so:
+		// a table that has been idle for eight hours looks like one that is written in California.
+		least := leastOffset(e.Newest.Sub(e.Now))
+		fits := slices.IndexFunc(usual, func(zone *time.Location) bool { return offset(zone, e.Now) >= least })
+		contradicted = fits < 0
+		c.possible = append(c.possible, fixedZone(least))
+		if contradicted {
+			c.zone = fixedZone(least)
+		} else {
+			c.zone = usual[fits]
+		}
+	}
+	// The rows cannot show how far east the zone is at most. Only the server's own clock is taken to be in its zone.
+	if contradicted || !clockDefault.MatchString(e.Default) {
+		c.possible = append(c.possible, fixedZone(eastmost))
+	}
+	return c
+}
+
+// leastOffset returns the lowest offset of a zone in which a value that is this far ahead of UTC is not in the future.
+func leastOffset(ahead time.Duration) time.Duration {
+	const skew = 5 * time.Minute // of the application's clock
+	ahead -= skew
+	switch {
+	case ahead > 0:
+		const step = 15 * time.Minute
+		return min((ahead + step - 1).Truncate(step), eastmost)
+	case ahead > -time.Hour: // no zone is between -01:00 and UTC
+		return 0
+	}
+	return max(ahead.Truncate(30*time.Minute), westmost)
+}
+
+// Zones returns the zone that a server calls name, given its offsets: the current one, and then any at other times of
+// the year. A name that Go does not know, or understands differently, yields one fixed zone for each offset.
+func Zones(name string, now time.Time, offsets ...time.Duration) []*time.Location {
+	if zone, err := time.LoadLocation(name); err == nil && name != "Local" && offset(zone, now) == offsets[0] {
+		return []*time.Location{zone}
+	}
+	zones := make([]*time.Location, len(offsets))
+	for i, o := range offsets {
+		zones[i] = fixedZone(o)
+	}
+	return zones
+}
+
+func fixedZone(offset time.Duration) *time.Location {
+	seconds := int(offset / time.Second)
+	return time.FixedZone(time.Unix(0, 0).In(time.FixedZone("", seconds)).Format("-07:00"), seconds)
+}
+
+func offset(zone *time.Location, at time.Time) time.Duration {
+	_, seconds := at.In(zone).Zone()
+	return time.Duration(seconds) * time.Second
+}
+
+// Assumed reports whether the column's zone is a guess.
+func (c Clock) Assumed() bool { return len(c.possible) > 0 }
+
+// Instant returns when a row with that value was created, in the known or the most likely zone. Zero stays zero.
+func (c Clock) Instant(value time.Time) time.Time {
+	if c.zone == nil || c.zone == time.UTC || value.IsZero() {
+		return value
+	}
+	return value.Add(-offset(c.zone, value.Add(-offset(c.zone, value))))
+}
+
+// Lower returns the lowest value of a row that was created at t or later. A row with a lower value is certainly older.
+func (c Clock) Lower(t time.Time) time.Time {
+	return t.UTC().Add(slices.Min(c.offsets(t, t.Add(time.Hour)))) // clocks may be about to go back
+}
+
+// Upper returns a value above those of all rows that were created before t. A row with that value or a higher one was
+// certainly created at t or later.
+func (c Clock) Upper(t time.Time) time.Time {
+	return t.UTC().Add(slices.Max(c.offsets(t, t.Add(-time.Hour)))) // clocks may just have gone back
+}
+
+// offsets returns the offset of each possible zone at both times.
+func (c Clock) offsets(a, b time.Time) []time.Duration {
+	if c.zone == nil {
+		return []time.Duration{0}
+	}
+	offsets := []time.Duration{offset(c.zone, a), offset(c.zone, b)}
+	for _, zone := range c.possible {
+		offsets = append(offsets, offset(zone, a), offset(zone, b))
+	}
+	return offsets
+}
+
+// LogAssumption tells the operator if a column's zone is assumed.
+func (c Clock) LogAssumption(log *zap.Logger, table, column string) {
+	if !c.Assumed() {
+		return
+	}
+	now := time.Now()
+	offsets := c.offsets(now, now)
+	log.Warn("the creation time has no time zone, so its zone is assumed; times given to this command may cover other rows than intended",
+		zap.String("table", table), zap.String("column", column), zap.Stringer("assumed", c.zone),
+		zap.String("possible", fmt.Sprintf("%s to %s", fixedZone(slices.Min(offsets)), fixedZone(slices.Max(offsets)))),
+		zap.String("fix", "set OUTBOXD_COLUMN_TIMESTAMP_ZONE to the zone that the application writes"))
+}

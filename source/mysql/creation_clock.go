@@ -1,0 +1,90 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// CreationClocks returns the clock of each table's creation time, by source.Table.String, and logs the zones that it
+// assumes. It needs Config.Columns. It is for outboxd's own commands.
+func (s *Source) CreationClocks(ctx context.Context) (map[string]creation.Clock, error) {
+	q, err := s.client.Clone().Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	clocks := map[string]creation.Clock{}
+	for _, name := range s.tables.Names {
+		t, err := describeEvents(ctx, q, name, s.cfg.Columns)
+		if err != nil {
+			return nil, err
+		}
+		if clocks[t.String()], err = s.creationClock(ctx, q, t, true); err != nil {
+			return nil, fmt.Errorf("find the time zone of the rows of %s: %w", name, client.Explain(err))
+		}
+	}
+	return clocks, nil
+}
+
+// creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.
+func (s *Source) creationClock(ctx context.Context, q *client.Session, t eventTable, bounded bool) (creation.Clock, error) {
+	if t.created == "" || t.columns[t.Column(t.created)].DataType != "datetime" {
+		return creation.Clock{}, nil
+	}
+	if zone := s.configuredZone(t.Table); zone != nil {
+		return creation.Known(zone), nil
+	}
+	name := nameOf(t.Table)
+	// The zone is often SYSTEM, whose rules only the server knows. Three offsets show its daylight saving time.
+	r, err := q.Query(ctx, fmt.Sprintf(`SELECT COALESCE(COLUMN_DEFAULT, ''), UNIX_TIMESTAMP(), @@global.time_zone, %s, %s, %s
+		FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND COLUMN_NAME = ?`,
+		serverOffset(0), serverOffset(4), serverOffset(8)), name.Schema, name.Name, t.created)
+	if err != nil {
+		return creation.Clock{}, err
+	}
+	e := creation.Evidence{Default: r.Text(0, 0), Now: time.Unix(r.Int(0, 1), 0)}
+	if creation.DefaultsToUTC(e.Default) {
+		return creation.Clock{}, nil
+	}
+	seconds := func(column int) time.Duration { return time.Duration(r.Int(0, column)) * time.Second }
+	e.Zones = creation.Zones(r.Text(0, 2), e.Now, seconds(3), seconds(4), seconds(5))
+	if snapshot.NeedsNewest(e, bounded) {
+		var integerID string
+		if t.id != "" && t.columns[t.Column(t.id)].IsInteger() {
+			integerID = sqltext.QuoteName(t.id)
+		}
+		query := "SELECT " + microsOf("MAX(created)") + " FROM " + snapshot.RecentTimes(name.String(), t.createdSQL(), integerID, e.Now)
+		err := q.QueryRows(ctx, query, func(_ []client.ResultColumn, row [][]byte) (err error) {
+			e.Newest, err = (&snapshot.ListBuffer{Table: t.Table}).ParseMicros(row[0])
+			return err
+		})
+		if err != nil {
+			return creation.Clock{}, err
+		}
+	}
+	clock := creation.Assume(e)
+	if bounded {
+		clock.LogAssumption(s.log, t.String(), t.created)
+	}
+	return clock, nil
+}
+
+// configuredZone returns the result of Config.TimeZone, or nil.
+func (s *Source) configuredZone(t *source.Table) *time.Location {
+	if s.cfg.TimeZone == nil {
+		return nil
+	}
+	return s.cfg.TimeZone(t)
+}
+
+// serverOffset returns SQL for the seconds by which the server's zone was ahead of UTC some months ago.
+func serverOffset(months int) string {
+	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, CONVERT_TZ(%[1]s, '+00:00', @@global.time_zone))", fmt.Sprintf("NOW() - INTERVAL %d MONTH", months))
+}

@@ -1,0 +1,113 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// CreationClocks returns the clock of each table's creation time, by source.Table.String, and logs the zones that it
+// assumes. It needs Config.Columns. It is for outboxd's own commands.
+func (s *Source) CreationClocks(ctx context.Context) (map[string]creation.Clock, error) {
+	db, err := s.dialer.connectForReading(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := s.resolveTables(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+	clocks := map[string]creation.Clock{}
+	for _, t := range tables {
+		columns, err := findEventColumns(ctx, db, t, s.cfg.Columns)
+		if err != nil {
+			return nil, err
+		}
+		if clocks[columns.table.String()], err = s.creationClock(ctx, db, columns, true); err != nil {
+			return nil, client.Wrap(err, "find the time zone of the rows of %s", t)
+		}
+	}
+	return clocks, nil
+}
+
+// creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.
+func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, c eventColumns, bounded bool) (creation.Clock, error) {
+	if c.created < 0 || !strings.HasSuffix(c.table.Columns[c.created].Type, "without time zone") {
+		return creation.Clock{}, nil
+	}
+	if zone := s.configuredZone(c.table); zone != nil {
+		return creation.Known(zone), nil
+	}
+	name, column := pgsql.Table{Schema: c.table.Schema, Name: c.table.Name}, c.table.Columns[c.created].Name
+	var e creation.Evidence
+	err := db.QueryRow(ctx, `
+		SELECT now(), coalesce((SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum
+		                        WHERE adrelid = $1::text::regclass AND attname = $2), '')`, name.String(), column).Scan(&e.Now, &e.Default)
+	if err != nil || creation.DefaultsToUTC(e.Default) {
+		return creation.Clock{}, err
+	}
+	if e.Zones, err = s.sessionZones(ctx, db, e.Now); err != nil {
+		return creation.Clock{}, err
+	}
+	if snapshot.NeedsNewest(e, bounded) {
+		var integerID string
+		if c.id.Kind == source.Number {
+			integerID = pgsql.Quote(c.id.Name)
+		}
+		rows, err := queryText(ctx, db, fmt.Sprintf("SELECT max(created) FROM %s", snapshot.RecentTimes(name.String(), pgsql.Quote(column), integerID, e.Now)))
+		if err != nil {
+			return creation.Clock{}, err
+		}
+		e.Newest = parseTimestamp(rows[0][0])
+	}
+	clock := creation.Assume(e)
+	if bounded {
+		clock.LogAssumption(s.log, c.table.String(), column)
+	}
+	return clock, nil
+}
+
+// configuredZone returns the result of Config.TimeZone, or nil.
+func (s *Source) configuredZone(t *source.Table) *time.Location {
+	if s.cfg.TimeZone == nil {
+		return nil
+	}
+	return s.cfg.TimeZone(t)
+}
+
+// sessionZones returns creation.Evidence.Zones. The application's role is unknown, so it includes every role's setting.
+func (s *Source) sessionZones(ctx context.Context, db *catalog.Conn, now time.Time) ([]*time.Location, error) {
+	server, err := s.dialer.client.DefaultTimeZone(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rows, _ := db.Query(ctx, `
+		SELECT DISTINCT split_part(setting, '=', 2) FROM pg_db_role_setting, unnest(setconfig) setting
+		WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) AND setting ILIKE 'timezone=%' ORDER BY 1`)
+	others, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, err
+	}
+	var zones []*time.Location
+	for _, name := range append([]string{server}, others...) {
+		// Only the server knows all spellings of the setting. The statements are one transaction, if none is open.
+		results, err := db.PgConn().Exec(ctx, "SET LOCAL timezone = "+pgsql.Literal(name)+"; SELECT localtimestamp; SET LOCAL timezone = 'UTC'").ReadAll()
+		if err != nil {
+			return nil, err
+		}
+		offset := parseTimestamp(results[1].Rows[0][0]).Sub(now).Round(time.Minute)
+		zones = append(zones, creation.Zones(name, now, offset)...)
+	}
+	return zones, nil
+}
