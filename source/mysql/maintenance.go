@@ -32,7 +32,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 			q.Disconnect()
 		}
 	}()
-	cfg := maintenance.Config{Tables: s.tables.Names, Columns: s.cfg.Columns, Catalog: q}
+	cfg := maintenance.Config{Tables: s.tables.Names, Columns: s.cfg.Columns, ColumnZone: s.configuredZone, Catalog: q}
 	if reader != nil {
 		r, ok := reader.(*Source)
 		if !ok || !slices.Equal(r.tables.Names, s.tables.Names) {

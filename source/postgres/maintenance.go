@@ -36,7 +36,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 			return nil, err
 		}
 	}
-	cfg := maintenance.Config{Columns: s.cfg.Columns, Aggregate: s.cfg.Snapshot.Aggregate}
+	cfg := maintenance.Config{Columns: s.cfg.Columns, ColumnZone: s.configuredZone, Aggregate: s.cfg.Snapshot.Aggregate}
 	if cfg.Tables, err = s.resolveTables(ctx, db); err != nil {
 		return nil, err
 	}

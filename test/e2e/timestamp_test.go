@@ -97,3 +97,31 @@ func (f *fixture) serverTime() time.Time {
 	}
 	return time.UnixMicro(micros)
 }
+
+// The application writes the time of a zone west of UTC, so its new rows look eight hours old.
+func TestTimeBoundsUseTheColumnsZone(t *testing.T) {
+	eachParallel(t, []variant{on("postgres"), on("mysql")}, func(t *testing.T, v variant) {
+		const variable = "OUTBOXD_COLUMN_TIMESTAMP_ZONE"
+		f := newFixture(t, v).withTopics()
+		insert := func(age time.Duration) {
+			f.exec("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, created_at) VALUES ('" + f.types[0] +
+				"', 'a', 'created', '{}', '" + time.Now().UTC().Add(-8*time.Hour-age).Format(time.DateTime) + "')")
+		}
+		p := f.startActive()
+		insert(3 * time.Hour)
+		insert(0)
+		f.tail.WaitEvents(t, 2)
+		p.Stop(t)
+		if got := f.verify(0, "--since", "2h").Report.Events; got != 1 {
+			t.Errorf("verify compared %d events under an assumed zone, want 1", got)
+		}
+		requireExit(t, f.runProcess(0, "verify", "--since", "2h"), 0, variable)
+		f.env[variable] = "-08:00"
+		f.requireReplay(0, 1, nil, "--since", "2h")
+		f.allowPurge()
+		f.run(0, "purge", "--older-than", "2h", "--yes")
+		if left := f.queryString("SELECT count(*) FROM outbox"); left != "1" {
+			t.Errorf("purge left %s rows, want the new one", left)
+		}
+	})
+}

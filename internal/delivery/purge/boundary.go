@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -19,6 +20,14 @@ type Boundary struct {
 
 // IsZero reports whether no boundary was given.
 func (b Boundary) IsZero() bool { return b.Since.IsZero() && b.FromID == "" }
+
+// on returns b with Since as a value of the creation time column, such that no earlier row is included.
+func (b Boundary) on(clock creation.Clock) Boundary {
+	if !b.Since.IsZero() {
+		b.Since = clock.Upper(b.Since)
+	}
+	return b
+}
 
 // includes reports whether a row is known to satisfy every bound that is set.
 func (b Boundary) includes(row *source.Candidate) bool {

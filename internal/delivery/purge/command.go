@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
@@ -37,6 +38,15 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 	if !o.Boundary.IsZero() {
 		if o.OnceParked, err = eventsOnceParked(ctx, c); err != nil {
 			return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		}
+	}
+	if o.OlderThan > 0 || !o.Boundary.Since.IsZero() {
+		o.Clocks = func(ctx context.Context) (map[string]creation.Clock, error) {
+			clocks, err := components.CreationClocks(ctx, c, components.MaintenanceLogin(c), log)
+			if o.Boundary.Since.IsZero() { // only the notice was needed, and the user may not read the tables that --table omits
+				return clocks, nil
+			}
+			return clocks, err
 		}
 	}
 	selected := 0

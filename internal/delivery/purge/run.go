@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
@@ -29,6 +30,8 @@ type Options struct {
 	Boundary       Boundary
 	IncludeLeftOut bool // also delete the rows that are kept only as proof.LeftOut
 
+	// Clocks, if not nil, returns the clock of each table's creation time.
+	Clocks func(context.Context) (map[string]creation.Clock, error)
 	// Select reports whether to purge a table. An error ends the run before anything is changed.
 	Select func(*source.Table) (bool, error)
 	// OnceParked holds, by table, the events in the dead-letter topic. Before the ledger existed, a dropped event left
@@ -65,6 +68,11 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 	if err := r.prepare(ctx, session); err != nil {
 		return nil, err
 	}
+	if o.Clocks != nil {
+		if r.clocks, err = o.Clocks(ctx); err != nil {
+			return nil, err
+		}
+	}
 	var results []*TableResult
 	for _, t := range r.tables {
 		results = append(results, &t.result)
@@ -80,6 +88,7 @@ type run struct {
 	Options
 	connector Connector
 	tables    []*target
+	clocks    map[string]creation.Clock
 
 	validated, announced bool
 	listed, deleted      int64     // in all tables
@@ -194,7 +203,7 @@ func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidat
 	}
 	reason := reasonToKeep(status, row)
 	switch {
-	case reason != Unverified || !r.Boundary.includes(row):
+	case reason != Unverified || !r.Boundary.on(r.clocks[table]).includes(row):
 		return reason
 	case r.OnceParked[table] != nil && r.OnceParked[table].Contains(row.ID):
 		return Reason(proof.Skipped)

@@ -71,7 +71,7 @@ func (t *table) keep(ctx context.Context, p partition, last bool, olderThan time
 	case last:
 		return maintain.KeepLast, nil
 	case c.isTime():
-		now, err := t.now(ctx, c)
+		now, err := t.now(ctx, c, maintain.PartitionAge(olderThan))
 		if err != nil {
 			return "", err
 		}

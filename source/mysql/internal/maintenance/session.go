@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
@@ -42,6 +43,8 @@ const (
 type Config struct {
 	Tables  []sqltext.TableName
 	Columns func(*source.Table) (id, created string, err error)
+	// ColumnZone returns the configured zone of a table's times, or nil.
+	ColumnZone func(*source.Table) *time.Location
 	// Catalog describes the tables while the session is opened. If it belongs to the source's user, the missing
 	// privileges can be named even for a table that the maintenance user cannot see.
 	Catalog *client.Session

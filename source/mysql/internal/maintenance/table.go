@@ -25,10 +25,11 @@ type table struct {
 	described    *source.Table
 	columns      []column
 	indexes      []client.Index
-	key          client.Index // the primary key or an equivalent
-	id, created  column       // each has no name if there is no such column
-	unix         bool         // created holds a Unix time
-	partitioning string       // the partition and subpartition expressions
+	key          client.Index   // the primary key or an equivalent
+	id, created  column         // each has no name if there is no such column
+	unix         bool           // created holds a Unix time
+	zone         *time.Location // of its times that have none, or nil if it is not configured
+	partitioning string         // the partition and subpartition expressions
 }
 
 // column is a column of an outbox or archive table.
@@ -106,6 +107,7 @@ func (s *session) loadTable(ctx context.Context, cfg Config, name sqltext.TableN
 	if err != nil {
 		return nil, err
 	}
+	t.zone = cfg.ColumnZone(t.described)
 	created, t.unix = creation.Column(t.described, created)
 	t.id, t.created = t.column(id), t.column(created)
 	for _, x := range t.indexes {
@@ -175,18 +177,23 @@ func micros(expression string) string {
 	return "TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', " + expression + ")"
 }
 
-// now returns the server's time for comparing with a column. A column without a time zone may hold UTC or the server's
-// local time, so it gets the earlier of the two, by which no row appears older than it is.
-func (t *table) now(ctx context.Context, c column) (time.Time, error) {
+// now returns the server's time for measuring an age against a column. A column without a configured zone may hold UTC
+// or the server's local time, so it gets the earlier of the two, by which no row appears older than it is.
+func (t *table) now(ctx context.Context, c column, age time.Duration) (time.Time, error) {
 	now := "NOW(6)"
-	if c.DataType != "timestamp" && c.isTime() {
+	zoneless := c.DataType != "timestamp" && c.isTime()
+	if zoneless && t.zone == nil {
 		now = "LEAST(NOW(6), CONVERT_TZ(NOW(6), '+00:00', @@global.time_zone))"
 	}
 	rows, err := t.query(ctx, "SELECT "+micros(now))
 	if err != nil {
 		return time.Time{}, err
 	}
-	return maintain.ParseMicros(rows[0][0])
+	at, err := maintain.ParseMicros(rows[0][0])
+	if zoneless && t.zone != nil {
+		at = creation.Known(t.zone).Lower(at.Add(-age)).Add(age) // the offset may have changed since the cutoff
+	}
+	return at, err
 }
 
 func (t *table) Grants() []string { return []string{t.grant("SELECT, DELETE", t.name)} }

@@ -98,7 +98,7 @@ func (t *table) keep(ctx context.Context, p partition, all []partition, olderTha
 	case !slices.ContainsFunc(all, precedes):
 		return maintain.KeepLast, nil
 	case c.isTime():
-		now, err := t.now(ctx, c)
+		now, err := t.now(ctx, c, maintain.PartitionAge(olderThan))
 		if err != nil || upper > now.Add(-maintain.PartitionAge(olderThan)).UnixMicro() {
 			return maintain.KeepOpen, err
 		}

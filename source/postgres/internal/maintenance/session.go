@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -37,6 +38,8 @@ type Config struct {
 	// Columns and Aggregate are as in the source's Config. Aggregate may be nil.
 	Columns   func(*source.Table) (id, created string, err error)
 	Aggregate func(*source.Table) (columns []string, known bool)
+	// ColumnZone returns the configured zone of a table's times, or nil.
+	ColumnZone func(*source.Table) *time.Location
 	// TimeZone is the zone of the application's sessions. The connection's own is UTC.
 	TimeZone string
 }

@@ -29,9 +29,10 @@ type table struct {
 	columns     []column
 	key         []string
 	id          source.Column
-	created     string // "" if there is no such column
-	unix        bool   // created holds a Unix time
-	rowFilter   string // of the publication; "" if there is none
+	created     string         // "" if there is no such column
+	unix        bool           // created holds a Unix time
+	zone        *time.Location // of its times that have none, or nil if it is not configured
+	rowFilter   string         // of the publication; "" if there is none
 
 	usesSchema  bool // the role has USAGE on it
 	rowSecurity bool // policies apply to the role
@@ -118,6 +119,7 @@ func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, erro
 	if i := t.described.Column(id); i >= 0 {
 		t.id = t.described.Columns[i]
 	}
+	t.zone = s.cfg.ColumnZone(t.described)
 	t.created, t.unix = creation.Column(t.described, created)
 	t.history = newHistory(t)
 	return t, nil
@@ -178,18 +180,23 @@ func micros(expression string) string {
 	return fmt.Sprintf("CASE WHEN isfinite(%s) THEN (extract(epoch FROM %[1]s) * 1000000)::bigint END", expression)
 }
 
-// now returns the server's time for comparing with a column. A column without a time zone may hold UTC or the server's
-// local time, so it gets the earlier of the two, by which no row appears older than it is.
-func (t *table) now(ctx context.Context, c column) (time.Time, error) {
+// now returns the server's time for measuring an age against a column. A column without a configured zone may hold UTC
+// or the server's local time, so it gets the earlier of the two, by which no row appears older than it is.
+func (t *table) now(ctx context.Context, c column, age time.Duration) (time.Time, error) {
 	now := "now()"
-	if c.Base != pgtype.TimestamptzOID && c.isTime() {
+	zoneless := c.Base != pgtype.TimestamptzOID && c.isTime()
+	if zoneless && t.zone == nil {
 		now = "least(now() AT TIME ZONE 'UTC', localtimestamp)"
 	}
 	rows, err := t.query(ctx, t.useDefaultZone(), "SELECT "+micros(now))
 	if err != nil {
 		return time.Time{}, err
 	}
-	return maintain.ParseMicros(rows[0][0])
+	at, err := maintain.ParseMicros(rows[0][0])
+	if zoneless && t.zone != nil {
+		at = creation.Known(t.zone).Lower(at.Add(-age)).Add(age) // the offset may have changed since the cutoff
+	}
+	return at, err
 }
 
 // useDefaultZone returns the statement that gives a transaction the application's time zone.
