@@ -28,8 +28,9 @@ type Listing struct {
 	// without an id column. Where is an SQL condition.
 	IDs   []string
 	Where string
-	// Ordered lists each table's rows in the order of a snapshot, and sets Listed.Rank. Rows whose order is ambiguous
-	// are not an error.
+	// Ordered lists each table's rows in the order of a snapshot, and sets Listed.Rank. On Postgres, it also orders rows
+	// that a snapshot cannot, if one transaction inserted them. Rows whose order is unknown are not an error, but ids
+	// that contradict the creation times are, unless the database shows which is right.
 	Ordered bool
 	// Columns returns a table's id column and creation time column.
 	// The former is "" if no column identifies a row. If the latter is "", the source looks for it under its usual names.
@@ -49,5 +50,8 @@ type Listed struct {
 	Made time.Time
 	// Rank never decreases within a table. It is equal for consecutive rows whose commit order the sort order does not
 	// determine, and so for all rows of a table that has no usable order.
+	//
+	// In an unordered listing it is zero, unless the table's integer ids are known not to be in order, as when they come
+	// from pools. It then increases with the creation time.
 	Rank int64
 }

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -12,7 +13,9 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
+	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/internal/ops"
 )
 
@@ -45,10 +48,25 @@ func (p *process) execute(ctx context.Context, args []string) int {
 		err = root.ExecuteContext(ctx)
 	}
 	if err != nil {
+		completeFix(err, args)
 		p.logExit(err)
 	}
 	_ = p.log.Sync() // fails on terminals and pipes
 	return fault.ExitCode(err)
+}
+
+// completeFix puts the command line into a fix that asks for it to be run again with another setting.
+func completeFix(err error, args []string) {
+	conflict, ok := errors.AsType[*creation.OrderConflict](err)
+	f := fault.As(err)
+	if !ok || f == nil {
+		return
+	}
+	command := "outboxd"
+	for _, arg := range args {
+		command += " " + cmdline.ShellWord(arg)
+	}
+	f.Fix = conflict.Fix(command)
 }
 
 // untilSignal returns a context that the first signal cancels.

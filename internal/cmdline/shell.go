@@ -3,10 +3,21 @@ package cmdline
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 )
+
+var plainWord = regexp.MustCompile(`^[\w./:,-][\w./:,=-]*$`)
+
+// ShellWord is ShellQuote, except that it leaves a word that needs no quotes as it is.
+func ShellWord(s string) string {
+	if plainWord.MatchString(s) {
+		return s
+	}
+	return ShellQuote(s)
+}
 
 // ShellQuote returns s as one quoted shell word, for a command in a Fix. Text that a
 // terminal would not show faithfully is written as $'\ooo', so that it survives copy and paste.

@@ -64,7 +64,7 @@ func connectorVariables() []Variable {
 			kind:        choice(func(c *Config) *string { return &c.Start }, []string{"auto", "now", "snapshot", "resume"})},
 		{Name: "OUTBOXD_SNAPSHOT_WHERE", Unset: "all rows", Description: "SQL condition that selects the rows to publish in the initial snapshot of each table, including a table added later.",
 			kind: text(func(c *Config) *string { return &c.Snapshot.Where })},
-		{Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unset: "an integer key, or else the creation time and the key", Description: "SQL expressions that sort the initial snapshot in ascending order. They determine the order of events within an aggregate. Required if the order cannot be inferred from the table.",
+		{Name: "OUTBOXD_SNAPSHOT_ORDER_BY", Unset: "an integer key that is not pooled, or else the creation time and the key", Description: "SQL expressions that sort the rows of a snapshot, `recover` and `replay` in ascending order. They determine the order of events within an aggregate. Required if the order cannot be inferred from the table.",
 			kind: text(func(c *Config) *string { return &c.Snapshot.OrderBy })},
 		{Name: "OUTBOXD_DELIVERY", Default: "at-least-once", Description: "Delivery guarantee. `exactly-once` commits events and the checkpoint in one Kafka transaction, so consumers with `isolation.level=read_committed` see no duplicates. It requires the Kafka sink and a Kafka checkpoint.",
 			kind: choice(func(c *Config) *string { return &c.Delivery }, []string{"at-least-once", ExactlyOnce})},

@@ -60,10 +60,6 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	if err != nil {
 		return err
 	}
-	order, err := l.order(ctx)
-	if err != nil {
-		return err
-	}
 	ids, err := newIDFilter(t, l.what.IDs, len(l.source.tables.Names) == 1)
 	if err != nil {
 		return err
@@ -76,6 +72,17 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	if err != nil {
 		return err
 	}
+	info, err := l.tableInfo(ctx, where)
+	if err != nil {
+		return err
+	}
+	var order snapshot.Order
+	if l.what.Ordered {
+		if order, err = snapshot.ListingOrder(info, l.source.cfg.Snapshot.OrderBy, sqlQuotes); err != nil {
+			return err
+		}
+	}
+	rankByTime := !l.what.Ordered && info.OrderedByTime(t.created)
 	selected := append([]string{selectList(t.columns), t.createdMicros()}, order.RankBy()...)
 	query := fmt.Sprintf("SELECT %s FROM %s%s%s", strings.Join(selected, ", "), l.name, snapshot.WhereClause(where), order.Clause())
 
@@ -91,6 +98,9 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		rank, err := buffer.Rank(row[width+1:])
 		if err != nil {
 			return err
+		}
+		if rankByTime {
+			rank = snapshot.TimeRank(created)
 		}
 		return buffer.Add(row[:width], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: clock.Instant(created)}}, Made: created, Rank: rank})
 	}
@@ -114,19 +124,20 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	return buffer.Flush()
 }
 
-// order returns the zero Order unless the listing is ordered.
-func (l tableLister) order(ctx context.Context) (snapshot.Order, error) {
-	if !l.what.Ordered {
-		return snapshot.Order{}, nil
-	}
+// tableInfo returns what decides the order of the rows that condition selects.
+func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.TableInfo, error) {
 	schema, err := loadSchema(ctx, l.view, l.name)
 	if fault.Is(err, fault.CodeSnapshotOrder) { // it has no usable key
 		schema.key = nil
 	} else if err != nil {
-		return snapshot.Order{}, err
+		return snapshot.TableInfo{}, err
 	}
 	cfg := l.source.cfg.Snapshot
-	return snapshot.ListingOrder(cfg.tableInfo(l.view.Server(), l.name, schema), cfg.OrderBy, sqlQuotes)
+	info := cfg.tableInfo(l.view.Server(), l.name, schema)
+	if info.IDs, err = cfg.idOrder(ctx, l.view, l.name, info, condition); err != nil {
+		return info, l.explain(err, snapshot.Order{})
+	}
+	return info, nil
 }
 
 var unquotedLiteral = regexp.MustCompile(`^(-?[0-9]+|0x([0-9a-fA-F]{2})+)$`)

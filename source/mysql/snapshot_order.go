@@ -37,7 +37,11 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 			return nil, err
 		}
 		plans[i] = tablePlan{name: t}
-		if plans[i].order, err = snapshot.ChooseOrder(s.cfg.tableInfo(q.Server(), t, schema), s.cfg.OrderBy, sqlQuotes); err != nil {
+		info := s.cfg.tableInfo(q.Server(), t, schema)
+		if info.IDs, err = s.cfg.idOrder(ctx, q, t, info, s.cfg.Where); err != nil {
+			return nil, s.queryError(q, t, err)
+		}
+		if plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
 			return nil, err
 		}
 		if err := s.verifyOrder(ctx, q, plans[i]); err != nil {
@@ -132,7 +136,7 @@ func (s *snapshotter) verifyOrder(ctx context.Context, q *client.Session, p tabl
 	}
 	found, err := s.exists(ctx, q, p.name, filter+snapshot.TiesClause(o.Unique))
 	if err == nil && found {
-		err = snapshot.OrderError(p.name.String(), "it has no integer key, and some of its rows are equal in "+strings.Join(o.Unique, ", "))
+		err = snapshot.OrderError(p.name.String(), "it has no integer key in commit order, and some of its rows are equal in "+strings.Join(o.Unique, ", "))
 	}
 	return err
 }

@@ -63,28 +63,19 @@ type tableList struct {
 
 	// Set by prepare.
 	eventColumns
-	clock creation.Clock
-	order snapshot.Order
-	query string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
+	clock      creation.Clock
+	order      snapshot.Order
+	rankByTime bool   // the listing is unordered, and the ids are not in order
+	query      string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
 }
 
 // prepare builds the query and has the server check it. That also locks the table against being rewritten.
 func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
-	cfg := s.cfg.Snapshot
 	if l.eventColumns, err = findEventColumns(ctx, l.db, l.name, l.listing.Columns); err != nil {
 		return err
 	}
 	if l.id.Name == "" && l.listing.FromID+l.listing.ToID != "" {
 		return snapshot.NoRowIDError(l.name.String(), "selecting a range of ids")
-	}
-	if l.listing.Ordered {
-		info, err := cfg.tableInfo(ctx, l.db, l.name)
-		if err != nil {
-			return err
-		}
-		if l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes); err != nil {
-			return err
-		}
 	}
 	committed, err := l.commitTimeSQL(ctx)
 	if err != nil {
@@ -101,13 +92,37 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 	if err := l.checkWhere(ctx, from); err != nil {
 		return err
 	}
-	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
-	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + l.condition(committed) + l.order.Clause()
-	if strings.ContainsRune(l.query, 0) {
+	where := l.condition(committed)
+	if strings.ContainsRune(where+s.cfg.Snapshot.OrderBy, 0) {
 		return l.rejected(errors.New("a value contains a NUL byte"))
 	}
+	if from, err = l.chooseOrder(ctx, s.cfg.Snapshot, from, where); err != nil {
+		return err
+	}
+	columns := slices.Concat(quotedColumns(l.table), []string{"xmin", committed, l.createdSQL()}, l.order.RankBy())
+	l.query = "SELECT " + strings.Join(columns, ", ") + " FROM " + from + where + l.order.Clause()
 	_, err = l.db.PgConn().Prepare(ctx, "", l.query, nil)
 	return l.explain(err)
+}
+
+// chooseOrder sets order or rankByTime, and returns the FROM item to list from, which extends from if the order needs it.
+func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where string) (_ string, err error) {
+	info, err := cfg.tableInfo(ctx, l.db, l.name)
+	if err != nil {
+		return "", err
+	}
+	if info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where); err != nil {
+		return "", l.explain(err)
+	}
+	if !l.listing.Ordered {
+		l.rankByTime = l.created >= 0 && info.OrderedByTime(l.table.Columns[l.created].Name)
+		return from, nil
+	}
+	if l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes); err != nil {
+		return "", err
+	}
+	from, err = l.breakTies(ctx, info, from, where)
+	return from, l.explain(err)
 }
 
 // untracked is the SQL for a commit time that the server does not track.
@@ -168,6 +183,9 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	}
 	if row.Rank, err = buf.Rank(values[n+3:]); err != nil {
 		return err
+	}
+	if l.rankByTime {
+		row.Rank = snapshot.TimeRank(row.Made)
 	}
 	return buf.Add(values[:n], row)
 }

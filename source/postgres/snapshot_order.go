@@ -26,11 +26,14 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		if err != nil {
 			return nil, err
 		}
-		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
-			return nil, err
-		}
 		from, err := db.PublishedRows(ctx, t, false)
 		if err != nil {
+			return nil, err
+		}
+		if info.IDs, err = s.cfg.idOrder(ctx, db, t, info, from, snapshot.WhereClause(s.cfg.Where)); err != nil {
+			return nil, s.cfg.explain(db, t, err)
+		}
+		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {
 			return nil, err
 		}
 		if err := s.cfg.verifyOrder(ctx, db, t, from, orders[i]); err != nil {
@@ -124,7 +127,7 @@ func (c Snapshot) verifyOrder(ctx context.Context, db *catalog.Conn, t pgsql.Tab
 		violation = "an expression of OUTBOXD_SNAPSHOT_ORDER_BY is NULL in some rows"
 	case len(o.Unique) > 0:
 		query += snapshot.TiesClause(o.Unique)
-		violation = "it has no integer key, and some rows have the same " + strings.Join(o.Unique, ", ")
+		violation = "it has no integer key in commit order, and some rows have the same " + strings.Join(o.Unique, ", ")
 	}
 	found, err := c.exists(ctx, db, t, query)
 	if found && violation != "" {

@@ -115,7 +115,9 @@ func TestTimeBoundsUseTheColumnsZone(t *testing.T) {
 		if got := f.verify(0, "--since", "2h").Report.Events; got != 1 {
 			t.Errorf("verify compared %d events under an assumed zone, want 1", got)
 		}
-		requireExit(t, f.runProcess(0, "verify", "--since", "2h"), 0, variable)
+		if log := f.runProcess(0, "verify", "--since", "2h").Log(); !strings.Contains(log, variable) {
+			t.Errorf("verify does not name %s:\n%s", variable, log)
+		}
 		f.env[variable] = "-08:00"
 		f.requireReplay(0, 1, nil, "--since", "2h")
 		f.allowPurge()

@@ -268,6 +268,7 @@ func TestVerifySelectsByTimeAndTable(t *testing.T) {
 				}
 			}
 			f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_COLUMN_TIMESTAMP"] = "outbox,other", "created_at"
+			f.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = "UTC" // otherwise the rows could be new ones in a western zone
 			p := f.startActive()
 			insert("outbox", 1000000, 5)
 			f.waitDelivered()

@@ -111,3 +111,11 @@ func TestListConvertsBounds(t *testing.T) {
 		sourcesuite.ListConvertsBounds(t, d, "ALTER TABLE outbox MODIFY created_at DATETIME DEFAULT (UTC_TIMESTAMP())")
 	})
 }
+
+func TestListOrdersIDs(t *testing.T) {
+	t.Parallel()
+	each(t, flavors, func(t *testing.T, server string) {
+		sourcesuite.ListOrdersIDs(t, backend(server, nil), "BIGINT AUTO_INCREMENT",
+			sourcesuite.IDCase{Key: "INT", Prepare: "CREATE TABLE outbox_seq (next_val BIGINT)", IDs: []int64{49, 51, 50}, Want: "49<51<50"})
+	})
+}

@@ -203,7 +203,7 @@ func backend(server string, configure func(*mysql.Config)) sourcesuite.Backend {
 			c := d.config()
 			c.Name, c.Validate, c.Columns = cmp.Or(o.Name, c.Name), o.Validate, o.Columns
 			c.Snapshot.Where, c.Snapshot.OrderBy = o.Where, o.OrderBy
-			c.TimeZone = o.TimeZone
+			c.TimeZone, c.Snapshot.Aggregate = o.TimeZone, o.Aggregate
 			c.URL = strings.Replace(c.URL, d.addr, cmp.Or(o.Addr, d.addr), 1)
 			if configure != nil {
 				configure(&c)

@@ -100,7 +100,7 @@ func backend(t *testing.T, columns string) sourcesuite.Subject {
 		c := d.config()
 		c.Name, c.Validate = cmp.Or(o.Name, c.Name), o.Validate
 		c.Snapshot.Where, c.Snapshot.OrderBy, c.Columns = o.Where, o.OrderBy, o.Columns
-		c.TimeZone = o.TimeZone
+		c.TimeZone, c.Snapshot.Aggregate = o.TimeZone, o.Aggregate
 		c.URL = strings.Replace(c.URL, d.Addr(), cmp.Or(o.Addr, d.Addr()), 1)
 		return newSource(t, c)
 	}}

@@ -3,6 +3,7 @@ package sourcesuite
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -81,8 +82,7 @@ func ListSelects(t *testing.T, backend Backend) {
 // ListRanks requires equal ranks exactly where the sort order does not determine the commit order.
 func ListRanks(t *testing.T, backend Backend) {
 	d := backend(t, "id VARCHAR(10) PRIMARY KEY, aggregate_id VARCHAR(40), n INT, created_at TIMESTAMP NULL")
-	exec(t, d.SQL, `INSERT INTO outbox VALUES ('d', 'x', 1, '2026-01-01 00:00:01'), ('c', 'x', 1, '2026-01-01 00:00:02'),
-		('b', 'x', 2, '2026-01-01 00:00:02'), ('a', 'x', 3, '2026-01-01 00:00:03')`)
+	insertEach(t, d, "'d', 'x', 1, '2026-01-01 00:00:01'", "'c', 'x', 1, '2026-01-01 00:00:02'", "'b', 'x', 2, '2026-01-01 00:00:02'", "'a', 'x', 3, '2026-01-01 00:00:03'")
 	expect := func(orderBy, want string) {
 		t.Helper()
 		if rows, err := List(t, d.New(t, Options{OrderBy: orderBy}), source.Listing{Ordered: true}); err != nil || Ranked(rows) != want {
@@ -98,7 +98,7 @@ func ListRanks(t *testing.T, backend Backend) {
 	expect("", "a=b=c=d")
 
 	d = backend(t, "id INT, n INT")
-	exec(t, d.SQL, "INSERT INTO outbox VALUES (3, 2), (1, 1), (1, 1)")
+	insertEach(t, d, "3, 2", "1, 1", "1, 1")
 	expect("n", "1=1<3")
 	expect("", "3=1=1")
 }
@@ -150,4 +150,59 @@ func ListConvertsBounds(t *testing.T, d Subject, useUTC string) {
 	write(0)
 	exec(t, d.SQL, useUTC)
 	expect("a default in UTC", nil, since, "3")
+}
+
+// insertEach inserts each row in a transaction of its own.
+func insertEach(t *testing.T, d Subject, rows ...string) {
+	t.Helper()
+	for _, values := range rows {
+		exec(t, d.SQL, "INSERT INTO outbox VALUES ("+values+")")
+	}
+}
+
+// Aggregate is a Snapshot.Aggregate for tables with the column aggregate_id.
+func Aggregate(*source.Table) ([]string, bool) { return []string{"aggregate_id"}, true }
+
+// IDCase is a table whose events of one aggregate have these ids, in the order of their creation times.
+type IDCase struct {
+	Key, Prepare string // the definition of the id column, and a statement to run, if any
+	IDs          []int64
+	Want         string // as Ranked returns it, or "" for a refusal
+}
+
+// ListOrdersIDs requires listings and snapshots to sort by id only where the ids are in order. serial defines an id that
+// the server generates.
+func ListOrdersIDs(t *testing.T, backend Backend, serial string, more ...IDCase) {
+	for _, c := range append(more,
+		IDCase{Key: serial, IDs: []int64{1, 51, 2, 52}, Want: "1<2<51<52"},
+		IDCase{Key: "BIGINT", IDs: []int64{1, 2, 51, 52}, Want: "1<2<51<52"},
+		IDCase{Key: "BIGINT", IDs: []int64{1, 51, 2, 52}, Want: "1<51<2<52"},
+		IDCase{Key: "BIGINT", IDs: []int64{11, 10, 21, 20, 31, 30}, Want: "11<10<21<20<31<30"},
+		IDCase{Key: "BIGINT", IDs: []int64{1<<50 + 100, 1 << 50}, Want: "1125899906842624<1125899906842724"},
+		IDCase{Key: "BIGINT", IDs: []int64{1, 3, 2, 4}},
+	) {
+		t.Run(fmt.Sprint(c.Key, c.IDs), func(t *testing.T) {
+			d := backend(t, "id "+c.Key+" PRIMARY KEY, aggregate_id VARCHAR(40), created_at TIMESTAMP NULL")
+			if c.Prepare != "" {
+				exec(t, d.SQL, c.Prepare)
+			}
+			Fill(t, d.SQL, "INSERT INTO outbox VALUES ", len(c.IDs), func(i int) string { return fmt.Sprintf("(%d, 'x', '2026-01-01 00:00:%02d')", c.IDs[i-1], i) })
+			s := d.New(t, Options{Aggregate: Aggregate})
+			rows, err := List(t, s, source.Listing{Ordered: true})
+			if c.Want == "" {
+				Acquire(t, s)
+				_, snapshotErr := s.Begin(t.Context(), source.First{Mode: source.StartSnapshot})
+				for _, err := range []error{err, snapshotErr} {
+					if !fault.Is(err, fault.CodeSnapshotOrder) || !strings.Contains(fault.As(err).Fix, "OUTBOXD_SNAPSHOT_ORDER_BY=created_at ") {
+						t.Errorf("want a refusal that names the column, got %v", err)
+					}
+				}
+				return
+			}
+			if err != nil || Ranked(rows) != c.Want {
+				t.Errorf("listed %s, %v; want %s", Ranked(rows), err, c.Want)
+			}
+			Same(t, "the snapshot", IDs(Read(t, s, Begin(t, s, source.StartSnapshot)).Until(len(c.IDs)).Rows), strings.Split(c.Want, "<"))
+		})
+	}
 }

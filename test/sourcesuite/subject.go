@@ -34,8 +34,9 @@ type Options struct {
 	Where, OrderBy string
 	// Columns is the Config field that a source.StartReporter needs.
 	Columns func(*source.Table) (id, created string, err error)
-	// TimeZone is the Config field.
-	TimeZone func(*source.Table) *time.Location
+	// TimeZone and Aggregate are the fields of Config and its Snapshot.
+	Aggregate func(*source.Table) ([]string, bool)
+	TimeZone  func(*source.Table) *time.Location
 }
 
 // newProcess returns a source that holds a lease and shares no state with earlier ones.

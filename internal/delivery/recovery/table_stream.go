@@ -165,7 +165,7 @@ func (t *tieChecker) add(row *source.Listed) error {
 func AmbiguousOrder(topic, id string) error {
 	return fault.Config(fault.CodeSnapshotOrder,
 		"Nothing is lost. Set OUTBOXD_SNAPSHOT_ORDER_BY to columns or SQL expressions that reflect the commit order, or to the key if order does not matter, and run `outboxd recover` again.", nil,
-		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key, and no creation time that differs", id, topic)
+		"event %.64q for topic %q and another missing event of its aggregate cannot be put in order: the table has no integer key in commit order, and no creation time that differs", id, topic)
 }
 
 // batchBytes and batchRows limit a batch, as in a snapshot.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -41,6 +42,8 @@ type TableInfo struct {
 	Aggregate func() (columns []string, known bool)
 	// Timestamp is the column of OUTBOXD_COLUMN_TIMESTAMP, or "".
 	Timestamp string
+	// IDs says whether the integer key, if there is one, can be sorted by.
+	IDs IDOrder
 }
 
 // Order is the sort order of one table's snapshot.
@@ -65,8 +68,8 @@ type Order struct {
 }
 
 // ChooseOrder returns an order that matches the commit order within each aggregate. It prefers
-// orderBy (OUTBOXD_SNAPSHOT_ORDER_BY), then an integer key, then a creation time, and finally any key
-// provided that no aggregate has two rows. quotes lists the SQL dialect's quote characters.
+// orderBy (OUTBOXD_SNAPSHOT_ORDER_BY), then an integer key that is in order, then a creation time, and finally any
+// key provided that no aggregate has two rows. quotes lists the SQL dialect's quote characters.
 func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	if orderBy != "" {
 		by, err := parseOrderBy(orderBy, quotes)
@@ -80,8 +83,11 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 		return Order{}, fault.Config(fault.CodeSnapshotOrder, "set OUTBOXD_SNAPSHOT_ORDER_BY to the columns that reflect the commit order", nil,
 			"table %s has no primary key, so the order of its rows is unknown", t.Name)
 	}
-	if i := soleInteger(t.Key); i >= 0 {
-		by := appendKey([]string{t.Key[i].Expr}, t.Key)
+	if t.IDs == IDsDisputed {
+		return Order{}, t.conflictError()
+	}
+	if key, ok := t.IntegerKey(); ok && t.IDs == IDsInOrder {
+		by := appendKey([]string{key.Expr}, t.Key)
 		return Order{By: by, Decisive: len(by)}, nil
 	}
 	aggregate, known := t.Aggregate()
@@ -92,10 +98,14 @@ func ChooseOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 		return Order{By: appendKey([]string{t.Key[1].Expr}, t.Key), Decisive: 2}, nil
 	}
 	if times := columnSet(t.Columns).sortTimes(t.Timestamp); times != nil {
-		return orderByTime(times, t.Key, aggregate, known), nil
+		o := orderByTime(times, t.Key, aggregate, known)
+		if t.IDs == IDsPooled { // rows with one time come from one transaction, and so from one pool
+			o.Decisive, o.Unique, o.Unchecked = len(o.By), nil, nil
+		}
+		return o, nil
 	}
 	if !known {
-		return Order{}, OrderError(t.Name, "it has no integer key and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
+		return Order{}, OrderError(t.Name, "it has no integer key in commit order and no creation time (a timestamp or number column with a usual name, or in OUTBOXD_COLUMN_TIMESTAMP), and its aggregate IDs are JSON members")
 	}
 	return Order{By: appendKey(nil, t.Key), Unique: aggregate}, nil
 }
@@ -130,13 +140,21 @@ func (o Order) WarnOfTies(log *zap.Logger, table string) {
 }
 
 // ListingOrder is ChooseOrder for source.Listing.Ordered. If the table has no usable order, all its rows tie, and By
-// may be empty.
+// may be empty. Two orders that contradict each other are still an error, which names both.
 func ListingOrder(t TableInfo, orderBy, quotes string) (Order, error) {
 	o, err := ChooseOrder(t, orderBy, quotes)
-	if fault.Is(err, fault.CodeSnapshotOrder) {
+	if fault.Is(err, fault.CodeSnapshotOrder) && t.IDs != IDsDisputed {
 		return Order{By: appendKey(nil, t.Key), Partial: len(t.Key) == 0}, nil
 	}
 	return o, err
+}
+
+// TimeRank returns source.Listed.Rank for a row of an unordered listing, if TableInfo.OrderedByTime holds.
+func TimeRank(created time.Time) int64 {
+	if created.IsZero() {
+		return 0
+	}
+	return created.UnixMicro()
 }
 
 // RankBy returns the parenthesized expressions whose values ListBuffer.Rank needs.

@@ -193,16 +193,16 @@ func (c *Conn) OwnRows(ctx context.Context, t pgsql.Table) (Rows, error) {
 	return rows, client.Wrap(err, "look up table %s", t)
 }
 
-// PublishedRows returns a FROM item for the rows that the stream would deliver under t's name. withXmin keeps
-// the xmin system column accessible.
-func (c *Conn) PublishedRows(ctx context.Context, t pgsql.Table, withXmin bool) (string, error) {
+// PublishedRows returns a FROM item for the rows that the stream would deliver under t's name. withHeader keeps
+// the system columns accessible.
+func (c *Conn) PublishedRows(ctx context.Context, t pgsql.Table, withHeader bool) (string, error) {
 	rows, err := c.OwnRows(ctx, t)
 	if err != nil || rows.Filter == "" {
 		return rows.From, err
 	}
 	columns := "*"
-	if withXmin {
-		columns = "*, xmin"
+	if withHeader {
+		columns = "*, xmin, xmax, cmin, tableoid, ctid"
 	}
 	return fmt.Sprintf("(SELECT %s FROM %s WHERE %s) published", columns, rows.From, rows.Filter), nil
 }

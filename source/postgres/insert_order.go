@@ -1,0 +1,91 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// A row's header has the transaction that wrote it (xmin) and the statement within that (cmin), and one statement's
+// rows are stored in order within a page (ctid). That orders the events of an aggregate that one transaction inserted.
+//
+// SQL cannot see whether a row was inserted or is the result of an update, whose header says nothing about the event.
+// So the headers are used only if the server has counted no update of the table. A crash or a failover resets that
+// count, and so the rows themselves must show no sign of an update either.
+
+// maxUntimedRows is the most rows of one transaction whose headers are trusted in a table without a creation time.
+// A larger one may be a restore, which keeps only the rows' earlier physical order.
+const maxUntimedRows = 1000
+
+// breakTies extends l.order by the order of insertion, for the rows of an aggregate that it leaves tied and whose
+// headers are reliable. It returns the FROM item to list from, which may be from. where selects the rows to list.
+func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from, where string) (_ string, err error) {
+	aggregate, known := info.Aggregate()
+	isTotal := l.order.Decisive > 0 && l.order.Decisive == len(l.order.By)
+	if isTotal || (known && len(aggregate) == 0) {
+		return from, nil
+	}
+	var neverUpdated, neverRewritten bool
+	err = l.db.QueryRow(ctx, `
+		SELECT current_setting('track_counts')::bool AND sum(pg_stat_get_tuples_updated(oid)) = 0, bool_and(relfilenode IN (oid, 0))
+		FROM pg_class WHERE oid = $1::text::regclass OR oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))`,
+		l.name.String()).Scan(&neverUpdated, &neverRewritten)
+	if err != nil || !neverUpdated {
+		return from, err
+	}
+	times := l.order.By[:l.order.Decisive]
+	tied := slices.Concat(aggregate, times)
+	if len(tied) > 0 {
+		ties := l.db.PgConn().ExecParams(ctx, "SELECT FROM "+from+where+snapshot.TiesClause(tied)+" LIMIT 1", nil, nil, nil, nil).Read()
+		if ties.Err != nil || len(ties.Rows) == 0 {
+			return from, ties.Err
+		}
+	}
+	rows, err := l.db.OwnRows(ctx, l.name)
+	if err != nil {
+		return from, err
+	}
+	// A join hides system columns.
+	join := fmt.Sprintf("(SELECT *, xmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
+		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(info, from, tied, times, neverRewritten))
+	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
+	l.order.Decisive++
+	return join, nil
+}
+
+// insertOrderQuery returns a query that numbers the rows within each group that is equal in tied. It omits a group
+// unless the order of all its rows is known, because a part of them says nothing about the others.
+func insertOrderQuery(info snapshot.TableInfo, from string, tied, times []string, neverRewritten bool) string {
+	// An aborted update or delete overwrites cmin, and leaves its xmax.
+	unchanged := []string{"xmax::text = '0'"}
+	for _, c := range info.Columns {
+		if c.Type == snapshot.Timestamp && !c.NotNull && !slices.Contains(times, c.Expr) { // such as published_at
+			unchanged = append(unchanged, pgsql.Quote(c.Name)+" IS NULL")
+		}
+	}
+	// A transaction that wrote rows of several creation times may have updated or copied them.
+	created, inserted := "0", fmt.Sprintf("count(*) OVER tx <= %d", maxUntimedRows)
+	if len(times) > 0 {
+		created, inserted = times[0], "min(created) OVER tx = max(created) OVER tx"
+	}
+	// A statement that fills a page continues on any page with room. Only the start of the next page is certainly later.
+	const continues = `min(relation) OVER statement = max(relation) OVER statement AND max(page) OVER statement = min(page) OVER statement + 1
+		AND min(page * 65536 + item) OVER statement % 65536 > 1 AND count(*) FILTER (WHERE item = 1) OVER statement = 1`
+	const onePage = "min(relation) OVER peers = max(relation) OVER peers AND min(page) OVER peers = max(page) OVER peers"
+	// A rewrite, as by CLUSTER, moves the rows.
+	placed := fmt.Sprintf("count(*) OVER peers = 1 OR (%t AND ((%s) OR (%s)))", neverRewritten, onePage, continues)
+
+	headers := fmt.Sprintf(`SELECT tableoid AS relation, ctid AS tid, (ctid::text::point)[0]::bigint AS page, (ctid::text::point)[1]::bigint AS item,
+		xmin::text::bigint AS xid, cmin::text::bigint AS cid, %s AS created, %s AS unchanged, dense_rank() OVER (%s) AS tie FROM %s`,
+		created, strings.Join(unchanged, " AND "), snapshot.Order{By: tied}.Clause(), from)
+	judged := fmt.Sprintf(`SELECT relation, tid, xid, cid, tie, unchanged AND %s AND (%s) AS reliable FROM (%s) headers
+		WINDOW tx AS (PARTITION BY xid), statement AS (PARTITION BY xid, cid), peers AS (PARTITION BY xid, cid, tie)`, inserted, placed, headers)
+	// Rows of different subtransactions have different xids, like those of unrelated transactions.
+	return `SELECT relation AS outboxd_relation, tid AS outboxd_tid, number AS outboxd_number FROM (
+		SELECT relation, tid, row_number() OVER (ties ORDER BY cid, tid) AS number, bool_and(reliable) OVER ties AND min(xid) OVER ties = max(xid) OVER ties AS known
+		FROM (` + judged + `) judged WINDOW ties AS (PARTITION BY tie)) numbered WHERE known AND number > 1`
+}
