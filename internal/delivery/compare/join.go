@@ -249,6 +249,8 @@ func (c *Comparison) spillForOrderCheck(g *group, f *observed, first bool) error
 	e.int(w.at)
 	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // an updated row has the update's commit time, not the insert's
 	e.string(w.tx)
+	e.int(w.rank)
+	e.int(f.at)
 	return c.orders.add(key, e.b)
 }
 

@@ -19,6 +19,8 @@ type orderedRecord struct {
 	tx          string
 	n           int64
 	numeric     bool
+	rank        int64 // as source.Listed.Rank; not zero if the ids are out of order
+	stamp       int64 // the record's timestamp
 }
 
 // The bases for ordering an aggregate, from most to least reliable.
@@ -75,6 +77,7 @@ func readOrderedRecord(b []byte) (key []byte, x orderedRecord) {
 	x = orderedRecord{offset: r.readInt(), first: r.readInt() == 1, id: r.readBytes()}
 	x.position, x.hasPosition = parsePosition(string(r.readBytes()))
 	x.at, x.exact, x.tx = r.readInt(), r.readInt() == 1, string(r.readBytes())
+	x.rank, x.stamp = r.readInt(), r.readInt()
 	x.n, x.numeric = numericID(x.id)
 	return key, x
 }
@@ -130,15 +133,18 @@ func (s *sequence) reportOutOfOrder(x *orderedRecord, what string) error {
 
 // basis tracks which ordering attributes all records of an aggregate have.
 type basis struct {
-	stream                             string
-	hasPosition, exact, numeric, timed bool
+	stream                                     string
+	hasPosition, exact, ranked, numeric, timed bool
 }
 
-func newBasis(x *orderedRecord) *basis { return &basis{x.position.stream, true, true, true, true} }
+func newBasis(x *orderedRecord) *basis {
+	return &basis{stream: x.position.stream, hasPosition: true, exact: true, ranked: true, numeric: true, timed: true}
+}
 
 func (b *basis) observe(x *orderedRecord) {
 	b.hasPosition = b.hasPosition && x.hasPosition && x.position.stream == b.stream
 	b.exact = b.exact && x.exact
+	b.ranked = b.ranked && x.rank != 0
 	b.numeric = b.numeric && x.numeric
 	b.timed = b.timed && x.at != 0
 }
@@ -149,6 +155,8 @@ func (b *basis) best() string {
 		return byPosition
 	case b.exact:
 		return byCommit
+	case b.ranked && b.timed:
+		return byTime
 	case b.numeric:
 		return byID
 	case b.timed:
@@ -163,6 +171,10 @@ func compare(by string, a, b *orderedRecord) int {
 		return a.position.compare(b.position)
 	case byID:
 		return cmp.Compare(a.n, b.n)
+	case byTime:
+		if a.rank != 0 && b.rank != 0 { // rows with one time come from one pool of ids
+			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.n, b.n))
+		}
 	case byCommit:
 		if a.at == b.at && a.numeric && b.numeric { // same transaction
 			return cmp.Compare(a.n, b.n)
@@ -183,5 +195,16 @@ func definitelyOlder(by string, a, b *orderedRecord) bool {
 	if by == byCommit {
 		return b.at-a.at > commitTimeSkew
 	}
+	if by == byTime && a.rank != 0 && a.at < b.at && sentFromTable(a, b) {
+		return true
+	}
 	return b.at-a.at > int64(maxOverlap/time.Microsecond)
+}
+
+// sentFromTable reports whether two records come from one snapshot or recovery, which gives all its records the time of
+// its start. Their order was then chosen without the log, so concurrent transactions cannot explain it. From the log,
+// both would have had to commit in the same millisecond, long after they began. MariaDB logs only whole seconds.
+func sentFromTable(a, b *orderedRecord) bool {
+	const second = int64(time.Second / time.Microsecond)
+	return a.stamp == b.stamp && a.stamp%second != 0 && a.stamp-max(a.at, b.at) > second
 }

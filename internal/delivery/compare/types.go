@@ -29,7 +29,7 @@ type Origin struct {
 	Table   string
 	ID      []byte    // the value of the id column, which a record may encode differently
 	Created time.Time // zero: unknown
-	// Rank orders the rows of a table, or the rows of the log if InLog is set. Only FindGap uses these two.
+	// Rank orders the rows of a table, or the rows of the log if InLog is set. Compare prefers it to the ids unless it is zero.
 	Rank  int64
 	InLog bool
 }
