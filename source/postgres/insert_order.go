@@ -54,6 +54,9 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(info, from, tied, times, neverRewritten))
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
+	if l.order.Partial { // a resumed recovery needs the same order again, and the join may change it
+		l.order.By = append(l.order.By, "tableoid", "ctid")
+	}
 	return join, nil
 }
 

@@ -30,7 +30,7 @@ func (f *fixture) requireIDs(want string) {
 	f.t.Helper()
 	var ids []string
 	for _, r := range harness.Records(f.t, f.topics[0]) {
-		ids = append(ids, string(r.ID))
+		ids = append(ids, string(r.ID()))
 	}
 	if got := strings.Join(ids, " "); got != want {
 		f.t.Errorf("published %s, want %s", got, want)
@@ -51,7 +51,7 @@ func TestRecoverOrdersPooledIDsByTime(t *testing.T) {
 
 		f.exec("DELETE FROM outbox")
 		f.commitIDs("b", 61, 63, 62)
-		requireExit(t, f.runProcess(2, "replay", "--aggregate", "b"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY=created_at outboxd replay --aggregate b")
+		requireExit(t, f.runProcess(2, "replay", "--yes", "--aggregate", "b"), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY=created_at outboxd replay --yes --aggregate b")
 	})
 }
 
