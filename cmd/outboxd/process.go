@@ -42,9 +42,9 @@ type process struct {
 func (p *process) execute(ctx context.Context, args []string) int {
 	p.log = p.newLogger("info", "")
 	root := newRootCommand(p)
-	args, err := normalizeArgs(root, args)
+	normalized, err := normalizeArgs(root, args)
 	if err == nil {
-		root.SetArgs(args)
+		root.SetArgs(normalized)
 		err = root.ExecuteContext(ctx)
 	}
 	if err != nil {

@@ -1,0 +1,22 @@
+package purge
+
+import (
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/source"
+)
+
+// East of UTC, a row from before the boundary has a later wall time than the boundary has in UTC.
+func TestBoundaryUsesTheColumnsZone(t *testing.T) {
+	t.Parallel()
+	since, tokyo := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), time.FixedZone("", 9*3600)
+	assumed := creation.Assume(creation.Evidence{Default: "now()", Zones: []*time.Location{tokyo}, Now: since})
+	for _, clock := range []creation.Clock{creation.Known(tokyo), assumed} {
+		b := Boundary{Since: since}.on(clock)
+		if b.includes(&source.Candidate{Created: since.Add(8 * time.Hour)}) || !b.includes(&source.Candidate{Created: since.Add(9 * time.Hour)}) {
+			t.Errorf("assumed %t: the boundary is %s", clock.Assumed(), b.Since)
+		}
+	}
+}
