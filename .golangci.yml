@@ -268,6 +268,7 @@ linters:
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink/kafka/connection$
             - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/attachnote$
             - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$

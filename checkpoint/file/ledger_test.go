@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint/checkpointtest"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/attachnote"
 )
 
 // A ledger only appends fields to the released form, and a file whose ledger was altered is rejected.
@@ -46,4 +47,25 @@ func TestCorruptPurgeTimeIsReported(t *testing.T) {
 	if _, err := New(path, "orders").PurgeTime(t.Context()); !fault.Is(err, fault.CodeConfig) {
 		t.Error(err)
 	}
+}
+
+func TestAttachNoteLastsUntilDelete(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "checkpoint")
+	expect := func(name, want string) {
+		t.Helper()
+		if got, err := attachnote.In(New(path, name)).Load(t.Context()); err != nil || got != want {
+			t.Fatalf("%s: got %q, %v; want %q", name, got, err, want)
+		}
+	}
+	store := New(path, "orders")
+	if err := attachnote.In(store).Save(t.Context(), "1/2/3"); err != nil {
+		t.Fatal(err)
+	}
+	expect("orders", "1/2/3")
+	expect("other", "")
+	if err := store.Delete(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	expect("orders", "")
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/attachnote"
 	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/cmdline"
 )
@@ -24,6 +25,8 @@ const variable = "OUTBOXD_CHECKPOINT"
 // Store is a checkpoint.Store backed by one connector's file. It is not safe for
 // concurrent use. Several processes may share the path if only the lease holder saves.
 type Store struct {
+	noteHolder
+
 	path string
 	name string
 	disk disk
@@ -34,7 +37,9 @@ type Store struct {
 
 // New returns the store for the named connector. It does not access the file.
 func New(path, name string) *Store {
-	return &Store{path: path, name: name, disk: osDisk{}}
+	s := &Store{path: path, name: name, disk: osDisk{}}
+	s.noteHolder = attachnote.Hold(attachNote{s})
+	return s
 }
 
 // Load reads the checkpoint. It returns checkpoint.ErrNone if the directory exists but
@@ -122,7 +127,7 @@ func (s *Store) Delete(ctx context.Context) error {
 		!fault.Is(err, fault.CodeCheckpointUnreadable) {
 		return err
 	}
-	for _, path := range []string{s.temp(), s.path, s.purgeNotePath()} {
+	for _, path := range []string{s.temp(), s.path, s.purgeNotePath(), s.attachNotePath()} {
 		if err := s.disk.remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("delete checkpoint: %w", err)
 		}

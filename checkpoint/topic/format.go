@@ -19,12 +19,13 @@ const version = 1
 // Record kinds, as stored. A record's key is NAME/KIND. A connector's name contains
 // no slash, so connectors cannot share a key.
 const (
-	kindCheckpoint = "place"  // the checkpoint, or the intent of a first start
-	kindMarker     = "birth"  // the initialization marker: when the first checkpoint was saved
-	kindFiller     = "filler" // has no value; see producer.resolveInDoubt
-	kindParked     = "parked" // a parked entry; followed by a slash and the entry's ID
-	kindLedger     = "ledger" // a ledger that is too long for the checkpoint record
-	kindPurged     = "purged" // when rows were last purged
+	kindCheckpoint = "place"    // the checkpoint, or the intent of a first start
+	kindMarker     = "birth"    // the initialization marker: when the first checkpoint was saved
+	kindFiller     = "filler"   // has no value; see producer.resolveInDoubt
+	kindParked     = "parked"   // a parked entry; followed by a slash and the entry's ID
+	kindLedger     = "ledger"   // a ledger that is too long for the checkpoint record
+	kindPurged     = "purged"   // when rows were last purged
+	kindAttached   = "attached" // see package attachnote
 )
 
 func key(name, kind string) string { return name + "/" + kind }
@@ -32,7 +33,7 @@ func key(name, kind string) string { return name + "/" + kind }
 // isCheckpointKey reports whether k is the key of some connector's record.
 func isCheckpointKey(k string) bool {
 	_, kind, _ := strings.Cut(k, "/")
-	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged}, kind) || strings.HasPrefix(kind, parkedKind(""))
+	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged, kindAttached}, kind) || strings.HasPrefix(kind, parkedKind(""))
 }
 
 // recordValue is a record's value. It is JSON so that an operator can read it.

@@ -13,17 +13,36 @@ import (
 // SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.
 // It never creates the topic.
 func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.withSession(ctx, func(ses *session) error {
-		if !ses.topic.exists {
-			return fault.Config(fault.CodeConfig, "Check "+variable+" and OUTBOXD_KAFKA_BROKERS.", nil, "checkpoint topic %q does not exist", s.cfg.Topic)
-		}
-		_, err := s.noteProducer.send(ctx, ses, record(kindPurged, checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: at}))
-		return err
-	})
+	return s.saveNote(ctx, record(kindPurged, checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: at}))
 }
 
 // PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none. It may read the whole topic.
 func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
+	value, err := s.loadNote(ctx, kindPurged)
+	if err != nil || value == nil {
+		return time.Time{}, err
+	}
+	note, _, err := s.decode(kindPurged, value)
+	if err != nil {
+		return time.Time{}, fault.Config(fault.CodeConfig, "The checkpoint is not affected. The next purge that deletes rows replaces the record.", fault.As(err).Err,
+			"cannot read the time of the last purge from record %q of topic %q", key(s.cfg.Name, kindPurged), s.cfg.Topic)
+	}
+	return note.SavedAt, nil
+}
+
+// saveNote writes a record that is independent of the checkpoint.
+func (s *Store) saveNote(ctx context.Context, note *sarama.Record) error {
+	return s.withSession(ctx, func(ses *session) error {
+		if !ses.topic.exists {
+			return fault.Config(fault.CodeConfig, "Check "+variable+" and OUTBOXD_KAFKA_BROKERS.", nil, "checkpoint topic %q does not exist", s.cfg.Topic)
+		}
+		_, err := s.noteProducer.send(ctx, ses, note)
+		return err
+	})
+}
+
+// loadNote returns the value of the newest record of a kind, or nil if there is none.
+func (s *Store) loadNote(ctx context.Context, kind string) (value []byte, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
 		if !ses.topic.exists {
 			return nil
@@ -32,7 +51,7 @@ func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
 		if err != nil {
 			return err
 		}
-		k := key(s.cfg.Name, kindPurged)
+		k := key(s.cfg.Name, kind)
 		found, err := findKey(ses, k, end)
 		if err != nil {
 			return err
@@ -40,13 +59,8 @@ func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
 		if !found.has(k) {
 			return confirmNotWithheld(ses, found)
 		}
-		note, _, err := s.decode(kindPurged, *found.newest[k])
-		if err != nil {
-			return fault.Config(fault.CodeConfig, "The checkpoint is not affected. The next purge that deletes rows replaces the record.", fault.As(err).Err,
-				"cannot read the time of the last purge from record %q of topic %q", k, s.cfg.Topic)
-		}
-		at = note.SavedAt
+		value = *found.newest[k]
 		return nil
 	})
-	return at, err
+	return value, err
 }

@@ -4,7 +4,7 @@
 // A connector has a checkpoint record, NAME/place, and an initialization marker, NAME/birth. The
 // first save writes both in one batch. Later saves write the checkpoint and, in the same batch, a
 // NAME/parked/ID record for each parked entry that changed, and NAME/ledger if a long ledger did.
-// NAME/purged is written independently. For each key, the record with the
+// NAME/purged and NAME/attached are written independently. For each key, the record with the
 // highest offset applies. The marker stays until Delete, which distinguishes a lost checkpoint
 // from a first start (I6).
 //
@@ -31,6 +31,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/attachnote"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -56,6 +57,8 @@ type Config struct {
 // Transient conditions, such as unreachable brokers, no leader or too few replicas, are plain
 // errors. A missing ACL, or a topic that has several partitions or is not compacted, is a *fault.Error.
 type Store struct {
+	noteHolder
+
 	cfg           Config
 	log           *zap.Logger
 	session       *session // nil until needed, and after an error
@@ -74,7 +77,11 @@ type Store struct {
 
 // Open returns a store without connecting. The brokers may have to be waited for, so the topic
 // is validated at first use. The store does not share connections with the sink.
-func Open(cfg Config, log *zap.Logger) *Store { return &Store{cfg: cfg, log: log} }
+func Open(cfg Config, log *zap.Logger) *Store {
+	s := &Store{cfg: cfg, log: log}
+	s.noteHolder = attachnote.Hold(attachNote{s})
+	return s
+}
 
 // Load reads the checkpoint. It returns checkpoint.ErrNone if the topic does not exist or has no
 // record of this connector. It returns a *fault.Error if the checkpoint is damaged, or is missing

@@ -2,11 +2,13 @@ package components
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/attachnote"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -28,7 +30,34 @@ func OpenMaintenance(ctx context.Context, c *config.Config, log *zap.Logger) (so
 			return nil, err
 		}
 	}
-	return maintainer.Maintain(ctx, reader)
+	session, err := maintainer.Maintain(ctx, reader)
+	if user, ok := session.(attachNoteUser); ok {
+		note := storedAttachNote{c, log}
+		user.UseAttachNote(note.load, note.save)
+	}
+	return session, err
+}
+
+// attachNoteUser is implemented by the sessions of the Postgres source.
+type attachNoteUser interface {
+	UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error)
+}
+
+// storedAttachNote opens the checkpoint store for each call, because few sessions make one.
+type storedAttachNote struct {
+	config *config.Config
+	log    *zap.Logger
+}
+
+func (n storedAttachNote) load(ctx context.Context) (string, error) {
+	store := NewStore(n.config, n.log)
+	text, err := attachnote.In(store).Load(ctx)
+	return text, errors.Join(err, store.Close())
+}
+
+func (n storedAttachNote) save(ctx context.Context, text string) error {
+	store := NewStore(n.config, n.log)
+	return errors.Join(attachnote.In(store).Save(ctx, text), store.Close())
 }
 
 // CheckMaintenanceURL returns a fault if the server rejects a parameter of OUTBOXD_MAINTENANCE_URL. Only Postgres

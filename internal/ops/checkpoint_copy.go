@@ -7,12 +7,13 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/attachnote"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// CopyCheckpoint copies the checkpoint and the purge time to the store that to configures, and leaves the original.
+// CopyCheckpoint copies the checkpoint and the notes beside it to the store that to configures, and leaves the original.
 // A different checkpoint in the target is overwritten only if replace is set. copied is false if the target already has this checkpoint.
 func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace bool) (saved checkpoint.Checkpoint, copied bool, err error) {
 	from := e.Config
@@ -31,7 +32,10 @@ func (e Editor) CopyCheckpoint(ctx context.Context, to *config.Config, replace b
 		if err != nil {
 			return err
 		}
-		if copied, err = e.copyTo(ctx, target, to, saved, replace); err != nil || purged.IsZero() {
+		if copied, err = e.copyTo(ctx, target, to, saved, replace); err != nil {
+			return err
+		}
+		if err := attachnote.Copy(ctx, s, target); err != nil || purged.IsZero() {
 			return err
 		}
 		return target.SavePurgeTime(ctx, purged) // even if nothing was copied, because an earlier run may have ended here

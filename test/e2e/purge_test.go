@@ -277,6 +277,62 @@ func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
 	})
 }
 
+// Marking updates every row, after which the server no longer shows whether a row preceded its partition's ATTACH.
+func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
+	eachParallel(t, []variant{on("postgres"), {"postgres", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withTopics()
+		if version, _ := strconv.Atoi(f.queryString("SHOW server_version_num")); version < 150000 {
+			t.Skip("ATTACH PARTITION stops the connector before Postgres 15")
+		}
+		f.partitionOutbox()
+		f.exec("ALTER TABLE outbox ADD published_at TIMESTAMP")
+		f.withMarking()
+		create := func(year int) {
+			f.exec(fmt.Sprintf("SET ROLE cdc; CREATE TABLE y%d (LIKE outbox INCLUDING DEFAULTS); RESET ROLE", year))
+		}
+		attach := func(year int) {
+			f.exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION y%d FOR VALUES FROM ('%[1]d-01-01') TO ('%d-01-01')", year, year+1))
+		}
+		insert := func(table, aggregate string, year int) {
+			f.exec(f.purgeInsert(table, aggregate, 3, fmt.Sprintf("%d-06-01 00:00:00", year), 0))
+		}
+		const earlier = "aggregate_id = 'unmarked'"
+		p := f.startActive()
+		for _, year := range []int{2016, 2017, 2018, 2019} {
+			create(year)
+		}
+		insert("y2016", "unmarked", 2016)
+		insert("y2017", "marked", 2017)
+		attach(2016)
+		attach(2017)
+		attach(2018)
+		attach(2019)
+		f.exec("UPDATE outbox SET event_type = 'changed', published_at = CASE WHEN aggregate_id = 'marked' THEN now() END")
+		insert("outbox", "delivered", 2018) // 2019 is still empty when marking examines it, and 2018 is not
+		f.waitUnmarked(p, "the new rows are marked", earlier)
+		insert("outbox", "delivered", 2019)
+		f.waitUnmarked(p, "the new rows are marked", earlier)
+		p.Stop(t)
+
+		// These rows are left to the search for unmarked rows.
+		p = f.startActive("OUTBOXD_MARK_DELIVERED=")
+		insert("outbox", "delivered", 2018)
+		insert("outbox", "delivered", 2019)
+		f.tail.WaitEvents(t, 12)
+		p.Stop(t)
+		p = f.startActive()
+		f.waitUnmarked(p, "the missed rows are marked", earlier)
+		p.Stop(t)
+
+		if v.store == inTopic { // the evidence moves with the checkpoint
+			f.run(0, "checkpoint", "copy", "--to", "file:"+checkpointFile, "--yes")
+			f.env["OUTBOXD_CHECKPOINT"] = "file:" + checkpointFile
+		}
+		f.requirePurge(12, rowCounts{"attached": 6})
+		f.requireRows("outbox", rowCounts{"unmarked": 3, "marked": 3})
+	})
+}
+
 // The tables have UUID ids and no creation time. The archive shows that every row was deleted once and published.
 func TestPurgeCanBeKilledAndRepeated(t *testing.T) {
 	variants := []variant{{"postgres", inFile, harness.Debezium}, {"mysql", inTopic, harness.Binary}, {"mariadb", inFile, harness.Debezium}}

@@ -1,6 +1,7 @@
 package pgsource
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -55,6 +56,43 @@ func TestMaintenanceDoubtsRowsFromBeforeAttach(t *testing.T) {
 	// Statistics that were reset do not show that a partition was never updated.
 	m.Run("SELECT pg_stat_reset()")
 	m.ExpectRows(m.Open(), source.CandidateQuery{Partition: "public.p6"}, "60:attached 61:attached")
+}
+
+// Each partition has ten ids. Those that end in 0 were in the partition before it was attached.
+func TestMarkingNotesPartitionsWithoutEarlierRows(t *testing.T) {
+	t.Parallel()
+	m := maintained(t, server)
+	m.SQL().SetMaxIdleConns(0) // a session reports its statistics when it ends
+	create := func(n string) string { return "CREATE TABLE p" + n + " (LIKE outbox)" }
+	fill := func(n string) string { return "INSERT INTO p" + n + " VALUES (" + n + "0)" }
+	attach := func(n string) string {
+		return "ALTER TABLE outbox ATTACH PARTITION p" + n + " FOR VALUES FROM (" + n + "0) TO (" + n + "9)"
+	}
+	m.Run("CREATE TABLE outbox (id bigint PRIMARY KEY, done int) PARTITION BY RANGE (id)", publishOutbox, "GRANT SELECT, UPDATE ON outbox TO norights",
+		create("1"), attach("1"),
+		create("2"), attach("2"), "INSERT INTO outbox VALUES (22)",
+		create("3"), fill("3"), attach("3"),
+		create("4"), fill("4"), attach("4"), "UPDATE outbox SET done = 1 WHERE id = 40",
+		create("5"), attach("5"))
+	var note string
+	open := func() source.MaintainedTable {
+		session, err := m.Maintain(m.WriterURL)
+		m.Must(err)
+		session.(interface {
+			UseAttachNote(func(context.Context) (string, error), func(context.Context, string) error)
+		}).UseAttachNote(
+			func(context.Context) (string, error) { return note, nil },
+			func(_ context.Context, text string) error { note = text; return nil })
+		return session.Tables()[0]
+	}
+	marker, err := open().Marker(t.Context(), "done = 1", nil)
+	m.Must(err)
+	_, err = marker.Mark(t.Context(), [][]byte{[]byte("22")})
+	m.Must(err)
+
+	m.Run("ALTER TABLE outbox DETACH PARTITION p5", fill("5"), attach("5"),
+		"INSERT INTO outbox SELECT generate_series(11, 51, 10)", "UPDATE outbox SET done = 1")
+	m.ExpectRows(open(), source.CandidateQuery{}, "11 21 22 30:attached 31:attached 40:attached 41:attached 50:attached 51:attached")
 }
 
 func TestMaintenanceDatesAttachByCommitTimestamp(t *testing.T) {

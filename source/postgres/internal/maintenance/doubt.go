@@ -20,7 +20,7 @@ type rule struct {
 	always string // a doubt that applies to every row
 
 	attached      xid       // 0 if every row was inserted through a published table
-	attachedEmpty bool      // the leaf had no rows then
+	attachedEmpty bool      // the leaf has no rows from before then
 	attachedAt    time.Time // zero if unknown
 
 	mutableFilter bool
@@ -47,6 +47,7 @@ type history struct {
 	mutableFilter bool
 	attachments   map[uint32]attachment
 	updates       map[uint32]*updateWatch
+	examined      map[string]bool // the note entries that noteAttachments has considered
 }
 
 // attachment is what is known about a leaf at the time of one ATTACH.
@@ -88,8 +89,20 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 		}
 		r.attachedEmpty, r.attachedAt = h.attachments[oid].empty, h.attachments[oid].at
 	}
-	if r.mutableFilter || r.attached != 0 && !r.attachedEmpty {
-		r.insertsBefore, err = h.insertsBefore(ctx, leaf)
+	if r.attached != 0 && !r.attachedEmpty {
+		if r.attachedEmpty, err = h.isNoted(ctx, leaf, r.attached, time.Time{}); err != nil {
+			return r, err
+		}
+	}
+	mayHoldEarlierRows := r.attached != 0 && !r.attachedEmpty
+	if r.mutableFilter || mayHoldEarlierRows {
+		if r.insertsBefore, err = h.insertsBefore(ctx, leaf); err != nil {
+			return r, err
+		}
+	}
+	if w := h.updates[oid]; mayHoldEarlierRows && w != nil && w.failed() {
+		// Marking may have noted and then updated the leaf since this session read the note.
+		r.attachedEmpty, err = h.isNoted(ctx, leaf, r.attached, w.failedAt)
 	}
 	return r, err
 }

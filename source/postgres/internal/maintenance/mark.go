@@ -70,6 +70,10 @@ func (m *marker) Mark(ctx context.Context, ids [][]byte) (source.MarkResult, err
 	if len(ids) == 0 {
 		return source.MarkResult{}, nil
 	}
+	// The rows were delivered before this call, so the catalog shows their partitions.
+	if err := m.history.noteAttachments(ctx); err != nil {
+		return source.MarkResult{}, m.table.explain(err, "read", m.grants)
+	}
 	var updated [][]byte
 	if err := m.eachID(ctx, m.update(m.hasID(ids)), func(id []byte, _ [][]byte) { updated = append(updated, id) }); err != nil {
 		return source.MarkResult{}, err

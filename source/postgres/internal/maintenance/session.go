@@ -48,6 +48,7 @@ type session struct {
 	db     *catalog.Conn
 	cfg    Config
 	tables []*table
+	note   attachNote
 }
 
 // Open returns a session that owns db, which was opened with Settings. It does not close db if it fails.

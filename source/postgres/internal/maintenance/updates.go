@@ -13,14 +13,16 @@ const statisticsDelay = 11 * time.Second
 
 // updateWatch uses the server's statistics to show that a leaf's rows have never been updated.
 type updateWatch struct {
-	failed  bool // the leaf was updated, or its statistics are incomplete
-	proven  xid  // no earlier transaction updated the leaf
-	inserts int64
+	failedAt time.Time // when the leaf was found updated, or its statistics incomplete
+	proven   xid       // no earlier transaction updated the leaf
+	inserts  int64
 
 	// pending replaces proven once the statistics have had time to include every earlier transaction.
 	pending   xid
 	pendingAt time.Time
 }
+
+func (w *updateWatch) failed() bool { return !w.failedAt.IsZero() }
 
 type statistics struct {
 	Inserts, Updates, Deletes int64
@@ -41,14 +43,15 @@ func (h *history) insertsBefore(ctx context.Context, leaf *relation) (xid, error
 		}
 	}
 	w := h.updates[leaf.OID]
-	if w == nil || w.failed {
+	if w == nil || w.failed() {
 		return 0, nil
 	}
 	now, err := h.statistics(ctx, leaf)
 	if err != nil {
 		return 0, err
 	}
-	if w.failed = now.Updates > 0 || now.Inserts < w.inserts; w.failed {
+	if now.Updates > 0 || now.Inserts < w.inserts {
+		w.failedAt = time.Now()
 		return 0, nil
 	}
 	if w.inserts = now.Inserts; time.Since(w.pendingAt) >= statisticsDelay {
@@ -73,7 +76,7 @@ func (h *history) watchUpdates(ctx context.Context) error {
 		if started[oid], err = h.startWatch(ctx, leaf); err != nil {
 			return err
 		}
-		if !started[oid].failed {
+		if !started[oid].failed() {
 			wait = statisticsDelay
 		}
 	}
@@ -90,7 +93,7 @@ func (h *history) watchUpdates(ctx context.Context) error {
 func (h *history) startWatch(ctx context.Context, leaf *relation) (*updateWatch, error) {
 	before, err := h.statistics(ctx, leaf)
 	if err != nil || before.Updates > 0 {
-		return &updateWatch{failed: true}, err
+		return &updateWatch{failedAt: time.Now()}, err
 	}
 	inLeaf, _, err := h.locate(ctx, leaf)
 	if err != nil {

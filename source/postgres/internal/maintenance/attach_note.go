@@ -1,0 +1,186 @@
+package maintenance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+)
+
+// attachNote lists the leaves that hold no rows from before their ATTACH.
+//
+// The server shows that only until a leaf's rows are updated: an update gives a row from before the ATTACH the same
+// xmin, and possibly the same mark, as a delivered one. Marking therefore examines each attached leaf before its first
+// UPDATE, and stores the result. That stays true, because an earlier row can only arrive with another ATTACH.
+type attachNote struct {
+	load func(context.Context) (string, error) // nil if there is no store
+	save func(context.Context, string) error
+
+	entries  []string
+	loadedAt time.Time
+}
+
+// UseAttachNote tells the session where the note is stored. Only marking calls save.
+func (s *session) UseAttachNote(load func(context.Context) (string, error), save func(context.Context, string) error) {
+	s.note = attachNote{load: load, save: save}
+}
+
+// refresh loads the note, unless it was loaded after the given time.
+func (n *attachNote) refresh(ctx context.Context, after time.Time) error {
+	if n.load == nil || n.loadedAt.After(after) {
+		return nil
+	}
+	began := time.Now()
+	text, err := n.load(ctx)
+	if err != nil {
+		return fmt.Errorf("read the list of attached partitions: %w", err)
+	}
+	n.entries, n.loadedAt = strings.Fields(text), began
+	return nil
+}
+
+// noteEntry identifies one ATTACH of a leaf.
+func (h *history) noteEntry(leaf *relation, by xid) string {
+	return fmt.Sprintf("%d/%d/%d", h.oid, leaf.OID, by)
+}
+
+// isNoted reports whether the note, as it was at some point after the given time, lists an ATTACH.
+func (h *history) isNoted(ctx context.Context, leaf *relation, by xid, after time.Time) (bool, error) {
+	err := h.note.refresh(ctx, after)
+	return slices.Contains(h.note.entries, h.noteEntry(leaf, by)), err
+}
+
+// examineTimeout limits how long reading the new leaves delays marking. One that takes longer is not noted.
+const examineTimeout = 5 * time.Second
+
+// noteAttachments examines the attached leaves that are new to this session, and notes those without earlier rows.
+func (h *history) noteAttachments(ctx context.Context) error {
+	if !h.partitioned || h.note.save == nil || h.rowSecurity { // a policy could hide the earlier rows
+		return nil
+	}
+	relations, err := h.relations(ctx)
+	if err != nil {
+		return err
+	}
+	current, unnoted := map[string]bool{}, map[*relation]xid{}
+	for _, leaf := range relations {
+		by := lastAttach(relations, leaf)
+		if leaf.Kind != "r" || by == 0 || by == leaf.Created { // see inspectAttachment for the last case
+			continue
+		}
+		entry := h.noteEntry(leaf, by)
+		current[entry] = true
+		if h.examined[entry] {
+			continue
+		}
+		noted, err := h.isNoted(ctx, leaf, by, time.Time{})
+		if err != nil {
+			return err
+		}
+		if !noted {
+			unnoted[leaf] = by
+		}
+	}
+	found, err := h.withoutEarlierRows(ctx, unnoted)
+	if err != nil {
+		return err
+	}
+	if len(found) > 0 {
+		if err := h.addToNote(ctx, found, current); err != nil {
+			return err
+		}
+	}
+	h.examined = current
+	return nil
+}
+
+// addToNote saves new entries, and removes those of this table that are no longer current.
+func (h *history) addToNote(ctx context.Context, found []string, current map[string]bool) error {
+	if err := h.note.refresh(ctx, time.Now()); err != nil {
+		return err
+	}
+	entries := slices.DeleteFunc(slices.Concat(h.note.entries, found), func(entry string) bool {
+		return strings.HasPrefix(entry, fmt.Sprintf("%d/", h.oid)) && !current[entry]
+	})
+	slices.Sort(entries)
+	entries = slices.Compact(entries)
+	if err := h.note.save(ctx, strings.Join(entries, " ")); err != nil {
+		return fmt.Errorf("save the list of attached partitions: %w", err)
+	}
+	h.note.entries = entries
+	return nil
+}
+
+// withoutEarlierRows returns the entries of the leaves that provably hold no row from before their ATTACH. Such a leaf
+// is empty, or else each of its rows was written after the ATTACH and the statistics show that none was by an UPDATE.
+func (h *history) withoutEarlierRows(ctx context.Context, attached map[*relation]xid) (entries []string, _ error) {
+	newestFirst := slices.SortedFunc(maps.Keys(attached), func(a, b *relation) int { return cmp.Compare(b.OID, a.OID) })
+	deadline := time.Now().Add(examineTimeout)
+	expectedInserts := map[*relation]int64{}
+	for _, leaf := range newestFirst {
+		before, err := h.statistics(ctx, leaf)
+		if err != nil {
+			return nil, err
+		}
+		if before.Updates > 0 {
+			continue
+		}
+		count, allLater, err := h.countLaterRows(ctx, leaf, attached[leaf], deadline)
+		switch {
+		case err != nil:
+			return nil, err
+		case allLater && count == 0:
+			entries = append(entries, h.noteEntry(leaf, attached[leaf]))
+		case allLater:
+			expectedInserts[leaf] = count + before.Deletes
+		}
+	}
+	if len(expectedInserts) == 0 {
+		return entries, nil
+	}
+	if err := retry.Sleep(ctx, statisticsDelay); err != nil {
+		return nil, err
+	}
+	for leaf, inserts := range expectedInserts {
+		after, err := h.statistics(ctx, leaf)
+		if err != nil {
+			return nil, err
+		}
+		if after.Updates == 0 && after.Inserts >= inserts { // with fewer inserts, the statistics were reset
+			entries = append(entries, h.noteEntry(leaf, attached[leaf]))
+		}
+	}
+	return entries, nil
+}
+
+// countLaterRows counts a leaf's rows. allLater is false unless it finds, before the deadline, that each was written
+// after transaction by.
+func (h *history) countLaterRows(ctx context.Context, leaf *relation, by xid, deadline time.Time) (count int64, allLater bool, _ error) {
+	timeout := time.Until(deadline).Milliseconds()
+	if timeout <= 0 {
+		return 0, false, nil
+	}
+	inLeaf, _, err := h.locate(ctx, leaf)
+	if err != nil {
+		return 0, false, err
+	}
+	// The age of a very old xmin wraps around and becomes negative.
+	rows, err := h.query(ctx, fmt.Sprintf("SET LOCAL statement_timeout = %d", timeout), "SET LOCAL enable_seqscan = on", fmt.Sprintf(`
+		SELECT CASE WHEN NOT EXISTS (SELECT FROM %s WHERE %s AND (age(xmin) < 0 OR age(xmin) >= age('%d'::xid)))
+		            THEN (SELECT count(*) FROM %[1]s WHERE %[2]s) END`, h.from(), inLeaf, by))
+	switch {
+	case client.HasCode(err, "57014") && ctx.Err() == nil:
+		return 0, false, nil
+	case err != nil || rows[0][0] == nil:
+		return 0, false, err
+	}
+	count, err = strconv.ParseInt(string(rows[0][0]), 10, 64)
+	return count, true, err
+}
