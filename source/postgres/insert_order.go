@@ -57,6 +57,7 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	if l.order.Partial { // a resumed recovery needs the same order again, and the join may change it
 		l.order.By = append(l.order.By, "tableoid", "ctid")
 	}
+	l.joined = true
 	return join, nil
 }
 

@@ -65,6 +65,7 @@ type tableList struct {
 	eventColumns
 	clock      creation.Clock
 	order      snapshot.Order
+	joined     bool   // the query joins the order of insertion
 	rankByTime bool   // the listing is unordered, and the ids are not in order
 	query      string // selects the table's columns, xmin, the commit time, the creation time and order.RankBy
 }
@@ -160,6 +161,11 @@ func (l *tableList) checkWhere(ctx context.Context, from string) error {
 
 // read streams the rows. After an error the session is unusable, because the remaining rows are not discarded.
 func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) error {
+	if l.joined { // a low estimate of the selected rows would have the server number all rows again for each of them
+		if _, err := l.db.Exec(ctx, "SET LOCAL enable_nestloop = off"); err != nil {
+			return l.explain(err)
+		}
+	}
 	buf := snapshot.ListBuffer{Table: l.table, Decode: pgoutput.DecodeText, Emit: emit}
 	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil) // the extended protocol allows only one statement
 	for rows.NextRow() {
