@@ -78,7 +78,7 @@ chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and F
 	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)'
 
 HISTORIES ?= 100
-SERVERS ?= 4
+SERVERS ?= 5
 SHRINK ?= 20
 histories: DATABASE = postgres,mysql,mariadb
 histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES and DATABASE select them (docs/histories.md)

@@ -92,15 +92,20 @@ func (h *history) begin() {
 func (h *history) end() {
 	h.note("the history ends")
 	h.app.endTransactions()
+	r := newRandom(h.world.seed)
 	for _, c := range h.connectors {
-		r := newRandom(h.world.seed)
 		if len(c.unaccounted(c.events)) > 0 {
 			c.verify(c.randomScope(r))
 		}
 		c.repair(r)
+	}
+	for _, c := range h.connectors {
 		if owed := c.unaccounted(c.events); len(owed) > 0 {
 			c.verify(c.scopeOfOne(owed, r))
 		}
+	}
+	for _, c := range h.connectors {
+		c.repair(r)
 		c.releaseAll()
 		c.verifyAndFollowAdvice(everything)
 		c.checkNothingLost()

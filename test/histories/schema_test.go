@@ -174,7 +174,10 @@ func (c *connector) swap(r *rand.Rand) {
 		return
 	}
 	c.app.endTransactions()
-	if c.world.marking || c.env["OUTBOXD_PURGE_AFTER"] != "" {
+	if c.running() && chance(r, 70) {
+		c.await() // unread rows would stop a connector whose binlog has no column names
+	}
+	if c.env["OUTBOXD_MARK_DELIVERED"] != "" || c.env["OUTBOXD_PURGE_AFTER"] != "" {
 		c.stop() // unlike gh-ost, this copy would miss outboxd's concurrent updates and deletes
 	}
 	c.audit()

@@ -27,16 +27,18 @@ func (c *connector) randomScope(r *rand.Rand) scope {
 }
 
 // scopeOfOne returns the scope of one of the events, so that what verify finds about others cannot hide a wrong answer.
-// It prefers an event whose id is ambiguous.
+// It prefers an event that could be mistaken for a parked one, or else for any other.
 func (c *connector) scopeOfOne(events []*event, r *rand.Rand) scope {
 	if c.world.ids == uuidIDs {
 		return everything
 	}
-	ambiguous := filter(events, func(e *event) bool {
-		return slices.ContainsFunc(c.history.events, func(other *event) bool { return other != e && other.committed && other.id == e.id })
-	})
-	if len(ambiguous) > 0 {
-		events = ambiguous
+	for _, others := range [][]*event{c.history.events, filter(c.history.events, func(e *event) bool { return e.parked })} {
+		ambiguous := filter(events, func(e *event) bool {
+			return slices.ContainsFunc(others, func(other *event) bool { return other != e && other.id == e.id && other.topic == e.topic })
+		})
+		if len(ambiguous) > 0 {
+			events = ambiguous
+		}
 	}
 	return scope{id: pick(r, events...).id, maxAge: everything.maxAge}
 }
