@@ -47,6 +47,9 @@ type Checkpoint struct {
 	// Ledger records every row that was passed without being published. A store treats it as opaque text. It is empty
 	// in a checkpoint that was saved by a version without a ledger.
 	Ledger string
+	// Tally summarizes the rows before Position. A store treats it as opaque ASCII text, which has its own checksum. It
+	// changes with every save, and is empty in a checkpoint that was saved by a version without a tally.
+	Tally string
 	// SavedAt distinguishes two saves and is shown to the operator.
 	SavedAt time.Time
 }

@@ -19,6 +19,8 @@ type RowSet struct {
 	MaxCreated time.Time `json:"max_created,omitzero"`
 	// Except lists rows within the bounds that are not members.
 	Except IDSet `json:"except,omitzero"`
+	// Count is the number of members if a source has counted them for a Partial set, and otherwise 0. It is not stored.
+	Count int64 `json:"-"`
 }
 
 // Membership is the result of RowSet.Contains.

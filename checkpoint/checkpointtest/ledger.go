@@ -24,10 +24,10 @@ func testLedger(t *testing.T, p Place) {
 			}
 		}
 		c := at(source.Position(rune('a' + i)))
-		c.Ledger = ledger
+		c.Ledger, c.Tally = ledger, strings.Repeat("tally", i%3)
 		save(t, s, c)
 		for _, reader := range []checkpoint.Store{reader, open(t, p, name)} {
-			if got, err := reader.Load(t.Context()); err != nil || !got.Equal(c) || got.Ledger != ledger {
+			if got, err := reader.Load(t.Context()); err != nil || !got.Equal(c) || got.Ledger != ledger || got.Tally != c.Tally {
 				t.Fatalf("save %d: got a ledger of %d bytes at %q, %v; want %d bytes at %q", i, len(got.Ledger), got.Position, err, len(ledger), c.Position)
 			}
 		}

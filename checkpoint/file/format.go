@@ -31,6 +31,7 @@ type content struct {
 	// A version without a ledger ignores these two, and omits them when it saves.
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"`
+	Tally          string `json:"tally,omitempty"` // likewise
 }
 
 // done is the stored form of checkpoint.Done.
@@ -40,7 +41,7 @@ type done struct {
 	ID   string `json:"id"`
 }
 
-// sum returns the checksum of every field except Skipped and the ledger. Fields are length-prefixed or
+// sum returns the checksum of every field except Skipped, the ledger and the tally. Fields are length-prefixed or
 // quoted so that the encoding is unambiguous.
 func (c *content) sum() string {
 	h := sha256.New()
@@ -81,6 +82,7 @@ func encode(c checkpoint.Checkpoint) ([]byte, error) {
 		f.Done = (*done)(&c.Done)
 	}
 	f.Refused, f.Paused, f.Parked, f.Skipped = c.Refused, c.Paused, c.Parked, c.Skipped
+	f.Tally = c.Tally
 	f.Checksum, f.Ledger, f.LedgerChecksum = f.sum(), c.Ledger, checkpoint.LedgerChecksum(c.Ledger)
 	data, err := json.Marshal(f)
 	return append(data, '\n'), err
@@ -108,7 +110,7 @@ func decode(data []byte) (checkpoint.Checkpoint, error) {
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is invalid: %w", err)
 	}
-	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped, Ledger: f.Ledger}
+	c := checkpoint.Checkpoint{Name: f.Name, Position: source.Position(f.Position), SavedAt: at, Refused: f.Refused, Paused: f.Paused, Parked: f.Parked, Skipped: f.Skipped, Ledger: f.Ledger, Tally: f.Tally}
 	if f.Done != nil {
 		c.Done = checkpoint.Done(*f.Done)
 	}

@@ -53,6 +53,7 @@ type recordValue struct {
 	// Checksum does not cover these two. A version without a ledger ignores them, and omits them when it saves.
 	Ledger         string `json:"ledger,omitempty"`
 	LedgerChecksum string `json:"ledger_checksum,omitempty"` // without Ledger: that of the ledger record
+	Tally          string `json:"tally,omitempty"`           // likewise
 }
 
 // storedDone is the stored form of checkpoint.Done.
@@ -110,6 +111,7 @@ func encode(kind string, c checkpoint.Checkpoint) (recordKey, value []byte) {
 		v.Done = (*storedDone)(&c.Done)
 	}
 	v.Refused, v.Paused, v.Entries, v.Skipped = c.Refused, c.Paused, len(c.Parked), c.Skipped
+	v.Tally = c.Tally
 	if v.LedgerChecksum = checkpoint.LedgerChecksum(c.Ledger); separateLedger(&c) == "" {
 		v.Ledger = c.Ledger
 	}
@@ -168,7 +170,7 @@ func (c *recordValue) checkpoint() (checkpoint.Checkpoint, error) {
 	if err != nil {
 		return checkpoint.Checkpoint{}, fmt.Errorf("its saved_at is not a valid time: %w", err)
 	}
-	p := checkpoint.Checkpoint{Name: c.Name, Position: source.Position(c.Position), SavedAt: at, Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped, Ledger: c.Ledger}
+	p := checkpoint.Checkpoint{Name: c.Name, Position: source.Position(c.Position), SavedAt: at, Refused: c.Refused, Paused: c.Paused, Skipped: c.Skipped, Ledger: c.Ledger, Tally: c.Tally}
 	if c.Done != nil {
 		p.Done = checkpoint.Done(*c.Done)
 	}

@@ -186,7 +186,7 @@ func (t *table) summaries(topic string) []Summary {
 			all = append(all, Summary{Checkpoint: checkpoint.Checkpoint{Name: name}, Err: err})
 			continue
 		}
-		c.Ledger = ""
+		c.Ledger, c.Tally = "", ""
 		all = append(all, Summary{Checkpoint: c, ParkedEntries: v.Entries, ParkedEvents: parkedEvents[name]})
 	}
 	return all

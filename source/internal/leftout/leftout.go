@@ -43,7 +43,15 @@ func Describe(ctx context.Context, r Reader, table, filter string, log *zap.Logg
 	if filter != "" {
 		omitted = "(" + filter + "\n) IS NOT TRUE" // filter may end in a line comment
 	}
-	if err := r.Scan(ctx, omitted, scanLimit, set.Add); err != nil {
+	var count int64
+	err := r.Scan(ctx, omitted, scanLimit, func(id []byte, created time.Time) {
+		set.Add(id, created)
+		count++
+	})
+	if set.Partial {
+		set.Count = count
+	}
+	if err != nil {
 		// The rows seen so far are members, but their maximum is not a bound.
 		set = source.RowSet{IDs: set.IDs, Partial: true}
 		addBound(ctx, r, &set)
