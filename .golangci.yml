@@ -160,6 +160,7 @@ linters:
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/delivery/ledger$
+            - github.com/outboxd/outboxd/internal/delivery/tally$
             - github.com/outboxd/outboxd/internal/deadletter/parking$
             - github.com/outboxd/outboxd/internal/pipeline
             - go.uber.org/zap
@@ -293,11 +294,18 @@ linters:
             - "${config-path}/internal/cmdline/**"
             - "${config-path}/internal/heaplimit/**"
             - "${config-path}/internal/retry/**"
-            - "${config-path}/internal/delivery/compare/**"
           allow:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/cenkalti/backoff
+        compare: # works on events and records, and opens no connection
+          list-mode: strict
+          files: ["${config-path}/internal/delivery/compare/**"]
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - github.com/outboxd/outboxd/internal/delivery/proof$
+            - github.com/outboxd/outboxd/internal/delivery/tally$
         debezium:
           list-mode: strict
           files: ["${config-path}/internal/debezium/**"]

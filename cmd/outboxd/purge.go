@@ -157,18 +157,18 @@ func (t purgeTotal) verdict(dryRun, complete bool) string {
 
 // keptReasons explains why rows were kept.
 var keptReasons = map[purge.Reason]string{
-	purge.Reason(proof.Pending): "not delivered yet",
-	purge.Reason(proof.Parked):  "in the dead-letter topic; see `outboxd parked list`",
-	purge.Reason(proof.Skipped): "skipped, or dropped while parked",
-	purge.Reason(proof.LeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
-		"outboxd never published them, but if a poller did, --include-left-out deletes them",
-	purge.Reason(proof.Gap): "in the table when a part of the log was passed over",
-	purge.Unverified:        "older than the record of unpublished rows; --since TIME or --from-id ID deletes those after the first start and any gap",
-	source.DoubtFiltered:    "may have been omitted by the publication's row filter",
-	source.DoubtUnlogged:    "in a table whose inserts the connector does not receive",
-	source.DoubtAttached:    "may have been in a table before it was attached as a partition",
-	purge.NoID:              "the id is NULL",
-	purge.Locked:            "locked or changed by another session; run the command again",
+	purge.Reason(proof.ReasonPending): "not delivered yet",
+	purge.Reason(proof.ReasonParked):  "in the dead-letter topic; see `outboxd parked list`",
+	purge.Reason(proof.ReasonSkipped): "skipped, or dropped while parked",
+	purge.Reason(proof.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
+		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
+	purge.Reason(proof.ReasonGap): "in the table when a part of the log was passed over",
+	purge.Unverified:              "older than the record of unpublished rows; --since TIME or --from-id ID deletes those after the first start and any gap",
+	source.DoubtFiltered:          "may have been omitted by the publication's row filter",
+	source.DoubtUnlogged:          "the connector has not read them from the log",
+	source.DoubtAttached:          "may have been in a table before it was attached as a partition",
+	purge.NoID:                    "the id is NULL",
+	purge.Locked:                  "locked or changed by another session; run the command again",
 }
 
 func purgeText(results []*purge.TableResult, o purge.Options) string {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
@@ -42,10 +43,10 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		RunE: p.withConfig(func(ctx context.Context, _ string) error { return p.recover(ctx, o) }),
 	}
 	f := cmd.Flags()
-	f.StringVar(&since, "since", "", "the gap began after `TIME`: publish every later row that Kafka lacks, and no earlier one")
-	f.StringVar(&o.AcceptGap, "accept-gap", "", "proceed although events may be lost, and record `REASON`")
+	f.StringVar(&since, "since", "", "the gap began after `TIME`: publish every later row that is missing or doubtful, and no earlier one")
+	f.StringVar(&o.AcceptGap, "accept-gap", "", "publish the missing rows despite doubts, leave out the doubtful ones, and record `REASON`")
 	f.BoolVar(&o.AllowReorder, "allow-reorder", false, "publish an event although Kafka holds a later one of its key")
-	f.BoolVar(&o.AllMissing, "all-missing", false, "also publish rows that were left out earlier or whose records may have expired")
+	f.BoolVar(&o.AllMissing, "all-missing", false, "also publish the doubtful rows, and those that were left out earlier")
 	f.BoolVar(&o.NewServer, "new-server", false, "this server replaces the one that the checkpoint belongs to")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show the gap and change nothing")
 	f.StringVar(&o.Dir, "temp-dir", "", "`DIR` for temporary files, about 300 bytes per row, plus payloads that have a schema (default: the system's)")
@@ -57,15 +58,19 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	p.enableAuditLog()
 	bar := progress{w: p.stderr, terminal: p.stderrTerminal, interval: 10 * time.Second}
 	shown := false
-	o.Reason, o.Progress = p.reason, bar.update
+	o.Reason, o.Yes, o.Progress = p.reason, p.yes, bar.update
 	o.Confirm = func(plan *recovery.Report) error {
 		bar.finish()
+		if p.yes { // the plan is printed with the result
+			return nil
+		}
+		shown = true
 		out := p.stdout
-		if shown = true; p.json {
+		if p.json {
 			out = p.stderr
 		}
 		if !p.json || p.stderrTerminal {
-			if _, err := fmt.Fprint(escaped(out), recoveryPlanText(plan)); err != nil {
+			if _, err := fmt.Fprint(escaped(out), recoverableText(plan)+recoveryPlanText(plan)); err != nil {
 				return fmt.Errorf("write the plan: %w", err)
 			}
 		}
@@ -79,9 +84,9 @@ func (p *process) recover(ctx context.Context, o recovery.Options) error {
 	if r == nil {
 		return err
 	}
-	text := recoveryResultText(r, err == nil)
+	text := recoveryVerdict(r, err)
 	if r.Needed && !shown {
-		text = recoveryPlanText(r) + text
+		text += recoveryPlanText(r)
 	}
 	return errors.Join(err, p.printResult(r, text))
 }
@@ -106,7 +111,7 @@ func recoveryPlanText(r *recovery.Report) string {
 		why string
 	}{
 		{rows.Parked, "parked"}, {rows.Skipped, "skipped or dropped"}, {rows.LeftOut, "left out on purpose"}, {rows.Compacted, "compacted"},
-		{rows.TooOld, "created before --since"}, {rows.Abandoned, "created before --since, but MISSING: use an earlier time unless another cluster has them"},
+		{rows.TooOld, "created before --since"}, {rows.Abandoned, "created before --since, but NEVER PUBLISHED"},
 		{rows.Expired, "may have expired"}, {rows.Unrecorded, "may have been left out on purpose"},
 	} {
 		if kept.n > 0 {
@@ -115,6 +120,9 @@ func recoveryPlanText(r *recovery.Report) string {
 	}
 	if n := r.Overtaken.Count; n > 0 {
 		row("reordered", "%d would follow a later event of their key", n)
+	}
+	if r.Assumption != "" {
+		row("assumption", "%s", r.Assumption)
 	}
 	for _, doubt := range r.Doubts {
 		row("doubt", "%s", doubt)
@@ -125,16 +133,25 @@ func recoveryPlanText(r *recovery.Report) string {
 	return b.String()
 }
 
-func recoveryResultText(r *recovery.Report, succeeded bool) string {
+func recoverableText(r *recovery.Report) string {
+	return fmt.Sprintf("Recoverable: %s can be published.\n", plural(int(r.Rows.FromTable+r.Rows.FromLog), "missing event"))
+}
+
+// recoveryVerdict returns the first lines of the output. err is the recovery's result.
+func recoveryVerdict(r *recovery.Report, err error) string {
 	switch {
-	case !succeeded:
-		return ""
+	case fault.Is(err, fault.CodeDecisionNeeded):
+		return "Undecided: the recovery needs a decision. Nothing was changed.\n"
+	case err != nil && r.Position != "":
+		return "Incomplete: the connector has a new position, but the recovery failed at its end.\n"
+	case err != nil:
+		return "Not recovered: the connector cannot continue yet. Do not delete outbox rows.\n"
 	case !r.Needed:
-		return "nothing to recover: `outboxd run` continues without a gap\n"
+		return "Nothing to recover: `outboxd run` continues without a gap.\n"
 	case r.DryRun:
-		return "dry run: nothing was changed\n"
+		return strings.TrimSuffix(recoverableText(r), "\n") + " This was a dry run: nothing was changed.\n"
 	}
-	text := fmt.Sprintf("published %s; `outboxd run` continues from %s\n", plural(int(r.Published), "event"), components.DescribePosition(r.Position))
+	text := fmt.Sprintf("Recovered: published %s; `outboxd run` continues from %s\n", plural(int(r.Published), "event"), components.DescribePosition(r.Position))
 	if r.Vanished > 0 {
 		text += fmt.Sprintf("warning: %s of the gap could not be published, having been deleted during the recovery\n", plural(int(r.Vanished), "row"))
 	}

@@ -4,14 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
-	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
 
@@ -29,7 +26,8 @@ func newVerifyCommand(p *process) *cobra.Command {
 		Short: "Compare the outbox table with the records in Kafka",
 		Long: `Compare the rows of the outbox table with the records in Kafka, and report
 missing, altered, reordered and duplicate events. With --against, compare the
-topics of two relays instead. The exit code is 1 if there are differences.
+topics of two relays instead. The first line is the verdict. The exit code is 1
+if there are differences, or if an event can be neither found nor accounted for.
 
 TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 		Example: `  outboxd verify --since 2h
@@ -54,7 +52,7 @@ TIME is a timestamp such as 2026-11-30T12:00:00Z, or an age such as 2h.`,
 	f.BoolVar(&o.allowDuplicates, "allow-repeats", false, "accept duplicates, which at-least-once delivery permits")
 	f.StringVar(&o.out, "out", "", "write every finding to `FILE` as JSON lines")
 	f.StringVar(&o.Dir, "temp-dir", "", "`DIR` for temporary files, about 150 bytes per event, plus payloads that have a schema (default: the system's)")
-	f.Var(&o.wait, "wait", "wait for pending events, and fail if any remain after `DURATION`")
+	f.Var(&o.wait, "wait", "wait until the checkpoint has passed every committed event, and fail if it has not after `DURATION`")
 	f.Lookup("wait").NoOptDefVal = defaultWait.String()
 	p.addJSONFlag(cmd)
 	return cmd
@@ -82,49 +80,12 @@ func (p *process) verify(ctx context.Context, o verifyOptions) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, verifyText(report, found.shown(), o.out)); err != nil {
+	verdict, failure := judgeReport(report, o)
+	text := verdict + "\n" + verifyText(report, found.shown(), o.out)
+	if err := p.printResult(map[string]any{"report": report, "examples": found.shown()}, text); err != nil {
 		return err
 	}
-	if err = differenceError(report, o.Against != "", o.allowDuplicates); err == nil && o.wait.on && report.Unsettled() {
-		return pendingError(report, o.wait.limit)
-	}
-	return err
-}
-
-// differenceError returns an error if the report has differences or undecided events.
-func differenceError(r compare.Report, against, allowDuplicates bool) error {
-	kinds := []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder}
-	if !allowDuplicates {
-		kinds = append(kinds, compare.Duplicate)
-	}
-	if against {
-		kinds = append(kinds, compare.Extra)
-	}
-	code := fault.CodeVerifyUndecided
-	var found []string
-	for _, k := range append(kinds, compare.Undecided) {
-		if n := r.Counts[k]; n > 0 {
-			found = append(found, fmt.Sprintf("%d %s", n, kindLabel(k)))
-			if k != compare.Undecided {
-				code = fault.CodeVerifyDiffers
-			}
-		}
-	}
-	err := &fault.Error{Code: code, Exit: fault.ExitFailure}
-	switch {
-	case r.PositionError != "":
-		err.Found = strings.Join(append(found, "the connector cannot resume: "+r.PositionError), ", ")
-		err.Fix = "Do not delete outbox rows: they may be the only copy of their events. Run `outboxd check` for the fix."
-	case len(found) == 0:
-		return nil
-	case code == fault.CodeVerifyUndecided:
-		err.Found = fmt.Sprintf("no differences were found, but %d events could not be checked and may be lost", r.Counts[compare.Undecided])
-		err.Fix = "See the reason listed with each event. While outboxd is running, `outboxd verify --wait` waits for it to catch up. A created_at column in the table resolves the remaining cases."
-	default:
-		err.Found = "differences: " + strings.Join(found, ", ")
-		err.Fix = "See docs/errors.md#verify_differs for the causes of each kind. --out FILE lists every difference."
-	}
-	return err
+	return failure
 }
 
 // parseTime parses a timestamp, or a duration before now.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
 
 // shownExamples is the number of examples that verify prints.
@@ -89,8 +90,8 @@ func verifyText(r compare.Report, shown []compare.Finding, out string) string {
 	if r.UnreadDeadLetters != "" && r.Counts[compare.Missing] > 0 {
 		fmt.Fprintf(&b, "%s cannot be read, so events parked there count as missing\n", r.UnreadDeadLetters)
 	}
-	if r.Counts[compare.Pending] > 0 && !r.CaughtUp {
-		b.WriteString("pending events are not in Kafka yet: before deleting rows, run outboxd verify --wait\n")
+	if r.Assumed > 0 {
+		fmt.Fprintf(&b, "%d expired events count as delivered, provided that %s\n", r.Assumed, proof.Assumption)
 	}
 	for _, t := range r.OpenTransactions {
 		fmt.Fprintf(&b, "%s ends in an open transaction: records after its start were not read\n", t)
@@ -103,6 +104,10 @@ func verifyText(r compare.Report, shown []compare.Finding, out string) string {
 		at := ""
 		if e.Partition >= 0 {
 			at = fmt.Sprintf(" at %d/%d", e.Partition, e.Offset)
+		}
+		if e.Topic+e.ID == "" { // it is about a table
+			fmt.Fprintf(&b, "  %-12s %s\n", kindLabel(e.Kind), e.Detail)
+			continue
 		}
 		fmt.Fprintf(&b, "  %-12s %s id %s%s %s\n", kindLabel(e.Kind), e.Topic, e.ID, at, e.Detail)
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
@@ -39,5 +40,38 @@ func TestUndecidedEventsFailWithTheirOwnCode(t *testing.T) {
 	err = differenceError(compare.Report{Counts: map[compare.Kind]int64{compare.Undecided: 50, compare.Missing: 1}}, false, true)
 	if !fault.Is(err, fault.CodeVerifyDiffers) || !strings.Contains(err.Error(), "1 missing, 50 undecided") {
 		t.Errorf("with a difference: %v", err)
+	}
+}
+
+func differenceError(r compare.Report, against, allowDuplicates bool) error {
+	o := verifyOptions{allowDuplicates: allowDuplicates}
+	if against {
+		o.Against = "shadow."
+	}
+	_, err := judgeReport(r, o)
+	return err
+}
+
+func TestVerifyVerdict(t *testing.T) {
+	t.Parallel()
+	type counts = map[compare.Kind]int64
+	created := time.Date(2026, 3, 10, 1, 0, 0, 0, time.UTC)
+	for _, tc := range []struct {
+		report       compare.Report
+		wait         bool
+		verdict, fix string // no fix: it succeeds
+	}{
+		{compare.Report{CaughtUp: true}, true, "Verified: there are no rows", ""},
+		{compare.Report{CaughtUp: true, Events: 3, Matched: 1, Counts: counts{compare.Expired: 1, compare.Skipped: 1}}, true, "Verified: 2 events delivered, and none is missing or pending; 1 skipped", ""},
+		{compare.Report{Counts: counts{compare.Pending: 5}}, false, "Pending: the table has no rows to compare, and the log has 5 events", ""},
+		{compare.Report{Counts: counts{compare.Pending: 5}}, true, "Undecided: the table has no rows to compare, and the log has 5 events", "outboxd status"},
+		{compare.Report{Events: 1, Matched: 1, Unproven: "there is no checkpoint"}, true, "Undecided: the log may hold events", "connector's environment"},
+		{compare.Report{CaughtUp: true, Counts: counts{compare.Missing: 1}, OldestAbsent: created}, false, "Differences: 1 missing", "`outboxd recover --since 2026-03-08`"},
+		{compare.Report{CaughtUp: true, Counts: counts{compare.Undecided: 1}, Unverified: 1, NewestUnverified: created}, false, "Undecided: ", "--since 2026-03-10T01:00:01Z`"},
+	} {
+		verdict, err := judgeReport(tc.report, verifyOptions{wait: waitFlag{on: tc.wait}})
+		if !strings.HasPrefix(verdict, tc.verdict) || (err == nil) != (tc.fix == "") || (err != nil && !strings.Contains(fault.As(err).Fix, tc.fix)) {
+			t.Errorf("%+v: %q, %+v; want %q, %q", tc.report, verdict, fault.As(err), tc.verdict, tc.fix)
+		}
 	}
 }

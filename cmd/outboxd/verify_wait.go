@@ -3,12 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/verify"
 )
@@ -49,10 +47,4 @@ func (p *process) compare(ctx context.Context, v verify.Options, wait waitFlag, 
 		p.log.Info("waiting for pending events", zap.Duration("at_most", left.Round(time.Second)))
 		v.Wait = min(next, left)
 	}
-}
-
-func pendingError(r compare.Report, limit time.Duration) error {
-	return &fault.Error{Code: fault.CodeVerifyUndecided, Exit: fault.ExitFailure,
-		Found: fmt.Sprintf("%d events are still not in Kafka after %s", r.Counts[compare.Pending]+r.Counts[compare.Rejected], limit),
-		Fix:   "Keep their rows. Run `outboxd status` to see what the connector is waiting for, then `outboxd verify --wait` again."}
 }

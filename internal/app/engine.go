@@ -4,6 +4,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/source"
@@ -37,6 +38,10 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	if err != nil {
 		return pipeline.Config{}, err
 	}
+	tables, err := proof.ForEngine(c, o.Log)
+	if err != nil {
+		return pipeline.Config{}, err
+	}
 	open := o.OpenSink
 	if open != nil {
 		c.Sink = "custom"
@@ -45,6 +50,7 @@ func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline
 	}
 	return pipeline.Config{
 		Name: c.Name, Source: db, Filter: newFilter(c, router.Router, o.Log), Mappings: mappings.Current,
+		TallyColumns: components.TallyColumns(c), Tables: tables,
 		Route: router.Route, Schemas: schemas, OpenSink: open, Store: store,
 		Start: source.Start(c.Start), OnReject: parking.Policy(c.OnReject), HoldOnStop: c.OnStop == "hold",
 		DeadLetters: newDeadLetters(c), MaxParkedEntries: c.ParkMax, Transactions: newTransactions(c, store),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/creation"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -57,4 +58,20 @@ func CreationClocks(ctx context.Context, c *config.Config, credentials config.Lo
 		return nil, fmt.Errorf("the %s source has no creation times", c.Source.Scheme)
 	}
 	return reader.CreationClocks(ctx)
+}
+
+// TallyColumns returns the function that names the columns for a tally.
+func TallyColumns(c *config.Config) tally.ColumnsFunc {
+	return func(t *source.Table) tally.Columns {
+		router, err := NewRouter(c)
+		if err != nil {
+			return tally.Columns{}
+		}
+		m, err := router.Describe(t)
+		if err != nil { // validation reports an unusable table
+			return tally.Columns{}
+		}
+		created, _ := creation.Column(t, m.TimestampColumn)
+		return tally.Columns{ID: m.RowID, Created: created, Content: []string{m.AggregateID, m.Payload}}
+	}
 }

@@ -59,7 +59,7 @@ func (e Editor) setPosition(ctx context.Context, text string, record func(l *led
 		if err != nil {
 			return err
 		}
-		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.Checkpoint.Paused, Parked: current.Checkpoint.Parked, Skipped: current.Checkpoint.Skipped, Ledger: current.Checkpoint.Ledger}
+		saved = checkpoint.Checkpoint{Name: c.Name, Position: pos, Paused: current.Checkpoint.Paused, Parked: current.Checkpoint.Parked, Skipped: current.Checkpoint.Skipped, Ledger: current.Checkpoint.Ledger, Tally: current.Checkpoint.Tally}
 		if pos != stored || !isValid(ctx, db, stored) {
 			e.updateLedger(ctx, db, s, &saved, record)
 		}

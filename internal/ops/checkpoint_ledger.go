@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -20,16 +21,18 @@ const currentRowsTimeout = 12 * time.Second
 // updateLedger applies change to the ledger of c and seals the new exclusions. change receives the configured tables,
 // or none if they cannot be read. The rows of an exclusion then stay unknown until the connector starts.
 func (e Editor) updateLedger(ctx context.Context, db source.Source, s checkpoint.Store, c *checkpoint.Checkpoint, change func(l *ledger.Ledger, tables []string)) {
+	read := tally.Of(*c) // moving the position does not change what the connector has read
 	l, err := ledger.Parse(c.Ledger)
 	if err != nil {
 		e.Log.Warn("discarding the checkpoint's ledger, which a later version may have saved; existing rows can no longer be proven delivered", zap.Error(err))
-		l = &ledger.Ledger{}
+		l, read = &ledger.Ledger{}, tally.Tally{Partial: true}
 	}
 	current := e.currentRows(ctx, db)
 	change(l, slices.Sorted(maps.Keys(current)))
 	l.Remap(e.mappings.Current(), len(c.Parked) > 0)
 	l.Seal(current)
 	c.Ledger = l.EncodeFor(s)
+	c.Tally = read.Encode(c.Ledger)
 }
 
 func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]source.RowSet {
@@ -47,15 +50,21 @@ func (e Editor) currentRows(ctx context.Context, db source.Source) map[string]so
 	return current
 }
 
-// firstLedger returns the ledger for the position that db.Begin has just returned.
-// The connector seals it when it starts, if that is necessary.
-func firstLedger(db source.Source, mappings *components.Mappings, s checkpoint.Store) string {
+// firstCheckpoint returns the checkpoint for the position that db.Begin has just returned.
+// The connector seals its ledger when it starts, if that is necessary.
+func firstCheckpoint(name string, pos source.Position, db source.Source, mappings *components.Mappings, s checkpoint.Store) checkpoint.Checkpoint {
 	var l ledger.Ledger
+	read := tally.Tally{LeftOut: map[string]tally.LeftOut{}}
 	if reporter, ok := db.(source.StartReporter); ok {
 		for _, start := range reporter.Starts() {
 			l.Start(start)
+			if rows := read.LeftOut[start.Table]; !start.LeftOut.Empty() {
+				rows.Add(start.LeftOut)
+				read.LeftOut[start.Table] = rows
+			}
 		}
 	}
 	l.FillMappings(mappings.Current())
-	return l.EncodeFor(s)
+	text := l.EncodeFor(s)
+	return checkpoint.Checkpoint{Name: name, Position: pos, Ledger: text, Tally: read.Encode(text), SavedAt: time.Now().UTC()}
 }

@@ -232,7 +232,7 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		}
 		return fmt.Errorf("create the first position: %w", err)
 	}
-	if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, Position: pos, Ledger: firstLedger(s.connector, s.mappings, st), SavedAt: time.Now().UTC()}); err != nil {
+	if err := st.Save(ctx, firstCheckpoint(s.c.Name, pos, s.connector, s.mappings, st)); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
 	what := "position " + components.DescribePosition(pos)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -54,6 +55,7 @@ func (k *checkpointer) parkedChanged() bool {
 // adopt replaces all state with a loaded checkpoint.
 func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 	k.recorder.load(c.Ledger, c.Equal(k.last))
+	k.recorder.tally.reset(c.Position, tally.Of(c))
 	k.last, k.settled, k.unclaimed = c, cursor{c.Position, c.Done}, k.transactions == nil
 	k.parked.Reset(c.Parked)
 	k.skipped.reset(c.Skipped)
@@ -102,10 +104,12 @@ func (k *checkpointer) durableParked() []checkpoint.Parked {
 func (k *checkpointer) current() checkpoint.Checkpoint { return k.build(k.settled, k.durableParked()) }
 
 func (k *checkpointer) build(at cursor, parked []checkpoint.Parked) checkpoint.Checkpoint {
-	return checkpoint.Checkpoint{
+	c := checkpoint.Checkpoint{
 		Name: k.name, Position: at.pos, Done: at.partial, Refused: k.rejectedAfter(at), Paused: k.last.Paused,
 		Parked: parked, Skipped: k.skipped.list(), Ledger: k.recorder.encode(), SavedAt: time.Now().UTC(),
 	}
+	c.Tally = k.recorder.tally.encode(c.Position, c.Ledger)
+	return c
 }
 
 // rejectedAfter returns the rejected event of the last checkpoint if it still comes after at. That
@@ -147,6 +151,7 @@ func sameEntry(a, b checkpoint.Parked) bool { return reflect.DeepEqual(a, b) }
 func (k *checkpointer) markSaved(c checkpoint.Checkpoint) {
 	k.last, k.inDoubt, k.unclaimed = c, nil, false
 	k.recorder.saved(c.Ledger)
+	k.recorder.tally.saved(c.Position)
 	k.status.update(func(s *Status) { s.Saved, s.LastSaved, s.SaveErr = c.Position, c.SavedAt, nil })
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -30,6 +31,10 @@ type Config struct {
 	Filter func(*source.Row) bool
 	// Mappings returns the tables' mappings for the ledger, once the lease is held. It may be nil.
 	Mappings func() map[string]ledger.Mapping
+	// TallyColumns names the columns by which rows are counted in the checkpoint's tally. If it is nil, there is none.
+	TallyColumns tally.ColumnsFunc
+	// Tables may be nil.
+	Tables Tables
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool
@@ -60,6 +65,12 @@ type Config struct {
 	Log   *zap.Logger
 
 	feed *Feed // set by NewFeed; may be nil
+}
+
+// Tables compares the outbox tables with what the engine has read. proof.Tables implements it.
+type Tables interface {
+	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error)
+	Witness(ctx context.Context, table string, id int64) (tally.Witness, error)
 }
 
 // Schemas supplies the schemas with which Route encodes payloads. Route never waits for one; it returns an error instead.

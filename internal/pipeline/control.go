@@ -63,7 +63,9 @@ func (s *supervisor) skip(ctx context.Context, cmd *command, c checkpoint.Checkp
 	if event.Behind != "" { // an unreadable log record: jump over it
 		recorder := s.checkpoints.recorder
 		recorder.Update(func(l *ledger.Ledger) { l.SkipLogEntry(event, cmd.reason) })
+		recorder.tally.jump(c.Position, event.Behind)
 		c.Position, c.Done, c.Refused, c.Ledger = event.Behind, checkpoint.Done{}, nil, recorder.encode()
+		c.Tally = recorder.tally.encode(c.Position, c.Ledger)
 		if err := s.saveDecision(ctx, c); err != nil {
 			return err
 		}

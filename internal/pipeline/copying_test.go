@@ -36,7 +36,8 @@ func TestCopiedBatchIsRecycledBeforeItSettles(t *testing.T) {
 		hooks := &Hooks{Delivered: func(_, topic string, n int) { delivered[topic] += n }, Latency: func(time.Duration) {}}
 		status := &statusBoard{}
 		p = &publisher{
-			sink: newSinkHandle(out, false), lease: heldLease{}, status: status, partial: &partialTx{}, recycler: &recycler{},
+			tally: &tallyKeeper{},
+			sink:  newSinkHandle(out, false), lease: heldLease{}, status: status, partial: &partialTx{}, recycler: &recycler{},
 			tracker: newTracker(limits{events: 10, bytes: 1000, unsaved: 10}, cursor{pos: "p0"}), counter: &deliveryCounter{hooks: hooks, status: status},
 		}
 		p.bind(t.Context())

@@ -11,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -28,6 +29,8 @@ const (
 // It is safe for concurrent use, but only the supervisor between sessions and the reader during one may call Seal.
 type ledgerRecorder struct {
 	source   sourceCapabilities
+	tables   Tables // may be nil
+	tally    *tallyKeeper
 	store    checkpoint.Store
 	mappings func() map[string]ledger.Mapping // may be nil
 	log      *zap.Logger
@@ -38,6 +41,9 @@ type ledgerRecorder struct {
 	stale   bool                // the ledger has changed since it was encoded
 	unsaved []source.TableStart // the source reports a start only once
 	starts  int                 // number of starts ever taken
+
+	unsealedGaps bool      // of the ledger that text encodes
+	nextCensus   time.Time // no gap is narrowed before this
 
 	// The last attempt to seal.
 	sealedAt time.Time
@@ -53,6 +59,8 @@ func (r *ledgerRecorder) reset() {
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
 	r.ledger, r.text, r.stale, r.unsaved = &ledger.Ledger{}, "", false, nil
+	r.unsealedGaps = false
+	r.tally.reset("", tally.Tally{})
 }
 
 // load replaces the ledger with that of a checkpoint. Unsaved skips are forgotten, because their events are read again.
@@ -67,6 +75,7 @@ func (r *ledgerRecorder) load(text string, own bool) {
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
 	r.ledger, r.text, r.stale = l, text, len(r.unsaved) > 0
+	r.unsealedGaps = l.UnsealedGaps()
 	for _, start := range r.unsaved {
 		recorded := l.Table(start.Table).Recorded
 		l.Start(start)
@@ -92,9 +101,15 @@ func (r *ledgerRecorder) encodeLocked() string {
 		if r.mappings != nil {
 			r.ledger.FillMappings(r.mappings())
 		}
-		r.text, r.stale = r.ledger.EncodeFor(r.store), false
+		r.refreshLocked()
 	}
 	return r.text
+}
+
+// refreshLocked encodes the ledger, which may widen a set.
+func (r *ledgerRecorder) refreshLocked() {
+	r.text, r.stale = r.ledger.EncodeFor(r.store), false
+	r.unsealedGaps = r.ledger.UnsealedGaps()
 }
 
 func (r *ledgerRecorder) takeStartsLocked() {
@@ -103,6 +118,9 @@ func (r *ledgerRecorder) takeStartsLocked() {
 	}
 	for _, start := range r.source.starts.Starts() {
 		r.ledger.Start(start)
+		if !start.LeftOut.Empty() {
+			r.tally.updateLeftOut(start.Table, func(l *tally.LeftOut) { l.Add(start.LeftOut) })
+		}
 		r.unsaved, r.starts, r.stale = append(r.unsaved, start), r.starts+1, true
 	}
 }
@@ -131,6 +149,9 @@ func (r *ledgerRecorder) Update(change func(*ledger.Ledger)) {
 	change(r.ledger)
 	r.stale = true
 }
+
+// Forget implements parking.Recorder.
+func (r *ledgerRecorder) Forget() { r.tally.forget() }
 
 // adopt starts the record of each table that has none and whose rows at accounts for. Any other table is still being
 // added, or its snapshot is unfinished.
@@ -188,7 +209,7 @@ func (r *ledgerRecorder) Seal(ctx context.Context) {
 	}
 	if err == nil {
 		r.ledger.Seal(current)
-		r.text, r.stale = r.ledger.EncodeFor(r.store), false // may widen a set again
+		r.refreshLocked()
 	}
 	r.sealedAt, r.unsealed = time.Now(), r.ledger.Unsealed()
 	configured := slices.DeleteFunc(slices.Clone(r.unsealed), func(name string) bool {

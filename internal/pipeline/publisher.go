@@ -25,6 +25,7 @@ type publisher struct {
 	counter    *deliveryCounter
 	status     *statusBoard
 	partial    *partialTx
+	tally      *tallyKeeper
 	eventBytes func(size int) // may be nil
 	recycler   *recycler      // nil if the sink may keep messages after acknowledging them
 
@@ -54,6 +55,7 @@ func (p *publisher) bind(ctx context.Context) {
 // publish waits for buffer space and sends b. It does not wait for the acknowledgement.
 func (p *publisher) publish(ctx context.Context, b *batch) error {
 	rows, messages := b.Rows, b.messages
+	p.tally.pass(rows, b.Position)
 	if len(rows) == 0 {
 		if b.Position == "" {
 			return nil

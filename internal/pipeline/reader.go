@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -22,8 +23,10 @@ type reader struct {
 	commands   *commandQueue
 	status     *statusBoard
 	schemas    *schemaWaiter
+	recorder   *ledgerRecorder
 
 	unfinished *batch // what remains of a batch that needed a schema
+	caughtUp   bool   // nothing was waiting in the log when the stream was last asked
 }
 
 // run forwards batches until ctx ends or an error occurs. Calls to the sink use the publishing
@@ -95,7 +98,7 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 		r.unfinished = nil
 		return *b, nil
 	}
-	received, err := r.stream.Next(next)
+	received, err := r.receive(ctx, next)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return batch{}, context.Cause(ctx)
@@ -105,13 +108,50 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 	r.status.batchReceived()
 	r.schemas.rowsRead()
 	b := batch{Batch: received}
-	if err = r.partial.skipDelivered(&b); err == nil && r.filter != nil {
+	if err := r.partial.skipDelivered(&b); err != nil {
+		return b, err
+	}
+	r.countDelivered(received.Rows[:b.removed])
+	if r.filter != nil {
 		b.filter(r.filter)
 	}
 	if r.publisher.recycler != nil && len(b.Rows) > 0 {
 		r.publisher.recycler.adopt(&b)
 	}
-	return b, err
+	return b, nil
+}
+
+// receive returns the stream's next batch. If a gap needs narrowing, it does that first, or once the stream has caught up.
+func (r *reader) receive(ctx, next context.Context) (source.Batch, error) {
+	for {
+		due, needed := r.recorder.censusDue()
+		if !needed {
+			b, err := r.stream.Next(next)
+			r.caughtUp = b.CaughtUp
+			return b, err
+		}
+		if r.caughtUp && !time.Now().Before(due) {
+			r.recorder.narrowGaps(ctx)
+			r.publisher.tracker.markDirty()
+		}
+		limited, cancel := context.WithTimeout(next, max(time.Until(due), quietTime))
+		b, err := r.stream.Next(limited)
+		quiet := errors.Is(err, context.DeadlineExceeded) && limited.Err() != nil && next.Err() == nil
+		cancel()
+		r.caughtUp = b.CaughtUp || quiet
+		if !quiet {
+			return b, err
+		}
+	}
+}
+
+// countDelivered adds rows that an earlier session delivered to the tally, which ends before their transaction.
+func (r *reader) countDelivered(rows []source.Row) {
+	for i := range rows {
+		if r.filter == nil || r.filter(&rows[i]) {
+			r.publisher.tally.pass(rows[i:i+1], "")
+		}
+	}
 }
 
 // runOperations runs the queued releases and drops. If the session fails, the rest stay queued.

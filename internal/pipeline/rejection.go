@@ -44,6 +44,7 @@ func (h *rejectionHandler) handle(ctx context.Context, b *batch, ex *exception) 
 		return err
 	}
 	ex.row, ex.pos = &b.Rows[i], b.positionAfter(i+1)
+	h.publisher.tally.pass(b.Rows[i:i+1], ex.pos)
 	if i < len(b.messages) {
 		ex.message, ex.known = &b.messages[i], &b.messages[i]
 	}

@@ -66,7 +66,7 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 	tracker.delivered = cfg.feed.sessionStarted(s.lease, s.checkpoints.last)
 	counter := &deliveryCounter{hooks: &cfg.Hooks, status: s.status, exactlyOnce: exactlyOnce}
 	partial := &partialTx{delivered: start.partial, route: cfg.routeUnencoded(), exactlyOnce: exactlyOnce}
-	publisher := &publisher{sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
+	publisher := &publisher{tally: s.checkpoints.recorder.tally, sink: s.sink, lease: s.lease, tracker: tracker, counter: counter, status: s.status, partial: partial, eventBytes: cfg.Hooks.EventBytes}
 	if cfg.RecycleBatches {
 		publisher.recycler = &recycler{}
 	}
@@ -75,7 +75,7 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
 		reader: &reader{
 			stream: stream.Stream, filter: cfg.Filter, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
-			schemas: newSchemaWaiter(cfg, s.status),
+			schemas: newSchemaWaiter(cfg, s.status), recorder: s.checkpoints.recorder,
 			rejections: &rejectionHandler{
 				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked,
 				history: s.rejections, skipped: &s.checkpoints.skipped, recorder: s.checkpoints.recorder, previousStop: s.stoppedAt,

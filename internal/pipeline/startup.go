@@ -54,13 +54,16 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 // not. It runs after the stream is open, so that an instance with an unusable position neither scans tables nor saves.
 func (s *supervisor) updateLedger(ctx context.Context) error {
 	k := s.checkpoints
+	k.recorder.tally.resume(k.settled.pos)
 	if s.cfg.AdoptTables {
 		k.recorder.adopt(ctx, k.settled.pos)
 	}
 	k.recorder.remap(len(k.parked.Entries()) > 0)
+	k.recorder.narrowGaps(ctx)
 	k.recorder.Seal(ctx)
-	switch {
-	case k.recorder.encode() == k.last.Ledger:
+	k.recorder.findWitnesses(ctx)
+	switch c := k.current(); {
+	case c.Ledger == k.last.Ledger && c.Tally == k.last.Tally:
 		return nil
 	case s.cfg.Transactions != nil:
 		return s.saveDecision(ctx, k.current())
@@ -282,6 +285,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		}
 		return fmt.Errorf("first start: %w", err)
 	}
+	s.checkpoints.recorder.tally.begin(pos)
 	if err := s.checkpoints.savePosition(ctx, s.lease, pos); err != nil {
 		return err
 	}

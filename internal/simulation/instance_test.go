@@ -41,8 +41,9 @@ func (p *process) engineConfig(store checkpoint.Store) pipeline.Config {
 	w := p.w
 	c := pipeline.Config{
 		Name: connectorName, Source: p.newSource(), Store: store, OpenSink: p.openSink, Route: w.newRouter().Route,
-		Mappings: func() map[string]ledger.Mapping { return map[string]ledger.Mapping{outbox.String(): {RowID: "id"}} },
-		Start:    w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
+		Mappings:     func() map[string]ledger.Mapping { return map[string]ledger.Mapping{outbox.String(): {RowID: "id"}} },
+		TallyColumns: tallyColumns,
+		Start:        w.Start, OnReject: w.OnReject, HoldOnStop: w.Hold, DeadLetters: p.newDeadLetters(), MaxParkedEntries: w.config.ParkMax,
 		BufferEvents: w.BufferEvents, BufferBytes: w.config.BufferBytes, CheckpointInterval: w.SaveInterval, CheckpointMaxEvents: w.MaxUnsaved,
 		DrainTimeout: w.config.DrainTimeout, Log: zap.New(logCore{zapcore.WarnLevel, p}),
 	}

@@ -9,12 +9,17 @@ import (
 
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/simulation/history"
 	"github.com/outboxd/outboxd/source"
 )
 
 func idColumns(*source.Table) (id, created string, err error) { return "id", "", nil }
+
+func tallyColumns(*source.Table) tally.Columns {
+	return tally.Columns{ID: "id", Content: []string{"aggregate_id", "payload"}}
+}
 
 // purgeConnector corresponds to purge.NewConnector.
 func (p *process) purgeConnector(c proof.Config) purge.Connector {

@@ -14,13 +14,14 @@ import (
 	"github.com/outboxd/outboxd/internal/app"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/internal/simulation/history"
 	"github.com/outboxd/outboxd/source"
 )
 
 // recoverer is `outboxd recover`. It takes the steps of recovery.Run, which needs real connections, and replaces the
-// comparison of package verify with a set difference. Selecting and publishing the rows is the real code.
+// comparison of package compare with a set difference. Selecting and publishing the rows is the real code.
 type recoverer struct {
 	*process
 	db    *modelSource
@@ -28,9 +29,12 @@ type recoverer struct {
 	lease source.Lease
 
 	stored   checkpoint.Checkpoint
+	intent   recovery.Intent
 	selector *recovery.Selector
 	plan     *recovery.Plan
 	lastTx   string
+
+	anyUnverified bool // some row without a record is older than the ledger
 }
 
 func (w *world) recoverCommand() {
@@ -65,9 +69,16 @@ func (r *recoverer) run(ctx context.Context) (err error) {
 			r.plan.Close()
 		}
 	}()
-	if err = r.compare(ctx, intent, false); err == nil && r.selector.Counts.Unrecorded > 0 { // the operator adds --all-missing
+	// It first pretends that the records before the lost position have expired, which leaves only the tally to go by.
+	err = r.compare(ctx, intent, recovery.Choices{}, true)
+	if err == nil && r.selector.Counts.Doubtful() > 0 {
 		r.plan.Close()
-		err = r.compare(ctx, intent, true)
+		err = r.compare(ctx, intent, recovery.Choices{}, false)
+	}
+	// The operator publishes doubtful rows that are older than the ledger. The others are parked or skipped.
+	if err == nil && r.selector.Counts.Doubtful() > 0 && r.anyUnverified {
+		r.plan.Close()
+		err = r.compare(ctx, intent, recovery.Choices{AllMissing: true}, false)
 	}
 	if err != nil {
 		return err
@@ -91,32 +102,42 @@ func (r *recoverer) diagnose(ctx context.Context) (intent recovery.Intent, neede
 }
 
 // compare decides about each row of the table and of the readable log.
-func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, allMissing bool) error {
+func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, choices recovery.Choices, expire bool) error {
 	restart, err := r.db.PlanRestart(ctx, cmp.Or(intent.Start, intent.Lost), true)
 	if err != nil {
 		return err
 	}
 	intent.Start, intent.Complete = restart.From, restart.Complete && (intent.Complete || r.stored.Position.Kind() != source.RecoveryKind)
-	rules := recovery.Rules{AllMissing: allMissing, Intent: intent, Parked: recovery.RowIDs{}}
+	rules := recovery.Rules{Choices: choices, Complete: intent.Complete}
 	if rules.Ledger, err = ledger.Parse(r.stored.Ledger); err != nil {
 		return err
 	}
 	if event := r.stored.Refused; event != nil && event.Skip {
 		rules.Ledger.Skip(event.Table, []byte(event.ID))
 	}
-	rows, err := r.listRows(ctx, restart.From)
-	if err != nil {
-		return err
-	}
-	var delivered map[string]bool
-	if err := r.call(ctx, opFetch, func() error { delivered = maps.Clone(r.w.kafka.delivered); return nil }); err != nil {
-		return err
-	}
 	letters := r.newDeadLetters()
 	if r.stored.Parked, err = letters.Extend(ctx, r.stored.Parked); err != nil {
 		return err
 	}
-	if _, err := letters.ParkedEvents(ctx, r.stored.Parked, rules.Parked.Add); err != nil {
+	if rules.Proof, err = proof.WithoutLog(ctx, r.stored, rules.Ledger, letters, proof.Lost); err != nil {
+		return err
+	}
+	rules.Audit = proof.NewAudit(rules.Proof, tallyColumns)
+	rows, err := r.listRows(ctx, restart.From, rules.Audit)
+	if err != nil {
+		return err
+	}
+	var delivered map[string]bool
+	absent := proof.Absent
+	err = r.call(ctx, opFetch, func() error {
+		delivered = maps.Clone(r.w.kafka.delivered)
+		if lost, err := parsePosition(r.stored.Position); expire && err == nil && lost.snapshot == nil {
+			maps.DeleteFunc(delivered, func(id string, _ bool) bool { return r.w.db.row([]byte(id)).lsn <= lost.lsn })
+			absent = proof.MayBeGone
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 
@@ -131,19 +152,23 @@ func (r *recoverer) compare(ctx context.Context, intent recovery.Intent, allMiss
 	}
 	for _, row := range rows {
 		if !delivered[string(row.ID)] {
-			_, absentErr := r.selector.Absent(compare.Absence{Origin: row, Kind: compare.Missing, Earliest: row.Created, Latest: row.Created})
+			r.anyUnverified = r.anyUnverified || rules.Ledger.Lookup(row.Table, row.ID, row.Created).Kind == ledger.Unverified
+			_, absentErr := r.selector.Absent(compare.Absence{Origin: row, Record: absent, At: row.Created})
 			err = errors.Join(err, absentErr)
 		}
 	}
-	r.selector.Intent.Complete = intent.Complete && !allMissing
+	r.intent = intent
+	r.intent.Complete = intent.Complete && !choices.AllMissing
 	return errors.Join(err, r.plan.Seal())
 }
 
 // listRows returns the rows of the table and of the log after from. A row that is in both counts as a row of the log.
-func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []compare.Origin, err error) {
+func (r *recoverer) listRows(ctx context.Context, from source.Position, audit *proof.Audit) (all []compare.Origin, err error) {
 	err = r.db.List(ctx, source.Listing{}, func(rows []source.Listed) error {
 		for _, row := range rows {
-			all = append(all, compare.Origin{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made, Rank: row.Rank})
+			o := compare.Origin{Row: proof.Row{Table: outbox.String(), ID: row.Values[0].Data, Created: row.Made}, Rank: row.Rank}
+			audit.AddRow(&o.Row, &row.Row)
+			all = append(all, o)
 		}
 		return nil
 	})
@@ -158,7 +183,8 @@ func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []c
 		for i, row := range rows {
 			id := row.Values[0].Data
 			all = slices.DeleteFunc(all, func(o compare.Origin) bool { return slices.Equal(o.ID, id) })
-			all, r.lastTx = append(all, compare.Origin{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Rank: int64(i), InLog: true}), row.Tx.ID
+			logged := proof.Row{Table: outbox.String(), ID: id, Created: row.Tx.CommitAt, Mark: audit.Mark(&row)}
+			all, r.lastTx = append(all, compare.Origin{Row: logged, Rank: int64(i), InLog: true}), row.Tx.ID
 		}
 		return nil
 	})
@@ -167,12 +193,13 @@ func (r *recoverer) listRows(ctx context.Context, from source.Position) (all []c
 
 // execute saves the intent, replaces the slot if necessary, and publishes the gap.
 func (r *recoverer) execute(ctx context.Context) (err error) {
-	intent, counts, c := r.selector.Intent, r.selector.Counts, r.stored
+	intent, counts, c := r.intent, r.selector.Counts, r.stored
 	r.w.locked(func() {
 		r.w.record(history.Event{Kind: history.Recovery, Process: r.name, Detail: lazyText(func() string { return fmt.Sprintf("%+v", counts) })})
 	})
-	r.selector.Record("")
+	read := r.selector.Record("")
 	c.Done, c.Refused, c.Ledger = checkpoint.Done{}, nil, r.selector.Ledger.Encode()
+	c.Tally = read.Encode(c.Ledger)
 	save := func() error {
 		if !r.lease.Valid() {
 			return recovery.Interrupted(errors.New("the lease was lost"))

@@ -23,6 +23,7 @@ func TestLoggedStatementCanBeSkipped(t *testing.T) {
 			}
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
+				harness.Exclusive(t, v.service) // the statement puts every outbox of the server in doubt
 				f := newFixture(t, v).withTopics()
 				f.enableCommands()
 				p := f.startActive()
@@ -60,6 +61,12 @@ func TestLoggedStatementCanBeSkipped(t *testing.T) {
 // insertAsStatement inserts an event with binlog_format=STATEMENT.
 func (f *fixture) insertAsStatement() {
 	f.t.Helper()
+	f.execAsStatement("INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.types[0] + "', 'text', 'made', '{\"seq\": 1}')")
+}
+
+// execAsStatement runs a statement with binlog_format=STATEMENT.
+func (f *fixture) execAsStatement(text string) {
+	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), harness.Patience)
 	defer cancel()
 	c, err := f.db.SQL().Conn(ctx)
@@ -69,7 +76,7 @@ func (f *fixture) insertAsStatement() {
 	defer c.Close()
 	for _, statement := range []string{
 		"SET SESSION binlog_format = 'STATEMENT'",
-		"INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('" + f.types[0] + "', 'text', 'made', '{\"seq\": 1}')",
+		text,
 		"SET SESSION binlog_format = 'ROW'",
 	} {
 		if _, err := c.ExecContext(ctx, statement); err != nil {
@@ -81,6 +88,7 @@ func (f *fixture) insertAsStatement() {
 // A position after the statement would also skip the rest of an interrupted snapshot.
 func TestLoggedStatementInSnapshotRequiresRecovery(t *testing.T) {
 	t.Parallel()
+	harness.Exclusive(t, "mariadb")
 	f := newFixture(t, on("mariadb")).smallWindow()
 	f.startAndStallInSnapshot(4000, "OUTBOXD_START=snapshot").Kill()
 	f.insertAsStatement()

@@ -206,7 +206,7 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 		f.exec("DELETE FROM outbox WHERE id <= 10")
 		f.commit(20)
 		f.losePosition()
-		f.requireRecoverRefuses(2, "decision_needed", "have no row", "--since", "--accept-gap")
+		f.requireRecoverRefuses(2, "decision_needed", "have no row", "--accept-gap")
 		f.recoverJSON(0, map[string]int{"fromTable": 20}, "--accept-gap", "old rows only")
 
 		// Retention has removed the records of delivered rows.
@@ -215,8 +215,7 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 		harness.DeleteRecords(t, f.topics...)
 		f.commit(25)
 		f.losePosition()
-		f.requireRecoverRefuses(2, "decision_needed", "retention")
-		f.recoverJSON(0, map[string]int{"fromTable": 25, "beforeSince": expired}, "--since", "1d")
+		f.recoverJSON(0, map[string]int{"fromTable": 25, "delivered": expired})
 		if n := len(harness.Records(t, f.topics...)); n != 25 {
 			t.Errorf("%d records, want the 25 of the gap", n)
 		}
@@ -226,8 +225,8 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 		f.run(0, "checkpoint", "delete", "--yes")
 		f.commit(5)
 		f.losePosition()
-		requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "decision_needed", "OUTBOXD_NAME")
-		f.recoverJSON(0, map[string]int{"fromTable": 5}, "--since", "1d")
+		requireExit(t, f.runProcess(2, "recover", "--yes"), 2, "decision_needed", "OUTBOXD_NAME", "retention", "--all-missing")
+		f.recoverJSON(0, map[string]int{"fromTable": 5, "beforeSince": expired}, "--since", "1d")
 		f.startActive("OUTBOXD_START=resume").Stop(t)
 	})
 }
@@ -325,6 +324,7 @@ func (f *fixture) forgetLedger() {
 	}
 	delete(fields, "ledger")
 	delete(fields, "ledger_checksum")
+	delete(fields, "tally")
 	if err == nil {
 		data, _ = json.Marshal(fields)
 		err = os.WriteFile(path, data, 0o600)

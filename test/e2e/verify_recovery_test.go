@@ -4,12 +4,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// verify fails at every stage of a lost position, from the loss to the reset.
+// verify fails at every stage of a lost position, until an operator gives the events up.
 func TestVerifyFailsAfterLostPosition(t *testing.T) {
 	eachExclusive(t, allDatabases(0), func(t *testing.T, v variant) {
 		v.shape = harness.Plain
@@ -19,7 +18,6 @@ func TestVerifyFailsAfterLostPosition(t *testing.T) {
 		f.waitDelivered()
 		p.Stop(t)
 		f.commit(500)
-		committed := time.Now()
 		f.losePosition()
 		f.verify(1).requireCounts(t, "position lost", map[string]int{"missing": 500})
 		// No row is left to compare, as when the application deletes its rows.
@@ -34,10 +32,9 @@ func TestVerifyFailsAfterLostPosition(t *testing.T) {
 		f.run(0, "checkpoint", "delete", "--yes")
 		f.verify(1).requireCounts(t, "checkpoint deleted", map[string]int{"undecided": 500})
 
-		harness.Eventually(t, "the rows are older than the precision of created_at", func() bool { return time.Since(committed) > time.Second })
+		// Starting over with "now" is a decision to leave the rows out, which the verdict says.
 		f.startActive("OUTBOXD_START=now").Stop(t)
-		f.exec("CREATE TABLE unrelated (id INT PRIMARY KEY)") // the log moves past the checkpoint
-		f.verify(1).requireCounts(t, "reset", map[string]int{"undecided": 500})
+		f.requireVerdict(0, "Verified: 20 events delivered, and none is missing or pending; 500 skipped or left out on purpose", "verify", "--wait")
 	})
 }
 

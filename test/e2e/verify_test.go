@@ -163,7 +163,7 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 			})
 			f.verify(0, "--from-id", id(last), "--to-id", id(last), "--allow-repeats")
 
-			// An aborted record leaves the event missing, but a dead letter accounts for it.
+			// An aborted record leaves the event missing.
 			lost := func(r *kgo.Record) { r.Headers[0].Value = []byte("1000000") }
 			tx := republish(t, absent, lost, kgo.TransactionalID(harness.Unique("tx-")))
 			open := f.verify(1)
@@ -174,40 +174,19 @@ func TestVerifyFindsEveryDiscrepancy(t *testing.T) {
 				t.Fatal(err)
 			}
 			caughtUp().requireCounts(t, "rolled back", counts)
-			parked := harness.Unique("dead-letter-")
-			harness.CreateTopics(t, 1, parked)
-			republish(t, absent, func(r *kgo.Record) {
-				r.Headers = []kgo.RecordHeader{{Key: "outboxd-dl-id", Value: []byte("1000000")}, {Key: "outboxd-dl-topic", Value: []byte(r.Topic)}}
-				r.Topic, r.Partition, r.Value = parked, 0, nil // a tombstone can be parked too
-			})
-			counts["missing"], counts["parked"] = 0, 1
-			caughtUp("--dead-letter", parked).requireCounts(t, "parked", counts)
 
-			// Deleted records count as missing while they are younger than the retention, and as expired after that.
+			// The connector has read the rows whose records are deleted.
 			deleted := deleteOlderHalf(t, first.Topic)
-			if result := caughtUp("--dead-letter", parked); result.Report.Counts["expired"] > 0 || result.Report.Counts["missing"] < deleted/2 {
-				t.Errorf("%d records were deleted before their retention, want them reported as missing: %+v", deleted, result.Report)
+			if found := caughtUp().Report.Counts; found["expired"] < deleted/2 || found["missing"] != 1 {
+				t.Errorf("after %d records were deleted: %v", deleted, found)
 			}
 			p.Stop(t)
-			harness.SetTopicConfig(t, first.Topic, "retention.ms", "1")
-			c := f.command()
-			c.Args = []string{"verify", "--json", "--dead-letter", parked}
-			var after *harness.Process
-			harness.Eventually(t, "verify reads to the end", func() bool { // fails if Kafka deletes segments during the read
-				after = harness.Start(t, c)
-				after.Wait(t) // exits with 0 or 1, because some planted records have expired too
-				return after.Stdout() != ""
-			})
-			if result := f.parseVerifyOutput(after.Stdout()); result.Report.Counts["expired"] < deleted/2 || result.Report.Counts["missing"] > 0 {
-				t.Errorf("after %d records expired: %+v", deleted, result.Report)
-			}
 		})
 	}
 }
 
-// Without a timestamp column or ordered IDs, a row's age is unknown. verify reports such rows as undecided instead of
-// guessing.
-func TestVerifyIsUndecidedWithoutTimestamps(t *testing.T) {
+// Without a timestamp column or ordered IDs, a row's age is unknown. The log and the checkpoint decide all the same.
+func TestVerifyDecidesWithoutTimestamps(t *testing.T) {
 	t.Parallel()
 	for _, v := range []variant{{"postgres", inTopic, harness.Debezium}, {"mysql", inTopic, harness.Binary}} {
 		t.Run(v.service, func(t *testing.T) {
@@ -224,10 +203,7 @@ func TestVerifyIsUndecidedWithoutTimestamps(t *testing.T) {
 			p.Stop(t)
 
 			f.commit(50)
-			f.verify(1).requireCounts(t, "connector stopped", map[string]int{"undecided": 50})
-			if text := f.run(1, "verify"); !strings.Contains(text, "this row's age is unknown") {
-				t.Errorf("verify does not explain the undecided events: %s", text)
-			}
+			f.verify(0).requireCounts(t, "connector stopped", map[string]int{"pending": 50})
 			p = f.startActive()
 			f.waitDelivered()
 			if result := f.verify(0); result.Report.Matched != 150 {
@@ -236,7 +212,9 @@ func TestVerifyIsUndecidedWithoutTimestamps(t *testing.T) {
 			p.Stop(t)
 
 			deleted := deleteOlderHalf(t, f.topics[0])
-			f.verify(1).requireCounts(t, "oldest records deleted", map[string]int{"undecided": deleted})
+			f.verify(0, "--wait").requireCounts(t, "oldest records deleted", map[string]int{"expired": deleted})
+			f.run(0, "checkpoint", "delete", "--yes")
+			f.verify(1).requireCounts(t, "no checkpoint", map[string]int{"undecided": deleted})
 		})
 	}
 }

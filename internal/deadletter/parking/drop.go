@@ -41,6 +41,7 @@ func (p *Parker) recordDrop(ctx context.Context, e *Entry) error {
 	unidentified := err != nil || len(incomplete) > 0
 	if unidentified {
 		p.cfg.Logger.Warn("cannot identify all dropped events, so the rows that exist now no longer count as delivered", zap.String("entry", e.ID), zap.Error(err))
+		p.cfg.Recorder.Forget()
 	}
 	p.cfg.Recorder.Update(func(l *ledger.Ledger) {
 		l.Merge(&dropped)

@@ -57,6 +57,8 @@ type Recorder interface {
 	Skip(table string, id []byte)
 	// Update calls change with the ledger.
 	Update(change func(*ledger.Ledger))
+	// Forget withdraws the evidence that the rows read so far were published. It must precede the gap that says why.
+	Forget()
 	// Seal tries to limit the exclusions whose rows are unknown to the rows that exist now. It may query the database.
 	Seal(ctx context.Context)
 }

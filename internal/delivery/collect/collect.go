@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -75,30 +76,16 @@ func (v *Collector) CheckIDLocation() error {
 	return v.formats[0].err
 }
 
-// AddRow adds the event that a row should have produced.
-func (v *Collector) AddRow(listed *source.Listed, cmp *compare.Comparison) error {
-	if !v.router.Selects(&listed.Row) {
-		return nil
-	}
-	e, rejection, err := v.EventOf(listed)
-	switch {
-	case err != nil:
-		return err
-	case rejection != "":
-		return cmp.AddRejected(e.Origin.Table, e.Origin.ID, rejection)
-	}
-	return cmp.AddEvent(&e)
-}
-
-// EventOf returns the event that a row should have produced. If the mapping rejects the row, it also returns the
-// reason, and the event has only the parts that are known.
-func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, rejection string, err error) {
+// EventOf returns the event that a row should have produced. If the mapping rejects the row, the event has only the
+// parts that are known.
+func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) {
+	var rejection string
 	v.messages, err = v.router.Route([]source.Row{listed.Row}, v.messages[:0])
 	var m *sink.Message
 	if refused, ok := errors.AsType[*sink.Refusal](err); ok {
 		m, rejection = cmp.Or(refused.Message, &sink.Message{ID: refused.ID}), refused.Reason
 	} else if err != nil {
-		return e, "", err
+		return e, err
 	} else {
 		m = &v.messages[0]
 	}
@@ -106,19 +93,20 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, rejection s
 		v.table, v.tableName = listed.Table, listed.Table.String()
 	}
 	e = compare.Event{ID: m.ID, Key: m.Key, Value: []byte{}, PartitionHash: -1, At: listed.Tx.CommitAt, Exact: listed.Exact, Tx: listed.Tx.ID,
-		Origin: compare.Origin{Table: v.tableName, ID: m.ID, Created: listed.Made, Rank: listed.Rank}}
+		Rejection: rejection, Origin: compare.Origin{Row: proof.Row{Table: v.tableName, ID: m.ID, Created: listed.Made}, Rank: listed.Rank}}
 	if !kafka.ValidTopicName(m.Topic) {
-		return e, cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic)), nil
+		e.Rejection = cmp.Or(rejection, fmt.Sprintf("%s: %.300q", kafka.ReasonBadTopic, m.Topic))
+		return e, nil
 	}
 	f := v.formatOf(listed.Table)
 	if f.err != nil {
-		return e, "", f.err
+		return e, f.err
 	}
 	if e.Topic = m.Topic; !slices.Contains(v.byTopic[m.Topic], f) {
 		v.byTopic[m.Topic] = append(v.byTopic[m.Topic], f)
 	}
 	if rejection != "" {
-		return e, rejection, nil
+		return e, nil
 	}
 	e.Value, e.PartitionHash, e.Timestamp = compare.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
 	e.NeedsSchema = f.needsSchema && m.Value != nil
@@ -128,10 +116,14 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, rejection s
 	if v.oldest.IsZero() || e.Timestamp.Before(v.oldest) {
 		v.oldest = e.Timestamp
 	}
+	e.ColumnTime = f.columnTime
+	if listed.Made.IsZero() { // a commit time may be that of an update
+		e.Timestamp = time.Time{}
+	}
 	if id := f.id.Extract(headerOf(m), m.Value); id != nil { // nil if --id names a location that only another relay uses
 		e.ID = id // as encoded in the record, where a binary id may be base64
 	}
-	return e, "", nil
+	return e, nil
 }
 
 // Topics returns the topics of the rows so far.
@@ -163,7 +155,7 @@ func (v *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, 
 	})
 }
 
-// addCleanup adds each topic's retention and cleanup policy, as far as its settings may be read.
+// addCleanup adds each topic's cleanup policy, as far as its settings may be read.
 func (v *Collector) addCleanup(ctx context.Context, extents []compare.Extent) {
 	topics := map[string]kafka.Topic{}
 	for i := range extents {
@@ -172,9 +164,6 @@ func (v *Collector) addCleanup(ctx context.Context, extents []compare.Extent) {
 		if !known {
 			t, _ = kafka.Inspect(ctx, components.Kafka(v.cfg), e.Topic) // an error leaves the settings unknown
 			topics[e.Topic] = t
-		}
-		if t.Retention > 0 && !t.Bounded {
-			e.RetainedSince = time.Now().Add(-t.Retention)
 		}
 		switch {
 		case t.Compacted:

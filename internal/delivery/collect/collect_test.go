@@ -8,6 +8,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/configtest"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 )
@@ -59,7 +60,11 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 					r.Headers = append(r.Headers, kafkaconn.Header{Name: h.Name, Value: h.Value})
 				}
 				records = append(records, r)
-				if err := v.AddRow(&source.Listed{Row: row}, cmp); err != nil {
+				e, err := v.EventOf(&source.Listed{Row: row})
+				if err == nil {
+					err = cmp.AddEvent(&e)
+				}
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -68,8 +73,7 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			cmp.SetProgress(compare.Progress{CaughtUp: true})
-			report, err := cmp.Compare()
+			report, err := cmp.Compare(nothingKnown{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -79,3 +83,8 @@ func TestVerifyMatchesEveryRecordFormat(t *testing.T) {
 		})
 	}
 }
+
+type nothingKnown struct{}
+
+func (nothingKnown) Found(proof.Row)                              {}
+func (nothingKnown) Absent(proof.Row, proof.Record) proof.Verdict { return proof.Verdict{} }

@@ -20,11 +20,13 @@ type recordFormat struct {
 	position    compare.ID // location of the log position
 	timeField   string     // field of the value that holds the commit time, which a table cannot supply
 	needsSchema bool       // the value is in the Schema Registry's wire format
+	columnTime  bool       // the record timestamp comes from a column
 	err         error      // set if the id cannot be located
 }
 
 func newRecordFormat(e config.Event, where string) *recordFormat {
 	f := &recordFormat{timeField: map[string]string{"envelope": "occurredAt", "cloudevents-json": "time"}[e.PayloadFormat], position: compare.Header("position"), needsSchema: e.UsesRegistry()}
+	f.columnTime = e.Columns.Timestamp != ""
 	for _, h := range e.Headers {
 		if h.Name == "position" {
 			f.position = compare.Header(h.Alias)

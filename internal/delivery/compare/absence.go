@@ -3,13 +3,55 @@ package compare
 import (
 	"slices"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
+
+// Judge supplies the status of the rows. A Comparison contributes only what Kafka shows.
+type Judge interface {
+	// Found is called for each row that has a record, before the first call of Absent.
+	Found(proof.Row)
+	// Absent returns the status of any other row.
+	Absent(proof.Row, proof.Record) proof.Verdict
+}
 
 // An absentEvent is an event that has no record.
 type absentEvent struct {
 	topic int64
 	id    []byte
 	expected
+	namesake namesake
+}
+
+// A namesake is a record that has an absent event's id, and belongs to no other event.
+type namesake struct {
+	exists, sameKey   bool
+	partition, offset int64
+}
+
+// addAbsent writes an event without a record to the file of its key. f is its namesake, or nil.
+func (c *Comparison) addAbsent(absent *spill, g *group, w *expected, f *observed) error {
+	var n namesake
+	if f != nil {
+		n = namesake{true, w.sameKey(*f), f.partition, f.offset}
+	}
+	e := c.newEntry(isEvent, c.names[g.topic], g.id)
+	w.write(e)
+	e.bool(n.exists)
+	e.bool(n.sameKey)
+	e.int(n.partition)
+	e.int(n.offset)
+	if len(w.key) == 0 {
+		return absent.add(g.id, e.b)
+	}
+	return absent.add(w.key, e.b)
+}
+
+// readAbsent decodes an entry of addAbsent, after its type.
+func readAbsent(r *entry) absentEvent {
+	a := absentEvent{topic: r.readInt(), id: r.readBytes(), expected: readExpected(r)}
+	a.namesake = namesake{r.readInt() == 1, r.readInt() == 1, r.readInt(), r.readInt()}
+	return a
 }
 
 // mayBeIn reports whether the event could belong to the given one of n partitions.
@@ -19,129 +61,131 @@ func (a *absentEvent) mayBeIn(partition int32, n int) bool {
 
 // reportUnmatched reports the unmatched events and records of one shard.
 func (c *Comparison) reportUnmatched(each entries) error {
-	byKey, err := readSuccessors(each)
+	replaced, err := readReplacedKeys(each)
 	if err != nil {
 		return err
 	}
-	return each(func(b []byte) error { return c.reportUnmatchedEntry(b, byKey) })
-}
-
-// reportUnmatchedEntry classifies and reports one unmatched event or record.
-func (c *Comparison) reportUnmatchedEntry(b []byte, byKey map[topicKey]successors) error {
-	r := entry{b}
-	kind := r.readInt()
-	if kind == isSuccessor {
+	return each(func(b []byte) error {
+		r := entry{b}
+		switch r.readInt() {
+		case isRecord:
+			return c.reportExtra(&r)
+		case isEvent:
+			a := readAbsent(&r)
+			return c.addFinding(c.explain(&a, replaced[topicKey{a.topic, string(a.key)}]))
+		}
 		return nil
+	})
+}
+
+func (c *Comparison) reportExtra(r *entry) error {
+	topic, id := r.readInt(), r.readBytes()
+	partition, offset, at := r.readInt(), r.readInt(), r.readInt()
+	kind := Extra
+	if c.opts.OtherRelay {
+		kind = c.classifyBySpan(Extra, recordSide, topic, partition, offset, at)
 	}
-	a := absentEvent{topic: r.readInt(), id: r.readBytes()}
-	topic := c.names[a.topic]
-	e := Finding{Kind: Missing, Topic: topic, ID: printable(a.id), Partition: -1, Offset: -1}
-	if kind == isRecord {
-		partition, offset, at := r.readInt(), r.readInt(), r.readInt()
-		e.Kind, e.Partition, e.Offset = Extra, int32(partition), offset
-		if c.opts.OtherRelay {
-			e.Kind = c.classifyBySpan(Extra, recordSide, a.topic, partition, offset, at)
-		}
-		return c.addFinding(e)
-	}
-	a.expected = readExpected(&r)
-	switch {
-	case c.opts.OtherRelay:
+	return c.addFinding(Finding{Kind: kind, Topic: c.names[topic], ID: printable(id), Partition: int32(partition), Offset: offset})
+}
+
+// explain returns the finding for an event without a record. replaced is as for recordOf.
+func (c *Comparison) explain(a *absentEvent, replaced bool) Finding {
+	f := Finding{Topic: c.names[a.topic], ID: printable(a.id), Partition: -1, Offset: -1}
+	if c.opts.OtherRelay {
 		p, _ := parsePosition(a.position)
-		e.Kind = c.classifyBySpan(Missing, eventSide, a.topic, a.partitionHash, int64(p.n[1]), a.at)
-	default:
-		e.Kind, e.Detail = c.explain(&a, byKey[topicKey{a.topic, string(a.key)}])
-		if (e.Kind == Missing || e.Kind == Undecided) && c.excluded != nil && c.excluded(c.originOf(&a.origin)) {
-			e.Kind, e.Detail = Skipped, ""
-		}
+		f.Kind = c.classifyBySpan(Missing, eventSide, a.topic, a.partitionHash, int64(p.n[1]), a.at)
+		return f
 	}
-	return c.addFinding(e)
-}
+	record, removal := c.recordOf(a, replaced)
+	v := c.judge.Absent(c.originOf(&a.origin).Row, record)
 
-// explain determines why an event has no record. It is Undecided if a harmless cause can be neither confirmed nor excluded.
-func (c *Comparison) explain(a *absentEvent, s successors) (Kind, string) {
-	expired, detail := c.expired(a)
-	compacted, doubt := c.compacted(a, s)
-	pending := c.pending(a)
-	if c.progress.afterCheckpoint(a) && (pending != no || c.progress.Lost) { // it was not delivered, so Kafka cannot have removed it
-		expired, compacted, detail = no, no, ""
-	}
+	// The namesake is taken for the row's own record only if the row was, or may have been, published.
+	published := v.Status == proof.Delivered || v.Status == proof.Unknown || v.Reason == proof.ReasonVanished
+	altered := a.namesake.exists && published && (a.namesake.sameKey || record == proof.Absent)
 	switch {
-	case compacted == yes:
-		return Compacted, ""
-	case expired == yes:
-		return Expired, ""
-	case pending == yes:
-		return Pending, ""
-	case compacted == unknown:
-		return Undecided, doubt
-	case pending == unknown:
-		return Undecided, c.progress.pendingOrLost(a)
-	case expired == unknown:
-		return Undecided, detail
-	case slices.Contains(c.report.MissingTopics, c.names[a.topic]):
-		return Missing, "the topic does not exist"
+	case a.rejection != "" && v.Status != proof.Missing && v.Status != proof.Unknown:
+		return Finding{Kind: Rejected, ID: printable(a.origin.id), Partition: -1, Offset: -1, Detail: "table " + c.names[a.table] + ": " + a.rejection}
+	case altered:
+		c.report.Matched++
+		f.Kind, f.Detail = Altered, difference(a.namesake.sameKey)
+		f.Partition, f.Offset = int32(a.namesake.partition), a.namesake.offset
+	case v.Status == proof.Delivered:
+		f.Kind = removal
+	default:
+		f.Kind, f.Detail = kinds[v.Status], v.Explain()
 	}
-	return Missing, detail
+	if f.Kind == Missing && slices.Contains(c.report.MissingTopics, f.Topic) {
+		f.Detail = "the topic does not exist"
+	}
+	c.report.note(f.Kind, v, a.at)
+	return f
 }
 
-// A tristate is a three-valued boolean.
-type tristate int
+var kinds = map[proof.Status]Kind{proof.Pending: Pending, proof.Parked: Parked, proof.Excluded: Skipped, proof.Missing: Missing, proof.Unknown: Undecided}
 
-const (
-	no tristate = iota
-	unknown
-	yes
-)
-
-func tristateOf(b bool) tristate {
-	if b {
-		return yes
+// note updates the fields from which the next command is chosen.
+func (r *Report) note(kind Kind, v proof.Verdict, micros int64) {
+	if v.Assumed {
+		r.Assumed++
 	}
-	return no
+	unverified := kind == Undecided && v.Reason == proof.ReasonUnverified
+	if unverified {
+		r.Unverified++
+	}
+	at := time.UnixMicro(micros).UTC()
+	if unverified && micros != 0 && at.After(r.NewestUnverified) {
+		r.NewestUnverified = at
+	}
+	if (kind == Missing || kind == Undecided) && (r.OldestAbsent.IsZero() || at.Before(r.OldestAbsent)) {
+		r.OldestAbsent = at // the epoch if the event has no time
+	}
 }
 
-// expired reports whether retention deleted the event's record, with a detail for the report.
-func (c *Comparison) expired(a *absentEvent) (found tristate, detail string) {
+// recordOf returns what Kafka shows about an event that has no record, and whether retention or compaction is the
+// likelier to have removed one. replaced means that its key has a record, or had a tombstone.
+func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, removal Kind) {
+	if a.rejection != "" {
+		return proof.NotSearched, Rejected
+	}
 	all := c.extents[c.names[a.topic]]
+	trimmed := slices.ContainsFunc(all, func(e extent) bool { return e.Start > 0 })
+	record, hidden := proof.Absent, false
 	for i := range all {
 		e := &all[i]
-		if e.Start == 0 || !a.mayBeIn(e.Partition, len(all)) {
+		if !a.mayBeIn(e.Partition, len(all)) {
 			continue
 		}
-		switch now, why := a.precedesLogStart(e, all); {
-		case now == yes:
-			return yes, ""
-		case now >= found && why != "":
-			found, detail = now, why
+		hidden = hidden || e.Open
+		if trimmed && !e.Partial {
+			record = max(record, a.againstLogStart(e))
 		}
-	}
-	return found, detail
-}
-
-// precedesLogStart reports whether the event precedes the oldest remaining record of partition e.
-func (a *absentEvent) precedesLogStart(e *extent, all []extent) (found tristate, detail string) {
-	left := e.retained
-	if !e.any { // use the other partitions to estimate how far back the topic goes
-		for i := range all {
-			left.add(all[i].retained)
-		}
-	}
-	older, stamp := unknown, time.UnixMicro(a.stamp)
-	if n, isNumber := numericID(a.id); a.stamp != 0 && left.any {
-		older = tristateOf(stamp.Before(left.oldest.Add(time.Millisecond))) // record timestamps are in milliseconds and shared by a transaction's rows
-	} else if a.stamp == 0 && isNumber && left.num {
-		older = tristateOf(n < left.smallest)
 	}
 	switch {
-	case older == no && e.any:
-		return no, ""
-	case a.stamp != 0 && !e.RetainedSince.IsZero() && !stamp.Before(e.RetainedSince):
-		return no, "its partition starts later, but the event is within the retention period: it was never published, unless records were deleted manually"
-	case older == yes, a.stamp != 0 && !e.RetainedSince.IsZero():
-		return yes, ""
-	case a.stamp == 0:
-		return unknown, "expired or lost: its partition starts later, and the row's age is unknown"
+	case a.namesake.sameKey:
+		return proof.Differs, Expired
+	case record == proof.MayBeGone:
+		return record, Expired
+	case replaced && a.mayBeCompacted(all):
+		return proof.MayBeGone, Compacted
+	case hidden:
+		return proof.Hidden, Expired
 	}
-	return unknown, "expired or lost: its partition is empty, and the topic's retention is unknown"
+	return record, Expired
+}
+
+// clockMargin exceeds the difference between any two time zones.
+const clockMargin = int64(27 * time.Hour / time.Microsecond)
+
+// againstLogStart compares an event with the beginning of a partition, in a topic from which records have been deleted.
+func (a *absentEvent) againstLogStart(e *extent) proof.Record {
+	follows := a.stamp != 0 && e.records > 0 && a.stamp > e.begins+int64(time.Millisecond/time.Microsecond)
+	switch {
+	case follows && !a.columnTime && a.stamp-clockMargin > e.begins:
+		return proof.Absent
+	case follows:
+		return proof.Overdue
+	case e.Start == 0: // the key may have had another partition, before the topic got more
+		return proof.Overdue
+	}
+	return proof.MayBeGone
 }

@@ -1,70 +1,79 @@
 package compare
 
 import (
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
 
-// Each case has two events of one key, written ten seconds apart.
-func TestAbsenceIsExplained(t *testing.T) {
-	t.Parallel()
-	caughtUp, compacted := Progress{CaughtUp: true}, Extent{Cleanup: Compacting, End: 2}
-	before, after := noon.Add(-time.Hour), noon.Add(time.Hour)
-	for _, tc := range []struct {
-		name, ids, present string
-		untimed, tombstone bool
-		extent             Extent
-		progress           Progress
-		want               Kind
-	}{
-		{name: "written after the save", ids: "12", progress: Progress{SavedAt: before}, want: Pending},
-		{name: "unread for longer than the retention", ids: "12", extent: Extent{Start: 5, RetainedSince: after}, progress: Progress{SavedAt: before}, want: Pending},
-		{name: "written before the save", ids: "12", progress: Progress{SavedAt: after}, want: Undecided},
-		{name: "a higher id is delivered", ids: "12", present: "2", untimed: true, progress: Progress{SavedAt: after}, want: Undecided},
-		{name: "in a backlog", ids: "12", progress: Progress{SavedAt: after, Backlog: true}, want: Pending},
-		{name: "position lost", ids: "ab", untimed: true, progress: Progress{Lost: true, Unusable: "lost"}, want: Missing},
-		{name: "position of another server", ids: "12", progress: Progress{Unusable: "foreign"}, want: Undecided},
-		{name: "no checkpoint", ids: "12", progress: Progress{Unknown: "none"}, want: Undecided},
+// recordSpy keeps what Kafka shows about the last absent row.
+type recordSpy struct{ record proof.Record }
 
-		{name: "superseded by id", ids: "12", present: "2", untimed: true, extent: compacted, want: Compacted},
-		{name: "superseded by time", ids: "ba", present: "a", extent: compacted, want: Compacted},
-		{name: "latest event of its key", ids: "12", present: "1", extent: compacted, progress: caughtUp, want: Missing},
-		{name: "every event of a key", ids: "12", extent: compacted, progress: caughtUp, want: Missing},
-		{name: "nothing was compacted yet", ids: "12", present: "2", extent: Extent{Cleanup: Compacting, End: 1}, progress: caughtUp, want: Missing},
-		{name: "not a compacted topic", ids: "12", present: "2", extent: Extent{End: 2}, progress: caughtUp, want: Missing},
-		{name: "unknown policy", ids: "12", present: "2", extent: Extent{Cleanup: CleanupUnknown, End: 2}, progress: caughtUp, want: Undecided},
-		{name: "unknown order", ids: "ab", present: "b", untimed: true, extent: compacted, progress: caughtUp, want: Undecided},
-		{name: "removed with its tombstone", ids: "12", tombstone: true, extent: compacted, progress: caughtUp, want: Compacted},
-		{name: "tombstone of a key whose older records were not read", ids: "12", tombstone: true, extent: Extent{Cleanup: Compacting, End: 2, Partial: true}, progress: caughtUp, want: Undecided},
-		{name: "lost tombstone", ids: "12", present: "1", tombstone: true, extent: compacted, progress: caughtUp, want: Missing},
+func (*recordSpy) Found(proof.Row) {}
+
+func (s *recordSpy) Absent(_ proof.Row, r proof.Record) proof.Verdict {
+	s.record = r
+	return proof.Verdict{}
+}
+
+// Each case has an event without a record. Partition 0 is the event's, and may have another record from noon.
+func TestWhatKafkaShowsAboutAnAbsentEvent(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	trimmed, compacted := []Extent{{Start: 5, End: 6}}, []Extent{{Cleanup: Compacting, End: 2}}
+	for _, tc := range []struct {
+		name                  string
+		extents               []Extent
+		age                   time.Duration // after noon; 0: unknown
+		columnTime, tombstone bool
+		recordID, recordKey   string
+		want                  proof.Record
+	}{
+		{name: "no topic", want: proof.Absent},
+		{name: "nothing was deleted", extents: []Extent{{}}, want: proof.Absent},
+		{name: "empty partition", extents: trimmed, age: 3 * day, want: proof.MayBeGone},
+		{name: "older than the first record", extents: trimmed, age: -time.Hour, recordID: "2", want: proof.MayBeGone},
+		{name: "of unknown age", extents: trimmed, recordID: "2", want: proof.MayBeGone},
+		{name: "younger, unless its time zone is wrong", extents: trimmed, age: 9 * time.Hour, recordID: "2", want: proof.Overdue},
+		{name: "younger in every time zone", extents: trimmed, age: 3 * day, recordID: "2", want: proof.Absent},
+		{name: "younger by a timestamp column", extents: trimmed, age: 3 * day, columnTime: true, recordID: "2", want: proof.Overdue},
+		{name: "a partition that may be new", extents: []Extent{{}, {Partition: 1, Start: 5}}, want: proof.Overdue},
+		{name: "open transaction", extents: []Extent{{Open: true}}, want: proof.Hidden},
+		{name: "its key has a record", extents: compacted, recordID: "2", recordKey: "k", want: proof.MayBeGone},
+		{name: "its key has none", extents: compacted, recordID: "2", want: proof.Absent},
+		{name: "it is a tombstone", extents: compacted, tombstone: true, want: proof.MayBeGone},
+		{name: "nothing was compacted yet", extents: []Extent{{Cleanup: Compacting, End: 1}}, recordID: "2", recordKey: "k", want: proof.Absent},
+		{name: "not a compacted topic", extents: []Extent{{End: 2}}, recordID: "2", recordKey: "k", want: proof.Absent},
+		{name: "unknown policy", extents: []Extent{{Cleanup: CleanupUnknown, End: 2}}, recordID: "2", recordKey: "k", want: proof.MayBeGone},
+		{name: "same id and key", extents: []Extent{{End: 1}}, recordID: "1", recordKey: "k", want: proof.Differs},
+		{name: "same id, other key", extents: []Extent{{End: 1}}, recordID: "1", want: proof.Absent},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			c, err := New(Options{Dir: t.TempDir()})
 			must(t, err)
 			defer c.Close()
-			tc.extent.Topic = "t"
-			c.SetExtents([]Extent{tc.extent}, nil)
-			c.SetProgress(tc.progress)
-			for i, id := range strings.Split(tc.ids, "") {
-				e := Event{Topic: "t", ID: []byte(id), Key: []byte("k"), Value: []byte("v")}
-				if !tc.untimed {
-					e.At = noon.Add(time.Duration(i) * 10 * time.Second)
-					e.Timestamp = e.At
-				}
-				if tc.tombstone && i == 1 {
-					e.Value = nil
-				}
-				must(t, c.AddEvent(&e))
-				if id == tc.present {
-					must(t, c.AddRecord(&Record{Topic: "t", Offset: tc.extent.End - 1, ID: e.ID, Key: e.Key, Value: e.Value, At: noon}))
-				}
+			for _, e := range tc.extents {
+				e.Topic = "t"
+				c.SetExtents([]Extent{e}, nil)
 			}
-			report, err := c.Compare()
+			e := Event{Topic: "t", ID: []byte("1"), Key: []byte("k"), Value: []byte("v"), ColumnTime: tc.columnTime}
+			if tc.age != 0 {
+				e.Timestamp = noon.Add(tc.age)
+			}
+			if tc.tombstone {
+				e.Value = nil
+			}
+			must(t, c.AddEvent(&e))
+			if tc.recordID != "" {
+				must(t, c.AddRecord(&Record{Topic: "t", ID: []byte(tc.recordID), Key: []byte(tc.recordKey), Value: []byte("other"), At: noon}))
+			}
+			var spy recordSpy
+			_, err = c.Compare(&spy)
 			must(t, err)
-			if n := int64(2 - len(tc.present)); len(report.Counts) != 1 || report.Counts[tc.want] != n {
-				t.Errorf("found %v, want %d %s", report.Counts, n, tc.want)
+			if spy.record != tc.want {
+				t.Errorf("the record is %d, want %d", spy.record, tc.want)
 			}
 		})
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
-	"math"
 	"os"
 	"strconv"
 	"time"
@@ -29,50 +28,31 @@ type Options struct {
 
 // Comparison collects events and records and then compares them. It is not safe for concurrent use.
 type Comparison struct {
-	opts      Options
-	dir       string
-	joins     *spill
-	orders    *spill
-	unmatched *spill // events without a record, and their exemptions
-	payloads  payloadFile
-	index     map[string]int64 // of names
-	names     []string         // of topics and tables
-	report    Report
+	opts     Options
+	judge    Judge // set by Compare
+	dir      string
+	joins    *spill
+	orders   *spill
+	payloads payloadFile
+	index    map[string]int64 // of names
+	names    []string         // of topics and tables
+	report   Report
 
-	progress Progress
-	excluded func(Origin) bool // nil: no row is
-
-	extents   map[string][]extent // by topic
-	newest    time.Time           // latest event that has a record
-	oldest    time.Time           // earliest event that has a record
-	last      time.Time           // latest record timestamp
-	settledID int64               // highest numeric ID published more than maxOverlap before last
-	highest   int64               // highest numeric id that was published
-	scratch   entry
-	spans     map[spanKey]span // with Against
+	extents map[string][]extent // by topic
+	newest  time.Time           // latest event that has a record
+	oldest  time.Time           // earliest event that has a record
+	scratch entry
+	spans   map[spanKey]span // with Against
 }
 
 type extent struct {
 	Extent
-	retained
 	records int64 // number of records read
+	// begins is the latest timestamp among its first firstRecords records. One alone may be a released or late event.
+	begins int64
 }
 
-// retained summarizes the records that remain in a partition or topic.
-type retained struct {
-	oldest   time.Time
-	smallest int64 // lowest numeric ID
-	any, num bool
-}
-
-func (r *retained) add(o retained) {
-	if o.any && (!r.any || o.oldest.Before(r.oldest)) {
-		r.any, r.oldest = true, o.oldest
-	}
-	if o.num && (!r.num || o.smallest < r.smallest) {
-		r.num, r.smallest = true, o.smallest
-	}
-}
+const firstRecords = 100
 
 // New returns an empty Comparison. The caller must Close it.
 func New(opts Options) (*Comparison, error) {
@@ -80,9 +60,9 @@ func New(opts Options) (*Comparison, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create a temporary directory: %w", err)
 	}
-	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, settledID: math.MinInt64, highest: math.MinInt64, spans: map[spanKey]span{}}
+	c := &Comparison{opts: opts, dir: dir, index: map[string]int64{}, extents: map[string][]extent{}, spans: map[spanKey]span{}}
 	c.report.Counts, c.report.Order = map[Kind]int64{}, map[string]int64{}
-	c.joins, c.orders, c.unmatched = newSpill(dir, "id"), newSpill(dir, "key"), newSpill(dir, "row")
+	c.joins, c.orders = newSpill(dir, "id"), newSpill(dir, "key")
 	return c, nil
 }
 
@@ -90,7 +70,6 @@ func New(opts Options) (*Comparison, error) {
 func (c *Comparison) Close() {
 	c.joins.close()
 	c.orders.close()
-	c.unmatched.close()
 	c.payloads.close()
 	_ = os.RemoveAll(c.dir)
 }
@@ -99,19 +78,19 @@ func (c *Comparison) Close() {
 const (
 	isEvent = iota
 	isRecord
-	isParked
-	isSkipped
 	isReplay
 	isSuccessor // only in the files of absent events
 )
 
 // AddEvent adds an event.
 func (c *Comparison) AddEvent(e *Event) error {
-	c.report.Events++
+	if e.Rejection == "" {
+		c.report.Events++
+	}
 	w := c.newEntry(isEvent, e.Topic, e.ID)
 	event := expected{digest: digest(e.Key, e.Value), key: keyHash(e.Key), partitionHash: e.PartitionHash, at: micros(e.At), stamp: micros(e.Timestamp),
-		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position,
-		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), rank: e.Origin.Rank, inLog: e.Origin.InLog}}
+		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position, columnTime: e.ColumnTime, rejection: e.Rejection,
+		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), mark: e.Origin.Mark, rank: e.Origin.Rank, inLog: e.Origin.InLog}}
 	if e.NeedsSchema {
 		var err error
 		if event.payload, err = c.payloads.add(c.dir, e.Key, e.Value); err != nil {
@@ -158,17 +137,6 @@ func (c *Comparison) AddRecord(r *Record) error {
 	return c.joins.add(c.joinKey(r.Topic, r.ID), w.b)
 }
 
-// SetUnreadDeadLetters records that the dead-letter topic could not be read.
-func (c *Comparison) SetUnreadDeadLetters(topic string) { c.report.UnreadDeadLetters = topic }
-
-// SetExcluded sets the function that reports whether a row was left unpublished deliberately.
-func (c *Comparison) SetExcluded(excluded func(Origin) bool) { c.excluded = excluded }
-
-// AddRejected reports a row that the mapping rejects.
-func (c *Comparison) AddRejected(table string, id []byte, why string) error {
-	return c.addFinding(Finding{Kind: Rejected, ID: printable(id), Partition: -1, Offset: -1, Detail: "table " + table + ": " + why})
-}
-
 // SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.
 func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	for _, e := range all {
@@ -180,16 +148,16 @@ func (c *Comparison) SetExtents(all []Extent, missing []string) {
 	c.report.MissingTopics = missing
 }
 
-// noteRecord tracks the oldest record of each partition and the newest overall.
+// noteRecord counts a record in its partition.
 func (c *Comparison) noteRecord(r *Record) {
-	if r.At.After(c.last) {
-		c.last = r.At
-	}
-	n, isNumber := numericID(r.ID)
 	for i := range c.extents[r.Topic] {
-		if e := &c.extents[r.Topic][i]; e.Partition == r.Partition {
-			e.records++
-			e.add(retained{any: true, oldest: r.At, num: isNumber, smallest: n})
+		e := &c.extents[r.Topic][i]
+		if e.Partition != r.Partition {
+			continue
+		}
+		e.records++
+		if e.records <= firstRecords {
+			e.begins = max(e.begins, micros(r.At))
 		}
 	}
 }

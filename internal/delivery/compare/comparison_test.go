@@ -9,6 +9,9 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/source"
 )
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
@@ -49,8 +52,8 @@ func TestComparison(t *testing.T) {
 		events  []event
 		records []record
 		extent  Extent
-		lagging bool // the relay is not known to have caught up
-		parked  []string
+		lagging bool // the connector has passed no row
+		parked  bool
 		whole   bool
 		want    map[Kind]int64
 	}{
@@ -58,13 +61,7 @@ func TestComparison(t *testing.T) {
 		{name: "missing", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, want: map[Kind]int64{Missing: 1}},
 		{name: "missing at the end, caught up", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, want: map[Kind]int64{Missing: 1}},
 		{name: "pending at the end", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, lagging: true, want: map[Kind]int64{Pending: 1}},
-		{name: "missing in the middle, not caught up", events: []event{e("1"), e("2"), e("3"), e("4")}, records: []record{early(0, "1"), early(1, "3"), r(2, "4")}, lagging: true, want: map[Kind]int64{Missing: 1}},
-		{name: "pending in the middle, because partitions are read separately", events: []event{e("1"), e("2"), e("3")}, records: []record{r(0, "1"), r(1, "3")}, lagging: true, want: map[Kind]int64{Pending: 1}},
-		{name: "pending in the middle, by time", events: []event{at("1", time.Hour), at("2", time.Hour), at("3", time.Hour)}, records: []record{r(0, "1"), r(1, "3")}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "no time or numeric id, caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, want: map[Kind]int64{Missing: 1}},
-		{name: "no time or numeric id, not caught up", events: []event{e("a"), e("b")}, records: []record{r(0, "a")}, lagging: true, want: map[Kind]int64{Undecided: 1}},
-		{name: "no time or numeric id, the topic begins later", events: []event{e("a"), e("b")}, records: []record{r(5, "a")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "pending by time", events: []event{at("a", 0), commit("b", time.Hour), commit("c", 2*time.Hour)}, records: []record{r(0, "a"), r(1, "b")}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "altered", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, want: map[Kind]int64{Altered: 1}},
 		{name: "two duplicates", events: []event{e("1"), e("2")}, records: []record{r(0, "1"), r(1, "2"), r(2, "1"), r(3, "2")}, want: map[Kind]int64{Duplicate: 2}},
 		{name: "earlier event is the last record", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}},
@@ -78,17 +75,14 @@ func TestComparison(t *testing.T) {
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "ids created an hour apart", events: []event{at("1", time.Minute), at("2", time.Hour)}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
-		{name: "expired by id", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "2"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
-		{name: "empty partition, unknown event age", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "empty partition, unknown retention", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5}, want: map[Kind]int64{Undecided: 1}},
-		{name: "empty partition, expired", events: []event{at("1", time.Hour)}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Expired: 1}},
-		{name: "empty partition, event within retention", events: []event{at("1", 3*time.Hour)}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
-		{name: "before the log start, within retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5, RetainedSince: noon.Add(2 * time.Hour)}, want: map[Kind]int64{Missing: 1}},
-		{name: "expired by time, unknown retention", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
+		{name: "empty partition", events: []event{e("1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
+		{name: "expired", events: []event{at("1", 3*time.Hour), at("2", 4*time.Hour)}, records: []record{r(5, "2")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
 		{name: "expired, and the topic begins within its transaction", events: []event{commit("a", time.Hour+time.Microsecond), commit("b", time.Hour+time.Microsecond)}, records: []record{early(5, "b")}, extent: Extent{Start: 5}, want: map[Kind]int64{Expired: 1}},
-		{name: "missing in a topic that begins later", events: []event{e("1"), e("2"), e("3")}, records: []record{r(5, "1"), r(6, "3")}, extent: Extent{Start: 5}, want: map[Kind]int64{Missing: 1}},
+		{name: "missing in a topic that begins later", events: []event{at("1", time.Hour), at("2", 72*time.Hour)}, records: []record{early(5, "1")}, extent: Extent{Start: 5}, want: map[Kind]int64{Missing: 1}},
 		{name: "after an open transaction", events: []event{e("1"), e("2")}, records: []record{r(0, "1")}, extent: Extent{Open: true}, want: map[Kind]int64{Pending: 1}},
-		{name: "parked", events: []event{e("1"), e("2")}, records: []record{r(0, "2")}, parked: []string{"1"}, want: map[Kind]int64{Parked: 1}},
+		{name: "parked", events: []event{e("1"), e("2")}, records: []record{r(0, "2")}, parked: true, want: map[Kind]int64{Parked: 1}},
+		{name: "another connector has the same id", events: []event{e("1")}, records: []record{{id: "1", value: "other"}, r(1, "1")}, whole: true, want: map[Kind]int64{Extra: 1}},
+		{name: "only another connector's record", events: []event{e("1")}, records: []record{{id: "1", value: "other"}}, lagging: true, want: map[Kind]int64{Pending: 1}},
 		{name: "deleted row", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}, whole: true, want: map[Kind]int64{Extra: 1}},
 		{name: "a record outside of the range", events: []event{e("2")}, records: []record{r(0, "1"), r(1, "2")}},
 	} {
@@ -109,14 +103,17 @@ func TestComparison(t *testing.T) {
 			}
 			tc.extent.Topic = "t"
 			c.SetExtents([]Extent{tc.extent}, nil)
-			c.SetProgress(Progress{CaughtUp: !tc.lagging})
 			for _, r := range tc.records {
 				must(t, c.AddRecord(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Position: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
 			}
-			for _, id := range tc.parked {
-				must(t, c.AddParked("t", []byte(id)))
+			judge := caughtUp
+			if tc.lagging {
+				judge.Place = proof.Ahead
 			}
-			report, err := c.Compare()
+			if tc.parked {
+				judge.Parked = source.Member
+			}
+			report, err := c.Compare(judge)
 			must(t, err)
 			if !maps.Equal(report.Counts, tc.want) && len(report.Counts)+len(tc.want) > 0 {
 				t.Errorf("found %v, want %v", report.Counts, tc.want)
@@ -143,7 +140,7 @@ func TestComparesTwoRelays(t *testing.T) {
 	for i, id := range []string{"1", "more", "2", "4"} {
 		must(t, c.AddRecord(record(id, int64(i))))
 	}
-	report, err := c.Compare()
+	report, err := c.Compare(caughtUp)
 	must(t, err)
 	want := map[Kind]int64{Expired: 1, Pending: 1, Missing: 1, Extra: 1}
 	if !maps.Equal(report.Counts, want) || report.Matched != 3 {
@@ -188,8 +185,7 @@ func TestLargeComparisonUsesBoundedMemory(t *testing.T) { // not parallel: it me
 		}
 		must(t, c.AddRecord(&r))
 	}
-	c.SetProgress(Progress{CaughtUp: true})
-	report, err := c.Compare()
+	report, err := c.Compare(caughtUp)
 	must(t, err)
 	each := int64(n / every)
 	want := map[Kind]int64{Missing: each, Altered: each, OutOfOrder: each}
@@ -228,7 +224,7 @@ func TestLargeAggregate(t *testing.T) {
 		must(t, c.AddEvent(&Event{Topic: "t", ID: id, Key: key, Value: id, PartitionHash: -1, Tx: "7"}))
 		must(t, c.AddRecord(&Record{Topic: "t", Offset: offset, ID: id, Key: key, Value: id}))
 	}
-	report, err := c.Compare()
+	report, err := c.Compare(caughtUp)
 	must(t, err)
 	if report.Matched != n || !maps.Equal(report.Counts, map[Kind]int64{OutOfOrder: 1}) || report.Order[byID] != 2 {
 		t.Errorf("found %+v", report)
@@ -277,4 +273,16 @@ func must(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// sameEvidence judges every row by the same evidence, apart from its record.
+type sameEvidence proof.Evidence
+
+var caughtUp = sameEvidence{Place: proof.Behind}
+
+func (sameEvidence) Found(proof.Row) {}
+
+func (e sameEvidence) Absent(_ proof.Row, r proof.Record) proof.Verdict {
+	e.Record = r
+	return proof.Decide(proof.Evidence(e))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
 
 // gapRow is a row of the aggregate "k", ranked by its numeric id unless tied is set. Its value defaults to its id.
@@ -21,7 +22,7 @@ func (r gapRow) event() *Event {
 	rank, _ := strconv.ParseInt(r.id, 10, 64)
 	at := noon.Add(r.created)
 	e := &Event{Topic: "t", ID: []byte(r.id), Key: []byte("k" + r.key), Value: []byte(r.id + r.value), At: at, Timestamp: at,
-		Origin: Origin{Table: "outbox" + r.table, ID: []byte(r.id), Created: at, Rank: rank, InLog: r.inLog}}
+		Origin: Origin{Row: proof.Row{Table: "outbox" + r.table, ID: []byte(r.id), Created: at}, Rank: rank, InLog: r.inLog}}
 	if r.tied {
 		e.Origin.Rank = 0
 	}
@@ -33,16 +34,15 @@ func (r gapRow) event() *Event {
 
 func TestFindGap(t *testing.T) {
 	t.Parallel()
-	const delivered = Kind("delivered")
 	compacted := Extent{End: 9, Cleanup: Compacting}
 	for _, tc := range []struct {
-		name                                string
-		rows, records                       []gapRow
-		replays                             []gapRow
-		extent                              Extent
-		options                             GapOptions
-		want                                map[string]Kind
-		overtaken, ambiguous, reused, extra int64
+		name                        string
+		rows, records               []gapRow
+		replays                     []gapRow
+		extent                      Extent
+		options                     GapOptions
+		want                        map[string]Kind
+		overtaken, ambiguous, extra int64
 	}{
 		{name: "gap", rows: []gapRow{{id: "1"}, {id: "2"}}, records: []gapRow{{id: "1"}, {id: "1"}}, want: map[string]Kind{"1": delivered, "2": Missing}},
 		{name: "a resend was cut short", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3", inLog: true}, {id: "4", key: "other"}, {id: "5", inLog: true}}, records: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}, {id: "4", key: "other"}, {id: "1"}}, want: map[string]Kind{"1": delivered, "2": Missing, "3 in log": Missing, "4": delivered, "5 in log": Missing}},
@@ -54,47 +54,31 @@ func TestFindGap(t *testing.T) {
 		{name: "overtaken by a deleted row", rows: []gapRow{{id: "1"}}, records: []gapRow{{id: "2"}}, want: map[string]Kind{"1": Missing}, overtaken: 1, extra: 1},
 		{name: "the log follows the table", rows: []gapRow{{id: "1"}, {id: "1", inLog: true}, {id: "2"}}, records: []gapRow{{id: "2"}}, want: map[string]Kind{"1 in log": Missing, "2": delivered}},
 		{name: "table preferred", rows: []gapRow{{id: "1"}, {id: "1", inLog: true}}, options: GapOptions{PreferTable: true}, want: map[string]Kind{"1": Missing}},
-		{name: "updated after delivery", rows: []gapRow{{id: "1", value: "new"}}, records: []gapRow{{id: "1"}}, want: map[string]Kind{"1": delivered}},
+		{name: "updated after delivery", rows: []gapRow{{id: "1", value: "new"}}, records: []gapRow{{id: "1"}}, want: map[string]Kind{"1": Altered}},
+		{name: "overtaken by an expired row", rows: []gapRow{{id: "1", created: time.Hour}, {id: "2", created: -time.Hour}}, extent: Extent{Start: 5, End: 5}, want: map[string]Kind{"1": Missing, "2": Undecided}, overtaken: 1},
 		{name: "updated after it was logged", rows: []gapRow{{id: "1", value: "new"}, {id: "1", inLog: true}}, records: []gapRow{{id: "1"}}, want: map[string]Kind{"1 in log": delivered}},
-		{name: "id reused by a restored server", rows: []gapRow{{id: "1", value: "new"}}, records: []gapRow{{id: "1"}}, options: GapOptions{ReusedIDs: true}, want: map[string]Kind{"1": Missing}, reused: 1, extra: 1},
-		{name: "id reused after the checkpoint", rows: []gapRow{{id: "1", value: "new", created: time.Hour}}, records: []gapRow{{id: "1"}}, options: GapOptions{SavedAt: noon}, want: map[string]Kind{"1": Missing}, reused: 1, extra: 1},
 		{name: "two tables share an id", rows: []gapRow{{id: "1"}, {id: "1", value: "b", table: "2"}}, records: []gapRow{{id: "1"}}, want: map[string]Kind{"1": delivered, "1 of outbox2": Missing}},
 		{name: "tied", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, options: GapOptions{Tied: true}, want: map[string]Kind{"a": Missing, "b": Missing}, ambiguous: 1},
 		{name: "tied with a delivered row", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{Tied: true}, want: map[string]Kind{"a": delivered, "b": Missing}},
 		{name: "tied with a row delivered after the gap", rows: []gapRow{{id: "a", tied: true}, {id: "b", tied: true}}, records: []gapRow{{id: "a"}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": delivered, "b": Missing}, overtaken: 1},
 		{name: "overtaken by a purged row", rows: []gapRow{{id: "a"}}, records: []gapRow{{id: "b", created: time.Hour}}, options: GapOptions{Overrun: true}, want: map[string]Kind{"a": Missing}, overtaken: 1, extra: 1},
-		{name: "id reused by another aggregate", rows: []gapRow{{id: "1"}}, records: []gapRow{{id: "1", key: "other"}}, options: GapOptions{ReusedIDs: true}, want: map[string]Kind{"1": Missing}, reused: 1, extra: 1},
-		{name: "compacted east of UTC", rows: []gapRow{{id: "1", created: 2 * time.Hour}, {id: "2", created: 2 * time.Hour}}, records: []gapRow{{id: "2"}}, extent: compacted, options: GapOptions{SavedAt: noon.Add(time.Minute)}, want: map[string]Kind{"1": Compacted, "2": delivered}},
 		{name: "only a replay remains", rows: []gapRow{{id: "1"}}, replays: []gapRow{{id: "1"}, {id: "7"}}, want: map[string]Kind{"1": delivered}},
-		{name: "expired", rows: []gapRow{{id: "1"}, {id: "2", created: 2 * time.Hour}}, extent: Extent{Start: 5, End: 5, RetainedSince: noon.Add(time.Minute)}, options: GapOptions{SavedAt: noon.Add(time.Hour)}, want: map[string]Kind{"1": Expired, "2": Missing}},
-		{name: "records deleted by hand", rows: []gapRow{{id: "1"}}, extent: Extent{Start: 5, End: 5, RetainedSince: noon.Add(-time.Hour)}, want: map[string]Kind{"1": Undecided}},
-		{name: "compacted", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1": Compacted, "2": delivered, "3": Missing}},
-		{name: "a low id in the log is not compacted", rows: []gapRow{{id: "1", inLog: true}, {id: "2"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1 in log": Missing, "2": delivered}},
+		{name: "compacted", rows: []gapRow{{id: "1"}, {id: "2"}, {id: "3"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1": Compacted, "2": delivered, "3": Undecided}},
+		{name: "a low id in the log is not compacted", rows: []gapRow{{id: "1", inLog: true}, {id: "2"}}, records: []gapRow{{id: "2"}}, extent: compacted, want: map[string]Kind{"1 in log": Undecided, "2": delivered}},
 		{name: "key ends in a tombstone", rows: []gapRow{{id: "1"}, {id: "2", tombstone: true}}, extent: compacted, want: map[string]Kind{"1": Undecided, "2": Undecided}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			c := newGapComparison(t, tc.extent, tc.rows, tc.records, tc.replays)
-			got := map[string]Kind{}
-			note := func(o Origin, kind Kind) {
-				name := string(o.ID)
-				if o.InLog {
-					name += " in log"
-				}
-				if o.Table != "outbox" {
-					name += " of " + o.Table
-				}
-				got[name] = kind
-			}
-			tc.options.Delivered = func(o Origin) error { note(o, delivered); return nil }
-			tc.options.Absent = func(a Absence) (bool, error) { note(a.Origin, a.Kind); return a.Kind == Missing, nil }
+			got := recordingSelector{}
+			tc.options.Selector, tc.options.RankExtra = got, true
 			gap, err := c.FindGap(tc.options)
 			must(t, err)
 			if !maps.Equal(got, tc.want) {
 				t.Errorf("rows = %v, want %v", got, tc.want)
 			}
-			if gap.Overtaken.Count != tc.overtaken || gap.Ambiguous.Count != tc.ambiguous || gap.Reused.Count != tc.reused || gap.Extra.Count != tc.extra {
-				t.Errorf("gap = %+v, want %d overtaken, %d ambiguous, %d reused, %d extra", gap, tc.overtaken, tc.ambiguous, tc.reused, tc.extra)
+			if gap.Overtaken.Count != tc.overtaken || gap.Ambiguous.Count != tc.ambiguous || gap.Extra.Count != tc.extra {
+				t.Errorf("gap = %+v, want %d overtaken, %d ambiguous, %d extra", gap, tc.overtaken, tc.ambiguous, tc.extra)
 			}
 		})
 	}
@@ -117,38 +101,56 @@ func newGapComparison(t *testing.T, extent Extent, rows, records, replays []gapR
 	return c
 }
 
-func TestFindGapEstimatesTimeZone(t *testing.T) {
-	t.Parallel()
-	for _, offset := range []time.Duration{0, 5*time.Hour + 30*time.Minute, -5 * time.Hour} {
-		rows := []gapRow{{id: "1", created: offset}, {id: "2", created: offset}, {id: "3", created: offset + time.Hour}}
-		c := newGapComparison(t, Extent{}, rows, []gapRow{{id: "1", created: time.Second}, {id: "2", created: 40 * time.Minute}}, nil)
-		var got Absence
-		_, err := c.FindGap(GapOptions{Delivered: func(Origin) error { return nil }, Absent: func(a Absence) (bool, error) { got = a; return true, nil }})
-		must(t, err)
-		if truth := noon.Add(time.Hour); !got.Earliest.Equal(truth.Add(min(offset, 0))) || !got.Latest.Equal(truth.Add(max(offset, 0))) {
-			t.Errorf("offset %s: created between %s and %s, which should be the stored time and %s", offset, got.Earliest, got.Latest, truth)
-		}
+// recordingSelector publishes the rows that Kafka certainly lacks, and takes those that may have expired for delivered.
+type recordingSelector map[string]Kind
+
+func (s recordingSelector) note(o Origin, kind Kind) {
+	name := string(o.ID)
+	if o.InLog {
+		name += " in log"
 	}
+	if o.Table != "outbox" {
+		name += " of " + o.Table
+	}
+	s[name] = kind
 }
+
+func (s recordingSelector) Delivered(o Origin) error {
+	s.note(o, delivered)
+	return nil
+}
+
+func (recordingSelector) WasDelivered(a Absence) bool {
+	return a.Record == proof.MayBeGone && a.At.Before(noon)
+}
+
+func (s recordingSelector) Absent(a Absence) (bool, error) {
+	kind := map[proof.Record]Kind{proof.Absent: Missing, proof.MayBeGone: Undecided, proof.Superseded: Compacted, proof.Differs: Altered}[a.Record]
+	if a.Record == proof.MayBeGone && a.At.After(noon) {
+		kind = Missing
+	}
+	s.note(a.Origin, kind)
+	return kind == Missing, nil
+}
+
+const delivered = Kind("delivered")
 
 func TestFindGapRefusesPartlyDeliveredDuplicateIDs(t *testing.T) {
 	t.Parallel()
 	c := newGapComparison(t, Extent{}, []gapRow{{id: "1"}, {id: "1", value: "second"}}, []gapRow{{id: "1"}}, nil)
-	_, err := c.FindGap(GapOptions{Delivered: func(Origin) error { return nil }})
+	_, err := c.FindGap(GapOptions{Selector: recordingSelector{}})
 	if !fault.Is(err, fault.CodeTableUnusable) {
 		t.Errorf("error = %v, want %s", err, fault.CodeTableUnusable)
 	}
 }
 
-func TestCompareIgnoresReplaysAndExclusions(t *testing.T) {
+func TestCompareIgnoresReplays(t *testing.T) {
 	t.Parallel()
 	rows := []gapRow{{id: "1"}, {id: "2"}, {id: "3"}, {id: "4"}, {id: "5"}}
 	c := newGapComparison(t, Extent{}, rows, rows[:2], []gapRow{{id: "1"}, {id: "3"}, {id: "9"}})
-	c.SetProgress(Progress{CaughtUp: true})
-	c.SetExcluded(func(o Origin) bool { return string(o.ID) == "4" })
-	report, err := c.Compare()
+	report, err := c.Compare(caughtUp)
 	must(t, err)
-	if want := (map[Kind]int64{Skipped: 1, Missing: 1}); report.Matched != 3 || !maps.Equal(report.Counts, want) {
+	if want := (map[Kind]int64{Missing: 2}); report.Matched != 3 || !maps.Equal(report.Counts, want) {
 		t.Errorf("matched %d, counts %v; want 3, %v", report.Matched, report.Counts, want)
 	}
 }
@@ -161,8 +163,7 @@ func TestLargeFilesAreJoinedInShards(t *testing.T) {
 	}
 	c := newGapComparison(t, Extent{}, rows, rows[:2000], nil)
 	c.joins.shardSize = 300
-	c.SetProgress(Progress{CaughtUp: true})
-	report, err := c.Compare()
+	report, err := c.Compare(caughtUp)
 	must(t, err)
 	if want := (map[Kind]int64{Missing: 1000}); report.Matched != 2000 || !maps.Equal(report.Counts, want) {
 		t.Errorf("matched %d, counts %v; want 2000, %v", report.Matched, report.Counts, want)

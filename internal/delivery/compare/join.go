@@ -1,11 +1,12 @@
 package compare
 
 import (
-	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 )
 
 // expected and observed are the event side and the record side of the join.
@@ -14,7 +15,9 @@ type expected struct {
 	partitionHash    int64
 	at, stamp        int64
 	exact, tombstone bool
+	columnTime       bool
 	tx, position     string
+	rejection        string
 	payload          payloadRef
 	origin
 }
@@ -23,11 +26,12 @@ type expected struct {
 type origin struct {
 	table, created, rank int64
 	id                   []byte
+	mark                 tally.Mark
 	inLog                bool
 }
 
 func (c *Comparison) originOf(o *origin) Origin {
-	out := Origin{Table: c.names[o.table], ID: o.id, Rank: o.rank, InLog: o.inLog}
+	out := Origin{Row: proof.Row{Table: c.names[o.table], ID: o.id, Mark: o.mark}, Rank: o.rank, InLog: o.inLog}
 	if o.created != 0 {
 		out.Created = time.UnixMicro(o.created).UTC()
 	}
@@ -52,14 +56,12 @@ type group struct {
 	replays []observed
 }
 
-// Compare runs the comparison. Nothing may be added afterwards.
-func (c *Comparison) Compare() (Report, error) {
+// Compare runs the comparison. Nothing may be added afterwards. judge is not used with Options.OtherRelay.
+func (c *Comparison) Compare(judge Judge) (Report, error) {
+	c.judge = judge
 	absent := newSpill(c.dir, "absent")
 	defer absent.close()
 	if err := c.join(func(g *group) error { return c.compareGroup(g, absent) }); err != nil {
-		return c.report, err
-	}
-	if err := c.unmatched.eachShard(func(each entries) error { return c.applyExemptions(each, absent) }); err != nil {
 		return c.report, err
 	}
 	if err := absent.eachShard(c.reportUnmatched); err != nil {
@@ -119,7 +121,9 @@ func readObserved(r *entry) observed {
 func readExpected(r *entry) expected {
 	return expected{digest: r.readBytes(), key: r.readBytes(), partitionHash: r.readInt(), at: r.readInt(), stamp: r.readInt(), exact: r.readInt() == 1, tombstone: r.readInt() == 1,
 		tx: string(r.readBytes()), position: string(r.readBytes()), payload: payloadRef{r.readInt(), r.readInt()},
-		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1}}
+		columnTime: r.readInt() == 1, rejection: string(r.readBytes()),
+		origin: origin{table: r.readInt(), created: r.readInt(), rank: r.readInt(), id: r.readBytes(), inLog: r.readInt() == 1,
+			mark: tally.Mark{Created: r.readInt(), Ordinal: r.readInt()}}}
 }
 
 func (w *expected) write(e *entry) {
@@ -134,109 +138,22 @@ func (w *expected) write(e *entry) {
 	e.string(w.position)
 	e.int(w.payload.offset)
 	e.int(w.payload.size)
+	e.bool(w.columnTime)
+	e.string(w.rejection)
 	e.int(w.table)
 	e.int(w.created)
 	e.int(w.rank)
 	e.bytes(w.id)
 	e.bool(w.inLog)
-}
-
-func (c *Comparison) compareGroup(g *group, absent *spill) error {
-	slices.SortFunc(g.records, func(a, b observed) int {
-		return cmp.Or(cmp.Compare(a.partition, b.partition), cmp.Compare(a.offset, b.offset))
-	})
-	topic := c.names[g.topic]
-	example := func(kind Kind, f *observed, detail string) error {
-		return c.addFinding(Finding{Kind: kind, Topic: topic, ID: printable(g.id), Partition: int32(f.partition), Offset: f.offset, Detail: detail})
-	}
-	for i := range g.records {
-		if err := c.addSuccessor(absent, g, &g.records[i]); err != nil {
-			return err
-		}
-	}
-	for i := range g.replays {
-		if err := c.addSuccessor(absent, g, &g.replays[i]); err != nil {
-			return err
-		}
-	}
-	if len(g.events) == 0 {
-		return c.spillExtra(g, absent)
-	}
-	matched := min(len(g.events), len(g.records))
-	c.report.Matched += int64(matched)
-	for i := range g.records {
-		f := &g.records[i]
-		if !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.digest, f.digest) }) {
-			kind, what := Altered, "the value differs"
-			switch {
-			case !slices.ContainsFunc(g.events, func(w expected) bool { return bytes.Equal(w.key, f.key) }):
-				what = "the key differs"
-			case f.unusableSchema != "":
-				kind, what = Undecided, "the value cannot be compared: "+f.unusableSchema
-			}
-			if err := example(kind, f, what); err != nil {
-				return err
-			}
-		}
-		if i >= len(g.events) {
-			first := g.records[0]
-			if err := example(Duplicate, f, fmt.Sprintf("first at %d/%d", first.partition, first.offset)); err != nil {
-				return err
-			}
-		}
-		if err := c.spillForOrderCheck(g, f, i == 0); err != nil {
-			return err
-		}
-	}
-	if matched > 0 {
-		c.noteMatched(g)
-	}
-	if matched > 0 && c.opts.OtherRelay {
-		if p, ok := parsePosition(g.events[0].position); ok {
-			c.extendSpan(eventSide, g.topic, g.events[0].partitionHash, int64(p.n[1]))
-		}
-		c.extendSpan(recordSide, g.topic, g.records[0].partition, g.records[0].offset)
-	}
-	for _, w := range g.events[matched:] {
-		if slices.ContainsFunc(g.replays, func(f observed) bool { return bytes.Equal(f.digest, w.digest) }) { // the original has expired or was compacted
-			c.report.Matched++
-			continue
-		}
-		if err := c.addUnmatched(g, &w); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// noteMatched updates the time and ID bounds of the events that have a record.
-func (c *Comparison) noteMatched(g *group) {
-	for _, w := range g.events {
-		if w.at == 0 {
-			continue
-		}
-		at := time.UnixMicro(w.at)
-		if at.After(c.newest) {
-			c.newest = at
-		}
-		if c.oldest.IsZero() || at.Before(c.oldest) {
-			c.oldest = at
-		}
-	}
-	if n, ok := numericID(g.id); ok {
-		c.highest = max(c.highest, n)
-		if time.UnixMicro(g.records[0].at).Before(c.last.Add(-maxOverlap)) {
-			c.settledID = max(c.settledID, n)
-		}
-	}
+	e.int(w.mark.Created)
+	e.int(w.mark.Ordinal)
 }
 
 // spillForOrderCheck writes a matched record to its key's file for the order check.
-func (c *Comparison) spillForOrderCheck(g *group, f *observed, first bool) error {
+func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, first bool) error {
 	if len(f.key) == 0 { // records without a key have no order
 		return nil
 	}
-	w := g.events[0]
 	e := entry{}
 	e.int(g.topic)
 	e.int(f.partition)
@@ -255,15 +172,15 @@ func (c *Comparison) spillForOrderCheck(g *group, f *observed, first bool) error
 }
 
 // maxOverlap bounds how long transactions are assumed to overlap when only creation times
-// are known, and how far apart in time partitions may be while they are read.
+// are known.
 const maxOverlap = time.Minute
 
 // spillExtra defers records without an event until the range of both sides is known.
-func (c *Comparison) spillExtra(g *group, absent *spill) error {
+func (c *Comparison) spillExtra(g *group, records []observed, absent *spill) error {
 	if !c.opts.ReportExtra {
 		return nil
 	}
-	for _, f := range g.records {
+	for _, f := range records {
 		e := entry{}
 		e.int(isRecord)
 		e.int(g.topic)

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 )
 
 var errRegistryDown = errors.New("the registry is down")
@@ -32,9 +35,8 @@ func newRecording(t *testing.T) (*Comparison, func() (string, error)) {
 	}})
 	must(t, err)
 	t.Cleanup(c.Close)
-	c.SetProgress(Progress{CaughtUp: true})
 	return c, func() (string, error) {
-		_, err := c.Compare()
+		_, err := c.Compare(sameEvidence{Place: proof.Behind, Tally: tally.Read})
 		slices.Sort(found)
 		return strings.Join(found, "; "), err
 	}
@@ -57,7 +59,7 @@ func TestRecordsAreComparedUnderTheirOwnSchema(t *testing.T) {
 		"does not fit its own schema":   {"old", []Record{{SchemaID: 2, Value: []byte("2:old")}}, "altered 7 the value differs"},
 		"tombstone":                     {"old", []Record{{}}, "altered 7 the value differs"},
 		"schema deleted permanently":    {"x", []Record{{SchemaID: 3, Value: []byte("3:x")}}, "undecided 7 the value cannot be compared: it is gone"},
-		"lost":                          {"old", nil, "missing 7"},
+		"lost":                          {"old", nil, "missing 7 it was published, but not to this topic, or the topic has lost it"},
 	} {
 		c, compare := newRecording(t)
 		must(t, c.AddEvent(&Event{Topic: "t", ID: []byte("7"), Value: []byte(tt.payload), NeedsSchema: true}))
@@ -81,19 +83,5 @@ func TestRegistryOutageFailsTheComparison(t *testing.T) {
 	}
 	if _, err := c.FindGap(GapOptions{}); !errors.Is(err, errRegistryDown) {
 		t.Errorf("FindGap returned %v", err)
-	}
-}
-
-func TestExemptionsAreFoundByRowID(t *testing.T) {
-	t.Parallel()
-	c, compare := newRecording(t)
-	for row, id := range map[string]string{"1": "a", "2": "b", "3": "1"} {
-		must(t, c.AddEvent(&Event{Topic: "t", ID: []byte(id), Origin: Origin{ID: []byte(row)}}))
-	}
-	must(t, c.AddParked("t", []byte("1")))
-	must(t, c.AddSkipped("t", []byte("2")))
-	must(t, c.AddSkipped("other", []byte("3")))
-	if got, err := compare(); got != "missing 1; parked a; skipped b" || err != nil {
-		t.Errorf("got %q, %v", got, err)
 	}
 }

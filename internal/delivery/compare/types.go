@@ -1,6 +1,10 @@
 package compare
 
-import "time"
+import (
+	"time"
+
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+)
 
 // Event is an event that should be in a topic.
 type Event struct {
@@ -15,8 +19,12 @@ type Event struct {
 	// At is the row's commit time if Exact, and otherwise its creation time; zero: unknown.
 	At    time.Time
 	Exact bool
-	// Timestamp is a lower bound on the record timestamp, which retention uses; zero: unknown.
-	Timestamp time.Time
+	// Timestamp is a lower bound on the record timestamp; zero: unknown. ColumnTime means that it comes from a column, so
+	// that the timestamps of a partition need not rise.
+	Timestamp  time.Time
+	ColumnTime bool
+	// Rejection says why the row cannot become a record, if that is so.
+	Rejection string
 	// Tx identifies the row's transaction; "": unknown.
 	Tx string
 	// Position is the log position, the preferred basis for ordering; "": unknown.
@@ -26,9 +34,7 @@ type Event struct {
 
 // Origin identifies the row that an event comes from.
 type Origin struct {
-	Table   string
-	ID      []byte    // the value of the id column, which a record may encode differently
-	Created time.Time // zero: unknown
+	proof.Row // a record may encode its ID differently
 	// Rank orders the rows of a table, or the rows of the log if InLog is set. Compare prefers it to the ids unless it is zero.
 	Rank  int64
 	InLog bool
@@ -50,14 +56,13 @@ type Record struct {
 
 // Extent describes the offset range and retention of one partition.
 type Extent struct {
-	Topic         string
-	Partition     int32
-	Start         int64 // log start offset; above 0, older records were deleted
-	End           int64 // offset after the last record read
-	Partial       bool  // its older records were not read
-	Cleanup       Cleanup
-	Open          bool      // a transaction is open after End
-	RetainedSince time.Time // retention keeps records with this timestamp or later; zero: unknown
+	Topic     string
+	Partition int32
+	Start     int64 // log start offset; above 0, older records were deleted
+	End       int64 // offset after the last record read
+	Partial   bool  // its older records were not read
+	Cleanup   Cleanup
+	Open      bool // a transaction is open after End
 }
 
 // Kind classifies a finding.
@@ -65,17 +70,17 @@ type Kind string
 
 // The kinds. Missing, duplicate, out-of-order and altered events are discrepancies; Undecided may be one.
 const (
-	Missing    Kind = "missing"      // in the table but not in the topic, with no explanation
-	Undecided  Kind = "undecided"    // not in the topic, with an explanation that cannot be confirmed; or its record's schema is gone
+	Missing    Kind = "missing"      // proof.Missing
+	Undecided  Kind = "undecided"    // proof.Unknown, or its record's schema is gone
 	Duplicate  Kind = "repeated"     // published more than once
 	OutOfOrder Kind = "out_of_order" // precedes an event committed earlier, or an earlier event is the last record of its key
 	Altered    Kind = "altered"      // the key or value differs
 	Suspect    Kind = "suspect"      // appears out of order, but concurrent transactions could explain it
-	Expired    Kind = "expired"      // deleted by retention
-	Compacted  Kind = "compacted"    // superseded by a later event of its key on a compacted topic
+	Expired    Kind = "expired"      // delivered, and deleted by retention
+	Compacted  Kind = "compacted"    // delivered, and superseded by a later event of its key on a compacted topic
 	Pending    Kind = "pending"      // not delivered yet
 	Parked     Kind = "parked"       // in the dead-letter topic
-	Skipped    Kind = "skipped"      // skipped deliberately
+	Skipped    Kind = "skipped"      // proof.Excluded
 	Rejected   Kind = "refused"      // rejected by the mapping
 	Extra      Kind = "extra"        // in the topic, with no matching event
 )
@@ -104,4 +109,17 @@ type Report struct {
 	UnreadDeadLetters string           `json:"unreadDeadLetters,omitempty"` // the dead-letter topic, if ACLs prevent reading it
 
 	PositionError string `json:"positionError,omitempty"` // why the connector cannot resume from its checkpoint
+
+	// Unproven says why the log after the checkpoint could not be read, if it could not.
+	Unproven string `json:"-"`
+	// OldestAbsent is the earliest time of a missing or undecided event, and NewestUnverified the latest one of an
+	// undecided event that is older than the ledger. Each is zero if unknown.
+	OldestAbsent, NewestUnverified time.Time `json:"-"`
+	// Unverified counts those undecided events, and Assumed the delivered ones that rest on proof.Assumption.
+	Unverified, Assumed int64 `json:"-"`
+}
+
+// Unsettled reports whether a later comparison may find more events delivered.
+func (r Report) Unsettled() bool {
+	return r.PositionError == "" && (r.Counts[Pending] > 0 || !r.CaughtUp)
 }

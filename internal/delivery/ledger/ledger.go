@@ -6,6 +6,7 @@
 package ledger
 
 import (
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/source"
@@ -56,14 +57,22 @@ func (l *Ledger) Table(name string) *Table {
 	return l.Tables[name]
 }
 
-// Match is the exclusion that applies to a row. The zero value means that there is none.
+// Match is what the ledger says about a row. The zero value means that no exclusion applies.
 type Match struct {
-	Kind     Kind
-	Listed   bool // the row is known to be in the exclusion, rather than only within its bounds
-	Accepted bool
+	// These describe the strongest exclusion that applies.
+	Kind      Kind
+	Listed    bool // the row is known to be in the exclusion, rather than only within its bounds
+	Unbounded bool // the exclusion applies to every row, even a future one
+	Accepted  bool
+	AtStart   bool // the table's start left the rows out, rather than a change of its mapping
+
+	// InGap is set if any exclusion that applies is a gap that no recovery has examined.
+	InGap bool
+	// Namesake is set if a decision lists the row's id, but the row is younger than all rows of that decision.
+	Namesake bool
 }
 
-// Lookup returns the strongest exclusion that applies to a row. created is as for source.RowSet.Add.
+// Lookup returns the exclusions that apply to a row. created is as for source.RowSet.Add.
 func (l *Ledger) Lookup(table string, id []byte, created time.Time) (m Match) {
 	t := l.Tables[table]
 	if t == nil || !t.Recorded {
@@ -72,15 +81,65 @@ func (l *Ledger) Lookup(table string, id []byte, created time.Time) (m Match) {
 	if t == nil {
 		return m
 	}
+	inGap, namesake := false, false
 	for i := range t.Exclusions {
 		e := &t.Exclusions[i]
-		if in := e.Rows.Contains(id, created); in != source.NotMember {
-			if found := (Match{e.Kind, in == source.Member, e.Accepted}); found.strength() > m.strength() {
-				m = found
+		in := e.Rows.Contains(id, created)
+		if in == source.NotMember {
+			continue
+		}
+		younger := !e.Rows.MaxCreated.IsZero() && created.After(e.Rows.MaxCreated)
+		if younger && (e.Kind == LeftOut || e.Accepted) { // the ids were used again, as after TRUNCATE
+			namesake = true
+			continue
+		}
+		inGap = inGap || e.isOpenGap() || !e.Kind.known()
+		found := Match{Kind: e.Kind, Listed: in == source.Member, Unbounded: e.Rows.Unbounded(), Accepted: e.Accepted, AtStart: e.atStart()}
+		if found.strength() > m.strength() {
+			m = found
+		}
+	}
+	m.InGap, m.Namesake = inGap, namesake
+	return m
+}
+
+// known is false for a kind that a later version has added.
+func (k Kind) known() bool { return k == LeftOut || k == Skipped || k == Gap || k == Unverified }
+
+func (e Exclusion) atStart() bool { return e.Kind == LeftOut && e.Reason == "" }
+
+func (e Exclusion) isOpenGap() bool { return e.Kind == Gap && !e.Accepted }
+
+// HasGaps reports whether one of the tables has a gap that no recovery has examined.
+func (l *Ledger) HasGaps(tables []string) bool {
+	return slices.ContainsFunc(tables, func(name string) bool { return l.HasGapSince(name, time.Time{}) })
+}
+
+// HasGapSince is HasGaps for one table and the gaps that were recorded at or after since.
+func (l *Ledger) HasGapSince(table string, since time.Time) bool {
+	t := l.Tables[table]
+	return t != nil && slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.isOpenGap() && !e.At.Before(since.Truncate(time.Second)) })
+}
+
+// HighestLeftOut returns the highest id that each table's start has left out, if the ids are integers.
+func (l *Ledger) HighestLeftOut() map[string]int64 {
+	highest := map[string]int64{}
+	for name, t := range l.Tables {
+		for _, e := range t.Exclusions {
+			if e.atStart() && e.Rows.MaxID != nil {
+				highest[name] = *e.Rows.MaxID // the latest start counts
 			}
 		}
 	}
-	return m
+	return highest
+}
+
+// CloseGaps updates the ledger for a finished recovery of the tables.
+func (l *Ledger) CloseGaps(tables []string) {
+	for _, name := range tables {
+		t := l.Table(name)
+		t.Recorded, t.Exclusions = true, slices.DeleteFunc(t.Exclusions, Exclusion.isOpenGap)
+	}
 }
 
 // strength orders matches by how firmly they say that a row is meant to stay unpublished.
@@ -88,7 +147,7 @@ func (m Match) strength() int {
 	switch {
 	case m.Kind == "":
 		return 0
-	case m.Kind == Unverified:
+	case m.Kind == Unverified && !m.Accepted:
 		return 1
 	case m.Kind == Gap && !m.Accepted:
 		return 2

@@ -40,10 +40,12 @@ func reload(t *testing.T, text string) *Ledger {
 	return l
 }
 
+// expect compares the strongest exclusion of each row.
 func expect(t *testing.T, l *Ledger, created time.Time, want map[string]Match) {
 	t.Helper()
 	for id, m := range want {
-		if got := l.Lookup(table, []byte(id), created); got != m {
+		got := l.Lookup(table, []byte(id), created)
+		if got = (Match{Kind: got.Kind, Listed: got.Listed, Accepted: got.Accepted}); got != m {
 			t.Errorf("row %s: got %+v, want %+v", id, got, m)
 		}
 	}
@@ -70,8 +72,8 @@ func TestFormatIsStable(t *testing.T) {
 		t.Fatalf("the stored format has changed; encoded as\n%s", text)
 	}
 	expect(t, got, noon, map[string]Match{
-		"1": {LeftOut, true, false}, "4": {Gap, true, true}, "5": {Kind: Unverified}, "19": {}, "21": {},
-		"30": {Skipped, true, false}, "0xff00": {Skipped, true, false},
+		"1": {Kind: LeftOut, Listed: true}, "4": {Kind: Gap, Listed: true, Accepted: true}, "5": {Kind: Unverified}, "19": {}, "21": {},
+		"30": {Kind: Skipped, Listed: true}, "0xff00": {Kind: Skipped, Listed: true},
 	})
 }
 
@@ -82,7 +84,7 @@ func TestUnrecordedTableIsUnverified(t *testing.T) {
 		l.Gap("")
 		expect(t, l, noon, map[string]Match{"1": {Kind: Unverified}})
 		l.Skip(table, []byte("2"))
-		expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: Unverified}, "2": {Skipped, true, false}})
+		expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: Unverified}, "2": {Kind: Skipped, Listed: true}})
 	}
 }
 
@@ -102,7 +104,7 @@ func TestTableAddedAgainKeepsExclusions(t *testing.T) {
 	l.Skip(table, []byte("2"))
 	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "4")})
 	l.Start(source.TableStart{Table: table})
-	expect(t, l, noon, map[string]Match{"1": {LeftOut, true, false}, "2": {Skipped, true, false}, "3": {}, "4": {LeftOut, true, false}})
+	expect(t, l, noon, map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {Kind: Skipped, Listed: true}, "3": {}, "4": {Kind: LeftOut, Listed: true}})
 }
 
 func TestSeal(t *testing.T) {
@@ -116,12 +118,12 @@ func TestSeal(t *testing.T) {
 		current source.RowSet
 		want    map[string]Match
 	}{
-		"gap":                      {gap, rows(noon, "1", "3"), map[string]Match{"1": {Gap, true, false}, "2": {}, "4": {}}},
+		"gap":                      {gap, rows(noon, "1", "3"), map[string]Match{"1": {Kind: Gap, Listed: true}, "2": {}, "4": {}}},
 		"empty table":              {gap, source.RowSet{}, map[string]Match{"1": {}}},
-		"unknown id":               {func(l *Ledger) { l.Skip(table, nil) }, rows(noon, "1"), map[string]Match{"1": {Gap, true, false}, "2": {}}},
-		"unknown start":            {func(l *Ledger) { l.Start(source.TableStart{Table: table, Unknown: true}) }, rows(noon, "1"), map[string]Match{"1": {Unverified, true, false}, "2": {}}},
-		"left out":                 {leftOut, rows(noon, "1", "2", "3"), map[string]Match{"1": {LeftOut, true, false}, "2": {}, "3": {Kind: LeftOut}, "4": {}}},
-		"left out, without bounds": {leftOut, rows(time.Time{}, "1", "a"), map[string]Match{"1": {LeftOut, true, false}, "a": {Unverified, true, false}, "b": {}}},
+		"unknown id":               {func(l *Ledger) { l.Skip(table, nil) }, rows(noon, "1"), map[string]Match{"1": {Kind: Gap, Listed: true}, "2": {}}},
+		"unknown start":            {func(l *Ledger) { l.Start(source.TableStart{Table: table, Unknown: true}) }, rows(noon, "1"), map[string]Match{"1": {Kind: Unverified, Listed: true}, "2": {}}},
+		"left out":                 {leftOut, rows(noon, "1", "2", "3"), map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {}, "3": {Kind: LeftOut}, "4": {}}},
+		"left out, without bounds": {leftOut, rows(time.Time{}, "1", "a"), map[string]Match{"1": {Kind: LeftOut, Listed: true}, "a": {Kind: Unverified, Listed: true}, "b": {}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := started()
@@ -183,7 +185,7 @@ func TestExclusionsAreMerged(t *testing.T) {
 		l.Exclude(table, kind, "", rows(noon, id))
 		all := l.Tables[table].Exclusions
 		all[len(all)-1].Accepted = i%2 == 0
-		want[id], want[fmt.Sprint(2*i+1)] = Match{kind, true, i%2 == 0}, Match{}
+		want[id], want[fmt.Sprint(2*i+1)] = Match{Kind: kind, Listed: true, Accepted: i%2 == 0}, Match{}
 	}
 	if l = reload(t, l.Encode()); len(l.Tables[table].Exclusions) != maxExclusions {
 		t.Errorf("%d exclusions", len(l.Tables[table].Exclusions))
@@ -219,7 +221,7 @@ func TestEncodeForSmallStore(t *testing.T) {
 		t.Errorf("%d bytes", len(text))
 	}
 	expect(t, reload(t, text), noon, map[string]Match{"e7": {Kind: LeftOut}})
-	expect(t, reload(t, text), later, map[string]Match{"s": {Skipped, true, false}, "g3": {Gap, true, false}, "new": {}})
+	expect(t, reload(t, text), later, map[string]Match{"s": {Kind: Skipped, Listed: true}, "g3": {Kind: Gap, Listed: true}, "new": {}})
 	if text = l.EncodeFor(smallStore{limit: 500}); len(text) > 500 || reload(t, text).Lookup(table, []byte("s"), later).Kind != Skipped {
 		t.Errorf("at 500 bytes: %s", text)
 	}
@@ -229,5 +231,33 @@ func TestTimeBeyondJSONDoesNotLoseLedger(t *testing.T) {
 	t.Parallel()
 	l := started()
 	l.Exclude(table, LeftOut, strings.Repeat("ü", 1000), rows(noon.AddDate(10_000, 0, 0), "1"))
-	expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {LeftOut, true, false}, "2": {}})
+	expect(t, reload(t, l.Encode()), noon, map[string]Match{"1": {Kind: LeftOut, Listed: true}, "2": {}})
+}
+
+func TestDecisionIsNotAboutAYoungerRowWithTheSameID(t *testing.T) {
+	t.Parallel()
+	var l Ledger
+	l.Start(source.TableStart{Table: table, LeftOut: rows(noon, "1", "2")})
+	if m := l.Lookup(table, []byte("1"), noon); m != (Match{Kind: LeftOut, Listed: true, AtStart: true}) {
+		t.Errorf("the row itself: %+v", m)
+	}
+	if m := l.Lookup(table, []byte("1"), noon.Add(time.Microsecond)); m != (Match{Namesake: true}) {
+		t.Errorf("a younger row: %+v", m)
+	}
+}
+
+func TestSuspectedGapIsNarrowedOrRemoved(t *testing.T) {
+	t.Parallel()
+	for _, unread := range []source.RowSet{{}, rows(noon, "2")} {
+		var l Ledger
+		l.Start(source.TableStart{Table: table})
+		l.Start(source.TableStart{Table: table, Unknown: true, Supplement: true})
+		if !l.UnsealedGaps() || !l.Lookup(table, []byte("1"), noon).InGap {
+			t.Fatalf("the gap does not apply to every row: %s", l.Encode())
+		}
+		l.SealGaps(map[string]source.RowSet{table: unread})
+		if l.Lookup(table, []byte("1"), noon).InGap || l.Lookup(table, []byte("2"), noon).InGap == unread.Empty() || l.HasGaps([]string{table}) == unread.Empty() {
+			t.Errorf("sealed with %d rows: %s", unread.IDs.Len(), l.Encode())
+		}
+	}
 }

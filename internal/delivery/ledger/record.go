@@ -14,13 +14,20 @@ import (
 
 const maxReasonBytes = 200
 
+// unloggedReason is that of a gap which a source has reported.
+const unloggedReason = "rows may have reached the table without being logged"
+
 // unknownRows is the set of an exclusion whose rows are not known yet. See Seal.
 func unknownRows() source.RowSet { return source.RowSet{Partial: true} }
 
 // Exclude adds an exclusion, unless the table has an equal one. The ledger takes ownership of rows.
 func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.RowSet) {
 	t := l.Table(table)
-	if slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.Kind == kind && !e.Accepted && reflect.DeepEqual(e.Rows, rows) }) {
+	rows.Count = 0 // it is not stored
+	equal := func(e Exclusion) bool {
+		return e.Kind == kind && !e.Accepted && (e.Reason == unloggedReason) == (reason == unloggedReason) && reflect.DeepEqual(e.Rows, rows)
+	}
+	if slices.ContainsFunc(t.Exclusions, equal) {
 		return
 	}
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReasonBytes)], "")
@@ -33,6 +40,8 @@ func (l *Ledger) Start(start source.TableStart) {
 		l.Table(start.Table).Recorded = true
 	}
 	switch {
+	case start.Unknown && start.Supplement:
+		l.Exclude(start.Table, Gap, unloggedReason, unknownRows())
 	case start.Unknown:
 		l.Exclude(start.Table, Unverified, "", unknownRows())
 	case !start.LeftOut.Empty():
@@ -105,6 +114,33 @@ func (l *Ledger) Unsealed() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Tables)), func(name string) bool {
 		return !slices.ContainsFunc(l.Tables[name].Exclusions, func(e Exclusion) bool { return e.Rows.Unbounded() })
 	})
+}
+
+// UnsealedGaps reports whether a gap applies even to future rows.
+func (l *Ledger) UnsealedGaps() bool {
+	for _, t := range l.Tables {
+		if slices.ContainsFunc(t.Exclusions, func(e Exclusion) bool { return e.isOpenGap() && e.Rows.Unbounded() }) {
+			return true
+		}
+	}
+	return false
+}
+
+// SealGaps limits each unbounded gap to its table's rows in unread, which must hold every row before the position that
+// the connector has not read. A gap that a source suspected is removed if there is no such row.
+func (l *Ledger) SealGaps(unread map[string]source.RowSet) {
+	for name, rows := range unread {
+		t := l.Tables[name]
+		if t == nil {
+			continue
+		}
+		for i := range t.Exclusions {
+			if e := &t.Exclusions[i]; e.isOpenGap() && e.Rows.Unbounded() {
+				e.Rows = rows
+			}
+		}
+		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e Exclusion) bool { return e.Reason == unloggedReason && e.Rows.Empty() })
+	}
 }
 
 // Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows.

@@ -79,7 +79,7 @@ func (s *sweeper) sweep(ctx context.Context) error {
 }
 
 func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) error {
-	counts := map[string]int{} // by proof.Status or source.Candidate.Doubt
+	counts := map[proof.Reason]int{}
 	var rows []source.Candidate
 	for page := (source.CandidatePage{}); !page.Done; {
 		var err error
@@ -93,11 +93,11 @@ func (s *sweeper) sweepTable(ctx context.Context, db *database, name string) err
 			rows = rows[:0]
 		}
 	}
-	if counts[string(proof.Pending)] > 0 && s.awaitSave != nil { // their ids may have been missed already
+	if counts[proof.ReasonPending] > 0 && s.awaitSave != nil { // their ids may have been missed already
 		s.worker.queue.requestSweep()
 	}
-	delivered := counts[string(proof.Delivered)]
-	delete(counts, string(proof.Delivered))
+	delivered := counts[""] // they have no reason
+	delete(counts, "")
 	if delivered > 0 || len(counts) > 0 {
 		s.worker.cfg.Log.Info("checked the unmarked rows", zap.String("table", name), zap.Int("delivered", delivered), zap.Any("not_delivered", counts))
 	}
@@ -115,7 +115,7 @@ func listUnmarked(ctx context.Context, db *database, name, after string) (source
 	return page, db.discardAfter(err)
 }
 
-func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[string]int) error {
+func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string, rows []source.Candidate, counts map[proof.Reason]int) error {
 	began := time.Now()
 	t, err := db.table(ctx, table) // open since the rows were listed
 	if err != nil {
@@ -130,12 +130,9 @@ func (s *sweeper) emitDelivered(ctx context.Context, db *database, table string,
 	}
 	var ids [][]byte
 	for _, row := range rows {
-		status := row.Doubt
-		if status == "" {
-			status = string(p.Status(table, row.ID, row.Created))
-		}
-		counts[status]++
-		if status == string(proof.Delivered) && row.ID != nil {
+		v := p.Judge(table, &row)
+		counts[v.Reason]++
+		if v.Status == proof.Delivered && row.ID != nil {
 			ids = append(ids, row.ID)
 		}
 	}

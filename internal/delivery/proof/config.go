@@ -62,3 +62,20 @@ func configure(c *config.Config, log *zap.Logger) (Config, error) {
 	}
 	return cfg, nil
 }
+
+// ForEngine returns the engine's access to the tables. It does not connect.
+func ForEngine(c *config.Config, log *zap.Logger) (Tables, error) {
+	cfg, err := configure(c, log)
+	if err != nil {
+		return Tables{}, err
+	}
+	router, err := components.NewRouter(c)
+	if err != nil {
+		return Tables{}, err
+	}
+	db, ok := cfg.Log.(TableLog)
+	if !ok {
+		return Tables{}, fmt.Errorf("source %s cannot list rows", c.Source.Scheme)
+	}
+	return Tables{DB: db, Columns: cfg.Columns, TallyColumns: components.TallyColumns(c), Selects: router.Selects}, nil
+}

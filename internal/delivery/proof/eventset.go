@@ -1,6 +1,7 @@
 package proof
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/outboxd/outboxd/source"
@@ -8,6 +9,8 @@ import (
 
 // maxIDs bounds the ids, or ranges of consecutive ids, that an eventSet holds for one table. They take about 20 MB.
 const maxIDs = 1_000_000
+
+var tooMany = fmt.Sprintf("there are more than %d such events", maxIDs)
 
 // eventSet holds event ids by table. The zero value is empty.
 type eventSet struct {
@@ -18,7 +21,7 @@ type eventSet struct {
 func (s *eventSet) add(table string, id []byte) {
 	ids := s.ids[table]
 	switch {
-	case s.unknown[table] != "":
+	case s.unknown[table] == tooMany:
 		return
 	case ids == nil:
 		if s.ids == nil {
@@ -27,7 +30,7 @@ func (s *eventSet) add(table string, id []byte) {
 		ids = &source.IDSet{}
 		s.ids[table] = ids
 	case ids.Size() >= maxIDs:
-		s.addAll(table, fmt.Sprintf("there are more than %d such events", maxIDs))
+		s.addAll(table, tooMany)
 		return
 	}
 	ids.Add(id)
@@ -39,9 +42,20 @@ func (s *eventSet) addAll(table, why string) {
 		s.unknown = map[string]string{}
 	}
 	s.unknown[table] = why
-	delete(s.ids, table)
 }
 
-func (s *eventSet) mayContain(table string, id []byte) bool {
-	return s.unknown[table] != "" || s.ids[table] != nil && s.ids[table].Contains(id)
+// anyTable stands for all tables in addAll.
+const anyTable = ""
+
+// doubt says why any row of a table may be a member, or returns "".
+func (s *eventSet) doubt(table string) string { return cmp.Or(s.unknown[table], s.unknown[anyTable]) }
+
+func (s *eventSet) contains(table string, id []byte) source.Membership {
+	switch {
+	case s.ids[table] != nil && s.ids[table].Contains(id):
+		return source.Member
+	case s.doubt(table) != "":
+		return source.MaybeMember
+	}
+	return source.NotMember
 }

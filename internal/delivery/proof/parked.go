@@ -21,9 +21,9 @@ type parkedCache struct {
 	incomplete []string // IDs of the entries whose events are not all known
 }
 
-// update returns the events of entries, which belong to the given tables. Unless an event has been released or
+// update returns the events of entries. Unless an event has been released or
 // dropped since the previous call, it reads only the letters that were added.
-func (c *parkedCache) update(ctx context.Context, letters Letters, entries []checkpoint.Parked, tables []string) (eventSet, error) {
+func (c *parkedCache) update(ctx context.Context, letters Letters, entries []checkpoint.Parked) (eventSet, error) {
 	unread, onlyAdded := c.additions(entries)
 	if !onlyAdded {
 		*c, unread = parkedCache{}, entries
@@ -46,13 +46,11 @@ func (c *parkedCache) update(ctx context.Context, letters Letters, entries []che
 	slices.Sort(c.incomplete)
 	c.incomplete = slices.Compact(c.incomplete)
 	for _, id := range c.incomplete {
-		affected := tables // an aggregate or a topic can have events of several tables
+		table := anyTable // an aggregate or a topic can have events of several tables
 		if e := c.entries[id]; !e.Whole && e.Key == nil {
-			affected = []string{e.Table}
+			table = e.Table
 		}
-		for _, table := range affected {
-			c.events.addAll(table, fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id)))
-		}
+		c.events.addAll(table, fmt.Sprintf("the dead-letter topic does not identify all events of the entry %s; check OUTBOXD_DEAD_LETTER_TOPIC, then release or drop the entry", cmdline.ShellQuote(id)))
 	}
 	return c.events, nil
 }

@@ -7,28 +7,36 @@ import (
 )
 
 // scanPending adds the events between the proof's checkpoint and mark.
-func (p *Prover) scanPending(ctx context.Context, proof *Proof, mark string) error {
+func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, mark string) error {
 	var (
 		table    *source.Table
 		name     string
 		idColumn int
 	)
-	return p.cfg.Log.Unread(ctx, proof.Checkpoint.Position, mark, func(rows []source.Row) error {
-		proof.PendingEvents += int64(len(rows))
+	err := log.Unread(ctx, p.Checkpoint.Position, mark, func(rows []source.Row) error {
+		p.PendingEvents += int64(len(rows))
 		for i := range rows {
 			row := &rows[i]
 			if row.Table != table {
 				table, name, idColumn = row.Table, row.Table.String(), -1
-				if id, _, err := p.cfg.Columns(table); err == nil {
+				if id, _, err := p.columns(table); err == nil {
 					idColumn = table.Column(id)
 				}
 			}
 			if idColumn < 0 || row.Values[idColumn].State == source.Absent {
-				proof.pending.addAll(name, "the log holds an event whose id cannot be determined")
+				p.pending.addAll(name, "the log holds an event whose id cannot be determined")
 			} else {
-				proof.pending.add(name, row.Values[idColumn].Data)
+				p.pending.add(name, row.Values[idColumn].Data)
 			}
 		}
 		return nil
 	})
+	if reporter, ok := log.(source.StartReporter); ok {
+		for _, start := range reporter.Starts() {
+			if start.Unknown && start.Supplement {
+				p.unlogged = append(p.unlogged, start.Table)
+			}
+		}
+	}
+	return err
 }

@@ -114,12 +114,15 @@ func prove(t *testing.T, p *Prover) *Proof {
 	return proof
 }
 
-// requireStatus requires the statuses of the ids 1, 2, ….
-func requireStatus(t *testing.T, p *Proof, table string, want ...Status) {
+// delivered is the reason of a delivered row.
+const delivered Reason = ""
+
+// requireStatus requires the reasons of the ids 1, 2, ….
+func requireStatus(t *testing.T, p *Proof, table string, want ...Reason) {
 	t.Helper()
 	for i, status := range want {
-		if got := p.Status(table, []byte(strconv.Itoa(i+1)), time.Time{}); got != status {
-			t.Errorf("row %d of %s is %s, want %s", i+1, table, got, status)
+		if got := p.Judge(table, &source.Candidate{ID: []byte(strconv.Itoa(i + 1))}).Reason; got != status {
+			t.Errorf("row %d of %s is %q, want %q", i+1, table, got, status)
 		}
 	}
 }
@@ -140,9 +143,9 @@ func TestStatusOfEveryKindOfRow(t *testing.T) {
 		Skipped: []checkpoint.Skipped{{Table: "outbox", ID: "7"}, {Table: "unrecorded", ID: "2"}},
 	}}}
 	p := prove(t, New(w.config()))
-	requireStatus(t, p, "outbox", LeftOut, Gap, Skipped, Unverified, Gap, Parked, Skipped, Delivered, Pending)
-	requireStatus(t, p, "unrecorded", Unverified, Skipped)
-	requireStatus(t, p, "in a snapshot", Pending)
+	requireStatus(t, p, "outbox", ReasonLeftOut, ReasonGap, ReasonSkipped, ReasonUnverified, ReasonGap, ReasonParked, ReasonSkipped, delivered, ReasonPending)
+	requireStatus(t, p, "unrecorded", ReasonUnverified, ReasonSkipped)
+	requireStatus(t, p, "in a snapshot", ReasonPending)
 	if p.PendingEvents != 2 || !p.Recorded("outbox") || p.Recorded("unrecorded") || p.Obstacle("outbox") != "" || p.Obstacle("in a snapshot") == "" {
 		t.Errorf("%+v", p)
 	}
@@ -154,7 +157,7 @@ func TestStatusOfEveryKindOfRow(t *testing.T) {
 func TestRestartsWhenTheConnectorAdvances(t *testing.T) {
 	t.Parallel()
 	w := &world{end: 3, released: 2, loads: []checkpoint.Checkpoint{savedAt(0), savedAt(1), savedAt(2)}}
-	requireStatus(t, prove(t, New(w.config())), "outbox", Delivered, Delivered, Pending)
+	requireStatus(t, prove(t, New(w.config())), "outbox", delivered, delivered, ReasonPending)
 }
 
 func TestUnusableCheckpointProvesNothing(t *testing.T) {
@@ -183,7 +186,7 @@ func TestWorkerWaitsInsteadOfScanning(t *testing.T) {
 	w := &world{end: 3, loads: []checkpoint.Checkpoint{{}, savedAt(2), savedAt(3)}}
 	cfg := w.config()
 	cfg.Store, cfg.Next = nil, func(ctx context.Context, _ checkpoint.Checkpoint) (checkpoint.Checkpoint, error) { return w.Load(ctx) }
-	requireStatus(t, prove(t, New(cfg)), "outbox", Delivered, Delivered, Delivered)
+	requireStatus(t, prove(t, New(cfg)), "outbox", delivered, delivered, delivered)
 	if want := []string{"mark", "load", "load", "load", "judge"}; !slices.Equal(w.calls, want) {
 		t.Errorf("calls %q, want %q", w.calls, want)
 	}
@@ -193,7 +196,7 @@ func TestReadsEachLetterOnceUntilARelease(t *testing.T) {
 	t.Parallel()
 	w := &world{letters: []string{"1", "2", "3", ""}}
 	prover := New(w.config())
-	step := func(e checkpoint.Parked, read string, want ...Status) *Proof {
+	step := func(e checkpoint.Parked, read string, want ...Reason) *Proof {
 		t.Helper()
 		c := savedAt(9)
 		e.ID, e.Table, e.Events = "a", "outbox", int(e.Last-e.Next)
@@ -206,19 +209,19 @@ func TestReadsEachLetterOnceUntilARelease(t *testing.T) {
 		}
 		return p
 	}
-	step(checkpoint.Parked{Last: 1}, "letters 0-1", Parked, Delivered, Delivered)
-	step(checkpoint.Parked{Last: 1}, "", Parked, Delivered, Delivered)
-	step(checkpoint.Parked{Last: 3}, "letters 1-3", Parked, Parked, Parked)
-	step(checkpoint.Parked{Next: 2, Last: 3}, "letters 2-3", Delivered, Delivered, Parked)
+	step(checkpoint.Parked{Last: 1}, "letters 0-1", ReasonParked, delivered, delivered)
+	step(checkpoint.Parked{Last: 1}, "", ReasonParked, delivered, delivered)
+	step(checkpoint.Parked{Last: 3}, "letters 1-3", ReasonParked, ReasonParked, ReasonParked)
+	step(checkpoint.Parked{Next: 2, Last: 3}, "letters 2-3", delivered, delivered, ReasonParked)
 
-	single := step(checkpoint.Parked{Next: 3, Last: 4}, "letters 3-4", Parked, Parked, Parked)
-	requireStatus(t, single, "other", Delivered)
-	aggregate := step(checkpoint.Parked{Key: []byte("k"), Next: 2, Last: 4}, "letters 2-4", Parked, Parked, Parked)
-	if requireStatus(t, aggregate, "other", Parked); aggregate.Obstacle("other") == "" {
+	single := step(checkpoint.Parked{Next: 3, Last: 4}, "letters 3-4", ReasonParked, ReasonParked, ReasonParked)
+	requireStatus(t, single, "other", delivered)
+	aggregate := step(checkpoint.Parked{Key: []byte("k"), Next: 2, Last: 4}, "letters 2-4", ReasonParked, ReasonParked, ReasonParked)
+	if requireStatus(t, aggregate, "other", ReasonParked); aggregate.Obstacle("other") == "" {
 		t.Error("the missing letter is not explained")
 	}
 	w.loads = []checkpoint.Checkpoint{savedAt(9)}
-	requireStatus(t, prove(t, prover), "outbox", Delivered, Delivered, Delivered)
+	requireStatus(t, prove(t, prover), "outbox", delivered, delivered, delivered)
 }
 
 func TestTooManyIDsPutTheTableInDoubt(t *testing.T) {
@@ -227,7 +230,7 @@ func TestTooManyIDsPutTheTableInDoubt(t *testing.T) {
 	for n := range int64(maxIDs + 2) {
 		s.add("outbox", strconv.AppendInt(nil, 2*n, 10))
 	}
-	if !s.mayContain("outbox", []byte("1")) || s.mayContain("other", []byte("2")) || s.ids["outbox"] != nil {
+	if s.contains("outbox", []byte("1")) != source.MaybeMember || s.contains("other", []byte("2")) != source.NotMember || s.ids["outbox"].Size() > maxIDs {
 		t.Error("the set does not stand for all rows of the table")
 	}
 }

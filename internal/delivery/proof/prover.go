@@ -167,11 +167,11 @@ func (p *Prover) load(ctx context.Context) (checkpoint.Checkpoint, error) {
 
 // proveAt builds the proof that rests on saved.
 func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark string) (*Proof, error) {
-	proof := &Proof{Checkpoint: saved, columns: p.cfg.Columns}
+	proof := &Proof{Checkpoint: saved, validated: true, columns: p.cfg.Columns}
 	// The scan comes first because a running instance soon releases the log at the position.
 	passed, err := p.cfg.Log.Passed(saved.Position, mark)
 	if err == nil && !passed {
-		err = p.scanPending(ctx, proof, mark)
+		err = proof.scanPending(ctx, p.cfg.Log, mark)
 	}
 	if errors.Is(err, source.ErrAdvanced) {
 		return nil, err
@@ -187,11 +187,8 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 	if proof.covered, err = p.cfg.Log.Covered(ctx, saved.Position); err != nil {
 		return nil, err
 	}
-	if proof.parked, err = p.parked.update(ctx, p.cfg.Letters, saved.Parked, proof.covered); err != nil {
+	if err := proof.readCheckpoint(ctx, p.cfg.Letters, &p.parked); err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)
-	}
-	for _, s := range saved.Skipped {
-		proof.skipped.add(s.Table, []byte(s.ID))
 	}
 	if saved.Ledger != p.ledgerText {
 		parsed, err := ledger.Parse(saved.Ledger)

@@ -30,7 +30,7 @@ const (
 	lockPause    = 250 * time.Millisecond
 )
 
-// Reason says why an old row was kept. It is a proof.Status, a source.Candidate.Doubt, or one of the constants.
+// Reason says why an old row was kept. It is a proof.Reason or one of the constants.
 type Reason string
 
 // The reasons that do not come from the proof or the source.
@@ -40,7 +40,7 @@ const (
 )
 
 // Unverified is the only reason that a Boundary overrides.
-const Unverified = Reason(proof.Unverified)
+const Unverified = Reason(proof.ReasonUnverified)
 
 // Counts holds numbers of kept rows.
 type Counts map[Reason]int64
@@ -61,7 +61,7 @@ func (c Counts) add(other Counts) {
 
 // Evidence is the part of a *proof.Proof that purging uses.
 type Evidence interface {
-	Status(table string, id []byte, created time.Time) proof.Status
+	Judge(table string, row *source.Candidate) proof.Verdict
 	Covers(table string) bool
 	Recorded(table string) bool
 	Obstacle(table string) string
@@ -80,18 +80,14 @@ type Connector struct {
 }
 
 // reasonToKeep returns why a row must stay, or "" if it may be deleted.
-func reasonToKeep(status proof.Status, row *source.Candidate) Reason {
+func reasonToKeep(v proof.Verdict, row *source.Candidate) Reason {
 	switch {
 	case row.ID == nil:
 		return NoID
-	case status != proof.Delivered && status != proof.Unverified:
-		return Reason(status)
-	case row.Doubt != "":
-		return Reason(row.Doubt)
-	case status == proof.Unverified:
-		return Unverified
+	case v.Status == proof.Delivered:
+		return ""
 	}
-	return ""
+	return Reason(v.Reason)
 }
 
 // deletable removes the rows that must stay from rows, and counts them in kept.

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/source"
 )
@@ -40,14 +41,14 @@ type fakeDB struct {
 }
 
 type fakeRow struct {
-	status         proof.Status
+	status         proof.Reason
 	doubt          string
 	created        time.Time
 	locks          int // number of deletions that leave the row
 	listed, proven bool
 }
 
-func newFakeDB(t *testing.T, statuses ...proof.Status) *fakeDB {
+func newFakeDB(t *testing.T, statuses ...proof.Reason) *fakeDB {
 	db := &fakeDB{t: t, rows: map[int]*fakeRow{}, maxID: len(statuses) + 20}
 	for i, status := range statuses {
 		db.rows[i+1] = &fakeRow{status: status}
@@ -76,7 +77,6 @@ func (db *fakeDB) row(id []byte) *fakeRow {
 	return db.rows[n]
 }
 
-func (db *fakeDB) Status(_ string, id []byte, _ time.Time) proof.Status    { return db.row(id).status }
 func (db *fakeDB) Covers(string) bool                                      { return true }
 func (db *fakeDB) Recorded(string) bool                                    { return !db.unrecorded }
 func (db *fakeDB) Obstacle(string) string                                  { return "" }
@@ -149,7 +149,7 @@ func (db *fakeDB) run(o Options) (TableResult, error) {
 
 func TestBoundaryOverridesOnlyUnverified(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, proof.Unverified, proof.Unverified, proof.Unverified, proof.Unverified, proof.Pending, proof.Parked, proof.Skipped, proof.LeftOut, proof.Gap)
+	db := newFakeDB(t, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonUnverified, proof.ReasonPending, proof.ReasonParked, proof.ReasonSkipped, proof.ReasonLeftOut, proof.ReasonGap)
 	db.unrecorded, db.rows[3].doubt = true, source.DoubtAttached
 	if _, err := db.run(Options{}); !fault.Is(err, fault.CodeDecisionNeeded) || db.announced {
 		t.Fatalf("without a boundary: %v", err)
@@ -197,7 +197,7 @@ func TestBoundaryIncludes(t *testing.T) {
 
 func TestEachWindowHasItsOwnProof(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, slices.Repeat([]proof.Status{proof.Delivered}, commandWindow+1)...)
+	db := newFakeDB(t, slices.Repeat([]proof.Reason{delivered}, commandWindow+1)...)
 	if got, err := db.run(Options{}); err != nil || got.Deleted != commandWindow+1 || db.proofs != 2 {
 		t.Errorf("%+v, %v, after %d proofs", got, err, db.proofs)
 	}
@@ -206,7 +206,7 @@ func TestEachWindowHasItsOwnProof(t *testing.T) {
 func TestLockTimeoutIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Delivered)
+		db := newFakeDB(t, delivered)
 		db.deleteErr = source.ErrLockTimeout
 		if _, err := db.run(Options{}); !fault.Is(err, fault.CodeNotReached) || db.deletes != lockAttempts {
 			t.Errorf("%v after %d attempts", err, db.deletes)
@@ -218,22 +218,22 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 	t.Parallel()
 	full := source.Digest{Rows: 2, Sum: 3}
 	for name, c := range map[string]struct {
-		second   proof.Status
+		second   proof.Reason
 		archive  string
 		dropErrs []error
 		drops    []source.Digest
 		dropped  bool
 		deleted  int64
 	}{
-		"proven":            {proof.Delivered, "", nil, []source.Digest{full}, true, 2},
-		"unproven":          {proof.Pending, "", nil, nil, false, 1},
-		"archive":           {proof.Delivered, "archive", nil, []source.Digest{{}}, true, 2},
-		"archive, unproven": {proof.Parked, "archive", nil, nil, false, 1},
-		"changed":           {proof.Delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
-		"too large":         {proof.Delivered, "", []error{source.ErrPartitionChanged}, []source.Digest{full, {}}, true, 2},
+		"proven":            {delivered, "", nil, []source.Digest{full}, true, 2},
+		"unproven":          {proof.ReasonPending, "", nil, nil, false, 1},
+		"archive":           {delivered, "archive", nil, []source.Digest{{}}, true, 2},
+		"archive, unproven": {proof.ReasonParked, "archive", nil, nil, false, 1},
+		"changed":           {delivered, "", []error{source.ErrPartitionChanged, source.ErrPartitionChanged}, []source.Digest{full, {}}, false, 2},
+		"too large":         {delivered, "", []error{source.ErrPartitionChanged}, []source.Digest{full, {}}, true, 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			db := newFakeDB(t, proof.Delivered, c.second)
+			db := newFakeDB(t, delivered, c.second)
 			db.dropErrs = c.dropErrs
 			got, err := db.run(Options{DropPartitions: true, ArchiveTo: c.archive})
 			if err != nil || got.Partitions[0].Dropped != c.dropped || got.Deleted != c.deleted || got.Kept.Total() != 2-c.deleted || !slices.Equal(db.drops, c.drops) {
@@ -245,7 +245,7 @@ func TestPartitionIsDroppedOnlyIfProvenOrEmptied(t *testing.T) {
 
 func TestDroppingGivesUpAtTheFirstLockTimeout(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, proof.Delivered)
+	db := newFakeDB(t, delivered)
 	db.dropErrs = []error{&fault.Error{Found: "session 4711 is using table outbox", Err: source.ErrLockTimeout}}
 	got, err := db.run(Options{DropPartitions: true})
 	if fault.ExitCode(err) != fault.ExitFailure || !strings.Contains(fault.As(err).Found, "session 4711") {
@@ -268,7 +268,7 @@ func TestRateLimitsDeletions(t *testing.T) {
 		{10_000, 2, 50 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			db, began := newFakeDB(t, slices.Repeat([]proof.Status{proof.Delivered}, 1000)...), time.Now()
+			db, began := newFakeDB(t, slices.Repeat([]proof.Reason{delivered}, 1000)...), time.Now()
 			got, err := db.run(Options{Rate: c.rate})
 			if err != nil || got.Deleted != 1000 || db.deletes != c.batches || time.Since(began) != c.took {
 				t.Errorf("%+v: %+v, %v; %d batches in %s", c, got, err, db.deletes, time.Since(began))
@@ -279,10 +279,10 @@ func TestRateLimitsDeletions(t *testing.T) {
 
 func TestIncludeLeftOutOverridesOnlyLeftOut(t *testing.T) {
 	t.Parallel()
-	db := newFakeDB(t, proof.LeftOut, proof.LeftOut, proof.Delivered, proof.Unverified, proof.Pending, proof.Parked, proof.Skipped, proof.Gap)
+	db := newFakeDB(t, proof.ReasonLeftOut, proof.ReasonLeftOut, delivered, proof.ReasonUnverified, proof.ReasonPending, proof.ReasonParked, proof.ReasonSkipped, proof.ReasonGap)
 	db.rows[2].doubt = source.DoubtAttached
 	got, err := db.run(Options{IncludeLeftOut: true})
-	want := Counts{"attached": 1, "unverified": 1, "pending": 1, "parked": 1, "skipped": 1, "gap": 1}
+	want := Counts{"left_out": 1, "unverified": 1, "pending": 1, "parked": 1, "skipped": 1, "gap": 1}
 	if err != nil || !maps.Equal(got.Kept, want) || !slices.Equal(db.ids(), []int{2, 4, 5, 6, 7, 8}) {
 		t.Errorf("%+v, %v; rows %v", got, err, db.ids())
 	}
@@ -317,11 +317,11 @@ func (w *workerTest) runFor(d time.Duration) {
 func TestWorkerFollowsTheTailAndSweeps(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Parked, proof.Unverified, proof.Delivered)
-		db.rows[10] = &fakeRow{status: proof.Delivered, created: time.Now().Add(-55 * time.Minute)}
-		db.rows[11] = &fakeRow{status: proof.Delivered, created: db.rows[10].created, locks: 1}
-		db.rows[12] = &fakeRow{status: proof.Delivered, created: time.Now().Add(24 * time.Hour)}
-		db.rows[13] = &fakeRow{status: proof.Delivered, created: db.rows[10].created}
+		db := newFakeDB(t, proof.ReasonParked, proof.ReasonUnverified, delivered)
+		db.rows[10] = &fakeRow{status: delivered, created: time.Now().Add(-55 * time.Minute)}
+		db.rows[11] = &fakeRow{status: delivered, created: db.rows[10].created, locks: 1}
+		db.rows[12] = &fakeRow{status: delivered, created: time.Now().Add(24 * time.Hour)}
+		db.rows[13] = &fakeRow{status: delivered, created: db.rows[10].created}
 		w := startWorker(t, db, time.Hour)
 		if !slices.Equal(db.ids(), []int{1, 2, 10, 11, 12, 13}) || !maps.Equal(w.kept, Counts{"parked": 1, "unverified": 1}) {
 			t.Fatalf("at first: rows %v, kept %v", db.ids(), w.kept)
@@ -342,7 +342,7 @@ func TestWorkerFollowsTheTailAndSweeps(t *testing.T) {
 func TestWorkerRereadsUnorderedTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Delivered, proof.Skipped, proof.Delivered)
+		db := newFakeDB(t, delivered, proof.ReasonSkipped, delivered)
 		db.unordered, db.rows[1].created = true, time.Now()
 		w := startWorker(t, db, 2*time.Second)
 		if w.runFor(3 * time.Second); !slices.Equal(db.ids(), []int{2}) || !maps.Equal(w.kept, Counts{"skipped": 1}) {
@@ -354,7 +354,7 @@ func TestWorkerRereadsUnorderedTable(t *testing.T) {
 func TestWorkerBacksOffOnIdleUnorderedTable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Skipped, proof.Delivered)
+		db := newFakeDB(t, proof.ReasonSkipped, delivered)
 		db.unordered = true
 		db.rows[2].created = time.Now().Add(-20 * time.Hour)
 		w := startWorker(t, db, 24*time.Hour)
@@ -367,7 +367,7 @@ func TestWorkerBacksOffOnIdleUnorderedTable(t *testing.T) {
 			}
 		}
 		// Once rows grow old again, they are purged promptly.
-		db.rows[4] = &fakeRow{status: proof.Delivered, created: time.Now().Add(-24*time.Hour + time.Minute)}
+		db.rows[4] = &fakeRow{status: delivered, created: time.Now().Add(-24*time.Hour + time.Minute)}
 		if w.runFor(5 * time.Minute); db.rows[4] != nil {
 			t.Error("the pause did not shrink after a scan had deleted rows")
 		}
@@ -377,7 +377,7 @@ func TestWorkerBacksOffOnIdleUnorderedTable(t *testing.T) {
 func TestWorkerKeepsRowsProvenUnderAnotherMapping(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Delivered)
+		db := newFakeDB(t, delivered)
 		db.mappingErr = errors.New("the row id has changed")
 		w := startWorker(t, db, 0)
 		if w.runFor(time.Minute); !slices.Equal(db.ids(), []int{1}) || w.failures == 0 {
@@ -389,11 +389,31 @@ func TestWorkerKeepsRowsProvenUnderAnotherMapping(t *testing.T) {
 func TestWorkerBacksOffAndLogsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		db := newFakeDB(t, proof.Delivered)
+		db := newFakeDB(t, delivered)
 		db.deleteErr = errors.New("connection reset")
 		w := startWorker(t, db, 0)
 		if w.runFor(5 * time.Minute); w.failures < 5 || w.failures > 30 || w.logs.Len() != 1 {
 			t.Errorf("%d failures, log %v", w.failures, w.logs.All())
 		}
 	})
+}
+
+// delivered is the reason of a delivered row.
+const delivered proof.Reason = ""
+
+// Judge supplies the evidence from which proof.Decide arrives at the row's reason.
+func (db *fakeDB) Judge(_ string, row *source.Candidate) proof.Verdict {
+	e := proof.Evidence{Place: proof.Behind, Doubt: row.Doubt}
+	if row.ID == nil {
+		return proof.Decide(e)
+	}
+	switch reason := db.row(row.ID).status; reason {
+	case proof.ReasonPending:
+		e.Place = proof.Ahead
+	case proof.ReasonParked:
+		e.Parked = source.Member
+	default:
+		e.Ledger = ledger.Match{Kind: ledger.Kind(reason), Listed: true, AtStart: reason == proof.ReasonLeftOut, InGap: reason == proof.ReasonGap}
+	}
+	return proof.Decide(e)
 }

@@ -197,16 +197,16 @@ func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts
 }
 
 func (r *run) reasonToKeep(evidence Evidence, table string, row *source.Candidate) Reason {
-	status := evidence.Status(table, row.ID, row.Created)
-	if status == proof.LeftOut && r.IncludeLeftOut {
-		status = proof.Delivered // a NULL id or a doubt of the source still keeps the row
+	v := evidence.Judge(table, row)
+	if r.IncludeLeftOut && v.AtStart && row.ID != nil {
+		return ""
 	}
-	reason := reasonToKeep(status, row)
+	reason := reasonToKeep(v, row)
 	switch {
 	case reason != Unverified || !r.Boundary.on(r.clocks[table]).includes(row):
 		return reason
 	case r.OnceParked[table] != nil && r.OnceParked[table].Contains(row.ID):
-		return Reason(proof.Skipped)
+		return Reason(proof.ReasonSkipped)
 	}
 	return ""
 }

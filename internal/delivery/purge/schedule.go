@@ -56,7 +56,7 @@ func (s *schedule) advance(w window, kept Counts) (total Counts) {
 	current.kept.add(kept)
 	current.cost += w.cost
 	deletedAny := int64(len(w.Rows)) > kept.Total()
-	if deletedAny || kept[Locked] > 0 || kept[Reason(proof.Pending)] > 0 {
+	if deletedAny || kept[Locked] > 0 || kept[Reason(proof.ReasonPending)] > 0 {
 		current.fruitful = true
 	}
 	current.after, current.due = w.Next, time.Now()

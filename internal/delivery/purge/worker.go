@@ -181,7 +181,7 @@ func (w *Worker) purge(ctx context.Context, win window, evidence Evidence) error
 		}
 	}
 	rows := deletable(win.Rows, kept, func(row *source.Candidate) Reason {
-		return reasonToKeep(evidence.Status(t.name, row.ID, row.Created), row)
+		return reasonToKeep(evidence.Judge(t.name, row), row)
 	})
 	if len(kept) > 0 {
 		w.warn(t.name, kept, evidence)

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
@@ -124,84 +122,10 @@ func (r *recoverer) cause(ctx context.Context) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
-	case HasGaps(r.ledger, tables):
+	case r.ledger.HasGaps(tables):
 		return "the position is valid, but a part of the log was passed over", nil
 	case r.AllMissing || !r.Since.IsZero():
 		return "the position is valid; comparing on request", nil
 	}
 	return "", nil
-}
-
-// review completes the plan in the result, and fails if it needs a decision that the operator has not made.
-func (r *recoverer) review(ctx context.Context, g *gap) error {
-	rows := g.selector.Counts
-	r.result.Rows, r.result.Overtaken, r.result.Changes = rows, g.Overtaken, g.changes
-	doubts, err := r.doubts(ctx, g)
-	r.result.Doubts = doubts
-	switch {
-	case err != nil:
-		return err
-	case len(doubts) > 0 && r.Since.IsZero() && r.AcceptGap == "":
-		return fault.Config(fault.CodeDecisionNeeded, r.doubtFix(g), nil,
-			"the recovery cannot be shown to be complete: %s", strings.Join(doubts, "; "))
-	case g.Ambiguous.Count > 0:
-		return AmbiguousOrder(g.Ambiguous.Topic, g.Ambiguous.ID)
-	case g.Overtaken.Count > 0 && !r.AllowReorder:
-		return fault.Config(fault.CodeDecisionNeeded,
-			"Nothing was changed. `outboxd recover --allow-reorder` publishes them after those later events; on a compacted topic they then replace them.", nil,
-			"Kafka already holds later events of the same key for %d missing events, such as %.64q in topic %q", g.Overtaken.Count, g.Overtaken.ID, g.Overtaken.Topic)
-	}
-	return nil
-}
-
-// doubtFix names the flags that let the operator proceed despite doubts.
-func (r *recoverer) doubtFix(g *gap) string {
-	fix, since := "Nothing was changed. ", "TIME"
-	if !r.intent.SavedAt.IsZero() {
-		since = r.intent.SavedAt.Add(-Margin).UTC().Format(time.RFC3339)
-	}
-	if g.timed || g.tablesWithRows == 0 {
-		fix += "If the gap began after a known time, `outboxd recover --since " + since + "` publishes every row from then on that Kafka lacks; allow for lag and long transactions. "
-	} else {
-		fix += "The rows have no creation time, so --since cannot be used. "
-	}
-	fix += "`outboxd recover --accept-gap REASON` publishes only the rows that are certainly missing"
-	if rows := g.selector.Counts; rows.Expired+rows.Unrecorded > 0 {
-		fix += ", or with --all-missing the doubtful ones too"
-	}
-	return fix + ". See docs/recovery.md."
-}
-
-// doubts lists the reasons why the gap may hold events that the recovery would not publish, or the reverse.
-func (r *recoverer) doubts(ctx context.Context, g *gap) (doubts []string, _ error) {
-	add := func(applies bool, format string, args ...any) {
-		if applies {
-			doubts = append(doubts, fmt.Sprintf(format, args...))
-		}
-	}
-	rows, complete, otherHistory := g.selector.Counts, g.complete, g.selector.Intent.ReusedIDs
-	add(r.stored.Damage == "unreadable" || r.failure != nil && r.failure.Code == fault.CodeCheckpointUnreadable,
-		"the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
-	add(!r.stored.Saved && r.stored.Damage == "" && !complete,
-		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
-	add(rows.Unrecorded > 0 && (!complete || g.hadGaps || !r.stored.Saved),
-		"%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded)
-	add(g.Reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", g.Reused.Count, g.Reused.ID, g.Reused.Topic)
-	add(otherHistory && g.Extra.Count > 0,
-		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
-	if complete && !g.hadGaps {
-		return doubts, nil // the log has everything
-	}
-	purgedAt, err := r.store.PurgeTime(ctx)
-	if err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
-	}
-	purging := r.cfg.Maintenance.PurgeAfter != nil
-	add(g.Extra.Count > 0 && !otherHistory && !purging && g.NewestExtra.After(purgedAt),
-		"%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, events of the gap may be gone too", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
-	add(g.tablesWithRows < len(r.cfg.Tables) && !purging,
-		"an outbox table is empty: if the application deletes its rows, their events in the gap are gone")
-	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
-	add(rows.Expired > 0, "%d rows are not in Kafka, but retention, compaction or the deletion of a topic may have removed them after delivery", rows.Expired)
-	return doubts, nil
 }

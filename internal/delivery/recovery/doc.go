@@ -1,7 +1,7 @@
 // Package recovery publishes the rows that a connector missed when its position became unusable.
 //
-// The caller compares the tables, and whatever log is still readable, with Kafka. A [Selector] decides what happens to
-// each row and writes that to a [Plan]. A [Source] then yields the selected rows to an ordinary engine: first those
+// The caller compares the tables, and whatever log is still readable, with Kafka. A [Selector] applies the
+// operator's choices to the status that package proof gives each row, and writes the result to a [Plan]. A [Source] then yields the selected rows to an ordinary engine: first those
 // that only the tables have, in snapshot order, and then those in the log. Parking, exactly-once delivery and
 // rejections therefore work as they do in run.
 //

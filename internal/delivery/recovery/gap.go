@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
@@ -26,15 +27,16 @@ type gap struct {
 	compare.Gap
 	plan       *Plan
 	selector   *Selector
+	intent     Intent // to be saved
 	changes    []string
 	needsOwner bool // only the maintenance user may repair the publication
 	complete   bool // the log holds every row after the lost position
-	hadGaps    bool // the ledger records a gap
+	hadGaps    bool // the ledger records a gap, or the log shows one
 
-	tablesWithRows int
-	tied           bool   // some rows of a table have equal ranks
-	timed          bool   // some rows have a creation time
-	lastTx         string // of the rows in the log
+	tables []string // those with rows
+	tied   bool     // some rows of a table have equal ranks
+	timed  bool     // some rows have a creation time
+	lastTx string   // of the rows in the log
 }
 
 // errLogUnreadable wraps the fault of a log that turned out to be unreadable after the planned position.
@@ -63,11 +65,15 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 	if err != nil {
 		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
-	rules := Rules{Since: r.Since, AllMissing: r.AllMissing, Intent: r.intent, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != ""}
-	intent := &rules.Intent
+	g := &gap{intent: r.intent, changes: restart.Changes, needsOwner: needsOwner, hadGaps: r.ledger.HasGaps(slices.Collect(maps.Keys(r.ledger.Tables)))}
+	intent := &g.intent
 	intent.Start, intent.Holes = restart.From, intent.Holes || restart.Holes
 	intent.Complete = restart.Complete && (intent.Complete || !r.resumed)
-	intent.ReusedIDs = intent.ReusedIDs || r.failure != nil && r.failure.Code == fault.CodeDiverged && !command.IsForeign(r.failure)
+	intent.ReusedIDs = intent.ReusedIDs || (r.failure != nil && r.failure.Code == fault.CodeDiverged && !command.IsForeign(r.failure))
+	rules, err := r.newRules(ctx)
+	if err != nil {
+		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
 
 	v, err := collect.New(r.cfg, "", r.Progress)
 	if err != nil {
@@ -78,19 +84,19 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 		return nil, err
 	}
 	defer cmp.Close()
-	g := &gap{changes: restart.Changes, needsOwner: needsOwner, complete: intent.Complete, hadGaps: HasGaps(r.ledger, slices.Collect(maps.Keys(r.ledger.Tables)))}
-	if err := r.addTableRows(ctx, v, cmp, g); err != nil {
+	if err := r.addTableRows(ctx, v, cmp, g, rules.Audit); err != nil {
 		return nil, err
 	}
-	if err := r.addLogRows(ctx, v, cmp, g, restart.From); err != nil {
+	if err := r.addLogRows(ctx, v, cmp, g, rules.Audit); err != nil {
 		return nil, err
 	}
+	if r.foundUnlogged() { // the log is readable, but does not have every row
+		intent.Complete, intent.Holes = false, true
+	}
+	g.complete, rules.Complete = intent.Complete, intent.Complete
 	extents, missing, err := stableExtents(ctx, components.KafkaConn(r.cfg), v.Topics())
 	if err == nil {
 		err = v.AddRecords(ctx, extents, missing, cmp)
-	}
-	if err == nil {
-		err = r.readDeadLetters(ctx, &rules)
 	}
 	if err != nil {
 		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
@@ -106,7 +112,7 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 		return nil, err
 	}
 	if r.AllMissing || !r.Since.IsZero() { // another attempt must not take the chosen rows for delivered
-		g.selector.Intent.Complete = false
+		intent.Complete = false
 	}
 	return g, nil
 }
@@ -117,11 +123,10 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, rules Rules, pre
 		return err
 	}
 	g.selector = NewSelector(rules, g.plan)
-	g.Gap, err = cmp.FindGap(compare.GapOptions{
-		SavedAt: rules.Intent.SavedAt, ReusedIDs: rules.Intent.ReusedIDs, PreferTable: preferTable, Tied: g.tied,
-		SharedIDs: len(r.cfg.Tables) > 1, Overrun: g.hadGaps || rules.Intent.Holes || r.AllMissing || rules.Intent.Complete,
-		Delivered: g.selector.Delivered, Absent: g.selector.Absent,
-	})
+	overrun := g.hadGaps || g.intent.Holes || r.AllMissing || g.intent.Complete
+	// Without an overrun, the tally shows that a record without a row precedes the gap, or is another connector's.
+	rankExtra := !g.intent.ReusedIDs && (overrun || r.stored.Checkpoint.Tally == "")
+	g.Gap, err = cmp.FindGap(compare.GapOptions{Selector: g.selector, Overrun: overrun, RankExtra: rankExtra, PreferTable: preferTable, Tied: g.tied})
 	if err == nil {
 		err = g.plan.Seal()
 	}
@@ -131,7 +136,7 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, rules Rules, pre
 	return err
 }
 
-func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap) error {
+func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
 	var previous source.Listed
 	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
 		for i := range rows {
@@ -140,30 +145,35 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 				continue
 			}
 			if row.Table != previous.Table {
-				g.tablesWithRows++
+				g.tables = append(g.tables, row.Table.String())
 			}
 			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
 			previous, g.timed = *row, g.timed || !row.Made.IsZero()
-			e, _, err := v.EventOf(row)      // a rejected row has no record, and the engine handles it
-			if e.At = row.Made; err == nil { // a commit time may be that of an update
-				err = cmp.AddEvent(&e)
-			}
+			e, err := v.EventOf(row) // a rejected row has no record, and the engine handles it
 			if err != nil {
+				return err
+			}
+			if row.Exact { // a commit time may be that of an update
+				e.At = row.Made
+			}
+			audit.AddRow(&e.Origin.Row, &row.Row)
+			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}
 			v.Count("rows", 0)
 		}
 		return nil
 	})
-	if err == nil && !r.Since.IsZero() && g.tablesWithRows > 0 && !g.timed {
-		return fault.Config(fault.CodeConfig, "Name the column in OUTBOXD_COLUMN_TIMESTAMP, or use --accept-gap REASON, with --all-missing to publish doubtful rows too.", nil,
+	if err == nil && r.Since.After(everyRow) && len(g.tables) > 0 && !g.timed {
+		return fault.Config(fault.CodeConfig, "Nothing was changed. Omit --since, pass `--since 1970-01-01` to select every row, or name the column in OUTBOXD_COLUMN_TIMESTAMP.", nil,
 			"--since needs a creation time, which the outbox rows do not have")
 	}
 	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
-// addLogRows adds the rows of the log after from, which include every later row that addTableRows has seen.
-func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, from source.Position) error {
+// addLogRows adds the rows of the log after the new position, which include every later row that addTableRows has seen.
+func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
+	from := g.intent.Start
 	if from == "" {
 		return nil
 	}
@@ -171,6 +181,7 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 	if err != nil {
 		return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
+	r.foundUnlogged() // discards the reports of earlier scans
 	var rank int64
 	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
 		for _, row := range rows {
@@ -178,11 +189,11 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 				continue
 			}
 			rank++
-			e, _, err := v.EventOf(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
+			e, err := v.EventOf(&source.Listed{Row: row, Made: row.Tx.CommitAt, Rank: rank})
 			if err != nil {
 				return err
 			}
-			e.Origin.InLog = true
+			e.Origin.InLog, e.Origin.Mark = true, audit.Mark(&row)
 			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}
@@ -197,6 +208,13 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 		return fmt.Errorf("%w: %w", errLogUnreadable, err)
 	}
 	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+}
+
+// foundUnlogged reports whether a scan since the previous call has passed an entry by which rows may have reached a table
+// without being logged.
+func (r *recoverer) foundUnlogged() bool {
+	reporter, ok := r.db.(source.StartReporter)
+	return ok && slices.ContainsFunc(reporter.Starts(), func(s source.TableStart) bool { return s.Unknown && s.Supplement })
 }
 
 // stableTimeout exceeds Kafka's default transaction timeout.
@@ -236,23 +254,32 @@ func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string)
 	}
 }
 
-// readDeadLetters sets Parked and Lettered. A parked row whose letter is missing is published, which parks it again.
-func (r *recoverer) readDeadLetters(ctx context.Context, rules *Rules) error {
-	rules.Parked, rules.Lettered = RowIDs{}, RowIDs{}
-	letters := components.NewDeadLetters(r.cfg)
-	entries, err := letters.Extend(ctx, r.stored.Checkpoint.Parked)
-	if err != nil {
-		return err
+// newRules returns the rules, with an audit that has no rows yet.
+func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
+	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}}
+	if r.Since.After(everyRow) {
+		if rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log); err != nil {
+			return rules, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
 	}
-	r.stored.Checkpoint.Parked = entries // saved with the intent
-	if _, err := letters.ParkedEvents(ctx, entries, rules.Parked.Add); err != nil {
-		return err
+	letters, saved := components.NewDeadLetters(r.cfg), &r.stored.Checkpoint
+	if saved.Parked, err = letters.Extend(ctx, saved.Parked); err != nil { // they are saved with the intent
+		return rules, err
 	}
+	if rules.Proof, err = proof.WithoutLog(ctx, *saved, r.ledger, letters, proof.Lost); err != nil {
+		return rules, err
+	}
+	rules.Audit = proof.NewAudit(rules.Proof, components.TallyColumns(r.cfg))
+	return rules, r.readOldLetters(ctx, rules.Lettered)
+}
+
+// readOldLetters adds the events that were parked before their table had a ledger.
+func (r *recoverer) readOldLetters(ctx context.Context, lettered RowIDs) error {
 	recorded := func(table string) bool {
 		t := r.ledger.Tables[table]
 		return t != nil && t.Recorded && !slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool { return e.Kind == ledger.Unverified && !e.Accepted })
 	}
-	if rules.Intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
+	if r.intent.SavedAt.IsZero() || len(r.ledger.Tables) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(r.ledger.Tables)), func(t string) bool { return !recorded(t) }) {
 		return nil
 	}
 	conn := components.KafkaConn(r.cfg)
@@ -269,8 +296,8 @@ func (r *recoverer) readDeadLetters(ctx context.Context, rules *Rules) error {
 			return value
 		}
 		// A letter after the checkpoint was neither in an entry nor dropped.
-		if table := string(header("table")); string(header("name")) == r.cfg.Name && !recorded(table) && !letter.Timestamp.After(rules.Intent.SavedAt) {
-			rules.Lettered.Add(table, header("id"))
+		if table := string(header("table")); string(header("name")) == r.cfg.Name && !recorded(table) && !letter.Timestamp.After(r.intent.SavedAt) {
+			lettered.Add(table, header("id"))
 		}
 		return nil
 	})

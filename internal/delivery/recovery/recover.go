@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -23,14 +24,11 @@ import (
 
 // Options holds the options of Run.
 type Options struct {
-	Since        time.Time // see Rules
-	AllMissing   bool      // see Rules
-	AcceptGap    string    // the operator's reason for proceeding although events may be lost
-	AllowReorder bool
-	NewServer    bool // the checkpoint is another server's because the database was moved
-	DryRun       bool
-	Reason       string // for the audit log
-	Dir          string // for temporary files; by default the system's
+	Choices
+	Yes    bool // no confirmation is needed, so a suggested command does not ask for one either
+	DryRun bool
+	Reason string // for the audit log
+	Dir    string // for temporary files; by default the system's
 
 	// Confirm is called with the plan before anything is changed. An error ends the recovery.
 	Confirm  func(*Report) error
@@ -50,8 +48,9 @@ type Report struct {
 	CheckpointAt time.Time        `json:"checkpointSavedAt,omitzero"`
 	Rows         Counts           `json:"rows"`
 	Overtaken    compare.Examples `json:"overtaken"`
-	Doubts       []string         `json:"doubts,omitempty"`  // why the gap may not be filled completely
-	Changes      []string         `json:"changes,omitempty"` // to objects on the server
+	Doubts       []string         `json:"doubts,omitempty"`     // why the gap may not be filled completely
+	Changes      []string         `json:"changes,omitempty"`    // to objects on the server
+	Assumption   string           `json:"assumption,omitempty"` // on which some of the delivered rows rest
 
 	Published int64           `json:"published"`
 	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
@@ -150,11 +149,12 @@ func (r *recoverer) fence(ctx context.Context) error {
 
 // execute saves the intent, replaces the position and publishes the gap.
 func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (err error) {
-	intent, before := g.selector.Intent, r.stored.String()
-	g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
+	intent, before := g.intent, r.stored.String()
+	read := g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
 	c := r.stored.Checkpoint
 	r.ledger.Remap(r.mappings.Current(), len(c.Parked) > 0)
 	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
+	c.Tally = read.Encode(c.Ledger)
 	save := func(at source.Position) error {
 		if !lease.Valid() {
 			return Interrupted(errors.New("the lease was lost"))
@@ -197,7 +197,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 		return err
 	}
 	r.result.Position, r.result.Parked = c.Position, len(c.Parked)
-	if c.Ledger, err = r.closeGaps(ctx, c); err != nil {
+	if err = r.closeGaps(ctx, &c); err != nil {
 		return err
 	}
 	if err := save(c.Position); err != nil || r.result.Vanished == 0 || r.AcceptGap != "" {
@@ -213,7 +213,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	replaced := g.selector.Intent.Start == ""
+	replaced := g.intent.Start == ""
 	return &Source{
 		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route, Selects: router.Selects,
 		ReadTables: replaced || g.selector.Counts.FromTable > 0, Replaced: replaced, LastTx: g.lastTx,
@@ -235,15 +235,21 @@ func (r *recoverer) restart(ctx context.Context, needsOwner bool) (source.Positi
 	return at, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
 
-// closeGaps returns the ledger of c after the recovery.
-func (r *recoverer) closeGaps(ctx context.Context, c checkpoint.Checkpoint) (string, error) {
+// closeGaps updates the ledger of c after the recovery.
+func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) error {
 	l, err := ledger.Parse(c.Ledger)
 	if err != nil {
-		return "", err
+		return err
 	}
 	tables, err := r.db.Covered(ctx, c.Position)
-	CloseGaps(l, tables)
-	return l.EncodeFor(r.store), err
+	if err != nil {
+		return err
+	}
+	read := tally.Of(*c)
+	l.CloseGaps(tables)
+	c.Ledger = l.EncodeFor(r.store)
+	c.Tally = read.Encode(c.Ledger)
+	return nil
 }
 
 func (r *recoverer) auditReason() string {

@@ -1,29 +1,44 @@
 package recovery
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
+// Choices are an operator's answers to the questions that a recovery may raise.
+type Choices struct {
+	// Since, if not zero, states that the gap began after it. The doubtful rows created from then on are published.
+	Since time.Time
+	// AllMissing publishes all doubtful rows, and those that were left out at the start or by an earlier recovery.
+	AllMissing bool
+	// AcceptGap is the operator's reason for proceeding although events may be lost, or "".
+	AcceptGap    string
+	AllowReorder bool
+	NewServer    bool // the checkpoint is another server's because the database was moved
+}
+
 // Rules are the inputs of a Selector.
 type Rules struct {
-	// Since, if not zero, publishes the absent rows created at or after it, even doubtful ones, and no earlier ones.
-	Since time.Time
-	// AllMissing also publishes doubtful rows and those that were left out at the start or by an earlier recovery.
-	AllMissing bool
-
+	Choices
+	// Complete means that the position is valid and that the log has every row after it.
+	Complete bool
 	// Filtered means that a snapshot filter is configured, so rows may have been left out anywhere in a table.
 	Filtered bool
 
-	Intent Intent
+	Clocks map[string]creation.Clock // by table; needed only for Since
 	Ledger *ledger.Ledger
-	// Parked holds the events of the parked entries. Lettered holds other events that were once parked, for the tables
-	// whose ledger cannot say which of them were dropped.
-	Parked, Lettered RowIDs
+	Proof  *proof.Proof // of that ledger
+	Audit  *proof.Audit
+	// Lettered holds events that were once parked, for the tables whose ledger cannot say which of them were dropped.
+	Lettered RowIDs
 }
 
 // RowIDs holds event ids by table.
@@ -44,14 +59,14 @@ func (r RowIDs) Contains(table string, id []byte) bool {
 
 // Counts says what happens to the compared rows. Each is counted once.
 type Counts struct {
-	Delivered int64 `json:"delivered"` // in Kafka, or delivered according to the ledger
+	Delivered int64 `json:"delivered"` // in Kafka, or delivered according to the checkpoint
 	FromTable int64 `json:"fromTable"` // to publish from the tables
 	FromLog   int64 `json:"fromLog"`   // to publish from the log
 	Parked    int64 `json:"parked"`
 	Skipped   int64 `json:"skipped"`
 	LeftOut   int64 `json:"leftOut"` // at the first start, or by an earlier recovery
 	Compacted int64 `json:"compacted"`
-	// TooOld rows precede Rules.Since. Abandoned ones do too, and nothing suggests that Kafka ever had them.
+	// TooOld rows precede Choices.Since. Abandoned ones do too, and were never published.
 	TooOld    int64 `json:"beforeSince"`
 	Abandoned int64 `json:"missingBeforeSince"`
 	// Expired rows may have been delivered and then removed by Kafka. Unrecorded ones may have been left out on purpose.
@@ -63,11 +78,47 @@ type Counts struct {
 	Newest time.Time `json:"newest,omitzero"`
 }
 
-// Selector decides which rows to publish. Its methods Delivered and Absent are for compare.GapOptions.
+// An outcome is what a recovery does with a row that has no record. Each has a field in Counts.
+type outcome int
+
+const (
+	delivered outcome = iota
+	compacted
+	fromTable
+	fromLog
+	parked
+	skipped
+	leftOut
+	tooOld
+	abandoned
+	maybeExpired
+	maybeLeftOut
+)
+
+func (c *Counts) add(o outcome) {
+	*[...]*int64{
+		delivered: &c.Delivered, compacted: &c.Compacted, fromTable: &c.FromTable, fromLog: &c.FromLog, parked: &c.Parked, skipped: &c.Skipped,
+		leftOut: &c.LeftOut, tooOld: &c.TooOld, abandoned: &c.Abandoned, maybeExpired: &c.Expired, maybeLeftOut: &c.Unrecorded,
+	}[o]++
+}
+
+// Doubtful returns the number of rows whose status is unknown, and on which the operator has not decided with --since.
+func (c *Counts) Doubtful() int64 { return c.Expired + c.Unrecorded }
+
+// Selector applies the operator's choices to the status of each row. It implements compare.Selector.
 type Selector struct {
 	Rules
 	Counts Counts
+	// Assumed counts the delivered rows that rest on proof.Assumption.
+	Assumed int64
+	// ReusedIDs are the rows to publish whose id an earlier event in Kafka has too. Namesakes are all that have the id of
+	// some other record, which may be another connector's.
+	ReusedIDs, Namesakes compare.Examples
+	// Earliest is the earliest creation time of a row that is missing or doubtful, or the epoch if one has none.
+	Earliest time.Time
+
 	plan   *Plan
+	tally  *tally.Rebuilder // the rows that will precede the new position without being published again
 	tables map[string]*tableState
 }
 
@@ -75,11 +126,13 @@ type tableState struct {
 	lastDelivered   int64 // rank
 	anyDelivered    bool
 	gap, unverified source.RowSet // absent rows that stay unpublished: certainly undelivered, and doubtful
+	// Whether some row is among those that the start left out, or has only the id of one.
+	anyLeftOut, anyNamesake bool
 }
 
 // NewSelector returns a Selector that adds its decisions to plan.
 func NewSelector(r Rules, plan *Plan) *Selector {
-	return &Selector{Rules: r, plan: plan, tables: map[string]*tableState{}}
+	return &Selector{Rules: r, plan: plan, tally: r.Audit.Rebuild(), tables: map[string]*tableState{}}
 }
 
 func (s *Selector) table(name string) *tableState {
@@ -92,132 +145,168 @@ func (s *Selector) table(name string) *tableState {
 // Delivered omits a row that Kafka has.
 func (s *Selector) Delivered(row compare.Origin) error {
 	s.Counts.Delivered++
-	if !row.InLog {
-		if t := s.table(row.Table); !t.anyDelivered || row.Rank > t.lastDelivered {
-			t.anyDelivered, t.lastDelivered = true, row.Rank
-		}
+	s.Audit.Found(row.Row)
+	t := s.table(row.Table)
+	if !row.InLog && (!t.anyDelivered || row.Rank > t.lastDelivered) {
+		t.anyDelivered, t.lastDelivered = true, row.Rank
+	}
+	// A census does not count a row that the ledger lists as left out, although another relay may have published it.
+	if m := s.Ledger.Lookup(row.Table, row.ID, row.Created); s.AllMissing || m.Kind != ledger.LeftOut || !m.Listed {
+		s.tally.Add(row.Table, row.ID, row.Mark)
 	}
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
+// evidence returns what is known about a row without a record.
+func (s *Selector) evidence(row *compare.Absence) proof.Evidence {
+	e := s.Audit.Evidence(s.Proof, row.Row)
+	e.Record = row.Record
+	if row.InLog {
+		e.Place = proof.Ahead
+		return e
+	}
+	if s.Complete {
+		e.Place = proof.Behind
+	}
+	if s.Lettered.Contains(row.Table, row.ID) {
+		e.Ledger.Kind, e.Ledger.Listed = ledger.Skipped, true
+	}
+	// The rows that a start leaves out precede those that were delivered. Before a valid position there are no others.
+	t := s.table(row.Table)
+	followsDelivered := t.anyDelivered && row.Rank > t.lastDelivered
+	e.MayPredateStart = s.Filtered || !followsDelivered || (e.Place == proof.Behind && !e.Ledger.InGap)
+	return e
+}
+
+// WasDelivered implements compare.Selector.
+func (s *Selector) WasDelivered(row compare.Absence) bool {
+	return proof.Decide(s.evidence(&row)).Status == proof.Delivered
+}
+
 // Absent decides about a row that Kafka lacks.
 func (s *Selector) Absent(row compare.Absence) (publish bool, err error) {
-	count, withheld := s.classify(&row)
-	*count++
-	if withheld != nil {
-		withheld.Add(row.ID, row.Created)
+	e := s.evidence(&row)
+	v := proof.Decide(e)
+	o := s.choose(&row, v)
+	s.Counts.add(o)
+	s.remember(&row, e, v, o)
+	switch o {
+	case fromTable:
+		return true, s.plan.Add(row.Table, row.ID, FromTable)
+	case fromLog:
+		return true, s.plan.Add(row.Table, row.ID, FromLog)
 	}
-	action := Omit
-	switch count {
-	case &s.Counts.FromTable:
-		action = FromTable
-	case &s.Counts.FromLog:
-		action = FromLog
-	}
-	if c := &s.Counts; action != Omit && !row.Created.IsZero() {
-		if c.Oldest.IsZero() || row.Created.Before(c.Oldest) {
-			c.Oldest = row.Created
-		}
-		if row.Created.After(c.Newest) {
-			c.Newest = row.Created
-		}
-	}
-	return action != Omit, s.plan.Add(row.Table, row.ID, action)
+	return false, s.plan.Add(row.Table, row.ID, Omit)
 }
 
-// classify returns the counter for a row, and the set in which to record it if the ledger does not already.
-func (s *Selector) classify(row *compare.Absence) (count *int64, withheld *source.RowSet) {
-	c, m := &s.Counts, s.Ledger.Lookup(row.Table, row.ID, row.Created)
-	switch {
-	case s.Parked.Contains(row.Table, row.ID):
-		return &c.Parked, nil
-	case m.Listed && m.Kind == ledger.Skipped:
-		return &c.Skipped, nil
-	case m.Listed && m.Kind == ledger.LeftOut && !s.AllMissing && !row.InLog: // the set may include rows that run would still publish
-		return &c.LeftOut, nil
-	case row.InLog && row.Kind == compare.Compacted:
-		return &c.Compacted, nil
-	case row.InLog:
-		return &c.FromLog, nil
+// choose applies the operator's choices to a row's status.
+func (s *Selector) choose(row *compare.Absence, v proof.Verdict) outcome {
+	beforeSince := s.Since.After(everyRow) && !row.Created.IsZero() && row.Created.Before(s.Clocks[row.Table].Lower(s.Since))
+	requested := (s.AllMissing || !s.Since.IsZero()) && !beforeSince
+	switch v.Status {
+	case proof.Delivered:
+		if row.Record == proof.Superseded {
+			return compacted
+		}
+		return delivered
+	case proof.Parked:
+		return parked
+	case proof.Pending:
+		return fromLog
+	case proof.Excluded:
+		switch {
+		case v.Reason == proof.ReasonSkipped:
+			return skipped
+		case requested && (s.AllMissing || v.Reason != proof.ReasonLeftOut):
+			return fromTable
+		case s.AllMissing && v.Reason == proof.ReasonLeftOut: // its exclusion is replaced
+			return tooOld
+		}
+		return leftOut
+	case proof.Missing:
+		switch {
+		case !beforeSince:
+			return fromTable
+		case v.Reason == proof.ReasonVanished: // as after a move to another cluster
+			return tooOld
+		}
+		return abandoned // review permits this only with --accept-gap
 	}
+	switch {
+	case requested:
+		return fromTable
+	case beforeSince:
+		return tooOld
+	case v.Reason == proof.ReasonLeftOut, v.Reason == proof.ReasonSkipped, v.Reason == proof.ReasonParked:
+		return maybeLeftOut
+	}
+	return maybeExpired
+}
+
+// remember notes a row for the new ledger and tally, and for the review.
+func (s *Selector) remember(row *compare.Absence, e proof.Evidence, v proof.Verdict, o outcome) {
 	t := s.table(row.Table)
-	switch {
-	case s.Lettered.Contains(row.Table, row.ID):
-		s.Ledger.Skip(row.Table, row.ID)
-		return &c.Skipped, nil
-	case row.Kind == compare.Compacted && m.Kind == "" && (s.Intent.Complete || s.longBeforeCheckpoint(row)):
-		return &c.Compacted, nil
-	case row.Kind == compare.Compacted: // its key has a later record, but the row itself may never have been published
-		return &c.Compacted, &t.unverified
+	t.anyLeftOut = t.anyLeftOut || e.Ledger.Kind == ledger.LeftOut || v.Reason == proof.ReasonLeftOut
+	t.anyNamesake = t.anyNamesake || e.Ledger.Namesake
+	if v.Assumed {
+		s.Assumed++
 	}
-	doubt := s.doubt(row, m, t)
-	if withheld = &t.gap; doubt != nil || m.Accepted && m.Kind == ledger.Unverified || m.Kind == "" && row.PredatesTopic {
-		withheld = &t.unverified
+	if v.Status == proof.Missing || v.Status == proof.Unknown {
+		if at := cmp.Or(row.At, time.Unix(0, 0).UTC()); s.Earliest.IsZero() || at.Before(s.Earliest) {
+			s.Earliest = at
+		}
 	}
-	created := row.Created
-	if doubt == nil {
-		created = row.Latest
+	switch o {
+	case fromTable, fromLog: // the engine adds these to the tally
+		s.notePublished(row, e)
+	case skipped:
+		s.Ledger.Skip(row.Table, row.ID) // it may be known only from its dead letter
+		s.tally.Add(row.Table, row.ID, row.Mark)
+	case delivered, compacted, parked:
+		s.tally.Add(row.Table, row.ID, row.Mark)
+	case abandoned:
+		t.gap.Add(row.ID, row.Created)
+	case leftOut:
+		switch {
+		case v.Reason == proof.ReasonGap:
+			t.gap.Add(row.ID, row.Created)
+		case v.Reason == proof.ReasonUnverified:
+			t.unverified.Add(row.ID, row.Created)
+		case e.Tally == tally.Read:
+			s.tally.Add(row.Table, row.ID, row.Mark)
+		}
+	case tooOld, maybeExpired, maybeLeftOut:
+		t.unverified.Add(row.ID, row.Created)
 	}
-	selected, overridden := !created.Before(s.Since) || created.IsZero(), s.AllMissing || !s.Since.IsZero()
-	switch {
-	case s.Intent.Complete && m.Kind == "" && (!overridden || !selected || doubt != nil):
-		return &c.Delivered, nil // it precedes a valid position and is not excluded
-	case !selected && doubt == nil && !m.Accepted:
-		return &c.Abandoned, withheld
-	case !selected:
-		return &c.TooOld, withheld
-	case overridden:
-		return &c.FromTable, nil
-	case m.Accepted && m.Listed:
-		return &c.LeftOut, withheld
-	case doubt != nil:
-		return doubt, withheld
-	case s.Intent.Complete && m.Kind != ledger.Gap:
-		return &c.Unrecorded, &t.unverified
-	}
-	return &c.FromTable, nil
 }
 
-// Margin is how long before the last checkpoint a row of the gap is assumed to be created at most, where a guess is
-// needed. It allows for lag, long transactions and a creation time in a local time zone.
-const Margin = 24 * time.Hour
-
-func (s *Selector) longBeforeCheckpoint(row *compare.Absence) bool {
-	return !row.Created.IsZero() && row.Created.Add(Margin).Before(s.Intent.SavedAt)
-}
-
-// doubt returns the counter for the reason that a row may not belong to the gap, or nil if it does.
-func (s *Selector) doubt(row *compare.Absence, m ledger.Match, t *tableState) *int64 {
-	afterCheckpoint := !s.Intent.SavedAt.IsZero() && row.Earliest.After(s.Intent.SavedAt)
-	switch {
-	case row.Kind != compare.Missing:
-		return &s.Counts.Expired
-	case m.Kind == "" || afterCheckpoint && !m.Listed:
-		return nil
-	case !m.Listed && (m.Accepted || m.Kind == ledger.LeftOut || m.Kind == ledger.Skipped):
-		return &s.Counts.Unrecorded
-	case !afterCheckpoint && s.predatesLedger(row) && (s.Filtered || !t.anyDelivered || row.Rank <= t.lastDelivered):
-		return &s.Counts.Unrecorded // a row that was left out precedes the delivered ones; a row of the gap rarely does
+func (s *Selector) notePublished(row *compare.Absence, e proof.Evidence) {
+	if row.Namesake {
+		s.Namesakes.Add(row.Topic, row.ID)
 	}
-	return nil
+	if row.Namesake && (e.Tally == tally.Reused || e.Tally == tally.MaybeReused) {
+		s.ReusedIDs.Add(row.Topic, row.ID)
+	}
+	c := &s.Counts
+	if !row.At.IsZero() && (c.Oldest.IsZero() || row.At.Before(c.Oldest)) {
+		c.Oldest = row.At
+	}
+	if row.At.After(c.Newest) {
+		c.Newest = row.At
+	}
 }
 
-func (s *Selector) predatesLedger(row *compare.Absence) bool {
-	t := s.Ledger.Tables[row.Table]
-	return t == nil || !t.Recorded || slices.ContainsFunc(t.Exclusions, func(e ledger.Exclusion) bool {
-		return e.Kind == ledger.Unverified && e.Rows.Contains(row.ID, row.Created) != source.NotMember
-	})
-}
-
-// Record updates the ledger with the rows that stay unpublished. The comparison has accounted for every row, so it
-// replaces the exclusions that were only estimates. Gaps stay until CloseGaps, because their rows are not published yet.
-func (s *Selector) Record(reason string) {
+// Record updates the ledger with the rows that stay unpublished, and returns the tally that belongs to it. The
+// comparison has accounted for every row, so it replaces the exclusions that were only estimates. Gaps stay until
+// ledger.Ledger.CloseGaps, because their rows are not published yet.
+func (s *Selector) Record(reason string) tally.Tally {
 	now := time.Now().UTC().Truncate(time.Second)
 	for name, state := range s.tables {
 		t := s.Ledger.Table(name)
 		t.Recorded = true
+		noneLeftOut := s.AllMissing || (state.anyNamesake && !state.anyLeftOut)
 		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e ledger.Exclusion) bool {
-			return e.Kind == ledger.Unverified || e.Kind == ledger.Gap && e.Accepted || e.Kind == ledger.LeftOut && s.AllMissing
+			return e.Kind == ledger.Unverified || (e.Kind == ledger.Gap && e.Accepted) || (e.Kind == ledger.LeftOut && noneLeftOut)
 		})
 		for i := range t.Exclusions {
 			e := &t.Exclusions[i]
@@ -230,21 +319,5 @@ func (s *Selector) Record(reason string) {
 			}
 		}
 	}
-}
-
-func isOpenGap(e ledger.Exclusion) bool { return e.Kind == ledger.Gap && !e.Accepted }
-
-// HasGaps reports whether the ledger has a gap in one of the tables that no recovery has examined.
-func HasGaps(l *ledger.Ledger, tables []string) bool {
-	return slices.ContainsFunc(tables, func(name string) bool {
-		return l.Tables[name] != nil && slices.ContainsFunc(l.Tables[name].Exclusions, isOpenGap)
-	})
-}
-
-// CloseGaps updates the ledger for a finished recovery of the tables.
-func CloseGaps(l *ledger.Ledger, tables []string) {
-	for _, name := range tables {
-		t := l.Table(name)
-		t.Recorded, t.Exclusions = true, slices.DeleteFunc(t.Exclusions, isOpenGap)
-	}
+	return s.tally.Tally()
 }

@@ -15,8 +15,8 @@ import (
 
 // The reasons for holding back a row that was itself delivered.
 const (
-	behindPending proof.Status = "behind_pending"
-	behindParked  proof.Status = "behind_parked"
+	behindPending proof.Reason = "behind_pending"
+	behindParked  proof.Reason = "behind_parked"
 )
 
 // replayGuard keeps a replay from sending an undelivered event or overtaking one.
@@ -59,7 +59,7 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 		case err != nil:
 			return err
 		case !row.ordered() || g.proof.Obstacle(row.table.name) != "":
-		case g.proof.Status(row.table.name, row.id, row.Made) == proof.Pending:
+		case g.judge(&row).Status == proof.Pending:
 			pending.add(&row)
 		case pending.contains(&row):
 			if g.afterPending[row.table.name] == nil {
@@ -71,34 +71,44 @@ func (p *replayPlan) newGuard(ctx context.Context, where string) (*replayGuard, 
 	})
 }
 
-// status returns the row's proof.Status, or behindPending or behindParked. The row must have its original topic.
-func (g *replayGuard) status(row *replayRow) proof.Status {
-	status := g.proof.Status(row.table.name, row.id, row.Made)
-	m, after := &row.message, g.afterPending[row.table.name]
-	switch {
-	case status != proof.Delivered && status != proof.Unverified:
-	case len(g.parked) > 0 && (g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")] || m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]):
-		return behindParked
-	case after != nil && after.Contains(row.id):
-		return behindPending
-	}
-	return status
+func (g *replayGuard) judge(row *replayRow) proof.Verdict {
+	return g.proof.Judge(row.table.name, &source.Candidate{ID: row.id, Created: row.Made})
 }
 
-// explain says why a row with that status is held back, and what to do.
-func (g *replayGuard) explain(row *replayRow, status proof.Status) string {
-	switch status {
-	case proof.Pending:
+// check returns why a row must be held back, or "". A row that is older than the ledger is sent, because nothing else
+// would ever publish it, and reported as unverified. The row must have its original topic.
+func (g *replayGuard) check(row *replayRow) (hold proof.Reason, unverified bool) {
+	v := g.judge(row)
+	m, after := &row.message, g.afterPending[row.table.name]
+	topicParked := len(g.parked) > 0 && g.parked[checkpoint.ParkedID(m.Topic, nil, true, "")]
+	keyParked := len(g.parked) > 0 && m.Key != nil && g.parked[checkpoint.ParkedID(m.Topic, m.Key, false, "")]
+	switch unverified = v.Reason == proof.ReasonUnverified; {
+	case v.Status != proof.Delivered && !unverified:
+		return v.Reason, false
+	case topicParked || keyParked:
+		return behindParked, false
+	case after != nil && after.Contains(row.id):
+		return behindPending, false
+	}
+	return "", unverified
+}
+
+// explain says why a row is held back, and what to do.
+func (g *replayGuard) explain(row *replayRow, reason proof.Reason) string {
+	switch reason {
+	case proof.ReasonPending:
 		return cmp.Or(g.proof.Obstacle(row.table.name), "not delivered yet; the connector will publish them")
-	case proof.Parked:
+	case proof.ReasonParked:
 		return cmp.Or(g.proof.Obstacle(row.table.name), "in the dead-letter topic; see `outboxd parked list`")
+	case proof.ReasonUnread:
+		return "never read from the log; `outboxd verify` shows how to publish them"
 	case behindPending:
 		return "after a pending event of the same key; replay them once the connector has caught up"
 	case behindParked:
 		return "their aggregate or topic is parked; replay them after `outboxd parked release`"
-	case proof.Skipped:
+	case proof.ReasonSkipped:
 		return "skipped or dropped on purpose; `outboxd recover` leaves them out too, so insert them again to publish them"
-	case proof.LeftOut:
+	case proof.ReasonLeftOut:
 		return "left out at the first start, or older than a change of the row filter or row id; `outboxd recover` leaves them out too, so insert them again to publish them"
 	}
 	return "in a gap, so they may never have been published; `outboxd recover` publishes those that Kafka lacks"

@@ -170,9 +170,9 @@ func (p *replayPlan) selects(row *replayRow) bool {
 // add holds a selected row back, or validates its record and appends it to the spool.
 func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
 	p.report.Selected++
-	status := p.guard.status(row)
-	if status != proof.Delivered && status != proof.Unverified {
-		p.hold(row, status)
+	reason, unverified := p.guard.check(row)
+	if reason != "" {
+		p.hold(row, reason)
 		return nil
 	}
 	if err := p.ties.add(row); err != nil {
@@ -202,7 +202,7 @@ func (p *replayPlan) add(ctx context.Context, row *replayRow) error {
 	p.report.Replayable++
 	p.report.Topics[m.Topic]++
 	p.targets[m.Topic] = p.targets[m.Topic].with(m)
-	if status == proof.Unverified {
+	if unverified {
 		p.report.Unverified++
 	}
 	if p.DryRun {
@@ -227,11 +227,11 @@ func (p *replayPlan) encode(ctx context.Context, row *replayRow) error {
 
 const maxHeldExamples = 5
 
-func (p *replayPlan) hold(row *replayRow, status proof.Status) {
+func (p *replayPlan) hold(row *replayRow, reason proof.Reason) {
 	r, id := &p.report, cmdline.EventID(row.id)
-	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(status) })
+	i := slices.IndexFunc(r.Held, func(h Held) bool { return h.Reason == string(reason) })
 	if i < 0 {
-		i, r.Held = len(r.Held), append(r.Held, Held{Reason: string(status), Detail: p.guard.explain(row, status)})
+		i, r.Held = len(r.Held), append(r.Held, Held{Reason: string(reason), Detail: p.guard.explain(row, reason)})
 	}
 	if r.Held[i].Rows++; r.Held[i].Rows <= maxHeldExamples {
 		r.Held[i].Examples = append(r.Held[i].Examples, id)

@@ -54,7 +54,7 @@ type Report struct {
 
 // Held counts the selected rows that are held back for one reason.
 type Held struct {
-	Reason   string   `json:"reason"` // a proof.Status, "behind_pending" or "behind_parked"
+	Reason   string   `json:"reason"` // a proof.Reason, "behind_pending" or "behind_parked"
 	Detail   string   `json:"detail"`
 	Rows     int64    `json:"rows"`
 	Examples []string `json:"examples"` // the first few event ids

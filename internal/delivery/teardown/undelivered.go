@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
-	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/source/postgres"
 )
 
@@ -73,14 +73,16 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	if r.Pending > 0 { // the count includes the delivered part of a transaction
 		r.Pending = max(r.Pending-int64(p.Checkpoint.Done.Rows), 1)
 	}
-	covered, err := log.Covered(ctx, p.Checkpoint.Position)
-	if err == nil && len(covered) < len(t.cfg.Tables) {
+	passedOver := func(table string) bool { return p.JudgeDeleted(table, time.Time{}).Status != proof.Delivered }
+	switch {
+	case len(p.Covered()) < len(t.cfg.Tables):
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
-	}
-	if l, parseErr := ledger.Parse(p.Checkpoint.Ledger); parseErr == nil && recovery.HasGaps(l, covered) {
+	case p.Unlogged():
+		r.Unknown = cmp.Or(r.Unknown, "rows may have reached a table without being logged; start the connector once, and it looks for them")
+	case slices.ContainsFunc(p.Covered(), passedOver):
 		r.Unknown = cmp.Or(r.Unknown, "a part of the log was passed over, and `outboxd recover` has not examined it")
 	}
-	return err
+	return nil
 }
 
 // assumedCheckpoint is a store that loads a checkpoint which was never saved.

@@ -68,5 +68,5 @@ func (v *verifier) compareTopics(ctx context.Context) (report compare.Report, er
 	if err != nil {
 		return report, err
 	}
-	return cmp.Compare()
+	return cmp.Compare(nil)
 }

@@ -3,13 +3,9 @@ package verify
 
 import (
 	"context"
-	"encoding/hex"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/collect"
-	"github.com/outboxd/outboxd/internal/delivery/ledger"
 
 	"go.uber.org/zap"
 
@@ -70,58 +66,41 @@ func (v *verifier) compareTables(ctx context.Context) (report compare.Report, er
 		return report, err
 	}
 	defer cmp.Close()
-	db, err := components.NewSource(v.cfg, v.cfg.Source.Login, nil, v.log)
+	j, err := v.newJudge(ctx)
 	if err != nil {
 		return report, err
 	}
-	lister, ok := db.(source.Lister)
-	if !ok {
-		return report, fmt.Errorf("verify: source %s cannot list rows", v.cfg.Source.Scheme)
-	}
-	if err := v.addRows(ctx, lister, cmp); err != nil {
+	defer j.close()
+	if err := v.addRows(ctx, j, cmp); err != nil {
 		return report, err
 	}
-	saved, progress := v.connectorProgress(ctx, db, lister) // must precede the query for the topics' end offsets
-	cmp.SetProgress(progress)
-	if exclusions, err := ledger.Parse(saved.Ledger); err == nil { // without it, the rows are reported as missing
-		cmp.SetExcluded(func(o compare.Origin) bool {
-			m := exclusions.Lookup(o.Table, o.ID, o.Created)
-			return m.Accepted || m.Kind == ledger.Skipped && m.Listed
-		})
+	// The proof follows the listing, and precedes the query for the topics' end offsets.
+	if err := j.prove(ctx); err != nil {
+		return report, err
 	}
-	for _, s := range saved.Skipped {
-		ids := [][]byte{[]byte(s.ID)}
-		if text, binary := strings.CutPrefix(s.ID, "0x"); binary { // it may also be text that looks like hexadecimal
-			if id, err := hex.DecodeString(text); err == nil {
-				ids = append(ids, id)
-			}
-		}
-		for _, id := range ids {
-			if err := cmp.AddSkipped(s.Topic, id); err != nil {
-				return report, err
-			}
-		}
-	}
-	since := v.Since
-	if !since.IsZero() {
-		if oldest := v.Oldest(); !oldest.IsZero() && oldest.Before(since) { // a timestamp column can predate the row's creation
-			since = oldest
-		}
-		since = since.Add(-time.Hour) // allow for clock skew
-	}
-	extents, missing, err := v.conn.Extents(ctx, v.Topics(), since)
+	extents, missing, err := v.conn.Extents(ctx, v.Topics(), v.recordsSince())
 	if err != nil {
 		return report, err
 	}
 	if err := v.AddRecords(ctx, extents, missing, cmp); err != nil {
 		return report, err
 	}
-	if v.DeadLetter != "" {
-		if err := v.addParked(ctx, cmp); err != nil {
-			return report, err
-		}
+	if report, err = cmp.Compare(j); err != nil {
+		return report, err
 	}
-	return cmp.Compare()
+	return report, j.complete(&report, v.Since, v.Example)
+}
+
+// recordsSince returns the earliest timestamp of a record that the listed rows can have, or zero.
+func (v *verifier) recordsSince() time.Time {
+	since := v.Since
+	if since.IsZero() {
+		return since
+	}
+	if oldest := v.Oldest(); !oldest.IsZero() && oldest.Before(since) { // a timestamp column can predate the row's creation
+		since = oldest
+	}
+	return since.Add(-time.Hour) // allow for clock skew
 }
 
 func (v *verifier) unbounded() bool {
@@ -129,35 +108,24 @@ func (v *verifier) unbounded() bool {
 }
 
 // addRows adds the records that the rows should have produced.
-func (v *verifier) addRows(ctx context.Context, lister source.Lister, cmp *compare.Comparison) error {
+func (v *verifier) addRows(ctx context.Context, j *judge, cmp *compare.Comparison) error {
 	what := source.Listing{Since: v.Since, Until: v.Until, FromID: v.FromID, ToID: v.ToID, Columns: components.IDColumns(v.cfg)}
-	return lister.List(ctx, what, func(listed []source.Listed) error {
+	return j.db.List(ctx, what, func(listed []source.Listed) error {
 		for i := range listed {
-			if err := v.AddRow(&listed[i], cmp); err != nil {
+			v.Count("rows", 0)
+			row := &listed[i]
+			if !v.Selects(&row.Row) {
+				continue
+			}
+			e, err := v.EventOf(row)
+			if err != nil {
 				return err
 			}
-			v.Count("rows", 0)
+			j.audit.AddRow(&e.Origin.Row, &row.Row)
+			if err := cmp.AddEvent(&e); err != nil {
+				return err
+			}
 		}
 		return nil
-	})
-}
-
-// addParked adds the events in the dead-letter topic. If that topic does not exist, nothing is parked.
-func (v *verifier) addParked(ctx context.Context, cmp *compare.Comparison) error {
-	extents, missing, err := v.conn.Extents(ctx, []string{v.DeadLetter}, time.Time{})
-	if kafkaconn.Denied(err) { // without the ACL, the broker does not reveal whether it exists
-		cmp.SetUnreadDeadLetters(v.DeadLetter)
-		return nil
-	}
-	if err != nil || len(missing) > 0 {
-		return err
-	}
-	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
-		id, _ := r.Header("outboxd-dl-id")
-		topic, _ := r.Header("outboxd-dl-topic")
-		if id == nil {
-			return nil
-		}
-		return cmp.AddParked(string(topic), id)
 	})
 }

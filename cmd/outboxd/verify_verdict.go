@@ -1,0 +1,135 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
+)
+
+const keepRows = "Do not delete outbox rows: they may be the only copy of their events. "
+
+// judgeReport returns the first line of verify's output, and its error unless the report is a success.
+func judgeReport(r compare.Report, o verifyOptions) (verdict string, err error) {
+	differences := countDifferences(r, o)
+	code, prefix := fault.CodeVerifyUndecided, "Undecided: "
+	if len(differences) > 0 {
+		code, prefix = fault.CodeVerifyDiffers, "Differences: "
+	}
+	if n := r.Counts[compare.Undecided]; n > 0 && (len(differences) > 0 || r.PositionError != "") {
+		differences = append(differences, fmt.Sprintf("%d undecided", n))
+	}
+	failure := &fault.Error{Code: code, Exit: fault.ExitFailure}
+	switch {
+	case r.PositionError != "":
+		failure.Found = strings.Join(append(differences, "the connector cannot resume: "+r.PositionError), ", ")
+		failure.Fix = keepRows + "`outboxd check` shows the fix."
+	case len(differences) > 0:
+		failure.Found, failure.Fix = strings.Join(differences, ", "), differenceFix(r, o)
+	case r.Counts[compare.Undecided] > 0:
+		failure.Found = fmt.Sprintf("no differences were found, but %s could not be checked and may be lost", plural(int(r.Counts[compare.Undecided]), "event"))
+		failure.Fix = undecidedFix(r)
+	case o.wait.on && r.Unsettled():
+		failure.Found, failure.Fix = unsettledText(r), keepRows+unsettledFix(r)
+	case o.Against == "" && r.Unsettled():
+		return "Pending: " + unsettledText(r) + ". Before you rely on their delivery, run `outboxd verify --wait`.", nil
+	default:
+		return successText(r, o), nil
+	}
+	verdict = prefix + failure.Found + "."
+	if code == fault.CodeVerifyDiffers && r.PositionError == "" {
+		failure.Found = "differences: " + failure.Found
+	}
+	return verdict, failure
+}
+
+// countDifferences returns a phrase for each kind of difference that the report has.
+func countDifferences(r compare.Report, o verifyOptions) (found []string) {
+	kinds := []compare.Kind{compare.Missing, compare.Altered, compare.OutOfOrder}
+	if !o.allowDuplicates {
+		kinds = append(kinds, compare.Duplicate)
+	}
+	if o.Against != "" {
+		kinds = append(kinds, compare.Extra)
+	}
+	for _, k := range kinds {
+		if n := r.Counts[k]; n > 0 {
+			found = append(found, fmt.Sprintf("%d %s", n, kindLabel(k)))
+		}
+	}
+	return found
+}
+
+func differenceFix(r compare.Report, o verifyOptions) string {
+	const details = "See docs/errors.md#verify_differs for the causes of each kind. --out FILE lists every difference."
+	if r.Counts[compare.Missing] == 0 || o.Against != "" {
+		return details
+	}
+	return keepRows + recoverFix(r) + details
+}
+
+// recoverFix suggests the recovery that examines every missing and undecided event.
+func recoverFix(r compare.Report) string {
+	since := ""
+	if !r.OldestAbsent.IsZero() {
+		since = " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
+	}
+	return "Stop the connector and run `outboxd recover" + since + "`, which publishes those events. "
+}
+
+func undecidedFix(r compare.Report) string {
+	const details = "See docs/errors.md#verify_undecided."
+	switch {
+	case r.Unproven != "":
+		return keepRows + unsettledFix(r)
+	case r.Unverified == r.Counts[compare.Undecided] && !r.NewestUnverified.IsZero():
+		since := r.NewestUnverified.Add(time.Second).Format(time.RFC3339)
+		return "These rows are older than the connector's ledger, and Kafka no longer has records of their age. `outboxd verify --wait --since " + since + "` checks the later ones. " + details
+	case r.Unverified == r.Counts[compare.Undecided]:
+		return "These rows are older than the connector's ledger, and Kafka no longer has records of their age. Select the later ones with --from-id. " + details
+	}
+	return keepRows + recoverFix(r) + details
+}
+
+// unsettledText says why the connector is not known to have passed every committed event.
+func unsettledText(r compare.Report) string {
+	switch pending := int(r.Counts[compare.Pending]); {
+	case r.Unproven != "":
+		return "the log may hold events that are not in Kafka, because " + r.Unproven
+	case pending > 0 && r.Events == 0:
+		return fmt.Sprintf("the table has no rows to compare, and the log has %s that the checkpoint has not passed", plural(pending, "event"))
+	case pending > 0:
+		return fmt.Sprintf("the connector has yet to deliver %s", plural(pending, "event"))
+	}
+	return "the checkpoint has not passed every event in the log, or a snapshot is unfinished"
+}
+
+func unsettledFix(r compare.Report) string {
+	if r.Unproven != "" {
+		return "Run `outboxd verify --wait` with the connector's environment, where its checkpoint can be read."
+	}
+	return "If the connector is stopped, start it. `outboxd status` shows what it is waiting for. Then run `outboxd verify --wait` again."
+}
+
+func successText(r compare.Report, o verifyOptions) string {
+	if o.Against != "" {
+		return fmt.Sprintf("Verified: both relays have the same %s in their common range.", plural(int(r.Matched), "event"))
+	}
+	delivered := r.Matched + r.Counts[compare.Expired] + r.Counts[compare.Compacted]
+	text := fmt.Sprintf("Verified: %s delivered, and none is missing or pending", plural(int(delivered), "event"))
+	if r.Events == 0 {
+		text = "Verified: there are no rows to compare, and the checkpoint has passed every event in the log"
+	}
+	for _, rest := range []struct {
+		kind compare.Kind
+		text string
+	}{{compare.Parked, "parked"}, {compare.Skipped, "skipped or left out on purpose"}, {compare.Rejected, "rejected by the mapping"}} {
+		if n := r.Counts[rest.kind]; n > 0 {
+			text += fmt.Sprintf("; %d %s", n, rest.text)
+		}
+	}
+	return text + "."
+}

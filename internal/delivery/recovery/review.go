@@ -1,0 +1,167 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+)
+
+// review completes the plan in the result, and fails if it needs a decision that the operator has not made.
+func (r *recoverer) review(ctx context.Context, g *gap) error {
+	rows := g.selector.Counts
+	r.result.Rows, r.result.Overtaken, r.result.Changes = rows, g.Overtaken, g.changes
+	if n := g.selector.Assumed; n > 0 {
+		r.result.Assumption = fmt.Sprintf("%d rows without a record count as delivered, provided that %s", n, proof.Assumption)
+	}
+	losses, err := r.possibleLosses(ctx, g)
+	if err != nil {
+		return err
+	}
+	r.result.Doubts = append(losses, doubtfulRows(rows)...)
+
+	accepted := r.AcceptGap != ""
+	lossesDecided := len(losses) == 0 || accepted || !r.Since.IsZero()
+	switch {
+	case !lossesDecided || (rows.Doubtful() > 0 && !accepted):
+		return fault.Config(fault.CodeDecisionNeeded, r.doubtFix(g, len(losses) > 0), nil,
+			"the recovery cannot be shown to be complete: %s", strings.Join(r.result.Doubts, "; "))
+	case rows.Abandoned > 0 && !accepted:
+		return fault.Config(fault.CodeDecisionNeeded, r.abandonFix(g), nil, "%d rows that were created before --since were never published", rows.Abandoned)
+	case g.Ambiguous.Count > 0:
+		return AmbiguousOrder(g.Ambiguous.Topic, g.Ambiguous.ID)
+	case g.Overtaken.Count > 0 && !r.AllowReorder:
+		next := r.Choices
+		next.AllowReorder = true
+		return fault.Config(fault.CodeDecisionNeeded,
+			fmt.Sprintf("Nothing was changed. `%s` publishes them after those later events; on a compacted topic they then replace them.", r.commandWith(next)), nil,
+			"later events of the same key were already delivered for %d missing events, such as %.64q in topic %q", g.Overtaken.Count, g.Overtaken.ID, g.Overtaken.Topic)
+	}
+	return nil
+}
+
+// doubtfulRows describes the rows whose status is unknown.
+func doubtfulRows(rows Counts) (doubts []string) {
+	if rows.Unrecorded > 0 {
+		doubts = append(doubts, fmt.Sprintf("%d rows are not in Kafka, and the checkpoint does not record whether they were parked or left out on purpose", rows.Unrecorded))
+	}
+	if rows.Expired > 0 {
+		doubts = append(doubts, fmt.Sprintf("%d rows have no record in Kafka, and the checkpoint does not show whether retention or compaction removed one, or the row was changed", rows.Expired))
+	}
+	return doubts
+}
+
+// possibleLosses lists the reasons why the gap may hold events that no recovery can publish, or that consumers will ignore.
+func (r *recoverer) possibleLosses(ctx context.Context, g *gap) (doubts []string, _ error) {
+	add := func(applies bool, format string, args ...any) {
+		if applies {
+			doubts = append(doubts, fmt.Sprintf(format, args...))
+		}
+	}
+	otherHistory, reused := g.intent.ReusedIDs, g.selector.ReusedIDs
+	if otherHistory {
+		reused = g.selector.Namesakes
+	}
+	unreadable := r.stored.Damage == "unreadable" || (r.failure != nil && r.failure.Code == fault.CodeCheckpointUnreadable)
+	add(unreadable, "the checkpoint cannot be read; if a newer outboxd wrote it, run that version instead")
+	add(!r.stored.Saved && r.stored.Damage == "" && !g.complete,
+		"no checkpoint was found; if the connector has run before, first check OUTBOXD_NAME, OUTBOXD_CHECKPOINT and OUTBOXD_KAFKA_BROKERS")
+	add(reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
+	add(otherHistory && g.Extra.Count > 0,
+		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
+	if g.complete && !g.hadGaps {
+		return doubts, nil // the log has everything
+	}
+	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
+	if r.cfg.Maintenance.PurgeAfter != nil { // it explains every deletion
+		return doubts, nil
+	}
+	purgedAt, err := r.store.PurgeTime(ctx)
+	if err != nil {
+		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	// An application that deletes only rows older than Kafka's retention leaves neither of the first two signs.
+	intact, newestDeleted := true, false
+	for _, name := range g.tables {
+		summary := g.selector.Audit.Summary(name)
+		intact = intact && summary.Intact
+		newestDeleted = newestDeleted || summary.NewestDeleted.After(purgedAt)
+	}
+	switch {
+	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && !intact && !otherHistory:
+		add(true, "%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, events of the gap may be gone too", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
+	case newestDeleted:
+		add(true, "the newest row that the connector has read is gone: if the application deletes its rows, events of the gap may be gone too")
+	}
+	add(len(g.tables) < len(r.cfg.Tables), "an outbox table is empty: if the application deletes its rows, their events in the gap are gone")
+	return doubts, nil
+}
+
+// acceptedLoss is the reason in a suggested command.
+const acceptedLoss = "publish what the table still has"
+
+// doubtFix suggests how to proceed despite doubts. The command that publishes the most comes first.
+func (r *recoverer) doubtFix(g *gap, possibleLoss bool) string {
+	rows := g.selector.Counts
+	certain := r.Choices
+	certain.AcceptGap = acceptedLoss
+	if rows.Doubtful() == 0 {
+		return fmt.Sprintf("Nothing was changed. `%s` publishes all %d missing events that can still be found, and leaves none of them out. "+
+			"Despite its name, the flag only acknowledges these doubts. See docs/recovery.md.", r.commandWith(certain), rows.FromTable+rows.FromLog)
+	}
+	all := r.Choices
+	if possibleLoss {
+		all.AcceptGap = acceptedLoss
+	}
+	if rows.LeftOut == 0 {
+		all.AllMissing = true
+	} else { // --all-missing would publish those too
+		all.Since = SinceFor(g.selector.Earliest)
+	}
+	certain.AcceptGap = "doubtful rows are not needed"
+	return fmt.Sprintf("Nothing was changed. `%s` publishes the %d missing events and the %d doubtful ones, which consumers may then see twice. "+
+		"If you know that the doubtful ones are not needed, `%s` leaves them out. See docs/recovery.md.",
+		r.commandWith(all), rows.FromTable+rows.FromLog, rows.Doubtful(), r.commandWith(certain))
+}
+
+func (r *recoverer) abandonFix(g *gap) string {
+	earlier, abandon := r.Choices, r.Choices
+	earlier.Since, abandon.AcceptGap = SinceFor(g.selector.Earliest), "earlier rows are not needed"
+	return fmt.Sprintf("Nothing was changed. `%s` publishes them too. `%s` gives them up for good.", r.commandWith(earlier), r.commandWith(abandon))
+}
+
+// everyRow is the earliest time that --since needs. It also selects the rows of a table without a creation time.
+var everyRow = time.Unix(0, 0).UTC()
+
+// SinceFor returns a value for --since that includes a row created at t, in whatever time zone it was written.
+func SinceFor(t time.Time) time.Time {
+	const day = 24 * time.Hour
+	if since := t.Add(-27 * time.Hour).UTC().Truncate(day); since.After(everyRow) {
+		return since
+	}
+	return everyRow
+}
+
+// commandWith returns the command line that repeats this recovery with other choices.
+func (r *recoverer) commandWith(c Choices) string {
+	words := []string{"outboxd", "recover"}
+	add := func(set bool, flag ...string) {
+		if set {
+			words = append(words, flag...)
+		}
+	}
+	add(c.NewServer, "--new-server")
+	add(!c.Since.IsZero(), "--since", c.Since.UTC().Format(time.RFC3339))
+	add(c.AllMissing, "--all-missing")
+	add(c.AcceptGap != "", "--accept-gap", cmdline.ShellQuote(c.AcceptGap))
+	add(c.AllowReorder, "--allow-reorder")
+	add(r.Reason != "", "--reason", cmdline.ShellQuote(r.Reason))
+	add(r.Dir != "", "--temp-dir", cmdline.ShellQuote(r.Dir))
+	add(r.Yes, "--yes")
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,186 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/source"
+)
+
+// database is the part of a source that verify uses.
+type database interface {
+	source.Lister
+	proof.Log
+}
+
+// judge gathers the evidence that Kafka cannot supply. It implements compare.Judge.
+type judge struct {
+	cfg     *config.Config
+	db      database
+	store   checkpoint.Store
+	letters *optionalLetters
+	wait    time.Duration
+
+	loadErr error // why there was no checkpoint before the listing
+	audit   *proof.Audit
+	proof   *proof.Proof
+
+	positionError, unproven string
+	listedInLog             int64 // listed rows that are among the proof's pending events
+}
+
+// newJudge loads the checkpoint whose tally the rows are compared with.
+func (v *verifier) newJudge(ctx context.Context) (*judge, error) {
+	src, err := components.NewSource(v.cfg, v.cfg.Source.Login, nil, v.log)
+	if err != nil {
+		return nil, err
+	}
+	db, ok := src.(database)
+	if !ok {
+		return nil, fmt.Errorf("verify: source %s cannot list rows", v.cfg.Source.Scheme)
+	}
+	withTopic := *v.cfg
+	withTopic.DeadLetterTopic = cmp.Or(v.DeadLetter, v.cfg.DeadLetterTopic)
+	j := &judge{
+		cfg: v.cfg, db: db, store: components.NewStore(v.cfg, v.log), wait: v.Wait,
+		letters: &optionalLetters{Letters: components.NewDeadLetters(&withTopic), topic: withTopic.DeadLetterTopic},
+	}
+	before, err := j.withoutLog(ctx, proof.Unplaced)
+	if err != nil {
+		j.close()
+		return nil, err
+	}
+	j.audit = proof.NewAudit(before, components.TallyColumns(v.cfg))
+	return j, nil
+}
+
+func (j *judge) close() { _ = j.store.Close() } // it was only read
+
+// withoutLog returns what the stored checkpoint shows, which is nothing if it cannot be loaded.
+func (j *judge) withoutLog(ctx context.Context, place proof.Place) (*proof.Proof, error) {
+	var saved checkpoint.Checkpoint
+	if saved, j.loadErr = command.LoadCommitted(ctx, j.store); j.loadErr != nil {
+		saved = checkpoint.Checkpoint{}
+	}
+	l, err := ledger.Parse(saved.Ledger)
+	if err != nil { // a later version saved it
+		l, saved.Tally = &ledger.Ledger{}, ""
+	}
+	p, err := proof.WithoutLog(ctx, saved, l, j.letters, place)
+	return p, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+}
+
+// prove gives a running connector time to pass the listed rows, validates its checkpoint as a start would, and reads
+// the log after it. If that fails, the rows are judged without a position.
+func (j *judge) prove(ctx context.Context) error {
+	began, err := time.Now(), j.loadErr
+	if err == nil || errors.Is(err, checkpoint.ErrOpen) {
+		prover := proof.New(proof.Config{
+			Log: j.db, Letters: j.letters, Columns: components.IDColumns(j.cfg), Store: j.store, Wait: max(command.OpenTransactionWait, j.wait),
+		})
+		j.proof, err = prover.Prove(ctx)
+	}
+	place := proof.Unplaced
+	switch {
+	case err == nil:
+		if stop := j.proof.Checkpoint.Refused; stop != nil && stop.Behind != "" {
+			j.positionError = "publishing stopped at " + stop.ID + ": " + stop.Reason
+		}
+		return nil
+	case ctx.Err() != nil:
+		return err
+	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodePublicationLost), fault.Is(err, fault.CodeStatementLogged):
+		place, j.positionError = proof.Lost, err.Error()
+	case fault.ExitCode(err) == fault.ExitPosition:
+		j.positionError = err.Error()
+	case errors.Is(err, checkpoint.ErrNone):
+		j.unproven = "there is no checkpoint in " + j.cfg.Checkpoint.String()
+	default:
+		j.unproven = "the checkpoint could not be validated: " + err.Error()
+	}
+	if j.unproven != "" { // the connector may be about to start, or another relay may be delivering
+		_ = retry.Sleep(ctx, j.wait-time.Since(began))
+	}
+	j.proof, err = j.withoutLog(ctx, place)
+	return err
+}
+
+// Found implements compare.Judge.
+func (j *judge) Found(row proof.Row) {
+	j.audit.Found(row)
+	j.countInLog(row)
+}
+
+// Absent implements compare.Judge.
+func (j *judge) Absent(row proof.Row, record proof.Record) proof.Verdict {
+	j.countInLog(row)
+	e := j.audit.Evidence(j.proof, row)
+	e.Record = record
+	return proof.Decide(e)
+}
+
+func (j *judge) countInLog(row proof.Row) {
+	if j.proof.PendingEvents > 0 && j.proof.InLog(row.Table, row.ID) {
+		j.listedInLog++
+	}
+}
+
+// complete adds what the report cannot have from the rows: the events whose rows are deleted. since is Options.Since.
+func (j *judge) complete(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
+	r.PositionError, r.Unproven = j.positionError, j.unproven
+	if j.letters.denied {
+		r.UnreadDeadLetters = j.letters.topic
+	}
+	if deleted := j.proof.PendingEvents - j.listedInLog; deleted > 0 {
+		r.Counts[compare.Pending] += deleted
+	}
+	covered := j.proof.Covered()
+	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && len(covered) >= len(j.cfg.Tables)
+	for _, table := range covered {
+		// If the table still has every row that was read, the application keeps its rows, and those of a gap were compared.
+		summary := j.audit.Summary(table)
+		if keepsRows := summary.Intact && summary.Rows > 0; keepsRows || j.proof.JudgeDeleted(table, since).Status == proof.Delivered {
+			continue
+		}
+		r.Counts[compare.Undecided]++
+		f := compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1,
+			Detail: "table " + table + ": a part of the log was passed over, and the rows of its events may have been deleted"}
+		if example != nil {
+			if err := example(f); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// optionalLetters tolerates a dead-letter topic that may not be read.
+type optionalLetters struct {
+	proof.Letters
+	topic  string
+	denied bool
+}
+
+func (l *optionalLetters) ParkedEvents(ctx context.Context, entries []checkpoint.Parked, visit func(string, []byte)) (incomplete []string, err error) {
+	incomplete, err = l.Letters.ParkedEvents(ctx, entries, visit)
+	if !fault.Is(err, fault.CodeGrantMissing) {
+		return incomplete, err
+	}
+	l.denied = true
+	for _, e := range entries {
+		incomplete = append(incomplete, e.ID)
+	}
+	return incomplete, nil
+}

@@ -1,0 +1,109 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+)
+
+const (
+	// A census that takes longer than quickCensus is followed by a pause of censusRest times its duration, so that frequent
+	// gaps cannot keep the engine from publishing.
+	quickCensus = 250 * time.Millisecond
+	censusRest  = 20
+	// quietTime without a batch means that the stream has caught up.
+	quietTime = 500 * time.Millisecond
+	// witnessTimeout limits the query for one row by its id.
+	witnessTimeout = 5 * time.Second
+)
+
+// censusDue reports whether a gap needs narrowing, and from when that may be done.
+func (r *ledgerRecorder) censusDue() (at time.Time, needed bool) {
+	if r.tables == nil {
+		return at, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.encodeLocked() // takes the source's reports
+	return r.nextCensus, r.unsealedGaps
+}
+
+// narrowGaps limits the gaps whose rows are unknown to the rows that the connector has not read. After an online schema
+// change there are none, and purging continues.
+// Only the supervisor between sessions and the reader during one may call it.
+func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
+	if _, needed := r.censusDue(); !needed {
+		return
+	}
+	r.mu.Lock()
+	at, starts := checkpoint.Checkpoint{Ledger: r.encodeLocked()}, r.starts
+	r.mu.Unlock()
+	at.Position = r.tally.latest()
+	at.Tally = r.tally.encode(at.Position, at.Ledger)
+
+	began := time.Now()
+	limited, cancel := context.WithTimeout(ctx, sealTimeout)
+	defer cancel()
+	unread, err := r.tables.Unread(limited, at)
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		r.log.Warn("cannot find the rows that a gap holds; all existing rows are kept until `outboxd recover` has examined them", zap.Error(err))
+	}
+
+	r.mu.Lock()
+	r.takeStartsLocked()
+	current := r.starts == starts // otherwise a later gap may have rows that the census has not seen
+	if current && err == nil {
+		r.ledger.SealGaps(unread)
+		r.refreshLocked()
+	}
+	if took := time.Since(began); took > quickCensus {
+		r.nextCensus = time.Now().Add(censusRest * took)
+	}
+	failed := current && r.unsealedGaps
+	if failed {
+		r.nextCensus = time.Now().Add(sealRetryInterval)
+	}
+	r.mu.Unlock()
+
+	for name, rows := range unread {
+		if !rows.Empty() {
+			r.log.Warn("the table has rows that the log did not contain; they are neither purged nor marked", zap.String("table", name),
+				zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes those that Kafka lacks."))
+		}
+	}
+	if failed {
+		r.Seal(ctx)
+	}
+}
+
+// findWitnesses chooses a row among those that each table's start has left out. While it exists, their ids cannot have
+// been used again.
+func (r *ledgerRecorder) findWitnesses(ctx context.Context) {
+	if r.tables == nil {
+		return
+	}
+	r.mu.Lock()
+	highest := r.ledger.HighestLeftOut()
+	r.mu.Unlock()
+	for name, id := range highest {
+		if r.tally.hasWitness(name) {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, witnessTimeout)
+		w, err := r.tables.Witness(limited, name, id)
+		cancel()
+		if err != nil {
+			r.log.Debug("cannot read a row that was left out", zap.String("table", name), zap.Error(err))
+			continue
+		}
+		w.ID = id // also if the row is gone, so that it is not looked for again
+		r.tally.updateLeftOut(name, func(l *tally.LeftOut) { l.Witness = w })
+	}
+}

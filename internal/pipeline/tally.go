@@ -1,0 +1,146 @@
+package pipeline
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/source"
+)
+
+// tallyKeeper counts the rows that the reader passes, and keeps the tally at each position that may still be saved.
+// The reader counts a row before it is acknowledged, but a position is saved only afterwards (I1).
+// It is safe for concurrent use.
+type tallyKeeper struct {
+	columns tally.ColumnsFunc // nil: nothing is counted, and no tally is saved
+
+	mu      sync.Mutex
+	counter *tally.Counter // of the current session
+	points  []tallyPoint   // oldest first
+	leftOut map[string]tally.LeftOut
+}
+
+type tallyPoint struct {
+	pos   source.Position
+	tally tally.Tally
+}
+
+// reset makes t the tally at pos, and forgets all others.
+func (k *tallyKeeper) reset(pos source.Position, t tally.Tally) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points, k.leftOut = []tallyPoint{{pos, t}}, t.LeftOut
+}
+
+// begin records the first position of a connector, before which it has read nothing.
+func (k *tallyKeeper) begin(pos source.Position) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = []tallyPoint{{pos: pos}}
+}
+
+// forget discards what was counted, because some of those rows will not be published and their ids are unknown.
+func (k *tallyKeeper) forget() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for i := range k.points {
+		k.points[i].tally = tally.Tally{Partial: true}
+	}
+	if k.counter != nil {
+		k.counter.Tally = tally.Tally{Partial: true}
+	}
+}
+
+// indexLocked returns the index of the last point at pos, or -1.
+func (k *tallyKeeper) indexLocked(pos source.Position) int {
+	for i, p := range slices.Backward(k.points) {
+		if p.pos == pos {
+			return i
+		}
+	}
+	return -1
+}
+
+func (k *tallyKeeper) atLocked(pos source.Position) tally.Tally {
+	if i := k.indexLocked(pos); i >= 0 {
+		return k.points[i].tally
+	}
+	return tally.Tally{Partial: true}
+}
+
+// resume continues from the tally at pos, where a new stream has been opened.
+func (k *tallyKeeper) resume(pos source.Position) {
+	if k.columns == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.atLocked(pos)
+	k.counter = tally.NewCounter(t, k.columns)
+	k.points = append(k.points[:max(0, k.indexLocked(pos))], tallyPoint{pos, t})
+}
+
+// latest returns the last position that the reader has reached.
+func (k *tallyKeeper) latest() source.Position {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.points) == 0 {
+		return ""
+	}
+	return k.points[len(k.points)-1].pos
+}
+
+// jump records that no row was read between two positions.
+func (k *tallyKeeper) jump(from, to source.Position) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = append(k.points, tallyPoint{to, k.atLocked(from)})
+}
+
+// pass counts rows, which end at pos unless that is empty. It must precede the ticket for pos.
+func (k *tallyKeeper) pass(rows []source.Row, pos source.Position) {
+	if k.columns == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.counter.Add(rows)
+	if pos != "" {
+		k.points = append(k.points, tallyPoint{pos, k.counter.Copy()})
+	}
+}
+
+// saved forgets the tallies before pos.
+func (k *tallyKeeper) saved(pos source.Position) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.points = slices.Delete(k.points, 0, max(0, k.indexLocked(pos)))
+}
+
+// encode returns the tally for a checkpoint with that position and ledger.
+func (k *tallyKeeper) encode(pos source.Position, ledger string) string {
+	if k.columns == nil {
+		return ""
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.atLocked(pos)
+	t.LeftOut = k.leftOut
+	return t.Encode(ledger)
+}
+
+// updateLeftOut changes what is known about the rows that a table's start left out.
+func (k *tallyKeeper) updateLeftOut(table string, change func(*tally.LeftOut)) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	rows := k.leftOut[table]
+	change(&rows)
+	k.leftOut = tally.SetLeftOut(k.leftOut, table, rows)
+}
+
+// hasWitness reports whether a witness of a table's left-out rows was looked for.
+func (k *tallyKeeper) hasWitness(table string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.leftOut[table].Witness != tally.Witness{}
+}
