@@ -27,6 +27,8 @@ type setup struct {
 	service  string
 	mode     mode
 	settings []string // NAME=value
+	// exclusive gives the subtest its own database server, whose binlog it may purge.
+	exclusive bool
 }
 
 // connector is an outbox with a connector that either binary can run.
@@ -37,14 +39,22 @@ type connector struct {
 	released, current string
 }
 
-// forEachSetup runs test in parallel for every setup.
+// forEachSetup runs test in parallel for every setup, with the first release.
 func forEachSetup(t *testing.T, setups []setup, test func(*testing.T, *connector)) {
+	forEachSetupOf(t, firstRelease, setups, test)
+}
+
+// forEachSetupOf runs test in parallel for every setup, with the given release.
+func forEachSetupOf(t *testing.T, release string, setups []setup, test func(*testing.T, *connector)) {
 	t.Parallel()
 	for _, s := range setups {
 		t.Run(strings.Join(append([]string{s.service, string(s.mode)}, s.settings...), ","), func(t *testing.T) {
 			t.Parallel()
 			c := &connector{t: t, dir: t.TempDir()}
-			c.released, c.current = binaries(t)
+			c.released, c.current = binaries(t, release)
+			if s.exclusive {
+				harness.Exclusive(t, s.service)
+			}
 			if s.mode == exactlyOnce {
 				c.Outbox = harness.NewExactlyOnce(t, s.service, 3)
 			} else {
@@ -82,9 +92,30 @@ func (c *connector) command(binary string, p *harness.Process, args ...string) s
 	env["OUTBOXD_HTTP_ADDR"] = strings.TrimPrefix(p.HTTP, "http://")
 	cmd := harness.Start(c.t, harness.Command{Binary: binary, Args: args, Env: env, Dir: c.dir})
 	if code := cmd.Wait(c.t); code != 0 {
-		c.t.Fatalf("%s %v: exit code %d", binary, args, code)
+		c.t.Fatalf("%s %v: exit code %d\n%s", binary, args, code, cmd.Stdout())
 	}
 	return cmd.Stdout()
+}
+
+// offline runs a command while no instance is running, requires its exit code, and returns the finished process.
+func (c *connector) offline(binary string, exit int, args ...string) (p *harness.Process) {
+	c.t.Helper()
+	harness.Eventually(c.t, "the lease is free", func() bool {
+		p = harness.Start(c.t, harness.Command{Binary: binary, Args: args, Env: c.Env, Dir: c.dir})
+		return p.Wait(c.t) == 0 || !strings.Contains(p.Log(), "lease_held")
+	})
+	if code := p.Wait(c.t); code != exit {
+		c.t.Fatalf("%s %v: exit code %d, want %d\n%s%s", binary, args, code, exit, p.Stdout(), p.Log())
+	}
+	return p
+}
+
+// expectOutput is offline for a command that must succeed and print want.
+func (c *connector) expectOutput(binary, want string, args ...string) {
+	c.t.Helper()
+	if out := c.offline(binary, 0, args...).Stdout(); !strings.Contains(out, want) {
+		c.t.Fatalf("%s %v: no %q in\n%s", binary, args, want, out)
+	}
 }
 
 // startLoad commits events until the returned function is called.

@@ -4,11 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
+// The first release runs from, and deletes, a checkpoint with a ledger. It may skip events without recording them, so the
 // ledger is gone once it has saved. That includes a long one, whose record stays in the topic.
 func TestLedgerDoesNotSurviveRollback(t *testing.T) {
 	forEachSetup(t, []setup{
@@ -17,23 +15,9 @@ func TestLedgerDoesNotSurviveRollback(t *testing.T) {
 		{service: "mariadb", mode: topicCheckpoint},
 	}, func(t *testing.T, c *connector) {
 		c.set("OUTBOXD_START=now")
-		offline := func(binary string, args ...string) string {
-			t.Helper()
-			var p *harness.Process
-			harness.Eventually(t, "the lease is free", func() bool {
-				p = harness.Start(t, harness.Command{Binary: binary, Args: args, Env: c.Env, Dir: c.dir})
-				return p.Wait(t) == 0 || !strings.Contains(p.Log(), "lease_held")
-			})
-			if code := p.Wait(t); code != 0 {
-				t.Fatalf("%s %v: exit code %d", binary, args, code)
-			}
-			return p.Stdout()
-		}
 		expectShown := func(want string) {
 			t.Helper()
-			if out := offline(c.current, "checkpoint", "show"); !strings.Contains(out, want) {
-				t.Fatalf("no %q in\n%s", want, out)
-			}
+			c.expectOutput(c.current, want, "checkpoint", "show")
 		}
 		events := 0
 		deliverOne := func(binary string) {
@@ -60,10 +44,10 @@ func TestLedgerDoesNotSurviveRollback(t *testing.T) {
 		deliverOne(c.current)
 		expectShown("excluded  not recorded")
 
-		offline(c.current, "teardown", "--yes", "--abandon", "--reason", "start over")
+		c.offline(c.current, 0, "teardown", "--yes", "--abandon", "--reason", "start over")
 		deliverOne(c.current)
 		expectShown("1503 rows")
-		offline(c.released, "checkpoint", "delete", "--yes")
+		c.offline(c.released, 0, "checkpoint", "delete", "--yes")
 		expectShown("no checkpoint has been saved")
 	})
 }

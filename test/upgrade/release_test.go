@@ -1,4 +1,4 @@
-// Package upgrade hands a running connector from the released binary to the current one and back,
+// Package upgrade hands a running connector from a released binary to the current one and back,
 // on real servers, and checks that no event is lost or reordered. See docs/compatibility.md.
 package upgrade
 
@@ -17,32 +17,38 @@ import (
 func TestMain(m *testing.M) { harness.Main(m) }
 
 const (
-	releaseCommit = "2ea9828065b9edf65ec6a77a6116ee0d225318c1"
+	firstRelease  = "2ea9828065b9edf65ec6a77a6116ee0d225318c1" // keeps no ledger
+	secondRelease = "0886794d3f2648b7cc382477abf8116856049955" // keeps a ledger, but no tally
 	repository    = "../.."
 )
 
-// binaries returns the paths of the released binary and of the one under test.
-func binaries(t *testing.T) (released, current string) {
+var releaseBuilds = map[string]func() (string, error){
+	firstRelease:  sync.OnceValues(func() (string, error) { return buildRelease(firstRelease) }),
+	secondRelease: sync.OnceValues(func() (string, error) { return buildRelease(secondRelease) }),
+}
+
+// binaries returns the paths of a release's binary and of the one under test.
+func binaries(t testing.TB, release string) (released, current string) {
 	t.Helper()
-	released, err := buildRelease()
+	released, err := releaseBuilds[release]()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return released, harness.BinaryPath(t)
 }
 
-// buildRelease builds the released commit into the test cache, unless it is there already.
-var buildRelease = sync.OnceValues(func() (string, error) {
+// buildRelease builds a released commit into the test cache, unless it is there already.
+func buildRelease(commit string) (string, error) {
 	out, err := exec.Command(filepath.Join(repository, "test/services/ctl"), "cache").Output()
 	if err != nil {
 		return "", fmt.Errorf("ctl cache: %w", err)
 	}
 	bin := filepath.Join(strings.TrimSpace(string(out)), "bin")
-	path := filepath.Join(bin, "outboxd-"+releaseCommit[:7])
+	path := filepath.Join(bin, "outboxd-"+commit[:7])
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	if err := run(repository, "git", "cat-file", "-e", releaseCommit); err != nil {
+	if err := run(repository, "git", "cat-file", "-e", commit); err != nil {
 		return "", fmt.Errorf("the released commit is not in this clone; if the clone is shallow, run git fetch --unshallow: %w", err)
 	}
 	if err := os.MkdirAll(bin, 0o755); err != nil {
@@ -53,17 +59,17 @@ var buildRelease = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(work)
-	if err := run(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), releaseCommit); err != nil {
+	if err := run(repository, "git", "archive", "-o", filepath.Join(work, "source.tar"), commit); err != nil {
 		return "", err
 	}
 	if err := run(work, "tar", "-xf", "source.tar"); err != nil {
 		return "", err
 	}
-	if err := run(work, "go", "build", "-buildvcs=false", "-ldflags=-X main.version="+releaseCommit[:7], "-o", "outboxd", "./cmd/outboxd"); err != nil {
+	if err := run(work, "go", "build", "-buildvcs=false", "-ldflags=-X main.version="+commit[:7], "-o", "outboxd", "./cmd/outboxd"); err != nil {
 		return "", err
 	}
 	return path, os.Rename(filepath.Join(work, "outboxd"), path) // atomic, for checkouts that share the cache
-})
+}
 
 func run(dir, name string, args ...string) error {
 	cmd := exec.Command(name, args...)
