@@ -31,7 +31,7 @@ func newPurgeCommand(p *process) *cobra.Command {
 parked and skipped rows are kept, as are rows in a gap and rows that the first
 start left out. The command can run beside the connector, and can be repeated.
 
-Rows that predate the checkpoint's record of unpublished rows are "unverified".
+Rows that predate the checkpoint's ledger are "unverified".
 --since or --from-id states that from there on they were left to this connector.
 
 --include-left-out also deletes the rows that the first start left out. outboxd
@@ -163,7 +163,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(proof.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
 		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
 	purge.Reason(proof.ReasonGap): "in the table when a part of the log was passed over",
-	purge.Unverified:              "older than the record of unpublished rows; --since TIME or --from-id ID deletes those after the first start and any gap",
+	purge.Unverified:              "older than the ledger; --since TIME or --from-id ID deletes those after the first start and any gap",
 	source.DoubtFiltered:          "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged:          "the connector has not read them from the log",
 	source.DoubtAttached:          "may have been in a table before it was attached as a partition",

@@ -27,8 +27,13 @@ func judgeReport(r compare.Report, o verifyOptions) (verdict string, err error) 
 	case r.PositionError != "":
 		failure.Found = strings.Join(append(differences, "the connector cannot resume: "+r.PositionError), ", ")
 		failure.Fix = keepRows + "`outboxd check` shows the fix."
+		if r.Recoverable {
+			failure.Fix = keepRows + recoverFix(r) + "If a setting may be wrong, `outboxd check` shows it."
+		}
 	case len(differences) > 0:
 		failure.Found, failure.Fix = strings.Join(differences, ", "), differenceFix(r, o)
+	case r.UndecidedTables > 0:
+		failure.Found, failure.Fix = "a part of the log was passed over, and its events may be lost", keepRows+recoverFix(r)
 	case r.Counts[compare.Undecided] > 0:
 		failure.Found = fmt.Sprintf("no differences were found, but %s could not be checked and may be lost", plural(int(r.Counts[compare.Undecided]), "event"))
 		failure.Fix = undecidedFix(r)
@@ -74,10 +79,10 @@ func differenceFix(r compare.Report, o verifyOptions) string {
 // recoverFix suggests the recovery that examines every missing and undecided event.
 func recoverFix(r compare.Report) string {
 	since := ""
-	if !r.OldestAbsent.IsZero() {
+	if !r.Recoverable && !r.OldestAbsent.IsZero() {
 		since = " --since " + recovery.SinceFor(r.OldestAbsent).Format(time.DateOnly)
 	}
-	return "Stop the connector and run `outboxd recover" + since + "`, which publishes those events. "
+	return "Stop the connector and run `outboxd recover" + since + "`, which publishes the rows that Kafka lacks. "
 }
 
 func undecidedFix(r compare.Report) string {

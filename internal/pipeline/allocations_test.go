@@ -2,13 +2,14 @@ package pipeline
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
-	"github.com/outboxd/outboxd/source/sourcetest"
 )
 
 type validLease struct{ source.Lease }
@@ -32,23 +33,29 @@ func (s *repeatingStream) Next(context.Context) (source.Batch, error) { return s
 func forwarder(tb testing.TB, n int) func() {
 	tb.Helper()
 	tx := &source.Tx{ID: "1", CommitAt: time.Unix(0, 0)}
+	table := &source.Table{Name: "outbox", Columns: []source.Column{{Name: "id", Kind: source.Number}}}
 	rows, messages := make([]source.Row, n), make([]sink.Message, n)
 	for i := range rows {
-		rows[i] = source.Row{Table: sourcetest.Table, Tx: tx, Index: uint32(i)}
+		rows[i] = source.Row{Table: table, Tx: tx, Index: uint32(i), Values: []source.Value{{Data: []byte(strconv.Itoa(i))}}}
 		messages[i] = sink.Message{Topic: "t", Table: "outbox", ID: []byte(strconv.Itoa(i)), Value: []byte("{}")}
 	}
 	s := New(Config{
 		Route:        func(_ []source.Row, dst []sink.Message) ([]sink.Message, error) { return append(dst, messages...), nil },
 		BufferEvents: 1 << 40, BufferBytes: 1 << 40, CheckpointMaxEvents: 1 << 40,
+		TallyColumns: func(*source.Table) tally.Columns { return tally.Columns{ID: "id"} },
 	}).supervisor
+	s.checkpoints.recorder.tally.resume("")
 	s.lease, s.sink = validLease{}, newSinkHandle(instantSink{}, false)
 	r := s.newSession(newStreamHandle(&repeatingStream{batch: source.Batch{Rows: rows, Position: "fake1?n=1"}})).reader
 	ctx := tb.Context()
 	r.publisher.bind(ctx)
+	original := slices.Clone(rows)
 	return func() {
+		copy(rows, original) // the publisher drops their values
 		if err := r.forward(ctx, ctx); err != nil {
 			tb.Fatal(err)
 		}
+		s.checkpoints.recorder.tally.saved("fake1?n=1")
 	}
 }
 

@@ -1,9 +1,12 @@
 package pipeline
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
@@ -13,6 +16,7 @@ import (
 // It is safe for concurrent use.
 type tallyKeeper struct {
 	columns tally.ColumnsFunc // nil: nothing is counted, and no tally is saved
+	store   checkpoint.Store
 
 	mu      sync.Mutex
 	counter *tally.Counter // of the current session
@@ -118,7 +122,7 @@ func (k *tallyKeeper) saved(pos source.Position) {
 }
 
 // encode returns the tally for a checkpoint with that position and ledger.
-func (k *tallyKeeper) encode(pos source.Position, ledger string) string {
+func (k *tallyKeeper) encode(pos source.Position, ledgerText string) string {
 	if k.columns == nil {
 		return ""
 	}
@@ -126,7 +130,19 @@ func (k *tallyKeeper) encode(pos source.Position, ledger string) string {
 	defer k.mu.Unlock()
 	t := k.atLocked(pos)
 	t.LeftOut = k.leftOut
-	return t.Encode(ledger)
+	if text := t.Encode(ledgerText); len(text) <= k.sizeLimit() {
+		return text
+	}
+	return "" // the position must be saved all the same
+}
+
+// sizeLimit returns the length of the longest tally that is saved. The ledger may take twice as much.
+func (k *tallyKeeper) sizeLimit() int {
+	limit := ledger.MaxBytes
+	if s, ok := k.store.(checkpoint.LedgerLimiter); ok {
+		limit = min(limit, cmp.Or(s.LedgerLimit(), limit))
+	}
+	return limit / 2
 }
 
 // updateLeftOut changes what is known about the rows that a table's start left out.

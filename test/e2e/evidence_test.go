@@ -206,3 +206,18 @@ func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 		f.requirePurge(11, nil)
 	})
 }
+
+// The application deletes its rows, and checkpoint set passes over some.
+func TestAdviceAbandonsDeletedEventsOnlyWithAcceptGap(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	f.deliverAndStop(3)
+	f.commit(5)
+	f.exec("DELETE FROM outbox")
+	f.commitEvent("kept", 1)
+	f.run(0, "checkpoint", "set", "--to", f.purgeLogEnd(), "--yes")
+	requireExit(t, f.runProcess(1, "verify", "--wait"), 1, "verify_differs", "`outboxd recover`")
+	requireExit(t, f.runProcess(2, "recover", "--since", "2d", "--yes"), 2, "decision_needed", "--accept-gap")
+	f.pasteFix(f.runProcess(2, "recover", "--yes"))
+	f.verify(0, "--wait")
+}

@@ -213,8 +213,10 @@ func TestVerifyDecidesWithoutTimestamps(t *testing.T) {
 
 			deleted := deleteOlderHalf(t, f.topics[0])
 			f.verify(0, "--wait").requireCounts(t, "oldest records deleted", map[string]int{"expired": deleted})
+			f.commit(1)
+			f.verify(0).requireCounts(t, "and one is pending", map[string]int{"expired": deleted, "pending": 1})
 			f.run(0, "checkpoint", "delete", "--yes")
-			f.verify(1).requireCounts(t, "no checkpoint", map[string]int{"undecided": deleted})
+			f.verify(1).requireCounts(t, "no checkpoint", map[string]int{"undecided": deleted + 1})
 		})
 	}
 }

@@ -112,6 +112,10 @@ type Report struct {
 
 	// Unproven says why the log after the checkpoint could not be read, if it could not.
 	Unproven string `json:"-"`
+	// Recoverable means that the position is lost or that a gap is recorded, so that recover needs no time to go by.
+	Recoverable bool `json:"-"`
+	// UndecidedTables counts the undecided findings that stand for any number of deleted rows of a table.
+	UndecidedTables int64 `json:"-"`
 	// OldestAbsent is the earliest time of a missing or undecided event, and NewestUnverified the latest one of an
 	// undecided event that is older than the ledger. Each is zero if unknown.
 	OldestAbsent, NewestUnverified time.Time `json:"-"`

@@ -76,7 +76,7 @@ type Match struct {
 func (l *Ledger) Lookup(table string, id []byte, created time.Time) (m Match) {
 	t := l.Tables[table]
 	if t == nil || !t.Recorded {
-		m.Kind = Unverified
+		m.Kind, m.Unbounded = Unverified, true
 	}
 	if t == nil {
 		return m
@@ -95,7 +95,7 @@ func (l *Ledger) Lookup(table string, id []byte, created time.Time) (m Match) {
 		}
 		inGap = inGap || e.isOpenGap() || !e.Kind.known()
 		found := Match{Kind: e.Kind, Listed: in == source.Member, Unbounded: e.Rows.Unbounded(), Accepted: e.Accepted, AtStart: e.atStart()}
-		if found.strength() > m.strength() {
+		if found.strength() > m.strength() || (m.Kind == Unverified && found.Kind == Unverified && m.Unbounded) {
 			m = found
 		}
 	}

@@ -22,11 +22,12 @@ type Audit struct {
 	*tally.Census
 	base    *Proof
 	bounded map[string]int64 // by table: the rows without a record that the start may have left out
+	later   map[string]bool  // the tables that have a row which the start has not left out
 }
 
 // NewAudit returns an audit without rows, for the checkpoint of p. A later proof may supply the other evidence.
 func NewAudit(p *Proof, columns tally.ColumnsFunc) *Audit {
-	return &Audit{Census: tally.NewCensus(p.tally, columns), base: p, bounded: map[string]int64{}}
+	return &Audit{Census: tally.NewCensus(p.tally, columns), base: p, bounded: map[string]int64{}, later: map[string]bool{}}
 }
 
 // AddRow adds a row of a table, and sets its Mark.
@@ -34,6 +35,8 @@ func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	m := a.base.ledger.Lookup(row.Table, row.ID, row.Created)
 	if m.AtStart {
 		a.bounded[row.Table]++
+	} else {
+		a.later[row.Table] = true
 	}
 	standing := tally.Ordinary
 	switch {
@@ -47,6 +50,10 @@ func (a *Audit) AddRow(row *Row, listed *source.Row) {
 	row.Mark = a.Add(listed, standing)
 }
 
+// HasRowsSinceStart reports whether a table has any row besides those that its start left out. If not, nothing shows
+// that the application keeps its rows.
+func (a *Audit) HasRowsSinceStart(table string) bool { return a.later[table] }
+
 // Found notes that Kafka has a row's record.
 func (a *Audit) Found(row Row) {
 	if a.bounded[row.Table] > 0 && a.base.ledger.Lookup(row.Table, row.ID, row.Created).AtStart {
@@ -57,9 +64,10 @@ func (a *Audit) Found(row Row) {
 // Evidence adds the audit's findings to those of p, whose checkpoint is the audit's or a later one.
 func (a *Audit) Evidence(p *Proof, row Row) Evidence {
 	e := p.Evidence(row.Table, row.ID, row.Created)
-	readSince := p.Checkpoint.Tally != a.base.Checkpoint.Tally && p.tally.MayHaveRead(row.Table, row.ID, row.Mark)
+	advanced := p.Checkpoint.Tally != a.base.Checkpoint.Tally
 	switch found := a.Find(row.Table, row.ID, row.Mark); {
-	case (found == tally.Unread || found == tally.Reused) && readSince:
+	case (found == tally.Unread || found == tally.Reused) && advanced && p.tally.MayHaveRead(row.Table, row.ID, row.Mark):
+	case found == tally.Surplus && (advanced || p.PendingEvents > 0): // the surplus may be the rows after the audit's checkpoint
 	case found == tally.Unread && p.Checkpoint.Tally == "": // an earlier release has saved since
 	default:
 		e.Tally = found

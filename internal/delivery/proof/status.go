@@ -119,6 +119,18 @@ func Decide(e Evidence) Verdict {
 // passedIntact reports whether the connector has read everything that the log holds up to this row.
 func (e *Evidence) passedIntact() bool { return e.Place == Behind && !e.Ledger.InGap }
 
+// assumedRead reports whether the row was read if Assumption holds. An exclusion says that it may not hold for this row,
+// unless it only stands for a ledger that has never begun.
+func (e *Evidence) assumedRead() bool {
+	switch {
+	case e.Ledger.InGap:
+		return false
+	case e.Ledger.Kind == ledger.Unverified:
+		return e.Tally == tally.Settled && e.Ledger.Unbounded
+	}
+	return e.Tally == tally.Settled || e.Tally == tally.Earlier
+}
+
 // withheld decides about a row whose id is parked or skipped. The id may be that of an earlier row.
 func withheld(e *Evidence) (Verdict, bool) {
 	var v Verdict
@@ -175,10 +187,10 @@ func leftOut(e *Evidence) (Verdict, bool) {
 // contradicted decides about a row that Kafka or the tally shows to be undelivered.
 func contradicted(e *Evidence) (Verdict, bool) {
 	unverified := e.Ledger.Kind == ledger.Unverified
-	read := e.Tally == tally.Read || e.Tally == tally.Settled
+	read := e.Tally == tally.Read || e.assumedRead()
 	// The tally does not cover a table's rows from before the ledger.
 	unread := (e.Tally == tally.Unread || e.Tally == tally.Reused) && !unverified
-	passed := read || e.Tally == tally.Earlier || (e.passedIntact() && !unverified && e.Tally != tally.Surplus)
+	passed := read || (e.passedIntact() && !unverified && e.Tally != tally.Surplus)
 	// A creation time can be wrong, so it does not outweigh evidence that the connector has passed the row.
 	absent := e.Record == Absent || (e.Record == Overdue && !passed)
 
@@ -211,19 +223,19 @@ func withoutRecord(e *Evidence) Verdict {
 		return unknown(ReasonParked)
 	case e.Tally == tally.Read:
 		return Verdict{Status: Delivered}
-	case e.Ledger.InGap && e.Tally != tally.Settled:
+	case e.Ledger.InGap:
 		return unknown(ReasonGap)
 	case e.Ledger.Namesake && e.passedIntact(): // it was delivered, or else it is the excluded row with a new creation time
 		return Verdict{Status: Excluded, Reason: ReasonLeftOut}
 	case e.Doubt != "":
 		return unknown(Reason(e.Doubt))
-	case e.Ledger.Kind == ledger.Unverified && e.Tally != tally.Settled:
+	case e.Ledger.Kind == ledger.Unverified && !e.assumedRead():
 		return unknown(ReasonUnverified)
 	case e.Tally == tally.Surplus:
 		return unknown(ReasonUnread)
 	case e.passedIntact() && e.Ledger.Kind == "":
 		return Verdict{Status: Delivered}
-	case e.Tally == tally.Settled, e.Tally == tally.Earlier:
+	case e.assumedRead():
 		return Verdict{Status: Delivered, Assumed: true}
 	}
 	return unknown(ReasonNoPosition)

@@ -61,6 +61,7 @@ func TestDecide(t *testing.T) {
 		"given up":                            {Evidence{Place: Lost, Ledger: givenUp}, Verdict{Status: Excluded, Reason: ReasonGap}},
 		"in a gap":                            {Evidence{Place: Behind, Ledger: gap}, Verdict{Reason: ReasonGap}},
 		"passed over":                         {Evidence{Place: Behind, Ledger: gap, Tally: tally.Unread}, Verdict{Status: Missing, Reason: ReasonGap}},
+		"in a gap of a purged span":           {Evidence{Place: Behind, Ledger: gap, Record: MayBeGone, Tally: tally.Settled}, Verdict{Reason: ReasonGap}},
 		"read before the gap":                 {Evidence{Place: Behind, Ledger: gap, Record: MayBeGone, Tally: tally.Read}, Verdict{Status: Delivered}},
 		"older than the ledger":               {Evidence{Place: Behind, Ledger: unverified, Record: MayBeGone, Tally: tally.Earlier}, Verdict{Reason: ReasonUnverified}},
 		"older than the ledger, maybe chosen": {Evidence{Place: Lost, Ledger: unverified, Record: Absent, MayPredateStart: true}, Verdict{Reason: ReasonLeftOut}},
@@ -93,7 +94,7 @@ func requireEvidence(t *testing.T, e Evidence) {
 	switch v.Status {
 	case Delivered:
 		inKafka := e.Record == Present || (e.Record == Superseded && e.Place == Ahead)
-		passed := (e.Place == Behind && e.Ledger == ledger.Match{}) || e.Tally == tally.Read || v.Assumed
+		passed := (e.Place == Behind && e.Ledger == ledger.Match{}) || e.Tally == tally.Read || (v.Assumed && !e.Ledger.InGap)
 		withheld := e.Parked != source.NotMember || (e.Ledger.Listed && e.Ledger != gap)
 		contradicted := e.Record == Absent || e.Tally == tally.Unread || e.Tally == tally.Reused
 		justified = inKafka || (passed && !withheld && !contradicted)

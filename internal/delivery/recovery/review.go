@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,16 +18,19 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 	rows := g.selector.Counts
 	r.result.Rows, r.result.Overtaken, r.result.Changes = rows, g.Overtaken, g.changes
 	if n := g.selector.Assumed; n > 0 {
-		r.result.Assumption = fmt.Sprintf("%d rows without a record count as delivered, provided that %s", n, proof.Assumption)
+		r.result.Assumption = fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, proof.Assumption)
 	}
-	losses, err := r.possibleLosses(ctx, g)
+	deletions, certain, err := r.signsOfDeletion(ctx, g)
 	if err != nil {
 		return err
 	}
+	losses := append(r.possibleLosses(g), deletions...)
 	r.result.Doubts = append(losses, doubtfulRows(rows)...)
 
 	accepted := r.AcceptGap != ""
-	lossesDecided := len(losses) == 0 || accepted || !r.Since.IsZero()
+	// --since says nothing about rows that are gone. On a new server it means that the old one was drained.
+	sinceSuffices := !r.Since.IsZero() && (!certain || r.NewServer)
+	lossesDecided := len(losses) == 0 || accepted || sinceSuffices
 	switch {
 	case !lossesDecided || (rows.Doubtful() > 0 && !accepted):
 		return fault.Config(fault.CodeDecisionNeeded, r.doubtFix(g, len(losses) > 0), nil,
@@ -57,7 +61,7 @@ func doubtfulRows(rows Counts) (doubts []string) {
 }
 
 // possibleLosses lists the reasons why the gap may hold events that no recovery can publish, or that consumers will ignore.
-func (r *recoverer) possibleLosses(ctx context.Context, g *gap) (doubts []string, _ error) {
+func (r *recoverer) possibleLosses(g *gap) (doubts []string) {
 	add := func(applies bool, format string, args ...any) {
 		if applies {
 			doubts = append(doubts, fmt.Sprintf(format, args...))
@@ -74,32 +78,45 @@ func (r *recoverer) possibleLosses(ctx context.Context, g *gap) (doubts []string
 	add(reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	add(otherHistory && g.Extra.Count > 0,
 		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
-	if g.complete && !g.hadGaps {
-		return doubts, nil // the log has everything
-	}
-	add(r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
-	if r.cfg.Maintenance.PurgeAfter != nil { // it explains every deletion
-		return doubts, nil
+	add(g.needsTables() && r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
+	return doubts
+}
+
+// needsTables reports whether some events of the gap may be in no log.
+func (g *gap) needsTables() bool { return !g.complete || g.hadGaps }
+
+// signsOfDeletion lists the evidence that the application deletes its rows. An application that deletes only rows older
+// than Kafka's retention leaves none. certain means that it has deleted rows as young as those of the gap.
+func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []string, certain bool, _ error) {
+	if !g.needsTables() || r.cfg.Maintenance.PurgeAfter != nil { // continuous purging explains every deletion
+		return nil, false, nil
 	}
 	purgedAt, err := r.store.PurgeTime(ctx)
 	if err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		return nil, false, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
-	// An application that deletes only rows older than Kafka's retention leaves neither of the first two signs.
-	intact, newestDeleted := true, false
+	audit, intact, inUse := g.selector.Audit, true, 0
 	for _, name := range g.tables {
-		summary := g.selector.Audit.Summary(name)
-		intact = intact && summary.Intact
-		newestDeleted = newestDeleted || summary.NewestDeleted.After(purgedAt)
+		intact = intact && audit.Summary(name).Intact
+		if audit.HasRowsSinceStart(name) {
+			inUse++
+		}
 	}
+	for _, name := range slices.Concat(g.tables, r.ledger.RecordedTables()) { // also the empty ones
+		certain = certain || audit.Summary(name).NewestDeleted.After(purgedAt)
+	}
+	const consequence = "events of the gap may be gone too"
 	switch {
-	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && !intact && !otherHistory:
-		add(true, "%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, events of the gap may be gone too", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
-	case newestDeleted:
-		add(true, "the newest row that the connector has read is gone: if the application deletes its rows, events of the gap may be gone too")
+	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && !intact && !g.intent.ReusedIDs:
+		doubts = append(doubts, fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, %s",
+			g.Extra.Count, g.Extra.ID, g.Extra.Topic, consequence))
+	case certain:
+		doubts = append(doubts, "the newest row that the connector has read is gone: if the application deletes its rows, "+consequence)
 	}
-	add(len(g.tables) < len(r.cfg.Tables), "an outbox table is empty: if the application deletes its rows, their events in the gap are gone")
-	return doubts, nil
+	if inUse < len(r.cfg.Tables) {
+		doubts = append(doubts, "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in the gap are gone")
+	}
+	return doubts, certain, nil
 }
 
 // acceptedLoss is the reason in a suggested command.
@@ -111,7 +128,7 @@ func (r *recoverer) doubtFix(g *gap, possibleLoss bool) string {
 	certain := r.Choices
 	certain.AcceptGap = acceptedLoss
 	if rows.Doubtful() == 0 {
-		return fmt.Sprintf("Nothing was changed. `%s` publishes all %d missing events that can still be found, and leaves none of them out. "+
+		return fmt.Sprintf("Nothing was changed. `%s` publishes every missing event that can still be found (%d), and leaves none of them out. "+
 			"Despite its name, the flag only acknowledges these doubts. See docs/recovery.md.", r.commandWith(certain), rows.FromTable+rows.FromLog)
 	}
 	all := r.Choices
@@ -124,7 +141,7 @@ func (r *recoverer) doubtFix(g *gap, possibleLoss bool) string {
 		all.Since = SinceFor(g.selector.Earliest)
 	}
 	certain.AcceptGap = "doubtful rows are not needed"
-	return fmt.Sprintf("Nothing was changed. `%s` publishes the %d missing events and the %d doubtful ones, which consumers may then see twice. "+
+	return fmt.Sprintf("Nothing was changed. `%s` publishes the missing events (%d) and the doubtful ones (%d), which consumers may then see twice. "+
 		"If you know that the doubtful ones are not needed, `%s` leaves them out. See docs/recovery.md.",
 		r.commandWith(all), rows.FromTable+rows.FromLog, rows.Doubtful(), r.commandWith(certain))
 }

@@ -61,7 +61,6 @@ type tableCensus struct {
 	*table         // nil if the tally has nothing that fits the table
 	layout *layout // of the first row
 
-	rows      int64      // listed
 	highest   source.Row // with the highest integer id, which is highestID
 	highestID int64
 	whole     group
@@ -201,7 +200,6 @@ func (c *Census) Add(listed *source.Row, s Standing) Mark {
 	l := c.layouts.of(listed.Table)
 	t, id := c.tableOf(l), l.idOf(listed)
 	m := Mark{Created: l.createdOf(listed)}
-	t.rows++
 	if key, ok := parseInteger(id); ok && l.integer {
 		t.observeWitnesses(l, listed, key, c.tally.LeftOut[l.name].Witness)
 	}
@@ -273,10 +271,14 @@ func (c *Census) Find(name string, id []byte, m Mark) Finding {
 	switch {
 	case read:
 		return Read
-	case t.partial && !t.settled(t.since):
-		return Inconclusive
-	case t.mayPrecede(r.key):
+	case t.mayBeEarlier(r.key) && t.isYoungest(r):
+		return Reused
+	case t.mayBeEarlier(r.key):
+		return MaybeReused
+	case t.mayPrecede(r.key) && t.settled(t.floorCommit): // never so without creation times, when all keys are equal
 		return Earlier
+	case t.mayPrecede(r.key), t.partial && !t.settled(t.since):
+		return Inconclusive
 	case known:
 		return Unread
 	}
@@ -286,7 +288,8 @@ func (c *Census) Find(name string, id []byte, m Mark) Finding {
 // isYoungest reports whether a row was created after every row that was read.
 func (t *tableCensus) isYoungest(r row) bool { return t.newest != 0 && r.created > t.newest }
 
-// mayBeEmptied reports whether the rows with ids that were read may be new ones. Purging deletes the witness last.
+// mayBeEmptied reports whether the rows with ids that were read may be new ones. A purge that has reached the
+// witness usually leaves no ordinary row behind.
 func (t *tableCensus) mayBeEmptied() bool {
 	return t.witness == replaced || (t.witness == absent && t.belowWitness > 0)
 }
@@ -323,7 +326,7 @@ func (c *Census) Group(name string, id []byte, m Mark) int {
 		return outsideSpans
 	case inside:
 		return i
-	case t.mayPrecede(r.key):
+	case t.mayPrecede(r.key) && !t.mayBeEarlier(r.key):
 		return beforeTally
 	}
 	return outsideSpans
@@ -336,7 +339,7 @@ func (c *Census) Accounted(name string, group int) bool {
 	case group == outsideSpans, t.integer && t.mayBeEmptied():
 		return false
 	case group == beforeTally:
-		return t.settled(t.since)
+		return t.settled(t.floorCommit)
 	}
 	g := &t.groups[group]
 	matches := g.count == g.want.count && g.sum == g.want.sum
@@ -345,7 +348,6 @@ func (c *Census) Accounted(name string, group int) bool {
 
 // Summary describes a table as a whole.
 type Summary struct {
-	Rows int64 // in the table
 	// Intact means that the table still has every row that the connector is known to have read.
 	Intact bool
 	// NewestDeleted is the commit time of the last row that was read, if the row with the highest key is gone.
@@ -364,15 +366,15 @@ func (c *Census) Summary(name string) Summary {
 			t.table = c.tally.tables[i]
 		}
 	}
-	s := Summary{Rows: t.rows, LeftOutRows: leftOut.Rows, LeftOutReplaced: leftOut.Witness.Content != 0 && t.leftOut != present}
+	s := Summary{LeftOutRows: leftOut.Rows, LeftOutReplaced: leftOut.Witness.Content != 0 && t.leftOut != present}
 	if t.table == nil {
 		return s
 	}
 	deficit := len(t.groups) < len(t.spans) || slices.ContainsFunc(t.groups, func(g group) bool { return g.count < g.want.count })
 	provesNothing := t.partial && len(t.spans) == 0
-	s.Intact = !provesNothing && t.witness != replaced && (t.whole.through > 0 || !deficit)
+	s.Intact = !provesNothing && !t.restarted && t.witness != replaced && (t.whole.through > 0 || !deficit)
 	if len(t.spans) > 0 && !s.Intact && (!t.newestPresent || t.witness == replaced) {
-		s.NewestDeleted = time.Unix(t.lastCommit, 0)
+		s.NewestDeleted = time.UnixMicro(t.lastCommit)
 	}
 	return s
 }

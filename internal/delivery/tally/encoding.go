@@ -28,7 +28,8 @@ func (t *Tally) Encode(ledger string) string {
 		w.strings(table.name, table.idColumn, table.createdColumn)
 		w.bool(table.integer)
 		w.bool(table.partial)
-		w.ints(table.since, table.floor, table.lastCommit, table.newest)
+		w.bool(table.restarted)
+		w.ints(table.since, table.floor, table.floorCommit, table.earlierHigh, table.lastCommit, table.newest)
 		w.witness(table.witness)
 		w.ints(int64(len(table.spans)))
 		var previous int64
@@ -132,8 +133,9 @@ func (r *reader) witness() Witness {
 }
 
 func (r *reader) table() *table {
-	t := &table{name: r.string(), keying: keying{idColumn: r.string(), createdColumn: r.string(), integer: r.bool()}, partial: r.bool()}
-	t.since, t.floor, t.lastCommit, t.newest = r.int(), r.int(), r.int(), r.int()
+	t := &table{name: r.string(), keying: keying{idColumn: r.string(), createdColumn: r.string(), integer: r.bool()}, partial: r.bool(), restarted: r.bool()}
+	t.since, t.floor, t.floorCommit = r.int(), r.int(), r.int()
+	t.earlierHigh, t.lastCommit, t.newest = r.int(), r.int(), r.int()
 	t.witness = r.witness()
 	var previous int64
 	for n := r.int(); n > 0 && !r.failed; n-- {

@@ -14,7 +14,7 @@ type Rebuilder struct {
 
 // Rebuild returns a Rebuilder without rows.
 func (c *Census) Rebuild() *Rebuilder {
-	return &Rebuilder{census: c, tally: Tally{LeftOut: c.tally.LeftOut}, now: time.Now().Unix()}
+	return &Rebuilder{census: c, tally: Tally{LeftOut: c.tally.LeftOut}, now: time.Now().UnixMicro() | 1} // not a whole second; see table.isNew
 }
 
 // Add counts a row as read. Rows may come in any order, but each only once.

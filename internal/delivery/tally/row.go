@@ -155,7 +155,7 @@ func (c *Counter) addOfTable(l *layout, rows []source.Row) {
 		if !ok {
 			continue
 		}
-		t.add(r, rows[i].Tx.CommitAt.Unix(), limit)
+		t.add(r, rows[i].Tx.CommitAt.UnixMicro(), limit)
 		if l.integer && (r.key >= t.witness.ID || t.witness.Content == 0) {
 			highest, t.witness = &rows[i], Witness{ID: r.key, Content: 1}
 		}

@@ -72,11 +72,16 @@ type table struct {
 	keying
 	spans []span // sorted and disjoint
 	// partial means that rows were read before this tally began, at the commit time since. They are assumed to have keys
-	// up to floor, which rises with the keys until the tally has lasted SettlingTime.
-	partial      bool
-	since, floor int64
+	// up to floor, which rises with the keys until the tally has lasted SettlingTime. floorCommit is the last commit of
+	// such a key.
+	partial                   bool
+	since, floor, floorCommit int64
+	// restarted means that an id was read twice, as after TRUNCATE. The spans then begin again, and the ids up to
+	// earlierHigh may have been read for earlier rows.
+	restarted   bool
+	earlierHigh int64
 
-	lastCommit int64   // of any row, in Unix seconds
+	lastCommit int64   // of any row, in Unix microseconds
 	newest     int64   // the latest creation time of any row, or 0
 	witness    Witness // the row with the highest integer id
 
@@ -94,7 +99,7 @@ type span struct {
 	low, high  int64
 	count      int64
 	sum        uint64
-	lastCommit int64 // of those rows, in Unix seconds
+	lastCommit int64 // of those rows
 	exact      bool  // the keys are ids, and every one of them was read
 }
 
@@ -150,18 +155,19 @@ func (t *Tally) spanLimit() int {
 	return min(maxSpans, max(2, totalSpans/max(1, len(t.tables))))
 }
 
-// add counts a row whose transaction committed at the given Unix time.
+// add counts a row whose transaction committed at the given time.
 func (t *table) add(r row, commit int64, limit int) {
-	t.lastCommit, t.newest = max(t.lastCommit, commit), max(t.newest, r.created)
-	if t.partial && len(t.spans) == 0 {
-		t.since, t.floor = commit, r.key
-	} else if t.partial && commit-t.since < int64(SettlingTime/time.Second) {
-		t.floor = max(t.floor, r.key)
-	}
 	i, inside := t.search(r.key)
+	if inside && t.spans[i].exact && t.isNew(r, commit) {
+		t.restart()
+		i, inside = 0, false
+	}
+	if t.partial {
+		t.raiseFloor(r.key, commit)
+	}
+	t.lastCommit, t.newest = max(t.lastCommit, commit), max(t.newest, r.created)
 	switch {
-	case inside && t.spans[i].exact: // the id was read before
-		t.spans[i].lastCommit = max(t.spans[i].lastCommit, commit)
+	case inside && t.spans[i].exact: // the log is being read again
 	case inside:
 		t.spans[i].include(r, commit)
 	case i > 0 && t.extends(&t.spans[i-1], r.key):
@@ -172,6 +178,32 @@ func (t *table) add(r row, commit int64, limit int) {
 		t.spans = slices.Insert(t.spans, i, span{low: r.key, high: r.key, count: 1, sum: r.hash, lastCommit: commit, exact: t.integer})
 		t.joinIfAdjacent(i)
 		t.reduce(limit)
+	}
+}
+
+// isNew reports whether a row may follow all that were read, rather than being one of them. MariaDB's commit times are
+// whole seconds, so an equal one proves nothing there.
+func (t *table) isNew(r row, commit int64) bool {
+	return commit > t.lastCommit || (commit == t.lastCommit && commit%1e6 == 0) || (t.newest != 0 && r.created > t.newest)
+}
+
+func (t *table) restart() {
+	high := t.spans[len(t.spans)-1].high
+	if t.restarted {
+		high = max(high, t.earlierHigh)
+	}
+	t.restarted, t.earlierHigh, t.spans, t.witness = true, high, nil, Witness{}
+}
+
+func (t *table) raiseFloor(key, commit int64) {
+	switch {
+	case t.since == 0:
+		t.since, t.floor = commit, key
+	case commit-t.since < SettlingTime.Microseconds():
+		t.floor = max(t.floor, key)
+	}
+	if key <= t.floor {
+		t.floorCommit = max(t.floorCommit, commit)
 	}
 }
 
@@ -232,9 +264,12 @@ func (t *table) merge(i int) {
 // mayPrecede reports whether a row with this key may have been read before the tally began.
 func (t *table) mayPrecede(key int64) bool { return t.partial && key <= t.floor }
 
-// settled reports whether nothing has been committed in the span, or below the floor, for SettlingTime.
+// mayBeEarlier reports whether an id may have been read before the spans were restarted.
+func (t *table) mayBeEarlier(id int64) bool { return t.restarted && id <= t.earlierHigh }
+
+// settled reports whether the table has received rows for SettlingTime after the given commit.
 func (t *table) settled(lastCommit int64) bool {
-	return t.lastCommit-lastCommit >= int64(SettlingTime/time.Second)
+	return t.lastCommit-lastCommit >= SettlingTime.Microseconds()
 }
 
 // Unread reports whether a row with this id was certainly not read. It needs no census, and knows only integer ids.
@@ -245,7 +280,7 @@ func (t *Tally) Unread(name string, idColumn string, id []byte) bool {
 	}
 	table := t.tables[i]
 	key, ok := parseInteger(id)
-	if !ok || !table.integer || table.partial || table.idColumn != idColumn {
+	if !ok || !table.integer || table.partial || table.idColumn != idColumn || table.mayBeEarlier(key) {
 		return false
 	}
 	_, inside := table.search(key)

@@ -1,6 +1,8 @@
 package tally
 
 import (
+	"encoding/base64"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -90,7 +92,7 @@ func TestOldRowsWereDeleted(t *testing.T) {
 	if got, _ := findings(tally, timed, read[len(read)-500:]); got[0] != Inconclusive {
 		t.Errorf("a span that received rows within the hour is %v", got[0])
 	}
-	if _, c := findings(tally, timed, read[10:]); c.Summary("outbox") != (Summary{Rows: 99_990}) {
+	if _, c := findings(tally, timed, read[10:]); c.Summary("outbox") != (Summary{}) {
 		t.Errorf("summary: %+v", c.Summary("outbox"))
 	}
 	if _, c := findings(tally, timed, read[:10]); !c.Summary("outbox").NewestDeleted.Equal(read[len(read)-1].Tx.CommitAt) {
@@ -127,15 +129,22 @@ func TestIDsAreUsedAgain(t *testing.T) {
 	requireFindings(t, "backdated rows", count(Tally{}, timed, old), timed, again(10, 0), MaybeReused)
 	requireFindings(t, "fewer rows", count(Tally{}, untimed, old), untimed, again(10, 0), MaybeReused)
 	requireFindings(t, "more rows", count(Tally{}, untimed, old), untimed, again(25, 0), MaybeReused, Unread)
+	// The new rows 3 to 5 are passed over, and the later ones overtake the old witness.
+	renewed := again(25, time.Hour)
+	requireFindings(t, "read again", count(Tally{}, untimed, old, renewed[:2], renewed[5:]), untimed, renewed, Read, MaybeReused, Read)
+	requireFindings(t, "rewound", count(Tally{}, timed, old, old[5:10]), timed, old, Read)
 	requireFindings(t, "purged", count(Tally{}, untimed, old), untimed, old[10:], Read)
 }
 
-func TestPartialTallyVouchesOnlyAfterAnHour(t *testing.T) {
+func TestPartialTallyVouchesOnlyOnceSettled(t *testing.T) {
 	t.Parallel()
-	rows := series(numbered, 1, 6000, 1)
+	rows := series(numbered, 1, 9000, 1)
 	requireFindings(t, "none", Of(checkpoint.Checkpoint{}), timed, rows, Inconclusive)
 	requireFindings(t, "young", count(Tally{Partial: true}, timed, rows[100:200]), timed, rows, Inconclusive, Read, Inconclusive)
-	requireFindings(t, "settled", count(Tally{Partial: true}, timed, rows[100:5000]), timed, rows, Earlier, Read, Unread)
+	requireFindings(t, "settled", count(Tally{Partial: true}, timed, rows[100:8000]), timed, rows, Earlier, Read, Unread)
+	requireFindings(t, "the floor has just risen", count(Tally{Partial: true}, timed, rows[100:4000]), timed, rows, Inconclusive, Read, Unread)
+	random := series(named, 1, 9000, 1)
+	requireFindings(t, "all keys are equal", count(Tally{Partial: true}, untimed, random[100:8000]), untimed, random, Inconclusive)
 	requireFindings(t, "another id column", count(Tally{}, func(*source.Table) Columns { return Columns{ID: "payload"} }, rows), timed, rows, Inconclusive)
 }
 
@@ -201,8 +210,9 @@ func TestCopyIsNotChanged(t *testing.T) {
 	requireFindings(t, "copy", before, timed, series(numbered, 1, 9, 1), Read, Unread)
 }
 
-const stored = "tally1:AAQMb3V0Ym94BGlkDmNyZWF0ZWQCAAAAis29lQ2A7bLr9Jut5wEK1Zm5mJG+romlAYDtsuv0m63nAQQCBAb4jdqJ8Ku87YoBBAIEAAK0jc64lMOdg8YBAAIKb3RoZXIEaWQO" +
-	"Y3JlYXRlZAAAAACEzb2VDYDSxOj0m63nAQAAAASAycrn9Jut5wEAApWQ59HQlfql7QECAICJegAC5ZHA1uKu9Op6AAACDG91dGJveA4BBggBWIZL"
+const stored = "tally1:AAQMb3V0Ym94BGlkDmNyZWF0ZWQCAAAAAAAAgO38ss7ZowaA7bLr9Jut5wEK1Zm5mJG+romlAYDtsuv0m63nAQQCBAb4j" +
+	"dqJ8Ku87YoBgJL0AQIEAAK0jc64lMOdg8YBAAIKb3RoZXIEaWQOY3JlYXRlZAAAAAAAAACA0o6wztmjBoDSxOj0m63nAQAAAASAy" +
+	"crn9Jut5wEAApWQ59HQlfql7QGAiXoAgIl6AALlkcDW4q706noAAAIMb3V0Ym94DgEGCIpPLrw"
 
 func TestStoredFormat(t *testing.T) {
 	t.Parallel()
@@ -238,4 +248,17 @@ func BenchmarkAdd(b *testing.B) {
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(rows)), "ns/row")
 		})
 	}
+}
+
+func FuzzOf(f *testing.F) {
+	seed, _ := base64.RawStdEncoding.DecodeString(stored[len(prefix):])
+	f.Add(seed[:len(seed)-4])
+	f.Fuzz(func(t *testing.T, data []byte) {
+		text := prefix + base64.RawStdEncoding.EncodeToString(binary.BigEndian.AppendUint32(slices.Clone(data), checksum(data, "")))
+		parsed := Of(checkpoint.Checkpoint{Tally: text})
+		findings(parsed, timed, series(numbered, 1, 5, 1))
+		if again := Of(checkpoint.Checkpoint{Tally: parsed.Encode("")}); again.Encode("") != parsed.Encode("") {
+			t.Error("it changes when it is stored again")
+		}
+	})
 }

@@ -38,6 +38,7 @@ type judge struct {
 	proof   *proof.Proof
 
 	positionError, unproven string
+	lost                    bool  // the log after the position cannot be read
 	listedInLog             int64 // listed rows that are among the proof's pending events
 }
 
@@ -102,7 +103,7 @@ func (j *judge) prove(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return err
 	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodePublicationLost), fault.Is(err, fault.CodeStatementLogged):
-		place, j.positionError = proof.Lost, err.Error()
+		place, j.positionError, j.lost = proof.Lost, err.Error(), true
 	case fault.ExitCode(err) == fault.ExitPosition:
 		j.positionError = err.Error()
 	case errors.Is(err, checkpoint.ErrNone):
@@ -139,7 +140,7 @@ func (j *judge) countInLog(row proof.Row) {
 
 // complete adds what the report cannot have from the rows: the events whose rows are deleted. since is Options.Since.
 func (j *judge) complete(r *compare.Report, since time.Time, example func(compare.Finding) error) error {
-	r.PositionError, r.Unproven = j.positionError, j.unproven
+	r.PositionError, r.Unproven, r.Recoverable = j.positionError, j.unproven, j.lost
 	if j.letters.denied {
 		r.UnreadDeadLetters = j.letters.topic
 	}
@@ -150,11 +151,13 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && len(covered) >= len(j.cfg.Tables)
 	for _, table := range covered {
 		// If the table still has every row that was read, the application keeps its rows, and those of a gap were compared.
-		summary := j.audit.Summary(table)
-		if keepsRows := summary.Intact && summary.Rows > 0; keepsRows || j.proof.JudgeDeleted(table, since).Status == proof.Delivered {
+		r.Recoverable = r.Recoverable || j.proof.JudgeDeleted(table, time.Time{}).Reason == proof.ReasonGap
+		keepsRows := j.audit.Summary(table).Intact && j.audit.HasRowsSinceStart(table)
+		if keepsRows || j.proof.JudgeDeleted(table, since).Status == proof.Delivered {
 			continue
 		}
 		r.Counts[compare.Undecided]++
+		r.UndecidedTables++
 		f := compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1,
 			Detail: "table " + table + ": a part of the log was passed over, and the rows of its events may have been deleted"}
 		if example != nil {
