@@ -14,8 +14,8 @@ import (
 // rows are stored in order within a page (ctid). That orders the events of an aggregate that one transaction inserted.
 //
 // SQL cannot see whether a row was inserted or is the result of an update, whose header says nothing about the event.
-// So the headers are used only if the server has counted no update of the table. A crash or a failover resets that
-// count, and so the rows themselves must show no sign of an update either.
+// So the headers are used only if marked rows account for every update that the server has counted. A crash or a
+// failover resets that count, and so the rows themselves must show no sign of an update either.
 
 // maxUntimedRows is the most rows of one transaction whose headers are trusted in a table without a creation time.
 // A larger one may be a restore, which keeps only the rows' earlier physical order.
@@ -29,15 +29,20 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	if isTotal || (known && len(aggregate) == 0) {
 		return from, nil
 	}
-	var neverUpdated, neverRewritten bool
+	var counted, neverRewritten bool
+	var updates int64
 	err = l.db.QueryRow(ctx, `
-		SELECT current_setting('track_counts')::bool AND sum(pg_stat_get_tuples_updated(oid)) = 0, bool_and(relfilenode IN (oid, 0))
+		SELECT current_setting('track_counts')::bool, sum(pg_stat_get_tuples_updated(oid))::bigint, bool_and(relfilenode IN (oid, 0))
 		FROM pg_class WHERE oid = $1::text::regclass OR oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass))`,
-		l.name.String()).Scan(&neverUpdated, &neverRewritten)
-	if err != nil || !neverUpdated {
+		l.name.String()).Scan(&counted, &updates, &neverRewritten)
+	if err != nil || !counted {
 		return from, err
 	}
 	times := l.order.By[:l.order.Decisive]
+	unmarked := unmarkedSQL(info, times)
+	if explained, err := l.marksExplain(ctx, updates, from, unmarked); err != nil || !explained {
+		return from, err
+	}
 	tied := slices.Concat(aggregate, times)
 	if len(tied) > 0 {
 		ties := l.db.PgConn().ExecParams(ctx, "SELECT FROM "+from+where+snapshot.TiesClause(tied)+" LIMIT 1", nil, nil, nil, nil).Read()
@@ -51,7 +56,7 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	}
 	// A join hides system columns.
 	join := fmt.Sprintf("(SELECT *, xmin, tableoid, ctid FROM %s%s) %s LEFT JOIN (%s) outboxd_inserted ON outboxd_relation = tableoid AND outboxd_tid = ctid",
-		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(info, from, tied, times, neverRewritten))
+		rows.From, snapshot.WhereClause(rows.Filter), pgsql.Quote(l.name.Name), insertOrderQuery(from, unmarked, tied, times, neverRewritten))
 	l.order.By = slices.Insert(slices.Clone(l.order.By), l.order.Decisive, "coalesce(outboxd_number, 1)")
 	l.order.Decisive++
 	if l.order.Partial { // a resumed recovery needs the same order again, and the join may change it
@@ -61,16 +66,31 @@ func (l *tableList) breakTies(ctx context.Context, info snapshot.TableInfo, from
 	return join, nil
 }
 
-// insertOrderQuery returns a query that numbers the rows within each group that is equal in tied. It omits a group
-// unless the order of all its rows is known, because a part of them says nothing about the others.
-func insertOrderQuery(info snapshot.TableInfo, from string, tied, times []string, neverRewritten bool) string {
-	// An aborted update or delete overwrites cmin, and leaves its xmax.
-	unchanged := []string{"xmax::text = '0'"}
+// unmarkedSQL returns the conditions that a row has no value in a nullable timestamp column, such as published_at.
+func unmarkedSQL(info snapshot.TableInfo, times []string) (conditions []string) {
 	for _, c := range info.Columns {
-		if c.Type == snapshot.Timestamp && !c.NotNull && !slices.Contains(times, c.Expr) { // such as published_at
-			unchanged = append(unchanged, pgsql.Quote(c.Name)+" IS NULL")
+		if c.Type == snapshot.Timestamp && !c.NotNull && !slices.Contains(times, c.Expr) {
+			conditions = append(conditions, pgsql.Quote(c.Name)+" IS NULL")
 		}
 	}
+	return conditions
+}
+
+// marksExplain reports whether the table has a marked row for each update, which leaves none for the other rows.
+func (l *tableList) marksExplain(ctx context.Context, updates int64, from string, unmarked []string) (bool, error) {
+	if updates == 0 || len(unmarked) == 0 {
+		return updates == 0, nil
+	}
+	query := fmt.Sprintf("SELECT FROM %s WHERE NOT (%s) OFFSET %d LIMIT 1", from, strings.Join(unmarked, " AND "), updates-1)
+	last := l.db.PgConn().ExecParams(ctx, query, nil, nil, nil, nil).Read()
+	return len(last.Rows) > 0, last.Err
+}
+
+// insertOrderQuery returns a query that numbers the rows within each group that is equal in tied. It omits a group
+// unless the order of all its rows is known, because a part of them says nothing about the others.
+func insertOrderQuery(from string, unmarked, tied, times []string, neverRewritten bool) string {
+	// An aborted update or delete overwrites cmin, and leaves its xmax.
+	unchanged := append([]string{"xmax::text = '0'"}, unmarked...)
 	// A transaction that wrote rows of several creation times may have updated or copied them.
 	created, inserted := "0", fmt.Sprintf("count(*) OVER tx <= %d", maxUntimedRows)
 	if len(times) > 0 {

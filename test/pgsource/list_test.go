@@ -79,6 +79,8 @@ func TestListOrdersRowsOfOneTransaction(t *testing.T) {
 	const (
 		c, b, a    = "INSERT INTO outbox VALUES ('c');", "INSERT INTO outbox VALUES ('b');", "INSERT INTO outbox VALUES ('a');"
 		together   = "INSERT INTO outbox VALUES ('c'), ('b'), ('a')"
+		earlier    = "INSERT INTO outbox VALUES ('e')"
+		mark       = "UPDATE outbox SET published_at = now()"
 		untimed    = "ALTER TABLE outbox DROP created_at"
 		known, tie = "c<b<a", "a=b=c"
 	)
@@ -99,7 +101,9 @@ func TestListOrdersRowsOfOneTransaction(t *testing.T) {
 		"two transactions":      {[]string{untimed, c + b, a}, tie},
 		"a subtransaction":      {[]string{"BEGIN;" + c + "SAVEPOINT s;" + b + a + "COMMIT"}, tie},
 		"an aborted delete":     {[]string{c + b + a, "BEGIN; DELETE FROM outbox WHERE id = 'a'; ROLLBACK"}, tie},
-		"marked":                {[]string{c + b + a, "UPDATE outbox SET published_at = now()"}, tie},
+		"marked":                {[]string{c + b + a, mark}, tie},
+		"after a marked row":    {[]string{earlier, mark, c + b + a}, "e<" + known},
+		"updated after a mark":  {[]string{earlier, mark, c + b + a, "UPDATE outbox SET aggregate_id = 'y' WHERE id <> 'e'"}, "e<" + tie},
 		"updated":               {[]string{c + b + a, "UPDATE outbox SET aggregate_id = 'y'"}, tie},
 	} {
 		if name == "a row filter" && !atLeast(t, "15") {
@@ -111,9 +115,9 @@ func TestListOrdersRowsOfOneTransaction(t *testing.T) {
 		for _, statements := range test.transactions {
 			d.Exec(t, statements)
 		}
-		if name == "updated" {
-			harness.Eventually(t, "the server counts the update", func() bool {
-				return d.Int(t, "SELECT pg_stat_get_tuples_updated('outbox'::regclass)") > 0
+		if updates := map[string]int64{"updated": 3, "after a marked row": 1, "updated after a mark": 4}[name]; updates > 0 {
+			harness.Eventually(t, "the server counts the updates", func() bool {
+				return d.Int(t, "SELECT pg_stat_get_tuples_updated('outbox'::regclass)") == updates
 			})
 		}
 		if rows, err := sourcesuite.List(t, newSource(t, config), source.Listing{Ordered: true}); err != nil || sourcesuite.Ranked(rows) != test.want {
