@@ -292,7 +292,7 @@ func (c *connector) tidy(r *rand.Rand) {
 	for _, e := range rows {
 		if c.world.habit == updates {
 			c.app.writers[0].exec(fmt.Sprintf("UPDATE %s SET attempts = attempts + 1 WHERE id = '%s'", c.table, e.id))
-			e.rewritten = true
+			e.rewritten, e.updated = true, true
 		} else {
 			c.app.writers[0].exec(fmt.Sprintf("DELETE FROM %s WHERE id = '%s'", c.table, e.id))
 			e.inTable, e.deletedByApp = false, true

@@ -2,6 +2,7 @@ package histories
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ type event struct {
 	inTable      bool
 	deletedByApp bool
 	rewritten    bool // updated or copied, so the server has forgotten its place in its transaction
+	updated      bool // by the application
 	marked       bool
 	polled       bool // published and marked by the polling relay, before the first start
 
@@ -132,11 +134,13 @@ func (w world) timesDiffer(a, b *event) bool {
 }
 
 // orderKnown reports whether the rows alone show the order of the events of each key, without contradiction.
-func (w world) orderKnown(events []*event) bool {
-	known := true
+func (c *connector) orderKnown(events []*event) bool {
+	w, known := c.world, true
+	// SQL cannot tell an updated row from an inserted one, so one update that left no mark puts all headers in doubt.
+	headersIntact := !slices.ContainsFunc(c.events, func(e *event) bool { return e.updated || (e.marked && !e.inTable) })
 	eachPair(events, func(a, b *event) {
 		if w.ids == uuidIDs {
-			serverKnows := w.database == postgres && a.transaction == b.transaction && !a.rewritten && !b.rewritten
+			serverKnows := w.database == postgres && a.transaction == b.transaction && headersIntact && !a.rewritten && !b.rewritten
 			known = known && (w.timesDiffer(a, b) || serverKnows)
 			return
 		}

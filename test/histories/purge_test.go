@@ -57,7 +57,7 @@ func (c *connector) purgeStep(r *rand.Rand) {
 // purgeEverything requires that a healthy connector can purge every delivered row, and a polling relay's rows too.
 func (c *connector) purgeEverything() {
 	c.app.endTransactions()
-	mustWork := c.caughtUp() && !c.doubts() && !c.idsReused && !c.swappedUnprovable()
+	mustWork := c.caughtUp() && !c.doubts() && !c.idsReused && !c.swappedUnprovable() && !c.leftOutUnknown() && !c.attachedAndUpdated()
 	args := []string{"purge", "--older-than", "0s"}
 	result := c.command(args...)
 	c.audit()
@@ -95,9 +95,19 @@ func (c *connector) purgeEverything() {
 	}
 }
 
+// leftOutUnknown reports whether too many rows were left out to list them, and no column tells them from later ones.
+func (c *connector) leftOutUnknown() bool {
+	return c.world.earlierRows > 16_000 && c.world.ids == uuidIDs && c.world.created == noTime
+}
+
+// attachedAndUpdated reports whether updates have erased what shows that a row was inserted after its partition was attached.
+func (c *connector) attachedAndUpdated() bool {
+	return c.world.attaches && slices.ContainsFunc(c.events, func(e *event) bool { return e.updated })
+}
+
 // checkMarking requires that a healthy connector marks every delivered row.
 func (c *connector) checkMarking() {
-	if c.env["OUTBOXD_MARK_DELIVERED"] == "" || !c.caughtUp() || c.doubts() || c.idsReused || c.swapped {
+	if c.env["OUTBOXD_MARK_DELIVERED"] == "" || !c.caughtUp() || c.doubts() || c.idsReused || c.swapped || c.leftOutUnknown() || c.attachedAndUpdated() {
 		return
 	}
 	var unmarked []*event

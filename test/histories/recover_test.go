@@ -61,7 +61,7 @@ func (c *connector) recoveryProvable(missing []*event) bool {
 	if c.gapOpen || c.world.ids == pooledIDs || c.world.ids == cachedIDs {
 		missing = filter(c.events, func(e *event) bool { return e.excluded == "" }) // the rows must also show that the missing ones follow the delivered ones
 	}
-	return !overtaken && c.world.orderKnown(missing)
+	return !overtaken && c.orderKnown(missing)
 }
 
 // recoveryOrdinary reports whether nothing but writes, stops and retention preceded the loss, and the missing rows are

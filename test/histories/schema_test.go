@@ -152,7 +152,7 @@ func (c *connector) truncate(r *rand.Rand) {
 
 func (c *connector) alter(r *rand.Rand) {
 	c.unusual = true
-	name := fmt.Sprint("extra", c.step)
+	name := fmt.Sprint("extra_", c.label, c.step)
 	rewrite := "ALTER TABLE " + c.table + " FORCE"
 	if c.world.database == postgres {
 		rewrite = pick(r, "VACUUM FULL "+c.table, "VACUUM FREEZE "+c.table,
