@@ -42,6 +42,7 @@ type Comparison struct {
 	newest  time.Time           // latest event that has a record
 	oldest  time.Time           // earliest event that has a record
 	scratch entry
+	key     []byte           // of joinKey
 	spans   map[spanKey]span // with Against
 }
 
@@ -98,7 +99,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		}
 	}
 	event.write(w)
-	return c.joins.add(c.joinKey(e.Topic, e.ID), w.b)
+	return c.joins.add(c.joinKey(c.intern(e.Topic), e.ID), w.b)
 }
 
 // AddRecordAsEvent adds another relay's record as an expected event, ordered by its offset.
@@ -134,7 +135,7 @@ func (c *Comparison) AddRecord(r *Record) error {
 	w.int(micros(r.At))
 	w.string(r.Position)
 	w.int(int64(r.SchemaID))
-	return c.joins.add(c.joinKey(r.Topic, r.ID), w.b)
+	return c.joins.add(c.joinKey(c.intern(r.Topic), r.ID), w.b)
 }
 
 // SetExtents sets the partition ranges and the topics that do not exist. Call it before adding records.
@@ -182,8 +183,10 @@ func (c *Comparison) intern(name string) int64 {
 	return n
 }
 
-func (c *Comparison) joinKey(topic string, id []byte) []byte {
-	return append(strconv.AppendInt(nil, c.intern(topic), 10), append([]byte{0}, id...)...)
+// joinKey identifies an event. The result is valid until the next call.
+func (c *Comparison) joinKey(topic int64, id []byte) []byte {
+	c.key = append(binary.AppendVarint(c.key[:0], topic), id...)
+	return c.key
 }
 
 func (c *Comparison) addFinding(e Finding) error {
@@ -198,14 +201,14 @@ func (c *Comparison) addFinding(e Finding) error {
 func digest(key, value []byte) []byte {
 	h := sha256.New()
 	for _, b := range [][]byte{key, value} {
-		if b == nil {
-			h.Write([]byte{0})
-			continue
+		var size [8]byte // zero for null
+		if b != nil {
+			binary.LittleEndian.PutUint64(size[:], uint64(len(b))+1)
 		}
-		h.Write(binary.LittleEndian.AppendUint64([]byte{1}, uint64(len(b))))
+		h.Write(size[:])
 		h.Write(b)
 	}
-	return h.Sum(nil)[:16]
+	return h.Sum(make([]byte, 0, sha256.Size))[:16]
 }
 
 // keyHash returns the hash that represents key in the temporary files.

@@ -2,7 +2,6 @@ package compare
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/internal/delivery/proof"
@@ -82,7 +81,7 @@ func (c *Comparison) join(visit func(*group) error) error {
 		err := each(func(b []byte) error {
 			r := entry{b}
 			kind, topic, id := r.readInt(), r.readInt(), r.readBytes()
-			key := c.joinKey(c.names[topic], id)
+			key := c.joinKey(topic, id)
 			g := groups[string(key)]
 			if g == nil {
 				g = &group{topic: topic, id: id}
@@ -154,11 +153,12 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	if len(f.key) == 0 { // records without a key have no order
 		return nil
 	}
-	e := entry{}
+	e := &c.scratch
+	e.b = e.b[:0]
 	e.int(g.topic)
 	e.int(f.partition)
 	e.bytes(f.key)
-	key := slices.Clone(e.b)
+	keySize := len(e.b)
 	e.int(f.offset)
 	e.bool(first)
 	e.bytes(g.id)
@@ -168,7 +168,7 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	e.string(w.tx)
 	e.int(w.rank)
 	e.int(f.at)
-	return c.orders.add(key, e.b)
+	return c.orders.add(e.b[:keySize], e.b)
 }
 
 // maxOverlap bounds how long transactions are assumed to overlap when only creation times

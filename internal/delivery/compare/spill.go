@@ -67,8 +67,7 @@ func (s *spill) add(key, entry []byte) error {
 }
 
 func writeEntry(w *bufio.Writer, entry []byte) (size int, err error) {
-	var scratch [binary.MaxVarintLen64]byte
-	head := binary.AppendUvarint(scratch[:0], uint64(len(entry)))
+	head := binary.AppendUvarint(w.AvailableBuffer(), uint64(len(entry)))
 	if _, err = w.Write(head); err == nil {
 		_, err = w.Write(entry)
 	}

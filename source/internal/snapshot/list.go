@@ -58,13 +58,19 @@ func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
 // Add appends row, after setting its table and copying its values from columns, where nil means NULL.
 func (l *ListBuffer) Add(columns [][]byte, row source.Listed) error {
 	row.Table, row.Values = l.Table, make([]source.Value, len(columns))
+	size := 0
+	for _, v := range columns {
+		size += len(v)
+	}
+	l.bytes += size
+	free := make([]byte, size) // one allocation holds all the values
 	for i, v := range columns {
-		l.bytes += len(v)
 		if v == nil {
 			row.Values[i].State = source.Null
-		} else {
-			row.Values[i] = source.Value{Data: append(make([]byte, 0, len(v)), v...), State: source.Present}
+			continue
 		}
+		n := copy(free, v)
+		row.Values[i], free = source.Value{Data: free[:n:n], State: source.Present}, free[n:]
 	}
 	if err := l.Decode.apply(l.Table, row.Values); err != nil {
 		return err
@@ -79,10 +85,10 @@ func (l *ListBuffer) Add(columns [][]byte, row source.Listed) error {
 // Flush emits the buffered rows, if any.
 func (l *ListBuffer) Flush() error {
 	rows := l.rows
-	l.rows, l.bytes = nil, 0
 	if len(rows) == 0 {
 		return nil
 	}
+	l.rows, l.bytes = make([]source.Listed, 0, len(rows)), 0
 	return l.Emit(rows)
 }
 
