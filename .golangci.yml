@@ -306,6 +306,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/delivery/proof$
             - github.com/outboxd/outboxd/internal/delivery/tally$
+            - github.com/outboxd/outboxd/source$ # only for its types
         debezium:
           list-mode: strict
           files: ["${config-path}/internal/debezium/**"]

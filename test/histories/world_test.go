@@ -40,7 +40,7 @@ const (
 	deletes habit = "deletes"
 )
 
-// firstStart is what a connector finds in its table, and what it is told to do with it.
+// firstStart combines the initial contents of the table with the start mode.
 type firstStart string
 
 const (

@@ -102,7 +102,8 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) 
 	if f.err != nil {
 		return e, f.err
 	}
-	if e.Topic = m.Topic; !slices.Contains(v.byTopic[m.Topic], f) {
+	e.Topic = m.Topic
+	if !slices.Contains(v.byTopic[m.Topic], f) {
 		v.byTopic[m.Topic] = append(v.byTopic[m.Topic], f)
 	}
 	if rejection != "" {

@@ -37,7 +37,8 @@ func newRecordFormat(e config.Event, where string) *recordFormat {
 			return f
 		}
 	}
-	if f.id, f.err = compare.ParseID(where); f.err != nil {
+	f.id, f.err = compare.ParseID(where)
+	if f.err != nil {
 		f.err = fault.Config(fault.CodeConfig, "Use header:NAME or json:$.path.", nil, "--id %s %v", where, f.err)
 	} else if e.PayloadFormat == "avro" && strings.HasPrefix(where, "json:") {
 		f.err = fault.Config(fault.CodeConfig, "Use --id header:NAME.", nil, "--id %s cannot be read from an Avro value", where)

@@ -74,7 +74,8 @@ func (c *Comparison) FindGap(o GapOptions) (Gap, error) {
 	f := gapFinder{Comparison: c, GapOptions: o, byKey: newSpill(c.dir, "gap")}
 	defer f.byKey.close()
 	var err error
-	if f.superseded, err = f.findSuperseded(); err == nil {
+	f.superseded, err = f.findSuperseded()
+	if err == nil {
 		err = c.join(f.matchGroup)
 	}
 	if err == nil && f.absent > 0 {

@@ -69,7 +69,8 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 		return nil, err
 	}
 	if o.Clocks != nil {
-		if r.clocks, err = o.Clocks(ctx); err != nil {
+		r.clocks, err = o.Clocks(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -36,20 +36,23 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 		return nil // unchanged since the diagnosis without the lease
 	}
 	r.diagnosis = diagnosis{stored: stored, intent: Intent{Lost: c.Position, SavedAt: c.SavedAt}}
-	if r.ledger, err = ledgerOf(c); err != nil {
+	r.ledger, err = ledgerOf(c)
+	if err != nil {
 		return err
 	}
 	switch c.Position.Kind() {
 	case source.TeardownKind, source.CutoverKind:
 		return c.Position.Unfinished()
 	case source.RecoveryKind:
-		if r.intent, err = ParseIntent(c.Position); err != nil {
+		r.intent, err = ParseIntent(c.Position)
+		if err != nil {
 			return fault.Position(fault.CodeCheckpointUnreadable, "Finish the recovery with the version of outboxd that began it.", err, "the checkpoint cannot be read")
 		}
 		r.intent, r.resumed = r.intent.Restarted(), true
 	}
 	if at := r.position(); at != "" {
-		if r.failure, err = r.validate(ctx, at); err != nil {
+		r.failure, err = r.validate(ctx, at)
+		if err != nil {
 			return err
 		}
 	}

@@ -119,7 +119,8 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 
 // selectRows sets the plan of g.
 func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, rules Rules, preferTable bool) (err error) {
-	if g.plan, err = NewPlan(r.Dir); err != nil {
+	g.plan, err = NewPlan(r.Dir)
+	if err != nil {
 		return err
 	}
 	g.selector = NewSelector(rules, g.plan)
@@ -185,7 +186,8 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 	var rank int64
 	err = r.db.Unread(ctx, from, mark, func(rows []source.Row) error {
 		for _, row := range rows {
-			if g.lastTx = row.Tx.ID; !v.Selects(&row) {
+			g.lastTx = row.Tx.ID
+			if !v.Selects(&row) {
 				continue
 			}
 			rank++
@@ -237,7 +239,8 @@ func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string)
 			if _, seen := ends[p]; !seen {
 				ends[p] = e.End
 			}
-			if e.End = e.Stable; e.Stable < ends[p] {
+			e.End = e.Stable
+			if e.Stable < ends[p] {
 				open = fmt.Sprintf("%s/%d", e.Topic, e.Partition)
 			}
 		}

@@ -25,7 +25,7 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 		return err
 	}
 	losses := append(r.possibleLosses(g), deletions...)
-	r.result.Doubts = append(losses, doubtfulRows(rows)...)
+	r.result.Doubts = slices.Concat(losses, doubtfulRows(rows))
 
 	accepted := r.AcceptGap != ""
 	// --since says nothing about rows that are gone. On a new server it means that the old one was drained.
