@@ -52,12 +52,17 @@ func CreationClocks(ctx context.Context, c *config.Config, credentials config.Lo
 		return nil, err
 	}
 	reader, ok := db.(interface {
-		CreationClocks(context.Context) (map[string]creation.Clock, error)
+		CreationZones(context.Context) (map[string][]*time.Location, error)
 	})
 	if !ok {
 		return nil, fmt.Errorf("the %s source has no creation times", c.Source.Scheme)
 	}
-	return reader.CreationClocks(ctx)
+	zones, err := reader.CreationZones(ctx)
+	clocks := map[string]creation.Clock{}
+	for table, candidates := range zones {
+		clocks[table] = creation.FromCandidates(candidates)
+	}
+	return clocks, err
 }
 
 // TallyColumns returns the function that names the columns for a tally.

@@ -1,6 +1,7 @@
 package creation
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -28,6 +29,14 @@ type Clock struct {
 
 // Known returns the clock of a column that is known to be in zone.
 func Known(zone *time.Location) Clock { return Clock{zone: zone} }
+
+// Candidates returns the known or most likely zone, followed by all possible ones if it is assumed.
+func (c Clock) Candidates() []*time.Location {
+	return append([]*time.Location{cmp.Or(c.zone, time.UTC)}, c.possible...)
+}
+
+// FromCandidates is the inverse of Clock.Candidates.
+func FromCandidates(zones []*time.Location) Clock { return Clock{zone: zones[0], possible: zones[1:]} }
 
 // Evidence is what a database shows about a column without a time zone.
 type Evidence struct {

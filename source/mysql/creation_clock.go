@@ -12,25 +12,27 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// CreationClocks returns the clock of each table's creation time, by source.Table.String, and logs the zones that it
-// assumes. It needs Config.Columns. It is for outboxd's own commands.
-func (s *Source) CreationClocks(ctx context.Context) (map[string]creation.Clock, error) {
+// CreationZones returns the time zone of each table's creation time, by source.Table.String. If it is only assumed, it is
+// logged and followed by all possible ones. It needs Config.Columns.
+func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
 	q, err := s.client.Clone().Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer q.Disconnect()
-	clocks := map[string]creation.Clock{}
+	zones := map[string][]*time.Location{}
 	for _, name := range s.tables.Names {
 		t, err := describeEvents(ctx, q, name, s.cfg.Columns)
 		if err != nil {
 			return nil, err
 		}
-		if clocks[t.String()], err = s.creationClock(ctx, q, t, true); err != nil {
+		clock, err := s.creationClock(ctx, q, t, true)
+		if err != nil {
 			return nil, fmt.Errorf("find the time zone of the rows of %s: %w", name, client.Explain(err))
 		}
+		zones[t.String()] = clock.Candidates()
 	}
-	return clocks, nil
+	return zones, nil
 }
 
 // creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.

@@ -16,9 +16,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// CreationClocks returns the clock of each table's creation time, by source.Table.String, and logs the zones that it
-// assumes. It needs Config.Columns. It is for outboxd's own commands.
-func (s *Source) CreationClocks(ctx context.Context) (map[string]creation.Clock, error) {
+// CreationZones returns the time zone of each table's creation time, by source.Table.String. If it is only assumed, it is
+// logged and followed by all possible ones. It needs Config.Columns.
+func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location, error) {
 	db, err := s.dialer.connectForReading(ctx)
 	if err != nil {
 		return nil, err
@@ -28,17 +28,19 @@ func (s *Source) CreationClocks(ctx context.Context) (map[string]creation.Clock,
 	if err != nil {
 		return nil, err
 	}
-	clocks := map[string]creation.Clock{}
+	zones := map[string][]*time.Location{}
 	for _, t := range tables {
 		columns, err := findEventColumns(ctx, db, t, s.cfg.Columns)
 		if err != nil {
 			return nil, err
 		}
-		if clocks[columns.table.String()], err = s.creationClock(ctx, db, columns, true); err != nil {
+		clock, err := s.creationClock(ctx, db, columns, true)
+		if err != nil {
 			return nil, client.Wrap(err, "find the time zone of the rows of %s", t)
 		}
+		zones[columns.table.String()] = clock.Candidates()
 	}
-	return clocks, nil
+	return zones, nil
 }
 
 // creationClock returns the clock of a table's creation time. bounded says that it will convert time bounds.

@@ -149,7 +149,7 @@ func TestCommandsWorkAfterASchemaEvolves(t *testing.T) {
 	f.verify(0).requireCounts(t, "after recover and replay", nil)
 
 	republish(t, harness.Records(t, f.topics[0])[0], func(r *kgo.Record) { r.Value = []byte{0, 0, 0, 0, 1, 4} })
-	f.verify(1).requireCounts(t, "with a changed copy", map[string]int{"altered": 1, "repeated": 1})
+	f.verify(0).requireCounts(t, "with another event of the same id", map[string]int{"extra": 1})
 }
 
 func TestCheckTestsTheRegistry(t *testing.T) {
