@@ -216,8 +216,8 @@ func TestAdviceAbandonsDeletedEventsOnlyWithAcceptGap(t *testing.T) {
 	f.exec("DELETE FROM outbox")
 	f.commitEvent("kept", 1)
 	f.run(0, "checkpoint", "set", "--to", f.purgeLogEnd(), "--yes")
-	requireExit(t, f.runProcess(1, "verify", "--wait"), 1, "verify_differs", "`outboxd recover`")
+	requireExit(t, f.runProcess(1, "verify", "--wait=0s"), 1, "verify_differs", "`outboxd recover`")
 	requireExit(t, f.runProcess(2, "recover", "--since", "2d", "--yes"), 2, "decision_needed", "--accept-gap")
 	f.pasteFix(f.runProcess(2, "recover", "--yes"))
-	f.verify(0, "--wait")
+	f.verify(0, "--wait=0s")
 }

@@ -71,7 +71,7 @@ func TestPurgeKeepsPendingParkedDroppedAndLeftOutRows(t *testing.T) {
 		p.Stop(t)
 		if v.service == "mysql" { // without the letters, any row may be a parked one
 			harness.DeleteRecords(t, deadLetters)
-			if got := f.requirePurge(0, rowCounts{"parked": 15}); !strings.Contains(got.Note, "/parked") {
+			if got := f.requirePurge(0, rowCounts{"left_out": 5, "parked": 8, "skipped": 2}); !strings.Contains(got.Note, "/parked") {
 				t.Errorf("the note does not name the entry: %q", got.Note)
 			}
 			return

@@ -275,7 +275,9 @@ func TestReplayNeedsAnOrder(t *testing.T) {
 			}
 		}
 		key, id, order := string(events[0].Key), string(events[0].ID), "(payload->>'seq')::bigint"
-		if !v.isPostgres() {
+		if v.isPostgres() {
+			f.exec("ALTER TABLE outbox ADD rewritten float DEFAULT random()") // erases the order within a transaction
+		} else {
 			key, id, order = fmt.Sprintf("0x%X", key), fmt.Sprintf("0x%x", id), "CAST(JSON_EXTRACT(payload, '$.seq') AS SIGNED)"
 		}
 		requireExit(t, f.runProcess(2, "replay", "--yes", "--aggregate", key), 2, "snapshot_order_needed", "OUTBOXD_SNAPSHOT_ORDER_BY")

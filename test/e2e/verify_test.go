@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -47,7 +48,8 @@ func (f *fixture) parseVerifyOutput(text string) (result verifyOutput) {
 
 func (result verifyOutput) requireCounts(t *testing.T, what string, counts map[string]int) {
 	t.Helper()
-	for _, kind := range []string{"missing", "undecided", "repeated", "out_of_order", "altered", "pending", "expired", "parked", "refused"} {
+	kinds := []string{"missing", "undecided", "repeated", "out_of_order", "altered", "pending", "expired", "parked", "refused"}
+	for _, kind := range slices.AppendSeq(kinds, maps.Keys(counts)) {
 		if result.Report.Counts[kind] != counts[kind] {
 			t.Errorf("%s: %d %s, want %d: %+v", what, result.Report.Counts[kind], kind, counts[kind], result)
 		}
