@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// periodBounds are the ages at which the partitions of the periods begin. The last one has no end.
-var periodBounds = [...]time.Duration{40 * day, 20 * day, 8 * day, 2 * day}
+// periodBounds are the ages at which the partitions of the periods begin. The last one has no end. Each is at least
+// a day from any of periodAges, because the server's date may differ from that in UTC.
+var periodBounds = [...]time.Duration{40 * day, 20 * day, 8 * day, day}
 
 // emptyBounds are those of older partitions that no row uses, so that purge has several to drop.
 var emptyBounds = [...]time.Duration{330 * day, 320 * day, 310 * day, 300 * day}
