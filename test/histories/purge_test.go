@@ -71,6 +71,9 @@ func (c *connector) purgeEverything() {
 		if advice := result.advice(); advice != nil && advice[0] == "recover" {
 			c.follow(result, r)
 		}
+		if c.swapped { // without an event, a MySQL checkpoint takes up to a minute to pass the swap
+			c.transact(r, false, randomKey(r))
+		}
 		c.repair(r)
 		time.Sleep(500 * time.Millisecond)
 		result = c.command(args...)
