@@ -134,7 +134,8 @@ func (l tableLister) tableInfo(ctx context.Context, condition string) (snapshot.
 	}
 	cfg := l.source.cfg.Snapshot
 	info := cfg.tableInfo(l.view.Server(), l.name, schema)
-	if info.IDs, err = cfg.idOrder(ctx, l.view, l.name, info, condition); err != nil {
+	info.IDs, err = cfg.idOrder(ctx, l.view, l.name, info, condition)
+	if err != nil {
 		return info, l.explain(err, snapshot.Order{})
 	}
 	return info, nil

@@ -38,7 +38,8 @@ func (s *snapshotter) plan(ctx context.Context, q *client.Session) ([]tablePlan,
 		}
 		plans[i] = tablePlan{name: t}
 		info := s.cfg.tableInfo(q.Server(), t, schema)
-		if info.IDs, err = s.cfg.idOrder(ctx, q, t, info, s.cfg.Where); err != nil {
+		info.IDs, err = s.cfg.idOrder(ctx, q, t, info, s.cfg.Where)
+		if err != nil {
 			return nil, s.queryError(q, t, err)
 		}
 		if plans[i].order, err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {

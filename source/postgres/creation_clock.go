@@ -59,7 +59,8 @@ func (s *Source) creationClock(ctx context.Context, db *catalog.Conn, c eventCol
 	if err != nil || creation.DefaultsToUTC(e.Default) {
 		return creation.Clock{}, err
 	}
-	if e.Zones, err = s.sessionZones(ctx, db, e.Now); err != nil {
+	e.Zones, err = s.sessionZones(ctx, db, e.Now)
+	if err != nil {
 		return creation.Clock{}, err
 	}
 	if snapshot.NeedsNewest(e, bounded) {

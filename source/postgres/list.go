@@ -83,7 +83,8 @@ func (l *tableList) prepare(ctx context.Context, s *Source) (err error) {
 		return err
 	}
 	bounded := !l.listing.Since.IsZero() || !l.listing.Until.IsZero()
-	if l.clock, err = s.creationClock(ctx, l.db, l.eventColumns, bounded); err != nil {
+	l.clock, err = s.creationClock(ctx, l.db, l.eventColumns, bounded)
+	if err != nil {
 		return l.explain(err)
 	}
 	from, err := l.db.PublishedRows(ctx, l.name, true)
@@ -112,14 +113,16 @@ func (l *tableList) chooseOrder(ctx context.Context, cfg Snapshot, from, where s
 	if err != nil {
 		return "", err
 	}
-	if info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where); err != nil {
+	info.IDs, err = cfg.idOrder(ctx, l.db, l.name, info, from, where)
+	if err != nil {
 		return "", l.explain(err)
 	}
 	if !l.listing.Ordered {
 		l.rankByTime = l.created >= 0 && info.OrderedByTime(l.table.Columns[l.created].Name)
 		return from, nil
 	}
-	if l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes); err != nil {
+	l.order, err = snapshot.ListingOrder(info, cfg.OrderBy, sqlQuotes)
+	if err != nil {
 		return "", err
 	}
 	from, err = l.breakTies(ctx, info, from, where)

@@ -30,7 +30,8 @@ func (s *snapshotter) chooseOrders(ctx context.Context, db *catalog.Conn, tables
 		if err != nil {
 			return nil, err
 		}
-		if info.IDs, err = s.cfg.idOrder(ctx, db, t, info, from, snapshot.WhereClause(s.cfg.Where)); err != nil {
+		info.IDs, err = s.cfg.idOrder(ctx, db, t, info, from, snapshot.WhereClause(s.cfg.Where))
+		if err != nil {
 			return nil, s.cfg.explain(db, t, err)
 		}
 		if orders[i], err = snapshot.ChooseOrder(info, s.cfg.OrderBy, sqlQuotes); err != nil {

@@ -261,15 +261,18 @@ func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string)
 func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}}
 	if r.Since.After(everyRow) {
-		if rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log); err != nil {
+		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)
+		if err != nil {
 			return rules, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 		}
 	}
 	letters, saved := components.NewDeadLetters(r.cfg), &r.stored.Checkpoint
-	if saved.Parked, err = letters.Extend(ctx, saved.Parked); err != nil { // they are saved with the intent
+	saved.Parked, err = letters.Extend(ctx, saved.Parked)
+	if err != nil { // they are saved with the intent
 		return rules, err
 	}
-	if rules.Proof, err = proof.WithoutLog(ctx, *saved, r.ledger, letters, proof.Lost); err != nil {
+	rules.Proof, err = proof.WithoutLog(ctx, *saved, r.ledger, letters, proof.Lost)
+	if err != nil {
 		return rules, err
 	}
 	rules.Audit = proof.NewAudit(rules.Proof, components.TallyColumns(r.cfg))

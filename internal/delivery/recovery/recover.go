@@ -73,7 +73,8 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (_ *
 	r := &recoverer{Options: o, cfg: c, log: log, source: db, mappings: mappings, store: components.NewStore(c, log), result: &Report{Name: c.Name, DryRun: o.DryRun}}
 	defer func() { err = errors.Join(err, r.store.Close()) }()
 	var ok bool
-	if r.db, ok = db.(Database); !ok {
+	r.db, ok = db.(Database)
+	if !ok {
 		return nil, fmt.Errorf("recover: source %s cannot be recovered", c.Source.Scheme)
 	}
 	return r.run(ctx)

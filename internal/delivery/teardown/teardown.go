@@ -84,7 +84,8 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (rep
 	}
 	connecting, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
-	if t.lease, err = command.AcquireLease(connecting, t.leaser, 0); err != nil {
+	t.lease, err = command.AcquireLease(connecting, t.leaser, 0)
+	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, t.lease)) }()
@@ -166,7 +167,8 @@ func (t *teardown) findObjects(ctx context.Context, r *Report) (slot *postgres.L
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	c := t.cfg
-	if t.stored, err = command.InspectStore(ctx, t.store, c); err != nil {
+	t.stored, err = command.InspectStore(ctx, t.store, c)
+	if err != nil {
 		return nil, err
 	}
 	r.Resumed = t.stored.Checkpoint.Position.Kind() == source.TeardownKind

@@ -51,7 +51,8 @@ func (t *table) Candidates(ctx context.Context, q source.CandidateQuery) (page s
 		if t.created.Name == "" {
 			return page, maintain.NoCreationColumnError(t.name.String())
 		}
-		if pager.Now, err = t.now(ctx, t.created, q.OlderThan); err != nil {
+		pager.Now, err = t.now(ctx, t.created, q.OlderThan)
+		if err != nil {
 			return page, t.explain(err, "read", grants)
 		}
 	}

@@ -60,7 +60,8 @@ func (s *scan) page(ctx context.Context, q source.CandidateQuery) (_ source.Cand
 		if s.created == "" {
 			return source.CandidatePage{}, maintain.NoCreationColumnError(s.name.String())
 		}
-		if pager.Now, err = s.now(ctx, s.column(s.created), q.OlderThan); err != nil {
+		pager.Now, err = s.now(ctx, s.column(s.created), q.OlderThan)
+		if err != nil {
 			return source.CandidatePage{}, err
 		}
 		s.cutoff = pager.Now.Add(-q.OlderThan)

@@ -90,13 +90,15 @@ func (h *history) ruleFor(ctx context.Context, relations map[uint32]*relation, o
 		r.attachedEmpty, r.attachedAt = h.attachments[oid].empty, h.attachments[oid].at
 	}
 	if r.attached != 0 && !r.attachedEmpty {
-		if r.attachedEmpty, err = h.isNoted(ctx, leaf, r.attached, time.Time{}); err != nil {
+		r.attachedEmpty, err = h.isNoted(ctx, leaf, r.attached, time.Time{})
+		if err != nil {
 			return r, err
 		}
 	}
 	mayHoldEarlierRows := r.attached != 0 && !r.attachedEmpty
 	if r.mutableFilter || mayHoldEarlierRows {
-		if r.insertsBefore, err = h.insertsBefore(ctx, leaf); err != nil {
+		r.insertsBefore, err = h.insertsBefore(ctx, leaf)
+		if err != nil {
 			return r, err
 		}
 	}
