@@ -52,6 +52,12 @@ func (p *Proxy) copy(l *link, d Direction) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
+		if n > 0 && d == ToServer {
+			if h := p.catch(l, buf[:n]); h != nil {
+				h.done <- h.keep(l, buf[:n])
+				return
+			}
+		}
 		if n > 0 {
 			if sendErr := p.send(l, to, buf[:n], d); errors.Is(sendErr, errByteLimit) {
 				p.Cut()
@@ -125,10 +131,12 @@ func (p *Proxy) waitUnstalled(l *link, d Direction) error {
 	}
 }
 
+// reset aborts both connections, except the server's connection of a held request.
 func (l *link) reset() {
 	l.cancel()
-	for _, c := range l.sides {
-		abort(c)
+	abort(l.sides[0])
+	if !l.held.Load() {
+		abort(l.sides[1])
 	}
 }
 

@@ -1,5 +1,5 @@
-// Package faultproxy is a loopback TCP proxy that injects faults. It can refuse, reset, stall or delay connections, or
-// cut them in the middle of a message.
+// Package faultproxy is a loopback TCP proxy that injects faults. It can refuse, reset, stall or delay connections,
+// cut them in the middle of a message, or deliver a request late.
 package faultproxy
 
 import (
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -36,6 +37,7 @@ type Proxy struct {
 	links    map[*link]struct{}
 	changed  chan struct{} // closed and replaced whenever a fault changes
 	connects int
+	holds    []*Held
 }
 
 // flow holds the faults and the byte count of one direction.
@@ -52,7 +54,8 @@ type link struct {
 	ctx    context.Context // canceled when the link closes
 	cancel context.CancelFunc
 
-	blackholed bool // all its traffic is dropped
+	blackholed bool        // all its traffic is dropped
+	held       atomic.Bool // a Held owns the connection to the server
 }
 
 // New starts a proxy in front of target ("host:port") on a free loopback port.
@@ -135,7 +138,7 @@ func (p *Proxy) Delay(d Direction, by time.Duration) {
 // CutAfter forwards n more bytes in a direction and then resets every open connection, once.
 func (p *Proxy) CutAfter(d Direction, n int64) { p.changeFlows(d, func(f *flow) { f.budget = n }) }
 
-// Heal removes all faults. It does not undo Target or Blackhole.
+// Heal removes all faults. It does not undo Target, Blackhole or Hold.
 func (p *Proxy) Heal() {
 	p.change(func() {
 		p.refusing = false
