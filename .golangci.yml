@@ -197,6 +197,7 @@ linters:
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/heaplimit$
             - github.com/outboxd/outboxd/internal/creation$
+            - github.com/outboxd/outboxd/internal/login$
             - github.com/outboxd/outboxd/source/postgres
             - golang.org/x/sys/unix$
             - golang.org/x/net/nettest$
@@ -219,6 +220,7 @@ linters:
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/heaplimit$
             - github.com/outboxd/outboxd/internal/creation$
+            - github.com/outboxd/outboxd/internal/login$
             - github.com/outboxd/outboxd/source/mysql
             - github.com/go-mysql-org/go-mysql
             - github.com/google/uuid
@@ -298,6 +300,13 @@ linters:
             - $gostd
             - github.com/outboxd/outboxd/fault$
             - github.com/cenkalti/backoff
+        login:
+          list-mode: strict
+          files: ["${config-path}/internal/login/**"]
+          allow:
+            - $gostd
+            - github.com/outboxd/outboxd/fault$
+            - go.uber.org/zap
         compare: # works on events and records, and opens no connection
           list-mode: strict
           files: ["${config-path}/internal/delivery/compare/**"]

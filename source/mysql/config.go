@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -50,6 +52,16 @@ type Config struct {
 	// Validate, if not nil, is called with each outbox table's current definition before anything is read.
 	// An error prevents the start.
 	Validate func(*source.Table) error
+
+	accountHolder // replaces User and Password in outboxd's own connectors
+}
+
+type accountHolder = login.Holder
+
+func (c Config) client() client.Config {
+	return client.Config{
+		URL: c.URL, User: c.User, Password: c.Password, Account: login.Attached(c.accountHolder), IAMToken: c.IAMToken, Name: c.Name, ServerID: c.ServerID,
+	}
 }
 
 const defaultHold = 32 << 20

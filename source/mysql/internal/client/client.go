@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/login"
 )
 
 // Timeouts of sessions and dumps.
@@ -32,6 +33,7 @@ type Config struct {
 	URL      string
 	User     string                 // overrides the URL's user if not empty
 	Password func() (string, error) // called for each connection; may be nil
+	Account  *login.Account         // replaces User and Password if not nil
 	Name     string                 // of the connector
 	ServerID uint32                 // 0 derives one from Name and URL
 	// IAMToken, if not nil, replaces the password. It is called for each connection.
@@ -47,7 +49,7 @@ type Client struct {
 	Pinned string
 
 	endpoint endpoint
-	password func() (string, error)
+	account  *login.Account
 	iamToken func(ctx context.Context, addr, user string) (string, error)
 	serverID uint32
 	log      *zap.Logger
@@ -59,13 +61,13 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 	if err != nil {
 		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to "+urlSyntax, nil, "the source URL %s", err)
 	}
-	e.user = cmp.Or(cfg.User, e.user)
+	account := cmp.Or(cfg.Account, login.Plain(cfg.User, cfg.Password))
 	if cfg.IAMToken != nil {
 		if err := e.requireTLS(); err != nil {
 			return nil, err
 		}
 	}
-	return &Client{endpoint: e, password: cfg.Password, iamToken: cfg.IAMToken, serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)), log: log}, nil
+	return &Client{endpoint: e, account: account, iamToken: cfg.IAMToken, serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)), log: log}, nil
 }
 
 // Clone returns a copy whose Server and Pinned change independently of c's.
@@ -115,60 +117,18 @@ func (c *Client) Connect(ctx context.Context) (*Session, error) {
 	return nil, errors.Join(errs...)
 }
 
-// ConnectTo opens a session on one address.
-func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
-	conn, err := c.dial(ctx, addr)
-	if err != nil {
-		err = fmt.Errorf("connect to %s: %w", addr, err)
-		if c.iamToken != nil {
-			return nil, explainIAM(c.endpoint.user, err)
-		}
-		return nil, Explain(err)
-	}
-	q := &Session{Conn: conn, client: c, Addr: addr}
-	if err := q.configure(ctx); err != nil {
-		_ = q.Close()
-		return nil, fmt.Errorf("set up the session on %s: %w", addr, err)
-	}
-	return q, nil
-}
-
-func (c *Client) dial(ctx context.Context, addr string) (*client.Conn, error) {
-	tlsConfig, err := c.endpoint.ssl.config()
-	if err != nil {
-		return nil, fmt.Errorf("read the source's certificates: %w", err)
-	}
-	conn, err := c.dialWith(ctx, addr, tlsConfig)
-	if c.endpoint.ssl.mode == "PREFERRED" && lacksTLS(err) {
-		return c.dialWith(ctx, addr, nil)
-	}
-	return conn, err
-}
-
 // lacksTLS reports whether the server offers no TLS. The library has no error value for this.
 func lacksTLS(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "does not support TLS")
 }
 
-// currentPassword returns the password or token for a new connection to addr.
-func (c *Client) currentPassword(ctx context.Context, addr string) (string, error) {
-	switch {
-	case c.iamToken != nil:
-		return c.iamToken(ctx, addr, c.endpoint.user)
-	case c.password == nil:
-		return c.endpoint.password, nil
-	}
-	rotated, err := c.password()
-	if err != nil {
-		return "", fmt.Errorf("read the source password: %w", err)
-	}
-	return cmp.Or(rotated, c.endpoint.password), nil
-}
-
-func (c *Client) dialWith(ctx context.Context, addr string, tlsConfig *tls.Config) (*client.Conn, error) {
-	password, err := c.currentPassword(ctx, addr)
-	if err != nil {
-		return nil, err
+// dial connects and authenticates. tlsConfig may be nil.
+func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (*client.Conn, error) {
+	if c.iamToken != nil {
+		var err error
+		if as.Password, err = c.iamToken(ctx, addr, as.User); err != nil {
+			return nil, err
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
@@ -182,7 +142,7 @@ func (c *Client) dialWith(ctx context.Context, addr string, tlsConfig *tls.Confi
 		}
 		return raw, err
 	}
-	conn, err := client.ConnectWithDialer(ctx, "", addr, c.endpoint.user, password, "", dial, func(conn *client.Conn) error {
+	conn, err := client.ConnectWithDialer(ctx, "", addr, as.User, as.Password, "", dial, func(conn *client.Conn) error {
 		if err := conn.SetCollation("utf8mb4_general_ci"); err != nil { // MariaDB lacks the library's default
 			return err
 		}

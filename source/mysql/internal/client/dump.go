@@ -120,7 +120,7 @@ func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed 
 // register sends COM_REGISTER_SLAVE.
 func (q *Session) register(serverID uint32) error {
 	const host = "outboxd"
-	user := q.client.endpoint.user
+	user := q.user
 	b := make([]byte, 4, 64) // space for the packet header
 	b = append(b, mysql.COM_REGISTER_SLAVE)
 	b = binary.LittleEndian.AppendUint32(b, serverID)

@@ -30,6 +30,9 @@ func Explain(err error) error {
 		return fault.Config(fault.CodeAccessDenied, "run `mysqladmin flush-hosts` as an administrator", err, "the server has blocked this host (max_connect_errors)")
 	case 3118, 4151: // MySQL, MariaDB
 		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, unlock the account", err, "the account is locked")
+	case 3955, 4150: // MySQL, MariaDB
+		return fault.Config(fault.CodeAccessDenied, "correct the password in every client of this account, then run ALTER USER … ACCOUNT UNLOCK as an administrator", err,
+			"the account is locked after too many failed logins")
 	case 1820, 1862:
 		return fault.Config(fault.CodeAccessDenied, "set a new password on the server and in OUTBOXD_SOURCE_PASSWORD", err, "the user's password has expired")
 	case 3159:

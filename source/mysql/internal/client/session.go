@@ -17,6 +17,7 @@ type Session struct {
 	*client.Conn
 	client *Client
 	Addr   string
+	user   string
 }
 
 // sessionSettings override the global variables and init_connect in every session. Only MariaDB executes

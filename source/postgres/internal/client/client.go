@@ -3,16 +3,21 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/login"
 )
 
 const (
@@ -23,13 +28,15 @@ const (
 	senderTimeout  = 10 * time.Second // wal_sender_timeout of our replication sessions
 )
 
-// Client holds connection settings. It has no mutable state, so each goroutine can keep a copy.
+// Client holds connection settings. Each goroutine can keep a copy, and the copies share only the Account.
 type Client struct {
 	URL string
 	// User, if not empty, overrides the URL's user.
 	User string
 	// Password, if not nil, is called for each connection. A non-empty result overrides the URL's password.
 	Password func() (string, error)
+	// Account, if not nil, replaces User and Password.
+	Account *login.Account
 	// IAMToken, if not nil, replaces the password. It is called for each connection.
 	IAMToken func(ctx context.Context, addr, user string) (string, error)
 	// Application is the application_name of every session.
@@ -37,6 +44,8 @@ type Client struct {
 	// PinnedAddr, if not empty, is the only address that is dialed. While the lease is held on one
 	// of several hosts, no other may be used, even if it is a primary.
 	PinnedAddr string
+	// Log receives warnings about logins. It may be nil.
+	Log *zap.Logger
 }
 
 // Validate checks the settings without connecting.
@@ -52,18 +61,6 @@ func (c Client) config(params map[string]string) (*pgx.ConnConfig, error) {
 	cfg, err := pgx.ParseConfig(c.URL)
 	if err != nil { // pgx masks the password in this error
 		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_SOURCE_URL to postgres://user@host:5432/database, optionally with libpq parameters", err, "the source URL is invalid")
-	}
-	if c.User != "" {
-		cfg.User = c.User
-	}
-	if c.Password != nil {
-		password, err := c.Password()
-		if err != nil {
-			return nil, fmt.Errorf("read the source password: %w", err)
-		}
-		if password != "" {
-			cfg.Password = password
-		}
 	}
 	if c.IAMToken != nil {
 		if err := c.useIAM(&cfg.Config); err != nil {
@@ -161,11 +158,25 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 	if c.IAMToken != nil {
 		explainFailure = explainIAM
 	}
-	conn, err := pgx.ConnectConfig(ctx, cfg)
-	if err != nil {
-		return nil, explainFailure(&cfg.Config, cfg.RuntimeParams["replication"] != "", err)
-	}
-	return conn, nil
+	var conn *pgx.Conn
+	user, password := cfg.User, cfg.Password // the password may be from a passfile
+	err := cmp.Or(c.Account, login.Plain(c.User, c.Password)).Connect(ctx, login.Attempt{
+		Addr: net.JoinHostPort(cfg.Host, fmt.Sprint(cfg.Port)), Factor: password, WrongPassword: c.wrongPassword, Log: c.Log,
+		Connect: func(as login.Credentials) (locks bool, err error) {
+			cfg.User, cfg.Password = cmp.Or(as.User, user), cmp.Or(as.Password, password)
+			if conn, err = pgx.ConnectConfig(ctx, cfg); err != nil {
+				err = explainFailure(&cfg.Config, cfg.RuntimeParams["replication"] != "", err)
+			}
+			return false, err // PostgreSQL locks no account
+		},
+	})
+	return conn, err
+}
+
+// wrongPassword is false for an IAM token, because the next one is different.
+func (c Client) wrongPassword(err error) bool {
+	pg, ok := errors.AsType[*pgconn.PgError](err)
+	return c.IAMToken == nil && ok && (pg.Code == "28P01" || strings.HasPrefix(pg.Message, "password authentication failed"))
 }
 
 // Close closes a connection, waiting at most a second. Errors are ignored, because the session ends with the socket.

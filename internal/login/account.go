@@ -1,0 +1,214 @@
+// Package login chooses the user and password of each database connection, so that they can be rotated while outboxd
+// runs, on the server first or in the file first.
+//
+// The credentials are reread for each login. Those that a server has refused are not sent to it again at once, and not
+// at all if it locks the account after failed logins. A process then causes one failure for each password, which leaves
+// room for a standby under the usual limit of three. While new credentials are unreadable or refused, the last accepted
+// ones are used. When the server refuses those, it has changed, and the new ones get another try.
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// Credentials are a user and a password. An empty field leaves the URL's in place.
+type Credentials struct{ User, Password string }
+
+// Reader returns the configured credentials. ignored, if not empty, tells the operator of a change that needs a restart.
+type Reader func() (c Credentials, ignored string, err error)
+
+// Account is the login state that all connections of one database URL share. It is safe for concurrent use.
+type Account struct {
+	// Read returns the configured credentials, whether or not a server accepts them.
+	Read Reader
+
+	servers *Servers
+
+	mu       sync.Mutex
+	current  Credentials            // the last that were read
+	accepted map[string]Credentials // by address; removed when the server refuses them
+	worked   bool                   // a login has succeeded; until then, the caller reports failures
+	denied   map[string]Credentials // by address; the last whose denial was logged
+	warned   string                 // the last problem with the file that was logged
+}
+
+// NewAccount returns an Account. Accounts that share servers learn of each other's refusals.
+func NewAccount(read Reader, servers *Servers) *Account {
+	return &Account{Read: read, servers: servers, accepted: map[string]Credentials{}, denied: map[string]Credentials{}}
+}
+
+// Plain returns an Account for a fixed user. password may be nil.
+func Plain(user string, password func() (string, error)) *Account {
+	return NewAccount(func() (c Credentials, _ string, err error) {
+		c.User = user
+		if password == nil {
+			return c, "", nil
+		}
+		if c.Password, err = password(); err != nil {
+			err = fmt.Errorf("read the source password: %w", err)
+		}
+		return c, "", err
+	}, new(Servers))
+}
+
+// Attempt describes a login to one server.
+type Attempt struct {
+	// Addr identifies the server. Servers count failed logins separately.
+	Addr string
+	// Factor identifies anything else that authenticates the client, such as its certificate.
+	// Refused credentials are tried again when it changes.
+	Factor string
+	// Connect logs in. After a success, locks says whether the server locks the account after failed logins.
+	Connect func(Credentials) (locks bool, err error)
+	// WrongPassword reports whether an error of Connect may count towards such a lock.
+	WrongPassword func(error) bool
+	// Log may be nil.
+	Log *zap.Logger
+}
+
+// Connect calls at.Connect until it succeeds or no credentials are left to try. It may not call it at all.
+func (a *Account) Connect(ctx context.Context, at Attempt) error {
+	if at.Log == nil {
+		at.Log = zap.NewNop()
+	}
+	s := a.servers.at(at.Addr)
+	done, err := s.waitForTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	current, readErr := a.reread(at.Log)
+	previous, hasPrevious := a.lastAccepted(at.Addr)
+	switch {
+	case readErr != nil && !hasPrevious:
+		return readErr
+	case readErr != nil:
+		if err := a.try(s, at, previous); err != nil {
+			return errors.Join(readErr, err)
+		}
+		return nil
+	case hasPrevious && previous != current:
+		return a.rotate(s, at, previous, current)
+	}
+	return a.try(s, at, current)
+}
+
+// rotate logs in with current, which the server has not accepted yet, or else with previous.
+func (a *Account) rotate(s *server, at Attempt, previous, current Credentials) error {
+	// While previous works there is no need to risk a lock, also of a user whose policy is unknown.
+	refusal := s.standingRefusal(current, at.Factor, previous.User)
+	refusedEarlier := refusal != nil
+	if !refusedEarlier {
+		if refusal = a.try(s, at, current); !isDenial(refusal) {
+			return refusal
+		}
+	}
+	switch err := a.try(s, at, previous); {
+	case !isDenial(err):
+		return err
+	case refusedEarlier:
+		s.forgetRefusal(current)
+		return a.try(s, at, current)
+	}
+	return refusal
+}
+
+// isDenial reports whether a server has turned the user away, for whatever reason.
+func isDenial(err error) bool {
+	return fault.Is(err, fault.CodeAccessDenied) || fault.Is(err, fault.CodeGrantMissing)
+}
+
+// try logs in with c, unless the server's refusal of c still stands.
+func (a *Account) try(s *server, at Attempt, c Credentials) error {
+	if err := s.standingRefusal(c, at.Factor, c.User); err != nil {
+		a.recordDenial(at, c, err)
+		return err
+	}
+	locks, err := at.Connect(c)
+	if err == nil {
+		s.recordSuccess(c, locks)
+		a.recordSuccess(at, c)
+		return nil
+	}
+	if at.WrongPassword(err) {
+		err = s.recordRefusal(c, at.Factor, err)
+	}
+	if isDenial(err) {
+		a.recordDenial(at, c, err)
+	}
+	return err
+}
+
+// reread returns the configured credentials, and logs a problem with their file once.
+func (a *Account) reread(log *zap.Logger) (Credentials, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c, problem, err := a.Read()
+	if err != nil {
+		problem = err.Error()
+	}
+	switch {
+	case problem == "" || problem == a.warned:
+	case err == nil:
+		log.Warn(problem)
+	case a.worked:
+		log.Warn("cannot use the file with the database credentials; the previous ones stay in use, and no events are lost", errorFields(err)...)
+	}
+	a.warned = problem
+	if err != nil {
+		return Credentials{}, err
+	}
+	if c != a.current && a.worked {
+		a.servers.forgetRefusals(c) // an earlier password may have come back
+	}
+	a.current = c
+	return c, nil
+}
+
+func (a *Account) lastAccepted(addr string) (Credentials, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c, ok := a.accepted[addr]
+	return c, ok
+}
+
+func (a *Account) recordSuccess(at Attempt, c Credentials) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	previous, hasPrevious := a.accepted[at.Addr]
+	_, wasDenied := a.denied[at.Addr]
+	if c == a.current && (wasDenied || (hasPrevious && previous != c)) {
+		at.Log.Info("the database accepts the current credentials", zap.String("user", c.User))
+		delete(a.denied, at.Addr)
+	}
+	a.accepted[at.Addr], a.worked = c, true
+}
+
+// recordDenial logs the first denial of c. Background connections would otherwise fail unnoticed while the open ones work.
+func (a *Account) recordDenial(at Attempt, c Credentials, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.accepted[at.Addr] == c {
+		delete(a.accepted, at.Addr)
+	}
+	if last, ok := a.denied[at.Addr]; !a.worked || (ok && last == c) {
+		return
+	}
+	a.denied[at.Addr] = c
+	at.Log.Warn("the database refused a login; open connections keep working, and no events are lost", append(errorFields(err), zap.String("user", c.User))...)
+}
+
+func errorFields(err error) []zap.Field {
+	if f := fault.As(err); f != nil {
+		return []zap.Field{zap.Error(err), zap.String("code", f.Code), zap.String("fix", f.Fix)}
+	}
+	return []zap.Field{zap.Error(err)}
+}

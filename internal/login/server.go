@@ -1,0 +1,116 @@
+package login
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+const (
+	// retryInterval is how long a refusal stands if the server does not lock the account.
+	retryInterval = 30 * time.Second
+	// turnTimeout is how long a login waits for another one, which may hang, if the server locks no account.
+	turnTimeout = time.Second
+)
+
+// Servers remembers what database servers have refused. The zero value is ready for concurrent use.
+type Servers struct {
+	mu     sync.Mutex
+	byAddr map[string]*server
+}
+
+func (all *Servers) at(addr string) *server {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byAddr == nil {
+		all.byAddr = map[string]*server{}
+	}
+	if all.byAddr[addr] == nil {
+		all.byAddr[addr] = &server{turn: make(chan struct{}, 1), locking: map[string]bool{}, refusals: map[Credentials]refusal{}}
+	}
+	return all.byAddr[addr]
+}
+
+func (all *Servers) forgetRefusals(c Credentials) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, s := range all.byAddr {
+		s.forgetRefusal(c)
+	}
+}
+
+// server is what is known about the logins at one address. Its maps gain at most one entry for each rotation.
+type server struct {
+	turn chan struct{} // full during a login, because concurrent ones would each count as a failure
+
+	mu       sync.Mutex
+	locking  map[string]bool // the users that the server locks after failed logins, as of their last success
+	refusals map[Credentials]refusal
+}
+
+type refusal struct {
+	factor string // Attempt.Factor
+	at     time.Time
+	err    error
+}
+
+// waitForTurn waits until no other login is in progress. The caller calls done after its own.
+func (s *server) waitForTurn(ctx context.Context) (done func(), _ error) {
+	var timeout <-chan time.Time
+	s.mu.Lock()
+	if len(s.locking) == 0 {
+		timeout = time.After(turnTimeout)
+	}
+	s.mu.Unlock()
+	select {
+	case s.turn <- struct{}{}:
+		return func() { <-s.turn }, nil
+	case <-timeout:
+		return func() {}, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// standingRefusal returns the server's refusal of c, or nil if c may be tried under the lock policy of policyUser.
+func (s *server) standingRefusal(c Credentials, factor, policyUser string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r, refused := s.refusals[c]
+	expired := !s.locking[policyUser] && time.Since(r.at) >= retryInterval
+	if !refused || expired || r.factor != factor {
+		return nil
+	}
+	return r.err
+}
+
+// recordRefusal returns the error to report while the refusal stands.
+func (s *server) recordRefusal(c Credentials, factor string, err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f := fault.As(err); f != nil && s.locking[c.User] {
+		err = fault.Config(f.Code, "put the right password in its file; if it is not in a file, or you correct the account on the server instead, restart outboxd",
+			f.Err, "%s, and the password is not tried again because the server would lock the account", f.Found)
+	}
+	s.refusals[c] = refusal{factor: factor, at: time.Now(), err: err}
+	return err
+}
+
+func (s *server) forgetRefusal(c Credentials) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.refusals, c)
+}
+
+func (s *server) recordSuccess(c Credentials, locks bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.refusals, c)
+	if locks {
+		s.locking[c.User] = true
+	} else {
+		delete(s.locking, c.User)
+	}
+}

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/login"
+)
+
+// ConnectTo opens a session on one address.
+func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
+	tlsConfig, err := c.endpoint.ssl.config()
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: read the source's certificates: %w", addr, err)
+	}
+	var q *Session
+	err = c.account.Connect(ctx, login.Attempt{
+		Addr: addr, Factor: clientCertificate(tlsConfig), WrongPassword: c.wrongPassword, Log: c.log,
+		Connect: func(as login.Credentials) (locks bool, err error) {
+			as = login.Credentials{User: cmp.Or(as.User, c.endpoint.user), Password: cmp.Or(as.Password, c.endpoint.password)}
+			q, locks, err = c.logIn(ctx, addr, as, tlsConfig)
+			return locks, err
+		},
+	})
+	return q, err
+}
+
+// logIn opens a session, and reports whether the server locks its account after failed logins.
+func (c *Client) logIn(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (_ *Session, locks bool, _ error) {
+	conn, err := c.dial(ctx, addr, as, tlsConfig)
+	if c.endpoint.ssl.mode == "PREFERRED" && lacksTLS(err) {
+		conn, err = c.dial(ctx, addr, as, nil)
+	}
+	if err != nil {
+		err = fmt.Errorf("connect to %s: %w", addr, err)
+		if c.iamToken != nil {
+			return nil, false, explainIAM(as.User, err)
+		}
+		return nil, false, Explain(err)
+	}
+	q := &Session{Conn: conn, client: c, Addr: addr, user: as.User}
+	if err = q.configure(ctx); err == nil && c.iamToken == nil {
+		locks, err = q.locksAccount(ctx)
+	}
+	if err != nil {
+		_ = q.Close()
+		return nil, false, fmt.Errorf("set up the session on %s: %w", addr, err)
+	}
+	return q, locks, nil
+}
+
+// wrongPassword is false for an IAM token, because the next one is different.
+func (c *Client) wrongPassword(err error) bool { return c.iamToken == nil && ErrorCode(err) == 1045 }
+
+// clientCertificate returns the client's certificate, or "". The server reports one that the account does not allow
+// like a wrong password.
+func clientCertificate(c *tls.Config) string {
+	if c == nil || len(c.Certificates) == 0 {
+		return ""
+	}
+	return string(c.Certificates[0].Certificate[0])
+}
+
+// locksAccount reports whether the server locks the session's account after failed logins. It needs no privilege.
+func (q *Session) locksAccount(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	defer cancel()
+	var locks bool
+	var err error
+	var text string
+	if strings.Contains(q.GetServerVersion(), "MariaDB") {
+		text, err = q.QueryValue(ctx, "SELECT @@global.max_password_errors < 4294967295")
+		locks = text == "1"
+	} else {
+		text, err = q.QueryValue(ctx, "SHOW CREATE USER CURRENT_USER()")
+		locks = strings.Contains(text, " FAILED_LOGIN_ATTEMPTS ") && strings.Contains(text, " PASSWORD_LOCK_TIME ")
+	}
+	if code := ErrorCode(err); code != 0 && code != 1317 { // a proxy may not know the statement; 1317 is KILL QUERY
+		return false, nil
+	}
+	return locks, err
+}
