@@ -34,6 +34,13 @@ type streamHandle struct {
 	bytes        source.ByteCounter
 	retention    source.RetentionReporter
 	wait         source.WaitReporter
+	finisher     finisher
+}
+
+// finisher is a stream that reports idle progress only now and then, and whose server may discard the log regardless.
+type finisher interface {
+	// Finish ends the stream, and returns a position after its last batch with no row in between, or "".
+	Finish(ctx context.Context) source.Position
 }
 
 func newStreamHandle(s source.Stream) *streamHandle {
@@ -42,6 +49,7 @@ func newStreamHandle(s source.Stream) *streamHandle {
 	h.bytes, _ = s.(source.ByteCounter)
 	h.retention, _ = s.(source.RetentionReporter)
 	h.wait, _ = s.(source.WaitReporter)
+	h.finisher, _ = s.(finisher)
 	return h
 }
 

@@ -11,10 +11,14 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// finalPositionTimeout limits the wait for a stream's final position. It is less than readerExitTimeout.
+const finalPositionTimeout = time.Second
+
 // reader is the goroutine that moves batches from the stream to the sink. Between batches it runs
 // the queued releases and drops.
 type reader struct {
 	stream     source.Stream
+	finisher   finisher               // may be nil
 	filter     func(*source.Row) bool // may be nil
 	route      routeFunc
 	partial    *partialTx
@@ -101,6 +105,7 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 	received, err := r.receive(ctx, next)
 	switch {
 	case err != nil && ctx.Err() != nil:
+		r.finishStream(ctx)
 		return batch{}, context.Cause(ctx)
 	case err != nil:
 		return batch{}, inSource.wrap(fmt.Errorf("read: %w", err))
@@ -119,6 +124,18 @@ func (r *reader) read(ctx, next context.Context) (batch, error) {
 		r.publisher.recycler.adopt(&b)
 	}
 	return b, nil
+}
+
+// finishStream tracks the stream's final position, so that the last save covers all of the log that was read.
+// Every earlier batch must have been published.
+func (r *reader) finishStream(ctx context.Context) {
+	if r.finisher == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalPositionTimeout)
+	defer cancel()
+	final := batch{Batch: source.Batch{Position: r.finisher.Finish(ctx)}}
+	_ = r.publisher.publish(ctx, &final) // it fails only if the session has
 }
 
 // receive returns the stream's next batch. If a gap needs narrowing, it does that first, or once the stream has caught up.

@@ -215,6 +215,9 @@ func (d *dump) handleMessage(b []byte) error {
 	return fmt.Errorf("read the binlog: unknown packet type %d", b[0])
 }
 
+// endsDump reports whether a message is the server's end marker or an error, rather than an event.
+func endsDump(b []byte) bool { return len(b) > 0 && b[0] >= 0xfe }
+
 // decodeError adds the position to a decoder's error and classifies it.
 func (d *dump) decodeError(err error) error {
 	if err == nil {

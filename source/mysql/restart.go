@@ -45,6 +45,9 @@ func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Re
 		}
 		added, _ := s.tables.Diff(adopted)
 		at.Tables, at.Renamed = s.tables.Encode(), adopted.Renamed
+		if len(added) > 0 {
+			at.UnrelatedXA = ""
+		}
 		return source.Restart{From: at.Encode(), Complete: complete && len(added) == 0}, nil
 	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged), fault.Is(err, fault.CodeForeign):
 		from, err := s.findRemainder(ctx, at, fault.As(err).Code)

@@ -12,8 +12,9 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
-// While only other tables change, the position is reported after idleInterval or idleBytes of binlog (I2),
-// so that the server can purge files that hold no unpublished rows without invalidating the checkpoint.
+// While only other tables change, the position is reported after idleInterval or idleBytes of binlog (I2).
+// It is also reported when it leaves a file and when the stream ends, so that the server can purge a file
+// that was read completely without invalidating the checkpoint.
 const (
 	idleInterval = 60 * time.Second
 	idleBytes    = 16 << 20
@@ -26,7 +27,10 @@ type stream struct {
 	monitor *monitor // nil without a server
 	cancel  context.CancelFunc
 	ended   chan struct{} // closed when the goroutine has exited
-	err     error         // valid once ended is closed
+
+	// Valid once ended is closed.
+	err   error
+	final source.Position // as producer.final
 }
 
 var (
@@ -50,7 +54,7 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 			monitoring.Go(func() { m.run(ctx) })
 		}
 		if s.err = p.run(ctx); ctx.Err() != nil {
-			s.err = errClosed
+			s.err, s.final = errClosed, p.final
 		}
 	}()
 	return s
@@ -66,6 +70,14 @@ func (s *stream) Next(ctx context.Context) (source.Batch, error) {
 	case <-ctx.Done():
 		return source.Batch{}, context.Cause(ctx)
 	}
+}
+
+// Finish ends the stream. It returns the position that the stream has reached without rows since its last batch, or "".
+func (s *stream) Finish(ctx context.Context) source.Position {
+	if s.Close(ctx) != nil {
+		return ""
+	}
+	return s.final
 }
 
 // Confirm implements source.Stream. The server stores no position, so this affects only Retention.
@@ -111,6 +123,8 @@ type producer struct {
 	sentCaughtUp bool
 	sentAt       time.Time // when the last position was sent
 	sentBytes    uint64    // the decoder's byte count at that time
+
+	final source.Position // follows every batch that was sent, but could not be sent itself
 }
 
 func (p *producer) run(ctx context.Context) error {
@@ -135,20 +149,48 @@ func (p *producer) consume(ctx context.Context) error {
 			return err
 		}
 		if err := p.sendProgress(); err != nil {
+			if errors.Is(err, errClosed) {
+				p.sendFinal()
+			}
 			return err
 		}
 		if err := p.dump.fill(); err != nil {
+			p.sendFinal()
 			return err
 		}
 	}
+}
+
+// sendFinal reports the position at which the connection ended.
+func (p *producer) sendFinal() {
+	if !p.dump.dec.Idle() {
+		return
+	}
+	if pos, moved := p.dump.dec.TakePosition(); moved {
+		_ = p.sendPosition(source.Batch{Position: pos}) // the connection's error ends the stream
+	}
+}
+
+// sendPosition sends a batch without rows. If the stream is closed first, its position becomes the final one.
+func (p *producer) sendPosition(b source.Batch) error {
+	err := p.send(b)
+	if err != nil {
+		p.final = b.Position
+	}
+	return err
 }
 
 // decodeBuffered decodes every complete packet in the buffer and sends the resulting batches.
 func (p *producer) decodeBuffered() error {
 	d := p.dump
 	for packet := d.nextPacket(); packet != nil; packet = d.nextPacket() {
+		ended := d.large == nil && endsDump(packet)
 		if err := d.handle(packet); err != nil {
-			return errors.Join(p.flush(), err) // rows committed before the error are still delivered
+			flushErr := p.flush() // rows committed before the error are still delivered
+			if flushErr == nil && ended {
+				p.sendFinal()
+			}
+			return errors.Join(flushErr, err)
 		}
 		if d.dec.BatchDue() {
 			if err := p.flush(); err != nil {
@@ -199,9 +241,9 @@ func (p *producer) sendProgress() error {
 	}
 	progress := dec.Progress()
 	caughtUp := p.dump.caughtUp && !progress.InTransaction
-	if progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= p.idleInterval {
+	if progress.Urgent || progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= p.idleInterval {
 		if pos, moved := dec.TakePosition(); moved {
-			return p.send(source.Batch{Position: pos, CaughtUp: caughtUp})
+			return p.sendPosition(source.Batch{Position: pos, CaughtUp: caughtUp, Urgent: progress.Urgent})
 		}
 	}
 	if caughtUp && !p.sentCaughtUp {

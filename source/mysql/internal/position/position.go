@@ -26,7 +26,8 @@ import (
 //	my1?by=file&file=…&pos=…&uuid=…&born=…&held=…&heldpos=…&tables=…&renamed=…
 //	maria2?by=gtid&file=…&pos=…&gtids=…&tables=…&snapshot=…
 //
-// at is LastCommit in Unix microseconds, from is LastOffset, born is FileCreated, and held is XAFile.
+// at is LastCommit in Unix microseconds, from is LastOffset, born is FileCreated, held is XAFile, and xa is UnrelatedXA.
+// A reader ignores the fields that it does not know.
 //
 // A MySQL position identifies its server by the UUIDs in its GTIDs, or by ServerUUID in file mode. MariaDB's GTIDs do
 // not identify a server (unrelated ones share 0-1-n), so the file and offset are validated along with them.
@@ -53,6 +54,8 @@ type Position struct {
 	// The start of the oldest undecided XA transaction with outbox rows. Empty if there is none, or with MySQL's GTIDs.
 	XAFile   string
 	XAOffset uint64
+	// UnrelatedXA has undecided XA transactions without outbox rows (XASet.Encode). Their prepares may be purged.
+	UnrelatedXA string
 
 	Tables   string           // whose rows are delivered up to here (TableSet.Encode); "" means any tables
 	Renamed  string           // other names of those tables (EncodeAliases)
@@ -96,6 +99,7 @@ func (p Position) Encode() source.Position {
 	if p.XAFile != "" {
 		fmt.Fprintf(&b, "&held=%s&heldpos=%d", url.QueryEscape(p.XAFile), p.XAOffset)
 	}
+	optional("xa", p.UnrelatedXA)
 	b.WriteString(p.Galera.encode())
 	optional("last", p.LastGTID)
 	optional("gtids", p.GTIDs)
@@ -130,6 +134,7 @@ func Parse(pos source.Position) (Position, error) {
 		return Position{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
 	}
 	p.File, p.ServerUUID, p.GTIDs, p.LastGTID, p.Tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
+	p.UnrelatedXA = q.Get("xa")
 	if p.Renamed = q.Get("renamed"); p.Renamed != EncodeAliases(p.Aliases()) {
 		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.Renamed)
 	}

@@ -20,7 +20,7 @@ func (p Position) HasTable(name string) bool {
 
 // ForAnyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
 func (p Position) ForAnyTables() Position {
-	p.Tables = ""
+	p.Tables, p.UnrelatedXA = "", ""
 	return p
 }
 
@@ -32,6 +32,7 @@ func (p Position) WithTablesOf(other Position) Position {
 		}
 	}
 	p.Renamed = EncodeAliases(append(p.Aliases(), other.Aliases()...))
+	p.UnrelatedXA = "" // they may have rows of the other tables
 	return p
 }
 
@@ -103,6 +104,7 @@ func (s TableSet) Diff(at Position) (added, removed []sqltext.TableName) {
 // Adopt returns a position in which table t continues where old left off.
 func (s TableSet) Adopt(at Position, old, t sqltext.TableName) Position {
 	at.Tables += "," + s.EncodedName(t)
+	at.UnrelatedXA = "" // they may have rows of t
 	if s.contains(s.EncodedName(old)) {
 		return at
 	}

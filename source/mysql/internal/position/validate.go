@@ -17,6 +17,10 @@ type Validator struct{ Client *client.Client }
 
 // Validate checks that the server can resume from at without a gap, and returns how to request the dump.
 func (v Validator) Validate(ctx context.Context, q *client.Session, at Position) (Start, error) {
+	at, err := v.skipPurgedFiles(ctx, q, at)
+	if err != nil {
+		return Start{}, err
+	}
 	switch server := &v.Client.Server; {
 	case at.MariaDB != server.MariaDB:
 		return Start{}, fault.Position(fault.CodeForeign, FixIfReplaced, nil, "the checkpoint is from %s, but the server is %s", flavorName(at.MariaDB), flavorName(server.MariaDB))

@@ -64,6 +64,27 @@ func (v Validator) validateMariaDB(ctx context.Context, q *client.Session, at Po
 	return StartAtGTIDs(withoutXA), nil
 }
 
+// skipPurgedFiles moves a MariaDB position from a purged file to the start of the oldest one, if the GTIDs there show
+// that no transaction lies between them. It returns any other position unchanged.
+func (v Validator) skipPurgedFiles(ctx context.Context, q *client.Session, at Position) (Position, error) {
+	if !at.MariaDB || !v.Client.Server.MariaDB || at.File == "" || at.XAFile != "" || at.Galera.node != galeraNode(q).node {
+		return at, nil
+	}
+	logs, err := q.BinlogFiles(ctx)
+	if err != nil || !binlog.FileStart(at.File).Before(binlog.FileStart(logs[0].Name)) {
+		return at, err
+	}
+	moved := at
+	moved.File, moved.Offset, moved.LastOffset, moved.FileCreated = logs[0].Name, binlog.FirstOffset, 0, 0
+	switch err := v.checkGTIDsAtOffset(ctx, q, moved, nil); {
+	case err == nil:
+		return moved, nil
+	case fault.As(err) == nil:
+		return at, err
+	}
+	return at, nil
+}
+
 // checkGTIDsAtOffset requires the server's GTIDs at the position's offset to equal the stored ones, or the known subset
 // of them.
 func (v Validator) checkGTIDsAtOffset(ctx context.Context, q *client.Session, at Position, known []string) error {

@@ -79,7 +79,7 @@ func (d *Decoder) TakePosition() (source.Position, bool) {
 	if !d.cursor.moved {
 		return "", false
 	}
-	d.cursor.moved = false
+	d.cursor.moved, d.cursor.urgent = false, false
 	return d.Position(), true
 }
 
@@ -105,9 +105,9 @@ func (b *batchBuilder) take(c *cursor) (batch source.Batch) {
 	if !b.split {
 		batch.At = b.positions(c.at)
 	}
-	batch.Position = c.position().Encode()
+	batch.Position, batch.Urgent = c.position().Encode(), c.urgent
 	b.rows = append(make([]source.Row, 0, max(len(b.rows), min(n, maxBatchRows))), b.rows...)
-	b.split, b.bytes, c.moved = false, 0, false
+	b.split, b.bytes, c.moved, c.urgent = false, 0, false, false
 	return batch
 }
 

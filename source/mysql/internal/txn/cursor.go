@@ -19,13 +19,20 @@ type cursor struct {
 	bytesRead uint64
 	timestamp uint32 // of the last event that has one
 
-	// at is the position after the last complete transaction, except for its GTID fields.
-	// Formatting those is expensive, so position derives them on demand from the next three.
+	// at is the position after the last complete transaction, except for its GTID fields and UnrelatedXA.
+	// Formatting those is expensive, so position derives them on demand.
 	at       position.Position
 	last     header
 	mysqlSet *mysql.MysqlGTIDSet
 	mariaSet *mysql.MariadbGTIDSet
 	moved    bool // at has changed since it was last put in a batch
+	urgent   bool // that change must be saved without delay
+
+	// The XA transactions that are prepared, undecided and without outbox rows. They are part of the position.
+	unrelatedXA position.XASet
+
+	started bool // the dump has named its first file
+	rotated bool // at is the start of a file whose first event is still to come
 
 	aligned    bool               // an event is known to begin at the start offset
 	skipUntil  binlog.Coordinates // transactions before this were already delivered; none if its offset is 0
@@ -37,7 +44,7 @@ type cursor struct {
 func newCursor(from position.Start) (c cursor, err error) {
 	at := from.At
 	c = cursor{
-		read: at.Coordinates(), at: at, verifyLast: from.VerifyLast,
+		read: at.Coordinates(), at: at, verifyLast: from.VerifyLast, unrelatedXA: position.ParseXASet(at.UnrelatedXA),
 		aligned: at.MariaDB || from.ByGTID || from.Offset <= binlog.FirstOffset, // the Validator checks MariaDB's offsets
 	}
 	if !from.ByGTID && (from.File != at.File || from.Offset < at.Offset) {
@@ -48,6 +55,7 @@ func newCursor(from position.Start) (c cursor, err error) {
 			return c, err
 		}
 	}
+	c.at.UnrelatedXA = ""
 	set, err := at.GTIDSet()
 	switch set := set.(type) {
 	case *mysql.MysqlGTIDSet:
@@ -90,10 +98,15 @@ func (c *cursor) checkAligned(e binlog.Event) error {
 }
 
 // rotate moves to another file. Every dump starts with an artificial rotate event. It changes nothing if it names the
-// position's own file, unless MySQL chose the offset itself from a GTID set.
+// position's own file, unless MySQL chose the offset itself from a GTID set. A file that the server's shutdown
+// ended is also followed by an artificial event only.
+//
+// The server may purge a file as soon as no dump reads it, so the position leaves it urgently.
 func (c *cursor) rotate(e binlog.Event, inTransaction bool) error {
 	to, err := binlog.ParseRotate(e)
 	artificial := e.Flags&binlog.FlagArtificial != 0
+	endsFile := !artificial || (c.started && to.File != c.read.File)
+	c.started = true
 	if err != nil || artificial && to.File == c.read.File && !c.at.UsesMySQLGTIDs() {
 		return err
 	}
@@ -101,8 +114,9 @@ func (c *cursor) rotate(e binlog.Event, inTransaction bool) error {
 		c.skipUntil.Offset = 0
 	}
 	c.read = to
-	if !inTransaction && !artificial && c.skipUntil.Offset == 0 {
-		c.at.File, c.at.Offset, c.at.LastOffset, c.at.FileCreated, c.moved = to.File, to.Offset, 0, 0, true
+	if endsFile && !inTransaction && c.skipUntil.Offset == 0 {
+		c.at.File, c.at.Offset, c.at.LastOffset, c.at.FileCreated = to.File, to.Offset, 0, 0
+		c.moved, c.urgent, c.rotated = true, true, true
 	}
 	return nil
 }
@@ -110,6 +124,8 @@ func (c *cursor) rotate(e binlog.Event, inTransaction bool) error {
 // checkFileCreated verifies or records the creation time of the position's file. That time identifies the server
 // when no transaction precedes the position in its file.
 func (c *cursor) checkFileCreated(created uint32) error {
+	rotated := c.rotated
+	c.rotated = false
 	switch {
 	case c.read.File != c.at.File, c.at.LastOffset != 0, c.at.UsesMySQLGTIDs(), c.at.FileCreated == created:
 	case c.at.FileCreated > 0:
@@ -119,6 +135,7 @@ func (c *cursor) checkFileCreated(created uint32) error {
 			c.read.File, format(created), format(c.at.FileCreated))
 	default:
 		c.at.FileCreated, c.moved = created, true
+		c.urgent = c.urgent || rotated
 	}
 	return nil
 }
@@ -212,7 +229,7 @@ func (c *cursor) gtids() string {
 // position returns the position after the last complete transaction.
 func (c *cursor) position() position.Position {
 	p := c.at
-	p.GTIDs = c.gtids()
+	p.GTIDs, p.UnrelatedXA = c.gtids(), c.unrelatedXA.Encode()
 	if p.LastGTID == "" {
 		p.LastGTID = c.last.gtid()
 	}
@@ -223,7 +240,7 @@ func (c *cursor) position() position.Position {
 func (c *cursor) rewind() position.Start {
 	at := c.at
 	at.GTIDs = c.gtids()
-	c.read, c.skipUntil.Offset = at.Coordinates(), 0
+	c.read, c.skipUntil.Offset, c.started = at.Coordinates(), 0, false
 	if at.UsesMySQLGTIDs() || at.File == "" {
 		return position.StartAtGTIDs(at)
 	}

@@ -102,7 +102,7 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	}
 	d.tables = newTableCache(cfg, &d.Lookup, from.At.Aliases())
 	d.cursor.at.Renamed = d.tables.aliases
-	d.tx.limit, d.batch.delivered, d.xa.unrelated = cfg.BufferLimit, cfg.Delivered, map[string]struct{}{}
+	d.tx.limit, d.batch.delivered = cfg.BufferLimit, cfg.Delivered
 	d.payloads.NeedsBody = d.NeedsBody
 	return d, nil
 }
@@ -318,6 +318,7 @@ type Progress struct {
 	Timestamp      uint32             // of the last event, in Unix seconds
 	InTransaction  bool
 	HasTransaction bool // at least one transaction has ended
+	Urgent         bool // the position has changed in a way that must be saved without delay
 	// StartVerified means that the first transaction has begun, and the start position has passed every check.
 	StartVerified bool
 }
@@ -327,7 +328,7 @@ func (d *Decoder) Progress() Progress {
 	c := &d.cursor
 	return Progress{
 		Read: c.read, Committed: c.at.Coordinates(), Bytes: c.bytesRead, Timestamp: c.timestamp,
-		InTransaction: d.tx.isOpen(), HasTransaction: c.last.eventType != 0,
+		InTransaction: d.tx.isOpen(), HasTransaction: c.last.eventType != 0, Urgent: c.urgent,
 		StartVerified: d.tx.header.eventType != 0 && !c.verifyLast && c.mismatch == nil,
 	}
 }

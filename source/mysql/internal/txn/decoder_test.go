@@ -312,10 +312,14 @@ func TestDecodeRotation(t *testing.T) {
 			if d.cursor.at.File != "binlog.000002" || d.cursor.at.Offset != 4 || !d.cursor.moved {
 				t.Errorf("position %+v after a rotation", d.cursor.at)
 			}
-			// After a crash a file does not end in a rotate event. The position stays valid until a transaction follows.
+			if !d.Progress().Urgent {
+				t.Error("the position after a rotation is not urgent")
+			}
+			d.TakePosition()
+			// After a restart of the server, the old file does not end in a rotate event.
 			mustFeed(t, d, l.ArtificialRotate("binlog.000003", 4))
-			if d.cursor.at.File != "binlog.000002" {
-				t.Errorf("position %+v moved without a transaction", d.cursor.at)
+			if d.cursor.at.File != "binlog.000003" || !d.Progress().Urgent {
+				t.Errorf("position %+v after a restart", d.cursor.at)
 			}
 			l.Offset = 4
 			mustFeed(t, d, l.FormatDescription(false), begin(12), l.Query("BEGIN"), l.OutboxMap(), l.OutboxInsert(1), l.XID())

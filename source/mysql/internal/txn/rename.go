@@ -111,6 +111,8 @@ func (d *Decoder) reportUnlogged(o *outbox) {
 	if d.Lookup.Unlogged != nil {
 		d.Lookup.Unlogged(o.configured())
 	}
+	// The table's rows are in doubt until a checkpoint has passed the DDL. Changes in statement format can be too frequent to save each.
+	d.cursor.urgent = d.cursor.urgent || !d.tx.explicit
 }
 
 // applyMoves applies a statement's creations, renames and drops. It returns the new aliases.

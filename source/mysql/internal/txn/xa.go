@@ -23,9 +23,8 @@ import (
 // server resends it. Otherwise the position records where the oldest prepare begins; reading resumes there and skips
 // the transactions that were already delivered.
 type xaTracker struct {
-	prepared  []*PreparedXA       // with outbox rows, in binlog order
-	unrelated map[string]struct{} // IDs of those without
-	warnedAt  time.Time
+	prepared []*PreparedXA // with outbox rows, in binlog order; the cursor has the others
+	warnedAt time.Time
 }
 
 // PreparedXA is an undecided XA transaction with outbox rows.
@@ -110,7 +109,9 @@ func (d *Decoder) xaPrepare(e binlog.Event) error {
 	case err != nil:
 		return err
 	case tx.rowsSeen == 0 || !tx.wantsRows() || tx.failure != nil:
-		d.xa.unrelated[id] = struct{}{}
+		if tx.failure == nil { // otherwise the position stays before the prepare
+			d.cursor.unrelatedXA.Add(id)
+		}
 		return d.end(true)
 	case tx.overflowed || tx.buffered+d.xa.bytes() > tx.limit:
 		return fault.Refused("Commit or roll back the prepared XA transactions (XA RECOVER lists them), raise OUTBOXD_BUFFER_BYTES, or write outbox rows in ordinary transactions. "+
@@ -135,8 +136,7 @@ func (d *Decoder) xaDecide(id string, commit bool) (err error) {
 		return binlog.ErrOutsideTransaction
 	}
 	p := d.xa.remove(id)
-	_, unrelated := d.xa.unrelated[id]
-	delete(d.xa.unrelated, id)
+	unrelated := d.cursor.unrelatedXA.Remove(id)
 	if p == nil && !unrelated && commit && !tx.skipping && d.Lookup.FindPrepared != nil {
 		if p, err = d.findPrepared(id); err != nil {
 			return err
