@@ -109,7 +109,7 @@ func (d *Decoder) xaPrepare(e binlog.Event) error {
 	case err != nil:
 		return err
 	case tx.rowsSeen == 0 || !tx.wantsRows() || tx.failure != nil:
-		if tx.failure == nil { // otherwise the position stays before the prepare
+		if tx.wantsRows() && tx.failure == nil { // otherwise it may have rows
 			d.cursor.unrelatedXA.Add(id)
 		}
 		return d.end(true)
