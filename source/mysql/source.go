@@ -48,7 +48,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	if len(cfg.Tables) == 0 {
 		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
 	}
-	c, err := client.New(client.Config{URL: cfg.URL, User: cfg.User, Password: cfg.Password, IAMToken: cfg.IAMToken, Name: cfg.Name, ServerID: cfg.ServerID}, log)
+	c, err := client.New(cfg.client(), log)
 	if err != nil {
 		return nil, err
 	}
