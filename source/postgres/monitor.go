@@ -72,6 +72,10 @@ func (m *monitor) run(ctx context.Context) {
 			m.publicationLost <- err
 			return
 		}
+		if err != nil && m.db != nil { // its role may have been replaced
+			m.db.Close()
+			m.db = nil
+		}
 		if failures++; err == nil {
 			failures = 0
 		}

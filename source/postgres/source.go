@@ -9,7 +9,6 @@ import (
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
-	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
 	"github.com/outboxd/outboxd/source/postgres/internal/validate"
@@ -50,7 +49,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		return nil, fault.Config(fault.CodeConfig, "set OUTBOXD_TABLES", nil, "no outbox table is configured")
 	}
 	s := &Source{cfg: cfg, log: log, walEnd: &replconn.WALEnd{}, starts: &leftout.Queue{}, dialer: dialer{
-		client:       client.Client{URL: cfg.URL, User: cfg.User, Password: cfg.Password, IAMToken: cfg.IAMToken, Application: "outboxd/" + cfg.Name},
+		client:       cfg.client(log),
 		objects:      catalog.Objects{Slot: cfg.Slot, Publication: cfg.Publication, Failover: cfg.Failover},
 		messages:     cfg.MessagePrefix != "",
 		idleInterval: cfg.IdleInterval,
