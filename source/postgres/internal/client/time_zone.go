@@ -1,10 +1,6 @@
 package client
 
-import (
-	"context"
-
-	"github.com/jackc/pgx/v5"
-)
+import "context"
 
 // DefaultTimeZone returns the time zone that the server gives a session that asks for none. It needs a connection of
 // its own, because a session cannot read a default that its startup parameters have overridden.
@@ -14,9 +10,9 @@ func (c Client) DefaultTimeZone(ctx context.Context) (string, error) {
 		return "", err
 	}
 	delete(cfg.RuntimeParams, "timezone")
-	conn, err := pgx.ConnectConfig(ctx, cfg)
+	conn, err := c.open(ctx, cfg)
 	if err != nil {
-		return "", explainConnect(&cfg.Config, false, err)
+		return "", err
 	}
 	defer Close(conn)
 	return conn.PgConn().ParameterStatus("TimeZone"), nil
