@@ -159,6 +159,7 @@ linters:
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
+            - github.com/outboxd/outboxd/internal/fence$
             - github.com/outboxd/outboxd/internal/delivery/ledger$
             - github.com/outboxd/outboxd/internal/delivery/tally$
             - github.com/outboxd/outboxd/internal/deadletter/parking$
@@ -272,6 +273,7 @@ linters:
             - github.com/outboxd/outboxd/sink/kafka/connection$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/attachnote$
+            - github.com/outboxd/outboxd/internal/fence$
             - github.com/outboxd/outboxd/internal/boundedfile$
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$

@@ -31,7 +31,7 @@ func (n attachNote) Save(ctx context.Context, text string) error {
 	}
 	data, _ := json.Marshal(storedAttachNote{n.store.name, text}) // cannot fail for strings
 	path := n.store.attachNotePath()
-	if err := n.store.replace(path+".tmp-"+rand.Text(), path, append(data, '\n')); err != nil {
+	if err := n.store.replace(ctx, path+".tmp-"+rand.Text(), path, append(data, '\n')); err != nil {
 		return n.store.dirError(err)
 	}
 	return nil

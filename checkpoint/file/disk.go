@@ -3,6 +3,7 @@ package file
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,12 +13,17 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/boundedfile"
+	"github.com/outboxd/outboxd/internal/fence"
 )
 
 // disk abstracts the file system so that tests can inject failures.
 type disk interface {
 	read(path string) ([]byte, error)
 	stat(path string) error
+	isDir(path string) bool
+	list(dir string) ([]string, error)
+	// mkdir creates the directory temp, with an owner as for write.
+	mkdir(temp, path string) error
 	// write creates and syncs the file temp, which must not exist, with mode 0600.
 	// When run as root, it gives the file the owner of path.
 	write(temp, path string, data []byte) error
@@ -35,19 +41,23 @@ func (s *Store) Check(ctx context.Context) error {
 	}
 	probe := s.path + ".probe-" + rand.Text()
 	defer s.disk.remove(probe) //nolint:errcheck // it may not exist
-	if err := s.replace(probe+".tmp", probe, []byte("probe\n")); err != nil {
+	if err := s.replace(ctx, probe+".tmp", probe, []byte("probe\n")); err != nil {
 		return s.dirError(err)
 	}
 	return nil
 }
 
-// replace atomically replaces the file at path with data.
-func (s *Store) replace(temp, path string, data []byte) error {
-	// An interrupted save may have left temp behind, with any content and mode.
-	if err := s.disk.remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// replace atomically replaces the file at path with data. It uses the name temp unless ctx has a lease.
+func (s *Store) replace(ctx context.Context, temp, path string, data []byte) error {
+	if fence.From(ctx) != nil {
+		temp = s.fencedTemp()
+	} else if err := s.removeIfExists(temp); err != nil { // an interrupted save may have left it, with any content and mode
 		return err
 	}
 	err := s.disk.write(temp, path, data)
+	if err == nil {
+		err = s.checkHolder(ctx)
+	}
 	if err == nil {
 		err = s.disk.rename(temp, path)
 	}
@@ -55,7 +65,17 @@ func (s *Store) replace(temp, path string, data []byte) error {
 		_ = s.disk.remove(temp)
 		return err
 	}
+	if path == s.path {
+		s.known = sha256.Sum256(data)
+	}
 	return s.disk.syncDir(s.dir())
+}
+
+func (s *Store) removeIfExists(path string) error {
+	if err := s.disk.remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // dirError converts errors that need operator action to a *fault.Error.
@@ -82,6 +102,32 @@ func (osDisk) remove(path string) error     { return os.Remove(path) }
 func (osDisk) stat(path string) error {
 	_, err := os.Stat(path)
 	return err
+}
+
+func (osDisk) isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
+
+func (osDisk) list(dir string) ([]string, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Readdirnames(0)
+}
+
+func (osDisk) mkdir(temp, path string) error {
+	if err := os.Mkdir(temp, 0o700); err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	f, err := os.OpenFile(temp, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	chownToService(f, path)
+	return f.Close()
 }
 
 func (osDisk) write(temp, path string, data []byte) error {

@@ -30,7 +30,7 @@ func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
 		return fmt.Errorf("save the time of the purge: %w", err)
 	}
 	path := s.purgeNotePath()
-	if err := s.replace(path+".tmp-"+rand.Text(), path, append(data, '\n')); err != nil { // several processes may purge
+	if err := s.replace(ctx, path+".tmp-"+rand.Text(), path, append(data, '\n')); err != nil { // several processes may purge
 		return s.dirError(err)
 	}
 	return nil

@@ -7,6 +7,7 @@ package file
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/attachnote"
 	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/fence"
 )
 
 const variable = "OUTBOXD_CHECKPOINT"
@@ -33,6 +35,8 @@ type Store struct {
 	// ownershipChecked is set once the file is known to be absent or to belong to this connector,
 	// so that Save never overwrites a checkpoint it has not checked.
 	ownershipChecked bool
+	fencedFor        fence.Lease       // see takeOver
+	known            [sha256.Size]byte // the hash of the checkpoint last read or written
 }
 
 // New returns the store for the named connector. It does not access the file.
@@ -47,6 +51,9 @@ func New(path, name string) *Store {
 // is corrupt, inaccessible or another connector's. Any other error may be transient.
 func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	if err := ctx.Err(); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	if err := s.takeOver(ctx); err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
 	data, err := s.disk.read(s.path)
@@ -72,6 +79,7 @@ func (s *Store) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
 	case err != nil:
 		return checkpoint.Checkpoint{}, fmt.Errorf("read checkpoint: %w", err)
 	}
+	s.known = sha256.Sum256(data)
 	c, err := decode(data)
 	if err != nil {
 		return checkpoint.Checkpoint{}, s.unreadable(err)
@@ -97,6 +105,9 @@ func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if err := s.takeOver(ctx); err != nil {
+		return err
+	}
 	data, err := encode(c)
 	if err != nil {
 		return fmt.Errorf("save checkpoint: %w", err)
@@ -104,7 +115,7 @@ func (s *Store) Save(ctx context.Context, c checkpoint.Checkpoint) error {
 	if int64(len(data)) > boundedfile.Checkpoint.Bytes() { // Load would reject it
 		return fmt.Errorf("save checkpoint with %d parked entries: %w", len(c.Parked), boundedfile.ErrTooLarge)
 	}
-	if err := s.replace(s.temp(), s.path, data); err != nil {
+	if err := s.replace(ctx, s.sharedTemp(), s.path, data); err != nil {
 		return fmt.Errorf("save checkpoint: %w", err)
 	}
 	return nil
@@ -127,10 +138,8 @@ func (s *Store) Delete(ctx context.Context) error {
 		!fault.Is(err, fault.CodeCheckpointUnreadable) {
 		return err
 	}
-	for _, path := range []string{s.temp(), s.path, s.purgeNotePath(), s.attachNotePath()} {
-		if err := s.disk.remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("delete checkpoint: %w", err)
-		}
+	if err := s.removeFiles(ctx); err != nil {
+		return fmt.Errorf("delete checkpoint: %w", err)
 	}
 	if err := s.disk.syncDir(s.dir()); err != nil {
 		return fmt.Errorf("delete checkpoint: %w", err)
@@ -139,11 +148,25 @@ func (s *Store) Delete(ctx context.Context) error {
 	return nil
 }
 
+func (s *Store) removeFiles(ctx context.Context) error {
+	if fence.From(ctx) != nil {
+		return s.removeFenced(ctx)
+	}
+	for _, path := range append(s.files(), s.sharedTemp()) {
+		if err := s.removeIfExists(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Close does nothing: no file is kept open.
 func (s *Store) Close() error { return nil }
 
-func (s *Store) dir() string  { return filepath.Dir(s.path) }
-func (s *Store) temp() string { return s.path + ".tmp" }
+func (s *Store) dir() string { return filepath.Dir(s.path) }
+
+// files returns the paths of the checkpoint and its notes.
+func (s *Store) files() []string { return []string{s.path, s.purgeNotePath(), s.attachNotePath()} }
 
 func (s *Store) unreadable(cause error) error {
 	return fault.Position(fault.CodeCheckpointUnreadable,

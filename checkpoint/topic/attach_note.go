@@ -22,7 +22,7 @@ func (n attachNote) Save(ctx context.Context, text string) error {
 		Ledger: text, LedgerChecksum: checkpoint.LedgerChecksum(text),
 	}
 	k, v := note.record()
-	return n.store.saveNote(ctx, &sarama.Record{Key: k, Value: v})
+	return n.store.saveNote(ctx, kindAttached, &sarama.Record{Key: k, Value: v})
 }
 
 func (n attachNote) Load(ctx context.Context) (string, error) {

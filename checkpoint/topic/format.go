@@ -26,6 +26,7 @@ const (
 	kindLedger     = "ledger"   // a ledger that is too long for the checkpoint record
 	kindPurged     = "purged"   // when rows were last purged
 	kindAttached   = "attached" // see package attachnote
+	kindWriter     = "writer"   // a claim; followed by the kind that it is for and a producer ID. See fence.go
 )
 
 func key(name, kind string) string { return name + "/" + kind }
@@ -33,7 +34,10 @@ func key(name, kind string) string { return name + "/" + kind }
 // isCheckpointKey reports whether k is the key of some connector's record.
 func isCheckpointKey(k string) bool {
 	_, kind, _ := strings.Cut(k, "/")
-	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged, kindAttached}, kind) || strings.HasPrefix(kind, parkedKind(""))
+	if family, _, hasID := strings.Cut(kind, "/"); hasID {
+		return family == kindParked || family == kindWriter
+	}
+	return slices.Contains([]string{kindCheckpoint, kindMarker, kindFiller, kindLedger, kindPurged, kindAttached}, kind)
 }
 
 // recordValue is a record's value. It is JSON so that an operator can read it.

@@ -56,14 +56,13 @@ func (s *Store) LedgerLimit() int { return int(s.maxBatchBytes.Load() / 2) }
 // loadLedger sets the ledger of c to the one with that checksum, if the checkpoint record did not include it.
 //
 // A missing record does not make the position unusable, so c then has no ledger and no row counts as delivered.
-// That also covers a save from a former lease holder that arrives late and replaces the record.
 func (s *Store) loadLedger(ses *session, c *checkpoint.Checkpoint, checksum string) error {
 	if c.Ledger != "" || checksum == "" {
 		return nil
 	}
 	if checkpoint.LedgerChecksum(s.ledger.text) != checksum {
 		k := key(s.cfg.Name, kindLedger)
-		found, err := findKey(ses, k, s.end)
+		found, err := findKey(ses, k, "", s.end)
 		if err != nil {
 			return err
 		}

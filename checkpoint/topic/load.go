@@ -16,15 +16,15 @@ import (
 	"github.com/outboxd/outboxd/fault"
 )
 
-// load reads this connector's checkpoint and resets the store's view of the topic.
-func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
+// load reads this connector's checkpoint and resets the store's view of the topic. Under a new lease it fences first.
+func (s *Store) load(ctx context.Context, ses *session) (checkpoint.Checkpoint, error) {
 	s.loaded, s.loadedFrom, s.initialized, s.end, s.stored, s.parked = false, ses.topic, topicID{}, 0, nil, nil
 	s.ledger.current = false
 	if !ses.topic.exists {
 		s.loaded = true
 		return checkpoint.Checkpoint{}, checkpoint.ErrNone
 	}
-	found, err := s.findNewest(ses)
+	found, err := s.findFinal(ctx, ses)
 	if err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
@@ -44,9 +44,22 @@ func (s *Store) load(ses *session) (checkpoint.Checkpoint, error) {
 	return c, err
 }
 
-// findNewest finds this connector's newest checkpoint record and initialization marker, if any.
+// findFinal is findNewest. If ctx has a lease, no write of an earlier holder can change the result afterwards.
+func (s *Store) findFinal(ctx context.Context, ses *session) (*scan, error) {
+	found, err := s.findNewest(ses)
+	if err != nil || !s.producer.mustFence(ctx, ses) {
+		return found, err
+	}
+	fenced, err := s.producer.takeOver(ctx, ses, kindCheckpoint, found.writers(s.cfg.Name, kindCheckpoint))
+	if err != nil || !fenced {
+		return found, err
+	}
+	return s.findNewest(ses)
+}
+
+// findNewest finds this connector's newest checkpoint record, and the initialization marker and the claims after it.
 func (s *Store) findNewest(ses *session) (*scan, error) {
-	all, end, err := s.scanLog(ses, key(s.cfg.Name, kindMarker))
+	all, end, err := s.scanLog(ses, claimPrefix(s.cfg.Name, kindCheckpoint), key(s.cfg.Name, kindMarker))
 	if err != nil {
 		return nil, err
 	}
@@ -61,9 +74,9 @@ func (s *Store) findNewest(ses *session) (*scan, error) {
 	return all, nil
 }
 
-// scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys on the way. The end
-// offset is listed once, so that concurrent saves do not prolong the scan. With ErrOpen the scan is returned too.
-func (s *Store) scanLog(ses *session, otherKeys ...string) (all *scan, end int64, err error) {
+// scanLog reads backwards to this connector's newest checkpoint record, collecting otherKeys and the keys with prefix.
+// The end offset is listed once, so that concurrent saves do not prolong the scan. With ErrOpen the scan is returned too.
+func (s *Store) scanLog(ses *session, prefix string, otherKeys ...string) (all *scan, end int64, err error) {
 	if end, err = ses.offset(sarama.OffsetNewest); err != nil {
 		return nil, 0, err
 	}
@@ -73,6 +86,7 @@ func (s *Store) scanLog(ses *session, otherKeys ...string) (all *scan, end int64
 	}
 	checkpointKey := key(s.cfg.Name, kindCheckpoint)
 	all = newScan(ses.fetcher(end), append(otherKeys, checkpointKey)...)
+	all.prefix = prefix
 	return all, end, all.backwards(start, end, checkpointKey)
 }
 
@@ -83,7 +97,7 @@ func (s *Store) Header(ctx context.Context, name string) (value []byte, open boo
 		if !ses.topic.exists {
 			return nil
 		}
-		all, _, err := s.scanLog(ses)
+		all, _, err := s.scanLog(ses, "")
 		if open = errors.Is(err, checkpoint.ErrOpen); err != nil && !open || all.last == nil {
 			return err
 		}
@@ -136,35 +150,26 @@ func confirmNoRecordBefore(ses *session, offset int64) error {
 	return err
 }
 
-// findKey reads backwards from end to the newest record of k.
-func findKey(ses *session, k string, end int64) (*scan, error) {
+// findKey reads backwards from end to the newest record of k, collecting the keys with prefix, if that is not empty.
+func findKey(ses *session, k, prefix string, end int64) (*scan, error) {
 	start, err := ses.offset(sarama.OffsetOldest)
 	if err != nil {
 		return nil, err
 	}
 	found := newScan(ses.fetcher(end), k)
+	found.prefix = prefix
 	return found, found.backwards(start, end, k)
 }
 
-// recordsOfKinds returns, by key, this connector's records whose kind starts with prefix.
-// They can be anywhere, so it reads the whole log.
-func (s *Store) recordsOfKinds(ses *session, prefix string) (map[string][]byte, error) {
+// scanKinds finds this connector's records whose kind starts with prefix. They can be anywhere, so it reads the whole log.
+func (s *Store) scanKinds(ses *session, prefix string) (*scan, error) {
 	start, err := ses.offset(sarama.OffsetOldest)
 	if err != nil {
 		return nil, err
 	}
 	all := newScan(ses.fetcher(s.end))
 	all.prefix = key(s.cfg.Name, prefix)
-	if err := all.backwards(start, s.end, ""); err != nil {
-		return nil, err
-	}
-	found := map[string][]byte{}
-	for k, value := range all.newest {
-		if *value != nil {
-			found[k] = *value
-		}
-	}
-	return found, nil
+	return all, all.backwards(start, s.end, "")
 }
 
 // loadParked loads the parked entries of c and checks their number.
@@ -185,12 +190,12 @@ func (s *Store) loadParked(ses *session, c *checkpoint.Checkpoint, entries int) 
 
 // readParked reads the parked entries. It omits unreadable ones and returns the error for one of them as damaged.
 func (s *Store) readParked(ses *session) (all []checkpoint.Parked, damaged, err error) {
-	found, err := s.recordsOfKinds(ses, parkedKind(""))
+	found, err := s.scanKinds(ses, parkedKind(""))
 	if err != nil {
 		return nil, nil, err
 	}
 	s.parked = map[string]checkpoint.Parked{}
-	for k, value := range found {
+	for k, value := range found.values() {
 		kind := strings.TrimPrefix(k, key(s.cfg.Name, ""))
 		v, err := decode(kind, value)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/internal/retry"
 )
 
@@ -20,27 +21,59 @@ import (
 //
 // would leave A as the newest checkpoint. The broker accepts each sequence number once, so the
 // producer uses up the sequence numbers of a batch in doubt before it sends the next.
-// A producer outlives its connections.
+// A producer outlives its connections. fence.go describes how it is ordered with other producers.
 type producer struct {
-	id       int64
-	epoch    int16
+	writer
 	hasID    bool
 	sequence int32
-	inDoubt  int // number of records in the batch at sequence, if its outcome is unknown
+	inDoubt  int    // number of records in the batch at sequence, if its outcome is unknown
+	tenure   tenure // in which the earlier writers were fenced
+	claimed  bool   // its claim is in the log
+	fenced   bool   // another instance has taken over since the last load
 }
 
 // send appends the records atomically, after everything sent before, and returns the offset of the
-// first. After an error they may or may not be in the log.
-func (p *producer) send(ctx context.Context, ses *session, records ...*sarama.Record) (offset int64, err error) {
-	if !p.hasID {
-		if err := p.init(ctx, ses); err != nil {
-			return 0, err
-		}
-	}
-	if err := p.resolveInDoubt(ses); err != nil {
+// first. After an error they may or may not be in the log. kind is what the producer writes.
+func (p *producer) send(ctx context.Context, ses *session, kind string, records ...*sarama.Record) (offset int64, err error) {
+	if err := p.prepare(ctx, ses, kind); err != nil {
 		return 0, err
 	}
 	return p.produce(ses, records)
+}
+
+// sendLast is send for the last batch of a producer ID, which also deletes its claim.
+func (p *producer) sendLast(ctx context.Context, ses *session, kind string, records ...*sarama.Record) error {
+	if err := p.prepare(ctx, ses, kind); err != nil {
+		return err
+	}
+	if !p.claimed {
+		_, err := p.produce(ses, records)
+		return err
+	}
+	if _, err := p.produce(ses, append(records, &sarama.Record{Key: []byte(claimKey(ses.cfg.Name, kind, p.id))})); err != nil {
+		return err
+	}
+	*p = producer{}
+	return nil
+}
+
+// prepare makes the producer ready for its next batch, and checks the lease last.
+func (p *producer) prepare(ctx context.Context, ses *session, kind string) error {
+	if !p.hasID {
+		if err := p.init(ctx, ses); err != nil {
+			return err
+		}
+	}
+	if err := p.resolveInDoubt(ses); err != nil {
+		return err
+	}
+	if fence.From(ctx) != nil && !p.claimed {
+		if _, err := p.produce(ses, []*sarama.Record{claimRecord(ses.cfg.Name, kind, p.id)}); err != nil {
+			return err
+		}
+		p.claimed = true
+	}
+	return fence.Check(ctx)
 }
 
 // resolveInDoubt ensures that a batch in doubt is either already in the log or never will be. It sends a
@@ -68,7 +101,7 @@ func (p *producer) init(ctx context.Context, ses *session) error {
 		}
 		switch {
 		case errors.Is(err, sarama.ErrNoError):
-			*p = producer{id: response.ProducerID, epoch: response.ProducerEpoch, hasID: true}
+			*p = producer{writer: writer{response.ProducerID, response.ProducerEpoch}, hasID: true, tenure: p.tenure}
 			return nil
 		case !errors.Is(err, sarama.ErrOffsetsLoadInProgress) || retry.Sleep(ctx, pollInterval) != nil:
 			// Only a broker that is still fetching IDs from its controller is worth waiting for.
@@ -89,12 +122,15 @@ func (p *producer) produce(ses *session, records []*sarama.Record) (offset int64
 	if block == nil {
 		return 0, fmt.Errorf("produce: %w", sarama.ErrIncompleteResponse)
 	}
-	switch block.Err {
-	case sarama.ErrNoError, sarama.ErrDuplicateSequenceNumber:
+	switch {
+	case block.Err == sarama.ErrNoError, block.Err == sarama.ErrDuplicateSequenceNumber:
 		p.sequence = int32((int64(p.sequence) + int64(len(records))) & math.MaxInt32)
 		p.inDoubt = 0
 		return block.Offset, nil
-	case sarama.ErrOutOfOrderSequenceNumber, sarama.ErrUnknownProducerID, sarama.ErrInvalidProducerEpoch:
+	case isFenced(block.Err) && p.claimed:
+		*p = producer{fenced: true}
+		return 0, errFenced
+	case isSuperseded(block.Err):
 		*p = producer{} // the broker has lost this producer's state; the next send gets a new ID
 	}
 	return 0, fmt.Errorf("produce: %w", withDetail(block))

@@ -8,12 +8,13 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/fence"
 )
 
 // SavePurgeTime records when outboxd last deleted rows. It writes a record of its own, so it needs no lease.
 // It never creates the topic.
 func (s *Store) SavePurgeTime(ctx context.Context, at time.Time) error {
-	return s.saveNote(ctx, record(kindPurged, checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: at}))
+	return s.saveNote(ctx, kindPurged, record(kindPurged, checkpoint.Checkpoint{Name: s.cfg.Name, SavedAt: at}))
 }
 
 // PurgeTime returns the time last passed to SavePurgeTime, or zero if there is none. It may read the whole topic.
@@ -30,15 +31,38 @@ func (s *Store) PurgeTime(ctx context.Context) (at time.Time, err error) {
 	return note.SavedAt, nil
 }
 
-// saveNote writes a record that is independent of the checkpoint.
-func (s *Store) saveNote(ctx context.Context, note *sarama.Record) error {
+// saveNote writes a record that is independent of the checkpoint. Under a lease, it first fences the earlier writers
+// of that kind.
+func (s *Store) saveNote(ctx context.Context, kind string, note *sarama.Record) error {
 	return s.withSession(ctx, func(ses *session) error {
 		if !ses.topic.exists {
 			return fault.Config(fault.CodeConfig, "Check "+variable+" and OUTBOXD_KAFKA_BROKERS.", nil, "checkpoint topic %q does not exist", s.cfg.Topic)
 		}
-		_, err := s.noteProducer.send(ctx, ses, note)
-		return err
+		if fence.From(ctx) != nil {
+			found, err := s.findNote(ses, kind)
+			if err != nil {
+				return err
+			}
+			if _, err := s.noteProducer.takeOver(ctx, ses, kind, found.claims(s.cfg.Name)); err != nil {
+				return err
+			}
+		}
+		return s.noteProducer.sendLast(ctx, ses, kind, note)
 	})
+}
+
+// findNote finds the newest record of a kind and the claims after it.
+func (s *Store) findNote(ses *session, kind string) (*scan, error) {
+	end, err := ses.offset(sarama.OffsetNewest)
+	if err != nil {
+		return nil, err
+	}
+	k := key(s.cfg.Name, kind)
+	found, err := findKey(ses, k, claimPrefix(s.cfg.Name, kind), end)
+	if err == nil && !found.has(k) {
+		err = confirmNotWithheld(ses, found)
+	}
+	return found, err
 }
 
 // loadNote returns the value of the newest record of a kind, or nil if there is none.
@@ -47,20 +71,11 @@ func (s *Store) loadNote(ctx context.Context, kind string) (value []byte, err er
 		if !ses.topic.exists {
 			return nil
 		}
-		end, err := ses.offset(sarama.OffsetNewest)
-		if err != nil {
-			return err
+		found, err := s.findNote(ses, kind)
+		if err == nil {
+			value = found.value(key(s.cfg.Name, kind))
 		}
-		k := key(s.cfg.Name, kind)
-		found, err := findKey(ses, k, end)
-		if err != nil {
-			return err
-		}
-		if !found.has(k) {
-			return confirmNotWithheld(ses, found)
-		}
-		value = *found.newest[k]
-		return nil
+		return err
 	})
 	return value, err
 }

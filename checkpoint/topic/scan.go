@@ -45,6 +45,8 @@ type scan struct {
 	newest map[string]*[]byte
 	prefix string         // if set, every key with this prefix is also wanted
 	last   *sarama.Record // the newest wanted record, even if not committed; nil: none
+	// writtenBy has the producer of each value in newest, unless that was written in a transaction or without a producer ID.
+	writtenBy map[string]writer
 
 	// committed holds, by producer ID, the outcome in the earliest transaction marker read
 	// so far. It applies to that producer's records before the marker.
@@ -58,7 +60,7 @@ type scan struct {
 }
 
 func newScan(fetch fetchFunc, keys ...string) *scan {
-	s := &scan{fetch: fetch, newest: map[string]*[]byte{}, committed: map[int64]bool{}}
+	s := &scan{fetch: fetch, newest: map[string]*[]byte{}, writtenBy: map[string]writer{}, committed: map[int64]bool{}}
 	for _, k := range keys {
 		s.newest[k] = nil
 	}
@@ -74,6 +76,17 @@ func (s *scan) value(key string) []byte {
 		return nil
 	}
 	return *s.newest[key]
+}
+
+// values returns the newest records that are not tombstones, by key.
+func (s *scan) values() map[string][]byte {
+	found := map[string][]byte{}
+	for k := range s.newest {
+		if s.has(k) {
+			found[k] = s.value(k)
+		}
+	}
+	return found
 }
 
 // backwards reads from end towards start until it finds a value for key.
@@ -191,6 +204,9 @@ func (s *scan) apply(i item) error {
 		}
 	}
 	s.newest[k] = &i.Value
+	if i.Value != nil && !i.batch.IsTransactional && i.batch.ProducerID >= 0 {
+		s.writtenBy[k] = writer{i.batch.ProducerID, i.batch.ProducerEpoch}
+	}
 	return nil
 }
 

@@ -13,7 +13,8 @@
 // exist. Creating the topic, which precedes the first save, detects that.
 //
 // Load reads backwards from the end of the log; see scan. Save uses producer, which explains
-// why a failed save cannot overwrite a later one. See docs/adr/0008-checkpoint-topic.md.
+// why a failed save cannot overwrite a later one. outboxd also fences the saves of earlier instances,
+// with NAME/writer/ records. See docs/adr/0008-checkpoint-topic.md and 0024-fenced-saves.md.
 package topic
 
 import (
@@ -32,6 +33,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/attachnote"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 )
@@ -88,7 +90,7 @@ func Open(cfg Config, log *zap.Logger) *Store {
 // although the initialization marker exists (CodePositionLost). It never creates the topic.
 func (s *Store) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
-		c, err = s.load(ses)
+		c, err = s.load(ctx, ses)
 		return err
 	})
 	return c, err
@@ -122,7 +124,10 @@ func (s *Store) write(ctx context.Context, ses *session, c checkpoint.Checkpoint
 		next, entries := &c, c.Parked
 		if some := s.preliminary(c); some != nil {
 			if s.producer.inDoubt > 0 { // a save in doubt may have changed the checkpoint and its entries
-				if err := s.reload(ses); err != nil {
+				if err := s.producer.resolveInDoubt(ses); err != nil {
+					return err
+				}
+				if err := s.reload(ctx, ses); err != nil {
 					return err
 				}
 				continue
@@ -156,7 +161,7 @@ func (s *Store) append(ctx context.Context, ses *session, c checkpoint.Checkpoin
 		updated.Parked = entries
 		records = append(records, record(kindCheckpoint, updated))
 	}
-	offset, err := s.producer.send(ctx, ses, records...)
+	offset, err := s.producer.send(ctx, ses, kindCheckpoint, records...)
 	if err != nil {
 		return err
 	}
@@ -199,12 +204,9 @@ func (s *Store) preliminary(c checkpoint.Checkpoint) []checkpoint.Parked {
 	return nil
 }
 
-// reload reloads the topic after a save in doubt.
-func (s *Store) reload(ses *session) error {
-	if err := s.producer.resolveInDoubt(ses); err != nil {
-		return err
-	}
-	if _, err := s.salvage(ses); err != nil && !errors.Is(err, checkpoint.ErrNone) {
+// reload reloads the topic for a save that may replace whatever it holds.
+func (s *Store) reload(ctx context.Context, ses *session) error {
+	if _, err := s.salvage(ctx, ses); err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
 	return nil
@@ -260,8 +262,11 @@ func record(kind string, c checkpoint.Checkpoint) *sarama.Record {
 
 // prepare ensures that the topic exists and that a save will not overwrite a checkpoint that was never loaded.
 func (s *Store) prepare(ctx context.Context, ses *session) error {
+	if s.producer.fenced && fence.From(ctx) != nil {
+		return errFenced
+	}
 	if !s.loaded {
-		if _, err := s.load(ses); err != nil && !errors.Is(err, checkpoint.ErrNone) {
+		if _, err := s.load(ctx, ses); err != nil && !errors.Is(err, checkpoint.ErrNone) {
 			return err
 		}
 	}
@@ -279,11 +284,14 @@ func (s *Store) prepare(ctx context.Context, ses *session) error {
 		}
 	}
 	if s.loadedFrom == ses.topic {
+		if s.producer.mustFence(ctx, ses) {
+			return s.reload(ctx, ses)
+		}
 		return nil
 	}
 	s.producer = producer{}
 	// The topic was created or recreated after the last load.
-	switch _, err := s.load(ses); {
+	switch _, err := s.load(ctx, ses); {
 	case errors.Is(err, checkpoint.ErrNone):
 		return nil
 	case err != nil:
@@ -327,14 +335,14 @@ func (s *Store) Check(ctx context.Context) error {
 // and allows the next Save to replace that checkpoint.
 func (s *Store) Salvage(ctx context.Context) (entries []checkpoint.Parked, err error) {
 	err = s.withSession(ctx, func(ses *session) error {
-		entries, err = s.salvage(ses)
+		entries, err = s.salvage(ctx, ses)
 		return err
 	})
 	return entries, err
 }
 
-func (s *Store) salvage(ses *session) ([]checkpoint.Parked, error) {
-	c, err := s.load(ses)
+func (s *Store) salvage(ctx context.Context, ses *session) ([]checkpoint.Parked, error) {
+	c, err := s.load(ctx, ses)
 	if !isLostOrDamaged(err) {
 		return c.Parked, err
 	}
@@ -358,16 +366,28 @@ func isLostOrDamaged(err error) bool {
 // marker, parked entries, ledger and purge time. The topic and other connectors' records remain.
 func (s *Store) Delete(ctx context.Context) error {
 	return s.withSession(ctx, func(ses *session) error {
-		_, err := s.load(ses)
+		_, err := s.load(ctx, ses)
 		switch {
 		case !ses.topic.exists:
 			return nil
 		case err != nil && !errors.Is(err, checkpoint.ErrNone) && !isLostOrDamaged(err):
 			return err
 		}
-		records, err := s.recordsOfKinds(ses, "") // includes damaged ones, and those that an earlier version did not delete
-		if err != nil || len(records) == 0 && s.producer.inDoubt == 0 {
+		found, err := s.scanKinds(ses, "") // includes damaged ones, and those that an earlier version did not delete
+		if err != nil {
 			return err
+		}
+		records := found.values()
+		if len(records) == 0 && s.producer.inDoubt == 0 {
+			return nil
+		}
+		if fence.From(ctx) != nil { // a note that is on its way must not outlive the checkpoint
+			others := found.claims(s.cfg.Name)
+			delete(others, claimKey(s.cfg.Name, kindCheckpoint, s.producer.id))
+			if err := fenceWriters(ctx, ses, others); err != nil {
+				return err
+			}
+			records[key(s.cfg.Name, kindPurged)], records[key(s.cfg.Name, kindAttached)] = nil, nil
 		}
 		records[key(s.cfg.Name, kindMarker)], records[key(s.cfg.Name, kindCheckpoint)] = nil, nil
 		if s.ledger.inDoubt {
@@ -377,7 +397,7 @@ func (s *Store) Delete(ctx context.Context) error {
 		for _, k := range slices.Sorted(maps.Keys(records)) {
 			tombstones = append(tombstones, &sarama.Record{Key: []byte(k)})
 		}
-		if _, err = s.producer.send(ctx, ses, tombstones...); err != nil {
+		if err := s.producer.sendLast(ctx, ses, kindCheckpoint, tombstones...); err != nil {
 			return err
 		}
 		s.loaded, s.initialized, s.parked, s.ledger = true, topicID{}, nil, ledgerRecord{}
@@ -399,7 +419,8 @@ func (s *Store) Close() error {
 func (s *Store) withSession(ctx context.Context, do func(*session) error) error {
 	reused := s.session != nil
 	err := s.attempt(ctx, do)
-	if reused && s.session == nil && ctx.Err() == nil && err != nil && fault.As(err) == nil && !errors.Is(err, errChanged) {
+	final := err == nil || fault.As(err) != nil || errors.Is(err, errChanged) || errors.Is(err, fence.ErrLeaseLost)
+	if reused && s.session == nil && ctx.Err() == nil && !final {
 		err = s.attempt(ctx, do)
 	}
 	if err == nil || fault.As(err) != nil || errors.Is(err, checkpoint.ErrNone) {

@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,6 +11,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/source"
 )
@@ -44,6 +46,8 @@ func RunRecovery(ctx context.Context, cfg pipeline.Config, from source.Source, p
 			cause = s.Err
 		} else if ctx.Err() != nil {
 			cause = recovery.Interrupted(ctx.Err())
+		} else if errors.Is(s.SaveErr, fence.ErrLeaseLost) { // the engine cannot give up the lease, which it has only borrowed
+			cause = recovery.Interrupted(s.SaveErr)
 		}
 	}
 	close(stop)

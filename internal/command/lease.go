@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -16,7 +17,7 @@ const LeasePatience = 20 * time.Second
 // errLeaseHeld cancels the wait for the lease.
 var errLeaseHeld = errors.New("another instance holds the lease")
 
-// WithLease calls do while holding the lease. It fails immediately if another instance holds it.
+// WithLease calls do while holding the lease, with a context that fences saves. It fails immediately if another instance holds it.
 func WithLease(ctx context.Context, db source.Source, do func(context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -25,7 +26,7 @@ func WithLease(ctx context.Context, db source.Source, do func(context.Context) e
 		return err
 	}
 	defer func() { err = errors.Join(err, ReleaseLease(ctx, lease)) }()
-	return do(ctx)
+	return do(fence.With(ctx, lease))
 }
 
 // AcquireLease fails if one other instance keeps the lease for longer than patience. Held instances take turns with it, so

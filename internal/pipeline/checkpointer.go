@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -36,6 +37,7 @@ type checkpointer struct {
 	skipped      skipLog
 	recorder     *ledgerRecorder
 
+	lease     source.Lease            // the current one, under which the store is called
 	settled   cursor                  // where the next stream starts; not updated during a session
 	last      checkpoint.Checkpoint   // last saved or loaded
 	inDoubt   []checkpoint.Checkpoint // saves attempted since last, any of which may have been stored
@@ -229,23 +231,31 @@ func (k *checkpointer) commit(ctx context.Context, committer sink.Committer, bui
 	return c, err
 }
 
-// write stores c. It fails while an earlier write is still running, because a Store is not safe
+// fenced returns the context for a call to the store. The call has no effect once a successor has loaded (I9).
+func (k *checkpointer) fenced(ctx context.Context) context.Context { return fence.With(ctx, k.lease) }
+
+// write stores c, with a context from fenced. It fails while an earlier write is still running, because a Store is not safe
 // for concurrent use.
 func (k *checkpointer) write(ctx context.Context, c checkpoint.Checkpoint) error {
 	if !k.writing.CompareAndSwap(false, true) {
 		return errors.New("save checkpoint: an earlier save is still running")
 	}
 	defer k.writing.Store(false)
-	if err := k.store.Save(ctx, c); err != nil {
-		return fmt.Errorf("save checkpoint: %w", err)
+	err := k.store.Save(ctx, c)
+	if err == nil {
+		return nil
 	}
-	return nil
+	if lease, ok := fence.From(ctx).(source.Lease); ok && errors.Is(err, fence.ErrLeaseLost) {
+		// The store can learn of a successor before the lease does. Only a new lease and a new load allow another save.
+		release(ctx, lease)
+	}
+	return fmt.Errorf("save checkpoint: %w", err)
 }
 
 // writeOrAbandon is write, but returns soon after ctx ends even if the store ignores ctx, as a
 // hung disk does.
 func (k *checkpointer) writeOrAbandon(ctx context.Context, c checkpoint.Checkpoint) error {
-	result := make(chan error, 1)
+	result, ctx := make(chan error, 1), k.fenced(ctx)
 	go func() { result <- k.write(ctx, c) }()
 	select {
 	case err := <-result:

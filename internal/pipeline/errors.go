@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -12,7 +13,7 @@ var (
 	errStop      = errors.New("stop requested")
 	errCommand   = errors.New("command received")
 	errPaused    = errors.New("paused")
-	errLeaseLost = errors.New("the lease is lost or in doubt")
+	errLeaseLost = fence.ErrLeaseLost
 	// errSessionEnded stops the reader when the session ends. It is never the reason for that end.
 	errSessionEnded = errors.New("session ended")
 	// errRejectedLate ends a session whose sink rejected an event after accepting it. The next

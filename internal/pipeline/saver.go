@@ -89,7 +89,7 @@ func (s *saver) startIfDue(ctx context.Context, p progress, immediately bool) (l
 		go func() { result <- s.commit(ctx) }()
 		return false
 	}
-	ctx, s.cancel = context.WithTimeout(ctx, saveTimeout)
+	ctx, s.cancel = context.WithTimeout(s.checkpoints.fenced(ctx), saveTimeout)
 	s.overdue = time.After(saveTimeout + saveGrace)
 	c := s.checkpoints.prepare(p.cursor)
 	go func() { result <- saveResult{p, c, s.checkpoints.write(ctx, c)} }()

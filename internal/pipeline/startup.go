@@ -18,7 +18,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if status := s.status.current(); status.State != Standby {
 		s.states.enter(Starting, status.Err)
 	}
-	steps := []func(context.Context) error{s.acquireLease, s.loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
+	steps := []func(context.Context) error{s.acquireLease, s.verifyOwnership, s.loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
 	if s.cfg.Transactions != nil { // the checkpoint is final only after the new sink has fenced the old one
 		steps = []func(context.Context) error{s.acquireLease, s.verifyOwnership, s.openSink, s.loadCheckpoint, s.executeControl}
 	}
@@ -94,7 +94,7 @@ func (s *supervisor) acquireLease(ctx context.Context) error {
 	if err != nil {
 		return inSource.wrap(fmt.Errorf("acquire the lease: %w", err))
 	}
-	s.lease, s.standby = lease, false
+	s.lease, s.checkpoints.lease, s.standby = lease, lease, false
 	s.states.enter(Starting, s.status.current().Err)
 	return nil
 }
@@ -108,21 +108,25 @@ func isLost(lease source.Lease) bool {
 	}
 }
 
+func release(ctx context.Context, lease source.Lease) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = lease.Release(ctx) // on failure the server expires it
+}
+
 // discardLease releases a lease that is lost or in doubt. The settled position is kept.
 func (s *supervisor) discardLease(ctx context.Context) {
-	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	_ = s.lease.Release(releasing) // on failure the server expires it
+	release(ctx, s.lease)
 	s.lease, s.loaded = nil, false
 	if s.cfg.Transactions != nil && s.sink != nil { // the next lease needs a new sink, which fences other producers
 		s.abandonSink(ctx)
 	}
 }
 
-// verifyOwnership checks that the checkpoint belongs to this database before the sink fences the
-// current user of the transactional id, which could be another database's connector with the same name.
+// verifyOwnership checks that the checkpoint belongs to this database before this instance fences the current user of
+// the checkpoint and the transactional id, which could be another database's connector with the same name.
 func (s *supervisor) verifyOwnership(ctx context.Context) error {
-	if s.sink != nil || s.streamOpened || s.source.validator == nil {
+	if s.loaded || s.sink != nil || s.streamOpened || s.source.validator == nil {
 		return nil
 	}
 	c, err := s.cfg.Store.Load(ctx)
@@ -137,7 +141,17 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	if err := s.checkFinished(c.Position); err != nil {
 		return inCheckpoint.wrap(err)
 	}
-	return inSource.wrap(s.source.validator.Judge(ctx, c.Position))
+	err = s.source.validator.Judge(ctx, c.Position)
+	if s.cfg.Transactions == nil && !isForeign(err) { // a pause or a skip must still be possible; Open reports the rest
+		return nil
+	}
+	return inSource.wrap(err)
+}
+
+// isForeign reports whether err says that a position is another server's. With MySQL's GTIDs that is only its cause.
+func isForeign(err error) bool {
+	f := fault.As(err)
+	return f != nil && (f.Code == fault.CodeForeign || fault.Is(f.Err, fault.CodeForeign))
 }
 
 func (s *supervisor) openSink(ctx context.Context) error {
@@ -201,7 +215,7 @@ func (s *supervisor) loadCheckpoint(ctx context.Context) error {
 	if s.loaded {
 		return nil
 	}
-	c, err := s.cfg.Store.Load(ctx)
+	c, err := s.cfg.Store.Load(s.checkpoints.fenced(ctx))
 	switch {
 	case errors.Is(err, checkpoint.ErrNone):
 		err = s.firstStart(ctx, false)
@@ -265,7 +279,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		if !s.lease.Valid() {
 			return errLeaseLost
 		}
-		if err := cfg.Store.Save(ctx, checkpoint.Checkpoint{Name: cfg.Name, SavedAt: time.Now().UTC()}); err != nil {
+		if err := cfg.Store.Save(s.checkpoints.fenced(ctx), checkpoint.Checkpoint{Name: cfg.Name, SavedAt: time.Now().UTC()}); err != nil {
 			return fmt.Errorf("save intent: %w", err)
 		}
 	}
@@ -281,7 +295,7 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 		if fault.As(err) != nil && savesIntent && s.lease.Valid() {
 			// Begin refused to start, so whatever exists on the server is not ours. With the
 			// intent in place, the next start would treat it as its own unfinished work.
-			err = errors.Join(err, cfg.Store.Delete(ctx))
+			err = errors.Join(err, cfg.Store.Delete(s.checkpoints.fenced(ctx)))
 		}
 		return fmt.Errorf("first start: %w", err)
 	}

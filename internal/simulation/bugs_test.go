@@ -27,6 +27,8 @@ var bugs = []bug{
 		"(c.Equal(k.last) || slices.ContainsFunc(k.inDoubt, c.Equal))", "c.Name == k.last.Name"},
 	{"the sink sends without the lease", "internal/pipeline/startup.go",
 		"s.sink.Guard(s.lease.Valid)\n\t// I2, I4", "s.sink.Guard(func() bool { return true })\n\t// I2, I4"},
+	{"saves are not fenced", "internal/pipeline/checkpointer.go",
+		"return fence.With(ctx, k.lease)", "return ctx"},
 	{"an event is parked before earlier ones settle", "internal/pipeline/rejection.go",
 		"err := h.publisher.tracker.waitIdle(ctx)\n", "err := ctx.Err()\n"},
 	{"a failed release consumes its letters", "internal/pipeline/publisher.go",

@@ -21,7 +21,7 @@ const (
 	ackLate             occurrence = "ack late"
 	ackOutOfOrder       occurrence = "ack out of order"
 	lateRequest         occurrence = "request arrived after a successor started"
-	staleSave           occurrence = "save arrived after a takeover"
+	staleSave           occurrence = "save fenced after a takeover"
 	producerStateLost   occurrence = "producer state lost"
 	duplicate           occurrence = "duplicate"
 	lateRejection       occurrence = "rejection inside a batch"

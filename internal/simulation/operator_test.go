@@ -95,6 +95,7 @@ func (w *world) skipWhileStopped(d *dice) {
 		}
 		w.db.lastHolder = &process{name: "skip", dead: true}
 		w.fence()
+		w.store.takeovers++
 		w.save(w.db.lastHolder, c)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/internal/simulation/history"
 	"github.com/outboxd/outboxd/source"
 )
@@ -53,12 +54,13 @@ func (r *recoverer) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.lease.Release(ctx)
+	ctx = fence.With(ctx, r.lease)
 	if r.w.ExactlyOnce {
-		fence, err := r.openSink(ctx)
+		fencing, err := r.openSink(ctx)
 		if err != nil {
 			return err
 		}
-		_ = fence.Close(ctx)
+		_ = fencing.Close(ctx)
 	}
 	intent, needed, err := r.diagnose(ctx)
 	if !needed {

@@ -7,18 +7,19 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/checkpoint"
-	"github.com/outboxd/outboxd/internal/simulation/history"
+	"github.com/outboxd/outboxd/internal/fence"
 )
 
 // storedCheckpoint is the state of the checkpoint store.
 type storedCheckpoint struct {
-	current checkpoint.Checkpoint
-	exists  bool
+	current   checkpoint.Checkpoint
+	exists    bool
+	takeovers int // each one fences the writers that have a claim
 }
 
 // save needs the lock.
 func (w *world) save(p *process, c checkpoint.Checkpoint) {
-	w.store = storedCheckpoint{c, true}
+	w.store.current, w.store.exists = c, true
 	w.note(p.name, "saved %v", lazyText(func() string { return describe(c) }))
 }
 
@@ -43,11 +44,72 @@ func describe(c checkpoint.Checkpoint) string {
 type modelStore struct {
 	p     *process
 	saves int
+
+	lease   fence.Lease // under which it has fenced the earlier writers
+	claimed bool
+	epoch   int // the takeovers before its claim
 }
 
 var errSuperseded = errors.New("a later save has been appended")
 
+// takeOver fences the earlier writers if ctx has a new lease, or after this client was fenced itself.
+func (s *modelStore) takeOver(ctx context.Context, loading bool) error {
+	w, lease := s.p.w, fence.From(ctx)
+	needed := false
+	w.locked(func() { needed = lease != nil && (lease != s.lease || loading && s.isFenced()) })
+	if !needed {
+		return nil
+	}
+	if err := fence.Check(ctx); err != nil {
+		return err
+	}
+	return s.p.call(ctx, opLoad, func() error {
+		if w.db.lastHolder == s.p { // a late request names only writers that are fenced already
+			w.store.takeovers++
+		}
+		s.lease, s.claimed = lease, false
+		return nil
+	})
+}
+
+// isFenced needs the lock.
+func (s *modelStore) isFenced() bool { return s.claimed && s.epoch != s.p.w.store.takeovers }
+
+// write makes a change that may arrive after it has returned an error, but not after this client's next one. Only the
+// lease in ctx keeps it from arriving after a successor's.
+func (s *modelStore) write(ctx context.Context, change func()) error {
+	if err := s.takeOver(ctx, false); err != nil {
+		return err
+	}
+	w := s.p.w
+	var number, epoch int
+	w.locked(func() {
+		if !s.claimed {
+			s.claimed, s.epoch = true, w.store.takeovers
+		}
+		s.saves++
+		number, epoch = s.saves, s.epoch
+	})
+	if err := fence.Check(ctx); err != nil {
+		return err
+	}
+	return s.p.callOrAbandon(ctx, opSave, func() error {
+		if number != s.saves {
+			return errSuperseded
+		}
+		if fence.From(ctx) != nil && epoch != w.store.takeovers {
+			w.counts[staleSave]++
+			return fence.ErrLeaseLost
+		}
+		change()
+		return nil
+	}, true)
+}
+
 func (s *modelStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err error) {
+	if err := s.takeOver(ctx, true); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
 	w := s.p.w
 	err = s.p.call(ctx, opLoad, func() error {
 		switch txn := w.kafka.open; {
@@ -66,33 +128,14 @@ func (s *modelStore) Load(ctx context.Context) (c checkpoint.Checkpoint, err err
 	return c, nil
 }
 
-// Save may take effect after it has returned an error, but not after this client's next save.
 func (s *modelStore) Save(ctx context.Context, c checkpoint.Checkpoint) error {
-	w := s.p.w
-	var number int
-	w.locked(func() {
-		s.saves++
-		number = s.saves
-	})
-	return s.p.callOrAbandon(ctx, opSave, func() error {
-		stale, firstStart := w.db.lastHolder != s.p, c.Intent() || w.ExactlyOnce && s.p.command == "run"
-		if number != s.saves || stale && firstStart { // the latter is a limit in docs/guarantees.md
-			return errSuperseded
-		}
-		if stale {
-			w.counts[staleSave]++
-			w.record(history.Event{Kind: history.StaleSave, Process: s.p.name})
-		}
-		w.save(s.p, c)
-		return nil
-	}, true)
+	return s.write(ctx, func() { s.p.w.save(s.p, c) })
 }
 
 func (s *modelStore) Delete(ctx context.Context) error {
-	return s.p.call(ctx, opSave, func() error {
-		s.p.w.store = storedCheckpoint{}
+	return s.write(ctx, func() {
+		s.p.w.store.current, s.p.w.store.exists = checkpoint.Checkpoint{}, false
 		s.p.w.note(s.p.name, "deleted the checkpoint")
-		return nil
 	})
 }
 

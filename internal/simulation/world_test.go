@@ -81,7 +81,7 @@ func (w *world) run() {
 
 	for waited := time.Second; waited < patience && !w.caughtUp(); waited += time.Second {
 		time.Sleep(time.Second)
-		if waited%time.Minute == 0 { // even an idle server's log grows, and the next save replaces a stale one
+		if waited%time.Minute == 0 { // even an idle server's log grows
 			w.locked(func() { w.db.commit(nil) })
 		}
 	}

@@ -73,7 +73,7 @@ func (c *checker) replay() {
 			r.excused = true
 		case e.Kind == Purge && (r == nil || r.records == 0):
 			c.fail(SafePurge, "#%s was purged at %v, before it was delivered", e.ID, e.At)
-		case e.Kind == Recovery, e.Kind == StaleSave:
+		case e.Kind == Recovery:
 			for _, r := range c.rows { // duplicated letters are a replay that becomes visible only at their release
 				r.irregular = r.irregular || len(r.writes)-r.records > 1
 			}
@@ -101,7 +101,7 @@ func (c *checker) checkLoss() {
 
 // checkOrder asserts that a key's first copies are in commit order, that event n is followed by n+1 or an earlier
 // event, and that the key's last record is its last event. Excused rows are not part of that sequence. The last two
-// rules have documented exceptions: a late request, and a recovery or a stale save, which can cut a replay short.
+// rules have documented exceptions: a late request, and a recovery, which can cut a replay short.
 func (c *checker) checkOrder() {
 	type sequence struct {
 		rows         []*row
@@ -125,7 +125,7 @@ func (c *checker) checkOrder() {
 	}
 	for i := range c.Events {
 		e := &c.Events[i]
-		if e.Kind == Recovery || e.Kind == StaleSave {
+		if e.Kind == Recovery {
 			for _, s := range all {
 				s.last = s.newest
 			}
@@ -169,7 +169,7 @@ func (c *checker) checkDuplicates() {
 			if cause == nil && r.MidTx { // duplicates are rounded up to a transaction, which a later process may have continued
 				cause = c.interruption(r.writes[i], next, "")
 			}
-			if cause != nil || r.writes[i].Late || c.staleSaveBefore(next) {
+			if cause != nil || r.writes[i].Late {
 				explained++
 			}
 			if cause != nil && !parked { // a release has its own allowance, which exceeds any simulated history
@@ -195,11 +195,6 @@ func (c *checker) interruption(write, next *Event, process string) *Event {
 	return nil
 }
 
-// staleSaveBefore reports whether the checkpoint has moved back, which causes duplicates at the next load.
-func (c *checker) staleSaveBefore(write *Event) bool {
-	return slices.ContainsFunc(c.Events, func(e Event) bool { return e.Kind == StaleSave && e.At <= write.Sent })
-}
-
 // leaseValidity is how long a process may trust a renewal; see docs/architecture.md.
 const leaseValidity = 10 * time.Second
 
@@ -223,7 +218,7 @@ func (c *checker) checkProgress() {
 	var mayStop, faultsEnded, caughtUp bool
 	for i := range c.Events {
 		switch e := &c.Events[i]; {
-		case e.Kind == LogLoss, e.Kind == SplitBrain, e.Kind == StaleSave:
+		case e.Kind == LogLoss, e.Kind == SplitBrain:
 			mayStop = true
 		case e.Kind == LostStop && !mayStop:
 			c.fail(Progress, "%s found its position unusable at %v, although no log was lost", e.Process, e.At)

@@ -21,7 +21,6 @@ const (
 	Interrupt   Kind = "interrupt"     // a documented cause of duplicates struck Process
 	LogLoss     Kind = "log loss"      // the database discarded log that the connector needed
 	Renew       Kind = "lease renewed" // the database granted or extended the lease of Process
-	StaleSave   Kind = "stale save"    // a save that was already on its way replaced a successor's
 	SplitBrain  Kind = "split brain"   // two instances may both trust their lease
 	Recovery    Kind = "recovery"      // a recovery accepted the records that Kafka holds as delivered
 	LostStop    Kind = "lost stop"     // Process stopped because it found its position unusable

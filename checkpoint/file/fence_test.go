@@ -1,0 +1,141 @@
+package file
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/fence"
+)
+
+type lease struct{ lost bool }
+
+func (l *lease) Valid() bool { return !l.lost }
+
+// freezingDisk calls freeze once, before an operation.
+type freezingDisk struct {
+	osDisk
+	op     string
+	freeze func()
+}
+
+func (d *freezingDisk) before(op string) {
+	if op == d.op {
+		d.freeze()
+	}
+}
+
+func (d *freezingDisk) list(dir string) ([]string, error) {
+	d.before("list")
+	return d.osDisk.list(dir)
+}
+
+func (d *freezingDisk) write(temp, path string, data []byte) error {
+	d.before("write")
+	return d.osDisk.write(temp, path, data)
+}
+
+func (d *freezingDisk) mkdir(temp, path string) error {
+	d.before("mkdir")
+	return d.osDisk.mkdir(temp, path)
+}
+
+func (d *freezingDisk) rename(from, to string) error {
+	d.before("rename")
+	return d.osDisk.rename(from, to)
+}
+
+func TestLateWriteOfFormerHolderHasNoEffect(t *testing.T) {
+	t.Parallel()
+	save := func(ctx context.Context, s *Store) error { return s.Save(ctx, at("stale")) }
+	remove := func(ctx context.Context, s *Store) error { return s.Delete(ctx) }
+	note := func(ctx context.Context, s *Store) error { return s.SavePurgeTime(ctx, time.Unix(1, 0)) }
+	for _, c := range []struct {
+		name, frozenAt string
+		write          func(context.Context, *Store) error
+	}{
+		{"save", "list", save}, {"save", "write", save}, {"save", "rename", save},
+		{"delete", "list", remove}, {"delete", "mkdir", remove}, {"delete", "rename", remove},
+		{"purge time", "write", note}, {"purge time", "rename", note},
+	} {
+		t.Run(c.name+" frozen before "+c.frozenAt, func(t *testing.T) {
+			t.Parallel()
+			dir, former, purged := t.TempDir(), &lease{}, time.Unix(2, 0)
+			path := filepath.Join(dir, "checkpoint")
+			if err := New(path, name).Save(t.Context(), at("old")); err != nil {
+				t.Fatal(err)
+			}
+			s := New(path, name)
+			s.disk = &freezingDisk{op: c.frozenAt, freeze: sync.OnceFunc(func() {
+				former.lost = true
+				ctx, successor := fence.With(t.Context(), &lease{}), New(path, name)
+				if err := errors.Join(successor.Save(ctx, at("new")), successor.SavePurgeTime(ctx, purged)); err != nil {
+					t.Error(err)
+				}
+			})}
+			if err := c.write(fence.With(t.Context(), former), s); err == nil {
+				t.Error("the former holder's write succeeded")
+			}
+			if got, err := New(path, name).Load(t.Context()); err != nil || !got.Equal(at("new")) {
+				t.Errorf("Load: %+v, %v", got, err)
+			}
+			if got, err := New(path, name).PurgeTime(t.Context()); err != nil || !got.Equal(purged) {
+				t.Errorf("PurgeTime: %v, %v", got, err)
+			}
+			if got := entries(t, dir); len(got) != 2 {
+				t.Errorf("directory holds %q", got)
+			}
+		})
+	}
+}
+
+// A lease can look valid for some seconds after the server has ended its session.
+func TestFormerHolderWithValidLookingLeaseCannotSave(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "checkpoint")
+	ctx, former := fence.With(t.Context(), &lease{}), New(path, name)
+	if err := errors.Join(former.Save(ctx, at("old")), New(path, name).Save(fence.With(t.Context(), &lease{}), at("new"))); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if err := former.Save(ctx, at("stale")); !errors.Is(err, fence.ErrLeaseLost) {
+			t.Errorf("Save: %v, want %v", err, fence.ErrLeaseLost)
+		}
+	}
+	if got, err := former.Load(ctx); err != nil || !got.Equal(at("new")) {
+		t.Errorf("Load: %+v, %v", got, err)
+	}
+	if err := former.Save(ctx, at("newer")); err != nil {
+		t.Errorf("Save after a load: %v", err)
+	}
+}
+
+func TestTakeoverRemovesOnlyTemporaryFiles(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := New(filepath.Join(dir, "checkpoint"), name)
+	others := []string{"checkpoint.tmp-copy", "checkpoint2.tmp"}
+	interruptedDelete := s.fencedTemp()
+	if err := os.Mkdir(interruptedDelete, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{s.sharedTemp(), s.fencedTemp(), filepath.Join(interruptedDelete, "checkpoint"), filepath.Join(dir, others[0]), filepath.Join(dir, others[1])} {
+		write(t, path, []byte("x"))
+	}
+	ctx := fence.With(t.Context(), &lease{})
+	if err := errors.Join(s.Save(ctx, at("1")), s.SavePurgeTime(ctx, time.Now()), s.Delete(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Load(ctx); !errors.Is(err, checkpoint.ErrNone) {
+		t.Errorf("Load: %v", err)
+	}
+	if got := entries(t, dir); !slices.Equal(got, others) {
+		t.Errorf("directory holds %q, want %q", got, others)
+	}
+}
