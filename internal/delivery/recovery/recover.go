@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
@@ -110,6 +111,7 @@ func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
+		ctx = fence.With(ctx, lease)
 		if err := r.fence(ctx); err != nil {
 			return nil, err
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -89,6 +90,7 @@ func Run(ctx context.Context, c *config.Config, o Options, log *zap.Logger) (rep
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, t.lease)) }()
+	ctx = fence.With(ctx, t.lease)
 	if report, err = t.plan(ctx); err != nil || report.Removals() == "" {
 		return report, err
 	}
