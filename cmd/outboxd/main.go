@@ -8,12 +8,15 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"go.uber.org/zap"
 )
 
 // Set by the linker: -X main.version=… -X main.commit=…
 var version, commit string
 
 func main() {
+	coreDumpErr := abortOnCrash()
 	ctx, abort := context.WithCancel(context.Background())
 	stop := make(chan struct{})
 	signals := make(chan os.Signal, 2)
@@ -35,6 +38,9 @@ func main() {
 		stdoutTerminal: isTerminal(os.Stdout),
 		stderrTerminal: isTerminal(os.Stderr),
 		stop:           stop,
+	}
+	if coreDumpErr != nil {
+		p.newLogger("warn", "").Warn("cannot disable core dumps; one would contain secrets", zap.Error(coreDumpErr))
 	}
 	os.Exit(p.execute(ctx, os.Args[1:]))
 }

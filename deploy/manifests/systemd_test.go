@@ -79,6 +79,11 @@ func TestSystemdUnitRestartAndStopPolicy(t *testing.T) {
 	if got, want := value("RestartPreventExitStatus"), fmt.Sprint(fault.ExitConfig, fault.ExitPosition, fault.ExitRefused); got != want {
 		t.Errorf("RestartPreventExitStatus = %s, want %s", got, want)
 	}
+	for name, want := range map[string]string{"Restart": "on-failure", "RestartForceExitStatus": "SIGHUP SIGPIPE", "LimitCORE": "0"} {
+		if got := value(name); got != want {
+			t.Errorf("%s = %s, want %s", name, got, want)
+		}
+	}
 	settings, _, err := config.Load([]string{"OUTBOXD_SOURCE_URL=postgres://relay@db/shop", "OUTBOXD_KAFKA_BROKERS=kafka:9092"})
 	if err != nil {
 		t.Fatal(err)
