@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -109,6 +110,9 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 		s.failResume(err)
 		s.waitWhileHeld(attempt)
 	default:
+		if f != nil && !s.streamOpened { // its settings have never worked, so another standby may do better
+			s.releaseResources()
+		}
 		s.reportTransient(err, progressed)
 		if err := s.waitToRetry(attempt, err); err != nil {
 			return true, err
@@ -117,11 +121,22 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 	return false, nil
 }
 
-// isFatal reports whether f ends the run. Once a stream has been open, a configuration fault may
-// be a password or privilege rotation, so it is retried. A server id conflict is not: each retry
-// would disconnect the other replica.
+// isFatal reports whether f, which may be nil, ends the run. A configuration fault after startup
+// may be a rotation of a password, a certificate or a privilege, so it is retried.
 func (s *supervisor) isFatal(f *fault.Error) bool {
-	return f != nil && (f.Exit != fault.ExitConfig || f.Code == fault.CodeServerID || !s.streamOpened)
+	switch {
+	case f == nil:
+		return false
+	case f.Exit != fault.ExitConfig:
+		return true
+	case f.Code == fault.CodeServerID: // each retry would disconnect the other replica
+		return true
+	case s.streamOpened:
+		return false
+	}
+	// A standby or a paused instance still exits if it finds that a first start needs a decision.
+	mayPass := slices.Contains([]string{fault.CodeAccessDenied, fault.CodeGrantMissing, fault.CodeConfig, fault.CodeServerSetting}, f.Code)
+	return !s.startupComplete || !mayPass
 }
 
 // reportTransient enters Waiting and logs err, unless it repeats the previous error.
