@@ -11,6 +11,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/configtest"
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 )
@@ -41,15 +42,16 @@ func TestMySQLConfig(t *testing.T) {
 	c := configtest.Load(t, "OUTBOXD_SOURCE_URL=mysql://relay:secret@127.0.0.1:1/shop", "OUTBOXD_SOURCE_USER=other", "OUTBOXD_TABLES=a,b.C",
 		"OUTBOXD_MYSQL_SERVER_ID=77", "OUTBOXD_MYSQL_POSITION=file", "OUTBOXD_ON_UPDATE=stop", "OUTBOXD_BUFFER_BYTES=3MiB", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_SNAPSHOT_ORDER_BY=id")
 	got := mysqlConfig(c, c.Source.Login)
-	if p, err := got.Password(); err != nil || p != "secret" {
-		t.Errorf("password %q, %v", p, err)
+	if as, _, err := c.Source.Account.Read(); err != nil || as != (login.Credentials{User: "other", Password: "secret"}) {
+		t.Errorf("credentials %v, %v", as, err)
 	}
-	got.Password, got.Snapshot.Aggregate, got.Snapshot.Timestamp = nil, nil, nil
+	got.Snapshot.Aggregate, got.Snapshot.Timestamp = nil, nil
 	want := mysql.Config{
-		URL: "mysql://relay@127.0.0.1:1/shop", User: "other", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
+		URL: "mysql://relay@127.0.0.1:1/shop", Name: "shop-a", Tables: []mysql.TableName{{Name: "a"}, {Schema: "b", Name: "C"}},
 		ServerID: 77, Place: mysql.PositionFile, Hold: 3 << 20, New: source.StartAuto, OnUpdate: source.UpdateStop,
 		Snapshot: mysql.Snapshot{Where: "id > 5", OrderBy: "id"},
 	}
+	login.Attach(&want, c.Source.Account)
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, want %+v", got, want)
 	}

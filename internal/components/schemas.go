@@ -15,7 +15,7 @@ import (
 // Registry returns the client of the Schema Registry.
 func Registry(c *config.Config) *schemaregistry.Client {
 	r := &c.Registry
-	return &schemaregistry.Client{URLs: r.URLs, User: r.User, Password: r.Password, CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile}
+	return &schemaregistry.Client{URLs: r.URLs, Credentials: r.Credentials, CAFile: r.CAFile, CertFile: r.CertFile, KeyFile: r.KeyFile}
 }
 
 // EncodingRouter is a router whose messages are ready to publish, including those that need a schema.

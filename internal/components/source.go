@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
@@ -79,12 +80,14 @@ func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	for i, t := range c.Tables {
 		tables[i] = mysql.TableName{Schema: t.Schema, Name: t.Name}
 	}
-	return mysql.Config{
-		URL: credentials.URL, User: credentials.User, Password: credentials.Password, IAMToken: iamToken(c, credentials), Name: c.Name, Tables: tables,
+	cfg := mysql.Config{
+		URL: credentials.URL, IAMToken: iamToken(c, credentials), Name: c.Name, Tables: tables,
 		ServerID: c.MySQL.ServerID, Place: mysql.PositionMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
 		New: source.Start(c.Start), IdleInterval: idleInterval(c),
 		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
+	login.Attach(&cfg, credentials.Account)
+	return cfg
 }
 
 func postgresConfig(c *config.Config, credentials config.Login) postgres.Config {
@@ -92,14 +95,16 @@ func postgresConfig(c *config.Config, credentials config.Login) postgres.Config 
 	for i, t := range c.Tables {
 		tables[i] = postgres.TableName{Schema: t.Schema, Name: t.Name}
 	}
-	return postgres.Config{
-		URL: credentials.URL, User: credentials.User, Password: credentials.Password, IAMToken: iamToken(c, credentials), Name: c.Name, Tables: tables,
+	cfg := postgres.Config{
+		URL: credentials.URL, IAMToken: iamToken(c, credentials), Name: c.Name, Tables: tables,
 		Slot: c.Postgres.Slot, Publication: c.Postgres.Publication, AutoSetup: c.AutoSetup,
 		MessagePrefix: c.Postgres.MessagePrefix,
 		Failover:      c.Postgres.Failover, WaitForStandby: c.Postgres.WaitForStandby, OnUpdate: source.OnUpdate(c.OnUpdate),
 		New: source.Start(c.Start), IdleInterval: idleInterval(c),
 		Snapshot: postgres.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
+	login.Attach(&cfg, credentials.Account)
+	return cfg
 }
 
 // DescribePosition returns a position as the database's own tools show it: an LSN, a GTID set, or a file and offset.

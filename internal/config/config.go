@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/internal/awsauth"
+	"github.com/outboxd/outboxd/internal/login"
 )
 
 // Config is the validated configuration, with defaults applied.
@@ -71,6 +72,7 @@ type Source struct {
 	Scheme string // postgres, mysql, mariadb
 	Auth   string // password, aws-iam
 	Login
+	User      string // if not empty, overrides the user in the URL
 	MaskedURL string // the URL with each secret replaced by ***
 	Database  string // from the URL
 	Schema    string // from the URL; that of the tables listed without one
@@ -84,11 +86,8 @@ type Login struct {
 	// URL excludes the password but may contain a client key's passphrase
 	// (sslpassword), so it must not be logged.
 	URL string
-	// User, if not empty, overrides the user in URL.
-	User string
-	// Password is called for each connection, so a password file can be rotated.
-	// It returns "" if no password is set and is safe for concurrent use.
-	Password Secret
+	// Account supplies the user and password of each connection, so that both can be rotated.
+	Account *login.Account
 	// IAM replaces the password with a token from Config.AWS.
 	IAM bool
 }

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"slices"
 	"strings"
 )
@@ -187,14 +186,8 @@ func mask(v *Variable, value string) string {
 // derive computes the defaults that depend on other settings.
 func (l *loader) derive() {
 	c := l.c
-	c.Source.Password = l.password("OUTBOXD_SOURCE_PASSWORD", "OUTBOXD_SOURCE_URL")
+	l.deriveAccounts()
 	c.HTTPViewToken, c.HTTPToken = l.secretOf("OUTBOXD_HTTP_VIEW_TOKEN"), l.secretOf("OUTBOXD_HTTP_TOKEN")
-	if c.Maintenance.Login.URL != "" {
-		c.Maintenance.Login.Password = l.password("", maintenanceURL)
-	}
-	if c.SetupURL.URL != "" {
-		c.SetupURL.Password = l.password("", "OUTBOXD_SETUP_URL")
-	}
 	if c.Name == "" && c.Source.Database != "" && len(c.Tables) == 0 && c.Postgres.MessagePrefix != "" {
 		c.Name = deriveName(c.Source.Database, "", Table{Name: c.Postgres.MessagePrefix})
 		l.recordDerived("OUTBOXD_NAME", c.Name)
@@ -238,27 +231,5 @@ func (l *loader) recordDerived(name, value string) {
 		if v := &l.c.values[i]; v.Name == name && v.Origin == "default" {
 			v.Value, v.Origin, v.Unset = value, "derived", ""
 		}
-	}
-}
-
-// password returns the password from the variable name if it is set, or else from the URL.
-func (l *loader) password(name, urlName string) Secret {
-	if s, ok := l.settings[name]; ok {
-		return s.secret
-	}
-	u, ok := l.settings[urlName]
-	if !ok {
-		return staticSecret("")
-	}
-	return func() (string, error) {
-		text, err := u.secret()
-		if err != nil {
-			return "", err
-		}
-		a, err := parseURL(text)
-		if err != nil {
-			return "", errors.New(urlName + " " + err.Error())
-		}
-		return a.password, nil
 	}
 }

@@ -36,11 +36,11 @@ func TestDefaults(t *testing.T) {
 	if err != nil || len(warnings) != 0 {
 		t.Fatal(err, warnings)
 	}
-	password, err := c.Source.Password()
+	password, err := passwordOf(c.Source.Login)
 	if err != nil || password != "" {
 		t.Errorf("password %q, %v", password, err)
 	}
-	c.Source.Password, c.values = nil, nil
+	c.Source.Account, c.values = nil, nil
 	want := &Config{
 		Name:         "shop-outbox",
 		Source:       Source{Scheme: "postgres", Auth: "password", Database: "shop", Login: Login{URL: "postgres://relay@db.example/shop"}, MaskedURL: "postgres://relay@db.example/shop"},
@@ -93,17 +93,17 @@ func TestLoadsEveryVariable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, _ := c.Source.Password(); p != "p@ss" {
+	if p, _ := passwordOf(c.Source.Login); p != "p@ss" {
 		t.Errorf("password %q", p)
 	}
-	if p, _ := c.SetupURL.Password(); p != "hunter2" {
+	if p, _ := passwordOf(c.SetupURL); p != "hunter2" {
 		t.Errorf("setup password %q", p)
 	}
-	c.Source.Password, c.SetupURL.Password, c.values = nil, nil, nil
+	c.Source.Account, c.SetupURL.Account, c.values = nil, nil, nil
 	want := &Config{
 		Name: "orders-1",
 		Source: Source{Scheme: "postgres", Auth: "password", Database: "shop",
-			Login: Login{URL: "postgres://u@a:5432,b:5433/shop?sslmode=require", User: "other"}, MaskedURL: "postgres://u:***@a:5432,b:5433/shop?sslmode=require"},
+			Login: Login{URL: "postgres://u@a:5432,b:5433/shop?sslmode=require"}, User: "other", MaskedURL: "postgres://u:***@a:5432,b:5433/shop?sslmode=require"},
 		Delivery: "at-least-once", Transaction: Transaction{time.Second, time.Minute},
 		Tables: []Table{{"sales", "orders_outbox", ""}, {"Sales", "Out.Box", ""}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
 		BufferEvents: 7, BufferBytes: 1 << 30, SetupURL: Login{URL: "postgres://admin@a/shop"}, Postgres: Postgres{"s_1", "My Pub", true, true, "Events 1"}, Snapshot: Snapshot{"id > 5", "created_at, id"},
@@ -373,7 +373,7 @@ func TestEnvironmentOverridesEnvFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, _ := c.Source.Password(); p != "one" || c.Start != "now" || c.Sink != "stdout" {
+	if p, _ := passwordOf(c.Source.Login); p != "one" || c.Start != "now" || c.Sink != "stdout" {
 		t.Errorf("password %q, start %s, sink %s", p, c.Start, c.Sink)
 	}
 	for name, origin := range map[string]string{"OUTBOXD_START": "environment", "OUTBOXD_SINK": "env-file", "OUTBOXD_TOPIC": "default", "OUTBOXD_NAME": "derived"} {
@@ -403,11 +403,11 @@ func TestSecretFilesAreReread(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, err := c.Source.Password(); p != "first" || err != nil {
+	if p, err := passwordOf(c.Source.Login); p != "first" || err != nil {
 		t.Error(p, err)
 	}
 	write("url", "postgres://u:second@h/shop\r\n")
-	if p, err := c.Source.Password(); p != "second" || err != nil {
+	if p, err := passwordOf(c.Source.Login); p != "second" || err != nil {
 		t.Error(p, err)
 	}
 
@@ -416,14 +416,14 @@ func TestSecretFilesAreReread(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, err := c.Source.Password(); p != " a:b@c#d " || err != nil {
+	if p, err := passwordOf(c.Source.Login); p != " a:b@c#d " || err != nil {
 		t.Errorf("%q, %v", p, err)
 	}
 	if v := value(c, "OUTBOXD_SOURCE_PASSWORD"); v.Value != "***" || v.Origin != "file:"+file {
 		t.Errorf("%+v", v)
 	}
 	write("password", "\n")
-	if _, err := c.Source.Password(); err == nil {
+	if _, err := passwordOf(c.Source.Login); err == nil {
 		t.Error("an empty secret file was accepted")
 	}
 }
@@ -501,7 +501,7 @@ func TestLoadsMySQLSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, _ := c.Source.Password(); p != "p@ss" || c.Source.URL != "mysql://u@a,b:3307/Shop?ssl-mode=verify_ca&ssl-ca=/ca.pem" || !c.Source.MySQL() {
+	if p, _ := passwordOf(c.Source.Login); p != "p@ss" || c.Source.URL != "mysql://u@a,b:3307/Shop?ssl-mode=verify_ca&ssl-ca=/ca.pem" || !c.Source.MySQL() {
 		t.Errorf("%+v", c.Source)
 	}
 	if !reflect.DeepEqual(c.Tables, []Table{{Name: "Outbox"}, {"Odd.Name", "b`c", ""}}) || c.MySQL != (MySQL{1<<32 - 1, "file"}) || c.OnUpdate != "warn" {

@@ -18,7 +18,7 @@ func TestMaintenanceSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := c.Maintenance
-	if password, _ := m.Login.Password(); m.Login.URL != "postgres://janitor@primary/shop" || m.Login.User != "" || password != "hunter2" {
+	if password, _ := passwordOf(m.Login); m.Login.URL != "postgres://janitor@primary/shop" || password != "hunter2" {
 		t.Errorf("login %+v with password %q", m.Login, password)
 	}
 	if *m.PurgeAfter != 7*24*time.Hour || m.MarkDelivered != `"status" = 'processed', "at" = "made"` {
@@ -48,7 +48,7 @@ func TestMaintenancePasswordFileIsReread(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("new")
-	if password, err := c.Maintenance.Login.Password(); password != "new" {
+	if password, err := passwordOf(c.Maintenance.Login); password != "new" {
 		t.Errorf("password %q, %v", password, err)
 	}
 }

@@ -10,9 +10,9 @@ import (
 
 // Registry holds the connection settings of the Schema Registry.
 type Registry struct {
-	URLs     []string // without credentials; empty: none
-	User     string   // empty: no authentication
-	Password Secret   // called for each request; may be nil
+	URLs []string // without credentials; empty: none
+	// Credentials is called for each request. If it is nil, requests are not authenticated.
+	Credentials func() (user, password string, err error)
 
 	CAFile, CertFile, KeyFile string // PEM; each may be empty
 }
@@ -46,12 +46,11 @@ func registryVariables() []Variable {
 				c.Registry.URLs, _, err = parseRegistryURLs(v)
 				return err
 			}}},
-		{Name: registryPrefix + "USER", Unset: "the user in the URL", Secret: true, Description: "User or API key for basic authentication.",
+		{Name: registryPrefix + "USER", Unset: "the user in the URL", Secret: true, Description: "User or API key for basic authentication. A file is reread for each request.",
 			kind: kind{"a name", func(c *Config, v string) error {
 				if strings.Contains(v, ":") {
 					return errors.New("has a colon: put the part after it in " + registryPrefix + "PASSWORD")
 				}
-				c.Registry.User = v
 				return nil
 			}}},
 		{Name: registryPrefix + "PASSWORD", Unset: "the password in the URL", Secret: true, Description: "Password or API secret. A password file is reread for each request.",
@@ -121,7 +120,6 @@ func schemaVariables() []Variable {
 // checkRegistry sets the registry's credentials and checks that its settings are complete.
 func (l *loader) checkRegistry(vars []Variable) {
 	r := &l.c.Registry
-	r.Password = l.secretOf(registryPrefix + "PASSWORD")
 	switch {
 	case l.hasProblem(vars, registryURL):
 		return
@@ -132,15 +130,12 @@ func (l *loader) checkRegistry(vars []Variable) {
 		return
 	}
 	given := l.settings[registryURL]
-	if _, login, _ := parseRegistryURLs(given.value); login != nil {
-		if r.User == "" {
-			r.User = login.Username()
-		}
-		if r.Password == nil {
-			r.Password = registryPassword(given.secret)
-		}
-	}
-	if r.Password != nil && r.User == "" && !l.hasProblem(vars, registryPrefix+"USER") {
+	user, password := l.settings[registryPrefix+"USER"], l.secretOf(registryPrefix+"PASSWORD")
+	_, login, _ := parseRegistryURLs(given.value)
+	switch {
+	case user.value != "" || login.Username() != "":
+		r.Credentials = registryCredentials(given, user.secret, password)
+	case (password != nil || login != nil) && !l.hasProblem(vars, registryPrefix+"USER"):
 		l.reject(registryPrefix+"USER", "is required with a password", "")
 	}
 	if (r.CertFile == "") != (r.KeyFile == "") {
@@ -151,18 +146,35 @@ func (l *loader) checkRegistry(vars []Variable) {
 	}
 }
 
-// registryPassword returns the password in a list of URLs, which may be a file that is rotated.
-func registryPassword(list Secret) Secret {
-	return func() (string, error) {
-		text, err := list()
-		if err != nil {
-			return "", err
+// registryCredentials rereads the credentials in a list of URLs. user and password override them unless they are nil.
+func registryCredentials(list setting, user, password Secret) func() (string, string, error) {
+	return func() (name, secret string, err error) {
+		if user == nil || password == nil {
+			if name, secret, err = rereadRegistryURLs(list); err != nil {
+				return "", "", err
+			}
 		}
-		_, login, err := parseRegistryURLs(text)
-		if err != nil {
-			return "", errors.New(registryURL + " " + err.Error())
+		if user != nil {
+			if name, err = user(); err != nil {
+				return "", "", err
+			}
 		}
-		password, _ := login.Password()
-		return password, nil
+		if password != nil {
+			secret, err = password()
+		}
+		return name, secret, err
 	}
+}
+
+func rereadRegistryURLs(list setting) (user, password string, _ error) {
+	text, err := list.secret()
+	if err != nil {
+		return "", "", err
+	}
+	_, login, err := parseRegistryURLs(text)
+	if err != nil {
+		return "", "", errors.New(list.name + " " + err.Error())
+	}
+	password, _ = login.Password()
+	return login.Username(), password, nil
 }

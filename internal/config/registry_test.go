@@ -24,11 +24,11 @@ func TestRegistrySettings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		secret := ""
-		if c.Registry.Password != nil {
-			secret, _ = c.Registry.Password()
+		var name, secret string
+		if c.Registry.Credentials != nil {
+			name, secret, _ = c.Registry.Credentials()
 		}
-		if got, shown := fmt.Sprintf("%v %s %s", c.Registry.URLs, c.Registry.User, secret), value(c, registryURL).Value; got != tt.want || shown != tt.shown {
+		if got, shown := fmt.Sprintf("%v %s %s", c.Registry.URLs, name, secret), value(c, registryURL).Value; got != tt.want || shown != tt.shown {
 			t.Errorf("%v: got %q shown as %q, want %q shown as %q", tt.env, got, shown, tt.want, tt.shown)
 		}
 	}
@@ -48,7 +48,7 @@ func TestRegistryURLFileIsReread(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("new")
-	if got, err := c.Registry.Password(); got != "new" {
+	if _, got, err := c.Registry.Credentials(); got != "new" {
 		t.Errorf("password %q, %v", got, err)
 	}
 }

@@ -76,7 +76,7 @@ func TestTranslatesConnectionStrings(t *testing.T) {
 				continue
 			}
 			for _, login := range []Login{cfg.Source.Login, cfg.Maintenance.Login, cfg.SetupURL}[:len(env)-1] {
-				if password, err := login.Password(); login.URL != c.url || password != c.password || err != nil {
+				if password, err := passwordOf(login); login.URL != c.url || password != c.password || err != nil {
 					t.Errorf("%s: %s with password %q, %v", c.in, login.URL, password, err)
 				}
 			}

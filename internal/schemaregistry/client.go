@@ -18,12 +18,11 @@ const (
 	maxSubjectBytes = 1000
 )
 
-// Client reads schemas. It keeps no connection, and rereads the password and the TLS files for each lookup.
+// Client reads schemas. It keeps no connection, and rereads the credentials and the TLS files for each lookup.
 // It is not safe for concurrent use.
 type Client struct {
-	URLs     []string               // without credentials; the next one is used when one fails
-	User     string                 // empty: no authentication
-	Password func() (string, error) // may be nil
+	URLs        []string                                  // without credentials; the next one is used when one fails
+	Credentials func() (user, password string, err error) // nil: no authentication
 
 	CAFile, CertFile, KeyFile string // PEM; each may be empty
 

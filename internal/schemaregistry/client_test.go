@@ -48,7 +48,7 @@ func TestPasswordIsRereadAndNeverShown(t *testing.T) {
 	}))
 	defer server.Close()
 	password := "hunter2"
-	c := Client{URLs: []string{server.URL}, User: "key", Password: func() (string, error) { return password, nil }}
+	c := Client{URLs: []string{server.URL}, Credentials: func() (string, string, error) { return "key", password, nil }}
 	requireFault(t, c.Ping(t.Context()), "authentication failed (HTTP 401", "OUTBOXD_SCHEMA_REGISTRY_PASSWORD")
 	password = "new"
 	if err := c.Ping(t.Context()); err != nil {
@@ -139,7 +139,7 @@ func TestRedirectDoesNotLeaveTLS(t *testing.T) {
 	defer plain.Close()
 	server := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusFound))
 	defer server.Close()
-	c := Client{URLs: []string{server.URL}, User: "key", CAFile: writePEM(t, "CERTIFICATE", server.Certificate().Raw)}
+	c := Client{URLs: []string{server.URL}, Credentials: func() (string, string, error) { return "key", "", nil }, CAFile: writePEM(t, "CERTIFICATE", server.Certificate().Raw)}
 	requireFault(t, c.Ping(t.Context()), "HTTP 302", "base URL")
 }
 

@@ -45,14 +45,12 @@ func (c *Client) open() (*sr.Client, error) {
 	transport := limitedTransport{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: conf, DisableKeepAlives: true}}
 	client := &http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: checkRedirect}
 	options := []sr.ClientOpt{sr.URLs(c.URLs[c.current]), sr.UserAgent("outboxd"), sr.HTTPClient(client)}
-	if c.User != "" {
-		password := ""
-		if c.Password != nil {
-			if password, err = c.Password(); err != nil {
-				return nil, unavailable("Check OUTBOXD_SCHEMA_REGISTRY_PASSWORD_FILE.", err, "cannot load the password for the Schema Registry")
-			}
+	if c.Credentials != nil {
+		user, password, err := c.Credentials()
+		if err != nil {
+			return nil, unavailable("Check the files of the OUTBOXD_SCHEMA_REGISTRY_ variables.", err, "cannot load the user and password for the Schema Registry")
 		}
-		options = append(options, sr.BasicAuth(c.User, password))
+		options = append(options, sr.BasicAuth(user, password))
 	}
 	return sr.NewClient(options...)
 }

@@ -1,0 +1,84 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/login"
+)
+
+// deriveAccounts gives each database URL its account.
+func (l *loader) deriveAccounts() {
+	c, servers := l.c, new(login.Servers)
+	c.Source.Account = login.NewAccount(credentialsReader(l.settings["OUTBOXD_SOURCE_URL"], c.Source.User, l.secretOf("OUTBOXD_SOURCE_PASSWORD")), servers)
+	if c.Maintenance.Login.URL != "" {
+		c.Maintenance.Login.Account = login.NewAccount(credentialsReader(l.settings[maintenanceURL], "", nil), servers)
+	}
+	if c.SetupURL.URL != "" {
+		c.SetupURL.Account = login.NewAccount(credentialsReader(l.settings["OUTBOXD_SETUP_URL"], "", nil), servers)
+	}
+}
+
+// credentialsReader rereads the user and password in a database URL. user and password override them unless they are zero.
+//
+// The rest of the URL stays as it was loaded: the connector's name and lease depend on it, and a file that is half
+// written may lack its TLS parameters.
+func credentialsReader(url setting, user string, password Secret) login.Reader {
+	loaded, _ := parseURL(url.value) // Load has reported an error
+	return func() (c login.Credentials, ignored string, _ error) {
+		current, err := rereadURL(url, loaded)
+		if err != nil {
+			return c, "", err
+		}
+		if !current.sameConnection(loaded) {
+			ignored = url.name + " has other hosts or parameters than at startup; only its user and password are used until outboxd is restarted"
+		}
+		c = login.Credentials{User: cmp.Or(user, current.userName()), Password: current.password}
+		if password != nil {
+			if c.Password, err = password(); err != nil {
+				return c, "", fmt.Errorf("read the source password: %w", err)
+			}
+		}
+		return c, ignored, nil
+	}
+}
+
+// rereadURL returns the URL that a setting has now. It must name the same database as loaded.
+func rereadURL(url setting, loaded address) (address, error) {
+	text, err := url.secret()
+	if err != nil {
+		return address{}, fmt.Errorf("%s: %w", url.name, err)
+	}
+	current, err := parseURL(text)
+	if err != nil {
+		return address{}, fmt.Errorf("%s %w", url.name, err)
+	}
+	if current.database != loaded.database || (current.scheme == "postgres") != (loaded.scheme == "postgres") {
+		fix := "restore the URL before outboxd is restarted; another database needs its own connector"
+		return address{}, fault.Config(fault.CodeConfig, fix, nil, "%s now names the %s database %q, but this connector reads the %s database %q",
+			url.name, current.scheme, current.database, loaded.scheme, loaded.database)
+	}
+	return current, nil
+}
+
+// userName returns the decoded user. As in libpq, a parameter overrides the one before the @.
+func (a address) userName() string {
+	user := a.user
+	for _, p := range a.query {
+		if isUserParameter(p) {
+			_, user, _ = strings.Cut(p, "=")
+		}
+	}
+	return unescapeLeniently(user)
+}
+
+func isUserParameter(p string) bool { return strings.HasPrefix(p, "user=") }
+
+// sameConnection reports whether a and b have the same hosts and, apart from the user, the same parameters.
+func (a address) sameConnection(b address) bool {
+	parameters := func(a address) []string { return slices.DeleteFunc(slices.Clone(a.query), isUserParameter) }
+	return a.hosts == b.hosts && a.schema == b.schema && slices.Equal(parameters(a), parameters(b))
+}
