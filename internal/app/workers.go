@@ -12,6 +12,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/marking"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/purge"
+	"github.com/outboxd/outboxd/internal/fence"
 	"github.com/outboxd/outboxd/internal/metrics"
 	"github.com/outboxd/outboxd/internal/pipeline"
 	"github.com/outboxd/outboxd/internal/retry"
@@ -144,9 +145,9 @@ func (w *workers) follow(running, finishing context.Context, exited <-chan struc
 }
 
 func (w *workers) runDuring(running, finishing context.Context, lease source.Lease, exited <-chan struct{}) {
-	purging, stopPurging := context.WithCancel(running)
+	purging, stopPurging := context.WithCancel(fence.With(running, lease)) // the workers save notes beside the checkpoint
 	defer stopPurging()
-	marks, stopMarking := context.WithCancel(finishing)
+	marks, stopMarking := context.WithCancel(fence.With(finishing, lease))
 	defer stopMarking()
 	released := make(chan struct{})
 	var active sync.WaitGroup
