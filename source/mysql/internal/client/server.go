@@ -156,7 +156,7 @@ func (v *Server) LogUpdatesVariable() string {
 // queryCollations returns the character set of each collation ID.
 func (v *Server) queryCollations(ctx context.Context, q *Session) (map[uint64]string, error) {
 	r, err := q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY WHERE ID IS NOT NULL")
-	if err != nil { // MySQL, and MariaDB before 10.10, have the IDs in another table
+	if ErrorCode(err) == mysql.ER_BAD_FIELD_ERROR { // MySQL, and MariaDB before 10.10, have the IDs in another table
 		r, err = q.Query(ctx, "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS WHERE ID IS NOT NULL")
 	}
 	if err != nil {
