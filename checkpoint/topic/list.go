@@ -34,24 +34,8 @@ var ErrNoTopic = errors.New("the topic does not exist")
 
 // Names returns the sorted names of all topics that the user may describe, whatever they hold.
 func Names(ctx context.Context, conn connection.Config) ([]string, error) {
-	cluster := kafkaconn.Cluster(conn)
-	conf := cluster.SaramaConfig(ctx)
-	conf.Net.ReadTimeout = readTimeout
-	broker, err := cluster.ConnectAny(conf)
-	if err != nil {
-		return nil, err
-	}
-	defer broker.Close() //nolint:errcheck // no request is pending
-	metadata, err := broker.GetMetadata(sarama.NewMetadataRequest(conf.Version, nil))
-	if err != nil {
-		return nil, fmt.Errorf("list topics: %w", err)
-	}
-	var names []string
-	for _, t := range metadata.Topics {
-		names = append(names, t.Name)
-	}
-	slices.Sort(names)
-	return names, nil
+	counts, err := kafkaconn.Cluster(conn).PartitionCounts(ctx)
+	return slices.Sorted(maps.Keys(counts)), err
 }
 
 // List returns the connectors in a checkpoint topic, sorted by name. It reads the whole topic, and needs only the

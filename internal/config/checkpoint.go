@@ -20,6 +20,15 @@ func (c Checkpoint) String() string {
 	return "file:" + c.Path
 }
 
+// DefaultTopic returns the default checkpoint topic of the Kafka sink. With exactly-once delivery each connector has its
+// own, so that another connector's open transaction cannot delay startup.
+func (c *Config) DefaultTopic() string {
+	if c.Delivery == ExactlyOnce {
+		return DefaultCheckpointTopic + "." + c.Name
+	}
+	return DefaultCheckpointTopic
+}
+
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
 func validTopic(s string) bool { return topicName.MatchString(s) && s != "." && s != ".." }

@@ -56,3 +56,26 @@ func validName(s string) bool {
 func validSlot(s string) bool {
 	return s != "" && len(s) <= maxPostgresIdentifierBytes && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }
+
+// DefaultSchema returns the schema that a connector's name omits, and that a table without one is usually in.
+func (c *Config) DefaultSchema() string {
+	if c.Source.MySQL() {
+		return c.Source.Database
+	}
+	return "public"
+}
+
+// DefaultName returns the name of a connector whose first table is t.
+func (c *Config) DefaultName(t Table) string { return deriveName(c.Source.Database, c.DefaultSchema(), t) }
+
+// WithName returns a copy of c with another name, and with the slot and publication that go with it by default.
+func (c *Config) WithName(name string) *Config {
+	other := *c
+	other.Name = name
+	if !c.Source.MySQL() {
+		other.Postgres.Slot, other.Postgres.Publication = postgresName(name), postgresName(name)
+	}
+	return &other
+}
+
+func postgresName(connector string) string { return strings.ReplaceAll(connector, "-", "_") }

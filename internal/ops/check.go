@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
@@ -118,7 +119,13 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 			Fix: []string{fmt.Sprintf("Run check again. A transaction left open by a killed instance ends at the next start, or after %s (OUTBOXD_TRANSACTION_TIMEOUT).", c.Transaction.Timeout)}}}
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return []preflight.Result{preflight.Failed(id, err)}
-	case saved.Intent():
+	}
+	if db != nil { // the search asks the database whose checkpoints it has found
+		if err := carryover.Check(ctx, c, saved); err != nil {
+			return []preflight.Result{preflight.Failed(id, err)}
+		}
+	}
+	if saved.Intent() {
 		results := []preflight.Result{{Status: preflight.OK, ID: id, Found: "none: the next start is the first, with OUTBOXD_START=" + c.Start}}
 		if db != nil {
 			first := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}

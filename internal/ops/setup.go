@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"time"
 
@@ -12,9 +14,11 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/checkpoint/topic"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -219,7 +223,11 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 	case intended && !saved.Intent():
 		s.add("position %s already exists in %s", components.DescribePosition(saved.Position), s.c.Checkpoint)
 		return nil
-	case !intended: // save the intent before creating anything on the server (I6)
+	}
+	if err := carryover.Check(ctx, s.c, saved); err != nil {
+		return command.Unreachable(err, "could not look for an earlier checkpoint", "Check that the database and the brokers are reachable, then try again.")
+	}
+	if !intended { // save the intent before creating anything on the server (I6)
 		if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, SavedAt: time.Now().UTC()}); err != nil {
 			return fmt.Errorf("save intent: %w", err)
 		}
@@ -232,7 +240,8 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		}
 		return fmt.Errorf("create the first position: %w", err)
 	}
-	if err := st.Save(ctx, firstCheckpoint(s.c.Name, pos, s.connector, s.mappings, st)); err != nil {
+	first := firstCheckpoint(s.c.Name, pos, s.connector, s.mappings, st)
+	if err := st.Save(ctx, first); err != nil {
 		return fmt.Errorf("save the first position: %w", err)
 	}
 	what := "position " + components.DescribePosition(pos)
@@ -240,6 +249,10 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		what = fmt.Sprintf("slot %q and %s", s.c.Postgres.Slot, what)
 	}
 	s.add("%s saved in %s", what, s.c.Checkpoint)
+	leftOut := tally.Of(first).LeftOut
+	for _, table := range slices.Sorted(maps.Keys(leftOut)) {
+		s.add("existing rows of %s that will not be published: %s", table, leftOut[table].Count())
+	}
 	command.Audit(s.log, "setup", s.c.Name+" in "+s.c.Checkpoint.String(), "none", string(pos), "")
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -306,5 +307,8 @@ func (s *supervisor) firstStart(ctx context.Context, intentSaved bool) error {
 	s.checkpoints.settled.pos = pos
 	s.status.update(func(status *Status) { status.Settled, status.CaughtUpAt = pos, time.Now() })
 	cfg.Log.Info("first start", zap.String("start", string(cfg.Start)), zap.String("position", string(pos)))
+	for table, rows := range tally.Of(s.checkpoints.last).LeftOut {
+		cfg.Log.Warn("the first start leaves out existing rows, which will not be published", zap.String("table", table), zap.String("rows", rows.Count()))
+	}
 	return nil
 }

@@ -1,0 +1,38 @@
+package app
+
+import (
+	"context"
+	"errors"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/carryover"
+	"github.com/outboxd/outboxd/internal/config"
+)
+
+// carryoverStore fails to load while a changed setting separates the connector from its state.
+// It must forward every optional interface of a Store.
+type carryoverStore struct {
+	checkpoint.Store
+	config  *config.Config
+	checked bool
+}
+
+func (s *carryoverStore) Load(ctx context.Context) (checkpoint.Checkpoint, error) {
+	saved, err := s.Store.Load(ctx)
+	if s.checked || (err != nil && !errors.Is(err, checkpoint.ErrNone)) {
+		return saved, err
+	}
+	if err := carryover.Check(ctx, s.config, saved); err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+	s.checked = true
+	return saved, err
+}
+
+// LedgerLimit implements checkpoint.LedgerLimiter.
+func (s *carryoverStore) LedgerLimit() int {
+	if limiter, ok := s.Store.(checkpoint.LedgerLimiter); ok {
+		return limiter.LedgerLimit()
+	}
+	return 0
+}

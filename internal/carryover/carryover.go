@@ -1,0 +1,112 @@
+// Package carryover finds state that a changed setting has left behind, so that a connector does not look new by accident.
+//
+// OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY and OUTBOXD_SINK move the checkpoint to another store. OUTBOXD_NAME renames it,
+// and so does the first table or the message prefix while the name is derived. OUTBOXD_DEAD_LETTER_TOPIC moves the
+// parked events. The slot and the publication need no search, because the position names them.
+package carryover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/checkpoint/topic"
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/sink/kafka/connection"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Check returns a *fault.Error if the connector would start without state that it has elsewhere. own is the checkpoint
+// in the configured store, or zero. Any other error is temporary. Check changes nothing.
+func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) error {
+	ctx = fence.With(ctx, nil) // the other stores are only read
+	if !own.Intent() {
+		if err := findNewer(ctx, c, own); err != nil {
+			return err
+		}
+		return findDeadLetters(ctx, c, own.Parked)
+	}
+	topics, err := checkpointTopics(ctx, c)
+	if err != nil {
+		return err
+	}
+	if err := findMoved(ctx, c, topics); err != nil {
+		return err
+	}
+	return findRenamed(ctx, c, topics)
+}
+
+// load reads the checkpoint that c locates. If an open transaction hides it, load returns the one before, without its
+// ledger and parked entries.
+func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) {
+	s := components.NewStore(c, zap.NewNop())
+	defer s.Close() //nolint:errcheck // it was only read
+	saved, err := s.Load(ctx)
+	if !errors.Is(err, checkpoint.ErrOpen) {
+		return saved, err
+	}
+	connectors, err := list(ctx, c, c.Checkpoint.Topic)
+	for _, connector := range connectors {
+		if connector.Checkpoint.Name == c.Name {
+			return connector.Checkpoint, connector.Err
+		}
+	}
+	return checkpoint.Checkpoint{}, cmp.Or(err, checkpoint.ErrNone)
+}
+
+// list returns the connectors in a topic. It returns none if the topic is gone, unsuitable or may not be read.
+func list(ctx context.Context, c *config.Config, name string) ([]topic.Summary, error) {
+	connectors, err := topic.List(ctx, connection.Config(components.KafkaConn(c)), name)
+	if errors.Is(err, topic.ErrNoTopic) || fault.As(err) != nil {
+		return nil, nil
+	}
+	return connectors, err
+}
+
+// holdsNothing reports whether the result of load shows that no start could continue from that store. A store that may
+// not be read counts as empty, because this configuration cannot have saved there.
+func holdsNothing(saved checkpoint.Checkpoint, err error) bool {
+	return (err == nil && saved.Intent()) || errors.Is(err, checkpoint.ErrNone) || fault.As(err) != nil
+}
+
+// onThisServer reports whether a position of the connector that c configures may belong to c's database.
+// Another database can have a connector with the same name, or a table with the same name.
+func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
+	db, err := sourceFor(c, at)
+	if err != nil {
+		return false, err
+	}
+	err = db.(source.PositionValidator).Judge(ctx, at)
+	if err != nil && fault.As(err) == nil {
+		return false, err
+	}
+	return !command.IsForeign(fault.As(err)), nil
+}
+
+// sourceFor returns the source that c configures, with the slot of a Postgres position.
+func sourceFor(c *config.Config, at source.Position) (components.Database, error) {
+	other := *c
+	other.Postgres.Slot = cmp.Or(field(at, "slot"), c.Postgres.Slot)
+	return components.NewSource(&other, c.Source.Login, nil, zap.NewNop())
+}
+
+// field returns a field of a position, or "".
+func field(at source.Position, name string) string {
+	_, query, _ := strings.Cut(string(at), "?")
+	fields, _ := url.ParseQuery(query) // it keeps the valid ones
+	return fields.Get(name)
+}
+
+// startChoice returns the fault for a start that would abandon state.
+func startChoice(fix, found string, args ...any) error {
+	return fault.Config(fault.CodeStartChoice, "Nothing is lost. "+fix, nil, found, args...)
+}
