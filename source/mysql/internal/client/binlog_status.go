@@ -119,7 +119,12 @@ func (q *Session) WaitForGTIDs(ctx context.Context, gtids string) {
 	if q.client.Server.MariaDB {
 		function = "MASTER_GTID_WAIT"
 	}
-	_, _ = q.Query(ctx, fmt.Sprintf("DO %s(?, %d)", function, int(gtidWaitTimeout.Seconds())), gtids)
+	statement := fmt.Sprintf("SELECT %s(?, %d)", function, int(gtidWaitTimeout.Seconds()))
+	for deadline := time.Now().Add(gtidWaitTimeout); time.Now().Before(deadline); {
+		if _, err := q.Query(ctx, statement, gtids); ErrorCode(err) != mysql.ER_QUERY_INTERRUPTED { // KILL QUERY must not look like divergence
+			return
+		}
+	}
 }
 
 // ErrInvalidOffset means that no event ends at the given coordinates.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/go-mysql-org/go-mysql/mysql"
+
 	"github.com/outboxd/outboxd/internal/login"
 )
 
@@ -53,7 +55,7 @@ func (c *Client) logIn(ctx context.Context, addr string, as login.Credentials, t
 }
 
 // wrongPassword is false for an IAM token, because the next one is different.
-func (c *Client) wrongPassword(err error) bool { return c.iamToken == nil && ErrorCode(err) == 1045 }
+func (c *Client) wrongPassword(err error) bool { return c.iamToken == nil && ErrorCode(err) == mysql.ER_ACCESS_DENIED_ERROR }
 
 // clientCertificate returns the client's certificate, or "". The server reports one that the account does not allow
 // like a wrong password.
@@ -78,7 +80,7 @@ func (q *Session) locksAccount(ctx context.Context) (bool, error) {
 		text, err = q.QueryValue(ctx, "SHOW CREATE USER CURRENT_USER()")
 		locks = strings.Contains(text, " FAILED_LOGIN_ATTEMPTS ") && strings.Contains(text, " PASSWORD_LOCK_TIME ")
 	}
-	if code := ErrorCode(err); code != 0 && code != 1317 { // a proxy may not know the statement; 1317 is KILL QUERY
+	if code := ErrorCode(err); code != 0 && code != mysql.ER_QUERY_INTERRUPTED { // a proxy may not know the statement
 		return false, nil
 	}
 	return locks, err
