@@ -3,6 +3,7 @@ package carryover
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/cmdline"
@@ -18,7 +19,7 @@ func findMoved(ctx context.Context, c *config.Config, topics []string) error {
 	for _, path := range checkpointFiles(c) {
 		stores = append(stores, inStore(c, "", path))
 	}
-	from, err := newest(ctx, c, stores, checkpoint.Checkpoint{})
+	from, savedAt, err := newest(ctx, c, stores, checkpoint.Checkpoint{})
 	if from == nil {
 		return err
 	}
@@ -29,8 +30,8 @@ func findMoved(ctx context.Context, c *config.Config, topics []string) error {
 	case c.Sink == "kafka" && from.Checkpoint.Path != "":
 		fix += " It is obsolete if it was saved with OUTBOXD_SINK=stdout, because those events are not in Kafka."
 	}
-	return startChoice(fix, "connector %q has no checkpoint in %s, but it has one in %s: OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
-		c.Name, c.Checkpoint, from.Checkpoint)
+	return startChoice(fix, "connector %q has no checkpoint in %s, but saved one in %s at %s: OUTBOXD_CHECKPOINT, OUTBOXD_DELIVERY or OUTBOXD_SINK has changed",
+		c.Name, c.Checkpoint, from.Checkpoint, savedAt.Format(time.RFC3339))
 }
 
 // findNewer returns a fault if the connector has moved to a default topic since own was saved, and a setting now leads
@@ -40,7 +41,7 @@ func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint)
 		return nil
 	}
 	stores := []*config.Config{inStore(c, config.DefaultCheckpointTopic, ""), inStore(c, config.DefaultCheckpointTopic+"."+c.Name, "")}
-	from, _ := newest(ctx, c, stores, own) // starting from an older checkpoint loses no event
+	from, _, _ := newest(ctx, c, stores, own) // starting from an older checkpoint loses no event
 	if from == nil {
 		return nil
 	}
@@ -49,8 +50,8 @@ func findNewer(ctx context.Context, c *config.Config, own checkpoint.Checkpoint)
 }
 
 // newest returns the one of the other stores that has the connector's latest checkpoint, or nil if none is later than own.
-func newest(ctx context.Context, c *config.Config, stores []*config.Config, own checkpoint.Checkpoint) (found *config.Config, _ error) {
-	latest := own.SavedAt
+func newest(ctx context.Context, c *config.Config, stores []*config.Config, own checkpoint.Checkpoint) (found *config.Config, latest time.Time, _ error) {
+	latest = own.SavedAt
 	for _, other := range stores {
 		if other.Checkpoint.String() == c.Checkpoint.String() {
 			continue
@@ -60,20 +61,20 @@ func newest(ctx context.Context, c *config.Config, stores []*config.Config, own 
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("look for the connector's earlier state: %w", err)
+			return nil, latest, fmt.Errorf("look for the connector's earlier state: %w", err)
 		}
 		if !saved.SavedAt.After(latest) || saved.Position == own.Position {
 			continue
 		}
 		ours, err := onThisServer(ctx, other, saved.Position)
 		if err != nil {
-			return nil, err
+			return nil, latest, err
 		}
 		if ours {
 			found, latest = other, saved.SavedAt
 		}
 	}
-	return found, nil
+	return found, latest, nil
 }
 
 func storeWord(c *config.Config) string { return cmdline.ShellWord(c.Checkpoint.String()) }

@@ -193,20 +193,13 @@ func (l *loader) derive() {
 		l.recordDerived("OUTBOXD_NAME", c.Name)
 	}
 	if c.Name == "" && c.Source.Database != "" && len(c.Tables) > 0 {
-		defaultSchema := "public"
-		if c.Source.MySQL() {
-			defaultSchema = c.Source.Database
-		}
-		c.Name = deriveName(c.Source.Database, defaultSchema, c.Tables[0])
+		c.Name = c.DefaultName(c.Tables[0])
 		l.recordDerived("OUTBOXD_NAME", c.Name)
 	}
 	if c.Checkpoint.Topic == "" && c.Checkpoint.Path == "" {
 		text := fileCheckpoint
-		switch {
-		case c.Sink == "kafka" && c.Delivery == ExactlyOnce:
-			text = kafkaCheckpoint + "." + c.Name // so that another connector's open transaction cannot delay startup
-		case c.Sink == "kafka":
-			text = kafkaCheckpoint
+		if c.Sink == "kafka" {
+			text = "kafka:" + c.DefaultTopic()
 		}
 		_ = c.Checkpoint.set(text) // the defaults are valid
 		l.recordDerived("OUTBOXD_CHECKPOINT", text)
@@ -215,7 +208,7 @@ func (l *loader) derive() {
 	if c.Name == "" || c.Source.MySQL() {
 		return
 	}
-	pgName := strings.ReplaceAll(c.Name, "-", "_")
+	pgName := postgresName(c.Name)
 	if c.Postgres.Slot == "" {
 		c.Postgres.Slot = pgName
 		l.recordDerived("OUTBOXD_POSTGRES_SLOT", pgName)
