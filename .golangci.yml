@@ -115,6 +115,7 @@ linters:
             - "${config-path}/preflight/*.go"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/eventtime$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/fault$
         suites: # contract suites and fakes
@@ -138,6 +139,7 @@ linters:
           files: ["${config-path}/transform/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/eventtime$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/transform
@@ -150,6 +152,7 @@ linters:
             - "${config-path}/internal/deadletter/parking/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/quota$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/checkpoint$
@@ -234,6 +237,8 @@ linters:
           files: ["${config-path}/sink/kafka/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/quota$
+            - github.com/outboxd/outboxd/internal/eventtime$
             - github.com/outboxd/outboxd/sink$
             - github.com/outboxd/outboxd/sink/kafka
             - github.com/outboxd/outboxd/sink/sinktest$

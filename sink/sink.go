@@ -6,6 +6,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/eventtime"
 )
 
 // Sink publishes messages. Its methods are called from one goroutine at a time, except as noted for Close.
@@ -32,6 +34,7 @@ type Sink interface {
 type Message struct {
 	Topic     string
 	Pinned    bool // send to Partition instead of partitioning by key
+	origin         // of Timestamp
 	Partition int32
 	Key       []byte // nil for no key
 	Value     []byte // nil for a tombstone
@@ -44,6 +47,9 @@ type Message struct {
 	// A sink that knows it sets it on Pinned messages before calling done(nil).
 	Behind int64
 }
+
+// origin is the unexported name under which Message embeds it.
+type origin = eventtime.Origin
 
 // Size returns the uncompressed bytes of key, value and headers, which OUTBOXD_KAFKA_MAX_MESSAGE_BYTES limits.
 func (m *Message) Size() int {

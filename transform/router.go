@@ -16,6 +16,7 @@ import (
 	"slices"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/eventtime"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -203,7 +204,8 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 		return p.rejectUnroutable(row, bad)
 	}
 	e := event{row: row, payload: payload, key: key, byID: byID, at: row.Tx.CommitAt}
-	if p.timestamp >= 0 && row.Values[p.timestamp].State == source.Present {
+	timeFromColumn := p.timestamp >= 0 && row.Values[p.timestamp].State == source.Present
+	if timeFromColumn {
 		at, ok := parseTimeIn(row.Values[p.timestamp].Data, p.zone)
 		if !ok {
 			return p.rejectTimestamp(row)
@@ -214,6 +216,9 @@ func (r *Router) fill(m *sink.Message, row *source.Row) error {
 		return err
 	}
 	*m = sink.Message{Topic: topic, Key: key, Value: payload, Timestamp: e.at, Table: p.label, ID: bytesOf(&row.Values[p.rowID])}
+	if !timeFromColumn {
+		eventtime.MarkDefault(m)
+	}
 	if err := r.encodeKeyAndValue(m, &e); err != nil {
 		return err
 	}

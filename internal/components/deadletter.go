@@ -13,7 +13,7 @@ import (
 // NewDeadLetters returns the dead-letter log. It is usable only if the sink is Kafka, and does not connect.
 func NewDeadLetters(c *config.Config) *deadletter.Log {
 	return deadletter.New(deadletter.Config{
-		Conn: KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name, MaxBytes: c.Kafka.MaxMessageBytes,
+		Conn: KafkaConn(c), Topic: c.DeadLetterTopic, Name: c.Name, MaxBytes: c.Kafka.MaxMessageBytes, TimestampColumn: c.Columns.Timestamp != "",
 		Limit: func(ctx context.Context) int {
 			t, err := kafka.Inspect(ctx, Kafka(c), c.DeadLetterTopic)
 			if err != nil { // the write reports the error

@@ -9,6 +9,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
+	"github.com/outboxd/outboxd/internal/eventtime"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/sink"
@@ -37,6 +38,8 @@ type Config struct {
 	Topic    string
 	Name     string // of the connector
 	MaxBytes int    // limit on the key, value and headers of one record
+	// TimestampColumn means that events take their timestamp from a column, unless it is NULL.
+	TimestampColumn bool
 	// Limit returns the topic's own record size limit, or 0 if it is unknown. It may be nil.
 	Limit func(ctx context.Context) int
 	// Validate returns an error if the topic would lose parked events. It is called before
@@ -116,7 +119,21 @@ func (l *Log) Read(ctx context.Context, entry *checkpoint.Parked, limit int) (le
 	if more = errors.Is(err, errLimitReached); err != nil && !more {
 		return nil, false, err
 	}
+	for i := range d.letters {
+		if letter := &d.letters[i]; l.hasDefaultTimestamp(letter) {
+			eventtime.MarkDefault(letter.Message)
+		}
+	}
 	return d.letters, more, nil
+}
+
+// hasDefaultTimestamp reports whether a letter's message has the commit time as its timestamp. A column
+// can equal the commit time too, if both are whole seconds.
+func (l *Log) hasDefaultTimestamp(letter *parking.Letter) bool {
+	if letter.Message == nil || !letter.Message.Timestamp.Equal(letter.CommitAt) {
+		return false
+	}
+	return !l.cfg.TimestampColumn || letter.CommitAt.Nanosecond() != 0
 }
 
 // waitStable waits until the records now in the topic are readable, up to offset upTo if that is

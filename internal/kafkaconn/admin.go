@@ -1,10 +1,12 @@
 package kafkaconn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -50,25 +52,39 @@ func SettingsRejected(err error) bool {
 	return errors.Is(err, sarama.ErrPolicyViolation) || errors.Is(err, sarama.ErrInvalidConfig)
 }
 
+// Settings are some settings of a topic or a broker, or the reason why they cannot be read.
+type Settings struct {
+	Values map[string]string
+	Err    error
+}
+
 // DescribeConfigs returns the named settings of a topic or a broker.
 func DescribeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resource string, names ...string) (map[string]string, error) {
-	response, err := b.DescribeConfigs(&sarama.DescribeConfigsRequest{
-		Version: 2, Resources: []*sarama.ConfigResource{{Type: resourceType, Name: resource, ConfigNames: names}},
-	})
+	all, err := describeConfigs(b, resourceType, []string{resource}, names)
+	return all[resource].Values, cmp.Or(err, all[resource].Err)
+}
+
+func describeConfigs(b *sarama.Broker, resourceType sarama.ConfigResourceType, resources, names []string) (map[string]Settings, error) {
+	request, all := &sarama.DescribeConfigsRequest{Version: 2}, map[string]Settings{}
+	for _, resource := range resources {
+		request.Resources = append(request.Resources, &sarama.ConfigResource{Type: resourceType, Name: resource, ConfigNames: names})
+		all[resource] = Settings{Err: sarama.ErrIncompleteResponse}
+	}
+	response, err := b.DescribeConfigs(request)
 	if err != nil {
 		return nil, err
 	}
-	if len(response.Resources) != 1 {
-		return nil, sarama.ErrIncompleteResponse
+	for _, resource := range response.Resources {
+		settings := Settings{Err: CodeError(sarama.KError(resource.ErrorCode))}
+		if settings.Err == nil {
+			settings.Values = map[string]string{}
+			for _, entry := range resource.Configs {
+				settings.Values[entry.Name] = entry.Value
+			}
+		}
+		all[resource.Name] = settings
 	}
-	if err := CodeError(sarama.KError(response.Resources[0].ErrorCode)); err != nil {
-		return nil, err
-	}
-	settings := map[string]string{}
-	for _, entry := range response.Resources[0].Configs {
-		settings[entry.Name] = entry.Value
-	}
-	return settings, nil
+	return all, nil
 }
 
 // EnsureTopic is CreateTopic with a client, which follows the controller if it moves.
@@ -90,17 +106,32 @@ func EnsureTopic(ctx context.Context, client sarama.Client, spec TopicSpec) (boo
 
 // TopicSettings returns the named settings of a topic. It requires the DescribeConfigs ACL.
 func TopicSettings(ctx context.Context, client sarama.Client, topic string, names ...string) (map[string]string, error) {
-	for attempt := 1; ; attempt++ {
-		brokers := client.Brokers()
-		if len(brokers) == 0 {
-			return nil, sarama.ErrOutOfBrokers
+	all, err := SettingsOfTopics(ctx, client, []string{topic}, names...)
+	return all[topic].Values, cmp.Or(err, all[topic].Err)
+}
+
+// SettingsOfTopics is TopicSettings for several topics, in one request. It tries each broker twice, because
+// a connection may have failed while it was idle.
+func SettingsOfTopics(ctx context.Context, client sarama.Client, topics []string, names ...string) (all map[string]Settings, err error) {
+	brokers := client.Brokers()
+	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
+	err = sarama.ErrOutOfBrokers
+	for _, b := range slices.Concat(brokers, brokers) {
+		if all, err = describeTopics(ctx, client, b, topics, names); !Unreachable(err) || ctx.Err() != nil {
+			break
 		}
-		b := brokers[rand.IntN(len(brokers))]
+		_ = b.Close() // so that its next user reconnects
+	}
+	return all, err
+}
+
+func describeTopics(ctx context.Context, client sarama.Client, b *sarama.Broker, topics, names []string) (map[string]Settings, error) {
+	for attempt := 1; ; attempt++ {
 		_ = b.Open(client.Config()) // it may be open already; the request reports other failures
-		settings, err := DescribeConfigs(b, sarama.TopicResource, topic, names...)
+		all, err := describeConfigs(b, sarama.TopicResource, topics, names)
 		// ErrNotConnected means that another goroutine is about to open this connection.
 		if !errors.Is(err, sarama.ErrNotConnected) || attempt == adminAttempts || retry.Sleep(ctx, adminRetryDelay) != nil {
-			return settings, err
+			return all, err
 		}
 	}
 }

@@ -11,13 +11,16 @@ import (
 
 // ErrThrottled is returned when a quota made the broker respond without records.
 // The fetch can be repeated immediately: sarama delays it for as long as the broker requested.
-var ErrThrottled = errors.New("throttled by the client's quota (consumer_byte_rate)")
+var ErrThrottled = errors.New("throttled by the client's quota (consumer_byte_rate or request_percentage)")
 
 // Fetcher is a connection to one broker for reading records. The embedded Broker can send other
 // requests, but only one request may be in flight at a time.
 type Fetcher struct {
 	*sarama.Broker
 	recorder *responseRecorder
+	conf     *sarama.Config
+
+	throttledDelay time.Duration // see throttled
 }
 
 // NewFetcher connects to the broker at address, with a configuration from SaramaConfig.
@@ -29,7 +32,21 @@ func NewFetcher(conf *sarama.Config, address string) (*Fetcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Fetcher{b, recorder}, nil
+	return &Fetcher{Broker: b, recorder: recorder, conf: conf}, nil
+}
+
+// Produce sends a small request that must not wait for the events, with which it shares a quota. If the broker
+// responds with a long pause, the next request uses a new connection. The events' producer takes the pause.
+func (f *Fetcher) Produce(request *sarama.ProduceRequest) (*sarama.ProduceResponse, error) {
+	response, err := f.Broker.Produce(request)
+	if err == nil && response != nil && response.ThrottleTime > ShortPause {
+		muted := f.Broker
+		if fresh, err := NewFetcher(f.conf, f.Addr()); err == nil { // otherwise the next request waits
+			*f = *fresh
+			_ = muted.Close()
+		}
+	}
+	return response, err
 }
 
 // FetchRequest selects records of one partition.
@@ -72,12 +89,14 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 	case response.ErrorCode != 0:
 		return FetchResult{}, sarama.KError(response.ErrorCode)
 	case block == nil && response.ThrottleTime > 0:
+		f.throttled(response.ThrottleTime)
 		return FetchResult{}, ErrThrottled
 	case block == nil:
 		return FetchResult{}, sarama.ErrIncompleteResponse
 	case block.Err != sarama.ErrNoError:
 		return FetchResult{}, block.Err
 	}
+	f.throttledDelay = 0
 	result := FetchResult{Next: r.Offset, Truncated: block.Partial, HighWatermark: block.HighWaterMarkOffset, Aborted: block.AbortedTransactions}
 	for _, set := range block.RecordsSet {
 		switch b := set.RecordBatch; {

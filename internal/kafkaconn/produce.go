@@ -18,6 +18,10 @@ import (
 // MinProduceVersion is the first version of Produce with headers and sequence numbers.
 const MinProduceVersion = 3
 
+// ShortPause is the longest pause for a quota that a request with a deadline waits for. Brokers limit the
+// pauses for request_percentage to this, but not those for producer_byte_rate.
+const ShortPause = time.Second
+
 // ProduceConn is a connection for pipelined Produce requests, whose bodies the caller encodes.
 // One goroutine at a time calls Begin and Send, and one other calls Await and Receive. After the
 // first error it is closed, and only responses that had already been read are still returned.
@@ -171,7 +175,7 @@ func (c *ProduceConn) Receive(each func(ProduceResult)) (throttle time.Duration,
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.outstanding--; c.outstanding > 0 {
-		c.waitingSince = time.Now()
+		c.waitingSince = time.Now().Add(throttle) // the broker reads no request until then
 	}
 	return throttle, nil
 }
@@ -237,6 +241,9 @@ func (c *ProduceConn) Closed() bool {
 	defer c.mu.Unlock()
 	return c.err != nil
 }
+
+// Abort is Close with the error that Receive returns for the outstanding requests.
+func (c *ProduceConn) Abort(cause error) { _ = c.fail(cause) }
 
 // Close closes the connection. It may be called from any goroutine.
 func (c *ProduceConn) Close() { _ = c.fail(net.ErrClosed) }

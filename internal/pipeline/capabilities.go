@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/quota"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -62,10 +63,11 @@ type sinkHandle struct {
 	topics    sink.TopicChecker
 	blocker   sink.BlockerReporter
 	oldest    sink.OldestInFlightReporter
+	quota     quota.Sink
 }
 
 func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
-	h := &sinkHandle{Sink: s}
+	h := &sinkHandle{Sink: s, quota: quota.Of(s)}
 	h.validator, _ = s.(sink.Validator)
 	h.isolator, _ = h.validator.(sink.Isolator) // the contract makes it an extension of Validator
 	h.topics, _ = s.(sink.TopicChecker)
@@ -75,6 +77,12 @@ func newSinkHandle(s sink.Sink, exactlyOnce bool) *sinkHandle {
 		h.committer, _ = s.(sink.Committer)
 	}
 	return h
+}
+
+func (h *sinkHandle) setDraining(draining bool) {
+	if h.quota != nil {
+		h.quota.SetDraining(draining)
+	}
 }
 
 // closeAndLog closes a stream or a sink within closeTimeout, even if ctx has ended.

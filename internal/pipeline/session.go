@@ -90,6 +90,7 @@ func (s *session) run(ctx, attempt context.Context) error {
 	status := s.states.status
 	status.attach(s.tracker, s.stream, s.sink)
 	defer status.detachStream()
+	defer s.sink.setDraining(false) // the next session may use the same sink
 	// The event may be rejected again, so a hold for it ends only when the session has passed it.
 	if s.held = fault.Is(status.heldBy(), fault.CodeEventRefused); !s.held {
 		s.activate()
@@ -127,6 +128,7 @@ func (s *session) loop(ctx, attempt context.Context) {
 		if stopping != nil && attempt.Err() != nil {
 			stopping = nil
 			s.states.drain(context.Cause(attempt))
+			s.sink.setDraining(true)
 			s.deadline = time.After(s.cfg.DrainTimeout)
 		}
 		p := s.tracker.progress()

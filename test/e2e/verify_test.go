@@ -370,22 +370,7 @@ func TestVerifyCompletesUnderFetchQuota(t *testing.T) {
 	f.waitDelivered()
 	p.Stop(t)
 
-	client, err := kgo.NewClient(kgo.SeedBrokers(harness.Brokers(t)...))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	alterQuota := func(remove bool) {
-		results, err := kadm.NewClient(client).AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{
-			Entity: kadm.ClientQuotaEntity{{Type: "client-id", Name: kadm.StringPtr("outboxd")}},
-			Ops:    []kadm.AlterClientQuotaOp{{Key: "consumer_byte_rate", Value: 1 << 20, Remove: remove}},
-		}})
-		if err != nil || results[0].Err != nil {
-			t.Fatal(results, err)
-		}
-	}
-	alterQuota(false)
-	defer alterQuota(true)
+	harness.SetQuota(t, "consumer_byte_rate", 1<<20)
 	if result := f.verify(0); result.Report.Matched != events {
 		t.Errorf("want %d matched events: %+v", events, result)
 	}

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,4 +22,22 @@ func DeleteRecords(t testing.TB, topics ...string) {
 		}
 		return deleted.Error()
 	})
+}
+
+// Retained returns how many offsets of a topic Kafka has not deleted. Unlike Records, it works while retention deletes them.
+func Retained(t testing.TB, topic string) (n int) {
+	t.Helper()
+	withAdmin(t.Context(), t, func(ctx context.Context, admin *kadm.Client) error {
+		ends, err := admin.ListEndOffsets(ctx, topic)
+		if err != nil {
+			return err
+		}
+		starts, err := admin.ListStartOffsets(ctx, topic)
+		starts.Each(func(start kadm.ListedOffset) {
+			end, _ := ends.Lookup(topic, start.Partition)
+			n += int(max(0, end.Offset-start.Offset))
+		})
+		return errors.Join(err, ends.Error(), starts.Error())
+	})
+	return n
 }

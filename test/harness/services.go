@@ -29,8 +29,10 @@ func runCtl(t testing.TB, action, service string) string {
 	t.Helper()
 	RequireEnv(t, "OUTBOXD_TEST_CTL")
 	var env []string
-	if value, ok := variables.all(t)["OUTBOXD_TEST_MYSQL_OPTIONS"]; ok {
-		env = append(env, "OUTBOXD_TEST_MYSQL_OPTIONS="+value)
+	for _, name := range []string{"OUTBOXD_TEST_MYSQL_OPTIONS", "OUTBOXD_TEST_KAFKA_SETTINGS"} {
+		if value, ok := variables.all(t)[name]; ok {
+			env = append(env, name+"="+value)
+		}
 	}
 	if s := exclusive.all(t)[service]; s != nil {
 		env = append(env, s.env...)

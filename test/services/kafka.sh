@@ -85,7 +85,7 @@ kafka_start() {
   [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
   case $1 in kafka3-*) heap=256m ;; esac
   cp "$here/kafka/log4j2.properties" "$dir/"
-  { cat "$here/kafka/server.properties"; kafka_settings "$1"; } >"$conf"
+  { cat "$here/kafka/server.properties"; kafka_settings "$1"; echo "${OUTBOXD_TEST_KAFKA_SETTINGS:-}"; } >"$conf"
   java_command "$1" "$(kafka_folder "$1")"
   cd "$(data "$1")"
   if [ ! -f meta.properties ]; then

@@ -14,6 +14,9 @@ const (
 // bufferLimit bounds the records that are queued or in flight for responsive brokers: one BatchBytes fills while
 // another is in flight. More raises throughput only with many partitions or slow brokers, and costs memory. p.mu is held.
 func (p *Producer) bufferLimit() int {
+	if p.throttling.paced {
+		return pacedBufferBytes
+	}
 	limit := min(max(minBufferBytes, 2*p.cfg.BatchBytes), maxBufferBytes)
 	if p.copying { // see record
 		limit *= 2
@@ -24,7 +27,7 @@ func (p *Producer) bufferLimit() int {
 // stuckAfter is how long a broker may go without responding before it counts as stuck.
 const stuckAfter = time.Second
 
-// WaitForRoom blocks while the buffer is full. It returns early if ctx ends, the producer stops or
+// WaitForRoom blocks while the buffer is full or a quota imposes a pause. It returns early if ctx ends, the producer stops or
 // the guard forbids sending. In the last case the caller must be able to leave Publish, and
 // its messages are sent once the guard allows it.
 func (p *Producer) WaitForRoom(ctx context.Context) {
@@ -47,10 +50,13 @@ func (p *Producer) WaitForRoom(ctx context.Context) {
 func (p *Producer) full() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	now, responsive := time.Now(), false
+	if p.paused(now) {
+		return true
+	}
 	if p.bufferedBytes < p.bufferLimit() {
 		return false
 	}
-	now, responsive := time.Now(), false
 	for _, s := range p.senders {
 		responsive = responsive || !s.stuck(now)
 	}
@@ -69,7 +75,7 @@ func (p *Producer) full() bool {
 	return moving >= p.bufferLimit()
 }
 
-// stuck reports whether the broker has stopped responding, or will accept nothing for as long. Producer.mu is held.
+// stuck reports whether the broker has stopped responding. Producer.mu is held.
 func (s *sender) stuck(now time.Time) bool {
-	return s.down || s.throttledUntil.Sub(now) > stuckAfter || !s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter
+	return s.down || (!s.waitingSince.IsZero() && now.Sub(s.waitingSince) > stuckAfter)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
 
-// batch is a partition's unacknowledged record batch. Every attempt sends the same bytes and sequence
+// batch is a partition's unacknowledged record batch. Every attempt sends the same records and sequence
 // number. It is guarded by Producer.mu, except that the sender of a batch in flight reads the
 // first group of fields, and owns the second, without it.
 type batch struct {
@@ -16,6 +16,8 @@ type batch struct {
 	created   time.Time
 	id        ID
 	sequence  int32
+	oldest    int64         // lower bound on the records' timestamps, in milliseconds
+	rule      timestampRule // of the last attempt
 
 	result     error // of the last attempt
 	baseOffset int64
@@ -46,7 +48,7 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 			bytes += size
 		}
 	}
-	part.batch = part.newBatch(part.queue[:n:n], bytes, now)
+	part.batch = part.newBatch(part.queue[:n:n], bytes, part.queueOldest, now)
 	part.queue = part.queue[n:]
 	part.queueBytes -= bytes
 	p.queuedBytes -= bytes
@@ -57,15 +59,15 @@ func (p *Producer) cutBatch(part *partition, now time.Time) *batch {
 	return part.batch
 }
 
-func (part *partition) newBatch(records []record, bytes int, created time.Time) *batch {
-	return &batch{partition: part, records: records, bytes: bytes, created: created, id: part.id, sequence: part.sequence}
+func (part *partition) newBatch(records []record, bytes int, oldest int64, created time.Time) *batch {
+	return &batch{partition: part, records: records, bytes: bytes, oldest: oldest, created: created, id: part.id, sequence: part.sequence}
 }
 
-// newestTimestamp returns the latest timestamp of the batch's messages.
+// newestTimestamp returns the latest timestamp that the last attempt sent.
 func (b *batch) newestTimestamp() time.Time {
 	var newest int64
 	for i := range b.records {
-		newest = max(newest, b.records[i].timestamp(b.created))
+		newest = max(newest, b.rule.apply(&b.records[i], b.created))
 	}
 	return time.UnixMilli(newest)
 }

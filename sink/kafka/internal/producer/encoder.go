@@ -58,16 +58,16 @@ func (e *encoder) appendRequest(dst []byte, cfg *Config, batches []*batch) []byt
 	return dst
 }
 
-// appendBatch appends a record batch in format 2 (KIP-98). The same batch always yields the same bytes.
+// appendBatch appends a record batch in format 2 (KIP-98).
 func (e *encoder) appendBatch(dst []byte, cfg *Config, b *batch) []byte {
 	start := len(dst)
 	dst = append(dst, make([]byte, topics.BatchOverhead)...)
-	first := b.records[0].timestamp(b.created)
+	first := b.rule.apply(&b.records[0], b.created)
 	newest := first
 	dst, e.records = beginCompressed(dst, cfg.Codec), e.records[:0]
 	for i := range b.records {
 		r := &b.records[i]
-		at := r.timestamp(b.created)
+		at := b.rule.apply(r, b.created)
 		newest = max(newest, at)
 		e.records = appendRecord(e.records, r, at-first, int64(i))
 		if len(e.records) >= blockBytes {

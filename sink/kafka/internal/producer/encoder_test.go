@@ -26,7 +26,7 @@ func typicalBatch(n int) *batch {
 			Headers: []sink.Header{{Name: "id", Value: id}, {Name: "eventType", Value: []byte("OrderPaid")}, {Name: "aggregateType", Value: []byte("order")}},
 		}
 	}
-	return (&partition{topic: "orders", index: 3, id: ID{1 << 40, 7}, sequence: 12345}).newBatch(records, 0, time.UnixMilli(1764600000000))
+	return (&partition{topic: "orders", index: 3, id: ID{1 << 40, 7}, sequence: 12345}).newBatch(records, 0, 0, time.UnixMilli(1764600000000))
 }
 
 func BenchmarkEncode(b *testing.B) {

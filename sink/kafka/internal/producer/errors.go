@@ -80,7 +80,10 @@ func mayHaveAppended(a action, err error) bool {
 // retryReason returns the metric label for a retry.
 func retryReason(err error) string {
 	code, responded := errors.AsType[sarama.KError](err)
-	if !responded {
+	switch {
+	case errors.Is(err, errMuted):
+		return "throttled"
+	case !responded:
 		return "connection"
 	}
 	switch code {

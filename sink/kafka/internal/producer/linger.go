@@ -67,7 +67,7 @@ func (s *sender) plan(now time.Time) plan {
 	default:
 		next.due = s.recent.lastRequest.Add(linger)
 	}
-	if s.throttledUntil.After(next.due) {
+	if s.throttledUntil.After(next.due) && !s.defersPause(now) {
 		next.due = s.throttledUntil
 	}
 	if !next.due.After(now) {

@@ -11,16 +11,18 @@ import (
 
 // partition is the queue and producer state of one partition. It is guarded by Producer.mu.
 type partition struct {
-	topic string
-	index int32
+	topic     string
+	index     int32
+	retention *retention // shared by the topic's partitions
 
-	queue      []record
-	queueBytes int
-	chunks     *chunk // hold copies in queue and no others, newest first
-	queueHint  int    // capacity for the next queue: a little more than the batch that emptied the last one
-	batchLimit int    // in bytes, if the broker rejected batches below MaxMessageBytes; otherwise 0
-	batch      *batch // not yet acknowledged; the queue waits for it
-	retryTimer *time.Timer
+	queue       []record
+	queueBytes  int
+	queueOldest int64  // lower bound on the timestamps in queue, in milliseconds
+	chunks      *chunk // hold copies in queue and no others, newest first
+	queueHint   int    // capacity for the next queue: a little more than the batch that emptied the last one
+	batchLimit  int    // in bytes, if the broker rejected batches below MaxMessageBytes; otherwise 0
+	batch       *batch // not yet acknowledged; the queue waits for it
+	retryTimer  *time.Timer
 
 	sender        *sender // for the leader; nil while the leader is unknown
 	scheduled     bool    // listed in sender.ready
@@ -78,8 +80,12 @@ func (t *partitioner) choose(m *sink.Message) *partition {
 // grow extends a topic to count partitions. New partitions use the given producer ID.
 func (t *partitioner) grow(topic string, count int, id ID) {
 	parts := t.byTopic[topic]
+	shared := &retention{}
+	if len(parts) > 0 {
+		shared = parts[0].retention
+	}
 	for i := len(parts); i < count; i++ {
-		parts = append(parts, &partition{topic: topic, index: int32(i), id: id})
+		parts = append(parts, &partition{topic: topic, index: int32(i), retention: shared, id: id})
 		t.count++
 	}
 	t.byTopic[topic], t.last = parts, nil

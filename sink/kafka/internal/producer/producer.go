@@ -5,9 +5,10 @@
 //	Publish -> partition queue -> sender (one per broker) -> Produce request
 //	                                   response -> acknowledge -> done callback
 //	partitions without a leader -> leader finder (one goroutine)
+//	partitions with old records -> retention reader (one goroutine)
 //	messages for missing topics -> topic poller (one goroutine, on demand)
 //
-// A partition has at most one batch in flight. That batch is resent with the same bytes and
+// A partition has at most one batch in flight. That batch is resent with the same records and
 // sequence number until its outcome is known, so nothing can overtake it and the broker can
 // drop duplicates. One mutex guards all state; encoding and I/O happen outside it.
 // See docs/adr/0005-own-produce-path.md.
@@ -62,10 +63,11 @@ type Producer struct {
 	running   context.Context //nolint:containedctx // ends, with the cause, when the producer stops
 	stop      context.CancelCauseFunc
 	stopped   <-chan struct{} // running.Done()
-	workers   sync.WaitGroup  // senders, leader finder and topic poller
+	workers   sync.WaitGroup  // senders, leader finder, retention reader and topic poller
 	callbacks sync.WaitGroup  // done callbacks that are due or running
 
 	leaderNeeded     signal
+	retentionNeeded  signal
 	requestEnded     signal // inFlight or unwritten decreased
 	partitionDrained signal // a partition became empty
 	roomFreed        signal // bufferedBytes decreased, or a broker became usable
@@ -88,10 +90,11 @@ type Producer struct {
 	bufferedBytes    int // in partition queues and batches, by record.size
 	queuedBytes      int // the part of it in queues
 	lastPublish      time.Time
-	copying          bool       // the last result of Copies
-	urgent           bool       // see SetUrgent
-	inFlight         int        // Produce requests without a response
-	unwritten        int        // those of them that are not written yet
+	copying          bool // the last result of Copies
+	urgent           bool // see SetUrgent
+	inFlight         int  // Produce requests without a response
+	unwritten        int  // those of them that are not written yet
+	throttling       throttling
 	stalledPartition *partition // its leader responds but accepts nothing
 }
 
@@ -131,7 +134,7 @@ func New(cfg Config, log *zap.Logger) *Producer {
 	running, stop := context.WithCancelCause(context.Background())
 	return &Producer{
 		cfg: cfg, log: log, running: running, stop: stop, stopped: running.Done(),
-		leaderNeeded: newSignal(), requestEnded: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
+		leaderNeeded: newSignal(), retentionNeeded: newSignal(), requestEnded: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
 		guard:         func() bool { return true },
 		partitions:    partitioner{byTopic: map[string][]*partition{}},
 		missing:       map[string][]record{},
@@ -146,6 +149,7 @@ func New(cfg Config, log *zap.Logger) *Producer {
 func (p *Producer) Start(client sarama.Client, cache *topics.Cache, disconnect func()) {
 	p.client, p.topics, p.disconnect = client, cache, disconnect
 	p.workers.Go(p.runLeaderFinder)
+	p.workers.Go(p.runRetentionReader)
 }
 
 // InitID obtains the ID of a producer that is not transactional.
@@ -233,12 +237,12 @@ func (p *Producer) Publish(ctx context.Context, msgs []sink.Message, r *Request,
 	}
 	r.messages, r.remaining = len(msgs), len(msgs)
 	p.open[r] = struct{}{}
+	p.lastPublish = time.Now()
 	if err = p.enqueue(msgs, r); err != nil {
 		p.mu.Unlock()
 		p.fail(r, err)
 		return
 	}
-	p.lastPublish = time.Now()
 	var direct *sender
 	var batches []*batch
 	for _, s := range p.senders {
@@ -284,6 +288,9 @@ func (p *Producer) enqueue(msgs []sink.Message, r *Request) error {
 func (p *Producer) enqueueRecord(part *partition, r record) {
 	if part.queue == nil {
 		part.queue = make([]record, 0, part.queueHint)
+	}
+	if at := r.timestamp(p.lastPublish); len(part.queue) == 0 || at < part.queueOldest {
+		part.queueOldest = at
 	}
 	size := r.size()
 	part.queue = append(part.queue, r)

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/eventtime"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
 )
@@ -24,7 +25,8 @@ const (
 	copyTimestamp  = 0  // 8 bytes, in milliseconds
 	copyIndex      = 8  // 4 bytes: of the message in its request
 	copyFieldBytes = 12 // 4 bytes
-	copyFields     = 16
+	copyDefault    = 16 // 1 byte: 1 if the timestamp is a default one
+	copyFields     = 17
 )
 
 const (
@@ -63,6 +65,10 @@ func (part *partition) copyMessage(m *sink.Message, index int) []byte {
 		at = time.Now()
 	}
 	c := appendInt32(appendInt32(appendInt64(part.allocate(size), at.UnixMilli()), int32(index)), int32(fields))
+	c = append(c, 0)
+	if hasDefaultTimestamp(m) {
+		c[copyDefault] = 1
+	}
 	return append(appendField(appendFields(c, m), m.ID), m.Table...)
 }
 
@@ -123,6 +129,16 @@ func (r *record) timestamp(otherwise time.Time) int64 {
 	return r.message.Timestamp.UnixMilli()
 }
 
+// hasDefaultTimestamp reports whether outboxd chose the timestamp, and may therefore replace it.
+func (r *record) hasDefaultTimestamp() bool {
+	if r.message == nil {
+		return r.copied[copyDefault] == 1
+	}
+	return hasDefaultTimestamp(r.message)
+}
+
+func hasDefaultTimestamp(m *sink.Message) bool { return m.Timestamp.IsZero() || eventtime.IsDefault(m) }
+
 // describe returns the record's message, which it rebuilds from a copy.
 func (r *record) describe(topic string) *sink.Message {
 	if r.message != nil {
@@ -147,6 +163,9 @@ func (r *record) describe(topic string) *sink.Message {
 	}
 	m.ID = field()
 	m.Table = string(rest)
+	if r.hasDefaultTimestamp() {
+		eventtime.MarkDefault(m)
+	}
 	return m
 }
 

@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -72,7 +73,8 @@ func (p *Producer) handleResponse(s *sender, r response) {
 		b.inFlight = false
 		if r.err != nil {
 			b.result = r.err
-			if now.Sub(b.newestTimestamp()) > stateRetention || now.Sub(b.created) > stateRetention {
+			mayBeForgotten := now.Sub(b.newestTimestamp()) > stateRetention || now.Sub(b.created) > stateRetention
+			if mayBeForgotten && !errors.Is(r.err, errMuted) { // a broker that has just responded has not restarted
 				p.reportPossibleDuplicates(b, r.err, &c)
 			}
 		}
@@ -84,9 +86,7 @@ func (p *Producer) handleResponse(s *sender, r response) {
 	if s.inFlight > 0 {
 		s.waitingSince = now
 	}
-	if r.throttle > 0 {
-		s.throttledUntil = now.Add(r.throttle)
-	}
+	s.noteThrottle(r.throttle, now)
 	var next []*batch
 	if c.failure == nil {
 		next = s.dispatch(now, true)
@@ -276,10 +276,13 @@ func (p *Producer) split(b *batch, tooLarge bool) {
 	if tooLarge {
 		part.batchLimit = bytes // otherwise every later batch would be rejected once
 	}
+	if len(part.queue) == 0 || b.oldest < part.queueOldest {
+		part.queueOldest = b.oldest
+	}
 	part.queue = slices.Concat(rest, part.queue)
 	part.queueBytes += b.bytes - bytes
 	p.queuedBytes += b.bytes - bytes
-	half := part.newBatch(first, bytes, b.created)
+	half := part.newBatch(first, bytes, b.oldest, b.created)
 	half.due, half.rejectedSince = true, b.rejectedSince
 	part.batch = half
 	p.schedule(part)

@@ -50,7 +50,7 @@ type sender struct {
 	inFlight       int
 	recent         traffic
 	timerDue       time.Time // zero: timer is not running
-	throttledUntil time.Time // the broker enforces a quota
+	throttledUntil time.Time // the broker has muted conn to enforce a quota
 	waitingSince   time.Time // the later of the first outstanding request and the last response; zero: idle
 }
 
@@ -153,6 +153,11 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 			s.wake.notify() // the request may end up empty while other partitions are ready
 			continue
 		}
+		if !p.retentionKnown(part, now) {
+			part.scheduled = false
+			s.wake.notify()
+			continue
+		}
 		b := part.batch
 		if b == nil {
 			b = p.cutBatch(part, now)
@@ -162,6 +167,7 @@ func (s *sender) collect(next plan, now time.Time) []*batch {
 			break
 		}
 		part.scheduled, b.due, b.inFlight = false, false, true
+		p.setTimestampRule(b, now)
 		batches = append(batches, b)
 	}
 	s.ready = append(s.ready[:0], s.ready[n:]...)
@@ -224,17 +230,17 @@ func (s *sender) connect() error {
 	return nil
 }
 
-// stale reports whether the connection was closed while idle, or may have been. Replacing it
+// stale reports whether the connection was closed while idle, or may have been, or is muted. Replacing it
 // before the next request avoids a retry with an unknown outcome. Producer.mu is held.
 func (s *sender) stale(now time.Time) bool {
-	return s.conn != nil && s.inFlight == 0 && (s.conn.Closed() || now.Sub(s.recent.lastRequest) > maxIdle)
+	return s.conn != nil && s.inFlight == 0 && (s.conn.Closed() || now.Sub(s.recent.lastRequest) > maxIdle || s.defersPause(now))
 }
 
 // disconnect closes the connection, if any. No request on it may be outstanding.
 func (s *sender) disconnect() {
 	s.producer.mu.Lock()
 	conn := s.conn
-	s.conn = nil
+	s.conn, s.throttledUntil = nil, time.Time{}
 	s.producer.mu.Unlock()
 	if conn != nil {
 		close(s.sent)
@@ -291,7 +297,9 @@ func (p *Producer) retire(s *sender, err error) {
 	if down {
 		return
 	}
-	p.log.Info("connection to a broker lost", zap.Int32("broker", s.broker.ID()), zap.Error(err))
+	if !errors.Is(err, errMuted) {
+		p.log.Info("connection to a broker lost", zap.Int32("broker", s.broker.ID()), zap.Error(err))
+	}
 	if conn != nil {
 		conn.Close()
 	}

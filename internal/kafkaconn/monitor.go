@@ -1,0 +1,115 @@
+package kafkaconn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/IBM/sarama"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+const (
+	monitorTimeout = 5 * time.Second
+	// rejectedLoginDelay keeps a monitor from adding to the failed logins of a wrong password.
+	rejectedLoginDelay = time.Minute
+)
+
+// Outage is a period in which no bootstrap broker has responded.
+type Outage struct {
+	Since time.Time
+	Err   error // of the last check
+}
+
+// Monitor finds out whether a cluster responds, on a connection of its own. The other clients cannot tell: they
+// are silent while idle, and wait much longer for a response. One goroutine at a time may call methods other than Outage.
+type Monitor struct {
+	cluster   Cluster
+	conf      *sarama.Config
+	broker    *sarama.Broker // the last that responded, or nil
+	notBefore time.Time
+	outage    atomic.Pointer[Outage]
+}
+
+// NewMonitor returns a monitor whose connections last no longer than ctx. It does not connect.
+func (c Cluster) NewMonitor(ctx context.Context) *Monitor {
+	conf := c.SaramaConfig(ctx)
+	conf.Net.ReadTimeout = monitorTimeout
+	return &Monitor{cluster: c, conf: conf}
+}
+
+// Outage returns the current outage, or nil.
+func (m *Monitor) Outage() *Outage { return m.outage.Load() }
+
+// Clear ends the outage without a check.
+func (m *Monitor) Clear() { m.outage.Store(nil) }
+
+// Check sends a request, and begins or ends an outage.
+func (m *Monitor) Check() {
+	outage := &Outage{Since: time.Now()}
+	if outage.Since.Before(m.notBefore) {
+		return
+	}
+	if current := m.Outage(); current != nil {
+		outage.Since = current.Since
+	}
+	outage.Err = m.ping()
+	switch {
+	case outage.Err == nil:
+		m.Clear()
+	case noResponse(outage.Err):
+		m.outage.Store(outage)
+	default: // a broker responded, and rejected the connection
+		m.Clear()
+		m.notBefore = time.Now().Add(rejectedLoginDelay)
+	}
+}
+
+func noResponse(err error) bool {
+	return fault.As(err) == nil && (closedByPeer(err) || errors.As(err, new(*net.OpError)) || errors.Is(err, context.DeadlineExceeded))
+}
+
+// ping returns nil if a broker responds, and otherwise the errors of all of them.
+func (m *Monitor) ping() error {
+	var errs []error
+	silent := ""
+	if b := m.broker; b != nil {
+		_, err := b.ApiVersions(&sarama.ApiVersionsRequest{})
+		if err == nil {
+			return nil
+		}
+		m.Close()
+		if errors.Is(err, os.ErrDeadlineExceeded) { // after any other error, the broker may accept a new connection
+			silent, errs = b.Addr(), append(errs, fmt.Errorf("broker %s does not respond: %w", b.Addr(), err))
+		}
+	}
+	for _, address := range m.cluster.Brokers {
+		if address == silent {
+			continue
+		}
+		b, err := Connect(m.conf, address)
+		if err == nil {
+			if _, err = b.ApiVersions(&sarama.ApiVersionsRequest{}); err == nil {
+				m.broker = b
+				return nil
+			}
+			_ = b.Close()
+			err = fmt.Errorf("broker %s does not respond: %w", address, err)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// Close closes the connection. The next Check opens another.
+func (m *Monitor) Close() {
+	if m.broker != nil {
+		_ = m.broker.Close()
+		m.broker = nil
+	}
+}

@@ -1,0 +1,188 @@
+package producer
+
+import (
+	"os"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
+)
+
+// Kafka counts retention from a record's timestamp, not from its arrival, so it would delete an old backlog at its
+// next check. Each attempt to send a batch therefore replaces the default timestamps that are older than half the
+// topic's retention. A broker recognizes a resent batch by its sequence numbers, so the attempts may differ in this.
+//
+// The retention is read only while old records are being sent, and they wait unless it was read recently.
+
+const (
+	recentRecord = time.Second // younger records are sent without regard to retention
+
+	retentionValidity = 5 * time.Second // it is read again when half of this has passed
+	assumedValidity   = time.Minute     // brokers log each request that they deny
+	retentionTimeout  = 5 * time.Second // how long records wait for the brokers' response
+
+	retentionWarningInterval = 10 * time.Minute // for each topic and kind of warning
+)
+
+// retention is what the partitions of a topic know about its retention. It is guarded by Producer.mu.
+type retention struct {
+	topics.Retention // zero until it has been read
+	expires          time.Time
+	wanted           bool // the retention reader has yet to read it
+
+	warnedReplaced, warnedKept time.Time
+}
+
+// timestampRule replaces timestamps in one attempt to send a batch. The zero value replaces none. Times are in milliseconds.
+type timestampRule struct {
+	oldest      int64 // earlier timestamps are too old
+	replacement int64
+}
+
+// apply returns the timestamp with which r is sent. created is that of its batch.
+func (rule timestampRule) apply(r *record, created time.Time) int64 {
+	at := r.timestamp(created)
+	if at < rule.oldest && r.hasDefaultTimestamp() {
+		return rule.replacement
+	}
+	return at
+}
+
+// retentionKnown reports whether a partition's next batch can be sent, and has its topic's retention read if that is due.
+// If it reports false, the retention reader schedules the partition again. p.mu is held.
+func (p *Producer) retentionKnown(part *partition, now time.Time) bool {
+	oldest := part.queueOldest
+	if part.batch != nil {
+		oldest = part.batch.oldest
+	}
+	if now.UnixMilli()-oldest < recentRecord.Milliseconds() {
+		return true
+	}
+	r := part.retention
+	if !r.wanted && r.expires.Sub(now) < retentionValidity/2 {
+		r.wanted = true
+		p.retentionNeeded.notify()
+	}
+	return now.Before(r.expires)
+}
+
+// setTimestampRule prepares an attempt to send b. p.mu is held.
+func (p *Producer) setTimestampRule(b *batch, now time.Time) {
+	b.rule = timestampRule{}
+	if now.UnixMilli()-b.oldest < recentRecord.Milliseconds() {
+		return
+	}
+	oldest := now.Add(-max(b.partition.retention.Time/2, recentRecord)).UnixMilli()
+	if b.oldest >= oldest {
+		return
+	}
+	// The replacement is a whole second. verify takes equal timestamps with a fraction for those of a snapshot, whose order it knows.
+	b.rule = timestampRule{oldest: oldest, replacement: now.Truncate(time.Second).UnixMilli()}
+	p.warnOfOldRecords(b, now)
+}
+
+// warnOfOldRecords logs what b's rule does to the records that are too old. p.mu is held.
+func (p *Producer) warnOfOldRecords(b *batch, now time.Time) {
+	topic, r := b.partition.topic, b.partition.retention
+	for i := range b.records {
+		at := b.records[i].timestamp(b.created)
+		if at >= b.rule.oldest {
+			continue
+		}
+		replaced, warned := b.records[i].hasDefaultTimestamp(), &r.warnedKept
+		if replaced {
+			warned = &r.warnedReplaced
+		}
+		if now.Sub(*warned) < retentionWarningInterval {
+			continue
+		}
+		*warned = now
+		fields := []zap.Field{zap.String("topic", topic), zap.Time("timestamp", time.UnixMilli(at).UTC()), zap.Duration("retention", r.Time)}
+		if r.Err != nil {
+			fields = append(fields, zap.String("detail", "the retention is assumed, because the topic's settings cannot be read: "+r.Err.Error()))
+		}
+		switch {
+		case kafkaconn.Denied(r.Err):
+			fields = append(fields, zap.String("fix", p.topics.DescribeFix(topic)))
+		case !replaced:
+			fields = append(fields, zap.String("fix", "raise the topic's retention.ms, set its message.timestamp.type=LogAppendTime, or unset OUTBOXD_COLUMN_TIMESTAMP"))
+		}
+		if replaced {
+			p.log.Warn("events are older than half the topic's retention; their records get the current time as timestamp, so that Kafka does not delete them early", fields...)
+		} else {
+			p.log.Warn("the timestamp column is older than half the topic's retention; its value is kept, so Kafka may delete these records before they are consumed", fields...)
+		}
+	}
+}
+
+// runRetentionReader reads the retentions that senders have asked for.
+func (p *Producer) runRetentionReader() {
+	for {
+		select {
+		case <-p.retentionNeeded:
+		case <-p.stopped:
+			return
+		}
+		if wanted := p.wantedRetentions(); len(wanted) > 0 {
+			read, err := p.readRetentions(wanted)
+			p.setRetentions(wanted, read, err)
+		}
+	}
+}
+
+func (p *Producer) wantedRetentions() (wanted []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for topic, parts := range p.partitions.byTopic {
+		if len(parts) > 0 && parts[0].retention.wanted {
+			wanted = append(wanted, topic)
+		}
+	}
+	return wanted
+}
+
+// readRetentions abandons the request after retentionTimeout. Closing the connections ends it.
+func (p *Producer) readRetentions(wanted []string) (map[string]topics.Retention, error) {
+	var read map[string]topics.Retention
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		read, err = p.topics.Retentions(p.running, wanted)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return read, err
+	case <-time.After(retentionTimeout):
+		return nil, os.ErrDeadlineExceeded
+	case <-p.stopped:
+		return nil, ErrClosed
+	}
+}
+
+// setRetentions records the result of readRetentions and lets the topics' partitions continue. A failure
+// leaves a retention that was read earlier in force.
+func (p *Producer) setRetentions(wanted []string, read map[string]topics.Retention, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	for _, topic := range wanted {
+		parts := p.partitions.byTopic[topic]
+		r, next := parts[0].retention, read[topic]
+		if err != nil {
+			next = topics.Retention{Time: topics.AssumedRetention, Err: err}
+		}
+		if next.Err == nil || r.Err != nil || r.expires.IsZero() {
+			r.Retention = next
+		}
+		r.wanted, r.expires = false, now.Add(retentionValidity)
+		if kafkaconn.Denied(next.Err) {
+			r.expires = now.Add(assumedValidity)
+		}
+		for _, part := range parts {
+			p.schedule(part)
+		}
+	}
+}

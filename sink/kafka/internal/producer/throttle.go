@@ -1,0 +1,99 @@
+package producer
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/quota"
+)
+
+// A broker enforces a quota by asking for a pause in a response, and reads nothing from that connection until it
+// is over (KIP-219). The pause grows with the excess and has no upper limit, but a transaction and a drain do.
+// They therefore finish what is buffered on a new connection, and the pause delays the next Publish instead.
+
+const (
+	// pacedBufferBytes replaces the buffer's size from a long pause until pacedFor after its end, so that the next is shorter.
+	pacedBufferBytes = 128 << 10
+	pacedFor         = time.Minute
+
+	throttleWarningInterval = 10 * time.Minute
+)
+
+var errMuted = errors.New("the broker paused the connection for a quota, and its requests cannot wait")
+
+// throttling is the state of all brokers' pauses. It is guarded by Producer.mu.
+type throttling struct {
+	last     quota.Throttle // the pause that ends last
+	lastEnds time.Time
+	resumeAt time.Time // the end of the long pauses, for which Publish waits
+	paced    bool
+	draining bool
+	warnedAt time.Time
+}
+
+// Throttle implements quota.Sink.
+func (p *Producer) Throttle() *quota.Throttle {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.throttling.lastEnds) > kafkaconn.QuotaWindow { // a client at its quota sends for up to that long between two pauses
+		return nil
+	}
+	return new(p.throttling.last)
+}
+
+// SetDraining implements quota.Sink.
+func (p *Producer) SetDraining(draining bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.throttling.draining = draining
+	for _, s := range p.senders {
+		s.abandonMutedRequests(time.Now())
+	}
+	p.wakeSenders()
+	p.roomFreed.notify()
+}
+
+// noteThrottle acts on the pause in a response, which may be zero. Producer.mu is held, as for the rest of this file.
+func (s *sender) noteThrottle(pause time.Duration, now time.Time) {
+	t := &s.producer.throttling
+	if t.paced && now.Sub(t.resumeAt) > pacedFor {
+		t.paced = false
+	}
+	if pause <= 0 {
+		return
+	}
+	s.throttledUntil = now.Add(pause)
+	if s.throttledUntil.After(t.lastEnds) {
+		t.last, t.lastEnds = quota.Throttle{Broker: s.broker.Addr(), Pause: pause}, s.throttledUntil
+	}
+	if pause <= kafkaconn.ShortPause {
+		return
+	}
+	t.resumeAt, t.paced = t.lastEnds, true
+	s.abandonMutedRequests(now)
+	if now.Sub(t.warnedAt) >= throttleWarningInterval {
+		t.warnedAt = now
+		s.producer.log.Warn("Kafka is throttling outboxd; publishing continues at the rate of its quota", zap.Int32("broker", s.broker.ID()), zap.Duration("pause", pause))
+	}
+}
+
+// defersPause reports whether the sender is paused for too long to wait, and continues on a new connection.
+func (s *sender) defersPause(now time.Time) bool {
+	p := s.producer
+	return (p.cfg.TransactionalID != "" || p.throttling.draining) && s.throttledUntil.Sub(now) > kafkaconn.ShortPause
+}
+
+// abandonMutedRequests fails the requests that would wait for a pause that is deferred, so that they are resent.
+func (s *sender) abandonMutedRequests(now time.Time) {
+	if s.inFlight > 0 && s.conn != nil && s.defersPause(now) {
+		go s.conn.Abort(errMuted) // closing a TLS connection can block
+	}
+}
+
+// paused reports whether Publish must wait for a broker's pause.
+func (p *Producer) paused(now time.Time) bool {
+	return !p.throttling.draining && now.Before(p.throttling.resumeAt)
+}
