@@ -66,6 +66,9 @@ func (l Limits) readiness(r Report, now time.Time) readiness {
 	default:
 		result.Reason = fmt.Sprintf("unknown state %q", r.State)
 	}
+	if cause := serverCause(r, now); cause != nil && r.State != draining {
+		result.Reason = cause.reason()
+	}
 	return result
 }
 
@@ -90,10 +93,19 @@ func (l Limits) stall(r Report, now time.Time) *stall {
 		return d.Round(time.Second), d > limit
 	}
 	if d, exceeded := idle(l.Save, r.LastSaved); r.SaveErr != nil && r.UnsavedEvents > 0 && (exceeded || r.WindowFull) {
-		return &stall{
+		s := &stall{
 			"the checkpoint cannot be saved",
 			fmt.Sprintf("no checkpoint saved for %s, %s unsaved: %v", d, plural(r.UnsavedEvents, "event"), r.SaveErr),
 			"Fix the checkpoint store. " + recoveryNote,
+		}
+		if unreachable(r.SaveErr) {
+			s.cause, s.fix = checkpointBrokerDown, sentences(brokersFix, recoveryNote)
+		}
+		return s
+	}
+	if o := r.KafkaOutage; o != nil && r.UnsavedEvents > 0 { // a commit waits for the brokers without failing
+		if d, exceeded := idle(l.Save, o.Since); exceeded {
+			return &stall{"Kafka is unreachable", fmt.Sprintf("no broker has responded for %s", d), sentences(brokersFix, recoveryNote)}
 		}
 	}
 	if r.InFlightEvents > 0 {

@@ -27,6 +27,14 @@ type Report struct {
 	Holder string // standby: the instance that holds the lease
 	Err    error  // why the last session ended; nil once a stream is open again
 
+	ErrFromDatabase bool      // Err concerns the source or the lease
+	LeaseLost       bool      // Err is that the lease could not be renewed
+	InactiveSince   time.Time // when the instance last stopped being active, a standby or paused, or else started
+
+	KafkaOutage   *Outage   // nil unless no broker responds
+	Throttle      *Throttle // nil unless a broker has recently asked the sink for a pause
+	FetchThrottle *Throttle // nil unless reading the checkpoint or the dead letters waits for a quota
+
 	Paused        *Paused        // nil unless an operator paused the connector
 	PauseWarning  string         // a sentence on what a pause costs the database
 	StoppedAt     *RejectedEvent // held: the event that stopped publishing, if any
@@ -69,6 +77,18 @@ type Report struct {
 	EventsRead, EventsDelivered, Sessions uint64
 
 	Snapshot *Snapshot // nil unless the initial snapshot is in progress
+}
+
+// Outage is a period in which a server has not responded.
+type Outage struct {
+	Since time.Time
+	Err   error
+}
+
+// Throttle is a pause with which a broker enforces a quota.
+type Throttle struct {
+	Broker string // its address
+	Pause  time.Duration
 }
 
 // SourceWait describes what the source is waiting for.

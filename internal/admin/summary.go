@@ -25,9 +25,12 @@ type summary struct {
 }
 
 func (l Limits) summarize(r Report, now time.Time) summary {
+	cause := serverCause(r, now)
 	switch {
 	case r.Paused != nil:
 		return summarizePaused(r)
+	case r.State == active && cause != nil:
+		return summary{cause.headline, sentences(cause.detail, logExpiry(r)), cause.todo}
 	case r.State == active:
 		return summarizeActive(r, l.stall(r, now))
 	case r.State == standby:
@@ -37,7 +40,12 @@ func (l Limits) summarize(r Report, now time.Time) summary {
 		if r.Blocker != "" {
 			s.detail, s.todo = sentences(blockerText(r), "The wait ends after OUTBOXD_DRAIN_TIMEOUT."), sentences(r.BlockerFix)
 		}
+		if cause != nil {
+			s.detail = sentences(cause.reason(), "The wait ends after OUTBOXD_DRAIN_TIMEOUT.")
+		}
 		return s
+	case cause != nil:
+		return *cause
 	case r.Err != nil:
 		return summarizeFailure(r, now)
 	case r.State == stopped:
@@ -62,7 +70,9 @@ func summarizeActive(r Report, stalled *stall) summary {
 	switch schema := fault.As(r.SchemaErr); {
 	case stalled != nil:
 		return summary{"Publishing is stalled: " + stalled.cause + ".", sentences(stalled.reason), stalled.fix}
-	case r.SaveErr != nil:
+	case r.Blocker == "" && unreachable(r.SaveErr):
+		return summary{sentences(checkpointBrokerDown), sentences(nothingLost, "Last error: "+r.SaveErr.Error()), brokersFix}
+	case r.SaveErr != nil && r.Blocker == "": // otherwise the sink is not publishing, and its blocker may be why saves fail
 		return summary{
 			"Publishing, but the checkpoint cannot be saved.",
 			sentences("Last error: "+r.SaveErr.Error(), "Reading stops when OUTBOXD_CHECKPOINT_MAX_EVENTS events are unsaved."), "Fix the checkpoint store.",
@@ -83,10 +93,9 @@ func summarizeActive(r Report, stalled *stall) summary {
 		progress.headline = "Caught up with the database."
 	}
 	switch {
-	case r.SecondsToLimit != nil && *r.SecondsToLimit < retentionWarning.Seconds():
-		left := time.Duration(*r.SecondsToLimit * float64(time.Second)).Round(time.Second)
+	case logExpiry(r) != "":
 		return summary{
-			fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left), sentences(progress.headline, progress.detail),
+			logExpiry(r), sentences(progress.headline, progress.detail),
 			"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing.",
 		}
 	case r.ParkedEvents > 0:
@@ -96,6 +105,15 @@ func summarizeActive(r Report, stalled *stall) summary {
 		}
 	}
 	return progress
+}
+
+// logExpiry returns a sentence if the database is about to delete unread log, and otherwise "".
+func logExpiry(r Report) string {
+	if r.SecondsToLimit == nil || *r.SecondsToLimit >= retentionWarning.Seconds() {
+		return ""
+	}
+	left := time.Duration(*r.SecondsToLimit * float64(time.Second)).Round(time.Second)
+	return fmt.Sprintf("In %s the database will delete log that outboxd still needs.", left)
 }
 
 func summarizeFailure(r Report, now time.Time) summary {

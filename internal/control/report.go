@@ -25,6 +25,7 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 	r := admin.Report{
 		Name: name, Version: version,
 		State: string(s.State), Since: s.Since, Holder: s.Holder, Err: s.Err, RetryAt: s.NextRetryAt, Snapshot: (*admin.Snapshot)(snapshot),
+		ErrFromDatabase: s.ErrFromDatabase(), LeaseLost: s.LeaseLost(), InactiveSince: s.InactiveSince, Throttle: (*admin.Throttle)(s.Throttle),
 		Positions: admin.Positions{
 			Read: string(s.Read), Settled: string(s.Settled), Saved: string(s.Saved),
 			ReadText: components.DescribePosition(s.Read), SettledText: components.DescribePosition(s.Settled), SavedText: components.DescribePosition(s.Saved),

@@ -22,13 +22,18 @@ func Serve(c *config.Config, version string, e *pipeline.Engine, m *metrics.Metr
 		return func() {}, nil
 	}
 	log = log.Named("http")
-	s := admin.New(serverConfig(c, version, e, m.Handler(), recent, log))
+	cfg := serverConfig(c, version, e, m.Handler(), recent, log)
+	brokers, stopWatching := watchBrokers(c, e.Status)
+	cfg.Report = brokers.addTo(cfg.Report)
+	s := admin.New(cfg)
 	addr, err := s.Start(c.HTTPAddr)
 	if err != nil {
+		stopWatching()
 		return nil, err
 	}
 	log.Info("listening", zap.Stringer("address", addr))
 	return func() {
+		defer stopWatching()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		if err := s.Shutdown(ctx); err != nil {

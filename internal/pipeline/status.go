@@ -1,9 +1,11 @@
 package pipeline
 
 import (
+	"errors"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/quota"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -15,6 +17,8 @@ type Status struct {
 	Holder string    // Standby: the instance that holds the lease
 	Err    error     // why the last session ended; nil once the engine is active again
 
+	InactiveSince time.Time // Starting, Waiting: when the first of the attempts began
+
 	Paused      *checkpoint.Paused  // nil unless paused
 	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
 	NextRetryAt time.Time           // Held: time of the next automatic retry
@@ -25,6 +29,8 @@ type Status struct {
 
 	Blocker    string // what blocks the events in flight, if the sink knows
 	BlockerFix string // what the operator can do about Waits
+
+	Throttle *quota.Throttle // a recent pause that a broker asked for, or nil
 
 	SchemaErr  error        // why the next event cannot be encoded yet; nil unless it waits for a schema
 	SourceWait *source.Wait // why the stream holds back what it has received, or nil
@@ -79,6 +85,12 @@ func (s Status) Lag(now time.Time) time.Duration {
 	return max(0, now.Sub(through))
 }
 
+// ErrFromDatabase reports whether Err concerns the source or the lease.
+func (s Status) ErrFromDatabase() bool { return componentOf(s.Err) == inSource || s.LeaseLost() }
+
+// LeaseLost reports whether Err is that the lease could not be renewed.
+func (s Status) LeaseLost() bool { return errors.Is(s.Err, errLeaseLost) }
+
 // setState changes State and Since, unless s is already in that state.
 func (s *Status) setState(state State) {
 	if s.State == state {
@@ -86,6 +98,9 @@ func (s *Status) setState(state State) {
 	}
 	if s.State == Active && s.CaughtUp {
 		s.CaughtUpAt = time.Now()
+	}
+	if s.State != Starting && s.State != Waiting {
+		s.InactiveSince = time.Now()
 	}
 	s.State, s.Since = state, time.Now()
 }

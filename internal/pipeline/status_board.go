@@ -23,7 +23,7 @@ type statusBoard struct {
 }
 
 func newStatusBoard(parked *parking.Registry) *statusBoard {
-	return &statusBoard{parked: parked, status: Status{State: Starting, Since: time.Now()}}
+	return &statusBoard{parked: parked, status: Status{State: Starting, Since: time.Now(), InactiveSince: time.Now()}}
 }
 
 func (b *statusBoard) update(change func(*Status)) {
@@ -105,10 +105,16 @@ func (b *statusBoard) setReadingSuspended(suspended bool) {
 
 func (b *statusBoard) snapshot() Status {
 	s, sink := b.snapshotWithoutSink()
-	if s.InFlightEvents == 0 || s.State != Active && s.State != Draining && s.State != Held {
+	if sink == nil || (s.State != Active && s.State != Draining && s.State != Held) {
 		return s
 	}
 	// The sink is queried without b.mu, which its completion callbacks acquire.
+	if sink.quota != nil {
+		s.Throttle = sink.quota.Throttle()
+	}
+	if s.InFlightEvents == 0 {
+		return s
+	}
 	if sink.blocker != nil {
 		s.Blocker, s.BlockerFix = sink.blocker.Waiting()
 	}
