@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
@@ -68,6 +69,7 @@ func (r binlogReader) newDump(ctx context.Context, from position.Start, onRead f
 	}
 	dec.Lookup.History = func(h txn.TableHistory) (txn.TableHistory, error) { return r.extendHistory(ctx, dec, h, onRead) }
 	dec.Lookup.TableExists = func(t sqltext.TableName) (bool, error) { return catalog.TableExists(ctx, t) }
+	dec.Lookup.Describe = func(tables []sqltext.TableName) (*schema.Set, error) { return catalog.Describe(ctx, tables) }
 	dec.Lookup.IsLogged = func(t sqltext.TableName) (bool, error) { return catalog.IsLogged(ctx, t) }
 	dec.Lookup.TransactionEnd = func(start binlog.Coordinates) (uint64, error) { return r.client.TransactionEnd(ctx, start, onRead) }
 	dec.Lookup.ReadFile = func(name string) error { return r.client.ReadFile(ctx, name, onRead) }

@@ -89,7 +89,7 @@ func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 		return "", err
 	}
 	defer q.Disconnect()
-	at, err := s.visibleEnd(ctx, q)
+	at, err := withColumns(ctx, s.client, s.tables.Names, func() (position.Position, error) { return s.visibleEnd(ctx, q) })
 	if err != nil {
 		return "", err
 	}

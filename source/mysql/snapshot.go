@@ -111,16 +111,12 @@ func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at 
 	}
 	defer q.Disconnect()
 	var leftOut map[string]source.RowSet
-	switch mode {
-	case source.StartSnapshot:
-		at, leftOut, err = s.begin(ctx, q)
-	case source.StartAuto:
-		// A row that precedes the position may not be visible yet. It stays locked until it is, so a locking read cannot miss it.
-		if at, err = s.locator.Current(ctx, q); err == nil {
-			err = requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
-		}
-	default:
-		at, leftOut, err = s.beginNow(ctx, q)
+	at, err = withColumns(ctx, s.client, s.tables, func() (at position.Position, err error) {
+		at, leftOut, err = s.locateStart(ctx, q, mode)
+		return at, err
+	})
+	if s.view != nil {
+		s.view.at.Columns = at.Columns
 	}
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return at, err
@@ -130,6 +126,22 @@ func (s *snapshotter) firstPosition(ctx context.Context, mode source.Start) (at 
 		s.starts.Add(source.TableStart{Table: name, LeftOut: leftOut[name]})
 	}
 	return at, nil
+}
+
+// locateStart returns the position at which the tables start, and the rows that it leaves out.
+func (s *snapshotter) locateStart(ctx context.Context, q *client.Session, mode source.Start) (position.Position, map[string]source.RowSet, error) {
+	switch mode {
+	case source.StartSnapshot:
+		return s.begin(ctx, q)
+	case source.StartAuto:
+		// A row that precedes the position may not be visible yet. It stays locked until it is, so a locking read cannot miss it.
+		at, err := s.locator.Current(ctx, q)
+		if err == nil {
+			err = requireEmpty(ctx, q, s.tables, " LOCK IN SHARE MODE")
+		}
+		return at, nil, err
+	}
+	return s.beginNow(ctx, q)
 }
 
 // begin opens a view and returns its position, with a cursor if the tables have rows, and the rows that the filter omits.

@@ -225,13 +225,10 @@ func literal(c binlog.ColumnDefinition, value []byte) string {
 
 // awaitVisible waits until everything before at is visible. It is needed only without GTIDs.
 func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at position.Position) error {
-	fileStart := at
-	fileStart.Offset = binlog.FirstOffset
-	var last []source.Row
-	err := f.reader.forEachTransaction(ctx, position.StartExactly(fileStart), at.Coordinates(), func(rows []source.Row, _ source.Position) error {
-		last = rows[len(rows)-1:]
-		return nil
-	})
+	last, err := f.lastRow(ctx, at, binlog.FirstOffset)
+	if fault.Is(err, fault.CodeSchemaUnknown) {
+		last, err = f.lastRowAfterDDL(ctx, q, at)
+	}
 	if err != nil {
 		return fmt.Errorf("find the last row before the snapshot in the binlog: %w", err)
 	}
@@ -252,4 +249,34 @@ func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at 
 		}
 	}
 	return nil
+}
+
+// lastRow returns the last outbox row between an offset in at's file and at, or nil.
+func (f boundaryFinder) lastRow(ctx context.Context, at position.Position, offset uint64) (last []source.Row, err error) {
+	from := at
+	from.Offset = offset
+	err = f.reader.forEachTransaction(ctx, position.StartExactly(from), at.Coordinates(), func(rows []source.Row, _ source.Position) error {
+		last = rows[len(rows)-1:]
+		return nil
+	})
+	return last, err
+}
+
+// lastRowAfterDDL is lastRow for a file with rows of an earlier definition. Those are visible once the last DDL on the
+// tables is, and it keeps its table locked until then.
+func (f boundaryFinder) lastRowAfterDDL(ctx context.Context, q *client.Session, at position.Position) ([]source.Row, error) {
+	d, err := f.reader.auxiliary().newDump(ctx, position.StartExactly(at), nil)
+	if err != nil {
+		return nil, err
+	}
+	var next binlog.Coordinates
+	if err := f.reader.client.Scan(ctx, d.dec.LastDDLScanner(at.Coordinates(), &next)); err != nil {
+		return nil, err
+	}
+	for t := range f.keys {
+		if err := q.TouchTable(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	return f.lastRow(ctx, at, next.Offset)
 }

@@ -239,6 +239,9 @@ func (p *producer) sendProgress() error {
 	if err := dec.RunPeriodicChecks(now); err != nil || !dec.Idle() {
 		return err
 	}
+	if p.dump.caughtUp {
+		dec.CompleteColumns(now)
+	}
 	progress := dec.Progress()
 	caughtUp := p.dump.caughtUp && !progress.InTransaction
 	if progress.Urgent || progress.Bytes-p.sentBytes >= idleBytes || now.Sub(p.sentAt) >= p.idleInterval {

@@ -151,7 +151,7 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.exec(t, "REVOKE SELECT ON "+d.name+".* FROM "+user.name)
 		d.exec(t, "GRANT SELECT ON outbox TO "+user.name)
 		s := newSource(t, user.config(d, true, "ssl-mode=DISABLED"))
-		at := begin(t, s)
+		at := withoutColumnLists(t, begin(t, s))
 		d.emit(t, "outbox", 1)
 		d.exec(t, "ALTER TABLE outbox ADD x INT FIRST")
 		d.emit(t, "outbox", 2)
@@ -169,12 +169,14 @@ func TestSchemaUnknownRecovery(t *testing.T) {
 		d.emit(t, "outbox", 3)
 		d.exec(t, "CREATE TABLE ghost LIKE outbox")
 		d.exec(t, "RENAME TABLE outbox TO old, ghost TO outbox")
+		expectIDs(t, s, at, "3") // the position has a column list by now
+		at = withoutColumnLists(t, at)
 		d.runPrintedSQL(t, streamStops(t, s, at, fault.CodeSchemaUnknown))
 		expectIDs(t, s, at, "3")
 	})
 }
 
-// These changes keep the binlog's column types and give the same bytes another meaning.
+// These changes keep the binlog's column types and give the same bytes another meaning. Only a column list has the old one.
 func TestAmbiguousColumnChangeStops(t *testing.T) {
 	t.Parallel()
 	each(t, withoutMetadata, func(t *testing.T, server string) {
@@ -184,7 +186,8 @@ func TestAmbiguousColumnChangeStops(t *testing.T) {
 			at := begin(t, s)
 			d.emit(t, "outbox", 1)
 			d.exec(t, "ALTER TABLE outbox "+change)
-			if f := streamStops(t, s, at, fault.CodeSchemaUnknown); !strings.Contains(f.Found, "outbox") {
+			expectIDs(t, s, at, "1")
+			if f := streamStops(t, s, withoutColumnLists(t, at), fault.CodeSchemaUnknown); !strings.Contains(f.Found, "outbox") {
 				t.Errorf("%s: %v", change, f)
 			}
 		}

@@ -76,8 +76,8 @@ var ddlCases = []ddlCase{
 	}},
 }
 
-// No statement that changes a table's name, database or storage loses a row, and only one that destroys
-// the definition of unread rows stops the stream.
+// No statement that changes a table's name, database or storage loses a row, or stops the stream. Without column lists,
+// one that destroys the definition of unread rows does stop it.
 func TestDDL(t *testing.T) {
 	t.Parallel()
 	for _, server := range schemaSources {
@@ -127,10 +127,14 @@ func (c ddlCase) run(t *testing.T, server string) {
 		saved = d.expectUntilStep(t, "restarted", st, i+1, want)
 		_ = st.Close(t.Context())
 	}
+	st := sourcesuite.Open(t, stopped, first)
+	d.expectUntilStep(t, "stopped", st, len(steps), all)
+	_ = st.Close(t.Context())
 	if c.destroys && !logsColumnNames(server) {
+		first = withoutColumnLists(t, first)
 		d.runPrintedSQL(t, streamStops(t, stopped, first, fault.CodeSchemaUnknown))
+		d.expectUntilStep(t, "without column lists", sourcesuite.Open(t, stopped, first), len(steps), all)
 	}
-	d.expectUntilStep(t, "stopped", sourcesuite.Open(t, stopped, first), len(steps), all)
 }
 
 // expectUntilStep reads up to the marker of a step and compares the outbox rows before it.

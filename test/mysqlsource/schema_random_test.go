@@ -12,15 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/mysql"
 	"github.com/outboxd/outboxd/test/harness"
 )
 
 // Columns of one type are randomly renamed, swapped, moved, added and dropped, and the table is swapped for another,
-// while rows are written and read. Each value starts with its column's name, and must never appear under another. If
-// the binlog has column names the stream never stops; otherwise it may stop with schema_unknown.
+// while rows are written and read. Each value starts with its column's name, and must never appear under another.
 func TestRandomSchemaChanges(t *testing.T) {
 	t.Parallel()
 	each(t, schemaSources, func(t *testing.T, server string) {
@@ -35,7 +33,6 @@ func TestRandomSchemaChanges(t *testing.T) {
 		go func() {
 			defer close(written)
 			for range harness.Repetitions(40, 2000) {
-				stops := r.stops.Load()
 				for _, statement := range append(r.change(), r.insert(), r.insert()) {
 					if _, err := w.ExecContext(t.Context(), statement); err != nil {
 						t.Errorf("%s: %v", statement, err)
@@ -43,28 +40,15 @@ func TestRandomSchemaChanges(t *testing.T) {
 					}
 				}
 				if r.IntN(2) == 0 {
-					r.await(t, stops)
+					r.await(t)
 				}
 			}
 		}()
-		read, stops := 0, 0
-		for done := false; !done; {
-			n, err := readWhileChanging(t, s, at, r, w, written)
-			read += n
-			done = err == nil
-			if f := fault.As(err); err != nil && (logsColumnNames(server) || f == nil || f.Code != fault.CodeSchemaUnknown) {
-				t.Fatalf("after %d rows: %v", read, err)
-			}
-			if !done {
-				if at, err = s.Begin(t.Context(), source.First{Mode: source.StartNow}); err != nil {
-					t.Fatal(err)
-				}
-				stops++
-				r.stops.Add(1)
-			}
+		read, err := readWhileChanging(t, s, at, r, w, written)
+		if err != nil {
+			t.Fatalf("after %d rows: %v", read, err)
 		}
-		t.Logf("%d rows, %d stops", read, stops)
-		if logsColumnNames(server) && read != r.id {
+		if read != r.id {
 			t.Errorf("%d rows of %d", read, r.id)
 		}
 	})
@@ -121,13 +105,11 @@ type schemaChanger struct {
 	columns []string
 	id      int          // of the last row
 	seen    atomic.Int64 // the last row that was read
-	stops   atomic.Int64 // of the reader
 }
 
-// await waits until the last row is read, or until the reader has stopped again, after which it may restart past that
-// row.
-func (r *schemaChanger) await(t *testing.T, before int64) {
-	for r.seen.Load() < int64(r.id) && r.stops.Load() == before && t.Context().Err() == nil {
+// await waits until the last row is read.
+func (r *schemaChanger) await(t *testing.T) {
+	for r.seen.Load() < int64(r.id) && t.Context().Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 }

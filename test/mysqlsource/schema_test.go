@@ -184,8 +184,8 @@ func TestColumnAddedBetweenLargeInserts(t *testing.T) {
 	})
 }
 
-// If the table changed while outboxd was stopped, rows have the right names or the stream stops. Values never appear
-// under the wrong names.
+// If the table changed while outboxd was stopped, rows have the right names. From a position without column lists the
+// stream may stop instead, but values never appear under the wrong names.
 func TestSchemaChangedWhileStopped(t *testing.T) {
 	t.Parallel()
 	changes := map[string]string{
@@ -220,12 +220,20 @@ func TestSchemaChangedWhileStopped(t *testing.T) {
 		for name, d := range all {
 			t.Run(name, func(t *testing.T) {
 				d.exec(t, changes[name])
-				st := sourcesuite.Open(t, d.source, d.at)
-				if logsColumnNames(server) || slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
+				requireRow := func(st source.Stream) {
+					defer func() { _ = st.Close(t.Context()) }()
 					got, _ := rows(t, st, 1)
 					if v := got[0].Values[got[0].Table.Column("a")].Data; string(v) != "a1" {
 						t.Errorf("a is %q", v)
 					}
+				}
+				requireRow(sourcesuite.Open(t, d.source, d.at))
+				if logsColumnNames(server) {
+					return
+				}
+				st := sourcesuite.Open(t, d.source, withoutColumnLists(t, d.at))
+				if slices.Contains([]string{"truncated", "analyzed", "kept", "swapped"}, name) { // the row's table still exists with the same columns
+					requireRow(st)
 					return
 				}
 				read, err := readUntilError(t, st)

@@ -116,6 +116,7 @@ func ParseTaggedGTID(b []byte) (g GTID, err error) {
 // Flags of MariaDB's GTID event (Gtid_log_event in sql/log_event.h).
 const (
 	mariaStandalone = 1
+	mariaGrouped    = 2  // a commit ID follows
 	mariaPrepared   = 64 // an XA prepare
 )
 
@@ -125,6 +126,19 @@ func ParseMariaDBGTID(e Event) (g mysql.MariadbGTID, standalone, isXA bool, err 
 	g = mysql.MariadbGTID{SequenceNumber: r.Uint(8), DomainID: uint32(r.Uint(4)), ServerID: e.ServerID}
 	flags := r.Uint(1)
 	return g, flags&mariaStandalone != 0, flags&mariaPrepared != 0, r.Err()
+}
+
+// IsIneffectiveAlter reports whether a MariaDB GTID event announces the start or the rollback of an ALTER TABLE.
+// Under binlog_alter_two_phase these are logged with the same text as its commit.
+func IsIneffectiveAlter(e Event) bool {
+	const startAlter, rollbackAlter = 2, 8
+	r := Reader{Data: e.Body}
+	r.Skip(8 + 4)
+	flags := r.Uint(1)
+	if flags&mariaGrouped != 0 {
+		r.Skip(8)
+	}
+	return flags&mariaStandalone != 0 && len(r.Data) > 0 && r.Data[0]&(startAlter|rollbackAlter) != 0
 }
 
 // ParseGTIDList reads the GTIDs at the start of a file. Within a domain, the most recent one is last.

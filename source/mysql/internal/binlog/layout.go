@@ -105,7 +105,7 @@ func (m *TableMap) ResolveWith(definitions []ColumnDefinition, altered bool, cha
 	for i := range columns {
 		c, d := &columns[i], definitions[i]
 		names[i] = d.Name
-		c.unsigned = strings.Contains(d.ColumnType, "unsigned")
+		c.unsigned = c.isNumeric() && strings.Contains(d.ColumnType, "unsigned")
 		if c.Type == TypeEnum || c.Type == TypeSet {
 			c.labels, c.ambiguousLabels = parseLabels(d.ColumnType), beyondBMP(d.Charset)
 		}

@@ -33,23 +33,37 @@ func ParseStatement(e Event, i *Inflater) (s Statement, err error) {
 	return s, nil
 }
 
-// ClientCollation returns the collation ID of the session's character_set_client, or 0. Only a few status variables can
-// precede it (Query_log_event::write in sql/log_event.cc).
+// ClientCollation returns the collation ID of the session's character_set_client, or 0.
 func (s Statement) ClientCollation() uint64 {
+	_, collation := s.session()
+	return collation
+}
+
+// HasStandardEscapes reports whether the session's sql_mode made a backslash an escape within both kinds of quotes.
+func (s Statement) HasStandardEscapes() bool {
+	const ansiQuotes, noBackslashEscapes = 1 << 2, 1 << 20
+	mode, _ := s.session()
+	return mode&(ansiQuotes|noBackslashEscapes) == 0
+}
+
+// session reads the first status variables. Only a few can precede the character set (Query_log_event::write in sql/log_event.cc).
+func (s Statement) session() (sqlMode, collation uint64) {
 	r := Reader{Data: s.statusVars}
 	for len(r.Data) > 0 {
 		switch r.Uint(1) {
 		case 0, 3: // flags, AUTO_INCREMENT
 			r.Skip(4)
-		case 1: // sql_mode
-			r.Skip(8)
+		case 1:
+			sqlMode = r.Uint(8)
 		case 6: // catalog
 			r.Skip(int(r.Uint(1)))
+		case 131: // MariaDB's character_set_collations
+			r.Skip(4 * int(r.Uint(1)))
 		case 4:
-			return r.Uint(2)
+			return sqlMode, r.Uint(2)
 		default:
-			return 0
+			return sqlMode, 0
 		}
 	}
-	return 0
+	return sqlMode, 0
 }

@@ -106,8 +106,9 @@ func TestNewerFieldsKeepPositionsReadable(t *testing.T) {
 	for name, p := range releasedPositions {
 		wantVersion, want := split(p)
 		p.Renamed, p.Galera = "shop.old", Galera{cluster: "cluster", node: "node", addr: "db:3306", commit: galeraCommit{xid: 7}}
+		p.Columns, p.UnrelatedXA = "qlYqUbKKji0FAA", "3k9"
 		version, got := split(p)
-		for _, field := range []string{"renamed", "galera", "node", "addr", "xid", "xidgtid"} {
+		for _, field := range []string{"renamed", "columns", "xa", "galera", "node", "addr", "xid", "xidgtid"} {
 			delete(got, field)
 		}
 		if version != wantVersion || !reflect.DeepEqual(got, want) {

@@ -59,6 +59,7 @@ type Position struct {
 
 	Tables   string           // whose rows are delivered up to here (TableSet.Encode); "" means any tables
 	Renamed  string           // other names of those tables (EncodeAliases)
+	Columns  string           // of those tables at this position (schema.Set.Encode); "" if unknown, or if the binlog names columns
 	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
 }
 
@@ -105,6 +106,10 @@ func (p Position) Encode() source.Position {
 	optional("gtids", p.GTIDs)
 	optional("tables", p.Tables)
 	optional("renamed", p.Renamed)
+	if p.Columns != "" { // it needs no escaping
+		b.WriteString("&columns=")
+		b.WriteString(p.Columns)
+	}
 	if p.Snapshot != nil {
 		optional("snapshot", p.Snapshot.Text())
 	}
@@ -134,7 +139,10 @@ func Parse(pos source.Position) (Position, error) {
 		return Position{}, fmt.Errorf("parse position: %q is not a MySQL or MariaDB position of a known version", version)
 	}
 	p.File, p.ServerUUID, p.GTIDs, p.LastGTID, p.Tables = q.Get("file"), q.Get("uuid"), q.Get("gtids"), q.Get("last"), q.Get("tables")
-	p.UnrelatedXA = q.Get("xa")
+	p.UnrelatedXA, p.Columns = q.Get("xa"), q.Get("columns")
+	if url.QueryEscape(p.Columns) != p.Columns {
+		return Position{}, fmt.Errorf("parse position: columns: malformed text")
+	}
 	if p.Renamed = q.Get("renamed"); p.Renamed != EncodeAliases(p.Aliases()) {
 		return Position{}, fmt.Errorf("parse position: renamed: malformed list %q", p.Renamed)
 	}

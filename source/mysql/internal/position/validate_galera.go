@@ -108,6 +108,7 @@ func (v Validator) findCommit(ctx context.Context, q *client.Session, at Positio
 		return at, 0, err
 	}
 	at.File, at.LastOffset, at.LastGTID, at.FileCreated, at.XAFile = file, 0, want.String(), 0, ""
+	at.Columns = "" // DDL after that commit is read again
 	err = v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, from binlog.Coordinates) error {
 		end := binlog.NextOffset(from.Offset, e)
 		switch {

@@ -11,6 +11,7 @@ type DDL struct {
 	Moves         []Move // in the order of execution
 	IfNotExists   bool   // the CREATE may have done nothing; it is logged either way
 	DroppedSchema string
+	AltersSchema  bool      // ALTER DATABASE
 	View          TableName // created by the statement
 	ViewBase      TableName // the first table it selects from
 
@@ -47,6 +48,11 @@ func (d *DDL) Occupies(t TableName) bool {
 		filled = m.to == t || filled && m.from != t
 	}
 	return filled
+}
+
+// Touches reports whether the statement alters, renames or drops table t, or gives its name to another.
+func (d *DDL) Touches(t TableName) bool {
+	return slices.Contains(d.Altered, t) || d.Destination(t) != t || d.Occupies(t)
 }
 
 // Origin returns the earlier name of the table that the statement leaves under the name t, or of the table that it
@@ -165,20 +171,21 @@ func (p *ddlParser) alter() {
 		what = p.Next()
 	}
 	if !what.Is("TABLE") {
+		p.AltersSchema = what.IsAny("DATABASE", "SCHEMA")
 		return
 	}
 	p.Altered = []TableName{p.table()}
 	for more := true; more; {
-		more = p.clause() && p.seek(",") != Token{}
+		more = p.alterClause() && p.seek(",") != Token{}
 	}
 }
 
 // indexKeywords follow ADD or DROP in a clause that is not about a column. All are reserved words.
 var indexKeywords = []string{"INDEX", "KEY", "UNIQUE", "PRIMARY", "FOREIGN", "FULLTEXT", "SPATIAL", "CONSTRAINT", "CHECK"}
 
-// clause parses the start of one clause of ALTER TABLE and reports whether another can follow. Only the
+// alterClause parses the start of one clause of ALTER TABLE and reports whether another can follow. Only the
 // verbs below change columns; the rest are table options, defaults, visibility and maintenance.
-func (p *ddlParser) clause() (more bool) {
+func (p *ddlParser) alterClause() (more bool) {
 	verb := p.Next()
 	p.ImportsRows = p.ImportsRows || verb.IsAny("IMPORT", "EXCHANGE")
 	switch {

@@ -73,6 +73,8 @@ func (l *Lexer) readQuoted(quote byte) string {
 		switch {
 		case s[i] == '\\' && quote != '`' && i+1 < len(s):
 			i++
+			b.WriteString(unescape(s[i : i+1]))
+			continue
 		case s[i] == quote && i+1 < len(s) && s[i+1] == quote:
 			i++
 		case s[i] == quote:
@@ -83,6 +85,17 @@ func (l *Lexer) readQuoted(quote byte) string {
 	}
 	l.Rest = ""
 	return b.String()
+}
+
+// unescape returns what a backslash followed by c means in a string.
+func unescape(c string) string {
+	if i := strings.Index("0bnrtZ", c); i >= 0 {
+		return "\x00\b\n\r\t\x1a"[i : i+1]
+	}
+	if c == "%" || c == "_" {
+		return `\` + c
+	}
+	return c
 }
 
 // TableName consumes any of the keywords, and then [schema.]table. schema is the default.

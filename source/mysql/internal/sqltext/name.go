@@ -1,5 +1,5 @@
-// Package sqltext quotes SQL names and strings, and parses logged statements just far enough to find the tables they
-// affect.
+// Package sqltext quotes SQL names and strings, and parses logged statements just far enough to find the tables and
+// columns that they affect.
 package sqltext
 
 import "strings"

@@ -39,6 +39,7 @@ type boundary struct {
 	prepare   *header            // as in transaction
 	undecided binlog.Coordinates // Position.XAFile and XAOffset
 	aliases   string             // Position.Renamed
+	columns   string             // Position.Columns
 }
 
 func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
@@ -143,6 +144,7 @@ func (b *batchBuilder) positions(latest position.Position) func(rows int) source
 				p.Galera.ForgetCommit()
 				e.tx.moveAfter(&p, e.offset)
 				p.GTIDs, p.LastGTID, p.XAFile, p.XAOffset, p.Renamed = "", e.tx.gtid(), e.undecided.File, e.undecided.Offset, e.aliases
+				p.Columns = e.columns
 				if latest.HasGTIDs() {
 					p.GTIDs = set.String()
 				}

@@ -27,6 +27,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -56,7 +57,9 @@ type Lookup struct {
 	// The checks that need one of the following are skipped if it is nil.
 
 	TableExists func(sqltext.TableName) (bool, error)
-	IsLogged    func(sqltext.TableName) (bool, error)
+	// Describe returns the current definitions of those tables that it can read.
+	Describe func([]sqltext.TableName) (*schema.Set, error)
+	IsLogged func(sqltext.TableName) (bool, error)
 	// TransactionEnd returns the offset after the transaction that begins at start.
 	TransactionEnd func(start binlog.Coordinates) (uint64, error)
 	// ReadFile has the server read a whole binlog file, on another connection.
@@ -100,7 +103,7 @@ func NewDecoder(cfg Config, from position.Start) (*Decoder, error) {
 	if cfg.RenamesOnly && from.ByGTID { // the position's file may be another server's
 		d.cursor.read.File = ""
 	}
-	d.tables = newTableCache(cfg, &d.Lookup, from.At.Aliases())
+	d.tables = newTableCache(cfg, &d.Lookup, from.At)
 	d.cursor.at.Renamed = d.tables.aliases
 	d.tx.limit, d.batch.delivered = cfg.BufferLimit, cfg.Delivered
 	d.payloads.NeedsBody = d.NeedsBody
@@ -272,8 +275,10 @@ func (d *Decoder) end(commit bool) error {
 	}
 	b.committed = len(b.rows)
 	c.commit(&tx.header, tx.prepare, d.tables.aliases, d.xa.oldest())
+	c.at.Columns = d.tables.lists.encoded
 	if b.committed > 0 && !b.split {
-		b.boundaries = append(b.boundaries, boundary{b.committed, c.read.Offset, tx.header, tx.prepare, binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset}, d.tables.aliases})
+		undecided := binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset}
+		b.boundaries = append(b.boundaries, boundary{b.committed, c.read.Offset, tx.header, tx.prepare, undecided, c.at.Renamed, c.at.Columns})
 	}
 	tx.close()
 	return nil

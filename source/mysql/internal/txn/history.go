@@ -6,6 +6,7 @@ import (
 
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -20,6 +21,24 @@ type TableHistory struct {
 	renames  int
 	altered  bool     // a logged statement accounts for a new CREATE_TIME or other indexes
 	modified []string // columns redefined with the same name and ordinal, in lower case
+
+	replay *replay // if not nil, it receives the statements instead, and only At changes
+}
+
+// replay follows statements that the decoder has not reached yet.
+type replay struct {
+	lists   *schema.Set
+	changed bool                       // a statement has changed lists
+	touched map[sqltext.TableName]bool // if not nil, receives the outboxes that a statement alters, moves or replaces
+}
+
+func (r *replay) apply(c *tableCache, s loggedStatement, ddl *sqltext.DDL) {
+	r.changed = c.follow(r.lists, s, ddl) || r.changed
+	for _, o := range c.outboxes {
+		if r.touched != nil && ddl.Touches(o.TableName) {
+			r.touched[o.TableName] = true
+		}
+	}
 }
 
 // apply extends the history by a statement. It reports false if the table's definition may not have survived it.
@@ -47,25 +66,63 @@ func (h *TableHistory) apply(ddl *sqltext.DDL) bool {
 func (d *Decoder) HistoryScanner(h *TableHistory, end binlog.Coordinates) *client.Scanner {
 	start := h.At
 	x := &client.Scanner{At: start, End: end, Wants: isQuery}
+	if h.replay != nil {
+		x.Wants = func(eventType byte) bool { return isQuery(eventType) || eventType == binlog.EventMariaGTID }
+	}
 	var inflater binlog.Inflater
+	ineffective := false
 	x.OnEvent = func(e binlog.Event, _ binlog.Coordinates) error {
 		if !start.Before(x.At) { // beyond 4 GiB the scan begins at the start of the file
 			return nil
 		}
-		s, err := binlog.ParseStatement(e, &inflater)
+		if e.Type == binlog.EventMariaGTID {
+			ineffective = binlog.IsIneffectiveAlter(e)
+			return nil
+		}
+		event, err := binlog.ParseStatement(e, &inflater)
+		if err != nil || string(event.Text) == "BEGIN" {
+			return err
+		}
+		s, err := d.tables.parseStatement(event, ineffective)
 		if err != nil {
 			return err
 		}
-		text, err := d.tables.charsets.statementText(s)
-		if err != nil {
-			return err
-		}
-		if ddl := sqltext.ParseDDL(text, string(s.Schema), d.tables.server.FoldsNames); !h.apply(&ddl) {
+		ddl := sqltext.ParseDDL(s.text, s.schema, d.tables.server.FoldsNames)
+		if h.replay != nil {
+			h.replay.apply(&d.tables, s, &ddl)
+		} else if !h.apply(&ddl) {
 			return client.SchemaUnknownError(h.Name, fmt.Sprintf("the statement at %s dropped it or may have changed its columns", x.At), x.At)
 		}
 		return nil
 	}
 	return x
+}
+
+// LastDDLScanner returns a scanner for a file from its start to end. The scanner sets next to the start of the first
+// transaction after the last DDL on an outbox table, or to end if none follows.
+func (d *Decoder) LastDDLScanner(end binlog.Coordinates, next *binlog.Coordinates) *client.Scanner {
+	var inflater binlog.Inflater
+	onEvent := func(e binlog.Event, start binlog.Coordinates) error {
+		if binlog.IsGTID(e.Type) {
+			if *next == end {
+				*next = start
+			}
+			return nil
+		}
+		event, err := binlog.ParseStatement(e, &inflater)
+		if err != nil {
+			return err
+		}
+		s, err := d.tables.parseStatement(event, false)
+		ddl := sqltext.ParseDDL(s.text, s.schema, d.tables.server.FoldsNames)
+		changes := func(o outbox) bool { return ddl.Touches(o.TableName) && !ddl.IfNotExists }
+		if slices.ContainsFunc(d.tables.outboxes, changes) {
+			*next = end
+		}
+		return err
+	}
+	*next = binlog.FileStart(end.File)
+	return &client.Scanner{At: *next, End: end, OnEvent: onEvent, Wants: func(t byte) bool { return binlog.IsGTID(t) || isQuery(t) }}
 }
 
 func isQuery(eventType byte) bool {

@@ -40,7 +40,7 @@ func (d *Decoder) tableMap(e binlog.Event) error {
 		// server reopens it. So columns that came from the catalog are queried again whenever the ID changes.
 		same := o.table != nil && bytes.Equal(o.table.rawMap, rest.Data)
 		if !same || o.table.id != 0 && o.table.id != id {
-			if err := d.tables.resolve(o, e, rest.Data, same, d.tx.header.body()); err != nil {
+			if err := d.tables.resolve(o, e, rest.Data, same, &d.tx); err != nil {
 				return err
 			}
 		}

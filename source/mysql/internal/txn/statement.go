@@ -42,15 +42,16 @@ func (d *Decoder) query(e binlog.Event) error {
 	case "COMMIT":
 		return d.end(true)
 	}
-	text, err := d.tables.charsets.statementText(s)
+	logged, err := d.tables.parseStatement(s, d.tx.ineffective)
 	if err != nil {
 		return err
 	}
-	return d.statement(text, string(s.Schema))
+	return d.statement(logged)
 }
 
-// statement handles any other statement. schema is the session's default database.
-func (d *Decoder) statement(text, schema string) error {
+// statement handles any other statement.
+func (d *Decoder) statement(s loggedStatement) error {
+	text, schema := s.text, s.schema
 	l, tx := sqltext.Lexer{Rest: text}, &d.tx
 	switch verb := l.Verb(); {
 	case verb.Is("ROLLBACK"):
@@ -69,6 +70,10 @@ func (d *Decoder) statement(text, schema string) error {
 		d.failIfOutboxInsert(text, schema)
 	}
 	ddl := sqltext.ParseDDL(text, schema, d.tables.server.FoldsNames)
+	if !tx.skipping { // otherwise the position already reflects it
+		d.tables.followStatement(s, &ddl)
+		d.warnIfOutboxRecreated(&ddl)
+	}
 	if err := d.applyDDL(&ddl); err != nil {
 		return err
 	}
@@ -87,6 +92,23 @@ func (d *Decoder) statement(text, schema string) error {
 func (d *Decoder) warnIfOutboxTruncated(l *sqltext.Lexer, schema string) {
 	if name, ok := d.tables.findFold(l.TableName(schema, "TABLE")); ok {
 		d.warn("an outbox table was truncated, so event IDs may be reused", "if consumers deduplicate by event ID, use DELETE, which preserves AUTO_INCREMENT", zap.Stringer("table", name))
+	}
+}
+
+// warnIfOutboxRecreated reports a statement that drops an outbox table, or creates a new one after it was renamed.
+// The new table starts its own AUTO_INCREMENT, and the rows of a dump are inserts like any other.
+func (d *Decoder) warnIfOutboxRecreated(ddl *sqltext.DDL) {
+	const fix = "if consumers deduplicate by event ID, set the new table's AUTO_INCREMENT above the last published ID before the application writes to it; " +
+		"if this is a dump being loaded, its rows are published again"
+	for i := range d.tables.outboxes {
+		o := &d.tables.outboxes[i]
+		_, moved := ddl.Origin(o.aliasOf)
+		switch {
+		case !o.isAlias() && ddl.Destination(o.TableName) == sqltext.TableName{}:
+			d.warn("an outbox table was dropped, so event IDs may be reused", fix, zap.Stringer("table", o.TableName))
+		case o.isAlias() && !o.written && ddl.Occupies(o.aliasOf) && !moved:
+			d.warn("an outbox table was replaced by a new one, so event IDs may be reused", fix, zap.Stringer("table", o.aliasOf))
+		}
 	}
 }
 

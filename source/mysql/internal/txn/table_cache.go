@@ -15,6 +15,7 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -29,6 +30,7 @@ type tableCache struct {
 	outboxes []outbox
 	byID     map[uint64]*table // outbox tables only
 
+	lists   columnLists
 	aliases string                                  // Position.Renamed, including the open transaction's changes
 	renames map[sqltext.TableName]sqltext.TableName // new name to configured name; nil unless Config.RenamesOnly
 
@@ -38,11 +40,12 @@ type tableCache struct {
 
 // outbox is a table name whose rows are published.
 type outbox struct {
-	sqltext.TableName                   // as the binlog spells it
-	table             *table            // from its last table map; nil if it must be resolved again
-	aliasOf           sqltext.TableName // the configured name if this is an alias; see rename.go
-	written           bool              // the alias has received rows
-	history           TableHistory      // as far as the binlog was scanned ahead
+	sqltext.TableName                    // as the binlog spells it
+	table             *table             // from its last table map; nil if it must be resolved again
+	aliasOf           sqltext.TableName  // the configured name if this is an alias; see rename.go
+	written           bool               // the alias has received rows
+	history           TableHistory       // as far as the binlog was scanned ahead
+	listCheckedTo     binlog.Coordinates // the column list led to the catalog's columns there
 	presence          presence
 }
 
@@ -54,10 +57,11 @@ type table struct {
 	unreadable *fault.Error // why the columns are unknown; only an insert needs them
 }
 
-func newTableCache(cfg Config, lookup *Lookup, aliases []position.Alias) tableCache {
+func newTableCache(cfg Config, lookup *Lookup, at position.Position) tableCache {
 	c := tableCache{
 		log: cfg.Logger, server: cfg.Server, connector: cfg.Connector, lookup: lookup, byID: map[uint64]*table{},
 		charsets: charsetCache{collations: cfg.Server.Collations, lookup: lookup, byName: map[string]*binlog.Charset{}},
+		lists:    columnLists{Set: schema.Parse(at.Columns), encoded: at.Columns},
 	}
 	if cfg.RenamesOnly {
 		c.renames = map[sqltext.TableName]sqltext.TableName{}
@@ -65,7 +69,7 @@ func newTableCache(cfg Config, lookup *Lookup, aliases []position.Alias) tableCa
 	for _, t := range cfg.Tables {
 		c.outboxes = append(c.outboxes, outbox{TableName: c.server.BinlogName(t)})
 	}
-	for _, a := range aliases {
+	for _, a := range at.Aliases() {
 		if c.contains(a.Configured) && !c.contains(a.Name) {
 			c.outboxes = append(c.outboxes, outbox{TableName: a.Name, aliasOf: a.Configured, written: a.Written})
 		}
@@ -75,9 +79,9 @@ func newTableCache(cfg Config, lookup *Lookup, aliases []position.Alias) tableCa
 }
 
 // find returns the outbox that a table map names, or nil.
-func (c *tableCache) find(schema, name []byte) *outbox {
+func (c *tableCache) find(database, name []byte) *outbox {
 	for i := range c.outboxes {
-		if o := &c.outboxes[i]; o.Name == string(name) && o.Schema == string(schema) {
+		if o := &c.outboxes[i]; o.Name == string(name) && o.Schema == string(database) {
 			return o
 		}
 	}
@@ -98,8 +102,9 @@ func (c *tableCache) contains(t sqltext.TableName) bool {
 	return slices.ContainsFunc(c.outboxes, func(o outbox) bool { return o.TableName == t })
 }
 
-// resolve sets o.table from table map e, which is in the transaction at txStart. same means that o.table came from an identical map.
-func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool, txStart binlog.Coordinates) error {
+// resolve sets o.table from table map e, which is in transaction tx. same means that o.table came from an identical map.
+func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool, tx *transaction) error {
+	txStart := tx.header.body()
 	m, err := binlog.ParseTableMap(e.Body)
 	if err != nil {
 		return fmt.Errorf("table %s: %w", o.TableName, err)
@@ -111,16 +116,23 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 	}
 	t := &table{}
 	if m.Names == nil {
-		t, err = c.fromCatalog(o, m, time.Unix(int64(e.Timestamp), 0))
+		t, err = c.fromCatalog(o, m, time.Unix(int64(e.Timestamp), 0), tx)
 	} else if t.Layout, err = m.Resolve(c.charsets.ofCollation); err == nil {
+		c.forgetLists()
 		err = c.complete(o, t.Layout)
 	}
-	switch change := (client.SchemaChangeError{}); {
-	case !errors.As(err, &change):
+	var change client.SchemaChangeError
+	switch changed := errors.As(err, &change); {
+	case !changed && !isPurged(err):
 	case same && o.table.unreadable == nil: // the catalog reflects a later change, so the known columns still apply
 		t, err = o.table, nil
 	default:
-		t, err = c.fromTemplate(o, m, change)
+		listed, listErr := c.fromList(o, m, txStart)
+		if listed != nil || listErr != nil {
+			t, err = listed, listErr
+		} else if changed {
+			t, err = c.fromTemplate(o, m, change)
+		}
 	}
 	if err != nil {
 		return err
@@ -133,10 +145,15 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 }
 
 // fromCatalog resolves a table map without column names by the table's current definition.
-func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Time) (*table, error) {
+func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Time, tx *transaction) (*table, error) {
 	definitions, err := c.currentColumns(o, written)
 	if err != nil {
 		return nil, err
+	}
+	if len(o.history.modified) > 0 { // the catalog has later definitions of those columns
+		if t, err := c.fromList(o, m, tx.header.body()); t != nil || err != nil {
+			return t, err
+		}
 	}
 	layout, err := m.ResolveWith(definitions, o.history.altered, c.charsets.named)
 	if err == nil {
@@ -144,6 +161,9 @@ func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Tim
 	}
 	if errors.As(err, new(binlog.MismatchError)) {
 		return nil, client.SchemaUnknownError(o.history.Name, "it has changed since: "+err.Error(), signature(definitions))
+	}
+	if err == nil && !tx.skipping {
+		c.rememberColumns(o, definitions)
 	}
 	return &table{Layout: layout, id: m.ID}, err
 }
@@ -273,7 +293,7 @@ func (c *charsetCache) ofCollation(id uint64) (*binlog.Charset, error) {
 // such as binary data in an INSERT.
 func (c *charsetCache) statementText(s binlog.Statement) (string, error) {
 	id := s.ClientCollation()
-	if id == 0 || !slices.ContainsFunc(s.Text, func(b byte) bool { return b >= 0x80 }) {
+	if id == 0 || !hasNonASCII(s.Text) {
 		return string(s.Text), nil
 	}
 	charset, err := c.ofCollation(id)
@@ -285,4 +305,8 @@ func (c *charsetCache) statementText(s binlog.Statement) (string, error) {
 	}
 	text, _ := charset.AppendUTF8(nil, s.Text)
 	return string(text), nil
+}
+
+func hasNonASCII(text []byte) bool {
+	return slices.ContainsFunc(text, func(b byte) bool { return b >= 0x80 })
 }

@@ -78,11 +78,12 @@ type transaction struct {
 	header  header
 	prepare *header // the XA prepare that this transaction decides, if its GTID has not been counted yet
 
-	explicit   bool         // it runs from BEGIN to COMMIT, rather than being a single statement
-	skipping   bool         // it was already delivered
-	isXA       bool         // it is the prepare phase of an XA transaction
-	lastOutbox *table       // the last outbox table it mapped, or nil
-	failure    *fault.Error // why it cannot be delivered if it commits
+	explicit    bool         // it runs from BEGIN to COMMIT, rather than being a single statement
+	skipping    bool         // it was already delivered
+	ineffective bool         // see binlog.IsIneffectiveAlter
+	isXA        bool         // it is the prepare phase of an XA transaction
+	lastOutbox  *table       // the last outbox table it mapped, or nil
+	failure     *fault.Error // why it cannot be delivered if it commits
 
 	nextIndex  uint32 // Row.Index of its next row
 	rowsSeen   uint32 // including rows that were rolled back to a savepoint
@@ -128,7 +129,7 @@ func (t *transaction) open(e binlog.Event, after binlog.Coordinates) {
 
 func (t *transaction) close() {
 	t.meta, t.prepare, t.failure, t.savepoints = nil, nil, nil, t.savepoints[:0]
-	t.explicit, t.skipping, t.isXA, t.overflowed = false, false, false, false
+	t.explicit, t.skipping, t.isXA, t.overflowed, t.ineffective = false, false, false, false, false
 }
 
 // parseGTID reads the transaction's first event, which is one of the GTID events. MySQL logs the commit time in
@@ -139,6 +140,7 @@ func (t *transaction) parseGTID(e binlog.Event) (err error) {
 		var standalone bool
 		h.maria, standalone, t.isXA, err = binlog.ParseMariaDBGTID(e)
 		h.commitMicros, t.explicit = uint64(e.Timestamp)*1e6, !standalone
+		t.ineffective = standalone && binlog.IsIneffectiveAlter(e)
 		return err
 	}
 	var g binlog.GTID

@@ -1,0 +1,69 @@
+package schema
+
+import (
+	"bytes"
+	"compress/flate"
+	"encoding/base64"
+	"encoding/json"
+	"io"
+
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// storedSet is a stored format.
+type storedSet struct {
+	Databases map[string]string `json:"d,omitempty"`
+	Tables    []storedTable     `json:"t,omitempty"`
+}
+
+type storedTable struct {
+	Table   [3]string   `json:"t"` // database, name, character set
+	Columns [][3]string `json:"c"` // name, type, character set
+}
+
+// maxDecodedBytes protects against damaged text.
+const maxDecodedBytes = 64 << 20
+
+// Encode returns the set as JSON, compressed with DEFLATE, in unpadded URL-safe base64. An empty set is "".
+// A table with the same columns as another adds only a few bytes.
+func (s *Set) Encode() string {
+	if s.IsEmpty() {
+		return ""
+	}
+	stored := storedSet{Databases: s.databases}
+	for _, t := range s.tables {
+		table := storedTable{Table: [3]string{t.Name.Schema, t.Name.Name, t.Charset}}
+		for _, c := range t.Columns {
+			table.Columns = append(table.Columns, [3]string{c.Name, c.Type, c.Charset})
+		}
+		stored.Tables = append(stored.Tables, table)
+	}
+	// Nothing below can fail: the level is valid, the values are strings, and the writer is a buffer.
+	var compressed bytes.Buffer
+	w, _ := flate.NewWriter(&compressed, flate.BestCompression)
+	_ = json.NewEncoder(w).Encode(stored)
+	_ = w.Close()
+	return base64.RawURLEncoding.EncodeToString(compressed.Bytes())
+}
+
+// Parse decodes the result of Encode. Any other text gives an empty set, because rows can be decoded without one as
+// long as their tables do not change.
+func Parse(text string) *Set {
+	compressed, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || text == "" {
+		return &Set{}
+	}
+	var stored storedSet
+	if json.NewDecoder(io.LimitReader(flate.NewReader(bytes.NewReader(compressed)), maxDecodedBytes)).Decode(&stored) != nil {
+		return &Set{}
+	}
+	s := &Set{databases: stored.Databases}
+	for _, table := range stored.Tables {
+		t := Table{Name: sqltext.TableName{Schema: table.Table[0], Name: table.Table[1]}, Charset: table.Table[2]}
+		for _, c := range table.Columns {
+			t.Columns = append(t.Columns, sqltext.Column{Name: c[0], Type: c[1], Charset: c[2]})
+		}
+		s.tables = append(s.tables, t)
+	}
+	return s
+}

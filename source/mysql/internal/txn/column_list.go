@@ -1,0 +1,196 @@
+package txn
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// If the binlog does not name columns, the catalog describes a row only until its table's columns change. So the
+// position carries a list of each outbox's columns, which starts as a copy of the catalog and follows the statements
+// in the binlog. The catalog takes precedence whenever it applies, because it also reflects unlogged statements.
+
+// describeInterval is how often the catalog is asked for a table whose column list is unknown.
+const describeInterval = 10 * time.Second
+
+// columnLists holds the column lists at the last event.
+type columnLists struct {
+	*schema.Set
+	encoded     string // Position.Columns
+	describedAt time.Time
+}
+
+// loggedStatement is a statement in UTF-8.
+type loggedStatement struct {
+	text, schema string // schema is the session's default database
+	event        binlog.Statement
+	ineffective  bool // see binlog.IsIneffectiveAlter
+}
+
+func (c *tableCache) parseStatement(s binlog.Statement, ineffective bool) (loggedStatement, error) {
+	text, err := c.charsets.statementText(s)
+	return loggedStatement{text, string(s.Schema), s, ineffective}, err
+}
+
+// follow applies a statement to a set of column lists, and reports whether that changed them.
+func (c *tableCache) follow(set *schema.Set, s loggedStatement, ddl *sqltext.DDL) bool {
+	if s.ineffective || (set.IsEmpty() && !c.server.OmitsColumnNames()) {
+		return false
+	}
+	def, ok := sqltext.ParseDefinition(s.text, s.schema, c.server.FoldsNames, c.server.MariaDB)
+	if ok && !c.charsets.isExact(s) {
+		def.Unclear = true
+	}
+	names := make([]sqltext.TableName, len(c.outboxes))
+	for i, o := range c.outboxes {
+		names[i] = o.TableName
+	}
+	return set.Apply(schema.Statement{DDL: ddl, Definition: def}, names)
+}
+
+// isExact reports whether the lexer reads the statement's names and strings as the server did.
+func (c *charsetCache) isExact(s loggedStatement) bool {
+	if strings.Contains(s.text, `\`) && !s.event.HasStandardEscapes() {
+		return false
+	}
+	if !hasNonASCII(s.event.Text) {
+		return true
+	}
+	charset, err := c.ofCollation(s.event.ClientCollation())
+	if err != nil {
+		return false
+	}
+	text, err := charset.AppendUTF8(nil, s.event.Text)
+	return err == nil && utf8.Valid(text)
+}
+
+// followStatement updates the column lists of the position after the open transaction.
+func (c *tableCache) followStatement(s loggedStatement, ddl *sqltext.DDL) {
+	if c.follow(c.lists.Set, s, ddl) {
+		c.lists.encoded, c.lists.describedAt = c.lists.Encode(), time.Time{}
+	}
+}
+
+// rememberColumns replaces o's column list with definitions from the catalog that are known to apply.
+func (c *tableCache) rememberColumns(o *outbox, definitions []binlog.ColumnDefinition) {
+	t, _ := c.lists.Table(o.TableName)
+	if columns := schema.ColumnsOf(definitions); c.server.OmitsColumnNames() && !slices.Equal(columns, t.Columns) {
+		t.Name, t.Columns = o.TableName, columns
+		c.lists.Put(t)
+		c.lists.encoded = c.lists.Encode()
+	}
+}
+
+// forgetLists drops the column lists once the server logs column names.
+func (c *tableCache) forgetLists() {
+	if !c.server.OmitsColumnNames() {
+		c.lists.Set, c.lists.encoded = new(schema.Set), ""
+	}
+}
+
+// fromList resolves a table map by o's column list. It returns nil if there is none, or if it cannot be trusted.
+func (c *tableCache) fromList(o *outbox, m *binlog.TableMap, txStart binlog.Coordinates) (*table, error) {
+	list, ok := c.lists.Table(o.TableName)
+	if !ok {
+		return nil, nil
+	}
+	definitions := list.Definitions()
+	var layout binlog.Layout
+	err := m.Fit(definitions, c.server.Collations)
+	if err == nil {
+		layout, err = m.ResolveWith(definitions, true, c.charsets.named)
+	}
+	if errors.As(err, new(binlog.MismatchError)) || errors.Is(err, binlog.ErrUnknown) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if contradicted, err := c.isContradicted(o, txStart); contradicted || err != nil {
+		return nil, err
+	}
+	return &table{Layout: layout, id: m.ID}, nil
+}
+
+// isContradicted reports whether the statements up to the end of the binlog fail to turn o's column list into the
+// catalog's. One was then not logged, and it may precede the row.
+func (c *tableCache) isContradicted(o *outbox, txStart binlog.Coordinates) (bool, error) {
+	if txStart.Before(o.listCheckedTo) {
+		return false, nil
+	}
+	r := &replay{lists: c.lists.Clone()}
+	h := TableHistory{At: txStart, Name: o.TableName, replay: r}
+	for {
+		definitions, err := c.columnsOf(o, o.TableName, time.Time{})
+		if err == nil {
+			r.changed = false
+			h, err = c.lookup.History(h)
+		}
+		list, known := r.lists.Table(o.TableName)
+		switch {
+		case fault.Is(err, fault.CodeSchemaUnknown), isPurged(err): // there is nothing to compare
+			return false, nil
+		case err != nil:
+			return false, err
+		case !known || list.HasNames(schema.ColumnsOf(definitions)):
+			o.listCheckedTo = h.At
+			return false, nil
+		case !r.changed: // otherwise the catalog may have been read before the last statement
+			return true, nil
+		}
+	}
+}
+
+// isPurged reports whether a scan failed because the server no longer sends a part of the binlog. It may purge a file
+// as soon as it has sent it to the stream.
+func isPurged(err error) bool {
+	return client.ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG
+}
+
+// CompleteColumns copies the missing column lists from the catalog into the position. Call it only at the end of the
+// binlog, because it scans the rest. It limits its own rate, and leaves a failure to the next attempt.
+func (d *Decoder) CompleteColumns(now time.Time) {
+	c, cur := &d.tables, &d.cursor
+	beforeStart := cur.skipUntil.Offset > 0 && cur.read.Before(cur.skipUntil)
+	if d.Lookup.Describe == nil || !c.server.OmitsColumnNames() || d.tx.isOpen() || beforeStart || now.Sub(c.lists.describedAt) < describeInterval {
+		return
+	}
+	c.lists.describedAt = now
+	var missing []sqltext.TableName
+	for _, o := range c.outboxes {
+		if !o.isAlias() && !c.lists.IsComplete(o.TableName) {
+			missing = append(missing, o.TableName)
+		}
+	}
+	if missing == nil {
+		return
+	}
+	current, err := d.Lookup.Describe(missing)
+	if err != nil || current.IsEmpty() {
+		return
+	}
+	// The catalog applies to the position if no statement lies between them.
+	r := &replay{lists: current.Clone(), touched: map[sqltext.TableName]bool{}}
+	if _, err := d.Lookup.History(TableHistory{At: cur.read, Name: missing[0], replay: r}); err != nil {
+		return
+	}
+	for _, name := range missing {
+		if !r.touched[name] {
+			c.lists.CopyFrom(current, name)
+		}
+	}
+	if encoded := c.lists.Encode(); encoded != c.lists.encoded {
+		c.lists.encoded = encoded
+		cur.at.Columns, cur.moved, cur.urgent = encoded, true, true
+	}
+}
