@@ -17,11 +17,7 @@ func TestSurvivesTerminatedSessions(t *testing.T) {
 		pair := f.startPair()
 		l := f.startLoad(100)
 		user, ended := f.markingUser(), 0
-		rounds := 2
-		if harness.Long() {
-			rounds = 20
-		}
-		for range rounds {
+		for range harness.Repetitions(2, 20) {
 			for range 40 { // quickly enough to hit the sessions of a reconnect
 				ids := f.sessionsOf(user)
 				for _, id := range ids {
