@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/config"
@@ -14,6 +16,7 @@ import (
 type carryoverStore struct {
 	checkpoint.Store
 	config  *config.Config
+	log     *zap.Logger
 	checked bool
 }
 
@@ -22,7 +25,7 @@ func (s *carryoverStore) Load(ctx context.Context) (checkpoint.Checkpoint, error
 	if s.checked || (err != nil && !errors.Is(err, checkpoint.ErrNone)) {
 		return saved, err
 	}
-	if err := carryover.Check(ctx, s.config, saved); err != nil {
+	if err := carryover.Check(ctx, s.config, saved, carryover.WarnIn(s.log)); err != nil {
 		return checkpoint.Checkpoint{}, err
 	}
 	s.checked = true

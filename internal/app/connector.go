@@ -58,7 +58,7 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Store = &carryoverStore{Store: cfg.Store, config: c}
+	cfg.Store = &carryoverStore{Store: cfg.Store, config: c, log: log}
 	hooks := conn.metrics.Hooks()
 	hooks.RejectedEvent = recent.Rejected
 	count := hooks.Delivered

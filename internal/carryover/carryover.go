@@ -25,9 +25,19 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// A Warner reports a finding that may be intended.
+type Warner func(found, fix string)
+
+// WarnIn returns a Warner that logs.
+func WarnIn(log *zap.Logger) Warner {
+	return func(found, fix string) {
+		log.Warn("another connector publishes the same table", zap.String("found", found), zap.String("fix", fix))
+	}
+}
+
 // Check returns a *fault.Error if the connector would start without state that it has elsewhere. own is the checkpoint
 // in the configured store, or zero. Any other error is temporary. Check changes nothing.
-func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) error {
+func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, warn Warner) error {
 	ctx = fence.With(ctx, nil) // the other stores are only read
 	if !own.Intent() {
 		if err := findNewer(ctx, c, own); err != nil {
@@ -42,7 +52,7 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint) err
 	if err := findMoved(ctx, c, topics); err != nil {
 		return err
 	}
-	return findRenamed(ctx, c, topics)
+	return findRenamed(ctx, c, topics, warn)
 }
 
 // load reads the checkpoint that c locates. If an open transaction hides it, load returns the one before, without its

@@ -17,9 +17,10 @@ import (
 )
 
 // findRenamed returns a fault if a connector with another name has published one of the tables, and is not running.
+// One that is running may be intended, and gets a warning.
 // It looks only where the checkpoint would be if nothing but the name had changed. A file names its connector, so
 // there the store notices.
-func findRenamed(ctx context.Context, c *config.Config, topics []string) error {
+func findRenamed(ctx context.Context, c *config.Config, topics []string, warn Warner) error {
 	for _, topic := range topics {
 		if topic != c.Checkpoint.Topic && !(isDefaultTopic(topic) && isDefaultTopic(c.Checkpoint.Topic)) {
 			continue
@@ -30,7 +31,7 @@ func findRenamed(ctx context.Context, c *config.Config, topics []string) error {
 		}
 		for _, connector := range connectors {
 			if saved := connector.Checkpoint; saved.Name != c.Name && mayShareDatabase(c, saved.Position) {
-				if err := checkPredecessor(ctx, c, inStore(c.WithName(saved.Name), topic, "")); err != nil {
+				if err := checkPredecessor(ctx, c, inStore(c.WithName(saved.Name), topic, ""), warn); err != nil {
 					return err
 				}
 			}
@@ -51,7 +52,7 @@ func mayShareDatabase(c *config.Config, at source.Position) bool {
 }
 
 // checkPredecessor returns a fault if other is the connector that c configures, under a former name.
-func checkPredecessor(ctx context.Context, c, other *config.Config) error {
+func checkPredecessor(ctx context.Context, c, other *config.Config, warn Warner) error {
 	saved, err := load(ctx, other)
 	if holdsNothing(saved, err) {
 		return nil
@@ -63,15 +64,23 @@ func checkPredecessor(ctx context.Context, c, other *config.Config) error {
 	if err != nil || table == "" {
 		return err
 	}
-	if running, err := isRunning(ctx, other, saved.Position); err != nil || running {
+	running, err := isRunning(ctx, other, saved.Position)
+	if err != nil {
 		return err
 	}
-	if ours, err := onThisServer(ctx, other, saved.Position); err != nil || !ours {
-		return err
+	if !running { // otherwise its lease shows that it is this server's
+		if ours, err := onThisServer(ctx, other, saved.Position); err != nil || !ours {
+			return err
+		}
 	}
 	settings := "OUTBOXD_NAME=" + other.Name // a valid name needs no quotes
 	if other.Checkpoint.Topic != other.DefaultTopic() && other.Checkpoint.Topic != c.Checkpoint.Topic {
 		settings += " OUTBOXD_CHECKPOINT=" + storeWord(other)
+	}
+	if running {
+		warn(fmt.Sprintf("connector %q is new, and %q is publishing %s too", c.Name, other.Name, table),
+			fmt.Sprintf("If %s is meant to replace it, set %s instead, which keeps its position and parked events.", c.Name, settings))
+		return nil
 	}
 	return startChoice(fmt.Sprintf("To continue from its checkpoint, set %s. If it is obsolete, run `%[1]s outboxd teardown`. "+
 		"To add a second connector for the table, start it while %s is running, or give it a topic of its own in OUTBOXD_CHECKPOINT.", settings, other.Name),

@@ -120,16 +120,20 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 	case err != nil && !errors.Is(err, checkpoint.ErrNone):
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
+	first := preflight.Result{Status: preflight.OK, ID: id, Found: "none: the next start is the first, with OUTBOXD_START=" + c.Start}
+	warn := func(found, fix string) {
+		first.Status, first.Found, first.Fix = preflight.Warn, first.Found+"; "+found, append(first.Fix, fix)
+	}
 	if db != nil { // the search asks the database whose checkpoints it has found
-		if err := carryover.Check(ctx, c, saved); err != nil {
+		if err := carryover.Check(ctx, c, saved, warn); err != nil {
 			return []preflight.Result{preflight.Failed(id, err)}
 		}
 	}
 	if saved.Intent() {
-		results := []preflight.Result{{Status: preflight.OK, ID: id, Found: "none: the next start is the first, with OUTBOXD_START=" + c.Start}}
+		results := []preflight.Result{first}
 		if db != nil {
-			first := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}
-			results = append(results, db.CheckFirst(ctx, first)...)
+			start := source.First{Mode: source.Start(c.Start), Intended: err == nil, ExactlyOnce: c.Delivery == config.ExactlyOnce}
+			results = append(results, db.CheckFirst(ctx, start)...)
 		}
 		return results
 	}

@@ -132,7 +132,9 @@ func TestOtherConnectorsDoNotPreventFirstStart(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"mysql-nogtid", inTopic, harness.Plain}).withTopics()
 	first := f.startActive()
-	f.startActive("OUTBOXD_NAME=beside-a-running-one").Stop(t)
+	second := f.startActive("OUTBOXD_NAME=beside-a-running-one")
+	second.WaitLog(t, "another connector publishes the same table", 1)
+	second.Stop(t)
 	first.Stop(t)
 
 	f.exec("CREATE TABLE another LIKE outbox")
