@@ -24,7 +24,7 @@ func TestRereadsCredentialsInURLFile(t *testing.T) {
 		{name: "user and password", text: "postgres://v%40ult:p%2F2@h/shop?sslmode=require", want: login.Credentials{User: "v@ult", Password: "p/2"}},
 		{name: "parameters", text: "postgres://h/shop?sslmode=require&user=b&password=2", want: login.Credentials{User: "b", Password: "2"}},
 		{name: "keywords", text: "host=h dbname=shop user=b password=2 sslmode=require", want: login.Credentials{User: "b", Password: "2"}},
-		{name: "overridden user", text: "postgres://b:2@h/shop?sslmode=require", extra: "OUTBOXD_SOURCE_USER=c", want: login.Credentials{User: "c", Password: "2"}},
+		{name: "own user", text: "postgres://b:2@h/shop?sslmode=require", extra: "OUTBOXD_SOURCE_USER=c", want: login.Credentials{User: "c", Password: "2"}},
 		{name: "another host", text: "postgres://b:2@other/shop?sslmode=require", want: login.Credentials{User: "b", Password: "2"}, ignored: true},
 		{name: "cut before the parameters", text: "postgres://b:2@h/shop", want: login.Credentials{User: "b", Password: "2"}, ignored: true},
 		{name: "cut in the password", text: "postgres://b:hunter", err: "OUTBOXD_SOURCE_URL_FILE "},

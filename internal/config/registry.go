@@ -46,7 +46,7 @@ func registryVariables() []Variable {
 				c.Registry.URLs, _, err = parseRegistryURLs(v)
 				return err
 			}}},
-		{Name: registryPrefix + "USER", Unset: "the user in the URL", Secret: true, Description: "User or API key for basic authentication. A file is reread for each request.",
+		{Name: registryPrefix + "USER", Unset: "the user in the URL", Secret: true, Description: "User or API key for basic authentication.",
 			kind: kind{"a name", func(c *Config, v string) error {
 				if strings.Contains(v, ":") {
 					return errors.New("has a colon: put the part after it in " + registryPrefix + "PASSWORD")

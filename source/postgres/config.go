@@ -63,7 +63,8 @@ type accountHolder = login.Holder
 
 func (c Config) client(log *zap.Logger) client.Client {
 	return client.Client{
-		URL: c.URL, User: c.User, Password: c.Password, Account: login.Attached(c.accountHolder), IAMToken: c.IAMToken, Application: "outboxd/" + c.Name, Log: log,
+		URL: c.URL, User: c.User, Password: c.Password, Account: login.Attached(c.accountHolder), IAMToken: c.IAMToken,
+		Application: "outboxd/" + c.Name, Log: log,
 	}
 }
 
