@@ -71,6 +71,8 @@ func TestComparison(t *testing.T) {
 		{name: "out of order by row of one transaction", events: []event{e("1"), e("2")}, records: []record{positioned(0, "2", "u:9#1"), positioned(1, "1", "u:9#0")}, want: map[Kind]int64{OutOfOrder: 1}},
 		{name: "across binary logs", events: []event{e("1"), e("2")}, records: []record{positioned(0, "1", "bin.000009:900#0"), positioned(1, "2", "bin.000010:4#0")}},
 		{name: "out of order by commit time", events: []event{commit("a", time.Minute), commit("b", 2*time.Minute)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{OutOfOrder: 1}},
+		{name: "updated before its timestamp was replaced", events: []event{commit("1", 2*time.Minute), commit("2", time.Minute)},
+			records: []record{early(0, "1"), early(1, "2")}},
 		{name: "concurrent commits", events: []event{commit("a", time.Minute), commit("b", time.Minute+time.Millisecond)}, records: []record{r(0, "b"), r(1, "a")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of overlapping transactions", events: []event{e("1"), e("2")}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{Suspect: 1}},
 		{name: "ids of one transaction", events: []event{{id: "1", value: "v1", tx: "7"}, {id: "2", value: "v2", tx: "7"}}, records: []record{r(0, "2"), r(1, "1")}, want: map[Kind]int64{OutOfOrder: 1}},
@@ -104,7 +106,7 @@ func TestComparison(t *testing.T) {
 			tc.extent.Topic = "t"
 			c.SetExtents([]Extent{tc.extent}, nil)
 			for _, r := range tc.records {
-				must(t, c.AddRecord(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Position: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour))}))
+				must(t, c.AddRecord(&Record{Topic: "t", Offset: r.offset, ID: []byte(r.id), Key: []byte("k"), Value: []byte(r.value), Position: r.position, At: noon.Add(cmp.Or(r.at, 24*time.Hour+time.Millisecond))}))
 			}
 			judge := caughtUp
 			if tc.lagging {

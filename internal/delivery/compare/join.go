@@ -164,11 +164,19 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	e.bytes(g.id)
 	e.string(cmp.Or(w.position, f.position))
 	e.int(w.at)
-	e.bool(w.exact && w.at <= f.at+int64(time.Millisecond/time.Microsecond)) // an updated row has the update's commit time, not the insert's
+	e.bool(w.exact && mayBeInsertTime(w.at, f.at))
 	e.string(w.tx)
 	e.int(w.rank)
 	e.int(f.at)
 	return c.orders.add(e.b[:keySize], e.b)
+}
+
+// mayBeInsertTime reports whether a row's commit time is consistent with its record's timestamp. An updated row has the
+// update's commit time, not the insert's. A timestamp that the sink replaced, with a later whole second, cannot show that.
+func mayBeInsertTime(commit, stamp int64) bool {
+	const millisecond, second = int64(time.Millisecond / time.Microsecond), int64(time.Second / time.Microsecond)
+	replaced := stamp%second == 0 && stamp > commit+millisecond
+	return commit <= stamp+millisecond && !replaced
 }
 
 // maxOverlap bounds how long transactions are assumed to overlap when only creation times
