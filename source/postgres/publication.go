@@ -66,7 +66,7 @@ func (p provisioner) createPublication(ctx context.Context) error {
 		return client.Wrap(err, "create publication %q", name)
 	}
 	p.log.Info("publication created", zap.String("publication", name))
-	return nil
+	return p.handOverPublication(ctx)
 }
 
 // addToPublication adds the given tables to the publication if it lacks them.
