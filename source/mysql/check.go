@@ -39,7 +39,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 		!add("mysql.lease", "the server grants the kind of lock that elects the active instance", requireLocks(ctx, q)) {
 		return all
 	}
-	return slices.Concat(all, checkSettings(q.Server()), []preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)}, checkCluster(q.Server(), len(s.client.Addrs())))
+	return slices.Concat(all, checkEngines(ctx, q, s.tables.Names), checkSettings(q.Server()), []preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)}, checkCluster(q.Server(), len(s.client.Addrs())))
 }
 
 // CheckFirst checks whether a first start would succeed. Like Check, it changes nothing.
@@ -73,6 +73,22 @@ func (s *Source) Setup(ctx context.Context) (bool, error) {
 	}
 	defer q.Disconnect()
 	return false, s.checker().requireAll(ctx, q)
+}
+
+// checkEngines warns of each outbox table whose storage engine has no transactions.
+func checkEngines(ctx context.Context, q *client.Session, tables []sqltext.TableName) (warnings []preflight.Result) {
+	const nonTransactional = `(SELECT e.ENGINE FROM information_schema.ENGINES e WHERE e.ENGINE = TABLES.ENGINE AND e.TRANSACTIONS = 'NO')`
+	for _, t := range tables {
+		engine, err := q.TableProperty(ctx, t, "COALESCE("+nonTransactional+", '')")
+		if err != nil || engine == "" { // an error also fails the checks that follow
+			continue
+		}
+		warnings = append(warnings, preflight.Result{
+			Status: preflight.Warn, ID: "mysql.tables", Fix: []string{fmt.Sprintf("ALTER TABLE %s ENGINE = InnoDB;", t)},
+			Found: fmt.Sprintf("table %s uses the %s engine, which has no transactions: an event is published even if the application rolls back", t, engine),
+		})
+	}
+	return warnings
 }
 
 // checker verifies the requirements without which outboxd does not start.

@@ -75,7 +75,7 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		return nil, err
 	}
 	s.client.Pinned = q.Addr
-	for _, warning := range checkProxy(ctx, q) {
+	for _, warning := range append(checkProxy(ctx, q), checkEngines(ctx, q, s.tables.Names)...) {
 		s.log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
 	}
 	if err = s.checker().requireAll(ctx, q); err != nil {
