@@ -32,6 +32,8 @@ type TableStart struct {
 	// logged, such as a table swap or a change in MySQL's statement format. Nobody chose to omit those rows. A stream
 	// reports this before it returns a position after the entry, and LogScanner.Unread before it returns. Several such
 	// entries yield one TableStart until it is taken, and an entry that is read again is reported again.
+	// If LeftOut.Partial is set too, Table is not configured: it is a child table or foreign partition of a configured
+	// table, and has rows that are not published.
 	Supplement bool
 }
 

@@ -30,6 +30,9 @@ func judgeReport(r compare.Report, o verifyOptions) (verdict string, err error) 
 		if r.Recoverable {
 			failure.Fix = keepRows + recoverFix(r) + "If a setting may be wrong, `outboxd check` shows it."
 		}
+	case len(r.Children) > 0:
+		children := "rows in a child table or foreign partition are not published (" + strings.Join(r.Children, ", ") + ")"
+		failure.Found, failure.Fix = strings.Join(append(differences, children), ", "), keepRows+"`outboxd check` shows the fix."
 	case len(differences) > 0:
 		failure.Found, failure.Fix = strings.Join(differences, ", "), differenceFix(r, o)
 	case r.UndecidedTables > 0:

@@ -44,6 +44,9 @@ func (l Limits) readiness(r Report, now time.Time) readiness {
 		if w := r.SourceWait; w != nil {
 			result.Reason = "waiting for " + w.For
 		}
+		if r.Unpublished.any() {
+			result.Ready, result.Reason = false, r.Unpublished.cause()
+		}
 		if s := l.stall(r, now); s != nil {
 			result.Ready, result.Reason = false, s.reason
 		}

@@ -70,6 +70,8 @@ type Report struct {
 	OldestOpenSince    time.Time // when it began
 	RetentionCheckedAt time.Time // when the four fields above were queried; zero if the source does not report them
 
+	Unpublished Unpublished
+
 	ParkedAggregates int      // number of parked entries
 	ParkedEvents     int      // number of their events in the dead-letter topic
 	Parked           []Parked // the oldest entries

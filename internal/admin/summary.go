@@ -98,6 +98,8 @@ func summarizeActive(r Report, stalled *stall) summary {
 			logExpiry(r), sentences(progress.headline, progress.detail),
 			"Find the cause of the delay, or raise the database's retention limit. See docs/runbooks.md#lag-is-growing.",
 		}
+	case r.Unpublished.any():
+		return r.Unpublished.summary()
 	case r.ParkedEvents > 0:
 		return summary{
 			fmt.Sprintf("Publishing, with %s parked.", plural(r.ParkedEvents, "event")),
@@ -208,6 +210,8 @@ func suggestedCommands(r Report) []Command {
 	switch {
 	case r.Paused != nil:
 		return []Command{{"outboxd resume", "continues publishing"}}
+	case r.State == active && r.Unpublished.any():
+		return r.Unpublished.commands()
 	case r.State == active && r.ParkedEvents > 0:
 		return []Command{{"outboxd parked list", "shows what is parked and why"}, {"outboxd parked release --all", "publishes it once the cause is fixed"}}
 	case r.State != held:

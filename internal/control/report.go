@@ -37,7 +37,8 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 		LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
 		RetainedBytes: s.Retention.Bytes, RetentionCheckedAt: s.Retention.AskedAt,
 		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
-		EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
+		Unpublished: admin.Unpublished(s.Unpublished),
+		EventsRead:  s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
 	}
 	if l := s.Retention.Limit; l != nil && !math.IsInf(l.Seconds(), 1) { // JSON has no infinity
 		seconds := l.Seconds()

@@ -19,6 +19,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -156,6 +157,19 @@ func checkpointResult(id string, c checkpoint.Checkpoint) preflight.Result {
 	}
 	if len(c.Parked) > 0 {
 		flag(preflight.Warn, "See the causes with `outboxd parked list`, fix them, then run `outboxd parked release --all`.", "parked entries in the dead-letter topic: %d", len(c.Parked))
+	}
+	if l, err := ledger.Parse(c.Ledger); err == nil {
+		// These are only warnings too, because all other rows are still published.
+		lost := l.Unpublished()
+		if len(lost.Children) > 0 {
+			flag(preflight.Warn, "Follow the fix of pg.inheritance. If there is none, the rows were moved, detached or deleted: "+
+				"stop outboxd and run `outboxd recover`, which accepts that and publishes any that are now in an outbox table.",
+				"not ready, because rows in %s were not published", strings.Join(lost.Children, ", "))
+		}
+		if len(lost.Tables) > 0 {
+			flag(preflight.Warn, "Stop outboxd and run `outboxd recover`, which publishes them.",
+				"not ready, because rows reached %s without passing through the log", strings.Join(lost.Tables, ", "))
+		}
 	}
 	switch at := c.Refused; {
 	case at == nil, at.Skip:

@@ -72,10 +72,10 @@ func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
 	}
 	r.mu.Unlock()
 
-	for name, rows := range unread {
-		if !rows.Empty() {
-			r.log.Warn("the table has rows that the log did not contain; they are neither purged nor marked", zap.String("table", name),
-				zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes those that Kafka lacks."))
+	for name, found := range unread {
+		if !found.Rows.Empty() && !found.Certain {
+			r.log.Warn("cannot tell whether the log contained all of the table's rows; those in doubt are neither purged nor marked", zap.String("table", name),
+				zap.String("fix", "Run `outboxd verify`. To publish any that Kafka lacks and resume purging, stop outboxd and run `outboxd recover`."))
 		}
 	}
 	if failed {

@@ -69,7 +69,7 @@ type Config struct {
 
 // Tables compares the outbox tables with what the engine has read. proof.Tables implements it.
 type Tables interface {
-	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error)
+	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unread, error)
 	Witness(ctx context.Context, table string, id int64) (tally.Witness, error)
 }
 

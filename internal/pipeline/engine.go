@@ -30,6 +30,7 @@ func New(c Config) *Engine {
 	e.commands = newCommandQueue(e.status)
 	capabilities := sourceCapabilitiesOf(c.Source)
 	recorder := &ledgerRecorder{source: capabilities, tables: c.Tables, tally: &tallyKeeper{columns: c.TallyColumns, store: c.Store}, store: c.Store, mappings: c.Mappings, log: c.Log, ledger: &ledger.Ledger{}}
+	e.status.recorder = recorder
 	e.parker = parking.New(parking.Config{
 		Log: c.DeadLetters, MaxEntries: c.MaxParkedEntries, Policy: c.OnReject, Hold: c.HoldOnStop, ExactlyOnce: c.Transactions != nil,
 		Route: c.routeParked, Recorder: recorder, OnRejected: c.Hooks.Rejected, OnParked: c.Hooks.DeadLettered, Logger: c.Log,

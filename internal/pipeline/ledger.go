@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -35,6 +36,8 @@ type ledgerRecorder struct {
 	mappings func() map[string]ledger.Mapping // may be nil
 	log      *zap.Logger
 
+	unpublished atomic.Pointer[ledger.Unpublished] // of the ledger that text encodes; the status reads it without mu
+
 	mu      sync.Mutex
 	ledger  *ledger.Ledger
 	text    string              // the encoded ledger, unless it is stale
@@ -59,7 +62,7 @@ func (r *ledgerRecorder) reset() {
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
 	r.ledger, r.text, r.stale, r.unsaved = &ledger.Ledger{}, "", false, nil
-	r.unsealedGaps = false
+	r.examineLocked()
 	r.tally.reset("", tally.Tally{})
 }
 
@@ -75,7 +78,7 @@ func (r *ledgerRecorder) load(text string, own bool) {
 	defer r.mu.Unlock()
 	r.takeStartsLocked()
 	r.ledger, r.text, r.stale = l, text, len(r.unsaved) > 0
-	r.unsealedGaps = l.UnsealedGaps()
+	r.examineLocked()
 	for _, start := range r.unsaved {
 		recorded := l.Table(start.Table).Recorded
 		l.Start(start)
@@ -109,7 +112,30 @@ func (r *ledgerRecorder) encodeLocked() string {
 // refreshLocked encodes the ledger, which may widen a set.
 func (r *ledgerRecorder) refreshLocked() {
 	r.text, r.stale = r.ledger.EncodeFor(r.store), false
+	r.examineLocked()
+}
+
+// examineLocked updates the fields that are derived from the ledger, and logs a known loss when it appears.
+func (r *ledgerRecorder) examineLocked() {
 	r.unsealedGaps = r.ledger.UnsealedGaps()
+	before, now := r.knownUnpublished(), r.ledger.Unpublished()
+	r.unpublished.Store(&now)
+	if len(now.Tables) > 0 && !slices.Equal(now.Tables, before.Tables) {
+		r.log.Error("not ready: rows reached a table without passing through the log; they are not published, purged or marked",
+			zap.Strings("tables", now.Tables), zap.String("fix", "Stop outboxd and run `outboxd recover`, which publishes them."))
+	}
+	if len(now.Children) > 0 && !slices.Equal(now.Children, before.Children) {
+		r.log.Error("not ready: rows in a child table or foreign partition are not published",
+			zap.Strings("tables", now.Children), zap.String("fix", "Do not delete the rows. Follow the fix that `outboxd check` prints."))
+	}
+}
+
+// knownUnpublished returns the ledger's known losses. It does not block.
+func (r *ledgerRecorder) knownUnpublished() ledger.Unpublished {
+	if u := r.unpublished.Load(); u != nil {
+		return *u
+	}
+	return ledger.Unpublished{}
 }
 
 func (r *ledgerRecorder) takeStartsLocked() {
@@ -118,7 +144,7 @@ func (r *ledgerRecorder) takeStartsLocked() {
 	}
 	for _, start := range r.source.starts.Starts() {
 		r.ledger.Start(start)
-		if !start.LeftOut.Empty() {
+		if !start.LeftOut.Empty() && !start.Unknown {
 			r.tally.updateLeftOut(start.Table, func(l *tally.LeftOut) { l.Add(start.LeftOut) })
 		}
 		r.unsaved, r.starts, r.stale = append(r.unsaved, start), r.starts+1, true

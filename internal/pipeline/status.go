@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/quota"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
@@ -53,6 +54,8 @@ type Status struct {
 	WindowFull      bool      // CheckpointMaxEvents is reached, so reading has stopped
 
 	Retention source.Retention // log that the server retains for this connector; zero if unknown
+
+	Unpublished ledger.Unpublished // tables with rows that are known not to be published; must not be modified
 
 	Parked       []checkpoint.Parked // sorted by ID; must not be modified
 	ParkedEvents int                 // lower bound on the events in those entries

@@ -11,7 +11,8 @@ import (
 // statusBoard assembles a Status from the fields that the engine's goroutines write and from the
 // current tracker, stream and sink. It is safe for concurrent use.
 type statusBoard struct {
-	parked *parking.Registry
+	parked   *parking.Registry
+	recorder *ledgerRecorder // may be nil
 
 	mu      sync.Mutex // acquired before the tracker's and the registry's locks
 	status  Status
@@ -142,6 +143,9 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	}
 	if b.tracker != nil {
 		b.tracker.fillStatus(&s)
+	}
+	if b.recorder != nil {
+		s.Unpublished = b.recorder.knownUnpublished()
 	}
 	s.Parked = b.parked.Entries()
 	for i := range s.Parked {

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -35,14 +36,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	if !results.Add("pg.tables", "they exist and have the required columns", err) {
 		return results
 	}
-	children, err := db.UnpublishedChildren(ctx, s.tables, s.configured)
-	if err != nil {
-		results.Add("pg.inheritance", "", err)
-	}
-	for _, child := range children {
-		problem, _, fix := child.Explain()
-		results = append(results, warning("pg.inheritance", problem, fix))
-	}
+	results = slices.Concat(results, s.checkChildren(ctx, db), s.checkDefaultPartitions(ctx, db))
 	results = append(append(results, tableWarnings...), serverWarnings...)
 	results.Add("pg.replication", "the role may replicate", checkReplication(ctx, s.dialer))
 	p := s.provisioner(db)
@@ -70,7 +64,7 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	switch {
 	case err != nil:
 		results.Add(id, "", err)
-	case slot != nil && first.Mode == source.StartSnapshot:
+	case slot != nil && first.Mode == source.StartSnapshot && !first.Intended:
 		results.Add(id, "", snapshotNeedsNewSlot(db.Slot))
 	case slot != nil:
 		results.Add(id, fmt.Sprintf("it resumes from the position of slot %q", db.Slot), rejectOrphanedSlot(db.Slot, slot, first))
@@ -163,6 +157,9 @@ func checkServer(ctx context.Context, db *catalog.Conn, application string) (war
 func (s *Source) checkTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, s.configured, s.cfg.Name)
 	if err != nil {
+		return nil, err
+	}
+	if err := db.RejectHypertables(ctx, tables); err != nil {
 		return nil, err
 	}
 	s.tables = tables

@@ -33,30 +33,29 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	if err != nil {
 		return "", err
 	}
-	if slot != nil {
+	p := s.provisioner(c.db)
+	switch {
+	case slot == nil:
+	case first.Intended && first.Mode == source.StartNow && slot.Confirmed != 0 && slot.Confirmed == s.abandonedSlot:
+		// Nothing has read from the slot, and only a new one shows exactly which rows are left out.
+		if err := p.dropSlot(ctx, c.repl); err != nil {
+			return "", err
+		}
+	default:
 		return s.beginWithExistingSlot(ctx, c.db, c.repl.Identity, slot, first)
 	}
 
-	plan := startPlan{mode: first.Mode, tables: s.tables, rows: s.rowDescriber()}
-	switch first.Mode {
-	case source.StartSnapshot:
-		if plan.orders, err = s.snapshots.chooseOrders(ctx, c.db, s.tables); err == nil && first.ExactlyOnce && anyPartial(plan.orders) {
-			err = fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or deliver the snapshot with OUTBOXD_DELIVERY=at-least-once", nil,
-				"exactly-once delivery needs a repeatable row order, which a table without a primary key does not have")
-		}
-	case source.StartAuto:
-		err = requireEmpty(ctx, c.db, s.tables)
-	}
+	plan, err := s.planFirstStart(ctx, c.db, first)
 	if err != nil {
 		return "", err
 	}
-	p := s.provisioner(c.db)
 	pos, err := p.firstPosition(ctx, c.repl.Identity)
 	if err != nil {
 		return "", err
 	}
 	var starts []source.TableStart
 	err = p.createSlot(ctx, c.repl, func(created replconn.CreatedSlot) (err error) {
+		s.abandonedSlot = created.Start
 		if err := awaitSlotStart(ctx, &s.cfg, s.dialer, s.log, created); err != nil {
 			return err
 		}
@@ -67,8 +66,43 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	if err != nil {
 		return "", err
 	}
-	s.created = firstStart{pos, starts}
+	s.created, s.abandonedSlot = firstStart{pos, starts}, 0
 	s.starts.Add(starts...)
+	return pos.Encode(), nil
+}
+
+// planFirstStart fails if the tables do not suit the start's mode.
+func (s *Source) planFirstStart(ctx context.Context, db *catalog.Conn, first source.First) (plan startPlan, err error) {
+	plan = startPlan{mode: first.Mode, tables: s.tables, rows: s.rowDescriber()}
+	switch first.Mode {
+	case source.StartSnapshot:
+		plan.orders, err = s.snapshots.chooseOrders(ctx, db, s.tables)
+		if err == nil && first.ExactlyOnce && anyPartial(plan.orders) {
+			err = fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table, or deliver the snapshot with OUTBOXD_DELIVERY=at-least-once", nil,
+				"exactly-once delivery needs a repeatable row order, which a table without a primary key does not have")
+		}
+	case source.StartAuto:
+		err = requireEmpty(ctx, db, s.tables)
+	}
+	return plan, err
+}
+
+// resumeFirstSnapshot begins the snapshot of a first start that was interrupted after it had created the slot. The
+// slot's view is gone, so this is like resuming a snapshot before its first row: Open takes a newer view, and skips the
+// rows that the slot delivers. Keeping the slot loses nothing, even if it was not created by that first start.
+func (s *Source) resumeFirstSnapshot(ctx context.Context, db *catalog.Conn, pos position.Position, first source.First) (source.Position, error) {
+	plan, err := s.planFirstStart(ctx, db, first)
+	if err != nil {
+		return "", err
+	}
+	var starts []source.TableStart
+	pos.Snapshot, starts, err = plan.apply(ctx, s.snapshots, s.dialer, db, replconn.CreatedSlot{Start: pos.LSN})
+	if err != nil {
+		return "", err
+	}
+	s.snapshots.closeView() // it is not exact
+	s.starts.Add(starts...)
+	s.log.Info("continuing an interrupted first start", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
 }
 
@@ -165,7 +199,7 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 		s.starts.Add(s.created.starts...)
 		return s.created.pos.Encode(), nil
 	}
-	if first.Mode == source.StartSnapshot {
+	if first.Mode == source.StartSnapshot && !first.Intended {
 		return "", snapshotNeedsNewSlot(db.Slot)
 	}
 	if err := p.rejectSlotWithoutPublication(ctx, slot); err != nil {
@@ -178,6 +212,10 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 	if slot.Invalidated {
 		return "", validate.SlotInvalidated(db, slot, nil)
 	}
+	pos.LSN = slot.Confirmed
+	if first.Mode == source.StartSnapshot {
+		return s.resumeFirstSnapshot(ctx, db, pos, first)
+	}
 	if first.Intended && first.Mode == source.StartAuto && s.cfg.AutoSetup {
 		// An interrupted first start may have created the slot without verifying that the tables were empty.
 		if err := requireEmpty(ctx, db, s.tables); err != nil {
@@ -189,7 +227,6 @@ func (s *Source) beginWithExistingSlot(ctx context.Context, db *catalog.Conn, id
 		return "", err
 	}
 	s.starts.Add(starts...)
-	pos.LSN = slot.Confirmed
 	s.log.Warn("no checkpoint: resuming from the slot's confirmed position", zap.String("slot", db.Slot), zap.Stringer("lsn", pos.LSN))
 	return pos.Encode(), nil
 }
@@ -219,10 +256,15 @@ func validatedPosition(ctx context.Context, db *catalog.Conn, id replconn.Identi
 	if err == nil {
 		pos.Validation, _, err = db.InspectDDL(ctx, pub.OID, found)
 	}
+	if err != nil {
+		return pos, err
+	}
+	attachments, err := db.Attachments(ctx, tables)
+	pos.Attached = catalog.EncodeAttachments(attachments)
 	return pos, err
 }
 
-// snapshotNeedsNewSlot rejects StartSnapshot with an existing slot, whose exported snapshot is gone.
+// snapshotNeedsNewSlot rejects StartSnapshot with a slot that is older than the first start.
 func snapshotNeedsNewSlot(name string) error {
 	return fault.Config(fault.CodeStartChoice,
 		advice.CheckNames+fmt.Sprintf("and this is the first start, nothing was published from the slot: drop it (%s) and start again; or set OUTBOXD_START=now to resume from its position and skip the earlier rows", advice.DropSlotSQL(name)), nil,
@@ -256,7 +298,7 @@ func rejectUnpublishedChildren(ctx context.Context, db *catalog.Conn, tables, co
 	}
 	problems, fixes := make([]string, len(children)), make([]string, len(children))
 	for i, child := range children {
-		problems[i], fixes[i], _ = child.Explain()
+		problems[i], fixes[i] = child.Explain()
 	}
 	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s", strings.Join(problems, "; "))
 }

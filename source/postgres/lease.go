@@ -39,6 +39,7 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	if err != nil {
 		return nil, err
 	}
+	s.watch.leaseAcquired()
 	for _, w := range warnings {
 		s.log.Warn(w.Found, zap.String("fix", w.Fix[0]))
 	}

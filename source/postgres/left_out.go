@@ -20,7 +20,9 @@ import (
 )
 
 // Starts implements source.StartReporter.
-func (s *Source) Starts() []source.TableStart { return s.starts.Take() }
+func (s *Source) Starts() []source.TableStart {
+	return append(s.starts.Take(), s.watch.bypasses.Take()...)
+}
 
 // CurrentRows implements source.StartReporter.
 func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, error) {

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
@@ -21,29 +22,29 @@ const (
 )
 
 // monitor is the goroutine that checks the server while a stream is open: how much WAL the slot retains,
-// whether the publication still covers the tables, whether they have unpublished child tables, and whether
+// whether the publication still covers the tables, whether rows bypass the stream, and whether
 // the stream can be chosen as a synchronous standby.
 // The stream itself gives no sign of rows that the server leaves out.
 type monitor struct {
-	dialer   dialer
-	db       *catalog.Conn     // opened on demand
-	pos      position.Position // the stream's start, with the latest validation
-	tables   []pgsql.Table
-	children *childTableWarner
-	log      *zap.Logger
+	dialer dialer
+	db     *catalog.Conn     // opened on demand
+	pos    position.Position // the stream's start, with the latest validation
+	tables []pgsql.Table
+	watch  *tableWatch
+	log    *zap.Logger
 
 	countsAsStandby bool // at the last check
 
 	// Results.
-	retention       *retentionTracker        // grows stale while checks fail
-	validations     chan position.Validation // to the decoder; dropped while one is pending
-	publicationLost chan error
+	retention   *retentionTracker        // grows stale while checks fail
+	validations chan position.Validation // to the decoder; dropped while one is pending
+	abort       chan error               // ends the stream
 }
 
-func newMonitor(d dialer, pos position.Position, tables []pgsql.Table, walEnd *replconn.WALEnd, children *childTableWarner, log *zap.Logger) *monitor {
+func newMonitor(d dialer, pos position.Position, tables []pgsql.Table, walEnd *replconn.WALEnd, watch *tableWatch, log *zap.Logger) *monitor {
 	return &monitor{
-		dialer: d, pos: pos, tables: tables, children: children, log: log,
-		retention: &retentionTracker{walEnd: walEnd}, validations: make(chan position.Validation, 1), publicationLost: make(chan error, 1),
+		dialer: d, pos: pos, tables: tables, watch: watch, log: log,
+		retention: &retentionTracker{walEnd: walEnd}, validations: make(chan position.Validation, 1), abort: make(chan error, 1),
 	}
 }
 
@@ -68,8 +69,8 @@ func (m *monitor) run(ctx context.Context) {
 	defer ticker.Stop()
 	for failures := 0; ; {
 		err := m.check(ctx)
-		if fault.Is(err, fault.CodePublicationLost) {
-			m.publicationLost <- err
+		if fault.Is(err, fault.CodePublicationLost) || fault.Is(err, fault.CodeTableUnusable) {
+			m.endStream(err)
 			return
 		}
 		if err != nil && m.db != nil { // its role may have been replaced
@@ -90,6 +91,14 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
+// endStream ends the stream with err, unless it is ending already. The next stream's monitor then finds the cause again.
+func (m *monitor) endStream(err error) {
+	select {
+	case m.abort <- err:
+	default:
+	}
+}
+
 func (m *monitor) check(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, monitorInterval)
 	defer cancel()
@@ -105,17 +114,24 @@ func (m *monitor) check(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	// A bypass is reported before the position can have a validation that accounts for it.
+	attached, bypassed, err := m.watch.findBypasses(ctx, m.db, m.pos, m.tables)
+	if err != nil {
+		return err
+	}
+	if bypassed { // the engine examines and saves the reports when it opens a stream, even if no event follows
+		m.endStream(source.ErrReopen)
+	}
+	validation.Attached = attached
 	m.pos.Validation = validation
 	select {
 	case m.validations <- validation:
 	default:
 	}
-	children, err := m.db.UnpublishedChildren(ctx, m.tables, m.children.configured)
-	if err != nil {
+	if err := m.checkStandbyNames(ctx); err != nil {
 		return err
 	}
-	m.children.warn(children)
-	return m.checkStandbyNames(ctx)
+	return m.watch.warnOfDefaultPartitions(ctx, m.db, m.tables)
 }
 
 // checkStandbyNames warns each time that synchronous_standby_names begins to match the stream.
@@ -134,26 +150,4 @@ func (m *monitor) checkStandbyNames(ctx context.Context) error {
 	}
 	m.countsAsStandby = counts
 	return nil
-}
-
-// childTableWarner logs each unpublished child table once an hour, across streams. After the first
-// start such a table does not stop the connector. Only the current monitor uses it.
-type childTableWarner struct {
-	configured []pgsql.Table
-	log        *zap.Logger
-	warnedAt   map[catalog.ChildTable]time.Time
-}
-
-func newChildTableWarner(configured []pgsql.Table, log *zap.Logger) *childTableWarner {
-	return &childTableWarner{configured: configured, log: log, warnedAt: map[catalog.ChildTable]time.Time{}}
-}
-
-func (w *childTableWarner) warn(children []catalog.ChildTable) {
-	for _, child := range children {
-		if now := time.Now(); now.Sub(w.warnedAt[child]) >= time.Hour {
-			w.warnedAt[child] = now
-			problem, _, fix := child.Explain()
-			w.log.Warn("rows that belong to an outbox table are not published", zap.String("found", problem), zap.String("fix", fix))
-		}
-	}
 }

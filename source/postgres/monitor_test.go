@@ -64,13 +64,13 @@ func TestChildTableWarningsAreHourly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.WarnLevel)
-		children := []catalog.ChildTable{{Name: "archive", ParentName: "outbox"}, {Name: "p1", ParentName: "outbox", Partition: true}}
-		w := newChildTableWarner(nil, zap.New(core))
+		children := []catalog.ChildTable{{OID: 1, Name: "archive", ParentName: "outbox"}, {OID: 2, Name: "p1", ParentName: "outbox", Partition: true}}
+		w := newTableWatch(nil, nil, zap.New(core))
 		for range 110 {
-			w.warn(children)
+			w.warnOfChildren(children)
 			time.Sleep(time.Minute)
 		}
-		problem, _, _ := children[0].Explain()
+		problem, _ := children[0].Explain()
 		if n := logs.FilterField(zap.String("found", problem)).Len(); n != 2 || logs.Len() != 4 {
 			t.Errorf("%d of %d warnings in two hours, want 2 of 4: %v", n, logs.Len(), logs.All())
 		}

@@ -26,7 +26,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	defer c.close()
 	o := opener{
 		conns: c, cfg: &s.cfg, log: s.log, dialer: s.dialer, tables: s.tables,
-		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, children: s.children,
+		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, watch: s.watch,
 		rows: s.rowDescriber(), starts: s.starts,
 	}
 	if pair, ok := snapshot.ParsePair(from); ok {
@@ -45,7 +45,7 @@ type opener struct {
 	validator   validate.Validator
 	provisioner provisioner
 	snapshots   *snapshotter
-	children    *childTableWarner
+	watch       *tableWatch
 	rows        rowDescriber
 	starts      *leftout.Queue
 }
@@ -132,9 +132,9 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	if err := requireGatePrivilege(ctx, o.cfg, o.db); err != nil {
 		return nil, err
 	}
-	m := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.children, o.log)
+	m := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.watch, o.log)
 	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
-		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.publicationLost,
+		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.abort,
 		Decoder: pgoutput.Config{
 			Start: pos, Tables: m.tables, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
 			BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(o.dialer, o.log), NotNull: notNull, Validations: m.validations, Logger: o.log,

@@ -206,7 +206,7 @@ func (s *Source) revalidate(ctx context.Context, stored source.Position) (source
 		return "", err
 	}
 	if pub != nil && pub.OID == pos.Publication {
-		pos.Marks, pos.Validation = pub.Marks.String(), position.Validation{OIDs: pos.OIDs}
+		pos.Marks, pos.Validation = pub.Marks.String(), position.Validation{OIDs: pos.OIDs, Attached: pos.Attached}
 	}
 	if pos, err = s.validator(c).Position(ctx, pos, tables); err != nil {
 		return "", err

@@ -109,7 +109,10 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 	if state.pub, err = db.ReadPublication(ctx, s.tables); err != nil {
 		return state, err
 	}
-	return state, validate.Logged(ctx, db, state.pub, s.tables)
+	if err := validate.Logged(ctx, db, state.pub, s.tables); err != nil {
+		return state, err
+	}
+	return state, s.rejectChildrenWithRows(ctx, db)
 }
 
 // restartChanges describes what Restart does.

@@ -121,6 +121,11 @@ func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state s
 	}
 	// It is unknown since when an added table has been in the publication.
 	plan.Holes = err != nil || len(covered) < len(s.tables)
+	filled, attached, err := bypassFinder{db: v.DB, tables: covered}.byAttach(ctx, old)
+	if err != nil {
+		return fresh, plan, err
+	}
+	plan.Holes = plan.Holes || len(filled) > 0
 	delivered, err := v.SharedHistory(ctx, old)
 	if err != nil {
 		return fresh, plan, err
@@ -132,6 +137,7 @@ func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state s
 	if from = fresh; !plan.Holes && delivered == old.LSN {
 		from = old.WithSnapshot(nil)
 	}
+	from.Attached = attached                    // the recovery compares their rows
 	from.OIDs, from.InUse = old.OIDs, old.InUse // the log may have rows of a table that was since replaced
 	from.LSN = max(delivered, state.slot.Confirmed)
 	return from, plan, nil

@@ -77,6 +77,9 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	}
 	defer c.close()
 	pos, err := s.validateWithoutLease(ctx, c, from)
+	if err == nil {
+		err = s.reportBypasses(ctx, c.db, pos)
+	}
 	if err != nil || pos.LSN >= end {
 		return nil, err
 	}

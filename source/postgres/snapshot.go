@@ -44,9 +44,13 @@ type view struct {
 
 const beginView = "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ"
 
-// importSnapshot begins a transaction in the snapshot that a new slot exported.
+// importSnapshot begins a transaction in the snapshot that a new slot exported, or in a current one if that is "".
 func importSnapshot(ctx context.Context, db *catalog.Conn, exported string) error {
-	_, err := queryText(ctx, db, beginView+"; SET TRANSACTION SNAPSHOT "+pgsql.Literal(exported))
+	statements := beginView
+	if exported != "" {
+		statements += "; SET TRANSACTION SNAPSHOT " + pgsql.Literal(exported)
+	}
+	_, err := queryText(ctx, db, statements)
 	return client.Wrap(err, "import the slot's snapshot")
 }
 

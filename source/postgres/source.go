@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 
+	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
@@ -25,10 +26,12 @@ type Source struct {
 	// State that outlives a stream.
 	snapshots *snapshotter
 	walEnd    *replconn.WALEnd
-	children  *childTableWarner
+	watch     *tableWatch
 	retention *retentionTracker // used while no stream is open
 	starts    *leftout.Queue
 	created   firstStart // the slot that Begin created, in case it is called again
+	// abandonedSlot is the start of a slot that Begin created before it failed, and may have been unable to drop.
+	abandonedSlot pglogrepl.LSN
 }
 
 var (
@@ -61,7 +64,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		s.configured = append(s.configured, pgsql.Table(t))
 	}
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log}
-	s.children = newChildTableWarner(s.configured, log)
+	s.watch = newTableWatch(s.configured, &s.snapshots.progress, log)
 	s.retention = &retentionTracker{walEnd: s.walEnd}
 	return s, nil
 }

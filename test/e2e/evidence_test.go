@@ -160,7 +160,9 @@ func TestRecoverAfterLeavingOutManyRandomIDs(t *testing.T) {
 func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 	eachExclusive(t, []variant{on("mysql-nogtid"), on("mariadb-defaults")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().allowPurge()
+		f.enableCommands()
 		f.exec("CREATE TABLE orders (id INT PRIMARY KEY)")
+		f.exec("CREATE TABLE customers AS SELECT 1 AS id")
 		f.exec("CREATE TRIGGER announce AFTER INSERT ON orders FOR EACH ROW " + f.purgeInsert("outbox", "trigger", 1, purgeOld, 0))
 		swap := func(extraRows int) {
 			f.exec("CREATE TABLE ghost LIKE outbox")
@@ -188,22 +190,29 @@ func TestPurgeKeepsRowsThatWereNeverLogged(t *testing.T) {
 		f.commitOld("a", 1)
 		waitKept(5, 0)
 		f.verify(0, "--wait")
+		f.execAsStatement("DELETE FROM customers")
+		f.commitOld("a", 1)
+		waitKept(6, 0)
+		f.requireReady(p)
 
 		f.execAsStatement("INSERT INTO orders VALUES (1)")
+		f.waitUnpublished(p, "outbox", "`outboxd recover`")
 		f.commitOld("a", 1)
-		waitKept(6, 1)
+		waitKept(7, 1)
 		p.Stop(t)
 		swap(3)
-		if r := f.purge("--dry-run"); r.Deleted > 6 {
+		if r := f.purge("--dry-run"); r.Deleted > 7 {
 			t.Errorf("before the connector has seen the swap, purge would delete %d rows", r.Deleted)
 		}
-		p = f.startActive()
+		p = f.start()
+		f.waitUnpublished(p, "outbox", "`outboxd recover`")
 		f.commitOld("a", 1)
-		waitKept(7, 4)
+		waitKept(8, 4)
 		f.verify(1, "--wait").requireCounts(t, "unlogged", map[string]int{"missing": 4})
 		p.Stop(t)
 		f.recoverJSON(0, map[string]int{"fromTable": 4})
-		f.requirePurge(11, nil)
+		f.requirePurge(12, nil)
+		f.requireReady(f.startActive())
 	})
 }
 

@@ -315,12 +315,12 @@ func TestMarksAndPurgesAttachedPartitions(t *testing.T) {
 		p.Stop(t)
 
 		// These rows are left to the search for unmarked rows.
-		p = f.startActive("OUTBOXD_MARK_DELIVERED=")
+		p = f.start("OUTBOXD_MARK_DELIVERED=") // it is not ready if it has noticed the earlier rows
 		insert("outbox", "delivered", 2018)
 		insert("outbox", "delivered", 2019)
 		f.tail.WaitEvents(t, 12)
 		p.Stop(t)
-		p = f.startActive()
+		p = f.start()
 		f.waitUnmarked(p, "the missed rows are marked", earlier)
 		p.Stop(t)
 

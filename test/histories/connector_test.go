@@ -194,6 +194,7 @@ func (c *connector) logBecameUnusable() {
 type status struct {
 	State         string
 	Ready         bool
+	Headline      string
 	CaughtUp      bool                 `json:"caught_up"`
 	UnsavedEvents int                  `json:"unsaved_events"`
 	InFlight      struct{ Events int } `json:"in_flight"`
@@ -234,7 +235,9 @@ func (c *connector) await() bool {
 			return false
 		}
 		s = c.status()
-		idle := s.Ready && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
+		bypassed := filter(c.events, func(e *event) bool { return e.bypassed })
+		reportsBypass := len(bypassed) > 0 && s.Headline == "Some committed rows are not being published."
+		idle := (s.Ready || reportsBypass) && s.CaughtUp && s.Snapshot == nil && s.UnsavedEvents == 0 && s.InFlight.Events == 0
 		return idle || (s.Ready && s.Paused != nil)
 	})
 	if !settled {

@@ -2,6 +2,7 @@ package pgsource
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"slices"
 	"strconv"
@@ -121,6 +122,11 @@ func (m *migration) read(t *testing.T, meanwhile func(), done func(ids []string)
 	meanwhile()
 	for !done(ids) {
 		b, err := stream.Next(ctx)
+		if errors.Is(err, source.ErrReopen) { // it has reported a swap or an attached partition
+			_ = stream.Close(ctx)
+			stream = sourcesuite.Open(t, m.source, m.at)
+			continue
+		}
 		if err != nil {
 			return ids, err
 		}

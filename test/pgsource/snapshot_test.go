@@ -331,7 +331,7 @@ func TestSnapshotOfEmptyTable(t *testing.T) {
 	sourcesuite.SnapshotOfEmptyTable(t, backend)
 }
 
-// A snapshot needs the view that a new slot exports, so only the process that created the slot can repeat Begin.
+// A slot that is older than the first start suggests a lost checkpoint, for which a snapshot is the wrong answer.
 func TestSnapshotRejectsExistingSlot(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
@@ -345,11 +345,9 @@ func TestSnapshotRejectsExistingSlot(t *testing.T) {
 		t.Errorf("second Begin: %s, %v", again, err)
 	}
 	other := newProcess(t, d.config())
-	for _, intended := range []bool{false, true} {
-		_, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot, Intended: intended})
-		if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix, "pg_drop_replication_slot") {
-			t.Errorf("existing slot: %v", err)
-		}
+	_, err := other.Begin(ctx, source.First{Mode: source.StartSnapshot})
+	if f := fault.As(err); f == nil || f.Code != fault.CodeStartChoice || !strings.Contains(f.Fix, "pg_drop_replication_slot") {
+		t.Errorf("existing slot: %v", err)
 	}
 	// Follow the printed fix.
 	d.Exec(t, `SELECT pg_drop_replication_slot($1)`, d.slot)

@@ -1,13 +1,13 @@
 package pgsource
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -174,37 +174,26 @@ func TestUnloggedAndForeignPartitionsAreRejected(t *testing.T) {
 }
 
 // The rows of an inheritance child are logged under its own name, so a first start requires it to be configured. A
-// child created later causes only a warning, and is added with its rows once it is configured.
+// child that gets rows later is reported, and is added with its rows once it is configured.
 func TestInheritanceChildMustBeConfigured(t *testing.T) {
 	t.Parallel()
 	d := keyed(t)
 	c := d.config()
-	core, logs := observer.New(zap.WarnLevel)
-	s, err := postgres.New(c, zap.New(core))
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := newSource(t, c)
 	at := begin(t, s)
-	stream, err := s.Open(t.Context(), at)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s.Starts()
 	d.Exec(t, `CREATE TABLE outbox_2026 (PRIMARY KEY (id)) INHERITS (outbox)`)
 	d.Exec(t, `ALTER TABLE outbox_2026 OWNER TO cdc`)
 	d.Exec(t, `INSERT INTO outbox_2026 (id, aggregate_id) VALUES (2, 'a')`)
-	harness.Eventually(t, "a warning that names it", func() bool {
-		for _, l := range logs.All() {
-			if found, _ := l.ContextMap()["found"].(string); strings.Contains(found, "outbox_2026") {
-				return true
-			}
-		}
-		return false
-	})
-	d.Exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (1, 'a')`)
-	(&reader{Stream: stream, last: at}).expect(t, "1")
-	if err := stream.Close(t.Context()); err != nil {
-		t.Error(err)
+	r := sourcesuite.Read(t, s, at)
+	if err := r.UntilError(); !errors.Is(err, source.ErrReopen) {
+		t.Fatalf("the stream ended with %v", err)
 	}
+	if report := sourcesuite.OnlyStart(t, s, "outbox_2026"); !report.Unknown || !report.Supplement || !report.LeftOut.Partial {
+		t.Errorf("report: %+v", report)
+	}
+	at = cmp.Or(r.Close(), at)
+	d.Exec(t, `INSERT INTO outbox (id, aggregate_id) VALUES (1, 'a')`)
 	other := c
 	other.Name = harness.Unique("other")
 	other.Slot, other.Publication = other.Name, other.Name

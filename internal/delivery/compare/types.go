@@ -116,6 +116,8 @@ type Report struct {
 	Recoverable bool `json:"-"`
 	// UndecidedTables counts the undecided findings that stand for any number of deleted rows of a table.
 	UndecidedTables int64 `json:"-"`
+	// Children names the child tables and foreign partitions with unpublished rows. Each is an undecided finding.
+	Children []string `json:"-"`
 	// OldestAbsent is the earliest time of a missing or undecided event, and NewestUnverified the latest one of an
 	// undecided event that is older than the ledger. Each is zero if unknown.
 	OldestAbsent, NewestUnverified time.Time `json:"-"`

@@ -122,7 +122,8 @@ func (t *Table) mergeOldest() bool {
 	for j := range t.Exclusions {
 		later := &t.Exclusions[j]
 		for i, e := range t.Exclusions[:j] {
-			if e.Kind == later.Kind && e.Accepted == later.Accepted && e.Rows.Partial == later.Rows.Partial {
+			sameCause := e.isUnlogged() == later.isUnlogged() && e.isChild() == later.isChild()
+			if e.Kind == later.Kind && e.Accepted == later.Accepted && sameCause && e.Rows.Partial == later.Rows.Partial {
 				later.Rows, later.Reason = later.Rows.Union(e.Rows), cmp.Or(later.Reason, e.Reason)
 				t.Exclusions = slices.Delete(t.Exclusions, i, i+1)
 				return true

@@ -134,11 +134,15 @@ func (l *Ledger) HighestLeftOut() map[string]int64 {
 	return highest
 }
 
-// CloseGaps updates the ledger for a finished recovery of the tables.
+// CloseGaps updates the ledger for a finished recovery of the tables, none of whose children has unpublished rows any more.
 func (l *Ledger) CloseGaps(tables []string) {
 	for _, name := range tables {
 		t := l.Table(name)
 		t.Recorded, t.Exclusions = true, slices.DeleteFunc(t.Exclusions, Exclusion.isOpenGap)
+	}
+	for _, name := range l.Unpublished().Children {
+		t := l.Tables[name]
+		t.Exclusions = slices.DeleteFunc(t.Exclusions, Exclusion.isChild)
 	}
 }
 

@@ -255,7 +255,7 @@ func TestSuspectedGapIsNarrowedOrRemoved(t *testing.T) {
 		if !l.UnsealedGaps() || !l.Lookup(table, []byte("1"), noon).InGap {
 			t.Fatalf("the gap does not apply to every row: %s", l.Encode())
 		}
-		l.SealGaps(map[string]source.RowSet{table: unread})
+		l.SealGaps(map[string]Unread{table: {Rows: unread}})
 		if l.Lookup(table, []byte("1"), noon).InGap || l.Lookup(table, []byte("2"), noon).InGap == unread.Empty() || l.HasGaps([]string{table}) == unread.Empty() {
 			t.Errorf("sealed with %d rows: %s", unread.IDs.Len(), l.Encode())
 		}

@@ -14,9 +14,6 @@ import (
 
 const maxReasonBytes = 200
 
-// unloggedReason is that of a gap which a source has reported.
-const unloggedReason = "rows may have reached the table without being logged"
-
 // unknownRows is the set of an exclusion whose rows are not known yet. See Seal.
 func unknownRows() source.RowSet { return source.RowSet{Partial: true} }
 
@@ -25,7 +22,8 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 	t := l.Table(table)
 	rows.Count = 0 // it is not stored
 	equal := func(e Exclusion) bool {
-		return e.Kind == kind && !e.Accepted && (e.Reason == unloggedReason) == (reason == unloggedReason) && reflect.DeepEqual(e.Rows, rows)
+		sameCause := e.isSuspected() == (reason == suspectedReason) && e.isChild() == (reason == childReason)
+		return e.Kind == kind && !e.Accepted && sameCause && reflect.DeepEqual(e.Rows, rows)
 	}
 	if slices.ContainsFunc(t.Exclusions, equal) {
 		return
@@ -37,11 +35,15 @@ func (l *Ledger) Exclude(table string, kind Kind, reason string, rows source.Row
 // Start records a table's start position. A table that is added again keeps its earlier exclusions.
 func (l *Ledger) Start(start source.TableStart) {
 	if !start.Supplement {
-		l.Table(start.Table).Recorded = true
+		t := l.Table(start.Table)
+		t.Recorded = true
+		t.Exclusions = slices.DeleteFunc(t.Exclusions, Exclusion.isChild) // the start decides about its rows
 	}
 	switch {
+	case IsChildReport(start):
+		l.Exclude(start.Table, Gap, childReason, source.RowSet{})
 	case start.Unknown && start.Supplement:
-		l.Exclude(start.Table, Gap, unloggedReason, unknownRows())
+		l.Exclude(start.Table, Gap, suspectedReason, unknownRows())
 	case start.Unknown:
 		l.Exclude(start.Table, Unverified, "", unknownRows())
 	case !start.LeftOut.Empty():
@@ -124,23 +126,6 @@ func (l *Ledger) UnsealedGaps() bool {
 		}
 	}
 	return false
-}
-
-// SealGaps limits each unbounded gap to its table's rows in unread, which must hold every row before the position that
-// the connector has not read. A gap that a source suspected is removed if there is no such row.
-func (l *Ledger) SealGaps(unread map[string]source.RowSet) {
-	for name, rows := range unread {
-		t := l.Tables[name]
-		if t == nil {
-			continue
-		}
-		for i := range t.Exclusions {
-			if e := &t.Exclusions[i]; e.isOpenGap() && e.Rows.Unbounded() {
-				e.Rows = rows
-			}
-		}
-		t.Exclusions = slices.DeleteFunc(t.Exclusions, func(e Exclusion) bool { return e.Reason == unloggedReason && e.Rows.Empty() })
-	}
 }
 
 // Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows.

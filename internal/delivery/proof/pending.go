@@ -3,6 +3,7 @@ package proof
 import (
 	"context"
 
+	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -33,7 +34,10 @@ func (p *Proof) scanPending(ctx context.Context, log source.LogScanner, mark str
 	})
 	if reporter, ok := log.(source.StartReporter); ok {
 		for _, start := range reporter.Starts() {
-			if start.Unknown && start.Supplement {
+			switch {
+			case ledger.IsChildReport(start):
+				p.children = append(p.children, start.Table)
+			case start.Unknown && start.Supplement:
 				p.unlogged = append(p.unlogged, start.Table)
 			}
 		}

@@ -36,6 +36,7 @@ type Proof struct {
 	place     Place // of every row, unless the position is validated
 	covered   []string
 	unlogged  []string // tables that may have received rows after Checkpoint which the log does not contain
+	children  []string // child tables and foreign partitions that have rows now
 	pending   eventSet
 	parked    eventSet
 	skipped   eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
@@ -117,6 +118,14 @@ func (p *Proof) Covered() []string { return p.covered }
 
 // Unlogged reports whether the log after the checkpoint shows that a table may have received rows which it does not contain.
 func (p *Proof) Unlogged() bool { return len(p.unlogged) > 0 }
+
+// UnpublishedChildren returns the child tables and foreign partitions that have unpublished rows, or had them since the
+// last recovery.
+func (p *Proof) UnpublishedChildren() []string {
+	names := slices.Concat(p.children, p.ledger.Unpublished().Children)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
 
 // Covers reports whether the checkpoint accounts for the table's rows. It does not while the table is being added or
 // its snapshot is unfinished, and every row is then Pending.

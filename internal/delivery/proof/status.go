@@ -119,6 +119,9 @@ func Decide(e Evidence) Verdict {
 // passedIntact reports whether the connector has read everything that the log holds up to this row.
 func (e *Evidence) passedIntact() bool { return e.Place == Behind && !e.Ledger.InGap }
 
+// gapReason is the reason for a row in a gap. The source's own doubt about the row is more specific.
+func (e *Evidence) gapReason() Reason { return cmp.Or(Reason(e.Doubt), ReasonGap) }
+
 // assumedRead reports whether the row was read if Assumption holds. An exclusion says that it may not hold for this row,
 // unless it only stands for a ledger that has never begun.
 func (e *Evidence) assumedRead() bool {
@@ -206,7 +209,7 @@ func contradicted(e *Evidence) (Verdict, bool) {
 	case unverified && e.MayPredateStart:
 		return Verdict{Status: Unknown, Reason: ReasonLeftOut}, true
 	case e.Ledger.InGap && !read:
-		return Verdict{Status: Missing, Reason: ReasonGap}, true
+		return Verdict{Status: Missing, Reason: e.gapReason()}, true
 	case read && e.Parked == source.NotMember:
 		return Verdict{Status: Missing, Reason: ReasonVanished}, true
 	case unverified:
@@ -224,7 +227,7 @@ func withoutRecord(e *Evidence) Verdict {
 	case e.Tally == tally.Read:
 		return Verdict{Status: Delivered}
 	case e.Ledger.InGap:
-		return unknown(ReasonGap)
+		return unknown(e.gapReason())
 	case e.Ledger.Namesake && e.passedIntact(): // it was delivered, or else it is the excluded row with a new creation time
 		return Verdict{Status: Excluded, Reason: ReasonLeftOut}
 	case e.Doubt != "":

@@ -38,15 +38,30 @@ func (f Tables) Witness(ctx context.Context, table string, id int64) (w tally.Wi
 // leftOutGroup collects the rows that a start has left out. It differs from every result of tally.Census.Group.
 const leftOutGroup = -100
 
+// rowGroup holds the rows of a table for which the tally has one answer.
+type rowGroup struct {
+	rows source.RowSet
+	// sample is the last row that no exclusion applies to, and excluded is set if one applies to any row.
+	sample   *Row
+	excluded bool
+}
+
+// hasUnread reports whether the group certainly has a row that was neither read nor excluded. A row outside the
+// tally's spans stands for itself. Within a span only the rows' number is known, and an excluded row adds to it.
+func (g *rowGroup) hasUnread(audit *Audit, group int) bool {
+	return g.sample != nil && (group < 0 || !g.excluded) && audit.HasUnread(g.sample.Table, g.sample.ID, g.sample.Mark)
+}
+
 // Unread returns, for each table that at covers, the rows before its position that its tally does not account for.
 // They reached the table without passing through the log. The sets may include other rows.
-func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]source.RowSet, error) {
+func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unread, error) {
 	l, err := ledger.Parse(at.Ledger)
 	if err != nil {
 		return nil, err
 	}
+	l.ForgetSuspicions()
 	p := &Proof{Checkpoint: at, ledger: l, tally: tally.Of(at), columns: f.Columns}
-	audit, groups := NewAudit(p, f.TallyColumns), map[string]map[int]*source.RowSet{}
+	audit, groups := NewAudit(p, f.TallyColumns), map[string]map[int]*rowGroup{}
 	scanned := false
 	err = f.DB.List(ctx, source.Listing{Columns: f.Columns}, func(rows []source.Listed) error {
 		if !scanned { // the view is fixed now
@@ -65,16 +80,17 @@ func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[strin
 		return nil, err
 	}
 	tables, err := f.DB.Covered(ctx, at.Position)
-	unread := map[string]source.RowSet{}
+	unread := map[string]ledger.Unread{}
 	for _, name := range tables {
-		var all source.RowSet
-		for group, rows := range groups[name] {
+		var all ledger.Unread
+		for group, g := range groups[name] {
 			accounted := !audit.Summary(name).LeftOutReplaced
 			if group != leftOutGroup {
 				accounted = audit.Accounted(name, group)
 			}
 			if !accounted {
-				all = all.Union(*rows)
+				all.Rows = all.Rows.Union(g.rows)
+				all.Certain = all.Certain || g.hasUnread(audit, group)
 			}
 		}
 		if p.pending.doubt(name) == "" {
@@ -85,7 +101,7 @@ func (f Tables) Unread(ctx context.Context, at checkpoint.Checkpoint) (map[strin
 }
 
 // group adds rows of one table to the audit and, unless they follow the position, to their groups.
-func (f Tables) group(audit *Audit, rows []source.Listed, groups map[string]map[int]*source.RowSet) error {
+func (f Tables) group(audit *Audit, rows []source.Listed, groups map[string]map[int]*rowGroup) error {
 	table := rows[0].Table
 	idColumn, _, err := f.Columns(table)
 	if err != nil {
@@ -93,7 +109,7 @@ func (f Tables) group(audit *Audit, rows []source.Listed, groups map[string]map[
 	}
 	name, column := table.String(), table.Column(idColumn)
 	if groups[name] == nil {
-		groups[name] = map[int]*source.RowSet{}
+		groups[name] = map[int]*rowGroup{}
 	}
 	if column < 0 {
 		audit.base.pending.addAll(name, "no column identifies its rows")
@@ -109,13 +125,22 @@ func (f Tables) group(audit *Audit, rows []source.Listed, groups map[string]map[
 			continue
 		}
 		group := audit.Group(name, row.ID, row.Mark)
-		if m := audit.base.ledger.Lookup(name, row.ID, row.Created); m.AtStart || (m.Accepted && m.Listed) {
+		m := audit.base.ledger.Lookup(name, row.ID, row.Created)
+		if m.AtStart || (m.Accepted && m.Listed) {
 			group = leftOutGroup
 		}
-		if groups[name][group] == nil {
-			groups[name][group] = &source.RowSet{}
+		g := groups[name][group]
+		if g == nil {
+			g = &rowGroup{}
+			groups[name][group] = g
 		}
-		groups[name][group].Add(row.ID, row.Created)
+		g.rows.Add(row.ID, row.Created)
+		switch {
+		case m.Kind == "":
+			g.sample = &row
+		case m.Kind != ledger.Skipped: // a skipped row was read
+			g.excluded = true
+		}
 	}
 	return nil
 }

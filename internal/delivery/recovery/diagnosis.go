@@ -125,6 +125,8 @@ func (r *recoverer) cause(ctx context.Context) (string, error) {
 	switch {
 	case err != nil:
 		return "", err
+	case r.foundUnlogged(), r.ledger.Unpublished().Any():
+		return "the position is valid, but the log may not have every row", nil
 	case r.ledger.HasGaps(tables):
 		return "the position is valid, but a part of the log was passed over", nil
 	case r.AllMissing || !r.Since.IsZero():

@@ -346,6 +346,20 @@ func (c *Census) Accounted(name string, group int) bool {
 	return matches || (g.want.exact && g.count <= g.want.count) || t.unidentified(g, Mark{Ordinal: 1}) == Settled
 }
 
+// HasUnread reports whether a row's group certainly has a row that was not read. It need not be that row.
+func (c *Census) HasUnread(name string, id []byte, m Mark) bool {
+	group := c.Group(name, id, m)
+	if group < 0 {
+		found := c.Find(name, id, m)
+		return found == Unread || found == Reused
+	}
+	t := c.tables[name]
+	g := &t.groups[group]
+	sameRows := t.whole.through == t.whole.count // creation times were updated, which moves rows between spans
+	mayHaveOlderRows := g.doubtful || t.mayPrecede(g.want.low) || t.mayBeEarlier(g.want.low) || (t.partial && !t.settled(t.since))
+	return g.count > g.want.count && !sameRows && !mayHaveOlderRows
+}
+
 // Summary describes a table as a whole.
 type Summary struct {
 	// Intact means that the table still has every row that the connector is known to have read.

@@ -77,6 +77,8 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	switch {
 	case len(p.Covered()) < len(t.cfg.Tables):
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
+	case len(p.UnpublishedChildren()) > 0:
+		r.Unknown = cmp.Or(r.Unknown, "the rows of "+strings.Join(p.UnpublishedChildren(), ", ")+" are not published")
 	case p.Unlogged():
 		r.Unknown = cmp.Or(r.Unknown, "rows may have reached a table without being logged; start the connector once, and it looks for them")
 	case slices.ContainsFunc(p.Covered(), passedOver):

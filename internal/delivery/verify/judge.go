@@ -149,6 +149,13 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 	}
 	covered := j.proof.Covered()
 	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && len(covered) >= len(j.cfg.Tables)
+	undecided := func(table, detail string) error {
+		r.Counts[compare.Undecided]++
+		if example == nil {
+			return nil
+		}
+		return example(compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1, Detail: "table " + table + ": " + detail})
+	}
 	for _, table := range covered {
 		// If the table still has every row that was read, the application keeps its rows, and those of a gap were compared.
 		r.Recoverable = r.Recoverable || j.proof.JudgeDeleted(table, time.Time{}).Reason == proof.ReasonGap
@@ -156,14 +163,15 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 		if keepsRows || j.proof.JudgeDeleted(table, since).Status == proof.Delivered {
 			continue
 		}
-		r.Counts[compare.Undecided]++
 		r.UndecidedTables++
-		f := compare.Finding{Kind: compare.Undecided, Partition: -1, Offset: -1,
-			Detail: "table " + table + ": a part of the log was passed over, and the rows of its events may have been deleted"}
-		if example != nil {
-			if err := example(f); err != nil {
-				return err
-			}
+		if err := undecided(table, "a part of the log was passed over, and the rows of its events may have been deleted"); err != nil {
+			return err
+		}
+	}
+	r.Children = j.proof.UnpublishedChildren()
+	for _, table := range r.Children {
+		if err := undecided(table, "it is a child table or foreign partition of an outbox table, and its rows are not published"); err != nil {
+			return err
 		}
 	}
 	return nil

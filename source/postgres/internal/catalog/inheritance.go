@@ -9,53 +9,108 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
 
-// ChildTable is a child of an outbox table whose rows are not published with its parent's. It is
+// ChildTable is a descendant of an outbox table whose rows are not published with that table's. It is
 // either an unlogged or foreign partition, whose rows are not in the WAL, or an inheritance child,
 // whose rows are logged under its own name.
 type ChildTable struct {
+	OID                      uint32
 	Schema, Name             string
 	ParentSchema, ParentName string
+	RootSchema, RootName     string // the outbox table
 	Partition, Foreign       bool
+	Readable                 bool // the role may select from it by its own name
 }
+
+// Table returns the child's name.
+func (c ChildTable) Table() pgsql.Table { return pgsql.Table{Schema: c.Schema, Name: c.Name} }
 
 // UnpublishedChildren returns the ChildTables of tables. It omits inheritance children that are
 // configured as outbox tables themselves.
 func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgsql.Table) ([]ChildTable, error) {
 	schemas, names := unzip(tables)
 	children, err := collect[ChildTable](ctx, c, `
-		SELECT n.nspname::text, c.relname::text, pn.nspname::text, p.relname::text, c.relispartition, c.relkind = 'f'
-		FROM pg_class t JOIN pg_namespace tn ON tn.oid = t.relnamespace
-		CROSS JOIN LATERAL (SELECT inhrelid, inhparent FROM pg_inherits WHERE inhparent = t.oid
-			UNION SELECT inhrelid, inhparent FROM `+partitionsOf+`) h(child, parent)
-		JOIN pg_class c ON c.oid = h.child JOIN pg_namespace n ON n.oid = c.relnamespace
-		JOIN pg_class p ON p.oid = h.parent JOIN pg_namespace pn ON pn.oid = p.relnamespace
-		WHERE (tn.nspname, t.relname) IN (SELECT * FROM unnest($1::text[], $2::text[])) AND c.relpersistence <> 't'
-		  AND (NOT c.relispartition OR c.relkind = 'f' OR c.relkind = 'r' AND c.relpersistence = 'u')
-		ORDER BY 1, 2`, schemas, names)
-	return slices.DeleteFunc(children, func(t ChildTable) bool { return t.isConfigured(configured) }), client.Wrap(err, "list the child tables of the outbox tables")
+		WITH RECURSIVE tree(child, parent, root_schema, root_name) AS (
+			SELECT i.inhrelid, i.inhparent, n.nspname, t.relname
+			FROM pg_class t JOIN pg_namespace n ON n.oid = t.relnamespace JOIN pg_inherits i ON i.inhparent = t.oid
+			WHERE (n.nspname, t.relname) IN (SELECT * FROM unnest($1::text[], $2::text[]))
+			UNION
+			SELECT i.inhrelid, i.inhparent, root_schema, root_name FROM tree JOIN pg_inherits i ON i.inhparent = tree.child)
+		SELECT DISTINCT ON (2, 3) c.oid, n.nspname::text, c.relname::text, pn.nspname::text, p.relname::text, root_schema::text, root_name::text,
+		       c.relispartition, c.relkind = 'f', has_schema_privilege(n.oid, 'USAGE') AND has_any_column_privilege(c.oid, 'SELECT') IS TRUE
+		FROM tree JOIN pg_class c ON c.oid = tree.child JOIN pg_namespace n ON n.oid = c.relnamespace
+		JOIN pg_class p ON p.oid = tree.parent JOIN pg_namespace pn ON pn.oid = p.relnamespace
+		WHERE c.relpersistence <> 't' AND (NOT c.relispartition OR c.relkind = 'f' OR c.relkind = 'r' AND c.relpersistence = 'u')
+		ORDER BY 2, 3`, schemas, names)
+	children = slices.DeleteFunc(children, func(t ChildTable) bool { return t.isConfigured(configured) })
+	return children, client.Wrap(err, "list the child tables of the outbox tables")
 }
 
 func (c ChildTable) isConfigured(configured []pgsql.Table) bool {
-	return !c.Partition && (slices.Contains(configured, pgsql.Table{Schema: c.Schema, Name: c.Name}) || slices.Contains(configured, pgsql.Table{Name: c.Name}))
+	return !c.Partition && (slices.Contains(configured, c.Table()) || slices.Contains(configured, pgsql.Table{Name: c.Name}))
 }
 
-// Explain says why the table's rows are not published. firstStartFix applies before the first start.
-// laterFix applies afterwards, when no snapshot will read the rows that the table holds.
-func (c ChildTable) Explain() (problem, firstStartFix, laterFix string) {
-	t, parent := pgsql.Table{Schema: c.Schema, Name: c.Name}, pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
+// MayHaveRows reports whether a child has rows, or cannot be shown to have none.
+func (c *Conn) MayHaveRows(ctx context.Context, child ChildTable) (bool, error) {
+	rows := "ONLY " + child.Table().String()
+	if !child.Readable { // the privilege on the outbox table extends to the rows of its children
+		rows = fmt.Sprintf("%s WHERE tableoid = '%d'", pgsql.Table{Schema: child.RootSchema, Name: child.RootName}, child.OID)
+	}
+	found, err := yes, error(nil)
+	if !child.Foreign { // this needs no privilege at all
+		found, err = c.probe(ctx, fmt.Sprintf("pg_relation_size('%d') > 0", child.OID))
+	}
+	if found != no {
+		found, err = c.probe(ctx, "EXISTS (SELECT FROM "+rows+")")
+	}
+	return found != no, client.Wrap(err, "look for rows in %s", child.Table())
+}
+
+// Explain says why the table's rows are not published, and what to do while it has none or before the first start.
+func (c ChildTable) Explain() (problem, fix string) {
+	t, parent := c.Table(), pgsql.Table{Schema: c.ParentSchema, Name: c.ParentName}
 	switch {
 	case c.Foreign && !c.Partition:
-		fix := fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
-		return fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL", t, parent), fix, fix
+		return fmt.Sprintf("table %s inherits from %s and is a foreign table, so its rows are not in the WAL", t, parent),
+			fmt.Sprintf("ALTER TABLE %s NO INHERIT %s", t, parent)
 	case !c.Partition:
-		fix := fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
-		return fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent), fix, fix
+		return fmt.Sprintf("table %s inherits from %s, but its rows are logged under its own name", t, parent),
+			fmt.Sprintf("add %s to OUTBOXD_TABLES (OUTBOXD_START decides what happens to its existing rows); "+
+				"or, if its rows are not events: ALTER TABLE %[1]s NO INHERIT %s", t, parent)
 	case c.Foreign:
-		fix := fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
-		return fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent), fix,
-			"list the rows missing from Kafka with `outboxd verify`; then " + fix + ", and insert them again"
+		return fmt.Sprintf("partition %s of %s is a foreign table, so its rows are not in the WAL", t, parent),
+			fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s", parent, t)
 	}
-	fix := fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)
-	return fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent), fix,
-		fix + "; then list the rows missing from Kafka with `outboxd verify`, and insert them again"
+	return fmt.Sprintf("partition %s of %s is unlogged, so its rows are not in the WAL", t, parent), fmt.Sprintf("ALTER TABLE %s SET LOGGED", t)
 }
+
+// RescueChild says how to publish the rows that a child has received since the first start.
+func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error) {
+	t, parent := child.Table(), pgsql.Table{Schema: child.ParentSchema, Name: child.ParentName}
+	const thenRecover = "stop outboxd and run `outboxd recover`"
+	switch {
+	case !child.Foreign && child.Partition:
+		return fmt.Sprintf("ALTER TABLE %s SET LOGGED; then %s", t, thenRecover), nil
+	case !child.Foreign:
+		return fmt.Sprintf("add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows; "+
+			"or, if they are not events: ALTER TABLE %[1]s NO INHERIT %s; then %s", t, parent, thenRecover), nil
+	}
+	var bound, columns string
+	err := c.QueryRow(ctx, `SELECT coalesce(pg_get_expr(relpartbound, oid), ''), `+storedColumns+` FROM pg_class WHERE oid = $2`, parent.String(), child.OID).
+		Scan(&bound, &columns)
+	if err != nil {
+		return "", client.Wrap(err, "describe table %s", t)
+	}
+	if !child.Partition { // these inserts are in the WAL
+		return fmt.Sprintf("BEGIN; ALTER TABLE %s NO INHERIT %s; INSERT INTO %[2]s (%s) OVERRIDING SYSTEM VALUE SELECT %[3]s FROM %[1]s; COMMIT; then %[4]s",
+			t, parent, columns, thenRecover), nil
+	}
+	// Copying before the ATTACH keeps the rows out of the WAL, so those that were published earlier are not sent again.
+	local := pgsql.Table{Schema: child.Schema, Name: fmt.Sprintf("%.50s_local", child.Name)}
+	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); "+
+		"INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
+		parent, t, local, columns, bound, thenRecover), nil
+}
+
+// storedColumns is an expression for the quoted list of the columns of table $1 that an INSERT can set.
+const storedColumns = `(SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
+	WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = '')`

@@ -2,7 +2,7 @@
 //
 // The format is a version followed by query-escaped fields in a fixed order:
 //
-//	pg1?system=…&timeline=…&database=…&slot=…&publication=…&marks=…[&oids=…&ddl=…&validated=…][&inuse=…]&lsn=…
+//	pg1?system=…&timeline=…&database=…&slot=…&publication=…&marks=…[&oids=…&ddl=…&validated=…][&attached=…][&inuse=…]&lsn=…
 //
 // Unknown fields are ignored and an unknown version is an error. A position inside a snapshot ends with
 // "&snapshot=…" and has version "pg2", because a reader that ignored its cursor would skip the remaining rows.
@@ -45,6 +45,7 @@ type Validation struct {
 	OIDs      string        // encoded TableOIDs
 	DDL       string        // IDs of the DDL traces that are accounted for, joined by dots
 	Validated pglogrepl.LSN // the end of the WAL at the time of the check
+	Attached  string        // the attached partitions whose rows are accounted for; see catalog.EncodeAttachments
 }
 
 const (
@@ -62,6 +63,9 @@ func (p Position) Prefix() string {
 	var tables string
 	if p.Validation != (Validation{}) {
 		tables = fmt.Sprintf("&oids=%s&ddl=%s&validated=%s", e(p.OIDs), e(p.DDL), p.Validated)
+	}
+	if p.Attached != "" {
+		tables += "&attached=" + e(p.Attached)
 	}
 	if p.InUse != "" {
 		tables += "&inuse=" + e(p.InUse)
@@ -113,7 +117,7 @@ func parse(text string) (p Position, err error) {
 	}
 	p = Position{
 		System: q.Get("system"), Timeline: int32(timeline), Database: q.Get("database"), Slot: q.Get("slot"), Publication: uint32(publication),
-		Marks: q.Get("marks"), Validation: Validation{OIDs: q.Get("oids"), DDL: q.Get("ddl")}, InUse: q.Get("inuse"),
+		Marks: q.Get("marks"), Validation: Validation{OIDs: q.Get("oids"), DDL: q.Get("ddl"), Attached: q.Get("attached")}, InUse: q.Get("inuse"),
 	}
 	if _, err := parseMarks(p.Marks); err != nil {
 		return p, err
@@ -218,6 +222,6 @@ func (p Position) Including(other Position) Position {
 	maps.Copy(m.Tables, other.PublicationMarks().Tables)
 	maps.Copy(oids, p.FollowedOIDs())
 	p.Marks, p.InUse = m.String(), other.InUse
-	p.Validation = Validation{oids.String(), strings.Trim(other.DDL+"."+p.DDL, "."), min(other.Validated, p.Validated)}
+	p.Validation = Validation{oids.String(), strings.Trim(other.DDL+"."+p.DDL, "."), min(other.Validated, p.Validated), other.Attached}
 	return p
 }

@@ -104,6 +104,7 @@ func (v Validator) Position(ctx context.Context, pos position.Position, tables [
 			validation.OIDs = pos.OIDs
 		}
 		validation.Validated = pos.LSN // so that setting the same LSN twice yields the same position
+		validation.Attached = pos.Attached
 		pos.Validation = validation
 	}
 	for _, t := range publication.Filtered {

@@ -56,6 +56,9 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 			expected.Tables[t.Current] = entries
 		}
 	}
+	if err := db.RejectHypertables(ctx, names); err != nil {
+		return v, nil, err
+	}
 	p, err := db.ReadPublication(ctx, names)
 	if err != nil {
 		return v, nil, err

@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Unpublished names the tables that are known to have committed rows which are not being published. The instance goes
+// on publishing all other rows, but is not ready.
+type Unpublished struct {
+	Tables   []string // outbox tables with rows that bypassed the log
+	Children []string // their child tables and foreign partitions
+}
+
+func (u Unpublished) any() bool { return len(u.Tables)+len(u.Children) > 0 }
+
+// cause describes the loss that must be dealt with first. `outboxd recover` refuses while a child has rows.
+func (u Unpublished) cause() string {
+	if len(u.Children) > 0 {
+		return fmt.Sprintf("rows in a child table or foreign partition of the outbox are not published (%s)", strings.Join(u.Children, ", "))
+	}
+	return fmt.Sprintf("rows reached %s without passing through the log, and are not published", strings.Join(u.Tables, ", "))
+}
+
+func (u Unpublished) summary() summary {
+	s := summary{
+		headline: "Some committed rows are not being published.",
+		detail:   sentences(u.cause(), "Other rows are published as usual, and outboxd neither purges nor marks these"),
+		todo:     "Do not delete the rows. Stop outboxd and run `outboxd recover`.",
+	}
+	if len(u.Children) > 0 {
+		s.todo = "Do not delete the rows. Follow the fix that `outboxd check` prints."
+	}
+	return s
+}
+
+func (u Unpublished) commands() []Command {
+	if len(u.Children) > 0 {
+		return []Command{{"outboxd check", "shows how to publish them"}}
+	}
+	return []Command{{"outboxd verify", "lists them"}, {"outboxd recover", "publishes them while the connector is stopped"}}
+}

@@ -1,0 +1,37 @@
+package ledger
+
+import (
+	"reflect"
+	"strconv"
+	"testing"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+func TestKnownLossLastsUntilARecovery(t *testing.T) {
+	t.Parallel()
+	l := &Ledger{}
+	l.Start(source.TableStart{Table: table})
+	for _, child := range []string{"added", "dropped", "dropped"} {
+		l.Start(source.TableStart{Table: child, Unknown: true, Supplement: true, LeftOut: unknownRows()})
+	}
+	for i := range 3 * maxExclusions { // merging the later, uncertain gaps must not hide the first
+		l.Start(source.TableStart{Table: table, Unknown: true, Supplement: true})
+		l.SealGaps(map[string]Unread{table: {Rows: rows(noon, strconv.Itoa(i)), Certain: i == 0}})
+	}
+	l.Start(source.TableStart{Table: "added"})
+	l, err := Parse(l.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := l.Unpublished(), (Unpublished{Tables: []string{table}, Children: []string{"dropped"}}); !reflect.DeepEqual(got, want) {
+		t.Errorf("unpublished: %+v, want %+v", got, want)
+	}
+	if l.UnsealedGaps() {
+		t.Errorf("a gap needs a census: %s", l.Encode())
+	}
+	l.CloseGaps([]string{table})
+	if l.Unpublished().Any() {
+		t.Errorf("after a recovery: %s", l.Encode())
+	}
+}

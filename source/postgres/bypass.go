@@ -1,0 +1,178 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// A bypass is evidence in the catalog that an outbox table has rows which the stream does not deliver, although the
+// position is valid.
+type bypass struct {
+	id     string // the same for as long as the evidence is
+	report source.TableStart
+}
+
+func suspect(id string, t pgsql.Table) bypass {
+	return bypass{id, source.TableStart{Table: eventTableName(t), Unknown: true, Supplement: true}}
+}
+
+// bypassFinder looks for bypasses on one session.
+type bypassFinder struct {
+	db         *catalog.Conn
+	tables     []pgsql.Table // those that the position covers
+	configured []pgsql.Table
+	known      map[string]bool // ids of the bypasses to omit; may be nil
+}
+
+// inChildren finds the child tables and foreign partitions that have rows. It also returns the children without any.
+func (f bypassFinder) inChildren(ctx context.Context) (found []bypass, empty []catalog.ChildTable, _ error) {
+	children, err := f.db.UnpublishedChildren(ctx, f.tables, f.configured)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, child := range children {
+		b := suspect(fmt.Sprint("child ", child.OID), child.Table())
+		b.report.LeftOut = leftout.Unbounded()
+		if unlogged := child.Partition && !child.Foreign; unlogged || f.known[b.id] { // the former invalidates the position
+			continue
+		}
+		switch hasRows, err := f.db.MayHaveRows(ctx, child); {
+		case err != nil:
+			return nil, nil, err
+		case hasRows:
+			found = append(found, b)
+		default:
+			empty = append(empty, child)
+		}
+	}
+	return found, empty, nil
+}
+
+// bySwap finds the tables that were replaced after the validation of pos.
+func (f bypassFinder) bySwap(ctx context.Context, pos position.Position) (found []bypass, _ error) {
+	followed := pos.FollowedOIDs()
+	current, err := f.db.FindTables(ctx, f.tables, followed)
+	for _, t := range current {
+		_, same := followed[t.OID]
+		if id := fmt.Sprint("table ", t.OID); len(followed) > 0 && !same && !f.known[id] {
+			found = append(found, suspect(id, t.Configured))
+		}
+	}
+	return found, err
+}
+
+// byAttach finds the partitions that were attached with rows after the validation of pos. It also returns the
+// position.Validation.Attached that accounts for them.
+func (f bypassFinder) byAttach(ctx context.Context, pos position.Position) (found []bypass, attached string, _ error) {
+	attachments, err := f.db.Attachments(ctx, f.tables)
+	if err != nil {
+		return nil, "", err
+	}
+	for _, a := range attachments {
+		id := fmt.Sprintf("attachment %d/%d", a.OID, a.Xid)
+		if a.AccountedFor(pos.Attached) || f.known[id] {
+			continue
+		}
+		hasRows, err := f.db.HasEarlierRows(ctx, a)
+		if err != nil {
+			return nil, "", err
+		}
+		if hasRows {
+			found = append(found, suspect(id, a.Root()))
+		}
+	}
+	return found, catalog.EncodeAttachments(attachments), nil
+}
+
+// reportBypasses reports what a stream that is opened at pos would report, except for attached partitions. Purging and
+// marking recognize their rows, and would have to keep all others too.
+func (s *Source) reportBypasses(ctx context.Context, db *catalog.Conn, pos position.Position) error {
+	f := bypassFinder{db: db, tables: pos.Tables(s.tables), configured: s.configured}
+	inChildren, _, err := f.inChildren(ctx)
+	if err != nil {
+		return err
+	}
+	swapped, err := f.bySwap(ctx, pos)
+	for _, b := range append(inChildren, swapped...) {
+		s.watch.bypasses.Add(b.report)
+	}
+	return err
+}
+
+// explainChild describes an unpublished child, with a fix that loses none of its rows.
+func explainChild(ctx context.Context, db *catalog.Conn, child catalog.ChildTable) (problem, fix string, hasRows bool, err error) {
+	problem, fix = child.Explain()
+	if hasRows, err = db.MayHaveRows(ctx, child); !hasRows || err != nil {
+		return problem, fix, false, err
+	}
+	fix, err = db.RescueChild(ctx, child)
+	return problem + ", and it has rows or cannot be read", fix, true, err
+}
+
+// checkChildren returns a warning for each unpublished child.
+func (s *Source) checkChildren(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
+	const id = "pg.inheritance"
+	children, err := db.UnpublishedChildren(ctx, s.tables, s.configured)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(id, err)}
+	}
+	for _, child := range children {
+		problem, fix, _, err := explainChild(ctx, db, child)
+		if err != nil {
+			return append(results, preflight.Failed(id, err))
+		}
+		results = append(results, warning(id, problem, fix))
+	}
+	return results
+}
+
+// rejectChildrenWithRows prevents a recovery after which rows would still be unpublished.
+func (s *Source) rejectChildrenWithRows(ctx context.Context, db *catalog.Conn) error {
+	children, err := db.UnpublishedChildren(ctx, s.tables, s.configured)
+	if err != nil {
+		return err
+	}
+	var problems, fixes []string
+	for _, child := range children {
+		problem, fix, hasRows, err := explainChild(ctx, db, child)
+		if err != nil {
+			return err
+		}
+		if hasRows {
+			problems, fixes = append(problems, problem), append(fixes, fix)
+		}
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return fault.Config(fault.CodeTableUnusable, strings.Join(fixes, "; "), nil, "%s; nothing was changed", strings.Join(problems, "; "))
+}
+
+// defaultPartitionWarning describes the risk of moving rows out of a default partition.
+func defaultPartitionWarning(p catalog.Partition) preflight.Result {
+	return warning("pg.partitions",
+		fmt.Sprintf("default partition %s of %s has rows; they are published, but moving them to another partition, "+
+			"as pg_partman's partition_data_proc does, publishes them again after later events", p.Table(), p.Root()),
+		"create partitions ahead of time, and purge or move these rows as in docs/postgres.md#default-partitions")
+}
+
+// checkDefaultPartitions returns a warning for each default partition that has rows.
+func (s *Source) checkDefaultPartitions(ctx context.Context, db *catalog.Conn) (results []preflight.Result) {
+	filled, err := db.FilledDefaultPartitions(ctx, s.tables, nil)
+	if err != nil {
+		return []preflight.Result{warning("pg.partitions", err.Error(), "run outboxd check again")}
+	}
+	for _, p := range filled {
+		results = append(results, defaultPartitionWarning(p))
+	}
+	return results
+}

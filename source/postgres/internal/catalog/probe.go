@@ -1,0 +1,41 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+)
+
+// answer is the result of a probe.
+type answer int
+
+const (
+	no answer = iota
+	yes
+	cannotTell // the role may not read the rows, a foreign server has failed, or it took too long
+)
+
+// probeLimits apply to one implicit transaction. The lock timeout is below the default deadlock_timeout, so that the
+// probe gives way to partition maintenance.
+const probeLimits = "SET LOCAL statement_timeout = 2000; SET LOCAL lock_timeout = 500; "
+
+// probe evaluates a condition on the application's tables. The session must not be in a transaction. It fails only if
+// trying again may give an answer.
+func (c *Conn) probe(ctx context.Context, condition string) (answer, error) {
+	results, err := c.PgConn().Exec(ctx, probeLimits+"SELECT "+condition).ReadAll()
+	var refused *pgconn.PgError
+	switch {
+	case err == nil && string(results[len(results)-1].Rows[0][0]) == "t":
+		return yes, nil
+	case err == nil:
+		return no, nil
+	case client.HasCode(err, "55P03"), client.HasCode(err, "42P01"): // lock_not_available; undefined_table, after DDL
+		return no, err
+	case errors.As(err, &refused) && !c.IsClosed() && ctx.Err() == nil:
+		return cannotTell, nil
+	}
+	return no, err
+}

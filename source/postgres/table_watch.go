@@ -1,0 +1,98 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// tableWatch is the part of the monitor that looks at the tables' children and partitions. It outlives a stream, so
+// that it reports each finding once.
+type tableWatch struct {
+	configured []pgsql.Table
+	snapshot   *snapshot.Progress
+	log        *zap.Logger
+	bypasses   leftout.Queue // not the queue of the tables' starts, which a report would replace
+
+	mu             sync.Mutex
+	reported       map[string]bool // by bypass.id, under the current lease
+	warnedChildren map[uint32]time.Time
+	warnedDefaults map[uint32]bool
+}
+
+func newTableWatch(configured []pgsql.Table, progress *snapshot.Progress, log *zap.Logger) *tableWatch {
+	return &tableWatch{
+		configured: configured, snapshot: progress, log: log,
+		reported: map[string]bool{}, warnedChildren: map[uint32]time.Time{}, warnedDefaults: map[uint32]bool{},
+	}
+}
+
+// leaseAcquired makes the watch report every bypass again, because a recovery may have removed it from the ledger.
+func (w *tableWatch) leaseAcquired() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	clear(w.reported)
+}
+
+// findBypasses reports the bypasses that are new since the validation of pos, and says whether there were any. It also
+// returns the next position.Validation.Attached.
+func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos position.Position, tables []pgsql.Table) (attached string, isNew bool, _ error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f := bypassFinder{db: db, tables: tables, configured: w.configured, known: w.reported}
+	found, empty, err := f.inChildren(ctx)
+	if err != nil {
+		return "", false, err
+	}
+	w.warnOfChildren(empty)
+	attached = pos.Attached
+	if w.snapshot.Load() == nil { // until then, the engine cannot tell which rows it has not read
+		swapped, err := f.bySwap(ctx, pos)
+		if err != nil {
+			return "", false, err
+		}
+		var filled []bypass
+		if filled, attached, err = f.byAttach(ctx, pos); err != nil {
+			return "", false, err
+		}
+		found = slices.Concat(found, swapped, filled)
+	}
+	for _, b := range found {
+		w.reported[b.id] = true
+		w.bypasses.Add(b.report)
+	}
+	return attached, len(found) > 0, nil
+}
+
+// warnOfChildren logs each child that has no rows yet once an hour.
+func (w *tableWatch) warnOfChildren(children []catalog.ChildTable) {
+	for _, child := range children {
+		if now := time.Now(); now.Sub(w.warnedChildren[child.OID]) >= time.Hour {
+			w.warnedChildren[child.OID] = now
+			problem, fix := child.Explain()
+			w.log.Warn("an outbox table has an empty child whose rows would not be published", zap.String("found", problem), zap.String("fix", fix))
+		}
+	}
+}
+
+// warnOfDefaultPartitions logs each default partition that has rows, once.
+func (w *tableWatch) warnOfDefaultPartitions(ctx context.Context, db *catalog.Conn, tables []pgsql.Table) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	filled, err := db.FilledDefaultPartitions(ctx, tables, w.warnedDefaults)
+	for _, p := range filled {
+		w.warnedDefaults[p.OID] = true
+		warning := defaultPartitionWarning(p)
+		w.log.Warn(warning.Found, zap.String("fix", warning.Fix[0]))
+	}
+	return err
+}
