@@ -21,6 +21,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/fence"
+	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/source"
 )
@@ -60,7 +61,7 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, war
 func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) {
 	s := components.NewStore(c, zap.NewNop())
 	defer s.Close() //nolint:errcheck // it was only read
-	saved, err := s.Load(ctx)
+	saved, err := patiently(ctx, func() (checkpoint.Checkpoint, error) { return s.Load(ctx) })
 	if !errors.Is(err, checkpoint.ErrOpen) {
 		return saved, err
 	}
@@ -75,11 +76,24 @@ func load(ctx context.Context, c *config.Config) (checkpoint.Checkpoint, error) 
 
 // list returns the connectors in a topic. It returns none if the topic is gone, unsuitable or may not be read.
 func list(ctx context.Context, c *config.Config, name string) ([]topic.Summary, error) {
-	connectors, err := topic.List(ctx, connection.Config(components.KafkaConn(c)), name)
+	conn := connection.Config(components.KafkaConn(c))
+	connectors, err := patiently(ctx, func() ([]topic.Summary, error) { return topic.List(ctx, conn, name) })
 	if errors.Is(err, topic.ErrNoTopic) || fault.As(err) != nil {
 		return nil, nil
 	}
 	return connectors, err
+}
+
+// patiently repeats a read for a moment after a temporary error, as occurs while someone creates or deletes the topic.
+func patiently[T any](ctx context.Context, read func() (T, error)) (T, error) {
+	const attempts = 8
+	for attempt := 1; ; attempt++ {
+		result, err := read()
+		answered := err == nil || fault.As(err) != nil || errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrOpen) || errors.Is(err, topic.ErrNoTopic)
+		if answered || attempt == attempts || retry.Sleep(ctx, command.PollInterval) != nil {
+			return result, err
+		}
+	}
 }
 
 // holdsNothing reports whether the result of load shows that no start could continue from that store. A store that may
