@@ -31,13 +31,17 @@ func serverCause(r Report, now time.Time) *summary {
 	if r.Paused != nil || fault.As(r.Err) != nil {
 		return nil
 	}
+	var s *summary
 	switch r.State {
 	case starting, waiting:
-		return cmp.Or(fetchThrottle(r), databaseCause(r, now), kafkaOutage(r, now))
+		s = cmp.Or(fetchThrottle(r), databaseCause(r, now), kafkaOutage(r, now))
 	case active, draining:
-		return cmp.Or(kafkaOutage(r, now), produceThrottle(r), fetchThrottle(r))
+		s = cmp.Or(kafkaOutage(r, now), produceThrottle(r), fetchThrottle(r))
 	}
-	return nil
+	if s != nil && r.Unpublished.any() { // the delay loses nothing, but the status must not say that nothing is lost
+		s.detail = sentences(strings.Replace(s.detail, nothingLost, "", 1), "Separately, "+r.Unpublished.cause())
+	}
+	return s
 }
 
 // reason returns the summary as a reason of /readyz.

@@ -24,7 +24,8 @@ func warnIf(condition bool, id, ok, found string, fix ...string) preflight.Resul
 func checkSettings(v *client.Server) []preflight.Result {
 	return []preflight.Result{
 		warnIf(v.RowMetadata != "FULL", "mysql.row_metadata", "the binlog includes column names",
-			fmt.Sprintf("binlog_row_metadata is %q: after an outbox table is altered, unread rows written before the change cannot be decoded", v.RowMetadata),
+			fmt.Sprintf("binlog_row_metadata is %q: outboxd follows ordinary migrations of an outbox table, "+
+				"but stops at unread rows after an unlogged or ambiguous one", v.RowMetadata),
 			rowMetadataFix(v)...),
 		warnIf(!v.LogsFullRows(), "mysql.row_image", "the binlog includes all columns of a row",
 			fmt.Sprintf("binlog_row_image is %q: columns that an INSERT does not name are missing from the binlog", v.RowImage),
@@ -41,7 +42,7 @@ func checkSettings(v *client.Server) []preflight.Result {
 func rowMetadataFix(v *client.Server) []string {
 	fix := []string{v.SetVariable("binlog_row_metadata", "FULL")}
 	if v.Provider == client.ProviderAzure {
-		fix = append(fix, "if Azure refuses that change, pause writes to an outbox table and let outboxd catch up before you alter its columns")
+		fix = append(fix, "if Azure refuses that change, let outboxd catch up before you alter an outbox table with sql_log_bin=0")
 	}
 	return fix
 }

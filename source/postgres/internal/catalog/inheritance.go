@@ -106,7 +106,8 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 	}
 	// Copying before the ATTACH keeps the rows out of the WAL, so those that were published earlier are not sent again.
 	local := pgsql.Table{Schema: child.Schema, Name: fmt.Sprintf("%.50s_local", child.Name)}
-	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); "+
+	return fmt.Sprintf("replace it with a local copy: BEGIN; ALTER TABLE %[1]s DETACH PARTITION %[2]s; "+
+		"CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); "+
 		"INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
 		parent, t, local, columns, bound, thenRecover), nil
 }
