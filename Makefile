@@ -66,12 +66,12 @@ simulate: ## 100,000 seeded fault histories of the engine, on all cores (docs/si
 	@mkdir -p bin; go test -c -o bin/simulation.test ./internal/simulation
 	@seq 1 10000 100000 | xargs -P "$$(nproc)" -I {} bin/simulation.test -test.run TestSimulation -test.v -test.timeout 15m -seed {} -histories 10000
 
-simulate-bugs: ## plants ten bugs, one at a time; the simulation must catch each
+simulate-bugs: ## plants eleven bugs, one at a time; the simulation must catch each
 	@go test -count=1 -timeout 30m -v -run TestPlantedBugs ./internal/simulation -plant
 
 SEED ?= 0
 DURATION ?= 30m
-DATABASE ?= postgres,mysql
+DATABASE ?= postgres,mysql,mariadb
 FAULTS ?=
 chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and FAULTS select them (docs/chaos.md)
 	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./chaos \
@@ -80,7 +80,6 @@ chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and F
 HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
-histories: DATABASE = postgres,mysql,mariadb
 histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES and DATABASE select them (docs/histories.md)
 	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/histories test -count=1 -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \

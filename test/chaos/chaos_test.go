@@ -8,6 +8,7 @@ package chaos
 import (
 	"flag"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -24,7 +25,14 @@ var (
 	logsFlag     = flag.String("logs", "../../bin/chaos", "the directory for each run's history and outboxd's logs")
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) {
+	// The brokers never apply a retention, so that the checks can read every record whatever a topic's setting was.
+	const never = "1000000000000"
+	if err := os.Setenv("OUTBOXD_TEST_KAFKA_SETTINGS", "log.initial.task.delay.ms="+never+"\nlog.retention.check.interval.ms="+never); err != nil {
+		panic(err)
+	}
+	harness.Main(m)
+}
 
 func TestChaos(t *testing.T) {
 	seed := *seedFlag
@@ -53,40 +61,46 @@ type run struct {
 	seed    uint64
 	history *history
 	deck    *deck
+	service string // postgres, mysql or mariadb
 
 	primary, standby harness.Database
 	kafkaProxy       *faultproxy.Proxy
 	writers          writers
+	account          account
+	outbox           *table
 	// The resident host's processes live through the whole run, so that a leak shows. Those of the transient host are
 	// killed, restarted and reconfigured.
 	resident, transient *host
-	connectors          []*connector
+	permanent           []*connector // publish the outbox table, one in each delivery mode
+	guest               *connector   // nil until a fault needs one
 
-	round   round
-	checked int64           // rows up to this id were checked in earlier rounds
-	undone  map[string]bool // ids of the rows that a failover lost
-	totals  totals
+	round    round
+	finished bool
+	totals   totals
 
 	inCommands time.Duration // spent waiting for the operator's commands
 }
 
 func newRun(t *testing.T, service string, seed uint64) *run {
-	if service != "postgres" && service != "mysql" {
-		t.Fatalf("-database %s: want postgres or mysql", service)
+	if service != "postgres" && service != "mysql" && service != "mariadb" {
+		t.Fatalf("-database %s: want postgres, mysql or mariadb", service)
 	}
 	if service == "postgres" && !harness.AtLeast(t, service, "17") {
 		t.Fatal("failover slots need Postgres 17 or later")
 	}
-	r := &run{t: t, seed: seed, deck: newDeck(t, service, seed), undone: map[string]bool{}, totals: newTotals()}
+	r := &run{t: t, seed: seed, service: service, deck: newDeck(t, service, seed), totals: newTotals()}
 	r.history = newHistory(t, service, seed)
 	harness.Disposable(t, broker, service)
 	harness.Setenv(t, "OUTBOXD_TEST_KAFKA", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE"))
 	advertised, upstream, _ := strings.Cut(harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_SECURE_PROXIED"), "=")
 	r.kafkaProxy = newProxy(t, advertised, upstream)
-	r.createDatabase(service)
+	r.createDatabase()
 	r.resident, r.transient = r.newHost("resident"), r.newHost("transient")
-	r.connectors = []*connector{r.newConnector(atLeastOnce), r.newConnector(exactlyOnce)}
-	for _, c := range r.connectors {
+	r.writeCredentials()
+	for _, delivery := range []string{atLeastOnce, exactlyOnce} {
+		c := r.newConnector(delivery, delivery, r.outbox.types, nil)
+		c.tables = []*table{r.outbox}
+		r.permanent = append(r.permanent, c)
 		r.start(c.resident)
 		c.resident.process.WaitActive(t)
 		r.start(c.transient)
@@ -110,12 +124,14 @@ func (r *run) finish() {
 	if leaks, _ := r.leaks(); len(leaks) > 0 {
 		r.t.Errorf("leaks: %s", strings.Join(leaks, "; "))
 	}
-	for _, c := range r.connectors {
+	r.retireGuest()
+	for _, c := range r.permanent {
 		r.verify(c)
 		c.transient.process.Stop(r.t)
 		c.resident.process.Stop(r.t)
 		r.checkTopics(c)
 	}
+	r.finished = true
 }
 
 // fail ends the run. The log gets the status and the goroutines of every instance.

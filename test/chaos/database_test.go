@@ -6,19 +6,18 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"time"
 
-	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/load"
 )
 
 // createDatabase creates the outbox table and the standby.
-func (r *run) createDatabase(service string) {
-	r.primary = harness.NewDatabase(r.t, service)
+func (r *run) createDatabase() {
+	r.primary = harness.NewDatabase(r.t, r.service)
 	r.primary.CreateOutbox(r.t, harness.Plain)
+	r.outbox = newTable("outbox", "order", "invoice")
 	if pg := r.postgres(); pg != nil {
 		r.standby = pg.Standby(r.t)
 		r.setPostgres("synchronized_standby_slots", "standby")
@@ -28,12 +27,18 @@ func (r *run) createDatabase(service string) {
 	for _, db := range []harness.Database{r.primary, r.standby} {
 		db.SQL().SetConnMaxLifetime(5 * time.Second) // new sessions pick up changed settings
 	}
+	r.account = r.newAccount()
+	r.createAccount(r.account)
+	if my := r.mysql(); my != nil { // the harness's account purges the guests' tables
+		r.exec(fmt.Sprintf("GRANT DELETE ON %[1]s.* TO %[1]s", my.Name))
+	}
+	r.waitForStandby()
 }
 
 // postgres returns the primary, or nil if it is not Postgres.
 func (r *run) postgres() *harness.Postgres { pg, _ := r.primary.(*harness.Postgres); return pg }
 
-// mysql returns the primary, or nil if it is not MySQL.
+// mysql returns the primary, or nil if it is not MySQL or MariaDB.
 func (r *run) mysql() *harness.MySQL { my, _ := r.primary.(*harness.MySQL); return my }
 
 // exec runs statements in one session on the primary.
@@ -82,51 +87,71 @@ func (r *run) setPostgres(name, value string) {
 	r.exec(statement, "SELECT pg_reload_conf()")
 }
 
-// newRows returns the primary's rows that no round has checked yet. Their topics lack the connector's prefix.
-func (r *run) newRows() []checker.Event { return r.rowsAfter(r.checked) }
-
-func (r *run) rowsAfter(id int64) []checker.Event {
-	table := checker.Outbox
-	table.Name, table.Topic = fmt.Sprintf("(SELECT * FROM outbox WHERE id > %d) AS outbox", id), ""
-	return r.primary.CommittedEvents(r.t, table)
+// queryInts returns the first column of a query's rows.
+func (r *run) queryInts(query string) (values []int64) {
+	r.t.Helper()
+	r.query(query, func(rows *sql.Rows) error {
+		var n int64
+		err := rows.Scan(&n)
+		values = append(values, n)
+		return err
+	})
+	return values
 }
 
-// insertSQL returns a statement that inserts the only event of a new aggregate, with about size bytes that do not compress.
-func (r *run) insertSQL(size int) (statement, key string) {
-	key = harness.Unique("single-")
-	fill := make([]byte, size)
-	for i := range fill {
-		fill[i] = byte('a' + rand.IntN(26))
+// query calls scan for each row of a query on the primary.
+func (r *run) query(query string, scan func(*sql.Rows) error) {
+	r.t.Helper()
+	conn := r.connect()
+	defer discard(conn)
+	rows, err := conn.QueryContext(r.t.Context(), query)
+	if err != nil {
+		r.fail("%.120s: %v", query, err)
 	}
-	return fmt.Sprintf(`INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('%s', '%s', 'made', '{"seq": 1, "fill": "%s"}')`,
-		aggregateTypes[0], key, fill), key
-}
-
-// insert commits an event as in insertSQL.
-func (r *run) insert(size int) (key string) {
-	statement, key := r.insertSQL(size)
-	r.exec(statement)
-	return key
+	defer rows.Close()
+	for err == nil && rows.Next() {
+		err = scan(rows)
+	}
+	if err := errors.Join(err, rows.Err()); err != nil {
+		r.fail("%.120s: %v", query, err)
+	}
 }
 
 // writers are the loads that are running.
 type writers []*load.Load
 
 func (r *run) startWriters() {
-	r.startLoad(load.Config{PerSecond: 60, LongTransactions: 4 * time.Second})
+	for _, tb := range r.tables() {
+		r.startTableWriters(tb)
+	}
 }
 
-func (r *run) startLoad(cfg load.Config) {
-	cfg.Types, cfg.Table, cfg.Dialect, cfg.RetryOnError = aggregateTypes, load.Outbox, r.primary.Dialect(), true
+func (r *run) startTableWriters(tb *table) {
+	if tb == r.outbox {
+		r.startLoad(tb, load.Config{PerSecond: 60, LongTransactions: 4 * time.Second})
+	} else {
+		r.startLoad(tb, load.Config{PerSecond: 20, Writers: 2, LongTransactions: 2 * time.Second})
+	}
+}
+
+func (r *run) startLoad(tb *table, cfg load.Config) (l *load.Load) {
+	cfg.Types, cfg.Aggregates, cfg.Dialect, cfg.RetryOnError = tb.types, tb.aggregates, r.primary.Dialect(), true
+	cfg.Table = load.Table{Name: tb.name, Columns: load.Outbox.Columns}
 	r.totals.loads++
 	cfg.Seed = r.seed<<20 + r.totals.loads
 	harness.Eventually(r.t, "the writers start", func() bool {
-		l, err := load.Start(r.t.Context(), r.primary.SQL(), cfg)
-		if err == nil {
-			r.writers = append(r.writers, l)
-		}
+		var err error
+		l, err = load.Start(r.t.Context(), r.primary.SQL(), cfg)
 		return err == nil
 	})
+	r.writers = append(r.writers, l)
+	return l
+}
+
+// commit waits until cfg.Events events are committed.
+func (r *run) commit(tb *table, cfg load.Config) {
+	l := r.startLoad(tb, cfg)
+	r.await(fmt.Sprintf("%d events are committed to %s", cfg.Events, tb.name), func() bool { return l.Committed() >= cfg.Events })
 }
 
 // stopWriters waits for the open transactions.

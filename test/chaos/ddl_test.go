@@ -3,6 +3,8 @@ package chaos
 import (
 	"math/rand/v2"
 	"strings"
+
+	"github.com/outboxd/outboxd/test/faultproxy"
 )
 
 // Each script is a list of statements that leaves the schema as it found it. The writers commit rows in between.
@@ -21,6 +23,9 @@ var (
 			"ALTER TABLE outbox ADD COLUMN note varchar(20) DEFAULT 'none' AFTER id; ALTER TABLE outbox DROP COLUMN note",
 			"ALTER TABLE outbox RENAME COLUMN retry_count TO attempts; ALTER TABLE outbox RENAME COLUMN attempts TO retry_count",
 			"ALTER TABLE outbox MODIFY event_type varchar(300) NOT NULL; ALTER TABLE outbox MODIFY event_type varchar(255) NOT NULL",
+			"ALTER TABLE outbox ADD COLUMN a int; ALTER TABLE outbox ADD COLUMN b text FIRST; ALTER TABLE outbox DROP COLUMN a, DROP COLUMN b",
+			"ALTER TABLE outbox MODIFY aggregate_id varchar(255) NOT NULL AFTER id; ALTER TABLE outbox MODIFY aggregate_type varchar(255) NOT NULL AFTER id",
+			"ALTER TABLE outbox DROP COLUMN retry_count; ALTER TABLE outbox ADD COLUMN retry_count int DEFAULT 0",
 			"CREATE INDEX by_key ON outbox (aggregate_id); DROP INDEX by_key ON outbox",
 			"RENAME TABLE outbox TO moved, moved TO outbox",
 			"ALTER TABLE outbox ENGINE = InnoDB",
@@ -47,10 +52,33 @@ func (r *run) alterOutbox(random *rand.Rand) func() { return r.runScript(random,
 func (r *run) alterOtherTable(random *rand.Rand) func() { return r.runScript(random, otherScripts) }
 
 func (r *run) runScript(random *rand.Rand, scripts map[string][]string) func() {
-	for statement := range strings.SplitSeq(pick(random, scripts[r.history.service]...), "; ") {
+	dialect := strings.Replace(r.service, "mariadb", "mysql", 1)
+	for statement := range strings.SplitSeq(pick(random, scripts[dialect]...), "; ") {
+		if r.guestMayHoldSnapshot() { // which a concurrent build would wait for
+			statement = strings.Replace(statement, " CONCURRENTLY", "", 1)
+		}
 		r.detail("%s", statement)
 		r.exec(statement)
 		r.insert(0)
+	}
+	return nil
+}
+
+// guestMayHoldSnapshot reports whether a fault can keep a transaction of the guest open.
+func (r *run) guestMayHoldSnapshot() bool { return r.guest != nil && r.round.begun > 1 }
+
+// migrateWithoutColumnNames alters the outbox table while the binlog has no column names, which is the servers' default.
+// outboxd is disconnected half of the time, so that it reads the rows when their columns are gone.
+func (r *run) migrateWithoutColumnNames(random *rand.Rand) func() {
+	r.setRowMetadata(r.defaultRowMetadata())
+	if random.IntN(2) == 0 {
+		r.detail("disconnect both hosts")
+		r.eachDatabaseLink(disconnect)
+		defer r.eachDatabaseLink((*faultproxy.Proxy).Heal)
+	}
+	r.insert(0)
+	for range 3 {
+		r.runScript(random, outboxScripts)
 	}
 	return nil
 }

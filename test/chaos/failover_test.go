@@ -3,9 +3,9 @@ package chaos
 import (
 	"fmt"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/faultproxy"
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -53,6 +53,9 @@ func (r *run) switchOver(*rand.Rand) func() {
 // failOverToLaggingStandby loses the last transactions, which Kafka may already hold.
 func (r *run) failOverToLaggingStandby(random *rand.Rand) func() {
 	r.justify("diverged", "position_lost")
+	if r.service == "mariadb" {
+		r.justify("foreign")
+	}
 	r.waitForStandby()
 	if pg := r.postgres(); pg != nil {
 		r.setPostgres("synchronized_standby_slots", "")
@@ -63,45 +66,53 @@ func (r *run) failOverToLaggingStandby(random *rand.Rand) func() {
 	r.insert(0)
 	time.Sleep(between(random, 0, 2*time.Second))
 	r.stopWriters()
-	before, last := r.newRows(), r.checked
+	before := tableRows{}
+	for _, tb := range r.tables() {
+		before[tb] = r.newRows(tb)
+	}
 	harness.Ctl(r.t, "kill", r.primary.Service())
 	r.promote()
-
-	kept := map[string]bool{}
-	for _, e := range r.newRows() {
-		kept[string(e.ID)] = true
-	}
-	for _, e := range before {
-		if !kept[string(e.ID)] {
-			r.undone[string(e.ID)] = true
-		}
-		last = max(last, rowID(e.ID))
-	}
-	r.detail("%d rows are lost", len(before)-len(kept))
-	if r.postgres() != nil { // the ids of the lost rows are not reused
-		r.exec(fmt.Sprintf("SELECT setval('outbox_id_seq', %d)", last+1))
-	} else {
-		r.exec(fmt.Sprintf("ALTER TABLE outbox AUTO_INCREMENT = %d", last+1))
+	for _, tb := range r.tables() {
+		r.noteUndone(tb, before[tb])
 	}
 	r.startWriters()
 	return r.rebuildStandby
 }
 
-func rowID(id []byte) int64 {
-	n, _ := strconv.ParseInt(string(id), 10, 64)
-	return n
+// noteUndone records which of the former primary's rows are lost, and keeps their ids from being used again.
+func (r *run) noteUndone(tb *table, before []checker.Event) {
+	kept := map[string]bool{}
+	for _, e := range r.newRows(tb) {
+		kept[string(e.ID)] = true
+	}
+	last := tb.checked
+	for _, e := range before {
+		if !kept[string(e.ID)] {
+			tb.undone[string(e.ID)] = true
+			r.totals.undone++
+		}
+		last = max(last, rowID(e.ID))
+	}
+	r.detail("%d rows of %s are lost", len(before)-len(kept), tb.name)
+	if r.postgres() != nil {
+		r.exec(fmt.Sprintf("SELECT setval('%s_id_seq', %d)", tb.name, last+1))
+	} else { // ALTER TABLE would wait for a snapshot
+		r.exec(tb.insertWithIDSQL(tb.name, last+1))
+	}
 }
 
-// justifyUnsyncedSlots allows position_lost unless a Postgres standby has a usable copy of every slot.
+// justifyUnsyncedSlots allows position_lost for the connectors of whose slot a Postgres standby has no usable copy.
 func (r *run) justifyUnsyncedSlots() {
 	standby, ok := r.standby.(*harness.Postgres)
 	if !ok {
 		return
 	}
-	n := standby.Int(r.t, "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary AND invalidation_reason IS NULL")
-	if int(n) < len(r.connectors) {
-		r.detail("the standby has only %d of the slots", n)
-		r.justify("position_lost")
+	const usable = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1 AND synced AND NOT temporary AND invalidation_reason IS NULL"
+	for _, c := range r.connectors() {
+		if standby.Int(r.t, usable, c.slot()) == 0 {
+			r.detail("the standby lacks the slot of %s", c.name)
+			r.justifyFor(c, "position_lost")
+		}
 	}
 }
 

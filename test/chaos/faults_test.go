@@ -2,6 +2,8 @@ package chaos
 
 import (
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -10,58 +12,94 @@ import (
 	"github.com/outboxd/outboxd/test/load"
 )
 
+// faults returns the kinds of faults that apply to all connectors.
 func faults() []fault {
 	const servers, hosts = primaryServer | standbyServer, residentHost | transientHost
+	const links, binlogs = databaseLinks | kafkaLinks, "mysql mariadb"
 	return []fault{
-		{"kill-outboxd", "", transientHost, transientHost, (*run).killOutboxd},
-		{"kill-database", "", primaryServer, primaryServer, (*run).killDatabase},
-		{"kill-broker", "", brokerServer, brokerServer, (*run).killBroker},
-		{"freeze-resident", "", residentHost, residentHost, func(r *run, _ *rand.Rand) func() { return r.resident.freeze() }},
-		{"freeze-transient", "", transientHost, transientHost, func(r *run, _ *rand.Rand) func() { return r.transient.freeze() }},
-		{"freeze-database", "", primaryServer, primaryServer, func(r *run, _ *rand.Rand) func() { return r.freeze(r.primary.Service()) }},
-		{"freeze-broker", "", brokerServer, brokerServer, func(r *run, _ *rand.Rand) func() { return r.freeze(broker) }},
+		{name: "kill-outboxd", needs: transientHost, disables: transientHost, begin: (*run).killOutboxd},
+		{name: "crash-outboxd", needs: transientHost, disables: transientHost, begin: (*run).crashOutboxd},
+		{name: "kill-database", needs: primaryServer, disables: primaryServer, begin: (*run).killDatabase},
+		{name: "kill-broker", needs: brokerServer, disables: brokerServer, begin: (*run).killBroker},
+		{name: "kill-sessions", needs: primaryServer, begin: (*run).killSessions},
+		{name: "freeze-resident", needs: residentHost, disables: residentHost, begin: func(r *run, _ *rand.Rand) func() { return r.freezeHost(r.resident) }},
+		{name: "freeze-transient", needs: transientHost, disables: transientHost, begin: func(r *run, _ *rand.Rand) func() { return r.freezeHost(r.transient) }},
+		{name: "freeze-database", needs: primaryServer, disables: primaryServer, begin: func(r *run, _ *rand.Rand) func() { return r.freeze(r.primary.Service()) }},
+		{name: "freeze-broker", needs: brokerServer, disables: brokerServer, begin: func(r *run, _ *rand.Rand) func() { return r.freeze(broker) }},
 
-		{"cut-database", "", databaseLinks, databaseLinks, onDatabaseLinks(cut)},
-		{"stall-database", "", databaseLinks, databaseLinks, onDatabaseLinks(stall)},
-		{"blackhole-database", "", databaseLinks, databaseLinks, onDatabaseLinks(blackhole)},
-		{"cut-kafka", "", kafkaLinks, kafkaLinks, onKafkaLinks(cut)},
-		{"stall-kafka", "", kafkaLinks, kafkaLinks, onKafkaLinks(stall)},
-		{"blackhole-kafka", "", kafkaLinks, kafkaLinks, onKafkaLinks(blackhole)},
+		{name: "cut-database", needs: databaseLinks, disables: databaseLinks, begin: onDatabaseLinks(cut)},
+		{name: "stall-database", needs: databaseLinks, disables: databaseLinks, begin: onDatabaseLinks(stall)},
+		{name: "blackhole-database", needs: databaseLinks, disables: databaseLinks, begin: onDatabaseLinks(blackhole)},
+		{name: "cut-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(cut)},
+		{name: "stall-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(stall)},
+		{name: "blackhole-kafka", needs: kafkaLinks, disables: kafkaLinks, begin: onKafkaLinks(blackhole)},
+		{name: "late-save", needs: transientHost | brokerServer, begin: (*run).delaySaves},
+		{name: "late-save-after-stop", prepare: (*run).delaySavesPastSuccessor},
+		{name: "quota", needs: brokerServer | primaryServer, begin: (*run).throttleProducers},
+		{name: "old-backlog", needs: primaryServer | brokerServer | databaseLinks, disables: databaseLinks, begin: (*run).outlastRetention},
 
-		{"failover", "", servers | databaseLinks, standbyServer, (*run).failOver},
-		{"failover-planned", "", servers, standbyServer, (*run).switchOver},
-		{"failover-lossy", "", servers, standbyServer, (*run).failOverToLaggingStandby},
+		{name: "failover", needs: servers | databaseLinks, disables: standbyServer, begin: (*run).failOver},
+		{name: "failover-planned", needs: servers, disables: standbyServer, begin: (*run).switchOver},
+		{name: "failover-lossy", needs: servers, disables: standbyServer, begin: (*run).failOverToLaggingStandby},
 
-		{"lose-slot", "postgres", primaryServer | databaseLinks, 0, (*run).loseSlot},
-		{"lose-publication", "postgres", primaryServer, 0, (*run).losePublication},
-		{"lose-binlog", "mysql", servers | databaseLinks, 0, (*run).loseBinlog},
+		{name: "lose-slot", only: "postgres", needs: primaryServer | databaseLinks, begin: (*run).loseSlot},
+		{name: "lose-publication", only: "postgres", needs: primaryServer, begin: (*run).losePublication},
+		{name: "lose-binlog", only: binlogs, needs: servers | databaseLinks, begin: (*run).loseBinlog},
 
-		{"ddl-outbox", "", primaryServer, 0, (*run).alterOutbox},
-		{"ddl-other", "", primaryServer, 0, (*run).alterOtherTable},
-		{"large-transaction", "", primaryServer, 0, (*run).commitLargeTransaction},
+		{name: "rotate-binlog", only: binlogs, prepare: (*run).rotateBinlog},
+		{name: "rotate-password", needs: servers, disables: standbyServer, begin: (*run).rotatePassword},
+		{name: "rotate-user", needs: servers, disables: standbyServer, begin: (*run).rotateUser},
 
-		{"setting-database", "", primaryServer, 0, (*run).tuneDatabase},
-		{"setting-account", "", primaryServer | standbyServer, standbyServer, (*run).lockAccount},
-		{"setting-row-metadata", "mysql", primaryServer | standbyServer, standbyServer, (*run).omitColumnNames},
-		{"setting-binlog-format", "mysql", primaryServer, 0, (*run).logStatement},
-		{"setting-topic", "", brokerServer, 0, (*run).tuneTopics},
-		{"setting-topic-limit", "", brokerServer | primaryServer, 0, (*run).exceedTopicLimit},
-		{"setting-outboxd", "", transientHost, 0, (*run).tuneOutboxd},
-		{"setting-outboxd-wrong", "", transientHost | primaryServer, transientHost, (*run).misconfigureOutboxd},
-		{"pause", "", hosts | primaryServer | brokerServer | databaseLinks | kafkaLinks | publishing, publishing, (*run).pause},
+		{name: "ddl-outbox", needs: primaryServer, begin: (*run).alterOutbox},
+		{name: "ddl-default-metadata", only: binlogs, needs: primaryServer | databaseLinks, begin: (*run).migrateWithoutColumnNames},
+		{name: "ddl-other", needs: primaryServer, begin: (*run).alterOtherTable},
+		{name: "large-transaction", needs: primaryServer, begin: (*run).commitLargeTransaction},
+
+		{name: "setting-database", needs: primaryServer, begin: (*run).tuneDatabase},
+		{name: "setting-account", needs: servers, disables: standbyServer, begin: (*run).lockAccount},
+		{name: "setting-row-metadata", only: binlogs, needs: servers, disables: standbyServer, begin: (*run).omitColumnNames},
+		{name: "setting-binlog-format", only: binlogs, needs: primaryServer, begin: (*run).logStatement},
+		{name: "setting-topic", needs: brokerServer, begin: (*run).tuneTopics},
+		{name: "setting-topic-limit", needs: brokerServer | primaryServer, begin: (*run).exceedTopicLimit},
+		{name: "setting-outboxd", needs: transientHost, begin: (*run).tuneOutboxd},
+		{name: "setting-outboxd-wrong", needs: transientHost | primaryServer, disables: transientHost, begin: (*run).misconfigureOutboxd},
+		{name: "setting-checkpoint", prepare: (*run).moveCheckpointByAccident},
+		{name: "pause", needs: hosts | primaryServer | brokerServer | links | publishing, disables: publishing, begin: (*run).pause},
 	}
 }
 
 func (r *run) killOutboxd(*rand.Rand) func() {
-	for _, in := range r.transient.instances {
-		in.process.Kill()
-		in.connector.allowDuplicates()
+	for _, in := range r.instancesOn(r.transient) {
+		in.kill()
 	}
-	return func() {
-		for _, in := range r.transient.instances {
-			r.start(in)
+	return func() { r.startExited(r.instancesOn(r.transient)...) }
+}
+
+// crashOutboxd requires that a crash does not end with an exit code after which the systemd units stay down.
+func (r *run) crashOutboxd(*rand.Rand) func() {
+	for _, in := range r.instancesOn(r.transient) {
+		if in.status().State == "" { // it has exited, or has not reached main yet
+			continue
+		}
+		in.crashing.Store(true)
+		in.connector.allowDuplicates()
+		in.process.Signal(syscall.SIGSEGV)
+		code := in.process.Wait(r.t)
+		crashed := slices.ContainsFunc(in.process.Lines(), func(l harness.Line) bool { return strings.HasPrefix(l.Text, "SIGSEGV") })
+		if crashed && slices.Contains([]int{0, 2, 3, 4}, code) {
+			r.fail("%s crashed with exit code %d, so it would not be restarted", in.name, code)
 		}
 	}
+	return func() { r.startExited(r.instancesOn(r.transient)...) }
+}
+
+// killSessions terminates outboxd's sessions, and again while it reconnects.
+func (r *run) killSessions(random *rand.Rand) func() {
+	for range 1 + random.IntN(4) {
+		r.terminateSessions()
+		time.Sleep(between(random, 0, time.Second))
+	}
+	return nil
 }
 
 func (r *run) killDatabase(random *rand.Rand) func() { return r.kill(random, r.primary.Service()) }
@@ -81,15 +119,10 @@ func (r *run) freeze(service string) func() {
 	return func() { harness.Ctl(r.t, "thaw", service) }
 }
 
-func (h *host) freeze() func() {
-	h.signal(syscall.SIGSTOP)
-	return func() { h.signal(syscall.SIGCONT) }
-}
-
-func (h *host) signal(s syscall.Signal) {
-	for _, in := range h.instances {
-		in.process.Signal(s)
-	}
+func (r *run) freezeHost(h *host) func() {
+	instances := r.instancesOn(h)
+	signal(syscall.SIGSTOP, instances)
+	return func() { signal(syscall.SIGCONT, instances) }
 }
 
 // linkFault chooses a fault for proxies. Heal ends it.
@@ -157,18 +190,27 @@ func (r *run) eachDatabaseLink(do func(*faultproxy.Proxy)) {
 // favorTransient makes the transient host active by disconnecting the resident one. The transient host is restarted
 // often, so it would otherwise be the standby for most faults.
 func (r *run) favorTransient() {
+	r.isolateResident()
+	r.resident.eachLink((*faultproxy.Proxy).Heal)
+}
+
+// isolateResident leaves the resident host disconnected from the database, and the transient one active.
+func (r *run) isolateResident() {
 	r.history.printf("disconnect the resident host until the transient one is active")
 	r.resident.eachLink(disconnect)
-	for _, in := range r.transient.instances {
-		r.await(in.name+" is active", func() bool { r.observe(); return in.status().State == "active" })
+	for _, in := range r.instancesOn(r.transient) {
+		r.awaitActive(in)
 	}
-	r.resident.eachLink((*faultproxy.Proxy).Heal)
+}
+
+func (r *run) awaitActive(in *instance) {
+	r.await(in.name+" is active", func() bool { r.observe(); return in.status().State == "active" })
 }
 
 func (r *run) commitLargeTransaction(random *rand.Rand) func() {
 	events := 1000 + random.IntN(3000)
 	r.detail("%d events", events)
-	r.startLoad(load.Config{Events: events, SingleTransaction: true})
+	r.startLoad(r.outbox, load.Config{Events: events, SingleTransaction: true})
 	time.Sleep(between(random, 0, time.Second))
 	return nil
 }

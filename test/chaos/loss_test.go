@@ -3,7 +3,6 @@ package chaos
 import (
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/outboxd/outboxd/test/faultproxy"
@@ -36,20 +35,30 @@ func (r *run) loseBinlog(random *rand.Rand) func() {
 	r.exec("FLUSH BINARY LOGS")
 	_, newest := r.mysql().LogFiles(r.t)
 	r.waitForStandby()
-	r.mysql().PurgeLogsTo(r.t, newest)
+	r.await("the binlogs are purged", func() bool {
+		r.terminateSessions() // the server is slow to notice that a reader has disconnected
+		return r.purgeBinlogs(newest)
+	})
 	return nil
+}
+
+// purgeBinlogs reports whether the files before file are gone. The server keeps one that is being read.
+func (r *run) purgeBinlogs(file string) bool {
+	r.exec("PURGE BINARY LOGS TO '" + file + "'")
+	oldest, _ := r.mysql().LogFiles(r.t)
+	return oldest == file
 }
 
 // losePublication removes the table from the publications for one row. One transaction does it all, so that the writers'
 // rows stay published: recover could not restore their order.
 func (r *run) losePublication(*rand.Rand) func() {
-	r.justify("publication_lost")
 	var drop, add []string
-	for _, c := range r.connectors {
-		alter := "ALTER PUBLICATION " + strings.ReplaceAll(c.delivery, "-", "_")
+	for _, c := range r.permanent {
+		r.justifyFor(c, "publication_lost")
+		alter := "ALTER PUBLICATION " + c.slot()
 		drop, add = append(drop, alter+" DROP TABLE outbox"), append(add, alter+" ADD TABLE outbox")
 	}
-	insert, _ := r.insertSQL(0)
+	insert, _ := r.outbox.insertSQL(0)
 	r.exec(slices.Concat([]string{"BEGIN"}, drop, []string{insert}, add, []string{"COMMIT"})...)
 	return nil
 }

@@ -13,17 +13,28 @@ const maxRepairs = 12
 
 // await polls until done returns true, and reports a stall if its patience runs out. The time that the operator's
 // commands take does not count.
-func (r *run) await(what string, done func() bool) {
+func (r *run) await(what string, done func() bool) { r.awaitOrExplain(what, done, func() {}) }
+
+// awaitOrExplain is like await, and calls explain before it reports a stall.
+func (r *run) awaitOrExplain(what string, done func() bool, explain func()) {
 	for start, before := time.Now(), r.inCommands; !done(); time.Sleep(300 * time.Millisecond) {
 		if time.Since(start)-(r.inCommands-before) > harness.Patience {
+			explain()
 			r.fail("stalled: waited %v until %s", harness.Patience, what)
 		}
 	}
 }
 
-// observe fails the run on a panic, on the exit of a resident instance, or on a stop that no fault justifies.
+// waitUpTo polls for a condition that the run can do without, or that another fault may prevent.
+func waitUpTo(limit time.Duration, done func() bool) {
+	for end := time.Now().Add(limit); !done() && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// observe fails the run on a panic, on the exit of a permanent resident instance, or on a stop that no fault justifies.
 func (r *run) observe() {
-	for _, c := range r.connectors {
+	for _, c := range r.connectors() {
 		residentRuns := c.resident.process.Running()
 		c.mu.Lock()
 		stops, stray := c.stops, c.strayLine
@@ -33,19 +44,21 @@ func (r *run) observe() {
 			r.fail("unexpected output of %s", stray)
 		}
 		for _, s := range stops {
-			r.requireJustified(s)
+			r.requireJustified(c, s)
 		}
-		if !residentRuns {
+		if !residentRuns && c != r.guest {
 			r.fail("%s has exited", c.resident.name)
 		}
 	}
 }
 
-func (r *run) requireJustified(s stop) {
+func (r *run) requireJustified(c *connector, s stop) {
 	found, _, _ := strings.Cut(s.Found, "\n")
 	r.history.printf("%s stopped: %s: %.100s", s.who, s.Code, found)
 	r.totals.stops[s.Code]++
-	if !r.round.justified[s.Code] {
+	justified := r.round.justified[justification{s.Code, nil}] || r.round.justified[justification{s.Code, c}]
+	mustRetry := s.Code == "access_denied" && s.established
+	if !justified || mustRetry {
 		r.fail("no fault of this round justifies %s: %s. %s", s.Code, s.Found, s.Fix)
 	}
 }
@@ -55,7 +68,7 @@ func (r *run) requireJustified(s stop) {
 func (r *run) operate(idle bool) (healthy bool) {
 	r.observe()
 	healthy = true
-	for _, c := range r.connectors {
+	for _, c := range r.connectors() {
 		var states []string
 		for _, in := range c.instances() {
 			s := in.status()
@@ -68,13 +81,21 @@ func (r *run) operate(idle bool) (healthy bool) {
 				r.command(in, "resume", "--yes")
 			case s.State == "paused":
 				r.command(in, "resume", "--yes")
-			case s.Ready && (!idle || s.State == "standby" || s.CaughtUp && s.Unsaved+s.InFlight.Events == 0):
+			case s.Headline == "Some committed rows are not being published.":
+				r.publishBypassedRows(in, s)
+			case s.State == "active" && s.Parked.Events > 0:
+				r.releaseParked(in, s)
+			case s.Ready && (!idle || s.State == "standby" || s.idle()):
 				states = append(states, s.State)
 			}
 		}
 		healthy = healthy && slices.Contains(states, "active") && slices.Contains(states, "standby")
 	}
 	return healthy
+}
+
+func (s status) idle() bool {
+	return s.CaughtUp && s.Snapshot == nil && s.Unsaved+s.InFlight.Events == 0
 }
 
 // lastWords returns the error with which a process has exited.
@@ -90,18 +111,22 @@ func (r *run) lastWords(who string, p *harness.Process) stop {
 
 // repair follows the advice of a stop. Its cause may be gone already, because both instances report it.
 func (r *run) repair(c *connector, s stop) {
-	if c.repairs++; c.repairs > maxRepairs {
-		r.fail("%s keeps stopping with %s: %s", c.delivery, s.Code, s.Found)
-	}
+	r.countRepair(c, s.Code+": "+s.Found)
 	switch {
 	case s.Code == "event_refused" && c.limited:
 		if strings.Contains(s.Fix, "max.message.bytes") {
-			r.history.printf("raise max.message.bytes of %s", c.topics[0])
-			harness.SetTopicConfig(r.t, c.topics[0], "max.message.bytes", "1048588")
-			c.limited = false
+			r.raiseTopicLimit(c)
 		}
 	case strings.Contains(s.Fix, "outboxd recover"):
+		c.newServer = c.newServer || (s.Code == "foreign" && strings.Contains(s.Fix, "recover --new-server"))
 		r.recover(c)
+	}
+}
+
+func (r *run) countRepair(c *connector, problem string) {
+	c.repairs++
+	if c.repairs > maxRepairs {
+		r.fail("%s is not repaired after %d attempts: %s", c.name, maxRepairs, problem)
 	}
 }
 
@@ -118,14 +143,16 @@ func (r *run) recover(c *connector) {
 			}
 			return
 		}
-		switch s := r.lastWords(c.delivery+"/recover", p); {
+		switch s := r.lastWords(c.name+"/recover", p); {
 		case s.Code == "lease_held": // an instance has not noticed the loss yet
 			return
-		case s.Code == "decision_needed" && len(r.undone) > 0 && strings.Contains(s.Fix, "--accept-gap") && !c.acceptGap:
+		case s.Code == "decision_needed" && c.hasUndoneRows() && strings.Contains(s.Fix, "--accept-gap") && !c.acceptGap:
 			c.acceptGap = true
+		case s.Code == "table_unusable" && c.child != "":
+			r.addChildTable(c, s.Fix)
 		default:
-			r.requireJustified(s)
-			r.justify("operation_unfinished")
+			r.requireJustified(c, s)
+			r.justifyFor(c, "operation_unfinished")
 			c.allowDuplicates()
 			r.repair(c, s)
 			return
@@ -134,15 +161,22 @@ func (r *run) recover(c *connector) {
 }
 
 func (c *connector) recoverArgs() []string {
+	args := []string{"recover", "--yes"}
 	if c.acceptGap {
-		return []string{"recover", "--yes", "--accept-gap", "a failover lost rows"}
+		args = append(args, "--accept-gap", "a failover lost rows")
 	}
-	return []string{"recover", "--yes"}
+	if c.newTable {
+		args = append(args, "--all-missing")
+	}
+	if c.newServer {
+		args = append(args, "--new-server")
+	}
+	return args
 }
 
 // interruptRecover kills outboxd recover soon after it has stored its intent.
 func (r *run) interruptRecover(c *connector) {
-	r.justify("operation_unfinished")
+	r.justifyFor(c, "operation_unfinished")
 	defer r.excuse(time.Now())
 	p := r.startCommand(c.transient, c.recoverArgs()...)
 	harness.Eventually(r.t, "recover has stored its intent", func() bool { return !p.Running() || strings.Contains(p.Log(), `"action":"recover"`) })
@@ -158,14 +192,36 @@ func (r *run) interruptRecover(c *connector) {
 func (r *run) command(in *instance, args ...string) *harness.Process {
 	defer r.excuse(time.Now())
 	p := r.startCommand(in, args...)
+	r.finishCommand(in, p, args[0])
+	return p
+}
+
+// inBackground starts a command, and returns a function that kills it if it still runs.
+func (r *run) inBackground(in *instance, args ...string) (end func()) {
+	p := r.startCommand(in, args...)
+	return func() {
+		p.Kill()
+		r.finishCommand(in, p, args[0])
+	}
+}
+
+// mustSucceed runs a command while no fault is present.
+func (r *run) mustSucceed(in *instance, args ...string) (output string) {
+	p := r.command(in, args...)
+	if p.Wait(r.t) != 0 {
+		r.fail("%s: outboxd %s failed:\n%s%s", in.name, args[0], p.Stdout(), p.Log())
+	}
+	return p.Stdout()
+}
+
+func (r *run) finishCommand(in *instance, p *harness.Process, name string) {
 	code := p.Wait(r.t)
 	out := strings.TrimSpace(p.Stdout())
-	r.history.record(in.name+" "+args[0], out)
+	r.history.record(in.name+" "+name, out)
 	r.detail("exit %d: %.100s", code, out[strings.LastIndexByte(out, '\n')+1:])
 	if slices.ContainsFunc(p.Lines(), func(l harness.Line) bool { return strings.HasPrefix(l.Text, "goroutine ") }) {
-		r.fail("outboxd %s panicked", args[0])
+		r.fail("outboxd %s panicked", name)
 	}
-	return p
 }
 
 // excuse counts the time since start as spent in a command.

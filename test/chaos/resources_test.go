@@ -85,8 +85,8 @@ var sampledStates = []string{"active", "standby"}
 // leaks describes the resources that grow. conclusive is false if an instance has too few samples in both states.
 func (r *run) leaks() (leaks []string, conclusive bool) {
 	conclusive = true
-	for _, in := range r.resident.instances {
-		most := 0
+	for _, c := range r.permanent {
+		in, most := c.resident, 0
 		for _, state := range sampledStates {
 			for _, tr := range in.trends(state) {
 				if most = max(most, len(tr.early)); tr.grows() {

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -25,17 +26,32 @@ const (
 // fault is a kind of fault.
 type fault struct {
 	name     string
-	only     string // the database that it applies to; empty for both
+	only     string // the databases that it applies to; empty for all
 	needs    part   // must work when the fault begins and when it ends
 	disables part   // does not work in between
-	// begin injects the fault. It returns nil if there is nothing to end.
+	// prepare, if set, runs before any fault of the round has begun, so none can excuse what goes wrong in it.
+	prepare func(*run, *rand.Rand)
+	// begin, if set, injects the fault. It returns nil if there is nothing to end.
 	begin func(*run, *rand.Rand) (end func())
 }
 
-// deck deals the kinds of faults in random order, each once before any is repeated.
+// pile deals kinds of faults in random order, each once before any is repeated.
+type pile struct{ kinds, left []fault }
+
+func (p *pile) deal(random *rand.Rand) fault {
+	if len(p.left) == 0 {
+		p.left = slices.Clone(p.kinds)
+		random.Shuffle(len(p.left), func(i, j int) { p.left[i], p.left[j] = p.left[j], p.left[i] })
+	}
+	f := p.left[0]
+	p.left = p.left[1:]
+	return f
+}
+
+// deck holds the selected kinds of faults.
 type deck struct {
-	kinds, left []fault
-	random      *rand.Rand
+	general, guest pile
+	random         *rand.Rand
 }
 
 func newDeck(t *testing.T, service string, seed uint64) *deck {
@@ -43,35 +59,33 @@ func newDeck(t *testing.T, service string, seed uint64) *deck {
 	if err != nil {
 		t.Fatalf("-faults: %v", err)
 	}
-	d := &deck{random: rand.New(rand.NewPCG(seed, 0))}
-	for _, f := range faults() {
-		if (f.only == "" || f.only == service) && selected.MatchString(f.name) {
-			d.kinds = append(d.kinds, f)
-		}
+	unwanted := func(f fault) bool {
+		applies := f.only == "" || strings.Contains(f.only, service)
+		return !applies || !selected.MatchString(f.name)
 	}
-	if len(d.kinds) == 0 {
+	d := &deck{random: rand.New(rand.NewPCG(seed, 0))}
+	d.general.kinds, d.guest.kinds = slices.DeleteFunc(faults(), unwanted), slices.DeleteFunc(guestFaults(), unwanted)
+	if len(d.general.kinds)+len(d.guest.kinds) == 0 {
 		t.Fatalf("-faults %s selects no fault on %s", *faultsFlag, service)
 	}
 	return d
 }
 
-func (d *deck) deal() fault {
-	if len(d.left) == 0 {
-		d.left = slices.Clone(d.kinds)
-		d.random.Shuffle(len(d.left), func(i, j int) { d.left[i], d.left[j] = d.left[j], d.left[i] })
-	}
-	f := d.left[0]
-	d.left = d.left[1:]
-	return f
-}
-
 // round is the state of the current round.
 type round struct {
 	number    int
-	random    *rand.Rand      // for the operator, whose steps depend on timing
-	open      []*injection    // faults that have begun and not ended
-	justified map[string]bool // the error codes that its faults can cause
-	begun     int             // faults so far
+	random    *rand.Rand   // for the operator, whose steps depend on timing
+	open      []*injection // faults that have begun and not ended
+	justified map[justification]bool
+	notBefore map[string]time.Time // the earliest timestamp that the record with this key may have
+	begun     int                  // faults so far
+	last      []func()             // run after the round's check
+}
+
+// justification is an error code that a fault of the round can cause.
+type justification struct {
+	code      string
+	connector *connector // nil for all
 }
 
 // injection is one fault of a round.
@@ -88,10 +102,24 @@ type step struct {
 	ends bool
 }
 
-// plan returns the steps of the next round. A fault lasts either well under the lease's 10 to 15 s, or around and beyond.
-func (d *deck) plan() (steps []step) {
-	for range 2 + d.random.IntN(4) {
-		in := &injection{fault: d.deal(), random: rand.New(rand.NewPCG(d.random.Uint64(), 0))}
+// deal returns the faults of the next round. The last one is the guest's, if any of its kinds is selected.
+func (d *deck) deal() (injections []*injection) {
+	take := func(p *pile, n int) {
+		for i := 0; i < n && len(p.kinds) > 0; i++ {
+			injections = append(injections, &injection{fault: p.deal(d.random), random: rand.New(rand.NewPCG(d.random.Uint64(), 0))})
+		}
+	}
+	take(&d.general, 2+d.random.IntN(4))
+	take(&d.guest, 1)
+	return injections
+}
+
+// plan returns the steps of a round. A fault lasts either well under the lease's 10 to 15 s, or around and beyond.
+func (d *deck) plan(injections []*injection) (steps []step) {
+	for _, in := range injections {
+		if in.begin == nil {
+			continue
+		}
 		at, lasts := between(d.random, time.Second, 6*time.Second), between(d.random, 200*time.Millisecond, 5*time.Second)
 		if d.random.IntN(3) == 0 {
 			lasts = between(d.random, 9*time.Second, 22*time.Second)
@@ -104,15 +132,32 @@ func (d *deck) plan() (steps []step) {
 
 func (r *run) playRound() {
 	number := r.round.number + 1
-	r.round = round{number: number, random: rand.New(rand.NewPCG(r.seed, uint64(number))), justified: map[string]bool{}}
+	r.round = round{
+		number: number, random: rand.New(rand.NewPCG(r.seed, uint64(number))),
+		justified: map[justification]bool{}, notBefore: map[string]time.Time{},
+	}
 	r.history.printf("round %d", number)
+	injections := r.deck.deal()
+	if len(r.deck.guest.kinds) > 0 {
+		r.provideGuest(injections[len(injections)-1])
+	}
+	if r.mysql() != nil {
+		r.setRowMetadata(pick(r.round.random, "FULL", r.defaultRowMetadata()))
+	}
 	r.startWriters()
 	r.logStandbySnapshot()
+	for _, in := range injections {
+		r.totals.faults[in.name]++
+		if in.prepare != nil {
+			r.history.printf("prepare %s", in.name)
+			in.prepare(r, in.random)
+		}
+	}
 	if r.round.random.IntN(2) == 0 {
 		r.favorTransient()
 	}
 	var now time.Duration // is paused while a step runs, so that slow steps do not shorten the other faults
-	for _, s := range r.deck.plan() {
+	for _, s := range r.deck.plan(injections) {
 		if s.ends && !slices.Contains(r.round.open, s.injection) {
 			continue
 		}
@@ -126,6 +171,9 @@ func (r *run) playRound() {
 		r.observe()
 	}
 	r.settle()
+	for _, do := range r.round.last {
+		do()
+	}
 	if r.t.Failed() {
 		r.fail("see the errors above")
 	}
@@ -134,9 +182,9 @@ func (r *run) playRound() {
 func (r *run) begin(in *injection) {
 	r.restore(in.needs)
 	r.history.printf("begin %s", in.name)
-	r.totals.faults[in.name]++
 	r.round.begun++
-	if in.end = in.begin(r, in.random); in.end != nil {
+	in.end = in.begin(r, in.random)
+	if in.end != nil {
 		r.round.open = append(r.round.open, in)
 	}
 }
@@ -160,9 +208,12 @@ func (r *run) restore(parts part) {
 }
 
 // justify allows stops with these error codes until the end of the round.
-func (r *run) justify(codes ...string) {
+func (r *run) justify(codes ...string) { r.justifyFor(nil, codes...) }
+
+// justifyFor is like justify for one connector.
+func (r *run) justifyFor(c *connector, codes ...string) {
 	for _, code := range codes {
-		r.round.justified[code] = true
+		r.round.justified[justification{code, c}] = true
 	}
 }
 

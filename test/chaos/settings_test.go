@@ -1,9 +1,9 @@
 package chaos
 
 import (
+	"maps"
 	"math/rand/v2"
 	"strings"
-	"syscall"
 
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -17,6 +17,10 @@ var (
 	mysqlSettings = []string{
 		"binlog_transaction_compression ON OFF", "binlog_checksum CRC32 NONE", "max_binlog_size 65536 1073741824",
 		"binlog_rows_query_log_events ON OFF", "net_write_timeout 5 60", "time_zone '+09:00' '+00:00'", "binlog_row_value_options 'PARTIAL_JSON' ''",
+	}
+	mariadbSettings = []string{
+		"log_bin_compress ON OFF", "log_bin_compress_min_len 10 256", "binlog_checksum CRC32 NONE", "max_binlog_size 65536 1073741824",
+		"binlog_annotate_row_events ON OFF", "net_write_timeout 5 60", "time_zone '+09:00' '+00:00'", "binlog_commit_wait_count 0 2",
 	}
 	topicSettings = []string{
 		"compression.type producer gzip zstd uncompressed", "segment.ms 10000 604800000", "message.timestamp.type CreateTime LogAppendTime",
@@ -35,14 +39,16 @@ func pickValue(random *rand.Rand, setting string) (name, value string) {
 
 func (r *run) tuneDatabase(random *rand.Rand) func() {
 	for range 3 {
-		if r.postgres() != nil {
-			name, value := pickValue(random, pick(random, postgresSettings...))
-			r.detail("%s = %s", name, value)
+		settings := map[string][]string{"postgres": postgresSettings, "mysql": mysqlSettings, "mariadb": mariadbSettings}[r.service]
+		name, value := pickValue(random, pick(random, settings...))
+		r.detail("%s = %s", name, value)
+		switch r.service {
+		case "postgres":
 			r.setPostgres(name, value)
-		} else {
-			name, value := pickValue(random, pick(random, mysqlSettings...))
-			r.detail("%s = %s", name, value)
+		case "mysql":
 			r.exec("SET PERSIST " + name + " = " + value)
+		default:
+			r.exec("SET GLOBAL " + name + " = " + value)
 		}
 	}
 	return nil
@@ -55,47 +61,61 @@ func (r *run) tuneTopics(random *rand.Rand) func() {
 	return nil
 }
 
-// setTopics changes the first topic of each connector.
+// setTopics changes the first topic of each permanent connector.
 func (r *run) setTopics(name, value string) {
-	for _, c := range r.connectors {
+	for _, c := range r.permanent {
 		harness.SetTopicConfig(r.t, c.topics[0], name, value)
 	}
 }
 
 // exceedTopicLimit makes Kafka reject an event. The limit stays until a connector has stopped because of it.
 func (r *run) exceedTopicLimit(*rand.Rand) func() {
-	r.justify("event_refused")
-	for _, c := range r.connectors {
-		harness.SetTopicConfig(r.t, c.topics[0], "max.message.bytes", "20000")
-		c.limited = true
+	for _, c := range r.permanent {
+		r.justifyFor(c, "event_refused")
+		r.limitTopic(c)
 	}
-	r.insert(60000)
+	r.insert(oversized)
 	return nil
 }
 
-// lockAccount rejects outboxd's new connections. An instance that has been active retries; any other exits.
-func (r *run) lockAccount(*rand.Rand) func() {
-	r.justify("access_denied")
-	lock, unlock := "ALTER ROLE cdc NOLOGIN", "ALTER ROLE cdc LOGIN"
-	if my := r.mysql(); my != nil {
-		lock, unlock = "ALTER USER "+my.Name+" ACCOUNT LOCK", "ALTER USER "+my.Name+" ACCOUNT UNLOCK"
-	}
-	r.exec(lock)
-	r.primary.KillLogReaders(r.t)
-	return func() { r.exec(unlock) }
+// oversized is the size of a payload that a limited topic rejects.
+const oversized = 60000
+
+func (r *run) limitTopic(c *connector) {
+	harness.SetTopicConfig(r.t, c.topics[0], "max.message.bytes", "20000")
+	c.limited = true
 }
 
-// omitColumnNames removes the column names from the binlog, so that DDL can make unread rows undecodable.
+func (r *run) raiseTopicLimit(c *connector) {
+	r.history.printf("raise max.message.bytes of %s", c.topics[0])
+	harness.SetTopicConfig(r.t, c.topics[0], "max.message.bytes", "1048588")
+	c.limited = false
+}
+
+// omitColumnNames removes the column names from the binlog for a while.
 func (r *run) omitColumnNames(*rand.Rand) func() {
-	r.justify("schema_unknown")
-	r.exec("SET GLOBAL binlog_row_metadata = MINIMAL")
-	return func() { r.exec("SET GLOBAL binlog_row_metadata = FULL") }
+	r.setRowMetadata(r.defaultRowMetadata())
+	return func() { r.setRowMetadata("FULL") }
+}
+
+func (r *run) defaultRowMetadata() string {
+	if r.service == "mariadb" {
+		return "NO_LOG"
+	}
+	return "MINIMAL"
+}
+
+func (r *run) setRowMetadata(value string) {
+	r.detail("binlog_row_metadata = %s", value)
+	r.exec("SET GLOBAL binlog_row_metadata = " + value)
 }
 
 // logStatement inserts a row that the binlog has only as a statement.
 func (r *run) logStatement(*rand.Rand) func() {
-	r.justify("statement_logged")
-	insert, _ := r.insertSQL(0)
+	for _, c := range r.permanent {
+		r.justifyFor(c, "statement_logged")
+	}
+	insert, _ := r.outbox.insertSQL(0)
 	r.exec("SET SESSION binlog_format = STATEMENT", insert)
 	return nil
 }
@@ -108,8 +128,11 @@ func (r *run) tuneOutboxd(random *rand.Rand) func() {
 		tuning[name] = value
 	}
 	r.detail("%v", tuning)
-	for _, in := range r.transient.instances {
-		in.tuning = tuning
+	for _, in := range r.instancesOn(r.transient) {
+		in.tuning = maps.Clone(tuning)
+		if in.connector == r.guest { // it may not have finished its first start
+			delete(in.tuning, "OUTBOXD_START")
+		}
 	}
 	r.restartTransient()
 	return nil
@@ -132,15 +155,9 @@ func (r *run) misconfigureOutboxd(random *rand.Rand) func() {
 
 // restartTransient stops the transient host's instances with SIGTERM and starts them again.
 func (r *run) restartTransient(settings ...string) {
-	if r.round.begun > 1 { // another fault may delay the acknowledgements
-		r.justify("drain_incomplete")
-	}
-	r.transient.signal(syscall.SIGTERM)
-	for _, in := range r.transient.instances {
-		r.await(in.name+" exits after SIGTERM", func() bool { return !in.process.Running() })
-		if in.process.Wait(r.t) > 0 { // -1 if it had not installed its signal handler yet
-			r.lastWords(in.name, in.process)
-		}
+	instances := r.instancesOn(r.transient)
+	r.terminate(instances...)
+	for _, in := range instances {
 		r.start(in, settings...)
 	}
 }

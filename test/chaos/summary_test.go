@@ -12,9 +12,14 @@ import (
 type totals struct {
 	faults, stops                  map[string]int // by kind and by code
 	recoveries, commits, rollbacks int
+	undone, lateSaves              int
+	guests                         guestTotals
 	loads                          uint64
 	slowestReturn                  time.Duration // from the end of a round's faults until a new row is delivered
 }
+
+// guestTotals shows how much of snapshots, dead letters and purging a run has reached.
+type guestTotals struct{ admitted, rows, duplicates, interrupted, parked, purged int }
 
 func newTotals() totals { return totals{faults: map[string]int{}, stops: map[string]int{}} }
 
@@ -25,16 +30,20 @@ func (r *run) printSummary() {
 	}
 	row("faults", "%s", formatCounts(r.totals.faults))
 	row("stops", "%s", formatCounts(r.totals.stops))
+	row("late saves", "%d", r.totals.lateSaves)
 	row("recoveries", "%d; the slowest return to delivery took %v", r.totals.recoveries, r.totals.slowestReturn.Round(time.Second))
-	row("writers", "%d commits, %d rollbacks, %d rows undone by failovers", r.totals.commits, r.totals.rollbacks, len(r.undone))
-	for _, c := range r.connectors {
-		row(c.delivery, "%d rows, %d duplicates; %d sessions of the resident instance", c.rows, c.duplicates, c.resident.sessions())
+	row("writers", "%d commits, %d rollbacks, %d rows undone by failovers", r.totals.commits, r.totals.rollbacks, r.totals.undone)
+	for _, c := range r.permanent {
+		row(c.name, "%d rows, %d duplicates; %d sessions of the resident instance", c.rows, c.duplicates, c.resident.sessions())
 		for _, state := range sampledStates {
 			if trends := c.resident.trends(state); trends != nil {
 				row("  "+state, "first → last %d samples: %v, %v, %v, %v", len(trends[0].early), trends[0], trends[1], trends[2], trends[3])
 			}
 		}
 	}
+	g := r.totals.guests
+	row("guests", "%d, with %d rows and %d duplicates; %d snapshots interrupted, %d events seen parked, %d rows purged while publishing",
+		g.admitted, g.rows, g.duplicates, g.interrupted, g.parked, g.purged)
 	switch leaks, conclusive := r.leaks(); {
 	case len(leaks) > 0:
 		row("resources", "GROWING: %s", strings.Join(leaks, "; "))
@@ -44,7 +53,7 @@ func (r *run) printSummary() {
 		row("resources", "too few rounds to tell")
 	}
 	result := "passed"
-	if r.t.Failed() {
+	if r.t.Failed() || !r.finished {
 		result = "FAILED"
 	}
 	r.history.printf("%s: seed %d, %d rounds in %v%s", result, r.seed, r.round.number, time.Since(r.history.start).Round(time.Second), &b)
@@ -70,7 +79,7 @@ func formatCounts(counts map[string]int) string {
 }
 
 func (r *run) repeatCommand() string {
-	command := fmt.Sprintf("make chaos DATABASE=%s SEED=%d DURATION=%v", r.history.service, r.seed, *durationFlag)
+	command := fmt.Sprintf("make chaos DATABASE=%s SEED=%d DURATION=%v", r.service, r.seed, *durationFlag)
 	if *faultsFlag != "" {
 		command += fmt.Sprintf(" FAULTS='%s'", *faultsFlag)
 	}

@@ -96,14 +96,17 @@ func (m *MySQL) followSQL(t testing.TB) []string {
 	}
 }
 
-// RebuildStandby replaces the data of a stopped MySQL server, such as the former primary, with a copy of m's, and starts
-// it as m's replica. It is never writable. MariaDB is not supported.
+// RebuildStandby replaces the data of a stopped server, such as the former primary, with a copy of m's, and starts it
+// as m's replica. It is never writable.
 func (m *MySQL) RebuildStandby(t testing.TB, standby *MySQL) {
 	t.Helper()
 	copyData(t, m.service, standby.service, "auto.cnf", "*.pid") // auto.cnf holds the server's UUID
 	Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "--read-only")
 	Ctl(t, "start", standby.service)
 	Setenv(t, "OUTBOXD_TEST_MYSQL_OPTIONS", "")
+	if m.isMariaDB() {
+		standby.Exec(t, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos")
+	}
 	for _, statement := range m.followSQL(t) {
 		standby.Exec(t, statement)
 	}

@@ -27,6 +27,7 @@ type Config struct {
 	Dialect           Dialect
 	SingleTransaction bool   // commit all Events in one transaction
 	Seed              uint64 // seeds all random values, including UUIDs [random]
+	Padding           int    // bytes that do not compress, added to each payload
 	// LongTransactions, if set, makes one transaction in 50 stay open for up to this long after its inserts.
 	LongTransactions time.Duration
 	// RetryOnError makes writers retry instead of failing, for tests that stop the database. A commit with an unknown

@@ -43,7 +43,7 @@ var values = []string{
 	`null`, `true`, `[]`, `{}`, `[1, 2.0, "x", [null, {"b":1,"a":2}]]`, `{"zz":1,"a":{"y":1,"x":[]},"aa":1.10}`,
 }
 
-func payload(random *rand.Rand, aggregate int, seq int64, ghost bool) string {
+func payload(random *rand.Rand, aggregate int, seq int64, ghost bool, padding int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `{"seq": %d, "order_id": %d, "dup": 1, "dup": 2`, seq, aggregate)
 	if ghost {
@@ -54,6 +54,13 @@ func payload(random *rand.Rand, aggregate int, seq int64, ghost bool) string {
 	}
 	if random.IntN(50) == 0 { // large enough to be stored out of line
 		fmt.Fprintf(&b, `, "large": "%s"`, strings.Repeat(uuid(random), 100))
+	}
+	if padding > 0 {
+		b.WriteString(`, "padding": "`)
+		for range padding {
+			b.WriteByte(byte('a' + random.IntN(26)))
+		}
+		b.WriteByte('"')
 	}
 	b.WriteString("}")
 	return b.String()

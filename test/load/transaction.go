@@ -199,5 +199,5 @@ func (t *tx) row(id int, seq int64, ghost bool) [5]any {
 	if t.cfg.Table.Binary {
 		random, aggregate = binaryUUID(t.random), binaryAggregateID(id)
 	}
-	return [5]any{random, t.cfg.Types[id%len(t.cfg.Types)], aggregate, eventType(t.random), payload(t.random, id, seq, ghost)}
+	return [5]any{random, t.cfg.Types[id%len(t.cfg.Types)], aggregate, eventType(t.random), payload(t.random, id, seq, ghost, t.cfg.Padding)}
 }
