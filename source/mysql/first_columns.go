@@ -12,9 +12,6 @@ import (
 // withColumns returns the new position that locate finds at the end of the binlog, with the column list of each table
 // that was the same before and after. The stream adds any other list once it has caught up.
 func withColumns(ctx context.Context, c *client.Client, tables []sqltext.TableName, locate func() (position.Position, error)) (position.Position, error) {
-	if !c.Server.OmitsColumnNames() {
-		return locate()
-	}
 	describe := func() *schema.Set {
 		set, err := c.Catalog().Describe(ctx, tables)
 		if err != nil { // the position is valid without them

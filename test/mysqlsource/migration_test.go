@@ -39,10 +39,12 @@ func TestMigrationsMatchFullMetadata(t *testing.T) {
 		}
 		steps := recordMigrations(t, flavor(server), random, harness.Repetitions(30, 300))
 		d := newDatabase(t, server, migratedTable)
-		if logsColumnNames(server) {
+		s := newSource(t, d.config())
+		at := begin(t, s)
+		if logsColumnNames(server) { // only now, as when a restart undoes the setting
 			d.session(t).setGlobal(t, "binlog_row_metadata", "MINIMAL")
 		}
-		replayMigrations(t, d, random, steps)
+		replayMigrations(t, d, s, at, random, steps)
 	})
 }
 
@@ -73,10 +75,8 @@ func describeRow(r source.Row) (text string) {
 	return text
 }
 
-func replayMigrations(t *testing.T, d database, random *rand.Rand, steps []migrationStep) {
-	s := newSource(t, d.config())
+func replayMigrations(t *testing.T, d database, s source.Source, at source.Position, random *rand.Rand, steps []migrationStep) {
 	w := d.session(t, "SET sql_mode = ''")
-	at := begin(t, s)
 	written, read := 0, 0
 	write := func(n int) {
 		for ; n > 0 && written < len(steps); n-- {

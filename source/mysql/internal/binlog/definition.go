@@ -154,9 +154,12 @@ func unescape(c byte) byte {
 	return c
 }
 
+// HashColumnPrefix begins the names of MariaDB's hidden hash columns.
+const HashColumnPrefix = "DB_ROW_HASH_"
+
 // HashColumn returns the definition of MariaDB's nth hidden hash column.
 func HashColumn(n int) ColumnDefinition {
-	return ColumnDefinition{Name: fmt.Sprintf("DB_ROW_HASH_%d", n), DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary", hash: true}
+	return ColumnDefinition{Name: HashColumnPrefix + strconv.Itoa(n), DataType: "bigint", ColumnType: "bigint unsigned", Charset: "binary", hash: true}
 }
 
 // Kind returns the kind of the column's values.

@@ -8,11 +8,6 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
-// OmitsColumnNames reports whether the server currently logs rows without the names of their columns.
-func (v *Server) OmitsColumnNames() bool {
-	return v.RowMetadata == "MINIMAL" || v.RowMetadata == "NO_LOG"
-}
-
 // Describe returns the current definitions of the tables, which include every statement that was logged before the call.
 // It omits a table that is missing, unreadable or locked.
 func (c Catalog) Describe(ctx context.Context, tables []sqltext.TableName) (*schema.Set, error) {

@@ -59,7 +59,7 @@ type Position struct {
 
 	Tables   string           // whose rows are delivered up to here (TableSet.Encode); "" means any tables
 	Renamed  string           // other names of those tables (EncodeAliases)
-	Columns  string           // of those tables at this position (schema.Set.Encode); "" if unknown, or if the binlog names columns
+	Columns  string           // of those tables at this position (schema.Set.Encode); "" if unknown
 	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
 }
 

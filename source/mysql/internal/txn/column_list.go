@@ -19,6 +19,7 @@ import (
 // If the binlog does not name columns, the catalog describes a row only until its table's columns change. So the
 // position carries a list of each outbox's columns, which starts as a copy of the catalog and follows the statements
 // in the binlog. The catalog takes precedence whenever it applies, because it also reflects unlogged statements.
+// The lists are kept even while the binlog names columns, because that setting can be lost in a restart or a failover.
 
 // describeInterval is how often the catalog is asked for a table whose column list is unknown.
 const describeInterval = 10 * time.Second
@@ -44,7 +45,7 @@ func (c *tableCache) parseStatement(s binlog.Statement, ineffective bool) (logge
 
 // follow applies a statement to a set of column lists, and reports whether that changed them.
 func (c *tableCache) follow(set *schema.Set, s loggedStatement, ddl *sqltext.DDL) bool {
-	if s.ineffective || (set.IsEmpty() && !c.server.OmitsColumnNames()) {
+	if s.ineffective {
 		return false
 	}
 	def, ok := sqltext.ParseDefinition(s.text, s.schema, c.server.FoldsNames, c.server.MariaDB)
@@ -84,17 +85,24 @@ func (c *tableCache) followStatement(s loggedStatement, ddl *sqltext.DDL) {
 // rememberColumns replaces o's column list with definitions from the catalog that are known to apply.
 func (c *tableCache) rememberColumns(o *outbox, definitions []binlog.ColumnDefinition) {
 	t, _ := c.lists.Table(o.TableName)
-	if columns := schema.ColumnsOf(definitions); c.server.OmitsColumnNames() && !slices.Equal(columns, t.Columns) {
+	if columns := schema.ColumnsOf(definitions); !slices.Equal(columns, t.Columns) {
 		t.Name, t.Columns = o.TableName, columns
 		c.lists.Put(t)
 		c.lists.encoded = c.lists.Encode()
 	}
 }
 
-// forgetLists drops the column lists once the server logs column names.
-func (c *tableCache) forgetLists() {
-	if !c.server.OmitsColumnNames() {
-		c.lists.Set, c.lists.encoded = new(schema.Set), ""
+// checkList drops o's column list if it differs from the names in a table map, as it does after an unlogged statement.
+func (c *tableCache) checkList(o *outbox, names []string) {
+	var columns []sqltext.Column
+	for _, name := range names {
+		if !strings.HasPrefix(name, binlog.HashColumnPrefix) {
+			columns = append(columns, sqltext.Column{Name: name})
+		}
+	}
+	if list, ok := c.lists.Table(o.TableName); ok && !list.HasNames(columns) {
+		c.lists.Forget(o.TableName)
+		c.lists.encoded, c.lists.describedAt = c.lists.Encode(), time.Time{}
 	}
 }
 
@@ -162,7 +170,7 @@ func isPurged(err error) bool {
 func (d *Decoder) CompleteColumns(now time.Time) {
 	c, cur := &d.tables, &d.cursor
 	beforeStart := cur.skipUntil.Offset > 0 && cur.read.Before(cur.skipUntil)
-	if d.Lookup.Describe == nil || !c.server.OmitsColumnNames() || d.tx.isOpen() || beforeStart || now.Sub(c.lists.describedAt) < describeInterval {
+	if d.Lookup.Describe == nil || d.tx.isOpen() || beforeStart || now.Sub(c.lists.describedAt) < describeInterval {
 		return
 	}
 	c.lists.describedAt = now

@@ -118,7 +118,7 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 	if m.Names == nil {
 		t, err = c.fromCatalog(o, m, time.Unix(int64(e.Timestamp), 0), tx)
 	} else if t.Layout, err = m.Resolve(c.charsets.ofCollation); err == nil {
-		c.forgetLists()
+		c.checkList(o, m.Names)
 		err = c.complete(o, t.Layout)
 	}
 	var change client.SchemaChangeError
