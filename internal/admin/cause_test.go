@@ -71,6 +71,7 @@ func TestServerDoesNotHideAnotherCause(t *testing.T) {
 		"No topic":              {State: active, Throttle: throttle, Blocker: "no topic"},
 		"Fix the checkpoint":    {State: active, Throttle: throttle, SaveErr: syscall.ENOSPC},
 		"holds the checkpoint":  {State: active, SaveErr: errRefused},
+		"are not published":     {State: active, KafkaOutage: outage, Unpublished: Unpublished{Tables: []string{"outbox"}}},
 		"will delete log":       {State: active, KafkaOutage: outage, SecondsToLimit: new(60.0)},
 	} {
 		r.Since, r.LastReceived = now, now
