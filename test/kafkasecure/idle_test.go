@@ -36,9 +36,12 @@ func TestRecoversFromDroppedIdleConnections(t *testing.T) { // not parallel, bec
 	}
 	passed, since := int64(0), time.Now()
 	harness.Eventually(t, "the connections have been idle for over 10 s", func() bool {
-		if now := proxy.Forwarded(faultproxy.ToServer); now != passed {
-			passed, since = now, time.Now()
+		const brokerChecks = 2 * 21 // bytes; the status of each connector checks the broker, on a connection of its own
+		now := proxy.Forwarded(faultproxy.ToServer)
+		if now-passed > brokerChecks {
+			since = time.Now()
 		}
+		passed = now
 		return time.Since(since) > 11*time.Second
 	})
 	proxy.Blackhole()
