@@ -39,7 +39,7 @@ func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 		return nil, err
 	}
 	defer q.Disconnect()
-	return s.snapshots.describeRows(ctx, q, "", true), context.Cause(ctx)
+	return s.snapshots.describeRows(ctx, q, "", true)
 }
 
 // boundaryLimit bounds the search for an exact boundary, which source.StartNow can do without.
@@ -52,7 +52,8 @@ func (s *snapshotter) beginNow(ctx context.Context, q *client.Session) (position
 		v, err := s.tryBoundary(ctx)
 		if err == nil {
 			defer v.Disconnect()
-			return v.at, s.describeRows(ctx, v.Session, "", false), nil
+			sets, err := s.describeRows(ctx, v.Session, "", false)
+			return v.at, sets, err
 		}
 		s.log.Debug("cannot match the existing rows exactly to a binlog position", zap.Error(err))
 	}
@@ -60,7 +61,8 @@ func (s *snapshotter) beginNow(ctx context.Context, q *client.Session) (position
 	if err != nil {
 		return at, nil, err
 	}
-	return at, s.describeRows(ctx, q, "", !at.UsesMySQLGTIDs()), nil // executed GTIDs are visible, but logged offsets may not be
+	sets, err := s.describeRows(ctx, q, "", !at.UsesMySQLGTIDs()) // executed GTIDs are visible, but logged offsets may not be
+	return at, sets, err
 }
 
 // tryBoundary is openBoundary with a time limit. It uses its own session, which a timeout leaves unusable.
@@ -77,12 +79,21 @@ func (s *snapshotter) tryBoundary(ctx context.Context) (*view, error) {
 
 // describeRows returns each table's rows that filter does not select, or all of them if it is "". uncommitted adds the
 // rows that are logged but not visible yet, without waiting for them; q must not be a view then.
-func (s *snapshotter) describeRows(ctx context.Context, q *client.Session, filter string, uncommitted bool) map[string]source.RowSet {
+func (s *snapshotter) describeRows(ctx context.Context, q *client.Session, filter string, uncommitted bool) (map[string]source.RowSet, error) {
 	sets := map[string]source.RowSet{}
 	for _, t := range s.tables {
 		sets[publicName(q.Server().BinlogName(t))] = s.rows.describe(ctx, idReader{session: q, name: t}, filter, uncommitted)
 	}
-	return sets
+	return sets, requireSession(ctx, q)
+}
+
+// requireSession fails if the session has ended. Its failed queries have then yielded imprecise sets, which would stay in
+// the ledger although another attempt can do better.
+func requireSession(ctx context.Context, q *client.Session) error {
+	if _, err := q.Query(ctx, "DO 0"); err != nil {
+		return fmt.Errorf("list the existing rows: %w", err)
+	}
+	return context.Cause(ctx)
 }
 
 // reportOmitted reports the remaining rows of a snapshot that its filter does not select in a newer view.
@@ -92,7 +103,7 @@ func (s *snapshotter) reportOmitted(ctx context.Context, view *client.Session, c
 	}
 	for _, t := range cursor.Tables {
 		r := idReader{session: view, name: cursorName(t), scope: remainingRows(t, "")}
-		if rows := s.rows.describe(ctx, r, cursor.Where, false); ctx.Err() == nil {
+		if rows := s.rows.describe(ctx, r, cursor.Where, false); requireSession(ctx, view) == nil {
 			s.starts.Add(source.TableStart{Table: publicName(view.Server().BinlogName(r.name)), LeftOut: rows, Supplement: true})
 		}
 	}

@@ -156,7 +156,7 @@ func (s *snapshotter) begin(ctx context.Context, q *client.Session) (at position
 	}
 	at = v.at
 	if at.Snapshot, err = s.newCursor(ctx, v.Session, plans); err == nil && s.cfg.Where != "" {
-		leftOut = s.describeRows(ctx, v.Session, s.cfg.Where, false)
+		leftOut, err = s.describeRows(ctx, v.Session, s.cfg.Where, false)
 	}
 	if err != nil || at.Snapshot == nil {
 		v.Disconnect()
