@@ -74,7 +74,8 @@ func (s *supervisor) newSession(stream *streamHandle) *session {
 		cfg: cfg, states: s.states, parker: s.parker, lease: s.lease, stream: stream, sink: s.sink, tracker: tracker, start: start,
 		saver: &saver{cfg: cfg, checkpoints: s.checkpoints, tracker: tracker, counter: counter, status: s.status, lease: s.lease, stream: stream, committer: s.sink.committer},
 		reader: &reader{
-			stream: stream.Stream, finisher: stream.finisher, filter: cfg.Filter, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
+			stream: stream.Stream, finisher: stream.finisher,
+			filter: cfg.Filter, route: cfg.Route, partial: partial, publisher: publisher, commands: s.commands, status: s.status,
 			schemas: newSchemaWaiter(cfg, s.status), recorder: s.checkpoints.recorder,
 			rejections: &rejectionHandler{
 				cfg: cfg, publisher: publisher, parker: s.parker, parked: s.checkpoints.parked,

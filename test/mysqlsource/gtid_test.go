@@ -108,7 +108,8 @@ func openWhileWaiting(t *testing.T, s source.Source, at source.Position, db *sql
 	}()
 	harness.Eventually(t, "the source waits for the GTIDs", func() bool {
 		waits := false
-		err := db.QueryRowContext(t.Context(), "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE INFO REGEXP '^SELECT (WAIT_FOR_EXECUTED|MASTER)_GTID'").Scan(&waits)
+		err := db.QueryRowContext(t.Context(),
+			"SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE INFO REGEXP '^SELECT (WAIT_FOR_EXECUTED|MASTER)_GTID'").Scan(&waits)
 		return err == nil && waits
 	})
 	execute()

@@ -19,7 +19,9 @@ type migrator struct {
 }
 
 // Several names are also keywords.
-var columnNames = []string{"a", "b", "c", "d", "e", "f", "Payload", "first", "after", "period", "charset", "vector", "system", "two words", "größe", "back`tick"}
+var columnNames = []string{
+	"a", "b", "c", "d", "e", "f", "Payload", "first", "after", "period", "charset", "vector", "system", "two words", "größe", "back`tick",
+}
 
 var (
 	numberTypes = []string{
@@ -27,18 +29,24 @@ var (
 		"DECIMAL", "NUMERIC(12, 3)", "DEC(8,2) ZEROFILL", "FLOAT", "FLOAT(40)", "FLOAT(8,3)", "DOUBLE PRECISION", "REAL ZEROFILL", "BIT(9)", "YEAR",
 	}
 	otherTypes = []string{
-		"DATE", "TIME(2)", "DATETIME", "DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6)", "TIMESTAMP(3) NULL", "JSON", "BINARY(16)", "VARBINARY(40)", "BLOB", "LONG VARBINARY",
-		"NVARCHAR(30)", "NATIONAL CHAR(30)", "VARCHAR(30) ASCII", "CHAR(30) UNICODE", "CHAR(30) BYTE", "TEXT CHARSET utf16", "VARCHAR(30) BINARY", "POINT",
+		"DATE", "TIME(2)", "DATETIME", "DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6)", "TIMESTAMP(3) NULL", "JSON",
+		"BINARY(16)", "VARBINARY(40)", "BLOB", "LONG VARBINARY",
+		"NVARCHAR(30)", "NATIONAL CHAR(30)", "VARCHAR(30) ASCII", "CHAR(30) UNICODE",
+		"CHAR(30) BYTE", "TEXT CHARSET utf16", "VARCHAR(30) BINARY", "POINT",
 		"ENUM('größer', 'é') CHARACTER SET latin1", "SET('日本', 'b') CHARSET utf8mb4",
 	}
 	textTypes = []string{
 		"VARCHAR(30)", "VARCHAR(300)", "CHARACTER VARYING(30)", "CHAR(30)", "TINYTEXT", "TEXT", "TEXT(70000)", "LONGTEXT", "LONG",
 		"ENUM('new', 'sent')", "ENUM('sent', 'new', 'unsigned')", `ENUM('it''s, (so) ', "a\\b\n")`, "SET('x', 'y', 'z')", "SET('z', 'y')",
 	}
-	mariaDBTypes = []string{"UUID", "INET6", "TEXT COMPRESSED", "VARCHAR(100) COMPRESSED CHARACTER SET latin1", "TEXT UNIQUE", "VARCHAR(30) COLLATE uca1400_ai_ci"}
+	mariaDBTypes = []string{
+		"UUID", "INET6", "TEXT COMPRESSED", "VARCHAR(100) COMPRESSED CHARACTER SET latin1", "TEXT UNIQUE", "VARCHAR(30) COLLATE uca1400_ai_ci",
+	}
 	charsetNames = []string{"latin1", "utf8mb4", "utf8mb3", "cp1250", "gbk"}
 	attributes   = []string{"", "", "", " NULL", " NOT NULL", ` COMMENT 'first, \' after (x'`, " /* AFTER id, */", " /*!50000 COMMENT 'x' */"}
-	otherClauses = []string{"ADD INDEX (id)", "ENGINE = InnoDB", "COMMENT 'charset, latin1'", "ALGORITHM=COPY", "FORCE", "ALTER id SET DEFAULT 0", "ADD CHECK (id IN (id, 1))"}
+	otherClauses = []string{
+		"ADD INDEX (id)", "ENGINE = InnoDB", "COMMENT 'charset, latin1'", "ALGORITHM=COPY", "FORCE", "ALTER id SET DEFAULT 0", "ADD CHECK (id IN (id, 1))",
+	}
 )
 
 func (m migrator) pick(list []string) string { return list[m.IntN(len(list))] }
@@ -161,7 +169,8 @@ func (m migrator) migrate() (statements []string) {
 		run(constraintName.ReplaceAllString(strings.Replace(definition, "outbox", "_outbox_new", 1), ""))
 	case 2:
 		run("DROP TABLE outbox")
-		run("CREATE TABLE outbox (id INT, a " + m.pick(textTypes) + ", KEY (id), b " + m.pick(otherTypes) + ")" + m.pick([]string{"", " DEFAULT CHARSET=latin1"}))
+		run("CREATE TABLE outbox (id INT, a " + m.pick(textTypes) + ", KEY (id), b " + m.pick(otherTypes) + ")" +
+			m.pick([]string{"", " DEFAULT CHARSET=latin1"}))
 		return statements
 	default:
 		return []string{m.alter("outbox")}
