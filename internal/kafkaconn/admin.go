@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -33,6 +35,8 @@ func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (
 		switch result := response.TopicErrors[spec.Name]; {
 		case result == nil:
 			return sarama.ErrIncompleteResponse
+		case lacksBrokers(result):
+			return fmt.Errorf("no broker is available: %s", *result.ErrMsg)
 		case result.Err != sarama.ErrNoError:
 			return result
 		}
@@ -45,6 +49,15 @@ func CreateTopic(controller *sarama.Broker, spec TopicSpec, validateOnly bool) (
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// lacksBrokers reports whether a topic was refused because every broker is starting, stopping or out of touch with the
+// controller. That passes, but only the message distinguishes it from a wrong replication factor.
+func lacksBrokers(result *sarama.TopicError) bool {
+	if result.Err != sarama.ErrInvalidReplicationFactor || result.ErrMsg == nil {
+		return false
+	}
+	return strings.Contains(*result.ErrMsg, "All brokers are currently fenced") || strings.Contains(*result.ErrMsg, "available brokers: 0")
 }
 
 // SettingsRejected reports whether the brokers refused to create a topic because of its settings.
