@@ -27,8 +27,9 @@ var (
 
 func TestMain(m *testing.M) {
 	// The brokers never apply a retention, so that the checks can read every record whatever a topic's setting was.
-	const never = "1000000000000"
-	if err := os.Setenv("OUTBOXD_TEST_KAFKA_SETTINGS", "log.initial.task.delay.ms="+never+"\nlog.retention.check.interval.ms="+never); err != nil {
+	// They also outlast a pause on a busy machine without being fenced.
+	const settings = "log.initial.task.delay.ms=1000000000000\nlog.retention.check.interval.ms=1000000000000\nbroker.session.timeout.ms=6000"
+	if err := os.Setenv("OUTBOXD_TEST_KAFKA_SETTINGS", settings); err != nil {
 		panic(err)
 	}
 	harness.Main(m)

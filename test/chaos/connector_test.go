@@ -58,7 +58,7 @@ type connector struct {
 	limited             bool   // its first topic rejects large records
 	acceptGap           bool   // its topics have records whose rows a failover lost, and recover has asked about them
 	newServer           bool   // in this round, a stop has advised recover --new-server
-	newTable            bool   // in this round, a table was added, of whose rows the checkpoint may know nothing yet
+	newTable            bool   // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
 	repairs             int    // in this round
 	child               string // a child table with rows that is not yet in OUTBOXD_TABLES
 

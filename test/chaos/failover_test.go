@@ -56,6 +56,9 @@ func (r *run) failOverToLaggingStandby(random *rand.Rand) func() {
 	if r.service == "mariadb" {
 		r.justify("foreign")
 	}
+	if r.guest != nil && r.guest.newTable { // the change of its publication may be lost too
+		r.justifyFor(r.guest, "publication_lost")
+	}
 	r.waitForStandby()
 	if pg := r.postgres(); pg != nil {
 		r.setPostgres("synchronized_standby_slots", "")

@@ -111,6 +111,7 @@ func (r *run) fill(tb *table, random *rand.Rand) {
 // startWithSnapshot is the guest's first start. One time in three, its very first save arrives after a restart.
 func (r *run) startWithSnapshot(random *rand.Rand) (end func()) {
 	r.guest.set("OUTBOXD_START", "snapshot")
+	r.guest.newTable = true
 	r.guest.set("OUTBOXD_SNAPSHOT_WHERE", pick(random, "", "id > 0"))
 	if random.IntN(3) > 0 {
 		r.startExited(r.guest.instances()...)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/outboxd/outboxd/test/faultproxy"
 )
 
 // part is a set of the things that faults use and disable.
@@ -171,6 +173,7 @@ func (r *run) playRound() {
 		r.observe()
 	}
 	r.settle()
+	r.eachDatabaseLink((*faultproxy.Proxy).ExpireBlackholed) // their transactions would block the DDL of later rounds
 	for _, do := range r.round.last {
 		do()
 	}

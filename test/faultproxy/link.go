@@ -69,6 +69,9 @@ func (p *Proxy) copy(l *link, d Direction) {
 		if err == nil {
 			continue
 		}
+		if d == ToClient && l.expired.Load() {
+			<-l.ctx.Done()
+		}
 		if errors.Is(err, io.EOF) && p.waitUnstalled(l, d) == nil {
 			_ = to.CloseWrite()
 			return

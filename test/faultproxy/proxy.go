@@ -55,6 +55,7 @@ type link struct {
 	cancel context.CancelFunc
 
 	blackholed bool        // all its traffic is dropped
+	expired    atomic.Bool // the connection to the server is closed, and the client must not notice
 	held       atomic.Bool // a Held owns the connection to the server
 }
 
@@ -128,6 +129,19 @@ func (p *Proxy) Blackhole() {
 			l.blackholed = true
 		}
 	})
+}
+
+// ExpireBlackholed resets the server's side of the blackholed connections, as its keepalive would in the end. The
+// clients do not notice.
+func (p *Proxy) ExpireBlackholed() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for l := range p.links {
+		if l.blackholed {
+			l.expired.Store(true)
+			abort(l.sides[1])
+		}
+	}
 }
 
 // Delay delays each chunk of data in a direction.

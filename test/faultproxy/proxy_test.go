@@ -273,3 +273,32 @@ func TestConcurrentUse(t *testing.T) {
 	}
 	t.Error("the proxy forwards nothing after Heal")
 }
+
+func TestExpireBlackholedEndsOnlyTheServersSide(t *testing.T) {
+	t.Parallel()
+	server, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = server.Close() })
+	p, err := New(server.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.Close)
+	c := dial(t, p)
+	accepted, err := server.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	fmt.Fprintln(accepted, "hello")
+	c.want(t, "hello", "hello")
+
+	p.Blackhole()
+	p.ExpireBlackholed()
+	_, _ = io.Copy(io.Discard, accepted) // until the reset
+	if !c.silent() {
+		t.Error("the client noticed")
+	}
+}
