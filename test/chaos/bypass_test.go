@@ -28,6 +28,7 @@ func (r *run) fillChildTable(*rand.Rand) func() {
 func (r *run) swapTable(*rand.Rand) func() {
 	tb := r.guest.tables[0]
 	r.justifyFor(r.guest, unpublishedRows)
+	r.guest.suspect = true
 	replacement := fmt.Sprintf("%s_copy_%d", tb.name, r.round.number)
 	r.stopWriters()
 	r.releaseGuestLocks()
@@ -58,12 +59,37 @@ func (r *run) publishBypassedRows(in *instance, s status) {
 		case command.Run == "outboxd check" && c.child != "":
 			r.addChildTable(c, r.command(in, "check").Stdout())
 		case command.Run == "outboxd recover" && c == r.guest:
-			r.countRepair(c, s.Sentence)
-			r.terminate(c.instances()...)
-			r.recover(c)
-			r.startExited(c.instances()...)
+			r.recoverGuest(s.Sentence)
 		}
 	}
+}
+
+// resolveDoubt follows the guest's warning that it cannot rule out such rows, which happens because its table is purged.
+// It reports whether there was one.
+func (r *run) resolveDoubt() bool {
+	c := r.guest
+	c.mu.Lock()
+	warning := c.doubt
+	c.mu.Unlock()
+	if warning == "" {
+		return false
+	}
+	if !c.suspect {
+		r.fail("no fault justifies this doubt of %s: %s", c.name, warning)
+	}
+	r.totals.stops["rows in doubt"]++
+	r.recoverGuest(warning)
+	return true
+}
+
+// recoverGuest stops the running guest for outboxd recover.
+func (r *run) recoverGuest(problem string) {
+	c := r.guest
+	r.countRepair(c, problem)
+	r.terminate(c.instances()...)
+	c.doubt = "" // no instance is logging
+	r.recover(c)
+	r.startExited(c.instances()...)
 }
 
 func (r *run) addChildTable(c *connector, advice string) {

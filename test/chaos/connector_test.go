@@ -60,12 +60,14 @@ type connector struct {
 	newServer           bool   // in this round, a stop has advised recover --new-server
 	newTable            bool   // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
 	repairs             int    // in this round
+	suspect             bool   // a fault has given it a reason to suspect rows that bypassed the log
 	child               string // a child table with rows that is not yet in OUTBOXD_TABLES
 
 	mu               sync.Mutex // guards what the logs report
 	stops            []stop     // not yet observed
 	strayLine        string     // the first line that is not JSON, such as a panic
 	lastHolder       *instance  // the instance that was active last
+	doubt            string     // the warning that rows may have bypassed the log, until the next recovery
 	resumedSnapshots int
 	// mayDuplicate is set if something happened in this round that allows duplicates in at-least-once mode.
 	mayDuplicate bool
@@ -216,6 +218,9 @@ func (c *connector) read(in *instance, line harness.Line) {
 	}
 	if strings.HasPrefix(line.Msg, "not ready: ") {
 		c.stops = append(c.stops, stop{Code: unpublishedRows, Found: line.Text, who: in.name})
+	}
+	if strings.HasPrefix(line.Msg, "cannot tell whether the log contained") {
+		c.doubt = line.Text
 	}
 	if line.Msg == "active" || strings.HasPrefix(line.Msg, "standby:") {
 		in.established.Store(true)

@@ -75,7 +75,13 @@ func (r *run) retireGuest() {
 		return
 	}
 	r.history.printf("retire %s", c.name)
-	r.verify(c)
+	if c.suspect { // it may not have examined its table yet
+		r.await(c.name+" has no doubt", func() bool {
+			return r.operate(true) && r.command(c.resident, "verify", "--allow-repeats").Wait(r.t) == 0
+		})
+	} else {
+		r.verify(c)
+	}
 	r.purgeAll(c)
 	r.terminate(c.instances()...)
 	r.observe()

@@ -67,7 +67,7 @@ func (r *run) requireJustified(c *connector, s stop) {
 // standby, with nothing in flight if idle is set.
 func (r *run) operate(idle bool) (healthy bool) {
 	r.observe()
-	healthy = true
+	healthy = r.guest == nil || !r.resolveDoubt()
 	for _, c := range r.connectors() {
 		var states []string
 		for _, in := range c.instances() {

@@ -115,6 +115,9 @@ func (r *run) logStatement(*rand.Rand) func() {
 	for _, c := range r.permanent {
 		r.justifyFor(c, "statement_logged")
 	}
+	if r.guest != nil { // a trigger could have written to its table
+		r.guest.suspect = true
+	}
 	insert, _ := r.outbox.insertSQL(0)
 	r.exec("SET SESSION binlog_format = STATEMENT", insert)
 	return nil
