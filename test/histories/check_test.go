@@ -36,6 +36,8 @@ const (
 	noVerdict         violationKind = "no-verdict"
 	adviceFails       violationKind = "advice-fails"
 	stalled           violationKind = "stalled"
+	lateSaveApplied   violationKind = "late-save-applied"
+	looksNew          violationKind = "looks-new"
 	crashed           violationKind = "crashed"
 
 	testError violationKind = "test-error" // an action of the history itself failed

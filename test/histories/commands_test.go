@@ -2,6 +2,7 @@ package histories
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -78,7 +79,19 @@ func (c *connector) moveCheckpoint(r *rand.Rand) {
 		c.kafka.extraTopics = append(c.kafka.extraTopics, topic)
 		store = "kafka:" + topic
 	}
-	if c.command("checkpoint", "copy", "--to", store).exit != 0 {
+	before := maps.Clone(c.env)
+	switchStore := func() {
+		c.set("OUTBOXD_CHECKPOINT", store)
+		c.set("OUTBOXD_DELIVERY", delivery)
+	}
+	copyCommand := []string{"checkpoint", "copy", "--to", store}
+	if chance(r, 50) && !c.tampered { // the operator has not read the manual
+		switchStore()
+		copyCommand = c.requireCarryover()
+	}
+	copied := c.command(copyCommand...).exit == 0
+	c.env = before
+	if !copied {
 		return
 	}
 	if !c.exactlyOnce() {
@@ -86,9 +99,18 @@ func (c *connector) moveCheckpoint(r *rand.Rand) {
 			e.mayRepeat = true // it may have been sent after the last checkpoint
 		}
 	}
-	c.set("OUTBOXD_CHECKPOINT", store)
-	c.set("OUTBOXD_DELIVERY", delivery)
+	c.execute([]string{"checkpoint", "delete", "--parked", "--yes"}) // the original
+	switchStore()
 	c.set("OUTBOXD_START", "resume")
+}
+
+// requireCarryover requires that the connector refuses to start, and returns the command that it suggests.
+func (c *connector) requireCarryover() []string {
+	c.start()
+	if c.await() || c.lastExit.advice() == nil {
+		c.giveUp(looksNew, "after a change of the store, the connector does not ask for its checkpoint: %s", c.lastExit.found)
+	}
+	return c.lastExit.advice()
 }
 
 func (c *connector) deleteCheckpoint(r *rand.Rand) {

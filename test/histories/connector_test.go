@@ -132,6 +132,9 @@ func (c *connector) firstStart(start firstStart) {
 			e.leftOut = true
 		}
 	}
+	if r := newRandom(c.world.seed + 1); chance(r, 10) {
+		c.delayFirstSave(r)
+	}
 	c.repair(newRandom(c.world.seed))
 }
 

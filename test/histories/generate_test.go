@@ -37,6 +37,7 @@ var stepKinds = []*stepKind{
 	{"lost log", 70, 5, (*connector).loseLog},
 	{"stop", 60, 3, (*connector).stopStep},
 	{"kill", 35, 3, (*connector).killStep},
+	{"late save", 25, 3, (*connector).lateSaveStep},
 	{"restart loop", 25, 2, (*connector).restartLoop},
 
 	{"repair", 100, 2, (*connector).repairStep},
