@@ -12,6 +12,7 @@ func TestInsertTarget(t *testing.T) {
 		"INSERT LOW_PRIORITY IGNORE INTO other.`out``box` VALUES (1)":                      "other.out`box",
 		"INSERT INTO `a.b` . `c` VALUES (1)":                                               "a.b.c",
 		"/* hello */ INSERT /* INTO x */ INTO outbox VALUES (1)":                           "shop.outbox",
+		"--\r\n-- hello\r\nINSERT INTO outbox VALUES (1)":                                  "shop.outbox",
 		"-- hello\nINSERT INTO outbox VALUES (1)":                                          "shop.outbox",
 		"# hello\n INSERT INTO outbox VALUES (1)":                                          "shop.outbox",
 		"/*!50001 INSERT */ INTO outbox VALUES (1)":                                        "shop.outbox",

@@ -56,12 +56,18 @@ func (l *Lexer) skipSpace() {
 			l.Rest = s[2:]
 		case strings.HasPrefix(s, "/*"):
 			_, l.Rest, _ = strings.Cut(s[2:], "*/")
-		case strings.HasPrefix(s, "-- "), strings.HasPrefix(s, "--\n"), strings.HasPrefix(s, "--\t"), s[0] == '#':
+		case startsLineComment(s):
 			_, l.Rest, _ = strings.Cut(s, "\n")
 		default:
 			return
 		}
 	}
+}
+
+// startsLineComment reports whether s begins with # or with two dashes before a space or any control character.
+func startsLineComment(s string) bool {
+	rest, dashes := strings.CutPrefix(s, "--")
+	return s[0] == '#' || (dashes && (rest == "" || rest[0] <= ' ' || rest[0] == 0x7f))
 }
 
 // readQuoted consumes a quoted name or string. A doubled quote is a literal one, and a backslash escapes except within
