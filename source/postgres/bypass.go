@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/preflight"
@@ -31,6 +32,10 @@ type bypassFinder struct {
 	tables     []pgsql.Table // those that the position covers
 	configured []pgsql.Table
 	known      map[string]bool // ids of the bypasses to omit; may be nil
+
+	// The monitor spreads many attached partitions over several rounds. Other callers leave these zero.
+	clean map[string]bool // ids of the attachments that brought no rows
+	until time.Time       // no further attachment is examined after this
 }
 
 // inChildren finds the child tables and foreign partitions that have rows. It also returns the children without any.
@@ -71,23 +76,29 @@ func (f bypassFinder) bySwap(ctx context.Context, pos position.Position) (found 
 }
 
 // byAttach finds the partitions that were attached with rows after the validation of pos. It also returns the
-// position.Validation.Attached that accounts for them.
+// position.Validation.Attached that accounts for them, which is that of pos until all have been examined.
+// Its results are valid after an error too.
 func (f bypassFinder) byAttach(ctx context.Context, pos position.Position) (found []bypass, attached string, _ error) {
 	attachments, err := f.db.Attachments(ctx, f.tables)
 	if err != nil {
-		return nil, "", err
+		return nil, pos.Attached, err
 	}
 	for _, a := range attachments {
 		id := fmt.Sprintf("attachment %d/%d", a.OID, a.Xid)
-		if a.AccountedFor(pos.Attached) || f.known[id] {
+		if a.AccountedFor(pos.Attached) || f.known[id] || f.clean[id] {
 			continue
 		}
-		hasRows, err := f.db.HasEarlierRows(ctx, a)
-		if err != nil {
-			return nil, "", err
+		if !f.until.IsZero() && time.Now().After(f.until) {
+			return found, pos.Attached, nil
 		}
-		if hasRows {
+		hasRows, err := f.db.HasEarlierRows(ctx, a)
+		switch {
+		case err != nil:
+			return found, pos.Attached, err
+		case hasRows:
 			found = append(found, suspect(id, a.Root()))
+		case f.clean != nil:
+			f.clean[id] = true
 		}
 	}
 	return found, catalog.EncodeAttachments(attachments), nil

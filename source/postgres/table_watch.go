@@ -15,6 +15,9 @@ import (
 	"github.com/outboxd/outboxd/source/postgres/internal/position"
 )
 
+// attachProbeTime is how long one round of the monitor goes on to further attached partitions.
+const attachProbeTime = time.Second
+
 // tableWatch is the part of the monitor that looks at the tables' children and partitions. It outlives a stream, so
 // that it reports each finding once.
 type tableWatch struct {
@@ -23,16 +26,18 @@ type tableWatch struct {
 	log        *zap.Logger
 	bypasses   leftout.Queue // not the queue of the tables' starts, which a report would replace
 
-	mu             sync.Mutex
-	reported       map[string]bool // by bypass.id, under the current lease
-	warnedChildren map[uint32]time.Time
-	warnedDefaults map[uint32]bool
+	mu               sync.Mutex
+	reported         map[string]bool // by bypass.id, under the current lease
+	cleanAttachments map[string]bool // by bypass.id, those that brought no rows
+	warnedChildren   map[uint32]time.Time
+	warnedDefaults   map[uint32]bool
 }
 
 func newTableWatch(configured []pgsql.Table, progress *snapshot.Progress, log *zap.Logger) *tableWatch {
 	return &tableWatch{
 		configured: configured, snapshot: progress, log: log,
-		reported: map[string]bool{}, warnedChildren: map[uint32]time.Time{}, warnedDefaults: map[uint32]bool{},
+		reported: map[string]bool{}, cleanAttachments: map[string]bool{},
+		warnedChildren: map[uint32]time.Time{}, warnedDefaults: map[uint32]bool{},
 	}
 }
 
@@ -61,10 +66,12 @@ func (w *tableWatch) findBypasses(ctx context.Context, db *catalog.Conn, pos pos
 			return "", false, err
 		}
 		var filled []bypass
-		if filled, attached, err = f.byAttach(ctx, pos); err != nil {
+		f.clean, f.until = w.cleanAttachments, time.Now().Add(attachProbeTime)
+		filled, attached, err = f.byAttach(ctx, pos)
+		found = slices.Concat(found, swapped, filled)
+		if err != nil && len(found) == 0 { // otherwise a later round meets the error again
 			return "", false, err
 		}
-		found = slices.Concat(found, swapped, filled)
 	}
 	for _, b := range found {
 		w.reported[b.id] = true

@@ -73,7 +73,7 @@ func newLossFixture(t *testing.T) *fixture {
 func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	f := newLossFixture(t)
 	f.deliverOld(2)
-	f.exec("CREATE TABLE child (PRIMARY KEY (id)) INHERITS (outbox)") // the role has no privilege on it
+	f.exec("CREATE TABLE child () INHERITS (outbox)") // it has no key, and the role has no privilege on it
 	p := f.startActive()
 	harness.Eventually(t, "a warning about the empty child", func() bool { return countWarnings(p, "child") > 0 })
 	f.requireReady(p)
@@ -89,11 +89,12 @@ func TestRowsInAChildTableMakeItUnready(t *testing.T) {
 	f.requirePurge(3, nil)
 	f.requireRows("outbox", rowCounts{"b": 3})
 	f.requireRecoverRefuses(2, "table_unusable", "OUTBOXD_TABLES")
-	if out := f.run(0, "check"); !strings.Contains(out, `add "public"."child" to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot`) {
+	out := f.run(0, "check")
+	if !strings.Contains(out, `add "public"."child" to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot`) {
 		t.Errorf("check:\n%s", out)
 	}
 
-	f.exec("ALTER TABLE child OWNER TO cdc")
+	f.runPrintedTransaction(out)
 	f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_START"] = "outbox,child", "snapshot"
 	p = f.start()
 	f.tail.WaitEvents(t, 6)
@@ -126,7 +127,8 @@ func TestDroppedChildTableNeedsARecovery(t *testing.T) {
 	f.waitUnpublished(p, "public.child")
 	f.verify(1, "--wait")
 	p.Stop(t)
-	if out := f.run(0, "check"); !strings.Contains(out, "`outboxd recover`") {
+	out := f.run(0, "check")
+	if !strings.Contains(out, "`outboxd recover`") {
 		t.Errorf("check:\n%s", out)
 	}
 	f.recoverJSON(0, map[string]int{"fromTable": 0})
@@ -190,6 +192,33 @@ func TestRowsInAnAttachedPartitionMakeItUnready(t *testing.T) {
 	p.Stop(t)
 	f.recoverJSON(0, map[string]int{"fromTable": 3})
 	f.requireAllPublished(7)
+}
+
+// A table with years of partitions cannot be examined in one round of the monitor.
+func TestRowsInAnAttachedPartitionAreFoundWhileAnotherCannotBeRead(t *testing.T) {
+	f := newLossFixture(t)
+	harness.RequireVersion(t, "postgres", "15")
+	f.partitionOutbox()
+	f.deliverOld(1)
+	for year := 2018; year <= 2019; year++ {
+		name := fmt.Sprint("y", year)
+		f.exec("CREATE TABLE " + name + " (LIKE outbox INCLUDING DEFAULTS)")
+		f.exec(f.purgeInsert(name, "imported", 1, fmt.Sprintf("%d-06-01 00:00:00", year), 0))
+		f.exec(fmt.Sprintf("ALTER TABLE outbox ATTACH PARTITION %s FOR VALUES FROM ('%d-01-01') TO ('%d-01-01')", name, year, year+1))
+	}
+	locker, err := f.db.SQL().BeginTx(t.Context(), nil)
+	if err == nil {
+		defer locker.Rollback()
+		_, err = locker.Exec("LOCK TABLE y2019")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.start()
+	harness.Eventually(t, "the ledger has the suspicion or the loss", func() bool {
+		saved, _ := os.ReadFile(filepath.Join(f.dir, checkpointFile))
+		return strings.Contains(string(saved), "reached the table without being logged")
+	})
 }
 
 // With a publication of all tables, the stream follows a table that takes the outbox's name.

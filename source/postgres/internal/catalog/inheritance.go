@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -91,8 +93,9 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 	case !child.Foreign && child.Partition:
 		return fmt.Sprintf("ALTER TABLE %s SET LOGGED; then %s", t, thenRecover), nil
 	case !child.Foreign:
-		return fmt.Sprintf("add %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows; "+
-			"or, if they are not events: ALTER TABLE %[1]s NO INHERIT %s; then %s", t, parent, thenRecover), nil
+		prepare, err := c.prepareChild(ctx, child)
+		return fmt.Sprintf("%sadd %s to OUTBOXD_TABLES and restart with OUTBOXD_START=snapshot, which publishes its rows; "+
+			"or, if they are not events: ALTER TABLE %[2]s NO INHERIT %s; then %s", prepare, t, parent, thenRecover), err
 	}
 	var bound, columns string
 	err := c.QueryRow(ctx, `SELECT coalesce(pg_get_expr(relpartbound, oid), ''), `+storedColumns+` FROM pg_class WHERE oid = $2`, parent.String(), child.OID).
@@ -110,6 +113,36 @@ func (c *Conn) RescueChild(ctx context.Context, child ChildTable) (string, error
 		"CREATE TABLE %[3]s (LIKE %[1]s INCLUDING ALL EXCLUDING IDENTITY); "+
 		"INSERT INTO %[3]s (%[4]s) SELECT %[4]s FROM %[2]s; ALTER TABLE %[1]s ATTACH PARTITION %[3]s %[5]s; COMMIT; then %[6]s",
 		parent, t, local, columns, bound, thenRecover), nil
+}
+
+// prepareChild returns the statements that make an inheritance child usable as an outbox table, followed by "then", or "".
+// It inherits neither the key, nor the privileges, nor the place in the publication.
+func (c *Conn) prepareChild(ctx context.Context, child ChildTable) (string, error) {
+	var role, missingKey string
+	var published bool
+	err := c.QueryRow(ctx, `
+		SELECT quote_ident(current_user),
+		       coalesce((SELECT pg_get_constraintdef(k.oid) FROM pg_constraint k JOIN pg_inherits i ON i.inhparent = k.conrelid
+		                 WHERE i.inhrelid = $1 AND k.contype = 'p' AND NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = $1 AND contype = 'p') LIMIT 1), ''),
+		       EXISTS (SELECT FROM pg_publication_tables WHERE pubname = $2 AND schemaname = $3 AND tablename = $4)`,
+		child.OID, c.Publication, child.Schema, child.Name).Scan(&role, &missingKey, &published)
+	if err != nil {
+		return "", client.Wrap(err, "describe table %s", child.Table())
+	}
+	var statements string
+	if !child.Readable {
+		statements += fmt.Sprintf("GRANT SELECT ON %s TO %s; ", child.Table(), role)
+	}
+	if missingKey != "" {
+		statements += fmt.Sprintf("ALTER TABLE %s ADD %s; ", child.Table(), missingKey)
+	}
+	if !published {
+		statements += fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s; ", pgx.Identifier{c.Publication}.Sanitize(), child.Table())
+	}
+	if statements == "" {
+		return "", nil
+	}
+	return "BEGIN; " + statements + "COMMIT; then ", nil
 }
 
 // storedColumns is an expression for the quoted list of the columns of table $1 that an INSERT can set.
