@@ -66,7 +66,9 @@ func (c *Config) DefaultSchema() string {
 }
 
 // DefaultName returns the name of a connector whose first table is t.
-func (c *Config) DefaultName(t Table) string { return deriveName(c.Source.Database, c.DefaultSchema(), t) }
+func (c *Config) DefaultName(t Table) string {
+	return deriveName(c.Source.Database, c.DefaultSchema(), t)
+}
 
 // WithName returns a copy of c with another name, and with the slot and publication that go with it by default.
 func (c *Config) WithName(name string) *Config {

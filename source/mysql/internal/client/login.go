@@ -55,7 +55,9 @@ func (c *Client) logIn(ctx context.Context, addr string, as login.Credentials, t
 }
 
 // wrongPassword is false for an IAM token, because the next one is different.
-func (c *Client) wrongPassword(err error) bool { return c.iamToken == nil && ErrorCode(err) == mysql.ER_ACCESS_DENIED_ERROR }
+func (c *Client) wrongPassword(err error) bool {
+	return c.iamToken == nil && ErrorCode(err) == mysql.ER_ACCESS_DENIED_ERROR
+}
 
 // clientCertificate returns the client's certificate, or "". The server reports one that the account does not allow
 // like a wrong password.
