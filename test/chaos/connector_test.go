@@ -55,13 +55,14 @@ type connector struct {
 	tail                *harness.Tail
 	resident, transient *instance
 	rows, duplicates    int
-	limited             bool   // its first topic rejects large records
-	acceptGap           bool   // its topics have records whose rows a failover lost, and recover has asked about them
-	newServer           bool   // in this round, a stop has advised recover --new-server
-	newTable            bool   // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
-	repairs             int    // in this round
-	suspect             bool   // a fault has given it a reason to suspect rows that bypassed the log
-	child               string // a child table with rows that is not yet in OUTBOXD_TABLES
+	limited             bool        // its first topic rejects large records
+	acceptGap           bool        // its topics have records whose rows a failover lost, and recover has asked about them
+	newServer           bool        // in this round, a stop has advised recover --new-server
+	newTable            bool        // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet
+	repairs             int         // in this round
+	snapshotting        atomic.Bool // it has begun to read existing rows since interruptSnapshot was called
+	suspect             bool        // a fault has given it a reason to suspect rows that bypassed the log
+	child               string      // a child table with rows that is not yet in OUTBOXD_TABLES
 
 	mu               sync.Mutex // guards what the logs report
 	stops            []stop     // not yet observed
@@ -224,6 +225,9 @@ func (c *connector) read(in *instance, line harness.Line) {
 	}
 	if line.Msg == "active" || strings.HasPrefix(line.Msg, "standby:") {
 		in.established.Store(true)
+	}
+	if line.Msg == "publishing existing rows" {
+		c.snapshotting.Store(true)
 	}
 	if strings.HasSuffix(line.Msg, "resuming in a new one") {
 		c.resumedSnapshots++

@@ -152,8 +152,12 @@ func (r *run) addTable(name string) {
 
 // interruptSnapshot strikes while the guest sets up or reads, or leaves it to the round's other faults.
 func (r *run) interruptSnapshot(random *rand.Rand) {
-	if random.IntN(3) == 0 {
+	r.guest.snapshotting.Store(false)
+	switch pick(random, "never", "setup", "reading", "reading") {
+	case "never":
 		return
+	case "reading":
+		waitUpTo(8*time.Second, r.guest.snapshotting.Load)
 	}
 	time.Sleep(between(random, 0, 3*time.Second))
 	if random.IntN(2) == 0 {
