@@ -34,7 +34,7 @@ type Sink interface {
 type Message struct {
 	Topic     string
 	Pinned    bool // send to Partition instead of partitioning by key
-	origin         // of Timestamp
+	origin         //nolint:unused // of Timestamp; package eventtime reaches it through its methods
 	Partition int32
 	Key       []byte // nil for no key
 	Value     []byte // nil for a tombstone
@@ -49,7 +49,7 @@ type Message struct {
 }
 
 // origin is the unexported name under which Message embeds it.
-type origin = eventtime.Origin
+type origin = eventtime.Origin //nolint:unused // see Message
 
 // Size returns the uncompressed bytes of key, value and headers, which OUTBOXD_KAFKA_MAX_MESSAGE_BYTES limits.
 func (m *Message) Size() int {

@@ -20,7 +20,7 @@ func TestCrashAbortsWithStackAndWithoutCore(t *testing.T) {
 	crashes := map[string]func(){
 		"panic: in a goroutine":    func() { panic("in a goroutine") },
 		"unlock of unlocked mutex": func() { new(sync.Mutex).Unlock() },
-		"stack overflow":           func() { debug.SetMaxStack(1 << 16); recurse(1 << 20) },
+		"stack overflow":           func() { debug.SetMaxStack(1 << 16); runtime.KeepAlive(recurse(1 << 20)) },
 		"out of memory":            func() { runtime.KeepAlive(make([]byte, min(1<<47, math.MaxInt))) },
 	}
 	if crash := crashes[os.Getenv(variable)]; crash != nil {

@@ -79,7 +79,7 @@ func list(ctx context.Context, c *config.Config, name string) ([]topic.Summary, 
 	conn := connection.Config(components.KafkaConn(c))
 	connectors, err := patiently(ctx, func() ([]topic.Summary, error) { return topic.List(ctx, conn, name) })
 	if errors.Is(err, topic.ErrNoTopic) || fault.As(err) != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // documented
 	}
 	return connectors, err
 }

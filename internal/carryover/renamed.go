@@ -132,7 +132,7 @@ func wasRenamed(ctx context.Context, c, other *config.Config, old config.Table) 
 	before.Tables = []config.Table{old}
 	_, err := isRunning(ctx, &before, "")
 	if fault.As(err) != nil {
-		return fault.Is(err, fault.CodeTableMissing), nil
+		return fault.Is(err, fault.CodeTableMissing), nil //nolint:nilerr // after any other fault, the table may still exist
 	}
 	return false, err
 }

@@ -38,7 +38,8 @@ func credentialsReader(url setting, user string, password Secret) login.Reader {
 		}
 		c = login.Credentials{User: cmp.Or(user, current.userName()), Password: current.password}
 		if password != nil {
-			if c.Password, err = password(); err != nil {
+			c.Password, err = password()
+			if err != nil {
 				return c, "", fmt.Errorf("read the source password: %w", err)
 			}
 		}

@@ -51,7 +51,8 @@ func Plain(user string, password func() (string, error)) *Account {
 		if password == nil {
 			return c, "", nil
 		}
-		if c.Password, err = password(); err != nil {
+		c.Password, err = password()
+		if err != nil {
 			err = fmt.Errorf("read the source password: %w", err)
 		}
 		return c, "", err

@@ -172,7 +172,7 @@ func TestDoubtfulColumnListStops(t *testing.T) {
 				d.session(t, statements...)
 				d.emit(t, "outbox", 1)
 				d.exec(t, "ALTER TABLE outbox ADD x INT")
-				streamStops(t, s, at, fault.CodeSchemaUnknown)
+				_ = streamStops(t, s, at, fault.CodeSchemaUnknown)
 			})
 		}
 	})

@@ -31,7 +31,7 @@ func TestXAPreparePurged(t *testing.T) {
 		at = expectIDs(t, s, at, "5")
 		d.purgeTo(t, field(t, at, "file"))
 		d.commit(t, "order")
-		streamStops(t, s, at, fault.CodePositionLost)
+		_ = streamStops(t, s, at, fault.CodePositionLost)
 	})
 }
 
@@ -46,5 +46,5 @@ func TestFirstPositionPurged(t *testing.T) {
 	d.write(t, true, "1")
 	expectIDs(t, s, at, "1")
 	d.purge(t)
-	streamStops(t, s, at, fault.CodePositionLost)
+	_ = streamStops(t, s, at, fault.CodePositionLost)
 }

@@ -126,7 +126,8 @@ func lacksTLS(err error) bool {
 func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (*client.Conn, error) {
 	if c.iamToken != nil {
 		var err error
-		if as.Password, err = c.iamToken(ctx, addr, as.User); err != nil {
+		as.Password, err = c.iamToken(ctx, addr, as.User)
+		if err != nil {
 			return nil, err
 		}
 	}

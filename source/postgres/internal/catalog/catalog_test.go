@@ -35,15 +35,15 @@ func TestChildTableIsConfigured(t *testing.T) {
 func TestChildTableExplanations(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		child             ChildTable
-		found, fix, later string // substrings
+		child      ChildTable
+		found, fix string // substrings
 	}{
-		{inherited, `"archive"."Outbox.1" inherits from "public"."outbox"`, `: ALTER TABLE "archive"."Outbox.1" NO INHERIT "public"."outbox"`, "OUTBOXD_TABLES"},
-		{unlogged, `"public"."p1" of "public"."outbox" is unlogged`, `ALTER TABLE "public"."p1" SET LOGGED`, "outboxd verify"},
-		{foreign, `"public"."p2" of "public"."p" is a foreign table`, `ALTER TABLE "public"."p" DETACH PARTITION "public"."p2"`, "outboxd verify"},
+		{inherited, `"archive"."Outbox.1" inherits from "public"."outbox"`, `: ALTER TABLE "archive"."Outbox.1" NO INHERIT "public"."outbox"`},
+		{unlogged, `"public"."p1" of "public"."outbox" is unlogged`, `ALTER TABLE "public"."p1" SET LOGGED`},
+		{foreign, `"public"."p2" of "public"."p" is a foreign table`, `ALTER TABLE "public"."p" DETACH PARTITION "public"."p2"`},
 	} {
-		if found, fix, later := c.child.Explain(); !strings.Contains(found, c.found) || !strings.HasSuffix(fix, c.fix) || !strings.Contains(later, c.fix) || !strings.Contains(later, c.later) {
-			t.Errorf("%s\n%s\n%s", found, fix, later)
+		if found, fix := c.child.Explain(); !strings.Contains(found, c.found) || !strings.HasSuffix(fix, c.fix) {
+			t.Errorf("%s\n%s", found, fix)
 		}
 	}
 }
