@@ -46,11 +46,8 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, war
 		}
 		return findDeadLetters(ctx, c, own.Parked)
 	}
-	topics, err := checkpointTopics(ctx, c)
-	if err != nil {
-		return err
-	}
-	if err := findMoved(ctx, c, topics); err != nil {
+	topics, listErr := checkpointTopics(ctx, c)
+	if err := cmp.Or(findMoved(ctx, c, topics), listErr); err != nil {
 		return err
 	}
 	return findRenamed(ctx, c, topics, warn)

@@ -2,6 +2,7 @@ package carryover
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -19,6 +20,9 @@ var (
 	// otherFile matches the files beside a checkpoint that are not checkpoints.
 	otherFile = regexp.MustCompile(`\.(purged|attached|tmp|probe)(-\w+)?$`)
 )
+
+// ErrTopicsUnknown means that the brokers did not list their topics, so that only files were searched.
+var ErrTopicsUnknown = errors.New("cannot search Kafka for the connector's earlier state")
 
 // checkpointTopics returns the topics that may hold checkpoints, judging by their names. Other applications' topics are not read.
 func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
@@ -39,7 +43,7 @@ func checkpointTopics(ctx context.Context, c *config.Config) ([]string, error) {
 func singlePartitionTopics(ctx context.Context, c *config.Config) ([]string, error) {
 	counts, err := components.KafkaConn(c).PartitionCounts(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("look for the connector's earlier state: %w", err)
+		return nil, fmt.Errorf("%w: %w", ErrTopicsUnknown, err)
 	}
 	var names []string
 	for name, partitions := range counts {

@@ -224,7 +224,10 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 		s.add("position %s already exists in %s", components.DescribePosition(saved.Position), s.c.Checkpoint)
 		return nil
 	}
-	if err := carryover.Check(ctx, s.c, saved, carryover.WarnIn(s.log)); err != nil {
+	switch err := carryover.Check(ctx, s.c, saved, carryover.WarnIn(s.log)); {
+	case errors.Is(err, carryover.ErrTopicsUnknown) && s.c.Checkpoint.Topic == "": // this command has never needed the brokers then
+		s.log.Warn("if this connector has a checkpoint in Kafka, delete the new one and copy that instead", zap.Error(err))
+	case err != nil:
 		return command.Unreachable(err, "could not look for an earlier checkpoint", "Check that the database and the brokers are reachable, then try again.")
 	}
 	if !intended { // save the intent before creating anything on the server (I6)

@@ -102,7 +102,7 @@ func TestChangedNameDoesNotLookNew(t *testing.T) {
 		f.env["OUTBOXD_START"] = "now"
 		f.deliverAndStop(3)
 		f.commit(3)
-		const pattern = `set OUTBOXD_NAME=([a-z0-9-]+)\.`
+		const pattern = `set OUTBOXD_NAME=([a-z0-9-]+) and`
 
 		f.withName()
 		name := f.requireCarryover(pattern)
