@@ -17,6 +17,15 @@ func (f *fixture) withDefaultStore() *fixture {
 	return f
 }
 
+// createLikeOutbox creates another table that a connector can publish.
+func (f *fixture) createLikeOutbox(name string) {
+	f.t.Helper()
+	f.exec("CREATE TABLE " + name + " (LIKE outbox)")
+	if f.isPostgres() {
+		f.exec("ALTER TABLE " + name + " OWNER TO cdc")
+	}
+}
+
 // requireCarryover requires run, check and setup to refuse, and returns the part of the fix that pattern captures.
 func (f *fixture) requireCarryover(pattern string) string {
 	f.t.Helper()
@@ -108,10 +117,7 @@ func TestChangedNameDoesNotLookNew(t *testing.T) {
 		name := f.requireCarryover(pattern)
 		f.env["OUTBOXD_NAME"] = ""
 
-		f.exec("CREATE TABLE another (LIKE outbox)")
-		if v.isPostgres() {
-			f.exec("ALTER TABLE another OWNER TO cdc")
-		}
+		f.createLikeOutbox("another")
 		f.env["OUTBOXD_TABLES"] = "another,outbox" // the default name follows the first table
 		if got := f.requireCarryover(pattern); got != name {
 			t.Errorf("a table put first: the fix names %s, want %s", got, name)
@@ -137,7 +143,7 @@ func TestOtherConnectorsDoNotPreventFirstStart(t *testing.T) {
 	second.Stop(t)
 	first.Stop(t)
 
-	f.exec("CREATE TABLE another LIKE outbox")
+	f.createLikeOutbox("another")
 	f.startActive("OUTBOXD_TABLES=another").Stop(t)
 	f.startActive("OUTBOXD_NAME=with-its-own-store", "OUTBOXD_CHECKPOINT=file:"+checkpointFile).Stop(t)
 

@@ -206,6 +206,7 @@ func TestDropWithoutLettersRecordsGap(t *testing.T) {
 	l.insert("outbox", "poison", ledger.Gap, 2)
 	l.waitParked(p, 2)
 	p.Stop(t)
+	harness.DeleteTopic(t, deadLetters)
 	harness.DeleteTopicsLater(t, deadLetters+"-new")
 	p = f.startActive("OUTBOXD_DEAD_LETTER_TOPIC=" + deadLetters + "-new")
 	l.dropParked(p, 2)

@@ -92,11 +92,12 @@ func TestTeardown(t *testing.T) {
 func TestTeardownAbandons(t *testing.T) {
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mariadb", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withLimitedTopics()
-		f.env["OUTBOXD_NAME"] = "neighbour"
+		f.createLikeOutbox("another")
+		f.env["OUTBOXD_NAME"], f.env["OUTBOXD_TABLES"] = "neighbour", "another"
 		f.run(0, "setup", "--start", "now")
 		neighbour, objects := f.run(0, "checkpoint", "show"), f.slotsAndPublications()
 
-		f.env["OUTBOXD_NAME"] = "ours"
+		f.env["OUTBOXD_NAME"], f.env["OUTBOXD_TABLES"] = "ours", ""
 		p := f.startActive()
 		f.commitOversized()
 		requireExit(t, p, 4, "event_refused")
