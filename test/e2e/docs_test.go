@@ -160,9 +160,11 @@ func TestStatementsOfTheRunbook(t *testing.T) {
 		switch {
 		case strings.Contains(block, "shop_outbox"): // covered by TestSkippedByHand
 			continue
+		case strings.Contains(block, "outbox_default"): // covered by TestRowsCanBeMovedOutOfTheDefaultPartition
+			continue
 		case strings.Contains(block, "pg_"):
 			services = services[:1]
-		case strings.Contains(block, "binlog"):
+		case strings.Contains(block, "binlog"), strings.Contains(block, " AFTER "):
 			services = services[1:]
 		}
 		for _, service := range services {
