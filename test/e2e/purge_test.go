@@ -255,8 +255,9 @@ func newPurgeDecoy(f *fixture) string {
 }
 
 func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
-	eachParallel(t, postgresOnly, func(t *testing.T, v variant) {
+	eachParallel(t, []variant{on("postgres")}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics()
+		f.enableCommands()
 		if version, _ := strconv.Atoi(f.queryString("SHOW server_version_num")); version < 150000 {
 			t.Skip("row filters need Postgres 15")
 		}
@@ -266,13 +267,20 @@ func TestPurgeKeepsRowsThatNeverEnteredTheLog(t *testing.T) {
 		p := f.startActive()
 		f.commitOld("filtered", 3)
 		f.commitOld("delivered", 4)
+		f.tail.WaitEvents(t, 4)
+		p.Stop(t)
 		f.exec("SET ROLE cdc; CREATE TABLE imported (LIKE outbox INCLUDING DEFAULTS); RESET ROLE")
 		f.exec(f.purgeInsert("imported", "attached", 5, "2019-06-01 00:00:00", 0))
 		f.exec("ALTER TABLE outbox ATTACH PARTITION imported FOR VALUES FROM ('2019-01-01') TO ('2020-01-01')")
+		kept := rowCounts{"row_filter": 3, "attached": 5}
+		f.requirePurge(4, kept, "--dry-run") // before the connector has noticed the partition
+
+		p = f.start()
+		f.waitUnpublished(p) // while it is still comparing the table with its tally, purge keeps every row
 		f.exec(f.purgeInsert("outbox", "delivered", 1, "2020-02-15 00:00:00", 0))
 		f.tail.WaitEvents(t, 5)
 		p.Stop(t)
-		f.requirePurge(5, rowCounts{"row_filter": 3, "attached": 5}, "--drop-partitions", "--since", "2000-01-01")
+		f.requirePurge(5, kept, "--drop-partitions", "--since", "2000-01-01")
 		f.requireRows("outbox", rowCounts{"filtered": 3, "attached": 5})
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -104,7 +105,11 @@ func (f *fixture) waitIntentSaved() {
 		})
 		return
 	}
-	harness.NewTail(f.t, f.checkpointTopic()).WaitRecords(f.t, 1)
+	harness.Eventually(f.t, "the intent is saved", func() bool { // the writer's claim precedes it
+		return slices.ContainsFunc(harness.Records(f.t, f.checkpointTopic()), func(r checker.Record) bool {
+			return strings.HasSuffix(string(r.Key), "/place")
+		})
+	})
 }
 
 // The connector waits for an unreachable broker at startup, and is not ready meanwhile.
