@@ -137,6 +137,8 @@ func TestChangedNameDoesNotLookNew(t *testing.T) {
 func TestOtherConnectorsDoNotPreventFirstStart(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"mysql-nogtid", inTopic, harness.Plain}).withTopics()
+	f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-") // a name that first starts search
+	harness.DeleteTopicsLater(t, f.checkpointTopic())
 	first := f.startActive()
 	second := f.startActive("OUTBOXD_NAME=beside-a-running-one")
 	second.WaitLog(t, "another connector publishes the same table", 1)

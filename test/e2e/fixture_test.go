@@ -62,8 +62,7 @@ func newFixture(t *testing.T, v variant) *fixture {
 		"OUTBOXD_CHECKPOINT":    "file:" + checkpointFile,
 	}
 	if v.store == inTopic {
-		f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-")
-		harness.DeleteTopicsLater(t, f.checkpointTopic())
+		f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(t)
 	}
 	return f
 }
@@ -88,8 +87,7 @@ func (f *fixture) exactlyOnce() *fixture {
 	f.env["OUTBOXD_NAME"] = harness.Unique("once-") // determines the transactional ID, which must be unique in the cluster
 	if f.store == inFile {
 		f.store = inTopic
-		f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.Unique("checkpoints-")
-		harness.DeleteTopicsLater(f.t, f.checkpointTopic())
+		f.env["OUTBOXD_CHECKPOINT"] = "kafka:" + harness.NewCheckpointTopic(f.t)
 	}
 	return f
 }

@@ -128,6 +128,15 @@ func DeleteTopicsLater(t testing.TB, topics ...string) {
 	})
 }
 
+// NewCheckpointTopic names a checkpoint topic, which is deleted after the test. It does not create the topic.
+// The name lacks the word "checkpoint", or else every other test's first start would search the topic for earlier state.
+func NewCheckpointTopic(t testing.TB) string {
+	t.Helper()
+	name := Unique("positions-")
+	DeleteTopicsLater(t, name)
+	return name
+}
+
 func withAdmin(ctx context.Context, t testing.TB, do func(context.Context, *kadm.Client) error) {
 	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(Brokers(t)...))

@@ -42,9 +42,8 @@ func newOutbox(t testing.TB, service string, partitions int32, level checker.Iso
 		o.types = append(o.types, Unique(name))
 		o.Topics = append(o.Topics, "outbox.event."+o.types[len(o.types)-1])
 	}
-	checkpoints := Unique("checkpoints-")
+	checkpoints := NewCheckpointTopic(t)
 	CreateTopics(t, partitions, o.Topics...)
-	DeleteTopicsLater(t, checkpoints)
 	o.Env = map[string]string{
 		"OUTBOXD_SOURCE_URL":    o.DB.URL("cdc"),
 		"OUTBOXD_KAFKA_BROKERS": strings.Join(Brokers(t), ","),
