@@ -15,6 +15,8 @@ const (
 	// gaps cannot keep the engine from publishing.
 	quickCensus = 250 * time.Millisecond
 	censusRest  = 20
+	// censusRetries is how often a census is repeated after an error. The delays double from a second, to four minutes in all.
+	censusRetries = 8
 	// quietTime without a batch means that the stream has caught up.
 	quietTime = 500 * time.Millisecond
 	// witnessTimeout limits the query for one row by its id.
@@ -52,11 +54,16 @@ func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+	if err != nil && limited.Err() == nil && r.retryCensus(time.Since(began)) {
+		r.log.Warn("cannot find the rows that a gap holds; will retry", zap.Error(err))
+		return
+	}
 	if err != nil {
 		r.log.Warn("cannot find the rows that a gap holds; all existing rows are kept until `outboxd recover` has examined them", zap.Error(err))
 	}
 
 	r.mu.Lock()
+	r.censusErrors = 0
 	r.takeStartsLocked()
 	current := r.starts == starts // otherwise a later gap may have rows that the census has not seen
 	if current && err == nil {
@@ -68,6 +75,8 @@ func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
 	}
 	failed := current && r.unsealedGaps
 	if failed {
+		r.ledger.GiveUpComparison()
+		r.refreshLocked()
 		r.nextCensus = time.Now().Add(sealRetryInterval)
 	}
 	r.mu.Unlock()
@@ -81,6 +90,18 @@ func (r *ledgerRecorder) narrowGaps(ctx context.Context) {
 	if failed {
 		r.Seal(ctx)
 	}
+}
+
+// retryCensus schedules the next census after an error, such as a terminated session, unless there were too many.
+func (r *ledgerRecorder) retryCensus(took time.Duration) (scheduled bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.censusErrors == censusRetries {
+		return false
+	}
+	r.nextCensus = time.Now().Add(max(time.Second<<r.censusErrors, censusRest*took))
+	r.censusErrors++
+	return true
 }
 
 // findWitnesses chooses a row among those that each table's start has left out. While it exists, their ids cannot have

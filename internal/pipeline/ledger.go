@@ -47,6 +47,7 @@ type ledgerRecorder struct {
 
 	unsealedGaps bool      // of the ledger that text encodes
 	nextCensus   time.Time // no gap is narrowed before this
+	censusErrors int       // in a row
 
 	// The last attempt to seal.
 	sealedAt time.Time

@@ -111,10 +111,13 @@ func (l *Ledger) Merge(other *Ledger) {
 	}
 }
 
-// Unsealed returns the sorted names of the tables with an exclusion that applies even to future rows.
+// needsSeal reports whether e applies even to future rows, and Seal may change that.
+func (e Exclusion) needsSeal() bool { return e.Rows.Unbounded() && !e.awaitsComparison() }
+
+// Unsealed returns the sorted names of the tables with an exclusion for Seal to limit.
 func (l *Ledger) Unsealed() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.Tables)), func(name string) bool {
-		return !slices.ContainsFunc(l.Tables[name].Exclusions, func(e Exclusion) bool { return e.Rows.Unbounded() })
+		return !slices.ContainsFunc(l.Tables[name].Exclusions, Exclusion.needsSeal)
 	})
 }
 
@@ -129,7 +132,7 @@ func (l *Ledger) UnsealedGaps() bool {
 }
 
 // Seal limits each unbounded exclusion to the rows in current, the result of source.StartReporter.CurrentRows.
-// That call must have begun after the exclusions were added.
+// That call must have begun after the exclusions were added. A suspected gap is left to SealGaps.
 func (l *Ledger) Seal(current map[string]source.RowSet) {
 	for _, name := range l.Unsealed() {
 		rows, ok := current[name]
@@ -138,7 +141,7 @@ func (l *Ledger) Seal(current map[string]source.RowSet) {
 		}
 		t, inDoubt := l.Tables[name], false
 		for i := range t.Exclusions {
-			if e := &t.Exclusions[i]; e.Rows.Unbounded() && !e.seal(rows) {
+			if e := &t.Exclusions[i]; e.needsSeal() && !e.seal(rows) {
 				inDoubt = true
 			}
 		}

@@ -14,6 +14,8 @@ const (
 	suspectedReason = "rows may have reached the table without being logged"
 	// unloggedReason replaces it once the tally shows that some did.
 	unloggedReason = "rows reached the table without being logged"
+	// unexaminedReason replaces it if the table cannot be compared with the tally.
+	unexaminedReason = suspectedReason + ", and it could not be examined"
 	// childReason is recorded under the name of a table that is not configured. Its rows cannot be listed, so the gap has none.
 	childReason = "this child table or foreign partition of an outbox table has rows that are not published"
 )
@@ -49,9 +51,12 @@ func (l *Ledger) Unpublished() (u Unpublished) {
 	return u
 }
 
-func (e Exclusion) isSuspected() bool { return e.isOpenGap() && e.Reason == suspectedReason }
-func (e Exclusion) isUnlogged() bool  { return e.isOpenGap() && e.Reason == unloggedReason }
-func (e Exclusion) isChild() bool     { return e.isOpenGap() && e.Reason == childReason }
+func (e Exclusion) isSuspected() bool {
+	return e.isOpenGap() && (e.Reason == suspectedReason || e.Reason == unexaminedReason)
+}
+
+func (e Exclusion) isUnlogged() bool { return e.isOpenGap() && e.Reason == unloggedReason }
+func (e Exclusion) isChild() bool    { return e.isOpenGap() && e.Reason == childReason }
 
 // IsChildReport reports whether start is about a child table or foreign partition with unpublished rows.
 func IsChildReport(start source.TableStart) bool {
@@ -63,6 +68,22 @@ func IsChildReport(start source.TableStart) bool {
 func (l *Ledger) ForgetSuspicions() {
 	for _, t := range l.Tables {
 		t.Exclusions = slices.DeleteFunc(t.Exclusions, Exclusion.isSuspected)
+	}
+}
+
+// awaitsComparison reports whether e is reserved for SealGaps. Once it has bounds, nothing looks for a loss in it.
+func (e Exclusion) awaitsComparison() bool {
+	return e.isOpenGap() && e.Reason == suspectedReason && e.Rows.Unbounded()
+}
+
+// GiveUpComparison lets Seal limit the suspected gaps that SealGaps has not.
+func (l *Ledger) GiveUpComparison() {
+	for _, t := range l.Tables {
+		for i, e := range t.Exclusions {
+			if e.awaitsComparison() {
+				t.Exclusions[i].Reason = unexaminedReason
+			}
+		}
 	}
 }
 
