@@ -69,6 +69,7 @@ type tableCensus struct {
 	newestPresent bool  // a row has the highest key that was read
 	belowWitness  int64 // ordinary rows in a span
 	witness       presence
+	sameContent   bool     // the row with the witness's id has its content, whatever its creation time
 	leftOut       presence // of the witness in Tally.LeftOut
 }
 
@@ -221,7 +222,9 @@ func (c *Census) Add(listed *source.Row, s Standing) Mark {
 
 func (t *tableCensus) observeWitnesses(l *layout, listed *source.Row, id int64, leftOut Witness) {
 	if t.table != nil && t.table.witness.Content != 0 && id == t.table.witness.ID {
-		t.witness = presenceOf(t.table.witness, l.witnessOf(listed, id))
+		now := l.witnessOf(listed, id)
+		t.witness = presenceOf(t.table.witness, now)
+		t.sameContent = now.Content == t.table.witness.Content
 	}
 	if leftOut.Content != 0 && id == leftOut.ID {
 		t.leftOut = presenceOf(leftOut, l.witnessOf(listed, id))
@@ -312,6 +315,7 @@ func (t *tableCensus) unidentified(g *group, m Mark) Finding {
 const (
 	outsideSpans = -1
 	beforeTally  = -2
+	tooYoung     = -3 // within a span, but created after every row that was read
 )
 
 // Group returns a number that the rows of a table share if Accounted has the same answer for them.
@@ -322,6 +326,8 @@ func (c *Census) Group(name string, id []byte, m Mark) int {
 		return outsideSpans
 	}
 	switch i, inside := t.search(r.key); {
+	case t.integer && t.isYoungest(r) && inside:
+		return tooYoung
 	case t.integer && t.isYoungest(r):
 		return outsideSpans
 	case inside:
@@ -336,7 +342,7 @@ func (c *Census) Group(name string, id []byte, m Mark) int {
 func (c *Census) Accounted(name string, group int) bool {
 	t := c.tables[name]
 	switch {
-	case group == outsideSpans, t.integer && t.mayBeEmptied():
+	case group == outsideSpans, group == tooYoung, t.integer && t.mayBeEmptied():
 		return false
 	case group == beforeTally:
 		return t.settled(t.floorCommit)
@@ -348,12 +354,12 @@ func (c *Census) Accounted(name string, group int) bool {
 
 // HasUnread reports whether a row's group certainly has a row that was not read. It need not be that row.
 func (c *Census) HasUnread(name string, id []byte, m Mark) bool {
-	group := c.Group(name, id, m)
+	t, group := c.tables[name], c.Group(name, id, m)
 	if group < 0 {
 		found := c.Find(name, id, m)
-		return found == Unread || found == Reused
+		mayBeRedated := group == tooYoung && t.sameContent // by an update, or by a migration of the column
+		return found == Unread || (found == Reused && !mayBeRedated)
 	}
-	t := c.tables[name]
 	g := &t.groups[group]
 	sameRows := t.whole.through == t.whole.count // creation times were updated, which moves rows between spans
 	mayHaveOlderRows := g.doubtful || t.mayPrecede(g.want.low) || t.mayBeEarlier(g.want.low) || (t.partial && !t.settled(t.since))

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -261,4 +262,34 @@ func FuzzOf(f *testing.F) {
 			t.Error("it changes when it is stored again")
 		}
 	})
+}
+
+// A migration can move creation times forward, by rounding them or by changing their zone.
+func TestLaterCreationTimeIsNoProofOfAnUnreadRow(t *testing.T) {
+	t.Parallel()
+	tally := count(Tally{}, timed, series(numbered, 1, 3, 1))
+	later := func(id int, payload string) source.Row { return newRow(numbered, id, time.Hour, payload) }
+	for name, c := range map[string]struct {
+		rows []source.Row
+		want bool
+	}{
+		"one time was updated":   {append(series(numbered, 2, 3, 1), later(1, "p")), false},
+		"all times were shifted": {[]source.Row{later(1, "p"), later(2, "p"), later(3, "p")}, false},
+		"also a new row":         {[]source.Row{later(4, "p"), later(3, "p")}, true},
+		"other rows":             {[]source.Row{later(1, "q"), later(2, "q"), later(3, "q")}, true},
+		"fewer other rows":       {[]source.Row{later(1, "p")}, true},
+	} {
+		census, marks := NewCensus(tally, timed), make([]Mark, len(c.rows))
+		for i := range c.rows {
+			marks[i] = census.Add(&c.rows[i], Ordinary)
+		}
+		unread := map[int]bool{} // the last row of a group stands for it
+		for i, row := range c.rows {
+			id := row.Values[0].Data
+			unread[census.Group("outbox", id, marks[i])] = census.HasUnread("outbox", id, marks[i])
+		}
+		if got := slices.Contains(slices.Collect(maps.Values(unread)), true); got != c.want {
+			t.Errorf("%s: certain = %v, want %v", name, got, c.want)
+		}
+	}
 }
