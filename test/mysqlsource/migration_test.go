@@ -154,6 +154,30 @@ func TestSnapshotAfterMigration(t *testing.T) {
 	})
 }
 
+// Migration tools recreate a table with IF NOT EXISTS, and reset a database by dropping it.
+func TestMigrationAfterRecreation(t *testing.T) {
+	t.Parallel()
+	each(t, withoutMetadata, func(t *testing.T, server string) {
+		for name, statements := range map[string]string{
+			"table":                  "DROP TABLE outbox",
+			"database":               "DROP DATABASE %s;CREATE DATABASE %s DEFAULT CHARACTER SET = latin1",
+			"collation":              "DROP DATABASE %s;CREATE SCHEMA %s COLLATE utf16_bin",
+			"server's character set": "DROP DATABASE %s;SET character_set_server = cp850;CREATE DATABASE %s",
+		} {
+			t.Run(name, func(t *testing.T) {
+				d := newDatabase(t, server, migratedTable)
+				s := newSource(t, d.config())
+				at := begin(t, s)
+				d.session(t, strings.Split(strings.ReplaceAll(statements, "%s", d.name), ";")...)
+				d.session(t, "USE "+d.name, "CREATE TABLE IF NOT EXISTS outbox (id INT, b TEXT, a TEXT)",
+					"INSERT INTO outbox VALUES (1, 'b', 'é')", "ALTER TABLE outbox ADD x INT FIRST")
+				got, _ := rows(t, sourcesuite.Open(t, s, at), 1)
+				equal(t, []string{string(got[0].Values[got[0].Table.Column("a")].Data)}, "é")
+			})
+		}
+	})
+}
+
 // A column list is not used if the binlog cannot vouch for it.
 func TestDoubtfulColumnListStops(t *testing.T) {
 	t.Parallel()

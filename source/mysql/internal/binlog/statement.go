@@ -34,36 +34,40 @@ func ParseStatement(e Event, i *Inflater) (s Statement, err error) {
 }
 
 // ClientCollation returns the collation ID of the session's character_set_client, or 0.
-func (s Statement) ClientCollation() uint64 {
-	_, collation := s.session()
-	return collation
-}
+func (s Statement) ClientCollation() uint64 { return s.session().clientCollation }
+
+// ServerCollation returns the ID of the session's collation_server, or 0.
+func (s Statement) ServerCollation() uint64 { return s.session().serverCollation }
 
 // HasStandardEscapes reports whether the session's sql_mode made a backslash an escape within both kinds of quotes.
 func (s Statement) HasStandardEscapes() bool {
 	const ansiQuotes, noBackslashEscapes = 1 << 2, 1 << 20
-	mode, _ := s.session()
-	return mode&(ansiQuotes|noBackslashEscapes) == 0
+	return s.session().sqlMode&(ansiQuotes|noBackslashEscapes) == 0
 }
 
+type sessionSettings struct{ sqlMode, clientCollation, serverCollation uint64 }
+
 // session reads the first status variables. Only a few can precede the character set (Query_log_event::write in sql/log_event.cc).
-func (s Statement) session() (sqlMode, collation uint64) {
+func (s Statement) session() (settings sessionSettings) {
 	r := Reader{Data: s.statusVars}
 	for len(r.Data) > 0 {
 		switch r.Uint(1) {
 		case 0, 3: // flags, AUTO_INCREMENT
 			r.Skip(4)
 		case 1:
-			sqlMode = r.Uint(8)
+			settings.sqlMode = r.Uint(8)
 		case 6: // catalog
 			r.Skip(int(r.Uint(1)))
 		case 131: // MariaDB's character_set_collations
 			r.Skip(4 * int(r.Uint(1)))
 		case 4:
-			return sqlMode, r.Uint(2)
+			settings.clientCollation = r.Uint(2)
+			r.Skip(2) // collation_connection
+			settings.serverCollation = r.Uint(2)
+			return settings
 		default:
-			return sqlMode, 0
+			return settings
 		}
 	}
-	return sqlMode, 0
+	return settings
 }

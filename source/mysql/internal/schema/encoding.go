@@ -14,6 +14,7 @@ import (
 type storedSet struct {
 	Databases map[string]string `json:"d,omitempty"`
 	Tables    []storedTable     `json:"t,omitempty"`
+	Vacant    [][2]string       `json:"v,omitempty"` // database, name
 }
 
 type storedTable struct {
@@ -37,6 +38,9 @@ func (s *Set) Encode() string {
 			table.Columns = append(table.Columns, [3]string{c.Name, c.Type, c.Charset})
 		}
 		stored.Tables = append(stored.Tables, table)
+	}
+	for _, name := range s.vacant {
+		stored.Vacant = append(stored.Vacant, [2]string{name.Schema, name.Name})
 	}
 	// Nothing below can fail: the level is valid, the values are strings, and the writer is a buffer.
 	var compressed bytes.Buffer
@@ -64,6 +68,9 @@ func Parse(text string) *Set {
 			t.Columns = append(t.Columns, sqltext.Column{Name: c[0], Type: c[1], Charset: c[2]})
 		}
 		s.tables = append(s.tables, t)
+	}
+	for _, name := range stored.Vacant {
+		s.vacant = append(s.vacant, sqltext.TableName{Schema: name[0], Name: name[1]})
 	}
 	return s
 }

@@ -4,6 +4,7 @@
 package schema
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -44,15 +45,20 @@ func (t Table) HasNames(columns []sqltext.Column) bool {
 
 // Set holds the outbox tables, and the tables that may take their places. The zero Set is empty.
 type Set struct {
-	tables    []Table           // least recently defined first
-	databases map[string]string // their default character sets
+	tables    []Table             // least recently defined first
+	databases map[string]string   // their default character sets
+	vacant    []sqltext.TableName // names of outboxes that no table has now
 }
 
 // Clone returns an independent copy.
-func (s *Set) Clone() *Set { return &Set{slices.Clone(s.tables), maps.Clone(s.databases)} }
+func (s *Set) Clone() *Set {
+	return &Set{slices.Clone(s.tables), maps.Clone(s.databases), slices.Clone(s.vacant)}
+}
 
 // IsEmpty reports whether the set knows nothing.
-func (s *Set) IsEmpty() bool { return len(s.tables) == 0 && len(s.databases) == 0 }
+func (s *Set) IsEmpty() bool {
+	return len(s.tables) == 0 && len(s.databases) == 0 && len(s.vacant) == 0
+}
 
 // Table returns a table, if it is known.
 func (s *Set) Table(name sqltext.TableName) (Table, bool) {
@@ -94,12 +100,14 @@ func (s *Set) CopyFrom(other *Set, name sqltext.TableName) {
 // Forget makes a table unknown.
 func (s *Set) Forget(name sqltext.TableName) {
 	s.tables = slices.DeleteFunc(s.tables, func(t Table) bool { return t.Name == name })
+	s.vacant = slices.DeleteFunc(s.vacant, func(vacant sqltext.TableName) bool { return vacant == name })
 }
 
 // Statement is a statement that the server has executed.
 type Statement struct {
-	DDL        *sqltext.DDL
-	Definition sqltext.Definition // zero unless it is CREATE TABLE or ALTER TABLE
+	DDL           *sqltext.DDL
+	Definition    sqltext.Definition // zero unless it is CREATE TABLE or ALTER TABLE
+	ServerCharset string             // the session's character_set_server; "" if unknown
 }
 
 // spareTables is how many more other tables than outboxes a set keeps.
@@ -109,7 +117,8 @@ const spareTables = 4
 // copies of a known one or are named after an outbox, because online schema change tools later swap those in.
 func (s *Set) Apply(st Statement, outboxes []sqltext.TableName) (changed bool) {
 	def := st.Definition
-	if def.Table == (sqltext.TableName{}) && st.DDL.Moves == nil && st.DDL.DroppedSchema == "" && !st.DDL.AltersSchema {
+	isAboutDatabase := st.DDL.CreatedSchema != "" || st.DDL.DroppedSchema != "" || st.DDL.AltersSchema
+	if def.Table == (sqltext.TableName{}) && st.DDL.Moves == nil && !isAboutDatabase {
 		return false
 	}
 	before := s.Clone()
@@ -122,20 +131,38 @@ func (s *Set) Apply(st Statement, outboxes []sqltext.TableName) (changed bool) {
 	}
 	s.move(st.DDL)
 	// With IF NOT EXISTS, the statement is logged even if a table with other columns exists.
+	tookEffect := !st.DDL.IfNotExists || slices.Contains(s.vacant, def.Table)
 	isWanted := def.Like != (sqltext.TableName{}) || slices.ContainsFunc(outboxes, func(o sqltext.TableName) bool { return resembles(def.Table, o) })
-	if isKnown && isWanted && !st.DDL.IfNotExists {
+	if isKnown && isWanted && tookEffect {
 		s.Put(created)
 	}
-	if st.DDL.AltersSchema {
-		clear(s.databases)
-	}
-	delete(s.databases, st.DDL.DroppedSchema)
+	s.followVacancies(st.DDL, outboxes)
+	s.followDatabases(st, outboxes)
 	s.evict(outboxes)
 	return !s.equal(before)
 }
 
+func (s *Set) followVacancies(ddl *sqltext.DDL, outboxes []sqltext.TableName) {
+	for _, name := range outboxes {
+		if ddl.Destination(name) != name && !slices.Contains(s.vacant, name) {
+			s.vacant = append(s.vacant, name)
+		}
+	}
+	s.vacant = slices.DeleteFunc(s.vacant, ddl.Occupies)
+}
+
+func (s *Set) followDatabases(st Statement, outboxes []sqltext.TableName) {
+	if st.DDL.AltersSchema {
+		clear(s.databases)
+	}
+	delete(s.databases, st.DDL.DroppedSchema)
+	if slices.ContainsFunc(outboxes, func(o sqltext.TableName) bool { return o.Schema == st.DDL.CreatedSchema }) {
+		s.PutDatabase(st.DDL.CreatedSchema, cmp.Or(st.DDL.SchemaCharset, st.ServerCharset))
+	}
+}
+
 func (s *Set) equal(other *Set) bool {
-	return maps.Equal(s.databases, other.databases) && slices.EqualFunc(s.tables, other.tables, Table.equal)
+	return maps.Equal(s.databases, other.databases) && slices.Equal(s.vacant, other.vacant) && slices.EqualFunc(s.tables, other.tables, Table.equal)
 }
 
 func (t Table) equal(other Table) bool {

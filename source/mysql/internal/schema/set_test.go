@@ -18,6 +18,7 @@ func follow(statements string, mariaDB bool) *Set {
 		ddl := sqltext.ParseDDL(text, "shop", false)
 		def, _ := sqltext.ParseDefinition(text, "shop", false, mariaDB)
 		s.Apply(Statement{DDL: &ddl, Definition: def}, []sqltext.TableName{outbox})
+		s = Parse(s.Encode()) // a restart may follow any statement
 	}
 	return s
 }
@@ -27,6 +28,7 @@ func TestApply(t *testing.T) {
 	t.Parallel()
 	const unchanged, unknown = "id int, a text latin1, b text latin1", ""
 	const swap = ";RENAME TABLE outbox TO old, new TO outbox"
+	const ensure = ";CREATE TABLE IF NOT EXISTS outbox (a TEXT)"
 	for statements, want := range map[string]string{
 		"ALTER TABLE outbox ORDER BY a, charset":                                  unchanged,
 		"ALTER TABLE outbox DROP PARTITION p1, p2":                                unchanged,
@@ -43,6 +45,16 @@ func TestApply(t *testing.T) {
 		"CREATE TABLE new (LIKE outbox);ALTER TABLE new DROP a" + swap:            "id int, b text latin1",
 		"DROP TABLE outbox;CREATE TABLE outbox (a TEXT)":                          "a text utf8mb4",
 		"ALTER DATABASE shop CHARSET gbk;CREATE OR REPLACE TABLE outbox (a TEXT)": "a text ",
+
+		"DROP TABLE outbox" + ensure:                                                "a text utf8mb4",
+		"RENAME TABLE outbox TO old" + ensure:                                       "a text utf8mb4",
+		"DROP TABLE outbox;CREATE TABLE outbox (x INT)" + ensure:                    "x int",
+		"DROP DATABASE shop;CREATE DATABASE shop CHARSET gbk" + ensure:              "a text gbk",
+		"CREATE OR REPLACE DATABASE shop COLLATE gbk_bin" + ensure:                  "a text gbk",
+		"DROP TABLE outbox;CREATE DATABASE IF NOT EXISTS shop CHARSET gbk" + ensure: "a text utf8mb4",
+		"DROP TABLE outbox;RENAME TABLE other TO outbox" + ensure:                   unknown,
+		"DROP TABLE outbox;CREATE TABLE outbox (x NOVEL)" + ensure:                  unknown,
+		"RENAME TABLE outbox TO old, other TO outbox" + ensure:                      unknown,
 
 		"DROP DATABASE shop":                                                            unknown,
 		"CREATE TABLE new (id INT)" + swap:                                              unknown,

@@ -11,6 +11,8 @@ type DDL struct {
 	Moves         []Move // in the order of execution
 	IfNotExists   bool   // the CREATE may have done nothing; it is logged either way
 	DroppedSchema string
+	CreatedSchema string    // not with IF NOT EXISTS
+	SchemaCharset string    // its default; "" for the server's
 	AltersSchema  bool      // ALTER DATABASE
 	View          TableName // created by the statement
 	ViewBase      TableName // the first table it selects from
@@ -133,12 +135,27 @@ func (p *ddlParser) create() {
 		p.Moves = append(p.Moves, Move{to: t})
 	case what.Is("INDEX"):
 		p.index()
-	case what.IsAny("DATABASE", "SCHEMA") && replace:
-		p.dropSchema()
+	case what.IsAny("DATABASE", "SCHEMA"):
+		p.createSchema(replace)
 	case what.Is("VIEW"), what.Is("ALGORITHM") && p.seek("VIEW") != Token{}: // the server adds ALGORITHM when it logs a view
 		p.View = p.table()
 		p.seek("FROM")
 		p.ViewBase = p.table()
+	}
+}
+
+func (p *ddlParser) createSchema(replace bool) {
+	if p.acceptIfExists() {
+		return
+	}
+	p.CreatedSchema = TableName{Schema: p.Next().Text}.Fold(p.foldNames).Schema
+	if replace {
+		p.DroppedSchema = p.CreatedSchema
+	}
+	var options definitionParser // a database has the same character set options as a table
+	options.options(p.terms())
+	if options.def.Charset != DatabaseCharset {
+		p.SchemaCharset = options.def.Charset
 	}
 }
 

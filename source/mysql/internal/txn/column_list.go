@@ -56,7 +56,8 @@ func (c *tableCache) follow(set *schema.Set, s loggedStatement, ddl *sqltext.DDL
 	for i, o := range c.outboxes {
 		names[i] = o.TableName
 	}
-	return set.Apply(schema.Statement{DDL: ddl, Definition: def}, names)
+	serverCharset := c.charsets.collations[s.event.ServerCollation()]
+	return set.Apply(schema.Statement{DDL: ddl, Definition: def, ServerCharset: serverCharset}, names)
 }
 
 // isExact reports whether the lexer reads the statement's names and strings as the server did.
