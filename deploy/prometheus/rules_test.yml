@@ -62,6 +62,22 @@ tests:
             exp_annotations:
               summary: "orders stopped: position_lost"
               description: "The instance is held and needs an operator. Run outboxd status, and look up position_lost in docs/errors.md."
+  - name: unpublished rows
+    interval: 1m
+    input_series:
+      - {series: 'outboxd_unpublished_tables{name="orders",instance="a"}', values: '0 1x5'}
+      - {series: 'outboxd_unpublished_tables{name="orders",instance="b"}', values: '0x6'}
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: OutboxdUnpublishedRows
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: OutboxdUnpublishedRows
+        exp_alerts:
+          - exp_labels: {severity: critical, name: orders}
+            exp_annotations:
+              summary: "orders is not publishing some committed rows"
+              description: "Do not delete the rows. Run outboxd status for the table and the fix. See docs/guarantees.md#unpublished-rows."
   - name: lag on the active instance
     interval: 1m
     input_series:

@@ -28,14 +28,6 @@ const (
 
 // serverCause returns the summary for a server that delays publishing, or nil.
 func serverCause(r Report, now time.Time) *summary {
-	s := findServerCause(r, now)
-	if s != nil && r.Unpublished.any() { // the outage loses nothing, but something else has
-		s.detail = strings.Replace(s.detail, nothingLost, sentences(r.Unpublished.cause()), 1)
-	}
-	return s
-}
-
-func findServerCause(r Report, now time.Time) *summary {
 	if r.Paused != nil || fault.As(r.Err) != nil {
 		return nil
 	}

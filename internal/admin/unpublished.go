@@ -25,7 +25,7 @@ func (u Unpublished) cause() string {
 func (u Unpublished) summary() summary {
 	s := summary{
 		headline: "Some committed rows are not being published.",
-		detail:   sentences(u.cause(), "Other rows are published as usual, and outboxd neither purges nor marks these"),
+		detail:   sentences(u.cause(), "They are neither purged nor marked", "Other rows are still published, so later events of their aggregates overtake them"),
 		todo:     "Do not delete the rows. Stop outboxd and run `outboxd recover`.",
 	}
 	if len(u.Children) > 0 {

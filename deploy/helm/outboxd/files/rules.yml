@@ -11,6 +11,12 @@ groups:
         annotations:
           summary: "{{ $labels.name }} stopped: {{ $labels.code }}"
           description: "The instance is held and needs an operator. Run outboxd status, and look up {{ $labels.code }} in docs/errors.md."
+      - alert: OutboxdUnpublishedRows
+        expr: max by (name) (outboxd_unpublished_tables) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.name }} is not publishing some committed rows"
+          description: "Do not delete the rows. Run outboxd status for the table and the fix. See docs/guarantees.md#unpublished-rows."
       - alert: OutboxdLag
         expr: max by (name) (outboxd_lag_seconds and on (name, instance) outboxd_active == 1) > 60
         for: 2m
