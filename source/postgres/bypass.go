@@ -91,7 +91,7 @@ func (f bypassFinder) byAttach(ctx context.Context, pos position.Position) (foun
 		if !f.until.IsZero() && time.Now().After(f.until) {
 			return found, pos.Attached, nil
 		}
-		hasRows, err := f.db.HasEarlierRows(ctx, a)
+		hasRows, err := f.db.MayHaveEarlierRows(ctx, a)
 		switch {
 		case err != nil:
 			return found, pos.Attached, err

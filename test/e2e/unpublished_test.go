@@ -20,6 +20,9 @@ func (f *fixture) waitUnpublished(p *harness.Process, texts ...string) {
 		return p.Status()["headline"] == "Some committed rows are not being published."
 	})
 	p.WaitCode(f.t, "/readyz", http.StatusServiceUnavailable)
+	if n, _ := p.Metric("outboxd_unpublished_tables"); n != 1 {
+		f.t.Errorf("outboxd_unpublished_tables = %v, want 1", n)
+	}
 	harness.Eventually(f.t, "the ledger is saved", func() bool {
 		saved, _ := os.ReadFile(filepath.Join(f.dir, checkpointFile))
 		return regexp.MustCompile("rows reached the table|has rows that are not published").Match(saved)
@@ -219,6 +222,38 @@ func TestRowsInAnAttachedPartitionAreFoundWhileAnotherCannotBeRead(t *testing.T)
 		saved, _ := os.ReadFile(filepath.Join(f.dir, checkpointFile))
 		return strings.Contains(string(saved), "reached the table without being logged")
 	})
+}
+
+// newImportFixture returns a stopped connector, and the statement that attaches the table y2018 with one row.
+func newImportFixture(t *testing.T) (f *fixture, attach string) {
+	f = newLossFixture(t)
+	harness.RequireVersion(t, "postgres", "15")
+	f.partitionOutbox()
+	f.deliverOld(1)
+	f.exec("CREATE TABLE y2018 (LIKE outbox INCLUDING DEFAULTS)")
+	f.exec(f.purgeInsert("y2018", "imported", 1, "2018-06-01 00:00:00", 0))
+	return f, "ALTER TABLE outbox ATTACH PARTITION y2018 FOR VALUES FROM ('2018-01-01') TO ('2019-01-01')"
+}
+
+// The rewrite makes the rows look younger than the ATTACH.
+func TestRowsInAnAttachedAndRewrittenPartitionMakeItUnready(t *testing.T) {
+	f, attach := newImportFixture(t)
+	f.exec(attach + "; ALTER TABLE outbox ADD token uuid DEFAULT gen_random_uuid()")
+	f.waitUnpublished(f.start(), "public.outbox")
+}
+
+func TestRowsInAnAttachedPartitionMakeItUnreadyAfterACancelledQuery(t *testing.T) {
+	f, attach := newImportFixture(t)
+	f.exec(attach)
+	f.exec("CREATE INDEX blocker ON y2018 (aggregate_id)")
+	lock := f.purgeBegin("REINDEX INDEX blocker") // blocks the query for rows, but not that for the size
+	p := f.start()
+	harness.Eventually(t, "the query is cancelled", func() bool {
+		return f.queryString(`SELECT count(pg_cancel_backend(pid))::text FROM pg_stat_activity
+			WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%ctid <%'`) != "0"
+	})
+	f.purgeCommit(lock)
+	f.waitUnpublished(p, "public.outbox")
 }
 
 // With a publication of all tables, the stream follows a table that takes the outbox's name.

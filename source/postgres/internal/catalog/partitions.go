@@ -29,6 +29,7 @@ type Attachment struct {
 	Partition
 	Xid, Command int64 // of the ATTACH
 	Horizon      int64 // every earlier transaction had ended when the attachments were listed
+	Rewritten    bool  // at any time; a rewrite gives every row the xmin of its transaction
 }
 
 // partitionColumns are the fields of a Partition in a query of outboxPartitions.
@@ -47,7 +48,8 @@ const outboxPartitions = `unnest($1::text[], $2::text[]) wanted(schema, name)
 func (c *Conn) Attachments(ctx context.Context, tables []pgsql.Table) ([]Attachment, error) {
 	schemas, names := unzip(tables)
 	found, err := collect[Attachment](ctx, c, `
-		SELECT `+partitionColumns+`, i.xmin::text::bigint, i.cmin::text::bigint, pg_snapshot_xmin(pg_current_snapshot())::text::bigint % 4294967296
+		SELECT `+partitionColumns+`, i.xmin::text::bigint, i.cmin::text::bigint, pg_snapshot_xmin(pg_current_snapshot())::text::bigint % 4294967296,
+		  c.relfilenode NOT IN (0, c.oid)
 		FROM `+outboxPartitions+`
 		JOIN pg_inherits i ON i.inhrelid = c.oid JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = -1
 		JOIN pg_publication p ON p.pubname = $3 LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = t.oid
@@ -85,11 +87,16 @@ func precedes(x, y int64) bool { return int32(x-y) < 0 }
 // attachProbeBlocks is how much of a partition is searched for rows from before its ATTACH. They were written first.
 const attachProbeBlocks = 1000
 
-// HasEarlierRows reports whether a partition has a row that was written before it was attached, and not updated since.
-func (c *Conn) HasEarlierRows(ctx context.Context, a Attachment) (bool, error) {
-	// The age of a very old xmin wraps around and becomes negative.
-	return c.hasRows(ctx, a.Partition, fmt.Sprintf(
-		"ctid < '(%d,0)' AND (age(xmin) NOT BETWEEN 0 AND age('%d'::xid) OR xmin = '%[2]d'::xid AND cmin::text::bigint < %d)", attachProbeBlocks, a.Xid, a.Command))
+// MayHaveEarlierRows reports whether a partition has a row that was written before it was attached, and not by a later
+// transaction since. It also returns true if the search was cancelled, which leaves the decision to the tally.
+func (c *Conn) MayHaveEarlierRows(ctx context.Context, a Attachment) (bool, error) {
+	older := fmt.Sprintf("age(xmin) NOT BETWEEN 0 AND age('%d'::xid)", a.Xid) // a very old xmin has a negative age
+	sameTransaction := fmt.Sprintf("xmin = '%d'::xid", a.Xid)
+	if !a.Rewritten {
+		sameTransaction += fmt.Sprintf(" AND cmin::text::bigint < %d", a.Command)
+	}
+	found, err := c.hasRows(ctx, a.Partition, fmt.Sprintf("ctid < '(%d,0)' AND (%s OR (%s))", attachProbeBlocks, older, sameTransaction))
+	return found == yes || found == cancelled, err
 }
 
 // FilledDefaultPartitions returns the default partitions of tables that have rows. It omits those in except, and those
@@ -110,24 +117,24 @@ func (c *Conn) FilledDefaultPartitions(ctx context.Context, tables []pgsql.Table
 		if err != nil {
 			return nil, err
 		}
-		if found {
+		if found == yes {
 			filled = append(filled, p)
 		}
 	}
 	return filled, nil
 }
 
-// hasRows reports whether a partition is known to have a row that satisfies a condition. It reads the partition through
+// hasRows reports whether a partition has a row that satisfies a condition. It reads the partition through
 // the outbox table, on which the role has its privilege. The partition constraint lets the server skip the others.
-func (c *Conn) hasRows(ctx context.Context, p Partition, condition string) (bool, error) {
+func (c *Conn) hasRows(ctx context.Context, p Partition, condition string) (answer, error) {
 	// An empty partition is the usual case, and is recognized without locking the others.
 	found, err := c.probe(ctx, fmt.Sprintf("(SELECT relkind = 'p' OR pg_relation_size(oid) > 0 FROM pg_class WHERE oid = '%d')", p.OID))
 	if found == no {
-		return false, client.Wrap(err, "look for rows in %s", p.Table())
+		return no, client.Wrap(err, "look for rows in %s", p.Table())
 	}
 	var constraint string
 	if err = c.QueryRow(ctx, "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')", p.OID).Scan(&constraint); err == nil {
 		found, err = c.probe(ctx, fmt.Sprintf("EXISTS (SELECT FROM %s WHERE (%s) AND %s)", p.Root(), constraint, condition))
 	}
-	return err == nil && found == yes, client.Wrap(err, "look for rows in %s", p.Table())
+	return found, client.Wrap(err, "look for rows in %s", p.Table())
 }

@@ -15,7 +15,8 @@ type answer int
 const (
 	no answer = iota
 	yes
-	cannotTell // the role may not read the rows, a foreign server has failed, or it took too long
+	cannotTell // the role may not read the rows, or a foreign server has failed
+	cancelled  // by the time limit or by an administrator
 )
 
 // probeLimits apply to one implicit transaction. The lock timeout is below the default deadlock_timeout, so that the
@@ -34,6 +35,8 @@ func (c *Conn) probe(ctx context.Context, condition string) (answer, error) {
 		return no, nil
 	case client.HasCode(err, "55P03"), client.HasCode(err, "42P01"): // lock_not_available; undefined_table, after DDL
 		return no, err
+	case client.HasCode(err, "57014") && ctx.Err() == nil: // query_canceled
+		return cancelled, nil
 	case errors.As(err, &refused) && !c.IsClosed() && ctx.Err() == nil:
 		return cannotTell, nil
 	}
