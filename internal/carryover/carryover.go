@@ -26,6 +26,12 @@ import (
 	"github.com/outboxd/outboxd/source"
 )
 
+// What a command reports after a temporary error of Check.
+const (
+	SearchFailed = "could not look for an earlier checkpoint"
+	SearchFix    = "Check that the database and the brokers are reachable, then try again."
+)
+
 // A Warner reports a finding that may be intended.
 type Warner func(found, fix string)
 
@@ -51,6 +57,13 @@ func Check(ctx context.Context, c *config.Config, own checkpoint.Checkpoint, war
 		return err
 	}
 	return findRenamed(ctx, c, topics, warn)
+}
+
+// CheckMoved is the part of Check that looks for the connector's checkpoint in other stores, if the configured one has none.
+func CheckMoved(ctx context.Context, c *config.Config) error {
+	ctx = fence.With(ctx, nil)
+	topics, listErr := checkpointTopics(ctx, c)
+	return cmp.Or(findMoved(ctx, c, topics), listErr)
 }
 
 // load reads the checkpoint that c locates. If an open transaction hides it, load returns the one before, without its
@@ -102,15 +115,36 @@ func holdsNothing(saved checkpoint.Checkpoint, err error) bool {
 // onThisServer reports whether a position of the connector that c configures may belong to c's database.
 // Another database can have a connector with the same name, or a table with the same name.
 func onThisServer(ctx context.Context, c *config.Config, at source.Position) (bool, error) {
+	err := validate(ctx, c, at)
+	f := fault.As(err)
+	if err != nil && f == nil {
+		return false, err
+	}
+	if f != nil && isMariaDB(at) && (f.Code == fault.CodeDiverged || fault.Is(f.Err, fault.CodeForeign)) {
+		return false, nil // the same GTIDs belong to other transactions here
+	}
+	return !command.IsForeign(f), nil
+}
+
+// validate returns nil if the connector that c configures could resume from a position.
+func validate(ctx context.Context, c *config.Config, at source.Position) error {
 	db, err := sourceFor(c, at)
 	if err != nil {
-		return false, err
+		return err
 	}
-	err = db.(source.PositionValidator).Judge(ctx, at)
-	if err != nil && fault.As(err) == nil {
-		return false, err
+	return db.(source.PositionValidator).Judge(ctx, at)
+}
+
+// isMariaDB reports whether a position lacks its server's identity. Unrelated MariaDB servers use the same GTIDs, so
+// another server's position can look like one whose binlogs were purged here.
+func isMariaDB(at source.Position) bool { return at.Kind() == "maria" }
+
+// ifAnotherMariaDB returns the first sentence of a fix for a position that onThisServer may have misjudged, or "".
+func ifAnotherMariaDB(at source.Position, fix string) string {
+	if !isMariaDB(at) {
+		return ""
 	}
-	return !command.IsForeign(fault.As(err)), nil
+	return "If that checkpoint belongs to another MariaDB server, leave it alone and " + fix + ". "
 }
 
 // sourceFor returns the source that c configures, with the slot of a Postgres position.

@@ -1,6 +1,7 @@
 package carryover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,18 +61,29 @@ func isDefaultTopic(name string) bool {
 	return name == config.DefaultCheckpointTopic || strings.HasPrefix(name, config.DefaultCheckpointTopic+".")
 }
 
-// checkpointFiles returns the files in the working directory and beside the configured one that may be checkpoints.
+// checkpointFiles returns the other files in the working directory and beside the configured one that may be checkpoints.
 func checkpointFiles(c *config.Config) (paths []string) {
 	for _, dir := range slices.Compact([]string{".", filepath.Dir(c.Checkpoint.Path)}) {
 		entries, _ := os.ReadDir(dir) // this user cannot have saved in a directory that it cannot read
 		for _, e := range entries {
 			named := checkpointName.MatchString(e.Name()) || strings.Contains(e.Name(), c.Name)
-			if named && e.Type().IsRegular() && !otherFile.MatchString(e.Name()) && looksLikeCheckpoint(filepath.Join(dir, e.Name())) {
-				paths = append(paths, filepath.Join(dir, e.Name()))
+			path := filepath.Join(dir, e.Name())
+			if named && e.Type().IsRegular() && !otherFile.MatchString(e.Name()) && looksLikeCheckpoint(path) && !samePath(path, c.Checkpoint.Path) {
+				paths = append(paths, path)
 			}
 		}
 	}
 	return paths
+}
+
+// samePath reports whether two paths lead to one directory entry. os.SameFile would not, because each save replaces the file.
+func samePath(a, b string) bool {
+	resolve := func(path string) string {
+		absolute, _ := filepath.Abs(path)
+		resolved, _ := filepath.EvalSymlinks(absolute)
+		return cmp.Or(resolved, path)
+	}
+	return resolve(a) == resolve(b)
 }
 
 // looksLikeCheckpoint spares reading a large file, such as the outboxd binary.

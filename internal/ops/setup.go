@@ -228,7 +228,7 @@ func (s *setup) begin(ctx context.Context, st components.Store, mode source.Star
 	case errors.Is(err, carryover.ErrTopicsUnknown) && s.c.Checkpoint.Topic == "": // this command has never needed the brokers then
 		s.log.Warn("if this connector has a checkpoint in Kafka, delete the new one and copy that instead", zap.Error(err))
 	case err != nil:
-		return command.Unreachable(err, "could not look for an earlier checkpoint", "Check that the database and the brokers are reachable, then try again.")
+		return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 	}
 	if !intended { // save the intent before creating anything on the server (I6)
 		if err := st.Save(ctx, checkpoint.Checkpoint{Name: s.c.Name, SavedAt: time.Now().UTC()}); err != nil {

@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/outboxd/outboxd/test/harness"
 )
@@ -82,6 +84,55 @@ func TestChangedStoreDoesNotLookNew(t *testing.T) {
 			f.carryOver()
 		})
 	}
+}
+
+func TestReturnToFormerStoreNeedsNewerCheckpoint(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("mysql-nogtid")).withName().withTopics()
+	f.deliverAndStop(3)
+	for _, store := range []string{"", "file:" + checkpointFile, ""} {
+		f.env["OUTBOXD_CHECKPOINT"] = store
+		f.carryOver()
+	}
+	f.run(0, "checkpoint", "delete", "--yes")
+}
+
+// Only the checkpoint knows which rows are parked or left out.
+func TestRecoverAndTeardownNoticeFormerStore(t *testing.T) {
+	eachExclusive(t, []variant{on("postgres"), on("mariadb-defaults")}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withName().withTopics()
+		f.deliverAndStop(3)
+		f.env["OUTBOXD_CHECKPOINT"] = "file:another"
+		if v.isPostgres() {
+			requireExit(t, f.runProcess(2, "teardown", "--yes"), 2, "decision_needed", checkpointFile)
+		}
+		f.commit(3)
+		f.losePosition()
+		f.requireRecoverRefuses(2, "start_choice_needed", "outboxd checkpoint copy --from file:"+checkpointFile)
+		f.run(0, "checkpoint", "copy", "--from", "file:"+checkpointFile)
+		f.recoverJSON(0, map[string]int{"fromTable": 3})
+	})
+}
+
+// Unrelated MariaDB servers with the default server_id use the same GTIDs. A reset server stands in for the second one.
+func TestConnectorOfAnotherMariaDBDoesNotPreventFirstStart(t *testing.T) {
+	eachExclusive(t, []variant{{"mariadb-defaults", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
+		f := newFixture(t, v).withName().withTopics()
+		harness.SetTopicConfig(t, f.topics[0], "message.timestamp.type", "LogAppendTime") // accepts a commit time in the future
+		p := f.startActive()
+		later := time.Now().Add(2 * time.Hour).Unix() // so that the second server's binlog is the older one
+		f.exec(fmt.Sprintf("SET STATEMENT timestamp = %d FOR %s", later, f.purgeInsert("outbox", "a", 1, purgeOld, 0)))
+		f.tail.WaitEvents(t, 1)
+		p.Stop(t)
+
+		ahead := f.queryString("SELECT CAST(SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1) AS INT) + 100")
+		f.db.KillLogReaders(t)
+		f.exec("RESET MASTER")
+		f.exec("BEGIN NOT ATOMIC SET gtid_seq_no = " + ahead + "; DELETE FROM outbox; END")
+		f.withName().run(0, "check")
+		f.losePosition() // the second server has purged the GTID that the first has reached
+		f.startActive().Stop(t)
+	})
 }
 
 func TestChangedSinkDoesNotLookNew(t *testing.T) {

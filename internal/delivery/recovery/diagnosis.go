@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/source"
@@ -49,6 +50,11 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 			return fault.Position(fault.CodeCheckpointUnreadable, "Finish the recovery with the version of outboxd that began it.", err, "the checkpoint cannot be read")
 		}
 		r.intent, r.resumed = r.intent.Restarted(), true
+	}
+	if stored.Damage == "" && !r.resumed {
+		if err := carryover.Check(ctx, r.cfg, c, carryover.WarnIn(r.log)); err != nil {
+			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
+		}
 	}
 	if at := r.position(); at != "" {
 		r.failure, err = r.validate(ctx, at)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
@@ -22,6 +23,13 @@ func (t *teardown) findUndelivered(ctx context.Context, r *Report, slot *postgre
 	saved := t.stored.Checkpoint
 	for _, e := range saved.Parked {
 		r.Parked += max(e.Events, 1)
+	}
+	if t.stored.Damage == "" && saved.Intent() && slot != nil {
+		// A failed search is ignored, because a connector with a checkpoint file can be removed without the brokers.
+		if moved := carryover.CheckMoved(ctx, t.cfg); fault.Is(moved, fault.CodeStartChoice) {
+			r.Unknown = fault.As(moved).Found
+			return nil
+		}
 	}
 	switch {
 	case t.stored.Damage != "":

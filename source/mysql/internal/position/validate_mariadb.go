@@ -207,7 +207,7 @@ func (v Validator) fileContaining(ctx context.Context, logs []client.BinlogFile,
 			return true
 		}
 		var before map[origin]uint64
-		before, err = v.gtidsBefore(ctx, logs[i].Name)
+		before, _, err = v.gtidsBefore(ctx, logs[i].Name)
 		return err == nil && before[origin{g.DomainID, g.ServerID}] >= g.SequenceNumber
 	})
 	if err != nil || next == 0 {
@@ -265,7 +265,7 @@ func (t *commitWindow) nearest(at time.Time) time.Time {
 // checkNotPurged fails if a transaction after the position was purged. Domains interleave differently on each server,
 // so an unread transaction can be logged long before the last one that was read.
 func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest string) error {
-	purged, err := v.gtidsBefore(ctx, oldest)
+	purged, purgedUntil, err := v.gtidsBefore(ctx, oldest)
 	if err != nil {
 		return err
 	}
@@ -277,23 +277,28 @@ func (v Validator) checkNotPurged(ctx context.Context, at Position, oldest strin
 		}
 		read[g.DomainID] = g.SequenceNumber
 	}
+	var cause error
+	const clockSkew = time.Hour
+	if oneSequence := len(read) == 1; oneSequence && at.LastCommit.After(purgedUntil.Add(clockSkew)) {
+		cause = fault.Position(fault.CodeForeign, "", nil, "the checkpoint is more recent than the purged binlogs, so it may be another server's")
+	}
 	for o, number := range purged {
 		if number > read[o.domain] {
-			return fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, nil,
+			return fault.Position(fault.CodePositionLost, FixCheckServer+FixRecover, cause,
 				"MariaDB purged binlogs that outboxd had not read yet: transaction %d-%d-%d is gone, and the checkpoint is %s", o.domain, o.server, number, at.GTIDs)
 		}
 	}
 	return nil
 }
 
-// gtidsBefore returns the GTID state at the start of a file (Gtid_list_log_event in sql/log_event.h).
-func (v Validator) gtidsBefore(ctx context.Context, file string) (map[origin]uint64, error) {
-	var list map[origin]uint64
-	err := v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
+// gtidsBefore returns the GTID state at the start of a file (Gtid_list_log_event in sql/log_event.h), and its time.
+func (v Validator) gtidsBefore(ctx context.Context, file string) (list map[origin]uint64, created time.Time, err error) {
+	err = v.Client.ScanFile(ctx, binlog.FileStart(file), func(e binlog.Event, _ binlog.Coordinates) error {
 		gtids, err := binlog.ParseGTIDList(e)
 		if err != nil {
 			return err
 		}
+		created = time.Unix(int64(e.Timestamp), 0)
 		list = map[origin]uint64{}
 		for _, g := range gtids {
 			list[origin{g.DomainID, g.ServerID}] = g.SequenceNumber
@@ -303,5 +308,5 @@ func (v Validator) gtidsBefore(ctx context.Context, file string) (map[origin]uin
 	if err == nil && list == nil {
 		err = fmt.Errorf("read the start of %s: it has no GTID list", file)
 	}
-	return list, err
+	return list, created, err
 }
