@@ -57,10 +57,14 @@ func TestCompactedDeadLetterTopicBlocksParking(t *testing.T) {
 	f.finish(p, "compacted dead-letter topic", 0)
 }
 
+// The right topic has a name that a start does not search. Otherwise it would stop, and name that topic.
 func TestMistypedDeadLetterTopicIsReported(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, variant{"postgres", inTopic, harness.Plain})
-	deadLetterTopic := f.withDeadLetter()
+	f.withDeadLetter()
+	deadLetterTopic := strings.ReplaceAll(harness.Unique("unsent-"), "dead", "") // the suffix is hexadecimal
+	f.env["OUTBOXD_DEAD_LETTER_TOPIC"] = deadLetterTopic
+	harness.DeleteTopicsLater(t, deadLetterTopic)
 	f.withLimitedTopics()
 	p := f.startActive()
 	f.commitEvent("poison", 30000)
