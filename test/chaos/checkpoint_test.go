@@ -11,9 +11,13 @@ import (
 
 // holdSave keeps back the connector's next checkpoint save.
 func (r *run) holdSave(c *connector) *faultproxy.Held {
+	marker := c.name + "/place"
+	if c.delivery == exactlyOnce { // the sink may compress the key, but the connector has a topic of its own
+		marker = "outboxd.checkpoints." + c.name
+	}
 	return r.kafkaProxy.Hold(func(request []byte) bool {
 		produce := len(request) > 6 && request[4] == 0 && request[5] == 0 // the API key follows the length
-		return produce && bytes.Contains(request, []byte(c.name+"/place"))
+		return produce && bytes.Contains(request, []byte(marker))
 	})
 }
 
@@ -90,7 +94,7 @@ func (r *run) moveCheckpointByAccident(random *rand.Rand) {
 		r.start(in, setting, "OUTBOXD_START=now", "OUTBOXD_ON_STOP=exit")
 		r.await(in.name+" stops", func() bool {
 			if in.status().CaughtUp {
-				r.fail("%s has started anew with %s", in.name, setting)
+				r.fail("%s has made a first start with %s", in.name, setting)
 			}
 			return !in.process.Running()
 		})
