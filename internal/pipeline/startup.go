@@ -19,9 +19,10 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if status := s.status.current(); status.State != Standby {
 		s.states.enter(Starting, status.Err)
 	}
-	steps := []func(context.Context) error{s.acquireLease, s.verifyOwnership, s.loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
+	verifyOwnership, loadCheckpoint := s.whileLeased(s.verifyOwnership), s.whileLeased(s.loadCheckpoint)
+	steps := []func(context.Context) error{s.acquireLease, verifyOwnership, loadCheckpoint, s.finishLeftover, s.executeControl, s.openSink}
 	if s.cfg.Transactions != nil { // the checkpoint is final only after the new sink has fenced the old one
-		steps = []func(context.Context) error{s.acquireLease, s.verifyOwnership, s.openSink, s.loadCheckpoint, s.executeControl}
+		steps = []func(context.Context) error{s.acquireLease, verifyOwnership, s.openSink, loadCheckpoint, s.executeControl}
 	}
 	for _, step := range steps {
 		if err := step(attempt); err != nil {
@@ -37,9 +38,16 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if !s.lease.Valid() { // Open would disconnect the successor's stream
 		return nil, inLease.wrap(errLeaseLost)
 	}
-	stream, err := s.cfg.Source.Open(attempt, s.checkpoints.settled.pos)
+	var stream source.Stream
+	open := s.whileLeased(func(ctx context.Context) (err error) {
+		if stream, err = s.cfg.Source.Open(ctx, s.checkpoints.settled.pos); err != nil {
+			return inSource.wrap(fmt.Errorf("open stream: %w", err))
+		}
+		return nil
+	})
+	err := open(attempt)
 	if err != nil {
-		return nil, inSource.wrap(fmt.Errorf("open stream: %w", err))
+		return nil, err
 	}
 	if err = s.updateLedger(attempt); err == nil {
 		err = s.checkpoints.claim(attempt, s.lease)
@@ -49,6 +57,28 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 		return nil, inCheckpoint.wrap(err)
 	}
 	return newStreamHandle(stream), nil
+}
+
+// whileLeased returns a step that is interrupted when the lease is lost. The source's queries have no time limit, because
+// they may wait for a transaction or scan the log, so only the lease's heartbeat shows that the server has gone silent.
+func (s *supervisor) whileLeased(step func(context.Context) error) func(context.Context) error {
+	return func(attempt context.Context) error {
+		ctx, cancel := context.WithCancel(attempt) // otherwise it ends with the attempt, because the step's results may use it
+		lost, returned := s.lease.Done(), make(chan struct{})
+		defer close(returned)
+		go func() {
+			select {
+			case <-lost:
+				cancel()
+			case <-returned:
+			}
+		}()
+		err := step(ctx)
+		if err != nil && ctx.Err() != nil && attempt.Err() == nil {
+			return inLease.wrap(errLeaseLost)
+		}
+		return err
+	}
 }
 
 // updateLedger adopts tables, records their mappings, seals exclusions and saves the result, which an idle stream would

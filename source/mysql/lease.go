@@ -41,7 +41,9 @@ type lockSession struct {
 
 // acquireLease waits for the connector's lock on q, which it owns from then on. onStandby is called after each failed attempt.
 func acquireLease(ctx context.Context, c *client.Client, q *client.Session, connector string, log *zap.Logger, onStandby func(), waiting func(holder string)) (*heldLease, error) {
-	if _, err := q.Query(ctx, fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))); err != nil {
+	limited, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
+	defer cancel()
+	if _, err := q.Query(limited, fmt.Sprintf("SET wait_timeout = %d", int(lease.IdleTimeout.Seconds()))); err != nil {
 		q.Disconnect()
 		return nil, fmt.Errorf("set the lease's idle timeout: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/internal/leftout"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -75,10 +76,12 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		return nil, err
 	}
 	s.client.Pinned = q.Addr
-	for _, warning := range append(checkProxy(ctx, q), checkEngines(ctx, q, s.tables.Names)...) {
+	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
+	defer cancel()
+	for _, warning := range append(checkProxy(checking, q), checkEngines(checking, q, s.tables.Names)...) {
 		s.log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
 	}
-	if err = s.checker().requireAll(ctx, q); err != nil {
+	if err = s.checker().requireAll(checking, q); err != nil {
 		q.Disconnect()
 	} else {
 		s.lease, err = acquireLease(ctx, s.client, q, s.cfg.Name, s.log, s.snapshots.closeView, waiting)

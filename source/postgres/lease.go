@@ -20,7 +20,9 @@ import (
 // one that holds the lease, which is the first primary among them.
 func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (source.Lease, error) {
 	s.dialer.client.PinnedAddr = ""
-	db, err := s.connectForLease(ctx)
+	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
+	defer cancel()
+	db, err := s.connectForLease(checking)
 	if err != nil {
 		return nil, err
 	}
@@ -28,8 +30,8 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 		s.dialer.client.PinnedAddr = db.PgConn().Conn().RemoteAddr().String()
 	}
 	var warnings []preflight.Result
-	if warnings, err = s.checkRequirements(ctx, db); err == nil {
-		err = checkReplication(ctx, s.dialer)
+	if warnings, err = s.checkRequirements(checking, db); err == nil {
+		err = checkReplication(checking, s.dialer)
 	}
 	if err != nil {
 		db.Close()

@@ -57,6 +57,9 @@ type Lease struct {
 
 var _ source.Lease = (*Lease)(nil)
 
+// CheckTimeout limits a source's checks before Acquire, while no heartbeat would notice a silent connection.
+const CheckTimeout = 2 * time.Minute
+
 // Acquire polls until session holds the lock. It takes ownership of session and closes it on error
 // or when the lease ends. If waiting is not nil, it is called whenever the holder changes.
 func Acquire(ctx context.Context, session Session, waiting func(holder string)) (*Lease, error) {

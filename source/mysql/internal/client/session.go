@@ -133,6 +133,8 @@ func (q *Session) Disconnect() {
 
 // requireWritable rejects a replica in a list of hosts. Otherwise two instances could hold leases on different servers.
 func (q *Session) requireWritable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
+	defer cancel()
 	readOnly, err := q.IsReadOnly(ctx)
 	if err == nil && readOnly {
 		err = errReadOnly
