@@ -118,6 +118,9 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 		return nil, err
 	}
 	start.At = s.pruneTables(start.At)
+	if start.At.Snapshot == nil { // another process may have finished a snapshot that this one began
+		s.snapshots.progress.Store(nil)
+	}
 	known, added := s.tables.Partition(start.At)
 	if len(added) > 0 && start.At.Snapshot == nil {
 		return s.adder().start(ctx, start, added, s.cfg.New)

@@ -58,6 +58,9 @@ func (o *opener) open(ctx context.Context, from source.Position) (source.Stream,
 	if pos, err = o.claim(ctx, pos); err != nil {
 		return nil, err
 	}
+	if pos.Snapshot == nil { // another process may have finished a snapshot that this one began
+		o.snapshots.progress.Store(nil)
+	}
 	switch {
 	case pos.Snapshot != nil:
 		if err := o.resumeSnapshot(ctx, pos, pos.LSN); err != nil {

@@ -86,7 +86,11 @@ func SnapshotResumesInAnotherProcess(t *testing.T, backend Backend) {
 	want = append(want, "11", "15001", "15003", "17001")
 	r = Read(t, d.newProcess(t), at).Until(len(want)).CaughtUp()
 	Same(t, "the remaining rows", IDs(r.Rows), want)
-	r.Close()
+
+	Read(t, s, r.Close()).Close() // the first process takes over again
+	if p := s.(source.Snapshotter).Snapshot(); p != nil {
+		t.Errorf("progress of a finished snapshot: %+v", p)
+	}
 }
 
 // SnapshotKeepsItsView reopens the stream in the same process, as after a Kafka outage.
