@@ -214,7 +214,7 @@ func (c *connector) read(in *instance, line harness.Line) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s, ok := stopIn(line, in.name); ok && line.Level == "error" {
-		s.established = in.established.Load()
+		s.established = in.established.Load() && line.Msg == "stopped" // an instance that is already held names each new cause, and retries
 		c.stops, c.mayDuplicate = append(c.stops, s), true
 	}
 	if strings.HasPrefix(line.Msg, "not ready: ") {
