@@ -52,6 +52,7 @@ type Client struct {
 	account  *login.Account
 	iamToken func(ctx context.Context, addr, user string) (string, error)
 	serverID uint32
+	dumpLock string
 	log      *zap.Logger
 }
 
@@ -67,7 +68,11 @@ func New(cfg Config, log *zap.Logger) (*Client, error) {
 			return nil, err
 		}
 	}
-	return &Client{endpoint: e, account: account, iamToken: cfg.IAMToken, serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)), log: log}, nil
+	return &Client{
+		endpoint: e, account: account, iamToken: cfg.IAMToken, log: log,
+		serverID: cmp.Or(cfg.ServerID, deriveServerID(cfg.Name, e)),
+		dumpLock: dumpLockName(cfg.Name, e.database),
+	}, nil
 }
 
 // Clone returns a copy whose Server and Pinned change independently of c's.

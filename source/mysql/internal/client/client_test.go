@@ -72,11 +72,19 @@ func TestSortKeyLiterals(t *testing.T) {
 func TestAuxiliaryDumpsUseDistinctServerIDs(t *testing.T) {
 	t.Parallel()
 	const configured = 7
-	if id := (DumpRequest{}).serverID(configured); id != configured {
+	q := &Session{client: &Client{serverID: configured}}
+	serverID := func(from DumpRequest) uint32 {
+		id, err := q.dumpServerID(t.Context(), from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	if id := serverID(DumpRequest{}); id != configured {
 		t.Errorf("the stream has server ID %d", id)
 	}
 	auxiliary := DumpRequest{Auxiliary: true}
-	if a, b := auxiliary.serverID(configured), auxiliary.serverID(configured); a == b || a == configured || b == configured {
+	if a, b := serverID(auxiliary), serverID(auxiliary); a == b || a == configured || b == configured {
 		t.Errorf("the stream has server ID %d, and auxiliary dumps have %d and %d", configured, a, b)
 	}
 }

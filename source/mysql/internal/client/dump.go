@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"sync/atomic"
 	"time"
@@ -24,15 +23,6 @@ type DumpRequest struct {
 
 	// Auxiliary marks a dump that runs beside the stream. It ends at the end of the binlog instead of waiting.
 	Auxiliary bool
-}
-
-// serverID returns the server ID for this dump. MariaDB kills a dump when another starts with the same ID, and waits
-// for it to end. An auxiliary dump may itself need another one, so each gets a random ID.
-func (r DumpRequest) serverID(configured uint32) uint32 {
-	if r.Auxiliary {
-		return configured ^ (1<<30 | rand.Uint32N(1<<30))
-	}
-	return configured
 }
 
 // command returns COM_BINLOG_DUMP, or COM_BINLOG_DUMP_GTID for MySQL's GTIDs.
@@ -102,7 +92,10 @@ func (q *Session) startDump(ctx context.Context, from DumpRequest) (checksummed 
 			return false, fmt.Errorf("set up the dump: %w", err)
 		}
 	}
-	serverID := from.serverID(q.client.serverID)
+	serverID, err := q.dumpServerID(ctx, from)
+	if err != nil {
+		return false, err
+	}
 	if err := q.register(serverID); err != nil {
 		return false, err
 	}
