@@ -38,6 +38,8 @@ java_command() {
 # on which a test can start a proxy.
 kafka_settings() { # NAME
   local node=1 at voters='' proxied='' m peers=("$1")
+  # After a kill, the broker can register again only when its old session has expired.
+  [ ! -f "$(data "$1")/meta.properties" ] || echo broker.session.timeout.ms=2000
   case $1 in
   kafka3-*) node=${1: -1} peers=("${CLUSTER[@]}"); cat "$here/kafka/cluster.properties" ;;
   kafka-tls?) node=${1: -1} peers=("${TLS_CLUSTER[@]}"); cat "$here/kafka/tls.properties"; echo "ssl.keystore.location=$RUN/kafka-tls/broker.pem" ;;
