@@ -102,7 +102,10 @@ func (r *run) killSessions(random *rand.Rand) func() {
 	return nil
 }
 
-func (r *run) killDatabase(random *rand.Rand) func() { return r.kill(random, r.primary.Service()) }
+func (r *run) killDatabase(random *rand.Rand) func() {
+	r.round.crashed = true
+	return r.kill(random, r.primary.Service())
+}
 
 func (r *run) killBroker(random *rand.Rand) func() { return r.kill(random, broker) }
 

@@ -57,6 +57,9 @@ func (r *run) requireJustified(c *connector, s stop) {
 	r.history.printf("%s stopped: %s: %.100s", s.who, s.Code, found)
 	r.totals.stops[s.Code]++
 	justified := r.round.justified[justification{s.Code, nil}] || r.round.justified[justification{s.Code, c}]
+	if r.round.crashed && strings.Contains(s.Found, harness.TornBinlog) {
+		justified = true
+	}
 	mustRetry := s.Code == "access_denied" && s.established
 	if !justified || mustRetry {
 		r.fail("no fault of this round justifies %s: %s. %s", s.Code, s.Found, s.Fix)
@@ -105,7 +108,7 @@ func (r *run) lastWords(who string, p *harness.Process) stop {
 			return s
 		}
 	}
-	r.fail("%s exited with code %d and no explanation", who, p.Wait(r.t))
+	r.fail("%s ended with no explanation: %s", who, p.Ending())
 	return stop{}
 }
 

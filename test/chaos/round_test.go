@@ -81,6 +81,7 @@ type round struct {
 	justified map[justification]bool
 	notBefore map[string]time.Time // the earliest timestamp that the record with this key may have
 	begun     int                  // faults so far
+	crashed   bool                 // the database was stopped or killed
 	last      []func()             // run after the round's check
 }
 

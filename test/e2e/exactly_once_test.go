@@ -35,8 +35,7 @@ func TestExactlyOnceWhenDatabaseIsKilled(t *testing.T) {
 		l := f.startLoad(1000)
 		for range harness.Repetitions(1, 4) {
 			f.waitRecords(200)
-			harness.Ctl(t, "kill", v.service)
-			harness.Ctl(t, "start", v.service)
+			p = f.crashDatabase(p)
 		}
 		f.waitRecords(200)
 		f.stopLoad(l)

@@ -56,13 +56,33 @@ func TestRecoversWhenDatabaseIsKilled(t *testing.T) {
 		l := f.startLoad(500)
 		for range harness.Repetitions(2, 5) {
 			f.waitRecords(200)
-			harness.Ctl(t, "kill", v.service)
-			harness.Ctl(t, "start", v.service)
+			p = f.crashDatabase(p)
 		}
 		f.waitRecords(200)
 		f.stopLoad(l)
 		f.finish(p, "database killed", 0)
 	})
+}
+
+// crashDatabase kills and restarts the database under a running load, and waits until p has passed the crash. Now and
+// then the kill tears an event of MariaDB's binlog. A host crash that lost rows looks the same, so p must then stop,
+// and its advice is followed. It returns the running connector.
+func (f *fixture) crashDatabase(p *harness.Process) *harness.Process {
+	f.t.Helper()
+	harness.Ctl(f.t, "kill", f.service)
+	harness.Ctl(f.t, "start", f.service)
+	committed := len(f.committedEvents())
+	harness.Eventually(f.t, "an event from after the crash is published, or outboxd stops", func() bool {
+		_, events := f.tail.Counts()
+		return events > committed || !p.Running()
+	})
+	if p.Running() {
+		return p
+	}
+	f.t.Log(p.Ending())
+	requireExit(f.t, p, 3, "position_lost", harness.TornBinlog)
+	f.run(0, "recover", "--yes")
+	return f.startActive()
 }
 
 // A clean Postgres shutdown waits for replication connections, so the connector must disconnect.

@@ -250,3 +250,6 @@ func (m *MySQL) On(t testing.TB, service string) *MySQL {
 	})
 	return node
 }
+
+// TornBinlog is part of the message with which outboxd stops if MariaDB was killed while it wrote an event.
+const TornBinlog = "ends in the middle of an event"

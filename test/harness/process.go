@@ -221,8 +221,18 @@ func (p *Process) Stop(t testing.TB) {
 	t.Helper()
 	p.Signal(syscall.SIGTERM)
 	if code := p.Wait(t); code != 0 {
-		t.Errorf("SIGTERM: exit code %d, want 0", code)
+		t.Errorf("SIGTERM: want exit status 0, got %s", p.Ending())
 	}
+}
+
+// Ending waits for the process to exit, and describes its exit status or signal and its last log line.
+func (p *Process) Ending() string {
+	<-p.done
+	lines := p.Lines()
+	if len(lines) == 0 {
+		return p.cmd.ProcessState.String()
+	}
+	return p.cmd.ProcessState.String() + " after " + lines[len(lines)-1].Text
 }
 
 // Stdout waits for the process to exit and returns its standard output.
