@@ -36,9 +36,16 @@ func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Re
 	}
 	complete := !adding && at.Snapshot == nil
 	at.Snapshot = nil
+	remainder := position.Remainder{Client: s.client, Locator: s.locator}
 	start, err := s.verify(ctx, at.Encode())
 	switch {
 	case err == nil:
+		intact, err := s.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
+			return remainder.AfterTornFiles(ctx, q, start)
+		})
+		if intact != "" || err != nil {
+			return source.Restart{From: intact}, err
+		}
 		adopted, err := s.renames().adopt(ctx, start)
 		if err != nil {
 			return source.Restart{}, err
@@ -50,19 +57,22 @@ func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Re
 		}
 		return source.Restart{From: at.Encode(), Complete: complete && len(added) == 0}, nil
 	case fault.Is(err, fault.CodePositionLost), fault.Is(err, fault.CodeDiverged), fault.Is(err, fault.CodeForeign):
-		from, err := s.findRemainder(ctx, at, fault.As(err).Code)
+		code := fault.As(err).Code
+		from, err := s.findRemainder(ctx, at, func(q *client.Session) (position.Position, bool, error) {
+			return remainder.Find(ctx, q, at, code)
+		})
 		return source.Restart{From: from}, err
 	}
 	return source.Restart{}, unlessUnreadable(err)
 }
 
-// findRemainder returns a valid position at the part of the binlog that follows lost, or "".
-func (s *Source) findRemainder(ctx context.Context, lost position.Position, code string) (source.Position, error) {
+// findRemainder returns the position after lost that find chooses, or "" if there is none or it is not valid.
+func (s *Source) findRemainder(ctx context.Context, lost position.Position, find func(*client.Session) (position.Position, bool, error)) (source.Position, error) {
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return "", err
 	}
-	from, found, err := position.Remainder{Client: s.client, Locator: s.locator}.Find(ctx, q, lost, code)
+	from, found, err := find(q)
 	q.Disconnect()
 	if err != nil || !found {
 		return "", err

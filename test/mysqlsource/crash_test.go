@@ -48,7 +48,7 @@ func TestTornTransaction(t *testing.T) {
 				sourcesuite.Acquire(t, s)
 				d.write(t, true, "4")
 				if more > 0 && flavor(server) == "mariadb" {
-					equal(t, sourcesuite.IDs(d.applyFix(t, s, at, streamStops(t, s, at, fault.CodePositionLost))), "4711")
+					equal(t, sourcesuite.IDs(d.applyFix(t, s, at, streamStops(t, s, at, fault.CodePositionLost))), "4", "4711")
 					return
 				}
 				got, _ := rows(t, sourcesuite.Open(t, s, at), 1)

@@ -20,10 +20,11 @@ type Scanner struct {
 	checksummed bool
 	Wants       func(eventType byte) bool // selects the event types to read
 	// OnEvent receives those events and their start. An event larger than 16 MiB is cut to its first packet.
-	OnEvent func(e binlog.Event, from binlog.Coordinates) error
-	OnRead  func()                      // if not nil, called before each read
-	OnSlow  func(at binlog.Coordinates) // if not nil, called once if the scan takes more than 10 s
-	body    []byte
+	OnEvent   func(e binlog.Event, from binlog.Coordinates) error
+	OnRead    func()                      // if not nil, called before each read
+	OnSlow    func(at binlog.Coordinates) // if not nil, called once if the scan takes more than 10 s
+	body      []byte
+	afterTorn string // the file that follows the last one that ended inside an event
 }
 
 // Scan runs x on a new connection.
@@ -49,8 +50,16 @@ func (q *Session) Scan(ctx context.Context, x *Scanner) (err error) {
 	if err = x.Read(ctx, conn); !IsTruncatedBinlog(err) {
 		return err
 	}
-	x.At = binlog.FileStart(binlog.NextFile(x.At.File))
+	x.afterTorn = binlog.NextFile(x.At.File)
+	x.At = binlog.FileStart(x.afterTorn)
 	return q.client.Scan(ctx, x)
+}
+
+// FileAfterTorn returns the successor of the last file in a range that ends inside an event, or "" if none does.
+func (c *Client) FileAfterTorn(ctx context.Context, start, end binlog.Coordinates) (string, error) {
+	x := &Scanner{At: start, End: end, Wants: func(byte) bool { return false }}
+	err := c.Scan(ctx, x)
+	return x.afterTorn, err
 }
 
 // Read runs the scanner on a connection whose dump has started.

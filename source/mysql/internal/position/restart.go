@@ -69,6 +69,28 @@ func (r Remainder) Find(ctx context.Context, q *client.Session, lost Position, c
 	return from, err == nil, err
 }
 
+// AfterTornFiles returns the start of the intact files, if a crash of MariaDB has left half an event in a file after a
+// valid start. No dump passes that event. The result is not validated.
+func (r Remainder) AfterTornFiles(ctx context.Context, q *client.Session, start Start) (from Position, found bool, err error) {
+	if !start.At.MariaDB || start.ByGTID {
+		return from, false, nil
+	}
+	end, err := q.BinlogStatus(ctx)
+	if err != nil || end.File == start.At.File { // a restart begins a new file
+		return from, false, err
+	}
+	intact, err := r.Client.FileAfterTorn(ctx, start.At.Coordinates(), binlog.FileStart(end.File))
+	if client.ErrorCode(err) == mysql.ER_MASTER_FATAL_ERROR_READING_BINLOG { // other damage, which a decoder classifies
+		return from, false, nil
+	}
+	if err != nil || intact == "" {
+		return from, false, err
+	}
+	r.Locator.ForceFile, r.Locator.RequireGTIDs = !start.At.ByGTID, false
+	from, err = r.Locator.Resolve(ctx, q, binlog.FileStart(intact).String())
+	return from, err == nil, err
+}
+
 // findByGTIDs skips the transactions that were purged, and those of lost that the server has executed.
 func (r Remainder) findByGTIDs(ctx context.Context, q *client.Session, lost, oldest Position, end binlog.Coordinates, purged bool) (Position, bool, error) {
 	common, err := q.QueryValue(ctx, "SELECT GTID_SUBTRACT(?, GTID_SUBTRACT(?, @@global.gtid_executed))", lost.GTIDs, lost.GTIDs) //nolint:dupword // the intersection
