@@ -64,6 +64,7 @@ func (k *checkpointer) adopt(c checkpoint.Checkpoint) {
 	k.status.update(func(s *Status) {
 		s.Settled, s.Saved, s.LastSaved = c.Position, c.Position, c.SavedAt
 		s.CaughtUpAt = c.SavedAt // nothing is known about the time since
+		s.SaveErr = nil          // nothing is left to save
 	})
 }
 
@@ -73,6 +74,9 @@ func (k *checkpointer) adoptIfOwn(c checkpoint.Checkpoint) bool {
 	own := k.settled.pos != "" && k.transactions == nil && (c.Equal(k.last) || slices.ContainsFunc(k.inDoubt, c.Equal))
 	if own {
 		k.last = c
+	}
+	if own && !k.dirty() { // a save that seemed to fail was stored
+		k.status.update(func(s *Status) { s.SaveErr = nil })
 	}
 	return own
 }

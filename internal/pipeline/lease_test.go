@@ -140,6 +140,31 @@ func TestHungSaveDoesNotDelayLeaseLoss(t *testing.T) {
 	})
 }
 
+// An idle instance saves nothing that would clear the error of a save from before it lost the lease.
+func TestForgetsSaveErrorOfAnEarlierLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.start()
+		r.store.HoldSaves()
+		r.insert("a")
+		time.Sleep(time.Minute)
+		if r.engine.Status().SaveErr == nil {
+			t.Fatal("the save did not fail")
+		}
+		r.source.LoseLease(true)
+		time.Sleep(time.Minute)
+		r.store.ReleaseSaves()
+		r.store.Put(checkpoint.Checkpoint{Name: "test", Position: "fake:1", SavedAt: time.Now()})
+		r.source.FreeLease()
+		time.Sleep(10 * time.Second)
+		if s := r.engine.Status(); s.State != Active || s.SaveErr != nil {
+			t.Errorf("state %s with the save error %v", s.State, s.SaveErr)
+		}
+		_ = r.shutDown()
+	})
+}
+
 func TestLostLeaseDoesNotCauseBusyLoop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
