@@ -56,6 +56,8 @@ type connector struct {
 	resident, transient *instance
 	rows, duplicates    int
 	limited             bool        // its first topic rejects large records
+	leftInDoubt         bool        // --accept-gap has left parked rows in doubt, so purge keeps them
+	clearDoubt          bool        // those rows have been released, and recover is to compare them again
 	acceptGap           bool        // its topics have records whose rows a failover lost, and recover has asked about them
 	newServer           bool        // in this round, a stop has advised recover --new-server
 	newTable            bool        // in this round, a snapshot has begun, of whose rows the checkpoint may know nothing yet

@@ -82,6 +82,11 @@ func (r *run) retireGuest() {
 	} else {
 		r.verify(c)
 	}
+	if c.leftInDoubt {
+		c.clearDoubt = true
+		r.recoverGuest("released rows are in doubt")
+		r.await(c.name+" is active again", func() bool { return r.operate(true) })
+	}
 	r.purgeAll(c)
 	r.terminate(c.instances()...)
 	r.observe()

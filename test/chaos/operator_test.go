@@ -144,6 +144,7 @@ func (r *run) recover(c *connector) {
 			if strings.Contains(p.Stdout(), "published ") {
 				r.totals.recoveries++
 			}
+			c.leftInDoubt = c.leftInDoubt || strings.Contains(p.Stdout(), "whether they were parked")
 			return
 		}
 		switch s := r.lastWords(c.name+"/recover", p); {
@@ -168,7 +169,7 @@ func (c *connector) recoverArgs() []string {
 	if c.acceptGap {
 		args = append(args, "--accept-gap", "a failover lost rows")
 	}
-	if c.newTable {
+	if c.newTable || c.clearDoubt {
 		args = append(args, "--all-missing")
 	}
 	if c.newServer {

@@ -227,7 +227,7 @@ func (w *Worker) warn(table string, kept Counts, evidence Evidence) {
 		once("no row can be purged", zap.String("reason", obstacle))
 	}
 	if kept[Unverified] > 0 {
-		once("some rows are not purged, because they are older than the checkpoint's ledger",
+		once("some rows are not purged, because they are older than the checkpoint's ledger or a recovery left them in doubt",
 			zap.String("fix", "Purge them once with `outboxd purge --older-than AGE` and --since TIME or --from-id ID. See docs/purge.md."))
 	}
 }
