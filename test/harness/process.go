@@ -148,6 +148,9 @@ func copyForAllUsers(t testing.TB, binary, dir string) string {
 		t.Fatal(err)
 	}
 	copied := filepath.Join(open, "outboxd")
+	// A process forked meanwhile would inherit the open file, and running it would fail with "text file busy".
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	if err := os.WriteFile(copied, data, 0o755); err != nil {
 		t.Fatal(err)
 	}
