@@ -163,7 +163,7 @@ var keptReasons = map[purge.Reason]string{
 	purge.Reason(proof.ReasonLeftOut): "left out at the first start, or older than a change of the row filter or row id; " +
 		"outboxd never published them, but if a poller did, --include-left-out deletes those of the first start",
 	purge.Reason(proof.ReasonGap): "in the table when a part of the log was passed over; stop the connector and run `outboxd recover` to examine them",
-	purge.Unverified:              "older than the ledger, or left in doubt by a recovery; --since TIME or --from-id ID deletes those after the first start and any gap (see docs/purge.md)",
+	purge.Unverified:              "older than the ledger, or left in doubt by a recovery, and so possibly unpublished; run `outboxd verify` first; --since TIME or --from-id ID deletes those after the first start and any gap",
 	source.DoubtFiltered:          "may have been omitted by the publication's row filter",
 	source.DoubtUnlogged:          "the connector has not read them from the log",
 	source.DoubtAttached:          "may have been in a table before it was attached as a partition",
