@@ -21,6 +21,8 @@ const (
 	Paused   State = "paused"   // paused by an operator
 	Held     State = "held"     // stopped by an error and retrying periodically, because OUTBOXD_ON_STOP is hold
 	Stopped  State = "stopped"  // Run has ended
+
+	Recovering State = "recovering" // replacing a lost position, because OUTBOXD_ON_LOST_POSITION is recover
 )
 
 // Status is a consistent snapshot of a connector. It contains no secret and no payload.

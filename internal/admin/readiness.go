@@ -50,6 +50,8 @@ func (l Limits) readiness(r Report, now time.Time) readiness {
 		if s := l.stall(r, now); s != nil {
 			result.Ready, result.Reason = false, s.reason
 		}
+	case recovering:
+		result.Role, result.Ready, result.Reason = active, !l.recoveryStalled(r, now), "recovering a lost position: "+r.Recovery.progress()
 	case standby:
 		result.Role, result.Ready = standby, true
 	case draining:

@@ -15,6 +15,8 @@ const (
 	paused   = "paused"
 	held     = "held"
 	stopped  = "stopped"
+
+	recovering = "recovering"
 )
 
 // Report is the connector's state at one moment. It contains no secrets and no payloads.
@@ -79,6 +81,7 @@ type Report struct {
 	EventsRead, EventsDelivered, Sessions uint64
 
 	Snapshot *Snapshot // nil unless the initial snapshot is in progress
+	Recovery *Recovery // nil unless the state is recovering
 }
 
 // Outage is a period in which a server has not responded.

@@ -42,6 +42,7 @@ type Status struct {
 	CaughtUp      bool    `json:"caught_up"`
 
 	Snapshot *Snapshot `json:"snapshot,omitempty"`
+	Recovery *Recovery `json:"recovery,omitempty"`
 
 	Error     *Failure `json:"error,omitempty"`
 	SaveError string   `json:"save_error,omitempty"`
@@ -104,7 +105,7 @@ func (l Limits) status(r Report, now time.Time) Status {
 		Name: r.Name, Version: r.Version, State: r.State, Since: r.Since,
 		Ready: ready.Ready, Role: ready.Role, Holder: r.Holder, Blocked: ready.Reason,
 		Positions: r.Positions, UnsavedEvents: r.UnsavedEvents, LagSeconds: r.Lag.Seconds(), CaughtUp: r.CaughtUp,
-		Error: newFailure(cmp.Or(r.Err, r.SchemaErr)), Snapshot: r.Snapshot, Source: newSource(r, now),
+		Error: newFailure(cmp.Or(r.Err, r.SchemaErr)), Snapshot: r.Snapshot, Recovery: r.Recovery, Source: newSource(r, now),
 		Paused: r.Paused, StoppedAt: r.StoppedAt, RetryAt: r.RetryAt,
 	}
 	s.Sentence = strings.Join(s.Lines(now), " ")

@@ -33,6 +33,8 @@ func (l Limits) summarize(r Report, now time.Time) summary {
 		return summary{cause.headline, sentences(cause.detail, logExpiry(r)), cause.todo}
 	case r.State == active:
 		return summarizeActive(r, l.stall(r, now))
+	case r.State == recovering:
+		return l.summarizeRecovery(r, now)
 	case r.State == standby:
 		return summary{"Standing by while another instance is active.", "This instance takes over when " + cmp.Or(r.Holder, "the active one") + " stops.", ""}
 	case r.State == draining:

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/activity"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
@@ -68,6 +69,12 @@ func New(c *config.Config, o Options) (*Connector, error) {
 	}
 	cfg.Route, cfg.Hooks = recent.Watch(cfg.Route), hooks
 	cfg.RecycleBatches = c.Sink == "kafka" // a custom sink owns its messages
+	if c.RecoversAutomatically() {
+		if c.Sink != "kafka" {
+			return nil, fault.Config(fault.CodeConfig, "Unset it, or use the Kafka sink.", nil, "OUTBOXD_ON_LOST_POSITION=recover compares the table with Kafka, but the sink is %s", c.Sink)
+		}
+		cfg.Recoverer = autoRecoverer{config: c, options: o, hooks: hooks}
+	}
 	if conn.workers, err = newWorkers(c, &cfg, conn.Status, conn.metrics, log); err != nil {
 		return nil, err
 	}

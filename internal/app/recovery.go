@@ -19,11 +19,19 @@ import (
 // PublishRecovery runs an engine on a recovery's source until the saved position is no longer an intent. If ctx ends
 // first, the engine drains. progress receives the number of delivered events.
 func PublishRecovery(ctx context.Context, c *config.Config, from source.Source, store components.Store, progress func(int64), log *zap.Logger) error {
-	cfg, err := EngineConfig(c, store, Options{Log: log.WithOptions(zap.IncreaseLevel(zap.WarnLevel)), oldRows: true})
+	cfg, err := recoveryEngineConfig(c, store, Options{Log: log})
 	if err != nil {
 		return err
 	}
 	return RunRecovery(ctx, cfg, from, progress)
+}
+
+func recoveryEngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
+	o.oldRows = true
+	if o.Log.Level() < zap.WarnLevel {
+		o.Log = o.Log.WithOptions(zap.IncreaseLevel(zap.WarnLevel))
+	}
+	return EngineConfig(c, store, o)
 }
 
 // RunRecovery is PublishRecovery for an engine that is already configured.

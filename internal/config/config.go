@@ -24,22 +24,23 @@ type Config struct {
 	Source Source
 	Tables []Table // may be empty only if Postgres.MessagePrefix is set
 
-	Delivery     string      // at-least-once, exactly-once
-	Transaction  Transaction // exactly-once only
-	Start        string      // auto, now, snapshot, resume
-	Snapshot     Snapshot
-	StartTimeout time.Duration // how long to wait for an unreachable server at startup; 0: no limit
-	DrainTimeout time.Duration
-	BufferEvents int   // limit on events read but not yet acknowledged
-	BufferBytes  int64 // limit on the size of those events
-	AutoSetup    bool  // whether run may create the publication, slot and checkpoint topic
-	SetupURL     Login // separate credentials for setup; zero: use Source
-	Maintenance  Maintenance
-	Postgres     Postgres
-	MySQL        MySQL
-	OnUpdate     string // ignore, warn, stop; empty: chosen from the table's columns
-	OnReject     string // stop, dead-letter, skip
-	OnStop       string // exit, hold
+	Delivery       string      // at-least-once, exactly-once
+	Transaction    Transaction // exactly-once only
+	Start          string      // auto, now, snapshot, resume
+	Snapshot       Snapshot
+	StartTimeout   time.Duration // how long to wait for an unreachable server at startup; 0: no limit
+	DrainTimeout   time.Duration
+	BufferEvents   int   // limit on events read but not yet acknowledged
+	BufferBytes    int64 // limit on the size of those events
+	AutoSetup      bool  // whether run may create the publication, slot and checkpoint topic
+	SetupURL       Login // separate credentials for setup; zero: use Source
+	Maintenance    Maintenance
+	Postgres       Postgres
+	MySQL          MySQL
+	OnUpdate       string // ignore, warn, stop; empty: chosen from the table's columns
+	OnReject       string // stop, dead-letter, skip
+	OnStop         string // exit, hold
+	OnLostPosition string // stop, recover
 	// DeadLetterTopic holds parked events, for at most ParkMax entries.
 	DeadLetterTopic string
 	ParkMax         int
@@ -204,3 +205,6 @@ type Kafka struct {
 	TopicReplication int           // -1: the broker's default
 	RejectAfter      time.Duration // how long to retry a recoverable error before rejecting the event
 }
+
+// RecoversAutomatically reports whether run replaces a lost position itself.
+func (c *Config) RecoversAutomatically() bool { return c.OnLostPosition == "recover" }

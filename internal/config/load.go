@@ -40,6 +40,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.deriveAWS(environ)
 	l.checkExactlyOnce()
 	l.checkDeadLetter()
+	l.checkRecovery()
 	l.checkMaintenance()
 	l.checkFilters()
 	l.checkTokens()

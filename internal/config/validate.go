@@ -71,6 +71,17 @@ func (l *loader) checkTokens() {
 	}
 }
 
+func (l *loader) checkRecovery() {
+	const name = "OUTBOXD_ON_LOST_POSITION"
+	switch {
+	case !l.c.RecoversAutomatically():
+	case l.c.Sink != "kafka":
+		l.reject(name, "is recover, which compares the table with Kafka, but OUTBOXD_SINK is "+l.c.Sink, "stop")
+	case l.c.Postgres.MessagePrefix != "":
+		l.reject(name, "is recover, but no table keeps the logical messages of OUTBOXD_POSTGRES_MESSAGE_PREFIX", "stop")
+	}
+}
+
 func (l *loader) checkDeadLetter() {
 	if l.c.Sink != "kafka" && l.c.OnReject == "dead-letter" {
 		l.problems = append(l.problems, Problem{Name: "OUTBOXD_ON_REJECT", Value: "dead-letter",

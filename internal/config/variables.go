@@ -82,6 +82,9 @@ func connectorVariables() []Variable {
 			kind: duration(func(c *Config) *time.Duration { return &c.Kafka.RejectAfter }, time.Millisecond)},
 		{Name: "OUTBOXD_ON_STOP", Default: "exit", Description: "What to do after an unrecoverable error. `exit`: exit with code 3 or 4. `hold`: keep running without publishing, report not ready, show the cause and the fix, and retry periodically until the cause is gone. The container image sets `hold`.",
 			kind: choice(func(c *Config) *string { return &c.OnStop }, []string{"exit", "hold"})},
+		{Name: "OUTBOXD_ON_LOST_POSITION", Default: "stop", Description: "What to do when the slot is gone or unread binlogs were purged. `stop`: stop with `position_lost`. " +
+			"`recover`: [publish the missed events from the table](automatic-recovery.md) and continue. Set it only if the application does not delete undelivered rows.",
+			kind: choice(func(c *Config) *string { return &c.OnLostPosition }, []string{"stop", "recover"})},
 		{Name: "OUTBOXD_STRICT_ENV", Default: "true", Description: "Treat an unknown `OUTBOXD_` variable as an error. If `false`, it is a warning.",
 			kind: boolean(func(*Config) *bool { return new(bool) })},
 	}

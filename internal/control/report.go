@@ -53,6 +53,9 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 			r.Oldest.Partition = &o.Partition
 		}
 	}
+	if p := s.Recovery; s.State == pipeline.Recovering {
+		r.Recovery = &admin.Recovery{Step: p.Step, Done: p.Done, Total: p.Total, Cause: p.Cause, AdvancedAt: p.AdvancedAt}
+	}
 	if p := s.Paused; p != nil {
 		r.Paused = &admin.Paused{By: p.By, Reason: p.Why, Since: p.At}
 	}

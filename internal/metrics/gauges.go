@@ -33,7 +33,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	down := s.State == pipeline.Stopped || s.State == pipeline.Held
 	gauge("outboxd_up", "1 while the connector is running or retrying, 0 when it is stopped or held.", boolValue(!down))
-	gauge("outboxd_active", "1 while this instance reads and publishes.", boolValue(s.State == pipeline.Active))
+	gauge("outboxd_active", "1 while this instance reads and publishes, or recovers a lost position.", boolValue(s.State == pipeline.Active || s.State == pipeline.Recovering))
+	counter("outboxd_recoveries_total", "Lost positions that this instance has recovered automatically.", s.Recoveries)
 	gauge("outboxd_paused", "1 while the connector is paused by an operator.", boolValue(s.Paused != nil))
 	if down && s.Err != nil {
 		stopped := prometheus.NewDesc("outboxd_stopped", "1 when the connector stopped with an error that needs an operator; absent otherwise.", []string{"code"}, nil)

@@ -132,7 +132,7 @@ func checkControl(cmd, previous *command, s *Status) error {
 
 // checkOperation returns an error if the state rules out a session that could run an operation.
 func checkOperation(s *Status) error {
-	if s.State == Standby || s.State == Draining || s.State == Paused || s.State == Stopped {
+	if s.State == Standby || s.State == Draining || s.State == Paused || s.State == Stopped || s.State == Recovering {
 		return notActive(s)
 	}
 	return nil
@@ -142,6 +142,8 @@ func notActive(s *Status) error {
 	switch s.State {
 	case Standby:
 		return wrongState(nil, "Send the command to the active instance: "+s.Holder+".", "this instance is a standby")
+	case Recovering:
+		return wrongState(nil, "Try again when outboxd status shows it active.", "this instance is recovering a lost position")
 	case Paused:
 		return wrongState(nil, "Run outboxd resume first.", "this instance is paused")
 	default:

@@ -38,6 +38,8 @@ type Config struct {
 	// HoldOnStop keeps Run from returning on a lost position or a rejected event. The engine enters
 	// Held instead, and retries periodically and on Resume.
 	HoldOnStop bool
+	// Recoverer repairs a lost position. If it is nil, that is an unrecoverable error.
+	Recoverer Recoverer
 	// IgnorePause publishes although the checkpoint records a pause, and keeps that record.
 	IgnorePause bool
 	// AdoptTables starts the ledger of a table that has none, by recording its current rows as unverified.

@@ -13,6 +13,7 @@ import (
 // checkpoint records a pause. The lease is held, the checkpoint is loaded and nothing is in flight.
 func (s *supervisor) executeControl(ctx context.Context) error {
 	if cmd := s.commands.pendingControl(); cmd != nil {
+		s.refusal = refusedRecovery{}
 		if err := s.execute(ctx, cmd); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/deadletter/parking"
@@ -37,11 +38,12 @@ func New(c Config) *Engine {
 	}, e.parked)
 	e.supervisor = &supervisor{
 		cfg: &e.Config, source: capabilities, status: e.status, commands: e.commands, parker: e.parker,
-		states:      &stateMachine{status: e.status, commands: e.commands, log: c.Log, drainTimeout: c.DrainTimeout},
-		checkpoints: &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked, recorder: recorder},
-		rejections:  rejectionHistory{},
-		retryDelay:  retry.NewBackoff(minRetryDelay, maxRetryDelay),
-		heldDelay:   retry.NewBackoff(minHeldDelay, maxHeldDelay),
+		states:        &stateMachine{status: e.status, commands: e.commands, log: c.Log, drainTimeout: c.DrainTimeout},
+		checkpoints:   &checkpointer{name: c.Name, store: c.Store, transactions: c.Transactions, status: e.status, parked: e.parked, recorder: recorder},
+		rejections:    rejectionHistory{},
+		retryDelay:    retry.NewBackoff(minRetryDelay, maxRetryDelay),
+		recoveryDelay: retry.NewBackoff(time.Second, maxRecoveryDelay),
+		heldDelay:     retry.NewBackoff(minHeldDelay, maxHeldDelay),
 	}
 	return e
 }

@@ -29,6 +29,7 @@ const (
 	inSink       component = "sink"
 	inCheckpoint component = "checkpoint"
 	inLease      component = "lease"
+	inRecovery   component = "recovery"
 	inOther      component = "other"
 )
 

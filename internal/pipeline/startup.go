@@ -29,6 +29,9 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 			return nil, err
 		}
 	}
+	if _, ok := s.resumable(s.checkpoints.settled.pos); ok { // only now, so that it can be paused
+		return nil, inSource.wrap(s.checkpoints.settled.pos.Unfinished())
+	}
 	s.sink.Guard(s.lease.Valid)
 	// I2, I4: Open confirms the position to the server, so it must be saved first.
 	if err := s.checkpoints.saveSettled(attempt, s.lease); err != nil {
@@ -104,7 +107,8 @@ func (s *supervisor) updateLedger(ctx context.Context) error {
 
 // checkFinished returns a fault if at belongs to an unfinished command other than the one that runs this engine.
 func (s *supervisor) checkFinished(at source.Position) error {
-	if s.cfg.Recovering && at.Kind() == source.RecoveryKind {
+	_, resumable := s.resumable(at)
+	if resumable || (s.cfg.Recovering && at.Kind() == source.RecoveryKind) {
 		return nil
 	}
 	return at.Unfinished()
@@ -172,11 +176,14 @@ func (s *supervisor) verifyOwnership(ctx context.Context) error {
 	if err := s.checkFinished(c.Position); err != nil {
 		return inCheckpoint.wrap(err)
 	}
-	err = s.source.validator.Judge(ctx, c.Position)
-	if s.cfg.Transactions == nil && !isForeign(err) { // a pause or a skip must still be possible; Open reports the rest
+	if inner, ok := s.resumable(c.Position); ok {
+		c.Position = inner
+	}
+	err = inSource.wrap(s.source.validator.Judge(ctx, c.Position))
+	if s.isRecoverable(err) || (s.cfg.Transactions == nil && !isForeign(err)) { // a pause or a skip must still be possible; Open reports the rest
 		return nil
 	}
-	return inSource.wrap(err)
+	return err
 }
 
 // isForeign reports whether err says that a position is another server's. With MySQL's GTIDs that is only its cause.

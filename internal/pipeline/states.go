@@ -21,6 +21,8 @@ const (
 	Paused   State = "paused"   // paused by an operator; holds the lease
 	Held     State = "held"     // stopped by an unrecoverable error; retries periodically
 	Stopped  State = "stopped"  // Run has returned
+
+	Recovering State = "recovering" // replacing a lost position
 )
 
 // stateMachine performs state transitions: it updates the status, logs the transition, and

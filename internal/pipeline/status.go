@@ -24,6 +24,9 @@ type Status struct {
 	StoppedAt   *checkpoint.Refused // Held: the event that publishing stopped at, if any
 	NextRetryAt time.Time           // Held: time of the next automatic retry
 
+	Recovery   RecoveryProgress // Recovering: the current attempt
+	Recoveries uint64           // finished since the process started
+
 	Read    source.Position // last commit boundary read
 	Settled source.Position // last one acknowledged by the sink
 	Saved   source.Position // last one in the checkpoint store

@@ -137,7 +137,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	b.fillFromStream(&s)
 	if s.State == Standby { // positions, lag and parked entries are the active instance's to report
 		return Status{
-			State: s.State, Since: s.Since, Holder: s.Holder,
+			State: s.State, Since: s.Since, Holder: s.Holder, Recoveries: s.Recoveries,
 			SourceBytes: s.SourceBytes, EventsRead: s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
 		}, nil
 	}

@@ -42,8 +42,10 @@ type supervisor struct {
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
 
-	retryDelay, heldDelay retry.Backoff
-	lastLogged            string // text of the last transient error
+	refusal refusedRecovery
+
+	retryDelay, heldDelay, recoveryDelay retry.Backoff
+	lastLogged                           string // text of the last transient error
 
 	startedAt          time.Time
 	standby            bool // another instance holds the lease
@@ -81,6 +83,9 @@ func (s *supervisor) attempt(ctx, running context.Context) (exit bool, _ error) 
 	progressed, err := s.runSession(ctx, attempt)
 	if progressed {
 		s.retryDelay.Reset()
+	}
+	if s.isRecoverable(err) {
+		err = s.recoverPosition(attempt, fault.As(err))
 	}
 	held := s.status.heldBy() != nil
 	if !held {
@@ -163,7 +168,7 @@ func (s *supervisor) failResume(cause error) {
 
 // waitToRetry waits for the next retry or until ctx ends. It fails if the wait would exceed StartTimeout.
 func (s *supervisor) waitToRetry(ctx context.Context, cause error) error {
-	delay := s.retryDelay.Next()
+	delay := s.delayAfter(cause)
 	if limit := s.cfg.StartTimeout; !s.startupComplete && limit > 0 && time.Since(s.startedAt)+delay > limit {
 		return &fault.Error{
 			Code: fault.CodeStartTimeout, Exit: fault.ExitFailure, Err: cause,

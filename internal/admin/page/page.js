@@ -42,12 +42,12 @@ function renderList(id, items, render) {
   list.replaceChildren(...items.map(render));
 }
 
-const stateLabels = {active: 'Active', standby: 'Standby', starting: 'Starting', waiting: 'Retrying', draining: 'Stopping', paused: 'Paused', held: 'Held', stopped: 'Stopped'};
+const stateLabels = {active: 'Active', standby: 'Standby', starting: 'Starting', waiting: 'Retrying', recovering: 'Recovering', draining: 'Stopping', paused: 'Paused', held: 'Held', stopped: 'Stopped'};
 
 function severity(s) {
   const active = s.state === 'active';
   if (['stopped', 'held', 'waiting'].includes(s.state) || active && !s.ready) return 'bad';
-  if (s.paused || active && (s.blocked || s.save_error || s.parked || s.todo)) return 'warn';
+  if (s.paused || s.recovery || active && (s.blocked || s.save_error || s.parked || s.todo)) return 'warn';
   return active || s.state === 'standby' ? 'good' : 'neutral';
 }
 

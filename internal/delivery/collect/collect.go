@@ -22,6 +22,9 @@ import (
 	"github.com/outboxd/outboxd/transform"
 )
 
+// Records is what AddRecords counts.
+const Records = "records"
+
 // Collector converts rows and records for one comparison. It is not safe for concurrent use.
 type Collector struct {
 	cfg      *config.Config
@@ -151,7 +154,7 @@ func (v *Collector) AddRecords(ctx context.Context, extents []kafkaconn.Extent, 
 		total += e.Records()
 	}
 	return v.conn.Read(ctx, extents, func(r *kafkaconn.Record) error {
-		v.Count("records", total)
+		v.Count(Records, total)
 		return cmp.AddRecord(v.ParseRecord(r))
 	})
 }

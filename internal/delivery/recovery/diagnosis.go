@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,9 +21,6 @@ type diagnosis struct {
 	resumed bool         // there was an earlier attempt
 	failure *fault.Error // why the position cannot be used; nil if it can, or if there is none
 }
-
-// position returns the last position that the connector or an earlier attempt had.
-func (d *diagnosis) position() source.Position { return cmp.Or(d.intent.Start, d.intent.Lost) }
 
 // diagnose loads the checkpoint and sets the result's Needed and Cause. It fails for a cause that has a harmless fix.
 func (r *recoverer) diagnose(ctx context.Context) error {
@@ -56,7 +52,7 @@ func (r *recoverer) diagnose(ctx context.Context) error {
 			return command.Unreachable(err, carryover.SearchFailed, carryover.SearchFix)
 		}
 	}
-	if at := r.position(); at != "" {
+	if at := r.intent.Latest(); at != "" {
 		r.failure, err = r.validate(ctx, at)
 		if err != nil {
 			return err
@@ -127,7 +123,7 @@ func (r *recoverer) cause(ctx context.Context) (string, error) {
 	case r.stored.Checkpoint.Intent():
 		return "", nil // run finishes the first start
 	}
-	tables, err := r.db.Covered(ctx, r.position())
+	tables, err := r.db.Covered(ctx, r.intent.Latest())
 	switch {
 	case err != nil:
 		return "", err

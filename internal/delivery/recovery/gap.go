@@ -54,7 +54,7 @@ func (r *recoverer) findGap(ctx context.Context) (*gap, error) {
 }
 
 func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
-	restart, err := r.db.PlanRestart(ctx, r.position(), useLog)
+	restart, err := r.db.PlanRestart(ctx, r.intent.Latest(), useLog)
 	needsOwner := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0 && r.cfg.Maintenance.Login.URL != ""
 	if needsOwner { // the session is opened only to verify that it reaches the same database
 		var session source.Maintenance
@@ -161,7 +161,7 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}
-			v.Count("rows", 0)
+			v.Count(StepRows, 0)
 		}
 		return nil
 	})
@@ -199,7 +199,7 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 			if err := cmp.AddEvent(&e); err != nil {
 				return err
 			}
-			v.Count("rows in the log", 0)
+			v.Count(StepLogRows, 0)
 		}
 		return nil
 	})

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -19,6 +20,8 @@ type Intent struct {
 	Complete, Holes bool
 	// ReusedIDs means that the server has another history, whose ids may repeat published ones.
 	ReusedIDs bool
+	// Automatic means that run began the recovery and may resume it. Any other may rest on an operator's flags.
+	Automatic bool
 
 	// Progress within one attempt, for reopening its stream.
 	rows       int64  // published from the tables
@@ -42,6 +45,7 @@ func (i Intent) Position() source.Position {
 	set("complete", "1", i.Complete)
 	set("holes", "1", i.Holes)
 	set("reused", "1", i.ReusedIDs)
+	set("auto", "1", i.Automatic)
 	set("rows", strconv.FormatInt(i.rows, 10), i.rows > 0)
 	set("last", i.last, i.last != "")
 	set("done", "1", i.tablesDone)
@@ -56,7 +60,7 @@ func ParseIntent(p source.Position) (Intent, error) {
 	}
 	q, err := url.ParseQuery(text)
 	i := Intent{
-		Lost: source.Position(q.Get("lost")), Start: source.Position(q.Get("start")),
+		Lost: source.Position(q.Get("lost")), Start: source.Position(q.Get("start")), Automatic: q.Has("auto"),
 		Complete: q.Has("complete"), Holes: q.Has("holes"), ReusedIDs: q.Has("reused"), last: q.Get("last"), tablesDone: q.Has("done"),
 	}
 	if err == nil && q.Has("saved") {
@@ -76,3 +80,6 @@ func (i Intent) Restarted() Intent {
 	i.rows, i.last, i.tablesDone = 0, "", false
 	return i
 }
+
+// Latest returns the last position of the source that the connector or an attempt had.
+func (i Intent) Latest() source.Position { return cmp.Or(i.Start, i.Lost) }

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/collect"
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
@@ -37,7 +38,20 @@ type Options struct {
 	// Publish runs an engine on the source until the saved position is no longer an intent. It passes the number of
 	// delivered events to progress.
 	Publish func(ctx context.Context, from source.Source, store components.Store, progress func(delivered int64)) error
+
+	automatic bool            // set by RunAutomatic
+	failedAt  source.Position // the saved position that its engine could not use
 }
+
+// The values of what in Options.Progress. Only an automatic recovery reports the steps that count nothing.
+const (
+	StepDiagnosis = "diagnosis"
+	StepRows      = "rows"
+	StepLogRows   = "rows in the log"
+	StepRecords   = collect.Records
+	StepSlot      = "slot"
+	StepPublished = "published"
+)
 
 // Report describes a recovery: first its plan, and then its result too.
 type Report struct {
@@ -57,6 +71,8 @@ type Report struct {
 	Vanished  int64           `json:"vanished"` // rows that were deleted between the comparison and their turn
 	Parked    int             `json:"parkedEntries"`
 	Position  source.Position `json:"position,omitempty"` // where run continues
+
+	finished bool // the saved position is usable
 }
 
 // Run replaces an unusable position and publishes the rows that Kafka lacks. The result is nil if it failed before
@@ -91,37 +107,91 @@ type recoverer struct {
 	mappings *components.Mappings
 	store    components.Store
 	result   *Report
+	streak   tally.Streak // with this recovery; zero unless it is automatic
 
 	diagnosis
 }
 
 func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
+	if r.diagnosesWithoutLease(ctx) {
+		if err := r.diagnose(ctx); err != nil {
+			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+		}
+		if !r.result.Needed {
+			return r.result, nil
+		}
+	}
+	if r.DryRun {
+		return r.fillGap(ctx, nil)
+	}
+	patience := command.LeasePatience
+	if r.automatic {
+		patience = handoverPatience
+	}
+	lease, err := command.AcquireLease(ctx, r.db, patience)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
+
+	// The queries have no time limit, so only the lease shows that the server has gone silent.
+	leased, cancel := context.WithCancel(fence.With(ctx, lease))
+	defer cancel()
+	go func() {
+		select {
+		case <-lease.Done():
+			cancel()
+		case <-leased.Done():
+		}
+	}()
+	result, err := r.runLeased(leased, lease)
+	if err != nil && leased.Err() != nil && ctx.Err() == nil {
+		err = Interrupted(fence.ErrLeaseLost)
+	}
+	return result, err
+}
+
+// diagnosesWithoutLease reports whether to look first if a recovery is needed, which does not disturb a healthy instance.
+func (r *recoverer) diagnosesWithoutLease(ctx context.Context) bool {
+	if r.automatic {
+		return false
+	}
 	// An open transaction hides the checkpoint until the lease allows ending it.
-	if _, err := command.LoadCommitted(ctx, r.store); r.DryRun || !errors.Is(err, checkpoint.ErrOpen) {
-		if err := r.diagnose(ctx); err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
-		}
-		if !r.result.Needed {
-			return r.result, nil
-		}
+	_, err := command.LoadCommitted(ctx, r.store)
+	return r.DryRun || !errors.Is(err, checkpoint.ErrOpen)
+}
+
+func (r *recoverer) runLeased(ctx context.Context, lease source.Lease) (*Report, error) {
+	r.begin(StepDiagnosis)
+	if err := r.fence(ctx); err != nil {
+		return nil, err
 	}
-	var lease source.Lease
-	if !r.DryRun {
-		if lease, err = command.AcquireLease(ctx, r.db, command.LeasePatience); err != nil {
+	if err := r.diagnose(ctx); err != nil {
+		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+	}
+	if r.automatic {
+		if err := r.admit(); err != nil {
 			return nil, err
 		}
-		defer func() { err = errors.Join(err, command.ReleaseLease(ctx, lease)) }()
-		ctx = fence.With(ctx, lease)
-		if err := r.fence(ctx); err != nil {
-			return nil, err
-		}
-		if err := r.diagnose(ctx); err != nil {
-			return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
-		}
-		if !r.result.Needed {
-			return r.result, nil
-		}
 	}
+	if !r.result.Needed {
+		return r.result, nil
+	}
+	if r.automatic {
+		r.log.Info("the position is lost; looking for the missed events", zap.String("cause", r.result.Cause))
+	}
+	return r.fillGap(ctx, lease)
+}
+
+// begin reports a step that has counted nothing yet.
+func (r *recoverer) begin(step string) {
+	if r.automatic {
+		r.Progress(step, 0, 0)
+	}
+}
+
+// fillGap plans the recovery and carries it out. In a dry run it only plans, and lease is nil.
+func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, error) {
 	g, err := r.findGap(ctx)
 	if err != nil {
 		return nil, err
@@ -154,6 +224,7 @@ func (r *recoverer) fence(ctx context.Context) error {
 func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (err error) {
 	intent, before := g.intent, r.stored.String()
 	read := g.selector.Record(cmp.Or(r.AcceptGap, r.Reason))
+	intent.Automatic, read.Streak = r.automatic, r.streakNow()
 	c := r.stored.Checkpoint
 	r.ledger.Remap(r.mappings.Current(), len(c.Parked) > 0)
 	c.Name, c.Done, c.Refused, c.Ledger = r.cfg.Name, checkpoint.Done{}, nil, r.ledger.EncodeFor(r.store)
@@ -176,6 +247,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 		return err
 	}
 	if from.Replaced {
+		r.begin(StepSlot)
 		if intent.Start, err = r.restart(ctx, g.needsOwner); err == nil {
 			err = save(intent.Position())
 		}
@@ -188,11 +260,15 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	}
 	err = r.Publish(ctx, from, r.store, func(delivered int64) {
 		r.result.Published = delivered
-		r.Progress("published", delivered, max(total, delivered))
+		r.Progress(StepPublished, delivered, max(total, delivered))
 	})
+	if errors.Is(err, errRowsVanished) {
+		return r.leaveToOperator(ctx, err)
+	}
 	if err != nil {
 		return err
 	}
+	r.result.finished = true
 	r.result.Vanished = max(0, g.selector.Counts.FromTable-from.Planned())
 
 	// After a crash here the position is usable, and the next recovery finds nothing missing in the gaps.
@@ -217,10 +293,14 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 		return nil, err
 	}
 	replaced := g.intent.Start == ""
-	return &Source{
+	from := &Source{
 		DB: r.db, Lease: lease, Plan: g.plan, Columns: components.IDColumns(r.cfg), Route: router.Route, Selects: router.Selects,
 		ReadTables: replaced || g.selector.Counts.FromTable > 0, Replaced: replaced, LastTx: g.lastTx,
-	}, nil
+	}
+	if r.automatic {
+		from.required = g.selector.Counts.FromTable
+	}
+	return from, nil
 }
 
 // restart replaces the objects on the server and returns the new position.
@@ -249,6 +329,7 @@ func (r *recoverer) closeGaps(ctx context.Context, c *checkpoint.Checkpoint) err
 		return err
 	}
 	read := tally.Of(*c)
+	read.Streak = r.streakNow()
 	l.CloseGaps(tables)
 	c.Ledger = l.EncodeFor(r.store)
 	c.Tally = read.Encode(c.Ledger)
@@ -265,6 +346,7 @@ func (r *recoverer) auditReason() string {
 			reason += text
 		}
 	}
+	add(r.automatic, "OUTBOXD_ON_LOST_POSITION=recover: "+r.result.Cause)
 	add(r.AcceptGap != "", "accepted a gap: "+r.AcceptGap)
 	add(!r.Since.IsZero(), "--since "+r.Since.UTC().Format(time.RFC3339))
 	add(r.AllMissing, "--all-missing")

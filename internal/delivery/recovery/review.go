@@ -45,6 +45,8 @@ func (r *recoverer) review(ctx context.Context, g *gap) error {
 		return fault.Config(fault.CodeDecisionNeeded,
 			fmt.Sprintf("Nothing was changed. `%s` publishes them after those later events; on a compacted topic they then replace them.", r.commandWith(next)), nil,
 			"later events of the same key were already delivered for %d missing events, such as %.64q in topic %q", g.Overtaken.Count, g.Overtaken.ID, g.Overtaken.Topic)
+	case r.automatic:
+		return r.reviewAutomatic(g)
 	}
 	return nil
 }

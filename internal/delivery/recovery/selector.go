@@ -114,6 +114,8 @@ type Selector struct {
 	// ReusedIDs are the rows to publish whose id an earlier event in Kafka has too. Namesakes are all that have the id of
 	// some other record, which may be another connector's.
 	ReusedIDs, Namesakes compare.Examples
+	// Earlier are the rows to publish that the connector has read or passed over.
+	Earlier compare.Examples
 	// Earliest is the earliest creation time of a row that is missing or doubtful, or the epoch if one has none.
 	Earliest time.Time
 
@@ -259,6 +261,9 @@ func (s *Selector) remember(row *compare.Absence, e proof.Evidence, v proof.Verd
 	switch o {
 	case fromTable, fromLog: // the engine adds these to the tally
 		s.notePublished(row, e)
+		if o == fromTable && (v.Reason == proof.ReasonVanished || e.Ledger.InGap) {
+			s.Earlier.Add(row.Topic, row.ID)
+		}
 	case skipped:
 		s.Ledger.Skip(row.Table, row.ID) // it may be known only from its dead letter
 		s.tally.Add(row.Table, row.ID, row.Mark)

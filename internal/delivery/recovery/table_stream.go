@@ -37,11 +37,24 @@ func (s *Source) openTables(from Intent) *tableStream {
 	}
 	go func() {
 		defer close(t.batches)
-		if t.err = s.selectRows(ctx, from.Start, b.add); t.err == nil {
+		t.err = s.selectRows(ctx, from.Start, b.add)
+		if t.err == nil {
+			t.err = s.checkNoneVanished()
+		}
+		if t.err == nil {
 			t.err = b.finish()
 		}
 	}()
 	return t
+}
+
+func (s *Source) checkNoneVanished() error {
+	if s.Planned() >= s.required {
+		return nil
+	}
+	return fault.Position(fault.CodeUnfinished,
+		"Stop whatever deletes undelivered rows. `outboxd recover` publishes the remaining ones; insert the others again from a backup or from the application's data.",
+		errRowsVanished, "automatic recovery has stopped, and %d events are not in Kafka", s.required-s.Planned())
 }
 
 func (t *tableStream) Next(ctx context.Context) (source.Batch, error) {

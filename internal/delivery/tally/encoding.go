@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 )
@@ -45,6 +46,9 @@ func (t *Tally) Encode(ledger string) string {
 		w.ints(t.LeftOut[name].Rows)
 		w.witness(t.LeftOut[name].Witness)
 	}
+	if t.Streak.Recoveries > 0 {
+		w.ints(t.Streak.Recoveries, t.Streak.Last.Unix())
+	}
 	return prefix + base64.RawStdEncoding.EncodeToString(binary.BigEndian.AppendUint32(w, checksum(w, ledger)))
 }
 
@@ -72,6 +76,9 @@ func Of(c checkpoint.Checkpoint) Tally {
 		}
 		name := r.string()
 		t.LeftOut[name] = LeftOut{Rows: r.int(), Witness: r.witness()}
+	}
+	if len(r.rest) > 0 {
+		t.Streak = Streak{Recoveries: r.int(), Last: time.Unix(r.int(), 0)}
 	}
 	if r.failed || len(r.rest) > 0 {
 		return Tally{Partial: true}

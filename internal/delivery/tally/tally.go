@@ -35,8 +35,16 @@ type Tally struct {
 	Partial bool
 	// LeftOut describes the rows that each table's start left out. The map is replaced, never modified.
 	LeftOut map[string]LeftOut
+	// Streak counts the automatic recoveries that have rebuilt the tally in quick succession.
+	Streak Streak
 
 	tables []*table
+}
+
+// Streak is a series of automatic recoveries. The zero value is none.
+type Streak struct {
+	Recoveries int64
+	Last       time.Time // when the last one saved; whole seconds are stored
 }
 
 // LeftOut supplements the ledger's exclusion of the rows that a table's start left out.

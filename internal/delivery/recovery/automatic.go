@@ -1,0 +1,162 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/source"
+)
+
+const (
+	// After maxStreak recoveries, between which the connector never ran for stableTime, the next loss needs an operator.
+	maxStreak  = 5
+	stableTime = 5 * time.Minute
+	// handoverPatience outlasts the moment for which another instance holds the lease to find the position lost.
+	handoverPatience = 3 * time.Second
+)
+
+// errNotOurs ends an automatic recovery because the checkpoint has changed since the engine failed.
+var errNotOurs = errors.New("the checkpoint has changed")
+
+// RunAutomatic is Run without an operator, for an engine that has failed with lost at the saved position. It uses only
+// o.Progress and o.Publish. The result is nil unless it has recovered. The error is as for pipeline.Recoverer.
+func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
+	o.automatic, o.failedAt, o.Reason = true, saved, ""
+	o.Confirm = func(*Report) error { return ReachKafka(ctx, c) } // a new slot would only retain WAL during an outage
+	result, err := Run(ctx, c, o, log)
+	f := fault.As(err)
+	switch {
+	case result != nil && result.finished:
+		return result, nil
+	case err == nil: // the engine cannot use a position in which the diagnosis finds no fault
+		return nil, lost
+	case errors.Is(err, errNotOurs), fault.Is(err, fault.CodeLeaseHeld):
+		return nil, nil //nolint:nilnil // documented
+	case kafkaconn.Denied(err):
+		return nil, refusal(lost, err.Error(), "Allow outboxd to read its topics: "+components.KafkaConn(c).Grant("Read", "topic", "TOPIC"))
+	case errors.As(err, new(*fs.PathError)):
+		return nil, refusal(lost, err.Error(), "Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files.")
+	case f == nil, isTemporary(f):
+		return nil, fmt.Errorf("recover the lost position: %s", err.Error()) // not wrapped, because a fault would stop the engine
+	case f.Exit == fault.ExitRefused, f.Exit == fault.ExitPosition:
+		return nil, f
+	}
+	return nil, refusal(lost, f.Error(), f.Fix)
+}
+
+// isTemporary reports whether another attempt may succeed without an operator.
+func isTemporary(f *fault.Error) bool {
+	switch f.Code {
+	case fault.CodeNotReached, fault.CodeWrongState, fault.CodeDrainIncomplete, fault.CodeAccessDenied, fault.CodePositionLost:
+		return true
+	case fault.CodeUnfinished:
+		return f.Exit == fault.ExitFailure // see Interrupted
+	}
+	return false
+}
+
+// refusal adds to the engine's fault why it was not repaired.
+func refusal(lost *fault.Error, reason, fix string) error {
+	return fault.Position(lost.Code, fix, nil, "%s; automatic recovery has stopped: %s", lost.Found, reason)
+}
+
+// ReachKafka returns an error unless a broker responds.
+func ReachKafka(ctx context.Context, c *config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	_, err := components.KafkaConn(c).Topics(ctx)
+	return err
+}
+
+// admit decides, after the diagnosis, whether the recovery may proceed without an operator.
+func (r *recoverer) admit() error {
+	c := r.stored.Checkpoint
+	switch {
+	case !r.stored.Saved, c.Paused != nil, c.Position != r.failedAt: // the engine looks again
+		return errNotOurs
+	case r.failure == nil:
+		r.result.Needed = r.resumed
+	case r.failure.Code != fault.CodePositionLost:
+		return r.failure
+	case fault.Is(r.failure.Err, fault.CodeForeign):
+		return fault.Config(fault.CodeDecisionNeeded, r.failure.Fix, nil, "the checkpoint may be another server's")
+	}
+	r.streak = nextStreak(tally.Of(c).Streak, &r.diagnosis)
+	if r.streak.Recoveries > maxStreak {
+		return fault.Config(fault.CodeDecisionNeeded,
+			"Nothing is lost while the table keeps its rows. Find what keeps dropping the slot or removing the log, or raise the retention limit. Then run `outboxd recover`.", nil,
+			"the position was lost %d times in a row, each within %.0f minutes of a recovery", r.streak.Recoveries, stableTime.Minutes())
+	}
+	return nil
+}
+
+// nextStreak counts the loss that d describes. The time since the last recovery is measured up to the last save, so
+// that neither waiting nor a restart ends a streak.
+func nextStreak(s tally.Streak, d *diagnosis) tally.Streak {
+	lostAgain := d.intent.Start != "" && d.failure != nil
+	switch {
+	case d.resumed && !lostAgain: // the first attempt has counted it
+		return s
+	case !d.resumed && d.intent.SavedAt.Sub(s.Last) >= stableTime:
+		s.Recoveries = 0
+	}
+	s.Recoveries++
+	return s
+}
+
+// streakNow returns the streak for a save. The command saves none, so an operator's recovery ends it.
+func (r *recoverer) streakNow() tally.Streak {
+	return tally.Streak{Recoveries: r.streak.Recoveries, Last: time.Now()}
+}
+
+// reviewAutomatic refuses the plans that the command carries out only because an operator has seen them.
+func (r *recoverer) reviewAutomatic(g *gap) error {
+	refuse := func(format string, args ...any) error {
+		return fault.Config(fault.CodeDecisionNeeded, "Nothing was changed. `outboxd recover --dry-run` shows the plan, and `outboxd recover` carries it out. See docs/recovery.md.",
+			nil, format, args...)
+	}
+	for _, change := range g.changes {
+		if !strings.HasPrefix(change, "drop slot ") && !strings.HasPrefix(change, "create slot ") {
+			return refuse("the publication needs a repair too: %s", change)
+		}
+	}
+	if rows := g.selector.Namesakes; rows.Count > 0 {
+		return refuse("%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, "+
+			"and consumers that deduplicate will ignore the new one", rows.Count, rows.ID, rows.Topic)
+	}
+	if rows := g.selector.Earlier; rows.Count > 0 {
+		return refuse("%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)
+	}
+	return nil
+}
+
+// errRowsVanished ends the publishing of an automatic recovery before its last batch.
+var errRowsVanished = errors.New("missing rows were deleted before they could be published")
+
+// leaveToOperator turns the saved intent into one that only the command resumes. Another comparison would find nothing
+// wrong, so a restart would otherwise hide the loss.
+func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
+	c, err := command.LoadCheckpoint(ctx, r.store, r.cfg)
+	if err != nil {
+		return errors.Join(cause, err)
+	}
+	intent, err := ParseIntent(c.Position)
+	if err != nil {
+		return errors.Join(cause, err)
+	}
+	intent.Automatic = false
+	c.Position, c.SavedAt = intent.Position(), time.Now().UTC()
+	return errors.Join(cause, r.store.Save(ctx, c))
+}
