@@ -149,13 +149,14 @@ func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, re
 	}
 	all := c.extents[c.names[a.topic]]
 	trimmed := slices.ContainsFunc(all, func(e extent) bool { return e.Start > 0 })
-	record, hidden := proof.Absent, false
+	record, hidden, unread := proof.Absent, false, false
 	for i := range all {
 		e := &all[i]
 		if !a.mayBeIn(e.Partition, len(all)) {
 			continue
 		}
 		hidden = hidden || e.Open
+		unread = unread || (e.Partial && c.opts.Excerpts)
 		if trimmed && !e.Partial {
 			record = max(record, a.againstLogStart(e))
 		}
@@ -163,6 +164,8 @@ func (c *Comparison) recordOf(a *absentEvent, replaced bool) (_ proof.Record, re
 	switch {
 	case a.namesake.sameKey:
 		return proof.Differs, Expired
+	case unread:
+		return proof.NotSearched, Expired
 	case record == proof.MayBeGone:
 		return record, Expired
 	case replaced && a.mayBeCompacted(all):

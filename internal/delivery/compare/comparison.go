@@ -22,6 +22,8 @@ type Options struct {
 	// OtherRelay means that the events are another relay's records. The relays may cover
 	// different periods, so entries outside their common range are not discrepancies.
 	OtherRelay bool
+	// Excerpts means that an event's record may precede the part of a partition that is added.
+	Excerpts bool
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc
 }

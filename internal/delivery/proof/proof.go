@@ -113,6 +113,9 @@ func (p *Proof) InLog(table string, id []byte) bool {
 	return p.pending.contains(table, id) != source.NotMember
 }
 
+// MayAllBeParked reports whether it is unknown which rows of a table are parked.
+func (p *Proof) MayAllBeParked(table string) bool { return p.parked.doubt(table) != "" }
+
 // Covered returns the tables for which Covers is true.
 func (p *Proof) Covered() []string { return p.covered }
 

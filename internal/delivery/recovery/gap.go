@@ -18,7 +18,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -33,6 +32,9 @@ type gap struct {
 	complete   bool // the log holds every row after the lost position
 	hadGaps    bool // the ledger records a gap, or the log shows one
 
+	shortcut *shortcut // nil unless the scope is gapScope
+	narrowed bool      // a wider scope would compare more
+
 	tables []string // those with rows
 	tied   bool     // some rows of a table have equal ranks
 	timed  bool     // some rows have a creation time
@@ -43,17 +45,18 @@ type gap struct {
 var errLogUnreadable = errors.New("the remaining log cannot be read")
 
 // findGap plans the new position and compares. The caller closes the result's plan.
-func (r *recoverer) findGap(ctx context.Context) (*gap, error) {
+func (r *recoverer) findGap(ctx context.Context, within scope) (*gap, error) {
 	// A promoted MariaDB replica is foreign, yet its binlog continues the checkpoint's.
-	g, err := r.compare(ctx, !command.IsForeign(r.failure) || r.cfg.Source.MySQL())
+	g, err := r.compare(ctx, within, !command.IsForeign(r.failure) || r.cfg.Source.MySQL())
 	if errors.Is(err, errLogUnreadable) {
 		r.log.Info("using only the tables", zap.Error(err))
-		return r.compare(ctx, false)
+		return r.compare(ctx, within, false)
 	}
 	return g, err
 }
 
-func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
+// planPosition returns a gap without rows.
+func (r *recoverer) planPosition(ctx context.Context, useLog bool) (*gap, error) {
 	restart, err := r.db.PlanRestart(ctx, r.intent.Latest(), useLog)
 	needsOwner := fault.Is(err, fault.CodeGrantMissing) && len(restart.Changes) > 0 && r.cfg.Maintenance.Login.URL != ""
 	if needsOwner { // the session is opened only to verify that it reaches the same database
@@ -65,76 +68,111 @@ func (r *recoverer) compare(ctx context.Context, useLog bool) (*gap, error) {
 	if err != nil {
 		return nil, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 	}
-	g := &gap{intent: r.intent, changes: restart.Changes, needsOwner: needsOwner, hadGaps: r.ledger.HasGaps(slices.Collect(maps.Keys(r.ledger.Tables)))}
+	g := &gap{intent: r.intent, changes: restart.Changes, needsOwner: needsOwner, hadGaps: r.hasGaps()}
 	intent := &g.intent
 	intent.Start, intent.Holes = restart.From, intent.Holes || restart.Holes
 	intent.Complete = restart.Complete && (intent.Complete || !r.resumed)
 	intent.ReusedIDs = intent.ReusedIDs || (r.failure != nil && r.failure.Code == fault.CodeDiverged && !command.IsForeign(r.failure))
+	return g, nil
+}
+
+func (r *recoverer) compare(ctx context.Context, within scope, useLog bool) (*gap, error) {
+	g, err := r.planPosition(ctx, useLog)
+	if err != nil {
+		return nil, err
+	}
 	rules, err := r.newRules(ctx)
 	if err != nil {
 		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
-
-	v, err := collect.New(r.cfg, "", r.Progress)
-	if err != nil {
+	if err := g.resetPlan(r.Dir, rules); err != nil {
 		return nil, err
 	}
-	cmp, err := compare.New(compare.Options{Dir: r.Dir, Encode: v.EncodeFunc(ctx)})
-	if err != nil {
-		return nil, err
-	}
-	defer cmp.Close()
-	if err := r.addTableRows(ctx, v, cmp, g, rules.Audit); err != nil {
-		return nil, err
-	}
-	if err := r.addLogRows(ctx, v, cmp, g, rules.Audit); err != nil {
-		return nil, err
-	}
-	if r.foundUnlogged() { // the log is readable, but does not have every row
-		intent.Complete, intent.Holes = false, true
-	}
-	g.complete, rules.Complete = intent.Complete, intent.Complete
-	extents, missing, err := stableExtents(ctx, components.KafkaConn(r.cfg), v.Topics())
-	if err == nil {
-		err = v.AddRecords(ctx, extents, missing, cmp)
-	}
-	if err != nil {
-		return nil, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
-	}
-
-	err = r.selectRows(cmp, g, rules, false)
-	if rows := g.selector; err == nil && intent.Holes && rows.Counts.FromTable > 0 && rows.Counts.FromLog > 0 {
-		// The rows that the log lacks lie among those that it has, so only the table has them all in order.
+	if err := r.planRows(ctx, g, within); err != nil {
 		g.plan.Close()
-		err = r.selectRows(cmp, g, rules, true)
-	}
-	if err != nil {
 		return nil, err
 	}
 	if r.AllMissing || !r.Since.IsZero() { // another attempt must not take the chosen rows for delivered
-		intent.Complete = false
+		g.intent.Complete = false
 	}
 	return g, nil
 }
 
-// selectRows sets the plan of g.
-func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, rules Rules, preferTable bool) (err error) {
-	g.plan, err = NewPlan(r.Dir)
+// resetPlan gives g an empty plan, with its selector.
+func (g *gap) resetPlan(dir string, rules Rules) error {
+	plan, err := NewPlan(dir)
 	if err != nil {
 		return err
 	}
-	g.selector = NewSelector(rules, g.plan)
+	if g.plan != nil {
+		g.plan.Close()
+	}
+	g.plan, g.selector = plan, NewSelector(rules, plan)
+	return nil
+}
+
+// planRows compares the rows with Kafka and fills the plan of g.
+func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
+	v, err := collect.New(r.cfg, "", r.Progress)
+	if err != nil {
+		return err
+	}
+	cmp, err := compare.New(compare.Options{Dir: r.Dir, Encode: v.EncodeFunc(ctx), Excerpts: within != fullScope})
+	if err != nil {
+		return err
+	}
+	defer cmp.Close()
+	if within == gapScope {
+		g.shortcut, err = r.newShortcut(ctx, g.selector)
+		if err != nil {
+			return err
+		}
+	}
+	audit, intent := g.selector.Audit, &g.intent
+	r.begin(StepRows)
+	if err := r.addTableRows(ctx, v, cmp, g, audit); err != nil {
+		return err
+	}
+	if err := r.addLogRows(ctx, v, cmp, g, audit); err != nil {
+		return err
+	}
+	if r.foundUnlogged() { // the log is readable, but does not have every row
+		intent.Complete, intent.Holes = false, true
+	}
+	g.complete, g.selector.Complete = intent.Complete, intent.Complete
+	if within == gapScope {
+		deletionsExplained := r.cfg.Maintenance.PurgeAfter != nil || isIntact(audit.Census, g.tables)
+		if intent.Holes || !deletionsExplained || !g.shortcut.holds() {
+			return errNarrowScope
+		}
+	}
+	r.begin(StepRecords)
+	if err := r.addRecords(ctx, v, cmp, g, within); err != nil {
+		return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+	}
+	if err := r.selectRows(cmp, g, false); err != nil {
+		return err
+	}
+	if rows := g.selector.Counts; !intent.Holes || rows.FromTable == 0 || rows.FromLog == 0 {
+		return nil
+	}
+	// The rows that the log lacks lie among those that it has, so only the table has them all in order.
+	if err := g.resetPlan(r.Dir, g.selector.Rules); err != nil {
+		return err
+	}
+	return r.selectRows(cmp, g, true)
+}
+
+// selectRows decides about each compared row, and seals the plan.
+func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, preferTable bool) (err error) {
 	overrun := g.hadGaps || g.intent.Holes || r.AllMissing || g.intent.Complete
 	// Without an overrun, the tally shows that a record without a row precedes the gap, or is another connector's.
 	rankExtra := !g.intent.ReusedIDs && (overrun || r.stored.Checkpoint.Tally == "")
 	g.Gap, err = cmp.FindGap(compare.GapOptions{Selector: g.selector, Overrun: overrun, RankExtra: rankExtra, PreferTable: preferTable, Tied: g.tied})
-	if err == nil {
-		err = g.plan.Seal()
-	}
 	if err != nil {
-		g.plan.Close()
+		return err
 	}
-	return err
+	return g.plan.Seal()
 }
 
 func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
@@ -150,6 +188,16 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 			}
 			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
 			previous, g.timed = *row, g.timed || !row.Made.IsZero()
+			v.Count(StepRows, 0)
+			if g.shortcut != nil {
+				passed, err := g.shortcut.pass(row)
+				if err != nil {
+					return err
+				}
+				if passed {
+					continue
+				}
+			}
 			e, err := v.EventOf(row) // a rejected row has no record, and the engine handles it
 			if err != nil {
 				return err
@@ -158,10 +206,9 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 				e.At = row.Made
 			}
 			audit.AddRow(&e.Origin.Row, &row.Row)
-			if err := cmp.AddEvent(&e); err != nil {
+			if err := g.addEvent(cmp, &e); err != nil {
 				return err
 			}
-			v.Count(StepRows, 0)
 		}
 		return nil
 	})
@@ -170,6 +217,13 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 			"--since needs a creation time, which the outbox rows do not have")
 	}
 	return command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
+}
+
+func (g *gap) addEvent(cmp *compare.Comparison, e *compare.Event) error {
+	if g.shortcut != nil {
+		g.shortcut.compared(e)
+	}
+	return cmp.AddEvent(e)
 }
 
 // addLogRows adds the rows of the log after the new position, which include every later row that addTableRows has seen.
@@ -196,7 +250,7 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 				return err
 			}
 			e.Origin.InLog, e.Origin.Mark = true, audit.Mark(&row)
-			if err := cmp.AddEvent(&e); err != nil {
+			if err := g.addEvent(cmp, &e); err != nil {
 				return err
 			}
 			v.Count(StepLogRows, 0)
@@ -217,44 +271,6 @@ func (r *recoverer) addLogRows(ctx context.Context, v *collect.Collector, cmp *c
 func (r *recoverer) foundUnlogged() bool {
 	reporter, ok := r.db.(source.StartReporter)
 	return ok && slices.ContainsFunc(reporter.Starts(), func(s source.TableStart) bool { return s.Unknown && s.Supplement })
-}
-
-// stableTimeout exceeds Kafka's default transaction timeout.
-const stableTimeout = 90 * time.Second
-
-// stableExtents waits until the topics' current records are readable. Another producer's open transaction hides the
-// records after its start, which would then be published twice.
-func stableExtents(ctx context.Context, conn kafkaconn.Cluster, topics []string) ([]kafkaconn.Extent, []string, error) {
-	type partition struct {
-		topic string
-		n     int32
-	}
-	ends := map[partition]int64{}
-	for began := time.Now(); ; {
-		extents, missing, err := conn.Extents(ctx, topics, time.Time{})
-		open := ""
-		for i := range extents {
-			e := &extents[i]
-			p := partition{e.Topic, e.Partition}
-			if _, seen := ends[p]; !seen {
-				ends[p] = e.End
-			}
-			e.End = e.Stable
-			if e.Stable < ends[p] {
-				open = fmt.Sprintf("%s/%d", e.Topic, e.Partition)
-			}
-		}
-		switch {
-		case err != nil || open == "":
-			return extents, missing, err
-		case time.Since(began) > stableTimeout:
-			return nil, nil, &fault.Error{Code: fault.CodeWrongState, Exit: fault.ExitFailure, Found: "an open Kafka transaction hides the end of partition " + open,
-				Fix: "Nothing was changed. Try again when it has ended; see docs/runbooks.md#hanging-kafka-transactions."}
-		}
-		if err := retry.Sleep(ctx, command.PollInterval); err != nil {
-			return nil, nil, err
-		}
-	}
 }
 
 // newRules returns the rules, with an audit that has no rows yet.

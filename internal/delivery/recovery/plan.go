@@ -3,6 +3,8 @@ package recovery
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -103,7 +105,13 @@ func (p *Plan) Add(table string, id []byte, action Action) (err error) {
 	return nil
 }
 
-func compareEntries(a, b planEntry) int { return bytes.Compare(a[:], b[:]) }
+// compareEntries orders entries as bytes.Compare does, but faster.
+func compareEntries(a, b planEntry) int {
+	if x, y := binary.BigEndian.Uint64(a[:]), binary.BigEndian.Uint64(b[:]); x != y {
+		return cmp.Compare(x, y)
+	}
+	return bytes.Compare(a[:], b[:])
+}
 
 // Seal sorts the files.
 func (p *Plan) Seal() error {

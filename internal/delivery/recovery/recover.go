@@ -192,12 +192,12 @@ func (r *recoverer) begin(step string) {
 
 // fillGap plans the recovery and carries it out. In a dry run it only plans, and lease is nil.
 func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, error) {
-	g, err := r.findGap(ctx)
-	if err != nil {
+	g, err := r.planGap(ctx)
+	if g == nil {
 		return nil, err
 	}
 	defer g.plan.Close()
-	if err := r.review(ctx, g); err != nil || r.DryRun {
+	if err != nil || r.DryRun {
 		return r.result, err
 	}
 	if err := r.Confirm(r.result); err != nil {
@@ -299,6 +299,9 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 	}
 	if r.automatic {
 		from.required = g.selector.Counts.FromTable
+	}
+	if g.shortcut != nil {
+		from.bounds = g.shortcut.bounds(len(r.cfg.Tables))
 	}
 	return from, nil
 }

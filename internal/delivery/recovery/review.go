@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
 
@@ -17,6 +18,7 @@ import (
 func (r *recoverer) review(ctx context.Context, g *gap) error {
 	rows := g.selector.Counts
 	r.result.Rows, r.result.Overtaken, r.result.Changes = rows, g.Overtaken, g.changes
+	r.result.Assumption = ""
 	if n := g.selector.Assumed; n > 0 {
 		r.result.Assumption = fmt.Sprintf("rows without a record (%d) count as delivered, provided that %s", n, proof.Assumption)
 	}
@@ -90,16 +92,17 @@ func (g *gap) needsTables() bool { return !g.complete || g.hadGaps }
 // signsOfDeletion lists the evidence that the application deletes its rows. An application that deletes only rows older
 // than Kafka's retention leaves none. certain means that it has deleted rows as young as those of the gap.
 func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []string, certain bool, _ error) {
-	if !g.needsTables() || r.cfg.Maintenance.PurgeAfter != nil { // continuous purging explains every deletion
+	purging := r.cfg.Maintenance.PurgeAfter != nil
+	if !g.needsTables() || (purging && !r.automatic) { // the operator's plan assumes that purging explains every deletion
 		return nil, false, nil
 	}
 	purgedAt, err := r.store.PurgeTime(ctx)
 	if err != nil {
 		return nil, false, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
-	audit, intact, inUse := g.selector.Audit, true, 0
+	purgedAt = purgedUntil(r.cfg, purgedAt)
+	audit, inUse := g.selector.Audit, 0
 	for _, name := range g.tables {
-		intact = intact && audit.Summary(name).Intact
 		if audit.HasRowsSinceStart(name) {
 			inUse++
 		}
@@ -108,17 +111,27 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 		certain = certain || audit.Summary(name).NewestDeleted.After(purgedAt)
 	}
 	const consequence = "events of the gap may be gone too"
+	unexplained := !purging && !isIntact(audit.Census, g.tables)
 	switch {
-	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && !intact && !g.intent.ReusedIDs:
+	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && unexplained && !g.intent.ReusedIDs:
 		doubts = append(doubts, fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, %s",
 			g.Extra.Count, g.Extra.ID, g.Extra.Topic, consequence))
 	case certain:
 		doubts = append(doubts, "the newest row that the connector has read is gone: if the application deletes its rows, "+consequence)
 	}
-	if inUse < len(r.cfg.Tables) {
+	if !purging && inUse < len(r.cfg.Tables) {
 		doubts = append(doubts, "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in the gap are gone")
 	}
 	return doubts, certain, nil
+}
+
+// purgedUntil returns the latest commit time of a row that outboxd may have deleted, given the stored purge time.
+// Continuous purging updates that only once a minute.
+func purgedUntil(c *config.Config, stored time.Time) time.Time {
+	if c.Maintenance.PurgeAfter == nil {
+		return stored
+	}
+	return stored.Add(2 * time.Minute)
 }
 
 // acceptedLoss is the reason in a suggested command.

@@ -159,6 +159,16 @@ func (s *Selector) Delivered(row compare.Origin) error {
 	return s.plan.Add(row.Table, row.ID, Omit)
 }
 
+// omitUncompared omits a row that the connector has read, or else one that its start left out. It is not in Counts.
+func (s *Selector) omitUncompared(row proof.Row, read bool) error {
+	if read {
+		s.tally.Add(row.Table, row.ID, row.Mark)
+	} else {
+		s.table(row.Table).anyLeftOut = true
+	}
+	return s.plan.Add(row.Table, row.ID, Omit)
+}
+
 // evidence returns what is known about a row without a record.
 func (s *Selector) evidence(row *compare.Absence) proof.Evidence {
 	e := s.Audit.Evidence(s.Proof, row.Row)

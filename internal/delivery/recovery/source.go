@@ -38,7 +38,8 @@ type Source struct {
 	// LastTx is the last transaction of the log that the Plan covers, or "" if the log had no rows.
 	LastTx string
 
-	required int64 // the stream fails if it finds fewer of the Plan's FromTable rows
+	bounds   source.Listing // includes every row to publish from the tables
+	required int64          // the stream fails if it finds fewer of the Plan's FromTable rows
 
 	startedAt time.Time // the commit time of the rows from the tables
 	planned   atomic.Int64

@@ -89,7 +89,9 @@ func (s *Source) selectRows(ctx context.Context, start source.Position, visit fu
 	ids, ties := idReader{source: s}, tieChecker{source: s}
 	var logged RowIDs
 	s.planned.Store(0)
-	return s.DB.List(ctx, source.Listing{Ordered: true, Columns: s.Columns}, func(rows []source.Listed) (err error) {
+	listing := s.bounds
+	listing.Ordered, listing.Columns = true, s.Columns
+	return s.DB.List(ctx, listing, func(rows []source.Listed) (err error) {
 		if s.Replaced && logged == nil { // the view is fixed now
 			if logged, err = s.loggedRows(ctx, start); err != nil {
 				return err

@@ -347,9 +347,30 @@ func (c *Census) Accounted(name string, group int) bool {
 	case group == beforeTally:
 		return t.settled(t.floorCommit)
 	}
+	return c.AllRead(name, group) || t.unidentified(&t.groups[group], Mark{Ordinal: 1}) == Settled
+}
+
+// AllRead reports whether every row of a span's group would be found Read.
+func (c *Census) AllRead(name string, group int) bool {
+	t := c.tables[name]
+	if t.integer && t.mayBeEmptied() {
+		return false
+	}
 	g := &t.groups[group]
 	matches := g.count == g.want.count && g.sum == g.want.sum
-	return matches || (g.want.exact && g.count <= g.want.count) || t.unidentified(g, Mark{Ordinal: 1}) == Settled
+	return matches || (g.want.exact && g.count <= g.want.count)
+}
+
+// Steady reports for each span of a table whether it is unlikely to have gained a row: its ids are consecutive, or it
+// does not lie within the given number of rows with the highest keys. It may be called before any row is added.
+func (c *Census) Steady(table *source.Table, recent int64) []bool {
+	groups := c.tableOf(c.layouts.of(table)).groups
+	steady := make([]bool, len(groups))
+	for i, g := range slices.Backward(groups) {
+		recent -= g.want.count
+		steady[i] = g.want.exact || recent < 0
+	}
+	return steady
 }
 
 // HasUnread reports whether a row's group certainly has a row that was not read. It need not be that row.

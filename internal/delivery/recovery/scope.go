@@ -1,0 +1,80 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
+)
+
+// A scope is how much a comparison reads. A narrow one is used only if it leaves no doubt at all, so it never causes a
+// refusal. A record that it overlooks can only cause a duplicate, of an event that was sent after the last save.
+type scope int
+
+const (
+	gapScope   scope = iota // the rows that the tally does not account for, and the last records of each partition
+	tableScope              // all rows, and the records since the oldest of them
+	fullScope               // all rows and all records
+)
+
+// errNarrowScope means that the comparison must be repeated in a wider scope.
+var errNarrowScope = errors.New("the checkpoint does not account for the earlier rows")
+
+// narrowestScope returns the scope to try first. The command reads everything, because it also repairs earlier losses.
+func (r *recoverer) narrowestScope() scope {
+	c := r.stored.Checkpoint
+	partlyDelivered := c.Done.Rows > 0 // the tally does not count these rows, and exactly-once delivery must not repeat them
+	if !r.automatic || partlyDelivered || tally.Of(c).Partial || r.hasGaps() {
+		return fullScope
+	}
+	return gapScope
+}
+
+func (r *recoverer) hasGaps() bool {
+	return r.ledger.HasGaps(slices.Collect(maps.Keys(r.ledger.Tables)))
+}
+
+// planGap compares and reviews, in the narrowest scope that suffices. If the review fails, it returns the gap too.
+// The caller closes its plan.
+func (r *recoverer) planGap(ctx context.Context) (*gap, error) {
+	for within := r.narrowestScope(); ; within++ {
+		g, err := r.findGap(ctx, within)
+		if err != nil && !errors.Is(err, errNarrowScope) {
+			return nil, err
+		}
+		if err == nil {
+			err = r.review(ctx, g)
+			inDoubt := fault.ExitCode(err) == fault.ExitConfig || g.selector.Assumed > 0
+			if !g.narrowed || !inDoubt {
+				return g, err
+			}
+			g.plan.Close()
+		}
+		r.log.Info("comparing more rows and records", zap.Error(err))
+	}
+}
+
+// recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
+// that a row's record can have.
+func (r *recoverer) recordsSince(ctx context.Context, oldest time.Time) (time.Time, error) {
+	if r.cfg.Maintenance.PurgeAfter == nil { // signsOfDeletion needs the records since the last purge
+		purgedAt, err := r.store.PurgeTime(ctx)
+		if err != nil {
+			return time.Time{}, err
+		}
+		if purgedAt.Before(oldest) {
+			oldest = purgedAt
+		}
+	}
+	const clockSkew = time.Minute
+	if since := oldest.Add(-clockSkew); since.After(everyRow) {
+		return since, nil
+	}
+	return time.Time{}, nil
+}
