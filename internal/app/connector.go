@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"runtime/debug"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -103,6 +104,13 @@ func (conn *Connector) Run(ctx context.Context, stop <-chan struct{}) (err error
 	defer shutdown()
 	conn.log.Info("starting", zap.String("version", conn.version), zap.String("source", c.Source.MaskedURL), zap.Stringers("tables", c.Tables),
 		zap.String("sink", c.Sink), zap.Stringer("checkpoint", c.Checkpoint), zap.String("http", c.HTTPAddr))
+	if c.RecoversAutomatically() {
+		watching, stopWatching := context.WithCancel(ctx)
+		var watcher sync.WaitGroup
+		defer watcher.Wait()
+		defer stopWatching()
+		watcher.Go(func() { conn.watchRecoverability(watching) })
+	}
 	if conn.workers != nil {
 		err = conn.workers.runWith(ctx, stop, conn.engine)
 	} else {

@@ -14,12 +14,14 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/checkpoint"
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -38,11 +40,15 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if err != nil {
 		return nil, err
 	}
+	unlimited := ctx
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	results := db.Check(ctx) // fills mappings
+	if c.RecoversAutomatically() {
+		excuseLostSlot(results)
+	}
 	results = append(results, mappings...)
-	readable := !slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
+	readable := !anyFailed(results)
 	if readable {
 		results = append(results, checkMaintenance(ctx, c, log)...)
 	}
@@ -60,11 +66,18 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	}
 	results = append(results, checkDeadLetters(ctx, c)...)
 	results = append(results, kafkaWarnings(ctx, c)...)
-	results = withFixes(results)
+	var records []preflight.Result
 	if readable {
-		results = append(results, previews(ctx, c, db, payload)...)
+		records = previews(ctx, c, db, payload)
 	}
-	return results, nil
+	if c.Sink == "kafka" && !anyFailed(results) {
+		results = append(results, checkRecovery(unlimited, c)...)
+	}
+	return append(withFixes(results), records...), nil
+}
+
+func anyFailed(results []preflight.Result) bool {
+	return slices.ContainsFunc(results, func(r preflight.Result) bool { return r.Status == preflight.Fail })
 }
 
 // withFixes puts each finding on one line and adds a default fix to each problem that has none.
@@ -139,6 +152,10 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 		return results
 	}
 	if err := command.ValidatePosition(ctx, s, db, saved.Position); err != nil {
+		intent, _ := recovery.ParseIntent(saved.Position)
+		if c.RecoversAutomatically() && (intent.Automatic || fault.Is(err, fault.CodePositionLost)) {
+			return []preflight.Result{asRecoverable(preflight.Failed(id, err))}
+		}
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
 	return []preflight.Result{checkpointResult(id, saved)}

@@ -47,7 +47,22 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 		state += ". " + service.SlotLoss
 	}
 	results.Add("pg.slot", state, err)
+	state, err = describeWALLimit(ctx, db)
+	results.Add("pg.wal_limit", state, err)
 	return append(results, s.checkFailover(ctx, db)...)
+}
+
+// describeWALLimit recommends a limit together with automatic recovery. Neither choice is wrong, so it does not warn.
+func describeWALLimit(ctx context.Context, db *catalog.Conn) (string, error) {
+	var limit string
+	if err := db.QueryRow(ctx, "SELECT current_setting('max_slot_wal_keep_size')").Scan(&limit); err != nil {
+		return "", client.Wrap(err, "read the server's settings")
+	}
+	if limit != "-1" {
+		return fmt.Sprintf("max_slot_wal_keep_size is %s; beyond it the slot is lost, which needs an operator unless OUTBOXD_ON_LOST_POSITION=recover", limit), nil
+	}
+	return "max_slot_wal_keep_size is unlimited, so a stalled slot can fill the disk. The safe pair is OUTBOXD_ON_LOST_POSITION=recover and a limit, in megabytes, below the free space: " +
+		db.Provider().Set("max_slot_wal_keep_size", "10240"), nil
 }
 
 // CheckFirst tests the conditions of a first start, in the same order as Begin. Like Check, it changes nothing.

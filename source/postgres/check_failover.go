@@ -78,7 +78,7 @@ func (f failoverState) slotWarnings() (warnings []preflight.Result) {
 		fix = "if a standby may be promoted, copy the slot with Patroni or pg_failover_slots, or upgrade to PostgreSQL 17 for failover slots"
 	}
 	return append(warnings, warning(failoverCheck,
-		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: after a failover, outboxd would stop until you run `outboxd recover`", slot), fix))
+		fmt.Sprintf("the server has standbys, but none reports a copy of slot %q: after a failover, outboxd would need `outboxd recover` or OUTBOXD_ON_LOST_POSITION=recover", slot), fix))
 }
 
 // commitWarnings reports that a failover could undo published events. It is silent unless a failover is prepared for.

@@ -61,6 +61,9 @@ var workloads = []workload{
 	{"recover-postgres", "RecoverPostgres", false, scanColumns},
 	{"recover-mysql", "RecoverMySQL", false, scanColumns},
 	{"recover-growth", "RecoverGrowth", false, scanColumns},
+	{"auto-recovery-postgres", "AutoRecoveryPostgres", false, scanColumns},
+	{"auto-recovery-mysql", "AutoRecoveryMySQL", false, scanColumns},
+	{"auto-recovery-mariadb", "AutoRecoveryMariaDB", false, scanColumns},
 	{"maintenance-postgres", "Maintenance", false, maintenanceColumns},
 	{"maintenance-mysql", "Maintenance", false, maintenanceColumns},
 	{"idle", "Idle", false, idleColumns},
@@ -75,6 +78,7 @@ var ratioRows = [][2]string{
 	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
 	{byManyPartitions, byFewPartitions}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
+	{byAutoRecovery, byScan},
 }
 
 func ratioLabel(program, base string) string { return "*" + program + " / " + base + "*" }

@@ -18,6 +18,8 @@ const (
 	byExactlyOnce    = "outboxd, exactly once"
 	byAvro           = "outboxd, Avro"
 	byRecover        = "recover"
+	byAutoRecovery   = "automatic recovery"
+	byScan           = "plain scan"
 	byRecoverBudget  = "1.5 × verify + snapshot"
 	byMaintaining    = "outboxd, purging and marking"
 	byFewPartitions  = "6 partitions"

@@ -33,6 +33,9 @@ var fixTests = map[string]string{
 	"kafka.version": "", // the fix is newer brokers
 	"kafka.config":  "", // settings are validated when they are loaded
 
+	"pg.wal_limit":   "", // it only advises
+	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
+
 	"registry.reachable": "TestCheckTestsTheRegistry",
 
 	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",

@@ -1,0 +1,72 @@
+package ops
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/delivery/recovery"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+const (
+	recoveryCheck   = "table.recovery"
+	recoverySetting = "OUTBOXD_ON_LOST_POSITION=recover"
+)
+
+// checkRecovery says whether an automatic recovery would work. Without the setting that is only advice, and costs less.
+func checkRecovery(ctx context.Context, c *config.Config) []preflight.Result {
+	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	defer cancel()
+	o := recovery.ForecastOptions{ScanTime: time.Second, Order: true}
+	if c.RecoversAutomatically() {
+		o.ScanTime = 15 * time.Second
+	}
+	forecast, err := recovery.Predict(ctx, c, o)
+	if err != nil {
+		forecast.Obstacles = append(forecast.Obstacles, recovery.Obstacle{Found: "the examination failed: " + err.Error(), Fix: "Run outboxd check again."})
+	}
+	var results []preflight.Result
+	for _, obstacle := range forecast.Obstacles {
+		r := preflight.Result{Status: preflight.Warn, ID: recoveryCheck, Found: recoverySetting + " may not work: " + obstacle.Found, Fix: []string{obstacle.Fix}}
+		if obstacle.Certain {
+			r.Status, r.Found = preflight.Fail, recoverySetting+" would not work: "+obstacle.Found
+		}
+		if !c.RecoversAutomatically() {
+			r.Status, r.Found, r.Fix = preflight.OK, "a lost position stops outboxd, and "+r.Found, nil
+		}
+		results = append(results, r)
+	}
+	if len(results) > 0 {
+		return results
+	}
+	found := "nothing was found that would stop an automatic recovery"
+	if forecast.Unfinished {
+		found += ", but the tables are too large to look for deleted rows; `outboxd verify` does"
+	}
+	if !c.RecoversAutomatically() {
+		found += ". If the application does not delete undelivered rows, set " + recoverySetting
+	}
+	return []preflight.Result{{Status: preflight.OK, ID: recoveryCheck, Found: found}}
+}
+
+// asRecoverable turns a failure into a warning, because check may gate the very start that repairs it.
+func asRecoverable(r preflight.Result) preflight.Result {
+	r.Status = preflight.Warn
+	r.Fix = []string{"With " + recoverySetting + ", `outboxd run` attempts the recovery. `outboxd recover --dry-run` shows the gap."}
+	return r
+}
+
+// excuseLostSlot applies asRecoverable to the failure of an invalidated slot.
+func excuseLostSlot(results []preflight.Result) {
+	i := slices.IndexFunc(results, func(r preflight.Result) bool {
+		return r.ID == "pg.slot" && strings.HasPrefix(r.Found, fault.CodePositionLost)
+	})
+	if i >= 0 {
+		results[i] = asRecoverable(results[i])
+	}
+}

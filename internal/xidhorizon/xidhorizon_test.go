@@ -1,0 +1,26 @@
+package xidhorizon
+
+import "testing"
+
+func TestInclude(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		xmin       string
+		from, want uint32
+	}{
+		{"earlier", "900", 1000, 900},
+		{"later", "1100", 1000, 1000},
+		{"before a wraparound", "4294967000", 1000, 4294967000},
+		{"after a wraparound", "1000", 4294967000, 4294967000},
+		{"frozen", "2", 1000, 0},
+		{"of an unknown epoch", "2000000000", 1000, 0},
+		{"unknown", "", 1000, 0},
+		{"already unbounded", "4294967000", 0, 0},
+	} {
+		h := Horizon{XID: c.from}
+		h.Include(c.xmin)
+		if h.XID != c.want || (h.Condition() == "") != (c.want == 0) {
+			t.Errorf("%s: horizon %d with condition %q, want %d", c.name, h.XID, h.Condition(), c.want)
+		}
+	}
+}
