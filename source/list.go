@@ -9,8 +9,8 @@ import (
 // as in the log. It needs only the SELECT privilege and can run beside an active reader.
 type Lister interface {
 	// List passes the selected rows to take, in no particular order unless what.Ordered is set. take may keep the
-	// slices. It may block for a long time and may call the Source's Mark, Judge and LogScanner methods; the view of
-	// all tables is fixed before its first call.
+	// slices unless what.Transient is set. It may block for a long time and may call the Source's Mark, Judge and
+	// LogScanner methods; the view of all tables is fixed before its first call.
 	List(ctx context.Context, what Listing, take func([]Listed) error) error
 	// Mark returns a token for the current end of the log.
 	Mark(ctx context.Context) (string, error)
@@ -32,6 +32,8 @@ type Listing struct {
 	// that a snapshot cannot, if one transaction inserted them. Rows whose order is unknown are not an error, but ids
 	// that contradict the creation times are, unless the database shows which is right.
 	Ordered bool
+	// Transient allows the Lister to reuse the memory of the rows once take has returned.
+	Transient bool
 	// Columns returns a table's id column and creation time column.
 	// The former is "" if no column identifies a row. If the latter is "", the source looks for it under its usual names.
 	Columns func(*Table) (id, created string, err error)

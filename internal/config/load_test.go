@@ -55,7 +55,7 @@ func TestDefaults(t *testing.T) {
 		Postgres:     Postgres{Slot: "shop_outbox", Publication: "shop_outbox"},
 		MySQL:        MySQL{Position: "auto"},
 		OnReject:     "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000,
-		OnStop:     "exit",
+		OnStop: "exit", OnLostPosition: "stop",
 		Checkpoint: Checkpoint{Topic: "outboxd.checkpoints", Interval: time.Second, MaxEvents: 10000},
 		Event: Event{
 			Headers: []Header{{"id", "id"}, {"eventType", "eventType"}, {"aggregateType", "aggregateType"}}, HeaderFormat: "raw",
@@ -107,7 +107,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 		Delivery: "at-least-once", Transaction: Transaction{time.Second, time.Minute},
 		Tables: []Table{{"sales", "orders_outbox", ""}, {"Sales", "Out.Box", ""}}, Start: "now", StartTimeout: 5 * time.Second, DrainTimeout: 90 * time.Minute,
 		BufferEvents: 7, BufferBytes: 1 << 30, SetupURL: Login{URL: "postgres://admin@a/shop"}, Postgres: Postgres{"s_1", "My Pub", true, true, "Events 1"}, Snapshot: Snapshot{"id > 5", "created_at, id"},
-		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", HTTPHosts: []string{"relay.example", "outboxd"},
+		MySQL: MySQL{Position: "auto"}, OnUpdate: "stop", OnReject: "stop", DeadLetterTopic: "outbox.dead-letter", ParkMax: 10000, OnStop: "exit", OnLostPosition: "stop", HTTPHosts: []string{"relay.example", "outboxd"},
 		Checkpoint: Checkpoint{Path: "/var/lib/outboxd/a:b", Interval: 250 * time.Millisecond, MaxEvents: 5},
 		Event: Event{
 			Columns: Columns{"eid", "payload:$.order['the id']", "at", "et", "body", "ts", "h", "tr", "v", "seq"},

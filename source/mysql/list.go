@@ -86,7 +86,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 	selected := append([]string{selectList(t.columns), t.createdMicros()}, order.RankBy()...)
 	query := fmt.Sprintf("SELECT %s FROM %s%s%s", strings.Join(selected, ", "), l.name, snapshot.WhereClause(where), order.Clause())
 
-	buffer, width := snapshot.ListBuffer{Table: t.Table, Emit: emit}, len(t.columns)
+	buffer, width := snapshot.ListBuffer{Table: t.Table, Emit: emit, Transient: l.what.Transient}, len(t.columns)
 	add := func(row [][]byte) error {
 		created, err := buffer.ParseMicros(row[width])
 		if err != nil {
@@ -102,7 +102,7 @@ func (l tableLister) list(ctx context.Context, emit func([]source.Listed) error)
 		if rankByTime {
 			rank = snapshot.TimeRank(created)
 		}
-		return buffer.Add(row[:width], source.Listed{Row: source.Row{Tx: &source.Tx{CommitAt: clock.Instant(created)}}, Made: created, Rank: rank})
+		return buffer.Add(row[:width], source.Tx{CommitAt: clock.Instant(created)}, source.Listed{Made: created, Rank: rank})
 	}
 	queryCtx, abandon := context.WithCancel(ctx)
 	defer abandon()

@@ -53,9 +53,15 @@ func (c eventColumns) createdSQL() string {
 // parseTimestamp parses a timestamp with or without a time zone as a session prints it, in UTC. It returns the zero
 // time for NULL, infinity and years outside 1 to 9999.
 func parseTimestamp(text []byte) time.Time {
-	if text == nil {
+	if len(text) < len(time.DateTime) {
 		return time.Time{}
 	}
-	t, _ := time.Parse(time.DateTime, string(bytes.TrimSuffix(text, []byte("+00"))))
+	// Package time parses RFC 3339 several times faster than other layouts.
+	rfc3339 := append(make([]byte, 0, len(time.RFC3339Nano)), bytes.TrimSuffix(text, []byte("+00"))...)
+	rfc3339[len(time.DateOnly)] = 'T'
+	var t time.Time
+	if t.UnmarshalText(append(rfc3339, 'Z')) != nil {
+		return time.Time{}
+	}
 	return t
 }

@@ -169,7 +169,7 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 			return l.explain(err)
 		}
 	}
-	buf := snapshot.ListBuffer{Table: l.table, Decode: pgoutput.DecodeText, Emit: emit}
+	buf := snapshot.ListBuffer{Table: l.table, Decode: pgoutput.DecodeText, Emit: emit, Transient: l.listing.Transient}
 	rows := l.db.PgConn().ExecParams(ctx, l.query, nil, nil, nil, nil) // the extended protocol allows only one statement
 	for rows.NextRow() {
 		if err := l.add(&buf, rows.Values()); err != nil {
@@ -184,11 +184,10 @@ func (l *tableList) read(ctx context.Context, emit func([]source.Listed) error) 
 
 func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	n := len(l.table.Columns)
-	row := source.Listed{Row: source.Row{Tx: &source.Tx{ID: string(values[n])}}}
-	row.Made = parseTimestamp(values[n+2])
-	row.Tx.CommitAt = l.clock.Instant(row.Made)
-	if row.Exact = values[n+1] != nil; row.Exact {
-		row.Tx.CommitAt = parseTimestamp(values[n+1])
+	row := source.Listed{Made: parseTimestamp(values[n+2]), Exact: values[n+1] != nil}
+	tx := source.Tx{ID: string(values[n]), CommitAt: l.clock.Instant(row.Made)}
+	if row.Exact {
+		tx.CommitAt = parseTimestamp(values[n+1])
 	}
 	if row.Rank, err = buf.Rank(values[n+3:]); err != nil {
 		return err
@@ -196,7 +195,7 @@ func (l *tableList) add(buf *snapshot.ListBuffer, values [][]byte) (err error) {
 	if l.rankByTime {
 		row.Rank = snapshot.TimeRank(row.Made)
 	}
-	return buf.Add(values[:n], row)
+	return buf.Add(values[:n], tx, row)
 }
 
 // explain turns an error from the query into a fault if privileges or the operator's input are the likely cause.

@@ -56,7 +56,7 @@ func listNewest(ctx context.Context, db *catalog.Conn, t pgsql.Table, emit func(
 	}
 	buf := snapshot.ListBuffer{Table: table, Decode: pgoutput.DecodeText, Emit: emit}
 	err = forEachRow(ctx, db, query+" LIMIT 1", func(row [][]byte) error {
-		return buf.Add(row, source.Listed{Row: source.Row{Tx: &source.Tx{ID: "0/0"}}})
+		return buf.Add(row, source.Tx{ID: "0/0"}, source.Listed{})
 	})
 	if err != nil {
 		return err

@@ -192,7 +192,9 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 			t.Errorf("check does not predict a recovery:\n%s", out)
 		}
 		f.exec("DELETE FROM outbox WHERE id <= 10")
-		f.requireFix(f.run(0, "check"), "table.recovery")
+		if out := f.run(0, "check"); !strings.Contains(out, "WARN table.recovery") {
+			t.Errorf("check does not warn of deleted rows:\n%s", out)
+		}
 		f.exec("DELETE FROM outbox")
 		f.requireFix(f.run(2, "check"), "table.recovery")
 		p := f.startActive()
@@ -343,8 +345,8 @@ func TestAutoRecoveryIsPredictedByCheck(t *testing.T) {
 
 		f.exec("CREATE TABLE unordered (id uuid PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, payload jsonb); ALTER TABLE unordered OWNER TO cdc")
 		f.env["OUTBOXD_TABLES"], f.env["OUTBOXD_NAME"] = "unordered", harness.Unique("unordered-")
-		if fix := f.requireFix(f.run(0, "check"), "table.recovery"); !strings.Contains(fix, "OUTBOXD_SNAPSHOT_ORDER_BY") {
-			t.Errorf("the fix for a table without an order is %q", fix)
+		if out := f.run(0, "check"); !strings.Contains(out, "OUTBOXD_SNAPSHOT_ORDER_BY") {
+			t.Errorf("check does not warn of a table without an order:\n%s", out)
 		}
 	})
 }

@@ -39,6 +39,7 @@ func (s *spill) buffer(n uint64) (*bufio.Writer, error) {
 		if err != nil {
 			return nil, fmt.Errorf("create a temporary file: %w", err)
 		}
+		_ = os.Remove(f.Name()) // so that a killed process leaves nothing behind; otherwise close removes it
 		s.files[n], s.bufs[n] = f, bufio.NewWriterSize(f, partBuffer)
 	}
 	return s.bufs[n], nil

@@ -53,7 +53,7 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 	case f.Exit == fault.ExitRefused, f.Exit == fault.ExitPosition:
 		return nil, f
 	}
-	return nil, refusal(lost, f.Error(), f.Fix)
+	return nil, refusal(lost, strings.TrimPrefix(f.Error(), f.Code+": "), f.Fix)
 }
 
 // isTemporary reports whether another attempt may succeed without an operator.

@@ -177,7 +177,8 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, preferTable bool
 
 func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp *compare.Comparison, g *gap, audit *proof.Audit) error {
 	var previous source.Listed
-	err := r.db.List(ctx, source.Listing{Ordered: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
+	err := r.db.List(ctx, source.Listing{Ordered: true, Transient: true, Columns: components.IDColumns(r.cfg)}, func(rows []source.Listed) error {
+		defer audit.Detach(rows[0].Table)
 		for i := range rows {
 			row := &rows[i]
 			if !v.Selects(&row.Row) {

@@ -78,10 +78,7 @@ func (p *Plan) Close() {
 func (p *Plan) hash(table string, id []byte) (e planEntry) {
 	p.scratch = append(append(append(p.scratch[:0], table...), 0), id...)
 	for i, seed := range p.seeds {
-		h := maphash.Bytes(seed, p.scratch)
-		for j := range 8 {
-			e[8*i+j] = byte(h >> (8 * j))
-		}
+		binary.LittleEndian.PutUint64(e[8*i:], maphash.Bytes(seed, p.scratch))
 	}
 	e[hashBytes] = byte(Omit) + 1 // sorts after the row's entries
 	return e
@@ -96,6 +93,7 @@ func (p *Plan) Add(table string, id []byte, action Action) (err error) {
 		if b.file, err = os.CreateTemp(p.dir, "plan"); err != nil {
 			return fmt.Errorf("create a temporary file: %w", err)
 		}
+		_ = os.Remove(b.file.Name()) // so that a killed process leaves nothing behind; otherwise Close removes it
 		b.writer = bufio.NewWriter(b.file)
 	}
 	b.size += entryBytes

@@ -203,6 +203,10 @@ func (r *recoverer) fillGap(ctx context.Context, lease source.Lease) (*Report, e
 	if err := r.Confirm(r.result); err != nil {
 		return nil, err
 	}
+	if r.automatic && !r.resumed && g.NewestExtra.After(r.intent.SavedAt) {
+		r.log.Warn("some records that are newer than the checkpoint have no row: a failover undid their transactions, or they are another producer's",
+			zap.String("fix", "They stay in Kafka. `outboxd verify` lists them as extra."))
+	}
 	return r.result, r.execute(ctx, lease, g)
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
-	"github.com/outboxd/outboxd/internal/xidhorizon"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/postgres"
 )
@@ -41,7 +40,7 @@ type shortcut struct {
 	inLog   bool             // the log may have a row that was passed
 
 	// These select the compared rows again.
-	horizon  *xidhorizon.Horizon // nil except on Postgres
+	horizon  *horizon // nil except on Postgres
 	lowestID *int64
 	textIDs  bool
 }
@@ -67,7 +66,8 @@ type tail struct {
 func (r *recoverer) newShortcut(ctx context.Context, selector *Selector) (s *shortcut, err error) {
 	s = &shortcut{selector: selector, columns: components.IDColumns(r.cfg), tables: map[string]*passedRows{}, tails: map[string]*tail{}}
 	if pg, ok := r.db.(*postgres.Source); ok {
-		s.horizon, err = pg.Horizon(ctx)
+		s.horizon = &horizon{}
+		s.horizon.xid, s.horizon.relations, err = pg.Horizon(ctx)
 	}
 	return s, command.Unreachable(err, command.DatabaseUnreachable, command.DatabaseFix)
 }
@@ -135,7 +135,7 @@ func (s *shortcut) compared(e *compare.Event) {
 		return
 	}
 	if s.horizon != nil {
-		s.horizon.Include(e.Tx)
+		s.horizon.include(e.Tx)
 	}
 	id, err := strconv.ParseInt(string(row.ID), 10, 64)
 	s.textIDs = s.textIDs || err != nil
@@ -186,7 +186,7 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 func (s *shortcut) bounds(tables int) source.Listing {
 	switch {
 	case s.horizon != nil:
-		return source.Listing{Where: s.horizon.Condition()}
+		return source.Listing{Where: s.horizon.condition()}
 	case tables == 1 && !s.textIDs && s.lowestID != nil:
 		return source.Listing{FromID: strconv.FormatInt(*s.lowestID, 10)}
 	}

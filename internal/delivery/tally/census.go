@@ -234,6 +234,19 @@ func (t *tableCensus) observeWitnesses(l *layout, listed *source.Row, id int64, 
 	}
 }
 
+// Detach copies what the census keeps of a table's rows, so that their memory can be reused.
+func (c *Census) Detach(table *source.Table) {
+	t := c.tables[c.layouts.of(table).name]
+	if t == nil {
+		return
+	}
+	values := slices.Clone(t.highest.Values)
+	for i := range values {
+		values[i].Data = slices.Clone(values[i].Data)
+	}
+	t.highest.Values = values
+}
+
 // Mark returns the mark of a row that is not counted, such as a row of the log.
 func (c *Census) Mark(r *source.Row) Mark {
 	l := c.layouts.of(r.Table)

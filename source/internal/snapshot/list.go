@@ -28,8 +28,11 @@ type ListBuffer struct {
 	Table  *source.Table
 	Decode Decoder
 	Emit   func([]source.Listed) error
+	// Transient is as in source.Listing.
+	Transient bool
 
 	rows  []source.Listed
+	data  []byte // of the rows, if they are Transient
 	bytes int
 
 	rank    int64
@@ -55,18 +58,18 @@ func (l *ListBuffer) Rank(sortKey [][]byte) (int64, error) {
 	return l.rank, nil
 }
 
-// Add appends row, after setting its table and copying its values from columns, where nil means NULL.
-func (l *ListBuffer) Add(columns [][]byte, row source.Listed) error {
-	row.Table, row.Values = l.Table, make([]source.Value, len(columns))
+// Add appends row, with its table, a copy of tx, and values copied from columns, where nil means NULL.
+func (l *ListBuffer) Add(columns [][]byte, tx source.Tx, row source.Listed) error {
 	size := 0
 	for _, v := range columns {
 		size += len(v)
 	}
 	l.bytes += size
-	free := make([]byte, size) // one allocation holds all the values
+	free := l.allocate(&row.Row, len(columns), size)
+	row.Table, *row.Tx = l.Table, tx
 	for i, v := range columns {
 		if v == nil {
-			row.Values[i].State = source.Null
+			row.Values[i] = source.Value{State: source.Null}
 			continue
 		}
 		n := copy(free, v)
@@ -82,13 +85,36 @@ func (l *ListBuffer) Add(columns [][]byte, row source.Listed) error {
 	return l.Flush()
 }
 
+// allocate gives the next row its Tx and Values, and returns size bytes for their data.
+func (l *ListBuffer) allocate(row *source.Row, columns, size int) []byte {
+	if n := len(l.rows); l.Transient && n < cap(l.rows) {
+		emitted := &l.rows[:n+1][n]
+		row.Tx, row.Values = emitted.Tx, emitted.Values
+	}
+	if row.Tx == nil {
+		row.Tx, row.Values = new(source.Tx), make([]source.Value, columns)
+	}
+	if l.Transient && l.data == nil {
+		l.data = make([]byte, listBytes)
+	}
+	if !l.Transient || l.bytes > listBytes {
+		return make([]byte, size)
+	}
+	return l.data[l.bytes-size : l.bytes]
+}
+
 // Flush emits the buffered rows, if any.
 func (l *ListBuffer) Flush() error {
 	rows := l.rows
 	if len(rows) == 0 {
 		return nil
 	}
-	l.rows, l.bytes = make([]source.Listed, 0, len(rows)), 0
+	l.rows, l.bytes = rows[:0], 0
+	if l.Transient {
+		clear(rows[len(rows):cap(rows)]) // they may refer to large values
+	} else {
+		l.rows = make([]source.Listed, 0, len(rows))
+	}
 	return l.Emit(rows)
 }
 

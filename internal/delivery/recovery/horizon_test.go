@@ -1,8 +1,8 @@
-package xidhorizon
+package recovery
 
 import "testing"
 
-func TestInclude(t *testing.T) {
+func TestHorizonIncludesRows(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		xmin       string
@@ -17,10 +17,10 @@ func TestInclude(t *testing.T) {
 		{"unknown", "", 1000, 0},
 		{"already unbounded", "4294967000", 0, 0},
 	} {
-		h := Horizon{XID: c.from}
-		h.Include(c.xmin)
-		if h.XID != c.want || (h.Condition() == "") != (c.want == 0) {
-			t.Errorf("%s: horizon %d with condition %q, want %d", c.name, h.XID, h.Condition(), c.want)
+		h := horizon{xid: c.from}
+		h.include(c.xmin)
+		if h.xid != c.want || (h.condition() == "") != (c.want == 0) {
+			t.Errorf("%s: horizon %d with condition %q, want %d", c.name, h.xid, h.condition(), c.want)
 		}
 	}
 }
