@@ -59,6 +59,19 @@ groups:
         annotations:
           summary: "{{ $labels.name }} keeps restarting after {{ $labels.reason }} errors"
           description: "Read the recent warnings in the log or on the status page."
+      # increase() misses a recovery that ends before the process's first scrape. The second term covers a new series,
+      # and the third a restarted process whose counter is back at its former value.
+      - alert: OutboxdRecovered
+        expr: >-
+          count by (name) (
+          increase(outboxd_recoveries_total[30m]) > 0
+          or (outboxd_recoveries_total > 0 unless last_over_time(outboxd_recoveries_total[1d] offset 30m))
+          or (outboxd_recoveries_total > 0 and time() - process_start_time_seconds < 1800)
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} recovered from a lost position"
+          description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
       - alert: OutboxdSaveFails
         expr: outboxd_unsaved_events > 0 and outboxd_checkpoint_age_seconds > 60
         for: 1m

@@ -274,3 +274,37 @@ tests:
             exp_annotations:
               summary: "orders cannot mark delivered rows"
               description: "Publishing is not affected, but delivered rows still look pending. The log has the cause. See docs/polling-relay.md."
+  - name: a recovery alerts for half an hour, also if no scrape preceded it
+    interval: 1m
+    input_series:
+      - {series: 'outboxd_recoveries_total{name="running",instance="a"}', values: '0x59 1x60'}
+      - {series: 'process_start_time_seconds{name="running",instance="a"}', values: '0x120'}
+      - {series: 'outboxd_recoveries_total{name="new",instance="a"}', values: '_x60 1x60'}
+      - {series: 'process_start_time_seconds{name="new",instance="a"}', values: '_x60 0x60'}
+      - {series: 'outboxd_recoveries_total{name="restarted",instance="a"}', values: '1x120'}
+      - {series: 'process_start_time_seconds{name="restarted",instance="a"}', values: '0x59 3590x60'}
+      - {series: 'outboxd_recoveries_total{name="restarted-without-loss",instance="a"}', values: '1x59 0x60'}
+      - {series: 'process_start_time_seconds{name="restarted-without-loss",instance="a"}', values: '0x59 3590x60'}
+      - {series: 'outboxd_recoveries_total{name="missed-scrapes",instance="a"}', values: '1x15 _x30 1x75'}
+      - {series: 'process_start_time_seconds{name="missed-scrapes",instance="a"}', values: '0x15 _x30 0x75'}
+      - {series: 'outboxd_recoveries_total{name="never",instance="a"}', values: '0x120'}
+      - {series: 'process_start_time_seconds{name="never",instance="a"}', values: '0x120'}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: OutboxdRecovered, exp_alerts: []}
+      - eval_time: 60m
+        alertname: OutboxdRecovered
+        exp_alerts: &recovered
+          - exp_labels: {severity: warning, name: running}
+            exp_annotations:
+              summary: "running recovered from a lost position"
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+          - exp_labels: {severity: warning, name: new}
+            exp_annotations:
+              summary: "new recovered from a lost position"
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+          - exp_labels: {severity: warning, name: restarted}
+            exp_annotations:
+              summary: "restarted recovered from a lost position"
+              description: "The missed events were published from the table. Find out why the slot or binlog was lost. See docs/runbooks.md#after-an-automatic-recovery."
+      - {eval_time: 85m, alertname: OutboxdRecovered, exp_alerts: *recovered}
+      - {eval_time: 91m, alertname: OutboxdRecovered, exp_alerts: []}
