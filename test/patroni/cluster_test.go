@@ -130,6 +130,21 @@ func (c cluster) query(member string, into any, query string, args ...any) error
 	return conn.QueryRow(ctx, query, args...).Scan(into)
 }
 
+// exec runs statements on a member.
+func (c cluster) exec(member, statements string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), harness.Patience)
+	defer cancel()
+	conn, err := pgx.Connect(ctx, c.url(member).String())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	if _, err := conn.Exec(ctx, statements); err != nil {
+		c.t.Fatalf("%s on %s: %v", statements, member, err)
+	}
+}
+
 func (c cluster) holds(member, query string, args ...any) (result bool) {
 	return c.query(member, &result, query, args...) == nil && result
 }
@@ -146,6 +161,24 @@ func (c cluster) switchover(to string) {
 	if primary := c.awaitAll(); primary != to {
 		c.t.Fatalf("%s is the primary, want %s", primary, to)
 	}
+}
+
+// switchBack is switchover to a member that may not be the synchronous standby, which alone can take over.
+func (c cluster) switchBack(to string) {
+	c.t.Helper()
+	c.awaitAll()
+	if third := c.await("sync_standby"); third != to {
+		harness.Ctl(c.t, "stop", third)
+		c.await("sync_standby", third)
+		harness.Ctl(c.t, "start", third)
+	}
+	c.switchover(to)
+}
+
+func (c cluster) makeAsynchronous() {
+	c.t.Helper()
+	c.configure("synchronous_mode: false")
+	c.awaitQuery(c.await("leader"), "replication is asynchronous", "SELECT current_setting('synchronous_standby_names') = ''")
 }
 
 // stallReplication freezes the WAL senders that feed the standbys, as a slow network would. The caller kills the primary.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/load"
 )
@@ -19,7 +20,10 @@ import (
 func TestMain(m *testing.M) { harness.Main(m) }
 
 // recipe is the setup from docs/patroni.md.
-type recipe struct{ cluster, grant, environment, slots string }
+type recipe struct {
+	cluster, grant, environment, slots string
+	walCap, recovery                   string // instead of slots
+}
 
 // readRecipe returns the page's code blocks, for a database of the test.
 func readRecipe(t *testing.T, database string) recipe {
@@ -33,10 +37,10 @@ func readRecipe(t *testing.T, database string) recipe {
 	for _, m := range regexp.MustCompile("(?s)\n   ```\\w+(\n.*?)\n   ```").FindAllStringSubmatch(string(page), -1) {
 		blocks = append(blocks, names.Replace(m[1]))
 	}
-	if len(blocks) != 4 {
-		t.Fatalf("the steps have %d code blocks, want 4", len(blocks))
+	if len(blocks) != 6 {
+		t.Fatalf("the steps have %d code blocks, want 6", len(blocks))
 	}
-	return recipe{blocks[0], blocks[1], blocks[2], blocks[3]}
+	return recipe{blocks[0], blocks[1], blocks[2], blocks[3], blocks[4], blocks[5]}
 }
 
 // fixture is an outbox on the cluster, and its connector's configuration.
@@ -70,12 +74,17 @@ func (f *fixture) prepare() {
 	f.t.Helper()
 	f.configure(f.recipe.cluster)
 	f.db.Exec(f.t, f.recipe.grant)
-	for _, m := range regexp.MustCompile(`export (\w+)=(.*)`).FindAllStringSubmatch(f.recipe.environment, -1) {
+	f.export(f.recipe.environment)
+	f.await("sync_standby")
+}
+
+// export sets the variables of a shell block, except for the URL.
+func (f *fixture) export(block string) {
+	for _, m := range regexp.MustCompile(`export (\w+)=(.*)`).FindAllStringSubmatch(block, -1) {
 		if m[1] != "OUTBOXD_SOURCE_URL" {
 			f.Env[m[1]] = m[2]
 		}
 	}
-	f.await("sync_standby")
 }
 
 // copySlot follows the steps of the recipe after the first start. Patroni needs traffic to find a copy safe.
@@ -194,4 +203,49 @@ func (f *fixture) advice() (fixes []string) {
 		}
 	}
 	return fixes
+}
+
+// failoverWithUnreplicatedRows kills the primary after it has sent p commits that no standby has. It returns the new
+// primary once p publishes again.
+func (f *fixture) failoverWithUnreplicatedRows(p *harness.Process, old string) string {
+	f.t.Helper()
+	f.await("sync_standby")
+	f.stallReplication(old)
+	f.commitLocally(5)
+	f.awaitQuery(old, "outboxd has been sent all WAL", "SELECT sent_lsn = pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE application_name LIKE 'outboxd/%'")
+	p.WaitLog(f.t, "publishing waits for the synchronous standbys", len(p.Lines()))
+	primary := f.failover(old)
+	f.awaitPublishing(p, "a failover")
+	if n := f.db.Int(f.t, "SELECT count(*) FROM outbox WHERE id < 0"); n != 0 {
+		f.t.Fatalf("%d unreplicated rows survived, so the failover proves nothing", n)
+	}
+	return primary
+}
+
+// undone is the number of rows that publishWithoutStandbys commits.
+const undone = 5
+
+// publishWithoutStandbys commits rows that a failover will undo, and waits for their events.
+func (f *fixture) publishWithoutStandbys(primary string) {
+	f.t.Helper()
+	f.awaitQuery(primary, "the standbys have caught up", "SELECT bool_and(flush_lsn = pg_current_wal_flush_lsn()) FROM pg_stat_replication WHERE application_name = ANY($1)", f.members)
+	f.stallReplication(primary)
+	f.commitLocally(undone)
+	f.Tail.WaitEvents(f.t, int(f.db.Int(f.t, "SELECT count(*) FROM outbox")))
+}
+
+// finishWithUndoneEvents commits more rows, and requires the topics to hold every row, and the undone events too.
+func (f *fixture) finishWithUndoneEvents(p *harness.Process) {
+	f.t.Helper()
+	f.Commit(f.t, 50)
+	events := f.db.CommittedEvents(f.t, harness.Plain.Checker())
+	f.Tail.WaitEvents(f.t, len(events)+undone)
+	p.Stop(f.t)
+	report := checker.Check(events, harness.RecordsAt(f.t, checker.Committed, f.Topics...))
+	f.t.Log(report.Summary())
+	if report.Phantom.Count != undone {
+		f.t.Errorf("%d events without a row, want %d", report.Phantom.Count, undone)
+	}
+	report.Phantom = checker.Finding{}
+	checker.Require(f.t, report, 0)
 }

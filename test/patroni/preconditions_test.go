@@ -3,7 +3,6 @@ package patroni
 import (
 	"testing"
 
-	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
 )
 
@@ -37,8 +36,7 @@ func TestStopsWhenNewPrimaryLacksPublishedRows(t *testing.T) {
 		t.Parallel()
 		f := newFixture(t, harness.NewExactlyOnce)
 		f.prepare()
-		f.configure("synchronous_mode: false")
-		f.awaitQuery(f.await("leader"), "replication is asynchronous", "SELECT current_setting('synchronous_standby_names') = ''")
+		f.makeAsynchronous()
 		f.divergeAndRecover(t, "replica")
 	})
 	t.Run("not waiting for the standby", func(t *testing.T) {
@@ -60,29 +58,14 @@ func (f *fixture) divergeAndRecover(t *testing.T, candidate string) {
 	f.Commit(t, 200)
 	old := f.awaitAll()
 	f.await(candidate)
-	f.awaitQuery(old, "the standbys have caught up", "SELECT bool_and(flush_lsn = pg_current_wal_flush_lsn()) FROM pg_stat_replication WHERE application_name = ANY($1)", f.members)
-	f.stallReplication(old)
-	const undone = 5
-	f.commitLocally(undone)
-	f.Tail.WaitEvents(t, int(f.db.Int(t, "SELECT count(*) FROM outbox")))
+	f.publishWithoutStandbys(old)
 	f.failover(old)
 	f.requireStop(p, "diverged", "rows that were published do not exist on this server")
 
 	f.awaitWritable()
 	f.Commit(t, 50)
 	f.recover("--accept-gap", "the failover undid published rows")
-	p = f.startActive()
-	f.Commit(t, 50)
-	events := f.db.CommittedEvents(t, harness.Plain.Checker())
-	f.Tail.WaitEvents(t, len(events)+undone)
-	p.Stop(t)
-	report := checker.Check(events, harness.RecordsAt(t, checker.Committed, f.Topics...))
-	t.Log(report.Summary())
-	if report.Phantom.Count != undone {
-		t.Errorf("%d events without a row, want %d", report.Phantom.Count, undone)
-	}
-	report.Phantom = checker.Finding{}
-	checker.Require(t, report, 0)
+	f.finishWithUndoneEvents(f.startActive())
 }
 
 // Patroni drops a slot that its configuration does not list. If the slot is listed too early, Patroni creates an unusable one.

@@ -28,30 +28,13 @@ func TestRecipeLosesNothing(t *testing.T) {
 	f.switchover(f.await("sync_standby"))
 	f.awaitPublishing(p, "a switchover")
 
-	// The primary dies with commits that no standby has. The server has sent them to outboxd.
 	old := f.awaitAll()
-	f.await("sync_standby")
-	f.stallReplication(old)
-	f.commitLocally(5)
-	f.awaitQuery(old, "outboxd has been sent all WAL", "SELECT sent_lsn = pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE application_name LIKE 'outboxd/%'")
-	p.WaitLog(t, "publishing waits for the synchronous standbys", len(p.Lines()))
-	primary := f.failover(old)
-	f.awaitPublishing(p, "a failover")
-	if n := f.db.Int(t, "SELECT count(*) FROM outbox WHERE id < 0"); n != 0 {
-		t.Fatalf("%d unreplicated rows survived, so the failover proves nothing", n)
-	}
+	f.failoverWithUnreplicatedRows(p, old)
 
 	// The old primary is rewound, which removes its slot, and receives a copy.
 	harness.Ctl(t, "start", old)
 	f.awaitCopy(old)
-	f.awaitAll()
-	if third := f.await("sync_standby"); third != old { // only a synchronous standby can take over
-		harness.Ctl(t, "stop", third)
-		f.await("sync_standby", third)
-		harness.Ctl(t, "start", third)
-	}
-	t.Logf("switching back from %s to %s", primary, old)
-	f.switchover(old)
+	f.switchBack(old)
 	f.awaitPublishing(p, "switching back")
 
 	stopLoad()
