@@ -28,6 +28,11 @@ type database interface {
 	// confirmed returns the log position that outboxd had confirmed when it was killed.
 	// Earlier events must not be sent again. checkpoint returns outboxd's saved position.
 	confirmed(ctx context.Context, checkpoint func(context.Context) (string, error)) (int64, error)
+	// disconnectReader ends the connection on which outboxd reads the log, and waits until it is gone.
+	disconnectReader(ctx context.Context) error
+	// discardLog makes the log that outboxd has not read unavailable.
+	// It returns a description of what it did.
+	discardLog(ctx context.Context) (string, error)
 	// stop closes all connections, and stops the server if this value started it.
 	stop() error
 }

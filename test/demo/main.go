@@ -1,7 +1,7 @@
 // Command demo runs the outboxd binary between an order service's database and
-// an in-process Kafka. It kills outboxd mid-stream, restarts it, and compares the
-// consumed records with the outbox table. It exits 0 only if every committed event
-// arrived unchanged and in order.
+// an in-process Kafka. It kills outboxd mid-stream, restarts it, drops its
+// replication slot or purges the binlog, and compares the consumed records with the
+// outbox table. It exits 0 only if every committed event arrived unchanged and in order.
 //
 // The database is Postgres, or MySQL with DEMO_DB=mysql. With -try, the demo only
 // starts the servers and outboxd, so that you can commit your own events.

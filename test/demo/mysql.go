@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 
@@ -126,6 +127,35 @@ func (m *mysql) confirmed(ctx context.Context, checkpoint func(context.Context) 
 		return 0, fmt.Errorf("read position %q: %w", position, err)
 	}
 	return binlogPosition(values.Get("file"), pos)
+}
+
+func (m *mysql) disconnectReader(ctx context.Context) error {
+	for {
+		var id int64
+		err := m.db.QueryRowContext(ctx, `SELECT id FROM information_schema.processlist
+			WHERE user = 'outboxd' AND (command LIKE 'Binlog Dump%' OR command = 'Killed')`).Scan(&id)
+		if errors.Is(err, sql.ErrNoRows) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		_ = m.exec(ctx, fmt.Sprintf("KILL %d", id)) // it may have ended meanwhile
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (m *mysql) discardLog(ctx context.Context) (string, error) {
+	if err := m.exec(ctx, `FLUSH BINARY LOGS`); err != nil {
+		return "", err
+	}
+	var file, rest string
+	if err := m.db.QueryRowContext(ctx, `SHOW BINARY LOG STATUS`).Scan(&file, &rest, &rest, &rest, &rest); err != nil {
+		return "", err
+	}
+	return "Purged the binlog", m.exec(ctx, `PURGE BINARY LOGS TO '`+file+`'`)
 }
 
 // binlogPosition combines a binlog file's sequence number and an offset into one comparable number.

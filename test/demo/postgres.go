@@ -161,6 +161,14 @@ func (p *postgres) confirmed(ctx context.Context, _ func(context.Context) (strin
 	}
 }
 
+func (p *postgres) disconnectReader(ctx context.Context) error {
+	return p.exec(ctx, `SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots`)
+}
+
+func (p *postgres) discardLog(ctx context.Context) (string, error) {
+	return "Dropped the replication slot", p.exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots`)
+}
+
 // unsetLibpqEnv removes the PG* variables, which could point clients at another server.
 func unsetLibpqEnv() {
 	for _, entry := range os.Environ() {

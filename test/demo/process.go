@@ -75,6 +75,7 @@ func startProcess(s processConfig) (*process, error) {
 	defer log.Close()
 	p.cmd = s.command()
 	p.cmd.Env = append(p.cmd.Env, "OUTBOXD_HTTP_ADDR="+p.addr) // the default port may be in use
+	p.cmd.Env = append(p.cmd.Env, "OUTBOXD_ON_LOST_POSITION=recover")
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C reaches only the demo, which then stops outboxd
 	if err := p.cmd.Start(); err != nil {
@@ -103,6 +104,25 @@ func (p *process) waitReady(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// waitRecovered waits until outboxd logs a recovery, and returns the number of events that it published.
+func (p *process) waitRecovered(ctx context.Context) (int, error) {
+	for {
+		text, err := os.ReadFile(p.log)
+		if err != nil {
+			return 0, err
+		}
+		for line := range strings.Lines(string(text)) {
+			var entry struct{ Published int }
+			if strings.Contains(line, "recovered from a lost position") && json.Unmarshal([]byte(line), &entry) == nil {
+				return entry.Published, nil
+			}
+		}
+		if err := sleep(ctx, 20*time.Millisecond); err != nil {
+			return 0, context.Cause(ctx)
 		}
 	}
 }

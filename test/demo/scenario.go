@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -12,6 +13,7 @@ const (
 	runTimeout     = 3 * time.Minute  // for the whole run, once the database is up
 	catchUpTimeout = 60 * time.Second // for the remaining events, after the last order is finished
 	downtime       = time.Second      // how long outboxd stays down
+	gapOrders      = 6                // the orders that are held back for loseLog
 )
 
 // scenario holds the components of a demo run.
@@ -68,7 +70,7 @@ func startDatabase(ctx context.Context, o options, con *console) (database, erro
 	return db, nil
 }
 
-// run starts, kills and restarts outboxd while orders are placed and consumed in the background.
+// run starts, kills and restarts outboxd, and discards its log, while orders are placed and consumed in the background.
 func (s *scenario) run(ctx context.Context) (report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
@@ -91,7 +93,7 @@ func (s *scenario) run(ctx context.Context) (report, error) {
 	placed := make(chan struct{})
 	background(func(ctx context.Context) error {
 		defer close(placed)
-		return placeOrders(ctx, s.db.shop(), s.opts.orders)
+		return placeOrders(ctx, s.db.shop(), s.opts.orders-gapOrders)
 	})
 	background(s.consumer.run)
 	background(func(ctx context.Context) error { return sampleCommits(ctx, s.db, s.addSample) })
@@ -110,6 +112,9 @@ func (s *scenario) run(ctx context.Context) (report, error) {
 	}
 	defer second.kill()
 	s.console.logf("Restarted outboxd (pid %d). It resumes from its checkpoint; duplicates are marked *.", second.pid())
+	if err := s.loseLog(ctx, second); err != nil {
+		return report{}, err
+	}
 	return s.finish(ctx, second, placed, want)
 }
 
@@ -134,12 +139,12 @@ func (s *scenario) startOutboxd(ctx context.Context) (*process, error) {
 	return p, nil
 }
 
-// killMidStream kills outboxd once about half of the events have been consumed,
+// killMidStream kills outboxd once about a quarter of the events have been consumed,
 // and records which events it had confirmed.
 func (s *scenario) killMidStream(ctx context.Context, p *process) (expectation, error) {
 	alive, stopWatching := p.whileRunning(ctx)
 	defer stopWatching()
-	err := s.consumer.await(alive, func(c *consumer) bool { return len(c.records) >= 2*s.opts.orders })
+	err := s.consumer.await(alive, func(c *consumer) bool { return len(c.records) >= s.opts.orders })
 	if err != nil {
 		return expectation{}, err
 	}
@@ -156,6 +161,47 @@ func (s *scenario) killMidStream(ctx context.Context, p *process) (expectation, 
 		return expectation{}, err
 	}
 	return expectation{confirmed: s.committedBefore(position), killedAt: len(records)}, nil
+}
+
+// loseLog lets outboxd catch up, discards log that it has not read, and waits until it has recovered.
+func (s *scenario) loseLog(ctx context.Context, p *process) error {
+	ctx, stopWatching := p.whileRunning(ctx)
+	defer stopWatching()
+	backlog, err := s.db.committed(ctx)
+	if err != nil {
+		return err
+	}
+	half := 2 * (s.opts.orders - gapOrders)
+	err = s.consumer.await(ctx, func(c *consumer) bool { return len(c.ids) >= half && c.hasAll(backlog) })
+	if err != nil {
+		return err
+	}
+
+	if err := p.cmd.Process.Signal(syscall.SIGSTOP); err != nil { // or it would reconnect at once
+		return err
+	}
+	if err := s.db.disconnectReader(ctx); err != nil {
+		return fmt.Errorf("disconnect outboxd: %w", err)
+	}
+	s.console.logf("Froze outboxd and cut its connection, so that it falls behind.")
+	if err := placeOrders(ctx, s.db.shop(), gapOrders); err != nil { // on a slow machine, the others may be finished
+		return err
+	}
+	action, err := s.db.discardLog(ctx)
+	if err != nil {
+		return fmt.Errorf("discard the log: %w", err)
+	}
+	s.console.logf("%s, and let outboxd continue. Only the table has the unread events now.", action)
+	if err := p.cmd.Process.Signal(syscall.SIGCONT); err != nil {
+		return err
+	}
+
+	published, err := p.waitRecovered(ctx)
+	if err != nil {
+		return fmt.Errorf("wait until outboxd has recovered: %w", err)
+	}
+	s.console.logf("outboxd recovered by itself and published %d missed events (OUTBOXD_ON_LOST_POSITION=recover).", published)
+	return nil
 }
 
 // finish waits for the last event, stops outboxd and compares the records with the table.
