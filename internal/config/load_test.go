@@ -708,3 +708,15 @@ func TestDeadLettersNeedKafka(t *testing.T) {
 		t.Errorf("problems %v", ps)
 	}
 }
+
+func TestAutomaticRecoveryNeedsKafkaAndTables(t *testing.T) {
+	const setting = "OUTBOXD_ON_LOST_POSITION=recover"
+	if c, _, err := Load(with(setting)); err != nil || !c.RecoversAutomatically() {
+		t.Errorf("%s is not accepted: %v", setting, err)
+	}
+	for _, conflict := range []string{"OUTBOXD_SINK=stdout", "OUTBOXD_POSTGRES_MESSAGE_PREFIX=outbox"} {
+		if _, _, err := Load(with(setting, conflict)); err == nil || !strings.Contains(err.Error(), "OUTBOXD_ON_LOST_POSITION") {
+			t.Errorf("with %s: error %v", conflict, err)
+		}
+	}
+}

@@ -44,6 +44,18 @@ func TestWALCapDuringKafkaOutage(t *testing.T) {
 			}
 		}
 		f.stopLoad(writers)
+		if v.store == inFile { // an idle instance with a checkpoint file notices the loss during the outage
+			f.waitDelivered()
+			harness.Eventually(t, "nothing is in flight", func() bool { return p.Status()["caught_up"] == true })
+			harness.Ctl(t, "stop", "kafka")
+			f.losePosition()
+			f.commit(20)
+			p.WaitLog(t, "the recovery waits for Kafka", 0)
+			if n := f.queryString("SELECT count(*)::text FROM pg_replication_slots"); n != "0" {
+				t.Errorf("%s slots while Kafka is down, want none", n)
+			}
+			harness.Ctl(t, "start", "kafka")
+		}
 		f.finish(p, "WAL cap", 0)
 	})
 }
