@@ -73,17 +73,18 @@ SEED ?= 0
 DURATION ?= 30m
 DATABASE ?= postgres,mysql,mariadb
 FAULTS ?=
-chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE and FAULTS select them (docs/chaos.md)
+OPERATOR ?= present
+chaos: build ## seeded faults on real servers for DURATION; SEED, DATABASE, FAULTS and OPERATOR select them (docs/chaos.md)
 	@OUTBOXD_TEST_BINARY=$(BINARY) $(CTL) with -- go -C test test -count=1 -timeout 0 -v ./chaos \
-	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)'
+	  -args -seed $(SEED) -duration $(DURATION) -database $(DATABASE) -faults '$(FAULTS)' -operator $(OPERATOR)
 
 HISTORIES ?= 100
 SERVERS ?= 5
 SHRINK ?= 20
-histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES and DATABASE select them (docs/histories.md)
+histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an application and its operator on real servers; SEED, HISTORIES, DATABASE and OPERATOR select them (docs/histories.md)
 	@OUTBOXD_TEST_BINARY=$(abspath $(or $(OUTBOXD_TEST_BINARY),$(BINARY))) $(CTL) with kafka -- go -C test/histories test -count=1 -timeout 0 \
 	  -args -seed $(SEED) -histories $(HISTORIES) -database $(DATABASE) -match '$(MATCH)' -servers $(SERVERS) -shrink $(SHRINK) \
-	  -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
+	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 
 test-histories: ## the fixed seeds of make histories that CI runs
 	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=3 SHRINK=0

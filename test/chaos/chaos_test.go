@@ -22,6 +22,7 @@ var (
 	durationFlag = flag.Duration("duration", 30*time.Second, "no round starts after this time")
 	databaseFlag = flag.String("database", "postgres,mysql", "the databases, which run at the same time")
 	faultsFlag   = flag.String("faults", "", "a regular expression that selects kinds of faults (default: all)")
+	operatorFlag = flag.String("operator", "present", "present, or none for OUTBOXD_ON_LOST_POSITION=recover")
 	logsFlag     = flag.String("logs", "../../bin/chaos", "the directory for each run's history and outboxd's logs")
 )
 
@@ -36,6 +37,9 @@ func TestMain(m *testing.M) {
 }
 
 func TestChaos(t *testing.T) {
+	if *operatorFlag != "present" && *operatorFlag != "none" {
+		t.Fatalf("-operator %s: want present or none", *operatorFlag)
+	}
 	seed := *seedFlag
 	if seed == 0 {
 		seed = 1 + rand.Uint64N(1_000_000)
@@ -45,6 +49,9 @@ func TestChaos(t *testing.T) {
 			t.Parallel()
 			r := newRun(t, service, seed)
 			defer r.printSummary()
+			if unattended() {
+				r.writePast()
+			}
 			for end := time.Now().Add(*durationFlag); time.Now().Before(end); {
 				r.playRound()
 			}
@@ -76,6 +83,7 @@ type run struct {
 	guest               *connector   // nil until a fault needs one
 
 	round    round
+	streak   streak
 	finished bool
 	totals   totals
 
@@ -124,6 +132,9 @@ func newProxy(t *testing.T, addr, target string) *faultproxy.Proxy {
 func (r *run) finish() {
 	if leaks, _ := r.leaks(); len(leaks) > 0 {
 		r.t.Errorf("leaks: %s", strings.Join(leaks, "; "))
+	}
+	if unattended() {
+		r.requireRecoveries()
 	}
 	r.retireGuest()
 	for _, c := range r.permanent {

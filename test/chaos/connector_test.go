@@ -66,11 +66,12 @@ type connector struct {
 	suspect             bool        // a fault has given it a reason to suspect rows that bypassed the log
 	child               string      // a child table with rows that is not yet in OUTBOXD_TABLES
 
-	mu               sync.Mutex // guards what the logs report
-	stops            []stop     // not yet observed
-	strayLine        string     // the first line that is not JSON, such as a panic
-	lastHolder       *instance  // the instance that was active last
-	doubt            string     // the warning that rows may have bypassed the log, until the next recovery
+	mu               sync.Mutex     // guards what the logs report
+	stops            []stop         // not yet observed
+	recoveries       []harness.Line // automatic ones, not yet observed
+	strayLine        string         // the first line that is not JSON, such as a panic
+	lastHolder       *instance      // the instance that was active last
+	doubt            string         // the warning that rows may have bypassed the log, until the next recovery
 	resumedSnapshots int
 	// mayDuplicate is set if something happened in this round that allows duplicates in at-least-once mode.
 	mayDuplicate bool
@@ -141,6 +142,9 @@ func (r *run) newInstance(c *connector, h *host, onStop string) *instance {
 	maps.Copy(in.env, h.secrets)
 	if r.postgres() != nil {
 		in.env["OUTBOXD_POSTGRES_FAILOVER_SLOT"] = "true"
+	}
+	if unattended() {
+		in.env["OUTBOXD_ON_LOST_POSITION"] = "recover"
 	}
 	return in
 }
@@ -228,6 +232,9 @@ func (c *connector) read(in *instance, line harness.Line) {
 	if line.Msg == "active" || strings.HasPrefix(line.Msg, "standby:") {
 		in.established.Store(true)
 	}
+	if line.Msg == recoveredMessage {
+		c.recoveries = append(c.recoveries, line)
+	}
 	if line.Msg == "publishing existing rows" {
 		c.snapshotting.Store(true)
 	}
@@ -268,6 +275,10 @@ type status struct {
 	} `json:"in_flight"`
 	Parked struct {
 		Events int
+	}
+	Recovery struct {
+		Step string
+		Done int
 	}
 	Snapshot  *struct{}
 	Positions struct{ Saved string }

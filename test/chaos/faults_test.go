@@ -40,15 +40,15 @@ func faults() []fault {
 
 		{name: "failover", needs: servers | databaseLinks, disables: standbyServer, begin: (*run).failOver},
 		{name: "failover-planned", needs: servers, disables: standbyServer, begin: (*run).switchOver},
-		{name: "failover-lossy", needs: servers, disables: standbyServer, begin: (*run).failOverToLaggingStandby},
+		{name: "failover-lossy", stops: true, needs: servers, disables: standbyServer, begin: (*run).failOverToLaggingStandby},
 
-		{name: "lose-slot", only: "postgres", needs: primaryServer | databaseLinks, begin: (*run).loseSlot},
-		{name: "lose-publication", only: "postgres", needs: primaryServer, begin: (*run).losePublication},
-		{name: "lose-binlog", only: binlogs, needs: servers | databaseLinks, begin: (*run).loseBinlog},
+		{name: "lose-slot", losesLog: true, only: "postgres", needs: primaryServer | databaseLinks, begin: (*run).loseLog},
+		{name: "lose-publication", stops: true, only: "postgres", needs: primaryServer, begin: (*run).losePublication},
+		{name: "lose-binlog", losesLog: true, only: binlogs, needs: servers | databaseLinks, begin: (*run).loseLog},
 
 		{name: "rotate-binlog", only: binlogs, prepare: (*run).rotateBinlog},
-		{name: "rotate-password", needs: servers, disables: standbyServer, begin: (*run).rotatePassword},
-		{name: "rotate-user", needs: servers, disables: standbyServer, begin: (*run).rotateUser},
+		{name: "rotate-password", stops: true, needs: servers, disables: standbyServer, begin: (*run).rotatePassword},
+		{name: "rotate-user", stops: true, needs: servers, disables: standbyServer, begin: (*run).rotateUser},
 
 		{name: "ddl-outbox", needs: primaryServer, begin: (*run).alterOutbox},
 		{name: "ddl-default-metadata", only: binlogs, needs: primaryServer | databaseLinks, begin: (*run).migrateWithoutColumnNames},
@@ -56,14 +56,14 @@ func faults() []fault {
 		{name: "large-transaction", needs: primaryServer, begin: (*run).commitLargeTransaction},
 
 		{name: "setting-database", needs: primaryServer, begin: (*run).tuneDatabase},
-		{name: "setting-account", needs: servers, disables: standbyServer, begin: (*run).lockAccount},
+		{name: "setting-account", stops: true, needs: servers, disables: standbyServer, begin: (*run).lockAccount},
 		{name: "setting-row-metadata", only: binlogs, needs: servers, disables: standbyServer, begin: (*run).omitColumnNames},
-		{name: "setting-binlog-format", only: binlogs, needs: primaryServer, begin: (*run).logStatement},
+		{name: "setting-binlog-format", stops: true, only: binlogs, needs: primaryServer, begin: (*run).logStatement},
 		{name: "setting-topic", needs: brokerServer, begin: (*run).tuneTopics},
-		{name: "setting-topic-limit", needs: brokerServer | primaryServer, begin: (*run).exceedTopicLimit},
+		{name: "setting-topic-limit", stops: true, needs: brokerServer | primaryServer, begin: (*run).exceedTopicLimit},
 		{name: "setting-outboxd", needs: transientHost, begin: (*run).tuneOutboxd},
-		{name: "setting-outboxd-wrong", needs: transientHost | primaryServer, disables: transientHost, begin: (*run).misconfigureOutboxd},
-		{name: "setting-checkpoint", prepare: (*run).moveCheckpointByAccident},
+		{name: "setting-outboxd-wrong", stops: true, needs: transientHost | primaryServer, disables: transientHost, begin: (*run).misconfigureOutboxd},
+		{name: "setting-checkpoint", stops: true, prepare: (*run).moveCheckpointByAccident},
 		{name: "pause", needs: hosts | primaryServer | brokerServer | links | publishing, disables: publishing, begin: (*run).pause},
 	}
 }

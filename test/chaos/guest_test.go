@@ -19,8 +19,8 @@ func guestFaults() []fault {
 		{name: "dead-letter-park", needs: brokerServer | primaryServer, begin: (*run).rejectEvents},
 		{name: "dead-letter-release", prepare: (*run).parkBacklog, begin: (*run).releaseBacklog},
 		{name: "purge", begin: (*run).purgeByCommand},
-		{name: "bypass-child-table", only: "postgres", needs: primaryServer, begin: (*run).fillChildTable},
-		{name: "bypass-swap", only: "mysql mariadb", needs: primaryServer, begin: (*run).swapTable},
+		{name: "bypass-child-table", stops: true, only: "postgres", needs: primaryServer, begin: (*run).fillChildTable},
+		{name: "bypass-swap", stops: true, only: "mysql mariadb", needs: primaryServer, begin: (*run).swapTable},
 	}
 }
 

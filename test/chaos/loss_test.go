@@ -12,13 +12,26 @@ import (
 func (r *run) leaveGap(random *rand.Rand) func() {
 	r.justify("position_lost")
 	r.eachDatabaseLink(disconnect)
-	r.insert(0)
+	for _, tb := range r.tables() { // an empty table would need a decision
+		insert, _ := tb.insertSQL(0)
+		r.exec(insert)
+	}
 	time.Sleep(between(random, 0, 2*time.Second))
 	return func() { r.eachDatabaseLink((*faultproxy.Proxy).Heal) }
 }
 
-func (r *run) loseSlot(random *rand.Rand) func() {
+func (r *run) loseLog(random *rand.Rand) func() {
 	defer r.leaveGap(random)()
+	r.discardLog(random)
+	return nil
+}
+
+// discardLog makes the positions of disconnected connectors unusable.
+func (r *run) discardLog(random *rand.Rand) {
+	if r.mysql() != nil {
+		r.discardBinlogs()
+		return
+	}
 	switch pick(random, "drop", "advance") {
 	case "drop":
 		r.detail("drop the slots")
@@ -27,11 +40,9 @@ func (r *run) loseSlot(random *rand.Rand) func() {
 		r.detail("advance the slots")
 		r.postgres().CallOnSlots(r.t, "pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")
 	}
-	return nil
 }
 
-func (r *run) loseBinlog(random *rand.Rand) func() {
-	defer r.leaveGap(random)()
+func (r *run) discardBinlogs() {
 	r.exec("FLUSH BINARY LOGS")
 	_, newest := r.mysql().LogFiles(r.t)
 	r.waitForStandby()
@@ -39,7 +50,6 @@ func (r *run) loseBinlog(random *rand.Rand) func() {
 		r.terminateSessions() // the server is slow to notice that a reader has disconnected
 		return r.purgeBinlogs(newest)
 	})
-	return nil
 }
 
 // purgeBinlogs reports whether the files before file are gone. The server keeps one that is being read.

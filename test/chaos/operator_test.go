@@ -37,14 +37,17 @@ func (r *run) observe() {
 	for _, c := range r.connectors() {
 		residentRuns := c.resident.process.Running()
 		c.mu.Lock()
-		stops, stray := c.stops, c.strayLine
-		c.stops = nil
+		stops, recoveries, stray := c.stops, c.recoveries, c.strayLine
+		c.stops, c.recoveries = nil, nil
 		c.mu.Unlock()
 		if stray != "" {
 			r.fail("unexpected output of %s", stray)
 		}
 		for _, s := range stops {
 			r.requireJustified(c, s)
+		}
+		for _, line := range recoveries {
+			r.countRecovery(c, line)
 		}
 		if !residentRuns && c != r.guest {
 			r.fail("%s has exited", c.resident.name)
@@ -56,7 +59,10 @@ func (r *run) requireJustified(c *connector, s stop) {
 	found, _, _ := strings.Cut(s.Found, "\n")
 	r.history.printf("%s stopped: %s: %.100s", s.who, s.Code, found)
 	r.totals.stops[s.Code]++
-	justified := r.round.justified[justification{s.Code, nil}] || r.round.justified[justification{s.Code, c}]
+	if unattended() && s.Code != "drain_incomplete" { // that one follows a SIGTERM
+		r.fail("%s needs an operator: %s: %s. %s", s.who, s.Code, s.Found, s.Fix)
+	}
+	justified := r.isJustified(c, s.Code)
 	if r.round.crashed && strings.Contains(s.Found, harness.TornBinlog) {
 		justified = true
 	}
@@ -114,6 +120,9 @@ func (r *run) lastWords(who string, p *harness.Process) stop {
 
 // repair follows the advice of a stop. Its cause may be gone already, because both instances report it.
 func (r *run) repair(c *connector, s stop) {
+	if unattended() {
+		r.fail("%s needs an operator: %s: %s. %s", c.name, s.Code, s.Found, s.Fix)
+	}
 	r.countRepair(c, s.Code+": "+s.Found)
 	switch {
 	case s.Code == "event_refused" && c.limited:
@@ -135,6 +144,9 @@ func (r *run) countRepair(c *connector, problem string) {
 
 // recover runs outboxd recover, and adds the flags that it asks for. One time in four it is killed first.
 func (r *run) recover(c *connector) {
+	if unattended() {
+		r.fail("%s asks for outboxd recover", c.name)
+	}
 	if r.round.random.IntN(4) == 0 {
 		r.interruptRecover(c)
 	}

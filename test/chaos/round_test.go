@@ -31,6 +31,8 @@ type fault struct {
 	only     string // the databases that it applies to; empty for all
 	needs    part   // must work when the fault begins and when it ends
 	disables part   // does not work in between
+	stops    bool   // it can need an operator even with automatic recovery
+	losesLog bool
 	// prepare, if set, runs before any fault of the round has begun, so none can excuse what goes wrong in it.
 	prepare func(*run, *rand.Rand)
 	// begin, if set, injects the fault. It returns nil if there is nothing to end.
@@ -63,7 +65,7 @@ func newDeck(t *testing.T, service string, seed uint64) *deck {
 	}
 	unwanted := func(f fault) bool {
 		applies := f.only == "" || strings.Contains(f.only, service)
-		return !applies || !selected.MatchString(f.name)
+		return !applies || (f.stops && unattended()) || !selected.MatchString(f.name)
 	}
 	d := &deck{random: rand.New(rand.NewPCG(seed, 0))}
 	d.general.kinds, d.guest.kinds = slices.DeleteFunc(faults(), unwanted), slices.DeleteFunc(guestFaults(), unwanted)
@@ -144,6 +146,9 @@ func (r *run) playRound() {
 	if len(r.deck.guest.kinds) > 0 {
 		r.provideGuest(injections[len(injections)-1])
 	}
+	if unattended() {
+		injections = r.paceLosses(injections)
+	}
 	if r.mysql() != nil {
 		r.setRowMetadata(pick(r.round.random, "FULL", r.defaultRowMetadata()))
 	}
@@ -219,6 +224,10 @@ func (r *run) justifyFor(c *connector, codes ...string) {
 	for _, code := range codes {
 		r.round.justified[justification{code, c}] = true
 	}
+}
+
+func (r *run) isJustified(c *connector, code string) bool {
+	return r.round.justified[justification{code, nil}] || r.round.justified[justification{code, c}]
 }
 
 // detail adds to the history what the current step chose.

@@ -12,6 +12,7 @@ import (
 type totals struct {
 	faults, stops                  map[string]int // by kind and by code
 	recoveries, commits, rollbacks int
+	killedRecoveries               int // automatic ones
 	undone, lateSaves              int
 	guests                         guestTotals
 	loads                          uint64
@@ -32,6 +33,9 @@ func (r *run) printSummary() {
 	row("stops", "%s", formatCounts(r.totals.stops))
 	row("late saves", "%d", r.totals.lateSaves)
 	row("recoveries", "%d; the slowest return to delivery took %v", r.totals.recoveries, r.totals.slowestReturn.Round(time.Second))
+	if unattended() {
+		row("  killed", "%d", r.totals.killedRecoveries)
+	}
 	row("writers", "%d commits, %d rollbacks, %d rows undone by failovers", r.totals.commits, r.totals.rollbacks, r.totals.undone)
 	for _, c := range r.permanent {
 		row(c.name, "%d rows, %d duplicates; %d sessions of the resident instance", c.rows, c.duplicates, c.resident.sessions())
@@ -82,6 +86,9 @@ func (r *run) repeatCommand() string {
 	command := fmt.Sprintf("make chaos DATABASE=%s SEED=%d DURATION=%v", r.service, r.seed, *durationFlag)
 	if *faultsFlag != "" {
 		command += fmt.Sprintf(" FAULTS='%s'", *faultsFlag)
+	}
+	if unattended() {
+		command += " OPERATOR=none"
 	}
 	return command
 }
