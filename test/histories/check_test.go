@@ -28,6 +28,7 @@ const (
 
 	verifyRefuses     violationKind = "verify-refuses"
 	recoverRefuses    violationKind = "recover-refuses"
+	stopsNeedlessly   violationKind = "stops-needlessly"
 	replayRefuses     violationKind = "replay-refuses"
 	purgeRefuses      violationKind = "purge-refuses"
 	purgeKeepsLeftOut violationKind = "purge-keeps-left-out"

@@ -38,6 +38,12 @@ type connector struct {
 	purged      bool // outboxd has been told to delete rows
 	recoveries  int
 
+	// These matter in an unattended world.
+	attempt             attempt
+	streak              int  // lost logs
+	recoveringByCommand bool // the command has begun a recovery, and may not have finished it
+	leftToOperator      bool // the connector has given up a recovery halfway
+
 	// These limit what outboxd is required to do without asking. They never excuse a wrong success.
 	unusual  bool // more has happened than writes, clean stops, retention and lost logs
 	tampered bool // the table or the checkpoint was replaced, or rows bypassed the log
@@ -79,6 +85,9 @@ func newConnector(h *history, index int) *connector {
 	if w.timestamps {
 		c.env["OUTBOXD_COLUMN_TIMESTAMP"] = "created_at"
 		c.env["OUTBOXD_COLUMN_TIMESTAMP_ZONE"] = w.zone
+	}
+	if w.unattended {
+		c.env["OUTBOXD_ON_LOST_POSITION"] = "recover"
 	}
 	if w.marking {
 		c.env["OUTBOXD_MARK_DELIVERED"] = "published_at = now()"
@@ -142,6 +151,9 @@ func (c *connector) start() {
 	if !c.running() {
 		c.note("outboxd run")
 		c.applySkipPolicy()
+		if c.world.unattended {
+			c.beginAttempt()
+		}
 		c.instance = c.spawn("run")
 	}
 }
@@ -151,13 +163,20 @@ func (c *connector) running() bool {
 	if c.instance == nil {
 		return false
 	}
-	if !c.instance.exited() {
+	exited := c.instance.exited()
+	if c.world.unattended {
+		c.noticeRecovery()
+	}
+	if !exited {
 		return true
 	}
 	c.lastExit = c.collect(c.instance)
 	c.instance = nil
 	if c.lastExit.exit > 0 {
 		c.note("the connector exits with %d %s", c.lastExit.exit, c.lastExit.code)
+	}
+	if c.world.unattended {
+		c.judgeStop(c.lastExit)
 	}
 	if c.lastExit.exit == 3 {
 		c.logBecameUnusable()
@@ -219,6 +238,16 @@ func (c *connector) status() (s status) {
 	return s
 }
 
+// awaited returns the events that a running instance has yet to deliver or park. With automatic recovery they include
+// those of a lost log, so that no later command can hide their loss.
+func (c *connector) awaited() []*event {
+	c.kafka.apply()
+	return filter(c.events, func(e *event) bool {
+		recoverable := c.world.unattended && !e.bypassed && !e.passedOver
+		return e.owed() && !e.parked && (e.inLog() || recoverable)
+	})
+}
+
 // await waits until the instance has delivered and checkpointed what the log holds, or is paused. It returns false if
 // the instance exits instead.
 func (c *connector) await() bool {
@@ -232,8 +261,7 @@ func (c *connector) await() bool {
 		if time.Since(began) > time.Second {
 			c.app.commitLongTransaction() // the instance may be waiting for it
 		}
-		c.kafka.apply()
-		waiting = filter(c.events, func(e *event) bool { return e.owed() && e.inLog() && !e.parked })
+		waiting = c.awaited()
 		if len(waiting) > 0 && !c.paused {
 			return false
 		}
@@ -245,6 +273,9 @@ func (c *connector) await() bool {
 	})
 	if !settled {
 		c.kill()
+		if c.world.unattended {
+			c.checkRecovered()
+		}
 		what := fmt.Sprintf("its state is %q", s.State)
 		if len(waiting) > 0 {
 			what = "it does not deliver " + describe(waiting)

@@ -10,6 +10,7 @@ func (c *connector) consent(args []string) {
 	has := func(flag string) bool { return slices.Contains(args, flag) }
 	switch args[0] {
 	case "recover":
+		c.recoveringByCommand = true
 		c.applySkipPolicy()
 		if has("--allow-reorder") {
 			c.kafka.sync()
@@ -34,6 +35,7 @@ func (c *connector) succeeded(args []string, before []*event) {
 	switch name {
 	case "recover":
 		c.inDoubt = c.inDoubt || slices.Contains(args, "--since") // earlier rows were not examined
+		c.recoveringByCommand, c.leftToOperator = false, false
 		c.recovered(slices.Contains(args, "--accept-gap"), before)
 	case "skip":
 		c.excludeRejected(flagValue(args, "--id"), name)

@@ -38,9 +38,16 @@ func (c *connector) outage(r *rand.Rand) {
 	}
 }
 
-// loseLog drops the connector's slot, or purges the binlog of all connectors.
 func (c *connector) loseLog(r *rand.Rand) {
 	c.outage(r)
+	c.discardLog()
+	if chance(r, 50) {
+		c.repair(r)
+	}
+}
+
+// discardLog drops the stopped connector's slot, or purges the binlog of all connectors.
+func (c *connector) discardLog() {
 	affected := c.connectors
 	if c.world.database == postgres {
 		affected = []*connector{c}
@@ -65,9 +72,7 @@ func (c *connector) loseLog(r *rand.Rand) {
 	for _, a := range affected {
 		a.logBecameUnusable()
 		a.logLost = true
-	}
-	if chance(r, 50) {
-		c.repair(r)
+		a.streak++
 	}
 }
 

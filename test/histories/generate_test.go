@@ -77,5 +77,8 @@ func generate(seed uint64) (world, []step) {
 			steps[i].connector = allConnectors // ids that advance together collide most
 		}
 	}
+	if w.unattended {
+		steps = withLosses(steps, w, r)
+	}
 	return w, steps
 }

@@ -29,12 +29,16 @@ var (
 	shrinkFlag    = flag.Int("shrink", 20, "the most reruns that shorten the first history with each kind of violation; 0 turns this off")
 	ignoreFlag    = flag.String("ignore", "", "a regular expression for kinds of violations that do not fail the run")
 	verboseFlag   = flag.Bool("transcript", false, "print every history's commands and their output")
+	operatorFlag  = flag.String("operator", "present", "present, or none for OUTBOXD_ON_LOST_POSITION=recover")
 	logsFlag      = flag.String("logs", "../../bin/histories", "the directory for the transcripts of failed histories")
 )
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
 func TestHistories(t *testing.T) {
+	if *operatorFlag != "present" && *operatorFlag != "none" {
+		t.Fatalf("-operator %s: want present or none", *operatorFlag)
+	}
 	first := *seedFlag
 	if first == 0 {
 		first = 1 + rand.Uint64N(1_000_000_000)

@@ -32,6 +32,7 @@ type history struct {
 	step       int
 	violations []violation
 	recovery   recoveryOutcome
+	automatic  automaticRecoveries
 	outline    []string        // what happened, a line per action
 	transcript strings.Builder // the same, with outboxd's output
 }

@@ -23,6 +23,7 @@ type summary struct {
 	failed    int
 	seeds     map[violationKind][]uint64
 	abandoned int
+	automatic automaticRecoveries
 
 	// A connector cannot tell another's records from those of deleted rows, so shared topics are counted apart.
 	ownTopics, sharedTopics recoveries
@@ -52,6 +53,9 @@ func (s *summary) add(seed uint64, h *history) (newKinds []violationKind) {
 		s.seeds[v.kind] = append(s.seeds[v.kind], seed)
 	}
 	s.abandoned += h.recovery.abandoned
+	s.automatic.finished += h.automatic.finished
+	s.automatic.killed += h.automatic.killed
+	s.automatic.stops = append(s.automatic.stops, h.automatic.stops...)
 	tally := &s.ownTopics
 	if h.world.connectors > 1 {
 		tally = &s.sharedTopics
@@ -74,12 +78,31 @@ func (s *summary) report(t *testing.T) {
 	for _, kind := range slices.Sorted(maps.Keys(s.seeds)) {
 		fmt.Printf("  %-26s %4d, %s\n", kind, len(s.seeds[kind]), firstSeeds(s.seeds[kind]))
 	}
+	if *operatorFlag == "none" { // the command gets mostly the cases that need a decision
+		s.reportAutomatic(t)
+		return
+	}
 	fmt.Println("Lost logs where the application kept its rows and their order could be known:")
 	fmt.Println("  one connector:  ", s.ownTopics)
 	fmt.Println("  shared topics:  ", s.sharedTopics)
 	fmt.Printf("Rows abandoned by a suggested --accept-gap, in all histories: %d\n", s.abandoned)
 	if own := s.ownTopics; own.total >= minimumSample && own.unaided()*100 < own.total*requiredPercent {
 		t.Errorf("recover --yes needed no further flag in fewer than %d of 100 histories", requiredPercent)
+	}
+}
+
+func (s *summary) reportAutomatic(t *testing.T) {
+	a := s.automatic
+	fmt.Printf("Automatic recoveries: %d finished, %d killed, %d stopped with reason\n", a.finished, a.killed, len(a.stops))
+	counts := make(map[string]int)
+	for _, reason := range a.stops {
+		counts[reason]++
+	}
+	for _, reason := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Printf("  %-26s %4d\n", reason, counts[reason])
+	}
+	if a.finished == 0 && s.histories >= 10 {
+		t.Error("no automatic recovery finished")
 	}
 }
 

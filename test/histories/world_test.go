@@ -54,6 +54,7 @@ const (
 type world struct {
 	seed        uint64
 	database    database
+	unattended  bool // OUTBOXD_ON_LOST_POSITION=recover
 	exactlyOnce bool
 	inFile      bool // the checkpoint is a file
 	ids         idStyle
@@ -77,6 +78,7 @@ func newWorld(seed uint64, r *rand.Rand) world {
 	w := world{
 		seed:        seed,
 		database:    [...]database{postgres, mysql, mariadb}[seed%3],
+		unattended:  *operatorFlag == "none",
 		exactlyOnce: chance(r, 35),
 		ids:         pick(r, serialIDs, serialIDs, serialIDs, pooledIDs, cachedIDs, uuidIDs, uuidIDs, uuidIDs),
 		created:     pick(r, noTime, zonedTime, zonedTime, zonelessTime, zonelessTime, zonelessTime),
@@ -150,6 +152,7 @@ func (w world) String() string {
 	add(w.purgeAfter != "", "purge after "+w.purgeAfter)
 	add(w.topics > 1, "two topics")
 	add(w.connectors > 1, "two connectors")
+	add(w.unattended, "OPERATOR=none")
 	return strings.Join(parts, ", ")
 }
 
