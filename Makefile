@@ -87,7 +87,8 @@ histories: $(if $(OUTBOXD_TEST_BINARY),,build) ## seeded histories of an applica
 	  -operator $(OPERATOR) -ignore '$(IGNORE)' $(if $(TRANSCRIPT),-transcript)
 
 test-histories: ## the fixed seeds of make histories that CI runs
-	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=3 SHRINK=0
+	@$(MAKE) histories SEED=1 HISTORIES=60 SERVERS=3 SHRINK=0 OPERATOR=present
+	@$(MAKE) histories SEED=1 HISTORIES=18 SERVERS=2 SHRINK=0 OPERATOR=none
 
 FUZZ ?= .
 FUZZTIME ?= 2m
