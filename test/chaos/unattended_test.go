@@ -41,25 +41,28 @@ func (r *run) mayLosePosition(f fault) bool {
 }
 
 // paceLosses adds a loss to a round's faults, and removes those after which outboxd would be right to stop.
-func (r *run) paceLosses(dealt []*injection) (kept []*injection) {
+func (r *run) paceLosses(dealt []*injection) []*injection {
 	if time.Since(r.streak.last) > streakRest {
 		r.streak.losses = 0
 	}
 	// The rows of an unfinished snapshot need a decision, so such a round has its loss before the snapshot begins.
 	snapshot := slices.ContainsFunc(dealt, func(in *injection) bool { return strings.HasPrefix(in.name, "snapshot") })
-	loss := r.deck.dealLoss(snapshot || r.totals.killedRecoveries == 0)
-	for _, in := range append(dealt, loss) {
-		if r.mayLosePosition(in.fault) {
-			if r.streak.losses == maxStreak || (snapshot && in.begin != nil) {
-				r.detail("omit %s", in.name)
-				continue
-			}
-			r.streak.losses++
-			r.round.last = append(r.round.last, func() { r.streak.last = time.Now() })
+	omit := func(in *injection) bool {
+		if !r.mayLosePosition(in.fault) {
+			return false
 		}
-		kept = append(kept, in)
+		if r.streak.losses == maxStreak || (snapshot && in.begin != nil) {
+			r.detail("omit %s", in.name)
+			return true
+		}
+		r.streak.losses++
+		r.round.last = append(r.round.last, func() { r.streak.last = time.Now() })
+		return false
 	}
-	return kept
+	// The added loss is counted first, but prepared last, when the guest may have parked events.
+	loss := r.deck.dealLoss(r.deck.random.IntN(4) == 0 || snapshot || r.totals.killedRecoveries == 0)
+	added := slices.DeleteFunc([]*injection{loss}, omit)
+	return append(slices.DeleteFunc(dealt, omit), added...)
 }
 
 // dealLoss returns a loss that either precedes the round's other faults or overlaps them.
