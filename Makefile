@@ -104,7 +104,7 @@ WORK ?= PostgresBacklog|MySQLBacklog|Production|LargePayloads|Partitions|Snapsho
 KAFKA_JAVA := -Xms1g -Xmx1g -XX:TieredStopAtLevel=4 -XX:-UseSerialGC -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent
 bench: build ## outboxd against Debezium and the programs that only read the log, into docs/performance.md; half an hour
 	@$(CTL) fetch connect
-	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql -- $(MAKE) bench-run
+	@OUTBOXD_TEST_KAFKA_JAVA='$(KAFKA_JAVA)' $(CTL) with kafka postgres mysql mariadb -- $(MAKE) bench-run
 
 bench-full: ## the same with more workloads, and Debezium with Kafka Connect's own heap of 2 GB too; an hour
 	@$(MAKE) bench WORK=. BENCH='-heap 512m,2g'
@@ -113,7 +113,7 @@ bench-run:
 	@mkdir -p bin; cd test && OUTBOXD_TEST_BINARY=$(BINARY) go test -run - -bench '$(WORK)' -benchtime 1x -timeout 3h ./bench -args $(BENCH)
 	@cd test && go run ./bench ../bin/bench.jsonl ../docs
 
-demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed mid-stream
+demo: ## an order service, Postgres and Kafka on a bare machine, with outboxd killed and its slot dropped mid-stream
 try: ## the demo's Postgres, Kafka and outboxd, running until Ctrl-C, for your own events
 try: DEMO_FLAGS := -try
 demo try: build

@@ -71,7 +71,7 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 		records = previews(ctx, c, db, payload)
 	}
 	if c.Sink == "kafka" && !anyFailed(results) {
-		results = append(results, checkRecovery(unlimited, c)...)
+		results = append(results, checkRecovery(unlimited, c, results)...)
 	}
 	return append(withFixes(results), records...), nil
 }

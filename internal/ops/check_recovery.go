@@ -16,10 +16,11 @@ import (
 const (
 	recoveryCheck   = "table.recovery"
 	recoverySetting = "OUTBOXD_ON_LOST_POSITION=recover"
+	recoverableFix  = "With " + recoverySetting + ", `outboxd run` attempts the recovery. `outboxd recover --dry-run` shows the gap."
 )
 
 // checkRecovery says whether an automatic recovery would work. Without the setting that is only advice, and costs less.
-func checkRecovery(ctx context.Context, c *config.Config) []preflight.Result {
+func checkRecovery(ctx context.Context, c *config.Config, earlier []preflight.Result) []preflight.Result {
 	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
 	defer cancel()
 	o := recovery.ForecastOptions{ScanTime: time.Second, Order: true}
@@ -41,7 +42,9 @@ func checkRecovery(ctx context.Context, c *config.Config) []preflight.Result {
 		}
 		results = append(results, r)
 	}
-	if len(results) > 0 {
+	// Only a comparison can say that an existing gap will be filled.
+	lost := slices.ContainsFunc(earlier, func(r preflight.Result) bool { return slices.Contains(r.Fix, recoverableFix) })
+	if len(results) > 0 || lost {
 		return results
 	}
 	found := "nothing was found that would stop an automatic recovery"
@@ -57,7 +60,7 @@ func checkRecovery(ctx context.Context, c *config.Config) []preflight.Result {
 // asRecoverable turns a failure into a warning, because check may gate the very start that repairs it.
 func asRecoverable(r preflight.Result) preflight.Result {
 	r.Status = preflight.Warn
-	r.Fix = []string{"With " + recoverySetting + ", `outboxd run` attempts the recovery. `outboxd recover --dry-run` shows the gap."}
+	r.Fix = []string{recoverableFix}
 	return r
 }
 

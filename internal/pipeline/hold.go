@@ -64,7 +64,7 @@ func (s *supervisor) releaseResources() {
 // waitWhileHeld waits for the next retry, until ctx ends, or until a release or drop needs a session.
 func (s *supervisor) waitWhileHeld(ctx context.Context) {
 	delay := s.heldDelay.Next()
-	s.status.update(func(status *Status) { status.NextRetryAt = time.Now().Add(delay) })
+	s.status.update(func(status *Status) { status.NextRetryAt = time.Now().Add(max(delay, time.Until(s.refusal.until))) })
 	ctx, cancel := context.WithTimeout(ctx, delay)
 	defer cancel()
 	s.idle(ctx, s.commands.needsSession)

@@ -36,6 +36,8 @@ type RecoveryProgress struct {
 const (
 	// An attempt reads whole tables, so the retries back off further than those of a session.
 	maxRecoveryDelay = 30 * time.Second
+	// A retry also waits for as long as the fruitless attempts before the last one took, up to maxRecoveryRest.
+	maxRecoveryRest = 10 * time.Minute
 	// A refused recovery is repeated only after refusalRest times its duration, or on an operator's command.
 	refusalRest    = 20
 	maxRefusalRest = time.Hour
@@ -44,6 +46,7 @@ const (
 // refusedRecovery is the result of the last attempt, if that needs an operator.
 type refusedRecovery struct {
 	err   error
+	at    source.Position
 	until time.Time
 }
 
@@ -66,8 +69,9 @@ func (s *supervisor) isRecoverable(err error) bool {
 
 // recoverPosition makes one attempt, and returns source.ErrReopen if the next session can follow at once.
 func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) error {
-	held := s.status.heldBy() != nil
-	if held && time.Now().Before(s.refusal.until) {
+	// Another instance's attempt makes this one a standby, which ends its hold but must not end its rest.
+	unchanged := s.status.heldBy() != nil || s.refusal.at == s.checkpoints.last.Position
+	if unchanged && time.Now().Before(s.refusal.until) {
 		return s.refusal.err
 	}
 	s.releaseResources()
@@ -88,15 +92,19 @@ func (s *supervisor) recoverPosition(ctx context.Context, lost *fault.Error) err
 	switch {
 	case recovered:
 		s.recoveryDelay.Reset()
+		s.recoveryRest, s.recoveryWaste = 0, 0
 		s.states.endHold()
 		s.status.update(func(status *Status) { status.Recoveries++ })
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case fault.As(err) != nil:
 		s.stoppedAt = last.Rejected
-		s.refusal = refusedRecovery{err, time.Now().Add(min(refusalRest*time.Since(began), maxRefusalRest))}
+		s.refusal = refusedRecovery{err, s.checkpoints.last.Position, time.Now().Add(min(refusalRest*time.Since(began), maxRefusalRest))}
 		return err
 	case err != nil:
+		if last.Published == 0 && !errors.Is(err, ErrRecoveryWaits) {
+			s.recoveryRest, s.recoveryWaste = min(s.recoveryWaste, maxRecoveryRest), s.recoveryWaste+time.Since(began)
+		}
 		return inRecovery.wrap(err)
 	}
 	return source.ErrReopen
@@ -108,6 +116,7 @@ func (s *supervisor) showRecovery(p RecoveryProgress, published int64) {
 	s.status.update(func(status *Status) {
 		status.Recovery = p
 		if published > 0 {
+			status.EventsRead += uint64(published)
 			status.EventsDelivered += uint64(published)
 			status.LastDelivered = p.AdvancedAt
 		}
@@ -124,7 +133,7 @@ func (s *supervisor) showRecovery(p RecoveryProgress, published int64) {
 // delayAfter returns how long to wait after a temporary error.
 func (s *supervisor) delayAfter(cause error) time.Duration {
 	if componentOf(cause) == inRecovery && !errors.Is(cause, ErrRecoveryWaits) {
-		return s.recoveryDelay.Next()
+		return max(s.recoveryDelay.Next(), s.recoveryRest)
 	}
 	return s.retryDelay.Next()
 }

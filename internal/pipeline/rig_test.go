@@ -39,6 +39,7 @@ type rig struct {
 	parkMax            int
 	startTimeout       time.Duration
 	hold               bool
+	recoverer          Recoverer
 	route              func([]source.Row, []sink.Message) ([]sink.Message, error)
 	checkpointInterval time.Duration
 	hooks              Hooks
@@ -132,7 +133,7 @@ func (r *rig) start() {
 			return f, nil
 		},
 		BufferEvents: 100, BufferBytes: 1 << 20, CheckpointInterval: r.checkpointInterval, CheckpointMaxEvents: 50,
-		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, MaxParkedEntries: r.parkMax, StartTimeout: r.startTimeout, HoldOnStop: r.hold, Hooks: r.hooks,
+		DrainTimeout: 20 * time.Second, Log: r.log, Transactions: r.transactions, OnReject: r.onReject, DeadLetters: r.deadLetters, MaxParkedEntries: r.parkMax, StartTimeout: r.startTimeout, HoldOnStop: r.hold, Recoverer: r.recoverer, Hooks: r.hooks,
 	}
 	if r.configure != nil {
 		r.configure(&cfg)

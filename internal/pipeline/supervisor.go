@@ -42,7 +42,8 @@ type supervisor struct {
 	rejections rejectionHistory
 	stoppedAt  *checkpoint.Refused // the event that a session last stopped at
 
-	refusal refusedRecovery
+	refusal                     refusedRecovery
+	recoveryWaste, recoveryRest time.Duration // see maxRecoveryRest
 
 	retryDelay, heldDelay, recoveryDelay retry.Backoff
 	lastLogged                           string // text of the last transient error

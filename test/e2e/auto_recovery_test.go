@@ -205,7 +205,7 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 		f.losePosition()
 		f.requireRecoveryStops("have no row", "--accept-gap")
 		f.env["OUTBOXD_PURGE_AFTER"] = "24h" // it has purged nothing
-		f.requireRecoveryStops("the newest row")
+		f.requireRecoveryStops("have no row")
 	})
 }
 
@@ -316,6 +316,8 @@ func TestAutoRecoveryWithMarkingAndPurging(t *testing.T) {
 		}
 		f.commit(30)
 		markAndPurge()
+		f.commitEvent("young", 1)
+		f.waitUnmarked(p, "the young row is marked", "false")
 		f.run(0, "pause", "--yes")
 		f.commit(30)
 		f.losePosition()

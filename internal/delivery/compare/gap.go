@@ -63,6 +63,9 @@ type Gap struct {
 	Overtaken Examples
 	// Ambiguous are the rows to publish whose order relative to another such row of the same key is unknown.
 	Ambiguous Examples
+	// AcrossTables are the rows to publish whose key has such a row in another table too. Tables have no common order.
+	AcrossTables Examples
+	Orders       map[string]*TableOrder // by table; a table without a finding is absent
 	// Extra are the records without a row, and NewestExtra is the latest of their timestamps.
 	Extra       Examples
 	NewestExtra time.Time
@@ -101,6 +104,7 @@ type candidate struct {
 	*expected
 	digests   [][]byte // two if the row was updated since it was logged
 	delivered bool
+	logRank   int64 // if the table's version stands for a row of the log
 }
 
 // candidatesOf merges the table's and the log's version of each row.
@@ -115,6 +119,9 @@ func (f *gapFinder) candidatesOf(g *group) []candidate {
 			same := slices.IndexFunc(rows, func(r candidate) bool { return r.inLog != inLog && r.table == e.table && len(r.digests) == 1 })
 			if same >= 0 {
 				rows[same].digests = append(rows[same].digests, e.digest)
+				if inLog {
+					rows[same].logRank = e.rank
+				}
 			} else {
 				rows = append(rows, candidate{expected: e, digests: [][]byte{e.digest}})
 			}
@@ -157,7 +164,7 @@ func (f *gapFinder) matchGroup(g *group) error {
 		if at := time.UnixMicro(x.at); at.After(f.gap.NewestExtra) {
 			f.gap.NewestExtra = at
 		}
-		if err := f.addRecord(g, x.key, x.at, origin{table: noTable}); err != nil {
+		if err := f.addRecord(g, x.key, x.at, origin{table: noTable}, unplaced); err != nil {
 			return err
 		}
 	}
@@ -169,16 +176,21 @@ const noTable = -1
 func (f *gapFinder) addRow(g *group, r *candidate, namesake *observed) error {
 	if !r.delivered {
 		f.absent++
+		if r.logRank > 0 {
+			if err := f.addRecord(g, r.key, r.at, origin{table: movedSeries, rank: r.logRank}, unplaced); err != nil {
+				return err
+			}
+		}
 		return f.addAbsent(f.byKey, g, r.expected, namesake)
 	}
 	if err := f.Delivered(f.originOf(&r.origin)); err != nil {
 		return err
 	}
-	return f.addRecord(g, r.key, r.at, r.origin)
+	return f.addRecord(g, r.key, r.at, r.origin, r.placeIn(g))
 }
 
-// addRecord writes an entry like addSuccessor's, followed by a time and the rank of the record's row.
-func (f *gapFinder) addRecord(g *group, key []byte, at int64, o origin) error {
+// addRecord writes an entry like addSuccessor's, followed by a time, the rank of the record's row and its placement.
+func (f *gapFinder) addRecord(g *group, key []byte, at int64, o origin, p placement) error {
 	if len(key) == 0 {
 		return nil
 	}
@@ -188,6 +200,8 @@ func (f *gapFinder) addRecord(g *group, key []byte, at int64, o origin) error {
 	e.int(o.table)
 	e.int(o.rank)
 	e.bool(o.inLog)
+	e.int(p.partition)
+	e.int(p.offset)
 	return f.byKey.add(key, e.b)
 }
 
@@ -201,6 +215,7 @@ type series struct {
 const (
 	logSeries    = -2
 	recordSeries = -3 // the records without a row, ranked by time
+	movedSeries  = -4 // the rows of the log that PreferTable publishes before the log
 )
 
 func seriesOf(key topicKey, table int64, inLog bool) series {
@@ -220,7 +235,7 @@ func (last ranks) raise(s series, rank int64) {
 }
 
 // lastRanks also counts the delivered rows whose records are gone, because consumers have seen them.
-func (f *gapFinder) lastRanks(each entries, replaced map[topicKey]bool) (ranks, error) {
+func (f *gapFinder) lastRanks(each entries, replaced map[topicKey]bool, order *shardOrder) (ranks, error) {
 	last := ranks{}
 	err := each(func(b []byte) error {
 		r := entry{b}
@@ -240,7 +255,9 @@ func (f *gapFinder) lastRanks(each entries, replaced map[topicKey]bool) (ranks, 
 			rank, ranked = numericID(id)
 		}
 		if ranked {
-			last.raise(seriesOf(key, table, r.readInt() == 1), rank)
+			s := seriesOf(key, table, r.readInt() == 1)
+			last.raise(s, rank)
+			order.addRecord(s, placement{partition: r.readInt(), offset: r.readInt(), rank: rank})
 		}
 		return nil
 	})
@@ -252,10 +269,12 @@ func (f *gapFinder) classifyShard(each entries) error {
 	if err != nil {
 		return err
 	}
-	last, err := f.lastRanks(each, replaced)
+	order := &shardOrder{placed: map[series][]placement{}, tableOf: map[topicKey]int64{}}
+	last, err := f.lastRanks(each, replaced, order)
 	if err != nil {
 		return err
 	}
+	f.noteContradictions(order)
 	type rankedRow struct {
 		series
 		rank int64
@@ -277,7 +296,10 @@ func (f *gapFinder) classifyShard(each entries) error {
 		if !publish || len(a.key) == 0 {
 			return err
 		}
-		if overtaken {
+		if !a.inLog {
+			f.noteFromTable(order, &a, key)
+		}
+		if overtaken || (a.inLog && last[series{key, movedSeries}] > a.rank) {
 			f.gap.Overtaken.Add(row.Topic, a.id)
 		}
 		if ranked := (rankedRow{series{key, a.table}, a.rank}); !a.inLog && f.Tied {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,6 +38,14 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 	o.Confirm = func(*Report) error { return ReachKafka(ctx, c) } // a new slot would only retain WAL during an outage
 	result, err := Run(ctx, c, o, log)
 	f := fault.As(err)
+	// refusal adds to the engine's fault why it was not repaired.
+	refusal := func(reason, fix string) error {
+		begun := lost.Code == fault.CodeUnfinished || (result != nil && result.begun)
+		if begun && !c.Source.MySQL() {
+			reason += fmt.Sprintf(". Slot %q may have been created again, and then retains WAL until the recovery is finished", c.Postgres.Slot)
+		}
+		return fault.Position(lost.Code, fix, nil, "%s; automatic recovery has stopped: %s", lost.Found, reason)
+	}
 	switch {
 	case result != nil && result.finished:
 		return result, nil
@@ -45,15 +54,17 @@ func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, 
 	case errors.Is(err, errNotOurs), fault.Is(err, fault.CodeLeaseHeld):
 		return nil, nil //nolint:nilnil // documented
 	case kafkaconn.Denied(err):
-		return nil, refusal(lost, err.Error(), "Allow outboxd to read its topics: "+components.KafkaConn(c).Grant("Read", "topic", "TOPIC"))
+		return nil, refusal(err.Error(), "Allow outboxd to read its topics: "+components.KafkaConn(c).Grant("Read", "topic", "TOPIC"))
 	case errors.As(err, new(*fs.PathError)):
-		return nil, refusal(lost, err.Error(), "Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files.")
+		return nil, refusal(err.Error(), "Make sure that the directory is writable and has room. TMPDIR selects the one for temporary files.")
+	case isOutOfSpace(err):
+		return nil, refusal(err.Error(), "Nothing is lost. Give the database more temporary space, or add an index for the table's sort order.")
 	case f == nil, isTemporary(f):
 		return nil, fmt.Errorf("recover the lost position: %s", err.Error()) // not wrapped, because a fault would stop the engine
 	case f.Exit == fault.ExitRefused, f.Exit == fault.ExitPosition:
 		return nil, f
 	}
-	return nil, refusal(lost, strings.TrimPrefix(f.Error(), f.Code+": "), f.Fix)
+	return nil, refusal(strings.TrimPrefix(f.Error(), f.Code+": "), f.Fix)
 }
 
 // isTemporary reports whether another attempt may succeed without an operator.
@@ -67,9 +78,10 @@ func isTemporary(f *fault.Error) bool {
 	return false
 }
 
-// refusal adds to the engine's fault why it was not repaired.
-func refusal(lost *fault.Error, reason, fix string) error {
-	return fault.Position(lost.Code, fix, nil, "%s; automatic recovery has stopped: %s", lost.Found, reason)
+// isOutOfSpace reports whether the database lacked room for sorting. A retry would fill its disk again.
+func isOutOfSpace(err error) bool {
+	codes := []string{"SQLSTATE 53100", "SQLSTATE 53400", "ERROR 3 (", "ERROR 1021 ", "ERROR 1114 "}
+	return slices.ContainsFunc(codes, func(code string) bool { return strings.Contains(err.Error(), code) })
 }
 
 // ReachKafka returns an error unless a broker responds.
@@ -135,6 +147,15 @@ func (r *recoverer) reviewAutomatic(g *gap) error {
 	if rows := g.selector.Namesakes; rows.Count > 0 {
 		return refuse("%d missing rows have the id of a different event in Kafka, such as %.64q in topic %q: a failover may have undone that event, "+
 			"and consumers that deduplicate will ignore the new one", rows.Count, rows.ID, rows.Topic)
+	}
+	if rows := g.AcrossTables; rows.Count > 0 {
+		return refuse("missing events of one key are in different tables, such as %.64q in topic %q, so their order is unknown", rows.ID, rows.Topic)
+	}
+	for _, table := range g.byTime {
+		if order := g.Orders[table]; order != nil && order.Contradicted && order.Needed {
+			return fault.Config(fault.CodeSnapshotOrder, "Nothing was changed. `outboxd recover` publishes the missing events by creation time all the same. "+timeOrderFix, nil,
+				"delivered events show that the creation times of %s do not follow the commit order", table)
+		}
 	}
 	if rows := g.selector.Earlier; rows.Count > 0 {
 		return refuse("%d rows from before the lost position are not in Kafka, such as %.64q in topic %q: they were passed over, or their topic was replaced", rows.Count, rows.ID, rows.Topic)

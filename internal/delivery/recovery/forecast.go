@@ -51,7 +51,7 @@ type ForecastOptions struct {
 
 const (
 	sampleRows  = 500 // of each table
-	deletionFix = "Keep rows until they are delivered: let OUTBOXD_PURGE_AFTER delete them instead of the application. Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
+	deletionFix = "Stop the application's deletions, and leave them to OUTBOXD_PURGE_AFTER. Otherwise use OUTBOXD_ON_LOST_POSITION=stop."
 )
 
 // Predict examines the tables, the checkpoint and the topics. It changes nothing, and is safe beside a running instance.
@@ -114,7 +114,7 @@ func (f *forecaster) checkDeletions(ctx context.Context) error {
 	if err := retry.Sleep(ctx, min(visibilityDelay, time.Until(saved.SavedAt.Add(visibilityDelay)))); err != nil {
 		return err
 	}
-	f.audit = proof.NewAudit(p, components.TallyColumns(f.cfg))
+	f.audit = newAudit(f.cfg, p)
 	if err := f.scan(ctx); err != nil || saved.Intent() {
 		return err
 	}
@@ -122,6 +122,9 @@ func (f *forecaster) checkDeletions(ctx context.Context) error {
 	if partial {
 		f.Obstacles = append(f.Obstacles, Obstacle{Passing: true, Fix: "Run `outboxd verify`. If it passes, there is nothing to do.",
 			Found: "the checkpoint does not show which rows an earlier release delivered, so a recovery compares all of them with Kafka"})
+	}
+	if nextStreak(tally.Of(saved).Streak, &diagnosis{intent: Intent{SavedAt: saved.SavedAt}}).Recoveries > maxStreak {
+		f.add(false, "Find what keeps dropping the slot or removing the log.", "the position was lost %d times in quick succession, so the next loss needs `outboxd recover`", maxStreak)
 	}
 	if l.HasGaps(l.RecordedTables()) {
 		f.add(false, "Stop outboxd and run `outboxd recover`.", "an earlier gap has not been examined")
@@ -137,10 +140,11 @@ func (f *forecaster) checkDeletions(ctx context.Context) error {
 		switch summary := f.audit.Summary(name); {
 		case summary.NewestDeleted.After(purgedUntil(f.cfg, purgedAt)):
 			f.add(true, deletionFix, "the newest row that outboxd has read from %s is gone, and outboxd did not purge it: the application deletes its rows", name)
-		case f.cfg.Maintenance.PurgeAfter != nil:
-		case !f.audit.HasRowsSinceStart(name):
-			f.Obstacles = append(f.Obstacles, Obstacle{Passing: true, Fix: "Wait for the next event, or set OUTBOXD_PURGE_AFTER.",
-				Found: name + " has no row since the first start, so nothing shows that the application keeps its rows"})
+		case f.audit.DeletedEarly(name):
+			f.add(true, deletionFix, "rows of %s that were too young for OUTBOXD_PURGE_AFTER are gone: the application deletes its rows", name)
+		case f.cfg.Maintenance.PurgeAfter == nil && !f.audit.HasRowsSinceStart(name):
+			f.Obstacles = append(f.Obstacles, Obstacle{Passing: true, Fix: "Wait for its next event. Remove an unused table from OUTBOXD_TABLES.",
+				Found: name + " is empty or has only rows from before the first start, so nothing shows that the application keeps its rows"})
 		case !summary.Intact && !partial && purgedAt.IsZero():
 			f.add(false, deletionFix, "something other than outboxd has deleted rows of %s, which stops a recovery while Kafka has their records", name)
 		}

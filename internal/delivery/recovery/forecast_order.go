@@ -4,14 +4,28 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/source"
 )
 
 const orderFix = "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column that reflects the commit order. If there is none, add an auto-increment column."
+
+const timeOrderFix = "Set OUTBOXD_SNAPSHOT_ORDER_BY to a column whose value is taken at the insert: an auto-increment column, or on Postgres a time with DEFAULT clock_timestamp()."
+
+// sortsByTime reports whether a table has no integer id, so that its creation time stands for the commit order, although
+// the operator has not said that it does.
+func sortsByTime(c *config.Config, t *source.Table) bool {
+	columns := components.TallyColumns(c)(t)
+	integerID := slices.ContainsFunc(t.Columns, func(column source.Column) bool {
+		return column.Kind == source.Number && (column.Name == columns.ID || strings.EqualFold(column.Name, "id"))
+	})
+	return !integerID && columns.Created != "" && c.Snapshot.OrderBy == ""
+}
 
 // checkOrder examines whether missing events could be put in order.
 func (f *forecaster) checkOrder(ctx context.Context) error {
@@ -23,6 +37,10 @@ func (f *forecaster) checkOrder(ctx context.Context) error {
 		hasNumber := slices.ContainsFunc(t.Columns, func(c source.Column) bool { return c.Kind == source.Number })
 		if !hasNumber && columns.Created == "" && f.cfg.Snapshot.OrderBy == "" {
 			f.add(false, orderFix, "%s has neither an integer key nor a creation time, which stops a recovery if two events of one aggregate are missing", name)
+			sample = false
+		}
+		if sortsByTime(f.cfg, t) && !f.cfg.Source.MySQL() { // MySQL's NOW() is the start of the statement
+			f.add(false, timeOrderFix, "missed events of %s are sorted by %q. If that is now(), the start of the transaction, concurrent events of one aggregate can be reordered", name, columns.Created)
 			sample = false
 		}
 	}

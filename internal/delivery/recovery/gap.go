@@ -36,6 +36,7 @@ type gap struct {
 	narrowed bool      // a wider scope would compare more
 
 	tables []string // those with rows
+	byTime []string // those of them for which sortsByTime holds
 	tied   bool     // some rows of a table have equal ranks
 	timed  bool     // some rows have a creation time
 	lastTx string   // of the rows in the log
@@ -141,7 +142,11 @@ func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
 	}
 	g.complete, g.selector.Complete = intent.Complete, intent.Complete
 	if within == gapScope {
-		deletionsExplained := r.cfg.Maintenance.PurgeAfter != nil || isIntact(audit.Census, g.tables)
+		purgedAt, err := r.store.PurgeTime(ctx)
+		if err != nil {
+			return command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
+		}
+		deletionsExplained := isPurging(r.cfg, purgedAt) || isIntact(audit.Census, g.tables)
 		if intent.Holes || !deletionsExplained || !g.shortcut.holds() {
 			return errNarrowScope
 		}
@@ -186,6 +191,9 @@ func (r *recoverer) addTableRows(ctx context.Context, v *collect.Collector, cmp 
 			}
 			if row.Table != previous.Table {
 				g.tables = append(g.tables, row.Table.String())
+				if sortsByTime(r.cfg, row.Table) {
+					g.byTime = append(g.byTime, row.Table.String())
+				}
 			}
 			g.tied = g.tied || row.Table == previous.Table && row.Rank == previous.Rank
 			previous, g.timed = *row, g.timed || !row.Made.IsZero()
@@ -292,7 +300,7 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 	if err != nil {
 		return rules, err
 	}
-	rules.Audit = proof.NewAudit(rules.Proof, components.TallyColumns(r.cfg))
+	rules.Audit = newAudit(r.cfg, rules.Proof)
 	return rules, r.readOldLetters(ctx, rules.Lettered)
 }
 

@@ -72,6 +72,7 @@ type Report struct {
 	Parked    int             `json:"parkedEntries"`
 	Position  source.Position `json:"position,omitempty"` // where run continues
 
+	begun    bool // the intent is saved
 	finished bool // the saved position is usable
 }
 
@@ -243,6 +244,7 @@ func (r *recoverer) execute(ctx context.Context, lease source.Lease, g *gap) (er
 	if err := save(intent.Position()); err != nil {
 		return err
 	}
+	r.result.begun = true
 	total := g.selector.Counts.FromTable + g.selector.Counts.FromLog
 	command.Audit(r.log, "recover", r.cfg.Name+" in "+r.cfg.Checkpoint.String(), before, fmt.Sprintf("a new position and %d missing events", total), r.auditReason())
 

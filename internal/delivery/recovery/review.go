@@ -10,6 +10,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/command"
+	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 )
@@ -100,6 +101,7 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 	if err != nil {
 		return nil, false, command.Unreachable(err, command.BrokersUnreachable, command.BrokersFix)
 	}
+	unexplained := !isPurging(r.cfg, purgedAt) && !isIntact(g.selector.Audit.Census, g.tables)
 	purgedAt = purgedUntil(r.cfg, purgedAt)
 	audit, inUse := g.selector.Audit, 0
 	for _, name := range g.tables {
@@ -111,18 +113,33 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 		certain = certain || audit.Summary(name).NewestDeleted.After(purgedAt)
 	}
 	const consequence = "events of the gap may be gone too"
-	unexplained := !purging && !isIntact(audit.Census, g.tables)
 	switch {
 	case g.Extra.Count > 0 && g.NewestExtra.After(purgedAt) && unexplained && !g.intent.ReusedIDs:
 		doubts = append(doubts, fmt.Sprintf("%d records in Kafka have no row, such as %.64q in topic %q: if the application deletes its rows, or the database lost them, %s",
 			g.Extra.Count, g.Extra.ID, g.Extra.Topic, consequence))
 	case certain:
 		doubts = append(doubts, "the newest row that the connector has read is gone: if the application deletes its rows, "+consequence)
+	case slices.ContainsFunc(r.ledger.RecordedTables(), audit.DeletedEarly):
+		doubts = append(doubts, "rows that were too young for OUTBOXD_PURGE_AFTER are gone: if the application deletes its rows, "+consequence)
 	}
 	if !purging && inUse < len(r.cfg.Tables) {
 		doubts = append(doubts, "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in the gap are gone")
 	}
 	return doubts, certain, nil
+}
+
+// newAudit returns an audit that knows which rows continuous purging may have deleted.
+func newAudit(c *config.Config, p *proof.Proof) *proof.Audit {
+	audit := proof.NewAudit(p, components.TallyColumns(c))
+	if age := c.Maintenance.PurgeAfter; age != nil && *age > 0 {
+		audit.SetPurgeCutoff(time.Now().Add(-*age))
+	}
+	return audit
+}
+
+// isPurging reports whether continuous purging is on and may have deleted rows, given the stored purge time.
+func isPurging(c *config.Config, stored time.Time) bool {
+	return c.Maintenance.PurgeAfter != nil && !stored.IsZero()
 }
 
 // purgedUntil returns the latest commit time of a row that outboxd may have deleted, given the stored purge time.

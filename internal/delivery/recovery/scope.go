@@ -63,14 +63,12 @@ func (r *recoverer) planGap(ctx context.Context) (*gap, error) {
 // recordsSince returns the time from which tableScope reads, or zero for all records. oldest is the earliest timestamp
 // that a row's record can have.
 func (r *recoverer) recordsSince(ctx context.Context, oldest time.Time) (time.Time, error) {
-	if r.cfg.Maintenance.PurgeAfter == nil { // signsOfDeletion needs the records since the last purge
-		purgedAt, err := r.store.PurgeTime(ctx)
-		if err != nil {
-			return time.Time{}, err
-		}
-		if purgedAt.Before(oldest) {
-			oldest = purgedAt
-		}
+	purgedAt, err := r.store.PurgeTime(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if !isPurging(r.cfg, purgedAt) && purgedAt.Before(oldest) { // signsOfDeletion needs the records since the last purge
+		oldest = purgedAt
 	}
 	const clockSkew = time.Minute
 	if since := oldest.Add(-clockSkew); since.After(everyRow) {

@@ -55,6 +55,7 @@ type Census struct {
 	tally   Tally
 	layouts layouts
 	tables  map[string]*tableCensus
+	cutoff  time.Time // see SetPurgeCutoff
 }
 
 type tableCensus struct {
@@ -94,6 +95,7 @@ const maxSubset = 16
 
 // A group accumulates the rows of a span.
 type group struct {
+	ages
 	want     span
 	count    int64
 	sum      uint64
@@ -212,6 +214,9 @@ func (c *Census) Add(listed *source.Row, s Standing) Mark {
 	t.whole.add(r, m.Ordinal, s)
 	if i, inside := t.search(r.key); inside {
 		t.groups[i].add(r, m.Ordinal, s)
+		if !c.cutoff.IsZero() {
+			t.noteAge(&t.groups[i], r, s, c.cutoff)
+		}
 		t.newestPresent = t.newestPresent || r.key == t.spans[len(t.spans)-1].high
 		if s == Ordinary {
 			t.belowWitness++
