@@ -61,7 +61,8 @@ func describeWALLimit(ctx context.Context, db *catalog.Conn) (string, error) {
 	if limit != "-1" {
 		return fmt.Sprintf("max_slot_wal_keep_size is %s; beyond it the slot is lost, which needs an operator unless OUTBOXD_ON_LOST_POSITION=recover", limit), nil
 	}
-	return "max_slot_wal_keep_size is unlimited, so a stalled slot can fill the disk. The safe pair is OUTBOXD_ON_LOST_POSITION=recover and a limit, in megabytes, below the free space: " +
+	return "max_slot_wal_keep_size is unlimited, so a stalled slot can fill the disk. If the application does not delete undelivered rows and table.recovery finds no obstacle, " +
+		"the safe pair is OUTBOXD_ON_LOST_POSITION=recover and a limit, in megabytes, below the free space: " +
 		db.Provider().Set("max_slot_wal_keep_size", "10240"), nil
 }
 

@@ -198,7 +198,7 @@ func (c *connector) reasonsToStop() (reasons []stopReason) {
 	tallyInDoubt := deleted || c.tampered || c.doubts()
 	missing := filter(c.events, (*event).owed)
 
-	allow(deleted, "deleted rows", "records in Kafka have no row", "has read is gone", "events are not in Kafka")
+	allow(deleted, "deleted rows", "records in Kafka have no row", "has read is gone", "too young for", "events are not in Kafka")
 	allow(c.world.connectors > 1, "shared topics", "records in Kafka have no row")
 	allow(!some(func(e *event) bool { return e.inTable && !e.leftOut }), "empty table", "an outbox table is empty")
 	allow(c.idsReused, "reused ids", "the id of a different event")

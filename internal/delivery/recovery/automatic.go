@@ -34,7 +34,7 @@ var errNotOurs = errors.New("the checkpoint has changed")
 // RunAutomatic is Run without an operator, for an engine that has failed with lost at the saved position. It uses only
 // o.Progress and o.Publish. The result is nil unless it has recovered. The error is as for pipeline.Recoverer.
 func RunAutomatic(ctx context.Context, c *config.Config, saved source.Position, lost *fault.Error, o Options, log *zap.Logger) (*Report, error) {
-	o.automatic, o.failedAt, o.Reason = true, saved, ""
+	o.automatic, o.failedAt = true, saved
 	o.Confirm = func(*Report) error { return ReachKafka(ctx, c) } // a new slot would only retain WAL during an outage
 	result, err := Run(ctx, c, o, log)
 	f := fault.As(err)
@@ -153,7 +153,8 @@ func (r *recoverer) reviewAutomatic(g *gap) error {
 	}
 	for _, table := range g.byTime {
 		if order := g.Orders[table]; order != nil && order.Contradicted && order.Needed {
-			return fault.Config(fault.CodeSnapshotOrder, "Nothing was changed. `outboxd recover` publishes the missing events by creation time all the same. "+timeOrderFix, nil,
+			return fault.Config(fault.CodeSnapshotOrder, "Nothing was changed. If an existing column reflects the commit order, name it in OUTBOXD_SNAPSHOT_ORDER_BY. "+
+				"Otherwise `outboxd recover` publishes the missing events by creation time, which may reorder some.", nil,
 				"delivered events show that the creation times of %s do not follow the commit order", table)
 		}
 	}
@@ -169,6 +170,8 @@ var errRowsVanished = errors.New("missing rows were deleted before they could be
 // leaveToOperator turns the saved intent into one that only the command resumes. Another comparison would find nothing
 // wrong, so a restart would otherwise hide the loss.
 func (r *recoverer) leaveToOperator(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), command.LoadTimeout) // also during a stop
+	defer cancel()
 	c, err := command.LoadCheckpoint(ctx, r.store, r.cfg)
 	if err != nil {
 		return errors.Join(cause, err)

@@ -146,7 +146,9 @@ func (r *recoverer) run(ctx context.Context) (_ *Report, err error) {
 		}
 	}()
 	result, err := r.runLeased(leased, lease)
-	if err != nil && leased.Err() != nil && ctx.Err() == nil {
+	leaseLost := leased.Err() != nil && ctx.Err() == nil
+	reportsLoss := errors.Is(err, errRowsVanished) || fault.Is(err, fault.CodeVerifyDiffers) // Interrupted says that nothing is lost
+	if err != nil && leaseLost && !reportsLoss {
 		err = Interrupted(fence.ErrLeaseLost)
 	}
 	return result, err
