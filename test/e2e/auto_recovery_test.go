@@ -191,7 +191,7 @@ func TestAutoRecoveryObjectsToDeletions(t *testing.T) {
 		if out := f.run(0, "check"); !strings.Contains(out, "nothing was found that would stop") {
 			t.Errorf("check does not predict a recovery:\n%s", out)
 		}
-		f.exec("DELETE FROM outbox WHERE id <= 10")
+		f.deleteOldest(10)
 		if out := f.run(0, "check"); !strings.Contains(out, "WARN table.recovery") {
 			t.Errorf("check does not warn of deleted rows:\n%s", out)
 		}

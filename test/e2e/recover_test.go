@@ -45,6 +45,13 @@ func (f *fixture) requireRecoverRefuses(exit int, texts ...string) {
 	}
 }
 
+// deleteOldest deletes the n rows with the lowest ids. Those are not 1 to n, because the load rolls some rows back.
+func (f *fixture) deleteOldest(n int) {
+	f.t.Helper()
+	last := f.queryString(fmt.Sprintf("SELECT id FROM outbox ORDER BY id LIMIT 1 OFFSET %d", n-1))
+	f.exec("DELETE FROM outbox WHERE id <= " + last)
+}
+
 // connectorState describes the checkpoint, the slots and the number of records.
 func (f *fixture) connectorState() string {
 	f.t.Helper()
@@ -203,7 +210,7 @@ func TestRecoverAsksWhereCompletenessIsUnknown(t *testing.T) {
 		f.deliverAndStop(40)
 
 		// The application deletes rows.
-		f.exec("DELETE FROM outbox WHERE id <= 10")
+		f.deleteOldest(10)
 		f.commit(20)
 		f.losePosition()
 		f.requireRecoverRefuses(2, "decision_needed", "have no row", "--accept-gap")
