@@ -102,6 +102,9 @@ func (a *Account) Connect(ctx context.Context, at Attempt) error {
 	return a.try(s, at, current)
 }
 
+// MayBeLocked reports whether the server at addr is known to lock an account after failed logins.
+func (a *Account) MayBeLocked(addr string) bool { return a.servers.at(addr).locksAccounts() }
+
 // rotate logs in with current, which the server has not accepted yet, or else with previous.
 func (a *Account) rotate(s *server, at Attempt, previous, current Credentials) error {
 	// While previous works there is no need to risk a lock, also of a user whose policy is unknown.

@@ -56,14 +56,18 @@ type refusal struct {
 	err    error
 }
 
+func (s *server) locksAccounts() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.locking) > 0
+}
+
 // waitForTurn waits until no other login is in progress. The caller calls done after its own.
 func (s *server) waitForTurn(ctx context.Context) (done func(), _ error) {
 	var timeout <-chan time.Time
-	s.mu.Lock()
-	if len(s.locking) == 0 {
+	if !s.locksAccounts() {
 		timeout = time.After(turnTimeout)
 	}
-	s.mu.Unlock()
 	select {
 	case s.turn <- struct{}{}:
 		return func() { <-s.turn }, nil

@@ -13,7 +13,38 @@ import (
 )
 
 // ConnectTo opens a session on one address.
+//
+// A server counts a wrong password even if the client does not wait for its answer. If that can lock the account, a
+// login that has begun continues in the background when ctx ends, so that the account learns of a refusal.
 func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
+	if !c.account.MayBeLocked(addr) {
+		return c.connectInTurn(ctx, ctx, addr)
+	}
+	type result struct {
+		session *Session
+		err     error
+	}
+	done := make(chan result)
+	go func() {
+		q, err := c.connectInTurn(ctx, context.WithoutCancel(ctx), addr) // ConnectTimeout limits each step
+		select {
+		case done <- result{q, err}:
+		case <-ctx.Done():
+			if err == nil {
+				q.Disconnect()
+			}
+		}
+	}()
+	select {
+	case r := <-done:
+		return r.session, r.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("connect to %s: %w", addr, context.Cause(ctx))
+	}
+}
+
+// connectInTurn waits for the account's other logins until ctx ends, and then logs in until loggingIn does.
+func (c *Client) connectInTurn(ctx, loggingIn context.Context, addr string) (*Session, error) {
 	tlsConfig, err := c.endpoint.ssl.config()
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: read the source's certificates: %w", addr, err)
@@ -23,7 +54,7 @@ func (c *Client) ConnectTo(ctx context.Context, addr string) (*Session, error) {
 		Addr: addr, Factor: clientCertificate(tlsConfig), WrongPassword: c.wrongPassword, Log: c.log,
 		Connect: func(as login.Credentials) (locks bool, err error) {
 			as = login.Credentials{User: cmp.Or(as.User, c.endpoint.user), Password: cmp.Or(as.Password, c.endpoint.password)}
-			q, locks, err = c.logIn(ctx, addr, as, tlsConfig)
+			q, locks, err = c.logIn(loggingIn, addr, as, tlsConfig)
 			return locks, err
 		},
 	})
