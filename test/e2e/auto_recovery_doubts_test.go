@@ -28,7 +28,9 @@ func TestAutoRecoveryTellsDeletionsFromPurging(t *testing.T) {
 			f.exec("DELETE FROM outbox WHERE " + rows)
 			f.requireRecoveryStops("if the application deletes its rows")
 			f.requireFix(f.run(2, "check"), "table.recovery")
+			f.requireRecoverRefuses(2, "decision_needed", "if the application deletes its rows", "--accept-gap")
 		}
+		f.run(0, "recover", "--accept-gap", "they were delivered", "--yes")
 	})
 }
 

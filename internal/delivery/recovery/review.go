@@ -93,8 +93,7 @@ func (g *gap) needsTables() bool { return !g.complete || g.hadGaps }
 // signsOfDeletion lists the evidence that the application deletes its rows. An application that deletes only rows older
 // than Kafka's retention leaves none. certain means that it has deleted rows as young as those of the gap.
 func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []string, certain bool, _ error) {
-	purging := r.cfg.Maintenance.PurgeAfter != nil
-	if !g.needsTables() || (purging && !r.automatic) { // the operator's plan assumes that purging explains every deletion
+	if !g.needsTables() {
 		return nil, false, nil
 	}
 	purgedAt, err := r.store.PurgeTime(ctx)
@@ -122,7 +121,7 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 	case slices.ContainsFunc(r.ledger.RecordedTables(), audit.DeletedEarly):
 		doubts = append(doubts, "rows that were too young for OUTBOXD_PURGE_AFTER are gone: if the application deletes its rows, "+consequence)
 	}
-	if !purging && inUse < len(r.cfg.Tables) {
+	if r.cfg.Maintenance.PurgeAfter == nil && inUse < len(r.cfg.Tables) {
 		doubts = append(doubts, "an outbox table is empty, or has only rows from before the first start: if the application deletes its rows, their events in the gap are gone")
 	}
 	return doubts, certain, nil
