@@ -40,11 +40,20 @@ func SilentConnection(t *testing.T, backend Backend, direction faultproxy.Direct
 	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (1)")
 	Same(t, "before the stall", IDs(r.Until(1).Rows), []string{"1"})
 	at, reporter := r.Position, r.Stream.(source.LastReceivedReporter)
+	ended := make(chan error, 1)
+	go func() { // a stream receives nothing while a batch waits, even one without rows
+		var err error
+		for err == nil {
+			_, err = r.Stream.Next(t.Context())
+		}
+		ended <- err
+	}()
 	received := reporter.LastReceived()
 	harness.Eventually(t, "a heartbeat", func() bool { return reporter.LastReceived().After(received) })
 	proxy.Stall(direction)
 	exec(t, d.SQL, "INSERT INTO outbox (id) VALUES (2)")
-	if err := r.UntilError(); fault.As(err) != nil {
+	harness.Eventually(t, "the stream ends", func() bool { return len(ended) > 0 })
+	if err := <-ended; fault.As(err) != nil {
 		t.Errorf("the error is not retryable: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
