@@ -1,7 +1,6 @@
 package deadletter
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"math"
@@ -34,9 +33,7 @@ func (l *Log) Extend(ctx context.Context, entries []checkpoint.Parked) ([]checkp
 	err = l.cfg.Conn.Read(ctx, []kafkaconn.Extent{extent.From(from)}, func(r *kafkaconn.Record) error {
 		connector, _ := metadataValue(r.Headers, headerName)
 		id, _ := metadataValue(r.Headers, headerEntry)
-		part, _ := metadataValue(r.Headers, headerPart)
-		number, count, _ := bytes.Cut(part, []byte("/")) // a crash may have left a letter without its last parts
-		if e := byID[string(id)]; e != nil && string(connector) == l.cfg.Name && bytes.Equal(number, count) {
+		if e := byID[string(id)]; e != nil && string(connector) == l.cfg.Name && endsLetter(r) {
 			e.Last = max(e.Last, r.Offset+1)
 		}
 		return nil

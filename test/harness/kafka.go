@@ -156,14 +156,28 @@ func withAdmin(ctx context.Context, t testing.TB, do func(context.Context, *kadm
 // Produce writes one record. A nil value is a tombstone.
 func Produce(t testing.TB, topic, key string, value []byte) {
 	t.Helper()
+	produce(t, &kgo.Record{Topic: topic, Key: []byte(key), Value: value})
+}
+
+// ProduceCopy writes a record's key, value and headers to its topic again.
+func ProduceCopy(t testing.TB, r checker.Record) {
+	t.Helper()
+	record := &kgo.Record{Topic: r.Topic, Key: r.Key, Value: r.Value}
+	for _, h := range r.Headers {
+		record.Headers = append(record.Headers, kgo.RecordHeader{Key: h.Name, Value: h.Value})
+	}
+	produce(t, record)
+}
+
+func produce(t testing.TB, record *kgo.Record) {
+	t.Helper()
 	client, err := kgo.NewClient(kgo.SeedBrokers(Brokers(t)...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	record := &kgo.Record{Topic: topic, Key: []byte(key), Value: value}
 	if err := client.ProduceSync(t.Context(), record).FirstErr(); err != nil {
-		t.Fatalf("produce to %s: %v", topic, err)
+		t.Fatalf("produce to %s: %v", record.Topic, err)
 	}
 }
 

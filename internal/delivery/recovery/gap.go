@@ -284,7 +284,7 @@ func (r *recoverer) foundUnlogged() bool {
 
 // newRules returns the rules, with an audit that has no rows yet.
 func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
-	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}}
+	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}, Superseded: RowIDs{}}
 	if r.Since.After(everyRow) {
 		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)
 		if err != nil {
@@ -294,6 +294,9 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 	letters, saved := components.NewDeadLetters(r.cfg), &r.stored.Checkpoint
 	saved.Parked, err = letters.Extend(ctx, saved.Parked)
 	if err != nil { // they are saved with the intent
+		return rules, err
+	}
+	if err := letters.Superseded(ctx, saved.Parked, rules.Superseded.Add); err != nil {
 		return rules, err
 	}
 	rules.Proof, err = proof.WithoutLog(ctx, *saved, r.ledger, letters, proof.Lost)

@@ -39,6 +39,8 @@ type Rules struct {
 	Audit  *proof.Audit
 	// Lettered holds events that were once parked, for the tables whose ledger cannot say which of them were dropped.
 	Lettered RowIDs
+	// Superseded holds the parked events that an unfinished resend of earlier letters has superseded.
+	Superseded RowIDs
 }
 
 // RowIDs holds event ids by table.
@@ -173,6 +175,10 @@ func (s *Selector) omitUncompared(row proof.Row, read bool) error {
 func (s *Selector) evidence(row *compare.Absence) proof.Evidence {
 	e := s.Audit.Evidence(s.Proof, row.Row)
 	e.Record = row.Record
+	followsCheckpoint := row.InLog || e.Tally == tally.Unread
+	if followsCheckpoint && s.Superseded.Contains(row.Table, row.ID) { // so that it is parked again
+		e.Parked = source.NotMember
+	}
 	if row.InLog {
 		e.Place = proof.Ahead
 		return e
