@@ -17,13 +17,14 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/eventtime"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
 
 const (
-	maxPlans  = 64   // cached table versions; each reconnect creates new ones
-	maxTopics = 4096 // entries in each cache of names
+	maxPlans  = 2 * tenant.Limit // cached table versions; each reconnect creates new ones
+	maxTopics = 4096             // entries in each cache of names
 	// maxTopicBytes is Kafka's limit. Longer names are not cached, which bounds the caches' size.
 	maxTopicBytes = 249
 )
@@ -74,7 +75,7 @@ func New(cfg Config, tables ...Table) (*Router, error) {
 
 func (r *Router) rulesOf(t *source.Table) *rules {
 	for i := range r.perTable {
-		if o := &r.perTable[i]; o.name == t.Name && (o.schema == "" || o.schema == t.Schema) {
+		if o := &r.perTable[i]; tenant.Matches(tenant.Name{Schema: o.schema, Name: o.name}, tenant.Name{Schema: t.Schema, Name: t.Name}) {
 			return o.rules
 		}
 	}

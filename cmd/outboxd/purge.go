@@ -84,13 +84,15 @@ func (o *purgeOptions) parse(cmd *cobra.Command) (err error) {
 }
 
 func (p *process) purge(ctx context.Context, o purgeOptions) error {
+	selected := p.cfg
 	if o.table != "" {
 		only, err := p.cfg.WithTable(o.table)
 		if err != nil {
 			return usageError("purge: --table %v", err)
 		}
-		o.Table = &only.Tables[0]
-	} else if o.Boundary.FromID != "" && len(p.cfg.Tables) > 1 {
+		selected, o.Table = only, &only.Tables[0]
+	}
+	if o.Boundary.FromID != "" && (len(selected.Tables) > 1 || selected.HasPatterns()) {
 		return usageError("purge: --from-id needs --table, because each table has its own ids")
 	}
 	if !o.DryRun {

@@ -3,6 +3,8 @@ package admin
 import (
 	"fmt"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/tenant"
 )
 
 // Unpublished names the tables that are known to have committed rows which are not being published. The instance goes
@@ -10,12 +12,20 @@ import (
 type Unpublished struct {
 	Tables   []string // outbox tables with rows that bypassed the log
 	Children []string // their child tables and foreign partitions
+	Tenants  []tenant.Problem
 }
 
-func (u Unpublished) any() bool { return len(u.Tables)+len(u.Children) > 0 }
+func (u Unpublished) any() bool { return len(u.Tables)+len(u.Children)+len(u.Tenants) > 0 }
 
 // cause describes the loss that must be dealt with first. `outboxd recover` refuses while a child has rows.
 func (u Unpublished) cause() string {
+	if len(u.Tenants) > 0 {
+		names := make([]string, len(u.Tenants))
+		for i, p := range u.Tenants {
+			names[i] = p.Table
+		}
+		return fmt.Sprintf("rows of %s are not published: %s", tenant.Some(names), u.Tenants[0].Found)
+	}
 	if len(u.Children) > 0 {
 		return fmt.Sprintf("rows in a child table or foreign partition of the outbox are not published (%s)", strings.Join(u.Children, ", "))
 	}
@@ -31,10 +41,16 @@ func (u Unpublished) summary() summary {
 	if len(u.Children) > 0 {
 		s.todo = "Do not delete the rows. Follow the fix that `outboxd check` prints."
 	}
+	if len(u.Tenants) > 0 {
+		s.detail, s.todo = sentences(u.cause(), "The other tables are still published"), u.Tenants[0].Fix
+	}
 	return s
 }
 
 func (u Unpublished) commands() []Command {
+	if len(u.Tenants) > 0 {
+		return []Command{{"outboxd check", "examines every table"}}
+	}
 	if len(u.Children) > 0 {
 		return []Command{{"outboxd check", "shows how to publish them"}}
 	}

@@ -46,7 +46,7 @@ func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipelin
 	if c.Maintenance.MarkDelivered != "" {
 		log := log.Named("marking")
 		w.marker = marking.New(marking.Config{
-			Assignment: c.Maintenance.MarkDelivered, Log: log,
+			Assignment: c.Maintenance.MarkDelivered, IsTenant: c.IsTenant, Log: log,
 			Open:   func(ctx context.Context) (source.Maintenance, error) { return components.OpenMaintenance(ctx, c, log) },
 			Mapped: func(t *source.Table) ([]string, error) { return components.MappedColumns(c, t) },
 		})
@@ -67,6 +67,7 @@ func newWorkers(c *config.Config, engine *pipeline.Config, status func() pipelin
 			return nil, err
 		}
 		w.purger = purge.NewWorker(purge.NewConnector(c, prover, log), *c.Maintenance.PurgeAfter, m.PurgeHooks(c.Name), log)
+		w.purger.IsTenant = c.IsTenant
 	}
 	return w, nil
 }

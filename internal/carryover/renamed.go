@@ -120,7 +120,8 @@ func sharedTable(ctx context.Context, c, other *config.Config, saved checkpoint.
 
 // isConfigured reports whether c lists a table. Covered omits one whose snapshot is unfinished.
 func isConfigured(c *config.Config, schema, name string) bool {
-	return slices.ContainsFunc(c.Tables, func(t config.Table) bool { return t.Name == name && cmp.Or(t.Schema, c.DefaultSchema()) == schema })
+	return c.IsTenant(schema+"."+name) ||
+		slices.ContainsFunc(c.Tables, func(t config.Table) bool { return t.Name == name && cmp.Or(t.Schema, c.DefaultSchema()) == schema })
 }
 
 // wasRenamed reports whether both connectors are named after MySQL tables of one database, and the other's is gone.

@@ -2,8 +2,10 @@ package components
 
 import (
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/transform"
+	"sync"
 )
 
 // TableValidator returns a function that validates an outbox table against the column mapping and passes the
@@ -25,12 +27,25 @@ func TableValidator(c *config.Config, report func(transform.Mapping)) (func(*sou
 
 // IDColumns returns a function for source.Listing.Columns. It is safe for concurrent use.
 func IDColumns(c *config.Config) func(*source.Table) (id, created string, err error) {
+	var mu sync.Mutex
+	known := map[*source.Table][2]string{} // the log alternates between tenants
 	return func(t *source.Table) (id, created string, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if names, ok := known[t]; ok {
+			return names[0], names[1], nil
+		}
 		router, err := NewRouter(c)
 		if err != nil {
 			return "", "", err
 		}
 		m, err := router.Describe(t)
+		if len(known) > 2*tenant.Limit {
+			clear(known)
+		}
+		if err == nil {
+			known[t] = [2]string{m.RowID, m.TimestampColumn}
+		}
 		return m.RowID, m.TimestampColumn, err
 	}
 }

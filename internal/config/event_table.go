@@ -1,14 +1,20 @@
 package config
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/tenant"
+)
 
 // loadTableOverrides loads the overrides of each table that has an alias. It returns their
 // variable definitions, a renamed copy of the event section for each table.
 func (l *loader) loadTableOverrides() []Variable {
 	var vars []Variable
-	for _, t := range l.c.Tables {
-		if t.Alias != "" {
-			vars = append(vars, l.loadTable(t)...)
+	for _, patterns := range []bool{false, true} { // the first match applies, and a name takes precedence
+		for _, t := range l.c.Tables {
+			if t.Alias != "" && t.IsPattern() == patterns {
+				vars = append(vars, l.loadTable(t)...)
+			}
 		}
 	}
 	return vars
@@ -53,7 +59,7 @@ func (l *loader) loadTable(t Table) (vars []Variable) {
 // EventOf returns the event settings of a table and the prefix of the variables that change them.
 func (c *Config) EventOf(schema, name string) (e *Event, prefix string) {
 	for i := range c.TableOverrides {
-		if o := &c.TableOverrides[i]; o.Table.Name == name && (o.Table.Schema == "" || o.Table.Schema == schema) {
+		if o := &c.TableOverrides[i]; o.Table.Matches(tenant.Name{Schema: schema, Name: name}) {
 			return &o.Event, o.Table.VariablePrefix()
 		}
 	}

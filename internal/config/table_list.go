@@ -1,14 +1,18 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/outboxd/outboxd/internal/tenant"
 )
 
-const tablesSyntax = "[alias=][schema.]table[,…]; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
+const tablesSyntax = "[alias=][schema.]table[,…], where * matches any characters; quote a name with \"…\" or `…` if it has dots or, on Postgres, capitals"
 
 // maxPostgresIdentifierBytes is the length at which Postgres truncates an identifier.
 const maxPostgresIdentifierBytes = 63
@@ -42,6 +46,7 @@ func identifierRulesFor(s Source) identifierRules {
 }
 
 // Table identifies an outbox table. Schema and Name are unquoted and case-sensitive.
+// If either has a tenant.Wildcard, it stands for all the tables that match.
 type Table struct {
 	Schema string // empty: resolved by the server
 	Name   string
@@ -51,11 +56,22 @@ type Table struct {
 // VariablePrefix returns the prefix of the table's per-table variables.
 func (t Table) VariablePrefix() string { return Prefix + "TABLE_" + strings.ToUpper(t.Alias) + "_" }
 
-func (t Table) String() string {
-	if t.Schema == "" {
-		return t.Name
-	}
-	return t.Schema + "." + t.Name
+func (t Table) String() string { return tenant.Format(t.name()) }
+
+func (t Table) name() tenant.Name { return tenant.Name{Schema: t.Schema, Name: t.Name} }
+
+// IsPattern reports whether t has a wildcard.
+func (t Table) IsPattern() bool { return tenant.IsPattern(t.name()) }
+
+// Matches reports whether t names or matches a table.
+func (t Table) Matches(table tenant.Name) bool { return tenant.Matches(t.name(), table) }
+
+// HasPatterns reports whether the tables are known only to the database.
+func (c *Config) HasPatterns() bool { return slices.ContainsFunc(c.Tables, Table.IsPattern) }
+
+// IsTenant reports whether a pattern matches a table, which is named as by source.Table.String.
+func (c *Config) IsTenant(table string) bool {
+	return slices.ContainsFunc(c.Tables, func(t Table) bool { return t.IsPattern() && t.Matches(tenant.Split(table)) })
 }
 
 // parseTables parses the value of OUTBOXD_TABLES.
@@ -92,7 +108,7 @@ func parseTables(s string, rules identifierRules) ([]Table, error) {
 			return nil, fmt.Errorf("lists %s twice", t)
 		}
 		seen[qualified] = true
-		if rules.qualify {
+		if rules.qualify || t.IsPattern() {
 			t = qualified
 		}
 		t.Alias = alias
@@ -170,6 +186,9 @@ func parseIdentifier(s string, rules identifierRules) (name string, quoted bool,
 	default:
 		err = rules.checkLength(name)
 	}
+	if !quoted {
+		name = strings.ReplaceAll(name, "*", tenant.Wildcard)
+	}
 	return name, quoted, rest, err
 }
 
@@ -202,12 +221,21 @@ func unquote(s string, q byte) (name, rest string, err error) {
 	return "", "", errors.New("has an unterminated quote")
 }
 
-// WithTable returns a copy of c restricted to the table with the given alias or name.
+// WithTable returns a copy of c restricted to the table with the given alias or name, which may be a tenant's.
 func (c *Config) WithTable(name string) (*Config, error) {
 	for _, t := range c.Tables {
 		if name == t.Alias || name == t.Name || name == t.String() {
 			only := *c
 			only.Tables = []Table{t}
+			return &only, nil
+		}
+	}
+	table := tenant.Split(name)
+	for _, t := range c.Tables {
+		match := Table{Schema: cmp.Or(table.Schema, t.Schema), Name: table.Name}
+		if t.IsPattern() && t.Matches(match.name()) {
+			only := *c
+			only.Tables = []Table{match}
 			return &only, nil
 		}
 	}

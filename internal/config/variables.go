@@ -106,7 +106,7 @@ func sourceVariables() []Variable {
 			kind: secretText()},
 		{Name: sourceAuth, Default: "password", Description: "How to authenticate to the database. `aws-iam` uses [IAM tokens](aws-iam.md) for Amazon RDS and Aurora, always over TLS. It also applies to `OUTBOXD_SETUP_URL` and `OUTBOXD_MAINTENANCE_URL`, unless they contain a password.",
 			kind: choice(func(c *Config) *string { return &c.Source.Auth }, []string{"password", awsIAM})},
-		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, and the schema defaults to the URL's database.",
+		{Name: "OUTBOXD_TABLES", Default: "outbox", Description: "Outbox tables, or `none` with `OUTBOXD_POSTGRES_MESSAGE_PREFIX`. In an unquoted name, `*` matches any characters; see [A table per tenant](tenants.md). With `alias=table`, the alias labels the table's metrics, and variables such as `OUTBOXD_TABLE_ALIAS_COLUMN_ID` override the [event mapping](#event-mapping) for that table. Postgres folds unquoted names to lower case, and the schema defaults to the URL's `schema` or `currentSchema`, if any. MySQL uses names as written, and the schema defaults to the URL's database.",
 			kind: kind{tablesSyntax, func(c *Config, v string) (err error) {
 				c.Tables, err = parseTables(v, identifierRulesFor(c.Source))
 				return err

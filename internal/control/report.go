@@ -37,7 +37,7 @@ func report(name, version string, s pipeline.Status, snapshot *source.Snapshot, 
 		LastDelivered: s.LastDelivered, LastSaved: s.LastSaved, SaveErr: s.SaveErr, WindowFull: s.WindowFull,
 		RetainedBytes: s.Retention.Bytes, RetentionCheckedAt: s.Retention.AskedAt,
 		ParkedAggregates: len(s.Parked), ParkedEvents: s.ParkedEvents, Parked: oldestParked(s.Parked, hideKeys),
-		Unpublished: admin.Unpublished(s.Unpublished),
+		Unpublished: admin.Unpublished{Tables: s.Unpublished.Tables, Children: s.Unpublished.Children, Tenants: s.Tenants},
 		EventsRead:  s.EventsRead, EventsDelivered: s.EventsDelivered, Sessions: s.Sessions,
 	}
 	if l := s.Retention.Limit; l != nil && !math.IsInf(l.Seconds(), 1) { // JSON has no infinity

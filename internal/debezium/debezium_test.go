@@ -142,7 +142,7 @@ func TestReportsUnsupportedOptions(t *testing.T) {
 		{options{smt + "route.topic.replacement": "$7"}, smt + "route.topic.replacement", "valid group"},
 		{options{smt + "table.expand.json.payload": "true", "value.converter": "StringConverter"}, smt + "table.expand.json.payload", "Struct{"},
 		{options{smt + "table.fields.additional.placement": "type:envelope", "value.converter": "StringConverter"}, smt + "table.fields.additional.placement", "JsonConverter"},
-		{options{"table.include.list": "public.out.*"}, "table.include.list", "pattern"},
+		{options{"table.include.list": `public.out\d+`}, "table.include.list", "pattern"},
 		{options{"table.include.list": nil}, "table.include.list", "is not set"},
 		{options{"table.include.list": "public.outbox,public.customers", smt + "predicate": "p", "predicates": "p", "predicates.p.type": "TopicNameMatches", "predicates.p.pattern": `.*\.outbox`}, "table.include.list", "public.customers"},
 		{options{smt + "predicate": "p", "predicates": "p", "predicates.p.type": "a.HasHeaderKey"}, "predicates.p.type", "HasHeaderKey"},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/tenant"
 )
 
 // CheckSlotUnshared fails if the connector captures tables besides those that outboxd
@@ -56,7 +57,7 @@ func (i *Import) otherTables(list string, published []config.Table) string {
 		for _, name := range names {
 			_, short, _ := strings.Cut(name, ".")
 			isPublished := slices.ContainsFunc(published, func(t config.Table) bool {
-				return strings.EqualFold(t.Schema+"."+t.Name, name) || t.Schema == "" && strings.EqualFold(t.Name, short)
+				return strings.EqualFold(t.String(), name) || (t.IsPattern() && t.Matches(tenant.Split(name))) || (t.Schema == "" && strings.EqualFold(t.Name, short))
 			})
 			if !isPublished && !slices.Contains(i.filtered, name) && i.excludedBy(name) == "" && i.auxiliaryUse(name, route{}) == "" {
 				others = append(others, name)

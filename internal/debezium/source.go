@@ -43,6 +43,9 @@ func (i *Import) importURL(tables []table) {
 		if database == "" && len(tables) > 0 {
 			database, _, _ = strings.Cut(tables[0].name, ".")
 		}
+		if strings.Contains(database, "*") { // it only names the connector
+			database = "tenants"
+		}
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		i.reject("database.port", "is not a port number")

@@ -1,6 +1,7 @@
 package debezium
 
 import (
+	"path"
 	"regexp"
 	"regexp/syntax"
 	"slices"
@@ -13,29 +14,65 @@ const maxExpansion = 64
 // plainTable matches a literal schema.table name, as opposed to a pattern.
 var plainTable = regexp.MustCompile(`^[\pL\pN_$-]+\.[\pL\pN_$-]*[\pL\pN_-]$`)
 
-// expandTablePattern returns the schema.table names that an entry of the table list
-// matches. It returns false if they cannot be known without querying the database.
+// expandTablePattern returns the schema.table names that an entry of the table list matches, with * for
+// any characters. It returns false if OUTBOXD_TABLES cannot select the same tables.
 func (i *Import) expandTablePattern(pattern string) ([]string, bool) {
 	if plainTable.MatchString(pattern) {
 		return []string{pattern}, true
 	}
 	pattern = strings.TrimPrefix(strings.TrimPrefix(pattern, "(?i)"), "^") // Debezium ignores case anyway
-	if name, anySchema := strings.CutPrefix(pattern, `.*\.`); anySchema {
+	if name, anySchema := strings.CutPrefix(pattern, `.*\.`); anySchema && i.has(i.schemaFilter("include")) {
 		schemas := strings.NewReplacer(",", "|", " ", "").Replace(i.peek(i.schemaFilter("include")))
 		pattern = `(?:` + schemas + `)\.` + name
 	}
-	re, err := syntax.Parse(pattern, syntax.Perl)
-	if err != nil {
-		return nil, false
-	}
-	names := enumerate(re)
-	if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return !plainTable.MatchString(name) }) {
+	names := expand(pattern)
+	if len(names) == 0 || slices.ContainsFunc(names, func(name string) bool { return !i.isTranslatable(name) }) {
 		return nil, false
 	}
 	return names, true
 }
 
-// enumerate returns the strings that re matches, or nil if there are too many. It takes
+// isTranslatable reports whether a result of expand names outbox tables, none of which a schema filter excludes unnoticed.
+func (i *Import) isTranslatable(name string) bool {
+	schema, table, _ := strings.Cut(name, ".")
+	if strings.Trim(table, "*") == "" || !plainTable.MatchString(strings.ReplaceAll(name, "*", "x")) {
+		return false
+	}
+	if !strings.Contains(schema, "*") {
+		return true
+	}
+	included := strings.NewReplacer(",", "|", " ", "").Replace(i.peek(i.schemaFilter("include")))
+	return !i.has(i.schemaFilter("exclude")) && (included == "" || covers(included, schema))
+}
+
+// covers reports whether a regular expression certainly matches every name that a name with * stands for.
+func covers(pattern, name string) bool {
+	return slices.ContainsFunc(expand(pattern), func(glob string) bool {
+		matches, _ := path.Match(glob, name)
+		return matches
+	})
+}
+
+// excludes reports whether a regular expression certainly matches none of those names.
+func excludes(pattern, name string) bool {
+	globs := expand(pattern)
+	return globs != nil && !slices.ContainsFunc(globs, func(glob string) bool {
+		a, b := strings.Split(glob, "*"), strings.Split(name, "*")
+		endA, endB := a[len(a)-1], b[len(b)-1]
+		sameStart := strings.HasPrefix(a[0], b[0]) || strings.HasPrefix(b[0], a[0])
+		return sameStart && (strings.HasSuffix(endA, endB) || strings.HasSuffix(endB, endA))
+	})
+}
+
+func expand(pattern string) []string {
+	re, err := syntax.Parse(strings.NewReplacer(`[^.]+`, ".*", `[^.]*`, ".*").Replace(pattern), syntax.Perl)
+	if err != nil || strings.Contains(pattern, `\*`) {
+		return nil
+	}
+	return enumerate(re)
+}
+
+// enumerate returns the strings that re matches, with * for any characters, or nil if there are too many. It takes
 // an unescaped dot for the separator between schema and table, as its authors do.
 func enumerate(re *syntax.Regexp) (all []string) {
 	switch re.Op {
@@ -48,6 +85,10 @@ func enumerate(re *syntax.Regexp) (all []string) {
 			return []string{strings.ToLower(string(re.Rune))}
 		}
 		return []string{string(re.Rune)}
+	case syntax.OpStar, syntax.OpPlus:
+		if re.Sub[0].Op == syntax.OpAnyCharNotNL {
+			return []string{"*"}
+		}
 	case syntax.OpCapture:
 		return enumerate(re.Sub[0])
 	case syntax.OpCharClass:

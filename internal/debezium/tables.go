@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
@@ -76,7 +77,8 @@ func (i *Import) capturedTables(option string) (names []string) {
 		matches, ok := i.expandTablePattern(pattern)
 		switch {
 		case !ok:
-			i.reject(option, fmt.Sprintf("has the pattern %q, but outboxd needs table names with their schemas: list the tables that it matches with %s", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
+			i.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables with %s, "+
+				"where .* stands for any part of a name, provided that no schema filter narrows it", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
 		case len(matches) > 1:
 			i.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
 		}
@@ -145,6 +147,13 @@ func assignAliases(tables []table) {
 	}
 }
 
+func quoteUnlessPattern(name string) string {
+	if strings.Contains(name, "*") {
+		return name
+	}
+	return strconv.Quote(name)
+}
+
 // importTables sets OUTBOXD_TABLES.
 func (i *Import) importTables(tables []table) {
 	option := i.tableListOption()
@@ -157,7 +166,7 @@ func (i *Import) importTables(tables []table) {
 		if lower := strings.ToLower(t.name); lower != t.name {
 			i.warn(option, fmt.Sprintf("the connector matches %s in any case, but outboxd does not: if the table is %s, pass that name with --set", t.name, lower))
 			if schema, name, _ := strings.Cut(t.name, "."); i.Kind == "postgres" {
-				list[n] = fmt.Sprintf("%q.%q", schema, name)
+				list[n] = quoteUnlessPattern(schema) + "." + quoteUnlessPattern(name)
 			}
 		}
 		if t.alias != "" {

@@ -43,6 +43,9 @@ func (t topicShape) matches(pattern string) (matches, known bool, err error) {
 	switch {
 	case err != nil:
 		return false, false, err
+	case t.fixed && strings.Contains(t.prefix, "*"): // the topics of the tables that match a pattern
+		matches = covers(pattern, t.prefix)
+		return matches, matches || excludes(pattern, t.prefix), nil
 	case t.fixed:
 		return whole.MatchString(t.prefix), true, nil
 	case matchAll.MatchString(pattern):

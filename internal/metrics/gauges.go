@@ -44,7 +44,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	gauge("outboxd_parked_aggregates", "Aggregates, topics or single events without a key that are parked in the dead-letter topic.", float64(len(s.Parked)))
 	gauge("outboxd_parked_events", "Events parked in the dead-letter topic; a lower bound.", float64(s.ParkedEvents))
 	gauge("outboxd_unpublished_tables", "Tables that are known to have committed rows which are not being published.",
-		float64(len(s.Unpublished.Tables)+len(s.Unpublished.Children)))
+		float64(len(s.Unpublished.Tables)+len(s.Unpublished.Children)+len(s.Tenants)))
 	counter("outboxd_source_received_bytes_total", "Bytes of log received from the database, including other tables' changes.", s.SourceBytes)
 	gauge("outboxd_lag_seconds", "Age of the oldest committed event that is not delivered; 0 when caught up.", s.Lag(now).Seconds())
 	gauge("outboxd_in_flight_events", "Events read and not yet acknowledged.", float64(s.InFlightEvents))

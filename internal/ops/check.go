@@ -73,6 +73,9 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if c.Sink == "kafka" && !anyFailed(results) {
 		results = append(results, checkRecovery(unlimited, c, results)...)
 	}
+	if c.HasPatterns() {
+		results = condense(results, len(c.Tables))
+	}
 	return append(withFixes(results), records...), nil
 }
 
@@ -158,7 +161,7 @@ func checkCheckpoint(ctx context.Context, s checkpoint.Store, c *config.Config, 
 		}
 		return []preflight.Result{preflight.Failed(id, err)}
 	}
-	return []preflight.Result{checkpointResult(id, saved)}
+	return append(checkHiddenTenants(ctx, db, saved.Position), checkpointResult(id, saved))
 }
 
 // checkpointResult describes a valid checkpoint and flags whatever keeps events from being published.

@@ -81,7 +81,7 @@ func (s *setup) dryRun(o SetupOptions) {
 		s.add("%s;", statement)
 	}
 	for _, t := range s.c.Tables {
-		if len(statements) > 0 && t.Schema == "" {
+		if len(statements) > 0 && t.Schema == "" && !s.c.HasPatterns() {
 			s.add("-- the schema of table %q is unknown: run this with a search_path that finds it, or qualify it in OUTBOXD_TABLES", t.Name)
 		}
 	}

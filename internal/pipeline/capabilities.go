@@ -6,6 +6,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/quota"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -18,6 +19,7 @@ type sourceCapabilities struct {
 	retention source.RetentionQuerier
 	starts    source.StartReporter
 	scanner   source.LogScanner
+	tenants   tenant.Source
 }
 
 func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
@@ -25,6 +27,7 @@ func sourceCapabilitiesOf(s source.Source) (c sourceCapabilities) {
 	c.retention, _ = s.(source.RetentionQuerier)
 	c.starts, _ = s.(source.StartReporter)
 	c.scanner, _ = s.(source.LogScanner)
+	c.tenants = tenant.Of(s)
 	return c
 }
 

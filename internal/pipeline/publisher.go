@@ -92,6 +92,7 @@ func (p *publisher) track(ctx context.Context, b *batch) (*ticket, error) {
 			p.eventBytes(size)
 		}
 	}
+	t.bytes += int64(positionWeight(b.Position))
 	if p.tracker.delivered != nil {
 		t.events = copyEventIDs(rows, messages)
 	}

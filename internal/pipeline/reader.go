@@ -63,6 +63,7 @@ func (r *reader) forward(ctx, next context.Context) error {
 	if err != nil {
 		return err
 	}
+	rows := len(b.Rows)
 	b.route(r.route)
 	// I5: a row that needs special handling is dealt with before any later row is sent.
 	// handle removes that row and all earlier ones from b.
@@ -78,6 +79,7 @@ func (r *reader) forward(ctx, next context.Context) error {
 		return err
 	}
 	r.status.batchPublished(b.Position, b.CaughtUp)
+	pace(next, b.Position, rows)
 	return nil
 }
 

@@ -41,6 +41,7 @@ func (s *supervisor) openStream(ctx, attempt context.Context) (*streamHandle, er
 	if !s.lease.Valid() { // Open would disconnect the successor's stream
 		return nil, inLease.wrap(errLeaseLost)
 	}
+	s.checkpoints.recorder.forgetDeparted(s.checkpoints.settled.pos)
 	var stream source.Stream
 	open := s.whileLeased(func(ctx context.Context) (err error) {
 		if stream, err = s.cfg.Source.Open(ctx, s.checkpoints.settled.pos); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/quota"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/source"
 )
@@ -59,6 +60,7 @@ type Status struct {
 	Retention source.Retention // log that the server retains for this connector; zero if unknown
 
 	Unpublished ledger.Unpublished // tables with rows that are known not to be published; must not be modified
+	Tenants     []tenant.Problem   // likewise
 
 	Parked       []checkpoint.Parked // sorted by ID; must not be modified
 	ParkedEvents int                 // lower bound on the events in those entries

@@ -146,6 +146,7 @@ func (b *statusBoard) snapshotWithoutSink() (Status, *sinkHandle) {
 	}
 	if b.recorder != nil {
 		s.Unpublished = b.recorder.knownUnpublished()
+		s.Tenants = b.recorder.tenantProblems()
 	}
 	s.Parked = b.parked.Entries()
 	for i := range s.Parked {

@@ -130,19 +130,20 @@ func (k *tallyKeeper) encode(pos source.Position, ledgerText string) string {
 	defer k.mu.Unlock()
 	t := k.atLocked(pos)
 	t.LeftOut = k.leftOut
-	if text := t.Encode(ledgerText); len(text) <= k.sizeLimit() {
+	if text := t.Encode(ledgerText); len(text) <= k.sizeLimit(len(pos)+len(ledgerText)) {
 		return text
 	}
 	return "" // the position must be saved all the same
 }
 
-// sizeLimit returns the length of the longest tally that is saved. The ledger may take twice as much.
-func (k *tallyKeeper) sizeLimit() int {
-	limit := ledger.MaxBytes
+// sizeLimit returns the length of the longest tally that is saved beside a position and a ledger of the given length.
+// A quarter of the store's record is left for escaping and for parked entries.
+func (k *tallyKeeper) sizeLimit(taken int) int {
+	half := 2 * ledger.MaxBytes
 	if s, ok := k.store.(checkpoint.LedgerLimiter); ok {
-		limit = min(limit, cmp.Or(s.LedgerLimit(), limit))
+		half = min(half, cmp.Or(s.LedgerLimit(), half))
 	}
-	return limit / 2
+	return max(min(half, ledger.MaxBytes)/2, half*3/2-taken)
 }
 
 // updateLeftOut changes what is known about the rows that a table's start left out.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -23,15 +24,18 @@ type tableAdder struct {
 	locator   position.Locator
 	lease     *heldLease
 	log       *zap.Logger
+	roster    *roster.Roster
+	watch     func(adding []sqltext.TableName) *tenantWatch
 }
 
 func (s *Source) adder() tableAdder {
-	return tableAdder{s.snapshots, s.reader, s.locator, s.lease, s.log}
+	return tableAdder{s.snapshots, s.reader, s.locator, s.lease, s.log, s.roster, s.watchTenants}
 }
 
-func (a tableAdder) openLog(ctx context.Context, from position.Start, delivered *txn.Delivered) (source.Stream, error) {
+// openLog streams the tables of from. adding are the tables that a snapshot reads meanwhile.
+func (a tableAdder) openLog(ctx context.Context, from position.Start, adding []sqltext.TableName, delivered *txn.Delivered) (source.Stream, error) {
 	tables, _ := a.locator.Tables.Partition(from.At)
-	return a.reader.forTables(tables).openStream(ctx, from, streamOptions{lease: a.lease, eager: true, delivered: delivered})
+	return a.reader.forTables(tables).openStream(ctx, from, streamOptions{lease: a.lease, eager: true, delivered: delivered, tenants: a.watch(adding)})
 }
 
 // start begins adding tables to a connector at from. configured is Config.New.
@@ -41,8 +45,25 @@ func (a tableAdder) start(ctx context.Context, from position.Start, tables []sql
 	if err != nil {
 		return nil, err
 	}
+	return a.merge(ctx, from, added, mode, func(err error) bool { return fault.As(err) == nil })
+}
+
+// startTenants is start for tenants that have appeared, of which nothing is left out. Any failure ends the stream, so
+// that they are examined again.
+func (a tableAdder) startTenants(ctx context.Context, from position.Start, tenants []sqltext.TableName) (source.Stream, error) {
+	for _, t := range tenants {
+		a.roster.Started(t)
+		a.log.Info(roster.MsgJoined, zap.Stringer("table", t))
+	}
+	added := a.snapshots.forTables(tenants)
+	added.cfg.Where = ""
+	return a.merge(ctx, from, added, source.StartSnapshot, func(error) bool { return false })
+}
+
+func (a tableAdder) merge(ctx context.Context, from position.Start, added *snapshotter, mode source.Start, retryable func(error) bool) (source.Stream, error) {
+	tables := added.tables
 	a.snapshots.closeView()
-	log, err := a.openLog(ctx, from, nil)
+	log, err := a.openLog(ctx, from, tables, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +79,7 @@ func (a tableAdder) start(ctx context.Context, from position.Start, tables []sql
 		}
 		return at.Encode(), a.snapshots.stream(ctx, at, a.snapshots.view, nil, false), nil
 	}
-	boundary := snapshot.RetryBoundary(find, func(err error) bool { return fault.As(err) == nil }, a.log)
+	boundary := snapshot.RetryBoundary(find, retryable, a.log)
 	return snapshot.Merge(snapshot.Pair{Known: from.At.Encode()}, log, boundary, position.AtOrAfter, ""), nil
 }
 
@@ -76,7 +97,8 @@ func (a tableAdder) resume(ctx context.Context, pair snapshot.Pair, known, added
 	if err != nil {
 		return nil, err
 	}
-	log, err := a.openLog(ctx, known, nil)
+	adding, _ := a.locator.Tables.Partition(added.At)
+	log, err := a.openLog(ctx, known, adding, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -93,9 +115,12 @@ func (a tableAdder) resume(ctx context.Context, pair snapshot.Pair, known, added
 func (a tableAdder) catchUp(ctx context.Context, known position.Position, added position.Start) (source.Stream, error) {
 	a.snapshots.closeView()
 	added.At = added.At.WithTablesOf(known)
-	tables := a.locator.Tables
-	tables.Server = &a.reader.client.Clone().Server // the stream's goroutine reads it
-	log, err := a.openLog(ctx, added, txn.DeliveredBefore(known, func(t *source.Table) bool { return known.HasTable(tables.EncodedName(nameOf(t))) }))
+	listed, _ := a.locator.Tables.Partition(known)
+	isKnown := map[sqltext.TableName]bool{}
+	for _, t := range listed {
+		isKnown[a.reader.client.Server.BinlogName(t)] = true
+	}
+	log, err := a.openLog(ctx, added, nil, txn.DeliveredBefore(known, func(t *source.Table) bool { return isKnown[nameOf(t)] }))
 	if err != nil {
 		return nil, err
 	}

@@ -35,10 +35,11 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	all = append(all, checkProxy(ctx, q)...)
 	if !add("mysql.binlog", "the binlog is on and in row format", q.CheckServer(ctx)) ||
 		!add("mysql.tables", "the outbox tables exist and are usable", s.checker().requireTables(ctx, q)) ||
-		!add("mysql.replication", "the user has the replication privileges", s.client.CheckReplication(ctx, s.tables.Names)) ||
+		!add("mysql.replication", "the user has the replication privileges", s.client.CheckReplication(ctx, s.named)) ||
 		!add("mysql.lease", "the server grants the kind of lock that elects the active instance", requireLocks(ctx, q)) {
 		return all
 	}
+	all = append(all, s.checkTenants(ctx, q)...)
 	return slices.Concat(all, checkEngines(ctx, q, s.tables.Names), checkSettings(q.Server()), []preflight.Result{checkRetention(ctx, q), checkSync(ctx, q)}, checkCluster(q.Server(), len(s.client.Addrs())))
 }
 
@@ -50,6 +51,9 @@ func (s *Source) CheckFirst(ctx context.Context, first source.First) []preflight
 	if err == nil {
 		defer q.Disconnect()
 		_, err = s.locator.Template(q)
+	}
+	if err == nil {
+		err = s.requireTenants(ctx)
 	}
 	switch {
 	case err != nil:
@@ -100,7 +104,7 @@ type checker struct {
 }
 
 func (s *Source) checker() checker {
-	return checker{s.client, s.tables.Names, s.cfg.Name, s.cfg.Validate}
+	return checker{s.client, s.named, s.cfg.Name, s.cfg.Validate}
 }
 
 func (c checker) requireAll(ctx context.Context, q *client.Session) error {

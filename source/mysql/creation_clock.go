@@ -3,8 +3,10 @@ package mysql
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -20,9 +22,16 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 		return nil, err
 	}
 	defer q.Disconnect()
+	tables, err := s.currentTables(ctx, q)
+	if err != nil {
+		return nil, err
+	}
 	zones := map[string][]*time.Location{}
-	for _, name := range s.tables.Names {
+	for _, name := range tables {
 		t, err := describeEvents(ctx, q, name, s.cfg.Columns)
+		if fault.As(err) != nil && !slices.Contains(s.named, name) { // a tenant with unusable columns
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

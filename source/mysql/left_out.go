@@ -39,7 +39,11 @@ func (s *Source) CurrentRows(ctx context.Context) (map[string]source.RowSet, err
 		return nil, err
 	}
 	defer q.Disconnect()
-	return s.snapshots.describeRows(ctx, q, "", true)
+	tables, err := s.currentTables(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return s.snapshots.forTables(tables).describeRows(ctx, q, "", true)
 }
 
 // boundaryLimit bounds the search for an exact boundary, which source.StartNow can do without.

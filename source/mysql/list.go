@@ -25,7 +25,11 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 	if err != nil {
 		return err
 	}
+	tables, err := s.currentTables(ctx, q)
 	q.Disconnect()
+	if err != nil {
+		return err
+	}
 	v, err := openView(ctx, s.client)
 	if err != nil {
 		return err
@@ -35,7 +39,7 @@ func (s *Source) List(ctx context.Context, what source.Listing, emit func([]sour
 	if what.Where != "" { // for its subqueries; the user may have no privileges there
 		_, _ = v.Query(ctx, "USE "+sqltext.QuoteName(s.client.Database()))
 	}
-	for _, t := range s.tables.Names {
+	for _, t := range tables {
 		l := tableLister{source: s, view: v.Session, name: t, what: what}
 		if err := l.list(ctx, emit); err != nil {
 			return err

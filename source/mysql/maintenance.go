@@ -32,10 +32,10 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 			q.Disconnect()
 		}
 	}()
-	cfg := maintenance.Config{Tables: s.tables.Names, Columns: s.cfg.Columns, ColumnZone: s.configuredZone, Catalog: q}
+	cfg := maintenance.Config{Tables: s.named, Columns: s.cfg.Columns, ColumnZone: s.configuredZone, Catalog: q}
 	if reader != nil {
 		r, ok := reader.(*Source)
-		if !ok || !slices.Equal(r.tables.Names, s.tables.Names) {
+		if !ok || !slices.Equal(r.named, s.named) {
 			return nil, maintain.OtherDatabaseError()
 		}
 		if cfg.Catalog, err = r.client.Clone().Connect(ctx); err != nil {
@@ -45,6 +45,10 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 		if err := requireSameServer(ctx, q, cfg.Catalog); err != nil {
 			return nil, err
 		}
+	}
+	cfg.Tenants, err = cfg.Catalog.ListTenants(ctx, s.tables.Tenants)
+	if err != nil {
+		return nil, err
 	}
 	return maintenance.Open(ctx, q, cfg)
 }

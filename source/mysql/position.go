@@ -28,6 +28,9 @@ func (s *Source) Locate(ctx context.Context, text string, stored source.Position
 		return "", err
 	}
 	defer q.Disconnect()
+	if err := s.requireTenants(ctx); err != nil {
+		return "", err
+	}
 	at, err := s.locator.Resolve(ctx, q, strings.TrimSpace(text))
 	if errors.Is(err, position.ErrUnrecognized) {
 		return "", fault.Config(fault.CodeConfig, "use the encoded position that `outboxd checkpoint show` prints, a GTID set (MySQL with GTIDs), FILE:OFFSET (MySQL without GTIDs, MariaDB), or oldest", err, "%q is not a position", text)

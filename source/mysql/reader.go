@@ -86,11 +86,15 @@ type streamOptions struct {
 	lease     *heldLease
 	eager     bool           // report positions promptly even without rows, because adding tables waits for them
 	delivered *txn.Delivered // rows to omit, or nil
+	tenants   *tenantWatch   // nil without patterns
 }
 
 // openStream streams the binlog from a validated start. ctx limits only the opening.
 func (r binlogReader) openStream(ctx context.Context, from position.Start, o streamOptions) (source.Stream, error) {
 	r.client, r.decoder.Delivered = r.client.Clone(), o.delivered
+	if w := o.tenants; w != nil {
+		r.decoder.Tenants = txn.TenantConfig{Selector: w.selector, Observer: w, Adding: w.adding}
+	}
 	streamCtx, cancel := context.WithCancel(context.Background())
 	d, err := r.newDump(streamCtx, from, nil)
 	if err == nil {
@@ -104,7 +108,7 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 	if o.lease != nil {
 		d.holdsLease = o.lease.Valid
 	}
-	p := &producer{client: r.client, dump: d, idleInterval: cmp.Or(r.idleInterval, idleInterval)}
+	p := &producer{client: r.client, dump: d, tenants: o.tenants, adding: o.eager, idleInterval: cmp.Or(r.idleInterval, idleInterval)}
 	if o.eager {
 		p.idleInterval = time.Second
 	}

@@ -3,6 +3,7 @@ package mysql
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
@@ -15,7 +16,13 @@ import (
 // PlanRestart implements source.Restarter. The server has no objects to replace, so the plan always has a position.
 // Only the first events after it are checked; source.LogScanner.Unread finds what lies further on.
 func (s *Source) PlanRestart(ctx context.Context, lost source.Position, useLog bool) (source.Restart, error) {
+	if err := s.requireVisible(ctx, lost); err != nil {
+		return source.Restart{}, err
+	}
 	if useLog {
+		if err := s.requireTenants(ctx); err != nil {
+			return source.Restart{}, err
+		}
 		if plan, err := s.planInLog(ctx, lost); plan.From != "" || err != nil {
 			return plan, err
 		}
@@ -51,7 +58,10 @@ func (s *Source) planInLog(ctx context.Context, lost source.Position) (source.Re
 			return source.Restart{}, err
 		}
 		added, _ := s.tables.Diff(adopted)
-		at.Tables, at.Renamed = s.tables.Encode(), adopted.Renamed
+		listed := s.listedTables(adopted)
+		added = append(added, slices.DeleteFunc(slices.Clone(s.visibleTenants()), func(t sqltext.TableName) bool { return slices.Contains(listed, t) })...)
+		at = s.tables.Including(at, at)
+		at.Renamed = adopted.Renamed
 		if len(added) > 0 {
 			at.UnrelatedXA = ""
 		}
@@ -77,7 +87,8 @@ func (s *Source) findRemainder(ctx context.Context, lost position.Position, find
 	if err != nil || !found {
 		return "", err
 	}
-	from.Tables, from.Renamed = s.tables.Encode(), lost.Renamed
+	from = s.tables.Including(from, lost)
+	from.Renamed = lost.Renamed
 	if _, err := s.verify(ctx, from.Encode()); err != nil {
 		return "", unlessUnreadable(err)
 	}
@@ -94,6 +105,9 @@ func unlessUnreadable(err error) error {
 
 // Restart implements source.Restarter. It changes nothing. See boundaryFinder for when transactions become visible.
 func (s *Source) Restart(ctx context.Context) (source.Position, error) {
+	if err := s.requireTenants(ctx); err != nil {
+		return "", err
+	}
 	q, err := s.client.Refresh(ctx)
 	if err != nil {
 		return "", err

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
@@ -19,8 +20,15 @@ func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 		return nil, err
 	}
 	defer q.Disconnect()
+	tables, err := s.currentTables(ctx, q)
+	if err != nil {
+		return nil, err
+	}
 	var rows []source.Row
-	for _, t := range s.tables.Names {
+	for _, t := range tables {
+		if len(rows) == len(s.named)+roster.Previews {
+			break
+		}
 		row, err := newestRow(ctx, q, t)
 		if err != nil {
 			return rows, fmt.Errorf("read the newest row of %s: %w", t, err)

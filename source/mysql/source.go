@@ -7,9 +7,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/lease"
 	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
 	"github.com/outboxd/outboxd/source/mysql/internal/position"
@@ -22,10 +24,13 @@ type Source struct {
 	cfg       Config
 	log       *zap.Logger
 	client    *client.Client
+	named     []sqltext.TableName // cfg.Tables without the patterns
 	tables    position.TableSet
 	locator   position.Locator
 	reader    binlogReader
 	snapshots *snapshotter
+	roster    *roster.Roster
+	tenantHolder
 
 	lease     *heldLease       // the most recent one, or nil
 	retention retentionTracker // used while no stream is open
@@ -57,7 +62,12 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	for i, t := range cfg.Tables {
 		tables[i] = sqltext.TableName{Schema: cmp.Or(t.Schema, c.Database()), Name: t.Name}
 	}
-	s := &Source{cfg: cfg, log: log, client: c, tables: position.TableSet{Names: tables, Server: &c.Server}}
+	tables, tenants := tenant.Select(tables)
+	s := &Source{cfg: cfg, log: log, client: c, named: tables, tables: position.TableSet{Names: tables, Tenants: tenants, Server: &c.Server}}
+	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
+	if tenants != nil {
+		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})
+	}
 	s.locator = position.Locator{Tables: s.tables, RequireGTIDs: cfg.Place == PositionGTID, ForceFile: cfg.Place == PositionFile}
 	rows := rowDescriber{columns: cfg.Columns, log: log}
 	s.reader = binlogReader{client: c, log: log, unlogged: new(unloggedTables), silence: cmp.Or(cfg.Silence, client.ReadTimeout), decoder: txn.Config{
@@ -78,10 +88,13 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	s.client.Pinned = q.Addr
 	checking, cancel := context.WithTimeout(ctx, lease.CheckTimeout)
 	defer cancel()
-	for _, warning := range append(checkProxy(checking, q), checkEngines(checking, q, s.tables.Names)...) {
+	for _, warning := range append(checkProxy(checking, q), checkEngines(checking, q, s.named)...) {
 		s.log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
 	}
-	if err = s.checker().requireAll(checking, q); err != nil {
+	if err = s.checker().requireAll(checking, q); err == nil {
+		err = s.mapTenants(checking, q)
+	}
+	if err != nil {
 		q.Disconnect()
 	} else {
 		s.lease, err = acquireLease(ctx, s.client, q, s.cfg.Name, s.log, s.snapshots.closeView, waiting)
@@ -98,6 +111,9 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 	if first.Mode == source.StartResume {
 		return "", nothingToResumeError()
 	}
+	if err := s.requireTenants(ctx); err != nil {
+		return "", err
+	}
 	at, err := s.snapshots.firstPosition(ctx, first.Mode)
 	if err != nil {
 		return "", err
@@ -107,6 +123,9 @@ func (s *Source) Begin(ctx context.Context, first source.First) (source.Position
 
 // Open implements source.Source.
 func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream, error) {
+	if err := s.refreshTables(ctx); err != nil {
+		return nil, err
+	}
 	if pair, adding := snapshot.ParsePair(from); adding {
 		return s.openPair(ctx, pair)
 	}
@@ -117,11 +136,17 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	if start.At, err = s.renames().adopt(ctx, start); err != nil {
 		return nil, err
 	}
-	start.At = s.pruneTables(start.At)
+	start.At, err = s.withoutLostRows(ctx, s.pruneTables(start.At))
+	if err != nil {
+		return nil, err
+	}
 	if start.At.Snapshot == nil { // another process may have finished a snapshot that this one began
 		s.snapshots.progress.Store(nil)
 	}
 	known, added := s.tables.Partition(start.At)
+	if stream, err := s.openForTenants(ctx, start, added); stream != nil || err != nil {
+		return stream, err
+	}
 	if len(added) > 0 && start.At.Snapshot == nil {
 		return s.adder().start(ctx, start, added, s.cfg.New)
 	}
@@ -131,7 +156,7 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 	}
 	at := start.At
 	start.At.Snapshot = nil
-	log, err := s.reader.forTables(known).openStream(ctx, start, streamOptions{lease: s.lease, eager: len(added) > 0})
+	log, err := s.reader.forTables(known).openStream(ctx, start, streamOptions{lease: s.lease, eager: len(added) > 0, tenants: s.watchTenants(nil)})
 	if err != nil || view == nil {
 		return log, err
 	}
@@ -151,6 +176,10 @@ func (s *Source) openPair(ctx context.Context, pair snapshot.Pair) (source.Strea
 	known.At, added.At = s.pruneTables(known.At), s.pruneTables(added.At)
 	if added.At.Tables == position.NoTables { // they were all removed again
 		return s.Open(ctx, known.At.Encode())
+	}
+	added.At, err = s.withoutLostRows(ctx, added.At)
+	if err != nil {
+		return nil, err
 	}
 	return s.adder().resume(ctx, pair, known, added)
 }

@@ -53,6 +53,9 @@ func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m 
 		if m != nil {
 			monitoring.Go(func() { m.run(ctx) })
 		}
+		if p.tenants != nil {
+			monitoring.Go(func() { p.tenants.run(ctx) })
+		}
 		if s.err = p.run(ctx); ctx.Err() != nil {
 			s.err, s.final = errClosed, p.final
 		}
@@ -116,6 +119,8 @@ func (s *stream) Close(ctx context.Context) error {
 type producer struct {
 	client       *client.Client // to reopen the dump
 	dump         *dump
+	tenants      *tenantWatch // may be nil
+	adding       bool         // tables are being added, after which the stream is reopened anyway
 	idleInterval time.Duration
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
@@ -148,6 +153,10 @@ func (p *producer) consume(ctx context.Context) error {
 		if err := p.decodeBuffered(); err != nil {
 			return err
 		}
+		if p.tenants != nil && p.followTenants(ctx) {
+			p.sendFinal()
+			return source.ErrReopen
+		}
 		if err := p.sendProgress(); err != nil {
 			if errors.Is(err, errClosed) {
 				p.sendFinal()
@@ -159,6 +168,16 @@ func (p *producer) consume(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// followTenants reports whether the stream must be reopened for a change of the tenants.
+func (p *producer) followTenants(ctx context.Context) (reopen bool) {
+	dec := p.dump.dec
+	if p.adding || !p.dump.caughtUp || !dec.Idle() || !dec.AtRest() {
+		return false
+	}
+	p.tenants.compareWithCatalog(ctx, p.client.Catalog(), dec)
+	return p.tenants.reopen.Load()
 }
 
 // sendFinal reports the position at which the connection ended.

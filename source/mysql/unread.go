@@ -65,6 +65,11 @@ func (s *Source) Covered(ctx context.Context, at source.Position) ([]string, err
 		}
 		q.Disconnect()
 	}
+	if p.Tables == "" { // it stands for the current tables
+		if err := s.refreshTables(ctx); err != nil {
+			return nil, err
+		}
+	}
 	var covered []string
 	for _, t := range s.listedTables(p) {
 		t = s.client.Server.BinlogName(t)
@@ -95,6 +100,9 @@ func (s *Source) Unread(ctx context.Context, from source.Position, mark string, 
 		}
 		from = pair.Known
 	}
+	if err := s.refreshTables(ctx); err != nil {
+		return err
+	}
 	return withSnapshotFix(from, s.readUnread(ctx, from, mark, take))
 }
 
@@ -120,6 +128,7 @@ func (s *Source) readUnread(ctx context.Context, from source.Position, markText 
 		reached := func(p txn.Progress) bool { return p.StartVerified && reaches(end)(p) }
 		reader := s.reader.forTables(s.listedTables(start.At))
 		reader.reportsUnlogged = true
+		reader.decoder.Tenants = txn.TenantConfig{Selector: s.tables.Selector(), Observer: scanObserver{s.roster, s.reader.unlogged}}
 		dec, err := reader.readTransactions(ctx, start, reached, func(rows []source.Row, _ source.Position) error { return take(rows) })
 		if err != nil {
 			return err

@@ -36,7 +36,7 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	if !results.Add("pg.tables", "they exist and have the required columns", err) {
 		return results
 	}
-	results = slices.Concat(results, s.checkChildren(ctx, db), s.checkDefaultPartitions(ctx, db))
+	results = slices.Concat(results, s.checkTenants(ctx, db), s.checkChildren(ctx, db), s.checkDefaultPartitions(ctx, db))
 	results = append(append(results, tableWarnings...), serverWarnings...)
 	results.Add("pg.replication", "the role may replicate", checkReplication(ctx, s.dialer))
 	p := s.provisioner(db)
@@ -137,6 +137,9 @@ func (s *Source) checkRequirements(ctx context.Context, db *catalog.Conn) (warni
 		return nil, err
 	}
 	warnings, err = s.checkTables(ctx, db)
+	if err == nil {
+		err = s.mapTenants(ctx, db)
+	}
 	return append(warnings, serverWarnings...), err
 }
 
@@ -169,7 +172,7 @@ func checkServer(ctx context.Context, db *catalog.Conn, application string) (war
 	return nil, nil
 }
 
-// checkTables sets s.tables and passes each table's definition to Config.Validate.
+// checkTables sets s.tables and passes each table's definition to Config.Validate, except for the tenants.
 func (s *Source) checkTables(ctx context.Context, db *catalog.Conn) (warnings []preflight.Result, err error) {
 	tables, partitioned, err := db.ResolveTables(ctx, s.configured, s.cfg.Name)
 	if err != nil {
@@ -178,7 +181,11 @@ func (s *Source) checkTables(ctx context.Context, db *catalog.Conn) (warnings []
 	if err := db.RejectHypertables(ctx, tables); err != nil {
 		return nil, err
 	}
-	s.tables = tables
+	tenants, err := db.ListTenants(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.tables = slices.Concat(tables, tenants.Names())
 	if partitioned && db.IsPostgres14() { // this case leaves no trace in the catalog
 		warnings = append(warnings, warning("pg.partitions",
 			"an outbox table is partitioned, and PostgreSQL 14 can silently skip the rows of a partition that is created, written to and attached in one transaction",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
@@ -31,6 +32,9 @@ func (s *Source) CreationZones(ctx context.Context) (map[string][]*time.Location
 	zones := map[string][]*time.Location{}
 	for _, t := range tables {
 		columns, err := findEventColumns(ctx, db, t, s.cfg.Columns)
+		if fault.As(err) != nil && db.Tenants.Has(t) { // its columns are unusable
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

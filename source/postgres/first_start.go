@@ -170,6 +170,9 @@ func (s *Source) inspectFirstStart(ctx context.Context, db *catalog.Conn, first 
 	if err == nil {
 		err = rejectUnpublishedChildren(ctx, db, s.tables, s.configured)
 	}
+	if err == nil {
+		err = s.requireTenants(ctx, db)
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -241,8 +244,8 @@ func (p provisioner) firstPosition(ctx context.Context, id replconn.Identity) (p
 }
 
 // newPosition returns a position without an LSN. pub may be nil.
-func newPosition(id replconn.Identity, slot string, pub *catalog.Publication) position.Position {
-	pos := position.Position{System: id.System, Timeline: id.Timeline, Database: id.Database, Slot: slot}
+func newPosition(id replconn.Identity, objects catalog.Objects, pub *catalog.Publication) position.Position {
+	pos := position.Position{System: id.System, Timeline: id.Timeline, Database: id.Database, Slot: objects.Slot, Patterns: objects.Tenants.Encode()}
 	if pub != nil {
 		pos.Publication, pos.Marks = pub.OID, pub.Marks.String()
 	}
@@ -251,7 +254,7 @@ func newPosition(id replconn.Identity, slot string, pub *catalog.Publication) po
 
 // validatedPosition is like newPosition, with a validation that accepts tables as they are now.
 func validatedPosition(ctx context.Context, db *catalog.Conn, id replconn.Identity, pub *catalog.Publication, tables []pgsql.Table) (position.Position, error) {
-	pos := newPosition(id, db.Slot, pub)
+	pos := newPosition(id, db.Objects, pub)
 	found, err := db.FindTables(ctx, tables, nil)
 	if err == nil {
 		pos.Validation, _, err = db.InspectDDL(ctx, pub.OID, found)

@@ -56,20 +56,26 @@ func scanLateRows(ctx context.Context, d dialer, db *catalog.Conn, pos position.
 			return nil, err
 		}
 	}
+	scan := lateScan{late: late, followed: pos.FollowedOIDs()}
+	return late, scan.run(ctx, d, db, pos.LSN, confirmed)
+}
+
+// run reads the WAL from an LSN to its current end.
+func (s *lateScan) run(ctx context.Context, d dialer, db *catalog.Conn, from, confirmed pglogrepl.LSN) error {
 	end, err := markWALEnd(ctx, db)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	repl, err := d.connectReplication(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer repl.Close()
-	scan := lateScan{late: late, end: end, followed: pos.FollowedOIDs(), relations: map[uint32]*lateRelation{}}
-	if err := repl.Scan(ctx, pos.LSN, end, confirmed, scan.message); err != nil {
-		return nil, fmt.Errorf("look for late rows in the WAL: %w", err)
+	s.end, s.relations = end, map[uint32]*lateRelation{}
+	if err := repl.Scan(ctx, from, end, confirmed, s.message); err != nil {
+		return fmt.Errorf("look for late rows in the WAL: %w", err)
 	}
-	return late, nil
+	return nil
 }
 
 // markWALEnd returns an LSN after every visible commit, and makes the server flush the WAL up to it.
@@ -95,6 +101,9 @@ func identifyRows(ctx context.Context, db *catalog.Conn, t snapshot.Table) (id r
 		for _, c := range key {
 			id.key = append(id.key, c.Name)
 		}
+	}
+	if t.Order == nil {
+		return id, nil
 	}
 	for _, c := range sortColumns(columns) {
 		if by := t.Order[0]; by == c.Expr || by == c.Name || by == pgsql.Quote(c.Name) {
@@ -122,9 +131,11 @@ func pastEnd(t snapshot.ColumnType, end string) snapshot.PastEnd {
 // lateScan adds the inserts in a pgoutput stream to late. It keeps values as text, as the snapshot's
 // query returns them.
 type lateScan struct {
-	late      *lateRows
-	end       pglogrepl.LSN
-	followed  position.TableOIDs
+	late     *lateRows
+	end      pglogrepl.LSN
+	followed position.TableOIDs
+	// certain omits every row that may not be the one it seems: that of a namesake, or of a table with another key.
+	certain   bool
 	relations map[uint32]*lateRelation // nil for a table that is not in the snapshot
 }
 
@@ -163,7 +174,7 @@ func (s *lateScan) message(data []byte) (done bool, err error) {
 
 func (s *lateScan) relation(m *pglogrepl.RelationMessage) (r *lateRelation, err error) {
 	name, ok := s.followed[m.RelationID]
-	if !ok {
+	if !ok && !s.certain {
 		name = pgsql.Table{Schema: m.Namespace, Name: m.RelationName}
 	}
 	id, ok := s.late.tables[name]
@@ -179,6 +190,9 @@ func (s *lateScan) relation(m *pglogrepl.RelationMessage) (r *lateRelation, err 
 		r.sortColumn = table.Column(id.sortColumn)
 	}
 	r.keyColumns, err = id.keyColumns(table)
+	if err != nil && s.certain {
+		return nil, nil //nolint:nilerr // the rows are omitted
+	}
 	return r, err
 }
 

@@ -26,12 +26,13 @@ const (
 // the stream can be chosen as a synchronous standby.
 // The stream itself gives no sign of rows that the server leaves out.
 type monitor struct {
-	dialer dialer
-	db     *catalog.Conn     // opened on demand
-	pos    position.Position // the stream's start, with the latest validation
-	tables []pgsql.Table
-	watch  *tableWatch
-	log    *zap.Logger
+	dialer  dialer
+	db      *catalog.Conn     // opened on demand
+	pos     position.Position // the stream's start, with the latest validation
+	tables  []pgsql.Table
+	watch   *tableWatch
+	tenants *tenantWatch // nil without patterns
+	log     *zap.Logger
 
 	countsAsStandby bool // at the last check
 
@@ -65,6 +66,9 @@ func (m *monitor) run(ctx context.Context) {
 			m.db.Close()
 		}
 	}()
+	if m.tenants != nil {
+		defer inBackground(func(ctx context.Context) { m.tenants.awaitUnblocked(ctx, m.endStream) })()
+	}
 	ticker := time.NewTicker(monitorInterval)
 	defer ticker.Stop()
 	for failures := 0; ; {
@@ -111,6 +115,15 @@ func (m *monitor) check(ctx context.Context) (err error) {
 		return err
 	}
 	validation, _, err := validate.Tables(ctx, m.db, m.pos, m.tables)
+	if m.tenants != nil { // afterwards, because a tenant that was just recreated also fails the validation
+		changed, err := m.tenants.changed(ctx, m.db)
+		if changed {
+			m.endStream(source.ErrReopen)
+		}
+		if changed || err != nil {
+			return err
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
@@ -29,7 +28,13 @@ import (
 //
 // The connector's slot is confirmed only up to the earlier of the two positions, so each step can be repeated.
 func (o *opener) addTables(ctx context.Context, known position.Position, added []pgsql.Table) (source.Stream, error) {
-	plan, err := o.planAddedTables(ctx, added)
+	start := o.cfg.New
+	o.snapshots.cfg = o.cfg.Snapshot
+	appeared := o.db.Tenants.Within(known.Patterns).Has(added[0]) // if one has, all have
+	if appeared {                                                 // nothing of such a table is left out
+		start, o.snapshots.cfg.Where = source.StartSnapshot, ""
+	}
+	plan, err := o.planAddedTables(ctx, added, start)
 	if err != nil {
 		return nil, err
 	}
@@ -44,12 +49,16 @@ func (o *opener) addTables(ctx context.Context, known position.Position, added [
 	o.log.Info(snapshot.MsgAddingTables, zap.Stringers("tables", added), zap.String("start", string(plan.mode)))
 	finder := boundaryFinder{cfg: o.cfg, plan: plan, dialer: o.dialer, snapshots: o.snapshots, starts: o.starts, log: o.log}
 	retryable := func(err error) bool { return fault.As(err) == nil || client.NoFreeWalsender(err) }
-	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, snapshot.RetryBoundary(finder.find, retryable, o.log), position.AtOrAfter, ""), nil
+	find := finder.find
+	if appeared {
+		find = o.tenants.reporting(added, find)
+	}
+	return snapshot.Merge(snapshot.Pair{Known: known.Encode()}, wal, snapshot.RetryBoundary(find, retryable, o.log), position.AtOrAfter, ""), nil
 }
 
-func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table) (plan startPlan, err error) {
+func (o *opener) planAddedTables(ctx context.Context, added []pgsql.Table, start source.Start) (plan startPlan, err error) {
 	plan.tables, plan.rows = added, o.rows
-	plan.mode, err = snapshot.ChooseStart(o.cfg.New,
+	plan.mode, err = snapshot.ChooseStart(start,
 		func() (string, error) { return o.db.FirstNonEmpty(ctx, added) },
 		func() (err error) {
 			if plan.orders, err = o.snapshots.chooseOrders(ctx, o.db, added); err == nil && anyPartial(plan.orders) {
@@ -167,7 +176,7 @@ func (o *opener) resumeAddingTables(ctx context.Context, pair snapshot.Pair) (so
 
 // catchUp performs step 4 of addTables.
 func (o *opener) catchUp(ctx context.Context, known, added position.Position) (source.Stream, error) {
-	addedTables := pgsql.Except(added.Tables(nil), known.Tables(nil))
+	addedTables := pgsql.Set(pgsql.Except(added.Tables(nil), known.Tables(nil)))
 	all := added.Including(known)
 	o.snapshots.closeView()
 	wal, err := o.openWAL(ctx, all, all.LSN)
@@ -181,7 +190,7 @@ func (o *opener) catchUp(ctx context.Context, known, added position.Position) (s
 			commit, err := pglogrepl.ParseLSN(r.Tx.ID)
 			lastTx, beforeKnown = r.Tx, err == nil && commit < known.LSN
 		}
-		return beforeKnown && !slices.Contains(addedTables, pgsql.Table{Schema: r.Table.Schema, Name: r.Table.Name})
+		return beforeKnown && !addedTables[pgsql.Table{Schema: r.Table.Schema, Name: r.Table.Name}]
 	}
 	return snapshot.CatchUp(snapshot.Pair{Known: known.Encode(), New: all.Encode()}, wal, position.AtOrAfter, delivered), nil
 }

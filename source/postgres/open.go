@@ -2,12 +2,14 @@ package postgres
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
@@ -29,6 +31,15 @@ func (s *Source) Open(ctx context.Context, from source.Position) (source.Stream,
 		validator: s.validator(c), provisioner: s.provisioner(c.db), snapshots: s.snapshots, watch: s.watch,
 		rows: s.rowDescriber(), starts: s.starts,
 	}
+	if c.db.Tenants != nil {
+		o.tenants = &tenantWatch{examiner: s.examiner(), dialer: s.dialer}
+		switch updated, err := o.updateTenants(ctx, from); {
+		case err != nil:
+			return nil, err
+		case updated != "":
+			return roster.MoveTo(updated), nil
+		}
+	}
 	if pair, ok := snapshot.ParsePair(from); ok {
 		return o.resumeAddingTables(ctx, pair)
 	}
@@ -48,6 +59,7 @@ type opener struct {
 	watch       *tableWatch
 	rows        rowDescriber
 	starts      *leftout.Queue
+	tenants     *tenantWatch // nil without patterns
 }
 
 func (o *opener) open(ctx context.Context, from source.Position) (source.Stream, error) {
@@ -90,6 +102,7 @@ func (o *opener) load(ctx context.Context, stored source.Position) (pos position
 	if pos, err = validate.Load(ctx, o.db, stored, o.tables); err != nil {
 		return pos, nil, err
 	}
+	pos.Patterns = o.db.Tenants.Within(pos.Patterns).Encode()
 	pos, added, removed := pos.Restrict(o.tables)
 	for _, t := range removed {
 		o.log.Warn(snapshot.MsgTableRemoved, zap.Stringer("table", t), zap.Stringer("lsn", pos.LSN))
@@ -108,7 +121,7 @@ func (o *opener) claim(ctx context.Context, pos position.Position) (position.Pos
 
 // resumeSnapshot provides a view for the rest of the snapshot at pos. The slot is confirmed up to confirmed.
 func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, confirmed pglogrepl.LSN) error {
-	return o.snapshots.resume(ctx, o.dialer, pos, o.tables, func(view *catalog.Conn) (*lateRows, error) {
+	return o.snapshots.resume(ctx, o.dialer, pos, o.snapshotTables(pos), func(view *catalog.Conn) (*lateRows, error) {
 		omitted, err := o.rows.omittedOnResume(ctx, view, pos.Snapshot)
 		if err != nil {
 			return nil, err
@@ -118,12 +131,25 @@ func (o *opener) resumeSnapshot(ctx context.Context, pos position.Position, conf
 		if err != nil {
 			return nil, err
 		}
-		slot, err := o.db.ReadSlot(ctx) // the scan's walsender may not have exited yet
-		if err != nil || slot == nil {
-			return late, err
-		}
-		return late, o.provisioner.endStaleWalsender(ctx, slot)
+		return late, o.endScan(ctx)
 	})
+}
+
+// snapshotTables returns the configured tables that pos covers and that still have their names.
+func (o *opener) snapshotTables(pos position.Position) []pgsql.Table {
+	if o.tenants == nil {
+		return o.tables
+	}
+	return slices.DeleteFunc(pos.Tables(o.tables), func(t pgsql.Table) bool { return o.db.Tenants.Has(t) && o.tenants.listed[t] == 0 })
+}
+
+// endScan frees the slot after a scan, whose walsender may not have exited yet.
+func (o *opener) endScan(ctx context.Context) error {
+	slot, err := o.db.ReadSlot(ctx)
+	if err != nil || slot == nil {
+		return err
+	}
+	return o.provisioner.endStaleWalsender(ctx, slot)
 }
 
 // openWAL streams the tables that pos covers, starting at pos. The server may release the WAL before confirmed.
@@ -136,10 +162,14 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 		return nil, err
 	}
 	m := newMonitor(o.dialer, pos, pos.Tables(o.tables), o.validator.WALEnd, o.watch, o.log)
+	var admit pgoutput.AdmitFunc
+	if o.tenants != nil {
+		m.tenants, admit = o.tenants, o.tenants.admitter(m.tables)
+	}
 	stream, err := o.repl.Stream(ctx, replconn.StreamConfig{
 		Confirmed: confirmed, WALEnd: o.validator.WALEnd, Abort: m.abort,
 		Decoder: pgoutput.Config{
-			Start: pos, Tables: m.tables, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
+			Start: pos, Tables: m.tables, Admit: admit, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
 			BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(o.dialer, o.log), NotNull: notNull, Validations: m.validations, Logger: o.log,
 		},
 	})

@@ -87,7 +87,7 @@ func (s *Source) load(ctx context.Context, db *catalog.Conn, stored source.Posit
 	if err := stored.Unfinished(); err != nil { // reported even if the tables are gone
 		return pos, err
 	}
-	if s.tables == nil {
+	if s.tables == nil || db.Tenants != nil {
 		if s.tables, err = s.resolveTables(ctx, db); err != nil {
 			return pos, err
 		}
@@ -98,7 +98,11 @@ func (s *Source) load(ctx context.Context, db *catalog.Conn, stored source.Posit
 	if pos, err = validate.Load(ctx, db, stored, s.tables); err != nil {
 		return pos, err
 	}
-	pos, _, _ = pos.Restrict(s.tables)
+	survey, err := surveyTenants(ctx, db, pos)
+	if err != nil {
+		return pos, err
+	}
+	pos, _, _ = survey.pos.Restrict(survey.configured(withoutTenants(db, s.tables)))
 	return pos, nil
 }
 
@@ -163,7 +167,7 @@ func (s *Source) positionAt(ctx context.Context, c conns, lsn pglogrepl.LSN, sto
 	if err != nil {
 		return pos, err
 	}
-	pos = newPosition(c.repl.Identity, s.cfg.Slot, pub)
+	pos = newPosition(c.repl.Identity, s.dialer.objects, pub)
 	pos.LSN = lsn
 	if old, err := validate.Load(ctx, c.db, stored, s.tables); err == nil && old.System == pos.System && old.Database == pos.Database && old.LSN == lsn {
 		old, _, _ = old.Restrict(s.tables)

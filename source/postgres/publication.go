@@ -25,7 +25,13 @@ type provisioner struct {
 	log       *zap.Logger
 }
 
-const asTableOwner = "as the owner of the tables, with CREATE on the database: "
+// asCreator introduces the statement that creates the publication.
+func (p provisioner) asCreator() string {
+	if p.db.Tenants != nil {
+		return "as a superuser: "
+	}
+	return "as the owner of the tables, with CREATE on the database: "
+}
 
 func setupNeeded(kind, name, statement string) error {
 	return fault.Config(fault.CodeSetupNeeded, statement, nil, "%s %q does not exist and OUTBOXD_AUTO_SETUP is false", kind, name)
@@ -60,8 +66,12 @@ func (p provisioner) createPublication(ctx context.Context) error {
 		// The slot is created after the publication, so it is missing too.
 		return setupNeeded("publication", name, statement+"; "+p.db.CreateSlotSQL())
 	}
-	if _, err := p.db.Exec(ctx, statement); client.PermissionDenied(err) {
-		return fault.Config(fault.CodeGrantMissing, asTableOwner+statement, err, "role %q may not create publication %q", p.db.Role(), name)
+	_, err := p.db.Exec(ctx, statement)
+	if client.PermissionDenied(err) && p.db.Tenants != nil {
+		_, err = p.db.Exec(ctx, p.db.CreateListPublicationSQL(p.tables))
+	}
+	if client.PermissionDenied(err) {
+		return fault.Config(fault.CodeGrantMissing, p.asCreator()+statement, err, "role %q may not create publication %q", p.db.Role(), name)
 	} else if err != nil {
 		return client.Wrap(err, "create publication %q", name)
 	}
@@ -145,6 +155,8 @@ func (p provisioner) checkPublication(ctx context.Context) (string, error) {
 		return "", setupNeeded("publication", name, p.db.CreatePublicationSQL(p.tables))
 	case len(pub.ByPartition) > 0:
 		return "", p.notViaRootError(pub)
+	case slot != nil && pub.Missing(p.tables) != "" && pub.Missing(withoutTenants(p.db, p.tables)) == "":
+		return fmt.Sprintf("%q does not include the newest tenants yet", name), nil // checkTenants reports any obstacle
 	case pub.Missing(p.tables) != "":
 		return "", fault.Config(fault.CodeNameTaken,
 			fmt.Sprintf("if it is this connector's and the table is new in OUTBOXD_TABLES: %s (the next start runs this if it is allowed to); otherwise set another OUTBOXD_NAME or OUTBOXD_POSTGRES_PUBLICATION", pub.RepairSQL(p.tables)), nil,
@@ -160,7 +172,7 @@ func (p provisioner) checkCreatePrivileges(ctx context.Context) error {
 			return err
 		}
 		if !ok {
-			return fault.Config(fault.CodeGrantMissing, asTableOwner+p.db.CreatePublicationSQL(p.tables), nil,
+			return fault.Config(fault.CodeGrantMissing, p.asCreator()+p.db.CreatePublicationSQL(p.tables), nil,
 				"role %q may not create publication %q: it must own %s and have CREATE on the database", p.db.Role(), p.db.Publication, t)
 		}
 	}

@@ -91,6 +91,9 @@ func (s *Source) inspectRestart(ctx context.Context, db *catalog.Conn) (state se
 	if _, err := s.checkRequirements(ctx, db); err != nil {
 		return state, err
 	}
+	if err := s.requireTenants(ctx, db); err != nil {
+		return state, err
+	}
 	if state.slot, err = db.ReadSlot(ctx); err != nil {
 		return state, err
 	}

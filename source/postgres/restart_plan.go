@@ -88,7 +88,7 @@ func (s *Source) planFromSlot(ctx context.Context, state serverObjects, lost sou
 	defer c.close()
 	v := s.validator(c)
 	v.Peer = s.dialer.client.Application
-	from := newPosition(c.repl.Identity, s.cfg.Slot, state.pub)
+	from := newPosition(c.repl.Identity, s.dialer.objects, state.pub)
 
 	old, err := s.load(ctx, c.db, lost)
 	switch {
@@ -120,7 +120,7 @@ func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state s
 		return fresh, plan, err
 	}
 	// It is unknown since when an added table has been in the publication.
-	plan.Holes = err != nil || len(covered) < len(s.tables)
+	plan.Holes = err != nil || len(pgsql.Except(s.tables, covered)) > 0
 	filled, attached, err := bypassFinder{db: v.DB, tables: covered}.byAttach(ctx, old)
 	if err != nil {
 		return fresh, plan, err
@@ -139,6 +139,10 @@ func (s *Source) continueFrom(ctx context.Context, v validate.Validator, state s
 	}
 	from.Attached = attached                    // the recovery compares their rows
 	from.OIDs, from.InUse = old.OIDs, old.InUse // the log may have rows of a table that was since replaced
+	from.OIDs, err = withTenantOIDs(ctx, v.DB, from, pgsql.Except(s.tables, covered))
+	if err != nil {
+		return fresh, plan, err
+	}
 	from.LSN = max(delivered, state.slot.Confirmed)
 	return from, plan, nil
 }

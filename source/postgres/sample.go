@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
@@ -33,6 +34,9 @@ func (s *Source) Newest(ctx context.Context) ([]source.Row, error) {
 		return nil
 	}
 	for _, t := range tables {
+		if db.Tenants.Has(t) && len(rows) >= len(s.configured)+roster.Previews {
+			break
+		}
 		if err := listNewest(ctx, db, t, emit); err != nil {
 			return rows, client.Wrap(err, "read the newest row of %s", t)
 		}

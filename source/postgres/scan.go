@@ -90,6 +90,10 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	if err != nil {
 		return nil, err
 	}
+	admit, err := admitToScan(ctx, d, c.db, pos)
+	if err != nil {
+		return nil, err
+	}
 	slot, err := chooseScanSlot(ctx, c)
 	if err != nil {
 		return nil, err
@@ -98,7 +102,7 @@ func (s *Source) openScan(ctx context.Context, from source.Position, end pglogre
 	// Confirmed stays 0, which also keeps the server from counting the session as a synchronous standby.
 	stream, err := c.repl.Stream(ctx, replconn.StreamConfig{WALEnd: &replconn.WALEnd{}, Until: end, Decoder: pgoutput.Config{
 		Start: pos.WithSnapshot(nil), Tables: pos.Tables(s.tables), MessagePrefix: s.cfg.MessagePrefix, OnUpdate: source.UpdateIgnore,
-		BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(d, s.log), NotNull: notNull, Logger: zap.NewNop(),
+		BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(d, s.log), NotNull: notNull, Admit: admit, Logger: zap.NewNop(),
 	}})
 	if err != nil {
 		return nil, err
@@ -188,7 +192,7 @@ func readScan(ctx context.Context, stream *replconn.Stream, end pglogrepl.LSN, t
 			continue
 		}
 		last = b.Position
-		if pos, err := position.Parse(last); err != nil || pos.LSN >= end {
+		if lsn, err := position.LSNOf(last); err != nil || lsn >= end {
 			return last, err
 		}
 	}

@@ -7,8 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/leftout"
+	"github.com/outboxd/outboxd/source/internal/roster"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
@@ -20,12 +22,14 @@ type Source struct {
 	cfg        Config
 	log        *zap.Logger
 	dialer     dialer
-	configured []pgsql.Table // cfg.Tables
-	tables     []pgsql.Table // configured, with schemas; nil until resolved
+	configured []pgsql.Table // cfg.Tables without the patterns
+	tables     []pgsql.Table // configured, with schemas, and the tenants; nil until resolved
+	tenantHolder
 
 	// State that outlives a stream.
 	snapshots *snapshotter
 	walEnd    *replconn.WALEnd
+	roster    *roster.Roster
 	watch     *tableWatch
 	retention *retentionTracker // used while no stream is open
 	starts    *leftout.Queue
@@ -63,6 +67,11 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 	for _, t := range cfg.Tables {
 		s.configured = append(s.configured, pgsql.Table(t))
 	}
+	s.configured, s.dialer.objects.Tenants = tenant.Select(s.configured)
+	s.roster = roster.New(cfg.Validate, cfg.Columns, log)
+	if s.dialer.objects.Tenants != nil {
+		s.tenantHolder = tenant.Hold(tenantSource{s.roster, s})
+	}
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log}
 	s.watch = newTableWatch(s.configured, &s.snapshots.progress, log)
 	s.retention = &retentionTracker{walEnd: s.walEnd}
@@ -85,7 +94,11 @@ func (s *Source) Kept(ctx context.Context, _ source.Position) (source.Retention,
 
 func (s *Source) resolveTables(ctx context.Context, db *catalog.Conn) ([]pgsql.Table, error) {
 	tables, _, err := db.ResolveTables(ctx, s.configured, s.cfg.Name)
-	return tables, err
+	if err != nil {
+		return nil, err
+	}
+	tenants, err := db.ListTenants(ctx)
+	return append(tables, tenants.Names()...), err
 }
 
 func (s *Source) validator(c conns) validate.Validator {

@@ -114,7 +114,8 @@ func ownPosition(c conns, last source.Position) (position.Position, error) {
 // unconfigured lists those of tables that the connector is not configured for.
 func (t Teardown) unconfigured(tables []pgsql.Table) string {
 	return pgsql.Join(slices.DeleteFunc(tables, func(table pgsql.Table) bool {
-		return slices.Contains(t.Source.configured, table) || slices.Contains(t.Source.configured, pgsql.Table{Name: table.Name})
+		return t.Source.dialer.objects.Tenants.Has(table) ||
+			slices.Contains(t.Source.configured, table) || slices.Contains(t.Source.configured, pgsql.Table{Name: table.Name})
 	}), ", ")
 }
 

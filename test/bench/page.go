@@ -54,6 +54,8 @@ var workloads = []workload{
 	{"production", "Production", true, backlogColumns},
 	{"large-payloads", "LargePayloads", true, backlogColumns},
 	{"partitions", "Partitions", true, backlogColumns},
+	{"tenants-postgres", "Tenants on Postgres", true, backlogColumns},
+	{"tenants-mysql", "Tenants on MySQL", true, backlogColumns},
 	{"snapshot", "Snapshot", true, snapshotColumns},
 	{"start", "Start", false, startColumns},
 	{"steady-1000", "Steady", false, latencyColumns},
@@ -76,7 +78,7 @@ var workloads = []workload{
 var ratioRows = [][2]string{
 	{byOutboxd, byDebezium}, {byOutboxd, byRawReader}, {byOutboxd, byPacedReader}, {byOutboxd, byProducerPerf},
 	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
-	{byManyPartitions, byFewPartitions}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
+	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
 	{byAutoRecovery, byScan},
 }

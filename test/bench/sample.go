@@ -24,6 +24,8 @@ const (
 	byMaintaining    = "outboxd, purging and marking"
 	byFewPartitions  = "6 partitions"
 	byManyPartitions = "1,000 partitions"
+	byOneTable       = "1 table"
+	byManyTables     = "1,000 tables"
 	byCopy           = "COPY"
 	byOrderedCopy    = "COPY, ordered"
 	byDebezium       = "Debezium"

@@ -36,6 +36,8 @@ var fixTests = map[string]string{
 	"pg.wal_limit":   "", // it only advises
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",
 
+	"table.tenants": "TestTenantWaitsForItsFix", "table.unconfigured": "TestTenantsReplaceAList",
+
 	"registry.reachable": "TestCheckTestsTheRegistry",
 
 	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",

@@ -22,6 +22,8 @@ type table struct {
 	marker source.Marker
 }
 
+var errNoTable = errors.New("was not found")
+
 // assignmentError wraps an error of MaintainedTable.Marker.
 type assignmentError struct{ error }
 
@@ -73,6 +75,7 @@ func (d *database) tableNames(ctx context.Context) (names []string, _ error) {
 
 // table returns the named table. The result is valid until the session is closed.
 func (d *database) table(ctx context.Context, name string) (table, error) {
+	wasOpen := d.session != nil
 	if err := d.open(ctx); err != nil {
 		return table{}, err
 	}
@@ -80,8 +83,14 @@ func (d *database) table(ctx context.Context, name string) (table, error) {
 		return t, nil
 	}
 	t, err := d.prepare(ctx, name)
-	if err == nil {
+	switch {
+	case err == nil:
 		d.tables[name] = t
+	case errors.Is(err, errNoTable) && wasOpen: // it may be newer than the session
+		d.close()
+		return d.table(ctx, name)
+	case fault.As(err) != nil && d.cfg.isTenant(name): // a new session would load every tenant again
+		return t, err
 	}
 	return t, d.discardAfter(err)
 }
@@ -101,5 +110,5 @@ func (d *database) prepare(ctx context.Context, name string) (table, error) {
 		}
 		return table{t, marker}, nil
 	}
-	return table{}, fmt.Errorf("table %s was not found", name)
+	return table{}, fmt.Errorf("table %s %w", name, errNoTable)
 }

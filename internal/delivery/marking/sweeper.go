@@ -150,7 +150,7 @@ func (s *sweeper) prove(ctx context.Context, table string) (*proof.Proof, error)
 		switch {
 		case err != nil || p.Covers(table):
 			return p, err
-		case s.awaitSave == nil:
+		case s.awaitSave == nil, s.worker.cfg.isTenant(table): // a tenant may wait for an operator
 			return nil, fmt.Errorf("%s: %s", table, p.Obstacle(table))
 		}
 		if err := errors.Join(s.awaitSave(ctx, p.Checkpoint), delay.Wait(ctx)); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/source"
@@ -131,6 +132,15 @@ func (u *updater) attempt(ctx context.Context, b *batch) bool {
 	}
 	if err == nil {
 		u.succeeded(b, result)
+		return true
+	}
+	if u.worker.cfg.isTenant(b.table) && errors.Is(err, errNoTable) { // it was dropped
+		u.queue.done()
+		return true
+	}
+	if u.worker.cfg.isTenant(b.table) && !prepared && u.db.session != nil && fault.As(err) != nil { // the others must not wait for it
+		u.queue.done()
+		u.queue.requestSweep() // reports the cause
 		return true
 	}
 	u.consecutiveFailures++

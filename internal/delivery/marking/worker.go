@@ -33,8 +33,12 @@ type Config struct {
 	Open func(ctx context.Context) (source.Maintenance, error)
 	// Mapped returns the columns of a table that records depend on.
 	Mapped func(*source.Table) ([]string, error)
-	Log    *zap.Logger
+	// IsTenant, if not nil, selects the tables that come and go.
+	IsTenant func(table string) bool
+	Log      *zap.Logger
 }
+
+func (c *Config) isTenant(table string) bool { return c.IsTenant != nil && c.IsTenant(table) }
 
 // Prover proves that rows which were visible before the call are delivered.
 type Prover interface {
@@ -81,14 +85,20 @@ func (w *Worker) Validate(ctx context.Context) (conclusive bool, _ error) {
 	defer db.close()
 	names, err := db.tableNames(ctx)
 	conclusive = err == nil
+	var invalid error // one tenant must not stop the others, so it is enough that the assignment suits any
 	for _, name := range names {
-		if _, err := db.table(ctx, name); isInvalidAssignment(err) {
+		switch _, err := db.table(ctx, name); {
+		case err == nil && w.cfg.isTenant(name): // they come last
+			return conclusive, nil
+		case isInvalidAssignment(err) && w.cfg.isTenant(name):
+			invalid = err
+		case isInvalidAssignment(err):
 			return true, err
-		} else if err != nil {
+		case err != nil:
 			conclusive = false
 		}
 	}
-	return conclusive, nil
+	return conclusive, invalid
 }
 
 // Run sweeps once and marks delivered rows until released is closed, which means that the lease has ended. It then

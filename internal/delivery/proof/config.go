@@ -9,6 +9,7 @@ import (
 
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -77,5 +78,14 @@ func ForEngine(c *config.Config, log *zap.Logger) (Tables, error) {
 	if !ok {
 		return Tables{}, fmt.Errorf("source %s cannot list rows", c.Source.Scheme)
 	}
-	return Tables{DB: db, Columns: cfg.Columns, TallyColumns: components.TallyColumns(c), Selects: router.Selects}, nil
+	tables := Tables{DB: db, Columns: cfg.Columns, TallyColumns: components.TallyColumns(c), Selects: router.Selects}
+	if c.HasPatterns() {
+		tables.Only = func(table string) (source.Lister, error) {
+			only, name := *c, tenant.Split(table)
+			only.Tables = []config.Table{{Schema: name.Schema, Name: name.Name}}
+			one, err := ForEngine(&only, log)
+			return one.DB, err
+		}
+	}
+	return tables, nil
 }

@@ -32,17 +32,18 @@ type Proof struct {
 	// of a partly delivered transaction, and no snapshot rows; see Covers.
 	PendingEvents int64
 
-	validated bool
-	place     Place // of every row, unless the position is validated
-	covered   []string
-	unlogged  []string // tables that may have received rows after Checkpoint which the log does not contain
-	children  []string // child tables and foreign partitions that have rows now
-	pending   eventSet
-	parked    eventSet
-	skipped   eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
-	ledger    *ledger.Ledger
-	tally     tally.Tally
-	columns   func(*source.Table) (id, created string, err error)
+	validated     bool
+	place         Place    // of every row, unless the position is validated
+	covered       []string // sorted
+	coversTenants *bool    // nil without patterns
+	unlogged      []string // tables that may have received rows after Checkpoint which the log does not contain
+	children      []string // child tables and foreign partitions that have rows now
+	pending       eventSet
+	parked        eventSet
+	skipped       eventSet // Checkpoint.Skipped, which a checkpoint without a ledger has too
+	ledger        *ledger.Ledger
+	tally         tally.Tally
+	columns       func(*source.Table) (id, created string, err error)
 }
 
 // WithoutLog returns the proof for a checkpoint, which may be zero, whose log has not been scanned. Every row has the
@@ -132,7 +133,18 @@ func (p *Proof) UnpublishedChildren() []string {
 
 // Covers reports whether the checkpoint accounts for the table's rows. It does not while the table is being added or
 // its snapshot is unfinished, and every row is then Pending.
-func (p *Proof) Covers(table string) bool { return slices.Contains(p.covered, table) }
+func (p *Proof) Covers(table string) bool {
+	_, found := slices.BinarySearch(p.covered, table)
+	return found
+}
+
+// CoversAll reports whether every table is covered, given the number of entries in OUTBOXD_TABLES.
+func (p *Proof) CoversAll(configured int) bool {
+	if p.coversTenants != nil {
+		return *p.coversTenants
+	}
+	return len(p.covered) >= configured
+}
 
 // Recorded reports whether the ledger accounts for the table's earlier rows. If not, no row is Delivered.
 func (p *Proof) Recorded(table string) bool {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -186,6 +188,14 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 	}
 	if proof.covered, err = p.cfg.Log.Covered(ctx, saved.Position); err != nil {
 		return nil, err
+	}
+	slices.Sort(proof.covered)
+	if tenants := tenant.Of(p.cfg.Log); tenants != nil && p.cfg.Store != nil {
+		all, err := tenants.Tables(ctx, saved.Position)
+		if err != nil {
+			return nil, err
+		}
+		proof.coversTenants = new(!slices.ContainsFunc(all, func(table string) bool { return !proof.Covers(table) }))
 	}
 	if err := proof.readCheckpoint(ctx, p.cfg.Letters, &p.parked); err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)

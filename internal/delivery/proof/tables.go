@@ -22,11 +22,19 @@ type Tables struct {
 	Columns      func(*source.Table) (id, created string, err error) // as in source.Listing
 	TallyColumns tally.ColumnsFunc
 	Selects      func(*source.Row) bool // reports whether a row is an event
+	// Only returns a source that has just one of the tables. If it is nil, DB is used.
+	Only func(table string) (source.Lister, error)
 }
 
 // Witness returns the row with that id, or the zero value if there is none.
 func (f Tables) Witness(ctx context.Context, table string, id int64) (w tally.Witness, err error) {
-	err = f.DB.List(ctx, source.Listing{IDs: []string{strconv.FormatInt(id, 10)}, Columns: f.Columns}, func(rows []source.Listed) error {
+	var db source.Lister = f.DB
+	if f.Only != nil {
+		if db, err = f.Only(table); err != nil {
+			return w, err
+		}
+	}
+	err = db.List(ctx, source.Listing{IDs: []string{strconv.FormatInt(id, 10)}, Columns: f.Columns}, func(rows []source.Listed) error {
 		if rows[0].Table.String() == table {
 			w = tally.WitnessOf(&rows[0].Row, f.TallyColumns)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/creation"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -54,7 +55,7 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 		if o.Table != nil && !namesTable(*o.Table, t, c.Source.MySQL()) {
 			return false, nil
 		}
-		if selected++; selected > 1 && o.Table != nil {
+		if selected++; selected > 1 && o.Table != nil && !o.Table.IsPattern() {
 			return false, fault.Config(fault.CodeConfig, "Write each table of OUTBOXD_TABLES with its schema.", nil, "--table %s matches more than one table", o.Table)
 		}
 		return true, validateBoundary(c, o.Boundary, t)
@@ -63,6 +64,9 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 		log.Info("purge started", zap.String("actor", command.Actor()), zap.String("options", describePurgeOptions(o)), zap.String("reason", o.Reason))
 	}
 	results, err := Run(ctx, NewConnector(c, prover, log), o.Options)
+	if err == nil && o.Table != nil && selected == 0 {
+		err = fault.Config(fault.CodeTableMissing, "Correct the name.", nil, "--table %s matches no usable table", o.Table)
+	}
 	if !o.DryRun && (err == nil || Changed(results)) {
 		command.Audit(log, "purge", c.Name, describePurgeOptions(o), describePurgeResults(results, err), o.Reason)
 	}
@@ -80,6 +84,9 @@ func Command(ctx context.Context, c *config.Config, o CommandOptions, log *zap.L
 
 // namesTable reports whether an entry of OUTBOXD_TABLES refers to t. MySQL may report a name in lower case.
 func namesTable(entry config.Table, t *source.Table, mysql bool) bool {
+	if entry.IsPattern() {
+		return entry.Matches(tenant.Name{Schema: t.Schema, Name: t.Name})
+	}
 	same := func(written, actual string) bool {
 		return written == actual || mysql && strings.ToLower(written) == actual
 	}

@@ -42,6 +42,9 @@ type Hooks struct {
 // Worker purges continuously inside the running instance. It shares no connection, lock or queue with the pipeline,
 // and it only reads the checkpoints that the engine has saved.
 type Worker struct {
+	// IsTenant, if not nil, selects the tables whose failure does not keep the others from being purged.
+	IsTenant func(table string) bool
+
 	connector Connector
 	age       time.Duration
 	hooks     Hooks
@@ -242,9 +245,16 @@ func (w *Worker) openSession(ctx context.Context) error {
 		return err
 	}
 	w.session, w.openedAt = session, time.Now()
+	cause := ""
 	for _, table := range session.Tables() {
 		t := &workerTable{MaintainedTable: table, name: table.Table().String()}
-		if t.deleter, err = newDeleter(ctx, table, w.age, ""); err != nil {
+		t.deleter, err = newDeleter(ctx, table, w.age, "")
+		if fault.As(err) != nil && w.IsTenant != nil && w.IsTenant(t.name) { // the next session tries it again
+			w.hooks.Failed()
+			cause = w.logFailure(err, cause)
+			continue
+		}
+		if err != nil {
 			return err
 		}
 		if w.schedules[t.name] == nil {

@@ -309,7 +309,7 @@ func (r *recoverer) newSource(lease source.Lease, g *gap) (*Source, error) {
 		from.required = g.selector.Counts.FromTable
 	}
 	if g.shortcut != nil {
-		from.bounds = g.shortcut.bounds(len(r.cfg.Tables))
+		from.bounds = g.shortcut.bounds(len(r.cfg.Tables) == 1 && !r.cfg.HasPatterns())
 	}
 	return from, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/tenant"
 )
 
 // review completes the plan in the result, and fails if it needs a decision that the operator has not made.
@@ -104,7 +105,15 @@ func (r *recoverer) signsOfDeletion(ctx context.Context, g *gap) (doubts []strin
 	purgedAt = purgedUntil(r.cfg, purgedAt)
 	audit, inUse := g.selector.Audit, 0
 	for _, name := range g.tables {
-		if audit.HasRowsSinceStart(name) {
+		if audit.HasRowsSinceStart(name) && !r.cfg.IsTenant(name) {
+			inUse++
+		}
+	}
+	for _, t := range r.cfg.Tables { // one application writes to all of a pattern's tables, and some are usually empty
+		hasRows := func(name string) bool {
+			return r.cfg.IsTenant(name) && t.Matches(tenant.Split(name)) && audit.HasRowsSinceStart(name)
+		}
+		if slices.ContainsFunc(g.tables, hasRows) {
 			inUse++
 		}
 	}

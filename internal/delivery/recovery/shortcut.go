@@ -183,11 +183,11 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 
 // bounds returns a listing of at least the compared rows, and on Postgres of all that were committed since. tables is
 // the number of outbox tables.
-func (s *shortcut) bounds(tables int) source.Listing {
+func (s *shortcut) bounds(oneTable bool) source.Listing {
 	switch {
 	case s.horizon != nil:
 		return source.Listing{Where: s.horizon.condition()}
-	case tables == 1 && !s.textIDs && s.lowestID != nil:
+	case oneTable && !s.textIDs && s.lowestID != nil:
 		return source.Listing{FromID: strconv.FormatInt(*s.lowestID, 10)}
 	}
 	return source.Listing{}

@@ -24,7 +24,7 @@ func (b *Rebuilder) Add(name string, id []byte, m Mark) {
 		return
 	}
 	if r, ok := t.layout.rowOf(id, m.Created); ok {
-		b.tally.writable(name, t.layout.keying).add(r, b.now, rebuildSpans)
+		b.tally.writable(t.layout).add(r, b.now, rebuildSpans)
 	}
 }
 

@@ -37,6 +37,7 @@ func (k keying) rowOf(id []byte, created int64) (r row, ok bool) {
 type layout struct {
 	table *source.Table
 	name  string
+	index int // where Tally.writable last found the table
 	keying
 	id, created int // -1 if there is none
 	content     []int
@@ -148,7 +149,7 @@ func (c *Counter) Add(rows []source.Row) {
 }
 
 func (c *Counter) addOfTable(l *layout, rows []source.Row) {
-	t, limit := c.writable(l.name, l.keying), c.spanLimit()
+	t, limit := c.writable(l), c.spanLimit()
 	var highest *source.Row
 	for i := range rows {
 		r, ok := l.rowOf(l.idOf(&rows[i]), l.createdOf(&rows[i]))

@@ -131,13 +131,22 @@ func SetLeftOut(all map[string]LeftOut, table string, rows LeftOut) map[string]L
 	return changed
 }
 
+// Forget removes tables.
+func (t *Tally) Forget(gone func(table string) bool) {
+	t.tables = slices.DeleteFunc(slices.Clone(t.tables), func(table *table) bool { return gone(table.name) })
+}
+
 func (t *Tally) find(name string) int {
 	return slices.IndexFunc(t.tables, func(table *table) bool { return table.name == name })
 }
 
 // writable returns a table's tally for an addition. It starts over if the keys now come from other columns.
-func (t *Tally) writable(name string, keys keying) *table {
-	i := t.find(name)
+func (t *Tally) writable(l *layout) *table {
+	name, keys := l.name, l.keying
+	if l.index < 0 || l.index >= len(t.tables) || t.tables[l.index].name != name {
+		l.index = t.find(name)
+	}
+	i := l.index
 	if i < 0 {
 		t.tables = append(t.tables, &table{name: name, keying: keys, partial: t.Partial})
 		return t.tables[len(t.tables)-1]

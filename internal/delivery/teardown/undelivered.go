@@ -83,7 +83,7 @@ func (t *teardown) scanLog(ctx context.Context, r *Report) error {
 	}
 	passedOver := func(table string) bool { return p.JudgeDeleted(table, time.Time{}).Status != proof.Delivered }
 	switch {
-	case len(p.Covered()) < len(t.cfg.Tables):
+	case !p.CoversAll(len(t.cfg.Tables)):
 		r.Unknown = cmp.Or(r.Unknown, "a snapshot is unfinished, or the connector has not started on one of the tables")
 	case len(p.UnpublishedChildren()) > 0:
 		r.Unknown = cmp.Or(r.Unknown, "the rows of "+strings.Join(p.UnpublishedChildren(), ", ")+" are not published")

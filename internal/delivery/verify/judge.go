@@ -148,7 +148,7 @@ func (j *judge) complete(r *compare.Report, since time.Time, example func(compar
 		r.Counts[compare.Pending] += deleted
 	}
 	covered := j.proof.Covered()
-	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && len(covered) >= len(j.cfg.Tables)
+	r.CaughtUp = j.positionError+j.unproven == "" && j.proof.PendingEvents == 0 && j.proof.CoversAll(len(j.cfg.Tables))
 	undecided := func(table, detail string) error {
 		r.Counts[compare.Undecided]++
 		if example == nil {

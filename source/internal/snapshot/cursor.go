@@ -94,3 +94,16 @@ func (c *Cursor) CheckConfig(where string, lookup func(Table) (name string, conf
 	}
 	return nil
 }
+
+// Without returns the cursor without the tables that are gone, or nil if none remains. c may be nil.
+func (c *Cursor) Without(gone func(Table) bool) *Cursor {
+	if c == nil {
+		return nil
+	}
+	next := *c
+	next.Tables = slices.DeleteFunc(slices.Clone(c.Tables), gone)
+	if len(next.Tables) == 0 {
+		return nil
+	}
+	return &next
+}

@@ -41,7 +41,8 @@ func (l *LateRows) Add(schema, table string, key [][]byte) {
 	l.rows[fingerprintOf(schema, table, key)] = struct{}{}
 }
 
-func (l *LateRows) contains(schema, table string, key [][]byte) bool {
+// Contains reports whether a row was recorded.
+func (l *LateRows) Contains(schema, table string, key [][]byte) bool {
 	_, ok := l.rows[fingerprintOf(schema, table, key)]
 	return ok
 }

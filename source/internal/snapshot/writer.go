@@ -81,7 +81,7 @@ func (w *Writer) isLate(columns [][]byte) bool {
 		w.key[i] = columns[column]
 	}
 	t := &w.batcher.cursor.Tables[0]
-	return w.cfg.Late.contains(t.Schema, t.Name, w.key)
+	return w.cfg.Late.Contains(t.Schema, t.Name, w.key)
 }
 
 func (w *Writer) send(b source.Batch) error {

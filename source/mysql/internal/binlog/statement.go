@@ -1,6 +1,9 @@
 package binlog
 
-import "fmt"
+import (
+	"bytes"
+	"fmt"
+)
 
 // Statement is a logged SQL statement and its session's default database. Text is in the session's character set.
 type Statement struct {
@@ -70,4 +73,30 @@ func (s Statement) session() (settings sessionSettings) {
 		}
 	}
 	return settings
+}
+
+// HasDDLXID reports whether MySQL logged the statement as an atomic change of its data dictionary. A CREATE TABLE IF NOT
+// EXISTS that did nothing is logged without that status variable.
+func (s Statement) HasDDLXID() bool {
+	const invoker, databases, tooManyDatabases, ddlXID = 11, 12, 254, 17
+	fixedSizes := map[uint64]int{0: 4, 1: 8, 3: 4, 4: 6, 7: 2, 8: 2, 9: 8, 10: 4, 13: 3, 16: 1}
+	r := Reader{Data: s.statusVars}
+	for len(r.Data) > 0 && !r.Truncated {
+		switch code := r.Uint(1); {
+		case fixedSizes[code] > 0:
+			r.Skip(fixedSizes[code])
+		case code == 5, code == 6: // time zone, catalog
+			r.Skip(int(r.Uint(1)))
+		case code == invoker:
+			r.Skip(int(r.Uint(1)))
+			r.Skip(int(r.Uint(1)))
+		case code == databases:
+			for n := r.Uint(1); n > 0 && n != tooManyDatabases; n-- {
+				r.Skip(bytes.IndexByte(r.Data, 0) + 1)
+			}
+		default:
+			return code == ddlXID
+		}
+	}
+	return false
 }

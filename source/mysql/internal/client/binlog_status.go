@@ -73,9 +73,14 @@ func (c *Client) CheckReplication(ctx context.Context, tables []sqltext.TableNam
 	if err := q.register(c.serverID); err != nil {
 		return err
 	}
+	return q.RequireLogged(ctx, tables...)
+}
+
+// RequireLogged returns a fault if the server's binlog filters exclude one of the tables.
+func (q *Session) RequireLogged(ctx context.Context, tables ...sqltext.TableName) error {
 	status, err := q.BinlogStatus(ctx)
 	if err != nil {
-		return c.Server.privilegeError(err, c.Server.monitorPrivilege())
+		return q.Server().privilegeError(err, q.Server().monitorPrivilege())
 	}
 	for _, t := range tables {
 		if !status.logs(t.Schema) {

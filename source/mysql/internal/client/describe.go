@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
@@ -11,11 +12,21 @@ import (
 // Describe returns the current definitions of the tables, which include every statement that was logged before the call.
 // It omits a table that is missing, unreadable or locked.
 func (c Catalog) Describe(ctx context.Context, tables []sqltext.TableName) (*schema.Set, error) {
+	const tablesPerSession = 100 // a session has a time limit
+	set := new(schema.Set)
+	for some := range slices.Chunk(tables, tablesPerSession) {
+		if _, err := c.describeInto(ctx, set, some); err != nil {
+			return nil, err
+		}
+	}
+	return set, nil
+}
+
+func (c Catalog) describeInto(ctx context.Context, set *schema.Set, tables []sqltext.TableName) (*schema.Set, error) {
 	return withSession(ctx, c.client, func(ctx context.Context, q *Session) (*schema.Set, error) {
 		if _, err := q.Query(ctx, "SET SESSION lock_wait_timeout = 1"); err != nil {
 			return nil, fmt.Errorf("read the definitions of the tables: %w", err)
 		}
-		set := new(schema.Set)
 		for _, t := range tables {
 			// DDL is logged before it is visible, but keeps the table locked until it is.
 			err := q.TouchTable(ctx, t)

@@ -9,11 +9,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/go-mysql-org/go-mysql/mysql"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -42,6 +44,7 @@ const (
 // Config describes the tables of a session.
 type Config struct {
 	Tables  []sqltext.TableName
+	Tenants []sqltext.TableName // further tables, of which the unusable ones are omitted
 	Columns func(*source.Table) (id, created string, err error)
 	// ColumnZone returns the configured zone of a table's times, or nil.
 	ColumnZone func(*source.Table) *time.Location
@@ -69,8 +72,11 @@ func Open(ctx context.Context, q *client.Session, cfg Config) (source.Maintenanc
 	} else if readOnly {
 		return nil, maintain.ReadOnlyError()
 	}
-	for _, name := range cfg.Tables {
+	for _, name := range slices.Concat(cfg.Tables, cfg.Tenants) {
 		t, err := s.loadTable(ctx, cfg, name)
+		if fault.As(err) != nil && !slices.Contains(cfg.Tables, name) {
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

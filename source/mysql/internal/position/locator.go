@@ -24,6 +24,7 @@ type Locator struct {
 func (l Locator) Template(q *client.Session) (Position, error) {
 	server := q.Server()
 	p := Position{MariaDB: server.MariaDB, ByGTID: server.GTIDMode && !l.ForceFile, Tables: l.Tables.Encode(), Galera: galeraNode(q)}
+	p.Patterns = l.Tables.Tenants.Encode()
 	if l.RequireGTIDs && !server.GTIDMode {
 		return p, fault.Config(fault.CodeServerSetting, "set gtid_mode to ON, or set OUTBOXD_MYSQL_POSITION to file", nil, "OUTBOXD_MYSQL_POSITION is gtid, but the server's gtid_mode is not ON")
 	}

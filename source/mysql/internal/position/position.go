@@ -12,6 +12,7 @@ import (
 	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/packed"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
 )
@@ -20,7 +21,8 @@ import (
 //
 // The text is "my1?" (MySQL) or "maria1?" (MariaDB), followed by query-escaped fields in a fixed order. The digit is
 // the version, and an unknown one is rejected. Version 2 adds a snapshot cursor, which an older reader must not ignore
-// because it would skip the remaining rows. For example:
+// because it would skip the remaining rows. Version 4 has patterns and possibly a cursor, and its long fields are
+// compressed by package packed. For example:
 //
 //	my1?by=gtid&file=…&pos=…&at=…&from=…&last=…&gtids=…&tables=…
 //	my1?by=file&file=…&pos=…&uuid=…&born=…&held=…&heldpos=…&tables=…&renamed=…
@@ -61,12 +63,16 @@ type Position struct {
 	Renamed  string           // other names of those tables (EncodeAliases)
 	Columns  string           // of those tables at this position (schema.Set.Encode); "" if unknown
 	Snapshot *snapshot.Cursor // the rows to read before the binlog, or nil
+	Tenants
 }
 
 func (p Position) version() string {
 	version := "1"
 	if p.Snapshot != nil {
 		version = "2"
+	}
+	if p.Patterns != "" {
+		version = "4"
 	}
 	if p.MariaDB {
 		return "maria" + version
@@ -87,6 +93,11 @@ func (p Position) Encode() source.Position {
 			b.WriteString("&" + name + "=" + url.QueryEscape(value))
 		}
 	}
+	list := func(name, value string) {
+		if value != "" {
+			b.WriteString(packed.Field(name, value, p.Patterns != ""))
+		}
+	}
 	optional("uuid", p.ServerUUID)
 	if !p.LastCommit.IsZero() {
 		b.WriteString("&at=" + strconv.FormatInt(p.LastCommit.UnixMicro(), 10))
@@ -104,14 +115,17 @@ func (p Position) Encode() source.Position {
 	b.WriteString(p.Galera.encode())
 	optional("last", p.LastGTID)
 	optional("gtids", p.GTIDs)
-	optional("tables", p.Tables)
+	list("tables", p.Tables)
+	list("patterns", p.Patterns)
+	list("fresh", p.Fresh)
+	list("waiting", p.Waiting)
 	optional("renamed", p.Renamed)
 	if p.Columns != "" { // it needs no escaping
 		b.WriteString("&columns=")
 		b.WriteString(p.Columns)
 	}
 	if p.Snapshot != nil {
-		optional("snapshot", p.Snapshot.Text())
+		list("snapshot", p.Snapshot.Text())
 	}
 	return source.Position(b.String())
 }
@@ -130,7 +144,13 @@ func Parse(pos source.Position) (Position, error) {
 	if err != nil {
 		return Position{}, fmt.Errorf("parse position: %w", err)
 	}
-	if strings.HasSuffix(version, "2") {
+	if strings.HasSuffix(version, "4") {
+		if err := packed.Expand(q); err != nil {
+			return Position{}, fmt.Errorf("parse position: %w", err)
+		}
+		p.Tenants = Tenants{Patterns: q.Get("patterns"), Fresh: q.Get("fresh"), Waiting: q.Get("waiting")}
+	}
+	if strings.HasSuffix(version, "2") || (p.Patterns != "" && q.Has("snapshot")) {
 		if p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot")); err != nil {
 			return Position{}, fmt.Errorf("parse position: %w", err)
 		}

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/schema"
 	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
 )
 
@@ -20,17 +22,23 @@ func (p Position) HasTable(name string) bool {
 
 // ForAnyTables returns the position in a form that applies to whatever OUTBOXD_TABLES lists.
 func (p Position) ForAnyTables() Position {
-	p.Tables, p.UnrelatedXA = "", ""
+	p.Tables, p.UnrelatedXA, p.Tenants = "", "", Tenants{}
 	return p
 }
 
 // WithTablesOf returns p with the tables and aliases of other added.
 func (p Position) WithTablesOf(other Position) Position {
-	for name := range strings.SplitSeq(other.Tables, ",") {
-		if name != NoTables && !p.HasTable(name) {
-			p.Tables += "," + name
-		}
+	own := fieldSet(p.Tables)
+	others := func(list string) []string {
+		return slices.DeleteFunc(strings.Split(list, ","), func(name string) bool { return name == NoTables || own[name] })
 	}
+	if p.Patterns != "" { // see txn.Decoder.rereads
+		p.Fresh, p.Waiting = other.Fresh, strings.Join(others(other.Waiting), ",")
+		lists := schema.Parse(other.Columns)
+		lists.CopyAll(schema.Parse(p.Columns))
+		p.Columns = lists.Encode()
+	}
+	p.Tables = strings.Join(append([]string{p.Tables}, others(other.Tables)...), ",")
 	p.Renamed = EncodeAliases(append(p.Aliases(), other.Aliases()...))
 	p.UnrelatedXA = "" // they may have rows of the other tables
 	return p
@@ -43,13 +51,17 @@ func (p Position) withoutTables(remove func(name string) bool) Position {
 
 // TableSet is a list of configured tables. It compares them with the tables that a position lists.
 type TableSet struct {
-	Names  []sqltext.TableName
-	Server *client.Server // decides whether names are folded to lower case
+	Names   []sqltext.TableName // includes the tenants that the catalog shows
+	Tenants *tenant.Selector
+	Server  *client.Server // decides whether names are folded to lower case
 }
 
 // EncodedName returns a table's name as it appears in Position.Tables.
 func (s TableSet) EncodedName(t sqltext.TableName) string {
 	t = s.Server.BinlogName(t)
+	if s.Selector().Has(t) { // its name must be recoverable
+		return encodeName(t)
+	}
 	return url.QueryEscape(t.Schema) + "." + url.QueryEscape(t.Name)
 }
 
@@ -59,29 +71,37 @@ func (s TableSet) Encode() string {
 	for i, t := range s.Names {
 		all[i] = s.EncodedName(t)
 	}
-	return strings.Join(all, ",")
+	return cmp.Or(strings.Join(all, ","), NoTables)
 }
 
 func (s TableSet) contains(name string) bool { return Position{Tables: s.Encode()}.HasTable(name) }
 
-// Partition returns the tables that at lists, and the others.
+// Partition returns the tables that at lists, and those that are new in the configuration.
 func (s TableSet) Partition(at Position) (listed, unlisted []sqltext.TableName) {
+	fields, tenants := fieldSet(at.Tables), s.Selector()
+	followed := tenants.Within(at.Patterns)
 	for _, t := range s.Names {
-		if at.HasTable(s.EncodedName(t)) {
+		switch isListed := fields[s.EncodedName(t)]; {
+		case isListed && !tenants.Has(t):
 			listed = append(listed, t)
-		} else {
+		case !isListed && !followed.Has(t):
 			unlisted = append(unlisted, t)
 		}
 	}
-	return listed, unlisted
+	return append(listed, DecodeNames(at.Tables, tenants)...), unlisted
 }
 
 // Prune returns at without the tables that are no longer configured, and their encoded names.
 // A position without a table list applies to all configured tables.
 func (s TableSet) Prune(at Position) (pruned Position, removed []string) {
 	at.Tables = cmp.Or(at.Tables, s.Encode())
+	configured, tenants := fieldSet(s.Encode()), s.Selector()
+	at.Patterns = tenants.Within(at.Patterns).Encode()
+	if at.Patterns == "" {
+		at.Tenants = Tenants{}
+	}
 	for name := range strings.SplitSeq(at.Tables, ",") {
-		if name != NoTables && !s.contains(name) {
+		if name != NoTables && !configured[name] && !tenants.Has(decodeName(name)) {
 			removed = append(removed, name)
 		}
 	}

@@ -97,6 +97,16 @@ func (s *Set) CopyFrom(other *Set, name sqltext.TableName) {
 	}
 }
 
+// CopyAll is CopyFrom for every table of the other set.
+func (s *Set) CopyAll(other *Set) {
+	for _, t := range other.tables {
+		s.CopyFrom(other, t.Name)
+	}
+}
+
+// IsVacant reports whether no table has the name of an outbox.
+func (s *Set) IsVacant(name sqltext.TableName) bool { return slices.Contains(s.vacant, name) }
+
 // Forget makes a table unknown.
 func (s *Set) Forget(name sqltext.TableName) {
 	s.tables = slices.DeleteFunc(s.tables, func(t Table) bool { return t.Name == name })
@@ -108,6 +118,7 @@ type Statement struct {
 	DDL           *sqltext.DDL
 	Definition    sqltext.Definition // zero unless it is CREATE TABLE or ALTER TABLE
 	ServerCharset string             // the session's character_set_server; "" if unknown
+	ForTenants    bool               // it creates a database that may hold tenants
 }
 
 // spareTables is how many more other tables than outboxes a set keeps.
@@ -148,7 +159,7 @@ func (s *Set) followVacancies(ddl *sqltext.DDL, outboxes []sqltext.TableName) {
 			s.vacant = append(s.vacant, name)
 		}
 	}
-	s.vacant = slices.DeleteFunc(s.vacant, ddl.Occupies)
+	s.vacant = slices.DeleteFunc(s.vacant, func(name sqltext.TableName) bool { return ddl.Occupies(name) || !slices.Contains(outboxes, name) })
 }
 
 func (s *Set) followDatabases(st Statement, outboxes []sqltext.TableName) {
@@ -156,7 +167,7 @@ func (s *Set) followDatabases(st Statement, outboxes []sqltext.TableName) {
 		clear(s.databases)
 	}
 	delete(s.databases, st.DDL.DroppedSchema)
-	if slices.ContainsFunc(outboxes, func(o sqltext.TableName) bool { return o.Schema == st.DDL.CreatedSchema }) {
+	if st.ForTenants || slices.ContainsFunc(outboxes, func(o sqltext.TableName) bool { return o.Schema == st.DDL.CreatedSchema }) {
 		s.PutDatabase(st.DDL.CreatedSchema, cmp.Or(st.DDL.SchemaCharset, st.ServerCharset))
 	}
 }
@@ -211,6 +222,9 @@ func (s *Set) move(ddl *sqltext.DDL) {
 // evict limits the number of tables that are not outboxes.
 func (s *Set) evict(outboxes []sqltext.TableName) {
 	room := len(outboxes) + spareTables
+	if len(s.tables) <= room {
+		return
+	}
 	for i, t := range slices.Backward(s.tables) {
 		if slices.Contains(outboxes, t.Name) {
 			continue

@@ -52,6 +52,16 @@ func (d *DDL) Occupies(t TableName) bool {
 	return filled
 }
 
+// Targets returns the names that the statement occupies.
+func (d *DDL) Targets() (names []TableName) {
+	for _, m := range d.Moves {
+		if m.to != (TableName{}) && d.Occupies(m.to) {
+			names = append(names, m.to)
+		}
+	}
+	return names
+}
+
 // Touches reports whether the statement alters, renames or drops table t, or gives its name to another.
 func (d *DDL) Touches(t TableName) bool {
 	return slices.Contains(d.Altered, t) || d.Destination(t) != t || d.Occupies(t)

@@ -40,6 +40,7 @@ type boundary struct {
 	undecided binlog.Coordinates // Position.XAFile and XAOffset
 	aliases   string             // Position.Renamed
 	columns   string             // Position.Columns
+	tables    *tableList
 }
 
 func (b *batchBuilder) pending() []source.Row { return b.rows[b.committed:] }
@@ -145,6 +146,7 @@ func (b *batchBuilder) positions(latest position.Position) func(rows int) source
 				e.tx.moveAfter(&p, e.offset)
 				p.GTIDs, p.LastGTID, p.XAFile, p.XAOffset, p.Renamed = "", e.tx.gtid(), e.undecided.File, e.undecided.Offset, e.aliases
 				p.Columns = e.columns
+				e.tables.copyTo(&p)
 				if latest.HasGTIDs() {
 					p.GTIDs = set.String()
 				}

@@ -56,8 +56,12 @@ func (c *tableCache) follow(set *schema.Set, s loggedStatement, ddl *sqltext.DDL
 	for i, o := range c.outboxes {
 		names[i] = o.TableName
 	}
+	if ok && c.isStranger(def.Table) {
+		names = append(names, def.Table)
+	}
+	forTenants := ddl.CreatedSchema != "" && c.tenants.followed.HasSchema(ddl.CreatedSchema)
 	serverCharset := c.charsets.collations[s.event.ServerCollation()]
-	return set.Apply(schema.Statement{DDL: ddl, Definition: def, ServerCharset: serverCharset}, names)
+	return set.Apply(schema.Statement{DDL: ddl, Definition: def, ServerCharset: serverCharset, ForTenants: forTenants}, names)
 }
 
 // isExact reports whether the lexer reads the statement's names and strings as the server did.
@@ -109,6 +113,19 @@ func (c *tableCache) checkList(o *outbox, names []string) {
 
 // fromList resolves a table map by o's column list. It returns nil if there is none, or if it cannot be trusted.
 func (c *tableCache) fromList(o *outbox, m *binlog.TableMap, txStart binlog.Coordinates) (*table, error) {
+	t, err := c.applyList(o, m)
+	if t == nil {
+		return nil, err
+	}
+	if contradicted, err := c.isContradicted(o, txStart); contradicted || err != nil {
+		return nil, err
+	}
+	t.id = m.ID
+	return t, nil
+}
+
+// applyList is fromList without a comparison with the catalog.
+func (c *tableCache) applyList(o *outbox, m *binlog.TableMap) (*table, error) {
 	list, ok := c.lists.Table(o.TableName)
 	if !ok {
 		return nil, nil
@@ -125,10 +142,7 @@ func (c *tableCache) fromList(o *outbox, m *binlog.TableMap, txStart binlog.Coor
 	if err != nil {
 		return nil, err
 	}
-	if contradicted, err := c.isContradicted(o, txStart); contradicted || err != nil {
-		return nil, err
-	}
-	return &table{Layout: layout, id: m.ID}, nil
+	return &table{Layout: layout}, nil
 }
 
 // isContradicted reports whether the statements up to the end of the binlog fail to turn o's column list into the
@@ -170,8 +184,7 @@ func isPurged(err error) bool {
 // binlog, because it scans the rest. It limits its own rate, and leaves a failure to the next attempt.
 func (d *Decoder) CompleteColumns(now time.Time) {
 	c, cur := &d.tables, &d.cursor
-	beforeStart := cur.skipUntil.Offset > 0 && cur.read.Before(cur.skipUntil)
-	if d.Lookup.Describe == nil || d.tx.isOpen() || beforeStart || now.Sub(c.lists.describedAt) < describeInterval {
+	if d.Lookup.Describe == nil || !d.AtRest() || now.Sub(c.lists.describedAt) < describeInterval {
 		return
 	}
 	c.lists.describedAt = now
@@ -189,7 +202,7 @@ func (d *Decoder) CompleteColumns(now time.Time) {
 		return
 	}
 	// The catalog applies to the position if no statement lies between them.
-	r := &replay{lists: current.Clone(), touched: map[sqltext.TableName]bool{}}
+	r := &replay{lists: current.Clone(), touched: map[sqltext.TableName]bool{}, watched: missing}
 	if _, err := d.Lookup.History(TableHistory{At: cur.read, Name: missing[0], replay: r}); err != nil {
 		return
 	}

@@ -34,6 +34,7 @@ import (
 // Config configures a Decoder.
 type Config struct {
 	Tables    []sqltext.TableName
+	Tenants   TenantConfig
 	Server    client.Server
 	Connector string // OUTBOXD_NAME, for error messages
 	OnUpdate  source.OnUpdate
@@ -159,8 +160,10 @@ func (d *Decoder) dispatch(e binlog.Event) error {
 		return nil
 	case binlog.EventXAPrepare:
 		return d.xaPrepare(e)
-	case binlog.EventDeleteRows, binlog.EventDeleteRowsV0, binlog.EventDeleteRowsV1, binlog.EventDeleteRowsCompressed, binlog.EventDeleteRowsCompressedV2,
-		binlog.EventHeartbeat, binlog.EventHeartbeatV2, binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList, binlog.EventBinlogCheckpoint,
+	case binlog.EventDeleteRows, binlog.EventDeleteRowsV0, binlog.EventDeleteRowsV1, binlog.EventDeleteRowsCompressed, binlog.EventDeleteRowsCompressedV2:
+		d.rowsOfStranger(e.Body, false)
+		return nil
+	case binlog.EventHeartbeat, binlog.EventHeartbeatV2, binlog.EventPreviousGTIDs, binlog.EventMariaGTIDList, binlog.EventBinlogCheckpoint,
 		binlog.EventAnnotateRows, binlog.EventRowsQuery, binlog.EventIntvar, binlog.EventRand, binlog.EventUserVar, binlog.EventStop,
 		binlog.EventStartEncryption, binlog.EventTransactionContext, binlog.EventBeginLoadQuery, binlog.EventAppendBlock,
 		binlog.EventDeleteFile, binlog.EventIgnorable:
@@ -189,6 +192,7 @@ func (d *Decoder) NeedsBody(prefix []byte) bool {
 // startFile handles the format description event that begins each file.
 func (d *Decoder) startFile(e binlog.Event) (err error) {
 	clear(d.tables.byID) // table IDs are reused after a server restart
+	clear(d.tables.tenants.waitingID)
 	if d.Checksummed, err = binlog.ParseChecksumFlag(e.Body); err != nil {
 		return err
 	}
@@ -276,9 +280,10 @@ func (d *Decoder) end(commit bool) error {
 	b.committed = len(b.rows)
 	c.commit(&tx.header, tx.prepare, d.tables.aliases, d.xa.oldest())
 	c.at.Columns = d.tables.lists.encoded
+	d.tables.tenants.encoded.copyTo(&c.at)
 	if b.committed > 0 && !b.split {
 		undecided := binlog.Coordinates{File: c.at.XAFile, Offset: c.at.XAOffset}
-		b.boundaries = append(b.boundaries, boundary{b.committed, c.read.Offset, tx.header, tx.prepare, undecided, c.at.Renamed, c.at.Columns})
+		b.boundaries = append(b.boundaries, boundary{b.committed, c.read.Offset, tx.header, tx.prepare, undecided, c.at.Renamed, c.at.Columns, d.tables.tenants.encoded})
 	}
 	tx.close()
 	return nil

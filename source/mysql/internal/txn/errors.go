@@ -56,6 +56,7 @@ func (d *Decoder) afterTransaction() position.Position {
 	p := c.at
 	p.File, p.Offset, p.LastOffset, p.LastGTID, p.LastCommit, p.FileCreated = c.read.File, c.read.Offset, 0, "", time.Time{}, 0
 	p.GTIDs, p.Renamed, p.Columns = c.gtids(), d.tables.aliases, d.tables.lists.encoded
+	d.tables.tenants.encoded.copyTo(&p)
 	if d.tx.isOpen() && d.tx.header.hasGTID() && p.HasGTIDs() {
 		if set, err := p.GTIDSet(); err == nil && set.Update(d.tx.header.String()) == nil {
 			p.GTIDs = set.String()

@@ -22,21 +22,23 @@ type TableHistory struct {
 	altered  bool     // a logged statement accounts for a new CREATE_TIME or other indexes
 	modified []string // columns redefined with the same name and ordinal, in lower case
 
-	replay *replay // if not nil, it receives the statements instead, and only At changes
+	scanned *scannedRange // if not nil, it receives the statements too
+	replay  *replay       // if not nil, it receives the statements instead, and only At changes
 }
 
 // replay follows statements that the decoder has not reached yet.
 type replay struct {
 	lists   *schema.Set
-	changed bool                       // a statement has changed lists
-	touched map[sqltext.TableName]bool // if not nil, receives the outboxes that a statement alters, moves or replaces
+	changed bool // a statement has changed lists
+	watched []sqltext.TableName
+	touched map[sqltext.TableName]bool // receives the watched tables that a statement alters, moves or replaces
 }
 
 func (r *replay) apply(c *tableCache, s loggedStatement, ddl *sqltext.DDL) {
 	r.changed = c.follow(r.lists, s, ddl) || r.changed
-	for _, o := range c.outboxes {
-		if r.touched != nil && ddl.Touches(o.TableName) {
-			r.touched[o.TableName] = true
+	for _, name := range r.watched {
+		if ddl.Touches(name) {
+			r.touched[name] = true
 		}
 	}
 }
@@ -59,6 +61,10 @@ func (h *TableHistory) apply(ddl *sqltext.DDL) bool {
 		h.renames++
 		return true
 	}
+}
+
+func (h *TableHistory) changedAt(end binlog.Coordinates) error {
+	return client.SchemaUnknownError(h.Name, fmt.Sprintf("the statement at %s dropped it or may have changed its columns", end), end)
 }
 
 // HistoryScanner returns a scanner that applies the statements from h.At to end to h, and fails at one that may have
@@ -88,10 +94,13 @@ func (d *Decoder) HistoryScanner(h *TableHistory, end binlog.Coordinates) *clien
 			return err
 		}
 		ddl := sqltext.ParseDDL(s.text, s.schema, d.tables.server.FoldsNames)
+		if h.scanned != nil {
+			h.scanned.add(x.At, &ddl)
+		}
 		if h.replay != nil {
 			h.replay.apply(&d.tables, s, &ddl)
 		} else if !h.apply(&ddl) {
-			return client.SchemaUnknownError(h.Name, fmt.Sprintf("the statement at %s dropped it or may have changed its columns", x.At), x.At)
+			return h.changedAt(x.At)
 		}
 		return nil
 	}

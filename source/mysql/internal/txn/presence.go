@@ -31,6 +31,7 @@ func (c *tableCache) checkPresence(now time.Time, cur *cursor) error {
 	for i := range c.outboxes {
 		o := &c.outboxes[i]
 		switch p := &o.presence; {
+		case c.tenants.Selector.Has(o.configured()): // it may be dropped, and under a matching name it is found again
 		case p.mapped:
 			p.mapped, p.validated = false, previous
 		case p.renamedBy.File != "" && at.Coordinates().Before(p.renamedBy):

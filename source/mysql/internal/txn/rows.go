@@ -29,7 +29,10 @@ func (d *Decoder) tableMap(e binlog.Event) error {
 	}
 	o := d.tables.find(schema, name)
 	switch {
-	case o == nil || !d.tx.wantsRows():
+	case o == nil && d.tables.tenants.followed != nil:
+		delete(d.tables.byID, id)
+		d.mapStranger(id, schema, name)
+	case o == nil || !d.tx.wantsRows() || (d.rereads() && !d.isAdded(o)):
 		delete(d.tables.byID, id)
 	case !d.tx.isOpen():
 		return binlog.ErrOutsideTransaction
@@ -40,9 +43,14 @@ func (d *Decoder) tableMap(e binlog.Event) error {
 		// server reopens it. So columns that came from the catalog are queried again whenever the ID changes.
 		same := o.table != nil && bytes.Equal(o.table.rawMap, rest.Data)
 		if !same || o.table.id != 0 && o.table.id != id {
-			if err := d.tables.resolve(o, e, rest.Data, same, &d.tx); err != nil {
-				return err
-			}
+			err = d.tables.resolve(o, e, rest.Data, same, &d.tx)
+		}
+		admitted := err == nil
+		if o.fresh {
+			admitted, err = d.admit(o, id, err)
+		}
+		if !admitted {
+			return err
 		}
 		d.tables.byID[id], d.tx.lastOutbox, o.presence.mapped = o.table, o.table, true
 	}
@@ -70,6 +78,7 @@ func (d *Decoder) insert(e binlog.Event) error {
 	tx, b := &d.tx, &d.batch
 	switch {
 	case t == nil || err != nil:
+		d.rowsOfStranger(e.Body, true)
 		return err
 	case !tx.isOpen():
 		return binlog.ErrOutsideTransaction

@@ -70,11 +70,7 @@ func (d *Decoder) statement(s loggedStatement) error {
 		d.failIfOutboxInsert(text, schema)
 	}
 	ddl := sqltext.ParseDDL(text, schema, d.tables.server.FoldsNames)
-	if !tx.skipping { // otherwise the position already reflects it
-		d.tables.followStatement(s, &ddl)
-		d.warnIfOutboxRecreated(&ddl)
-	}
-	if err := d.applyDDL(&ddl); err != nil {
+	if err := d.followDDL(s, &ddl); err != nil {
 		return err
 	}
 	switch {
@@ -86,6 +82,22 @@ func (d *Decoder) statement(s loggedStatement) error {
 		d.reportStatementFormat(text, schema)
 	}
 	return nil
+}
+
+func (d *Decoder) followDDL(s loggedStatement, ddl *sqltext.DDL) error {
+	if d.reflects(ddl) {
+		return nil
+	}
+	var joining []outbox
+	if !d.tx.skipping { // otherwise the position already reflects it
+		d.tables.confirmCreation(s, ddl)
+		joining = d.followTenants(ddl)
+		d.tables.followStatement(s, ddl)
+		d.warnIfOutboxRecreated(ddl)
+	}
+	err := d.applyDDL(ddl)
+	d.join(joining)
+	return err
 }
 
 // warnIfOutboxTruncated parses the rest of TRUNCATE [TABLE] name. Truncation publishes nothing, but resets AUTO_INCREMENT.

@@ -28,8 +28,11 @@ type tableCache struct {
 	charsets  charsetCache
 
 	outboxes []outbox
-	byID     map[uint64]*table // outbox tables only
+	index    map[sqltext.TableName]int // of outboxes; nil if they are few
+	byID     map[uint64]*table         // outbox tables only
 
+	tenants tenantState
+	scanned scannedRange
 	lists   columnLists
 	aliases string                                  // Position.Renamed, including the open transaction's changes
 	renames map[sqltext.TableName]sqltext.TableName // new name to configured name; nil unless Config.RenamesOnly
@@ -44,6 +47,7 @@ type outbox struct {
 	table             *table             // from its last table map; nil if it must be resolved again
 	aliasOf           sqltext.TableName  // the configured name if this is an alias; see rename.go
 	written           bool               // the alias has received rows
+	tenant, fresh     bool               // see tenants.go
 	history           TableHistory       // as far as the binlog was scanned ahead
 	listCheckedTo     binlog.Coordinates // the column list led to the catalog's columns there
 	presence          presence
@@ -75,11 +79,37 @@ func newTableCache(cfg Config, lookup *Lookup, at position.Position) tableCache 
 		}
 	}
 	c.encodeAliases()
+	c.reindex()
+	c.startTenants(cfg.Tenants, at)
 	return c
+}
+
+// fewOutboxes is the number up to which comparing names is faster than hashing one.
+const fewOutboxes = 8
+
+// reindex must follow each change to the list of outboxes.
+func (c *tableCache) reindex() {
+	c.index = nil
+	if len(c.outboxes) > fewOutboxes {
+		c.index = make(map[sqltext.TableName]int, len(c.outboxes))
+		for i := range c.outboxes {
+			c.index[c.outboxes[i].TableName] = i
+		}
+	}
+}
+
+func (c *tableCache) named(t sqltext.TableName) *outbox {
+	return c.find([]byte(t.Schema), []byte(t.Name))
 }
 
 // find returns the outbox that a table map names, or nil.
 func (c *tableCache) find(database, name []byte) *outbox {
+	if c.index != nil {
+		if i, ok := c.index[sqltext.TableName{Schema: string(database), Name: string(name)}]; ok {
+			return &c.outboxes[i]
+		}
+		return nil
+	}
 	for i := range c.outboxes {
 		if o := &c.outboxes[i]; o.Name == string(name) && o.Schema == string(database) {
 			return o
@@ -146,6 +176,11 @@ func (c *tableCache) resolve(o *outbox, e binlog.Event, rawMap []byte, same bool
 
 // fromCatalog resolves a table map without column names by the table's current definition.
 func (c *tableCache) fromCatalog(o *outbox, m *binlog.TableMap, written time.Time, tx *transaction) (*table, error) {
+	if o.tenant { // they are too many to query whenever the server reopens one
+		if t, err := c.applyList(o, m); t != nil || err != nil {
+			return t, err
+		}
+	}
 	definitions, err := c.currentColumns(o, written)
 	if err != nil {
 		return nil, err
@@ -179,7 +214,7 @@ func (c *tableCache) currentColumns(o *outbox, written time.Time) ([]binlog.Colu
 		if failed != nil && !fault.Is(failed, fault.CodeSchemaUnknown) {
 			return nil, failed
 		}
-		after, err := c.lookup.History(before)
+		after, err := c.extendHistory(before)
 		if err != nil {
 			return nil, err
 		}
@@ -203,6 +238,9 @@ func (c *tableCache) columnsOf(o *outbox, name sqltext.TableName, written time.T
 func (c *tableCache) complete(o *outbox, layout binlog.Layout) error {
 	types, formats := layout.NeedsDefinitions()
 	if !types && !formats {
+		return nil
+	}
+	if list, ok := c.lists.Table(o.TableName); o.tenant && ok && layout.Complete(list.Definitions()) == nil {
 		return nil
 	}
 	definitions, err := c.columnsOf(o, o.TableName, time.Time{})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 	"github.com/outboxd/outboxd/source/postgres/internal/provider"
@@ -18,15 +19,30 @@ type Objects struct {
 	Slot, Publication string
 	// Failover is set if the slot is to be synchronized to standbys.
 	Failover bool
+	// Tenants selects the tables that are published besides those with configured names.
+	Tenants *tenant.Selector
 }
 
 // CreatePublicationSQL returns the statement that creates the publication. There may be no tables:
-// a slot needs a publication even to decode logical messages.
+// a slot needs a publication even to decode logical messages. Only a publication of all tables has the first rows of a
+// future tenant.
 func (o Objects) CreatePublicationSQL(tables []pgsql.Table) string {
+	if o.Tenants != nil {
+		return o.publicationSQL(" FOR ALL TABLES")
+	}
+	return o.CreateListPublicationSQL(tables)
+}
+
+// CreateListPublicationSQL is CreatePublicationSQL for a role that may publish only its own tables.
+func (o Objects) CreateListPublicationSQL(tables []pgsql.Table) string {
 	forTables := ""
 	if len(tables) > 0 {
 		forTables = " FOR TABLE " + pgsql.Join(tables, ", ")
 	}
+	return o.publicationSQL(forTables)
+}
+
+func (o Objects) publicationSQL(forTables string) string {
 	return fmt.Sprintf("CREATE PUBLICATION %s%s WITH (publish = 'insert', publish_via_partition_root = true)", pgsql.Quote(o.Publication), forTables)
 }
 
@@ -83,6 +99,7 @@ type dialect struct {
 	schemas     string // pg_publication_namespace, as a FROM item
 	rowFilter   string // of pg_publication_tables p; NULL if there is none
 	hasFilter   string // whether pg_publication_rel r has a row filter
+	hasColumns  string // whether it has a column list
 	listsColumn string // whether pg_publication_tables p publishes pg_attribute a
 }
 
@@ -90,11 +107,11 @@ func (c *Conn) dialect() dialect {
 	if c.IsPostgres14() { // its publications have no schemas, row filters or column lists
 		return dialect{
 			schemas:   "(SELECT 0::oid AS oid, 0::oid AS pnpubid, 0::oid AS pnnspid WHERE false)",
-			rowFilter: "NULL::text", hasFilter: "false", listsColumn: "true",
+			rowFilter: "NULL::text", hasFilter: "false", hasColumns: "false", listsColumn: "true",
 		}
 	}
 	return dialect{
 		schemas:   "pg_publication_namespace",
-		rowFilter: "p.rowfilter", hasFilter: "r.prqual IS NOT NULL", listsColumn: "a.attname = ANY(p.attnames)",
+		rowFilter: "p.rowfilter", hasFilter: "r.prqual IS NOT NULL", hasColumns: "r.prattrs IS NOT NULL", listsColumn: "a.attname = ANY(p.attnames)",
 	}
 }

@@ -3,7 +3,6 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgtype"
@@ -31,12 +30,14 @@ type attribute struct {
 // attributes returns the columns of a table and their BaseTypes.
 func (c *Conn) attributes(ctx context.Context, t pgsql.Table) ([]attribute, map[uint32]uint32, error) {
 	// On PostgreSQL 15, attnames lists generated columns although they are never sent.
+	// pg_publication_tables lists every published table, so it is read only if it can make a difference.
 	columns, err := collect[attribute](ctx, c, `
 		SELECT a.attname, a.atttypid, format_type(a.atttypid, a.atttypmod), a.attgenerated::text, a.attnotnull, current_setting('server_version_num')::int,
-		       CASE WHEN p.pubname IS NULL THEN a.attgenerated = ''
-		            ELSE `+c.dialect().listsColumn+` AND (a.attgenerated = '' OR current_setting('server_version_num')::int >= 180000) END
+		       CASE WHEN a.attgenerated <> '' AND current_setting('server_version_num')::int < 180000 THEN false
+		            WHEN a.attgenerated = '' AND NOT EXISTS (SELECT FROM pg_publication_rel r WHERE `+c.dialect().hasColumns+`) THEN true
+		            ELSE coalesce((SELECT `+c.dialect().listsColumn+` FROM pg_publication_tables p
+		                           WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), a.attgenerated = '') END
 		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-		LEFT JOIN pg_publication_tables p ON p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname
 		WHERE n.nspname = $1 AND c.relname = $2 AND a.attnum > 0 AND NOT a.attisdropped
 		ORDER BY a.attnum`, t.Schema, t.Name, c.Publication)
 	if err != nil {
@@ -97,18 +98,26 @@ func (c *Conn) BaseTypes(ctx context.Context, oids []uint32) (map[uint32]uint32,
 // DecodingInfo returns what a decoder needs but the stream does not include: the base types of the
 // tables' columns, and which of them are NOT NULL.
 func (c *Conn) DecodingInfo(ctx context.Context, tables []pgsql.Table) (baseTypes map[uint32]uint32, notNull map[pgoutput.Column]bool, err error) {
-	baseTypes, notNull = map[uint32]uint32{}, map[pgoutput.Column]bool{}
-	for _, t := range tables {
-		columns, bases, err := c.attributes(ctx, t)
-		if err != nil {
-			return nil, nil, err
-		}
-		maps.Copy(baseTypes, bases)
-		for _, col := range columns {
-			notNull[pgoutput.Column{Table: t, Name: col.Name}] = col.NotNull
-		}
+	type column struct {
+		Schema, Table, Name string
+		Type                uint32
+		NotNull             bool
 	}
-	return baseTypes, notNull, nil
+	schemas, names := unzip(tables)
+	columns, err := collect[column](ctx, c, `SELECT wanted.schema, wanted.name, a.attname::text, a.atttypid, a.attnotnull
+		FROM `+namedTables+` JOIN pg_attribute a ON a.attrelid = c.oid WHERE a.attnum > 0 AND NOT a.attisdropped`, schemas, names)
+	if err != nil {
+		return nil, nil, client.Wrap(err, "read the columns of the outbox tables")
+	}
+	notNull = map[pgoutput.Column]bool{}
+	var types []uint32
+	for _, col := range columns {
+		notNull[pgoutput.Column{Table: pgsql.Table{Schema: col.Schema, Name: col.Table}, Name: col.Name}] = col.NotNull
+		types = append(types, col.Type)
+	}
+	slices.Sort(types)
+	baseTypes, err = c.BaseTypes(ctx, slices.Compact(types))
+	return baseTypes, notNull, err
 }
 
 // Column is a column and its role in the table's key.

@@ -43,7 +43,9 @@ func (c *Conn) UnpublishedChildren(ctx context.Context, tables, configured []pgs
 		JOIN pg_class p ON p.oid = tree.parent JOIN pg_namespace pn ON pn.oid = p.relnamespace
 		WHERE c.relpersistence <> 't' AND (NOT c.relispartition OR c.relkind = 'f' OR c.relkind = 'r' AND c.relpersistence = 'u')
 		ORDER BY 2, 3`, schemas, names)
-	children = slices.DeleteFunc(children, func(t ChildTable) bool { return t.isConfigured(configured) })
+	children = slices.DeleteFunc(children, func(t ChildTable) bool {
+		return t.isConfigured(configured) || (!t.Partition && !t.Foreign && c.Tenants.Has(t.Table()))
+	})
 	return children, client.Wrap(err, "list the child tables of the outbox tables")
 }
 

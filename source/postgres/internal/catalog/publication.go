@@ -25,7 +25,7 @@ type Publication struct {
 	Filtered    []pgsql.Table // published with a row filter
 	ByPartition []pgsql.Table // partitioned, and published under the names of their partitions
 
-	allTables       bool
+	AllTables       bool
 	otherOperations string // for example ", update, delete"
 }
 
@@ -41,7 +41,7 @@ func (c *Conn) ReadPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 	if err == nil {
 		err = c.QueryRow(ctx, `SELECT pubinsert, pubviaroot, puballtables,
 			concat(CASE WHEN pubupdate THEN ', update' END, CASE WHEN pubdelete THEN ', delete' END, CASE WHEN pubtruncate THEN ', truncate' END)
-			FROM pg_publication WHERE oid = $1`, p.OID).Scan(&p.Inserts, &viaRoot, &p.allTables, &p.otherOperations)
+			FROM pg_publication WHERE oid = $1`, p.OID).Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.otherOperations)
 	}
 	if err == nil {
 		p.Tables, err = collect[pgsql.Table](ctx, c, `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`, p.Name)
@@ -70,7 +70,8 @@ func (c *Conn) readEntries(ctx context.Context, p *Publication, tables []pgsql.T
 		         (SELECT string_agg(s.oid::text, '+') FROM `+d.schemas+` s WHERE s.pnpubid = $1 AND s.pnnspid = c.relnamespace)),
 		       coalesce(bool_or(`+d.hasFilter+`), false), c.relkind = 'p'
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		LEFT JOIN pg_publication_rel r ON r.prpubid = $1 AND (r.prrelid = c.oid OR r.prrelid IN (SELECT relid FROM pg_partition_ancestors(c.oid)))
+		LEFT JOIN LATERAL (SELECT * FROM pg_publication_rel
+			WHERE prpubid = $1 AND prrelid = ANY(c.oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(c.oid))) OFFSET 0) r ON true
 		WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($2::text[], $3::text[]))
 		GROUP BY n.nspname, c.oid, c.relname, c.relnamespace, c.relkind ORDER BY 1, 2`, p.OID, schemas, names)
 	if err != nil {
@@ -123,7 +124,7 @@ func (p *Publication) PublishInsertsSQL() string {
 // them, although Tables has only its partitions without publish_via_partition_root.
 func (p *Publication) Unlisted(tables []pgsql.Table) []pgsql.Table {
 	return slices.DeleteFunc(pgsql.Except(tables, p.Tables), func(t pgsql.Table) bool {
-		return slices.Contains(p.ByPartition, t) && (p.allTables || p.Marks.Tables[t] != "")
+		return slices.Contains(p.ByPartition, t) && (p.AllTables || p.Marks.Tables[t] != "")
 	})
 }
 
@@ -184,7 +185,8 @@ func (c *Conn) OwnRows(ctx context.Context, t pgsql.Table) (Rows, error) {
 	rows := Rows{From: t.String()}
 	err := c.QueryRow(ctx, `
 		SELECT c.relkind = 'p', coalesce((SELECT `+c.dialect().rowFilter+` FROM pg_publication_tables p
-			WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), '')
+			WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname
+			  AND EXISTS (SELECT FROM pg_publication_rel r WHERE `+c.dialect().hasFilter+`) LIMIT 1), '') -- usually spares listing the publication
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
 		t.Schema, t.Name, c.Publication).Scan(&partitioned, &rows.Filter)
 	if !partitioned {

@@ -1,14 +1,12 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/cmdline"
@@ -62,23 +60,35 @@ type Table struct {
 
 // FindTables looks up tables by name, or else by their OID in known. It omits dropped tables.
 func (c *Conn) FindTables(ctx context.Context, tables []pgsql.Table, known position.TableOIDs) ([]Table, error) {
+	type relation struct {
+		OID                   uint32
+		Schema, Name, Version string
+	}
+	schemas, names := unzip(tables)
+	relations, err := collect[relation](ctx, c, `
+		SELECT c.oid, n.nspname::text, c.relname::text, concat(c.xmin, '/', n.xmin) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.oid = ANY($3::oid[] || ARRAY(SELECT c.oid FROM `+namedTables+`)) AND c.relkind IN ('r', 'p')
+		ORDER BY c.oid`, schemas, names, slices.Collect(maps.Keys(known)))
+	if err != nil {
+		return nil, client.Wrap(err, "look up the outbox tables")
+	}
+	byName, byFormerName := map[pgsql.Table]relation{}, map[pgsql.Table]relation{}
+	for _, r := range relations {
+		byName[pgsql.Table{Schema: r.Schema, Name: r.Name}] = r
+		byFormerName[known[r.OID]] = r
+	}
 	var found []Table
 	for _, name := range tables {
-		oids := slices.DeleteFunc(slices.Collect(maps.Keys(known)), func(oid uint32) bool { return known[oid] != name })
-		t := Table{Configured: name}
-		err := c.QueryRow(ctx, `
-			SELECT c.oid, n.nspname::text, c.relname::text, concat(c.xmin, '/', n.xmin) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-			WHERE (n.nspname = $1 AND c.relname = $2 OR c.oid = ANY($3)) AND c.relkind IN ('r', 'p')
-			ORDER BY n.nspname = $1 AND c.relname = $2 DESC, c.oid DESC LIMIT 1`, name.Schema, name.Name, oids).
-			Scan(&t.OID, &t.Current.Schema, &t.Current.Name, &t.version)
-		if err == nil {
-			found = append(found, t)
-		} else if !errors.Is(err, pgx.ErrNoRows) {
-			return nil, client.Wrap(err, "look up table %s", name)
+		if r := cmp.Or(byName[name], byFormerName[name]); r.OID != 0 {
+			found = append(found, Table{Configured: name, Current: pgsql.Table{Schema: r.Schema, Name: r.Name}, OID: r.OID, version: r.Version})
 		}
 	}
 	return found, nil
 }
+
+// namedTables has the relations c, in namespaces n, whose schemas and names are $1 and $2.
+const namedTables = `unnest($1::text[], $2::text[]) wanted(schema, name)
+	JOIN pg_namespace n ON n.nspname = wanted.schema::name JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name`
 
 // FirstNonEmpty returns the quoted name of the first table that has a row visible to the session, or "".
 func (c *Conn) FirstNonEmpty(ctx context.Context, tables []pgsql.Table) (string, error) {
@@ -131,6 +141,9 @@ func (c *Conn) RequireSelect(ctx context.Context, tables []pgsql.Table) error {
 		}
 		if !canSelect {
 			grants = append(grants, fmt.Sprintf("GRANT SELECT ON %s TO %s;", t, pgsql.Quote(c.Role())))
+		}
+		if len(grants) > 0 && c.Tenants.Has(t) {
+			return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), nil, "role %q may not read %s", c.Role(), t)
 		}
 		if len(grants) > 0 {
 			return fault.Config(fault.CodeGrantMissing, strings.Join(grants, " "), nil,

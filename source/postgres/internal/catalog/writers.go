@@ -24,19 +24,12 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 	if err != nil {
 		return err
 	}
-	schemas, names := unzip(tables)
-	var writers []string // nil selects all
+	var writers []string
 	for start := time.Now(); ; {
-		err := c.QueryRow(ctx, `
-			WITH t AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-				WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($1::text[], $2::text[])))
-			SELECT array_agg(virtualtransaction) FROM pg_locks
-			WHERE mode = 'RowExclusiveLock' AND granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-			  AND relation IN (SELECT oid FROM t UNION ALL SELECT inhrelid FROM t, `+partitionsOf+`)
-			  AND ($3::text[] IS NULL OR virtualtransaction = ANY($3))`, schemas, names, writers).Scan(&writers)
+		writers, err = c.writers(ctx, tables, writers)
 		switch waited := time.Since(start); {
 		case err != nil:
-			return client.Wrap(err, "list the transactions that write to the outbox")
+			return err
 		case len(writers) == 0, settings.SynchronousStandbys == "" && waited >= localCommitTime:
 			return nil
 		case waited >= standbyCommitTime:
@@ -46,4 +39,31 @@ func (c *Conn) AwaitCommits(ctx context.Context, tables []pgsql.Table) error {
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// AwaitWriters briefly waits for the transactions that have written to tables, and reports whether they have all ended.
+func (c *Conn) AwaitWriters(ctx context.Context, tables []pgsql.Table) (ended bool, err error) {
+	var writers []string
+	for start := time.Now(); time.Since(start) < localCommitTime; {
+		if writers, err = c.writers(ctx, tables, writers); err != nil || len(writers) == 0 {
+			return err == nil, err
+		}
+		if err := retry.Sleep(ctx, writerPollTime); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// writers returns the open transactions that have written to tables. If among is not nil, it returns only those.
+func (c *Conn) writers(ctx context.Context, tables []pgsql.Table, among []string) (writers []string, _ error) {
+	schemas, names := unzip(tables)
+	err := c.QueryRow(ctx, `
+		WITH t AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE (n.nspname, c.relname) IN (SELECT * FROM unnest($1::text[], $2::text[])))
+		SELECT array_agg(virtualtransaction) FROM pg_locks
+		WHERE mode = 'RowExclusiveLock' AND granted AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+		  AND relation IN (SELECT oid FROM t UNION ALL SELECT inhrelid FROM t, `+partitionsOf+`)
+		  AND ($3::text[] IS NULL OR virtualtransaction = ANY($3))`, schemas, names, among).Scan(&writers)
+	return writers, client.Wrap(err, "list the transactions that write to the outbox")
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -63,6 +64,9 @@ func Open(ctx context.Context, db *catalog.Conn, cfg Config) (source.Maintenance
 	}
 	for _, name := range cfg.Tables {
 		t, err := s.loadTable(ctx, name)
+		if fault.As(err) != nil && db.Tenants.Has(name) { // its columns keep it from being published too
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

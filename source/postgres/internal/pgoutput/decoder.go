@@ -38,6 +38,8 @@ type Config struct {
 	Start position.Position
 	// Tables are the outbox tables. Rows of other tables are ignored.
 	Tables []pgsql.Table
+	// Admit is nil unless there are patterns.
+	Admit AdmitFunc
 	// MessagePrefix selects the logical messages that are events. If it is empty, none are.
 	MessagePrefix string
 	OnUpdate      source.OnUpdate
@@ -71,6 +73,7 @@ type Decoder struct {
 	// The current transaction.
 	tx        *source.Tx // nil between transactions
 	commitLSN pglogrepl.LSN
+	xid       uint32
 	nextIndex uint32
 	txEmpty   bool // only Begin and Origin messages so far
 	txIDs     texts.Slab
@@ -161,6 +164,7 @@ func (d *Decoder) Delivered(lsn pglogrepl.LSN) { d.tables.applyValidation(lsn) }
 
 func (d *Decoder) begin(r *reader) error {
 	commitLSN, micros := r.uint64(), r.uint64()
+	d.xid = r.uint32()
 	if d.tx != nil {
 		return errors.New("a transaction begins inside another")
 	}
@@ -197,7 +201,10 @@ func (d *Decoder) commit(r *reader) error {
 func (d *Decoder) relation(r *reader) error {
 	oid := r.uint32()
 	logged := pgsql.Table{Schema: r.string(), Name: r.string()}
-	name, outbox := d.tables.resolve(oid, logged, d.commitLSN)
+	name, outbox, err := d.tables.identify(oid, logged, d.xid, d.commitLSN)
+	if err != nil {
+		return err
+	}
 	t := &source.Table{Schema: name.Schema, Name: name.Name}
 	r.skip(1) // replica identity
 	for range r.uint16() {

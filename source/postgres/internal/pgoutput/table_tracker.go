@@ -2,7 +2,6 @@ package pgoutput
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/jackc/pglogrepl"
 	"go.uber.org/zap"
@@ -24,7 +23,8 @@ type relation struct {
 // A renamed table is followed until another takes the configured name, unless it has received inserts by then.
 type tableTracker struct {
 	log        *zap.Logger
-	configured []pgsql.Table
+	configured map[pgsql.Table]bool
+	admit      AdmitFunc
 	relations  map[uint32]relation
 	followed   position.TableOIDs
 	inUse      position.TableOIDs       // followed tables that received inserts under another name
@@ -38,24 +38,53 @@ type tableTracker struct {
 
 func newTableTracker(cfg Config) tableTracker {
 	return tableTracker{
-		log: cfg.Logger, configured: cfg.Tables, relations: map[uint32]relation{},
+		log: cfg.Logger, configured: pgsql.Set(cfg.Tables), admit: cfg.Admit, relations: map[uint32]relation{},
 		followed: cfg.Start.FollowedOIDs(), inUse: cfg.Start.InUseOIDs(), namedAt: map[uint32]pglogrepl.LSN{},
 		template: cfg.Start, prefix: cfg.Start.Prefix(), validations: cfg.Validations,
 	}
 }
 
+// Admission says what becomes of the rows of a relation that the position does not know by its OID.
+type Admission int
+
+// The admissions.
+const (
+	ByName  Admission = iota // they are events if the name is one of Config.Tables
+	Publish                  // they are those of a tenant that no longer exists
+	Ignore                   // they are those of a tenant that has not started
+)
+
+// AdmitFunc decides about a relation that transaction xid has changed. An error ends the stream before that change.
+type AdmitFunc func(oid uint32, logged pgsql.Table, xid uint32) (Admission, error)
+
+// identify is resolve for a stream that may have tenants.
+func (t *tableTracker) identify(oid uint32, logged pgsql.Table, xid uint32, commit pglogrepl.LSN) (name pgsql.Table, outbox bool, _ error) {
+	if _, followed := t.followed[oid]; !followed && t.admit != nil {
+		if admission, err := t.admit(oid, logged, xid); err != nil || admission != ByName {
+			return logged, admission == Publish, err
+		}
+	}
+	name, outbox = t.resolve(oid, logged, commit)
+	return name, outbox, nil
+}
+
 // resolve returns the configured name of the relation in a Relation message, and whether it has one.
 // commit is the commit LSN of the message's transaction.
 func (t *tableTracker) resolve(oid uint32, logged pgsql.Table, commit pglogrepl.LSN) (pgsql.Table, bool) {
-	if slices.Contains(t.configured, logged) {
+	if t.configured[logged] {
+		_, wasInUse := t.inUse[oid]
+		changed := wasInUse || t.followed[oid] != logged
 		for other, name := range t.followed {
 			if other != oid && name == logged {
 				t.replaced(other)
+				changed = true
 			}
 		}
 		delete(t.inUse, oid)
 		t.followed[oid], t.namedAt[oid] = logged, commit
-		t.updatePrefix()
+		if changed {
+			t.updatePrefix()
+		}
 		return logged, true
 	}
 	name, ok := t.followed[oid]

@@ -2,6 +2,7 @@
 package pgsql
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -19,12 +20,24 @@ func (t Table) String() string {
 	return Quote(t.Schema) + "." + Quote(t.Name)
 }
 
-// Compare orders tables by their quoted names.
-func Compare(a, b Table) int { return strings.Compare(a.String(), b.String()) }
+// Compare orders tables by schema and name.
+func Compare(a, b Table) int {
+	return cmp.Or(strings.Compare(a.Schema, b.Schema), strings.Compare(a.Name, b.Name))
+}
 
 // Except returns the tables that are not in others.
 func Except(tables, others []Table) []Table {
-	return slices.DeleteFunc(slices.Clone(tables), func(t Table) bool { return slices.Contains(others, t) })
+	excluded := Set(others)
+	return slices.DeleteFunc(slices.Clone(tables), func(t Table) bool { return excluded[t] })
+}
+
+// Set returns the tables as a set.
+func Set(tables []Table) map[Table]bool {
+	set := make(map[Table]bool, len(tables))
+	for _, t := range tables {
+		set[t] = true
+	}
+	return set
 }
 
 // Join returns the quoted names of tables, separated by sep.

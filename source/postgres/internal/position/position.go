@@ -6,6 +6,7 @@
 //
 // Unknown fields are ignored and an unknown version is an error. A position inside a snapshot ends with
 // "&snapshot=…" and has version "pg2", because a reader that ignored its cursor would skip the remaining rows.
+// One with "&patterns=…" has version "pg4", with or without a cursor, and its long fields are compressed by package packed.
 package position
 
 import (
@@ -20,6 +21,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/packed"
 	"github.com/outboxd/outboxd/source/internal/snapshot"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -32,6 +34,7 @@ type Position struct {
 	Slot        string
 	Publication uint32 // OID, so that a recreated publication is detected
 	Marks       string // encoded Marks; empty in positions from older versions
+	Patterns    string // a table that matches one and is not in Marks appeared later; see tenant.Selector.Encode
 	Validation
 	InUse    string // encoded TableOIDs of the renamed tables that have received inserts since the rename
 	LSN      pglogrepl.LSN
@@ -51,6 +54,7 @@ type Validation struct {
 const (
 	streamVersion   = "pg1"
 	snapshotVersion = "pg2"
+	tenantsVersion  = "pg4"
 )
 
 // Prefix returns the encoded position up to the LSN, which a stream appends for each batch.
@@ -60,9 +64,13 @@ func (p Position) Prefix() string {
 	if p.Snapshot != nil {
 		version = snapshotVersion
 	}
-	var tables string
+	tables := p.field("marks", p.Marks)
+	if p.Patterns != "" {
+		version = tenantsVersion
+		tables += p.field("patterns", p.Patterns)
+	}
 	if p.Validation != (Validation{}) {
-		tables = fmt.Sprintf("&oids=%s&ddl=%s&validated=%s", e(p.OIDs), e(p.DDL), p.Validated)
+		tables += p.field("oids", p.OIDs) + p.field("ddl", p.DDL) + "&validated=" + p.Validated.String()
 	}
 	if p.Attached != "" {
 		tables += "&attached=" + e(p.Attached)
@@ -70,15 +78,19 @@ func (p Position) Prefix() string {
 	if p.InUse != "" {
 		tables += "&inuse=" + e(p.InUse)
 	}
-	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d&marks=%s%s&lsn=", version,
-		e(p.System), p.Timeline, e(p.Database), e(p.Slot), p.Publication, e(p.Marks), tables)
+	return fmt.Sprintf("%s?system=%s&timeline=%d&database=%s&slot=%s&publication=%d%s&lsn=", version,
+		e(p.System), p.Timeline, e(p.Database), e(p.Slot), p.Publication, tables)
+}
+
+func (p Position) field(name, value string) string {
+	return packed.Field(name, value, p.Patterns != "")
 }
 
 // Encode returns the stored form.
 func (p Position) Encode() source.Position {
 	text := p.Prefix() + p.LSN.String()
 	if p.Snapshot != nil {
-		text += "&snapshot=" + url.QueryEscape(p.Snapshot.Text())
+		text += p.field("snapshot", p.Snapshot.Text())
 	}
 	return source.Position(text)
 }
@@ -100,10 +112,13 @@ func Parse(pos source.Position) (Position, error) {
 
 func parse(text string) (p Position, err error) {
 	version, fields, ok := strings.Cut(text, "?")
-	if !ok || (version != streamVersion && version != snapshotVersion) {
-		return p, fmt.Errorf("%q is not a PostgreSQL position of version %s or %s", version, streamVersion, snapshotVersion)
+	if !ok || (version != streamVersion && version != snapshotVersion && version != tenantsVersion) {
+		return p, fmt.Errorf("%q is not a PostgreSQL position of a known version", version)
 	}
 	q, err := url.ParseQuery(fields)
+	if err == nil && version == tenantsVersion {
+		err = packed.Expand(q)
+	}
 	if err != nil {
 		return p, err
 	}
@@ -133,7 +148,10 @@ func parse(text string) (p Position, err error) {
 	if p.LSN, err = pglogrepl.ParseLSN(q.Get("lsn")); err != nil {
 		return p, fmt.Errorf("lsn: %w", err)
 	}
-	if version == snapshotVersion {
+	if version == tenantsVersion {
+		p.Patterns = q.Get("patterns")
+	}
+	if version == snapshotVersion || (version == tenantsVersion && q.Has("snapshot")) {
 		if p.Snapshot, err = snapshot.ParseCursor(q.Get("snapshot")); err != nil {
 			return p, err
 		}
@@ -144,11 +162,22 @@ func parse(text string) (p Position, err error) {
 	return p, nil
 }
 
+// LSNOf returns the LSN of a position. It does not decode the tenants, because a stream asks for it at every save.
+func LSNOf(pos source.Position) (pglogrepl.LSN, error) {
+	if strings.HasPrefix(string(pos), tenantsVersion+"?") {
+		_, rest, _ := strings.Cut(string(pos), "&lsn=")
+		lsn, _, _ := strings.Cut(rest, "&")
+		return pglogrepl.ParseLSN(lsn)
+	}
+	p, err := Parse(pos)
+	return p.LSN, err
+}
+
 // AtOrAfter reports whether a and b are valid and a's LSN is at or after b's.
 func AtOrAfter(a, b source.Position) bool {
-	x, xerr := Parse(a)
-	y, yerr := Parse(b)
-	return xerr == nil && yerr == nil && x.LSN >= y.LSN
+	x, xerr := LSNOf(a)
+	y, yerr := LSNOf(b)
+	return xerr == nil && yerr == nil && x >= y
 }
 
 // PublicationMarks decodes p.Marks, which Parse has validated.

@@ -27,11 +27,11 @@ func (m Marks) String() string {
 	if m.Version == "" {
 		return ""
 	}
-	text := m.Version
+	fields := []string{m.Version}
 	for _, t := range slices.SortedFunc(maps.Keys(m.Tables), pgsql.Compare) {
-		text += "," + tableField(t, m.Tables[t])
+		fields = append(fields, tableField(t, m.Tables[t]))
 	}
-	return text
+	return strings.Join(fields, ",")
 }
 
 func parseMarks(text string) (Marks, error) {
@@ -84,6 +84,15 @@ func (o TableOIDs) String() string {
 		fields = append(fields, tableField(o[oid], fmt.Sprint(oid)))
 	}
 	return strings.Join(fields, ",")
+}
+
+// ByName returns the OIDs of each name.
+func (o TableOIDs) ByName() map[pgsql.Table][]uint32 {
+	byName := make(map[pgsql.Table][]uint32, len(o))
+	for oid, name := range o {
+		byName[name] = append(byName[name], oid)
+	}
+	return byName
 }
 
 func parseOIDs(text string) (TableOIDs, error) {

@@ -202,17 +202,17 @@ func (s *Stream) Ended() <-chan struct{} { return s.ended }
 
 // Confirm implements source.Stream.
 func (s *Stream) Confirm(pos source.Position) {
-	p, err := position.Parse(pos)
+	lsn, err := position.LSNOf(pos)
 	if err != nil {
 		s.log.Error("cannot confirm an invalid position", zap.Error(err))
 		return
 	}
 	for {
 		old := s.link.confirmed.Load()
-		if uint64(p.LSN) <= old {
+		if uint64(lsn) <= old {
 			return
 		}
-		if s.link.confirmed.CompareAndSwap(old, uint64(p.LSN)) {
+		if s.link.confirmed.CompareAndSwap(old, uint64(lsn)) {
 			break
 		}
 	}

@@ -35,6 +35,7 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 		return pos, fault.Position(fault.CodeCheckpointUnreadable, "use the source and the outboxd version that wrote this checkpoint, or inspect it with `outboxd checkpoint show`; if it is damaged, "+advice.Recover, err, "the stored position cannot be read")
 	}
 	_, added, removed := pos.Restrict(configured)
+	removed = slices.DeleteFunc(removed, func(t pgsql.Table) bool { return db.Tenants.Has(t) }) // the caller follows their names
 	if len(added) == 0 || len(removed) == 0 {
 		return pos, nil
 	}
@@ -42,6 +43,7 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 	if err != nil {
 		return pos, err
 	}
+	followed, marks := pos.FollowedOIDs(), pos.PublicationMarks()
 	for _, t := range candidates {
 		// A position without OIDs identifies a table by its entry in the publication.
 		entry, err := db.PublicationEntry(ctx, pos.Publication, t)
@@ -49,7 +51,7 @@ func Load(ctx context.Context, db *catalog.Conn, stored source.Position, configu
 			return pos, err
 		}
 		i := slices.IndexFunc(removed, func(old pgsql.Table) bool {
-			return pos.FollowedOIDs()[t.OID] == old || position.ShareEntry(pos.PublicationMarks().Tables[old], entry)
+			return followed[t.OID] == old || position.ShareEntry(marks.Tables[old], entry)
 		})
 		if i >= 0 {
 			pos.Rename(t.OID, removed[i], t.Current)

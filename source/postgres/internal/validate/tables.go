@@ -35,10 +35,17 @@ func Tables(ctx context.Context, db *catalog.Conn, pos position.Position, tables
 		return v, nil, err
 	case !slices.Equal(found, again):
 		return v, nil, errConcurrentDDL
-	case result == nil && len(found) < len(tables): // nothing can be inserted until it is recreated
+	case result == nil && namedTableIsGone(db, tables, found): // nothing can be inserted until it is recreated
 		return v, nil, fault.Config(fault.CodeTableMissing, "recreate the table, or remove it from OUTBOXD_TABLES and restart", nil, "one of the outbox tables %v was dropped", tables)
 	}
 	return v, p, result
+}
+
+// namedTableIsGone reports whether a table other than a tenant was not found.
+func namedTableIsGone(db *catalog.Conn, tables []pgsql.Table, found []catalog.Table) bool {
+	return slices.ContainsFunc(tables, func(t pgsql.Table) bool {
+		return !db.Tenants.Has(t) && !slices.ContainsFunc(found, func(f catalog.Table) bool { return f.Configured == t })
+	})
 }
 
 func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, tables []catalog.Table) (position.Validation, *catalog.Publication, error) {
@@ -66,8 +73,9 @@ func findGap(ctx context.Context, db *catalog.Conn, pos position.Position, table
 	if p == nil || p.OID != pos.Publication {
 		return v, nil, explainPublicationMismatch(ctx, db, pos, p != nil)
 	}
+	accounted := strings.Split(pos.DDL, ".")
 	for _, t := range traces {
-		if t.Repair != "" || t.Gap != "" && pos.Validated != 0 && !slices.Contains(strings.Split(pos.DDL, "."), t.ID) {
+		if t.Repair != "" || t.Gap != "" && pos.Validated != 0 && !slices.Contains(accounted, t.ID) {
 			return v, nil, gapError(pos, cmp.Or(traceableRepair(p, t), t.Refresh), t.Gap)
 		}
 	}

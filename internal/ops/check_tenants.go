@@ -1,0 +1,52 @@
+package ops
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+)
+
+// checkHiddenTenants warns of a tenant that the checkpoint knows and the catalog does not show. db may be nil.
+func checkHiddenTenants(ctx context.Context, db components.Database, at source.Position) []preflight.Result {
+	if tenants := tenant.Of(db); tenants != nil {
+		if _, err := tenants.Tables(ctx, at); err != nil {
+			r := preflight.Failed("table.tenants", err)
+			r.Status = preflight.Warn
+			return []preflight.Result{r}
+		}
+	}
+	return nil
+}
+
+// condense keeps the first results of each kind that is repeated for every table, and counts the others. entries is
+// the length of OUTBOXD_TABLES.
+func condense(results []preflight.Result, entries int) (kept []preflight.Result) {
+	type kind struct {
+		id     string
+		status preflight.Status
+	}
+	total, seen := map[kind]int{}, map[kind]int{}
+	for _, r := range results {
+		total[kind{r.ID, r.Status}]++
+	}
+	for _, r := range results {
+		k, shown := kind{r.ID, r.Status}, entries+2
+		if r.Status != preflight.OK {
+			shown = entries + 20
+		}
+		seen[k]++
+		switch {
+		case !strings.HasPrefix(r.ID, "table.") || total[k] <= shown || seen[k] < shown:
+			kept = append(kept, r)
+		case seen[k] == shown:
+			r.Found += fmt.Sprintf(" (%d more such results are not shown)", total[k]-shown)
+			kept = append(kept, r)
+		}
+	}
+	return kept
+}

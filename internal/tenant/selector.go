@@ -1,0 +1,170 @@
+// Package tenant matches tables against the patterns of OUTBOXD_TABLES, and connects the engine to a source that follows
+// such tables. A tenant is a table that a pattern matches and that is not listed by name. See docs/adr/0026-tenants.md.
+package tenant
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Wildcard stands for an unquoted * in a configured name. No database allows it in a name, unlike * itself.
+const Wildcard = "\x00"
+
+// Limit is the number of tenants whose checkpoint fits in a Kafka record of the default size.
+const Limit = 1200
+
+// Name is a table's name or a pattern. It is assignable to and from the sources' own types.
+// A configured Name without a schema applies to every schema.
+type Name = struct{ Schema, Name string }
+
+// IsPattern reports whether a configured name has a wildcard.
+func IsPattern(n Name) bool {
+	return strings.Contains(n.Schema, Wildcard) || strings.Contains(n.Name, Wildcard)
+}
+
+// Format returns a table's name as source.Table.String does, or a pattern as it is written.
+func Format(n Name) string {
+	text := n.Name
+	if n.Schema != "" {
+		text = n.Schema + "." + text
+	}
+	return strings.ReplaceAll(text, Wildcard, "*")
+}
+
+// Split reverses Format for a table. It assumes that any further dot belongs to the schema, as in a domain name.
+func Split(text string) Name {
+	i := strings.LastIndexByte(text, '.')
+	return Name{Schema: text[:max(i, 0)], Name: text[i+1:]}
+}
+
+// shadowName matches the working tables of gh-ost, pt-online-schema-change and ALTER TABLE.
+var shadowName = regexp.MustCompile(`^(_.+_(gho|ghc|ghk|del|new|old)|#sql.*)$`)
+
+// IsShadow reports whether a table is named like the copy that a schema change makes.
+func IsShadow(table Name) bool { return shadowName.MatchString(table.Name) }
+
+// Matches reports whether a configured name or pattern applies to a table.
+func Matches(configured, table Name) bool {
+	if !glob(configured.Name, table.Name) || (configured.Schema != "" && !glob(configured.Schema, table.Schema)) {
+		return false
+	}
+	return configured.Name == table.Name || !IsShadow(table)
+}
+
+func glob(pattern, text string) bool {
+	part, pattern, more := strings.Cut(pattern, Wildcard)
+	if !more {
+		return part == text
+	}
+	text, ok := strings.CutPrefix(text, part)
+	for ok {
+		part, pattern, more = strings.Cut(pattern, Wildcard)
+		if !more {
+			return strings.HasSuffix(text, part)
+		}
+		_, text, ok = strings.Cut(text, part)
+	}
+	return false
+}
+
+// Selector decides which tables are tenants. It is immutable. A nil *Selector has no patterns.
+type Selector struct {
+	patterns, named []Name
+	folds           bool
+}
+
+// Select separates the configured names from the patterns.
+func Select[T ~Name](configured []T) (named []T, _ *Selector) {
+	s := &Selector{}
+	for _, t := range configured {
+		if IsPattern(Name(t)) {
+			s.patterns = append(s.patterns, Name(t))
+		} else {
+			named = append(named, t)
+			s.named = append(s.named, Name(t))
+		}
+	}
+	if s.patterns == nil {
+		return named, nil
+	}
+	return named, s
+}
+
+// IgnoringCase returns a Selector that ignores case if folds is set.
+func (s *Selector) IgnoringCase(folds bool) *Selector {
+	if s == nil || !folds {
+		return s
+	}
+	return &Selector{patterns: s.patterns, named: s.named, folds: true}
+}
+
+func (s *Selector) fold(n Name) Name {
+	if s.folds {
+		return Name{strings.ToLower(n.Schema), strings.ToLower(n.Name)}
+	}
+	return n
+}
+
+// Has reports whether a table is a tenant.
+func (s *Selector) Has(table Name) bool {
+	matches := func(configured Name) bool { return Matches(s.fold(configured), s.fold(table)) }
+	return s != nil && slices.ContainsFunc(s.patterns, matches) && !slices.ContainsFunc(s.named, matches)
+}
+
+// HasSchema reports whether a schema can hold tenants.
+func (s *Selector) HasSchema(schema string) bool {
+	return s != nil && slices.ContainsFunc(s.patterns, func(p Name) bool { return glob(s.fold(p).Schema, schema) })
+}
+
+// Like returns the patterns for SQL's LIKE … ESCAPE '!'. They select every tenant, and possibly other tables.
+func (s *Selector) Like() (patterns []Name) {
+	like := strings.NewReplacer(Wildcard, "%", "%", "!%", "_", "!_", "!", "!!")
+	for _, p := range s.patterns {
+		if p.Schema == "" {
+			p.Schema = Wildcard
+		}
+		patterns = append(patterns, s.fold(Name{like.Replace(p.Schema), like.Replace(p.Name)}))
+	}
+	return patterns
+}
+
+// Unmatched returns the patterns that match none of the tables, as they are written.
+func Unmatched[T ~Name](s *Selector, tables []T) (patterns []string) {
+	for _, p := range s.patterns {
+		if !slices.ContainsFunc(tables, func(t T) bool { return Matches(s.fold(p), s.fold(Name(t))) }) {
+			patterns = append(patterns, Format(p))
+		}
+	}
+	return patterns
+}
+
+// Encode returns the patterns as a position stores them, or "" if there are none.
+func (s *Selector) Encode() string {
+	if s == nil {
+		return ""
+	}
+	fields := make([]string, len(s.patterns))
+	for i, p := range s.patterns {
+		fields[i] = encodePattern(p)
+	}
+	return strings.Join(fields, ",")
+}
+
+func encodePattern(p Name) string {
+	return strings.ReplaceAll(url.QueryEscape(p.Schema)+"/"+url.QueryEscape(p.Name), "%00", "*")
+}
+
+// Within returns a Selector with only those patterns that are also in a result of Encode.
+func (s *Selector) Within(encoded string) *Selector {
+	if s == nil {
+		return nil
+	}
+	fields := strings.Split(encoded, ",")
+	kept := slices.DeleteFunc(slices.Clone(s.patterns), func(p Name) bool { return !slices.Contains(fields, encodePattern(p)) })
+	if len(kept) == 0 {
+		return nil
+	}
+	return &Selector{patterns: kept, named: s.named, folds: s.folds}
+}

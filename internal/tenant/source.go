@@ -1,0 +1,47 @@
+package tenant
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/source"
+)
+
+// Problem says why rows of a tenant are not published.
+type Problem struct{ Table, Found, Fix string }
+
+// Source is the part of a source that deals with tenants. Tables are named as by source.Table.String.
+type Source interface {
+	// Problems returns the current problems, sorted by table. It may be called from any goroutine and does not block.
+	Problems() []Problem
+	// Tables returns every table that must be published. It fails if the position has one that the server hides.
+	Tables(ctx context.Context, at source.Position) ([]string, error)
+	// Departed returns a function that reports whether a name is that of a former tenant at a position.
+	Departed(at source.Position) func(table string) bool
+}
+
+// Holder makes a Source available to Of. It has no exported field or method, so embedding it adds none to a public type.
+type Holder struct{ source Source }
+
+// Hold returns the Holder of s.
+func Hold(s Source) Holder { return Holder{s} }
+
+func (h Holder) heldTenants() Source { return h.source }
+
+// Of returns the Source that db holds, or nil if it has no patterns.
+func Of(db any) Source {
+	if holder, ok := db.(interface{ heldTenants() Source }); ok {
+		return holder.heldTenants()
+	}
+	return nil
+}
+
+// Some lists the first few names, and counts the others.
+func Some(names []string) string {
+	const shown = 3
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+}

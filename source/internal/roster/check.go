@@ -1,0 +1,93 @@
+package roster
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+// CheckID is the id of the checks of tenants.
+const CheckID = "table.tenants"
+
+// Previews is the number of tenants after which source.Sampler stops.
+const Previews = 3
+
+// RequireWithinLimit returns a fault if there are too many tenants.
+func RequireWithinLimit(tenants int) error {
+	if tenants <= tenant.Limit {
+		return nil
+	}
+	return fault.Config(fault.CodeConfig, "Nothing is lost. Divide the tables between connectors with narrower patterns; see docs/tenants.md#limits.", nil,
+		"the patterns in OUTBOXD_TABLES match more than %d tables, the limit for one connector", tenant.Limit)
+}
+
+// RequireAll returns the first obstacle to publishing all the tenants.
+func RequireAll[T any](tenants []T, examine func(T) error) error {
+	if err := RequireWithinLimit(len(tenants)); err != nil {
+		return err
+	}
+	for _, t := range tenants {
+		if err := examine(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Check describes the tenants. An obstacle is only a warning, because the other tables are still published.
+func Check[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
+	var results preflight.Results
+	warn := func(found, fix string) {
+		results = append(results, preflight.Result{Status: preflight.Warn, ID: CheckID, Found: found, Fix: []string{fix}})
+	}
+	results.Add(CheckID, fmt.Sprintf("tables that match a pattern: %d of at most %d", len(tenants), tenant.Limit), nil)
+	if unmatched := tenant.Unmatched(s, tenants); unmatched != nil {
+		warn("no table that the user can see matches "+strings.Join(unmatched, " or "), "If such tables exist, correct OUTBOXD_TABLES or grant SELECT on them.")
+	}
+	if f := fault.As(RequireWithinLimit(len(tenants))); f != nil {
+		warn(f.Found, f.Fix)
+		return results
+	}
+	for _, t := range tenants {
+		err := examine(t)
+		if f := fault.As(err); f != nil {
+			warn(f.Found, f.Fix)
+		} else if err != nil {
+			return append(results, preflight.Failed(CheckID, err))
+		}
+	}
+	return results
+}
+
+// CheckNamesakes warns of the unconfigured tables that have the name and the columns of a configured one.
+func CheckNamesakes[T ~tenant.Name](namesakes []T, err error) []preflight.Result {
+	const id = "table.unconfigured"
+	if err != nil {
+		return []preflight.Result{{Status: preflight.Warn, ID: id, Found: err.Error(), Fix: []string{"Run outboxd check again."}}}
+	}
+	if len(namesakes) == 0 {
+		return nil
+	}
+	names := make([]string, len(namesakes))
+	for i, t := range namesakes {
+		names[i] = tenant.Format(tenant.Name(t))
+	}
+	return []preflight.Result{{
+		Status: preflight.Warn, ID: id,
+		Found: "not in OUTBOXD_TABLES, but with the name and columns of an outbox table: " + tenant.Some(names),
+		Fix:   []string{"Unless another connector publishes them, add them to OUTBOXD_TABLES, or use a pattern such as tenant_*.outbox; see docs/tenants.md."},
+	}}
+}
+
+// AboutOrder replaces the fix for rows without a usable order, because OUTBOXD_START does not apply to a new tenant.
+func AboutOrder(err error) error {
+	if !fault.Is(err, fault.CodeSnapshotOrder) {
+		return err
+	}
+	f := *fault.As(err)
+	f.Fix = "Its first rows must be read from the table. Give it a primary key in the order of its events, or restart with OUTBOXD_SNAPSHOT_ORDER_BY set to that order."
+	return &f
+}

@@ -1,0 +1,225 @@
+// Package roster is the part of following tenants that does not depend on the database. See package tenant.
+package roster
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/source"
+)
+
+// Log messages. Each source adds the table.
+const (
+	MsgJoined = "a new table matches OUTBOXD_TABLES; publishing it from its first row"
+	MsgLeft   = "a table that matched OUTBOXD_TABLES is gone"
+)
+
+// Roster keeps the problems of a source's tenants from one stream to the next. It is safe for concurrent use.
+type Roster struct {
+	log *zap.Logger
+
+	validating sync.Mutex
+	validate   func(*source.Table) error
+	columns    func(*source.Table) (id, created string, err error)
+
+	mu       sync.Mutex
+	blocked  map[tenant.Name]obstacle
+	passed   map[tenant.Name]bool // see Passed
+	lost     map[tenant.Name]tenant.Problem
+	problems []tenant.Problem // of both; nil if it must be rebuilt
+}
+
+type obstacle struct {
+	tenant.Problem
+	retryAt time.Time
+}
+
+// New returns an empty Roster. validate and columns are those of the source's Config, and may be nil.
+func New(validate func(*source.Table) error, columns func(*source.Table) (id, created string, err error), log *zap.Logger) *Roster {
+	return &Roster{
+		log: log, validate: validate, columns: columns,
+		blocked: map[tenant.Name]obstacle{}, passed: map[tenant.Name]bool{}, lost: map[tenant.Name]tenant.Problem{},
+	}
+}
+
+// Validate returns a fault if a table's columns do not suit the configuration.
+func (r *Roster) Validate(t *source.Table) (err error) {
+	r.validating.Lock()
+	defer r.validating.Unlock()
+	if r.validate != nil {
+		err = r.validate(t)
+	}
+	if err == nil && r.columns != nil { // a command validates nothing, but must decide as the connector does
+		_, _, err = r.columns(t)
+	}
+	return err
+}
+
+// restFactor keeps the examinations of one blocked table, which may read all its rows, to a small share of the time.
+const restFactor = 50
+
+// Examine reports whether a tenant can start. A fault from check becomes its problem; any other error is returned.
+func (r *Roster) Examine(table tenant.Name, check func() error) (ready bool, _ error) {
+	began := time.Now()
+	r.mu.Lock()
+	resting := began.Before(r.blocked[table].retryAt)
+	r.mu.Unlock()
+	if resting {
+		return false, nil
+	}
+	err := check()
+	if f := fault.As(err); f != nil {
+		r.block(table, f, time.Now().Add(restFactor*time.Since(began)))
+		return false, nil
+	}
+	if err == nil {
+		r.Retain(func(other tenant.Name) bool { return other != table })
+	}
+	return err == nil, err
+}
+
+// Block records why a tenant cannot start.
+func (r *Roster) Block(table tenant.Name, cause *fault.Error) { r.block(table, cause, time.Time{}) }
+
+func (r *Roster) block(table tenant.Name, cause *fault.Error, retryAt time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := tenant.Problem{Table: tenant.Format(table), Found: cause.Found, Fix: cause.Fix}
+	if r.blocked[table].Problem != p {
+		r.log.Error("not ready: a table matches OUTBOXD_TABLES but cannot be published yet; do not delete its rows; the other tables continue",
+			zap.String("table", p.Table), zap.String("code", cause.Code), zap.String("found", p.Found), zap.String("fix", p.Fix))
+	}
+	r.blocked[table], r.problems = obstacle{p, retryAt}, nil
+}
+
+// Retain forgets the obstacles of the tenants that are no longer waiting.
+func (r *Roster) Retain(waiting func(tenant.Name) bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.blocked, func(table tenant.Name, _ obstacle) bool { return !waiting(table) })
+	r.problems = nil
+}
+
+// retryInterval is the shortest pause between two examinations of the blocked tenants.
+const retryInterval = time.Second
+
+// Await repeats an examination until it finds a tenant that can start. It returns false if ctx ends first.
+func (r *Roster) Await(ctx context.Context, examine func(context.Context) (bool, error)) bool {
+	for pause := retryInterval; retry.Sleep(ctx, pause) == nil; {
+		began := time.Now()
+		ready, err := examine(ctx)
+		if ready {
+			return true
+		}
+		if err != nil {
+			r.log.Debug("cannot examine the tables that wait to be published", zap.Error(err))
+		}
+		pause = max(retryInterval, 10*time.Since(began))
+	}
+	return false
+}
+
+// Passed records that a tenant which has not started has had rows that only its table can supply.
+func (r *Roster) Passed(table tenant.Name) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.passed[table] = true
+}
+
+// HasPassed reports whether Passed was called for a tenant.
+func (r *Roster) HasPassed(table tenant.Name) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.passed[table]
+}
+
+// Started records that a tenant no longer waits.
+func (r *Roster) Started(table tenant.Name) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.passed, table)
+	delete(r.blocked, table)
+	r.problems = nil
+}
+
+// ReportDropped calls Lost for each tenant that is gone although only its table had some of its rows.
+func (r *Roster) ReportDropped(gone func(tenant.Name) bool) {
+	r.mu.Lock()
+	passed := slices.Collect(maps.Keys(r.passed))
+	r.mu.Unlock()
+	for _, table := range passed {
+		if gone(table) {
+			r.Lost(table)
+		}
+	}
+}
+
+// Lost reports that a tenant's rows were removed before they could be published. Nothing can bring them back, so the
+// problem lasts as long as the process.
+func (r *Roster) Lost(table tenant.Name) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, known := r.lost[table]; known {
+		return
+	}
+	p := tenant.Problem{
+		Table: tenant.Format(table),
+		Found: "rows of " + tenant.Format(table) + " were deleted or dropped before the table could be published, so their events may be missing from Kafka",
+		Fix:   "Have the application write those events again if they are needed, then restart outboxd to clear this report. docs/tenants.md shows how to prevent it.",
+	}
+	r.log.Error("not ready: "+p.Found, zap.String("table", p.Table), zap.String("fix", p.Fix))
+	r.lost[table], r.problems = p, nil
+}
+
+// Problems implements tenant.Source.
+func (r *Roster) Problems() []tenant.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.problems == nil {
+		for _, o := range r.blocked {
+			r.problems = append(r.problems, o.Problem)
+		}
+		for table, p := range r.lost {
+			if _, blocked := r.blocked[table]; !blocked {
+				r.problems = append(r.problems, p)
+			}
+		}
+		slices.SortFunc(r.problems, func(a, b tenant.Problem) int { return strings.Compare(a.Table, b.Table) })
+	}
+	return r.problems
+}
+
+// Departed implements tenant.Source, given the tables of a position and the patterns that it follows.
+func Departed[T ~tenant.Name](followed *tenant.Selector, listed []T) func(table string) bool {
+	current := map[string]bool{}
+	for _, t := range listed {
+		current[tenant.Format(tenant.Name(t))] = true
+	}
+	return func(table string) bool { return !current[table] && followed.Has(tenant.Split(table)) }
+}
+
+// MoveTo returns a stream that only has the engine save a position with other tenants, and open it.
+func MoveTo(pos source.Position) source.Stream { return &move{pos} }
+
+type move struct{ to source.Position }
+
+func (m *move) Next(context.Context) (source.Batch, error) {
+	if m.to == "" {
+		return source.Batch{}, source.ErrReopen
+	}
+	b := source.Batch{Position: m.to, Urgent: true}
+	m.to = ""
+	return b, nil
+}
+
+func (*move) Confirm(source.Position)     {}
+func (*move) Close(context.Context) error { return nil }

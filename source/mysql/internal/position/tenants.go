@@ -1,0 +1,60 @@
+package position
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// Tenants is the part of a position that exists only with patterns. The lists are results of EncodeNames.
+type Tenants struct {
+	Patterns string // a table that matches one and is not in Position.Tables appeared later; see tenant.Selector.Encode
+	Fresh    string // tenants in Position.Tables that have had no row since their creation
+	Waiting  string // tenants that are not in Position.Tables, and need a snapshot
+}
+
+// EncodeNames returns a list of tenants, which must be spelled as in the binlog.
+func EncodeNames(names []sqltext.TableName) string {
+	fields := make([]string, len(names))
+	for i, t := range names {
+		fields[i] = encodeName(t)
+	}
+	return strings.Join(fields, ",")
+}
+
+// DecodeNames returns the names in a list that are tenants.
+func DecodeNames(list string, tenants *tenant.Selector) (names []sqltext.TableName) {
+	for field := range strings.SplitSeq(list, ",") {
+		if t := decodeName(field); t.Name != "" && tenants.Has(t) {
+			names = append(names, t)
+		}
+	}
+	return names
+}
+
+// Selector returns s.Tenants for names as the server compares them.
+func (s TableSet) Selector() *tenant.Selector { return s.Tenants.IgnoringCase(s.Server.FoldsNames) }
+
+// Including returns at with all the tables of the set, and with the tenants that old knows and the catalog may hide.
+func (s TableSet) Including(at, old Position) Position {
+	names := slices.Clone(s.Names)
+	for _, t := range DecodeNames(old.Tables, s.Selector()) {
+		if !slices.Contains(s.Names, t) {
+			names = append(names, t)
+		}
+	}
+	waiting := slices.DeleteFunc(DecodeNames(old.Waiting, s.Selector()), func(t sqltext.TableName) bool { return slices.Contains(names, t) })
+	s.Names = names
+	at.Tables, at.Tenants = s.Encode(), Tenants{Patterns: s.Tenants.Encode(), Waiting: EncodeNames(waiting)}
+	return at
+}
+
+func fieldSet(list string) map[string]bool {
+	set := map[string]bool{}
+	for field := range strings.SplitSeq(list, ",") {
+		set[field] = true
+	}
+	return set
+}

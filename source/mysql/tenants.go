@@ -1,0 +1,230 @@
+package mysql
+
+import (
+	"context"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
+	"github.com/outboxd/outboxd/source/internal/snapshot"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/position"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// currentTables returns the named tables, followed by the visible tenants.
+func (s *Source) currentTables(ctx context.Context, q *client.Session) ([]sqltext.TableName, error) {
+	tenants, err := q.ListTenants(ctx, s.tables.Tenants)
+	return slices.Concat(s.named, tenants), err
+}
+
+// refreshTables gives currentTables to the parts of the Source.
+func (s *Source) refreshTables(ctx context.Context) error {
+	if s.tables.Tenants == nil {
+		return nil
+	}
+	q, err := s.client.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	tables, err := s.currentTables(ctx, q)
+	if err != nil {
+		return err
+	}
+	s.tables.Names, s.locator.Tables.Names, s.reader.decoder.Tables = tables, tables, tables
+	s.snapshots.tables, s.snapshots.locator, s.snapshots.reader = tables, s.locator, s.reader
+	return nil
+}
+
+// visibleTenants returns the tenants that refreshTables has found.
+func (s *Source) visibleTenants() []sqltext.TableName { return s.tables.Names[len(s.named):] }
+
+// examiner finds what keeps a tenant from being published. Each obstacle is a fault.
+type examiner struct {
+	checker checker
+	roster  *roster.Roster
+	order   Snapshot
+}
+
+// examiner returns one that another goroutine can use.
+func (s *Source) examiner() examiner {
+	e := examiner{checker{client: s.client.Clone(), connector: s.cfg.Name, validate: s.roster.Validate}, s.roster, s.cfg.Snapshot}
+	e.order.Where = ""
+	return e
+}
+
+func (e examiner) requireUsable(ctx context.Context, q *client.Session, t sqltext.TableName) error {
+	err := e.checker.requireTable(ctx, q, t)
+	if fault.Is(err, fault.CodeGrantMissing) {
+		return selectDeniedError(q, t, err, "")
+	}
+	if err != nil {
+		return err
+	}
+	return q.RequireLogged(ctx, t)
+}
+
+// ready returns the waiting tenants that a snapshot can add. started is the number of the other tenants.
+func (e examiner) ready(ctx context.Context, waiting []sqltext.TableName, started int) (ready []sqltext.TableName, _ error) {
+	e.roster.Retain(func(t tenant.Name) bool { return slices.Contains(waiting, t) })
+	if len(waiting) == 0 {
+		return nil, nil
+	}
+	q, err := e.checker.client.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer q.Disconnect()
+	for _, t := range waiting {
+		ok, err := e.roster.Examine(t, func() error {
+			if err := roster.RequireWithinLimit(started + len(ready) + 1); err != nil {
+				return err
+			}
+			if err := e.requireUsable(ctx, q, t); err != nil {
+				return err
+			}
+			_, err := (&snapshotter{cfg: e.order, log: zap.NewNop(), client: e.checker.client, tables: []sqltext.TableName{t}}).plan(ctx, q)
+			return roster.AboutOrder(err)
+		})
+		if err != nil {
+			return nil, err
+		}
+		if ok {
+			ready = append(ready, t)
+		}
+	}
+	return ready, nil
+}
+
+// mapTenants passes the tenants' definitions to Config.Validate. One that it rejects does not prevent a start.
+func (s *Source) mapTenants(ctx context.Context, q *client.Session) error {
+	if err := s.refreshTables(ctx); err != nil || s.cfg.Validate == nil {
+		return err
+	}
+	for _, t := range s.visibleTenants() {
+		columns, err := q.Columns(ctx, t)
+		if err != nil {
+			return err
+		}
+		_ = s.roster.Validate(declaredTable(t, columns))
+	}
+	return nil
+}
+
+// requireTenants refuses a new position that could not cover every visible tenant.
+func (s *Source) requireTenants(ctx context.Context) error {
+	if err := s.refreshTables(ctx); err != nil || s.tables.Tenants == nil {
+		return err
+	}
+	q, err := s.client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer q.Disconnect()
+	e := s.examiner()
+	return roster.RequireAll(s.visibleTenants(), func(t sqltext.TableName) error { return e.requireUsable(ctx, q, t) })
+}
+
+// requireVisible returns a fault if a position has a tenant that the user may not read, which a listing would omit.
+func (s *Source) requireVisible(ctx context.Context, at source.Position) error {
+	if err := s.refreshTables(ctx); err != nil {
+		return err
+	}
+	if pair, adding := snapshot.ParsePair(at); adding {
+		at = pair.Known
+	}
+	p, _ := position.Parse(at) // an unreadable position has no tenants
+	for _, t := range position.DecodeNames(p.Tables+","+p.Waiting, s.tables.Selector()) {
+		if slices.Contains(s.tables.Names, t) {
+			continue
+		}
+		_, err := s.client.Catalog().TableExists(ctx, t)
+		if fault.Is(err, fault.CodeGrantMissing) {
+			return fault.Config(fault.CodeGrantMissing, "GRANT SELECT ON "+t.String()+" TO "+s.client.Server.QuotedAccount(), nil, "the user has no SELECT privilege on %s", t)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkTenants describes the tenants or, without patterns, the tables that look like tenants.
+func (s *Source) checkTenants(ctx context.Context, q *client.Session) []preflight.Result {
+	if s.tables.Tenants == nil {
+		return roster.CheckNamesakes(q.Namesakes(ctx, s.named))
+	}
+	if err := s.refreshTables(ctx); err != nil {
+		return []preflight.Result{preflight.Failed(roster.CheckID, err)}
+	}
+	e := s.examiner()
+	return roster.Check(s.tables.Selector(), s.visibleTenants(), func(t sqltext.TableName) error { return e.requireUsable(ctx, q, t) })
+}
+
+// openForTenants returns the stream that must precede an ordinary one from start, or nil. added are the tables that
+// are new in the configuration, rather than in the database. They come first, and OUTBOXD_START decides about them.
+func (s *Source) openForTenants(ctx context.Context, start position.Start, added []sqltext.TableName) (source.Stream, error) {
+	at, selector := start.At, s.tables.Selector()
+	switch {
+	case selector == nil:
+		return nil, nil
+	case slices.ContainsFunc(added, func(t sqltext.TableName) bool { return selector.Has(t) }):
+		return nil, s.requireTenants(ctx)
+	case at.Patterns != selector.Encode():
+		at.Patterns = selector.Encode()
+		return roster.MoveTo(at.Encode()), nil
+	case len(added) > 0 || at.Snapshot != nil:
+		return nil, nil
+	}
+	ready, err := s.examiner().ready(ctx, position.DecodeNames(at.Waiting, selector), len(position.DecodeNames(at.Tables, selector)))
+	if err != nil || len(ready) == 0 {
+		return nil, err
+	}
+	return s.adder().startTenants(ctx, start, ready)
+}
+
+// withoutLostRows removes the tenants that are gone from an unfinished snapshot.
+func (s *Source) withoutLostRows(ctx context.Context, at position.Position) (_ position.Position, failure error) {
+	at.Snapshot = at.Snapshot.Without(func(t snapshot.Table) bool {
+		name := cursorName(t)
+		if !s.tables.Selector().Has(name) || slices.Contains(s.tables.Names, name) {
+			return false
+		}
+		exists, err := s.client.Catalog().TableExists(ctx, name)
+		if err != nil {
+			failure = err
+		} else if !exists {
+			s.roster.Lost(name)
+		}
+		return !exists
+	})
+	return at, failure
+}
+
+type tenantHolder = tenant.Holder
+
+// tenantSource implements tenant.Source.
+type tenantSource struct {
+	*roster.Roster
+	source *Source
+}
+
+func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []string, _ error) {
+	s := t.source
+	err := s.requireVisible(ctx, at)
+	for _, table := range s.tables.Names {
+		names = append(names, publicName(s.client.Server.BinlogName(table)))
+	}
+	return names, err
+}
+
+func (t tenantSource) Departed(at source.Position) func(string) bool {
+	p, _ := position.Parse(at) // a pair then has no patterns, so nothing has departed
+	followed := t.source.tables.Selector().Within(p.Patterns)
+	return roster.Departed(followed, position.DecodeNames(p.Tables, followed))
+}

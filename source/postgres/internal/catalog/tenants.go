@@ -1,0 +1,97 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+)
+
+// TenantOIDs has the OID of each tenant.
+type TenantOIDs map[pgsql.Table]uint32
+
+// Names returns the sorted names.
+func (t TenantOIDs) Names() []pgsql.Table { return slices.SortedFunc(maps.Keys(t), pgsql.Compare) }
+
+// isOwnTable selects the relations c, in namespaces n, that can be outbox tables by themselves.
+const isOwnTable = `c.relkind IN ('r', 'p') AND NOT c.relispartition AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema')`
+
+// ListTenants returns the tenants, whatever the role's privileges on them.
+func (c *Conn) ListTenants(ctx context.Context) (TenantOIDs, error) {
+	tenants := TenantOIDs{}
+	if c.Tenants == nil {
+		return tenants, nil
+	}
+	type table struct {
+		OID          uint32
+		Schema, Name string
+	}
+	for _, like := range c.Tenants.Like() {
+		tables, err := collect[table](ctx, c, `SELECT c.oid, n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+			WHERE n.nspname LIKE $1 ESCAPE '!' AND c.relname LIKE $2 ESCAPE '!' AND `+isOwnTable, like.Schema, like.Name)
+		if err != nil {
+			return nil, client.Wrap(err, "list the tables that match OUTBOXD_TABLES")
+		}
+		for _, t := range tables {
+			if name := (pgsql.Table{Schema: t.Schema, Name: t.Name}); c.Tenants.Has(name) {
+				tenants[name] = t.OID
+			}
+		}
+	}
+	return tenants, nil
+}
+
+// CurrentName returns the name of the table with that OID. It is zero if the table is gone or has become a partition.
+func (c *Conn) CurrentName(ctx context.Context, oid uint32) (pgsql.Table, error) {
+	found, err := collect[pgsql.Table](ctx, c, `SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.oid = $1 AND `+isOwnTable, oid)
+	if len(found) == 0 {
+		return pgsql.Table{}, client.Wrap(err, "look up a table")
+	}
+	return found[0], nil
+}
+
+// IsRunning reports whether a transaction is invisible to other sessions. Its commit may be in the WAL already.
+func (c *Conn) IsRunning(ctx context.Context, xid uint32) (running bool, err error) {
+	err = c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_locks WHERE transactionid::text::bigint = $1 AND mode = 'ExclusiveLock')`, int64(xid)).Scan(&running)
+	return running, client.Wrap(err, "look up a transaction")
+}
+
+// TenantHistory is what the catalog shows of a table's past.
+type TenantHistory struct {
+	Published bool // now
+	// PublishedAtOnce means that the table was in the publication before any other transaction could write to it.
+	PublishedAtOnce bool
+	// Reliable means that a session which decodes its addition to the publication sends all later rows.
+	Reliable bool
+	// Written means that it has had rows, possibly uncommitted. Deleted means that some are gone, and may lag by seconds.
+	Written, Deleted bool
+}
+
+// ReadTenantHistory returns the history of a table.
+func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHistory, err error) {
+	var version int
+	err = c.QueryRow(ctx, `
+		SELECT p.puballtables OR EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g WHERE g.relid = $1),
+		       p.puballtables OR EXISTS (SELECT FROM pg_publication_rel r JOIN pg_attribute a ON a.attrelid = r.prrelid AND a.attnum = -1
+		                                 WHERE r.prpubid = p.oid AND r.prrelid = $1 AND r.xmin = a.xmin),
+		       coalesce(pg_relation_size($1::oid) > 0, false),
+		       EXISTS (SELECT FROM (SELECT $1::oid UNION SELECT relid FROM pg_partition_tree($1::oid)) t(oid) WHERE pg_stat_get_tuples_deleted(oid) > 0),
+		       current_setting('server_version_num')::int
+		FROM pg_publication p WHERE p.pubname = $2`, oid, c.Publication).Scan(&h.Published, &h.PublishedAtOnce, &h.Written, &h.Deleted, &version)
+	firstReliableMinor := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}
+	h.Reliable = h.PublishedAtOnce || version%10000 >= firstReliableMinor[version/10000]
+	return h, client.Wrap(err, "look up a new table")
+}
+
+// Namesakes returns the other tables that have the name and the column names of one of tables.
+func (c *Conn) Namesakes(ctx context.Context, tables []pgsql.Table) ([]pgsql.Table, error) {
+	const columns = `ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY 1)`
+	schemas, names := unzip(tables)
+	found, err := collect[pgsql.Table](ctx, c, `SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.relname = ANY($2::text[]) AND `+isOwnTable+` AND (c.relname, `+columns+`) IN (SELECT c.relname, `+columns+` FROM `+namedTables+`)
+		ORDER BY 1, 2`, schemas, names)
+	return pgsql.Except(found, tables), client.Wrap(err, "look for other outbox tables")
+}

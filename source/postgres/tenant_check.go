@@ -1,0 +1,133 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source/internal/roster"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/validate"
+)
+
+// examiner finds what keeps a tenant from being published. Each obstacle is a fault.
+type examiner struct {
+	cfg        *Config
+	configured []pgsql.Table
+	roster     *roster.Roster
+	log        *zap.Logger
+}
+
+func (s *Source) examiner() examiner { return examiner{&s.cfg, s.configured, s.roster, s.log} }
+
+func (e examiner) requireColumns(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	table, unpublished, err := db.Describe(ctx, t)
+	if err != nil {
+		return err
+	}
+	if err = e.roster.Validate(table); fault.As(err) != nil {
+		return mentionUnpublished(err, unpublished)
+	}
+	return err
+}
+
+func (e examiner) requireUsable(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	one := []pgsql.Table{t}
+	if _, _, err := db.ResolveTables(ctx, one, e.cfg.Name); err != nil {
+		return err
+	}
+	if err := e.requireColumns(ctx, db, t); err != nil {
+		return err
+	}
+	return db.RequireSelect(ctx, one)
+}
+
+// requirePublishable checks that the publication has t, or that this connector can add it. pub may be nil.
+func (e examiner) requirePublishable(ctx context.Context, db *catalog.Conn, pub *catalog.Publication, t pgsql.Table) error {
+	one := []pgsql.Table{t}
+	if pub == nil || pub.AllTables || pub.Marks.Tables[t] != "" {
+		return nil
+	}
+	if allowed, err := db.CanAlterPublication(ctx, one); err != nil || (allowed && e.cfg.AutoSetup) {
+		return err
+	}
+	return fault.Config(fault.CodeGrantMissing, "as the owner of the publication and the table: "+pub.RepairSQL(one), nil,
+		"publication %q does not include %s, and outboxd may not add it", pub.Name, t)
+}
+
+// prepare makes a new tenant part of the publication, provided that it cannot then invalidate the others' position.
+func (e examiner) prepare(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	one := []pgsql.Table{t}
+	if err := e.requireUsable(ctx, db, t); err != nil {
+		return err
+	}
+	if err := db.RejectHypertables(ctx, one); err != nil {
+		return err
+	}
+	if err := rejectUnpublishedChildren(ctx, db, one, e.configured); err != nil {
+		return err
+	}
+	if err := validate.Logged(ctx, db, nil, one); err != nil {
+		return err
+	}
+	return provisioner{db: db, tables: one, autoSetup: e.cfg.AutoSetup, log: e.log}.addToPublication(ctx, one)
+}
+
+// requireOrder checks that a snapshot can publish t's rows in order.
+func (e examiner) requireOrder(ctx context.Context, db *catalog.Conn, t pgsql.Table) error {
+	s := snapshotter{cfg: e.cfg.Snapshot, log: zap.NewNop()}
+	s.cfg.Where = ""
+	orders, err := s.chooseOrders(ctx, db, []pgsql.Table{t})
+	if err == nil && anyPartial(orders) {
+		return fault.Config(fault.CodeSnapshotOrder, "add a primary key to the table", nil, "%s has rows that are not in the log, and no primary key to read them by", t)
+	}
+	return roster.AboutOrder(err)
+}
+
+// mapTenants passes the tenants' definitions to Config.Validate. One that it rejects does not prevent a start.
+func (s *Source) mapTenants(ctx context.Context, db *catalog.Conn) error {
+	if s.cfg.Validate == nil {
+		return nil
+	}
+	for _, t := range onlyTenants(db, s.tables) {
+		if err := s.examiner().requireColumns(ctx, db, t); err != nil && fault.As(err) == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requireTenants refuses a new position that could not cover every tenant.
+func (s *Source) requireTenants(ctx context.Context, db *catalog.Conn) error {
+	return roster.RequireAll(onlyTenants(db, s.tables), func(t pgsql.Table) error { return s.examiner().requireUsable(ctx, db, t) })
+}
+
+// checkTenants describes the tenants or, without patterns, the tables that look like tenants.
+func (s *Source) checkTenants(ctx context.Context, db *catalog.Conn) []preflight.Result {
+	if db.Tenants == nil {
+		return roster.CheckNamesakes(db.Namesakes(ctx, s.tables))
+	}
+	pub, err := db.ReadPublication(ctx, s.tables)
+	if err != nil {
+		return []preflight.Result{preflight.Failed(roster.CheckID, err)}
+	}
+	results := roster.Check(db.Tenants, onlyTenants(db, s.tables), func(t pgsql.Table) error {
+		if err := s.examiner().requireUsable(ctx, db, t); err != nil {
+			return err
+		}
+		return s.examiner().requirePublishable(ctx, db, pub, t)
+	})
+	const risk = "a new tenant's rows are not in the log until its table is added, and those that the application deletes before then are lost"
+	switch {
+	case pub == nil && db.PgConn().ParameterStatus("is_superuser") != "on":
+		results = append(results, warning(roster.CheckID, "unless the publication has all tables, "+risk, "before the first start, as a superuser: "+db.CreatePublicationSQL(nil)))
+	case pub != nil && !pub.AllTables:
+		results = append(results, warning(roster.CheckID, fmt.Sprintf("publication %q does not have all tables, so %s", pub.Name, risk),
+			"if the application deletes rows, add each new table to the publication before its first insert; see docs/tenants.md"))
+	}
+	return results
+}

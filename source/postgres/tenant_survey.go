@@ -1,0 +1,117 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/roster"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/position"
+)
+
+// tenantSurvey compares the tenants of a position with those in the catalog.
+type tenantSurvey struct {
+	// pos has the tenants' current names, and lacks the dropped ones. A stream still publishes their rows; see tenantWatch.
+	pos     position.Position
+	listed  catalog.TenantOIDs
+	covered []pgsql.Table // the tenants of pos, including those that were renamed out of the patterns
+	dropped []pgsql.Table
+	renamed []pgsql.Table // by their new names
+}
+
+func surveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position) (s tenantSurvey, err error) {
+	s.pos = pos
+	s.pos.Patterns = db.Tenants.Within(pos.Patterns).Encode()
+	s.listed, err = db.ListTenants(ctx)
+	if err != nil || db.Tenants == nil {
+		return s, err
+	}
+	oids, marks := pos.FollowedOIDs().ByName(), pos.PublicationMarks()
+	for _, t := range pos.Tables(nil) {
+		unchanged := slices.Contains(oids[t], s.listed[t]) || (oids[t] == nil && s.listed[t] != 0)
+		if db.Tenants.Has(t) && !unchanged {
+			if err := s.follow(ctx, db, t, oids[t], marks); err != nil {
+				return s, err
+			}
+		}
+	}
+	s.pos, _, _ = s.pos.Restrict(pgsql.Except(s.pos.Tables(nil), s.dropped))
+	s.covered = onlyTenants(db, s.pos.Tables(nil))
+	return s, nil
+}
+
+// follow finds out what became of a tenant whose name no longer belongs to one of its OIDs.
+func (s *tenantSurvey) follow(ctx context.Context, db *catalog.Conn, t pgsql.Table, oids []uint32, marks position.Marks) error {
+	replaced := s.listed[t] != 0
+	for _, oid := range oids {
+		name, err := db.CurrentName(ctx, oid)
+		if err != nil {
+			return err
+		}
+		if name == (pgsql.Table{}) {
+			continue
+		}
+		if _, taken := marks.Tables[name]; !replaced && !taken && db.Tenants.Has(name) {
+			s.pos.Rename(oid, t, name)
+			s.renamed = append(s.renamed, name)
+		}
+		return nil
+	}
+	// In a publication of all tables, a successor continues the name, as it does for a table that is listed by name.
+	if hasOwnEntry := marks.Tables[t] != ""; !replaced || hasOwnEntry {
+		s.dropped = append(s.dropped, t)
+	}
+	return nil
+}
+
+// configured returns the named tables, followed by the tenants of the position.
+func (s *tenantSurvey) configured(named []pgsql.Table) []pgsql.Table {
+	return slices.Concat(named, s.covered)
+}
+
+func onlyTenants(db *catalog.Conn, tables []pgsql.Table) []pgsql.Table {
+	return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool { return !db.Tenants.Has(t) })
+}
+
+func withoutTenants(db *catalog.Conn, tables []pgsql.Table) []pgsql.Table {
+	return slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool { return db.Tenants.Has(t) })
+}
+
+// withTenantOIDs returns pos.OIDs together with those of the tenants among added, which would otherwise seem replaced.
+func withTenantOIDs(ctx context.Context, db *catalog.Conn, pos position.Position, added []pgsql.Table) (string, error) {
+	found, err := db.FindTables(ctx, onlyTenants(db, added), nil)
+	oids := pos.FollowedOIDs()
+	for _, t := range found {
+		oids[t.OID] = t.Configured
+	}
+	return oids.String(), err
+}
+
+type tenantHolder = tenant.Holder
+
+// tenantSource implements tenant.Source.
+type tenantSource struct {
+	*roster.Roster
+	source *Source
+}
+
+func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []string, _ error) {
+	db, err := t.source.dialer.connect(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+	tables, err := t.source.resolveTables(ctx, db)
+	for _, table := range tables {
+		names = append(names, eventTableName(table))
+	}
+	return names, err
+}
+
+func (t tenantSource) Departed(at source.Position) func(string) bool {
+	pos, _ := position.Parse(at) // a pair then has no patterns, so nothing has departed
+	return roster.Departed(t.source.dialer.objects.Tenants.Within(pos.Patterns), pos.Tables(nil))
+}
