@@ -25,7 +25,7 @@ func (r *ledgerRecorder) forgetDeparted(at source.Position) {
 	if r.source.tenants == nil {
 		return
 	}
-	departed := r.source.tenants.Departed(at)
+	departed := r.source.tenants.Unlisted(at)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.takeStartsLocked()

@@ -17,8 +17,9 @@ type Source interface {
 	Problems() []Problem
 	// Tables returns every table that must be published. It fails if the position has one that the server hides.
 	Tables(ctx context.Context, at source.Position) ([]string, error)
-	// Departed returns a function that reports whether a name is that of a former tenant at a position.
-	Departed(at source.Position) func(table string) bool
+	// Unlisted returns a function that reports whether a name matches the patterns of a position that does not
+	// have that table: it has been dropped, or has yet to start.
+	Unlisted(at source.Position) func(table string) bool
 }
 
 // Holder makes a Source available to Of. It has no exported field or method, so embedding it adds none to a public type.

@@ -223,8 +223,8 @@ func (t tenantSource) Tables(ctx context.Context, at source.Position) (names []s
 	return names, err
 }
 
-func (t tenantSource) Departed(at source.Position) func(string) bool {
-	p, _ := position.Parse(at) // a pair then has no patterns, so nothing has departed
+func (t tenantSource) Unlisted(at source.Position) func(string) bool {
+	p, _ := position.Parse(at) // a pair then has no patterns, so no name matches
 	followed := t.source.tables.Selector().Within(p.Patterns)
-	return roster.Departed(followed, position.DecodeNames(p.Tables, followed))
+	return roster.Unlisted(followed, position.DecodeNames(p.Tables, followed))
 }

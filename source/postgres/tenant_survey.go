@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/outboxd/outboxd/internal/tenant"
@@ -40,6 +41,9 @@ func surveyTenants(ctx context.Context, db *catalog.Conn, pos position.Position)
 	}
 	s.pos, _, _ = s.pos.Restrict(pgsql.Except(s.pos.Tables(nil), s.dropped))
 	s.covered = onlyTenants(db, s.pos.Tables(nil))
+	inUse := s.pos.InUseOIDs()
+	maps.DeleteFunc(inUse, func(_ uint32, t pgsql.Table) bool { return db.Tenants.Has(t) && !slices.Contains(s.covered, t) })
+	s.pos.InUse = inUse.String()
 	return s, nil
 }
 
@@ -111,7 +115,7 @@ func (t tenantSource) Tables(ctx context.Context, _ source.Position) (names []st
 	return names, err
 }
 
-func (t tenantSource) Departed(at source.Position) func(string) bool {
-	pos, _ := position.Parse(at) // a pair then has no patterns, so nothing has departed
-	return roster.Departed(t.source.dialer.objects.Tenants.Within(pos.Patterns), pos.Tables(nil))
+func (t tenantSource) Unlisted(at source.Position) func(string) bool {
+	pos, _ := position.Parse(at) // a pair then has no patterns, so no name matches
+	return roster.Unlisted(t.source.dialer.objects.Tenants.Within(pos.Patterns), pos.Tables(nil))
 }

@@ -161,7 +161,7 @@ func TestTenantsReplaceAList(t *testing.T) {
 		if out := f.run(0, "check"); strings.Contains(out, "table.unconfigured") {
 			t.Errorf("check still warns:\n%s", out)
 		}
-		requireExit(t, f.start(), 2, "start_choice", "missed")
+		requireExit(t, f.start(), 2, "start_choice_needed", "missed")
 		f.finish(f.start("OUTBOXD_START=snapshot"))
 		f.create("later", 3)
 		f.finish(f.start("OUTBOXD_START=now"))
@@ -248,7 +248,8 @@ func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 			f.exec(f.createSQL(f.prefix + moved + ".staging"))
 			f.write(f.prefix+moved+".staging", 1500)
 			f.write(f.outbox("first"), 1)
-			f.waitAll(p) // the position passes the staged rows
+			f.waitLast() // the position passes the staged rows
+			harness.Eventually(t, "the earlier events are consumed", func() bool { _, n := f.tail.Counts(); return n == len(f.expected)-1500 })
 			logged := len(p.Lines())
 			f.rename(moved, "staging", "outbox")
 			f.write(f.outbox(moved), 3)

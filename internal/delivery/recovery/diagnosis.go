@@ -15,11 +15,12 @@ import (
 
 // diagnosis is the state of a connector that may need a recovery.
 type diagnosis struct {
-	stored  command.StoreContents
-	ledger  *ledger.Ledger
-	intent  Intent       // of an earlier attempt, or else with only Lost and SavedAt
-	resumed bool         // there was an earlier attempt
-	failure *fault.Error // why the position cannot be used; nil if it can, or if there is none
+	vanished []string // tenants of the checkpoint that no longer exist
+	stored   command.StoreContents
+	ledger   *ledger.Ledger
+	intent   Intent       // of an earlier attempt, or else with only Lost and SavedAt
+	resumed  bool         // there was an earlier attempt
+	failure  *fault.Error // why the position cannot be used; nil if it can, or if there is none
 }
 
 // diagnose loads the checkpoint and sets the result's Needed and Cause. It fails for a cause that has a harmless fix.

@@ -284,6 +284,9 @@ func (r *recoverer) foundUnlogged() bool {
 
 // newRules returns the rules, with an audit that has no rows yet.
 func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
+	if err := r.surveyTenants(ctx); err != nil {
+		return rules, err
+	}
 	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}, Superseded: RowIDs{}}
 	if r.Since.After(everyRow) {
 		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)

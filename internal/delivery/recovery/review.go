@@ -84,6 +84,7 @@ func (r *recoverer) possibleLosses(g *gap) (doubts []string) {
 	add(reused.Count > 0, "%d rows have the id of a different event in Kafka, such as %.64q in topic %q, so consumers that deduplicate will ignore them", reused.Count, reused.ID, reused.Topic)
 	add(otherHistory && g.Extra.Count > 0,
 		"%d records in Kafka have no row, such as %.64q in topic %q: if this server is a replica that is still catching up, wait for it instead", g.Extra.Count, g.Extra.ID, g.Extra.Topic)
+	add(g.needsTables() && len(r.vanished) > 0, "dropped or renamed since the checkpoint: %s; the events that a dropped table received in the gap are gone", tenant.Some(r.vanished))
 	add(g.needsTables() && r.cfg.Postgres.MessagePrefix != "", "logical messages are not stored in a table, so those of the gap are gone")
 	return doubts
 }

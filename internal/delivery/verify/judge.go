@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/retry"
+	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
 
@@ -59,6 +60,9 @@ func (v *verifier) newJudge(ctx context.Context) (*judge, error) {
 		letters: &optionalLetters{Letters: components.NewDeadLetters(&withTopic), topic: withTopic.DeadLetterTopic},
 	}
 	before, err := j.withoutLog(ctx, proof.Unplaced)
+	if tenants := tenant.Of(db); err == nil && tenants != nil { // the listing would omit a hidden tenant
+		_, err = tenants.Tables(ctx, before.Checkpoint.Position)
+	}
 	if err != nil {
 		j.close()
 		return nil, err

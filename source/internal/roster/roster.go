@@ -198,8 +198,8 @@ func (r *Roster) Problems() []tenant.Problem {
 	return r.problems
 }
 
-// Departed implements tenant.Source, given the tables of a position and the patterns that it follows.
-func Departed[T ~tenant.Name](followed *tenant.Selector, listed []T) func(table string) bool {
+// Unlisted implements tenant.Source, given the tables of a position and the patterns that it follows.
+func Unlisted[T ~tenant.Name](followed *tenant.Selector, listed []T) func(table string) bool {
 	current := map[string]bool{}
 	for _, t := range listed {
 		current[tenant.Format(tenant.Name(t))] = true
