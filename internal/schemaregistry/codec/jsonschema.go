@@ -27,17 +27,16 @@ type jsonCodec struct {
 	schema   *jsonschema.Schema
 	limit    *stepLimit
 	declared map[string]bool // property names in the schema and its references
+
+	// withFormats is schema with its formats enforced, or nil if that is the same. A payload may fit either,
+	// because alternatives of a oneOf that differ only in their formats would otherwise all match.
+	withFormats *jsonschema.Schema
 }
 
 func compileJSONSchema(schema string, references []Reference) (Codec, error) {
 	c := jsonCodec{limit: new(stepLimit), declared: make(map[string]bool)}
 	loader := referenceLoader{byName: make(map[string]any), byID: make(map[string]any)}
-	texts := make(map[string]string)
 	for _, r := range references {
-		if text, ok := texts[r.Name]; ok && text != r.Schema {
-			return nil, fmt.Errorf("unsupported JSON Schema: two different references are named %q", r.Name)
-		}
-		texts[r.Name] = r.Schema
 		tree, err := jsonschema.UnmarshalJSON(strings.NewReader(r.Schema))
 		if err != nil {
 			return nil, fmt.Errorf("invalid JSON Schema in the reference %q: %w", r.Name, err)
@@ -51,17 +50,35 @@ func compileJSONSchema(schema string, references []Reference) (Codec, error) {
 	}
 	c.declare(tree)
 
-	compiler := jsonschema.NewCompiler()
-	compiler.DefaultDraft(jsonschema.Draft7)
-	c.limit.install(compiler)
-	compiler.UseLoader(loader) // the default loader reads files
-	if err = compiler.AddResource(rootURL, tree); err == nil {
-		c.schema, err = compiler.Compile(rootURL)
+	var formats formatRemover
+	c.schema, err = c.compile(tree, loader, &formats)
+	if err != nil {
+		adaptToConfluent(tree)
+		for _, reference := range loader.byName {
+			adaptToConfluent(reference)
+		}
+		c.schema, err = c.compile(tree, loader, &formats)
+	}
+	if err == nil && formats.remove() {
+		c.withFormats, err = c.compile(tree, loader, new(formatRemover))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("invalid JSON Schema: %s", strings.Join(strings.Fields(err.Error()), " ")) // on one line
 	}
 	return c, nil
+}
+
+func (c jsonCodec) compile(tree any, loader referenceLoader, formats *formatRemover) (*jsonschema.Schema, error) {
+	compiler := jsonschema.NewCompiler()
+	compiler.DefaultDraft(jsonschema.Draft7)
+	compiler.UseRegexpEngine(compilePattern)
+	compiler.UseLoader(loader) // the default loader reads files
+	c.limit.install(compiler)
+	formats.install(compiler)
+	if err := compiler.AddResource(rootURL, tree); err != nil {
+		return nil, err
+	}
+	return compiler.Compile(rootURL)
 }
 
 // declare collects the property names in a schema.
@@ -145,8 +162,11 @@ func (c jsonCodec) validate(d *document, payload []byte) *MismatchError {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, errTooManySteps) {
+	if _, aborted := errors.AsType[abortedError](err); aborted {
 		return &MismatchError{rootPath, err.Error()}
+	}
+	if c.withFormats != nil && c.limit.run(c.withFormats, d) == nil {
+		return nil
 	}
 	var invalid *jsonschema.ValidationError
 	if !errors.As(err, &invalid) {

@@ -96,8 +96,6 @@ func expectation(violated jsonschema.ErrorKind) string {
 		return "expected one of the values of its enum"
 	case *kind.Const:
 		return "expected the value of its const"
-	case *kind.Format:
-		return "expected the format " + k.Want
 	case *kind.Pattern:
 		return "expected a match for the pattern " + strconv.Quote(k.Want)
 	case *kind.Minimum:

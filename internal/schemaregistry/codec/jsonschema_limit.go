@@ -12,6 +12,9 @@ const stepsPerToken = 256
 
 var errTooManySteps = errors.New("too many nested alternatives to validate")
 
+// An abortedError is the value of a panic that ends a validation without a result.
+type abortedError struct{ error }
+
 // A stepLimit ends a validation that would take exponential time, as that of a deep payload against
 // a recursive oneOf does. The validator cannot be canceled, so the limit is a keyword of every
 // subschema, and panics.
@@ -32,17 +35,21 @@ func (l *stepLimit) install(compiler *jsonschema.Compiler) {
 // Validate implements jsonschema.SchemaExt.
 func (l *stepLimit) Validate(*jsonschema.ValidatorContext, any) {
 	if l.left--; l.left < 0 {
-		panic(l)
+		panic(abortedError{errTooManySteps})
 	}
 }
 
-// run returns the result of validating d against schema, or errTooManySteps.
+// run returns the result of validating d against schema, or an abortedError.
 func (l *stepLimit) run(schema *jsonschema.Schema, d *document) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer func() {
-		if l.left < 0 && recover() != nil {
-			err = errTooManySteps
+		switch cause := recover().(type) {
+		case nil:
+		case abortedError:
+			err = cause
+		default:
+			panic(cause)
 		}
 	}()
 	l.left = baseBudget + stepsPerToken*len(d.tokens)

@@ -35,7 +35,14 @@ func TestJSONSchemaValues(t *testing.T) {
 		{`{"minimum":0}`, `1e99999999`, "field $.v: the number's length or exponent exceeds 1000"},
 		{`{"enum":["a"]}`, `"secret"`, "field $.v: expected one of the values of its enum"},
 		{`{"const":"\n"}`, `"\u000a"`, ""},
-		{`{"format":"date-time"}`, `"secret"`, "field $.v: expected the format date-time"},
+		{`{"format":"date-time"}`, `"2026-03-01T12:00:00.123456"`, ""},
+		{`{"items":{"format":"regex"}}`, `["("]`, ""},
+		{`{"format":"uuid","maxLength":1}`, `"secret"`, "field $.v: expected a length of at most 1"},
+		{`{"properties":{"format":{"const":{"format":"a"}}}}`, `{"format":{"format":"a"}}`, ""},
+		{`{"oneOf":[{"format":"date"},{"format":"date-time"}]}`, `"2026-03-01"`, ""},
+		{`{"pattern":"^(?!0)\\d+$"}`, `"10"`, ""},
+		{`{"pattern":"^(?!0)"}`, `"01"`, `field $.v: expected a match for the pattern "^(?!0)"`},
+		{`{"pattern":"^(\\u00e9)\\1$"}`, `"éé"`, ""},
 		{`{"pattern":"^a"}`, `"secret"`, `field $.v: expected a match for the pattern "^a"`},
 		{`{"maxLength":1}`, `"secret"`, "field $.v: expected a length of at most 1"},
 		{`{"uniqueItems":true}`, `[1,1]`, "field $.v: violates the schema's uniqueItems"},
@@ -59,6 +66,8 @@ func TestJSONSchemaValues(t *testing.T) {
 func TestJSONSchemaDrafts(t *testing.T) {
 	for _, c := range []struct{ draft, keywords, payload, want string }{
 		{"http://json-schema.org/draft-04/schema#", `"minimum":1,"exclusiveMinimum":true`, `1`, "payload: expected more than 1"},
+		{"https://schemas.invalid/own", `"items":[{"type":"null"}]`, `[1]`, "field $[0]: expected null, found a number"},
+		{"http://json-schema.org/draft-07/schema#", `"items":{"$ref":"#/$defs/a"},"definitions":{"a":{"maximum":0}}`, `[1]`, "field $[0]: expected at most 0"},
 		{"http://json-schema.org/draft-06/schema#", `"exclusiveMaximum":1`, `1`, "payload: expected less than 1"},
 		{"https://json-schema.org/draft/2019-09/schema", `"unevaluatedProperties":false`, `{"a":1}`, "field $.a: the schema has no such field"},
 		{"https://json-schema.org/draft/2020-12/schema", `"prefixItems":[{"type":"null"}]`, `[1]`, "field $[0]: expected null, found a number"},
@@ -78,9 +87,13 @@ func TestJSONSchemaReferences(t *testing.T) {
 			checkValidation(t, c, `{"customer":{"id":""}}`, "field $.customer.id: expected integer, found a string")
 		}
 	}
-	if _, err := Compile(JSONSchema, `true`, []Reference{id, {id.Name, `false`}}); err == nil {
-		t.Error("two schemas with one name were accepted")
-	}
+	checkValidation(t, mustCompile(t, JSONSchema, `{"$ref":"at"}`, Reference{"at", `{"format":"date"}`}), `"today"`, "")
+}
+
+func TestJSONSchemaBoundsBacktracking(t *testing.T) {
+	t.Parallel()
+	c := mustCompile(t, JSONSchema, `{"not":{"pattern":"^(?!b)(a|aa)+\\1$"}}`)
+	checkEncoding(t, c, `"`+strings.Repeat("a", 200)+`!"`, "payload: a pattern of the schema takes too long to match")
 }
 
 func TestJSONSchemaLoadsOnlyReferences(t *testing.T) {
@@ -90,13 +103,12 @@ func TestJSONSchemaLoadsOnlyReferences(t *testing.T) {
 	if err := os.WriteFile(file, []byte(`{}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, keyword := range []string{"$ref", "$schema"} {
-		for _, target := range []string{server.URL + "/schema.json", "file://" + file} {
-			_, err := Compile(JSONSchema, fmt.Sprintf(`{%q:%q}`, keyword, target), nil)
-			if err == nil || !strings.Contains(err.Error(), "not among the schema's references") {
-				t.Errorf("%s %s: got %v", keyword, target, err)
-			}
+	for _, target := range []string{server.URL + "/schema.json", "file://" + file} {
+		_, err := Compile(JSONSchema, fmt.Sprintf(`{"$ref":%q}`, target), nil)
+		if err == nil || !strings.Contains(err.Error(), "not among the schema's references") {
+			t.Errorf("%s: got %v", target, err)
 		}
+		mustCompile(t, JSONSchema, fmt.Sprintf(`{"$schema":%q}`, target))
 	}
 }
 

@@ -1,0 +1,48 @@
+package codec
+
+import (
+	"maps"
+	"regexp"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+var knownDraft = regexp.MustCompile(`^(https?://)?json-schema\.org/(draft-0[467]/|draft/2019-09/|draft/2020-12/)?schema#?$`)
+
+// adaptToConfluent applies two rules of Confluent's parser to a document: an unknown $schema means draft 7, and
+// #/$defs also finds the members of definitions.
+func adaptToConfluent(tree any) {
+	root, _ := tree.(map[string]any)
+	if draft, _ := root["$schema"].(string); !knownDraft.MatchString(draft) {
+		delete(root, "$schema")
+	}
+	if definitions, ok := root["definitions"].(map[string]any); ok {
+		merged := maps.Clone(definitions)
+		own, _ := root["$defs"].(map[string]any)
+		maps.Copy(merged, own)
+		root["$defs"] = merged
+	}
+}
+
+// formatRemover makes format an annotation. The validator has no such option for drafts before 2019-09.
+type formatRemover struct{ subschemas []*jsonschema.Schema }
+
+// install must be called before the compiler is used.
+func (r *formatRemover) install(compiler *jsonschema.Compiler) {
+	compiler.RegisterVocabulary(&jsonschema.Vocabulary{
+		URL: "urn:outboxd:format-annotation",
+		Compile: func(ctx *jsonschema.CompilerContext, _ map[string]any) (none jsonschema.SchemaExt, _ error) {
+			r.subschemas = append(r.subschemas, ctx.Enqueue(nil))
+			return none, nil
+		},
+	})
+}
+
+// remove changes the compiled schema, and reports whether it enforced any format.
+func (r *formatRemover) remove() (removed bool) {
+	for _, s := range r.subschemas {
+		removed = removed || s.Format != nil
+		s.Format = nil
+	}
+	return removed
+}
