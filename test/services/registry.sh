@@ -33,3 +33,11 @@ deserializers_fetch() { # ROOT REQUIREMENTS
   "$runtime/run/python" -m venv "$1"
   "$1/bin/pip" install -q --no-cache-dir --only-binary :all: -r "$2" || fail "pip could not fetch the libraries of test/registry"
 }
+
+# avro_tool: prints a directory with a JDK's programs in bin/ and Avro's Java library in libs/.
+avro_tool() {
+  local program=$checkout/test/avrojava/testdata root
+  root=$CACHE/avro-$(cat - "$program/pom.xml" <<<"${JAVA_ROOT##*/}" | cksum | cut -d' ' -f1)
+  cached "$root" example_java "$root" "$program" >&2
+  echo "$root"
+}

@@ -2,7 +2,7 @@
 
 . "$here/kubernetes.sh"
 
-TOOLS=(gotestsum cc promtool pgbouncer kubernetes goreleaser compose systemd-247 systemd-257 qemu linters deserializers python node java php django eventuate modulith symfony)
+TOOLS=(gotestsum cc avro promtool pgbouncer kubernetes goreleaser compose systemd-247 systemd-257 qemu linters deserializers python node java php django eventuate modulith symfony)
 JAVA_ROOT=$CACHE/java-17.0.18
 
 # A JDK, because some tests run Java source files. kafka-secure needs openssl for its certificates.
@@ -34,6 +34,7 @@ do_tool() {
     cached "$root" pgbouncer_fetch "$root"
     echo "$root/run/pgbouncer" ;;
   kubernetes) kubernetes_tool ;;
+  avro) avro_tool ;;
   goreleaser)
     root=$CACHE/goreleaser-2.11.2
     cached "$root" conda_fetch "$root" goreleaser=2.11.2

@@ -12,17 +12,21 @@ func compileAvro(schema string, references []Reference) (Codec, error) {
 	if err != nil {
 		return nil, err
 	}
-	if root.kind == kindString || root.kind == kindBytes {
+	if root.isOpaque() {
 		return avroOpaque{isString: root.kind == kindString, hasLength: root.kind == kindString}, nil
 	}
 	if root.kind == kindUnion {
 		others := slices.DeleteFunc(slices.Clone(root.branches), func(n *node) bool { return n.kind == kindNull })
-		if len(others) == 1 && (others[0].kind == kindString || others[0].kind == kindBytes) {
+		if len(others) == 1 && others[0].isOpaque() {
 			index := binary.AppendVarint(nil, int64(slices.Index(root.branches, others[0])))
 			return avroOpaque{branch: index, isString: others[0].kind == kindString, hasLength: true}, nil
 		}
 	}
 	return avroCodec{root}, nil
+}
+
+func (n *node) isOpaque() bool {
+	return n.kind == kindString || (n.kind == kindBytes && !n.invalidDecimal)
 }
 
 // avroOpaque is the codec for a schema that is just a string or bytes, optional or not. The payload
@@ -58,7 +62,7 @@ func (c avroCodec) Append(dst, payload []byte) ([]byte, error) {
 	if mismatch != nil {
 		return dst, mismatch
 	}
-	if c.root.kind == kindDecimal && c.root.size == 0 { // bytes; see avroOpaque.hasLength
+	if c.root.base == kindBytes { // see avroOpaque.hasLength
 		_, n := binary.Varint(out[len(dst):])
 		out = slices.Delete(out, len(dst), len(dst)+n)
 	}

@@ -6,42 +6,8 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
-
-	"github.com/santhosh-tekuri/jsonschema/v6"
+	"strconv"
 )
-
-// hiddenDefault is the field property to which hideDefaults moves a default.
-const hiddenDefault = "outboxd.default"
-
-// hideDefaults keeps a schema's field defaults from the parser, which rejects invalid ones. Registries
-// accept them, and a null default for a string is common. Such a field is treated as having none.
-func hideDefaults(schema string) (string, error) {
-	tree, err := jsonschema.UnmarshalJSON(strings.NewReader(schema)) // keeps numbers exact
-	if err != nil {
-		return "", err
-	}
-	var visit func(v any, isField bool)
-	visit = func(v any, isField bool) {
-		switch v := v.(type) {
-		case []any:
-			for _, item := range v {
-				visit(item, isField)
-			}
-		case map[string]any:
-			if value, ok := v["default"]; ok && isField {
-				v[hiddenDefault] = value
-				delete(v, "default")
-			}
-			for _, key := range []string{"type", "items", "values", "fields"} {
-				visit(v[key], key == "fields")
-			}
-		}
-	}
-	visit(tree, false)
-	text, err := json.Marshal(tree)
-	return string(text), err
-}
 
 // resolveAbsent sets the value of the field for when it is omitted: its default, or else null if its
 // type allows that. A default that depends on itself is invalid.
@@ -50,7 +16,11 @@ func (f *field) resolveAbsent() {
 		return
 	}
 	f.resolved = true
-	absent, ok := appendDefault(nil, f.node, f.defaultValue)
+	value := f.defaultValue
+	if text, ok := value.(string); ok && f.node.isFloat() && isNumber([]byte(text)) {
+		value = json.Number(text) // as Java does, though not within a union
+	}
+	absent, ok := appendDefault(nil, f.node, value)
 	if !ok {
 		absent, ok = appendDefault(nil, f.node, nil)
 	}
@@ -73,19 +43,8 @@ func appendDefault(dst []byte, n *node, value any) ([]byte, bool) {
 		return dst, n.base == kindNull
 	case bool:
 		return appendBoolean(dst, v), n.base == kindBoolean
-	case int64:
-		if n.base == kindLong || n.base == kindInt && v == int64(int32(v)) {
-			return binary.AppendVarint(dst, v), true
-		}
-		return appendDefault(dst, n, float64(v))
 	case json.Number:
-		f, err := v.Float64()
-		return appendFloat(dst, n, f), n.isFloat() && err == nil
-	case float64:
-		if (n.base == kindInt || n.base == kindLong) && v == math.Trunc(v) && math.Abs(v) <= math.MaxInt32 {
-			return binary.AppendVarint(dst, int64(v)), true
-		}
-		return appendFloat(dst, n, v), n.isFloat()
+		return appendDefaultNumber(dst, n, string(v))
 	case string:
 		return appendDefaultString(dst, n, v)
 	case []any:
@@ -99,6 +58,19 @@ func appendDefault(dst []byte, n *node, value any) ([]byte, bool) {
 		return appendDefaultObject(dst, n, v)
 	}
 	return dst, false
+}
+
+func appendDefaultNumber(dst []byte, n *node, text string) ([]byte, bool) {
+	if n.base == kindInt || n.base == kindLong {
+		e := encoder{out: dst}
+		ok := e.integer(&node{kind: n.base, base: n.base}, 0, []byte(text))
+		return e.out, ok
+	}
+	if text == "-0" { // an integer, which has no negative zero
+		text = "0"
+	}
+	f, err := strconv.ParseFloat(text, 64)
+	return appendFloat(dst, n, f), n.isFloat() && err == nil
 }
 
 func appendDefaultString(dst []byte, n *node, value string) ([]byte, bool) {

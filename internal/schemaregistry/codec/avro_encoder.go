@@ -25,6 +25,9 @@ type encoder struct {
 	slots   []int // a stack with the value token of each field of the open records, or 0
 	digits  []byte
 	raw     []byte
+
+	truncate     bool // times lose the digits below their type's unit
+	sawFinerTime bool // a value failed for lack of that
 }
 
 type failure struct {
@@ -38,8 +41,11 @@ func (e *encoder) encode(dst []byte, root *node, payload []byte) ([]byte, *Misma
 	if mismatch := e.parse(payload); mismatch != nil {
 		return nil, mismatch
 	}
-	e.out, e.budget, e.ignored = dst, baseBudget+budgetPerByte*len(payload), 0
-	ok := e.value(root, 0)
+	// Truncation is the last resort, so that a union keeps a time in a branch that holds all of its digits.
+	ok := e.attempt(dst, root, false)
+	if !ok && e.sawFinerTime {
+		ok = e.attempt(dst, root, true)
+	}
 	if e.budget < 0 { // a branch that ran out of budget may have been the right one
 		return nil, &MismatchError{rootPath, `too many union branches to try; name each branch, as in {"TYPE": value}`}
 	}
@@ -57,6 +63,12 @@ func (e *encoder) encode(dst []byte, root *node, payload []byte) ([]byte, *Misma
 		reason = "expected " + f.expected.label + ", found " + f.detail
 	}
 	return nil, e.mismatch(f.token, f.member, reason)
+}
+
+func (e *encoder) attempt(dst []byte, root *node, truncate bool) bool {
+	e.out, e.budget, e.ignored = dst, baseBudget+budgetPerByte*len(e.payload), 0
+	e.truncate, e.sawFinerTime = truncate, false
+	return e.value(root, 0)
 }
 
 // fail records that token i is not an n. found describes it, if its JSON type is not the cause.
@@ -180,6 +192,9 @@ func (e *encoder) string(n *node, i int) bool {
 		}
 		e.out = binary.AppendVarint(e.out, int64(symbol))
 	case kindBytes, kindFixed:
+		if n.invalidDecimal && isNumber(text) { // "1234" is also base64
+			return e.fail(n, i, "a number in a string")
+		}
 		var err error
 		if e.raw, err = strictBase64.AppendDecode(e.raw[:0], text); err != nil {
 			return e.fail(n, i, "a string that is not base64")
@@ -207,7 +222,7 @@ func (e *encoder) string(n *node, i int) bool {
 	case kindDecimal:
 		return e.decimal(n, i, text)
 	case kindDate, kindTime, kindTimestamp, kindLocalTimestamp:
-		v, problem := parseTemporal(n, text)
+		v, problem := e.parseTemporal(n, text)
 		if problem != "" {
 			return e.fail(n, i, problem)
 		}

@@ -179,3 +179,25 @@ func agrees(decoded, written any) bool {
 	}
 	return decoded == written
 }
+
+// FuzzSchemaOfAvro checks that the library can decode what the codec writes, for any schema that both accept.
+func FuzzSchemaOfAvro(f *testing.F) {
+	for _, c := range valueCases {
+		f.Add(record("R", "v "+c.schema), `{"v":`+c.value+`}`)
+	}
+	f.Fuzz(func(t *testing.T, schema, payload string) {
+		root, err := parseAvro(schema, nil)
+		if err != nil || root.base == kindBytes {
+			return
+		}
+		out, mismatch := appendAfterHeader(t, avroCodec{root}, payload)
+		library, err := avro.Parse(schema)
+		if mismatch != nil || err != nil || strings.Contains(schema, "big-decimal") { // the library limits its scale
+			return
+		}
+		var decoded any
+		if rest, err := library.Decode(out, &decoded); err != nil || len(rest) > 0 {
+			t.Fatalf("decoded %x with %d bytes left: %v", out, len(rest), err)
+		}
+	})
+}

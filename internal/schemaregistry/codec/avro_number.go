@@ -16,9 +16,14 @@ const (
 	foundExcess     = "a number with more decimal places"
 	foundInexact    = "an integer that it cannot hold exactly"
 	foundNoNumber   = "a string that is not a number"
+	foundSeconds    = "a decimal number that may count seconds; write the time as text, or as an integer in the unit of the type"
 )
 
-const maxInt64Digits = 19
+const (
+	maxInt64Digits = 19
+	// The time to convert a decimal is quadratic in its digits, and an exponent can ask for many.
+	maxDecimalDigits = 1 << 16
+)
 
 // nonFinite holds the strings that stand for the floating-point values that JSON lacks.
 var nonFinite = map[string]float64{"NaN": math.Float64frombits(0x7ff8 << 48), "Infinity": math.Inf(1), "-Infinity": math.Inf(-1)}
@@ -28,6 +33,8 @@ func (n *node) isFloat() bool { return n.base == kindFloat || n.base == kindDoub
 func (e *encoder) number(n *node, i int) bool {
 	text := e.read(i)
 	switch {
+	case n.unit != 0 && mayBeSeconds(n, text):
+		return e.fail(n, i, foundSeconds)
 	case n.base == kindInt, n.base == kindLong:
 		return e.integer(n, i, text)
 	case n.isFloat():
@@ -100,9 +107,19 @@ func appendFloat(dst []byte, n *node, f float64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, math.Float64bits(f))
 }
 
-// decimal writes the unscaled value in big-endian two's complement.
+// decimal writes the unscaled value in big-endian two's complement. A big-decimal also has the scale of the text.
 func (e *encoder) decimal(n *node, i int, text []byte) bool {
-	negative, problem := e.scale(text, n.scale, n.precision)
+	scale, precision := n.scale, min(n.precision, maxDecimalDigits)
+	isBig := n.precision == 0
+	if isBig {
+		number, _ := splitNumber(text)
+		written := int64(len(number.fraction)) - number.exponent
+		if written != int64(int32(written)) {
+			return e.fail(n, i, foundOutOfRange)
+		}
+		scale, precision = int(written), maxDecimalDigits
+	}
+	negative, problem := e.scale(text, scale, precision)
 	if problem != "" {
 		return e.fail(n, i, problem)
 	}
@@ -126,6 +143,10 @@ func (e *encoder) decimal(n *node, i int, text []byte) bool {
 	if n.base == kindFixed && len(raw) != n.size {
 		return e.fail(n, i, foundOutOfRange)
 	}
+	if isBig {
+		e.digits = binary.AppendVarint(appendBytes(e.digits[:0], raw), int64(scale))
+		raw = e.digits
+	}
 	e.out = appendBinary(e.out, n, raw)
 	return true
 }
@@ -133,19 +154,13 @@ func (e *encoder) decimal(n *node, i int, text []byte) bool {
 // scale sets e.digits to the magnitude of text × 10^places, without leading zeros. problem is not
 // empty unless that is a whole number of at most maxDigits digits.
 func (e *encoder) scale(text []byte, places, maxDigits int) (negative bool, problem string) {
-	negative, text = cutSign(text)
-	whole, text := cutDigits(text)
-	var fraction []byte
-	if len(text) > 0 && text[0] == '.' {
-		fraction, text = cutDigits(text[1:])
-	}
-	exponent, ok := parseExponent(text)
-	if !ok || len(whole)+len(fraction) == 0 {
+	number, ok := splitNumber(text)
+	if !ok {
 		return false, foundNoNumber
 	}
-	e.digits = append(append(e.digits[:0], whole...), fraction...)
+	e.digits = append(append(e.digits[:0], number.whole...), number.fraction...)
 	significant := bytes.TrimRight(e.digits, "0")
-	zeros := exponent + int64(places-len(fraction)+len(e.digits)-len(significant))
+	zeros := number.exponent + int64(places-len(number.fraction)+len(e.digits)-len(significant))
 	e.digits = append(e.digits[:0], bytes.TrimLeft(significant, "0")...)
 	switch {
 	case len(e.digits) == 0:
@@ -158,7 +173,29 @@ func (e *encoder) scale(text []byte, places, maxDigits int) (negative bool, prob
 	for range zeros {
 		e.digits = append(e.digits, '0')
 	}
-	return negative, ""
+	return number.negative, ""
+}
+
+// numberParts is a decimal number as it is written.
+type numberParts struct {
+	negative        bool
+	whole, fraction []byte
+	exponent        int64
+}
+
+func splitNumber(text []byte) (n numberParts, ok bool) {
+	n.negative, text = cutSign(text)
+	n.whole, text = cutDigits(text)
+	if len(text) > 0 && text[0] == '.' {
+		n.fraction, text = cutDigits(text[1:])
+	}
+	n.exponent, ok = parseExponent(text)
+	return n, ok && len(n.whole)+len(n.fraction) > 0
+}
+
+func isNumber(text []byte) bool {
+	_, ok := splitNumber(text)
+	return ok
 }
 
 // parseExponent parses the end of a number: nothing, or an exponent. A huge exponent saturates.

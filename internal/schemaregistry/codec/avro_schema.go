@@ -1,15 +1,10 @@
 package codec
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"maps"
+	"reflect"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/twmb/avro"
 )
 
 // avroKind is an Avro type, or a logical type that has a JSON form of its own.
@@ -38,27 +33,14 @@ const (
 	kindLocalTimestamp
 )
 
-var avroKinds = map[string]avroKind{
-	"null": kindNull, "boolean": kindBoolean, "int": kindInt, "long": kindLong, "float": kindFloat, "double": kindDouble,
-	"string": kindString, "bytes": kindBytes, "fixed": kindFixed, "enum": kindEnum, "array": kindArray, "map": kindMap,
-	"record": kindRecord, "error": kindRecord, "union": kindUnion,
-}
-
-var logicalTypes = map[string]struct {
-	kind avroKind
-	unit time.Duration
+var avroTypes = map[string]struct {
+	kind     avroKind
+	contents string // the attribute that a definition needs; empty for a primitive type
 }{
-	"decimal":                {kind: kindDecimal},
-	"uuid":                   {kind: kindUUID},
-	"date":                   {kind: kindDate},
-	"time-millis":            {kindTime, time.Millisecond},
-	"time-micros":            {kindTime, time.Microsecond},
-	"timestamp-millis":       {kindTimestamp, time.Millisecond},
-	"timestamp-micros":       {kindTimestamp, time.Microsecond},
-	"timestamp-nanos":        {kindTimestamp, time.Nanosecond},
-	"local-timestamp-millis": {kindLocalTimestamp, time.Millisecond},
-	"local-timestamp-micros": {kindLocalTimestamp, time.Microsecond},
-	"local-timestamp-nanos":  {kindLocalTimestamp, time.Nanosecond},
+	"null": {kind: kindNull}, "boolean": {kind: kindBoolean}, "int": {kind: kindInt}, "long": {kind: kindLong},
+	"float": {kind: kindFloat}, "double": {kind: kindDouble}, "string": {kind: kindString}, "bytes": {kind: kindBytes},
+	"fixed": {kindFixed, "size"}, "enum": {kindEnum, "symbols"}, "array": {kindArray, "items"}, "map": {kindMap, "values"},
+	"record": {kindRecord, "fields"}, "error": {kindRecord, "fields"},
 }
 
 // A node is a compiled Avro type. The nodes of a recursive type form a cycle.
@@ -68,8 +50,9 @@ type node struct {
 	name  string   // the full name of a named type, otherwise the name of base
 	label string   // for messages
 
-	size             int // of a fixed
-	precision, scale int
+	size             int           // of a fixed
+	precision, scale int           // both 0 for a big-decimal
+	invalidDecimal   bool          // declared as a decimal, but read by consumers as plain bytes
 	unit             time.Duration // of a time or timestamp
 
 	element *node // of an array or map
@@ -91,118 +74,35 @@ type field struct {
 	absent       []byte // the encoding if it does
 }
 
-// parseAvro compiles a schema and returns its root.
-func parseAvro(schema string, references []Reference) (*node, error) {
-	var cache avro.SchemaCache
-	parse := func(text string) (*avro.Schema, error) {
-		text, err := hideDefaults(text)
-		if err != nil {
-			return nil, err
-		}
-		return cache.Parse(text, avro.WithLaxNames(nil)) // names do not affect the encoding
-	}
-	parsed := make(map[string]bool)
-	for _, r := range references {
-		if parsed[r.Schema] {
-			continue
-		}
-		parsed[r.Schema] = true
-		if _, err := parse(r.Schema); err != nil {
-			return nil, fmt.Errorf("invalid Avro schema in the reference %q: %w", r.Name, err)
-		}
-	}
-	s, err := parse(schema)
-	if err != nil {
-		return nil, fmt.Errorf("invalid Avro schema: %w", err)
-	}
-	c := compiler{named: make(map[string]*node)}
-	root, err := c.compile(s.Root(), "")
-	if err != nil {
-		return nil, fmt.Errorf("unsupported Avro schema: %w", err)
-	}
-	for _, name := range slices.Sorted(maps.Keys(c.named)) {
-		for i := range c.named[name].fields {
-			c.named[name].fields[i].resolveAbsent()
-		}
-	}
-	return root, nil
+func newNode(kind avroKind, name string) *node {
+	return &node{kind: kind, base: kind, name: name, label: name, index: make(map[string]int)}
 }
 
-type compiler struct{ named map[string]*node }
+func (n *node) isNamed() bool {
+	return n.base == kindRecord || n.base == kindEnum || n.base == kindFixed
+}
 
-// compile converts s, which appears in namespace.
-func (c *compiler) compile(s *avro.SchemaNode, namespace string) (*node, error) {
-	base, ok := avroKinds[s.Type]
-	isNamed := base == kindRecord || base == kindEnum || base == kindFixed
-	if !ok || isNamed && s.Name == "" {
-		if n := cmp.Or(c.named[fullName(s.Type, namespace)], c.named[s.Type]); n != nil {
-			return n, nil
-		}
-		return nil, fmt.Errorf("the type %q is not defined", s.Type)
+// sameDefinition reports whether two types encode alike, provided that the named types in them do.
+func sameDefinition(a, b *node) bool {
+	if a.base != b.base || a.label != b.label || a.size != b.size {
+		return false
 	}
-	n := &node{kind: base, base: base, name: s.Type, label: s.Type, index: make(map[string]int)}
-	if isNamed {
-		n.name = fullName(s.Name, s.Namespace)
-		n.label = s.Type + " " + n.name
-		namespace = n.name[:max(0, strings.LastIndexByte(n.name, '.'))]
-		c.named[n.name] = n
-	}
-	if logical, ok := logicalTypes[s.LogicalType]; ok && s.OkLogicalType() {
-		n.kind, n.unit, n.label = logical.kind, logical.unit, s.LogicalType
-		if n.kind == kindDecimal {
-			n.precision, n.scale, n.label = s.Precision, s.Scale, fmt.Sprintf("decimal(%d,%d)", s.Precision, s.Scale)
-		}
-	}
-	var err error
-	switch base {
-	case kindBytes:
-		if s.LogicalType == "big-decimal" { // as plain bytes, "1234" would be read as base64
-			err = errors.New("the logical type big-decimal is not supported; use decimal")
-		}
-	case kindFixed:
-		n.size = s.Size
+	switch a.base {
 	case kindEnum:
-		for i, symbol := range s.Symbols {
-			n.index[symbol] = i
-		}
-	case kindArray:
-		n.element, err = c.compile(s.Items, namespace)
-	case kindMap:
-		n.element, err = c.compile(s.Values, namespace)
-	case kindRecord:
-		err = c.compileFields(n, s.Fields, namespace)
+		return maps.Equal(a.index, b.index)
+	case kindArray, kindMap:
+		return sameType(a.element, b.element)
 	case kindUnion:
-		n.branches = make([]*node, len(s.Branches))
-		for i := range s.Branches {
-			if n.branches[i], err = c.compile(&s.Branches[i], namespace); err != nil {
-				return nil, err
-			}
-		}
-		n.planUnion()
+		return slices.EqualFunc(a.branches, b.branches, sameType)
 	}
-	return n, err
+	return slices.EqualFunc(a.fields, b.fields, func(f, g field) bool {
+		return f.name == g.name && sameType(f.node, g.node) && reflect.DeepEqual(f.defaultValue, g.defaultValue)
+	})
 }
 
-func (c *compiler) compileFields(n *node, fields []avro.SchemaField, namespace string) error {
-	for i, f := range fields {
-		for _, alias := range f.Aliases {
-			n.index[alias] = i
-		}
+func sameType(a, b *node) bool {
+	if a.isNamed() && b.isNamed() {
+		return a.name == b.name
 	}
-	for i, f := range fields {
-		child, err := c.compile(&f.Type, namespace)
-		if err != nil {
-			return err
-		}
-		n.fields = append(n.fields, field{name: f.Name, node: child, defaultValue: f.Props[hiddenDefault]})
-		n.index[f.Name] = i
-	}
-	return nil
-}
-
-func fullName(name, namespace string) string {
-	if namespace == "" || strings.Contains(name, ".") {
-		return strings.TrimPrefix(name, ".")
-	}
-	return namespace + "." + name
+	return sameDefinition(a, b)
 }

@@ -54,6 +54,7 @@ const (
 	money      = `{"type":"bytes","logicalType":"decimal","precision":6,"scale":2}`
 	fixedMoney = `{"type":"fixed","name":"Money","size":4,"logicalType":"decimal","precision":9,"scale":2}`
 	color      = `{"type":"enum","name":"Color","symbols":["RED","GREEN"],"default":"RED"}`
+	millis     = `{"type":"long","logicalType":"timestamp-millis"}`
 	pair       = `{"type":"fixed","name":"Pair","size":2}`
 )
 
@@ -123,14 +124,35 @@ var valueCases = []struct{ schema, value, want string }{
 	{logical("long", "timestamp-millis"), `"1970-01-01T02:00:00.001000+02:00"`, "02"},
 	{logical("long", "timestamp-millis"), `"1969-12-31 22:59:59.999-01"`, "01"},
 	{logical("long", "timestamp-millis"), `1`, "02"},
-	{logical("long", "timestamp-millis"), `"1970-01-01T00:00:00.0001Z"`, "field $.v: expected timestamp-millis, found a time with more fractional digits"},
+	{logical("long", "timestamp-millis"), `"1970-01-01T00:00:00.0001Z"`, "00"},
+	{millis, `"1969-12-31T23:59:59.999999999Z"`, "01"},
+	{logical("int", "time-millis"), `"00:00:00.0019"`, "02"},
+	{`["null",` + millis + `]`, `"1970-01-01T00:00:00.0019Z"`, "02 02"},
+	{`[` + millis + `,"string"]`, `"1970-01-01T00:00:00.0019Z"`, "02 32" + hex.EncodeToString([]byte("1970-01-01T00:00:00.0019Z"))},
+	{millis, `1772366400.000000000`, "field $.v: expected timestamp-millis, found " + foundSeconds},
+	{millis, `1772366400.123456789`, "field $.v: expected timestamp-millis, found " + foundSeconds},
+	{`["null",` + millis + `]`, `1772366400.0`, "field $.v: expected timestamp-millis, found " + foundSeconds}, // from a MySQL JSON column
+	{logical("long", "local-timestamp-micros"), `1.7723664E9`, "field $.v: expected local-timestamp-micros, found " + foundSeconds},
+	{logical("int", "time-millis"), `60.000000000`, "field $.v: expected time-millis, found " + foundSeconds},
+	{millis, `1.099511627776E12`, "808080808040"},
+	{millis, `0.0`, "00"},
 	{logical("long", "timestamp-micros"), `"1970-01-01T00:00:00"`, "field $.v: expected timestamp-micros, found a string that is not a time with an offset, such as 2006-01-02T15:04:05Z"},
 	{logical("long", "timestamp-nanos"), `"1677-09-21T00:12:43.145224192Z"`, "ffffffffffffffffff01"},
 	{logical("long", "timestamp-nanos"), `"2263-01-01T00:00:00Z"`, "field $.v: expected timestamp-nanos, found a time that is out of range"},
-	{logical("long", "timestamp-nanos"), `"1970-01-01T00:00:00.0000000001Z"`, "field $.v: expected timestamp-nanos, found a time with more fractional digits"},
+	{logical("long", "timestamp-nanos"), `"1970-01-01T00:00:00.0000000001Z"`, "00"},
 	{logical("long", "local-timestamp-micros"), `"1970-01-01T00:00:00.000002"`, "04"},
 	{logical("long", "local-timestamp-millis"), `"1970-01-01T00:00:00Z"`, "field $.v: expected local-timestamp-millis, found a string that is not a time without an offset, such as 2006-01-02T15:04:05"},
 	{logical("string", "timestamp-millis"), `"x"`, "0278"}, // a misplaced logical type is ignored
+	{logical("bytes", "big-decimal"), `1.20`, "06 0278 04"},
+	{logical("bytes", "big-decimal"), `1e9999999999`, "field $.v: expected big-decimal, found a number that is out of range"},
+	{logical("bytes", "decimal"), `"1234"`, "field $.v: expected bytes (the decimal's precision or scale is invalid), found a number in a string"},
+
+	// Java ignores or refuses these forms, but records have been published with them.
+	{`["null","long"],"logicalType":"timestamp-millis"`, `"1970-01-01T00:00:01Z"`, "02 d00f"},
+	{`"bytes","logicalType":"decimal","precision":8,"scale":2`, `"1234"`, "06 01e208"},
+	{`"array","items":"int"`, `[1]`, "02 02 00"},
+	{`["null",{"type":"R"}]`, `{}`, "02 00"},
+	{`{"type":"fixed","name":"F","size":"2"}`, `"AP8="`, "00ff"},
 
 	{`["null","string"]`, `null`, "00"},
 	{`["null","string"]`, `"a"`, "02 0261"},
@@ -264,7 +286,7 @@ func TestCompileErrors(t *testing.T) {
 		{"PROTOBUF", `syntax = "proto3";`, `the schema type "PROTOBUF" is not supported`},
 		{Avro, `{`, "invalid Avro schema"},
 		{Avro, record("R", `v "shop.Missing"`), "shop.Missing"},
-		{Avro, logical("bytes", "big-decimal"), "big-decimal is not supported"},
+		{Avro, record("R", `v `+record("R")), `"R" has two different definitions`},
 		{JSONSchema, `{`, "invalid JSON Schema"},
 		{JSONSchema, `{"type":"text"}`, "invalid JSON Schema"},
 	} {

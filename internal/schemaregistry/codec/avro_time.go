@@ -3,15 +3,33 @@ package codec
 import (
 	"bytes"
 	"math"
+	"strconv"
 	"strings"
 	"time"
 )
 
-const secondsPerDay = 24 * 60 * 60
+const (
+	secondsPerDay = 24 * 60 * 60
+	year10000     = 253402300800 // in Unix seconds; as milliseconds it is in January 1978
+	jacksonDigits = 9            // of the fraction, when Jackson writes an Instant or a Duration as seconds
+)
+
+// mayBeSeconds reports whether a number for a time or timestamp is written like fractional seconds, which the type's
+// unit would turn into another time. Milliseconds that passed through a double, such as 1.7723664E12, are too large.
+func mayBeSeconds(n *node, text []byte) bool {
+	number, _ := splitNumber(text)
+	if len(number.fraction) == 0 && number.exponent == 0 {
+		return false
+	}
+	value, _ := strconv.ParseFloat(string(text), 64)
+	likeJackson := len(number.fraction) == jacksonDigits && number.exponent == 0
+	likeUnixTime := n.kind != kindTime && math.Abs(value) <= year10000
+	return value != 0 && (likeJackson || likeUnixTime)
+}
 
 // parseTemporal converts text to the number that Avro stores for a date, time or timestamp type.
 // If it cannot, problem describes the text.
-func parseTemporal(n *node, text []byte) (v int64, problem string) {
+func (e *encoder) parseTemporal(n *node, text []byte) (v int64, problem string) {
 	s := timeScanner{text: text}
 	var seconds, nanos int64
 	switch n.kind {
@@ -34,7 +52,8 @@ func parseTemporal(n *node, text []byte) (v int64, problem string) {
 			return 0, "a string that is not a time with an offset, such as 2006-01-02T15:04:05Z"
 		}
 	}
-	if s.belowNanos || nanos%int64(n.unit) != 0 {
+	if !e.truncate && (s.belowNanos || nanos%int64(n.unit) != 0) {
+		e.sawFinerTime = true
 		return 0, "a time with more fractional digits"
 	}
 	if n.unit == time.Nanosecond { // the other units cover all four-digit years

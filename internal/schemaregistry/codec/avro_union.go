@@ -3,6 +3,8 @@ package codec
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -34,6 +36,20 @@ var preferences = [classCount][][]avroKind{
 	},
 	classArray:  {{kindArray}},
 	classObject: {{kindRecord}, {kindMap}},
+}
+
+func (n *node) checkBranches() error {
+	seen := make(map[string]bool)
+	for _, branch := range n.branches {
+		if branch.kind == kindUnion {
+			return errors.New("a union contains a union")
+		}
+		if seen[branch.name] {
+			return fmt.Errorf("a union contains the type %q twice", branch.name)
+		}
+		seen[branch.name] = true
+	}
+	return nil
 }
 
 // planUnion derives a union's label, candidates and branch names from its branches.

@@ -2,10 +2,12 @@
 // leaves the wire header to the caller.
 //
 // A payload is tokenized once into a document. For Avro, the schema is compiled into a tree of
-// nodes, and an encoder writes the document in schema order without allocating. The Avro library
-// only parses schemas: its JSON decoder reads Avro's own JSON encoding, in which the decimal "1.25"
-// is four bytes and a timestamp cannot be text. For JSON Schema, the document is validated and the
-// payload is copied.
+// nodes, and an encoder writes the document in schema order without allocating. For JSON Schema, the
+// document is validated and the payload is copied.
+//
+// No Avro library is used. Their JSON decoders read Avro's own JSON encoding, in which the decimal
+// "1.25" is four bytes and a timestamp cannot be text. A registry also holds every schema that Java's
+// parser accepts, including many that twmb/avro refuses. test/avrojava compares the codec with Java's.
 package codec
 
 import "fmt"
@@ -27,7 +29,7 @@ type Codec interface {
 }
 
 // Compile returns the codec for a schema. An empty schemaType means Avro, as in the registry's API.
-// references holds all direct and indirect references, each after those that it depends on.
+// references holds all direct and indirect references, one for each name, each after those that it depends on.
 func Compile(schemaType, schema string, references []Reference) (Codec, error) {
 	switch schemaType {
 	case Avro, "":
