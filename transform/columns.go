@@ -19,7 +19,8 @@ const None = "none"
 // classname (without its namespace), unquote (the contents of a JSON string; any other value unchanged) and verbatim
 // (the preceding member as written, even a string or null). A path may also follow a decoder. Before a path, "payload"
 // stands for the payload's column whatever its name, and a path alone selects from the payload itself. tobase64 turns
-// a binary value into text, and leaves any other unchanged.
+// a binary value into text, and leaves any other unchanged. nonempty turns an empty value into NULL, and urn turns
+// a MassTransit message type into a topic name.
 //
 // A name matches a column exactly or, failing that, regardless of case and underscores.
 type Columns struct {

@@ -63,6 +63,8 @@ func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) 
 			c.Kind, c.Type = source.Bytes, "bytea"
 		case decodeJSON, decodeVerbatim:
 			c.Kind, c.Type = source.JSON, "json"
+		case decodeNonEmpty:
+			c.NotNull = false
 		default:
 			c.Kind, c.Type = source.Text, "text"
 		}
@@ -82,7 +84,7 @@ func (p *plan) addDerived(text string, d derivedColumn, of role, bad *problems) 
 func (p *plan) decodedBytes(row *source.Row) (n int) {
 	for i := range p.derived {
 		for _, s := range p.derived[i].steps {
-			if from := p.storedColumn(p.derived[i].from); s.decoder == decodeBase64 && from < len(row.Values) {
+			if from := p.storedColumn(p.derived[i].from); (s.decoder == decodeBase64 || s.decoder == decodeURN) && from < len(row.Values) {
 				n += len(row.Values[from].Data)
 			} else if s.decoder == encodeBase64 && from < len(row.Values) {
 				n += base64.StdEncoding.EncodedLen(len(row.Values[from].Data))
@@ -151,6 +153,7 @@ func (p *plan) isFailure(column int, reason string) bool {
 // Reasons why a field has no value, in addition to those of a path.
 const (
 	isSQLNull   = "NULL"
+	isEmpty     = "empty"
 	isBlank     = "missing because the column is empty"
 	isNotBase64 = "not valid base64"
 	isNotUUID   = "not a UUID of 16 bytes"
@@ -166,7 +169,7 @@ func (r *Router) applySteps(d *derivedColumn, data []byte) (value []byte, reason
 		case (s.path != nil || s.decoder == decodeJSON) && len(bytes.TrimSpace(data)) == 0:
 			return nil, isBlank
 		case s.path != nil:
-			data, reason = s.path.find(data, d.scalar && i == len(d.steps)-1)
+			data, reason = s.path.find(data, d.scalar && d.yieldsValue(i))
 		case s.decoder == decodeJSON && !validJSON(data):
 			return nil, isInvalid
 		case s.decoder == decodeBase64:
@@ -177,6 +180,12 @@ func (r *Router) applySteps(d *derivedColumn, data []byte) (value []byte, reason
 			data = r.arena.since(from)
 		case s.decoder == decodeUUID:
 			data, reason = r.arena.formatUUID(data)
+		case s.decoder == decodeNonEmpty && len(data) == 0:
+			return nil, isEmpty
+		case s.decoder == decodeURN:
+			from := len(r.arena.b)
+			r.arena.b = appendURNTopic(r.arena.b, data)
+			data = r.arena.since(from)
 		case s.decoder == decodeClassName:
 			data = className(data)
 		case s.decoder == decodeUnquote:

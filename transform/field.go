@@ -3,6 +3,7 @@ package transform
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -30,9 +31,11 @@ const (
 	decodeClassName = "classname"
 	decodeUnquote   = "unquote"
 	decodeVerbatim  = "verbatim"
+	decodeNonEmpty  = "nonempty"
+	decodeURN       = "urn"
 )
 
-const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |tobase64, |json, |classname, |unquote or |verbatim"
+const fieldSyntax = "a column, optionally followed by a JSON member (:$.name, :$.outer.inner, :$['a name']) and by |uuid, |base64, |tobase64, |json, |classname, |urn, |nonempty, |unquote or |verbatim"
 
 // parseField parses COLUMN[:$.path][|STEP]… or $.path[|STEP]….
 func parseField(text string) (field, error) {
@@ -56,7 +59,7 @@ func parseField(text string) (field, error) {
 			s.decoder, _, _ = strings.Cut(rest, "|")
 			rest = rest[len(s.decoder):]
 			switch s.decoder {
-			case decodeUUID, decodeBase64, encodeBase64, decodeJSON, decodeClassName, decodeUnquote:
+			case decodeUUID, decodeBase64, encodeBase64, decodeJSON, decodeClassName, decodeUnquote, decodeNonEmpty, decodeURN:
 			case decodeVerbatim:
 				last := len(f.steps) - 1
 				if last < 0 || f.steps[last].path == nil {
@@ -89,4 +92,9 @@ func (f field) selectsMember() bool {
 		}
 	}
 	return false
+}
+
+// yieldsValue reports whether no later step converts the result of step i.
+func (f field) yieldsValue(i int) bool {
+	return !slices.ContainsFunc(f.steps[i+1:], func(s step) bool { return s.decoder != decodeNonEmpty })
 }

@@ -27,6 +27,7 @@ const (
 	capTable       = "published Id Version Name Content Retries Added ExpiresAt StatusName"
 	eventuateTable = "message id destination headers payload published message_partition creation_time"
 	forwarderTable = "watermill_forwarder_topic offset uuid created_at payload metadata"
+	transitTable   = "OutboxMessage MessageType MessageId Body SequenceNumber CorrelationId ConversationId InitiatorId"
 	modulithTable  = "EVENT_PUBLICATION ID LISTENER_ID EVENT_TYPE SERIALIZED_EVENT PUBLICATION_DATE COMPLETION_DATE"
 	watermillTable = "watermill_orders offset uuid created_at payload metadata"
 )
@@ -72,6 +73,7 @@ func TestSuggestsPresetThatFits(t *testing.T) {
 func TestPresetsHandleUnusualRows(t *testing.T) {
 	t.Parallel()
 	const null = "\x00"
+	transit := func(types string) []string { return []string{types, "m", `{"message":{}}`, "1"} }
 	for _, c := range []struct {
 		name, preset, table string
 		row                 []string
@@ -80,6 +82,18 @@ func TestPresetsHandleUnusualRows(t *testing.T) {
 		{"no partition id", "eventuate", eventuateTable, []string{"e1", "d", `{"ID":"e1"}`, "text"}, `d e1 {"payload":"text","headers":{"ID":"e1"}}`},
 		{"database ids", "eventuate", eventuateTable, []string{"", "d", `{"PARTITION_ID":"k"}`, "{}"}, "rejected: bad_value"},
 		{"string value", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{},"Value":"2026-01-02"}`}, `n 7 "2026-01-02"`},
+		{"empty key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":""},"Value":1}`}, "n 7 1"},
+		{"null key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":null},"Value":1}`}, "n 7 1"},
+		{"object as key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":{}},"Value":1}`}, "n 7 1"},
+		{"blank key", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{"cap-kafka-key":" "},"Value":1}`}, "n   1"},
+		{"several types", "masstransit", transitTable, transit("urn:message:A.B:Placed;urn:message:A:IEvent"), "A.B.Placed m {}"},
+		{"nested", "masstransit", transitTable, transit("urn:message:A.B:Orders+V1+Placed"), "A.B.Orders-V1-Placed m {}"},
+		{"generic", "masstransit", transitTable, transit("urn:message:A:Envelope[[A:Placed]]"), "A.Envelope--Placed-- m {}"},
+		{"generics", "masstransit", transitTable, transit("urn:message:A:Pair[[B:List[[A:X]]],[A:Y[]]]"), "A.Pair--B.List--A.X-----Y__-- m {}"},
+		{"array", "masstransit", transitTable, transit("urn:message:A:Placed[]"), "A.Placed__ m {}"},
+		{"custom", "masstransit", transitTable, transit("urn:message:order-placed;urn:message:A:IEvent"), "order-placed m {}"},
+		{"custom scheme", "masstransit", transitTable, transit("shop:orders/placed:v1"), "shop.orders.placed.v1 m {}"},
+		{"unbalanced", "masstransit", transitTable, transit("urn:message:a]]],[b"), "a-----b m {}"},
 		{"null value", "cap", capTable, []string{"7", "v1", "n", `{"Headers":{},"Value":null}`}, "n 7 null"},
 		{"camelCase members", "cap", capTable, []string{"7", "v1", "n", `{"headers":{},"value":1}`}, "rejected: null_payload"},
 		{"nil payload", "watermill", watermillTable, []string{"1", "u", "", null, "null"}, "orders u "},

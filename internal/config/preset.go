@@ -21,17 +21,25 @@ func (s setting) fromPreset() bool { return strings.HasPrefix(s.origin, presetOr
 // presetSetting returns the named preset's value for an event variable. prefixes are those of the variables that apply,
 // the most specific first. A topic template and a route are alternatives, so setting one displaces the preset's other.
 func (l *loader) presetSetting(name, variable string, prefixes ...string) (setting, bool) {
-	value, ok := preset.Named(name).Settings[strings.TrimPrefix(variable, Prefix)]
-	if !ok {
-		return setting{}, false
-	}
+	var topic, route bool
 	for _, prefix := range prefixes {
-		if topic, route := l.topicStyle(prefix); topic || route {
-			ok = !(topic && isRouteVariable(variable) || route && variable == Prefix+"TOPIC")
+		topic, route = l.topicStyle(prefix)
+		if topic || route {
 			break
 		}
 	}
-	return setting{name: variable, value: value, origin: presetOrigin + name}, ok
+	if (topic && isRouteVariable(variable)) || (route && variable == Prefix+"TOPIC") {
+		return setting{}, false
+	}
+	p, key := preset.Named(name), strings.TrimPrefix(variable, Prefix)
+	value, ok := p.Settings[key]
+	if !ok && route {
+		value, ok = p.RouteDefaults[key]
+	}
+	if !ok {
+		return setting{}, false
+	}
+	return setting{name: variable, value: value, origin: presetOrigin + name}, true
 }
 
 // topicStyle reports whether a topic template and a route are set with the given prefix.

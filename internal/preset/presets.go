@@ -17,6 +17,8 @@ type Preset struct {
 	TableHas string
 	// Settings maps event variables, without the OUTBOXD_ prefix, to their values.
 	Settings map[string]string
+	// RouteDefaults are like Settings, but only complete a route that the user has set in part.
+	RouteDefaults map[string]string
 }
 
 // All returns the presets, sorted by name.
@@ -38,7 +40,7 @@ func All() []Preset {
 			Name: "cap", Framework: "DotNetCore.CAP",
 			Columns: []string{"Id", "Name", "Content", "Retries", "Added", "StatusName"},
 			Settings: map[string]string{
-				"COLUMN_AGGREGATE_ID": "Content:$.Headers['cap-kafka-key']",
+				"COLUMN_AGGREGATE_ID": "Content:$.Headers['cap-kafka-key']|nonempty",
 				"ON_NULL_KEY":         "id",
 				"COLUMN_PAYLOAD":      "Content:$.Value|verbatim",
 				"COLUMN_HEADERS":      "Content:$.Headers",
@@ -86,12 +88,15 @@ func All() []Preset {
 			Name: "masstransit", Framework: "MassTransit",
 			Columns: []string{"SequenceNumber", "MessageId", "MessageType", "Body", "OutboxId"},
 			Settings: map[string]string{
-				"COLUMN_ID":               "MessageId",
-				"COLUMN_ROW_ID":           "SequenceNumber",
-				"COLUMN_PAYLOAD":          "Body:$.message",
-				"COLUMN_HEADERS":          "Body:$.headers",
-				"HEADERS":                 "id:MessageId",
-				"COLUMN_PLACEMENT":        "CorrelationId:header:CorrelationId,ConversationId:header:ConversationId,InitiatorId:header:InitiatorId",
+				"COLUMN_ID":        "MessageId",
+				"COLUMN_ROW_ID":    "SequenceNumber",
+				"COLUMN_PAYLOAD":   "Body:$.message",
+				"COLUMN_HEADERS":   "Body:$.headers",
+				"HEADERS":          "id:MessageId",
+				"COLUMN_PLACEMENT": "CorrelationId:header:CorrelationId,ConversationId:header:ConversationId,InitiatorId:header:InitiatorId",
+				"TOPIC":            "{column:MessageType|urn}",
+			},
+			RouteDefaults: map[string]string{
 				"TOPIC_ROUTE_BY":          "MessageType",
 				"TOPIC_ROUTE_REGEX":       `urn:message:([^:;]+):([^;]+).*`,
 				"TOPIC_ROUTE_REPLACEMENT": "$1.$2",
