@@ -28,7 +28,7 @@ type Options struct {
 	Log             *zap.Logger
 	Version, Commit string
 
-	metrics *metrics.Metrics // counts the sink's retries; may be nil
+	metrics *metrics.Metrics // counts the sink's retries and schema fallbacks; may be nil
 	oldRows bool             // the rows may predate the current version of their schema
 }
 

@@ -14,7 +14,11 @@ import (
 // EngineConfig returns the configuration of an engine that has no hooks and no background workers. Its Source is a
 // components.Database. It opens no connection, and the caller closes store.
 func EngineConfig(c *config.Config, store components.Store, o Options) (pipeline.Config, error) {
-	router, err := components.NewEncodingRouter(c, schemaregistry.Options{RejectAfter: c.Kafka.RejectAfter, EarlierVersions: o.oldRows, Log: o.Log.Named("registry")})
+	registry := schemaregistry.Options{RejectAfter: c.Kafka.RejectAfter, EarlierVersions: o.oldRows, Log: o.Log.Named("registry")}
+	if o.metrics != nil {
+		registry.OnFallback = o.metrics.SchemaFallback
+	}
+	router, err := components.NewEncodingRouter(c, registry)
 	if err != nil {
 		return pipeline.Config{}, err
 	}

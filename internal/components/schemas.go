@@ -40,6 +40,26 @@ func NewEncodingRouter(c *config.Config, o schemaregistry.Options) (EncodingRout
 	return EncodingRouter{router, cache}, err
 }
 
+// SubjectFinder returns a function that gives the subject of a row whose format needs a schema, or "" if the row is
+// rejected. The function is not safe for concurrent use.
+func SubjectFinder(c *config.Config) (func(source.Row) string, error) {
+	var last subjectRecorder
+	router, err := newRouter(c, func(config.Event) transform.SchemaEncoder { return &last })
+	var scratch []sink.Message
+	return func(row source.Row) string {
+		last.subject = ""
+		scratch, _ = router.Route([]source.Row{row}, scratch[:0])
+		return last.subject
+	}, err
+}
+
+type subjectRecorder struct{ subject string }
+
+func (r *subjectRecorder) AppendEncoded(dst []byte, subject string, _ []byte) ([]byte, error) {
+	r.subject = subject
+	return dst, nil
+}
+
 // Message routes one row, fetching its schema if necessary. It fails if the registry does not respond.
 func (r EncodingRouter) Message(ctx context.Context, row source.Row) (sink.Message, error) {
 	for {

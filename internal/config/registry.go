@@ -105,7 +105,7 @@ func schemaVariables() []Variable {
 	return []Variable{
 		{Name: "OUTBOXD_SCHEMA_SUBJECT", Default: "{topic}-value", Description: "With `avro` and `json-schema`, the template of the subject whose schema encodes the payload.",
 			kind: describedText("text with {topic} and the placeholders of OUTBOXD_TOPIC", func(c *Config) *string { return &c.Schema.Subject })},
-		{Name: "OUTBOXD_SCHEMA_VERSION", Default: "latest", Description: "Version of that subject to use.",
+		{Name: "OUTBOXD_SCHEMA_VERSION", Default: "latest", Description: "Version of that subject to use. `latest` is the newest one that the payload fits.",
 			kind: kind{"latest, or a version number", func(c *Config, v string) error {
 				n, err := strconv.ParseUint(v, 10, 31)
 				if !strings.EqualFold(v, "latest") && (err != nil || n == 0) {

@@ -37,6 +37,7 @@ type Metrics struct {
 	retries      *prometheus.CounterVec
 	sizes        prometheus.Histogram
 	duplicates   prometheus.Counter
+	fallbacks    prometheus.Counter
 	deadLettered prometheus.Counter
 }
 
@@ -64,6 +65,10 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 			Buckets: prometheus.ExponentialBuckets(64, 4, 10), // to 16 MiB
 		}),
 		rejected: newCounterVec("outboxd_events_rejected_total", "Events that could not be published.", "reason"),
+		fallbacks: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "outboxd_schema_fallbacks_total",
+			Help: "Events encoded with an earlier version of their schema, because they do not fit the selected one.",
+		}),
 		duplicates: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "outboxd_possible_repeats_total",
 			Help: "Events sent again that the broker may already have stored and cannot deduplicate.",
@@ -77,7 +82,7 @@ func New(name, version, commit string, status func() pipeline.Status, now func()
 	})
 	build.Set(1)
 	named := prometheus.WrapRegistererWith(prometheus.Labels{"name": labelValue(name)}, m.registry)
-	named.MustRegister(m.delivered.vec, m.latency, m.restarts, m.rejected, m.retries, m.sizes, m.duplicates, m.deadLettered, build, m.gauges,
+	named.MustRegister(m.delivered.vec, m.latency, m.restarts, m.rejected, m.retries, m.sizes, m.duplicates, m.deadLettered, m.fallbacks, build, m.gauges,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
@@ -110,6 +115,9 @@ func (m *Metrics) Retried(reason string) { m.retries.WithLabelValues(labelValue(
 
 // PossibleDuplicates counts n events that the sink sent again and that may be duplicates.
 func (m *Metrics) PossibleDuplicates(n int) { m.duplicates.Add(float64(n)) }
+
+// SchemaFallback counts an event that was encoded with an earlier version of its schema.
+func (m *Metrics) SchemaFallback() { m.fallbacks.Inc() }
 
 // Handler serves the registry to Prometheus.
 func (m *Metrics) Handler() http.Handler {

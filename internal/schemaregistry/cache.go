@@ -31,10 +31,12 @@ const (
 type Options struct {
 	// RejectAfter is how long events wait for a subject that is missing or unusable.
 	RejectAfter time.Duration
-	// EarlierVersions encodes a payload that does not fit the selected version with the newest earlier one that it fits.
-	// It is meant for old rows.
+	// A payload that does not fit the latest version is encoded with the newest earlier one that it fits.
+	// EarlierVersions extends that to a pinned version and to ambiguous payloads. It is meant for old rows.
 	EarlierVersions bool
-	Log             *zap.Logger
+	// OnFallback is called for each payload that is encoded with an earlier version. It may be nil.
+	OnFallback func()
+	Log        *zap.Logger
 }
 
 // Cache holds the schemas of a router's Encoders. It is not safe for concurrent use.
@@ -59,9 +61,8 @@ type entry struct {
 	requestedAt time.Time
 	refreshAt   time.Time
 
-	schema       *schema
-	earlier      []*schema // for Options.EarlierVersions
-	earlierKnown bool
+	schema  *schema
+	earlier earlierVersions
 
 	problem      *sink.Refusal
 	problemSince time.Time // zero after a failed request
@@ -84,6 +85,11 @@ func (c *Cache) Describe(value []byte) string {
 		if e.schema != nil && e.schema.id == id {
 			names = append(names, s.describe(e.schema))
 		}
+		for _, v := range e.earlier.usable {
+			if v.id == id {
+				names = append(names, fmt.Sprintf("%s, because it does not fit version %d", s.describe(v.schema), e.schema.version))
+			}
+		}
 	}
 	slices.Sort(names)
 	return strings.Join(names, ", which is also ")
@@ -98,9 +104,10 @@ type fetchNeeded struct {
 type purpose int
 
 const (
-	toDecide   purpose = iota // the payload waits for the response
-	toRefresh                 // the cached schema is used if there is no response
-	toFallBack                // the earlier versions are needed
+	toDecide         purpose = iota // the payload waits for the response
+	toRefresh                       // the cached schema is used if there is no response
+	toFallBack                      // another earlier version is needed
+	toRefreshEarlier                // like toRefresh, for the list of earlier versions
 )
 
 func (e *fetchNeeded) Error() string {
@@ -119,12 +126,14 @@ func (c *Cache) Fetch(ctx context.Context, cause error) error {
 	switch {
 	case e == nil:
 	case need.purpose == toRefresh:
-		return c.refresh(ctx, need.selector, e)
+		return c.refresh(ctx, &e.refreshAt, func(ctx context.Context) error {
+			_, err := c.load(ctx, need.selector)
+			return err
+		})
+	case need.purpose == toRefreshEarlier && e.schema != nil:
+		return c.refresh(ctx, &e.earlier.refreshAt, func(ctx context.Context) error { return c.listEarlier(ctx, need.selector, e) })
 	case need.purpose == toFallBack && e.schema != nil:
-		var err error
-		e.earlier, err = c.client.versionsBefore(ctx, need.subject, e.schema.version)
-		e.earlierKnown = err == nil
-		return err
+		return c.readEarlier(ctx, need.selector, e)
 	default:
 		if err := retry.Sleep(ctx, time.Until(e.requestedAt.Add(minFetchInterval))); err != nil {
 			return err
@@ -137,15 +146,19 @@ func (c *Cache) Fetch(ctx context.Context, cause error) error {
 	return unavailable(fmt.Sprintf("%s Otherwise its events are rejected after %s (OUTBOXD_REJECT_AFTER).", e.problem.Fix, c.options.RejectAfter), nil, "%s", e.problem.Detail)
 }
 
-// refresh looks for a newer schema, and keeps the cached one if the registry does not respond.
-func (c *Cache) refresh(ctx context.Context, s selector, e *entry) error {
+func (c *Cache) isDue(refreshAt time.Time) bool {
+	return c.rowsReadAt.After(refreshAt) && c.rowsReadAt.After(c.refreshAfter)
+}
+
+// refresh calls reload. If the registry does not respond, the cache stays in use and refreshAt is postponed.
+func (c *Cache) refresh(ctx context.Context, refreshAt *time.Time, reload func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	_, err := c.load(limited, s)
+	err := reload(limited)
 	if f := fault.As(err); f != nil && ctx.Err() == nil {
 		c.options.Log.Warn("cannot check for a newer schema; using the cached one", zap.String("found", f.Found), zap.String("fix", f.Fix))
 		// This subject waits longer than the others, in case only its requests fail.
-		c.refreshAfter, e.refreshAt = time.Now().Add(refreshInterval), time.Now().Add(2*refreshInterval)
+		c.refreshAfter, *refreshAt = time.Now().Add(refreshInterval), time.Now().Add(2*refreshInterval)
 		return nil
 	}
 	return err
@@ -172,7 +185,7 @@ func (c *Cache) load(ctx context.Context, s selector) (*entry, error) {
 		}
 		e.problemFinal = now.Sub(e.problemSince) >= c.options.RejectAfter
 	} else if e.schema = found; found == old.schema {
-		e.earlier, e.earlierKnown = old.earlier, old.earlierKnown
+		e.earlier = old.earlier
 	} else {
 		c.options.Log.Info("using schema", zap.String("subject", s.subject), zap.Int("version", found.version), zap.Int("id", found.id))
 	}

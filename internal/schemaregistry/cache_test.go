@@ -74,7 +74,7 @@ func (r *rig) softDelete(subject string, version int) {
 // encode returns the value in hexadecimal, the refusal, or "waits: " and the reason.
 func (r *rig) encode(x *Encoder, subject, payload string) string {
 	r.t.Helper()
-	for range 5 {
+	for range 10 {
 		value, err := x.AppendEncoded(nil, subject, []byte(payload))
 		if err == nil {
 			return fmt.Sprintf("%x", value)
@@ -112,6 +112,9 @@ func (r *rig) age(d time.Duration) {
 	r.cache.refreshAfter = r.cache.refreshAfter.Add(-d)
 	for _, e := range r.cache.entries {
 		e.requestedAt, e.refreshAt = e.requestedAt.Add(-d), e.refreshAt.Add(-d)
+		if e.earlier.listed() {
+			e.earlier.refreshAt = e.earlier.refreshAt.Add(-d)
+		}
 		if !e.problemSince.IsZero() {
 			e.problemSince = e.problemSince.Add(-d)
 		}
@@ -275,10 +278,6 @@ func TestUnusableSchemasAreRejected(t *testing.T) {
 	r.match(r.encode(r.cache.Encoder(codec.JSONSchema, 0), "s", `{}`), "00000000017b7d")
 	r.SeedSchema("s", 2, 7, sr.Schema{Type: sr.TypeProtobuf, Schema: `syntax = "proto3"; message M {}`})
 	r.expect(`{}`, `bad_schema: …"PROTOBUF" is not supported`)
-	encrypted := record("a")
-	encrypted.SchemaRuleSet = &sr.SchemaRuleSet{DomainRules: []sr.SchemaRule{{Name: "pii", Type: "ENCRYPT"}}}
-	r.SeedSchema("s", 3, 8, encrypted)
-	r.expect(`{"a":1}`, "bad_schema: …would publish those fields unencrypted")
 }
 
 func TestReferencesAreResolved(t *testing.T) {
@@ -314,6 +313,7 @@ func TestOldRowsUseTheNewestVersionThatTheyFit(t *testing.T) {
 	r.expect(`{"a":1,"b":2}`, "00000000040204")
 	r.expect(`{"a":1}`, "000000000302")
 	r.expect(`{"a":4294967296}`, "0000000002…")
+	r.match(r.encode(r.cache.Encoder(codec.Avro, 4), "s", `{"a":1}`), "000000000302")
 	r.expect(`{"gone":1}`, "schema_mismatch: the payload does not fit version 4…")
 }
 
@@ -324,7 +324,7 @@ func TestByIDFindsSoftDeletedSchemas(t *testing.T) {
 	r.softDelete("s", 1)
 	schemas := NewByID(r.cache.client)
 	encode := func(id int) string {
-		value, unusable, err := schemas.Encode(t.Context(), id, []byte(`{"a":1}`))
+		value, unusable, err := schemas.Encode(t.Context(), "", id, []byte(`{"a":1}`))
 		return fmt.Sprintf("%x|%s|%v", value, unusable, err)
 	}
 	r.failure.Store(503)

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/sr"
@@ -13,10 +15,7 @@ import (
 	"github.com/outboxd/outboxd/internal/schemaregistry/codec"
 )
 
-const (
-	maxReferences   = 1000 // of one schema, direct or not
-	maxSubjectBytes = 1000
-)
+const maxSubjectBytes = 1000
 
 // Client reads schemas. It keeps no connection, and rereads the credentials and the TLS files for each lookup.
 // It is not safe for concurrent use.
@@ -47,118 +46,119 @@ func (c *Client) Ping(ctx context.Context) error {
 // version returns a version of a subject, or its latest if version is 0. It returns known, which may be nil, if that is
 // the same schema. The error is errNotFound, an *unusableError or a *fault.Error.
 func (c *Client) version(ctx context.Context, subject string, version int, known *schema) (*schema, error) {
-	if subject == "" || subject == "." || subject == ".." || len(subject) > maxSubjectBytes || !utf8.ValidString(subject) || slices.ContainsFunc([]byte(subject), isControl) {
-		return nil, errNotFound // the request would be invalid, which would look like an outage
-	}
-	if version == 0 {
-		version = -1
+	if !isValidSubject(subject) {
+		return nil, errNotFound
 	}
 	return query(ctx, c, func(api *sr.Client) (*schema, error) {
 		found, err := readVersion(ctx, api, subject, version)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, c.lookupFailed(fmt.Sprintf("subject %.300q", subject), err)
-		case found.SchemaRuleSet != nil && slices.ContainsFunc(found.SchemaRuleSet.DomainRules, encrypts):
-			return nil, &unusableError{errors.New("it has an encryption rule, and outboxd would publish those fields unencrypted")}
-		case known != nil && known.id == found.ID && known.version == found.Version && known.text == found.Schema.Schema:
+		}
+		if err := found.Rules.check(); err != nil {
+			return nil, err
+		}
+		if known != nil && known.id == found.ID && known.version == found.Version && known.text == found.Schema {
 			return known, nil
 		}
 		return c.compile(ctx, api, found)
 	})
 }
 
-// readVersion fails for a response that is JSON but not a schema, such as a proxy's.
-func readVersion(ctx context.Context, api *sr.Client, subject string, version int) (sr.SubjectSchema, error) {
-	found, err := api.SchemaByVersion(ctx, subject, version)
-	if err == nil && (found.ID <= 0 || found.Schema.Schema == "") {
+// isValidSubject reports whether a request can name subject. An invalid request would look like an outage.
+func isValidSubject(subject string) bool {
+	isPathSegment := subject != "" && subject != "." && subject != ".."
+	return isPathSegment && len(subject) <= maxSubjectBytes && utf8.ValidString(subject) && !slices.ContainsFunc([]byte(subject), isControl)
+}
+
+func isControl(b byte) bool { return b < ' ' || b == 0x7f }
+
+// registered is the registry's description of a schema. The library's own type lacks the encoding rules.
+type registered struct {
+	Subject    string               `json:"subject"`
+	Version    int                  `json:"version"`
+	ID         int                  `json:"id"`
+	Type       sr.SchemaType        `json:"schemaType"`
+	Schema     string               `json:"schema"`
+	References []sr.SchemaReference `json:"references"`
+	Rules      ruleSet              `json:"ruleSet"`
+}
+
+// readSchema fails for a response that is JSON but not a schema, such as a proxy's. The result's subject names its
+// context, which Confluent's server chooses if subject has none and is missing from the default one.
+func readSchema(ctx context.Context, api *sr.Client, path, subject string) (found registered, _ error) {
+	err := api.Do(ctx, http.MethodGet, path, nil, &found)
+	if err == nil && found.Schema == "" {
+		err = errNoSchema
+	}
+	found.Subject = inContextOf(subject, found.Subject)
+	return found, err
+}
+
+// readVersion reads the latest version unless version is positive.
+func readVersion(ctx context.Context, api *sr.Client, subject string, version int) (registered, error) {
+	name := "latest"
+	if version > 0 {
+		name = strconv.Itoa(version)
+	}
+	found, err := readSchema(ctx, api, "/subjects/"+url.PathEscape(subject)+"/versions/"+name, subject)
+	if err == nil && found.ID <= 0 {
 		err = errNoSchema
 	}
 	return found, err
 }
 
-func encrypts(r sr.SchemaRule) bool { return r.Type == "ENCRYPT" && !r.Disabled }
-
-func isControl(b byte) bool { return b < ' ' || b == 0x7f }
-
-// versionsBefore returns the usable versions of a subject that precede version and are not deleted, newest first.
-func (c *Client) versionsBefore(ctx context.Context, subject string, version int) ([]*schema, error) {
+// versionsBefore returns the versions of a subject that precede version and are not deleted, newest first.
+func (c *Client) versionsBefore(ctx context.Context, subject string, version int) ([]int, error) {
+	if version == 1 {
+		return nil, nil
+	}
 	numbers, err := query(ctx, c, func(api *sr.Client) ([]int, error) {
 		numbers, err := api.SubjectVersions(ctx, subject)
 		if err != nil {
-			return nil, c.requestFailed(fmt.Sprintf("the versions of subject %.300q", subject), err)
+			return nil, c.lookupFailed(fmt.Sprintf("the versions of subject %.300q", subject), err)
 		}
 		return numbers, nil
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, errNotFound) {
 		return nil, err
 	}
 	slices.Sort(numbers)
-	var earlier []*schema
-	for _, n := range slices.Backward(numbers) {
-		if n >= version {
-			continue
-		}
-		switch s, err := c.version(ctx, subject, n, nil); {
-		case err == nil:
-			earlier = append(earlier, s)
-		case !isFinal(err):
-			return nil, err
-		}
-	}
-	return earlier, nil
+	slices.Reverse(numbers)
+	return slices.DeleteFunc(numbers, func(n int) bool { return n >= version }), nil
 }
 
-// byID returns a schema even if it is soft-deleted. Its errors are those of version.
-func (c *Client) byID(ctx context.Context, id int) (*schema, error) {
+// byID returns a schema even if it is soft-deleted. Each context has its own ids, and subject, which may be empty,
+// selects the context. The errors are those of version.
+func (c *Client) byID(ctx context.Context, subject string, id int) (*schema, error) {
 	if id <= 0 || id != int(int32(id)) {
 		return nil, errNotFound
 	}
-	return query(ctx, c, func(api *sr.Client) (*schema, error) {
-		found, err := api.SchemaByID(ctx, id)
-		if err == nil && found.Schema == "" {
-			err = errNoSchema
-		}
+	if !isValidSubject(subject) {
+		subject = ""
+	}
+	s, err := query(ctx, c, func(api *sr.Client) (*schema, error) {
+		found, err := readSchema(sr.WithParams(ctx, sr.Subject(subject)), api, "/schemas/ids/"+strconv.Itoa(id), subject)
 		if err != nil {
 			return nil, c.lookupFailed(fmt.Sprintf("schema id %d", id), err)
 		}
-		return c.compile(ctx, api, sr.SubjectSchema{ID: id, Schema: found})
+		found.ID, found.Version = id, 0
+		return c.compile(ctx, api, found)
 	})
+	if errors.Is(err, errNotFound) && subject != contextOf(subject) { // the record may predate a change of the subject
+		return c.byID(ctx, contextOf(subject), id)
+	}
+	return s, err
 }
 
 // compile reads the schemas that s refers to, and builds its codec.
-func (c *Client) compile(ctx context.Context, api *sr.Client, s sr.SubjectSchema) (*schema, error) {
-	var references []codec.Reference // dependencies first
-	seen := map[sr.SchemaReference]bool{}
-	var resolve func([]sr.SchemaReference) error
-	resolve = func(direct []sr.SchemaReference) error {
-		for _, r := range direct {
-			if seen[r] {
-				continue
-			}
-			if seen[r] = true; len(seen) > maxReferences {
-				return &unusableError{fmt.Errorf("it refers to more than %d schemas", maxReferences)}
-			}
-			what := fmt.Sprintf("version %d of subject %.300q", r.Version, r.Subject)
-			found, err := readVersion(sr.WithParams(ctx, sr.ShowDeleted), api, r.Subject, r.Version)
-			if err != nil {
-				if err = c.lookupFailed(what, err); errors.Is(err, errNotFound) {
-					return &unusableError{fmt.Errorf("it refers to %s, which does not exist", what)}
-				}
-				return err
-			}
-			if err := resolve(found.References); err != nil {
-				return err
-			}
-			references = append(references, codec.Reference{Name: r.Name, Schema: found.Schema.Schema})
-		}
-		return nil
-	}
-	if err := resolve(s.References); err != nil {
+func (c *Client) compile(ctx context.Context, api *sr.Client, s registered) (*schema, error) {
+	r := resolver{client: c, api: api, seen: map[string]bool{}}
+	if err := r.resolve(ctx, s); err != nil {
 		return nil, err
 	}
-	compiled, err := codec.Compile(s.Type.String(), s.Schema.Schema, references)
+	compiled, err := codec.Compile(s.Type.String(), s.Schema, r.references)
 	if err != nil {
 		return nil, &unusableError{err}
 	}
-	return &schema{id: s.ID, version: s.Version, kind: s.Type.String(), text: s.Schema.Schema, codec: compiled}, nil
+	return &schema{id: s.ID, version: s.Version, context: contextOf(s.Subject), kind: s.Type.String(), text: s.Schema, codec: compiled}, nil
 }

@@ -31,31 +31,32 @@ func (x *Encoder) AppendEncoded(dst []byte, subject string, payload []byte) ([]b
 		return dst, e.problem
 	case e.problem != nil:
 		return dst, &fetchNeeded{s, toDecide}
-	case c.rowsReadAt.After(e.refreshAt) && c.rowsReadAt.After(c.refreshAfter):
+	case c.isDue(e.refreshAt):
 		return dst, &fetchNeeded{s, toRefresh}
 	}
 	value, mismatch := e.schema.appendValue(dst, payload)
 	switch {
 	case mismatch == nil:
 		return value, nil
+	case e.earlier.listed() && c.isDue(e.earlier.refreshAt):
+		return dst, &fetchNeeded{s, toRefreshEarlier}
+	}
+	// A cached earlier version needs no lookup, because every event may need it until the application is upgraded.
+	value, fits := c.appendEarlier(dst, s, e, payload, mismatch)
+	mayFallBack := x.version == 0 || c.options.EarlierVersions
+	switch {
+	case fits:
+		return value, nil
 	case !newerThanRow:
 		return dst, &fetchNeeded{s, toDecide}
-	case c.options.EarlierVersions && !e.earlierKnown:
+	case mayFallBack && !e.earlier.complete():
 		return dst, &fetchNeeded{s, toFallBack}
-	}
-	for _, earlier := range e.earlier {
-		if earlier.kind != x.kind {
-			continue
-		}
-		if value, err := earlier.appendValue(dst, payload); err == nil {
-			return value, nil
-		}
 	}
 	return dst, s.mismatch(e.schema, mismatch)
 }
 
 func (s selector) mismatch(with *schema, cause error) *sink.Refusal {
-	fix := "Register a version of the subject that accepts the payload, or select an earlier one with OUTBOXD_SCHEMA_VERSION."
+	fix := "Register a version of the subject that accepts the payload."
 	if s.version != 0 {
 		fix = "Set OUTBOXD_SCHEMA_VERSION to a version that accepts the payload."
 	}
@@ -76,6 +77,9 @@ func (s selector) problem(found *schema, err error) *sink.Refusal {
 	case errors.Is(err, errNotFound):
 		return &sink.Refusal{Reason: ReasonUnknownSubject, TopicWide: true, Detail: what + " is not in the Schema Registry",
 			Fix: "Register the schema, or correct OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION."}
+	case errors.Is(err, errHasRule):
+		return &sink.Refusal{Reason: ReasonBadSchema, TopicWide: true, Detail: fmt.Sprintf("the schema of %s cannot be used: %s", what, err),
+			Fix: "Let the application store the serialized value and set OUTBOXD_PAYLOAD_FORMAT=raw, or register a version without the rule."}
 	case err != nil:
 		return &sink.Refusal{Reason: ReasonBadSchema, TopicWide: true, Detail: fmt.Sprintf("the schema of %s cannot be used: %.500s", what, err),
 			Fix: "Register a valid Avro or JSON schema, or select another with OUTBOXD_SCHEMA_SUBJECT and OUTBOXD_SCHEMA_VERSION."}

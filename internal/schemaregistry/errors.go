@@ -31,6 +31,8 @@ var (
 // unusableError says why a registered schema cannot encode anything.
 type unusableError struct{ error }
 
+func (e *unusableError) Unwrap() error { return e.error }
+
 // isFinal reports whether err is the result of a lookup, rather than a failure to get one.
 func isFinal(err error) bool {
 	_, unusable := errors.AsType[*unusableError](err)

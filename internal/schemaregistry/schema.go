@@ -19,7 +19,8 @@ func SplitValue(value []byte) (id int, body []byte) {
 
 // schema is a registered schema, ready to encode.
 type schema struct {
-	id, version int // version is 0 if the schema was read by its id
+	id, version int    // version is 0 if the schema was read by its id
+	context     string // as a prefix of subjects
 	kind, text  string
 	codec       codec.Codec
 }

@@ -152,6 +152,58 @@ func TestCommandsWorkAfterASchemaEvolves(t *testing.T) {
 	f.verify(0).requireCounts(t, "with another event of the same id", map[string]int{"extra": 1})
 }
 
+// The subject is in a context, whose schema ids name other schemas in the default context.
+func TestCommandsAgreeWithAnEarlierSchemaVersion(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, on("postgres")).withTopics()
+	registry := f.withAvro()
+	registry.register("unrelated")
+	registry.subject = ":.prod:" + registry.subject
+	f.env["OUTBOXD_SCHEMA_SUBJECT"] = ":.prod:{topic}-value"
+	registry.register("old")
+	registry.register("new")
+	p := f.startActive()
+	f.commitPayloads("a", `{"old":1}`, `{"new":2}`, `{"old":3}`)
+	f.tail.WaitEvents(t, 3)
+	if n, _ := p.Metric("outboxd_schema_fallbacks_total"); n != 2 {
+		t.Errorf("outboxd_schema_fallbacks_total = %v, want 2", n)
+	}
+	if out := f.run(0, "check"); !strings.Contains(out, "(schema id 1), because it does not fit version 2") {
+		t.Errorf("check: %s", out)
+	}
+	f.verify(0, "--wait").requireCounts(t, "after a fallback", nil)
+	p.Stop(t)
+
+	f.commitPayloads("a", `{"old":4}`)
+	f.losePosition()
+	f.recoverJSON(0, map[string]int{"delivered": 3, "fromTable": 1})
+	f.run(0, "replay", "--id", "1", "--id", "2", "--yes")
+	f.requireAvro("a", "1:1", "2:2", "1:3", "1:4", "1:1", "2:2")
+
+	registry.SeedSchema(registry.subject, 3, 3, sr.Schema{Schema: `{"type":"map","values":"int"}`})
+	f.verify(0).requireCounts(t, "once the latest version fits every row", nil)
+}
+
+// A JSON column may rewrite a number, and must not hide that it had a fraction.
+func TestSecondsAreNotPublishedAsMilliseconds(t *testing.T) {
+	t.Parallel()
+	for _, server := range []string{"postgres", "mysql"} {
+		t.Run(server, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t, on(server)).withTopics()
+			registry := f.withAvro()
+			registry.SeedSchema(registry.subject, 1, 1, sr.Schema{
+				Schema: `{"type":"record","name":"R","fields":[{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}`})
+			p := f.startActive("OUTBOXD_ON_REJECT=skip")
+			f.commitPayloads("a", `{"at":1772366400.000000000}`, `{"at":"1970-01-01T00:00:00.012999999Z"}`)
+			f.tail.WaitEvents(t, 1)
+			f.requireAvro("a", "1:12")
+			p.WaitLog(t, "may count seconds", 0)
+			p.Stop(t)
+		})
+	}
+}
+
 func TestCheckTestsTheRegistry(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, on("mysql")).withTopics()

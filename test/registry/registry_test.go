@@ -186,11 +186,12 @@ func TestSchemaEvolves(t *testing.T) {
 			f.run("verify")
 
 			f.insert(`{"cents":3}`)
+			f.Env["OUTBOXD_SCHEMA_VERSION"] = "2"
 			p = harness.Start(t, harness.Command{Env: f.Env})
 			if code := p.Wait(t); code != 4 || !strings.Contains(p.Log(), "schema_mismatch") || !strings.Contains(p.Log(), "$.") {
 				t.Errorf("exit code %d for a payload that does not fit:\n%s", code, p.Log())
 			}
-			f.Env["OUTBOXD_SCHEMA_VERSION"] = "1"
+			f.Env["OUTBOXD_SCHEMA_VERSION"] = "latest"
 			p = f.start()
 			f.Tail.WaitRecords(t, 5)
 			p.Stop(t)

@@ -34,6 +34,7 @@ type Collector struct {
 	done     int64
 
 	router    *transform.Router
+	subjectOf func(source.Row) string
 	messages  []sink.Message // scratch space
 	table     *source.Table  // of the previous row
 	tableName string
@@ -49,6 +50,10 @@ func New(c *config.Config, idLocation string, progress func(what string, done, t
 	v.formats = []*recordFormat{newRecordFormat(c.Event, idLocation)}
 	for _, a := range c.TableOverrides {
 		v.formats = append(v.formats, newRecordFormat(a.Event, idLocation))
+	}
+	v.subjectOf, err = components.SubjectFinder(c)
+	if err != nil {
+		return nil, err
 	}
 	v.router, err = components.NewRouter(c)
 	return v, err
@@ -114,6 +119,9 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) 
 	}
 	e.Value, e.PartitionHash, e.Timestamp = compare.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
 	e.NeedsSchema = f.needsSchema && m.Value != nil
+	if e.NeedsSchema {
+		e.Subject = v.subjectOf(listed.Row)
+	}
 	if !listed.Made.IsZero() && listed.Made.Before(e.Timestamp) { // the row was updated since
 		e.Timestamp = listed.Made
 	}

@@ -99,7 +99,9 @@ func (v *Collector) ParseRecord(r *kafkaconn.Record) *compare.Record {
 // EncodeFunc returns the function that encodes a payload with the schema of its record.
 func (v *Collector) EncodeFunc(ctx context.Context) compare.EncodeFunc {
 	schemas := schemaregistry.NewByID(components.Registry(v.cfg))
-	return func(id int, payload []byte) ([]byte, string, error) { return schemas.Encode(ctx, id, payload) }
+	return func(subject string, id int, payload []byte) ([]byte, string, error) {
+		return schemas.Encode(ctx, subject, id, payload)
+	}
 }
 
 func headerOf(m *sink.Message) func(string) ([]byte, bool) {

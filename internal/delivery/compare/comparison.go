@@ -96,7 +96,7 @@ func (c *Comparison) AddEvent(e *Event) error {
 		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), mark: e.Origin.Mark, rank: e.Origin.Rank, inLog: e.Origin.InLog}}
 	if e.NeedsSchema {
 		var err error
-		if event.payload, err = c.payloads.add(c.dir, e.Key, e.Value); err != nil {
+		if event.payload, err = c.payloads.add(c.dir, e.Subject, e.Key, e.Value); err != nil {
 			return err
 		}
 	}

@@ -9,9 +9,9 @@ import (
 
 // EncodeFunc returns the record value that a payload has with a schema, or nil if it does not fit. If the schema
 // cannot be used, unusable says why.
-type EncodeFunc func(schemaID int, payload []byte) (value []byte, unusable string, err error)
+type EncodeFunc func(subject string, schemaID int, payload []byte) (value []byte, unusable string, err error)
 
-// A payloadRef locates an event's key and payload in a payloadFile. Its size is 0 if the event needs no schema.
+// A payloadRef locates an event's subject, key and payload in a payloadFile. Its size is 0 if the event needs no schema.
 type payloadRef struct{ offset, size int64 }
 
 // payloadFile keeps payloads until the schemas of their records are known.
@@ -21,7 +21,7 @@ type payloadFile struct {
 	size   int64
 }
 
-func (p *payloadFile) add(dir string, key, payload []byte) (_ payloadRef, err error) {
+func (p *payloadFile) add(dir, subject string, key, payload []byte) (_ payloadRef, err error) {
 	if p.file == nil {
 		if p.file, err = os.CreateTemp(dir, "payloads"); err == nil {
 			err = os.Remove(p.file.Name())
@@ -32,6 +32,7 @@ func (p *payloadFile) add(dir string, key, payload []byte) (_ payloadRef, err er
 		p.writer = bufio.NewWriterSize(p.file, 64<<10)
 	}
 	var e entry
+	e.bytes([]byte(subject))
 	e.bool(key == nil)
 	e.bytes(key)
 	e.bytes(payload)
@@ -43,19 +44,20 @@ func (p *payloadFile) add(dir string, key, payload []byte) (_ payloadRef, err er
 	return ref, nil
 }
 
-func (p *payloadFile) read(ref payloadRef) (key, payload []byte, _ error) {
+func (p *payloadFile) read(ref payloadRef) (subject string, key, payload []byte, _ error) {
 	if err := p.writer.Flush(); err != nil {
-		return nil, nil, fmt.Errorf("write a temporary file: %w", err)
+		return "", nil, nil, fmt.Errorf("write a temporary file: %w", err)
 	}
 	e := entry{make([]byte, ref.size)}
 	if _, err := p.file.ReadAt(e.b, ref.offset); err != nil {
-		return nil, nil, fmt.Errorf("read a temporary file: %w", err)
+		return "", nil, nil, fmt.Errorf("read a temporary file: %w", err)
 	}
+	subject = string(e.readBytes())
 	nullKey, key, payload := e.readInt() == 1, e.readBytes(), e.readBytes()
 	if nullKey {
 		key = nil
 	}
-	return key, payload, nil
+	return subject, key, payload, nil
 }
 
 func (p *payloadFile) close() {
@@ -72,7 +74,7 @@ func (c *Comparison) matchSchemas(g *group) error {
 		if w.payload.size == 0 || len(g.records)+len(g.replays) == 0 {
 			continue
 		}
-		key, payload, err := c.payloads.read(w.payload)
+		subject, key, payload, err := c.payloads.read(w.payload)
 		if err != nil {
 			return err
 		}
@@ -83,7 +85,7 @@ func (c *Comparison) matchSchemas(g *group) error {
 					continue
 				}
 				var value []byte
-				if value, f.unusableSchema, err = c.opts.Encode(int(f.schemaID), payload); err != nil {
+				if value, f.unusableSchema, err = c.opts.Encode(subject, int(f.schemaID), payload); err != nil {
 					return err
 				}
 				if value != nil && bytes.Equal(digest(key, value), f.digest) {

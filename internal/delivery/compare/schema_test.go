@@ -14,7 +14,7 @@ import (
 var errRegistryDown = errors.New("the registry is down")
 
 // encodeFake has the schemas 1 and 2. The payload "old" fits only the first.
-func encodeFake(id int, payload []byte) ([]byte, string, error) {
+func encodeFake(_ string, id int, payload []byte) ([]byte, string, error) {
 	switch {
 	case id == 503:
 		return nil, "", errRegistryDown

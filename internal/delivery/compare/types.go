@@ -14,6 +14,7 @@ type Event struct {
 	Value []byte // nil: a tombstone
 	// NeedsSchema means that Value is a payload, which each record encodes with the schema that it names.
 	NeedsSchema bool
+	Subject     string // of that schema; it decides in which context of the registry the id is looked up
 	// PartitionHash modulo the partition count is the record's partition; -1: unknown.
 	PartitionHash int64
 	// At is the row's commit time if Exact, and otherwise its creation time; zero: unknown.

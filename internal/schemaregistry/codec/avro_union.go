@@ -9,6 +9,8 @@ import (
 	"strings"
 )
 
+const reasonSeveralRecords = `the object fits several records of the union; name one, as in {"TYPE": value}`
+
 // A class is a JSON type, with numbers divided by how they are written.
 type class uint8
 
@@ -144,7 +146,7 @@ func (e *encoder) union(n *node, i int) bool {
 	}
 	e.out = e.out[:start]
 	if fitting > 1 {
-		return e.fail(nil, i, `the object fits several records of the union; name one, as in {"TYPE": value}`)
+		return e.fail(nil, i, reasonSeveralRecords)
 	}
 	if key := i + 1; e.tokens[i].kind == '{' && key < e.next(i) && e.next(key+1) == e.next(i) {
 		if b, ok := n.index[string(e.text(key))]; ok {

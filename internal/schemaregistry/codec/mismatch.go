@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"errors"
 	"regexp"
 	"strconv"
 	"strings"
@@ -18,6 +19,12 @@ func (e *MismatchError) Error() string {
 		return "payload: " + e.Reason
 	}
 	return "field " + e.Path + ": " + e.Reason
+}
+
+// IsAmbiguous reports whether err says that a payload has several meanings under a schema, rather than none.
+func IsAmbiguous(err error) bool {
+	e, ok := errors.AsType[*MismatchError](err)
+	return ok && (e.Reason == reasonSeveralRecords || strings.HasSuffix(e.Reason, foundSeconds))
 }
 
 const rootPath = "$"
