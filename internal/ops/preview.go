@@ -91,6 +91,9 @@ func rejectedPreview(t *source.Table, err error) preflight.Result {
 	if refusal, ok := errors.AsType[*sink.Refusal](err); ok {
 		r.Found = fmt.Sprintf("the newest row of %s would be rejected: %s", t, refusal.Detail)
 		r.Fix = []string{refusal.Fix}
+		if refusal.Reason == schemaregistry.ReasonBadSchema { // so would every other row of its subject
+			r.Status = preflight.Fail
+		}
 	} else if f := fault.As(err); f != nil {
 		r.Status, r.Found, r.Fix = preflight.Fail, fmt.Sprintf("the newest row of %s would wait for its schema: %s", t, f.Found), []string{f.Fix}
 	}

@@ -226,6 +226,12 @@ func TestCheckTestsTheRegistry(t *testing.T) {
 	registry.register("n")
 	requireOutput("version 2 of subject")
 	requireOutput(`value "\x00\x00\x00\x00\x02\x02"`)
+
+	masked := &sr.SchemaRuleSet{DomainRules: []sr.SchemaRule{{Name: "mask", Type: "CEL_FIELD", Mode: sr.SchemaRuleModeWrite}}}
+	registry.SeedSchema(registry.subject, 3, 3, sr.Schema{Schema: `{"type":"map","values":"int"}`, SchemaRuleSet: masked})
+	if out := f.run(2, "check"); !strings.Contains(out, `its rule "mask"`) {
+		t.Errorf("check: %s", out)
+	}
 }
 
 // The connector stores a skipped or parked event under its row's id, which is not the id in the record here.

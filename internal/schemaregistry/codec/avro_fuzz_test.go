@@ -102,7 +102,7 @@ func FuzzAvro(f *testing.F) {
 		f.Add(text)
 	}
 	for _, name := range []string{"long", "double", "decimal", "millis", "scalar"} {
-		for _, value := range []string{`-1.50e+3`, `"0.1"`, `"2001-02-03 04:05+06"`, `{"long":1}`} {
+		for _, value := range []string{`-1.50e+3`, `"0.1"`, `"2001-02-03 04:05+06"`, `"2001-02-03T04:05:06.0009Z"`, `{"long":1}`} {
 			f.Add(fmt.Sprintf(`{%q:%s}`, name, value))
 		}
 	}
@@ -171,7 +171,7 @@ func agrees(decoded, written any) bool {
 		for _, clock := range []string{"", "T15:04", "T15:04:05"} {
 			for _, offset := range []string{"", "Z07", "Z0700", "Z07:00"} {
 				if want, err := time.Parse(time.DateOnly+clock+offset, text); err == nil {
-					return want.Equal(d)
+					return want.Equal(d) || want.Truncate(time.Millisecond).Equal(d)
 				}
 			}
 		}
