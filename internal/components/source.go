@@ -83,7 +83,7 @@ func mysqlConfig(c *config.Config, credentials config.Login) mysql.Config {
 	cfg := mysql.Config{
 		URL: credentials.URL, IAMToken: iamToken(c, credentials), Name: c.Name, Tables: tables,
 		ServerID: c.MySQL.ServerID, Place: mysql.PositionMode(c.MySQL.Position), Hold: c.BufferBytes, OnUpdate: source.OnUpdate(c.OnUpdate),
-		New: source.Start(c.Start), IdleInterval: idleInterval(c),
+		New: source.Start(c.Start), IdleInterval: idleInterval(c), WaitForVisibility: c.WaitForVisibility,
 		Snapshot: mysql.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
 	login.Attach(&cfg, credentials.Account)
@@ -100,7 +100,7 @@ func postgresConfig(c *config.Config, credentials config.Login) postgres.Config 
 		Slot: c.Postgres.Slot, Publication: c.Postgres.Publication, AutoSetup: c.AutoSetup,
 		MessagePrefix: c.Postgres.MessagePrefix,
 		Failover:      c.Postgres.Failover, WaitForStandby: c.Postgres.WaitForStandby, OnUpdate: source.OnUpdate(c.OnUpdate),
-		New: source.Start(c.Start), IdleInterval: idleInterval(c),
+		New: source.Start(c.Start), IdleInterval: idleInterval(c), WaitForVisibility: c.WaitForVisibility,
 		Snapshot: postgres.Snapshot{Where: c.Snapshot.Where, OrderBy: c.Snapshot.OrderBy, Aggregate: aggregateColumns(c), Timestamp: timestampColumn(c)},
 	}
 	login.Attach(&cfg, credentials.Account)

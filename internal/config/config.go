@@ -49,6 +49,9 @@ type Config struct {
 	TableOverrides  []TableOverride
 	TopicPrefix     string // Debezium's topic.prefix; empty: Name
 
+	// WaitForVisibility delays each event until other sessions can see its transaction.
+	WaitForVisibility bool
+
 	Sink     string // kafka, stdout
 	Kafka    Kafka
 	Registry Registry

@@ -45,6 +45,8 @@ type Config struct {
 	Snapshot Snapshot
 	// OnUpdate says how an UPDATE of an outbox table is handled.
 	OnUpdate source.OnUpdate
+	// WaitForVisibility makes a stream hold back each transaction until other sessions on the server can see it.
+	WaitForVisibility bool
 	// Columns is as in source.Listing. If it is nil, the Source cannot describe rows for source.StartReporter.
 	Columns func(*source.Table) (id, created string, err error)
 	// TimeZone returns the zone of a table's timestamps that have none, or nil if it must be assumed. It may be nil.

@@ -33,6 +33,8 @@ type binlogReader struct {
 	unlogged        *unloggedTables
 	reportsUnlogged bool
 	idleInterval    time.Duration // Config.IdleInterval
+
+	waitForVisibility bool // Config.WaitForVisibility
 }
 
 func (r binlogReader) forTables(tables []sqltext.TableName) binlogReader {
@@ -109,6 +111,7 @@ func (r binlogReader) openStream(ctx context.Context, from position.Start, o str
 		d.holdsLease = o.lease.Valid
 	}
 	p := &producer{client: r.client, dump: d, tenants: o.tenants, adding: o.eager, idleInterval: cmp.Or(r.idleInterval, idleInterval)}
+	p.gate = r.newVisibilityGate(d.dec)
 	if o.eager {
 		p.idleInterval = time.Second
 	}

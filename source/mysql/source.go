@@ -74,6 +74,7 @@ func New(cfg Config, log *zap.Logger) (*Source, error) {
 		Tables: tables, Connector: cfg.Name, OnUpdate: cfg.OnUpdate, BufferLimit: int(cmp.Or(cfg.Hold, defaultHold)), Logger: log,
 	}}
 	s.reader.idleInterval = cfg.IdleInterval
+	s.reader.waitForVisibility = cfg.WaitForVisibility
 	s.snapshots = &snapshotter{cfg: cfg.Snapshot, log: log, client: c, tables: tables, locator: s.locator, reader: s.reader, rows: rows, starts: new(leftout.Queue)}
 	return s, nil
 }
@@ -91,8 +92,12 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	for _, warning := range append(checkProxy(checking, q), checkEngines(checking, q, s.named)...) {
 		s.log.Warn(warning.Found, zap.Strings("fix", warning.Fix))
 	}
-	if err = s.checker().requireAll(checking, q); err == nil {
+	err = s.checker().requireAll(checking, q)
+	if err == nil {
 		err = s.mapTenants(checking, q)
+	}
+	if err == nil {
+		err = s.requireVisibility(checking, q)
 	}
 	if err != nil {
 		q.Disconnect()

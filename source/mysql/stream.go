@@ -26,7 +26,8 @@ type stream struct {
 	dump    *dump    // only for its counters
 	monitor *monitor // nil without a server
 	cancel  context.CancelFunc
-	ended   chan struct{} // closed when the goroutine has exited
+	gate    *visibilityGate // only for its status; may be nil
+	ended   chan struct{}   // closed when the goroutine has exited
 
 	// Valid once ended is closed.
 	err   error
@@ -38,15 +39,18 @@ var (
 	_ source.LastReceivedReporter = (*stream)(nil)
 	_ source.ByteCounter          = (*stream)(nil)
 	_ source.RetentionReporter    = (*stream)(nil)
+	_ source.WaitReporter         = (*stream)(nil)
 )
 
 // startStream runs p and m until p fails or the stream is closed. cancel must end ctx.
 func startStream(ctx context.Context, cancel context.CancelFunc, p *producer, m *monitor) *stream {
 	batches := make(chan source.Batch)
-	s := &stream{batches: batches, dump: p.dump, monitor: m, cancel: cancel, ended: make(chan struct{})}
+	s := &stream{batches: batches, dump: p.dump, monitor: m, cancel: cancel, gate: p.gate, ended: make(chan struct{})}
 	p.batches, p.closing, p.sentAt, p.dump.dec.Flush = batches, ctx.Done(), time.Now(), p.flush
+	p.awaitVisible = func(b source.Batch) error { return p.gate.pass(ctx, b) }
 	go func() {
 		defer close(s.ended)
+		defer p.gate.close()
 		var monitoring sync.WaitGroup
 		defer monitoring.Wait()
 		defer cancel()
@@ -124,6 +128,9 @@ type producer struct {
 	idleInterval time.Duration
 	batches      chan<- source.Batch
 	closing      <-chan struct{}
+
+	gate         *visibilityGate          // nil without Config.WaitForVisibility
+	awaitVisible func(source.Batch) error // gate.pass, until the stream is closed
 
 	sentCaughtUp bool
 	sentAt       time.Time // when the last position was sent
@@ -231,6 +238,9 @@ func (p *producer) flush() error {
 		b, ok := p.dump.dec.NextBatch()
 		if !ok {
 			return nil
+		}
+		if err := p.awaitVisible(b); err != nil {
+			return err
 		}
 		b.CaughtUp = p.dump.caughtUp
 		if err := p.send(b); err != nil {

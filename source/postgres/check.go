@@ -49,6 +49,9 @@ func (s *Source) Check(ctx context.Context) []preflight.Result {
 	results.Add("pg.slot", state, err)
 	state, err = describeWALLimit(ctx, db)
 	results.Add("pg.wal_limit", state, err)
+	if s.cfg.WaitForVisibility {
+		results.Add("pg.visibility", "the server can prove that a commit is visible", requireVisibility(ctx, &s.cfg, db, s.dialer))
+	}
 	return append(results, s.checkFailover(ctx, db)...)
 }
 

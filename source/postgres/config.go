@@ -36,6 +36,8 @@ type Config struct {
 	Failover bool
 	// WaitForStandby makes a stream hold back each transaction until the synchronous standbys have flushed its commit.
 	WaitForStandby bool
+	// WaitForVisibility makes a stream hold back each transaction until other sessions on the server can see it.
+	WaitForVisibility bool
 	// AutoSetup allows the Source to create and alter the publication and the slot.
 	AutoSetup bool
 	// OnUpdate says how to handle an UPDATE of an outbox row. It applies only if the publication

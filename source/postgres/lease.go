@@ -33,6 +33,9 @@ func (s *Source) Acquire(ctx context.Context, waiting func(holder string)) (sour
 	if warnings, err = s.checkRequirements(checking, db); err == nil {
 		err = checkReplication(checking, s.dialer)
 	}
+	if err == nil {
+		err = requireVisibility(checking, &s.cfg, db, s.dialer)
+	}
 	if err != nil {
 		db.Close()
 		return nil, err

@@ -158,6 +158,10 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 	if err != nil {
 		return nil, err
 	}
+	if err := requireVisibility(ctx, o.cfg, o.db, o.dialer); err != nil {
+		return nil, err
+	}
+	visible := newVisibilityGate(o.cfg, o.dialer, o.log)
 	if err := requireGatePrivilege(ctx, o.cfg, o.db); err != nil {
 		return nil, err
 	}
@@ -171,12 +175,13 @@ func (o *opener) openWAL(ctx context.Context, pos position.Position, confirmed p
 		Decoder: pgoutput.Config{
 			Start: pos, Tables: m.tables, Admit: admit, MessagePrefix: o.cfg.MessagePrefix, OnUpdate: o.cfg.OnUpdate,
 			BaseTypes: baseTypes, LookupBaseType: baseTypeLookup(o.dialer, o.log), NotNull: notNull, Validations: m.validations, Logger: o.log,
+			XIDs: visible.queue(),
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	wal := &walStream{Stream: stream, retention: m.retention, stopMonitor: inBackground(m.run)}
+	wal := &walStream{Stream: stream, retention: m.retention, stopMonitor: inBackground(m.run), visible: visible}
 	if o.cfg.WaitForStandby {
 		wal.gate = &standbyGate{stream: stream, dialer: o.dialer, log: o.log}
 	}
@@ -208,7 +213,8 @@ type walStream struct {
 	*replconn.Stream
 	retention   *retentionTracker
 	stopMonitor func()
-	gate        *standbyGate // nil without Config.WaitForStandby
+	gate        *standbyGate    // nil without Config.WaitForStandby
+	visible     *visibilityGate // nil without Config.WaitForVisibility
 }
 
 var (
@@ -220,6 +226,13 @@ var (
 )
 
 func (s *walStream) Next(ctx context.Context) (source.Batch, error) {
+	if s.visible != nil {
+		return s.visible.next(ctx, s.nextReplicated)
+	}
+	return s.nextReplicated(ctx)
+}
+
+func (s *walStream) nextReplicated(ctx context.Context) (source.Batch, error) {
 	if s.gate != nil {
 		return s.gate.next(ctx)
 	}
@@ -227,6 +240,11 @@ func (s *walStream) Next(ctx context.Context) (source.Batch, error) {
 }
 
 func (s *walStream) Waiting() *source.Wait {
+	if s.visible != nil {
+		if w := s.visible.Waiting(); w != nil {
+			return w
+		}
+	}
 	if s.gate == nil {
 		return nil
 	}
@@ -237,6 +255,7 @@ func (s *walStream) Retention() source.Retention { return s.retention.latest() }
 
 func (s *walStream) Close(ctx context.Context) error {
 	defer s.stopMonitor()
+	defer s.visible.close()
 	if s.gate != nil {
 		defer s.gate.close()
 	}

@@ -42,8 +42,11 @@ type standbyGate struct {
 }
 
 // awaitSlotStart returns when the standbys have the WAL up to a new slot's start, if cfg requires that. The slot's
-// snapshot includes commits that are still waiting for them.
+// snapshot includes commits that are still waiting for them. It first calls awaitSlotSnapshot.
 func awaitSlotStart(ctx context.Context, cfg *Config, d dialer, log *zap.Logger, slot replconn.CreatedSlot) error {
+	if err := awaitSlotSnapshot(ctx, cfg, d, log, slot); err != nil {
+		return err
+	}
 	if !cfg.WaitForStandby {
 		return nil
 	}

@@ -37,6 +37,7 @@ var (
 	}
 	snapshotColumns    = []column{{rateColumn, rate}, {"CPU s per million events", cpuPerMillion}, {peakRSSColumn, peakRSS}, {"allocations per event", allocations}}
 	latencyColumns     = []column{{p50Column, p50}, {"p99, ms", p99}, {"max, ms", maxLatency}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS}}
+	visibilityColumns  = []column{{"backlog, events/s", rate}, {p50Column, p50}, {"p99, ms", p99}}
 	maintenanceColumns = []column{
 		{rateColumn, rate}, {p50Column, p50}, {"p99, ms", p99}, {cpuPercentColumn, cpuPercent}, {peakRSSColumn, peakRSS},
 		{"marking lag, s", func(s Sample) float64 { return s.MarkLag }}, {"purging lag, s", func(s Sample) float64 { return s.PurgeLag }},
@@ -68,6 +69,9 @@ var workloads = []workload{
 	{"auto-recovery-mariadb", "AutoRecoveryMariaDB", false, scanColumns},
 	{"maintenance-postgres", "Maintenance", false, maintenanceColumns},
 	{"maintenance-mysql", "Maintenance", false, maintenanceColumns},
+	{"visibility-postgres", "Visibility", true, visibilityColumns},
+	{"visibility-mysql", "Visibility", true, visibilityColumns},
+	{"visibility-mariadb", "Visibility", true, visibilityColumns},
 	{"idle", "Idle", false, idleColumns},
 	{"foreign-postgres", "Idle", false, idleColumns},
 	{"foreign-mysql", "ForeignMySQL", false, scanColumns},
@@ -80,7 +84,7 @@ var ratioRows = [][2]string{
 	{byExactlyOnce, byDebezium}, {byExactlyOnce, byOutboxd},
 	{byManyPartitions, byFewPartitions}, {byManyTables, byOneTable}, {byOutboxd, byCopy}, {byOutboxd, byOrderedCopy},
 	{byAvro, byOutboxd}, {byMaintaining, byOutboxd}, {byRecover, byRecoverBudget}, {byOutboxd, byBaseline}, {byRerun, byOutboxd},
-	{byAutoRecovery, byScan},
+	{byAutoRecovery, byScan}, {byVisibility, byOutboxd},
 }
 
 func ratioLabel(program, base string) string { return "*" + program + " / " + base + "*" }

@@ -16,6 +16,7 @@ const (
 	byRerun          = "outboxd rerun"    // a second run in the same round, to show the noise
 	byBaseline       = "outboxd baseline" // the binary given with -baseline
 	byExactlyOnce    = "outboxd, exactly once"
+	byVisibility     = "outboxd, waiting"
 	byAvro           = "outboxd, Avro"
 	byRecover        = "recover"
 	byAutoRecovery   = "automatic recovery"

@@ -40,6 +40,8 @@ var fixTests = map[string]string{
 
 	"registry.reachable": "TestCheckTestsTheRegistry",
 
+	"pg.visibility": "TestVisibilityRefusals", "mysql.visibility": "TestVisibilityNeedsGTIDs",
+
 	"checkpoint.writable": "TestPrintedFixesResolveChecks", "checkpoint.place": "TestPrintedFixesResolveChecks", "table.mapping": "TestPrintedFixesResolveChecks", "record.preview": "TestPrintedFixesResolveChecks",
 	"table.maintenance": "TestCheckPrintsMaintenanceGrants", "table.purge": "TestCheckPrintsMaintenanceGrants", "table.mark": "TestCheckPrintsMaintenanceGrants",
 }

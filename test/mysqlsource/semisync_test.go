@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/outboxd/outboxd/test/harness"
 	"github.com/outboxd/outboxd/test/sourcesuite"
 )
 
@@ -13,20 +14,10 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 	t.Parallel()
 	exclusive(t, "mysql")
 	d := newDatabase(t, "mysql", smallTable)
-	admin := d.session(t)
-	admin.exec(t, "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
 	committed := make(chan error, 1)
-	t.Cleanup(func() {
-		for _, statement := range []string{"SET GLOBAL rpl_semi_sync_source_enabled = OFF", "UNINSTALL PLUGIN rpl_semi_sync_source"} {
-			if _, err := d.db.Exec(statement); err != nil {
-				t.Error(err)
-			}
-		}
-	})
 	s := newSource(t, d.config())
 	at := begin(t, s)
-	admin.exec(t, "SET GLOBAL rpl_semi_sync_source_timeout = 3600000")
-	admin.exec(t, "SET GLOBAL rpl_semi_sync_source_enabled = ON")
+	_, release := harness.HoldCommits(t, d.server, d.db)
 	go func() {
 		_, err := d.db.Exec(`INSERT INTO outbox VALUES (1, 'a', '{}')`)
 		committed <- err
@@ -38,7 +29,7 @@ func TestOpenedWhileACommitWaits(t *testing.T) {
 		t.Fatalf("the commit did not wait: %v", err)
 	default:
 	}
-	admin.exec(t, "SET GLOBAL rpl_semi_sync_source_enabled = OFF")
+	release()
 	if err := <-committed; err != nil {
 		t.Fatal(err)
 	}

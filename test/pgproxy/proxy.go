@@ -23,6 +23,8 @@ type Proxy struct {
 	Forward []string
 	// RandomPID replaces the process ID that the server announces. Cancel requests then have no effect.
 	RandomPID bool
+	// OnExecute, if not nil, is called with each prepared statement that a client runs. Connections call it concurrently.
+	OnExecute func(statement string)
 }
 
 // Neon imitates the proxy in front of Neon's direct, unpooled hosts.
@@ -80,7 +82,7 @@ func (p Proxy) relay(client, server net.Conn) error {
 		return err
 	}
 	go func() {
-		_, _ = io.Copy(server, client)
+		p.relayRequests(client, server)
 		_ = server.Close()
 	}()
 	if err := p.relayGreeting(client, server); err != nil {

@@ -79,6 +79,8 @@ type Decoder struct {
 	Checksummed bool
 	// Flush, if not nil, takes the available batches while a large compressed transaction is being decoded.
 	Flush func() error
+	// OnXACommit, if not nil, is called when a prepared XA transaction with outbox rows commits.
+	OnXACommit func(id string)
 
 	log      *zap.Logger
 	onUpdate source.OnUpdate

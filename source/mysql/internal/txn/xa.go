@@ -146,6 +146,9 @@ func (d *Decoder) xaDecide(id string, commit bool) (err error) {
 		return d.end(true)
 	}
 	if commit {
+		if d.OnXACommit != nil {
+			d.OnXACommit(id)
+		}
 		txID := tx.header.String()
 		for _, r := range p.rows {
 			r.Tx.ID, r.Tx.CommitAt = txID, tx.meta.CommitAt

@@ -47,6 +47,8 @@ type Config struct {
 	// called for a type that BaseTypes lacks.
 	BaseTypes      map[uint32]uint32
 	LookupBaseType func(oid uint32) (base uint32, err error)
+	// XIDs, if not nil, receives the ID of each transaction with events.
+	XIDs *XIDQueue
 	// NotNull lists the NOT NULL columns, which the stream does not mark.
 	NotNull map[Column]bool
 	// Validations delivers the results of periodic catalog checks. It must be buffered, or nil.
@@ -69,6 +71,7 @@ type Decoder struct {
 	messages *messageParser // nil if logical messages are not events
 	notNull  map[Column]bool
 	onUpdate source.OnUpdate
+	xids     *XIDQueue
 
 	// The current transaction.
 	tx        *source.Tx // nil between transactions
@@ -87,6 +90,7 @@ type Decoder struct {
 // NewDecoder returns a Decoder for a stream that starts at cfg.Start.
 func NewDecoder(cfg Config) *Decoder {
 	d := &Decoder{log: cfg.Logger, tables: newTableTracker(cfg), types: newTypeCache(cfg), notNull: cfg.NotNull, onUpdate: cfg.OnUpdate}
+	d.xids = cfg.XIDs
 	if cfg.MessagePrefix != "" {
 		d.messages = &messageParser{prefix: cfg.MessagePrefix, log: cfg.Logger, tables: map[string]*source.Table{}}
 	}
@@ -260,6 +264,9 @@ func (d *Decoder) insert(r *reader, owned bool) error {
 }
 
 func (d *Decoder) addRow(table *source.Table, values []source.Value, size int) {
+	if d.xids != nil && d.nextIndex == 0 {
+		d.xids.add(d.tx, d.xid)
+	}
 	d.batch.rows = append(d.batch.rows, source.Row{Table: table, Tx: d.tx, Index: d.nextIndex, Size: uint32(size), Values: values})
 	d.nextIndex++
 }

@@ -1,0 +1,114 @@
+package mysql
+
+import (
+	"context"
+
+	"github.com/outboxd/outboxd/preflight"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/visibility"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+// visibilityProof is one kind of server's way to show that transactions are visible.
+type visibilityProof interface {
+	// expect takes the decoder's latest batch, which has rows. It returns true if an earlier probe covers it.
+	expect(b source.Batch) bool
+	// probe asks the server whether that batch is visible.
+	probe(ctx context.Context, q *client.Session) (bool, error)
+}
+
+// visibilityGate holds back each batch until other sessions can see its transactions. It runs on the producer's
+// goroutine, so no later position can overtake a batch that waits.
+type visibilityGate struct {
+	visibility.Waiter
+	proof   visibilityProof
+	client  *client.Client
+	session *client.Session // opened on demand
+	err     error           // a batch was dropped, so no later one may pass (I5)
+}
+
+// newVisibilityGate returns nil unless the stream needs a gate.
+func (r binlogReader) newVisibilityGate(dec *txn.Decoder) *visibilityGate {
+	if !r.waitForVisibility {
+		return nil
+	}
+	const fix = "Check the semi-synchronous replicas: SHOW STATUS LIKE 'Rpl_semi_sync%'."
+	g := &visibilityGate{Waiter: visibility.Waiter{Fix: fix, Log: r.log}, client: r.client, proof: &gtidProof{}}
+	if r.client.Server.MariaDB {
+		g.proof = newCommitPositionProof(r.client, dec)
+	}
+	return g
+}
+
+// pass returns when b is visible. A nil gate passes every batch.
+func (g *visibilityGate) pass(ctx context.Context, b source.Batch) error {
+	if g == nil {
+		return nil
+	}
+	if g.err == nil && len(b.Rows) > 0 && !g.proof.expect(b) {
+		g.err = g.Await(ctx, g.probe)
+	}
+	return g.err
+}
+
+func (g *visibilityGate) probe(ctx context.Context) (bool, error) {
+	if g.session == nil {
+		if err := g.connect(ctx); err != nil {
+			return false, err
+		}
+	}
+	return g.proof.probe(ctx, g.session)
+}
+
+func (g *visibilityGate) connect(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, client.ConnectTimeout)
+	defer cancel()
+	g.session, err = g.client.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	// The session is idle for as long as the outbox is.
+	if _, err := g.session.Query(ctx, "SET wait_timeout = 31536000"); err != nil {
+		return err
+	}
+	return g.client.Server.RequireSame(ctx, g.session)
+}
+
+func (g *visibilityGate) close() {
+	if g != nil && g.session != nil {
+		g.session.Disconnect()
+	}
+}
+
+// Waiting implements source.WaitReporter.
+func (s *stream) Waiting() *source.Wait {
+	if s.gate == nil {
+		return nil
+	}
+	return s.gate.Waiting()
+}
+
+// requireVisibility returns a fault if the stream must wait for visibility, but the server cannot prove it.
+func (s *Source) requireVisibility(ctx context.Context, q *client.Session) error {
+	switch server := q.Server(); {
+	case !s.cfg.WaitForVisibility:
+		return nil
+	case server.MariaDB:
+		return requireCommitPosition(ctx, q)
+	case !server.GTIDMode:
+		return visibilityNeedsGTIDsError()
+	}
+	return nil
+}
+
+func (s *Source) checkVisibility(ctx context.Context, q *client.Session) (results preflight.Results) {
+	if !s.cfg.WaitForVisibility {
+		return nil
+	}
+	results.Add("mysql.visibility", "the server can prove that a commit is visible", s.requireVisibility(ctx, q))
+	if !q.Server().GTIDMode {
+		results[0].Fix = append([]string{fixKeepReading}, q.Server().EnableGTIDsFix()...)
+	}
+	return results
+}

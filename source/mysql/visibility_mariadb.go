@@ -1,0 +1,148 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/visibility"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/txn"
+)
+
+const (
+	checkpointScanInterval = 100 * time.Millisecond
+	// commitSettleTime is allowed for a logged commit that waits for no replica. It has only one mutex left to take.
+	commitSettleTime = time.Second
+)
+
+// commitPositionProof is MariaDB's visibilityProof. MariaDB's GTID variables advance when a transaction is logged, so
+// they prove nothing. Binlog_snapshot_position does: a group of transactions sets it to its end and commits in the
+// storage engines under one lock (LOCK_commit_ordered), which SHOW STATUS takes too. There are two exceptions.
+//
+// A rotation and each Binlog_checkpoint event also set the position, and can move it past a commit that is still
+// waiting. A file's last such event is the one that names the file itself. Until that is found, and while the position
+// is at its end, the position needs the other evidence in covers.
+//
+// XA COMMIT reaches the storage engines only after it has set the position. XA RECOVER lists it until then.
+type commitPositionProof struct {
+	client  *client.Client
+	decoder *txn.Decoder
+
+	// The current batch.
+	target     binlog.Coordinates
+	xa         []string             // IDs of the XA transactions that it commits
+	first      *client.CommitStatus // the first sample, or nil
+	quietSince time.Time            // since when no commit has waited for a replica, or zero
+
+	visible   binlog.Coordinates // everything before it is visible, apart from XA; it spares a backlog further probes
+	search    client.CheckpointSearch
+	scannedAt time.Time
+	scannedTo binlog.Coordinates // the position that caused the last scan
+}
+
+func newCommitPositionProof(c *client.Client, dec *txn.Decoder) *commitPositionProof {
+	p := &commitPositionProof{client: c, decoder: dec}
+	dec.OnXACommit = func(id string) { p.xa = append(p.xa, id) }
+	return p
+}
+
+func (p *commitPositionProof) expect(b source.Batch) bool {
+	progress := p.decoder.Progress()
+	p.target, p.first, p.quietSince = progress.Committed, nil, time.Time{}
+	if b.Position == "" { // the end of a large transaction may not have been read; any offset within it will do
+		p.target = progress.Read
+	}
+	return !p.visible.Before(p.target) && len(p.xa) == 0
+}
+
+func (p *commitPositionProof) probe(ctx context.Context, q *client.Session) (bool, error) {
+	querying, cancel := context.WithTimeout(ctx, visibility.QueryTimeout)
+	defer cancel()
+	if p.visible.Before(p.target) {
+		status, err := q.CommitStatus(querying)
+		if err != nil {
+			return false, err
+		}
+		if !p.covers(status, time.Now()) {
+			return false, p.findCheckpoint(ctx, status.At)
+		}
+	}
+	if len(p.xa) == 0 {
+		return true, nil
+	}
+	prepared, err := q.PreparedXA(querying)
+	if err != nil {
+		return false, err
+	}
+	p.xa = slices.DeleteFunc(p.xa, func(id string) bool { return !slices.Contains(prepared, id) })
+	return len(p.xa) == 0, nil
+}
+
+// covers advances p.visible as far as a sample allows, and reports whether it has reached the target.
+func (p *commitPositionProof) covers(s client.CommitStatus, now time.Time) bool {
+	if p.first == nil {
+		p.first = &s
+	}
+	settled := p.search.Done(s.At.File)
+	atCheckpoint := settled && uint32(s.At.Offset) == p.search.End
+	if !atCheckpoint || s.AwaitsReplica {
+		p.quietSince = time.Time{}
+	} else if p.quietSince.IsZero() {
+		p.quietSince = now
+	}
+	switch {
+	case s.At == p.target, settled && !atCheckpoint: // a commit has set the position
+		p.advance(s.At)
+	case s.Groups >= p.first.Groups+2: // at most two groups are logged and not yet committed
+		p.advance(p.target)
+	case !p.quietSince.IsZero() && now.Sub(p.quietSince) >= commitSettleTime:
+		// An unfinished commit would have moved the position back to its own end. An idle server offers no other sign.
+		p.advance(s.At)
+	}
+	return !p.visible.Before(p.target)
+}
+
+func (p *commitPositionProof) advance(to binlog.Coordinates) {
+	if p.visible.Before(to) {
+		p.visible = to
+	}
+}
+
+// findCheckpoint continues the search for the last Binlog_checkpoint event in the file of a position, if that can help.
+func (p *commitPositionProof) findCheckpoint(ctx context.Context, at binlog.Coordinates) error {
+	unchanged := at == p.scannedTo // a new event would have moved it
+	if at.Before(p.target) || p.search.Done(at.File) || unchanged || time.Since(p.scannedAt) < checkpointScanInterval {
+		return nil
+	}
+	if err := p.search.Continue(ctx, p.client, at.File); err != nil {
+		// The cause is not wrapped, because the stream would take it for an error of its own dump.
+		return errors.New("search the binlog for a checkpoint event: " + err.Error())
+	}
+	p.scannedAt, p.scannedTo = time.Now(), at
+	p.advance(binlog.FileStart(p.search.Oldest))
+	return nil
+}
+
+// requireCommitPosition returns a fault if the server's commit position proves nothing.
+func requireCommitPosition(ctx context.Context, q *client.Session) error {
+	const variable = "binlog_optimize_thread_scheduling" // deprecated; a server without it behaves as with ON
+	values, err := q.Show(ctx, "SHOW GLOBAL VARIABLES LIKE '"+variable+"'")
+	if err != nil {
+		return fmt.Errorf("query %s: %w", variable, err)
+	}
+	if values[variable] == "OFF" {
+		return fault.Config(fault.CodeServerSetting, "set "+variable+" = ON, the default, in the server's configuration, and restart the server", nil,
+			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but %s is OFF, so the server reports commits before they are visible", variable)
+	}
+	if _, err := q.CommitStatus(ctx); err != nil {
+		return err
+	}
+	_, err = q.PreparedXA(ctx)
+	return err
+}

@@ -1,0 +1,65 @@
+package mysql
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/visibility"
+	"github.com/outboxd/outboxd/source/mysql/internal/binlog"
+	"github.com/outboxd/outboxd/source/mysql/internal/client"
+	"github.com/outboxd/outboxd/source/mysql/internal/sqltext"
+)
+
+// gtidProof is MySQL's visibilityProof. The server adds a transaction to gtid_executed after the storage engines have
+// committed it. Every transaction is tested, so binlog_order_commits may be off.
+type gtidProof struct {
+	executed  mysql.MysqlGTIDSet // from the last probe; it spares a backlog further ones
+	pending   mysql.MysqlGTIDSet
+	anonymous bool // the batch has a transaction without a GTID
+}
+
+func (p *gtidProof) expect(b source.Batch) bool {
+	p.pending, p.anonymous = mysql.NewMysqlGTIDSet(), false
+	for i := range b.Rows {
+		tx := b.Rows[i].Tx
+		if i > 0 && tx == b.Rows[i-1].Tx {
+			continue
+		}
+		switch g, err := binlog.ParseGTIDText(tx.ID); {
+		case err != nil:
+			p.anonymous = true
+		case !p.executed[g.UUID][g.Tag].Contain(mysql.IntervalSlice{{Start: g.Number, Stop: g.Number + 1}}):
+			p.pending.AddGTIDWithTag(g.UUID, g.Tag, g.Number)
+		}
+	}
+	return p.pending.IsEmpty() && !p.anonymous
+}
+
+func (p *gtidProof) probe(ctx context.Context, q *client.Session) (bool, error) {
+	if p.anonymous { // the server sends none while gtid_mode is ON
+		return false, visibilityNeedsGTIDsError()
+	}
+	ctx, cancel := context.WithTimeout(ctx, visibility.QueryTimeout)
+	defer cancel()
+	r, err := q.Query(ctx, "SELECT WAIT_FOR_EXECUTED_GTID_SET("+sqltext.QuoteString([]byte(p.pending.String()))+", 1) = 0, @@global.gtid_executed")
+	if err != nil {
+		return false, err
+	}
+	p.executed = mysql.NewMysqlGTIDSet()
+	if err := p.executed.Update(r.Text(0, 1)); err != nil {
+		return false, fmt.Errorf("parse gtid_executed: %w", err)
+	}
+	return r.Int(0, 0) == 1, nil
+}
+
+// fixKeepReading matters because the server does not send unread transactions without GTIDs once gtid_mode is ON.
+const fixKeepReading = "if the connector has run before, keep it running without OUTBOXD_WAIT_FOR_VISIBILITY until gtid_mode is ON"
+
+func visibilityNeedsGTIDsError() error {
+	return fault.Config(fault.CodeServerSetting, "set gtid_mode to ON with the steps that `outboxd check` prints; "+fixKeepReading, nil,
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but gtid_mode is not ON, so the server cannot prove that a commit is visible")
+}

@@ -1,0 +1,177 @@
+package postgres
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/source"
+	"github.com/outboxd/outboxd/source/internal/visibility"
+	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
+	"github.com/outboxd/outboxd/source/postgres/internal/client"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgoutput"
+	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
+	"github.com/outboxd/outboxd/source/postgres/internal/replconn"
+)
+
+const (
+	// Before minVisibilityVersion, pg_xact_status reports a commit that is not visible yet.
+	minVisibilityVersion = 140005
+	// snapshotLifetime is far too short for transaction IDs to wrap around, which would make new ones look old.
+	snapshotLifetime = time.Minute
+)
+
+// visibilityGate holds back each batch until other sessions can see its transactions. Commits do not become visible
+// in the order of the WAL, so it tests every one.
+type visibilityGate struct {
+	visibility.Waiter
+	xids   pgoutput.XIDQueue
+	dialer dialer
+	db     *catalog.Conn // opened on demand
+
+	held    source.Batch // valid while pending is not empty; it outlives a canceled call to next
+	pending []uint32
+
+	known   catalog.Snapshot // from the last query; it spares a backlog further ones
+	knownAt time.Time
+}
+
+// newVisibilityGate returns nil unless cfg requires a gate.
+func newVisibilityGate(cfg *Config, d dialer, log *zap.Logger) *visibilityGate {
+	if !cfg.WaitForVisibility {
+		return nil
+	}
+	return &visibilityGate{Waiter: visibility.Waiter{Fix: gateFix, Log: log}, dialer: d}
+}
+
+// queue returns where the decoder must put transaction IDs. It is nil if g is.
+func (g *visibilityGate) queue() *pgoutput.XIDQueue {
+	if g == nil {
+		return nil
+	}
+	return &g.xids
+}
+
+// next returns the next batch from read, once it is visible.
+func (g *visibilityGate) next(ctx context.Context, read func(context.Context) (source.Batch, error)) (source.Batch, error) {
+	if len(g.pending) == 0 {
+		b, err := read(ctx)
+		if err != nil {
+			return source.Batch{}, err
+		}
+		g.held, g.pending = b, g.xids.Take(b)
+		if time.Since(g.knownAt) < snapshotLifetime {
+			g.pending = slices.DeleteFunc(g.pending, g.known.Sees)
+		}
+	}
+	if len(g.pending) > 0 {
+		if err := g.Await(ctx, g.probe); err != nil {
+			return source.Batch{}, err
+		}
+	}
+	b := g.held
+	g.held, g.pending = source.Batch{}, nil
+	return b, nil
+}
+
+func (g *visibilityGate) probe(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, visibility.QueryTimeout)
+	defer cancel()
+	if err := g.connect(ctx); err != nil {
+		return false, err
+	}
+	result, err := g.db.AwaitVisible(ctx, g.pending)
+	if err != nil {
+		return false, err
+	}
+	g.known, g.knownAt = result.Before, time.Now()
+	if result.Visible {
+		return true, nil
+	}
+	// If the commit is waiting for this stream, only ending the stream lets a real standby take its place.
+	return false, requireVisibilitySettings(ctx, g.db, g.dialer)
+}
+
+func (g *visibilityGate) connect(ctx context.Context) (err error) {
+	if g.db == nil || g.db.IsClosed() { // canceling a query closes it
+		g.db, err = g.dialer.connect(ctx, map[string]string{"plan_cache_mode": "force_generic_plan"}) // planning costs more than the query
+	}
+	return err
+}
+
+func (g *visibilityGate) close() {
+	if g != nil && g.db != nil {
+		g.db.Close()
+	}
+}
+
+// awaitSlotSnapshot returns when other sessions can see everything in a new slot's snapshot, if cfg requires that.
+// The server builds that snapshot from the WAL, so it includes commits that are not visible yet.
+func awaitSlotSnapshot(ctx context.Context, cfg *Config, d dialer, log *zap.Logger, slot replconn.CreatedSlot) error {
+	g := newVisibilityGate(cfg, d, log)
+	if g == nil {
+		return nil
+	}
+	defer g.close()
+	if err := g.connect(ctx); err != nil {
+		return err
+	}
+	current, err := g.db.ReadSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	if err := importSnapshot(ctx, g.db, slot.Snapshot); err != nil {
+		return err
+	}
+	exported, err := g.db.ReadSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := g.db.Exec(ctx, "COMMIT"); err != nil {
+		return client.Wrap(err, "leave the slot's snapshot")
+	}
+	g.pending = exported.Ahead(current)
+	return g.Await(ctx, g.probe)
+}
+
+// requireVisibility returns a fault if cfg requires waiting for visibility, but the server does not allow it.
+func requireVisibility(ctx context.Context, cfg *Config, db *catalog.Conn, d dialer) error {
+	if !cfg.WaitForVisibility {
+		return nil
+	}
+	if err := requireVisibilitySettings(ctx, db, d); err != nil {
+		return err
+	}
+	_, err := db.AwaitVisible(ctx, nil)
+	if err == nil { // that query tests this privilege only when it has to wait
+		_, err = db.Exec(ctx, "SELECT pg_sleep(0)")
+	}
+	if client.PermissionDenied(err) {
+		const functions = "pg_sleep, pg_xact_status, pg_current_snapshot, pg_snapshot_xmax, pg_snapshot_xip, pg_visible_in_snapshot"
+		return fault.Config(fault.CodeGrantMissing, "GRANT EXECUTE ON FUNCTION "+functions+" TO "+pgsql.Quote(db.Role()), err,
+			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but role %q may not call the functions that it needs", db.Role())
+	}
+	return err
+}
+
+func requireVisibilitySettings(ctx context.Context, db *catalog.Conn, d dialer) error {
+	settings, err := db.ReadSettings(ctx)
+	switch {
+	case err != nil:
+		return err
+	case settings.Version < minVisibilityVersion:
+		return fault.Config(fault.CodeServerSetting, "upgrade the server to PostgreSQL 14.5 or later", nil,
+			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but PostgreSQL 14.%d reports commits before they are visible", settings.Version%10000)
+	case !settings.CountsAsStandby(d.client.Application):
+		return nil
+	}
+	match, err := standbyMatchWarning(ctx, db)
+	if err != nil {
+		return err
+	}
+	return fault.Config(fault.CodeServerSetting, match.Fix[0], nil,
+		"OUTBOXD_WAIT_FOR_VISIBILITY is set, but synchronous_standby_names matches outboxd, so a commit and outboxd could wait for each other forever")
+}

@@ -1,0 +1,31 @@
+package pgproxy
+
+import (
+	"encoding/binary"
+	"io"
+	"strings"
+)
+
+// relayRequests copies a client's messages until either side fails, and reports the prepared statements that it runs.
+func (p Proxy) relayRequests(client io.Reader, server io.Writer) {
+	prepared := map[string]string{}
+	for {
+		var header [5]byte
+		if _, err := io.ReadFull(client, header[:]); err != nil {
+			return
+		}
+		body := make([]byte, binary.BigEndian.Uint32(header[1:])-4)
+		if _, err := io.ReadFull(client, body); err != nil {
+			return
+		}
+		switch texts := strings.SplitN(string(body), "\x00", 3); {
+		case header[0] == 'P': // Parse: name, SQL
+			prepared[texts[0]] = texts[1]
+		case header[0] == 'B' && p.OnExecute != nil: // Bind: portal, name
+			p.OnExecute(prepared[texts[1]])
+		}
+		if _, err := server.Write(append(header[:], body...)); err != nil {
+			return
+		}
+	}
+}
