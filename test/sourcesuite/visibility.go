@@ -24,7 +24,7 @@ func InBackground(t *testing.T, db *sql.DB, statements ...string) (wait func()) 
 	}
 	done := make(chan error, 1)
 	go func() {
-		defer conn.Close()
+		defer func() { _ = conn.Close() }()
 		defer close(done)
 		for _, statement := range statements {
 			if _, err := conn.ExecContext(t.Context(), statement); err != nil {
