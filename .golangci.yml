@@ -139,6 +139,7 @@ linters:
           files: ["${config-path}/transform/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/internal/eventtime$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
@@ -152,6 +153,7 @@ linters:
             - "${config-path}/internal/deadletter/parking/**"
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/internal/quota$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/sink$
@@ -174,6 +176,7 @@ linters:
           files: ["${config-path}/source/internal/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
@@ -191,6 +194,7 @@ linters:
           files: ["${config-path}/source/postgres/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$
@@ -214,6 +218,7 @@ linters:
           files: ["${config-path}/source/mysql/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/source$
             - github.com/outboxd/outboxd/source/internal
             - github.com/outboxd/outboxd/source/sourcetest$

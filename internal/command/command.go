@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/tenant"
+	"github.com/outboxd/outboxd/source"
 )
 
 // Timeout bounds every command except run and verify.
@@ -35,3 +37,11 @@ const (
 	BrokersUnreachable  = "the brokers did not respond"
 	BrokersFix          = "Check that the brokers in OUTBOXD_KAFKA_BROKERS are running and reachable, then try again."
 )
+
+// TimeoutFor is Timeout for a command that examines every table, which takes longer with many tenants.
+func TimeoutFor(db source.Source) time.Duration {
+	if tenant.Of(db) != nil {
+		return 10 * Timeout
+	}
+	return Timeout
+}

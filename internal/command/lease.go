@@ -19,7 +19,7 @@ var errLeaseHeld = errors.New("another instance holds the lease")
 
 // WithLease calls do while holding the lease, with a context that fences saves. It fails immediately if another instance holds it.
 func WithLease(ctx context.Context, db source.Source, do func(context.Context) error) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := context.WithTimeout(ctx, TimeoutFor(db))
 	defer cancel()
 	lease, err := AcquireLease(ctx, db, 0)
 	if err != nil {

@@ -57,7 +57,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 		s.dryRun(o)
 		return s.lines, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, command.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, command.TimeoutFor(s.connector))
 	defer cancel()
 	err = s.apply(ctx, o)
 	return s.lines, err

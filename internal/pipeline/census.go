@@ -2,6 +2,8 @@ package pipeline
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -19,8 +21,9 @@ const (
 	censusRetries = 8
 	// quietTime without a batch means that the stream has caught up.
 	quietTime = 500 * time.Millisecond
-	// witnessTimeout limits the query for one row by its id.
+	// witnessTimeout limits the queries for one row in each of witnessTables tables.
 	witnessTimeout = 5 * time.Second
+	witnessTables  = 25
 )
 
 // censusDue reports whether a gap needs narrowing, and from when that may be done.
@@ -113,18 +116,22 @@ func (r *ledgerRecorder) findWitnesses(ctx context.Context) {
 	r.mu.Lock()
 	highest := r.ledger.HighestLeftOut()
 	r.mu.Unlock()
-	for name, id := range highest {
-		if r.tally.hasWitness(name) {
-			continue
+	for names := range slices.Chunk(slices.DeleteFunc(slices.Sorted(maps.Keys(highest)), r.tally.hasWitness), witnessTables) {
+		ids := map[string]int64{}
+		for _, name := range names {
+			ids[name] = highest[name]
 		}
 		limited, cancel := context.WithTimeout(ctx, witnessTimeout)
-		w, err := r.tables.Witness(limited, name, id)
+		found, err := r.tables.Witnesses(limited, ids)
 		cancel()
 		if err != nil {
-			r.log.Debug("cannot read a row that was left out", zap.String("table", name), zap.Error(err))
+			r.log.Debug("cannot read a row that was left out", zap.Strings("tables", names), zap.Error(err))
 			continue
 		}
-		w.ID = id // also if the row is gone, so that it is not looked for again
-		r.tally.updateLeftOut(name, func(l *tally.LeftOut) { l.Witness = w })
+		for name, id := range ids {
+			w := found[name]
+			w.ID = id // also if the row is gone, so that it is not looked for again
+			r.tally.updateLeftOut(name, func(l *tally.LeftOut) { l.Witness = w })
+		}
 	}
 }

@@ -72,7 +72,7 @@ type Config struct {
 // Tables compares the outbox tables with what the engine has read. proof.Tables implements it.
 type Tables interface {
 	Unread(ctx context.Context, at checkpoint.Checkpoint) (map[string]ledger.Unread, error)
-	Witness(ctx context.Context, table string, id int64) (tally.Witness, error)
+	Witnesses(ctx context.Context, ids map[string]int64) (map[string]tally.Witness, error)
 }
 
 // Schemas supplies the schemas with which Route encodes payloads. Route never waits for one; it returns an error instead.

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,6 +96,9 @@ func (s *Source) configuredZone(t *source.Table) *time.Location {
 
 // sessionZones returns creation.Evidence.Zones. The application's role is unknown, so it includes every role's setting.
 func (s *Source) sessionZones(ctx context.Context, db *catalog.Conn, now time.Time) ([]*time.Location, error) {
+	if db.Zones != nil {
+		return db.Zones, nil
+	}
 	server, err := s.dialer.client.DefaultTimeZone(ctx)
 	if err != nil {
 		return nil, err
@@ -116,5 +120,6 @@ func (s *Source) sessionZones(ctx context.Context, db *catalog.Conn, now time.Ti
 		offset := parseTimestamp(results[1].Rows[0][0]).Sub(now).Round(time.Minute)
 		zones = append(zones, creation.Zones(name, now, offset)...)
 	}
+	db.Zones = slices.Clip(zones)
 	return zones, nil
 }

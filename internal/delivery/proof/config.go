@@ -80,11 +80,15 @@ func ForEngine(c *config.Config, log *zap.Logger) (Tables, error) {
 	}
 	tables := Tables{DB: db, Columns: cfg.Columns, TallyColumns: components.TallyColumns(c), Selects: router.Selects}
 	if c.HasPatterns() {
-		tables.Only = func(table string) (source.Lister, error) {
-			only, name := *c, tenant.Split(table)
-			only.Tables = []config.Table{{Schema: name.Schema, Name: name.Name}}
-			one, err := ForEngine(&only, log)
-			return one.DB, err
+		tables.Only = func(names []string) (source.Lister, error) {
+			only := *c
+			only.Tables = nil
+			for _, text := range names {
+				name := tenant.Split(text)
+				only.Tables = append(only.Tables, config.Table{Schema: name.Schema, Name: name.Name})
+			}
+			some, err := ForEngine(&only, log)
+			return some.DB, err
 		}
 	}
 	return tables, nil

@@ -2,6 +2,8 @@ package proof
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -22,25 +24,32 @@ type Tables struct {
 	Columns      func(*source.Table) (id, created string, err error) // as in source.Listing
 	TallyColumns tally.ColumnsFunc
 	Selects      func(*source.Row) bool // reports whether a row is an event
-	// Only returns a source that has just one of the tables. If it is nil, DB is used.
-	Only func(table string) (source.Lister, error)
+	// Only returns a source that has just some of the tables. If it is nil, DB is used.
+	Only func(tables []string) (source.Lister, error)
 }
 
-// Witness returns the row with that id, or the zero value if there is none.
-func (f Tables) Witness(ctx context.Context, table string, id int64) (w tally.Witness, err error) {
+// Witnesses returns the row with the given id in each table that has it.
+func (f Tables) Witnesses(ctx context.Context, ids map[string]int64) (_ map[string]tally.Witness, err error) {
 	var db source.Lister = f.DB
 	if f.Only != nil {
-		if db, err = f.Only(table); err != nil {
-			return w, err
+		if db, err = f.Only(slices.Collect(maps.Keys(ids))); err != nil {
+			return nil, err
 		}
 	}
-	err = db.List(ctx, source.Listing{IDs: []string{strconv.FormatInt(id, 10)}, Columns: f.Columns}, func(rows []source.Listed) error {
-		if rows[0].Table.String() == table {
-			w = tally.WitnessOf(&rows[0].Row, f.TallyColumns)
+	listing, found := source.Listing{Columns: f.Columns}, map[string]tally.Witness{}
+	for _, id := range ids {
+		listing.IDs = append(listing.IDs, strconv.FormatInt(id, 10))
+	}
+	return found, db.List(ctx, listing, func(rows []source.Listed) error {
+		table := rows[0].Table.String()
+		id, wanted := ids[table]
+		for i := 0; wanted && i < len(rows); i++ {
+			if w := tally.WitnessOf(&rows[i].Row, f.TallyColumns); w.ID == id {
+				found[table] = w
+			}
 		}
 		return nil
 	})
-	return w, err
 }
 
 // leftOutGroup collects the rows that a start has left out. It differs from every result of tally.Census.Group.

@@ -75,8 +75,11 @@ func Run(ctx context.Context, c Connector, o Options) ([]*TableResult, error) {
 		}
 	}
 	var results []*TableResult
-	for _, t := range r.tables {
+	for i, t := range r.tables {
 		results = append(results, &t.result)
+		if err := r.listAhead(ctx, r.tables[i:]); err != nil {
+			return results, err
+		}
 		if err := r.purgeTable(ctx, t); err != nil {
 			return results, err
 		}
@@ -101,6 +104,7 @@ type target struct {
 	source.MaintainedTable
 	deleter source.Deleter
 	result  TableResult
+	first   *provenWindow // set by listAhead, until it is purged
 }
 
 // prepare selects the tables and checks the privileges for all of them.
@@ -171,21 +175,15 @@ func (r *run) announce(ctx context.Context) error {
 func (r *run) scan(ctx context.Context, t *target, partition string, kept Counts, take func([]source.Candidate) error) error {
 	q := source.CandidateQuery{OlderThan: r.OlderThan, Partition: partition}
 	for done := false; !done; {
-		window, err := readWindow(ctx, t, q, func(rows int) bool {
-			r.Progress("old rows found", r.listed+int64(rows))
-			return rows >= commandWindow
-		})
+		window, err := r.nextWindow(ctx, t, q)
 		if err != nil {
 			return err
 		}
 		q.After, done = window.Next, window.Done
-		if r.listed += int64(len(window.Rows)); len(window.Rows) == 0 {
+		if len(window.Rows) == 0 {
 			continue
 		}
-		evidence, err := r.prove(ctx)
-		if err != nil {
-			return err
-		}
+		evidence := window.evidence
 		if obstacle := evidence.Obstacle(t.result.Table); obstacle != "" {
 			t.result.Note = obstacle
 		}

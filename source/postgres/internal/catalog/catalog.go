@@ -5,6 +5,7 @@ package catalog
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -59,6 +60,8 @@ func (o Objects) CreateSlotSQL() string {
 type Conn struct {
 	*pgx.Conn
 	Objects
+	// Zones caches the time zones of the application's sessions, which take a connection to find.
+	Zones []*time.Location
 }
 
 // Close closes the session.
