@@ -41,6 +41,7 @@ func open(t *testing.T) *browser {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), path, "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars",
+		"--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--remote-debugging-pipe", "about:blank") // Chromium removes its temporary profile itself
 	cmd.ExtraFiles = []*os.File{childIn, childOut}
 	if err := cmd.Start(); err != nil {

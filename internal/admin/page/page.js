@@ -130,17 +130,30 @@ function renderCounters(s, samples, now) {
 const cell = (className, ...children) => element('td', className, ...children);
 const row = (...cells) => element('tr', '', ...cells);
 
+/**
+ * Returns a row for a table body. Its cells carry the columns' headings, which a narrow screen shows beside them.
+ * @param {string} bodyId
+ * @param {...HTMLElement} cells
+ * @returns {HTMLElement}
+ */
+function labelledRow(bodyId, ...cells) {
+  const headings = document.getElementById(bodyId).parentElement.querySelectorAll('th');
+  cells.forEach((c, i) => { c.dataset.label = headings[i].textContent; });
+  return row(...cells);
+}
+
 function eventRow(e) {
   const id = cell('mono', e.id);
   if (e.rejected) id.append(element('span', 'rejected', 'rejected: ' + e.rejected));
   if (e.payload !== undefined) id.append(element('details', '', element('summary', '', 'payload'), element('pre', '', e.payload)));
   const key = e.no_key ? element('span', 'muted', e.no_key) : e.key || '';
-  return row(cell('', clock(e.at)), cell('mono', e.topic), cell('mono', e.type || ''), cell('mono', key), id, cell('num', e.size || !e.rejected ? byteSize(e.size) : ''));
+  return labelledRow('events',
+    cell('', clock(e.at)), cell('mono', e.topic), cell('mono', e.type || ''), cell('mono', key), id, cell('num', e.size || !e.rejected ? byteSize(e.size) : ''));
 }
 
 const topicRow = t => row(cell('mono', t.topic), cell('num', number(t.delivered)));
 const logItem = l => element('li', '', element('p', 'muted', clock(l.at) + (l.code ? ' · ' + l.code : '')), element('p', '', l.text));
-const parkedRow = e => row(
+const parkedRow = e => labelledRow('parked-entries',
   cell('mono', e.since.slice(0, 19).replace('T', ' ') + ' UTC'), cell('mono', e.id || e.topic + ' (key hidden)'), cell('', e.reason), cell('num', number(e.events)));
 
 function render(message) {

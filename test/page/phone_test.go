@@ -1,0 +1,33 @@
+package page
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/admin"
+)
+
+// unreadableCells lists the parts of tables that are cut off, and the short values that are broken across lines.
+const unreadableCells = `[...document.querySelectorAll('td, .rejected')].flatMap(e => {
+  if (!e.firstChild) return [];
+  const range = document.createRange(), text = e.firstChild.textContent;
+  range.selectNodeContents(e.firstChild);
+  if (e.getBoundingClientRect().right > e.closest('.scroll').getBoundingClientRect().right + 1) return [text + ' is cut off'];
+  return text.length <= 24 && range.getClientRects().length > 1 ? [text + ' wraps'] : [];
+}).join('\n')`
+
+func TestTablesAreReadableOnAPhone(t *testing.T) {
+	r := busy(func() uint64 { return 7 })
+	r.ParkedAggregates, r.ParkedEvents = 1, 7
+	r.Parked = []admin.Parked{{ID: "outbox.event.order/118", Topic: "outbox.event.order", Events: 7, Since: time.Now(), Reason: "too_large"}}
+	b := visit(t, serve(t, func() admin.Report { return r }))
+	for _, width := range []int{320, 390, 768, 1024} {
+		b.resize(t, width, 1000)
+		if found := b.eval(t, unreadableCells); found != "" {
+			t.Errorf("%d wide:\n%s", width, found)
+		}
+		b.eval(t, "document.getElementById('parked-list').scrollIntoView()")
+		b.screenshot(t, fmt.Sprintf("tables-%d", width))
+	}
+}
