@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 // newRootCommand returns the command tree.
@@ -116,5 +118,5 @@ func commandName(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.Comm
 
 // usageError reports an invalid command line.
 func usageError(format string, args ...any) error {
-	return fault.Config(fault.CodeConfig, "See `outboxd help`.", nil, format, args...)
+	return fault.Config(fault.CodeConfig, "See `outboxd help`.", nil, "%s", config.MaskURLPasswords(fmt.Sprintf(format, args...)))
 }

@@ -32,7 +32,7 @@ var ErrTooLarge = errors.New("file is too large")
 func Read(path string, limit Limit) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, err
+		return nil, withPath(err, DisplayPath(path))
 	}
 	defer f.Close()
 	if info, err := f.Stat(); err == nil && info.Size() > limit.Bytes() {

@@ -15,6 +15,7 @@ var (
 	// inlineComment does not match the Postgres operators #> and #-.
 	inlineComment = regexp.MustCompile(`(^|\s)#([^>-]|$)`)
 	credentials   = regexp.MustCompile(`(^|://)([^:@/,]*):[^/].*@`)
+	urlPassword   = regexp.MustCompile(`(://[^:@/\s]*):\S+@`)
 	secretInQuery = regexp.MustCompile(`(?i)([?&][^=&]*(?:secret|pass|token|key|assertion)[^=&]*=)[^&]*`)
 )
 
@@ -67,6 +68,9 @@ func (l *loader) checkValue(v *Variable, s setting) {
 		warn(commentInValue)
 	}
 }
+
+// MaskURLPasswords hides the password of each URL in a text where none is expected.
+func MaskURLPasswords(text string) string { return urlPassword.ReplaceAllString(text, "$1:***@") }
 
 // maskCredentials hides credentials in an address that should not have any, and is therefore not a secret.
 func (l *loader) maskCredentials(v *Variable) {

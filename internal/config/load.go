@@ -3,6 +3,8 @@ package config
 import (
 	"slices"
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/boundedfile"
 )
 
 const fileSuffix = "_FILE"
@@ -48,6 +50,7 @@ func Load(environ []string, envFile ...string) (*Config, []Warning, error) {
 	l.checkRegistry(vars)
 	l.checkValues(vars)
 	l.checkUnknown(vars)
+	l.checkPrefixes(vars, slices.Concat(environ, envFile))
 	return l.c, l.warnings, l.problems.fault()
 }
 
@@ -143,7 +146,10 @@ func (l *loader) readFile(v *Variable, s setting) (setting, bool) {
 	s.origin, s.secret = "file:"+s.value, fileSecret(s.value)
 	content, err := s.secret()
 	if err != nil {
-		l.problems = append(l.problems, Problem{Name: s.name, Value: s.value, Reason: "cannot be used: " + err.Error(), Expected: "the path of a file that holds the secret"})
+		l.problems = append(l.problems, Problem{
+			Name: s.name, Value: boundedfile.DisplaySecretPath(s.value), Reason: "cannot be used: " + err.Error(),
+			Expected: "the path of a file that holds the secret; the secret itself goes in " + v.Name,
+		})
 		l.settings[v.Name] = s
 		return s, false
 	}
@@ -172,8 +178,15 @@ func mask(v *Variable, value string) string {
 	if v.Name == kafkaBrokers && (strings.Contains(value, "SharedAccess") || strings.Contains(value, "@")) { // a pasted connection string
 		return "***"
 	}
-	if !v.Secret || value == "" {
-		return value
+	switch {
+	case value == "":
+		return ""
+	case strings.HasSuffix(v.Name, "_TOKEN"+fileSuffix):
+		return boundedfile.DisplaySecretPath(value)
+	case strings.HasSuffix(v.Name, fileSuffix):
+		return boundedfile.DisplayPath(value)
+	case !v.Secret:
+		return MaskURLPasswords(value)
 	}
 	if v.Name == registryURL {
 		return maskRegistryURLs(value)

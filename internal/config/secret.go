@@ -16,7 +16,7 @@ func staticSecret(s string) Secret { return func() (string, error) { return s, n
 // fileSecret returns a Secret that reads path and strips one trailing newline.
 func fileSecret(path string) Secret {
 	return func() (string, error) {
-		b, err := boundedfile.Read(path, boundedfile.Secret)
+		b, err := boundedfile.ReadSecret(path)
 		if err != nil {
 			return "", fmt.Errorf("read secret: %w", err)
 		}

@@ -16,6 +16,17 @@ const (
 	maxNameBytes = 200
 )
 
+// UnresolvedPrefix starts the variables that import-debezium writes for its refusals. Load always rejects them.
+const UnresolvedPrefix = Prefix + "UNRESOLVED_"
+
+// checkUnresolved rejects the file of a refused import, whose other settings could change records or their partitions.
+func (l *loader) checkUnresolved(names []string) {
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !strings.HasPrefix(name, UnresolvedPrefix) })
+	for _, name := range names[:min(len(names), maxUnknown)] {
+		l.reject(name[:min(len(name), maxNameBytes)], "marks an option that import-debezium refused: follow the REFUSED comment in the env file", "")
+	}
+}
+
 // checkUnknown reports the variables that start with Prefix but are not defined.
 func (l *loader) checkUnknown(vars []Variable) {
 	known := knownNames(vars)
@@ -27,8 +38,10 @@ func (l *loader) checkUnknown(vars []Variable) {
 	if s, ok := l.settings["OUTBOXD_STRICT_ENV"]; ok {
 		strict, _ = parseBool(s.value)
 	}
-	unknown := slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
-		return slices.Contains(known, name) || isServiceLink(name, names)
+	sorted := slices.Sorted(maps.Keys(names))
+	l.checkUnresolved(sorted)
+	unknown := slices.DeleteFunc(sorted, func(name string) bool {
+		return slices.Contains(known, name) || isServiceLink(name, names) || strings.HasPrefix(name, UnresolvedPrefix)
 	})
 	for i, name := range unknown[:min(len(unknown), maxUnknown)] {
 		name = name[:min(len(name), maxNameBytes)]

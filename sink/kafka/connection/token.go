@@ -25,7 +25,7 @@ type TokenFile string
 
 // Token implements Tokens.
 func (f TokenFile) Token(context.Context) (string, error) {
-	b, err := boundedfile.Read(string(f), boundedfile.Secret)
+	b, err := boundedfile.ReadSecret(string(f))
 	token := strings.TrimSpace(string(b))
 	if err == nil && token == "" {
 		err = fmt.Errorf("file %q is empty", string(f))

@@ -1,0 +1,53 @@
+package boundedfile
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+)
+
+// Operators sometimes give a file's contents in place of its path, so a path is not always safe to print.
+
+const (
+	masked = "***"
+	// minKeyBytes is the length of the shortest private key in base64.
+	minKeyBytes = 64
+)
+
+// DisplayPath returns path, or *** if it resembles the contents of a file: a key, a URL or a configuration.
+func DisplayPath(path string) string {
+	encoded := len(path) >= minKeyBytes && !strings.Contains(path, ".")
+	if encoded || strings.ContainsAny(path, "\n={@") || strings.Contains(path, "-----") {
+		return DisplaySecretPath(path)
+	}
+	return path
+}
+
+// DisplaySecretPath returns path if its first element exists, and otherwise ***, because any text can be a password.
+func DisplaySecretPath(path string) string {
+	relative := strings.TrimLeft(path, "/")
+	root := strings.TrimSuffix(path, relative)
+	first, _, _ := strings.Cut(relative, "/")
+	if _, err := os.Lstat(root + first); err != nil {
+		return masked
+	}
+	return path
+}
+
+// ReadSecret is Read for the file of a password or token. Its errors show the path as DisplaySecretPath does.
+func ReadSecret(path string) ([]byte, error) {
+	data, err := Read(path, Secret)
+	if err != nil {
+		return nil, withPath(err, DisplaySecretPath(path))
+	}
+	return data, nil
+}
+
+// withPath replaces the path in an error of package os.
+func withPath(err error, path string) error {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: e.Op, Path: path, Err: e.Err}
+	}
+	return err
+}
