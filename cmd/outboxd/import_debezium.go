@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -62,7 +61,7 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	if o.prepare && (o.apply || o.back) {
 		return usageError("import-debezium: --prepare cannot be combined with --apply or --back")
 	}
-	imported, err := p.convertConnector(o.importInput)
+	imported, err := p.convertConnector(ctx, o.importInput)
 	if err != nil {
 		return err
 	}
@@ -75,18 +74,15 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 	if err != nil {
 		return fmt.Errorf("write the env file: %w", err)
 	}
-	if convertOnly || p.envFile == "" {
-		p.logNotes("import", imported.Warnings)
-	}
 	if len(imported.Unsupported) > 0 && p.envFile == "" {
-		return unsupportedError(imported.Unsupported)
+		return p.refuseImport(imported, o)
 	}
 	if convertOnly {
-		p.logNotes("unsupported", imported.Unsupported) // the env file holds the operator's decisions about them
-		if imported.Cutover != nil {
-			fmt.Fprint(escaped(p.stderr), imported.Cutover.Steps(o.command(), o.out))
-		}
+		p.reportConversion(imported, o)
 		return nil
+	}
+	if p.envFile == "" {
+		p.logNotes("import", imported.Warnings)
 	}
 	if err := p.loadImportedConfig(imported); err != nil {
 		return err
@@ -104,14 +100,6 @@ func (p *process) importDebezium(ctx context.Context, o importOptions) error {
 		return err
 	}
 	return p.printJSON(offset.PatchRequest(imported.TopicPrefix))
-}
-
-func unsupportedError(notes []debezium.Note) error {
-	options := make([]string, len(notes))
-	for i, n := range notes {
-		options[i] = n.Option + " " + n.Reason
-	}
-	return fault.Config(fault.CodeConfig, "Resolve each one with --set, --worker-config or --resolve, or in the env file.", nil, "unsupported options: %s", strings.Join(options, "; "))
 }
 
 // writePrivate writes a file with mode 0600, even if it exists with another mode.
@@ -135,7 +123,10 @@ func (p *process) loadImportedConfig(imported *debezium.Import) error {
 			defaults = append(defaults, s.Name+"="+s.Value)
 		}
 	}
-	p.cfg, _, err = config.Load(p.environ, defaults...)
+	cfg, warnings, err := config.Load(p.environ, defaults...)
+	p.cfg = cfg
+	p.logWarnings(p.envFileWarnings)
+	p.logWarnings(warnings)
 	return err
 }
 

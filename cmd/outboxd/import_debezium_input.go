@@ -1,13 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
-
-	"go.uber.org/zap"
+	"time"
 
 	"github.com/outboxd/outboxd/internal/boundedfile"
 	"github.com/outboxd/outboxd/internal/cmdline"
@@ -24,8 +24,45 @@ type importInput struct {
 
 const stdinPath = "-"
 
-// convertConnector reads and translates the input. Every error is a usage error.
-func (p *process) convertConnector(o importInput) (*debezium.Import, error) {
+// conversionSeconds bounds an input that is within each limit on size, but near several of them.
+const conversionSeconds = 10
+
+// convertConnector reads and translates the input. Every error but an interruption is a usage error.
+func (p *process) convertConnector(ctx context.Context, o importInput) (*debezium.Import, error) {
+	in, err := abandonable(ctx, func() (*debezium.Input, error) { return p.readImportInput(o) })
+	if err != nil {
+		return nil, err
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, conversionSeconds*time.Second, connectconfig.LimitError("seconds to convert", conversionSeconds))
+	defer cancel()
+	imported, err := abandonable(limited, func() (*debezium.Import, error) { return debezium.Convert(*in) })
+	switch {
+	case err == nil, errors.Is(err, context.Canceled):
+		return imported, err
+	case errors.As(err, new(*connectconfig.AmbiguousError)):
+		return nil, usageError("import-debezium: %s: %v; choose one with --connector NAME", o.file, err)
+	}
+	return nil, usageError("import-debezium: %s: %v", o.file, err)
+}
+
+// abandonable runs work that cannot be cancelled. If ctx ends first, the work continues until the process exits.
+func abandonable[T any](ctx context.Context, work func() (*T, error)) (*T, error) {
+	var result *T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = work()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+func (p *process) readImportInput(o importInput) (*debezium.Input, error) {
 	switch {
 	case o.file == "":
 		return nil, usageError("import-debezium: FILE is required: the connector's configuration, or - for stdin")
@@ -52,14 +89,7 @@ func (p *process) convertConnector(o importInput) (*debezium.Import, error) {
 	if o.resolve {
 		in.Resolver = &debezium.Resolver{Environ: p.environ, ReadFile: func(path string) ([]byte, error) { return boundedfile.Read(path, boundedfile.Config) }}
 	}
-	imported, err := debezium.Convert(in)
-	if ambiguous := new(connectconfig.AmbiguousError); errors.As(err, &ambiguous) {
-		return nil, usageError("import-debezium: %s: %v; choose one with --connector NAME", o.file, err)
-	}
-	if err != nil {
-		return nil, usageError("import-debezium: %s: %v", o.file, err)
-	}
-	return imported, nil
+	return &in, nil
 }
 
 func (p *process) readFileOrStdin(path string) ([]byte, error) {
@@ -97,11 +127,4 @@ func (o importInput) command() string {
 		words = append(words, "--resolve")
 	}
 	return strings.Join(words, " ")
-}
-
-// logNotes writes one warning for each note.
-func (p *process) logNotes(message string, notes []debezium.Note) {
-	for _, n := range notes {
-		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
-	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -52,5 +53,29 @@ func TestManyUnknownVariablesGetAShortError(t *testing.T) {
 	code, _, stderr := run(t, env(t), "check", "--env-file", writeFile(t, file.String()))
 	if code != 2 || len(stderr) > 8000 || !strings.Contains(stderr, "950 more") {
 		t.Errorf("exit %d, %d bytes: %.300s", code, len(stderr), stderr)
+	}
+}
+
+func TestSignalEndsAnImportThatWaitsForInput(t *testing.T) {
+	t.Parallel()
+	stdin, writer := io.Pipe()
+	defer writer.Close()
+	stop := make(chan struct{})
+	close(stop)
+	p := &process{stdin: stdin, stdout: io.Discard, stderr: io.Discard, stop: stop}
+	if code := p.execute(t.Context(), []string{"import-debezium", "-"}); code != 1 {
+		t.Errorf("exit %d, want 1", code)
+	}
+}
+
+func TestTooManyAliasesAreRefused(t *testing.T) {
+	t.Parallel()
+	tables := make([]string, 2001)
+	for i := range tables {
+		tables[i] = fmt.Sprintf("a%d=t%[1]d", i)
+	}
+	code, _, stderr := run(t, env(t, "OUTBOXD_TABLES="+strings.Join(tables, ",")), "config")
+	if code != 2 || !strings.Contains(stderr, "the limit is 2000") {
+		t.Errorf("exit %d, %.300s", code, stderr)
 	}
 }

@@ -1,7 +1,6 @@
 package debezium
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,7 +34,7 @@ func (i *Import) readChain() (chain []step, err error) {
 		chain = append(chain, step{prefix, i.take(prefix+"type", "")})
 	}
 	if len(routerPrefixes(chain)) == 0 {
-		return nil, errors.New("the connector is not an outbox relay: it does not use " + eventRouter)
+		return nil, i.noRouterError()
 	}
 	return chain, nil
 }

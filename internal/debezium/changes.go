@@ -18,7 +18,6 @@ func (i *Import) listChanges() {
 		{"provide.transaction.metadata", i.is("provide.transaction.metadata", "true"), "the transaction topic ends: to identify each event's transaction, add position to OUTBOXD_HEADERS"},
 		{"heartbeat.interval.ms", i.has("heartbeat.interval.ms") && !i.is("heartbeat.interval.ms", "0"), "the heartbeat topic ends: monitor /metrics instead"},
 		{"heartbeat.action.query", i.has("heartbeat.action.query"), "is no longer run, because outboxd advances its position without it"},
-		{"include.schema.changes", i.Kind != "postgres" && !i.is("include.schema.changes", "false"), "the schema change topic ends"},
 		{"snapshot.mode", i.is("snapshot.mode", "always", "when_needed"), "outboxd never takes a snapshot on its own: if its position is lost, it stops and offers `outboxd recover`"},
 		{"snapshot.mode", i.is("snapshot.mode", "initial_only"), "the connector stops after its snapshot, but outboxd streams"},
 		{"signal.data.collection", i.has("signal.data.collection"), "signals are no longer read: use outboxd's commands"},
@@ -31,6 +30,10 @@ func (i *Import) listChanges() {
 		if c.applies {
 			i.warn(c.option, c.change)
 		}
+	}
+	if i.Kind != "postgres" && !i.is("include.schema.changes", "false") {
+		const ends = "the schema change topic ends"
+		i.warnGeneral(ends, "include.schema.changes", ends)
 	}
 	const skipped = "skipped.operations"
 	for operation := range strings.SplitSeq(i.peek(skipped), ",") {

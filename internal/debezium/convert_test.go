@@ -349,7 +349,7 @@ func TestPlaceholdersAreCarriedOver(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !slices.ContainsFunc(entries, func(e string) bool {
-				return strings.HasPrefix(e, unresolvedPrefix+carried+"=") && strings.Contains(e, placeholder)
+				return strings.HasPrefix(e, config.UnresolvedPrefix+carried+"=") && strings.Contains(e, placeholder)
 			}) {
 				t.Errorf("%s=%s is not carried over:\n%s", option, placeholder, i.EnvFile())
 			}

@@ -2,6 +2,8 @@ package debezium
 
 import (
 	"strings"
+
+	"github.com/outboxd/outboxd/internal/config"
 )
 
 // A converter is the class that serializes one part of a record.
@@ -30,12 +32,26 @@ func (i *Import) converterOf(part string) converter {
 func (m *mapping) importConverters() {
 	key, value, header := m.converterOf("key"), m.converterOf("value"), m.converterOf("header")
 	m.keyFormat, m.valueFormat, m.headerFormat = m.formatOfKey(key), m.formatOfValue(value), m.formatOfHeaders(header)
-	m.setEvent("KEY_FORMAT", m.keyFormat, key.option)
-	m.setEvent("HEADER_FORMAT", m.headerFormat, header.option)
-	m.setEvent("PAYLOAD_FORMAT", m.valueFormat, value.option)
+	m.setFormat("KEY_FORMAT", m.keyFormat, key.option)
+	m.setFormat("HEADER_FORMAT", m.headerFormat, header.option)
+	m.setFormat("PAYLOAD_FORMAT", m.valueFormat, value.option)
 	if strings.HasPrefix(m.keyFormat, "connect-json") {
-		m.warn(key.option, "a row whose key column is NULL is sent without a key, where JsonConverter writes a JSON null")
+		m.warnGeneral("a NULL key is sent as no key", key.option, "a row whose key column is NULL is sent without a key, where JsonConverter writes a JSON null")
 	}
+}
+
+// setFormat sets the variable of a format, or leaves it for the operator to fill in if its converter was refused.
+func (m *mapping) setFormat(name, format, option string) {
+	if format != "" {
+		m.setEvent(name, format, option)
+		return
+	}
+	s := Setting{config.Prefix + m.scope + name, "<the format that matches " + option + "; see docs/debezium.md>"}
+	if !m.unresolved[option] { // a placeholder keeps its own line
+		m.origins[s.Name] = []string{option}
+	}
+	m.carried = append(m.carried, s)
+	m.deferSetting(m.scope+name, "connect-json") // which is valid with all other settings
 }
 
 func (m *mapping) formatOfKey(c converter) string {

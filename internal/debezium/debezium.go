@@ -9,7 +9,6 @@ package debezium
 
 import (
 	"cmp"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,6 +40,9 @@ type Import struct {
 	origins    map[string][]string // by variable, the options it was derived from
 	deferred   []Setting           // variables that the operator supplies later, with stand-ins for validation
 	carried    []Setting           // variables whose values contain a placeholder
+	general    map[Note]string     // the warnings that most connectors get, with their summaries
+	limits
+	schemaPatterns map[string]*regexp.Regexp // by option
 
 	fileTableList string   // the table list before any override
 	filtered      []string // the captured tables whose records the chain drops
@@ -49,7 +51,10 @@ type Import struct {
 // Convert translates a connector's configuration. It returns an error if the input is
 // not an outbox connector, and reports all other problems in Unsupported.
 func Convert(in Input) (*Import, error) {
-	i := &Import{used: map[string]bool{}, unresolved: map[string]bool{}, origins: map[string][]string{}}
+	i := &Import{
+		used: map[string]bool{}, unresolved: map[string]bool{}, origins: map[string][]string{},
+		general: map[Note]string{}, schemaPatterns: map[string]*regexp.Regexp{},
+	}
 	if err := i.load(in); err != nil {
 		return nil, err
 	}
@@ -58,7 +63,7 @@ func Convert(in Input) (*Import, error) {
 	}
 	chain, err := i.readChain()
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(i.exceeded, err)
 	}
 	i.importNames()
 	tables := i.outboxTables(chain)
@@ -69,26 +74,14 @@ func Convert(in Input) (*Import, error) {
 	i.locateOffsets()
 	i.listChanges()
 	i.classifyRemaining(routerPrefixes(chain))
+	if i.exceeded != nil {
+		return nil, i.exceeded
+	}
 	i.validate()
 	for _, notes := range [][]Note{i.Ignored, i.Warnings, i.Unsupported} {
 		slices.SortStableFunc(notes, func(a, b Note) int { return strings.Compare(a.Option, b.Option) })
 	}
 	return i, nil
-}
-
-func (i *Import) importKind() error {
-	class := i.take("connector.class", "")
-	switch name := strings.TrimSuffix(class, "Connector"); { // Kafka Connect accepts both aliases, and a subclass usually keeps the suffix
-	case strings.HasSuffix(name, "Postgres"):
-		i.Kind = "postgres"
-	case strings.HasSuffix(name, "MySql"):
-		i.Kind = "mysql"
-	case strings.HasSuffix(name, "MariaDb"):
-		i.Kind = "mariadb"
-	default:
-		return fmt.Errorf("connector.class %q is not a Debezium connector for PostgreSQL, MySQL or MariaDB", class)
-	}
-	return nil
 }
 
 // simpleClassName strips the package from a class name. Kafka Connect accepts either form.

@@ -2,7 +2,6 @@ package debezium
 
 import (
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,54 +10,61 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 )
 
-// unresolvedPrefix marks a variable whose value has a placeholder. outboxd refuses to
-// start with an unknown variable, so the file cannot be used until it is filled in.
-const unresolvedPrefix = config.Prefix + "UNRESOLVED_"
-
 // EnvFile renders the import as a file for --env-file.
 func (i *Import) EnvFile() string {
 	var b strings.Builder
-	comment := func(what string, n Note) {
-		b.WriteString("# " + strings.Join(strings.Fields(what+n.Option+": "+n.Reason), " ") + "\n") // an option name may contain newlines
-	}
 	b.WriteString("# Generated from a Debezium connector configuration. It may contain a password.\n")
-	for _, n := range i.Unsupported {
-		comment("REFUSED ", n)
-	}
+	i.writeRefusals(&b)
 	for _, s := range i.Settings {
 		writeSetting(&b, s.Name, s.Value)
 	}
-	i.writeUnresolved(&b)
 	for _, n := range i.Warnings {
 		if !slices.Contains(i.Ignored, n) {
-			comment("warning ", n)
+			writeNote(&b, "warning ", n)
 		}
 	}
 	for _, n := range i.Ignored {
-		comment("ignored ", n)
+		writeNote(&b, "ignored ", n)
 	}
 	return b.String()
 }
 
 var notInVariable = regexp.MustCompile(`[^A-Z0-9]+`)
 
-func (i *Import) writeUnresolved(b *strings.Builder) {
-	remaining := maps.Clone(i.unresolved)
+// writeRefusals writes each refusal with a variable that keeps outboxd from loading the file.
+func (i *Import) writeRefusals(b *strings.Builder) {
+	if len(i.Unsupported) == 0 {
+		return
+	}
+	b.WriteString("# outboxd does not start with this file. Import again as the refusals say, or resolve each one here.\n")
+	covered := map[string]bool{} // the options for which the operator fills in a variable
+	for _, s := range i.carried {
+		for _, option := range i.origins[s.Name] {
+			covered[option] = i.unresolved[option] || len(i.origins[s.Name]) == 1
+		}
+	}
+	for _, n := range i.Unsupported {
+		writeNote(b, "REFUSED ", n)
+		if covered[n.Option] {
+			continue
+		}
+		value := "delete this line once the refusal is resolved" // the option's value may be a secret
+		if i.unresolved[n.Option] {
+			value = i.options[n.Option]
+		}
+		writeSetting(b, config.UnresolvedPrefix+"OPTION_"+notInVariable.ReplaceAllString(strings.ToUpper(n.Option), "_"), value)
+	}
 	if len(i.carried) > 0 {
 		b.WriteString("# Replace the placeholders, and remove UNRESOLVED_ from these names:\n")
 	}
 	for _, s := range i.carried {
-		writeSetting(b, unresolvedPrefix+strings.TrimPrefix(s.Name, config.Prefix), s.Value)
-		for _, option := range i.origins[s.Name] {
-			delete(remaining, option)
-		}
+		writeSetting(b, config.UnresolvedPrefix+strings.TrimPrefix(s.Name, config.Prefix), s.Value)
 	}
-	if len(remaining) > 0 {
-		b.WriteString("# Other settings depend on these options. Import again with --resolve or --set:\n")
-	}
-	for _, option := range slices.Sorted(maps.Keys(remaining)) {
-		writeSetting(b, unresolvedPrefix+"OPTION_"+notInVariable.ReplaceAllString(strings.ToUpper(option), "_"), i.options[option])
-	}
+	b.WriteString("\n")
+}
+
+func writeNote(b *strings.Builder, kind string, n Note) {
+	b.WriteString("# " + strings.Join(strings.Fields(kind+n.Option+": "+n.Reason), " ") + "\n") // an option name may contain newlines
 }
 
 var lineBreaks = strings.NewReplacer("\r", " ", "\n", " ", "\x00", " ")

@@ -28,6 +28,7 @@ type configuration struct {
 	variables  map[string][]string // see connectconfig.Config.Variables
 	overridden map[string]bool     // options from Input.Set, whose values are literal
 	server     bool                // Debezium Server, not Kafka Connect
+	stray      []string            // see connectconfig.Config.Stray
 	hasWorker  bool
 	resolver   *Resolver
 }
@@ -39,7 +40,7 @@ func (i *Import) load(in Input) error {
 	}
 	i.configuration = configuration{
 		options: map[string]string{}, variables: map[string][]string{}, overridden: map[string]bool{},
-		server: connector.Server, hasWorker: in.Worker != nil, resolver: in.Resolver,
+		server: connector.Server, stray: connector.Stray, hasWorker: in.Worker != nil, resolver: in.Resolver,
 	}
 	i.add("", connector)
 	i.options["name"] = connector.Name
@@ -69,8 +70,11 @@ func (i *Import) add(prefix string, c *connectconfig.Config) {
 	for option, value := range c.Options {
 		i.options[prefix+option], i.variables[prefix+option] = value, c.Variables[option]
 	}
+	if len(c.Stray) > 0 {
+		i.warn(fileNote, "Debezium Server ignores properties without the prefix debezium., and so does the import: "+strings.Join(c.Stray, ", "))
+	}
 	for _, note := range c.Notes {
-		i.warn(prefix+"configuration", note)
+		i.warn(prefix+fileNote, note)
 	}
 }
 

@@ -100,7 +100,8 @@ func (c *configuration) resolve(text string, isVariable bool) (string, error) {
 	value, err := c.resolver.variable(v.name)
 	if err != nil && c.server { // Quarkus also finds db.host in DB_HOST, and then in its own file
 		value, err = c.resolver.variable(notInVariable.ReplaceAllString(strings.ToUpper(v.name), "_"))
-		if err != nil && c.has(connectconfig.ServerOption(v.name)) {
+		inFile := c.has(connectconfig.ServerOption(v.name)) || slices.Contains(c.stray, v.name)
+		if err != nil && inFile {
 			return "", fmt.Errorf("%s is another property of the file", v.name)
 		}
 	}

@@ -82,7 +82,8 @@ func (m *mapping) importHeaders() {
 	context := slices.DeleteFunc(slices.Clone(contextHeaders), func(name string) bool { return slices.Contains(m.dropHeaders, name) })
 	if m.takeBool(extended, !m.isVersion1()) && len(context) > 0 {
 		headers = append(headers, "debezium-context")
-		m.warn(extended, "outboxd sends the __debezium.context headers except runId; Debezium before 3.2 sends none, and to match it pass "+setFlag(extended, "false"))
+		m.warnGeneral("records have the context headers of Debezium 3.2, except runId", extended,
+			"outboxd sends the __debezium.context headers except runId; Debezium before 3.2 sends none, and to match it pass "+setFlag(extended, "false"))
 		if len(context) < len(contextHeaders) {
 			m.reject(extended, "adds headers of which DropHeaders removes some, but outboxd sends all or none: pass "+setFlag(extended, "false"))
 		}

@@ -89,7 +89,8 @@ func (m *mapping) importRouter() {
 	if option := m.router + "route.tombstone.on.empty.payload"; m.takeBool(option, false) {
 		m.setEvent("TOMBSTONE_ON_EMPTY", "true")
 	} else {
-		m.warn(option, "is off, so outboxd rejects an event with a NULL payload, which Debezium publishes; OUTBOXD_TOMBSTONE_ON_EMPTY=true publishes a tombstone")
+		m.warnGeneral("a NULL payload is rejected", option,
+			"is off, so outboxd rejects an event with a NULL payload, which Debezium publishes; OUTBOXD_TOMBSTONE_ON_EMPTY=true publishes a tombstone")
 	}
 	m.setEvent("ON_NULL_KEY", "null")
 	for _, n := range []Note{
@@ -118,7 +119,8 @@ func (m *mapping) importColumns() {
 	m.copyRouterOption("TOPIC_ROUTE_BY", "route.by.field", "")
 	switch option := m.router + "table.field.event.timestamp"; {
 	case !m.has(option):
-		m.warn(option, "is not set, so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
+		m.warnGeneral("timestamps are commit times", option,
+			"is not set, so a record's timestamp becomes the commit time instead of the time that Debezium read the row")
 	case m.server:
 		m.ignoreAndWarn(option, "Debezium Server ignores it and uses the send time; outboxd uses the commit time")
 	default:
@@ -166,11 +168,11 @@ func (m *mapping) importTopic() {
 // importExpandJSON imports table.expand.json.payload.
 func (m *mapping) importExpandJSON() {
 	option := m.router + "table.expand.json.payload"
-	if !m.expand || m.valueFormat == "" {
+	if !m.expand {
 		return
 	}
 	switch m.valueFormat {
-	case "connect-json", "connect-json-schema":
+	case "connect-json", "connect-json-schema", "": // the operator fills in a refused format
 		m.setEvent("EXPAND_JSON", "true", option)
 		m.warn(option, "the JSON may differ: outboxd keeps the null members, empty arrays and digits that Debezium drops and, without schemas, the stored text's spacing")
 		if adjust := m.router + "field.name.adjustment.mode"; m.takeChoice(adjust, "none", "avro", "avro_unicode") != "none" {

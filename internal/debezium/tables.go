@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 )
 
 // A table is an outbox table and the way its events become records.
@@ -75,6 +74,9 @@ func (i *Import) capturedTables(option string) (names []string) {
 	}
 	for _, pattern := range patterns {
 		matches, ok := i.expandTablePattern(pattern)
+		if i.tooManyTables(len(matches)) {
+			return nil
+		}
 		switch {
 		case !ok:
 			i.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, "+
@@ -107,8 +109,7 @@ func (i *Import) excludedBy(name string) string {
 	schema, _, _ := strings.Cut(name, ".")
 	for _, kind := range []string{"include", "exclude"} {
 		option := i.schemaFilter(kind)
-		list := strings.Join(strings.FieldsFunc(i.peek(option), func(r rune) bool { return r == ',' || unicode.IsSpace(r) }), "|")
-		if filter, err := regexp.Compile(`(?i)^(?:` + list + `)$`); list != "" && err == nil && filter.MatchString(schema) == (kind == "exclude") {
+		if filter := i.schemaPattern(option); filter != nil && filter.MatchString(schema) == (kind == "exclude") {
 			return option
 		}
 	}

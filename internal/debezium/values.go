@@ -42,6 +42,9 @@ func (i *Import) takeList(option string) []string {
 			list = append(list, item)
 		}
 	}
+	if option != i.tableListOption() && i.exceeds(len(list), maxListEntries, "entries in "+option) {
+		return nil
+	}
 	return list
 }
 

@@ -24,6 +24,7 @@ type Config struct {
 	// ${…} in a value reaches the connector as it is.
 	Variables map[string][]string
 
+	Stray []string // the properties in a file of Debezium Server that it does not read
 	Notes []string // warnings about the file
 
 	label string // identifies the configuration within its file
@@ -45,7 +46,10 @@ func Read(file []byte, name string) (*Config, error) {
 	}
 	found := r.finish(r.connectors)
 	if len(found) == 0 {
-		return nil, fmt.Errorf("%s: no connector found: %s", r.form, cmp.Or(r.hint, "connector.class is not set"))
+		if len(r.workers) > 0 {
+			r.hint = cmp.Or(r.hint, "connector.class is not set; if the file configures the worker, pass it with --worker-config, and the connector as FILE")
+		}
+		return nil, fmt.Errorf("%s: no connector found: %s", r.form, cmp.Or(r.wrongKind, r.hint, "connector.class is not set"))
 	}
 	if name != "" {
 		named := filter(found, func(c *Config) bool { return c.Name == name || c.label == name })
@@ -72,7 +76,8 @@ func ReadWorker(file []byte) (*Config, error) {
 	}
 	found := r.finish(r.workers)
 	if len(found) == 0 {
-		return nil, fmt.Errorf("%s: no Kafka Connect worker found: expected its properties, its environment variables, a Compose service or a KafkaConnect resource", r.form)
+		const expected = "expected its properties, its environment variables, a Compose service or a KafkaConnect resource"
+		return nil, fmt.Errorf("%s: no Kafka Connect worker found: %s", r.form, cmp.Or(r.wrongKind, expected))
 	}
 	for _, other := range found[1:] {
 		if !maps.Equal(sharedOptions(found[0]), sharedOptions(other)) {
@@ -119,9 +124,9 @@ type reader struct {
 	depth               int
 	connectors, workers []*Config
 	hint                string // why no connector was found
+	wrongKind           string // describes a Strimzi resource that has the wanted spec under another kind
+	expanded            int    // the bytes that aliases and constants have added
 }
-
-const maxDepth = 5
 
 func (r *reader) readFile(file []byte) error {
 	text, err := decodeText(file)
@@ -135,10 +140,16 @@ func (r *reader) readFile(file []byte) error {
 		text = m[1] + m[2]
 	}
 	err = r.read(text, detect(text))
+	if err == nil {
+		err = r.checkLimits()
+	}
 	if at := strings.IndexAny(text, "\u00a0“”"); at >= 0 { // pasted from a web page or a chat
 		r.hint = fmt.Sprintf("line %d has a non-breaking space or a typographic quote", lineAt(text, at))
 		if err != nil {
 			return fmt.Errorf("%w (%s)", err, r.hint)
+		}
+		for _, c := range slices.Concat(r.connectors, r.workers) {
+			c.Notes = append(c.Notes, r.hint+", which may have changed how the file was read")
 		}
 	}
 	return err
@@ -146,7 +157,10 @@ func (r *reader) readFile(file []byte) error {
 
 func (r *reader) read(text string, f form) error {
 	if r.depth == maxDepth {
-		return errors.New("the configuration is nested too deeply")
+		return LimitError("files inside one another", maxDepth)
+	}
+	if len(r.connectors) > maxConfigs {
+		return errConfigs
 	}
 	r.form = cmp.Or(r.form, f.name)
 	r.depth++

@@ -37,6 +37,9 @@ func textAt(value any, path ...string) string {
 
 // readDocument reads a decoded JSON or YAML document.
 func (r *reader) readDocument(document any) error {
+	if nestsDeeper(document, maxNesting) {
+		return errNesting
+	}
 	if services, ok := member(document, "services").(object); ok {
 		r.interpolateCompose(services)
 	}
@@ -93,6 +96,10 @@ func (r *reader) search(value any, key, name string) error {
 // readObject adds the configuration that o is, and reports whether there is nothing more in o.
 func (r *reader) readObject(o object, key, name string) (bool, error) {
 	spec, resource := o["spec"], textAt(o, "metadata", "name")
+	if problem := r.kindProblem(o); problem != "" {
+		r.wrongKind = problem
+		return true, nil
+	}
 	switch kind := textAt(o, "kind"); {
 	case kind == "KafkaConnector":
 		options, err := flatten(member(spec, "config"))
@@ -126,6 +133,20 @@ func (r *reader) readObject(o object, key, name string) (bool, error) {
 		r.addContainer(container{textAt(o, "name"), textAt(o, "image"), r.environment(o["env"]), o["envFrom"] != nil})
 	}
 	return false, nil
+}
+
+// kindProblem describes a Strimzi resource that would be read if its kind were spelled correctly, or returns "".
+func (r *reader) kindProblem(o object) string {
+	want, field := "KafkaConnector", "class"
+	if r.wantWorker {
+		want, field = "KafkaConnect", "bootstrapServers"
+	}
+	kind, api := textAt(o, "kind"), textAt(o, "apiVersion")
+	isStrimzi := api == "" || strings.Contains(api, "strimzi")
+	if !isStrimzi || kind == want || member(o, "spec", field) == nil {
+		return ""
+	}
+	return fmt.Sprintf("a resource has spec.%s, but its kind is %.60q; write kind: %s", field, kind, want)
 }
 
 // joinKeys adds the leaves of value to flat, under their paths. As in Quarkus, the key ~

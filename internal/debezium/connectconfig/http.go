@@ -27,6 +27,9 @@ func (r *reader) readHTTP(text string) error {
 		if body = body[:strings.LastIndexByte(body, '}')+1]; !r.embeds(body) {
 			continue
 		}
+		if len(r.connectors) > maxConfigs {
+			return errConfigs
+		}
 		first := len(r.connectors)
 		if err := r.readJSON(atLine(lineAt(text, start+at[0]), r.markTemplates(body))); err != nil {
 			return err

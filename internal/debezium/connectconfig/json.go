@@ -61,6 +61,8 @@ func jsonError(text string, start int) error {
 	}
 	cause := "expected a value; strings need double quotes"
 	switch message := syntax.Error(); {
+	case strings.Contains(message, "max depth"):
+		return errNesting
 	case strings.Contains(message, "unexpected end"):
 		cause = "the text ends before the closing brace"
 	case strings.Contains(message, "escape"):

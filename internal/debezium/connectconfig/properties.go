@@ -33,6 +33,8 @@ func (r *reader) readProperties(text string) error {
 		return err
 	}
 	switch {
+	case configuresServer(properties) || configuresServer(env): // even if it also has options of Kafka Connect
+		r.addSettings(properties, env)
 	case properties["connector.class"] != "":
 		r.addConnector("", properties)
 	case isWorker(properties):
@@ -56,11 +58,13 @@ func (r *reader) parseProperties(text string, properties, env map[string]string)
 			continue
 		}
 		first := n + 1
+		var earlier strings.Builder
 		for continues(line) && n+1 < len(lines) {
+			earlier.WriteString(line[:len(line)-1])
 			n++
-			line = line[:len(line)-1] + strings.TrimSpace(lines[n])
+			line = strings.TrimSpace(lines[n])
 		}
-		name, value, err := splitProperty(line)
+		name, value, err := splitProperty(earlier.String() + line)
 		if err != nil {
 			return fmt.Errorf("line %d: %w", first, err)
 		}

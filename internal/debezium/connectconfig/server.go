@@ -26,19 +26,38 @@ func serverProperty(variable string) (string, bool) {
 	if !strings.Contains(variable, ".") {
 		property = strings.ToLower(strings.ReplaceAll(variable, "_", "."))
 	}
-	return property, strings.HasPrefix(property, "debezium.") || strings.HasPrefix(property, "quarkus.")
+	return property, hasServerPrefix(property)
+}
+
+func hasServerPrefix(property string) bool {
+	return strings.HasPrefix(property, "debezium.") || strings.HasPrefix(property, "quarkus.")
+}
+
+// configuresServer reports whether properties or variables name the connector of a Debezium Server.
+func configuresServer(settings map[string]string) bool {
+	for name := range settings {
+		if property, ok := serverProperty(strings.TrimPrefix(name, "%prod.")); ok && ServerOption(property) == "connector.class" {
+			return true
+		}
+	}
+	return false
 }
 
 // addServer adds the Debezium Server that properties configure, if any.
 func (r *reader) addServer(label string, properties map[string]string) {
 	options := map[string]string{}
 	shared := map[string]string{} // options for all three converters
+	var stray []string
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
 		value := properties[name]
 		// Of Quarkus's profiles, only prod is active in a deployment.
 		if active, ok := strings.CutPrefix(name, "%prod."); ok {
 			name = active
 		} else if _, overridden := properties["%prod."+name]; overridden || strings.HasPrefix(name, "%") {
+			continue
+		}
+		if !hasServerPrefix(name) {
+			stray = append(stray, name)
 			continue
 		}
 		value = r.interpolate(value, quarkusSyntax)
@@ -53,6 +72,9 @@ func (r *reader) addServer(label string, properties map[string]string) {
 		}
 	}
 	if options["connector.class"] == "" {
+		if options["debezium.sink.type"] != "" {
+			r.hint = "debezium.source.connector.class is not set"
+		}
 		return
 	}
 	for _, converter := range []string{"key.converter", "value.converter", "header.converter"} {
@@ -63,7 +85,7 @@ func (r *reader) addServer(label string, properties map[string]string) {
 		options[converter] = cmp.Or(options[converter+".class"], options[converter], jsonConverter)
 	}
 	delete(options, "name") // Debezium Server names its engine itself
-	r.connectors = append(r.connectors, &Config{Server: true, Options: options, label: label})
+	r.connectors = append(r.connectors, &Config{Server: true, Options: options, Stray: stray, label: label})
 }
 
 // ServerOption returns the connector option that a property of Debezium Server sets,

@@ -1,7 +1,6 @@
 package connectconfig
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -28,12 +27,9 @@ var (
 )
 
 func (r *reader) readShell(text string) error {
-	file, err := syntax.NewParser().Parse(strings.NewReader(text), "")
+	file, err := parseShell(text)
 	if err != nil {
-		if e, ok := errors.AsType[syntax.ParseError](err); ok {
-			return fmt.Errorf("line %d: %s", e.Pos.Line(), shellCause(e))
-		}
-		return errors.New("the syntax is not that of sh or bash")
+		return err
 	}
 	s := &script{reader: r, text: text, properties: map[string]string{}, env: map[string]string{}}
 	s.findConstants(file)
@@ -53,17 +49,6 @@ func (r *reader) readShell(text string) error {
 	return nil
 }
 
-// shellCause returns the parser's message without the parts of the script that it quotes.
-func shellCause(e syntax.ParseError) string {
-	switch {
-	case strings.Contains(e.Text, "closing quote"):
-		return "a quote is not closed"
-	case strings.Contains(e.Text, "here-document"):
-		return "a here-document is not closed"
-	}
-	return "syntax error: " + quotedToken.ReplaceAllString(e.Text, "…")
-}
-
 func (s *script) visit(node syntax.Node) bool {
 	if s.err != nil {
 		return false
@@ -74,7 +59,9 @@ func (s *script) visit(node syntax.Node) bool {
 		switch node.Cmd.(type) {
 		case *syntax.CallExpr, *syntax.DeclClause:
 			syntax.Walk(node, func(inner syntax.Node) bool { return inner == node || s.visit(inner) })
-			s.nameConnectors(first, s.connectorName(node))
+			if len(s.connectors) > first {
+				s.nameConnectors(first, s.connectorName(node))
+			}
 			return false
 		}
 	case *syntax.Assign:
@@ -120,6 +107,9 @@ func (s *script) readSetting(text string) bool {
 func (s *script) readText(node syntax.Node, text string) {
 	if flag := dataFlag.FindString(text); flag != "" {
 		text = text[len(flag)-1:]
+	}
+	if !serverLine.MatchString(text) && !s.embeds(text) {
+		return
 	}
 	text = atLine(int(node.Pos().Line()), text)
 	switch f := detect(text); {

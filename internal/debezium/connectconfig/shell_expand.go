@@ -39,7 +39,8 @@ func (s *script) expand(parts []syntax.WordPart, escapes *regexp.Regexp) string 
 			if part.Short {
 				expression = "${" + strings.TrimPrefix(expression, "$") + "}"
 			}
-			if value, ok := s.constants[expression]; ok && b.Len() < maxConstant {
+			if value, ok := s.constants[expression]; ok && b.Len() < maxConstant && s.expanded <= maxExpandedBytes {
+				s.expanded += len(value)
 				b.WriteString(value)
 			} else {
 				b.WriteString(s.mark(expression))

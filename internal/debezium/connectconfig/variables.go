@@ -2,7 +2,6 @@ package connectconfig
 
 import (
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -10,7 +9,10 @@ import (
 // variables holds the expressions whose values are not in the file. While a file is
 // read, each is replaced by a mark that passes through the quoting of nested forms and
 // cannot be confused with literal text such as ${routedByValue}.
-type variables struct{ expressions []string }
+type variables struct {
+	expressions []string
+	index       map[string]int // of each expression
+}
 
 // A mark is the index of an expression between two private-use characters.
 const (
@@ -23,9 +25,14 @@ var anyMark = regexp.MustCompile(markPattern)
 
 func (v *variables) mark(expression string) string {
 	expression, _ = v.restore(expression)
-	i := slices.Index(v.expressions, expression)
-	if i < 0 {
-		i, v.expressions = len(v.expressions), append(v.expressions, expression)
+	if v.index == nil {
+		v.index = map[string]int{}
+	}
+	i, known := v.index[expression]
+	if !known {
+		i = len(v.expressions)
+		v.index[expression] = i
+		v.expressions = append(v.expressions, expression)
 	}
 	return string(markStart) + strconv.Itoa(i) + string(markEnd)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -40,17 +41,62 @@ func (r *reader) readYAML(text string) error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err == nil {
-			keepText(&node)
-			err = node.Decode(&document)
-		}
 		if err != nil {
+			return yamlError(err)
+		}
+		if err := r.checkYAML(&node, 0, false); err != nil {
+			return err
+		}
+		keepText(&node)
+		if err := node.Decode(&document); err != nil {
 			return yamlError(err)
 		}
 		if err := r.readDocument(document); err != nil {
 			return err
 		}
 	}
+}
+
+// checkYAML applies the limits to a document before the library expands its aliases and compares its keys.
+func (r *reader) checkYAML(node *yaml.Node, depth int, inAlias bool) error {
+	if inAlias {
+		r.expanded += len(node.Value) + 1
+	}
+	switch {
+	case depth > maxNesting:
+		return errNesting
+	case r.expanded > maxExpandedBytes:
+		return errExpansion
+	case node.Kind == yaml.MappingNode && len(node.Content) > 2*maxOptions:
+		return errOptions
+	case node.Kind == yaml.AliasNode:
+		return r.checkYAML(node.Alias, depth, true)
+	}
+	if key := repeatedKey(node); key != nil {
+		return fmt.Errorf("line %d: mapping key %.80q is already defined", key.Line, key.Value)
+	}
+	for _, child := range node.Content {
+		if err := r.checkYAML(child, depth+1, inAlias); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// repeatedKey returns the first key that a mapping has twice, or nil. The library would build an error for every pair.
+func repeatedKey(node *yaml.Node) *yaml.Node {
+	if node.Kind != yaml.MappingNode {
+		return nil
+	}
+	seen := map[string]bool{}
+	for pair := range slices.Chunk(node.Content, 2) {
+		key := pair[0]
+		if seen[key.Value] {
+			return key
+		}
+		seen[key.Value] = true
+	}
+	return nil
 }
 
 // keepText makes scalars decode as strings, so that 0123 and 1.10 stay as written.
@@ -70,6 +116,10 @@ func keepText(node *yaml.Node) {
 func yamlError(err error) error {
 	message := err.Error()
 	switch {
+	case strings.Contains(message, "max depth"):
+		return errNesting
+	case strings.Contains(message, "excessive aliasing"):
+		return errors.New("nearly all of the document comes from aliases" + seeLimits)
 	case strings.Contains(message, "anchor"):
 		return errors.New("a value starts with * but is not a valid alias; put it in quotes")
 	case yamlPosition.MatchString(message) && !strings.Contains(message, "`"):

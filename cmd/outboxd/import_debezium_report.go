@@ -1,0 +1,47 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/cmdline"
+	"github.com/outboxd/outboxd/internal/debezium"
+)
+
+// refuseImport returns the error for unsupported options. Unrelated warnings wait for the import that succeeds.
+func (p *process) refuseImport(imported *debezium.Import, o importOptions) error {
+	p.logNotes("import", imported.InputWarnings())
+	options := make([]string, len(imported.Unsupported))
+	for i, n := range imported.Unsupported {
+		options[i] = n.Option + " " + n.Reason
+	}
+	command := o.command()
+	if o.out != "" {
+		command += " --out " + cmdline.ShellQuote(o.out)
+	}
+	fix := "Run `" + command + "` with the flags that each option needs, or resolve its OUTBOXD_UNRESOLVED_ line in the env file. " +
+		"Until then outboxd does not start with that file."
+	return fault.Config(fault.CodeConfig, fix, nil, "unsupported options: %s", strings.Join(options, "; "))
+}
+
+// reportConversion logs what is particular to the connector, then what applies to most, and then the next step.
+func (p *process) reportConversion(imported *debezium.Import, o importOptions) {
+	p.logNotes("unsupported", imported.Unsupported) // --env-file holds the operator's decisions about them
+	p.logNotes("import", imported.BriefWarnings())
+	if imported.Cutover != nil {
+		fmt.Fprint(escaped(p.stderr), imported.Cutover.Steps(o.command(), o.out))
+		return
+	}
+	p.log.Info("converted; next, run `outboxd check --env-file " + cmdline.ShellQuote(cmp.Or(o.out, "outboxd.env")) + "`")
+}
+
+// logNotes writes one warning for each note.
+func (p *process) logNotes(message string, notes []debezium.Note) {
+	for _, n := range notes {
+		p.log.Warn(message, zap.String("option", n.Option), zap.String("found", n.Reason))
+	}
+}
