@@ -20,6 +20,7 @@ import (
 	"github.com/outboxd/outboxd/internal/config"
 	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
 )
@@ -50,7 +51,7 @@ func Setup(ctx context.Context, c *config.Config, o SetupOptions, log *zap.Logge
 	s.admin = s.connector
 	if c.SetupURL.URL != "" {
 		if s.admin, err = components.NewSource(s.c, c.SetupURL, nil, log); err != nil {
-			return nil, err
+			return nil, login.AboutURL("setup", err)
 		}
 	}
 	if o.DryRun {
@@ -131,7 +132,11 @@ func (s *setup) aclCommands() (commands []string) {
 func (s *setup) apply(ctx context.Context, o SetupOptions) error {
 	created, err := s.admin.Setup(ctx)
 	if err != nil {
-		return command.Unreachable(fmt.Errorf("set up the source: %w", err), command.DatabaseUnreachable, command.DatabaseFix)
+		err = command.Unreachable(fmt.Errorf("set up the source: %w", err), command.DatabaseUnreachable, command.DatabaseFix)
+		if s.c.SetupURL.URL != "" {
+			return login.AboutURL("setup", err)
+		}
+		return err
 	}
 	if s.c.Source.MySQL() {
 		s.add("nothing to create in %s: outboxd only reads its binary log", s.c.Source.Scheme)

@@ -123,7 +123,8 @@ func (h *rejectionHandler) stop(event checkpoint.Refused, refusal *sink.Refusal,
 	if event.ID == "" {
 		return fault.Refused(refusal.Fix, cause, "publishing stopped at row %d of transaction %s in %s", event.Row, event.Tx, event.Table)
 	}
-	return fault.Refused(refusal.Fix, cause, "publishing stopped at event %q in %s", cmdline.EventID(event.ID), event.Table)
+	fix := refusal.Fix + " To give the event up: `" + cmdline.SkipCommand(event.ID) + "`."
+	return fault.Refused(strings.TrimSpace(fix), cause, "publishing stopped at event %q in %s", cmdline.EventID(event.ID), event.Table)
 }
 
 // sinkError returns the session's error for a failed batch. A refusal that does not identify its

@@ -57,13 +57,15 @@ func Validate(cfg Config, m *sink.Message) *sink.Refusal {
 
 // validator rejects messages that no broker would accept.
 type validator struct {
+	cluster    kafkaconn.Cluster
 	maxBytes   int
 	fixedLimit bool   // the provider sets maxBytes
 	validTopic string // the last valid name, to skip the check for consecutive messages
 }
 
 func (c Config) validator() validator {
-	return validator{maxBytes: c.MaxMessageBytes, fixedLimit: c.cluster().EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes}
+	cluster := c.cluster()
+	return validator{cluster: cluster, maxBytes: c.MaxMessageBytes, fixedLimit: cluster.EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes}
 }
 
 func (v *validator) validate(m *sink.Message) *sink.Refusal {
@@ -74,11 +76,7 @@ func (v *validator) validate(m *sink.Message) *sink.Refusal {
 		v.validTopic = m.Topic
 	}
 	if size := m.Size(); size > v.maxBytes {
-		fix := "Raise OUTBOXD_KAFKA_MAX_MESSAGE_BYTES and the topic's max.message.bytes."
-		if v.fixedLimit {
-			fix = "The limit cannot be raised on Azure Event Hubs. Skip the event, and write a smaller one."
-		}
-		return &sink.Refusal{Reason: ReasonTooLarge, Detail: tooLargeDetail(size, "the limit", v.maxBytes), Fix: fix}
+		return &sink.Refusal{Reason: ReasonTooLarge, Detail: tooLargeDetail(size, "the limit", v.maxBytes), Fix: v.tooLargeFix(m.Topic, size)}
 	}
 	if ms := m.Timestamp.UnixMilli(); !m.Timestamp.IsZero() && (ms < minTimestamp || ms > maxTimestamp) {
 		return &sink.Refusal{

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/mysql/internal/client"
@@ -22,7 +23,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 	}
 	q, err := s.client.Clone().Connect(ctx)
 	if err != nil && reader != nil {
-		err = maintain.AboutMaintenanceURL(err)
+		err = login.AboutURL("maintenance", err)
 	}
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 
+	"github.com/outboxd/outboxd/internal/login"
 	"github.com/outboxd/outboxd/source"
 	"github.com/outboxd/outboxd/source/internal/maintain"
 	"github.com/outboxd/outboxd/source/postgres/internal/catalog"
@@ -21,7 +22,7 @@ func (s *Source) Maintain(ctx context.Context, reader source.Source) (_ source.M
 	}
 	db, err := s.dialer.connect(ctx, maintenance.Settings())
 	if err != nil && reader != nil {
-		err = maintain.AboutMaintenanceURL(err)
+		err = login.AboutURL("maintenance", err)
 	}
 	if err != nil {
 		return nil, err
@@ -53,7 +54,7 @@ func (s *Source) CheckMaintenanceURL(ctx context.Context) error {
 	if err == nil {
 		db.Close()
 	} else if client.RejectedParameter(err) {
-		return maintain.AboutMaintenanceURL(err)
+		return login.AboutURL("maintenance", err)
 	}
 	return nil
 }

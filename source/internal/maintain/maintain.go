@@ -3,7 +3,6 @@
 package maintain
 
 import (
-	"errors"
 	"strings"
 
 	"github.com/outboxd/outboxd/fault"
@@ -47,18 +46,3 @@ func ArchiveError(archive, problem, fix string, cause error) error {
 
 // FixOtherArchive is the fix for an archive table that cannot be repaired.
 const FixOtherArchive = "name a separate, ordinary table in --archive-to"
-
-var sourceVariables = strings.NewReplacer(
-	"OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER", "OUTBOXD_MAINTENANCE_URL", "OUTBOXD_SOURCE_URL", "OUTBOXD_MAINTENANCE_URL",
-	"OUTBOXD_SOURCE_USER", "the user in OUTBOXD_MAINTENANCE_URL", "OUTBOXD_SOURCE_PASSWORD", "its password", "source URL", "maintenance URL")
-
-// AboutMaintenanceURL rewrites a connection error, whose advice names the source's variables.
-func AboutMaintenanceURL(err error) error {
-	var f *fault.Error
-	if !errors.As(err, &f) {
-		return err
-	}
-	rewritten := *f
-	rewritten.Found, rewritten.Fix = sourceVariables.Replace(f.Found), sourceVariables.Replace(f.Fix)
-	return &rewritten
-}

@@ -127,6 +127,14 @@ func lacksTLS(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "does not support TLS")
 }
 
+// errNoGreeting is retried, because a stalled server is as silent as one that waits for the client to speak first.
+var errNoGreeting = errors.New("the port is open but sends no MySQL greeting, so the server is stalled or of another kind (PostgreSQL needs postgres://)")
+
+// lacksGreeting reports whether the server's first packet was not read. The library has no error value for this.
+func lacksGreeting(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "readInitialHandshake")
+}
+
 // dial connects and authenticates. tlsConfig may be nil.
 func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tlsConfig *tls.Config) (*client.Conn, error) {
 	if c.iamToken != nil {
@@ -161,6 +169,9 @@ func (c *Client) dial(ctx context.Context, addr string, as login.Credentials, tl
 	if !stop() && err == nil {
 		_ = conn.Close()
 		return nil, context.Cause(ctx)
+	}
+	if lacksGreeting(err) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return nil, fmt.Errorf("%w: %w", errNoGreeting, err)
 	}
 	return conn, err
 }

@@ -20,7 +20,8 @@ import (
 func Explain(err error) error {
 	switch ErrorCode(err) {
 	case 1045, 1044, 1698: // access denied
-		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD, that the user may connect from this host, and whether it requires TLS", err, "authentication failed")
+		return fault.Config(fault.CodeAccessDenied, "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; "+
+			"then that the user may connect from this host, and whether it requires TLS", err, "authentication failed")
 	case 1524: // MySQL 8.4 also sends it for some users that do not exist
 		return fault.Config(fault.CodeAccessDenied, "check the user in OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER; if it is right, change the account to an authentication plugin that the server loads (caching_sha2_password on MySQL)", err,
 			"the user does not exist, or its authentication plugin is disabled")
@@ -84,6 +85,8 @@ func RetriedErrorFix(err error) string {
 		return "close this user's unused connections (SHOW PROCESSLIST), or raise the limit that the message names"
 	}
 	switch {
+	case errors.Is(err, errNoGreeting):
+		return "start OUTBOXD_SOURCE_URL with postgres:// if the server is PostgreSQL; otherwise check its host and port, usually 3306, and the server's log"
 	case errors.Is(err, ErrNotReady):
 		return "rejoin the node to its cluster, or add the other nodes to OUTBOXD_SOURCE_URL"
 	case errors.Is(err, errReadOnly):

@@ -148,11 +148,16 @@ func (c Client) connect(ctx context.Context, params map[string]string, dial pgco
 // open connects and authenticates.
 func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error) {
 	dial := cfg.DialFunc
+	replication := cfg.RuntimeParams["replication"] != ""
 	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if c.PinnedAddr != "" && addr != c.PinnedAddr {
 			return nil, fmt.Errorf("the lease is held on %s", c.PinnedAddr)
 		}
-		return dial(ctx, network, addr)
+		conn, err := dial(ctx, network, addr)
+		if err != nil || replication { // package replconn needs the connection that it dialed, to pace its reads
+			return conn, err
+		}
+		return &greetingConn{Conn: conn}, nil
 	}
 	explainFailure := explainConnect
 	if c.IAMToken != nil {
@@ -165,7 +170,7 @@ func (c Client) open(ctx context.Context, cfg *pgx.ConnConfig) (*pgx.Conn, error
 		Connect: func(as login.Credentials) (locks bool, err error) {
 			cfg.User, cfg.Password = cmp.Or(as.User, user), cmp.Or(as.Password, password)
 			if conn, err = pgx.ConnectConfig(ctx, cfg); err != nil {
-				err = explainFailure(&cfg.Config, cfg.RuntimeParams["replication"] != "", err)
+				err = explainFailure(&cfg.Config, replication, err)
 			}
 			return false, err // PostgreSQL locks no account
 		},

@@ -47,7 +47,8 @@ func explain(err error, p provider.Provider) error {
 		err = pg // drop the errors of earlier connection attempts
 		fallthrough
 	case "28000": // invalid_authorization_specification
-		return fault.Config(fault.CodeAccessDenied, "check OUTBOXD_SOURCE_USER, OUTBOXD_SOURCE_PASSWORD, the client certificate if the server requires one, and "+p.AccessRules(), err, "database authentication failed")
+		return fault.Config(fault.CodeAccessDenied, "check the user and password in OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD; "+
+			"then the client certificate if the server requires one, and "+p.AccessRules(), err, "database authentication failed")
 	case "3D000": // invalid_catalog_name
 		return fault.Config(fault.CodeConfig, "correct the database name in OUTBOXD_SOURCE_URL", pg, "the database does not exist")
 	case insufficientPrivilege:
@@ -68,10 +69,14 @@ func explainConnect(c *pgconn.Config, replication bool, cause error) error {
 		err = fmt.Errorf("connect for replication: %w", cause)
 	}
 	tlsRequired := c.TLSConfig != nil && !slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
+	otherServer := func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port }
 	p := provider.Detect(c.Host, "")
 	var pg *pgconn.PgError
 	badParameter := errors.As(err, &pg) && RejectedParameter(err)
 	switch denied := PermissionDenied(err) && !badParameter; {
+	case errors.Is(err, errMySQLServer) && !slices.ContainsFunc(c.Fallbacks, otherServer): // another host may be right
+		return fault.Config(fault.CodeConfig, "start OUTBOXD_SOURCE_URL with mysql://, or give it PostgreSQL's port, usually 5432; then run `outboxd check`", nil,
+			"the server at %s is MySQL or MariaDB, but the source URL is for PostgreSQL", net.JoinHostPort(c.Host, fmt.Sprint(c.Port)))
 	case denied && replication:
 		return fault.Config(fault.CodeGrantMissing, p.GrantReplication(c.User), cause, "role %q may not replicate", c.User)
 	case denied:

@@ -1,0 +1,27 @@
+package login
+
+import (
+	"strings"
+
+	"github.com/outboxd/outboxd/fault"
+)
+
+// AboutURL rewrites a connection error, whose advice names the source's variables, for
+// the URL of another purpose: "setup" or "maintenance".
+func AboutURL(purpose string, err error) error {
+	f := fault.As(err)
+	if f == nil {
+		return err
+	}
+	variable := "OUTBOXD_" + strings.ToUpper(purpose) + "_URL"
+	names := strings.NewReplacer(
+		"OUTBOXD_SOURCE_URL or OUTBOXD_SOURCE_USER", variable,
+		"OUTBOXD_SOURCE_URL, or OUTBOXD_SOURCE_USER and OUTBOXD_SOURCE_PASSWORD", variable,
+		"OUTBOXD_SOURCE_URL", variable,
+		"OUTBOXD_SOURCE_USER", "the user in "+variable,
+		"OUTBOXD_SOURCE_PASSWORD", variable,
+		"source URL", purpose+" URL")
+	rewritten := *f
+	rewritten.Found, rewritten.Fix = names.Replace(f.Found), names.Replace(f.Fix)
+	return &rewritten
+}
