@@ -1,10 +1,8 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -76,76 +74,6 @@ func (f *fixture) pasteShell(block string) *harness.Process {
 		}
 	}
 	return nil
-}
-
-// TestReadme follows the quickstart that the README links to, first without Kafka and then with it.
-// Only the addresses, the database name and the password are substituted.
-func TestReadme(t *testing.T) {
-	t.Parallel()
-	const page, topic = "quickstart.md", "outbox.event.order"
-	for _, service := range []string{"postgres", "mysql", "mariadb"} { // sequential: they share the topic and connector names
-		t.Run(service, func(t *testing.T) {
-			harness.Exclusive(t, service) // the user name is fixed
-			db := harness.NewDatabase(t, service)
-			s := &fixture{variant: on(service), t: t, db: db, dir: t.TempDir(), env: map[string]string{}}
-			prepare, dropUser := "Prepare Postgres", "DROP OWNED BY outboxd; DROP ROLE outboxd"
-			if !s.isPostgres() {
-				prepare, dropUser = "Or prepare MySQL or MariaDB", "DROP USER outboxd"
-			}
-			t.Cleanup(func() {
-				if _, err := db.SQL().ExecContext(context.Background(), dropUser); err != nil {
-					t.Errorf("%s: %v", dropUser, err)
-				}
-			})
-			harness.DeleteTopicsLater(t, topic)
-			name := path.Base(db.URL("cdc"))
-			local := strings.NewReplacer("localhost:5432/shop", db.Addr()+"/"+name, "localhost:3306/shop", db.Addr()+"/"+name,
-				"shop.outbox", name+".outbox", "localhost:9092", harness.Brokers(t)[0], "secret", "quickstart-password",
-				"OUTBOXD_HTTP_ADDR=off", "OUTBOXD_HTTP_ADDR="+harness.FreeAddr(t))
-			block := func(heading, language string) string { return local.Replace(codeBlocks(t, page, heading, language)[0]) }
-
-			s.execScript(block(prepare, "sql"))
-			s.pasteShell(block(prepare, "sh"))
-			insert := block("Publish to Kafka", "sql")
-
-			p := s.pasteShell(block("Without Kafka", "sh"))
-			p.WaitActive(t)
-			s.execScript(insert)
-			harness.Eventually(t, "the event is printed", func() bool {
-				n, _ := p.Metric("outboxd_events_delivered_total")
-				return n == 1
-			})
-			p.Stop(t)
-			if !strings.Contains(p.Stdout(), `"eventType":"OrderPlaced"`) {
-				t.Errorf("stdout = %q, want the inserted event", p.Stdout())
-			}
-			if s.isPostgres() {
-				harness.Eventually(t, "the slot is released", func() bool {
-					return s.queryString("SELECT active::text FROM pg_replication_slots WHERE slot_name = 'try'") == "false"
-				})
-				s.execScript(block("Without Kafka", "sql"))
-				s.exec("TRUNCATE outbox RESTART IDENTITY")
-			} else {
-				s.exec("TRUNCATE outbox")
-			}
-
-			p = s.pasteShell(block("Publish to Kafka", "sh"))
-			p.WaitActive(t)
-			s.execScript(insert)
-			harness.NewTail(t, topic).WaitEvents(t, 1)
-			r := harness.Records(t, topic)[0]
-			var headers []string
-			for _, h := range r.Headers {
-				headers = append(headers, h.Name+":"+string(h.Value))
-			}
-			got := fmt.Sprintf("%s\t%s\t%s\n", strings.Join(headers, ","), r.Key, r.Value)
-			if want := block("Publish to Kafka", "text"); got != want {
-				t.Errorf("record = %q, but %s shows %q", got, page, want)
-			}
-			p.Stop(t)
-			s.run(0, "checkpoint", "delete", "--yes")
-		})
-	}
 }
 
 // TestStatementsOfTheRunbook executes the SQL of the operating pages on each server that it applies to.

@@ -7,17 +7,20 @@ import (
 	"testing"
 )
 
-// RunKafkaCommand runs a printed kafka-topics.sh or kafka-configs.sh command in a shell, with Kafka's own tools.
-func RunKafkaCommand(t testing.TB, command string) {
+// RunKafkaCommand runs a printed command in a shell, with Kafka's own tools, and returns its output.
+func RunKafkaCommand(t testing.TB, command string) string {
 	t.Helper()
 	var script strings.Builder
-	for name, class := range map[string]string{"kafka-topics.sh": "TopicCommand", "kafka-configs.sh": "ConfigCommand"} {
+	tools := map[string]string{"kafka-topics.sh": "TopicCommand", "kafka-configs.sh": "ConfigCommand", "kafka-console-consumer.sh": "consumer.ConsoleConsumer"}
+	for name, class := range tools {
 		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' org.apache.kafka.tools.%s \"$@\"; }\n",
 			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), class)
 	}
-	if out, err := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command).CombinedOutput()
+	if err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
+	return string(out)
 }
 
 // Run runs an outboxd command with the connector's settings, requires the exit code, and returns its output and log.

@@ -29,7 +29,7 @@ func runCtl(t testing.TB, action, service string) string {
 	t.Helper()
 	RequireEnv(t, "OUTBOXD_TEST_CTL")
 	var env []string
-	for _, name := range []string{"OUTBOXD_TEST_MYSQL_OPTIONS", "OUTBOXD_TEST_KAFKA_SETTINGS"} {
+	for _, name := range []string{"OUTBOXD_TEST_MYSQL_OPTIONS", "OUTBOXD_TEST_KAFKA_SETTINGS", "OUTBOXD_TEST_STOCK"} {
 		if value, ok := variables.all(t)[name]; ok {
 			env = append(env, name+"="+value)
 		}

@@ -59,6 +59,8 @@ mysql_start() { # NAME
   mysql-group?) group_configure "$1" ;;
   mariadb-galera?) galera_configure "$1" ;;
   esac
+  # The X protocol would listen on all addresses, and the default secure_file_priv may not exist.
+  [ -z "${OUTBOXD_TEST_STOCK:-}" ] || grep -E '^(\[|loose_mysqlx|secure_file_priv)' "$here/mysql/$kind.cnf" >"$dir/my.cnf"
   # The socket of a killed server would block the next one until the process is reaped.
   rm -f socket socket.lock
   read -ra more <<<"${OUTBOXD_TEST_MYSQL_OPTIONS:-}"

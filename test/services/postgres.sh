@@ -34,6 +34,11 @@ postgres_start() { # NAME
   if [ ! -f "$data/PG_VERSION" ]; then
     as_service "$bin/initdb" -D "$data" -U postgres -A trust -E UTF8 --locale=C --no-sync >"$(log "$1")" 2>&1 9>&- || return 1
   fi
+  if [ -n "${OUTBOXD_TEST_STOCK:-}" ]; then
+    more=''
+    { cat "$data/postgresql.conf"; grep -E '^(listen_addresses|unix_socket)' "$here/postgres/postgresql.conf"; } >"$RUN/$1/postgresql.conf"
+    sed -i '/trust$/d' "$RUN/$1/pg_hba.conf"
+  fi
   touch "$(log "$1")"
   chown "$SERVICE_USER" "$(log "$1")"
   as_service "$bin/pg_ctl" -D "$data" -l "$(log "$1")" -s -w -t 180 start \
@@ -63,4 +68,4 @@ postgres_follow() {
 }
 
 postgres_ready() { "$(postgres_bin "$1")/pg_isready" -q -h 127.0.0.1 -p "$(port "$1")" -U postgres; }
-postgres_after_start() { postgres_sql "$1" -f "$here/postgres/roles.sql" || fail "$1: could not create the roles"; }
+postgres_after_start() { [ -n "${OUTBOXD_TEST_STOCK:-}" ] || postgres_sql "$1" -f "$here/postgres/roles.sql" || fail "$1: could not create the roles"; }
