@@ -122,14 +122,6 @@ func (s *Source) Restart(ctx context.Context) (source.Position, error) {
 
 // visibleEnd returns a position at the end of the binlog before which every outbox row is visible.
 func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Position, error) {
-	if q.Server().MariaDB {
-		v, err := s.snapshots.openBoundary(ctx, q)
-		if err != nil {
-			return position.Position{}, err
-		}
-		v.Disconnect()
-		return v.at, nil
-	}
 	finder, err := s.snapshots.boundaryFinder(ctx, q)
 	if err == nil {
 		var at position.Position
@@ -137,7 +129,7 @@ func (s *Source) visibleEnd(ctx context.Context, q *client.Session) (position.Po
 			return at, nil
 		}
 	}
-	if fault.As(err) == nil {
+	if fault.As(err) == nil || q.Server().MariaDB {
 		return position.Position{}, err
 	}
 	// The last row in the binlog cannot be looked up: a table has no key, the current file has an unreadable

@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -17,10 +18,6 @@ import (
 
 // boundaryFinder opens a view together with its binlog position, such that each transaction with outbox rows is either
 // in the view or after the position. It locks no tables and needs no privileges beyond those for streaming.
-//
-// MariaDB provides both at once. START TRANSACTION WITH CONSISTENT SNAPSHOT waits for the commit in progress
-// (LOCK_commit_ordered) and records the binlog's end (binlog_snapshot_file, binlog_snapshot_position). Commits become
-// visible in binlog order under that lock, so the view contains exactly the transactions before that position.
 //
 // MySQL reports no position for a view. A transaction T passes three points in this order: it is written to the binlog
 // (L), it becomes visible to new views (V), and its GTID counts as executed (X). The finder takes, in this order:
@@ -51,27 +48,44 @@ import (
 // current file needs to be searched, because the server rotates only when all commits in older files are visible
 // (m_atomic_prep_xids). If a plain read does not show that transaction's last row, a locking read of just that row waits
 // for the commit and releases the lock at once. From there on, P0 serves as E.
+//
+// MariaDB reports a position for a view (Binlog_snapshot_position), but it can be past a commit that the view lacks;
+// see commitPositionProof. So MariaDB is treated like MySQL without GTIDs, with two differences. The server's status
+// shows when everything before P0 is visible (mariaDBLowerBound). And an XA COMMIT can become visible after a later
+// transaction; no position matches such a view, so the finder takes another.
 type boundaryFinder struct {
+	tables  []sqltext.TableName
 	locator position.Locator
 	reader  binlogReader
 	log     *zap.Logger
 	keys    map[sqltext.TableName][]binlog.ColumnDefinition // by the name in the binlog
 }
 
-// boundaryFinder returns a finder for the snapshotter's tables. On MySQL each needs a key.
+var errViewHasGap = errors.New("the view lacks a transaction that precedes one that it has")
+
+// boundaryFinder returns a finder for the snapshotter's tables. Each needs a key, on MariaDB only if rows must be looked up.
 func (s *snapshotter) boundaryFinder(ctx context.Context, q *client.Session) (boundaryFinder, error) {
-	f := boundaryFinder{locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
+	f := boundaryFinder{tables: s.tables, locator: s.locator, reader: s.reader, log: s.log, keys: map[sqltext.TableName][]binlog.ColumnDefinition{}}
 	if q.Server().MariaDB {
 		return f, nil
 	}
-	for _, t := range s.tables {
+	return f, f.loadKeys(ctx, q)
+}
+
+// loadKeys adds the keys that f.keys lacks.
+func (f boundaryFinder) loadKeys(ctx context.Context, q *client.Session) error {
+	for _, t := range f.tables {
+		name := q.Server().BinlogName(t)
+		if f.keys[name] != nil {
+			continue
+		}
 		schema, err := loadSchema(ctx, q, t)
 		if err != nil {
-			return f, err
+			return err
 		}
-		f.keys[q.Server().BinlogName(t)] = schema.key
+		f.keys[name] = schema.key
 	}
-	return f, nil
+	return nil
 }
 
 // openBoundary opens a view that has exactly the rows before its position.
@@ -80,26 +94,23 @@ func (s *snapshotter) openBoundary(ctx context.Context, q *client.Session) (*vie
 	if err != nil {
 		return nil, err
 	}
-	return f.openView(ctx, q)
-}
-
-func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (v *view, err error) {
-	var executed position.Position // E, or P0
-	var ordered bool
-	mariaDB := q.Server().MariaDB
-	if !mariaDB {
-		if executed, ordered, err = f.lowerBound(ctx, q); err != nil {
-			return nil, err
+	for {
+		if v, err := f.openView(ctx, q); !errors.Is(err, errViewHasGap) {
+			return v, err
 		}
 	}
-	if v, err = openView(ctx, f.reader.client); err != nil {
+}
+
+func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (*view, error) {
+	executed, ordered, err := f.lowerBound(ctx, q) // E, or P0
+	if err != nil {
 		return nil, err
 	}
-	if mariaDB {
-		v.at, err = f.locator.OfMariaDBSnapshot(ctx, q, v.Session)
-	} else {
-		v.at, err = f.advanceOverVisible(ctx, q, v.Session, executed, ordered)
+	v, err := openView(ctx, f.reader.client)
+	if err != nil {
+		return nil, err
 	}
+	v.at, err = f.advanceOverVisible(ctx, q, v.Session, executed, ordered)
 	if err != nil {
 		v.Disconnect()
 		return nil, err
@@ -109,6 +120,10 @@ func (f boundaryFinder) openView(ctx context.Context, q *client.Session) (v *vie
 
 // lowerBound returns a position before which everything is visible, and whether commits become visible in binlog order.
 func (f boundaryFinder) lowerBound(ctx context.Context, q *client.Session) (at position.Position, ordered bool, err error) {
+	if q.Server().MariaDB {
+		at, err = f.mariaDBLowerBound(ctx, q)
+		return at, true, err
+	}
 	setting, err := q.QueryValue(ctx, "SELECT @@global.binlog_order_commits")
 	if err != nil {
 		return at, false, fmt.Errorf("query binlog_order_commits: %w", err)
@@ -132,17 +147,31 @@ func (f boundaryFinder) advanceOverVisible(ctx context.Context, q, view *client.
 	if err != nil {
 		return at, err
 	}
-	if from.ByGTID { // a transaction that is not in E may be anywhere before the offset that was read with E
+	if from.MariaDB && from.Coordinates() == end.Coordinates {
+		return at, nil
+	}
+	if from.UsesMySQLGTIDs() { // a transaction that is not in E may be anywhere before the offset that was read with E
 		from.File, from.Offset = "", 0
 	}
 	set, err := from.GTIDSet()
 	if err != nil {
 		return at, err
 	}
+	start := position.StartExactly(from)
+	if from.MariaDB { // the server would scan the file for a GTID
+		start = position.StartAtOffset(from)
+	}
 	inView, notInView, found := 0, 0, false
-	err = f.reader.forEachTransaction(ctx, position.StartExactly(from), end.Coordinates, func(rows []source.Row, after source.Position) (err error) {
+	var absent []source.Row // on MariaDB, the rows since the last one that was found
+	err = f.reader.forEachTransaction(ctx, start, end.Coordinates, func(rows []source.Row, after source.Position) (err error) {
+		if err := f.loadKeys(ctx, q); err != nil {
+			return err
+		}
 		if !found {
 			found, err = f.containsAny(ctx, view, rows)
+		}
+		if !found && from.MariaDB {
+			absent = append(absent, rows...)
 		}
 		switch {
 		case err != nil || after == "":
@@ -151,7 +180,10 @@ func (f boundaryFinder) advanceOverVisible(ctx context.Context, q, view *client.
 			notInView++
 			return nil
 		}
-		found = false
+		if err := f.requireDeleted(ctx, q, absent); err != nil {
+			return err
+		}
+		found, absent = false, nil
 		inView++
 		if !ordered {
 			return set.Update(rows[0].Tx.ID)
@@ -171,6 +203,19 @@ func (f boundaryFinder) advanceOverVisible(ctx context.Context, q, view *client.
 
 // containsAny reports whether q sees any of the rows.
 func (f boundaryFinder) containsAny(ctx context.Context, q *client.Session, rows []source.Row) (bool, error) {
+	return f.selectsAny(ctx, q, rows, "")
+}
+
+// containsAnyOnceCommitted is containsAny after waiting for the transactions that wrote the rows. q must not be a view.
+func (f boundaryFinder) containsAnyOnceCommitted(ctx context.Context, q *client.Session, rows []source.Row) (bool, error) {
+	// READ COMMITTED takes no gap locks, which would block inserts.
+	if _, err := q.Query(ctx, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+		return false, err
+	}
+	return f.selectsAny(ctx, q, rows, " LOCK IN SHARE MODE")
+}
+
+func (f boundaryFinder) selectsAny(ctx context.Context, q *client.Session, rows []source.Row, locking string) (bool, error) {
 	const rowsPerQuery = 500
 	for len(rows) > 0 {
 		n := 1
@@ -181,11 +226,11 @@ func (f boundaryFinder) containsAny(ctx context.Context, q *client.Session, rows
 		if err != nil {
 			return false, err
 		}
-		found, err := q.QueryValue(ctx, "SELECT EXISTS ("+query+")")
+		found, err := q.Query(ctx, query+" LIMIT 1"+locking)
 		if err != nil {
 			return false, fmt.Errorf("look up binlog rows in the snapshot: %w", err)
 		}
-		if found == "1" {
+		if found.RowNumber() > 0 {
 			return true, nil
 		}
 		rows = rows[n:]
@@ -223,7 +268,7 @@ func literal(c binlog.ColumnDefinition, value []byte) string {
 	return sqltext.QuoteString(value)
 }
 
-// awaitVisible waits until everything before at is visible. It is needed only without GTIDs.
+// awaitVisible waits until everything before at is visible. MySQL needs it without GTIDs.
 func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at position.Position) error {
 	last, err := f.lastRow(ctx, at, binlog.FirstOffset)
 	if fault.Is(err, fault.CodeSchemaUnknown) {
@@ -238,15 +283,8 @@ func (f boundaryFinder) awaitVisible(ctx context.Context, q *client.Session, at 
 	if found, err := f.containsAny(ctx, q, last); err != nil || found {
 		return err
 	}
-	query, err := f.selectRows(last)
-	if err != nil {
-		return err
-	}
-	// READ COMMITTED takes no gap locks, which would block inserts.
-	for _, statement := range []string{"SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED", query + " LOCK IN SHARE MODE"} {
-		if _, err := q.Query(ctx, statement); err != nil {
-			return fmt.Errorf("wait for the last row before the snapshot to commit: %w", err)
-		}
+	if _, err := f.containsAnyOnceCommitted(ctx, q, last); err != nil {
+		return fmt.Errorf("wait for the last row before the snapshot to commit: %w", err)
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/outboxd/outboxd/source/mysql/internal/txn"
 )
 
+const fixSemiSync = "Check the semi-synchronous replicas: SHOW STATUS LIKE 'Rpl_semi_sync%'."
+
 // visibilityProof is one kind of server's way to show that transactions are visible.
 type visibilityProof interface {
 	// expect takes the decoder's latest batch, which has rows. It returns true if an earlier probe covers it.
@@ -33,8 +35,7 @@ func (r binlogReader) newVisibilityGate(dec *txn.Decoder) *visibilityGate {
 	if !r.waitForVisibility {
 		return nil
 	}
-	const fix = "Check the semi-synchronous replicas: SHOW STATUS LIKE 'Rpl_semi_sync%'."
-	g := &visibilityGate{Waiter: visibility.Waiter{Fix: fix, Log: r.log}, client: r.client, proof: &gtidProof{}}
+	g := &visibilityGate{Waiter: visibility.Waiter{Fix: fixSemiSync, Log: r.log}, client: r.client, proof: &gtidProof{}}
 	if r.client.Server.MariaDB {
 		g.proof = newCommitPositionProof(r.client, dec)
 	}

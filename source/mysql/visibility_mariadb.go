@@ -129,16 +129,26 @@ func (p *commitPositionProof) findCheckpoint(ctx context.Context, at binlog.Coor
 	return nil
 }
 
+const schedulingVariable = "binlog_optimize_thread_scheduling" // deprecated; a server without it behaves as with ON
+
+// hasReliableCommitPosition reports whether a group sets the commit position and commits under one lock.
+func hasReliableCommitPosition(ctx context.Context, q *client.Session) (bool, error) {
+	values, err := q.Show(ctx, "SHOW GLOBAL VARIABLES LIKE '"+schedulingVariable+"'")
+	if err != nil {
+		return false, fmt.Errorf("query %s: %w", schedulingVariable, err)
+	}
+	return values[schedulingVariable] != "OFF", nil
+}
+
 // requireCommitPosition returns a fault if the server's commit position proves nothing.
 func requireCommitPosition(ctx context.Context, q *client.Session) error {
-	const variable = "binlog_optimize_thread_scheduling" // deprecated; a server without it behaves as with ON
-	values, err := q.Show(ctx, "SHOW GLOBAL VARIABLES LIKE '"+variable+"'")
+	reliable, err := hasReliableCommitPosition(ctx, q)
 	if err != nil {
-		return fmt.Errorf("query %s: %w", variable, err)
+		return err
 	}
-	if values[variable] == "OFF" {
-		return fault.Config(fault.CodeServerSetting, "set "+variable+" = ON, the default, in the server's configuration, and restart the server", nil,
-			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but %s is OFF, so the server reports commits before they are visible", variable)
+	if !reliable {
+		return fault.Config(fault.CodeServerSetting, "set "+schedulingVariable+" = ON, the default, in the server's configuration, and restart the server", nil,
+			"OUTBOXD_WAIT_FOR_VISIBILITY is set, but %s is OFF, so the server reports commits before they are visible", schedulingVariable)
 	}
 	if _, err := q.CommitStatus(ctx); err != nil {
 		return err

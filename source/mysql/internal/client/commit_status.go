@@ -56,7 +56,8 @@ type CheckpointSearch struct {
 	Oldest string // the file that the latest event names; transactions in earlier files have committed
 	End    uint32 // the offset after that event, modulo 2^32
 
-	Next binlog.Coordinates // where the search continues
+	PassedTransaction bool               // the part of the file that was searched has a transaction
+	Next              binlog.Coordinates // where the search continues
 }
 
 // Done reports whether the last event of file has been found.
@@ -65,9 +66,13 @@ func (s *CheckpointSearch) Done(file string) bool { return s.Oldest == file && s
 // Continue reads the unread part of file on a new connection, until the search is done.
 func (s *CheckpointSearch) Continue(ctx context.Context, c *Client, file string) (err error) {
 	if s.Next.File != file {
-		s.Next = binlog.FileStart(file)
+		s.Next, s.PassedTransaction = binlog.FileStart(file), false
 	}
 	s.Next, err = c.scanRange(ctx, s.Next, binlog.FileStart(binlog.NextFile(file)), func(e binlog.Event, _ binlog.Coordinates) error {
+		if e.Type == binlog.EventMariaGTID {
+			s.PassedTransaction = true
+			return nil
+		}
 		r := binlog.Reader{Data: e.Body}
 		name := r.Bytes(int(r.Uint(4)))
 		if err := r.Err(); err != nil {
@@ -78,6 +83,6 @@ func (s *CheckpointSearch) Continue(ctx context.Context, c *Client, file string)
 			return ErrStopScan
 		}
 		return nil
-	}, binlog.EventBinlogCheckpoint)
+	}, binlog.EventBinlogCheckpoint, binlog.EventMariaGTID)
 	return err
 }

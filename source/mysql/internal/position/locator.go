@@ -3,7 +3,6 @@ package position
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -50,23 +49,6 @@ func (l Locator) Current(ctx context.Context, q *client.Session) (Position, erro
 		return p.withCanonicalGTIDs(end.GTIDs)
 	}
 	return withMariaDBGTIDs(ctx, q, p)
-}
-
-// OfMariaDBSnapshot returns the position at which view started its consistent snapshot.
-func (l Locator) OfMariaDBSnapshot(ctx context.Context, q, view *client.Session) (Position, error) {
-	at, err := l.Template(q)
-	if err != nil {
-		return at, err
-	}
-	status, err := view.Show(ctx, "SHOW STATUS LIKE 'binlog_snapshot_%'")
-	if err != nil {
-		return at, fmt.Errorf("query the snapshot's position: %w", err)
-	}
-	at.File = status["binlog_snapshot_file"]
-	if at.Offset, err = strconv.ParseUint(status["binlog_snapshot_position"], 10, 64); err != nil || at.File == "" || at.Offset == 0 {
-		return at, errors.New("query the snapshot's position: the server returned none")
-	}
-	return withMariaDBGTIDs(ctx, q, at)
 }
 
 // ErrUnrecognized means that Resolve could not parse its argument.
