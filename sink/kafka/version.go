@@ -28,17 +28,25 @@ var requiredAPIs = [...]struct {
 // zstdProduceVersion is the first version of Produce that accepts zstd.
 const zstdProduceVersion = 7
 
-// Brokers do not report their release, only the highest metadata.version that they
-// support. These are its values for the oldest and newest tested releases.
+const testedVersions = "Kafka 2.8 to 4.4"
+
+// Brokers do not report their release, so the ends of the tested range are recognized by what they added.
 const (
-	metadataVersionKafka39 = 21
+	describeClusterAPI     = 60 // since Kafka 2.8
 	metadataVersionKafka44 = 33
 )
 
-// brokerVersion returns the highest metadata.version that the broker supports, or 0 if it reports
-// none, as ZooKeeper-based brokers and other implementations do. It returns a *fault.Error if
-// the broker lacks a required API.
-func brokerVersion(b *sarama.Broker, codec sarama.CompressionCodec) (int16, error) {
+// release is what a broker reveals about its version.
+type release struct {
+	// metadataVersion is the highest that it supports. ZooKeeper-based brokers and other implementations report none.
+	metadataVersion int16
+	since28         bool
+}
+
+func (r release) newerThanTested() bool { return r.metadataVersion > metadataVersionKafka44 }
+
+// brokerRelease returns a *fault.Error if the broker lacks a required API.
+func brokerRelease(b *sarama.Broker, codec sarama.CompressionCodec) (r release, err error) {
 	response, err := b.ApiVersions(&sarama.ApiVersionsRequest{Version: 3, ClientSoftwareName: kafkaconn.ClientID, ClientSoftwareVersion: "0"})
 	if err != nil || response.ErrorCode == int16(sarama.ErrUnsupportedVersion) { // before Kafka 2.4
 		response, err = b.ApiVersions(&sarama.ApiVersionsRequest{})
@@ -47,17 +55,18 @@ func brokerVersion(b *sarama.Broker, codec sarama.CompressionCodec) (int16, erro
 		err = kafkaconn.CodeError(sarama.KError(response.ErrorCode))
 	}
 	if err != nil {
-		return 0, fmt.Errorf("request API versions: %w", err)
+		return r, fmt.Errorf("request API versions: %w", err)
 	}
 	if err := checkAPIs(response.ApiKeys, codec); err != nil {
-		return 0, err
+		return r, err
 	}
 	for _, feature := range response.SupportedFeatures {
 		if feature.Name == "metadata.version" {
-			return feature.MaxVersion, nil
+			r.metadataVersion = feature.MaxVersion
 		}
 	}
-	return 0, nil
+	r.since28 = slices.ContainsFunc(response.ApiKeys, func(k sarama.ApiVersionsResponseKey) bool { return k.ApiKey == describeClusterAPI })
+	return r, nil
 }
 
 func checkAPIs(supported []sarama.ApiVersionsResponseKey, codec sarama.CompressionCodec) error {
@@ -72,37 +81,35 @@ func checkAPIs(supported []sarama.ApiVersionsResponseKey, codec sarama.Compressi
 			}
 			versions = fmt.Sprintf("%d to %d", supported[i].MinVersion, supported[i].MaxVersion)
 		}
-		return fault.Config(fault.CodeServerSetting, "Use Kafka 2.1 or later; outboxd is tested with 3.9 to 4.4.", nil,
+		return fault.Config(fault.CodeServerSetting, "Use Kafka 2.1 or later; outboxd is tested with "+testedVersions+".", nil,
 			"outboxd needs the %s API in a version from %d to %d, but the broker supports %s", api.name, api.oldest, api.newest, versions)
 	}
 	return nil
 }
 
-func untested(metadataVersion int16) bool {
-	return metadataVersion != 0 && (metadataVersion < metadataVersionKafka39 || metadataVersion > metadataVersionKafka44)
-}
-
-// validateBroker rejects a broker that lacks a required API, and warns about an untested version.
+// validateBroker rejects a broker that lacks a required API, and warns about a version that is newer than the tested ones.
 func validateBroker(b *sarama.Broker, codec sarama.CompressionCodec, log *zap.Logger) error {
-	version, err := brokerVersion(b, codec)
-	if untested(version) {
-		log.Warn("outboxd is not tested with this version of Kafka, only with 3.9 to 4.4", zap.Int16("metadata.version", version))
+	version, err := brokerRelease(b, codec)
+	if version.newerThanTested() {
+		log.Warn("outboxd is not tested with this version of Kafka, only with "+testedVersions, zap.Int16("metadata.version", version.metadataVersion))
 	}
 	return err
 }
 
 func checkVersion(b *sarama.Broker, codec sarama.CompressionCodec) preflight.Result {
 	r := preflight.Result{ID: "kafka.version", Status: preflight.OK}
-	switch version, err := brokerVersion(b, codec); {
+	switch version, err := brokerRelease(b, codec); {
 	case err != nil:
 		return preflight.Failed(r.ID, err)
-	case version == 0:
-		r.Found = "the brokers report no metadata.version; they have the APIs that outboxd needs"
-	case untested(version):
-		r.Status, r.Found = preflight.Warn, fmt.Sprintf("metadata.version up to %d: not one of Kafka 3.9 to 4.4", version)
-		r.Fix = []string{"outboxd is tested with Kafka 3.9 to 4.4. Your brokers have the APIs it needs; test this version before relying on it."}
+	case version.newerThanTested():
+		r.Status, r.Found = preflight.Warn, fmt.Sprintf("metadata.version up to %d: newer than %s", version.metadataVersion, testedVersions)
+		r.Fix = []string{"outboxd is tested with " + testedVersions + ". Your brokers have the APIs it needs; test this version before relying on it."}
+	case version.metadataVersion > 0:
+		r.Found = fmt.Sprintf("metadata.version up to %d: %s", version.metadataVersion, testedVersions)
+	case version.since28:
+		r.Found = "the brokers have the APIs of Kafka 2.8 or later"
 	default:
-		r.Found = fmt.Sprintf("metadata.version up to %d: Kafka 3.9 to 4.4", version)
+		r.Found = "the brokers have the APIs that outboxd needs, but are not one of the tested versions, " + testedVersions
 	}
 	return r
 }

@@ -13,14 +13,24 @@ func RunKafkaCommand(t testing.TB, command string) string {
 	var script strings.Builder
 	tools := map[string]string{"kafka-topics.sh": "TopicCommand", "kafka-configs.sh": "ConfigCommand", "kafka-console-consumer.sh": "consumer.ConsoleConsumer"}
 	for name, class := range tools {
-		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' org.apache.kafka.tools.%s \"$@\"; }\n",
-			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), class)
+		fmt.Fprintf(&script, "%s() { java -Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp '%s/*' %s \"$@\"; }\n",
+			name, RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS"), toolClass(t, class))
 	}
 	out, err := exec.CommandContext(t.Context(), "bash", "-c", script.String()+command).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
 	}
 	return string(out)
+}
+
+// toolClass returns the full name of a tool's class in the Kafka version under test.
+func toolClass(t testing.TB, class string) string {
+	t.Helper()
+	version := RequireEnv(t, "OUTBOXD_TEST_KAFKA_VERSION")
+	if version == "2.8" || version == "3.5" || (version == "3.9" && class == "ConfigCommand") {
+		return "kafka.admin." + class
+	}
+	return "org.apache.kafka.tools." + class
 }
 
 // Run runs an outboxd command with the connector's settings, requires the exit code, and returns its output and log.

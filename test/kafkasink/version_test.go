@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/outboxd/outboxd/fault"
@@ -13,7 +14,7 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// Open fails, naming the API, if the broker lacks one. An untested version causes one warning.
+// Open fails, naming the API, if the broker lacks one. A version newer than the tested ones causes one warning.
 func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -25,12 +26,18 @@ func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 		{"0.10.2", kversion.V0_10_2(), "", "Produce", false},
 		{"2.0 and zstd", kversion.V2_0_0(), "zstd", "Produce", false},
 		{"2.0", kversion.V2_0_0(), "", "", false}, // reports no metadata.version
-		{"3.8", kversion.V3_8_0(), "", "", true},
+		{"2.8", kversion.V2_8_0(), "", "", false},
+		{"3.5", kversion.V3_5_0(), "", "", false},
+		{"3.8", kversion.V3_8_0(), "", "", false},
 		{"3.9", kversion.V3_9_0(), "", "", false},
 		{"4.0", kversion.V4_0_0(), "", "", false},
+		{"a future version", kversion.V4_0_0(), "", "", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cluster := fake(t, kfake.MaxVersions(c.versions))
+			if c.warned {
+				reportMetadataVersion(cluster, c.versions, 1000)
+			}
 			log, logged := captureLog()
 			cfg := kafka.Config{Brokers: cluster.ListenAddrs(), Compression: c.compression}
 			s, err := kafka.Open(testContext(t), cfg, log)
@@ -70,6 +77,19 @@ func TestRejectsOldBrokersAndWarnsAboutUntestedOnes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// reportMetadataVersion makes the cluster report the APIs of versions, and metadata.version up to highest.
+func reportMetadataVersion(cluster *kfake.Cluster, versions *kversion.Versions, highest int16) {
+	cluster.ControlKey(kmsg.ApiVersions.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		response := request.ResponseKind().(*kmsg.ApiVersionsResponse)
+		versions.EachMaxKeyVersion(func(key, version int16) {
+			response.ApiKeys = append(response.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MaxVersion: version})
+		})
+		response.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: "metadata.version", MinVersion: 1, MaxVersion: highest}}
+		return response, nil, true
+	})
 }
 
 func TestNoWarningForTestedVersion(t *testing.T) {

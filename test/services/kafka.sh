@@ -1,10 +1,13 @@
 # Sourced by ctl: Kafka in KRaft combined mode (broker and controller), from the jars on Maven Central.
+# Kafka 2.8 runs with ZooKeeper, because its KRaft mode was a preview without transactions.
+
+uses_zookeeper() { [[ $(version "$1") == 2.* ]]; }
 
 kafka_folder() { echo "$CACHE/kafka-$(version "$1")"; }
 
 kafka_fetch() {
-  # Kafka 3.9 depends on an SLF4J binding for a different logger.
-  fetch_jars "$(kafka_folder "$1")" "$here/kafka/pom.xml" -Dkafka.version="$(version "$1")" -DexcludeArtifactIds=slf4j-reload4j
+  # Before 4.0, Kafka depends on an SLF4J binding for a different logger.
+  fetch_jars "$(kafka_folder "$1")" "$here/kafka/pom.xml" -Dkafka.version="$(version "$1")" -DexcludeArtifactIds=slf4j-reload4j,slf4j-log4j12
 }
 
 fetch_jars() { # FOLDER POM MAVEN_OPTION...
@@ -43,9 +46,15 @@ kafka_settings() { # NAME
   case $1 in
   kafka3-*) node=${1: -1} peers=("${CLUSTER[@]}"); cat "$here/kafka/cluster.properties" ;;
   kafka-tls?) node=${1: -1} peers=("${TLS_CLUSTER[@]}"); cat "$here/kafka/tls.properties"; echo "ssl.keystore.location=$RUN/kafka-tls/broker.pem" ;;
-  kafka39) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
+  kafka-autocreate) echo auto.create.topics.enable=true ;; # to test that outboxd never triggers auto-creation
   esac
   at=PLAINTEXT://127.0.0.1:$(port "$1")
+  echo "log.dirs=$(data "$1")"
+  if uses_zookeeper "$1"; then
+    printf '%s\n' "broker.id=$node" "listeners=$at" "zookeeper.connect=127.0.0.1:$(controller_port "$1")" zookeeper.session.timeout.ms=120000
+    return
+  fi
+  printf '%s\n' process.roles=broker,controller controller.listener.names=CONTROLLER
   for m in "${!peers[@]}"; do voters+=${voters:+,}$((m + 1))@127.0.0.1:$(controller_port "${peers[m]}"); done
   if [ "$1" = kafka-secure ]; then
     cat "$here/kafka/secure.properties"
@@ -58,7 +67,6 @@ kafka_settings() { # NAME
   echo "listeners=$at,CONTROLLER://127.0.0.1:$(controller_port "$1")${proxied:+,PROXIED://127.0.0.1:$proxied}"
   echo "advertised.listeners=$at${proxied:+,PROXIED://127.0.0.1:$(proxy_port "$1")}"
   echo "controller.quorum.voters=$voters"
-  echo "log.dirs=$(data "$1")"
 }
 
 # kafka_certificates DIRECTORY: creates a CA and a broker certificate. Tests create the client certificates.
@@ -75,30 +83,33 @@ kafka_certificates() (
     cat broker.key broker.crt >broker.new && chmod 644 broker.new && mv broker.new broker.pem
 )
 
-# kafka_policy NAME: compiles the topic policy into the service's directory.
-kafka_policy() {
-  "$JAVA_ROOT/usr/lib/jvm/bin/javac" -J-XX:TieredStopAtLevel=1 -Xlint:all,-path -Werror -proc:none -cp "$(kafka_folder "$1")/libs/*" -d "$RUN/$1/classes" "$here/kafka/HostedPolicy.java"
+# kafka_compile NAME CLASS: compiles a class of kafka/ into the service's directory.
+kafka_compile() {
+  "$JAVA_ROOT/usr/lib/jvm/bin/javac" -J-XX:TieredStopAtLevel=1 -Xlint:all,-path,-classfile -Werror -proc:none -cp "$(kafka_folder "$1")/libs/*" -d "$RUN/$1/classes" "$here/kafka/$2.java"
 }
 
 kafka_start() {
-  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options
+  local dir=$RUN/$1 conf=$RUN/$1/server.properties heap=384m java options main=(kafka.Kafka)
   [ "$1" != kafka-secure ] || kafka_certificates "$dir/certificates" || { say "kafka-secure: openssl could not create the certificates"; return 1; }
-  [ "$1" != kafka-secure ] || kafka_policy "$1" || return 1
+  [ "$1" != kafka-secure ] || kafka_compile "$1" HostedPolicy || return 1
   [[ $1 != kafka-tls? ]] || locked "$RUN/kafka-tls.lock" kafka_certificates "$RUN/kafka-tls" || { say "$1: openssl could not create the certificates"; return 1; }
   case $1 in kafka3-*) heap=256m ;; esac
   cp "$here/kafka/log4j2.properties" "$dir/"
   { cat "$here/kafka/server.properties"; kafka_settings "$1"; echo "${OUTBOXD_TEST_KAFKA_SETTINGS:-}"; } >"$conf"
   java_command "$1" "$(kafka_folder "$1")"
   cd "$(data "$1")"
-  if [ ! -f meta.properties ]; then
+  if uses_zookeeper "$1"; then
+    kafka_compile "$1" WithZooKeeper || return 1
+    main=(WithZooKeeper "$dir/zookeeper" "$(controller_port "$1")")
+  elif [ ! -f meta.properties ]; then
     as_service "${java[@]}" -Xmx128m kafka.tools.StorageTool format -t b3V0Ym94ZC10ZXN0LTAwMQ -c "$conf" >"$(log "$1")" 2>&1 9>&- || return 1
   fi
   read -ra options <<<"${OUTBOXD_TEST_KAFKA_JAVA:-}"
-  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" kafka.Kafka "$conf"
+  spawn "$1" "${java[@]}" -Xms$heap -Xmx$heap "${options[@]}" "${main[@]}" "$conf"
 }
 
 # The broker logs this line once it is registered, unfenced and listening.
-kafka_ready() { grep -q 'Kafka Server started' "$(log "$1")" && listens "$(port "$1")"; }
+kafka_ready() { grep -qE 'Kafka Server started|KafkaServer id=1\] started' "$(log "$1")" && listens "$(port "$1")"; }
 kafka_after_start() { :; }
 
 # do_move NAME: restarts a cluster member on its other port.

@@ -10,8 +10,8 @@ declare -A PORTS=(
   [mariadb-galera1]=23 [mariadb-galera2]=24 [mariadb-galera3]=25 # and 10 and 20 higher
   [patroni1]=30 [patroni2]=31 [patroni3]=32                      # and 10 higher for the REST API
   [etcd]=46                                                      # and the next port
-  [kafka]=50 [kafka39]=52 [connect]=54 [kafka-secure]=60         # a broker's controller has the next port
-  [registry]=56
+  [kafka]=50 [kafka-autocreate]=52 [kafka-secure]=60             # a broker's controller or ZooKeeper has the next port
+  [connect]=54 [registry]=56
   [kafka3-1]=70 [kafka3-2]=80 [kafka3-3]=90
   [kafka-tls1]=73 [kafka-tls2]=83 [kafka-tls3]=93
 )
@@ -28,6 +28,9 @@ kind() { case $1 in kafka*) echo kafka ;; connect | registry | etcd) echo "$1" ;
 POSTGRES_VERSION=${OUTBOXD_TEST_POSTGRES_VERSION:-18}
 MYSQL_VERSION=${OUTBOXD_TEST_MYSQL_VERSION:-8.4}
 MARIADB_VERSION=${OUTBOXD_TEST_MARIADB_VERSION:-11.8}
+KAFKA_VERSION=${OUTBOXD_TEST_KAFKA_VERSION:-4.4}
+declare -A KAFKA_RELEASES=([2.8]=2.8.2 [3.5]=3.5.1 [3.9]=3.9.2 [4.4]=4.4.0)
+[ -n "${KAFKA_RELEASES[$KAFKA_VERSION]:-}" ] || fail "OUTBOXD_TEST_KAFKA_VERSION is $KAFKA_VERSION; use one of: ${!KAFKA_RELEASES[*]}"
 
 # version NAME: the release series that the service runs.
 version() {
@@ -41,8 +44,8 @@ version() {
   mysql*) echo "$MYSQL_VERSION" ;;
   mariadb-galera?) echo 10.11 ;;
   mariadb*) echo "$MARIADB_VERSION" ;;
-  kafka39) echo 3.9.2 ;;
-  kafka*) echo 4.4.0 ;;
+  kafka | kafka-autocreate) echo "${KAFKA_RELEASES[$KAFKA_VERSION]}" ;;
+  kafka*) echo "${KAFKA_RELEASES[4.4]}" ;;
   connect) echo 4.3.1 ;;
   registry) echo 2.3.1.Final ;;
   esac
@@ -90,6 +93,7 @@ OUTBOXD_TEST_MYSQL_PROGRAMS=$(mysql_root mysql)/run
 OUTBOXD_TEST_POSTGRES_VERSION=$POSTGRES_VERSION
 OUTBOXD_TEST_MYSQL_VERSION=$MYSQL_VERSION
 OUTBOXD_TEST_MARIADB_VERSION=$MARIADB_VERSION
+OUTBOXD_TEST_KAFKA_VERSION=$KAFKA_VERSION
 OUTBOXD_TEST_PATRONI=$(address patroni1)
 OUTBOXD_TEST_PATRONICTL=$(patroni_root)/bin/patronictl
 OUTBOXD_TEST_CTL=$here/ctl

@@ -1,8 +1,9 @@
-// Package kafka39 runs smoke tests against Kafka 3.9, the oldest supported version.
-package kafka39
+// Package oldkafka tests outboxd on a broker that creates topics automatically. test/run repeats it on each older version.
+package oldkafka
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -10,13 +11,13 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if brokers := os.Getenv("OUTBOXD_TEST_KAFKA39"); brokers != "" {
+	if brokers := os.Getenv("OUTBOXD_TEST_KAFKA_AUTOCREATE"); brokers != "" {
 		_ = os.Setenv("OUTBOXD_TEST_KAFKA", brokers) // point the harness at this broker
 	}
 	harness.Main(m)
 }
 
-// Events and checkpoints work on Kafka 3.9, across a restart of the connector.
+// Events and checkpoints work across a restart of the connector.
 func TestDeliversAcrossRestart(t *testing.T) {
 	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
@@ -26,24 +27,27 @@ func TestDeliversAcrossRestart(t *testing.T) {
 	p.Stop(t)
 	for _, line := range p.Lines() {
 		if strings.Contains(line.Text, "not tested") {
-			t.Errorf("unexpected version warning for Kafka 3.9: %s", line.Text)
+			t.Errorf("unexpected version warning: %s", line.Text)
 		}
+	}
+	if out := o.Run(t, 0, "check"); !regexp.MustCompile(`(?im)^\s*ok +kafka\.version .*Kafka 2\.8`).MatchString(out) {
+		t.Errorf("check does not report a tested version:\n%s", out)
 	}
 	o.Commit(t, 500)
 	p = harness.Start(t, harness.Command{Env: o.Env})
 	o.Tail.WaitEvents(t, 2500)
 	o.Commit(t, 500)
-	o.Finish(t, p, "restart with Kafka 3.9", 0)
+	o.Finish(t, p, "restart", 0)
 }
 
 func TestRecoversWhenBrokerIsKilled(t *testing.T) {
-	harness.RestartOnCleanup(t, "kafka39")
+	harness.RestartOnCleanup(t, "kafka-autocreate")
 	o := harness.NewOutbox(t, "postgres", 6)
 	p := harness.Start(t, harness.Command{Env: o.Env})
 	p.WaitActive(t)
 	o.Commit(t, 500)
-	harness.Ctl(t, "kill", "kafka39")
+	harness.Ctl(t, "kill", "kafka-autocreate")
 	o.Commit(t, 500)
-	harness.Ctl(t, "start", "kafka39")
-	o.Finish(t, p, "Kafka 3.9 killed", 200)
+	harness.Ctl(t, "start", "kafka-autocreate")
+	o.Finish(t, p, "broker killed", 200)
 }

@@ -1,4 +1,4 @@
-package kafka39
+package oldkafka
 
 import (
 	"context"
