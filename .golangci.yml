@@ -253,6 +253,7 @@ linters:
             - github.com/outboxd/outboxd/internal/cmdline$
             - github.com/outboxd/outboxd/internal/retry$
             - github.com/outboxd/outboxd/internal/kafkaconn$
+            - github.com/outboxd/outboxd/internal/partitioner$
             - github.com/IBM/sarama
             - github.com/klauspost/compress
             - github.com/pierrec/lz4/v4

@@ -9,13 +9,17 @@ import (
 	"github.com/outboxd/outboxd/checkpoint"
 	"github.com/outboxd/outboxd/internal/carryover"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/ops"
+	"github.com/outboxd/outboxd/source"
 )
 
 // carryoverStore fails to load while a changed setting separates the connector from its state.
+// Before a first start, it also reports whether keys keep the partitions that an earlier producer gave them.
 // It must forward every optional interface of a Store.
 type carryoverStore struct {
 	checkpoint.Store
 	config  *config.Config
+	source  source.Source
 	log     *zap.Logger
 	checked bool
 }
@@ -29,6 +33,9 @@ func (s *carryoverStore) Load(ctx context.Context) (checkpoint.Checkpoint, error
 		return checkpoint.Checkpoint{}, err
 	}
 	s.checked = true
+	if saved.Intent() && s.config.Sink == "kafka" {
+		ops.LogPartitioner(ctx, s.config, s.source, s.log.Named("kafka"))
+	}
 	return saved, err
 }
 

@@ -69,7 +69,7 @@ func Kafka(c *config.Config) kafka.Config {
 		Brokers: c.Kafka.Brokers, Security: security(c), Compression: c.Kafka.Compression, Linger: c.Kafka.Linger, BatchBytes: c.Kafka.BatchBytes,
 		MaxMessageBytes: c.Kafka.MaxMessageBytes, RejectAfter: c.Kafka.RejectAfter, DeadLetterTopic: c.DeadLetterTopic, CreateTopics: c.Kafka.CreateTopics,
 		TopicPartitions: int32(c.Kafka.TopicPartitions), TopicReplication: int16(c.Kafka.TopicReplication), CheckpointTopic: c.Checkpoint.Topic,
-		ParkRejected: Parks(c), CreateDeadLetterTopic: c.AutoSetup,
+		ParkRejected: Parks(c), CreateDeadLetterTopic: c.AutoSetup, Partitioner: c.Kafka.Partitioner,
 	}
 }
 

@@ -200,6 +200,7 @@ type Kafka struct {
 	Brokers          []string // host:port
 	Security         Security
 	Compression      string // none, gzip, snappy, lz4, zstd
+	Partitioner      string // murmur2, crc32, fnv1a
 	Linger           time.Duration
 	BatchBytes       int
 	MaxMessageBytes  int // key + value + headers, uncompressed

@@ -62,7 +62,7 @@ func TestDefaults(t *testing.T) {
 			Topic: "outbox.event.{aggregate_type}", PayloadFormat: "raw", KeyFormat: "raw", OnMissingColumn: "fail", OnNullKey: "reject", Schema: Schema{Subject: "{topic}-value"},
 		},
 		Sink: "kafka",
-		Kafka: Kafka{Brokers: []string{"k1:9092"}, Compression: "lz4", Linger: 5 * time.Millisecond, BatchBytes: 1 << 20,
+		Kafka: Kafka{Brokers: []string{"k1:9092"}, Compression: "lz4", Partitioner: "murmur2", Linger: 5 * time.Millisecond, BatchBytes: 1 << 20,
 			MaxMessageBytes: 1 << 20, TopicPartitions: -1, TopicReplication: -1, RejectAfter: time.Minute},
 		HTTPAddr: "127.0.0.1:8080",
 		LogLevel: "info",
@@ -87,7 +87,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 		"OUTBOXD_KAFKA_TOPIC_REPLICATION=3", "OUTBOXD_POSTGRES_SLOT=s_1", "OUTBOXD_POSTGRES_FAILOVER_SLOT=true", "OUTBOXD_POSTGRES_WAIT_FOR_STANDBY=true", "OUTBOXD_SNAPSHOT_WHERE=id > 5", "OUTBOXD_POSTGRES_MESSAGE_PREFIX=Events 1", "OUTBOXD_SNAPSHOT_ORDER_BY=created_at, id", "OUTBOXD_POSTGRES_PUBLICATION=My Pub", "OUTBOXD_AUTO_SETUP=false",
 		"OUTBOXD_SETUP_URL=postgres://admin:hunter2@a/shop", "OUTBOXD_BUFFER_EVENTS=7", "OUTBOXD_BUFFER_BYTES=1GiB", "OUTBOXD_DRAIN_TIMEOUT=1h30m", "OUTBOXD_START_TIMEOUT=5s",
 		"OUTBOXD_HTTP_ADDR=off", "OUTBOXD_LOG_LEVEL=debug", "OUTBOXD_LOG_FORMAT=console", "OUTBOXD_ON_STOP=exit", "OUTBOXD_ON_REJECT=stop", "OUTBOXD_REJECT_AFTER=3s",
-		"OUTBOXD_PAYLOAD_FORMAT=envelope", "OUTBOXD_KEY_FORMAT=connect-json", "OUTBOXD_KAFKA_PARTITIONER=murmur2", "OUTBOXD_KAFKA_TLS=off", "OUTBOXD_ON_UPDATE=stop",
+		"OUTBOXD_PAYLOAD_FORMAT=envelope", "OUTBOXD_KEY_FORMAT=connect-json", "OUTBOXD_KAFKA_PARTITIONER=CRC32", "OUTBOXD_KAFKA_TLS=off", "OUTBOXD_ON_UPDATE=stop",
 		"OUTBOXD_HTTP_HOSTS=relay.example, outboxd", "OUTBOXD_TRANSACTION_INTERVAL=1s", "OUTBOXD_TRANSACTION_TIMEOUT=1m", "OUTBOXD_WAIT_FOR_VISIBILITY=true",
 	})
 	if err != nil {
@@ -116,7 +116,7 @@ func TestLoadsEveryVariable(t *testing.T) {
 			PayloadFormat: "envelope", KeyFormat: "connect-json",
 		},
 		TopicPrefix: "dbz",
-		Sink:        "stdout", Kafka: Kafka{Brokers: []string{"a:1", "[::1]:2", "[::2]:9092"}, Compression: "zstd", BatchBytes: 512 << 10, MaxMessageBytes: 2e6,
+		Sink:        "stdout", Kafka: Kafka{Brokers: []string{"a:1", "[::1]:2", "[::2]:9092"}, Compression: "zstd", Partitioner: "crc32", BatchBytes: 512 << 10, MaxMessageBytes: 2e6,
 			CreateTopics: true, TopicPartitions: 12, TopicReplication: 3, RejectAfter: 3 * time.Second},
 		LogLevel: "debug", LogFormat: "console",
 	}

@@ -85,11 +85,6 @@ func (k kind) withSynonyms(synonyms map[string]string) kind {
 	return kind{k.expected, func(c *Config, v string) error { return k.set(c, cmp.Or(synonyms[foldName(v)], v)) }}
 }
 
-// fixedChoice is a choice whose value is validated but not stored.
-func fixedChoice(expected []string) kind {
-	return choice(func(*Config) *string { return new(string) }, expected)
-}
-
 func boolean(field func(*Config) *bool) kind {
 	return kind{"true, false", func(c *Config, v string) error {
 		on, ok := parseBool(v)

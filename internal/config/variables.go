@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/outboxd/outboxd/internal/partitioner"
 )
 
 // Prefix starts the name of every variable.
@@ -159,8 +161,8 @@ func sinkVariables() []Variable {
 			kind: size(func(c *Config) *int { return &c.Kafka.BatchBytes }, 1<<10, limit)},
 		{Name: "OUTBOXD_KAFKA_MAX_MESSAGE_BYTES", Default: "1MiB", Description: "Maximum uncompressed size of a record's key, value and headers. Larger events are rejected.",
 			kind: size(func(c *Config) *int { return &c.Kafka.MaxMessageBytes }, 1<<10, limit)},
-		{Name: "OUTBOXD_KAFKA_PARTITIONER", Default: "murmur2", Description: "Partitioner. `murmur2` assigns a key to the same partition as the Java client does.",
-			kind: fixedChoice([]string{"murmur2"})},
+		{Name: "OUTBOXD_KAFKA_PARTITIONER", Default: "murmur2", Description: "Assigns a key to the same partition as another client does by default: `murmur2` for Java and Debezium, `crc32` for librdkafka, `fnv1a` for sarama. Changing it moves keys.",
+			kind: choice(func(c *Config) *string { return &c.Kafka.Partitioner }, partitioner.Names())},
 		{Name: "OUTBOXD_KAFKA_CREATE_TOPICS", Default: "false", Description: "Create a missing topic before publishing to it. outboxd never relies on the brokers' `auto.create.topics.enable`.",
 			kind: boolean(func(c *Config) *bool { return &c.Kafka.CreateTopics })},
 		{Name: "OUTBOXD_KAFKA_TOPIC_PARTITIONS", Default: "-1", Description: "Partition count of the event topics that outboxd creates. `-1` uses the broker default.",

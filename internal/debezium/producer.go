@@ -99,7 +99,7 @@ func (i *Import) securityClient() client {
 
 // checkProducerPlugins refuses producer options that change records or their partitions.
 func (i *Import) checkProducerPlugins() {
-	const moves = "outboxd supports only the Java client's default partitioner, so aggregates would move to other partitions"
+	const moves = "of the Java client's partitioners, outboxd has only the default, so aggregates would move to other partitions"
 	if option := i.clientOption(producer, "partitioner.class"); i.take(option, defaultPartitioner) != defaultPartitioner {
 		i.reject(option, moves)
 	}

@@ -56,6 +56,7 @@ type FetchRequest struct {
 	LeaderEpoch int32
 	Offset      int64
 	MaxBytes    int32         // brokers exceed it to return the first batch
+	Limit       int           // if not 0, more bytes of decompressed records are an error that breaks the connection
 	MaxWait     time.Duration // how long the broker may wait for records; 0: not at all
 	Isolation   sarama.IsolationLevel
 }
@@ -80,6 +81,10 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 		request.MinBytes, request.MaxWaitTime = 1, int32(r.MaxWait.Milliseconds())
 	}
 	request.AddBlock(r.Topic, r.Partition, r.Offset, r.MaxBytes, r.LeaderEpoch)
+	if r.Limit > 0 { // sarama sets the negotiated version in the request
+		f.recorder.screen = func(response []byte) error { return checkFetchSize(response, request.Version, r.Limit) }
+		defer func() { f.recorder.screen = nil }()
+	}
 	response, err := f.Broker.Fetch(request)
 	if err != nil {
 		return FetchResult{}, err
@@ -123,6 +128,24 @@ func (f *Fetcher) Fetch(r FetchRequest) (FetchResult, error) {
 // distinguished: a broker also returns no batch while it loads a segment from remote storage
 // (KIP-1018), and advancing then would skip records.
 func skipEmptyBatches(response []byte, version int16, offset int64) (int64, error) {
+	batches, err := rawBatches(response, version)
+	if err != nil {
+		return 0, err
+	}
+	for {
+		base, batch := batches.int64(), decoder{b: batches.bytes()}
+		batch.next(4 + 1 + 4 + 2) // leader epoch, magic, CRC, attributes
+		lastDelta := batch.int32()
+		batch.next(8 + 8 + 8 + 2 + 4) // timestamps, producer ID and epoch, base sequence
+		if records := batch.int32(); records != 0 || batch.truncated {
+			return offset, nil
+		}
+		offset = max(offset, base+int64(lastDelta)+1)
+	}
+}
+
+// rawBatches returns the record batches in the raw response to a single-partition Fetch.
+func rawBatches(response []byte, version int16) (decoder, error) {
 	d := decoder{b: response}
 	d.next(4 + 4 + 4) // size, correlation ID, throttle time
 	if version >= 7 {
@@ -139,18 +162,9 @@ func skipEmptyBatches(response []byte, version int16, offset int64) (int64, erro
 	}
 	batches := decoder{b: d.bytes()}
 	if d.truncated || len(d.b) > 0 || topics != 1 || partitions != 1 {
-		return 0, errors.New("malformed fetch response")
+		return decoder{}, errors.New("malformed fetch response")
 	}
-	for {
-		base, batch := batches.int64(), decoder{b: batches.bytes()}
-		batch.next(4 + 1 + 4 + 2) // leader epoch, magic, CRC, attributes
-		lastDelta := batch.int32()
-		batch.next(8 + 8 + 8 + 2 + 4) // timestamps, producer ID and epoch, base sequence
-		if records := batch.int32(); records != 0 || batch.truncated {
-			return offset, nil
-		}
-		offset = max(offset, base+int64(lastDelta)+1)
-	}
+	return batches, nil
 }
 
 // responseRecorder is a dialer for a single connection, and that connection. It keeps the raw
@@ -159,6 +173,7 @@ type responseRecorder struct {
 	net.Conn
 	dialer   proxy.Dialer
 	response []byte
+	screen   func(response []byte) error // if not nil, it can refuse a response before sarama decodes it
 }
 
 func (r *responseRecorder) Dial(network, address string) (_ net.Conn, err error) {
@@ -176,6 +191,11 @@ func (r *responseRecorder) Write(b []byte) (int, error) {
 func (r *responseRecorder) Read(b []byte) (int, error) {
 	n, err := r.Conn.Read(b)
 	r.response = append(r.response, b[:n]...)
+	if r.screen != nil {
+		if err := r.screen(r.response); err != nil {
+			return 0, err
+		}
+	}
 	return n, err
 }
 

@@ -52,8 +52,11 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	if readable {
 		results = append(results, checkMaintenance(ctx, c, log)...)
 	}
+	kafkaWorks := false
 	if c.Sink == "kafka" {
-		results = append(results, kafka.Check(ctx, components.Kafka(c))...)
+		brokers := kafka.Check(ctx, components.Kafka(c))
+		kafkaWorks = !anyFailed(brokers)
+		results = append(results, brokers...)
 	}
 	results = append(results, checkRegistry(ctx, c)...)
 	var reader components.Database
@@ -69,6 +72,9 @@ func Check(ctx context.Context, c *config.Config, payload bool, log *zap.Logger)
 	var records []preflight.Result
 	if readable {
 		records = previews(ctx, c, db, payload)
+	}
+	if kafkaWorks {
+		results = append(results, checkPartitioner(ctx, c, reader)...)
 	}
 	if c.Sink == "kafka" && !anyFailed(results) {
 		results = append(results, checkRecovery(unlimited, c, results)...)

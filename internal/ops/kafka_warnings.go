@@ -33,9 +33,13 @@ func LogKafkaWarnings(ctx context.Context, c *config.Config, log *zap.Logger) {
 	}
 	for _, r := range append(results, kafkaWarnings(ctx, c)...) {
 		if r.Status != preflight.OK {
-			log.Warn("a Kafka setting needs attention", zap.String("check", r.ID), zap.String("found", r.Found), zap.String("fix", strings.Join(r.Fix, " ")))
+			logKafkaWarning(log, r)
 		}
 	}
+}
+
+func logKafkaWarning(log *zap.Logger, r preflight.Result) {
+	log.Warn("a Kafka setting needs attention", zap.String("check", r.ID), zap.String("found", r.Found), zap.String("fix", strings.Join(r.Fix, " ")))
 }
 
 // kafkaWarnings returns risks that do not prevent a start. Other checks report unreachable brokers and missing ACLs.

@@ -13,6 +13,7 @@ import (
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/components"
 	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/internal/schemaregistry"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
@@ -164,11 +165,14 @@ func topicResults(ctx context.Context, c *config.Config, m *sink.Message) []pref
 		r.Fix = []string{kafka.PartitionsCommand(cfg, m.Topic, m.Partition+1), "Or remove the partition from OUTBOXD_COLUMN_PLACEMENT."}
 		return []preflight.Result{r}
 	}
-	partition := m.Partition
-	if !m.Pinned && m.Key != nil {
-		partition = kafka.Partition(m.Key, topic.Partitions)
+	destination := "any of them, because it has no key"
+	switch {
+	case m.Pinned:
+		destination = fmt.Sprintf("partition %d", m.Partition)
+	case m.Key != nil:
+		destination = fmt.Sprintf("partition %d", partitioner.Named(cfg.Partitioner).Partition(m.Key, topic.Partitions))
 	}
-	r.Found = fmt.Sprintf("topic %q has %d partitions; the newest row's record goes to partition %d", m.Topic, topic.Partitions, partition)
+	r.Found = fmt.Sprintf("topic %q has %d partitions; the newest row's record goes to %s", m.Topic, topic.Partitions, destination)
 	if topic.Compacted {
 		r.Found += "; it is compacted, so Kafka keeps only the last event of each aggregate"
 	}

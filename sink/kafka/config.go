@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/sink/kafka/connection"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
 	"github.com/outboxd/outboxd/sink/kafka/internal/topics"
@@ -26,6 +28,9 @@ type Config struct {
 	Security connection.Security
 	// Compression is none, gzip, snappy, lz4 or zstd. The default is lz4.
 	Compression string
+	// Partitioner assigns keys to partitions as another client does: murmur2 (Java), crc32 (librdkafka)
+	// or fnv1a (sarama). The default is murmur2.
+	Partitioner string
 	// Linger is how long a record may wait for others to share its request.
 	// With 0, batches form only while a request is in flight.
 	Linger time.Duration
@@ -125,6 +130,7 @@ func NewLimits() *Limits { return &Limits{topics: topics.NewLimits()} }
 
 func (c Config) withDefaults() Config {
 	c.Compression = cmp.Or(c.Compression, "lz4")
+	c.Partitioner = cmp.Or(c.Partitioner, partitioner.Murmur2.String())
 	c.BatchBytes = cmp.Or(c.BatchBytes, 1<<20)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
 	c.RejectAfter = cmp.Or(c.RejectAfter, time.Minute)
@@ -178,6 +184,9 @@ func (c Config) producerSarama(ctx context.Context) (*sarama.Config, sarama.Comp
 	if err := codec.UnmarshalText([]byte(strings.ToLower(c.Compression))); err != nil {
 		return nil, 0, fault.Config(fault.CodeConfig, "Use none, gzip, snappy, lz4 or zstd.", nil, "OUTBOXD_KAFKA_COMPRESSION: unknown codec %q", c.Compression)
 	}
+	if names := partitioner.Names(); !slices.Contains(names, c.Partitioner) {
+		return nil, 0, fault.Config(fault.CodeConfig, "Use one of "+strings.Join(names, ", ")+".", nil, "OUTBOXD_KAFKA_PARTITIONER: unknown partitioner %q", c.Partitioner)
+	}
 	if err := conf.Validate(); err != nil {
 		return nil, 0, fault.Config(fault.CodeConfig, "Correct the corresponding OUTBOXD_KAFKA_* variable.", err, "invalid Kafka settings")
 	}
@@ -195,7 +204,7 @@ func (c Config) retryLimit() time.Duration {
 func (c Config) producerConfig(codec sarama.CompressionCodec) producer.Config {
 	return producer.Config{
 		Codec: codec, Linger: c.Linger, BatchBytes: c.BatchBytes, MaxMessageBytes: c.MaxMessageBytes, MaxRequestBytes: c.maxRequestBytes(),
-		RejectAfter: c.retryLimit(), MetadataRefresh: c.Refresh, TransactionalID: c.TransactionalID,
+		RejectAfter: c.retryLimit(), MetadataRefresh: c.Refresh, TransactionalID: c.TransactionalID, Partitioner: partitioner.Named(c.Partitioner),
 		Reject: c.reject, Fatal: c.fatal, Retried: c.Retried, PossibleDuplicates: c.PossibleDuplicates,
 	}
 }

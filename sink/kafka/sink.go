@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/internal/quota"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/producer"
@@ -204,7 +205,7 @@ func (s *Sink) Oldest() (sink.Unanswered, bool) { return s.producer.Oldest() }
 func (s *Sink) Close(ctx context.Context) error { return s.producer.Close(ctx) }
 
 // Murmur2 returns the hash from which Kafka's Java client derives a key's partition.
-func Murmur2(key []byte) uint32 { return producer.Murmur2(key) }
+func Murmur2(key []byte) uint32 { return partitioner.MurmurHash2(key) }
 
-// Partition returns which of n partitions the Java client, and the sink, choose for a non-null key.
-func Partition(key []byte, n int32) int32 { return producer.PartitionFor(key, n) }
+// Partition returns which of n partitions the Java client, and by default the sink, choose for a non-null key.
+func Partition(key []byte, n int32) int32 { return partitioner.Murmur2.Partition(key, n) }

@@ -18,22 +18,43 @@ import (
 	"github.com/outboxd/outboxd/test/harness"
 )
 
-// The sink and the Java client assign each of 10,000 keys to the same partition, for
-// several partition counts. The test requires a JDK to run the Java source file.
 func TestPartitioningMatchesJavaClient(t *testing.T) {
+	comparePartitions(t, "murmur2", produceWithJava)
+}
+
+func TestPartitioningMatchesLibrdkafka(t *testing.T) {
+	python := harness.Output(t, harness.RequireEnv(t, "OUTBOXD_TEST_CTL"), "tool", "python") + "/bin/python"
+	comparePartitions(t, "crc32", func(t *testing.T, keys [][]byte, topics []string) {
+		harness.Output(t, python, append([]string{"testdata/parity.py", strings.Join(harness.Brokers(t), ","), writeKeys(t, keys)}, topics...)...)
+	})
+}
+
+func TestPartitioningMatchesSarama(t *testing.T) {
+	comparePartitions(t, "fnv1a", func(t *testing.T, keys [][]byte, topics []string) {
+		for _, topic := range topics {
+			harness.ProduceWithSarama(t, topic, keys, nil, nil)
+		}
+	})
+}
+
+// comparePartitions requires the sink and another client to assign each of 10,000 keys to the same partition, for
+// several partition counts.
+func comparePartitions(t *testing.T, partitioner string, produce func(t *testing.T, keys [][]byte, topics []string)) {
 	counts := []int32{1, 3, 6, 12, 50}
 	keys := distinctKeys(10_000)
-	var java, ours []string
+	var theirs, ours []string
 	for _, n := range counts {
-		java, ours = append(java, harness.Unique("parity-java-")), append(ours, harness.Unique("parity-"))
-		harness.CreateTopics(t, n, java[len(java)-1], ours[len(ours)-1])
+		theirs, ours = append(theirs, harness.Unique("parity-client-")), append(ours, harness.Unique("parity-"))
+		harness.CreateTopics(t, n, theirs[len(theirs)-1], ours[len(ours)-1])
 	}
-	for _, topic := range append(java, ours...) {
+	for _, topic := range append(theirs, ours...) {
 		waitInSync(t, topic)
 	}
-	produceWithJava(t, keys, java)
+	produce(t, keys, theirs)
 
-	s, err := kafka.Open(t.Context(), directConfig(t), zaptest.NewLogger(t))
+	cfg := directConfig(t)
+	cfg.Partitioner = partitioner
+	s, err := kafka.Open(t.Context(), cfg, zaptest.NewLogger(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,19 +75,19 @@ func TestPartitioningMatchesJavaClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, n := range counts {
-		want, got := partitionsByKey(t, java[i]), partitionsByKey(t, ours[i])
+		want, got := partitionsByKey(t, theirs[i]), partitionsByKey(t, ours[i])
 		if len(want) != len(keys) || len(got) != len(keys) {
-			t.Errorf("%d partitions: Java wrote %d keys and the sink %d, want %d", n, len(want), len(got), len(keys))
+			t.Errorf("%d partitions: the client wrote %d keys and the sink %d, want %d", n, len(want), len(got), len(keys))
 		}
 		differ := 0
 		for key, at := range want {
 			if got[key] != at {
 				if differ++; differ <= 5 {
-					t.Errorf("%d partitions: key %x is in partition %d, Java put it in %d", n, key, got[key], at)
+					t.Errorf("%d partitions: key %x is in partition %d, the client put it in %d", n, key, got[key], at)
 				}
 			}
 		}
-		t.Logf("%d partitions: %d keys, %d assigned differently from Java", n, len(keys), differ)
+		t.Logf("%d partitions: %d keys, %d assigned differently", n, len(keys), differ)
 	}
 }
 
@@ -95,7 +116,8 @@ func distinctKeys(n int) [][]byte {
 	return keys
 }
 
-func produceWithJava(t *testing.T, keys [][]byte, topics []string) {
+// writeKeys returns a file that has each key after its length.
+func writeKeys(t *testing.T, keys [][]byte) string {
 	t.Helper()
 	var file bytes.Buffer
 	for _, key := range keys {
@@ -106,9 +128,14 @@ func produceWithJava(t *testing.T, keys [][]byte, topics []string) {
 	if err := os.WriteFile(path, file.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	return path
+}
+
+func produceWithJava(t *testing.T, keys [][]byte, topics []string) {
+	t.Helper()
 	args := append([]string{
 		"-cp", harness.RequireEnv(t, "OUTBOXD_TEST_KAFKA_LIBS") + "/*", "testdata/Parity.java",
-		strings.Join(harness.Brokers(t), ","), path,
+		strings.Join(harness.Brokers(t), ","), writeKeys(t, keys),
 	}, topics...)
 	if out, err := exec.CommandContext(t.Context(), "java", args...).CombinedOutput(); err != nil {
 		t.Fatalf("run the Java client (requires JDK 17 or later): %v\n%s", err, out)

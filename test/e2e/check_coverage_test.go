@@ -28,10 +28,11 @@ var fixTests = map[string]string{
 	"kafka.acl.idempotent_write": "TestPrintedCommandsGrantTheACLs", "kafka.transactional_id": "TestPrintedCommandsGrantTheACLs",
 	"kafka.create_topics": "TestBrokerAutoCreationIsFlagged", "kafka.replication": "TestCreatedTopicsUseConfiguredReplicationFactor", "record.timestamp": "TestTimestampZoneCorrectsLocalTimes",
 	"kafka.parked_events": "TestMistypedDeadLetterTopicIsReported", "kafka.dead_letter_settings": "TestUnreadableDeadLetterSettingsAreFlagged",
-	"pg.partitions": "", // the fix is another server version
-	"mysql.proxy":   "", // the fix is another address
-	"kafka.version": "", // the fix is newer brokers
-	"kafka.config":  "", // settings are validated when they are loaded
+	"kafka.partitioner": "TestPartitionerOfExistingTopicIsNamed",
+	"pg.partitions":     "", // the fix is another server version
+	"mysql.proxy":       "", // the fix is another address
+	"kafka.version":     "", // the fix is newer brokers
+	"kafka.config":      "", // settings are validated when they are loaded
 
 	"pg.wal_limit":   "", // it only advises
 	"table.recovery": "TestAutoRecoveryIsPredictedByCheck",

@@ -3,10 +3,13 @@ package kafkasink
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kfake"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 )
@@ -69,4 +72,35 @@ func TestTryWithInvalidPartitionKeepsSinkRunning(t *testing.T) {
 	a := newResults()
 	a.publish(t.Context(), s, numbered(topic, 0, 10))
 	a.wantDelivered(t)
+}
+
+// The empty key is an aggregate like any other, so it has one partition. Messages without a key are spread.
+func TestEmptyAndNullKeys(t *testing.T) {
+	for name, want := range map[string]int32{"murmur2": 3, "crc32": 0, "fnv1a": 3} {
+		t.Run(name, func(t *testing.T) {
+			brokers := fake(t, kfake.SeedTopics(6, "keys")).ListenAddrs()
+			s := open(t, kafka.Config{Brokers: brokers, Partitioner: name}, zap.NewNop())
+			a := newResults()
+			a.publish(t.Context(), s, slices.Repeat([]sink.Message{{Topic: "keys"}, {Topic: "keys", Key: []byte{}}}, 6))
+			a.wantDelivered(t)
+			empty, null := map[int32]int{}, map[int32]int{}
+			for _, r := range read(t, brokers, "keys") {
+				if r.Key == nil {
+					null[r.partition]++
+				} else {
+					empty[r.partition]++
+				}
+			}
+			if empty[want] != 6 || len(null) != 6 {
+				t.Errorf("by partition, empty keys are %v and null keys %v", empty, null)
+			}
+		})
+	}
+}
+
+func TestUnknownPartitionerIsRefused(t *testing.T) {
+	_, err := kafka.Open(testContext(t), kafka.Config{Brokers: fake(t).ListenAddrs(), Partitioner: "crc"}, zap.NewNop())
+	if !fault.Is(err, fault.CodeConfig) {
+		t.Errorf("Open returned %v", err)
+	}
 }

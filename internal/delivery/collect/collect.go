@@ -16,6 +16,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
 	"github.com/outboxd/outboxd/source"
@@ -33,11 +34,12 @@ type Collector struct {
 	reading  string                               // what done counts
 	done     int64
 
-	router    *transform.Router
-	subjectOf func(source.Row) string
-	messages  []sink.Message // scratch space
-	table     *source.Table  // of the previous row
-	tableName string
+	partitioner partitioner.Partitioner
+	router      *transform.Router
+	subjectOf   func(source.Row) string
+	messages    []sink.Message // scratch space
+	table       *source.Table  // of the previous row
+	tableName   string
 
 	oldest  time.Time                  // oldest record timestamp among the listed rows
 	formats []*recordFormat            // the default format, then one for each of cfg.TableOverrides
@@ -47,6 +49,7 @@ type Collector struct {
 // New returns a Collector. idLocation is header:NAME, json:$.path, or "" for where outboxd puts a record's id.
 func New(c *config.Config, idLocation string, progress func(what string, done, total int64)) (_ *Collector, err error) {
 	v := &Collector{cfg: c, progress: progress, byTopic: map[string][]*recordFormat{}, conn: components.KafkaConn(c)}
+	v.partitioner = partitioner.Named(c.Kafka.Partitioner)
 	v.formats = []*recordFormat{newRecordFormat(c.Event, idLocation)}
 	for _, a := range c.TableOverrides {
 		v.formats = append(v.formats, newRecordFormat(a.Event, idLocation))
@@ -117,7 +120,7 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) 
 	if rejection != "" {
 		return e, nil
 	}
-	e.Value, e.PartitionHash, e.Timestamp = compare.RemoveMember(m.Value, f.timeField), partitionHash(m), m.Timestamp
+	e.Value, e.PartitionHash, e.Timestamp = compare.RemoveMember(m.Value, f.timeField), v.partitionHash(m), m.Timestamp
 	e.NeedsSchema = f.needsSchema && m.Value != nil
 	if e.NeedsSchema {
 		e.Subject = v.subjectOf(listed.Row)
@@ -142,14 +145,14 @@ func (v *Collector) EventOf(listed *source.Listed) (e compare.Event, err error) 
 func (v *Collector) Topics() []string { return slices.Sorted(maps.Keys(v.byTopic)) }
 
 // partitionHash returns the number that selects a message's partition, or -1 if it has no key.
-func partitionHash(m *sink.Message) int64 {
+func (v *Collector) partitionHash(m *sink.Message) int64 {
 	switch {
 	case m.Pinned:
 		return int64(m.Partition)
 	case m.Key == nil:
 		return -1
 	}
-	return int64(kafka.Murmur2(m.Key) & 0x7fffffff)
+	return int64(v.partitioner.Hash(m.Key))
 }
 
 // AddRecords adds the records in the extents. missing lists the topics that do not exist.

@@ -58,7 +58,7 @@ type passedRows struct {
 
 // tail holds where the compared events of a topic belong.
 type tail struct {
-	hashes   []int32
+	hashes   []uint32
 	anywhere int64
 }
 
@@ -121,7 +121,7 @@ func (s *shortcut) compared(e *compare.Event) {
 		s.tails[e.Topic] = &tail{}
 	}
 	if t := s.tails[e.Topic]; e.PartitionHash >= 0 && len(t.hashes) < maxTailHashes {
-		t.hashes = append(t.hashes, int32(e.PartitionHash))
+		t.hashes = append(t.hashes, uint32(e.PartitionHash))
 	} else {
 		t.anywhere++
 	}
@@ -173,7 +173,7 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 	}
 	for topic, partitions := range events {
 		for _, hash := range s.tails[topic].hashes {
-			partitions[int(hash)%len(partitions)]++
+			partitions[hash%uint32(len(partitions))]++
 		}
 	}
 	for i, e := range extents {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/sink"
 )
 
@@ -51,9 +52,10 @@ func addSequence(sequence int32, n int) int32 {
 	return int32((int64(sequence) + int64(n)) & math.MaxInt32)
 }
 
-// partitioner assigns messages to partitions. A topic's partition count is fixed
+// partitionTable assigns messages to partitions. A topic's partition count is fixed
 // at first use, and changes only in AdoptNewPartitions.
-type partitioner struct {
+type partitionTable struct {
+	byKey     partitioner.Partitioner
 	byTopic   map[string][]*partition
 	lastTopic string
 	last      []*partition // byTopic[lastTopic], to save the lookup for consecutive messages
@@ -61,9 +63,9 @@ type partitioner struct {
 	keyless   int          // counts messages without a key
 }
 
-// choose returns the partition that m names, or the one that the Java client chooses
+// choose returns the partition that m names, or the one that the partitioner chooses
 // for its key. Messages without a key are distributed round-robin.
-func (t *partitioner) choose(m *sink.Message) *partition {
+func (t *partitionTable) choose(m *sink.Message) *partition {
 	if m.Topic != t.lastTopic || t.last == nil {
 		t.lastTopic, t.last = m.Topic, t.byTopic[m.Topic]
 	}
@@ -74,11 +76,11 @@ func (t *partitioner) choose(m *sink.Message) *partition {
 		t.keyless++
 		return t.last[t.keyless%len(t.last)]
 	}
-	return t.last[PartitionFor(m.Key, int32(len(t.last)))]
+	return t.last[t.byKey.Partition(m.Key, int32(len(t.last)))]
 }
 
 // grow extends a topic to count partitions. New partitions use the given producer ID.
-func (t *partitioner) grow(topic string, count int, id ID) {
+func (t *partitionTable) grow(topic string, count int, id ID) {
 	parts := t.byTopic[topic]
 	shared := &retention{}
 	if len(parts) > 0 {
@@ -91,7 +93,7 @@ func (t *partitioner) grow(topic string, count int, id ID) {
 	t.byTopic[topic], t.last = parts, nil
 }
 
-func (t *partitioner) all() iter.Seq[*partition] {
+func (t *partitionTable) all() iter.Seq[*partition] {
 	return func(yield func(*partition) bool) {
 		for _, parts := range t.byTopic {
 			for _, part := range parts {

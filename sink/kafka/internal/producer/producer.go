@@ -24,6 +24,7 @@ import (
 	"github.com/IBM/sarama"
 	"go.uber.org/zap"
 
+	"github.com/outboxd/outboxd/internal/partitioner"
 	"github.com/outboxd/outboxd/internal/retry"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka/internal/blocker"
@@ -36,6 +37,7 @@ var ErrClosed = errors.New("sink is closed")
 // Config configures a Producer. All callbacks are required.
 type Config struct {
 	Codec           sarama.CompressionCodec
+	Partitioner     partitioner.Partitioner
 	Linger          time.Duration
 	BatchBytes      int
 	MaxMessageBytes int
@@ -80,7 +82,7 @@ type Producer struct {
 	closed           bool
 	guard            func() bool // checked before each request
 	id               ID          // for new partitions
-	partitions       partitioner
+	partitions       partitionTable
 	missing          map[string][]record // records whose topic does not exist or is hidden, in order
 	polling          bool                // the topic poller is running
 	senders          map[*sarama.Broker]*sender
@@ -136,7 +138,7 @@ func New(cfg Config, log *zap.Logger) *Producer {
 		cfg: cfg, log: log, running: running, stop: stop, stopped: running.Done(),
 		leaderNeeded: newSignal(), retentionNeeded: newSignal(), requestEnded: newSignal(), partitionDrained: newSignal(), roomFreed: newSignal(),
 		guard:         func() bool { return true },
-		partitions:    partitioner{byTopic: map[string][]*partition{}},
+		partitions:    partitionTable{byKey: cfg.Partitioner, byTopic: map[string][]*partition{}},
 		missing:       map[string][]record{},
 		senders:       map[*sarama.Broker]*sender{},
 		brokerBackoff: map[int32]*backoff{},

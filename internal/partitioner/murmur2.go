@@ -1,9 +1,9 @@
-package producer
+package partitioner
 
 import "encoding/binary"
 
-// Murmur2 is the 32-bit, little-endian MurmurHash2 with the seed that Kafka's Java client uses.
-func Murmur2(key []byte) uint32 {
+// MurmurHash2 is the 32-bit, little-endian hash with the seed that Kafka's Java client uses.
+func MurmurHash2(key []byte) uint32 {
 	const (
 		seed = 0x9747b28c
 		m    = 0x5bd1e995
@@ -27,9 +27,4 @@ func Murmur2(key []byte) uint32 {
 	}
 	h = (h ^ h>>13) * m
 	return h ^ h>>15
-}
-
-// PartitionFor returns which of n partitions the Java client chooses for a non-null key.
-func PartitionFor(key []byte, n int32) int32 {
-	return int32(Murmur2(key)&0x7fffffff) % n
 }

@@ -1,0 +1,21 @@
+package recovery
+
+import (
+	"math"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+)
+
+// The hashes of crc32 use all 32 bits.
+func TestTailIsReadInThePartitionOfALargeHash(t *testing.T) {
+	t.Parallel()
+	s := shortcut{tails: map[string]*tail{}}
+	s.compared(&compare.Event{Topic: "t", PartitionHash: math.MaxUint32})
+	extents := []kafkaconn.Extent{{Topic: "t", Stable: 5000}, {Topic: "t", Partition: 1, Stable: 5000}}
+	s.trim(extents)
+	if extents[0].Records() != tailMargin || extents[1].Records() != tailMargin+tailFactor {
+		t.Errorf("reads %d and %d records", extents[0].Records(), extents[1].Records())
+	}
+}

@@ -1,0 +1,66 @@
+package ops
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
+	"github.com/outboxd/outboxd/internal/partitioner"
+	"github.com/outboxd/outboxd/preflight"
+)
+
+func configWith(t *testing.T, settings string) *config.Config {
+	t.Helper()
+	env := []string{"OUTBOXD_SOURCE_URL=postgres://cdc@127.0.0.1/app", "OUTBOXD_KAFKA_BROKERS=127.0.0.1:1"}
+	for setting := range strings.FieldsSeq(settings) {
+		env = append(env, "OUTBOXD_"+setting)
+	}
+	c, _, err := config.Load(env)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestOnlyTopicsThatFitTheSettingsAreSampled(t *testing.T) {
+	t.Parallel()
+	counts := map[string]int{"outbox.event.order": 3, "outbox.event.single": 1, "orders": 3, "orders.v1": 3, "__consumer_offsets": 50}
+	for settings, want := range map[string]string{
+		"":                               "outbox.event.order",
+		"TOPIC=orders":                   "orders",
+		"TOPIC={aggregate_type}.v1":      "orders.v1",
+		"TOPIC={column:payload:$.topic}": "",
+		"TOPIC={schema}.{table}":         "",
+		"TOPIC_ROUTE_BY=kind":            "outbox.event.order",
+		"TOPIC_ROUTE_REPLACEMENT=$1":     "",
+		"TOPIC_ROUTE_REPLACEMENT=${routedByValue}.v1": "orders.v1",
+		"TABLES=a=one TABLE_A_TOPIC=orders":           "orders",
+		"TABLES=a=one,two TABLE_A_TOPIC=orders":       "orders outbox.event.order",
+	} {
+		topics := configuredTopics(configWith(t, settings))
+		if got := strings.Join(topics.partitioned(counts), " "); got != want || topics.unnamed != (want == "") {
+			t.Errorf("%s: sampled %q, want %q; unnamed: %t", settings, got, want, topics.unnamed)
+		}
+	}
+}
+
+func TestUnexplainedKeysAreAWarningOnlyIfOutboxdMovesThem(t *testing.T) {
+	t.Parallel()
+	roundRobin := kafkaconn.KeySample{Topic: "orders", Sample: partitioner.NewSample(6)}
+	for i := range int32(60) {
+		roundRobin.Add(fmt.Append(nil, i), i%6)
+	}
+	for settings, want := range map[string]preflight.Status{
+		"TOPIC=orders":            preflight.Warn,
+		"TOPIC=order{event_type}": preflight.OK,
+		"TOPIC=orders COLUMN_PLACEMENT=shard:partition": preflight.OK,
+	} {
+		c := configWith(t, settings)
+		results := judgeSamples(c, configuredTopics(c).own, []kafkaconn.KeySample{roundRobin}, 1)
+		if len(results) != 1 || results[0].Status != want || !strings.Contains(results[0].Found, "no known partitioner") {
+			t.Errorf("%s: %+v", settings, results)
+		}
+	}
+}

@@ -1,0 +1,98 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/outboxd/outboxd/internal/components"
+	"github.com/outboxd/outboxd/internal/config"
+	"github.com/outboxd/outboxd/source"
+)
+
+// eventTopics is what is known of a connector's topics before it publishes.
+type eventTopics struct {
+	own      []string // it publishes to these
+	patterns []string // for path.Match; another application's topics can match too
+	unnamed  bool     // a template has no fixed text, so only rows can show its topics
+}
+
+func configuredTopics(c *config.Config) (t eventTopics) {
+	for _, e := range eventSettings(c) {
+		switch pattern := topicPattern(e); {
+		case !strings.Contains(pattern, "*"):
+			t.own = append(t.own, pattern)
+		case strings.Trim(pattern, "*._-") == "":
+			t.unnamed = true
+		default:
+			t.patterns = append(t.patterns, pattern)
+		}
+	}
+	return t
+}
+
+// eventSettings returns the settings of each table that has its own, and the common ones unless nothing uses them.
+func eventSettings(c *config.Config) (all []config.Event) {
+	for _, override := range c.TableOverrides {
+		all = append(all, override.Event)
+	}
+	if len(all) == 0 || len(all) < len(c.Tables) || c.Postgres.MessagePrefix != "" {
+		all = append(all, c.Event)
+	}
+	return all
+}
+
+// topicPattern returns the topic template or the route's replacement, with * for each part that varies.
+func topicPattern(e config.Event) string {
+	template := e.Topic
+	if e.Route != (config.Route{}) {
+		template = strings.ReplaceAll(e.Route.Replacement, `\`, "")
+	}
+	placeholder := regexp.MustCompile(`\$?\{[^}]*\}|\$\d+`)
+	return placeholder.ReplaceAllString(cmp.Or(template, "outbox.event.*"), "*")
+}
+
+// addNewestRows adds the topic of each table's newest row, as far as the rows can be read within the timeout.
+func (t *eventTopics) addNewestRows(ctx context.Context, c *config.Config, db source.Source, timeout time.Duration) {
+	sampler, ok := db.(source.Sampler)
+	router, err := components.NewRouter(c)
+	if !ok || err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	rows, _ := sampler.Newest(ctx) // publishing needs no SELECT privilege
+	for _, row := range rows {
+		if !router.Selects(&row) {
+			continue
+		}
+		row.Tx.CommitAt = time.Now()
+		if messages, err := router.Route([]source.Row{row}, nil); err == nil {
+			t.own = append(t.own, messages[0].Topic)
+		}
+	}
+}
+
+// partitioned returns the topics that have several partitions according to counts, the connector's own first.
+func (t *eventTopics) partitioned(counts map[string]int) []string {
+	var own, matching []string
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		matches := func(pattern string) bool {
+			matched, _ := path.Match(pattern, name) // a malformed pattern yields no valid topic name either
+			return matched
+		}
+		switch {
+		case counts[name] < 2:
+		case slices.Contains(t.own, name):
+			own = append(own, name)
+		case slices.ContainsFunc(t.patterns, matches):
+			matching = append(matching, name)
+		}
+	}
+	return append(own, matching...)
+}

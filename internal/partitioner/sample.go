@@ -1,0 +1,73 @@
+package partitioner
+
+const (
+	// MinKeys is the smallest sample that allows a conclusion. With two partitions, the worst case, an unrelated
+	// partitioner explains such a sample by chance once in 5,000 times.
+	MinKeys = 20
+	// explainedPercent tolerates a few records from elsewhere, such as a console producer.
+	explainedPercent = 90
+)
+
+// Sample holds where a topic has its keys. It keeps only their hashes.
+type Sample struct {
+	partitions int32
+	keys       map[placedKey]struct{}
+}
+
+type placedKey struct {
+	hashes    [len(names)]uint32
+	partition int32
+}
+
+// NewSample returns an empty sample of a topic with the given number of partitions.
+func NewSample(partitions int32) *Sample {
+	return &Sample{partitions: partitions, keys: map[placedKey]struct{}{}}
+}
+
+// Add notes a record. A key counts once per partition. Null and empty keys do not count, because clients scatter them.
+func (s *Sample) Add(key []byte, partition int32) {
+	if len(key) == 0 {
+		return
+	}
+	k := placedKey{partition: partition}
+	for p := range k.hashes {
+		k.hashes[p] = Partitioner(p).Hash(key)
+	}
+	s.keys[k] = struct{}{}
+}
+
+// Keys returns the size of the sample.
+func (s *Sample) Keys() int { return len(s.keys) }
+
+// Matches returns how many keys are where p would put them.
+func (s *Sample) Matches(p Partitioner) int { return s.Keys() - s.movedBy(p).Keys() }
+
+// Identify returns the partitioner that explains the sample, preferring the configured one. If two producers have
+// written to the topic, it returns the one that explains the keys that the configured one does not.
+func (s *Sample) Identify(configured Partitioner) (_ Partitioner, found bool) {
+	if s.explainedBy(configured) {
+		return configured, true
+	}
+	moved := s.movedBy(configured)
+	for p := range Partitioner(len(names)) {
+		if s.explainedBy(p) || moved.explainedBy(p) {
+			return p, true
+		}
+	}
+	return configured, false
+}
+
+func (s *Sample) explainedBy(p Partitioner) bool {
+	return s.Keys() >= MinKeys && 100*s.Matches(p) >= explainedPercent*s.Keys()
+}
+
+// movedBy returns the keys that p would put in another partition.
+func (s *Sample) movedBy(p Partitioner) *Sample {
+	moved := NewSample(s.partitions)
+	for k := range s.keys {
+		if k.hashes[p]%uint32(s.partitions) != uint32(k.partition) {
+			moved.keys[k] = struct{}{}
+		}
+	}
+	return moved
+}
