@@ -57,10 +57,13 @@ func (ses *session) requestCreation(validateOnly bool) (bool, error) {
 
 // create creates the topic and waits until it has a leader. It reports false if the topic existed.
 func (ses *session) create(ctx context.Context) (created bool, err error) {
-	if created, err = ses.requestCreation(false); err != nil {
-		return false, err
-	}
 	for {
+		// With ZooKeeper, a topic also exists while it is being deleted, and then never gets a leader.
+		if !created {
+			if created, err = ses.requestCreation(false); err != nil {
+				return false, err
+			}
+		}
 		if err := ses.checkLeader(); !errors.Is(err, errNoLeader) || retry.Sleep(ctx, pollInterval) != nil {
 			return created, err
 		}

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/outboxd/outboxd/fault"
+	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/preflight"
 	"github.com/outboxd/outboxd/sink"
 	"github.com/outboxd/outboxd/sink/kafka"
@@ -186,7 +187,10 @@ func TestTransactionTimesOut(t *testing.T) {
 	a := newResults()
 	a.publish(t.Context(), s, numbered(l.events, 500, 100))
 	a.wantDelivered(t)
-	harness.Eventually(t, "the end of the transaction", func() bool { return l.transaction().State != "Ongoing" })
+	harness.Eventually(t, "the end of the transaction", func() bool { // Kafka 2.8 cannot describe it
+		extents, _, err := kafkaconn.Cluster{Brokers: l.brokers}.Extents(t.Context(), []string{l.events}, time.Time{})
+		return err == nil && !slices.ContainsFunc(extents, func(e kafkaconn.Extent) bool { return e.Stable < e.End })
+	})
 	if err := l.commit(s, "too late"); err == nil {
 		t.Fatal("Commit succeeded")
 	}

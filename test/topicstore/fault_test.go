@@ -542,6 +542,16 @@ func TestWaitsForNewTopic(t *testing.T) {
 	}
 }
 
+// With ZooKeeper, a topic that is being deleted is missing from the metadata, but still exists for CreateTopics.
+func TestCreatesTopicOnceItsDeletionHasFinished(t *testing.T) {
+	p := onFake(t)
+	s := p.open(t, name)
+	expectNone(t, s)
+	p.fake.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.CreateTopics}, Err: kerr.TopicAlreadyExists, Count: 2})
+	save(t, s, at("1"))
+	expect(t, p.open(t, name), at("1"))
+}
+
 func TestConcurrentFirstStartsShareNewTopic(t *testing.T) {
 	eachBroker(t, func(t *testing.T, p *fixture) {
 		const n = 8

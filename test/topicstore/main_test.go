@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -124,10 +125,11 @@ func (p *fixture) create(t *testing.T, partitions int32, settings map[string]str
 	for k, v := range settings {
 		all[k] = &v
 	}
-	created, err := p.admin.CreateTopic(testContext(t), partitions, 1, all, p.topic)
-	if err == nil {
-		err = created.Err
-	}
+	var err error
+	harness.Eventually(t, "any deletion of the topic has finished", func() bool {
+		_, err = p.admin.CreateTopic(testContext(t), partitions, 1, all, p.topic)
+		return !errors.Is(err, kerr.TopicAlreadyExists)
+	})
 	if err != nil {
 		t.Fatalf("create topic: %v", err)
 	}
