@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	"github.com/IBM/sarama"
-
-	"github.com/outboxd/outboxd/internal/kafkaconn"
 )
 
 // NumberedKeys returns the keys customer-0, customer-1 and so on.
@@ -22,7 +20,6 @@ func NumberedKeys(n int) [][]byte {
 func ProduceWithSarama(t testing.TB, topic string, keys [][]byte, value []byte, configure func(*sarama.Config)) {
 	t.Helper()
 	conf := sarama.NewConfig()
-	conf.MetricRegistry = kafkaconn.Cluster{}.SaramaConfig(t.Context()).MetricRegistry // the default one leaks a goroutine
 	conf.Producer.Return.Successes, conf.Producer.RequiredAcks = true, sarama.WaitForAll
 	if configure != nil {
 		configure(conf)

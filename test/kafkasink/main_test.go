@@ -25,6 +25,8 @@ func TestMain(m *testing.M) {
 		// kfake leaks one of these if a cluster is closed while a request sleeps in it.
 		goleak.IgnoreAnyFunction("github.com/twmb/franz-go/pkg/kfake.(*Cluster).beginSleptControl"),
 		goleak.IgnoreAnyFunction("github.com/twmb/franz-go/pkg/kfake.(*Cluster).continueSleptControl"),
+		// sarama's first fetch or produce starts this ticker, once for the process.
+		goleak.IgnoreAnyFunction("github.com/rcrowley/go-metrics.(*meterArbiter).tick"),
 		// A 10 s timer that cannot be stopped.
 		goleak.IgnoreAnyFunction("github.com/eapache/go-resiliency/breaker.(*Breaker).timer"))
 }
