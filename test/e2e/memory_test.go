@@ -48,7 +48,7 @@ func TestIdleMemory(t *testing.T) {
 	}
 	eachParallel(t, []variant{{"postgres", inTopic, harness.Plain}, {"mysql", inTopic, harness.Plain}}, func(t *testing.T, v variant) {
 		f := newFixture(t, v).withTopics().withIAM(time.Hour)
-		f.types, f.env["OUTBOXD_TOPIC"] = f.types[:1], f.topics[0] // or else the start samples the topics of other tests
+		f.types, f.env["OUTBOXD_TOPIC"] = f.types[:1], f.topics[0]   // or else the start samples the topics of other tests
 		command := f.command("GOMAXPROCS=2", "GODEBUG=disablethp=1") // the same heap on every machine
 		command.Binary, command.Memory = uncachedCopy(t, harness.BinaryPath(t)), limit
 		p := harness.Start(t, command)

@@ -28,7 +28,7 @@ func ProduceWithSarama(t testing.TB, topic string, keys [][]byte, value []byte, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer producer.Close()
+	defer producer.Close() //nolint:errcheck // every record is acknowledged
 	messages := make([]*sarama.ProducerMessage, len(keys))
 	for i, key := range keys {
 		messages[i] = &sarama.ProducerMessage{Topic: topic, Key: sarama.ByteEncoder(key), Value: sarama.ByteEncoder(value)}
