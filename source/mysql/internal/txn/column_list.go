@@ -52,9 +52,9 @@ func (c *tableCache) follow(set *schema.Set, s loggedStatement, ddl *sqltext.DDL
 	if ok && !c.charsets.isExact(s) {
 		def.Unclear = true
 	}
-	names := make([]sqltext.TableName, len(c.outboxes))
-	for i, o := range c.outboxes {
-		names[i] = o.TableName
+	names := make([]sqltext.TableName, 0, len(c.outboxes)+1)
+	for i := range c.outboxes {
+		names = append(names, c.outboxes[i].TableName)
 	}
 	if ok && c.isStranger(def.Table) {
 		names = append(names, def.Table)
