@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/outboxd/outboxd/checkpoint"
@@ -22,7 +23,9 @@ func (t *Tally) Encode(ledger string) string {
 	if t.Partial && len(t.tables)+len(t.LeftOut) == 0 {
 		return ""
 	}
-	var w writer
+	scratch := buffers.Get().(*writer)
+	defer buffers.Put(scratch)
+	w := (*scratch)[:0]
 	w.bool(t.Partial)
 	w.ints(int64(len(t.tables)))
 	for _, table := range t.tables {
@@ -49,8 +52,13 @@ func (t *Tally) Encode(ledger string) string {
 	if t.Streak.Recoveries > 0 {
 		w.ints(t.Streak.Recoveries, t.Streak.Last.Unix())
 	}
-	return prefix + base64.RawStdEncoding.EncodeToString(binary.BigEndian.AppendUint32(w, checksum(w, ledger)))
+	w = binary.BigEndian.AppendUint32(w, checksum(w, ledger))
+	*scratch = base64.RawStdEncoding.AppendEncode(append(w, prefix...), w)
+	return string((*scratch)[len(w):])
 }
+
+// buffers spares the garbage of a large tally, which a backlog encodes many times a second.
+var buffers = sync.Pool{New: func() any { return new(writer) }}
 
 func checksum(data []byte, ledger string) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(data), crc32.IEEETable, []byte(ledger))

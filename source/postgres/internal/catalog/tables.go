@@ -26,7 +26,8 @@ func (c *Conn) ResolveTables(ctx context.Context, configured []pgsql.Table, conn
 	for _, t := range configured {
 		matches, err := collect[match](ctx, c, `
 			SELECT n.nspname, c.relkind::text, c.relpersistence = 'u' FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-			WHERE c.relname = $1 AND ($2 = '' OR n.nspname = $2) AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
+			WHERE c.relname = $1 AND c.relnamespace = ANY(ARRAY(SELECT oid FROM pg_namespace WHERE $2 = '' OR nspname = $2))
+			  AND c.relkind IN ('r', 'p', 'v', 'm', 'f')
 			  AND n.nspname NOT IN ('pg_catalog', 'information_schema') AND c.relpersistence <> 't'
 			ORDER BY 1`, t.Name, t.Schema)
 		var names []pgsql.Table
