@@ -297,6 +297,7 @@ linters:
           files: ["${config-path}/internal/admin/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/internal/admin
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/cmdline$
@@ -334,6 +335,7 @@ linters:
           files: ["${config-path}/internal/debezium/**"]
           allow:
             - $gostd
+            - github.com/outboxd/outboxd/internal/tenant$
             - github.com/outboxd/outboxd/transform$
             - github.com/outboxd/outboxd/fault$
             - github.com/outboxd/outboxd/internal/cmdline$

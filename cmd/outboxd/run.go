@@ -39,7 +39,7 @@ func (p *process) runConnector(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	app.TuneMemory(p.log)
+	app.TuneMemory(cfg, p.log)
 	defer context.AfterFunc(cmd.Context(), connector.Abort)() // on the second signal
 	ctx, cancel := p.untilSignal(cmd.Context())
 	defer cancel()

@@ -22,6 +22,8 @@ const (
 	gcHeadroom     = 4 << 20
 	gcBusyHeadroom = 7 << 20
 	gcBusyInterval = 50 * time.Millisecond // more frequent collections get gcBusyHeadroom
+	// gcTenantFactor multiplies GOGC for a connector with patterns. Its live heap is mostly pointers, which are slow to mark.
+	gcTenantFactor = 3
 )
 
 // Limits of GOGC. It also scales the minimum heap size, and stays in effect until the next collection.
@@ -51,7 +53,7 @@ const (
 
 // adaptGC sets GOGC after each collection. After startup and after each period of load, it also returns the unused heap
 // to the operating system, once no collection has run for quiet. The runtime alone would take minutes to do that.
-func adaptGC(quiet time.Duration) {
+func adaptGC(quiet time.Duration, factor int) {
 	type sentinel struct{ _ *sentinel } // its cleanup runs after each collection
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/automatic:gc-cycles"}}
 	last, cycles := time.Now(), uint64(0)
@@ -67,7 +69,7 @@ func adaptGC(quiet time.Duration) {
 			since = time.Since(last)
 			last, cycles = last.Add(since), n
 		}
-		debug.SetGCPercent(gcPercentFor(samples[0].Value.Uint64(), since))
+		debug.SetGCPercent(factor * gcPercentFor(samples[0].Value.Uint64(), since))
 		if pending := release.Stop(); pending || since <= loadInterval {
 			release.Reset(quiet)
 		}
@@ -80,9 +82,13 @@ var adaptOnce sync.Once
 
 // TuneMemory adapts the garbage collector to the load and to the container's memory limit. It affects the whole process.
 // GOGC and GOMEMLIMIT take precedence.
-func TuneMemory(log *zap.Logger) {
+func TuneMemory(c *config.Config, log *zap.Logger) {
+	factor := 1
+	if c.HasPatterns() {
+		factor = gcTenantFactor
+	}
 	if os.Getenv("GOGC") == "" {
-		adaptOnce.Do(func() { adaptGC(releaseDelay) })
+		adaptOnce.Do(func() { adaptGC(releaseDelay, factor) })
 	}
 	// Without a cgroup, or with one that has no limit, there is nothing to do.
 	if _, err := memlimit.Set(memlimit.WithRatio(heaplimit.HeapShare)); err != nil {

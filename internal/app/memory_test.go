@@ -57,7 +57,7 @@ func TestCollectorAdapts(t *testing.T) {
 	before := debug.SetGCPercent(100)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
 	const quiet = 2 * loadInterval
-	adaptOnce.Do(func() { adaptGC(quiet) })
+	adaptOnce.Do(func() { adaptGC(quiet, 1) })
 	const percent, forced = "/gc/gogc:percent", "/gc/cycles/forced:gc-cycles"
 	for range 2 {
 		waitUntil(t, "GOGC rises under load", func() bool {

@@ -38,6 +38,10 @@ func (i *Import) isTranslatable(name string) bool {
 	if strings.Trim(table, "*") == "" || !plainTable.MatchString(strings.ReplaceAll(name, "*", "x")) {
 		return false
 	}
+	hasCapitals := func(part string) bool { return strings.Contains(part, "*") && part != strings.ToLower(part) }
+	if i.Kind == "postgres" && (hasCapitals(schema) || hasCapitals(table)) { // a pattern is unquoted, so it would be folded
+		return false
+	}
 	if !strings.Contains(schema, "*") {
 		return true
 	}

@@ -80,7 +80,7 @@ func (i *Import) capturedTables(option string) (names []string) {
 		switch {
 		case !ok:
 			i.reject(option, fmt.Sprintf("has the pattern %q, which outboxd cannot match in the same way: list the tables and their schemas with %s, "+
-				"where .* stands for any part of a name, provided that no schema filter narrows it", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
+				"where .* stands for any part of a name, provided that no schema filter narrows it and, on Postgres, the rest has no capitals", pattern, setFlag(option, "SCHEMA.TABLE,SCHEMA.TABLE")))
 		case len(matches) > 1:
 			i.warn(option, fmt.Sprintf("the pattern %q is expanded to %s: remove the tables that do not exist from OUTBOXD_TABLES", pattern, strings.Join(matches, ", ")))
 		}

@@ -107,6 +107,7 @@ func (s *Source) mapTenants(ctx context.Context, q *client.Session) error {
 	if err := s.refreshTables(ctx); err != nil || s.cfg.Validate == nil {
 		return err
 	}
+	roster.WarnOfUnmatched(s.tables.Selector(), s.tables.Names, s.log)
 	for _, t := range s.visibleTenants() {
 		columns, err := q.Columns(ctx, t)
 		if err != nil {

@@ -191,7 +191,7 @@ func (s *lateScan) relation(m *pglogrepl.RelationMessage) (r *lateRelation, err 
 	}
 	r.keyColumns, err = id.keyColumns(table)
 	if err != nil && s.certain {
-		return nil, nil //nolint:nilerr // the rows are omitted
+		return nil, nil
 	}
 	return r, err
 }

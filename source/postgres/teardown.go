@@ -184,14 +184,14 @@ func (t Teardown) inspectPublication(ctx context.Context, db *catalog.Conn, oid 
 			SELECT s.slot_name::text AS name, a.query FROM pg_replication_slots s LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid
 			WHERE s.database = current_database() AND s.plugin = 'pgoutput' AND s.slot_name <> $2 AND NOT s.temporary)
 		SELECT p.oid,
-		       p.pubinsert AND p.pubviaroot AND NOT (p.puballtables OR p.pubupdate OR p.pubdelete OR p.pubtruncate)
+		       p.pubinsert AND p.pubviaroot AND NOT ((p.puballtables AND NOT $3) OR p.pubupdate OR p.pubdelete OR p.pubtruncate)
 		         AND NOT EXISTS (SELECT FROM entry WHERE restricted)
 		         AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_publication'::regclass AND refobjid = p.oid AND classid <> 'pg_publication_rel'::regclass),
 		       ARRAY(SELECT schema FROM entry ORDER BY schema, name), ARRAY(SELECT name FROM entry ORDER BY schema, name),
 		       (SELECT coalesce(min(name), '') FROM other),
 		       (SELECT coalesce(min(name), '') FROM other
 		        WHERE $1 = ANY(regexp_split_to_array(substring(query FROM 'publication_names"? ''([^'']*)'''), '[", ]+')))
-		FROM pg_publication p WHERE p.pubname = $1`, db.Publication, db.Slot).Scan(&current, &asCreated, &schemas, &names, &otherSlot, &otherReader)
+		FROM pg_publication p WHERE p.pubname = $1`, db.Publication, db.Slot, db.Tenants != nil).Scan(&current, &asCreated, &schemas, &names, &otherSlot, &otherReader)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}

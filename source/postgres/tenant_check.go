@@ -93,6 +93,7 @@ func (s *Source) mapTenants(ctx context.Context, db *catalog.Conn) error {
 	if s.cfg.Validate == nil {
 		return nil
 	}
+	roster.WarnOfUnmatched(db.Tenants, s.tables, s.log)
 	for _, t := range onlyTenants(db, s.tables) {
 		if err := s.examiner().requireColumns(ctx, db, t); err != nil && fault.As(err) == nil {
 			return err

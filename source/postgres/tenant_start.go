@@ -57,8 +57,10 @@ func (o *opener) updateTenants(ctx context.Context, from source.Position) (sourc
 		o.tables = append(o.tables, pgsql.Except(onlyTenants(o.db, added.Tables(nil)), o.tables)...)
 		confirmed, pair.New = min(confirmed, added.LSN), o.withoutLostRows(added).Encode()
 	}
-	if pos, err = o.startTenants(ctx, pos, confirmed, adding); err != nil {
-		return "", err
+	if len(survey.dropped)+len(survey.renamed) == 0 { // a name leaves the ledger before a successor starts under it
+		if pos, err = o.startTenants(ctx, pos, confirmed, adding); err != nil {
+			return "", err
+		}
 	}
 	o.provisioner.tables = slices.DeleteFunc(slices.Clone(o.tables), func(t pgsql.Table) bool { return o.db.Tenants.Has(t) && survey.listed[t] == 0 })
 	pair.Known = pos.Encode()

@@ -55,19 +55,20 @@ func (s *tenantSurvey) follow(ctx context.Context, db *catalog.Conn, t pgsql.Tab
 		if err != nil {
 			return err
 		}
-		if name == (pgsql.Table{}) {
+		_, taken := marks.Tables[name]
+		switch {
+		case name == pgsql.Table{}:
 			continue
-		}
-		if _, taken := marks.Tables[name]; !replaced && !taken && db.Tenants.Has(name) {
+		case replaced && name.Schema == t.Schema: // a swap, as in a schema change
+		case !taken && db.Tenants.Has(name):
 			s.pos.Rename(oid, t, name)
 			s.renamed = append(s.renamed, name)
+		case replaced && !taken:
+			continue
 		}
 		return nil
 	}
-	// In a publication of all tables, a successor continues the name, as it does for a table that is listed by name.
-	if hasOwnEntry := marks.Tables[t] != ""; !replaced || hasOwnEntry {
-		s.dropped = append(s.dropped, t)
-	}
+	s.dropped = append(s.dropped, t) // a successor is a new tenant
 	return nil
 }
 

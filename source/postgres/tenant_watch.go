@@ -140,6 +140,9 @@ func (w *tenantWatch) prepareOne(ctx context.Context, db *catalog.Conn, t pgsql.
 	}
 	defer func() { _, _ = db.Exec(ctx, "RESET lock_timeout") }()
 	h, err := db.ReadTenantHistory(ctx, w.listed[t])
+	if err == nil && h.Written {
+		err = db.RejectDetached(ctx, t)
+	}
 	if err == nil {
 		if h.Written && !h.Published {
 			w.roster.Passed(t)

@@ -195,8 +195,16 @@ func TestTenantThatWasHiddenKeepsItsRows(t *testing.T) {
 		hidden := f.outbox("hidden")
 		f.createSchema("hidden")
 		f.write(hidden, 3, f.createSQL(hidden))
+		f.create("visible", 0)
 		p := f.startActive()
+		f.write(f.outbox("visible"), 1)
+		f.waitLast()
+		p.Stop(t)
 		f.write(hidden, 3, f.createSQL(hidden))
+		if out := f.run(0, "verify"); strings.HasPrefix(out, "Verified") {
+			t.Errorf("verify overlooks the hidden table:\n%s", out)
+		}
+		p = f.start()
 		f.exec(f.waitProblem(p, hidden, "cannot be published yet"))
 		f.finish(p)
 	})
@@ -234,6 +242,15 @@ func TestTenantsAreVerifiedMarkedRecoveredAndPurged(t *testing.T) {
 		if c, unread := count("c", ""), count("unread", ""); c != "0" || unread != "3" {
 			t.Errorf("after purging, c has %s rows and the unread tenant has %s", c, unread)
 		}
+
+		f.finish(f.start())
+		if db, ok := f.db.(*harness.Postgres); ok {
+			f.env["OUTBOXD_MAINTENANCE_URL"] = strings.Replace(db.URL("cdc"), "cdc:cdc-pw", "postgres", 1)
+			f.run(0, "teardown", "--yes")
+			if db.Int(t, "SELECT count(*) FROM pg_publication") != 0 {
+				t.Error("teardown has kept the publication")
+			}
+		}
 	})
 }
 
@@ -264,5 +281,131 @@ func TestTenantsJoinExactlyOnceWhenKilled(t *testing.T) {
 			p = f.startActive()
 		}
 		f.finish(p)
+	})
+}
+
+func TestTenantJoinsWhileAnotherIsLocked(t *testing.T) {
+	t.Parallel()
+	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
+	f.create("locked", 0)
+	p := f.startActive()
+	tx, err := f.db.SQL().BeginTx(t.Context(), nil)
+	if err == nil {
+		_, err = tx.Exec("LOCK TABLE " + f.outbox("locked"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.create("new", 3)
+	f.finish(p)
+}
+
+func TestTenantsDetachedPartitionIsNotPublishedAgain(t *testing.T) {
+	t.Parallel()
+	f := newTenantFixture(newFixture(t, on("postgres"))).withPublication()
+	outbox := f.outbox("a")
+	p := f.startActive("OUTBOXD_TABLES=" + outbox + "*")
+	f.createReadableSchema("a")
+	f.write(outbox, 3, f.createSQL(outbox)+" PARTITION BY RANGE (id)", "CREATE TABLE "+outbox+"_1 PARTITION OF "+outbox+" DEFAULT")
+	f.waitAll(p)
+	f.exec("ALTER TABLE " + outbox + " DETACH PARTITION " + outbox + "_1")
+	f.waitProblem(p, outbox+"_1", "detached partition")
+	f.exec("DROP TABLE " + outbox + "_1")
+	f.finish(p)
+}
+
+// The rows of a table that takes a tenant's name are not the delivered ones, even if they have the same ids.
+func TestTenantIsReplaced(t *testing.T) {
+	eachTenantFixture(t, func(t *testing.T, f *tenantFixture) {
+		p := f.startActive()
+		for _, tenant := range []string{"dropped", "swapped"} {
+			f.create(tenant, 3)
+			staging := f.prefix + tenant + ".staging"
+			f.exec(f.createSQL(staging))
+			f.exec("INSERT INTO " + staging + " SELECT id, aggregate_type, 'other', event_type, payload, now(), NULL FROM " + f.outbox(tenant))
+		}
+		f.create("last", 1)
+		f.finish(p)
+		f.exec("DROP TABLE " + f.outbox("dropped"))
+		f.rename("dropped", "staging", "outbox")
+		f.rename("swapped", "outbox", "former")
+		f.rename("swapped", "staging", "outbox")
+		p = f.start()
+		f.tail.WaitRecords(t, len(f.expected)+3)
+		f.write(f.outbox("last"), 1)
+		f.waitLast()
+		f.waitAll(p)
+		p.Stop(t)
+		f.run(0, "purge", "--older-than", "0s", "--yes")
+		if left := f.queryString("SELECT count(*) FROM " + f.outbox("swapped")); left != "3" {
+			t.Errorf("%s of 3 unpublished rows remain", left)
+		}
+	})
+}
+
+func TestTenantFromTemplateIsReadAfterItsDrop(t *testing.T) {
+	eachParallel(t, tenantVariants[1:], func(t *testing.T, v variant) {
+		f := newTenantFixture(newFixture(t, v))
+		f.createSchema("unreadable")
+		template := f.prefix + "unreadable.template"
+		f.exec(f.createSQL(template))
+		f.startActive().Stop(t)
+		f.create("other", 1)
+		f.createReadableSchema("a")
+		f.write(f.outbox("a"), 3, "CREATE TABLE "+f.outbox("a")+" LIKE outbox")
+		f.drop("a")
+		f.finish(f.start())
+
+		f.createReadableSchema("b")
+		f.write(f.outbox("b"), 3, "CREATE TABLE "+f.outbox("b")+" LIKE "+template)
+		f.drop("b")
+		p := f.start()
+		requireExit(t, p, 3, "schema_unknown")
+		for statement := range strings.SplitSeq(printedFix(t, p, `CREATE DATABASE.*GRANT[^;]*`), ";") {
+			f.exec(statement)
+		}
+		f.finish(f.start())
+	})
+}
+
+// Every tenant numbers its own events and aggregates, so two may write exactly the same.
+func TestTenantsWithEqualEventsAreRecovered(t *testing.T) {
+	eachExclusive(t, tenantVariants[:2], func(t *testing.T, v variant) {
+		f := newTenantFixture(newFixture(t, v)).withPublication()
+		f.env["OUTBOXD_ON_LOST_POSITION"] = "recover"
+		insert := func(tenant string, ids ...int) {
+			for _, id := range ids {
+				f.exec(fmt.Sprintf("INSERT INTO %s (id, aggregate_type, aggregate_id, event_type, payload) VALUES (%d, '%s', '1', 'created', '{}')", f.outbox(tenant), id, f.types[0]))
+			}
+		}
+		f.create("a", 0)
+		p := f.startActive()
+		insert("a", 1, 2)
+		f.tail.WaitRecords(t, 2)
+		p.Stop(t)
+		for i, repair := range []func(){func() { f.run(0, "recover", "--yes") }, func() {}} {
+			tenant := fmt.Sprint("new", i)
+			f.create(tenant, 0)
+			insert(tenant, 1, 2)
+			insert("a", 3+i)
+			f.losePosition()
+			repair()
+			p = f.start()
+			f.tail.WaitRecords(t, 5+3*i)
+			f.waitState(p, "active")
+			p.Stop(t)
+		}
+		if out := f.run(0, "verify"); strings.Contains(out, "suspect") || len(harness.Records(t, f.topics...)) != 8 {
+			t.Errorf("want 8 records in order:\n%s", out)
+		}
+
+		// Now the records of the other tenants have no rows.
+		f.run(0, "purge", "--older-than", "0s", "--yes")
+		f.create("last", 0)
+		insert("last", 1, 2)
+		f.exec("UPDATE " + f.outbox("last") + " SET created_at = created_at + INTERVAL '5' SECOND, aggregate_id = concat(id)")
+		f.losePosition()
+		f.start()
+		f.tail.WaitRecords(t, 10)
 	})
 }

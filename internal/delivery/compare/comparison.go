@@ -26,6 +26,8 @@ type Options struct {
 	Excerpts bool
 	// Encode is required if an event has NeedsSchema.
 	Encode EncodeFunc
+	// IsTenant, if not nil, selects the tables whose ids and keys have nothing to do with those of any other.
+	IsTenant func(table string) bool
 }
 
 // Comparison collects events and records and then compares them. It is not safe for concurrent use.
@@ -38,6 +40,7 @@ type Comparison struct {
 	payloads payloadFile
 	index    map[string]int64 // of names
 	names    []string         // of topics and tables
+	tenants  []bool           // parallel to the first names
 	report   Report
 
 	extents map[string][]extent // by topic

@@ -41,6 +41,9 @@ type GapOptions struct {
 	PreferTable bool
 	// Tied means that some rows of a table have equal ranks. Otherwise no memory is spent on finding them.
 	Tied bool
+	// Unread reports whether a row follows the checkpoint, whose last commit was at ReadUntil. Options.IsTenant needs both.
+	Unread    func(Origin) bool
+	ReadUntil time.Time
 }
 
 // Examples counts rows and keeps one of them.
@@ -142,6 +145,7 @@ func (f *gapFinder) matchGroup(g *group) error {
 	for i := range rows {
 		r := &rows[i]
 		r.delivered = slices.ContainsFunc(g.records, r.produced) || slices.ContainsFunc(g.replays, r.produced)
+		r.delivered = r.delivered && f.hasOwnRecord(g, rows, i)
 		if slices.ContainsFunc(rows[:i], func(o candidate) bool { return o.table == r.table && o.delivered != r.delivered }) {
 			return fault.Config(fault.CodeTableUnusable, "Nothing was changed. Set OUTBOXD_COLUMN_ID to a unique column, or use `outboxd checkpoint set`.", nil,
 				"several rows of %s have the id %q, and only some of them are in Kafka", f.names[r.table], printable(g.id))
@@ -269,7 +273,7 @@ func (f *gapFinder) classifyShard(each entries) error {
 	if err != nil {
 		return err
 	}
-	order := &shardOrder{placed: map[series][]placement{}, tableOf: map[topicKey]int64{}}
+	order := &shardOrder{placed: map[series][]placement{}, tableOf: map[series]int64{}}
 	last, err := f.lastRanks(each, replaced, order)
 	if err != nil {
 		return err

@@ -36,7 +36,7 @@ func (r *candidate) placeIn(g *group) placement {
 type shardOrder struct {
 	placed  map[series][]placement
 	count   int
-	tableOf map[topicKey]int64 // of the key's last row to publish
+	tableOf map[series]int64 // of the aggregate's last row to publish
 }
 
 func (o *shardOrder) addRecord(s series, p placement) {
@@ -62,14 +62,15 @@ func (f *gapFinder) noteContradictions(o *shardOrder) {
 
 // noteFromTable notes a row that is going to be published from its table.
 func (f *gapFinder) noteFromTable(o *shardOrder, a *absentEvent, key topicKey) {
-	switch table, repeated := o.tableOf[key]; {
+	aggregate := series{key, f.ownerOf(a.table)}
+	switch table, repeated := o.tableOf[aggregate]; {
 	case !repeated:
 	case table == a.table:
 		f.orderOf(table).Needed = true
 	default:
 		f.gap.AcrossTables.Add(f.names[a.topic], a.id)
 	}
-	o.tableOf[key] = a.table
+	o.tableOf[aggregate] = a.table
 }
 
 func (f *gapFinder) orderOf(table int64) *TableOrder {

@@ -158,6 +158,7 @@ func (c *Comparison) spillForOrderCheck(g *group, w *expected, f *observed, firs
 	e.int(g.topic)
 	e.int(f.partition)
 	e.bytes(f.key)
+	e.int(c.ownerOf(w.table))
 	keySize := len(e.b)
 	e.int(f.offset)
 	e.bool(first)

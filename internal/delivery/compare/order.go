@@ -71,7 +71,7 @@ func (c *Comparison) checkOrder(n int) error {
 	return s.end()
 }
 
-// readOrderedRecord decodes an entry into its aggregate key (topic, partition, key) and its record.
+// readOrderedRecord decodes an entry into its aggregate key (topic, partition, key, owner) and its record.
 func readOrderedRecord(b []byte) (key []byte, x orderedRecord) {
 	key, r := cutKey(b)
 	x = orderedRecord{offset: r.readInt(), first: r.readInt() == 1, id: r.readBytes()}
@@ -87,6 +87,7 @@ func cutKey(b []byte) (key []byte, rest entry) {
 	rest.readInt()
 	rest.readInt()
 	rest.readBytes()
+	rest.readInt()
 	return b[:len(b)-len(rest.b)], rest
 }
 

@@ -195,7 +195,8 @@ func (p *Prover) proveAt(ctx context.Context, saved checkpoint.Checkpoint, mark 
 		if err != nil {
 			return nil, err
 		}
-		proof.coversTenants = new(!slices.ContainsFunc(all, func(table string) bool { return !proof.Covers(table) }))
+		covered := len(slices.DeleteFunc(append(all, proof.unlogged...), proof.Covers)) == 0 // the log may show a hidden one
+		proof.coversTenants = &covered
 	}
 	if err := proof.readCheckpoint(ctx, p.cfg.Letters, &p.parked); err != nil {
 		return nil, fmt.Errorf("read the parked events: %w", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/outboxd/outboxd/internal/delivery/compare"
 	"github.com/outboxd/outboxd/internal/delivery/ledger"
 	"github.com/outboxd/outboxd/internal/delivery/proof"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/kafkaconn"
 	"github.com/outboxd/outboxd/source"
 )
@@ -118,7 +119,7 @@ func (r *recoverer) planRows(ctx context.Context, g *gap, within scope) error {
 	if err != nil {
 		return err
 	}
-	cmp, err := compare.New(compare.Options{Dir: r.Dir, Encode: v.EncodeFunc(ctx), Excerpts: within != fullScope})
+	cmp, err := compare.New(compare.Options{Dir: r.Dir, Encode: v.EncodeFunc(ctx), Excerpts: within != fullScope, IsTenant: r.cfg.IsTenant})
 	if err != nil {
 		return err
 	}
@@ -173,7 +174,11 @@ func (r *recoverer) selectRows(cmp *compare.Comparison, g *gap, preferTable bool
 	overrun := g.hadGaps || g.intent.Holes || r.AllMissing || g.intent.Complete
 	// Without an overrun, the tally shows that a record without a row precedes the gap, or is another connector's.
 	rankExtra := !g.intent.ReusedIDs && (overrun || r.stored.Checkpoint.Tally == "")
-	g.Gap, err = cmp.FindGap(compare.GapOptions{Selector: g.selector, Overrun: overrun, RankExtra: rankExtra, PreferTable: preferTable, Tied: g.tied})
+	read := tally.Of(r.stored.Checkpoint)
+	g.Gap, err = cmp.FindGap(compare.GapOptions{
+		Selector: g.selector, Overrun: overrun, RankExtra: rankExtra, PreferTable: preferTable, Tied: g.tied,
+		Unread: g.selector.isUnread, ReadUntil: read.LastCommit(),
+	})
 	if err != nil {
 		return err
 	}
@@ -288,6 +293,7 @@ func (r *recoverer) newRules(ctx context.Context) (rules Rules, err error) {
 		return rules, err
 	}
 	rules = Rules{Choices: r.Choices, Ledger: r.ledger, Filtered: r.cfg.Snapshot.Where != "", Lettered: RowIDs{}, Superseded: RowIDs{}}
+	rules.IsTenant = r.cfg.IsTenant
 	if r.Since.After(everyRow) {
 		rules.Clocks, err = components.CreationClocks(ctx, r.cfg, r.cfg.Source.Login, r.log)
 		if err != nil {

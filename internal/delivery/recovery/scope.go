@@ -33,6 +33,9 @@ func (r *recoverer) narrowestScope() scope {
 	if !r.automatic || partlyDelivered || tally.Of(c).Partial || r.hasGaps() {
 		return fullScope
 	}
+	if r.cfg.HasPatterns() { // a record may be that of another tenant's equal row, which must be compared too
+		return tableScope
+	}
 	return gapScope
 }
 

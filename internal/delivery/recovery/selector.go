@@ -28,6 +28,7 @@ type Choices struct {
 // Rules are the inputs of a Selector.
 type Rules struct {
 	Choices
+	IsTenant func(table string) bool // may be nil
 	// Complete means that the position is valid and that the log has every row after it.
 	Complete bool
 	// Filtered means that a snapshot filter is configured, so rows may have been left out anywhere in a table.
@@ -302,7 +303,8 @@ func (s *Selector) remember(row *compare.Absence, e proof.Evidence, v proof.Verd
 }
 
 func (s *Selector) notePublished(row *compare.Absence, e proof.Evidence) {
-	if row.Namesake {
+	ofOtherTenant := e.Tally == tally.Unread && s.IsTenant != nil && s.IsTenant(row.Table) // they all use the same ids
+	if row.Namesake && !ofOtherTenant {
 		s.Namesakes.Add(row.Topic, row.ID)
 	}
 	if row.Namesake && (e.Tally == tally.Reused || e.Tally == tally.MaybeReused) {

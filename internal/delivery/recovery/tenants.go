@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/outboxd/outboxd/internal/delivery/compare"
+	"github.com/outboxd/outboxd/internal/delivery/tally"
 	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/source"
 )
@@ -29,4 +31,9 @@ func (r *recoverer) surveyTenants(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// isUnread implements compare.GapOptions.Unread.
+func (s *Selector) isUnread(row compare.Origin) bool {
+	return s.Audit.Find(row.Table, row.ID, row.Mark) == tally.Unread
 }

@@ -131,6 +131,15 @@ func SetLeftOut(all map[string]LeftOut, table string, rows LeftOut) map[string]L
 	return changed
 }
 
+// LastCommit returns the commit time of the last row that was read.
+func (t *Tally) LastCommit() time.Time {
+	var last int64
+	for _, table := range t.tables {
+		last = max(last, table.lastCommit)
+	}
+	return time.UnixMicro(last)
+}
+
 // Forget removes tables.
 func (t *Tally) Forget(gone func(table string) bool) {
 	t.tables = slices.DeleteFunc(slices.Clone(t.tables), func(table *table) bool { return gone(table.name) })

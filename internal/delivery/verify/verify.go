@@ -61,7 +61,7 @@ type verifier struct {
 
 // compareTables compares the outbox tables with the topics their rows go to.
 func (v *verifier) compareTables(ctx context.Context) (report compare.Report, err error) {
-	cmp, err := compare.New(compare.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: v.unbounded(), Encode: v.EncodeFunc(ctx)})
+	cmp, err := compare.New(compare.Options{Dir: v.Dir, OnFinding: v.Example, ReportExtra: v.unbounded(), Encode: v.EncodeFunc(ctx), IsTenant: v.cfg.IsTenant})
 	if err != nil {
 		return report, err
 	}

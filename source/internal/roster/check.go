@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/internal/tenant"
 	"github.com/outboxd/outboxd/preflight"
@@ -37,6 +39,18 @@ func RequireAll[T any](tenants []T, examine func(T) error) error {
 	return nil
 }
 
+const unmatchedFix = "If such tables exist, correct OUTBOXD_TABLES or grant SELECT on them."
+
+// WarnOfUnmatched logs the patterns without a tenant. s may be nil.
+func WarnOfUnmatched[T ~tenant.Name](s *tenant.Selector, tenants []T, log *zap.Logger) {
+	if s == nil {
+		return
+	}
+	for _, pattern := range tenant.Unmatched(s, tenants) {
+		log.Warn("no table matches a pattern in OUTBOXD_TABLES yet", zap.String("pattern", pattern), zap.String("fix", unmatchedFix))
+	}
+}
+
 // Check describes the tenants. An obstacle is only a warning, because the other tables are still published.
 func Check[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) error) []preflight.Result {
 	var results preflight.Results
@@ -45,7 +59,7 @@ func Check[T ~tenant.Name](s *tenant.Selector, tenants []T, examine func(T) erro
 	}
 	results.Add(CheckID, fmt.Sprintf("tables that match a pattern: %d of at most %d", len(tenants), tenant.Limit), nil)
 	if unmatched := tenant.Unmatched(s, tenants); unmatched != nil {
-		warn("no table that the user can see matches "+strings.Join(unmatched, " or "), "If such tables exist, correct OUTBOXD_TABLES or grant SELECT on them.")
+		warn("no table that the user can see matches "+strings.Join(unmatched, " or "), unmatchedFix)
 	}
 	if f := fault.As(RequireWithinLimit(len(tenants))); f != nil {
 		warn(f.Found, f.Fix)

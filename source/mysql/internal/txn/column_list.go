@@ -194,25 +194,41 @@ func (d *Decoder) CompleteColumns(now time.Time) {
 			missing = append(missing, o.TableName)
 		}
 	}
-	if missing == nil {
+	if missing != nil && d.copyLists(missing, cur.read) {
+		cur.at.Columns, cur.moved, cur.urgent = c.lists.encoded, true, true
+	}
+}
+
+// describeTemplate looks up the table that a statement copies to create a tenant, so that the tenant has a column list.
+func (d *Decoder) describeTemplate(s loggedStatement, ddl *sqltext.DDL) {
+	c := &d.tables
+	if d.Lookup.Describe == nil || !slices.ContainsFunc(ddl.Targets(), c.isStranger) {
 		return
 	}
+	def, _ := sqltext.ParseDefinition(s.text, s.schema, c.server.FoldsNames, c.server.MariaDB)
+	if _, known := c.lists.Table(def.Like); !known && def.Like != (sqltext.TableName{}) {
+		d.copyLists([]sqltext.TableName{def.Like}, d.tx.header.body())
+	}
+}
+
+// copyLists takes the column lists at a position from the catalog, and reports whether that changed any.
+func (d *Decoder) copyLists(missing []sqltext.TableName, at binlog.Coordinates) (changed bool) {
+	c := &d.tables
 	current, err := d.Lookup.Describe(missing)
 	if err != nil || current.IsEmpty() {
-		return
+		return false
 	}
 	// The catalog applies to the position if no statement lies between them.
 	r := &replay{lists: current.Clone(), touched: map[sqltext.TableName]bool{}, watched: missing}
-	if _, err := d.Lookup.History(TableHistory{At: cur.read, Name: missing[0], replay: r}); err != nil {
-		return
+	if _, err := d.Lookup.History(TableHistory{At: at, Name: missing[0], replay: r}); err != nil {
+		return false
 	}
 	for _, name := range missing {
 		if !r.touched[name] {
 			c.lists.CopyFrom(current, name)
 		}
 	}
-	if encoded := c.lists.Encode(); encoded != c.lists.encoded {
-		c.lists.encoded = encoded
-		cur.at.Columns, cur.moved, cur.urgent = encoded, true, true
-	}
+	before := c.lists.encoded
+	c.lists.encoded = c.lists.Encode()
+	return c.lists.encoded != before
 }

@@ -91,6 +91,7 @@ func (d *Decoder) followDDL(s loggedStatement, ddl *sqltext.DDL) error {
 	var joining []outbox
 	if !d.tx.skipping { // otherwise the position already reflects it
 		d.tables.confirmCreation(s, ddl)
+		d.describeTemplate(s, ddl)
 		joining = d.followTenants(ddl)
 		d.tables.followStatement(s, ddl)
 		d.warnIfOutboxRecreated(ddl)

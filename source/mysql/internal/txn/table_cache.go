@@ -276,7 +276,12 @@ func signature(definitions []binlog.ColumnDefinition) (list []string) {
 // result is an unreadable table, whose error is cause with instructions.
 func (c *tableCache) fromTemplate(o *outbox, m *binlog.TableMap, cause client.SchemaChangeError) (*table, error) {
 	name := sqltext.TableName{Schema: m.Schema, Name: fmt.Sprintf("outboxd_columns_%08x", m.Fingerprint(cause.ID))}
-	step := fmt.Sprintf("Create an empty template: CREATE TABLE %s LIKE %s; GRANT SELECT ON %[1]s TO %[3]s; If the columns have changed, alter", name, o.configured(), c.server.QuotedAccount())
+	create := fmt.Sprintf("CREATE TABLE %s LIKE %s", name, o.configured())
+	if i := slices.IndexFunc(c.outboxes, func(other outbox) bool { return other.tenant && other.TableName != o.TableName }); o.tenant && i >= 0 {
+		// It may have been dropped with its database.
+		create = fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s; CREATE TABLE %s LIKE %s", sqltext.QuoteName(name.Schema), name, c.outboxes[i].TableName)
+	}
+	step := fmt.Sprintf("Create an empty template: %s; GRANT SELECT ON %s TO %s; If the columns have changed, alter", create, name, c.server.QuotedAccount())
 	definitions, err := c.lookup.Columns(name, time.Time{})
 	if err == nil {
 		layout, err := m.ResolveWith(definitions, false, c.charsets.named)

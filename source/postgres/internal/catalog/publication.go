@@ -18,7 +18,7 @@ type Publication struct {
 	Name    string
 	OID     uint32
 	Inserts bool
-	Tables  []pgsql.Table // all that it publishes
+	Tables  []pgsql.Table // all that it publishes; with tenants, only those passed to ReadPublication
 
 	// These cover only the tables passed to ReadPublication.
 	Marks       position.Marks
@@ -43,7 +43,12 @@ func (c *Conn) ReadPublication(ctx context.Context, tables []pgsql.Table) (*Publ
 			concat(CASE WHEN pubupdate THEN ', update' END, CASE WHEN pubdelete THEN ', delete' END, CASE WHEN pubtruncate THEN ', truncate' END)
 			FROM pg_publication WHERE oid = $1`, p.OID).Scan(&p.Inserts, &viaRoot, &p.AllTables, &p.otherOperations)
 	}
-	if err == nil {
+	if c.Tenants != nil { // pg_publication_tables would wait for a lock on any published table
+		p.Tables = slices.DeleteFunc(slices.Clone(tables), func(t pgsql.Table) bool {
+			hasEntry := p.AllTables || p.Marks.Tables[t] != ""
+			return !hasEntry || (!viaRoot && slices.Contains(p.ByPartition, t))
+		})
+	} else if err == nil {
 		p.Tables, err = collect[pgsql.Table](ctx, c, `SELECT schemaname::text, tablename::text FROM pg_publication_tables WHERE pubname = $1`, p.Name)
 	}
 	switch {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/outboxd/outboxd/fault"
 	"github.com/outboxd/outboxd/source/postgres/internal/client"
 	"github.com/outboxd/outboxd/source/postgres/internal/pgsql"
 )
@@ -74,7 +75,8 @@ type TenantHistory struct {
 func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHistory, err error) {
 	var version int
 	err = c.QueryRow(ctx, `
-		SELECT p.puballtables OR EXISTS (SELECT FROM pg_get_publication_tables(p.pubname::text) g WHERE g.relid = $1),
+		SELECT p.puballtables OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = $1)
+		         OR EXISTS (SELECT FROM `+c.dialect().schemas+` s JOIN pg_class c ON c.relnamespace = s.pnnspid WHERE s.pnpubid = p.oid AND c.oid = $1),
 		       p.puballtables OR EXISTS (SELECT FROM pg_publication_rel r JOIN pg_attribute a ON a.attrelid = r.prrelid AND a.attnum = -1
 		                                 WHERE r.prpubid = p.oid AND r.prrelid = $1 AND r.xmin = a.xmin),
 		       coalesce(pg_relation_size($1::oid) > 0, false),
@@ -84,6 +86,19 @@ func (c *Conn) ReadTenantHistory(ctx context.Context, oid uint32) (h TenantHisto
 	firstReliableMinor := map[int]int{14: 18, 15: 13, 16: 9, 17: 5}
 	h.Reliable = h.PublishedAtOnce || version%10000 >= firstReliableMinor[version/10000]
 	return h, client.Wrap(err, "look up a new table")
+}
+
+// RejectDetached returns a fault if t is named like a partition of a tenant. The catalog does not show whether it was one.
+func (c *Conn) RejectDetached(ctx context.Context, t pgsql.Table) error {
+	parents, err := collect[pgsql.Table](ctx, c, `SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE n.nspname = $1 AND c.relkind = 'p' AND starts_with($2, c.relname || '_')`, t.Schema, t.Name)
+	for _, parent := range parents {
+		if c.Tenants.Has(parent) {
+			return fault.Config(fault.CodeTableUnusable, "If so, drop it or rename it out of the pattern. If it is an outbox, list it by name in OUTBOXD_TABLES.", nil,
+				"%s may be a detached partition of %s, whose rows are already published", t, parent)
+		}
+	}
+	return client.Wrap(err, "look for the parent of %s", t)
 }
 
 // Namesakes returns the other tables that have the name and the column names of one of tables.

@@ -86,16 +86,15 @@ func (s *session) readColumns(ctx context.Context, oid uint32) ([]column, error)
 }
 
 func (s *session) loadTable(ctx context.Context, name pgsql.Table) (*table, error) {
-	t := &table{session: s, name: name}
-	filter := "p.rowfilter"
-	if s.db.IsPostgres14() {
-		filter = "NULL::text"
+	own, err := s.db.OwnRows(ctx, name)
+	if err != nil {
+		return nil, err
 	}
-	err := s.db.QueryRow(ctx, `
-		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid),
-		       coalesce((SELECT `+filter+` FROM pg_publication_tables p WHERE p.pubname = $3 AND p.schemaname = n.nspname AND p.tablename = c.relname LIMIT 1), '')
+	t := &table{session: s, name: name, rowFilter: own.Filter}
+	err = s.db.QueryRow(ctx, `
+		SELECT c.oid, c.relkind = 'p', has_schema_privilege(n.oid, 'USAGE'), row_security_active(c.oid)
 		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relname = $2`,
-		name.Schema, name.Name, s.db.Publication).Scan(&t.oid, &t.partitioned, &t.usesSchema, &t.rowSecurity, &t.rowFilter)
+		name.Schema, name.Name).Scan(&t.oid, &t.partitioned, &t.usesSchema, &t.rowSecurity)
 	if err == nil {
 		t.columns, err = s.readColumns(ctx, t.oid)
 	}
