@@ -57,7 +57,7 @@ func Validate(cfg Config, m *sink.Message) *sink.Refusal {
 
 // validator rejects messages that no broker would accept.
 type validator struct {
-	cluster    kafkaconn.Cluster
+	cluster    *kafkaconn.Cluster // a pointer keeps Sink comparable
 	maxBytes   int
 	fixedLimit bool   // the provider sets maxBytes
 	validTopic string // the last valid name, to skip the check for consecutive messages
@@ -65,7 +65,7 @@ type validator struct {
 
 func (c Config) validator() validator {
 	cluster := c.cluster()
-	return validator{cluster: cluster, maxBytes: c.MaxMessageBytes, fixedLimit: cluster.EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes}
+	return validator{cluster: &cluster, maxBytes: c.MaxMessageBytes, fixedLimit: cluster.EventHubs() && c.MaxMessageBytes == eventHubsMessageBytes}
 }
 
 func (v *validator) validate(m *sink.Message) *sink.Refusal {
