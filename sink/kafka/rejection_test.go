@@ -14,7 +14,7 @@ import (
 
 func TestValidatorRejectsWhatNoBrokerAccepts(t *testing.T) {
 	t.Parallel()
-	s := &Sink{validator: validator{maxBytes: 100}, producer: producer.New(producer.Config{}, zap.NewNop())}
+	s := &Sink{validator: Config{MaxMessageBytes: 100}.validator(), producer: producer.New(producer.Config{}, zap.NewNop())}
 	at := func(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 	for _, c := range []struct {
 		name    string
@@ -57,7 +57,7 @@ func TestValidatorRejectsWhatNoBrokerAccepts(t *testing.T) {
 }
 
 func TestJudgeDoesNotAllocate(t *testing.T) {
-	s := &Sink{validator: validator{maxBytes: 100}, producer: producer.New(producer.Config{}, zap.NewNop())}
+	s := &Sink{validator: Config{MaxMessageBytes: 100}.validator(), producer: producer.New(producer.Config{}, zap.NewNop())}
 	m := sink.Message{Topic: "orders", Key: []byte("1"), Value: []byte("v"), Timestamp: time.Now()}
 	if n := testing.AllocsPerRun(100, func() { _ = s.Judge(&m) }); n != 0 {
 		t.Fatalf("%v allocations", n)
