@@ -10,6 +10,7 @@ import (
 
 	"github.com/outboxd/outboxd/test/checker"
 	"github.com/outboxd/outboxd/test/harness"
+	"github.com/outboxd/outboxd/test/kafkaproxy"
 )
 
 // recoverResult is the JSON output of recover.
@@ -122,20 +123,20 @@ func TestRecoverResumesWhenKilled(t *testing.T) {
 			f.exactlyOnce()
 		}
 		f.withTopics().deliverAndStop(50)
-		f.commitBacklog(10000)
+		killPoints := []string{"first-kill", "second-kill"}
+		for _, point := range killPoints {
+			f.commitBacklog(3500)
+			f.commitEvent(point+point, 1) // twice, because the proxy can read a request in two parts
+		}
+		f.commitBacklog(3000)
 		f.losePosition()
 		f.enableCommands()
 		held := f.start("OUTBOXD_ON_STOP=hold")
 		f.waitState(held, "held")
 
-		writers, anyRecord := f.startLoad(50), harness.NewTail(t, f.topics...)
-		slowly := f.command("OUTBOXD_BUFFER_EVENTS=1000", "OUTBOXD_KAFKA_BATCH_BYTES=1KiB")
-		slowly.Args = []string{"recover", "--yes"}
-		for range 2 {
-			before := len(harness.Records(t, f.topics...))
-			attempt := harness.Start(t, slowly)
-			anyRecord.WaitRecords(t, before+1)
-			attempt.Kill()
+		writers := f.startLoad(50)
+		for _, point := range killPoints {
+			f.killRecoverAt(point)
 			requireExit(t, f.start("OUTBOXD_HTTP_ADDR=off"), 3, "operation_unfinished", "outboxd recover")
 		}
 		finished := f.runProcess(0, "recover", "--yes", "--reason", "third attempt")
@@ -147,6 +148,22 @@ func TestRecoverResumesWhenKilled(t *testing.T) {
 		f.stopLoad(writers)
 		f.finish(held, "killed twice", 0)
 	})
+}
+
+// killRecoverAt starts recover and kills it when it sends a record that contains text.
+func (f *fixture) killRecoverAt(text string) {
+	f.t.Helper()
+	proxy, err := kafkaproxy.New(harness.Brokers(f.t)[0])
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	defer proxy.Close()
+	request := proxy.Hold(func(sent []byte) bool { return strings.Contains(string(sent), text) })
+	command := f.command("OUTBOXD_KAFKA_BROKERS="+proxy.Addr(), "OUTBOXD_KAFKA_COMPRESSION=none", "OUTBOXD_BUFFER_EVENTS=1000")
+	command.Args = []string{"recover", "--yes"}
+	attempt := harness.Start(f.t, command)
+	harness.Eventually(f.t, "recover sends "+text, request.Caught)
+	attempt.Kill()
 }
 
 // A row that was deleted from the table is recovered from the part of the log that remains.
