@@ -68,14 +68,15 @@ func TestSignalEndsAnImportThatWaitsForInput(t *testing.T) {
 	}
 }
 
-func TestTooManyAliasesAreRefused(t *testing.T) {
+// The import limits its tables, but released versions accept any number in the configuration.
+func TestConfigurationHasNoLimitOnAliases(t *testing.T) {
 	t.Parallel()
 	tables := make([]string, 2001)
 	for i := range tables {
 		tables[i] = fmt.Sprintf("a%d=t%[1]d", i)
 	}
 	code, _, stderr := run(t, env(t, "OUTBOXD_TABLES="+strings.Join(tables, ",")), "config")
-	if code != 2 || !strings.Contains(stderr, "the limit is 2000") {
+	if code != 0 {
 		t.Errorf("exit %d, %.300s", code, stderr)
 	}
 }

@@ -20,7 +20,6 @@ outboxd is configured with environment variables. To print every variable with i
 - **Secrets.** For a variable marked *secret*, you can instead set ` + "`NAME_FILE`" + ` to the path of a file that holds the value. It can be [rotated](#rotating-secrets) without a restart. Secrets are masked wherever settings are displayed. So is a path of which no part exists, because it may be the secret itself.
 - **Env file.** ` + "`--env-file FILE` reads `KEY=VALUE` lines; the environment takes precedence. Lines that start with `#` are comments. A leading `export`" + ` and one pair of quotes around the value are removed. Nothing is expanded, and a comment can follow only a quoted value; a value that seems to expect otherwise is used as it is, with a warning. To keep the quotes of a table name, wrap it in the other kind: ` + "`OUTBOXD_TABLES='\"Outbox\"'`" + `.
 - **File sizes.** outboxd does not read a file above its limit: 1 MiB for env files, passwords, tokens, Postgres service files and Debezium connector configurations, 4 MiB for certificates and keys, 16 MiB for Debezium offsets, and 1 GiB for a checkpoint file.
-- **Aliases.** At most 2,000 tables can have an alias.
 - **Errors.** Invalid values, missing variables and unknown ` + "`OUTBOXD_` variables are reported together, with exit code 2. The variables that Kubernetes injects for a Service named `outboxd…`" + ` are ignored if their values have the expected form. A name in lower case or with a misspelled prefix is ignored with a warning.
 `
 

@@ -1,28 +1,18 @@
 package config
 
 import (
-	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/outboxd/outboxd/internal/tenant"
 )
 
-// maxAliases bounds the time to load, because each alias defines all event variables again.
-const maxAliases = 2000
-
 // loadTableOverrides loads the overrides of each table that has an alias. It returns their
 // variable definitions, a renamed copy of the event section for each table.
 func (l *loader) loadTableOverrides() []Variable {
-	aliased := slices.DeleteFunc(slices.Clone(l.c.Tables), func(t Table) bool { return t.Alias == "" })
-	if len(aliased) > maxAliases {
-		l.reject("OUTBOXD_TABLES", fmt.Sprintf("has %d aliases; the limit is %d", len(aliased), maxAliases), "aliases only for tables with their own settings")
-		return nil
-	}
 	var vars []Variable
 	for _, patterns := range []bool{false, true} { // the first match applies, and a name takes precedence
-		for _, t := range aliased {
-			if t.IsPattern() == patterns {
+		for _, t := range l.c.Tables {
+			if t.Alias != "" && t.IsPattern() == patterns {
 				vars = append(vars, l.loadTable(t)...)
 			}
 		}
