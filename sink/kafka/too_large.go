@@ -11,7 +11,7 @@ const maxEventBytes = 90 << 20
 
 // tooLargeFix returns the steps that publish a record above MaxMessageBytes.
 func (v *validator) tooLargeFix(topic string, size int) string {
-	const smaller = " Skip the event, and write a smaller one."
+	const smaller = " Write a smaller event in its place, and then skip this one."
 	mebibytes := (size + 1<<20 - 1) >> 20
 	switch {
 	case v.fixedLimit:

@@ -94,7 +94,7 @@ func (c *Conn) RejectDetached(ctx context.Context, t pgsql.Table) error {
 		WHERE n.nspname = $1 AND c.relkind = 'p' AND starts_with($2, c.relname || '_')`, t.Schema, t.Name)
 	for _, parent := range parents {
 		if c.Tenants.Has(parent) {
-			return fault.Config(fault.CodeTableUnusable, "If so, drop it or rename it out of the pattern. If it is an outbox, list it by name in OUTBOXD_TABLES.", nil,
+			return fault.Config(fault.CodeTableUnusable, "If it is an outbox, list it by name in OUTBOXD_TABLES. If it was a partition, rename it out of the pattern.", nil,
 				"%s may be a detached partition of %s, whose rows are already published", t, parent)
 		}
 	}
