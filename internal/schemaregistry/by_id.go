@@ -31,7 +31,8 @@ func (b *ByID) Encode(ctx context.Context, subject string, id int, payload []byt
 	key := subjectID{subject, id}
 	l, ok := b.known[key]
 	if !ok {
-		if l.schema, l.err = b.client.byID(ctx, subject, id); l.err != nil && !isFinal(l.err) {
+		l.schema, l.err = b.client.byID(ctx, subject, id)
+		if l.err != nil && !isFinal(l.err) {
 			return nil, "", l.err
 		}
 		if len(b.known) >= maxCached {

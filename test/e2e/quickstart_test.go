@@ -133,7 +133,7 @@ func (q *quickstart) publishToKafka() {
 	topics := []string{"outbox.event.order", "outbox.event.invoice"}
 	harness.DeleteTopicsLater(q.t, append(topics, "outboxd.checkpoints")...)
 	q.publish(quickstartKafka)
-	if n := len(harness.Records(q.t, topics...)); n != 2 { // the consumer would wait for ever
+	if n := len(harness.Records(q.t, topics...)); n != 2 { // the consumer would wait forever
 		q.t.Fatalf("the topics have %d records, want 2", n)
 	}
 	printed := harness.RunKafkaCommand(q.t, q.block(quickstartKafka, "sh", 1))

@@ -98,10 +98,11 @@ func (c *Comparison) AddEvent(e *Event) error {
 		exact: e.Exact, tombstone: e.Value == nil, tx: e.Tx, position: e.Position, columnTime: e.ColumnTime, rejection: e.Rejection,
 		origin: origin{table: c.intern(e.Origin.Table), id: e.Origin.ID, created: micros(e.Origin.Created), mark: e.Origin.Mark, rank: e.Origin.Rank, inLog: e.Origin.InLog}}
 	if e.NeedsSchema {
-		var err error
-		if event.payload, err = c.payloads.add(c.dir, e.Subject, e.Key, e.Value); err != nil {
+		payload, err := c.payloads.add(c.dir, e.Subject, e.Key, e.Value)
+		if err != nil {
 			return err
 		}
+		event.payload = payload
 	}
 	event.write(w)
 	return c.joins.add(c.joinKey(c.intern(e.Topic), e.ID), w.b)

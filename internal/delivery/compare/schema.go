@@ -85,7 +85,8 @@ func (c *Comparison) matchSchemas(g *group) error {
 					continue
 				}
 				var value []byte
-				if value, f.unusableSchema, err = c.opts.Encode(subject, int(f.schemaID), payload); err != nil {
+				value, f.unusableSchema, err = c.opts.Encode(subject, int(f.schemaID), payload)
+				if err != nil {
 					return err
 				}
 				if value != nil && bytes.Equal(digest(key, value), f.digest) {

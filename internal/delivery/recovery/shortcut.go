@@ -181,8 +181,8 @@ func (s *shortcut) trim(extents []kafkaconn.Extent) {
 	}
 }
 
-// bounds returns a listing of at least the compared rows, and on Postgres of all that were committed since. tables is
-// the number of outbox tables.
+// bounds returns a listing of at least the compared rows, and on Postgres of all that were committed since.
+// oneTable means that the connector has a single outbox table.
 func (s *shortcut) bounds(oneTable bool) source.Listing {
 	switch {
 	case s.horizon != nil:

@@ -22,7 +22,7 @@ import (
 //
 // These states are part of the position.
 
-// TenantObserver is told of the changes to the tenants, before the position has passed them.
+// TenantObserver is notified of each change to the tenants before the position advances past it.
 type TenantObserver interface {
 	// Validate returns a fault if a table's columns do not suit the configuration.
 	Validate(*source.Table) error
